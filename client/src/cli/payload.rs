@@ -168,7 +168,10 @@ pub(super) fn signs(rule: &ContentRule) -> String {
 fn constraint((name, value): (&String, &Value)) -> String {
     let told = match value {
         Value::Array(list) if list.is_empty() => "none".to_owned(),
-        Value::Array(list) => list.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(", "),
+        // Quoted: whoever made the rule must not be able to add to what is said of it.
+        Value::Array(list) => {
+            list.iter().filter_map(Value::as_str).map(|text| format!("{text:?}")).collect::<Vec<_>>().join(", ")
+        }
         Value::Bool(yes) => (if *yes { "yes" } else { "no" }).to_owned(),
         Value::Number(ms) => parse::span(ms.as_u64().unwrap_or(u64::MAX)),
         other => other.as_str().unwrap_or_default().to_owned(),
@@ -195,7 +198,7 @@ mod tests {
         let git = PayloadOptions { namespaces: patterns(&["git", "file"]), ..none.clone() };
         assert!(git.clone().rule().is_err(), "of no type");
         let sshsig = PayloadOptions { payload: payload("sshsig"), ..git.clone() }.rule().unwrap().unwrap();
-        assert_eq!(signs(&sshsig), "signs only sshsig: namespaces file, git");
+        assert_eq!(signs(&sshsig), r#"signs only sshsig: namespaces "file", "git""#);
         assert!(PayloadOptions { payload: payload("sshsig"), ..none.clone() }.rule().is_err(), "without a namespace");
         assert!(PayloadOptions { payload: payload("checkpoint"), ..git }.rule().is_err(), "of another type");
         let day = Some(Duration::from_secs(86_400));
@@ -207,7 +210,7 @@ mod tests {
             ..none
         };
         let said = signs(&tokens.rule().unwrap().unwrap());
-        assert_eq!(said, "signs only jws: types JWT; issuers me; audiences *; max validity 1d");
+        assert_eq!(said, r#"signs only jws: types "JWT"; issuers "me"; audiences "*"; max validity 1d"#);
     }
 
     #[test]

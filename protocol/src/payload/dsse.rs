@@ -40,7 +40,7 @@ pub(super) fn decimal(digits: &[u8]) -> Option<u64> {
 /// Whether something is a subject: it names what it is about by its digests.
 fn is_subject(value: &Json) -> bool {
     let Json::Object(subject) = value else { return false };
-    let Some(Json::Object(digests)) = subject.get("digest") else { return false };
+    let Ok(Some(Json::Object(digests))) = json::member(subject, "digest") else { return false };
     !digests.is_empty() && digests.values().all(|digest| matches!(digest, Json::Text(_)))
 }
 
@@ -49,11 +49,11 @@ impl Dsse {
         if !STATEMENTS.contains(&json::text(statement, "_type")?) {
             return Err(Wrong::from("its `_type` is no version of in-toto statements"));
         }
-        match statement.get("subject") {
+        match json::member(statement, "subject")? {
             Some(Json::List(subjects)) if !subjects.is_empty() && subjects.iter().all(is_subject) => {}
             _ => return Err(Wrong::from("`subject` is no list of subjects with their digests")),
         }
-        if !matches!(statement.get("predicate"), None | Some(Json::Object(_))) {
+        if !matches!(json::member(statement, "predicate")?, None | Some(Json::Object(_))) {
             return Err(Wrong::from("`predicate` is no object"));
         }
         allow(&self.predicate_types, "predicate type", json::text(statement, "predicateType")?)

@@ -6,7 +6,7 @@ use std::fmt;
 
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
-use super::{Checked, Wrong};
+use super::{Checked, Wrong, quoted};
 
 /// A value. Of numbers only those that count seconds are of use here.
 #[derive(Debug, Clone, PartialEq)]
@@ -34,9 +34,22 @@ pub(super) fn object(bytes: &[u8], what: &str) -> Checked<Object> {
     }
 }
 
+/// A name for those who do not tell capitals from small letters. By way of capitals, since they have one for the long s too.
+fn folded(name: &str) -> impl Iterator<Item = char> {
+    name.chars().flat_map(char::to_uppercase).flat_map(char::to_lowercase)
+}
+
+/// What has a name in an object. Go takes `Aud` for `aud`, and the last of both: so another spelling is not there either.
+pub(super) fn member<'a>(object: &'a Object, name: &str) -> Checked<Option<&'a Json>> {
+    match object.keys().find(|other| *other != name && folded(other).eq(folded(name))) {
+        Some(other) => Err(Wrong::from(format!("{} is another spelling of `{name}`", quoted(other)))),
+        None => Ok(object.get(name)),
+    }
+}
+
 /// The text with a name in an object.
 pub(super) fn text<'a>(object: &'a Object, name: &str) -> Checked<&'a str> {
-    match object.get(name) {
+    match member(object, name)? {
         Some(Json::Text(text)) => Ok(text),
         Some(_) => Err(Wrong::from(format!("`{name}` is no text"))),
         None => Err(Wrong::from(format!("`{name}` is missing"))),
@@ -85,6 +98,9 @@ impl<'de> Visitor<'de> for Values {
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Json, A::Error> {
         let mut object = Object::new();
         while let Some((name, value)) = members.next_entry::<String, Json>()? {
+            if name.contains('\0') {
+                return Err(A::Error::custom("a name holds a NUL, which some take for its end"));
+            }
             if object.insert(name, value).is_some() {
                 return Err(A::Error::custom("a name is there twice"));
             }

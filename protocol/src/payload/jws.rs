@@ -34,7 +34,7 @@ fn part(text: Option<&[u8]>, what: &str) -> Checked<Object> {
 
 /// Seconds since 1970, where a claim says so.
 fn seconds(claims: &Object, name: &str) -> Checked<Option<u64>> {
-    match claims.get(name) {
+    match json::member(claims, name)? {
         None => Ok(None),
         Some(Json::Seconds(seconds)) => Ok(Some(*seconds)),
         Some(_) => Err(Wrong::from(format!("`{name}` is no whole number of seconds"))),
@@ -43,8 +43,10 @@ fn seconds(claims: &Object, name: &str) -> Checked<Option<u64>> {
 
 impl Jws {
     fn admit_header(&self, header: &Object) -> Checked {
-        if let Some(name) = CHANGING.iter().find(|name| header.contains_key(**name)) {
-            return Err(Wrong::from(format!("its header has `{name}`, which changes what is signed")));
+        for name in CHANGING {
+            if json::member(header, name)?.is_some() {
+                return Err(Wrong::from(format!("its header has `{name}`, which changes what is signed")));
+            }
         }
         if !ALGORITHMS.contains(&json::text(header, "alg")?) {
             return Err(Wrong::from("its `alg` is neither EdDSA nor Ed25519"));
@@ -53,7 +55,7 @@ impl Jws {
     }
 
     fn admit_audiences(&self, claims: &Object) -> Checked {
-        let several = match claims.get("aud") {
+        let several = match json::member(claims, "aud")? {
             Some(Json::List(list)) if !list.is_empty() => list.as_slice(),
             Some(one @ Json::Text(_)) => std::slice::from_ref(one),
             _ => return Err(Wrong::from("`aud` names no audience")),

@@ -80,9 +80,9 @@ const TOLD: usize = 8;
 /// Patterns of which one must cover a name; an empty set allows none.
 pub type Patterns = BTreeSet<Pattern>;
 
-/// Checks that a name is allowed. `what` says whose name it is.
+/// Checks that a name is allowed: one with control characters never is. `what` says whose name it is.
 pub(super) fn allow(patterns: &Patterns, what: &str, name: &str) -> Checked {
-    if patterns.iter().any(|pattern| pattern.covers(name)) {
+    if !name.contains(char::is_control) && patterns.iter().any(|pattern| pattern.covers(name)) {
         return Ok(());
     }
     let mut allowed: Vec<&str> = patterns.iter().map(Pattern::as_str).take(TOLD).collect();

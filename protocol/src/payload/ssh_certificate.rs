@@ -130,7 +130,11 @@ fn principals<'a>(r: &mut Reader<'a>) -> Checked<Vec<&'a str>> {
     while !list.is_empty() {
         names.push(ssh::text(&mut list, "a principal")?);
     }
-    if names.contains(&"") { Err(Wrong::from("the name of a principal is empty")) } else { Ok(names) }
+    // `sshd` takes a comma for the end of a name where `authorized_keys` says who may log in.
+    if names.iter().any(|name| name.is_empty() || name.contains(',')) {
+        return Err(Wrong::from("the name of a principal is empty, or holds a comma"));
+    }
+    Ok(names)
 }
 
 /// Reads options: their names, each once and in order.

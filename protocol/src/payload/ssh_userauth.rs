@@ -2,7 +2,7 @@
 
 use super::pattern::{allow, demand};
 use super::ssh::{self, ED25519};
-use super::{Checked, Patterns, Signer, Typed, Wrong};
+use super::{Checked, Patterns, Signer, Typed, Wrong, quoted};
 use crate::wire::{Reader, Wire as _};
 
 /// `SSH_MSG_USERAUTH_REQUEST`.
@@ -11,6 +11,8 @@ const USERAUTH_REQUEST: u8 = 50;
 const SESSION_ID: [usize; 4] = [20, 32, 48, 64];
 /// The method, and its form that names the server's key too (OpenSSH, `PROTOCOL`, 3.1).
 const METHODS: [&str; 2] = ["publickey", "publickey-hostbound-v00@openssh.com"];
+/// What ends the name of a user for `sshd`: the rest is a style, and with Debian a role.
+const ENDS: [char; 2] = [':', '/'];
 
 /// Constraints of logins over SSH.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,6 +38,9 @@ impl Typed for SshUserauth {
             return Err(Wrong::from("it is no request for authentication"));
         }
         let user = ssh::text(&mut r, "the user")?;
+        if user.contains(ENDS) {
+            return Err(Wrong::from(format!("the user {} has a style or a role", quoted(user))));
+        }
         ssh::expect(&mut r, "the service", "ssh-connection")?;
         let method = ssh::text(&mut r, "the method")?;
         if !METHODS.contains(&method) {

@@ -9,13 +9,17 @@ use x509_cert::der::asn1::{Any, Ia5StringRef, ObjectIdentifier, PrintableStringR
 use x509_cert::der::oid::AssociatedOid;
 use x509_cert::der::{self, Decode, Encode};
 use x509_cert::ext::pkix::name::GeneralName;
-use x509_cert::ext::pkix::{BasicConstraints, KeyUsage, SubjectAltName};
+use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage, SubjectAltName};
 
 use super::pattern::allow;
 use super::{Checked, Patterns, Signer, Typed, Wrong, demand_limit};
 
 /// Ed25519 (RFC 8410).
 const ED25519: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.101.112");
+
+/// Uses of a key with which its owner speaks for the authority about what was revoked (RFC 6960): that one, and any.
+const FOR_AUTHORITY: [ObjectIdentifier; 2] =
+    [ObjectIdentifier::new_unwrap("1.3.6.1.5.5.7.3.9"), ObjectIdentifier::new_unwrap("2.5.29.37.0")];
 
 /// Attributes of names that have a short one; the others go by their numbers.
 const ATTRIBUTES: [(ObjectIdentifier, &str); 9] = [
@@ -109,10 +113,12 @@ impl X509 {
         let is_authority = constraints.ok_or("it has no basicConstraints, which say whether it is of an authority")?.ca;
         let usage: Option<KeyUsage> = extension(certificate, "keyUsage")?;
         let certifies = usage.is_some_and(|usage| usage.key_cert_sign() || usage.crl_sign());
-        if self.authority || !(is_authority || certifies) {
+        let uses: Option<ExtendedKeyUsage> = extension(certificate, "extKeyUsage")?;
+        let speaks_for_it = uses.is_some_and(|uses| uses.0.iter().any(|one| FOR_AUTHORITY.contains(one)));
+        if self.authority || !(is_authority || certifies || speaks_for_it) {
             return Ok(());
         }
-        Err(Wrong::from("it is a certificate of an authority, and these are not allowed"))
+        Err(Wrong::from("it is a certificate of an authority, or speaks for one, and these are not allowed"))
     }
 }
 

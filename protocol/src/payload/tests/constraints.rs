@@ -72,6 +72,10 @@ fn logins() {
     let login = payload("login");
     assert_eq!(admit(&rule, &login), Ok(()));
     refused(&rule, &changed(&login, b"nobody", b"rooted"), r#"the user "rooted""#);
+    // For `sshd` these are logins as `root`.
+    let any = ContentRule::SshUserauth(SshUserauth { users: names(&["*"]) });
+    refused(&any, &changed(&login, b"nobody", b"root:x"), "a style or a role");
+    refused(&any, &changed(&login, b"nobody", b"root/x"), "a style or a role");
     refused(&rule, &changed(&login, b"ssh-connection", b"ssh-connectioN"), "the service");
     refused(&rule, &changed(&login, b"publickey\x01", b"publickey\x00"), "a question");
     refused(&rule, &changed(&login, b"\x20\x21\x52", b"\x20\x21\x53"), "another one than the key");
@@ -94,6 +98,8 @@ fn ssh_certificates() {
     refused(&of(SshCertificate { options: names(&["permit-pty"]), ..rule.clone() }), &alice, "permit-X11");
     refused(&of(SshCertificate { kind: CertificateKind::Host, ..rule.clone() }), &alice, "for a user");
     refused(&of(SshCertificate { max_validity_ms: 29 * DAY_MS, ..rule.clone() }), &alice, "2592000 s");
+    let listed = changed(&alice, b"deploy", b"dep,me");
+    refused(&of(rule.clone()), &listed, "holds a comma");
     refused(&of(rule.clone()), &payload("host certificate"), "for a host");
     refused(&of(rule.clone()), &payload("user certificate for everybody"), "names no principal");
     refused(&of(rule.clone()), &payload("user certificate, restricted"), "backup");
@@ -135,6 +141,11 @@ fn x509_certificates() {
     let subjects = names(&["O=Example", "CN=Example Root"]);
     refused(&of(X509 { subjects: subjects.clone(), ..rule.clone() }), &own, "of an authority");
     assert_eq!(admit(&of(X509 { subjects, authority: true, ..rule.clone() }), &own), Ok(()));
+    // Who may use its key for OCSP says which certificates of the authority are revoked.
+    let use_of = |last: u8| [&[0x2b, 6, 1, 5, 5, 7, 3][..], &[last]].concat();
+    refused(&of(rule.clone()), &changed(&server, &use_of(1), &use_of(9)), "speaks for one");
+    let authority = of(X509 { authority: true, ..rule.clone() });
+    assert_eq!(admit(&authority, &changed(&server, &use_of(1), &use_of(9))), Ok(()));
     // A name with a NUL, which some take for its end.
     refused(&of(rule.clone()), &changed(&server, b"www.example.org0", b"ww\0.example.org0"), "of a name is no text");
     refused(&of(rule.clone()), &changed(&server, b"\x82\x0fwww.", b"\x82\x0fww\0."), "no DNS name");
@@ -189,6 +200,12 @@ fn tokens() {
         (header, r#"{"iss":"joe","aud":["api",7],"exp":1}"#, "something else than text"),
         (header, r#"{"iss":["joe"],"aud":"api","exp":1}"#, "`iss` is no text"),
         (header, r#"{"iss":"joe","aud":"api","exp":1} "#, "no JSON object"),
+        // For others these are tokens for `admin`, without an end, and with an issuer like no other.
+        (header, r#"{"iss":"joe","aud":"api","exp":1,"Aud":"admin"}"#, "another spelling of `aud`"),
+        (header, r#"{"iss":"joe","aud":"api","exp":1,"EXP":99999999999}"#, "another spelling of `exp`"),
+        (header, "{\"iss\":\"joe\",\"aud\":\"api\",\"exp\":1,\"i\u{17f}s\":\"x\"}", "another spelling of `iss`"),
+        (header, r#"{"iss":"joe","aud":"api","exp":1,"aud\u0000":"admin"}"#, "holds a NUL"),
+        (r#"{"alg":"EdDSA","typ":"JWT","B64":false}"#, &for_api, "another spelling of `b64`"),
     ] {
         refused(&rule, &token(header, claims), why);
     }
@@ -207,6 +224,9 @@ fn envelopes() {
     refused(&of(rule.clone()), DSSE.as_bytes(), "payload type");
     refused(&of(rule.clone()), &changed(&good, b"Statement/v1", b"Statement/v9"), "no version");
     refused(&of(rule.clone()), &changed(&good, b"\"digest\"", b"\"digesT\""), "subjects");
+    let twice = r#"{"_type":"https://in-toto.io/Statement/v1","subject":[{"digest":{"sha256":"00"}}],"predicateType":"https://slsa.dev/provenance/v1","PredicateType":"x"}"#;
+    let twice = format!("DSSEv1 28 application/vnd.in-toto+json {} {twice}", twice.len());
+    refused(&of(rule.clone()), twice.as_bytes(), "another spelling of `predicateType`");
     let rule = of(rule);
     for (text, why) in [
         ("DSSEv2 1 a 1 b", "DSSEv1"),
