@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 use symbolon_protocol::audit::note::{Checkpoint, Note, VerifierKey};
 use symbolon_protocol::audit::proof::{ConsistencyFile, InclusionFile, Proven};
 use symbolon_protocol::error::ErrorCode;
@@ -19,18 +20,21 @@ pub struct ExportHead {
     pub checkpoint: String,
 }
 
-/// What an exported line has beside the record in words.
+/// An exported line: a leaf, and what is said of it.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ExportedLeaf {
     /// The leaf with its record and its path, in its canonical form and Base64.
     pub proven: String,
+    /// The record in words, which prove nothing.
+    #[serde(flatten)]
+    pub words: Map<String, Value>,
 }
 
 impl ExportedLeaf {
-    /// Of a leaf.
+    /// Of a leaf, without words.
     #[must_use]
     pub fn new(proven: &Proven) -> Self {
-        Self { proven: STANDARD.encode(encode(proven)) }
+        Self { proven: STANDARD.encode(encode(proven)), words: Map::new() }
     }
 }
 
@@ -54,6 +58,8 @@ pub struct Verifier {
     proofs: Vec<ConsistencyFile>,
     /// Leaves that are in the history, by index.
     pub leaves: BTreeMap<u64, Proven>,
+    /// What exports say of them in words.
+    pub words: BTreeMap<u64, Map<String, Value>>,
 }
 
 /// How the checkpoints in the files belong together.
@@ -71,7 +77,7 @@ impl Verifier {
     /// With the key of the log.
     #[must_use]
     pub fn new(key: VerifierKey) -> Self {
-        Self { key, checkpoints: BTreeMap::new(), proofs: Vec::new(), leaves: BTreeMap::new() }
+        Self { key, checkpoints: BTreeMap::new(), proofs: Vec::new(), leaves: BTreeMap::new(), words: BTreeMap::new() }
     }
 
     /// Takes the text of a file: a proof of either kind, a checkpoint, or an export.
@@ -104,13 +110,25 @@ impl Verifier {
         let head = lines.next().map_or("", |(_, line)| line);
         let head: ExportHead = serde_json::from_str(head).map_err(|error| wrong(1, error.to_string()))?;
         let checkpoint = self.take_checkpoint(&parse(&head.checkpoint)?)?;
+        let mut next = None;
         for (at, line) in lines {
             let leaf: ExportedLeaf = serde_json::from_str(line).map_err(|error| wrong(at, error.to_string()))?;
             let proven = STANDARD.decode(leaf.proven).map_err(|error| wrong(at, error.to_string()))?;
-            let proven = decode(&proven).map_err(|error| wrong(at, error.to_string()))?;
+            let proven: Proven = decode(&proven).map_err(|error| wrong(at, error.to_string()))?;
+            let index = proven.index;
+            if let Some(missing) = next.filter(|next| *next != index) {
+                return Err(failed(format!("line {at} should have entry {missing}, and has entry {index}")));
+            }
             self.take_leaf(proven, &checkpoint)?;
+            self.words.insert(index, leaf.words);
+            next = index.checked_add(1);
         }
-        Ok(())
+        match next {
+            Some(next) if next < checkpoint.size => {
+                Err(failed(format!("the export ends before entry {next}; its checkpoint has {}", checkpoint.size)))
+            }
+            _ => Ok(()),
+        }
     }
 
     fn take_checkpoint(&mut self, note: &Note) -> Result<Checkpoint, Error> {

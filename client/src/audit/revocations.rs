@@ -8,7 +8,11 @@ use symbolon_protocol::id::{ClusterId, KeyVersion, Name};
 
 use crate::client::Client;
 use crate::error::Error;
+use crate::now_ms;
 use crate::trust::bad;
+
+/// A list that was just asked for is no older, milliseconds: a client whose clock is further off can ask for nothing.
+const LATE_MS: u64 = 300_000;
 
 /// A revoked version.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -93,7 +97,13 @@ impl Client {
         let check = |answer: RevocationsAnswer| {
             let (note, key) = self.trust().check_note(&answer.signed)?;
             let file = format!("{note}\n{}", answer.lines);
-            Revocations::verify(&file, &key).map_err(|error| bad(error.message()))
+            let list = Revocations::verify(&file, &key).map_err(|error| bad(error.message()))?;
+            if now_ms().abs_diff(list.time_s.saturating_mul(1_000)) > LATE_MS {
+                return Err(bad(
+                    "gives a revocation list that was not signed now, or the clock of this machine is wrong",
+                ));
+            }
+            Ok(list)
         };
         self.ask_audit(Question::Revocations, check).await
     }

@@ -10,7 +10,7 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::id::{Name, NodeId};
 use symbolon_protocol::membership::{Followed, Link};
-use symbolon_protocol::request::{Action, SignatureRole};
+use symbolon_protocol::request::Action;
 use symbolon_protocol::state::ceremonies::Spoken;
 use symbolon_protocol::wire::{Wire, decode, encode};
 
@@ -67,8 +67,6 @@ pub(super) struct Person {
     pub(super) name: String,
     pub(super) identity: String,
     pub(super) confirmed: String,
-    /// Whether the confirmation was signed with a second credential as well.
-    pub(super) second_factor: bool,
     pub(super) answers_for: Vec<String>,
 }
 
@@ -196,13 +194,10 @@ impl CeremonyFile {
         };
         let person = |(name, one): (&Name, &symbolon_protocol::request::Participant)| {
             let spoken = self.record.confirmations.get(name);
-            let factor =
-                |spoken: &Spoken| spoken.request.signatures.iter().any(|one| one.role != SignatureRole::Requester);
             Person {
                 name: name.to_string(),
                 identity: one.identity.to_string(),
                 confirmed: spoken.map(|spoken| rfc3339(spoken.time_ms)).unwrap_or_default(),
-                second_factor: spoken.is_some_and(factor),
                 answers_for: one.nodes.iter().map(node_name).collect(),
             }
         };

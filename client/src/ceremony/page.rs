@@ -68,15 +68,10 @@ pub(super) fn html(of: &Document) -> String {
         ("Expires", of.expires.as_deref().map_or_else(|| "never".to_owned(), safe)),
     ];
     key.extend(of.tags.iter().map(|(name, value)| ("Tag", format!("{} = {}", safe(name), safe(value)))));
-    let people = of.participants.iter().map(|one| {
-        let how = if one.second_factor { ", with a second factor" } else { "" };
-        vec![
-            safe(&one.name),
-            format!("{}{how}", safe(&one.confirmed)),
-            safe(&one.answers_for.join(", ")),
-            code(&one.identity),
-        ]
-    });
+    let people = of
+        .participants
+        .iter()
+        .map(|one| vec![safe(&one.name), safe(&one.confirmed), safe(&one.answers_for.join(", ")), code(&one.identity)]);
     let holders = of
         .holders
         .iter()

@@ -112,6 +112,12 @@ pub(crate) async fn verify(context: &Context, args: Verify) -> Done {
     let history = verifier.history()?;
     let entry = |(index, proven): (&u64, &Proven)| json::ProvedEntry::new(*index, record(&proven.shown));
     let entries: Vec<_> = verifier.leaves.iter().map(entry).collect();
+    for entry in &entries {
+        if verifier.words.get(&entry.index).is_some_and(|words| !entry.is_told_by(words)) {
+            let message = format!("the export says something else of entry {} than its record", entry.index);
+            return Err(Error::new(ErrorCode::VerificationFailed, message).into());
+        }
+    }
     for (old, new) in &history.unproved {
         let hint = "`symbolon audit checkpoint --since FILE` writes that proof";
         context
@@ -126,11 +132,12 @@ pub(crate) async fn verify(context: &Context, args: Verify) -> Done {
         entries.iter().try_for_each(|entry| context.out.line(&in_words(entry)))?;
     }
     let sizes: Vec<String> = history.sizes.iter().map(u64::to_string).collect();
-    context.out.line(&format!(
-        "{} entries are in the history; checkpoints of size {}",
-        entries.len(),
-        sizes.join(", ")
-    ))?;
+    let range = match (entries.first(), entries.last()) {
+        (Some(first), Some(last)) if entries.len() > 1 => format!(", between {} and {}", first.index, last.index),
+        _ => String::new(),
+    };
+    let (count, sizes) = (entries.len(), sizes.join(", "));
+    context.out.line(&format!("{count} entries are in the history{range}; checkpoints of size {sizes}"))?;
     history.continued.iter().try_for_each(|(old, new)| context.out.line(&format!("size {new} continues size {old}")))
 }
 

@@ -1,6 +1,7 @@
 //! `audit` and `revocations`.
 
 use serde::Serialize;
+use serde_json::{Map, Value};
 use symbolon_client::Client;
 use symbolon_client::audit::offline::ExportedLeaf;
 use symbolon_client::audit::revocations::{Revocations, Revoked};
@@ -203,6 +204,9 @@ pub(crate) struct ProvedEntry {
     pub(crate) action: Option<&'static str>,
     pub(crate) client_key: Option<String>,
     pub(crate) request_id: Option<String>,
+    pub(crate) key_id: Option<String>,
+    /// The key, client or member that the request itself names.
+    pub(crate) named: Option<String>,
     pub(crate) detail: Option<String>,
     pub(crate) outcome: Option<&'static str>,
 }
@@ -218,9 +222,18 @@ impl ProvedEntry {
             action: event.map(|event| event.action),
             client_key: event.and_then(|event| event.client).map(|client| client.to_string()),
             request_id: event.and_then(|event| event.request).map(|request| request.to_string()),
+            key_id: event.and_then(|event| event.key).map(|key| key.to_string()),
+            named: event.and_then(|event| event.named.as_ref()).map(ToString::to_string),
             detail: event.map(|event| event.detail.clone()),
             outcome: event.map(Event::outcome),
         }
+    }
+
+    /// Whether a line of an export says the same. Names of clients, nodes and keys stand in no record.
+    pub(crate) fn is_told_by(&self, words: &Map<String, Value>) -> bool {
+        let Ok(Value::Object(own)) = serde_json::to_value(self) else { return false };
+        let is_told = |(field, value): (&String, &Value)| field == "has_record" || words.get(field) == Some(value);
+        if self.has_record { own.iter().all(is_told) } else { words.is_empty() }
     }
 }
 
