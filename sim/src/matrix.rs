@@ -122,7 +122,7 @@ impl Promise {
                 let finds = |number: &u64| fails(scenario.seed(*number)).is_some_and(|why| why.contains(expected));
                 Row {
                     promise,
-                    check: "level B".to_owned(),
+                    check: format!("level B: {expected}"),
                     planted: scenario.name().to_owned(),
                     found: (0..SCENARIO_SEEDS).find(finds).map(|number| format!("{} seeds", number + 1)),
                 }

@@ -3,6 +3,7 @@
 mod links;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use symbolon_protocol::id::NodeId;
 
@@ -24,7 +25,7 @@ pub(crate) struct Network {
     /// Nodes that are cut off from all others, until when.
     cut: BTreeMap<NodeId, u64>,
     /// Nodes that are cut off together, until when.
-    parted: (BTreeSet<NodeId>, u64),
+    parted: (BTreeSet<NodeId>, Range<u64>),
     /// Nodes that the log does not reach, until when.
     withheld: BTreeMap<NodeId, u64>,
     links: Links,
@@ -36,7 +37,7 @@ impl Network {
             draw: Draw::new(seed, "network"),
             calm: false,
             cut: BTreeMap::new(),
-            parted: (BTreeSet::new(), 0),
+            parted: (BTreeSet::new(), 0..0),
             withheld: BTreeMap::new(),
             links: Links::default(),
         }
@@ -46,7 +47,7 @@ impl Network {
     pub(crate) fn heal(&mut self) {
         self.calm = true;
         self.cut.clear();
-        self.parted.1 = 0;
+        self.parted.1 = 0..0;
         self.withheld.clear();
         self.links.heal();
     }
@@ -56,9 +57,9 @@ impl Network {
         self.links.fail(&mut self.draw, nodes, leader, now_ms)
     }
 
-    /// Cuts nodes off together until a time.
-    pub(crate) fn part(&mut self, nodes: Vec<NodeId>, until_ms: u64) {
-        self.parted = (nodes.into_iter().collect(), until_ms);
+    /// Cuts nodes off together for a time.
+    pub(crate) fn part(&mut self, nodes: Vec<NodeId>, during_ms: Range<u64>) {
+        self.parted = (nodes.into_iter().collect(), during_ms);
     }
 
     /// Keeps the log from a node until a time.
@@ -69,15 +70,15 @@ impl Network {
     /// Until when the log does not reach a node, as led from somewhere.
     pub(crate) fn behind_until(&self, node: NodeId, leader: Option<NodeId>, now_ms: u64) -> u64 {
         let cut = self.cut_until(node, now_ms);
-        let parted = leader.filter(|leader| self.is_parted(node, *leader, now_ms)).map(|_| self.parted.1);
+        let parted = leader.filter(|leader| self.is_parted(node, *leader, now_ms)).map(|_| self.parted.1.end);
         let withheld = self.withheld.get(&node).copied();
         let link = leader.and_then(|leader| self.links.cut_until(leader, node, now_ms));
         cut.max(parted).max(withheld).max(link).unwrap_or(now_ms).max(now_ms)
     }
 
     fn is_parted(&self, one: NodeId, other: NodeId, now_ms: u64) -> bool {
-        let (side, until_ms) = &self.parted;
-        *until_ms > now_ms && side.contains(&one) != side.contains(&other)
+        let (side, during_ms) = &self.parted;
+        during_ms.contains(&now_ms) && side.contains(&one) != side.contains(&other)
     }
 
     /// Whether nothing gets from one node to another.

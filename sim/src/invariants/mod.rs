@@ -147,8 +147,6 @@ pub(crate) struct Oracle {
     ledger: Ledger,
     secrecy: secrecy::Secrecy,
     draw: Draw,
-    /// All nodes.
-    nodes: Vec<NodeId>,
     /// Of which epochs a node said that its shares are erased: all below.
     below: BTreeMap<(NodeId, Place), Epoch>,
     gone: revocation_final::Gone,
@@ -163,7 +161,6 @@ impl Oracle {
             ledger: Ledger::default(),
             secrecy: secrecy::Secrecy::default(),
             draw: Draw::new(seed, "oracle"),
-            nodes: genesis.members.keys().copied().collect(),
             below: BTreeMap::new(),
             reference: Reference::new(genesis),
             heads: heads_equal::Heads::default(),
@@ -360,7 +357,7 @@ impl Oracle {
     }
 
     fn keep_secret(&mut self, place: Place, count: &mut Counters) -> Result<(), Violation> {
-        if self.secrecy.check(&self.ledger, place, &self.nodes)? {
+        if self.secrecy.check(&self.ledger, place)? {
             count.situation(situation::RANKED);
         }
         Ok(())
@@ -388,7 +385,7 @@ impl Oracle {
     }
 
     fn keep_secret_from_others(&mut self, place: Place) -> Result<(), Violation> {
-        secrecy::mobile(&self.ledger, place, &self.nodes, &mut self.draw)
+        secrecy::mobile(&self.ledger, place, &mut self.draw)
     }
 
     /// An honest node told a client, truthfully as far as anybody can tell, that what an entry took away is gone.

@@ -22,9 +22,18 @@ pub(super) struct Secrecy {
     spans: BTreeMap<(Place, u32), (Span, usize)>,
 }
 
+/// Nodes among which is chosen, at most.
+const INVOLVED: usize = 16;
+
+/// Who learned something of a version, in the order in which they did: the others add nothing to any choice.
+fn involved(ledger: &Ledger, place: Place) -> Vec<NodeId> {
+    let mut seen = std::collections::BTreeSet::new();
+    ledger.facts(&place).iter().map(|fact| fact.node).filter(|node| seen.insert(*node)).take(INVOLVED).collect()
+}
+
 /// Every choice of `size` of `count` nodes, as bits.
 fn choices(count: usize, size: usize) -> Vec<u32> {
-    (0..1u32 << count.min(16)).filter(|mask| mask.count_ones() as usize == size).collect()
+    (0..1u32 << count).filter(|mask| mask.count_ones() as usize == size.min(count)).collect()
 }
 
 fn has(mask: u32, nodes: &[NodeId], node: NodeId) -> bool {
@@ -38,10 +47,10 @@ fn names(mask: u32, nodes: &[NodeId]) -> String {
 
 impl Secrecy {
     /// The same nodes all the time, for one version. True when there was something to look at.
-    pub(super) fn check(&mut self, ledger: &Ledger, place: Place, nodes: &[NodeId]) -> Result<bool, Violation> {
+    pub(super) fn check(&mut self, ledger: &Ledger, place: Place) -> Result<bool, Violation> {
         let Some(key) = ledger.key(&place) else { return Ok(false) };
         let Some(threshold) = ledger.attempts(place).map(|attempt| attempt.threshold).min() else { return Ok(false) };
-        let facts = ledger.facts(&place);
+        let (facts, nodes) = (ledger.facts(&place), &involved(ledger, place));
         for mask in choices(nodes.len(), threshold - 1) {
             let (span, used) = self.spans.entry((place, mask)).or_default();
             for fact in facts.iter().skip(*used).filter(|fact| has(mask, nodes, fact.node)) {
@@ -58,8 +67,9 @@ impl Secrecy {
 }
 
 /// Others in each epoch, for one version.
-pub(super) fn mobile(ledger: &Ledger, place: Place, nodes: &[NodeId], draw: &mut Draw) -> Result<(), Violation> {
+pub(super) fn mobile(ledger: &Ledger, place: Place, draw: &mut Draw) -> Result<(), Violation> {
     let Some(key) = ledger.key(&place) else { return Ok(()) };
+    let nodes = &involved(ledger, place);
     let mut by_epoch: BTreeMap<Epoch, Vec<&Fact>> = BTreeMap::new();
     for fact in ledger.facts(&place) {
         by_epoch.entry(fact.epoch).or_default().push(fact);

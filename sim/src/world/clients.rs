@@ -137,8 +137,8 @@ impl World {
             Reply::Refused(refusal) if open => {
                 let honest_nodes = self.slots.len() - self.options.evil.len();
                 let done = match goal {
-                    // Asked of one honest node after the other.
-                    Goal::ProveSilent => tries as usize >= honest_nodes,
+                    // Asked of one honest node after the other; of many, as many as can vote.
+                    Goal::ProveSilent => tries as usize >= honest_nodes.min(symbolon_protocol::limits::VOTERS),
                     Goal::ProveSigns | Goal::ProveMakes | Goal::Siege => false,
                     Goal::Sign | Goal::Forbidden => honest && !may_pass(&refusal),
                     // What was ordered is remembered with its outcome: to ask again changes nothing.

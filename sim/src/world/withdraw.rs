@@ -13,6 +13,9 @@ use crate::client::{Goal, Wish};
 use crate::count::{fault, situation};
 use crate::invariants::{REVOCATION_FINAL, safety};
 
+/// For so long nodes that are to be cut off are asked for signatures before, milliseconds.
+const BEFORE_SIEGE_MS: u64 = 300;
+
 impl World {
     /// Somebody is about to take a right away. Now and then some nodes are to hear of it as late as can be, while clients ask
     /// them for signatures: the log is withheld from them, by an evil leader that shows them its old head or by nobody in
@@ -30,9 +33,11 @@ impl World {
         let runs = |slot: &super::Slot| slot.evil.is_some() && slot.running.is_some() && self.options.lies();
         let evil: Vec<NodeId> = self.slots.iter().filter(|(_, slot)| runs(slot)).map(|(node, _)| *node).collect();
         let evil = self.siege.pick(&evil);
-        match (self.siege.below(3), evil) {
-            (0, _) => {
-                self.network.part(victims, until_ms);
+        match (self.siege.below(4), evil) {
+            (0 | 3, _) => {
+                // Nodes of this level have a lease only once they were asked for something.
+                self.try_at(&victims, wish);
+                self.network.part(victims, self.now_ms + BEFORE_SIEGE_MS..until_ms);
                 self.count.fault(fault::PARTED);
             }
             (1, Some(leader)) => {
@@ -53,7 +58,7 @@ impl World {
                 self.ask(wish);
             }
         }
-        Some(self.siege.between(20, 1_200))
+        Some(self.siege.between(BEFORE_SIEGE_MS, 1_200))
     }
 
     fn withhold(&mut self, victims: &[NodeId], until_ms: u64) {
@@ -139,6 +144,18 @@ impl World {
             && let Some(client) = self.clients.guest_named(name)
         {
             self.oracle.removed(client);
+        }
+        if let Some(taken) = op.map(|op| op.wish.clone()) {
+            self.try_at(&checked.missing, &taken);
+        }
+    }
+
+    /// Asks each of some nodes for a signature with what a wish takes away.
+    fn try_at<'a>(&mut self, nodes: impl IntoIterator<Item = &'a NodeId>, taken: &Wish) {
+        for node in nodes {
+            if let Some(wish) = self.clients.besieger(taken) {
+                self.ask(Wish { first: Some(*node), ..wish });
+            }
         }
     }
 
