@@ -11,7 +11,7 @@ use symbolon_protocol::genesis::Enrolment;
 use symbolon_protocol::id::Name;
 use symbolon_protocol::identity::PublicKey;
 
-/// A signature allocates many small things; RocksDB uses it too.
+/// A signature allocates many small things.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 

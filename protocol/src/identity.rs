@@ -147,7 +147,7 @@ impl Wire for Signature {
 }
 
 /// Keys that were decoded lately: each comes again and again, with every request and every record of a member.
-static DECODED: Memo<VerifyingKey, 64> = Memo::new();
+static DECODED: Memo<VerifyingKey, 1_024> = Memo::new();
 
 /// Signatures that were found good lately, by the hash of key, signature and preimage. What is ordered is looked at before it gets its
 /// place in the log and when it is applied, and the words of others come again and again.

@@ -11,8 +11,8 @@ use curve25519_dalek_5::traits::Identity as _;
 use curve25519_dalek_5::{EdwardsPoint, Scalar};
 use sha2::{Digest as _, Sha512};
 
-/// Keys that can be known, each with 55 KiB of multiples.
-const PLACES: usize = 16;
+/// Keys that can be known, each with 55 KiB of multiples. Two that share a place and come as often have none: so there are many.
+const PLACES: usize = 256;
 
 /// How much more often a key must come than the others that would have its place. Its multiples cost as much as four verifications.
 const REGULAR: u32 = 16;
@@ -202,7 +202,7 @@ mod tests {
     #[test]
     fn a_key_is_known_once_it_came_often_and_loses_its_place_to_one_that_comes_more() {
         let known = Regulars::new();
-        let keys = (1..200_u64).map(|number| EdwardsPoint::mul_base(&Scalar::from(number)).compress().to_bytes());
+        let keys = (1..2_000_u64).map(|number| EdwardsPoint::mul_base(&Scalar::from(number)).compress().to_bytes());
         let keys: Vec<_> = keys.filter(|key| usize::from(key[0]) % PLACES == 7).collect();
         let (regular, other) = (keys[0], keys[1]);
         assert!((1..REGULAR).all(|_| known.multiples_of(&regular).is_none()));

@@ -39,13 +39,20 @@ impl fmt::Display for WireError {
 impl std::error::Error for WireError {}
 
 /// Collects an encoding.
-#[derive(Default)]
 pub struct Writer {
     bytes: Vec<u8>,
 }
 
+impl Default for Writer {
+    /// With room for most values: growing from nothing costs more than encoding.
+    fn default() -> Self {
+        Self { bytes: Vec::with_capacity(256) }
+    }
+}
+
 impl Writer {
     /// Appends bytes as they are, without a length.
+    #[inline]
     pub fn raw(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
     }

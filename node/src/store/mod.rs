@@ -16,6 +16,8 @@ mod mark;
 #[cfg(feature = "rocksdb")]
 mod queues;
 #[cfg(feature = "rocksdb")]
+mod recent;
+#[cfg(feature = "rocksdb")]
 pub mod rocks;
 
 /// Key spaces.
@@ -54,6 +56,15 @@ pub enum Change {
     Remove(Column, Vec<u8>),
     /// Removes all keys from the first (included) to the second (excluded).
     RemoveRange(Column, Vec<u8>, Vec<u8>),
+}
+
+impl Change {
+    /// What it changes.
+    #[must_use]
+    pub const fn column(&self) -> Column {
+        let (Self::Put(column, ..) | Self::Remove(column, _) | Self::RemoveRange(column, ..)) = self;
+        *column
+    }
 }
 
 /// Changes that are made together or not at all.

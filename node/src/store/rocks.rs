@@ -21,6 +21,7 @@ use tokio::sync::oneshot;
 use super::manifest::{self, Watch};
 use super::mark::{self, Mark};
 use super::queues::Queues;
+use super::recent::Recent;
 use super::{Batch, COLUMNS, Change, Column, Store};
 use crate::sched::{DISK_SLICE, wish_slices};
 
@@ -31,6 +32,7 @@ type Waiter = oneshot::Sender<Result<(), StoreFault>>;
 pub struct RocksStore {
     db: Arc<DB>,
     queues: Arc<Queues>,
+    recent: Arc<Recent>,
     flusher: mpsc::Sender<Waiter>,
     thread: Arc<Mutex<Option<JoinHandle<()>>>>,
 }
@@ -63,16 +65,25 @@ fn fault(error: &rocksdb::Error) -> StoreFault {
 }
 
 /// What was read lately is kept in memory up to so many bytes, for all columns together.
-const READ_BYTES: usize = 64 << 20;
+const READ_BYTES: usize = 32 << 20;
 /// The same of what was written and is not in its place yet. In the log it is on the disk already.
-const WRITTEN_BYTES: usize = 64 << 20;
+const WRITTEN_BYTES: usize = 32 << 20;
+
+/// Of the filters that tell which files lack a key: one in a hundred is read in vain.
+const BITS_PER_KEY: f64 = 10.0;
 
 fn columns() -> impl Iterator<Item = ColumnFamilyDescriptor> {
-    let mut tables = BlockBasedOptions::default();
-    tables.set_block_cache(&Cache::new_lru_cache(READ_BYTES));
-    let mut options = Options::default();
-    options.set_block_based_table_factory(&tables);
-    COLUMNS.iter().map(move |(_, name)| ColumnFamilyDescriptor::new(*name, options.clone()))
+    let cache = Cache::new_lru_cache(READ_BYTES);
+    COLUMNS.iter().map(move |(column, name)| {
+        let (mut options, mut tables) = (Options::default(), BlockBasedOptions::default());
+        tables.set_block_cache(&cache);
+        // Rows of these are asked for one by one, and lie anywhere.
+        if matches!(column, Column::State | Column::Private) {
+            tables.set_bloom_filter(BITS_PER_KEY, false);
+        }
+        options.set_block_based_table_factory(&tables);
+        ColumnFamilyDescriptor::new(*name, options)
+    })
 }
 
 /// Whether a store has every column but that of the records, which came later and are asked for when they are missing.
@@ -121,7 +132,7 @@ fn options(is_new: bool) -> Options {
     options.set_keep_log_file_num(2);
     options.set_db_write_buffer_size(WRITTEN_BYTES);
     // A start reads all of the log.
-    options.set_max_total_wal_size(128 << 20);
+    options.set_max_total_wal_size(64 << 20);
     options
 }
 
@@ -144,7 +155,7 @@ impl RocksStore {
             .name("wal-flush".to_owned())
             .spawn(move || flush_loop(flushed, notes, &waiters))
             .map_err(|e| StoreFault(e.to_string()))?;
-        Ok(Self { db, queues, flusher, thread: Arc::new(Mutex::new(Some(thread))) })
+        Ok(Self { db, queues, recent: Arc::default(), flusher, thread: Arc::new(Mutex::new(Some(thread))) })
     }
 
     /// Opens the store of a node that does not run, to read it; nothing on the disk changes.
@@ -159,7 +170,7 @@ impl RocksStore {
         check_tail(&db, synced)?;
         // Nobody waits at the other end: what syncs is refused.
         let (flusher, _) = mpsc::channel();
-        Ok(Self { queues: queues_of(&db)?, db: Arc::new(db), flusher, thread: Arc::default() })
+        Ok(Self { queues: queues_of(&db)?, recent: Arc::default(), db: Arc::new(db), flusher, thread: Arc::default() })
     }
 
     /// What to wait for at the end of the process.
@@ -269,7 +280,7 @@ fn scan_with(
 
 impl Store for RocksStore {
     fn get(&self, column: Column, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
-        self.db.get_cf(self.column(column)?, key).map_err(|e| fault(&e))
+        self.recent.get(column, key, || self.db.get_cf(self.column(column)?, key).map_err(|e| fault(&e)))
     }
 
     fn scan(&self, column: Column, prefix: &[u8], after: &[u8], limit: usize) -> Result<Vec<Pair>, StoreFault> {
@@ -300,7 +311,7 @@ impl Store for RocksStore {
                 Change::RemoveRange(column, from, to) => write.delete_range_cf(self.column(*column)?, from, to),
             }
         }
-        self.queues.change(&batch.0, || self.db.write(write)).map_err(|e| fault(&e))
+        self.queues.change(&batch.0, || self.recent.change(&batch.0, || self.db.write(write))).map_err(|e| fault(&e))
     }
 
     fn sync(&self) -> impl Future<Output = Result<(), StoreFault>> + Send + 'static {

@@ -206,11 +206,12 @@ pub(crate) fn point(bytes: &[u8; 32]) -> Option<EdwardsPoint> {
 ///
 /// `P(at) = sum over i of y_i · prod over k != i of (at - x_k) / (x_i - x_k)`; the x are distinct. In variable time: for what is public.
 pub(crate) fn interpolate(base: &[(Scalar, EdwardsPoint)], at: &Scalar) -> EdwardsPoint {
-    let weight = |i: usize, x_i: &Scalar| -> Scalar {
-        let others = base.iter().enumerate().filter(|(k, _)| *k != i).map(|(_, (x_k, _))| x_k);
-        others.map(|x_k| (at - x_k) * (x_i - x_k).invert()).product()
+    let product = |i: usize, x: &Scalar| -> Scalar {
+        base.iter().enumerate().filter(|(k, _)| *k != i).map(|(_, (x_k, _))| x - x_k).product()
     };
-    let weights = base.iter().enumerate().map(|(i, (x_i, _))| weight(i, x_i));
+    let mut divisors: Vec<Scalar> = base.iter().enumerate().map(|(i, (x_i, _))| product(i, x_i)).collect();
+    Scalar::batch_invert(&mut divisors);
+    let weights = divisors.iter().enumerate().map(|(i, inverse)| product(i, at) * inverse);
     EdwardsPoint::vartime_multiscalar_mul(weights, base.iter().map(|(_, y_i)| y_i))
 }
 

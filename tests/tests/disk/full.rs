@@ -2,11 +2,10 @@
 
 use std::fs;
 
-use nix::sys::signal::Signal;
 use symbolon_tests::hurt::{Disk, Memory};
 use symbolon_tests::{Cluster, PATIENCE, assert_signs, eventually, public_key, skip, wait_until};
 
-use super::{assert_others_sign, cluster, doctor};
+use super::{assert_others_sign, doctor};
 
 /// Size of a disk, MiB.
 const DISK: u64 = 1024;

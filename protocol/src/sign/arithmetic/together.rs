@@ -32,9 +32,10 @@ pub(in crate::sign) fn all_good(key: &EdwardsPoint, candidates: &[Candidate]) ->
     for (number, candidate) in (0_u64..).zip(candidates) {
         let hash = all.clone().chain_update(number.to_be_bytes()).finalize();
         let factor = hash.first_chunk().map_or(Scalar::ONE, |half: &[u8; 16]| Scalar::from(u128::from_le_bytes(*half)));
-        of_base += factor * candidate.sum;
-        of_key -= factor * candidate.challenge;
-        factors.push(-factor);
+        of_base -= factor * candidate.sum;
+        of_key += factor * candidate.challenge;
+        // Not negated: it has half the length of a scalar, and costs half.
+        factors.push(factor);
     }
     factors.extend([of_base, of_key]);
     let points = candidates.iter().map(|candidate| candidate.commitment).chain([ED25519_BASEPOINT_POINT, *key]);
