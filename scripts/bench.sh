@@ -65,8 +65,10 @@ printf '%-52s%11s%10s%10s\n' '' 'per second' 'p50 ms' 'p99 ms'
   measure metadata --key two --seconds "$seconds"
   calls 'looks at a key, 16 clients' reads
   calls 'changes of a key, 16 clients' writes
-  measure audit
+  symbolon audit init >/dev/null
+  measure audit --key two --seconds "$seconds"
   row "proofs from a history of $(figure entries) entries" '' "$(figure p50_ms)" "$(figure p99_ms)"
+  row 'usage logs, 2 of 3, 64 clients' '' '' '' "$(figure usage_log_percent) % of the processor time of the nodes"
 )
 for round_trip_ms in 30 100; do
   (

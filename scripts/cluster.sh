@@ -43,7 +43,8 @@ free_base_port() {
   fail "no free ports found after $attempt attempts"
 }
 
-alive() { [[ -r /proc/$1/stat ]] && ! grep -q ') Z ' "/proc/$1/stat" 2>/dev/null; }
+# As long as any of its threads is: the first may have ended while others still hold its files.
+alive() { grep -qsv ') Z ' /proc/"$1"/task/*/stat; }
 gone() { ! alive "$1"; }
 
 # start_cluster NODES [MS] : makes everything in a new directory, starts the nodes, waits until all answer. With MS a round trip

@@ -23,7 +23,7 @@ use crate::call::{Prepared, Proposed, to_call};
 use crate::error::Error;
 use crate::factor::SecondFactor;
 use crate::link::{Link, default_endpoints};
-use crate::trust::{Trust, VerifiedKey};
+use crate::trust::{Certified, Trust, VerifiedKey};
 use crate::{keyfile, lock, now_ms};
 
 /// Called for each node that answered with something that does not verify, when the client goes on elsewhere.
@@ -324,10 +324,14 @@ impl Client {
         }
         views.insert(name.clone(), (Instant::now(), Arc::clone(key)));
     }
-    /// Puts a key in the place of the one that is remembered, for as long as that was to be.
-    pub(crate) fn renew(&self, name: &Name, key: VerifiedKey) {
-        if let Some((_, known)) = lock(&self.shared.views).get_mut(name) {
-            *known = Arc::new(key);
+    /// Puts a newer certificate in the place of the one that is remembered for its version.
+    pub(crate) fn renew(&self, certified: Certified) {
+        let core = &certified.core;
+        let mut views = lock(&self.shared.views);
+        let Some((_, known)) = views.get_mut(&core.name) else { return };
+        let is_older = |own: &Certified| own.core.key == core.key && own.core.epoch < core.epoch;
+        if known.certified(core.version).is_some_and(is_older) {
+            *known = Arc::new(known.with(certified));
         }
     }
     pub(crate) fn forget(&self, name: &Name) {

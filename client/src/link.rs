@@ -59,6 +59,11 @@ impl Link {
         Self::to(address, |_| true)
     }
 
+    /// A link on which one identity answers, or nobody.
+    pub(crate) fn to_only(address: String, only: PublicKey) -> Result<Self, Error> {
+        Self::to(address, move |key| *key == only)
+    }
+
     fn to(address: String, may_answer: impl Fn(&PublicKey) -> bool + Send + Sync + 'static) -> Result<Self, Error> {
         if !valid_address(&address) {
             let message = format!("`{address}` is no endpoint: host:port is expected");

@@ -112,7 +112,7 @@ impl Client {
             // Other shares sign now, and their certificate came along: the next call is to know it.
             Some(known) if known.core.version == outcome.version => {
                 if known.core.epoch < certified.core.epoch {
-                    self.renew(&key.view.name, key.with(certified));
+                    self.renew(certified);
                 }
             }
             _ => self.forget(&key.view.name),
@@ -132,6 +132,12 @@ impl Client {
         let (Some(version), Some(epoch)) = named else { return Err(bad("names no version and epoch that signed")) };
         // The certificate may be of another epoch, right before or after the shares changed: it certifies the same public key.
         let certified = self.certified_signer(key, version, &reply.certificate)?;
+        // What an earlier version signed of these messages is still there, and may have been revoked with it.
+        if let Some(newest) = self.trust().newest_version(&key.view.id).filter(|newest| *newest > version) {
+            // No lie, if the answer was on its way meanwhile.
+            let message = format!("version {version} signed, and version {newest} has taken its place");
+            return Err(Refusal::new(ErrorCode::EpochChanged, message));
+        }
         if reply.signatures.len() != messages.len() {
             let (given, asked) = (reply.signatures.len(), messages.len());
             return Err(bad(format!("gives {given} signatures for {asked} messages")));
@@ -200,7 +206,7 @@ mod tests {
 
     use super::*;
     use crate::client::Config;
-    use crate::trust::tests::{genesis, verified};
+    use crate::trust::tests::{genesis, next, verified};
     use crate::verify::tests::signed;
 
     async fn client() -> Client {
@@ -246,6 +252,11 @@ mod tests {
         ] {
             assert_eq!(check(bad).unwrap_err().code, ErrorCode::BadCertificate);
         }
+
+        // A signature from before the next version took over is no answer to a request of today.
+        let next = next(&key);
+        client.trust().check_certificate(&next, &key.view.id, &key.view.name, next.core.version).unwrap();
+        assert!(check(reply(&signature)).unwrap_err().message.contains("has taken its place"));
     }
 
     #[test]

@@ -26,7 +26,7 @@ use crate::lock;
 
 /// Certificates that are remembered as proven; then the memory starts anew.
 const PROVEN: usize = 4096;
-/// Versions whose public key is remembered; then the memory starts anew.
+/// Keys whose public keys are remembered; then the memory starts anew.
 const PUBLIC_KEYS: usize = 65_536;
 /// Where the links are kept, in the form of a join ticket.
 const LINKS_FILE: &str = "links";
@@ -155,8 +155,8 @@ pub struct Trust {
     memory: Option<PathBuf>,
     /// Digests of certificate cores that were proved.
     proven: Mutex<HashSet<Digest>>,
-    /// Public keys that were proved.
-    public_keys: Mutex<HashMap<(KeyId, KeyVersion), [u8; 32]>>,
+    /// Public keys that were proved, by their versions.
+    public_keys: Mutex<HashMap<KeyId, BTreeMap<KeyVersion, [u8; 32]>>>,
 }
 
 impl Trust {
@@ -368,11 +368,16 @@ impl Trust {
     /// Whether a proven certificate names the public key that was proved for its version before, if one was.
     fn is_the_same(&self, core: &CertificateCore) -> bool {
         let mut public_keys = lock(&self.public_keys);
-        let version = (core.key, core.version);
-        if public_keys.len() >= PUBLIC_KEYS && !public_keys.contains_key(&version) {
+        if public_keys.len() >= PUBLIC_KEYS && !public_keys.contains_key(&core.key) {
             public_keys.clear();
         }
-        *public_keys.entry(version).or_insert(core.public_key) == core.public_key
+        let versions = public_keys.entry(core.key).or_default();
+        *versions.entry(core.version).or_insert(core.public_key) == core.public_key
+    }
+
+    /// The newest version of a key that was proved. It is active since, so none before it signs any more.
+    pub(crate) fn newest_version(&self, key: &KeyId) -> Option<KeyVersion> {
+        lock(&self.public_keys).get(key)?.last_key_value().map(|(version, _)| *version)
     }
 
     fn remember(&self, digest: Digest) {

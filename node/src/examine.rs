@@ -4,6 +4,7 @@ use symbolon_protocol::audit::question::Finding;
 use symbolon_protocol::table::StoreFault;
 
 use crate::core::audit::examine::{Examiner, examine_whole};
+use crate::core::checkpoint::Checkpoints;
 use crate::core::shares::check_shares;
 use crate::core::types::Vault;
 use crate::core::usage::check_chain;
@@ -18,6 +19,9 @@ const PAGE: usize = 256;
 /// What is damaged, and what to do.
 pub(crate) fn examine<S: Store, V: Vault>(examiner: &Examiner<'_, S, V>) -> Result<String, String> {
     let Examiner { store, vault, .. } = *examiner;
+    if Checkpoints::new(store.clone()).is_installing().map_err(|e| e.to_string())? {
+        return Err("the node stopped while it took a checkpoint: start it once, and it finishes that".to_owned());
+    }
     let records = read_all(store).map_err(|e| e.to_string())?;
     let (opened, shut) = check_shares(store, vault).map_err(|e| e.to_string())?;
     if !shut.is_empty() {

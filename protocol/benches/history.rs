@@ -1,18 +1,13 @@
-//! What proofs from a history of a million entries cost: `cargo bench -p symbolon-protocol --bench history`. The least of
-//! many rounds, microseconds, on one core, with the tables in memory.
+//! What proofs from a history of a million entries cost: `cargo bench --workspace --bench history`. The tables are in memory.
 #![expect(clippy::unwrap_used, reason = "a benchmark")]
 
 use std::collections::BTreeMap;
-use std::hint::black_box;
-use std::io::Write as _;
-use std::time::Instant;
 
+use criterion::Criterion;
 use symbolon_protocol::history::{self, Leaf};
 use symbolon_protocol::id::Digest;
 use symbolon_protocol::table::{Overlay, write_to};
 
-/// Rounds of each measurement.
-const ROUNDS: usize = 400;
 const BATCHES: u64 = 100;
 /// Entries whose writes go into the tables together.
 const BATCH: u64 = 10_000;
@@ -21,15 +16,6 @@ const ENTRIES: u64 = BATCHES * BATCH;
 const EARLIER: u64 = 333_333;
 
 type Tables = BTreeMap<Vec<u8>, Vec<u8>>;
-
-fn least<R>(mut work: impl FnMut() -> R) -> f64 {
-    let round = |_| {
-        let started = Instant::now();
-        black_box(work());
-        started.elapsed().as_secs_f64() * 1e6
-    };
-    (0..ROUNDS).map(round).fold(f64::INFINITY, f64::min)
-}
 
 fn leaf(index: u64) -> Leaf {
     let digest = Digest::from_bytes([7; 32]);
@@ -49,23 +35,22 @@ fn grow() -> Tables {
     tables
 }
 
-fn main() -> std::io::Result<()> {
-    let mut out = std::io::stdout().lock();
-    let started = Instant::now();
+fn main() {
     let tables = grow();
-    let appending = started.elapsed().as_secs_f64() * 1e6 / ENTRIES as f64;
     let root = |size| history::root_of(&tables, size).unwrap().unwrap();
     let (old, new) = (root(EARLIER), root(ENTRIES));
     let path = history::path(&tables, EARLIER, ENTRIES).unwrap().unwrap();
     let proof = history::consistency(&tables, EARLIER, ENTRIES).unwrap().unwrap();
-    let finding = least(|| history::path(&tables, EARLIER, ENTRIES).unwrap());
-    let including = least(|| assert!(history::includes(&leaf(EARLIER).hash(), EARLIER, ENTRIES, &path, &new)));
-    let proving = least(|| history::consistency(&tables, EARLIER, ENTRIES).unwrap());
-    let continuing = least(|| assert!(history::is_continued((EARLIER, &old), (ENTRIES, &new), &proof)));
-    writeln!(out, "{ENTRIES} entries, microseconds")?;
-    writeln!(out, "  {:<58}{appending:>8.1}", "append one, on average")?;
-    writeln!(out, "  {:<58}{finding:>8.1}", "find the path of one")?;
-    writeln!(out, "  {:<58}{including:>8.1}", "verify it")?;
-    writeln!(out, "  {:<58}{proving:>8.1}", "prove that an earlier tree is continued")?;
-    writeln!(out, "  {:<58}{continuing:>8.1}", "verify it")
+    Criterion::default()
+        .configure_from_args()
+        .bench_function("append", |b| b.iter(|| history::append(&mut Overlay::new(&tables), &leaf(ENTRIES)).unwrap()))
+        .bench_function("prove inclusion", |b| b.iter(|| history::path(&tables, EARLIER, ENTRIES).unwrap()))
+        .bench_function("verify inclusion", |b| {
+            b.iter(|| assert!(history::includes(&leaf(EARLIER).hash(), EARLIER, ENTRIES, &path, &new)));
+        })
+        .bench_function("prove consistency", |b| b.iter(|| history::consistency(&tables, EARLIER, ENTRIES).unwrap()))
+        .bench_function("verify consistency", |b| {
+            b.iter(|| assert!(history::is_continued((EARLIER, &old), (ENTRIES, &new), &proof)));
+        })
+        .final_summary();
 }

@@ -1,19 +1,15 @@
-//! What policies cost a signature, with 100 of them and 1,000 clients: `cargo bench -p symbolon-protocol --bench policy`. The
-//! least of many rounds, microseconds, on one core, beside the arithmetic that one holder of two does for a signature.
+//! What policies cost a signature, with 100 of them and 1,000 clients: `cargo bench --workspace --bench policy`.
 #![expect(clippy::unwrap_used, reason = "a benchmark")]
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::hint::black_box;
-use std::io::Write as _;
-use std::sync::Arc;
-use std::time::Instant;
+mod dealt;
 
-use curve25519_dalek::{EdwardsPoint, Scalar};
-use rand_core::OsRng;
+use std::collections::{BTreeMap, BTreeSet};
+
+use criterion::Criterion;
 use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::contribute::{Clocks, Standing};
 use symbolon_protocol::genesis::Genesis;
-use symbolon_protocol::id::{ClusterId, Digest, Epoch, KeyId, KeyVersion, Name, NodeId, RequestId, Threshold};
+use symbolon_protocol::id::{ClusterId, KeyId, Name, RequestId};
 use symbolon_protocol::identity::{Identity, tagged_hash};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::policy::Policies;
@@ -22,64 +18,18 @@ use symbolon_protocol::request::{
     VersionSelector,
 };
 use symbolon_protocol::schema::replicated as schema;
-use symbolon_protocol::sign::arithmetic::{Backend, Commitment, Nonces, SignatureShare};
-use symbolon_protocol::sign::{HolderShare, KeyGroup};
 use symbolon_protocol::state::policies::PolicyRecord;
 use symbolon_protocol::state::records::{self, ClientRecord, KeyRecord, StoredCertificate, VersionRecord};
 use symbolon_protocol::wire::encode;
-use zeroize::Zeroizing;
 
-/// Rounds of each measurement.
-const ROUNDS: usize = 400;
 const CLIENTS: usize = 1_000;
 const POLICIES: usize = 100;
 const NOW: u64 = 1_800_000_000_000;
-/// How often a holder decides for one signature: in each round, and before the share leaves.
-const DECISIONS: f64 = 3.0;
 
 type Tables = BTreeMap<Vec<u8>, Vec<u8>>;
 
 fn name(text: &str) -> Name {
     Name::new(text).unwrap()
-}
-
-fn least<R>(mut work: impl FnMut() -> R) -> f64 {
-    let round = |_| {
-        let started = Instant::now();
-        black_box(work());
-        started.elapsed().as_secs_f64() * 1e6
-    };
-    (0..ROUNDS).map(round).fold(f64::INFINITY, f64::min)
-}
-
-/// A key whose polynomial lies open: nothing but a benchmark may use one.
-fn deal() -> (CertificateCore, Vec<HolderShare>) {
-    let polynomial = [Scalar::random(&mut OsRng), Scalar::random(&mut OsRng)];
-    let at = |x: u16| polynomial[0] + polynomial[1] * Scalar::from(x);
-    let public = |secret: Scalar| EdwardsPoint::mul_base(&secret).compress().to_bytes();
-    let nodes: Vec<NodeId> = (1..=3).map(|number| NodeId::new(number).unwrap()).collect();
-    let core = CertificateCore {
-        cluster: genesis().cluster_id(),
-        key: KeyId::from_bytes([1; 32]),
-        name: name("release-app"),
-        version: KeyVersion::FIRST,
-        suite: Suite::Ed25519,
-        public_key: public(at(0)),
-        roster: nodes.clone(),
-        holders: nodes.clone(),
-        threshold: Threshold::new(2, nodes.len()).unwrap(),
-        membership: 0,
-        epoch: Epoch::FIRST,
-        verifying_shares: (1..=3).map(|number| public(at(number))).collect(),
-        transcript: Digest::from_bytes([2; 32]),
-        previous: None,
-    };
-    let group = Arc::new(KeyGroup::with_backend(&core, Backend::Fast).unwrap());
-    let share = |node: &NodeId| {
-        HolderShare::of_group(*node, Zeroizing::new(at(node.get()).to_bytes()), Arc::clone(&group)).unwrap()
-    };
-    let shares = nodes.iter().take(2).map(share).collect();
-    (core, shares)
 }
 
 fn genesis() -> Genesis {
@@ -163,6 +113,7 @@ fn version(core: &CertificateCore) -> VersionRecord {
         committed_ms: 0,
         refresh_ms: None,
         healed: BTreeMap::new(),
+        found: BTreeMap::new(),
         destruction: None,
         rotate_ms: None,
         ends_ms: None,
@@ -190,66 +141,23 @@ fn request(cluster: ClusterId, key: KeyId) -> VerifiedRequest {
     SignedRequest::sign(&body, &client).verify(&cluster).unwrap()
 }
 
-/// What one of two holders does for a signature: its nonces, its share, and checking client and the other holder.
-fn arithmetic(shares: &[HolderShare]) -> f64 {
-    let backend = Backend::Fast;
-    let [own, other] = shares else { return f64::NAN };
-    let group = own.group();
-    let identity = client(1);
-    let signature = identity.sign(symbolon_protocol::identity::Domain::Request, &genesis().cluster_id(), b"x");
-    let sent = backend.commit(other, &mut OsRng).unwrap();
-    let encoded = *sent.commitment().encoded();
-    least(|| {
-        let public = identity.public();
-        assert!(public.verifies(
-            symbolon_protocol::identity::Domain::Request,
-            &genesis().cluster_id(),
-            b"x",
-            &signature
-        ));
-        let nonces: Nonces = backend.commit(own, &mut OsRng).unwrap();
-        let theirs = Commitment::decode(&encoded).unwrap();
-        let [first, second] = group_nodes();
-        let list = BTreeMap::from([(first, nonces.commitment().clone()), (second, theirs)]);
-        let package = group.backend().package(group, &list, b"message").unwrap();
-        SignatureShare::decode(&package.sign(own, nonces).unwrap()).unwrap()
-    })
-}
-
-fn group_nodes() -> [NodeId; 2] {
-    [1, 2].map(|number| NodeId::new(number).unwrap())
-}
-
-fn main() -> std::io::Result<()> {
-    let mut out = std::io::stdout().lock();
-    let (core, shares) = deal();
+fn main() {
+    let mut criterion = Criterion::default().configure_from_args();
+    let core = CertificateCore { cluster: genesis().cluster_id(), ..dealt::deal(2, 3).0 };
     let request = request(core.cluster, core.key);
     let clocks = Clocks { now_ms: NOW, state_ms: NOW };
-    let holder = arithmetic(&shares);
-    writeln!(
-        out,
-        "{CLIENTS} clients, microseconds\n  {:<58}{holder:>8.1}",
-        "arithmetic of one of two holders for a signature"
-    )?;
-    let mut without = 0.0;
     for (what, rules) in
         [("roles only", Vec::new()), ("100 policies", rules(false)), ("100, one by the clock", rules(true))]
     {
         let tables = tables(&core, &rules);
         let records = symbolon_protocol::state::policies::all(&tables).unwrap();
-        let reading = least(|| Policies::read(&records).unwrap());
-        let looking = least(|| Standing::of(&tables, &request).unwrap().unwrap());
-        let standing = Standing::of(&tables, &request).unwrap().unwrap();
-        let deciding = least(|| standing.allows(clocks, &request).map(Arc::clone).unwrap());
-        if rules.is_empty() {
-            without = deciding;
-        }
-        let more = (deciding - without).max(0.0) * DECISIONS / holder * 100.0;
-        writeln!(out, "{what}")?;
-        writeln!(out, "  {:<58}{reading:>8.1}", "read them (once after each change of them)")?;
-        writeln!(out, "  {:<58}{looking:>8.1}", "look a client and a key up (once after each change of these)")?;
-        writeln!(out, "  {:<58}{deciding:>8.2}", "decide for one request")?;
-        writeln!(out, "  {:<58}{more:>7.1}%", "more for a signature")?;
+        let look_up = || Standing::of(&tables, &request).unwrap().unwrap();
+        let standing = look_up();
+        let mut steps = criterion.benchmark_group(what);
+        steps.bench_function("read them, after a change", |b| b.iter(|| Policies::read(&records).unwrap()));
+        steps.bench_function("look up a client and a key, after a change", |b| b.iter(look_up));
+        steps.bench_function("decide for one request", |b| b.iter(|| standing.allows(clocks, &request).unwrap()));
+        steps.finish();
     }
-    Ok(())
+    criterion.final_summary();
 }

@@ -35,8 +35,8 @@ pub struct Permit {
 pub struct UseLimits {
     /// Signatures a minute for one client.
     pub rate: Option<u32>,
-    /// Whether signatures have serials, because a version makes only so many.
-    pub has_serials: bool,
+    /// Signatures that a version makes; then each has a serial.
+    pub uses: Option<u64>,
 }
 
 impl Permit {
@@ -208,7 +208,7 @@ impl Standing {
                 staleness_ms: key.policy.max_staleness_ms.into(),
                 case,
                 consents,
-                limits: UseLimits { rate: key.policy.rate, has_serials: key.policy.uses.is_some() },
+                limits: UseLimits { rate: key.policy.rate, uses: key.policy.uses },
                 two_rounds: key.policy.takes_two_rounds(),
                 content: Arc::new(key.policy.content),
             })),

@@ -4,6 +4,7 @@ use std::fmt;
 use std::num::NonZeroU16;
 use std::str::FromStr;
 
+use crate::identity::PublicKey;
 use crate::limits;
 use crate::wire::{Reader, Wire, WireError, Writer};
 
@@ -107,6 +108,9 @@ impl SigningSession {
 pub struct NodeId(NonZeroU16);
 
 impl NodeId {
+    /// The first of all.
+    pub const MIN: Self = Self(NonZeroU16::MIN);
+
     /// From a number between 1 and 65,535.
     #[must_use]
     pub const fn new(number: u16) -> Option<Self> {
@@ -258,6 +262,11 @@ impl Name {
         } else {
             Err(WireError::Invalid("a name (1 to 64 of a-z A-Z 0-9 . _ - /, starting with a letter or digit)"))
         }
+    }
+    /// What a client is called in everything that may outlast it: its identity, in 64 hexadecimal digits.
+    #[must_use]
+    pub fn pseudonym(identity: &PublicKey) -> Self {
+        Self(identity.to_string())
     }
     /// The text.
     #[must_use]

@@ -134,6 +134,8 @@ pub const METERED: usize = 65_536;
 pub const SCHEDULED_VERSIONS: usize = 1_024;
 /// Rotations by schedule are begun only while fewer generations run.
 pub const ROTATIONS_AT_ONCE: usize = 8;
+/// A node that has not proved the erasure of so many epochs of a version gets no further shares that nobody asked for.
+pub const OWED_EPOCHS: usize = 64;
 /// Ends of share operations that are remembered per key version.
 pub const ATTEMPTS_KEPT: usize = 32;
 /// Default of the time after which a holder that hears of no majority stops signing, milliseconds.
@@ -154,8 +156,10 @@ pub const ENTRY_BYTES: usize = 32 * 1024;
 pub const ENTRY_AHEAD_MS: u64 = 10_000;
 /// The leader orders a tick when the last entry is this old, milliseconds.
 pub const TICK_MS: u64 = 60_000;
-/// A Raft term may be this far above ours.
+/// A term of Raft in a history that a node takes over may be this far above its own.
 pub const TERM_AHEAD: u64 = 1000;
+/// Votes that a node gives one candidate while nothing comes of them; from then on one in [`HEARSAY_MS`].
+pub const VOTES_IN_VAIN: u32 = 5;
 /// A peer that says it knows a newer vote of Raft is believed at most once in this time, milliseconds.
 pub const HEARSAY_MS: u64 = 10_000;
 /// A leader of which nothing came for so long is left, milliseconds: a tick is long due, and shares are still given.
@@ -204,6 +208,8 @@ pub const CHECKPOINT_ENTRIES: u64 = 4096;
 pub const NOTE_BYTES: usize = 64 * 1024;
 /// A node's usage log is anchored at most once in this time, milliseconds.
 pub const ANCHOR_MS: u64 = 10_000;
+/// Statements of the log key for which one member gets shares of a holder in a minute: so many of events, and so many others.
+pub const STATEMENTS: u32 = 600;
 /// The time in a signed revocation list differs at most so much from the clocks of those who sign it, seconds.
 pub const REVOCATIONS_S: u64 = 60;
 /// One item on a peer stream, bytes: a chunk of a snapshot or a batch of Raft entries with its framing.

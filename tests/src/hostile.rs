@@ -255,7 +255,7 @@ impl Hostile {
         Self { runtime, cluster: genesis.cluster_id(), boot, peers: BTreeMap::new() }
     }
 
-    fn hello(&self) -> PeerHello {
+    pub(crate) fn hello(&self) -> PeerHello {
         PeerHello {
             oldest: PROTOCOL_VERSION_OLDEST,
             newest: PROTOCOL_VERSION_NEWEST,

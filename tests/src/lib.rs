@@ -28,6 +28,7 @@ mod cli;
 mod cluster;
 pub mod hostile;
 pub mod hurt;
+pub mod impostor;
 pub mod load;
 pub mod metrics;
 pub mod network;

@@ -101,6 +101,20 @@ fn a_plan_of_rotations_waits_for_approvals() {
 }
 
 #[test]
+fn nobody_weakens_or_destroys_a_master_key_alone() {
+    let cluster = Cluster::start(3);
+    let cli = cluster.cli();
+    cli.ok(&["key", "create", "root-ca", "--class", "master", "--threshold", "3"]);
+    let waits = |arguments: &[&str]| {
+        assert_eq!(cli.call(&[arguments, &["-o", "json"]].concat()).error_code(), "approval_needed")
+    };
+    waits(&["key", "rotate", "root-ca", "--threshold", "2"]);
+    waits(&["key", "reshare", "root-ca", "--threshold", "2"]);
+    cli.ok(&["key", "revoke", "root-ca", "--reason", "this must not wait"]);
+    waits(&["key", "destroy", "root-ca", "--confirm", "root-ca"]);
+}
+
+#[test]
 fn a_master_key_signs_the_file_that_a_custodian_approved() {
     let cluster = Cluster::start(3);
     let cli = cluster.cli();

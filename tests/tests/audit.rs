@@ -125,6 +125,14 @@ fn what_was_done_is_proved_without_the_cluster() {
         let command: &[&str] = if path == &list { &["revocations", "--verify"] } else { &["audit", "verify"] };
         cli.refused(6, "verification_failed", &[command, &[text(&changed), "--log-key", &key]].concat());
     }
+    // An export that lacks an entry, or its end, or says something else than the records.
+    let lines: Vec<String> = fs::read_to_string(&export).unwrap().lines().map(str::to_owned).collect();
+    let without = |at: usize| [&lines[..at], &lines[at + 1..]].concat().join("\n");
+    let retold = lines.join("\n").replacen("\"create key\"", "\"tick\"", 1);
+    for changed in [without(3), without(lines.len() - 1), retold] {
+        let changed = write(&cluster, "changed", changed.as_bytes());
+        cli.refused(6, "verification_failed", &["audit", "verify", text(&changed), "--log-key", &key]);
+    }
     let other = key.replace("symbolon/", "symbolon/x");
     cli.refused(2, "invalid_argument", &["audit", "verify", text(&first), "--log-key", &other]);
 }
@@ -365,4 +373,27 @@ fn back_to_yesterday(mut cluster: Cluster, cli: &Cli) {
     let old = found(&answer, "node3");
     assert!(old.iter().any(|(kind, record)| kind == "rollback" && record.starts_with("entries from")), "{answer}");
     assert!(old.iter().any(|(kind, _)| kind == "rollback"), "{answer}");
+}
+
+#[test]
+fn the_log_key_is_not_for_key_administrators_and_their_names_go_with_them() {
+    let cluster = Cluster::start(3);
+    let cli = cluster.cli();
+    cli.ok(&["audit", "init"]);
+    let (erika, identity) = cluster.new_client("erika", "key-admin", "*");
+    let code =
+        |cli: &symbolon_tests::Cli, arguments: &[&str]| cli.call(&[arguments, &["-o", "json"]].concat()).error_code();
+    assert_eq!(code(&erika, &["key", "policy", "audit-log", "--max-staleness", "5m"]), "permission_denied");
+    assert_eq!(
+        code(cli, &["key", "policy", "audit-log", "--payload", "sshsig", "--namespace", "git"]),
+        "invalid_argument"
+    );
+    assert_eq!(code(cli, &["key", "rotate", "audit-log", "--expires", "1h"]), "invalid_argument");
+
+    erika.ok(&["key", "create", "release"]);
+    assert_eq!(cli.json(&["key", "show", "release"])["created_by"], "erika");
+    cli.ok(&["client", "remove", "erika"]);
+    assert_eq!(cli.json(&["key", "show", "release"])["created_by"], identity.public().to_string());
+    let examined = cluster.cli_at(1).json(&["audit", "verify", "--cluster"]);
+    assert_eq!(examined["nodes"].as_array().unwrap().len(), 3, "also those that are no endpoint: {examined}");
 }

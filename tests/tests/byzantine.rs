@@ -1,12 +1,14 @@
 //! Members that break the rules: a node that lies to clients, a coordinator and a leader that nobody chose, a store that went
-//! back in time, an attempt that was called off, a holder that accuses the others. None of them gets a share, a key or a client's
-//! trust.
+//! back in time, an attempt that was called off, a holder that accuses the others, one that cheats.
+//! None of them gets a share, a key or a client's trust.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing, reason = "tests")]
 
 #[path = "byzantine/aborted.rs"]
 mod aborted;
 #[path = "byzantine/accuser.rs"]
 mod accuser;
+#[path = "byzantine/cheat.rs"]
+mod cheat;
 #[path = "byzantine/liar.rs"]
 mod liar;
 #[path = "byzantine/member.rs"]

@@ -59,7 +59,8 @@ fn names(nodes: &BTreeSet<usize>) -> Value {
 /// Two holders are enough for the key, and two sleep: together they could sign for whoever asks them.
 #[test]
 fn whoever_slept_through_a_revocation_does_not_sign() {
-    const ROUNDS: usize = 5;
+    /// In the last one a single node sleeps, and the answer holds against a liar too.
+    const ROUNDS: usize = 6;
     const CLIENTS: usize = 20;
     const REQUESTS: usize = 50;
     /// How long holders may go on without hearing of a majority, by round.
@@ -80,7 +81,7 @@ fn whoever_slept_through_a_revocation_does_not_sign() {
             STALENESS[round % STALENESS.len()],
         ]);
         let key: KeyId = made["key_id"].as_str().unwrap().parse().unwrap();
-        let asleep = some(&mut random, 2 - round % 2);
+        let asleep = some(&mut random, if round + 1 < ROUNDS { 2 } else { 1 });
         let awake: Vec<String> =
             (1..=NODES).filter(|node| !asleep.contains(node)).map(|node| cluster.endpoint(node)).collect();
         let addresses: Vec<String> = asleep.iter().map(|node| cluster.endpoint(*node)).collect();

@@ -23,7 +23,7 @@ use tokio::runtime::Builder;
 const NODES: usize = 3;
 
 fn fixture(extension: &str) -> PathBuf {
-    workspace().join("tests/fixtures/store-v2").with_extension(extension)
+    workspace().join("tests/fixtures/store-v3").with_extension(extension)
 }
 
 /// The cluster of the fixture, unpacked and started.

@@ -45,7 +45,7 @@ fn whoever_finds_no_room_is_told_so_and_comes_again() {
     let metrics = serve_metrics(&cluster, 1, 10);
     for node in 1..=3 {
         let text = fs::read_to_string(cluster.config(node)).unwrap();
-        fs::write(cluster.config(node), format!("max_requests = 8\n{text}")).unwrap();
+        fs::write(cluster.config(node), text.replace("max_requests = 1024", "max_requests = 8")).unwrap();
         cluster.start_node(node);
     }
     cluster.wait_ready();
@@ -61,4 +61,38 @@ fn whoever_finds_no_room_is_told_so_and_comes_again() {
     assert!(turned_away.is_some_and(|count| count != "0"), "nobody was turned away\n{counted}");
     // Nothing of it is left.
     assert_signs(cli, "release", &public, b"after the rush");
+}
+
+#[test]
+fn signing_goes_on_while_many_keys_are_refreshed() {
+    let cluster = Cluster::start(3);
+    let report =
+        cluster.cli().json(&["bench", "refresh", "--keys", "100", "--parallel", "32", "--seconds", "1", "--keep"]);
+    assert!(report["refreshes"] == 100, "{report}");
+    let listed = |more: &[&str]| -> Vec<String> {
+        let table = cluster.cli().ok(&[&["key", "list"], more].concat()).text();
+        table.lines().skip(1).map(|row| row.split_whitespace().next().unwrap().to_owned()).collect()
+    };
+    let all = listed(&[]);
+    assert_eq!(listed(&["--after", &all[9], "--limit", "5"]), all[10..15]);
+    assert!(
+        report["with"]["errors"] == serde_json::json!({})
+            && report["with"]["signatures_per_second"].as_f64() > Some(0.0),
+        "{report}"
+    );
+}
+
+#[test]
+fn benchmarks_tell_what_rules_and_the_audit_log_cost_and_leave_nothing() {
+    let cluster = Cluster::start(3);
+    let cli = cluster.cli();
+    cli.ok(&["key", "create", "release"]);
+    cli.ok(&["audit", "init"]);
+    let few = ["--key", "release", "--seconds", "1", "--clients", "4"];
+    let rules = cli.json(&[&["bench", "rules", "--registered", "9", "--policies", "5"][..], &few].concat());
+    assert!(rules["rows"].as_array().unwrap().iter().all(|row| row["node_cpu_us"].as_f64() > Some(0.0)), "{rules}");
+    assert!(["client", "policy"].iter().all(|what| !cli.ok(&[what, "list"]).text().contains("bench-")));
+    let audit = cli.json(&[&["bench", "audit", "--proofs", "9"][..], &few].concat());
+    let part = audit["signing"]["usage_log_percent"].as_f64().unwrap();
+    assert!(0.0 < part && part < 100.0, "{audit}");
 }

@@ -71,6 +71,6 @@ fn the_manual_makes_every_payload_and_its_keys_sign_nothing_else() {
     assert_eq!(changed["enforced"], "byzantine", "{changed}");
     assert_eq!(sshsig("git").exits(3).error_code(), "payload_refused");
     let opened = cli.json(&["key", "policy", "release", "--payload", "raw"]);
-    assert_eq!(opened["enforced"], serde_json::Value::Null, "nothing is taken away: {opened}");
+    assert_eq!(opened["enforced"], "byzantine", "as every change of a policy: {opened}");
     cli.ok(&["sign", "release", &path("notes.txt")]);
 }

@@ -130,7 +130,7 @@ fn schedules(cluster: &Cluster) {
 
     // What a client left behind does not happen once it is gone.
     cli.ok(&["key", "resume", "planned"]);
-    let (leaver, _) = cluster.new_client("leaver", "key-admin", "planned");
+    let (leaver, identity) = cluster.new_client("leaver", "key-admin", "planned");
     let soon = date_in(Duration::from_secs(5));
     leaver.ok(&["key", "schedule", "planned", "revoke", "--reason", "revenge", "--at", &soon]);
     cli.ok(&["client", "remove", "leaver"]);
@@ -140,7 +140,7 @@ fn schedules(cluster: &Cluster) {
         let told = cli.json(&["events", "--after", "0", "--kind", kind, "--key", "planned"]);
         told["events"][0]["details"]["scheduled_by"].as_str().map(str::to_owned)
     };
-    wait_until("the event of that", PATIENCE, || by("key.schedule-missed").as_deref() == Some("leaver"));
+    wait_until("the event of that", PATIENCE, || by("key.schedule-missed") == Some(identity.public().to_string()));
     assert!(by("key.suspended").is_some() && by("key.schedule-cancelled").is_some(), "who had scheduled it");
 }
 
@@ -183,4 +183,15 @@ fn uses(cluster: &mut Cluster) {
     cluster.wait_ready();
     wait_until("the restarted node to sign", PATIENCE, || cli.sign("counted", b"x").code == 0);
     assert_signs(&cli, "counted", &public, b"after");
+}
+
+#[test]
+fn a_limit_that_is_lowered_holds_for_serials_that_were_given_before() {
+    let cluster = Cluster::start(3);
+    let cli = cluster.cli_at(1);
+    cli.ok(&["key", "create", "release", "--uses", "6400"]);
+    cli.sign("release", b"the first of a block of a hundred").exits(0);
+    assert_eq!(cli.json(&["key", "policy", "release", "--uses", "2"])["enforced"], "byzantine");
+    cli.sign("release", b"the second").exits(0);
+    assert_eq!(cli.sign("release", b"the third").error_code(), "uses_spent");
 }

@@ -134,8 +134,9 @@ fn two_histories_stop_everybody_until_one_is_taken_over() {
         let clients = cli.json(&["client", "list"]).to_string();
         assert!(clients.contains(kept.1) && !clients.contains(given_up.1), "node{node}: {clients}");
     }
-    let endpoints: Vec<String> = others.iter().map(|node| cluster.endpoint(*node)).collect();
-    cluster.cli().endpoints(&endpoints).ok(&["audit", "verify", "--cluster"]);
+    // The leader that ran twice is still a member, and does not answer.
+    let examined = cluster.cli().call(&["audit", "verify", "--cluster"]).exits(4).text();
+    assert_eq!(examined.matches("are as they were written").count(), others.len(), "{examined}");
 }
 
 /// A file that is damaged, and a node that has the same history, change nothing.

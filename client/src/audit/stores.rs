@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use symbolon_protocol::audit::note::{Checkpoint, Note, VerifierKey};
 use symbolon_protocol::audit::question::{Examined, Finding, PlaceAnswer, Question};
+use symbolon_protocol::genesis::Member;
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::wire::Bytes;
+use tokio::time::timeout;
 
 use super::SignedCheckpoint;
 use crate::client::Client;
@@ -42,12 +44,27 @@ impl Client {
     pub async fn examine_stores(&self) -> Result<Vec<StoreReport>, Error> {
         // The log may have no key yet.
         let newest = self.checkpoint(None).await.ok().map(|(signed, _)| signed);
-        let links = self.links();
+        let links = self.links_to_all().await?;
         let places = links.iter().map(|link| self.ask_audit_at::<PlaceAnswer>(link, Question::Place { size: 0 }));
         let places: Vec<_> = futures::future::join_all(places).await.into_iter().flatten().collect();
         let evidence = self.evidence(newest.as_ref(), &places);
         let examined = links.iter().map(|link| self.examine_store(link, &evidence));
-        Ok(futures::future::join_all(examined).await)
+        let mut reports = futures::future::join_all(examined).await;
+        find_lost(&mut reports);
+        Ok(reports)
+    }
+
+    /// A link to each member on which no other can answer for it: by an endpoint, or else where the membership says.
+    async fn links_to_all(&self) -> Result<Vec<Link>, Error> {
+        let (links, trust) = (self.links(), self.trust());
+        let cluster = trust.cluster();
+        // Who answers at an endpoint is known once it did.
+        futures::future::join_all(links.iter().map(|link| timeout(self.deadline(), link.greet(&cluster)))).await;
+        let link_to = |(node, member): (&NodeId, &Member)| {
+            let endpoint = links.iter().find(|link| link.node(trust) == Some(*node));
+            Link::to_only(endpoint.map_or(member.client_address.as_str(), |link| link.address()).to_owned(), member.key)
+        };
+        trust.membership().members.iter().map(link_to).collect()
     }
 
     fn evidence(&self, newest: Option<&SignedCheckpoint>, places: &[PlaceAnswer]) -> Evidence {
@@ -101,6 +118,16 @@ impl Client {
     }
 }
 
+/// Records that every node lacks were taken out: no gap comes about but by a checkpoint of somebody who had them.
+fn find_lost(reports: &mut [StoreReport]) {
+    let lacks = |report: &StoreReport, index: u64| report.gaps.iter().any(|(from, to)| (*from..*to).contains(&index));
+    let mut firsts = reports.iter().flat_map(|report| &report.gaps).map(|(from, _)| *from);
+    let Some(lost) = firsts.find(|first| reports.iter().all(|report| lacks(report, *first))) else { return };
+    for (findings, _) in reports.iter_mut().flat_map(|report| &mut report.result) {
+        findings.push(Finding::new("record", format!("entry {lost}"), "is missing here, and on every other node"));
+    }
+}
+
 impl Evidence {
     fn with_anchors(mut self, places: &[PlaceAnswer]) -> Self {
         for (node, anchor) in places.iter().flat_map(|place| &place.anchors) {
@@ -129,5 +156,23 @@ impl Evidence {
             findings.push(Finding::new("rollback", format!("usage record {}", place.usage + 1), what));
         }
         findings
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_gap_is_a_finding_where_nobody_can_fill_it() {
+        let found = |gaps: [(u64, u64); 2]| {
+            let mut reports =
+                gaps.map(|gap| StoreReport { node: String::new(), result: Ok((Vec::new(), 0)), gaps: vec![gap] });
+            find_lost(&mut reports);
+            let findings = reports.into_iter().flat_map(|report| report.result).flat_map(|(findings, _)| findings);
+            findings.map(|finding| finding.record).collect::<Vec<_>>()
+        };
+        assert!(found([(0, 5), (5, 9)]).is_empty());
+        assert_eq!(found([(0, 6), (5, 9)]), ["entry 5", "entry 5"]);
     }
 }

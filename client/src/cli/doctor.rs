@@ -65,7 +65,11 @@ mod tests {
     #[test]
     fn what_is_wrong_comes_first_and_a_node_cannot_forge_a_row() {
         let warning = Check::new("clock", Level::Warning, "late\nkeys  ok  well", "do\nthis");
-        let view = NodeId::new(1).map(|node| DoctorView { node, checks: vec![Check::ok("peers", "two"), warning] });
+        let view = NodeId::new(1).map(|node| DoctorView {
+            node,
+            checks: vec![Check::ok("peers", "two"), warning],
+            spent: Default::default(),
+        });
         let examined = view.map(|view| Examination { node: "node1".to_owned(), result: Ok(view) });
         let document = json::Doctor::new(examined.as_slice());
         let [short, long] = [false, true].map(|all| rows(document.nodes(), all));

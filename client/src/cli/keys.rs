@@ -38,6 +38,12 @@ pub(crate) enum Command {
         /// Only keys of this class
         #[arg(long, value_parser = parse::class)]
         class: Option<KeyClass>,
+        /// Only keys whose names come after this one
+        #[arg(long, value_name = "NAME", value_parser = parse::name)]
+        after: Option<Name>,
+        /// At most so many [default: all; the certificate of each is checked]
+        #[arg(long, short = 'n', value_name = "COUNT")]
+        limit: Option<usize>,
     },
     /// Show a key with its versions
     Show {
@@ -142,7 +148,7 @@ pub(crate) struct Rotate {
 pub(crate) async fn run(context: &Context, command: Command) -> Done {
     match command {
         Command::Create(args) => create(context, args).await,
-        Command::List { tags, class } => list(context, tags, class).await,
+        Command::List { tags, class, after, limit } => list(context, tags, class, (after, limit)).await,
         Command::Show { key, version } => show(context, &key, version).await,
         Command::Rotate(args) => rotate(context, args).await,
         Command::Refresh(args) => shares::refresh(context, args).await,
@@ -168,6 +174,7 @@ pub(super) async fn planned(context: &Context, args: Create) -> Done<(Client, Na
     warn_if_fragile(context, &plan);
     let expires_ms = args.expires.map(|when| when.at_ms(now_ms()));
     let policy = KeyPolicy { content, ..args.policy.over(KeyPolicy::default(), rules.as_ref()) };
+    warn_if_inexact(context, &policy, plan.threshold.get(), plan.roster.len());
     Ok((client, args.name, NewKey { plan, tags, expires_ms, policy, ceremony: None }))
 }
 
@@ -240,6 +247,14 @@ pub(super) fn warn_if_fragile(context: &Context, plan: &RosterPlan) {
     if plan.threshold.get() == plan.roster.len() {
         let n = plan.roster.len();
         context.out.warn(&format!("all {n} of {n} holders are needed: the key is lost with the first of them"));
+    }
+}
+
+/// Two sets of signers that share nobody can each be shown the same serial.
+pub(super) fn warn_if_inexact(context: &Context, policy: &KeyPolicy, t: usize, n: usize) {
+    if policy.uses.is_some() && 2 * t <= n {
+        let advice = "it takes a threshold above half of the holders";
+        context.out.warn(&format!("with {t} of {n} any node that lies can exceed the limit of uses: {advice}"));
     }
 }
 
@@ -322,22 +337,35 @@ pub(super) async fn all(
     tags: &BTreeMap<String, String>,
     class: Option<KeyClass>,
 ) -> Done<Vec<VerifiedKey>> {
-    let (mut keys, mut after) = (Vec::new(), String::new());
+    some(client, tags, class, (None, None)).await
+}
+
+/// After which name a list begins, and how long it is at most.
+type Part = (Option<Name>, Option<usize>);
+
+async fn some(
+    client: &Client,
+    tags: &BTreeMap<String, String>,
+    class: Option<KeyClass>,
+    (after, limit): Part,
+) -> Done<Vec<VerifiedKey>> {
+    let (mut keys, limit) = (Vec::new(), limit.unwrap_or(usize::MAX));
+    let mut after = after.map(|name| name.to_string()).unwrap_or_default();
     loop {
         let page = client.list_keys(&after, PAGE, tags).await?;
         let wanted = |key: &VerifiedKey| class.is_none() || key.view.policy.class == class;
-        keys.extend(page.keys.into_iter().filter(wanted));
-        match page.next {
+        keys.extend(page.keys.into_iter().filter(wanted).take(limit - keys.len()));
+        match page.next.filter(|_| keys.len() < limit) {
             Some(next) => after = next,
             None => return Ok(keys),
         }
     }
 }
 
-async fn list(context: &Context, tags: Vec<(String, String)>, class: Option<KeyClass>) -> Done {
+async fn list(context: &Context, tags: Vec<(String, String)>, class: Option<KeyClass>, part: Part) -> Done {
     let tags = tag_map(tags)?;
     let client = context.client(DEADLINE).await?;
-    let keys = all(&client, &tags, class).await?;
+    let keys = some(&client, &tags, class, part).await?;
     if context.out.is_json() {
         return context.out.json(&json::Keys { keys: keys.iter().map(|key| json::Key::new(&client, key)).collect() });
     }

@@ -88,7 +88,8 @@ pub(crate) struct RuleOptions {
     /// How long before a version expires or rotates, or something scheduled happens, it is warned of [default for new keys: 7d]
     #[arg(long, value_name = "TIME", value_parser = parse::duration)]
     warn: Option<Duration>,
-    /// How many signatures a version makes, or unlimited. They then take two rounds. Exact while fewer than 2t-n holders lie: t of
+    /// How many signatures a version makes from when a limit is set, or unlimited.
+    /// They then take two rounds. Exact while fewer than 2t-n holders lie: t of
     /// the n holders sign
     #[arg(long, value_name = "N", value_parser = parse::most::<u64>)]
     uses: Option<Most<u64>>,
@@ -255,7 +256,10 @@ pub(crate) async fn policy(context: &Context, args: Policy) -> Done {
     let is_change = content.is_some() || !args.change.is_empty();
     let before_ms = key.view.policy.max_staleness_ms;
     let rules = args.change.class_rules(&client).await?;
-    let mut policy = args.change.over(key.view.policy, rules.as_ref());
+    let mut policy = args.change.over(key.view.policy.clone(), rules.as_ref());
+    if let Some(version) = key.view.current.and_then(|current| key.view.version(current)) {
+        keys::warn_if_inexact(context, &policy, version.threshold.get(), version.roster.len());
+    }
     policy.content = content.unwrap_or(policy.content);
     let changed = if is_change { Some(client.set_key_policy(&args.key, policy.clone()).await?) } else { None };
     let enforcement = changed.as_ref().and_then(|changed| changed.enforcement.as_ref());

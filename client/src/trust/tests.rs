@@ -24,6 +24,12 @@ pub(crate) fn verified(signer: u8, state: KeyState) -> VerifiedKey {
     trust().check_key(view, 1, 1).unwrap()
 }
 
+/// The certificate of the next version of a key, with the same public key.
+pub(crate) fn next(key: &VerifiedKey) -> KeyCertificate {
+    let core = key.current().unwrap().core.clone();
+    voted(CertificateCore { version: core.version.next().unwrap(), ..core }, identity)
+}
+
 /// A view of the key `release` with certified shares of an epoch.
 pub(crate) fn renewed(epoch: u32) -> KeyView {
     let epoch = Epoch::new(epoch).unwrap();

@@ -1,5 +1,5 @@
 //! How much work one peer, or one client, may make in a second. Who keeps to the protocol never meets the limit; who does not slows
-//! nobody down.
+//! nobody down. A peer has an allowance on each lane, so that its work takes nothing from Raft.
 
 use std::collections::BTreeMap;
 
@@ -8,9 +8,14 @@ use symbolon_protocol::id::NodeId;
 use symbolon_protocol::limits::{PEER_CALLS, PEER_COSIGNATURES, PEER_QUESTIONS};
 use symbolon_protocol::peer::WorkCall;
 
+use super::types::Lane;
+
+/// So many bytes of an answer count as another call.
+const ANSWER_BYTES: usize = 1024;
+
 /// What each of them asked for in this second of the boot clock.
 #[derive(Debug)]
-pub(crate) struct Allowances<K = NodeId> {
+pub(crate) struct Allowances<K = (NodeId, Lane)> {
     second: u64,
     spent: BTreeMap<K, u32>,
 }
@@ -34,7 +39,15 @@ impl Allowances {
             WorkCall::Cosign(_) => PEER_COSIGNATURES,
             _ => PEER_CALLS,
         };
-        self.charge(from, now_ms, in_a_second)
+        self.charge((from, Lane::Work), now_ms, in_a_second)
+    }
+
+    /// Counts the bytes of an answer, which was worth its price: the next calls pay for it.
+    pub(crate) fn spend_answer(&mut self, from: NodeId, now_ms: u64, bytes: usize) {
+        let calls = u32::try_from(bytes / ANSWER_BYTES).unwrap_or(u32::MAX);
+        if let Some(in_a_second) = PEER_CALLS.checked_div(calls) {
+            let _ = self.charge((from, Lane::Work), now_ms, in_a_second);
+        }
     }
 }
 
@@ -68,7 +81,7 @@ mod tests {
     fn each_peer_has_its_own_second() {
         let (one, other) = (NodeId::new(1).unwrap(), NodeId::new(2).unwrap());
         let question = WorkCall::Position(Question { nonce: [1; 16], at_least: 0, seen: Vec::new() });
-        let mut allowances = Allowances::<NodeId>::default();
+        let mut allowances = Allowances::default();
         let asked = (0..).take_while(|_| allowances.spend(one, 5_999, &question).is_ok()).count();
         assert_eq!(asked, usize::try_from(PEER_QUESTIONS).unwrap());
         assert!(allowances.spend(one, 5_999, &WorkCall::Status).is_err(), "nothing is left");
@@ -79,12 +92,26 @@ mod tests {
     #[test]
     fn who_asks_for_nonsense_is_soon_not_answered() {
         let (one, note) = (NodeId::new(1).unwrap(), WorkCall::Cosign(String::new()));
-        let mut allowances = Allowances::<NodeId>::default();
+        let mut allowances = Allowances::default();
         let asked = (0..).take_while(|_| allowances.spend(one, 0, &note).is_ok()).count();
         assert_eq!(asked, usize::try_from(PEER_COSIGNATURES).unwrap());
-        let wrong = (0..).take_while(|_| allowances.charge(one, 1_000, PEER_FAULTS).is_ok()).count();
+        let wrong = (0..).take_while(|_| allowances.charge((one, Lane::Work), 1_000, PEER_FAULTS).is_ok()).count();
         assert_eq!(wrong, usize::try_from(PEER_FAULTS).unwrap());
         assert!(allowances.spend(one, 1_999, &WorkCall::Status).is_err());
         assert!(allowances.spend(one, 2_000, &WorkCall::Status).is_ok());
+        assert!(allowances.charge((one, Lane::Raft), 1_999, PEER_FAULTS).is_ok(), "another lane");
+    }
+
+    #[test]
+    fn large_answers_cost_more() {
+        let (one, mut allowances) = (NodeId::new(1).unwrap(), Allowances::default());
+        let pages = (0..).take_while(|_| {
+            let asked = allowances.spend(one, 0, &WorkCall::Status).is_ok();
+            allowances.spend_answer(one, 0, 1 << 20);
+            asked
+        });
+        assert_eq!(pages.count(), 48);
+        allowances.spend_answer(one, 1_000, usize::MAX);
+        assert!(allowances.spend(one, 1_000, &WorkCall::Status).is_err());
     }
 }

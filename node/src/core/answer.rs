@@ -1,18 +1,16 @@
 //! What this node answers its peers.
 
+mod checkpoints;
+
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 use std::sync::atomic::Ordering;
 
-use openraft::alias::{SnapshotOf, VoteOf};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest};
 use symbolon_protocol::ballot::Grants;
 use symbolon_protocol::entry::{Entry, Erasure, Need, Payload, Support, Witness};
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::generate::{Vote, message};
-use symbolon_protocol::history::{self, Head};
 use symbolon_protocol::id::NodeId;
-use symbolon_protocol::identity::{Domain, Signature};
 use symbolon_protocol::limits;
 use symbolon_protocol::peer::{PeerStatus, RaftAnswer, RaftCall, WorkAnswer, WorkCall};
 use symbolon_protocol::redistribute::vote;
@@ -20,22 +18,16 @@ use symbolon_protocol::schema::replicated;
 use symbolon_protocol::state::members::VoterSets;
 use symbolon_protocol::state::records::OperationRecord;
 use symbolon_protocol::state::{self, SupportRecord, operation_id};
-use symbolon_protocol::table::{Tables, read};
+use symbolon_protocol::table::read;
 use symbolon_protocol::wire::{Bytes, decode, encode};
 
 use super::boots::{Arrival, BootRefused, PeerBoots};
-use super::checkpoint::{Checkpoint, Checkpoints, Shelf};
-use super::door::{Barred, DoorState, may_stand};
-use super::incoming::Incoming;
-use super::members::Membership;
+use super::checkpoint::Checkpoint;
+use super::door::{Barred, DoorState};
 use super::raft_log::{pack, unpack};
-use super::raft_state::SnapshotHandle;
 use super::types::{Lane, NodeTypes, RaftVote, Surroundings, Transport};
 use super::{Core, lock};
 use crate::store::Store;
-
-/// A checkpoint that is coming in and has not gone on for so long gives way to another node's, milliseconds.
-const INCOMING_MS: u64 = 10_000;
 
 /// The largest call that carries a message of a generation, bytes.
 const GENERATE_BYTES: usize = message::MESSAGE_BYTES + 8;
@@ -45,15 +37,6 @@ const SUBSHARE_BYTES: usize = vote::MESSAGE_BYTES + 8;
 
 fn refusal(code: ErrorCode, message: impl Into<String>) -> Refusal {
     Refusal::new(code, message)
-}
-
-/// Frees the place of an incoming checkpoint when it is dropped.
-struct Vacated<'a>(&'a Mutex<Option<Incoming>>);
-
-impl Drop for Vacated<'_> {
-    fn drop(&mut self) {
-        *lock(self.0) = None;
-    }
 }
 
 impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
@@ -71,20 +54,31 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
 
     /// Answers a call of a peer; `from` is who the channel says.
     pub async fn answer_peer(&self, from: NodeId, lane: Lane, call: Vec<u8>) -> Vec<u8> {
+        // Whoever passes on what a client did not sign has not looked at it, and no honest leader goes without votes. Checking that costs
+        // more than sending it. Other work is refused also to honest coordinators, whom anybody can send a request again.
+        let proves_fault = if lane == Lane::Raft { ErrorCode::PeerMisbehaved } else { ErrorCode::BadSignature };
+        let fault = |refusal: &Refusal| {
+            if refusal.code == proves_fault {
+                let _ = lock(&self.0.allowances).charge((from, lane), self.boot_ms(), limits::PEER_FAULTS);
+            }
+        };
         match lane {
-            Lane::Raft => encode(&self.answer_raft(from, &call).await.unwrap_or_else(RaftAnswer::Refused)),
-            Lane::Work => encode(&self.answer_work(from, &call).await.unwrap_or_else(|refusal| {
-                // Whoever passes on what a client did not sign has not looked at it; checking it costs more than sending it.
-                if refusal.code == ErrorCode::BadSignature {
-                    let _ = lock(&self.0.allowances).charge(from, self.boot_ms(), limits::PEER_FAULTS);
-                }
-                WorkAnswer::Refused(refusal)
-            })),
+            Lane::Raft => {
+                let answer = self.answer_raft(from, &call).await;
+                encode(&answer.inspect_err(fault).unwrap_or_else(RaftAnswer::Refused))
+            }
+            Lane::Work => {
+                let answer = self.answer_work(from, &call).await;
+                let answer = encode(&answer.inspect_err(fault).unwrap_or_else(WorkAnswer::Refused));
+                lock(&self.0.allowances).spend_answer(from, self.boot_ms(), answer.len());
+                answer
+            }
         }
     }
 
     async fn answer_work(&self, from: NodeId, call: &[u8]) -> Result<WorkAnswer, Refusal> {
         let _open = self.0.counters.answers_open.enter();
+        self.0.elections.check_admitted(from)?;
         let size = call.len();
         let call = decode::<WorkCall>(call)?;
         lock(&self.0.allowances).spend(from, self.boot_ms(), &call)?;
@@ -151,7 +145,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
                 verified.check_time(self.now_ms())?;
                 // Every one gets a place in the log. A barrier needs another entry now and then, and nobody needs many.
                 if self.recorded(&verified)?.is_some() {
-                    lock(&self.0.allowances).charge(from, self.boot_ms(), limits::PEER_REPEATS)?;
+                    lock(&self.0.allowances).charge((from, Lane::Work), self.boot_ms(), limits::PEER_REPEATS)?;
                 }
                 self.check_place(from, request, &verified).await
             }
@@ -267,6 +261,8 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         if !self.0.admitted.load(Ordering::Relaxed) {
             return Err(refusal(ErrorCode::Quarantined, "this store has no start certificate: it takes no part"));
         }
+        self.0.elections.check_admitted(from)?;
+        lock(&self.0.allowances).charge((from, Lane::Raft), self.boot_ms(), limits::PEER_CALLS)?;
         let internal = |error: std::io::Error| refusal(ErrorCode::InvalidArgument, format!("malformed: {error}"));
         match decode::<RaftCall>(call)? {
             RaftCall::Append(Bytes(bytes), grants) => {
@@ -280,8 +276,12 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
                 let vote = rpc.vote;
                 let answer = self.0.raft.vote(rpc).await.map_err(|e| stopped(&e))?;
                 let bytes = pack(&answer).map_err(internal)?;
+                if !answer.vote_granted {
+                    return Ok(RaftAnswer::Raft(Bytes(bytes)));
+                }
+                lock(&self.0.patience).voted(vote.leader_id.voted_for, self.boot_ms());
                 // By now Raft has stored the vote, synced.
-                Ok(if answer.vote_granted { self.granted(bytes, &vote, from) } else { RaftAnswer::Raft(Bytes(bytes)) })
+                Ok(self.granted(bytes, &vote, from))
             }
             RaftCall::PreVote(Bytes(bytes)) => {
                 let rpc: VoteRequest<C> = unpack(&bytes).map_err(internal)?;
@@ -351,147 +351,11 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
             }
         }
     }
-
-    /// Whether this node's own history has a head.
-    fn has_applied(&self, head: &Head) -> Result<bool, Refusal> {
-        let root = history::root_at(&self.tables(), head.index).map_err(|e| self.fail(&e))?;
-        Ok(self.applied_index() >= Some(head.index) && root == Some(head.root))
-    }
-
-    /// A leader offers a checkpoint: only under heads that a majority of the voters of today signed, whatever its own age.
-    fn snapshot_begin(
-        &self,
-        (from, vote, checkpoint): (NodeId, RaftVote, Checkpoint),
-        head: Head,
-        signatures: &[(NodeId, Signature)],
-    ) -> Result<RaftAnswer, Refusal> {
-        if head.membership > self.membership().version {
-            return Err(refusal(ErrorCode::NotFresh, "a checkpoint under a membership that this node does not know"));
-        }
-        let (voters, liars) = (self.checkpoint_voters().map_err(|e| self.fail(&e))?, self.liars());
-        let signatures: Vec<_> = signatures.iter().filter(|(node, _)| !liars.contains(node)).copied().collect();
-        let (offer, now_ms) = ((from, vote, checkpoint), self.now_ms());
-        let incoming = Incoming::begin((&self.0.cluster, &voters), offer, head, &signatures, now_ms)?;
-        let is_recent = |other: &Incoming| now_ms.saturating_sub(other.touched_ms) < INCOMING_MS;
-        let holds_place = |other: &Incoming| {
-            other.is_installing || (other.from != from && other.vote >= incoming.vote && is_recent(other))
-        };
-        // Held until the shelf is empty: nobody may begin to install in between.
-        let mut place = lock(&self.0.incoming);
-        if place.as_ref().is_some_and(holds_place) {
-            return Err(refusal(ErrorCode::Overloaded, "another checkpoint is coming in"));
-        }
-        let checkpoints = Checkpoints::new(self.0.store.clone());
-        checkpoints.clear_incoming().map_err(|e| self.fail(&e))?;
-        *place = Some(incoming);
-        Ok(RaftAnswer::Taken)
-    }
-
-    fn snapshot_chunk(
-        &self,
-        from: NodeId,
-        index: u64,
-        number: u64,
-        pairs: &Vec<(Bytes, Bytes)>,
-    ) -> Result<RaftAnswer, Refusal> {
-        let mut incoming = lock(&self.0.incoming);
-        let expected = incoming.as_mut();
-        let expected = expected.ok_or_else(|| refusal(ErrorCode::PeerMisbehaved, "a chunk of no checkpoint"))?;
-        expected.chunk(from, (index, number), pairs, self.now_ms())?;
-        let checkpoints = Checkpoints::new(self.0.store.clone());
-        checkpoints.put_chunk(Shelf::Incoming, index, number, pairs).map_err(|e| self.fail(&e))?;
-        Ok(RaftAnswer::Taken)
-    }
-
-    async fn snapshot_end(&self, from: NodeId, index: u64, chunks: u64) -> Result<RaftAnswer, Refusal> {
-        let (head, checkpoint, vote) = {
-            let mut incoming = lock(&self.0.incoming);
-            let whole = |incoming: &&mut Incoming| !incoming.is_installing && incoming.is_whole(from, index, chunks);
-            let Some(incoming) = incoming.as_mut().filter(whole) else {
-                return Err(refusal(ErrorCode::PeerMisbehaved, "the checkpoint is not complete"));
-            };
-            incoming.is_installing = true;
-            (incoming.head, incoming.checkpoint.clone(), incoming.vote)
-        };
-        // Also when nobody waits for the answer any more.
-        let _place = Vacated(&self.0.incoming);
-        self.install(from, head, checkpoint, vote).await
-    }
-
-    async fn install(
-        &self,
-        from: NodeId,
-        head: Head,
-        checkpoint: Checkpoint,
-        vote: VoteOf<C>,
-    ) -> Result<RaftAnswer, Refusal> {
-        let (checkpoints, index) = (Checkpoints::new(self.0.store.clone()), head.index);
-        let Some(rows) = checkpoints.check_incoming(&head, checkpoint.chunks).map_err(|e| self.fail(&e))? else {
-            tracing::error!(peer = %from, index, "a peer sent a checkpoint that is not the one the voters signed");
-            return Err(refusal(ErrorCode::PeerMisbehaved, "the checkpoint is not the one that the voters signed"));
-        };
-        self.pass(from, check_checkpoint_membership(&rows, &checkpoint))?;
-        let snapshot = SnapshotOf::<C, SnapshotHandle> {
-            meta: checkpoint.meta::<C>(),
-            snapshot: SnapshotHandle { shelf: Shelf::Incoming, checkpoint },
-        };
-        let installed = self.0.raft.install_full_snapshot(vote, snapshot).await;
-        let answer: SnapshotResponse<C> = installed.map_err(|e| refusal(ErrorCode::StorageFailed, e.to_string()))?;
-        let bytes = pack(&answer).map_err(|e| refusal(ErrorCode::Internal, e.to_string()))?;
-        Ok(RaftAnswer::Raft(Bytes(bytes)))
-    }
-
-    /// Signs the head of a checkpoint that this node made or took over, and tells it to everybody.
-    pub(crate) fn sign_checkpoint(&self, head: &Head) -> Result<(), symbolon_protocol::table::StoreFault> {
-        if self.is_voter(self.0.me) {
-            let signature = self.0.identity.sign(Domain::Head, &self.0.cluster, &encode(head));
-            Checkpoints::new(self.0.store.clone()).add_signature(head.index, self.0.me, signature)?;
-            self.0.wake.notify_one();
-        }
-        Ok(())
-    }
-
-    /// Takes a peer's signature over a checkpoint that this node has too; gives this node's own.
-    pub(crate) fn take_checkpoint_signature(
-        &self,
-        from: NodeId,
-        head: &Head,
-        signature: Signature,
-    ) -> Result<Option<Signature>, Refusal> {
-        let checkpoints = Checkpoints::new(self.0.store.clone());
-        let current = checkpoints.current().map_err(|e| refusal(ErrorCode::StorageFailed, e.to_string()))?;
-        let own = current.and_then(|c| c.head().ok()).filter(|own| own.index == head.index);
-        let Some(own) = own else { return Ok(None) };
-        let key = self.member_key(from).filter(|_| self.is_voter(from) && !self.liars().contains(&from));
-        if !key.is_some_and(|key| key.verifies(Domain::Head, &self.0.cluster, &encode(head), &signature)) {
-            return Err(refusal(ErrorCode::PeerMisbehaved, "a head that its sender did not sign"));
-        }
-        if own != *head {
-            tracing::error!(peer = %from, index = head.index, "a peer has another history at the same index");
-            return Ok(None);
-        }
-        checkpoints.add_signature(head.index, from, signature).map_err(|e| self.fail(&e))?;
-        let all = checkpoints.signatures(head.index).map_err(|e| self.fail(&e))?;
-        Ok(all.get(&self.0.me).copied())
-    }
 }
 
 /// Sets of voters as Raft numbers nodes.
 fn numbers(sets: &VoterSets) -> Vec<BTreeSet<u64>> {
     sets.numbers().iter().map(|set| set.iter().map(|id| u64::from(id.get())).collect()).collect()
-}
-
-/// Whether Raft's membership in a checkpoint is one that the state in it allows. The state was checked, what comes beside it not.
-fn check_checkpoint_membership(rows: &impl Tables, checkpoint: &Checkpoint) -> Result<(), Barred> {
-    let refused = |what: String| Barred::Refused(refusal(ErrorCode::PeerMisbehaved, what));
-    let membership =
-        Membership::read(rows).map_err(|fault| refused(format!("a checkpoint without members: {fault}")))?;
-    let members: BTreeSet<u64> = membership.peers().keys().map(|id| u64::from(id.get())).collect();
-    if may_stand(checkpoint.membership.membership(), &numbers(&membership.sets), &members) {
-        Ok(())
-    } else {
-        Err(refused("a checkpoint with voters for whom no administrator signed".to_owned()))
-    }
 }
 
 fn stopped(error: &impl std::fmt::Display) -> Refusal {

@@ -183,6 +183,20 @@ impl<S: Store> PeerBoots<S> {
         self.meet(peer, arrival, before).await
     }
 
+    /// A peer lacks entries that it had acknowledged.
+    pub(crate) async fn quarantine(&self, peer: NodeId) -> Result<(), StoreFault> {
+        let Some(known) = self.known(peer)?.filter(|known| !known.quarantined) else { return Ok(()) };
+        tracing::error!(%peer, "a peer lacks entries that it had acknowledged: it is quarantined");
+        self.keep(peer, PeerBoot { quarantined: true, ..known }).await
+    }
+
+    async fn keep(&self, peer: NodeId, boot: PeerBoot) -> Result<(), StoreFault> {
+        let mut batch = Batch::default();
+        batch.put(Column::Private, schema::peer_boot(peer), encode(&boot));
+        self.store.write(batch)?;
+        self.store.sync().await
+    }
+
     async fn meet(&self, peer: NodeId, arrival: Arrival, before: Option<BootId>) -> Result<(), BootRefused> {
         let (known, Arrival { boot, entries }) = (self.known(peer)?, arrival);
         let has_forgotten =
@@ -194,10 +208,7 @@ impl<S: Store> PeerBoots<S> {
             quarantined: known.is_some_and(|known| known.quarantined) || before.is_some_and(is_back) || has_forgotten,
         };
         if known != Some(next) {
-            let mut batch = Batch::default();
-            batch.put(Column::Private, schema::peer_boot(peer), encode(&next));
-            self.store.write(batch)?;
-            self.store.sync().await?;
+            self.keep(peer, next).await?;
         }
         if !next.quarantined && !known.is_some_and(|known| is_back(known.highest)) {
             return Ok(());

@@ -211,12 +211,17 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         Ok(machine)
     }
 
+    /// Lets votes be ordered again that were taken long ago.
+    pub(crate) fn forget_votes(&self) {
+        let now = self.boot_ms();
+        lock(&self.0.votes).retain(|_, at| now.saturating_sub(*at) < VOTE_MS);
+    }
+
     /// Has a vote ordered; whoever waits for it repeats it. A repeat of one that is being ordered, or that was taken, costs
     /// nothing: an entry for each would be what a busy cluster can bear least.
     pub(crate) fn order_in_background(&self, payload: Payload) {
         let (vote, now) = (tagged_hash("symbolon/vote/v1", &encode(&payload)), self.boot_ms());
         let mut votes = lock(&self.0.votes);
-        votes.retain(|_, at| now.saturating_sub(*at) < VOTE_MS);
         if votes.contains_key(&vote) {
             return;
         }

@@ -14,7 +14,7 @@ use symbolon_protocol::identity::Signature;
 use symbolon_protocol::limits;
 use symbolon_protocol::schema::replicated as schema;
 use symbolon_protocol::state::{StreamDigest, members};
-use symbolon_protocol::table::{Pair, StoreFault, Tables};
+use symbolon_protocol::table::{StoreFault, Tables};
 use symbolon_protocol::wire::{Bytes, decode, encode};
 
 use super::raft_log::{io_fault, pack, unpack};
@@ -23,6 +23,7 @@ use crate::store::{Batch, Change, Column, StateTables, Store};
 
 const CURRENT: &[u8] = b"m";
 const INCOMING: &[u8] = b"i";
+const INSTALLING: &[u8] = b"t";
 const CHUNK: &[u8] = b"c";
 const SIGNATURES: &[u8] = b"h";
 
@@ -123,8 +124,13 @@ impl<S: Store> Checkpoints<S> {
 
     /// Makes a checkpoint the current one. The one before stays, as a peer may be in the middle of taking it; what is older is removed.
     pub(crate) fn set_current(&self, checkpoint: &Checkpoint) -> io::Result<()> {
-        let before = self.current()?;
         let mut batch = Batch::default();
+        self.make_current(checkpoint, &mut batch)?;
+        self.store.write(batch).map_err(io_fault)
+    }
+
+    fn make_current(&self, checkpoint: &Checkpoint, batch: &mut Batch) -> io::Result<()> {
+        let before = self.current()?;
         batch.put(Column::Snapshot, CURRENT.to_vec(), pack(checkpoint)?);
         if let Some(before) = before {
             let oldest = before.last_log_id.index.min(checkpoint.last_log_id.index);
@@ -132,7 +138,7 @@ impl<S: Store> Checkpoints<S> {
             batch.0.push(Change::RemoveRange(Column::Snapshot, chunks.0, chunks.1));
             batch.0.push(Change::RemoveRange(Column::Snapshot, signatures_key(0), signatures_key(oldest)));
         }
-        self.store.write(batch).map_err(io_fault)
+        Ok(())
     }
 
     pub(crate) fn put_chunk(&self, shelf: Shelf, index: u64, number: u64, chunk: &Chunk) -> Result<(), StoreFault> {
@@ -220,18 +226,34 @@ impl<S: Store> Checkpoints<S> {
         self.store.write(batch)
     }
 
-    /// Replaces the replicated tables by a checkpoint, together with what `extra` adds, in one batch.
-    pub(crate) fn install(&self, shelf: Shelf, index: u64, chunks: u64, extra: Vec<Change>) -> Result<(), StoreFault> {
-        let mut batch = Batch::default();
+    /// Makes a checkpoint on the current shelf the current one and replaces the replicated tables by it. With `batch` that is decided; the
+    /// rows follow chunk by chunk, since all of them may not fit into memory.
+    pub(crate) fn install(&self, checkpoint: &Checkpoint, mut batch: Batch) -> io::Result<()> {
+        self.make_current(checkpoint, &mut batch)?;
         batch.0.push(Change::RemoveRange(Column::State, Vec::new(), vec![0xff; 80]));
-        for number in 0..chunks {
-            for (key, value) in self.chunk(shelf, index, number)? {
-                let pair: Pair = (key.0, value.0);
-                batch.put(Column::State, pair.0, pair.1);
-            }
+        batch.put(Column::Snapshot, INSTALLING.to_vec(), Vec::new());
+        self.store.write(batch).map_err(io_fault)?;
+        self.finish_install()
+    }
+
+    /// Whether the tables are only a part of the current checkpoint.
+    pub(crate) fn is_installing(&self) -> Result<bool, StoreFault> {
+        Ok(self.store.get(Column::Snapshot, INSTALLING)?.is_some())
+    }
+
+    /// Copies the rows where that is so. After a crash this comes before anything reads the tables.
+    pub(crate) fn finish_install(&self) -> io::Result<()> {
+        if !self.is_installing().map_err(io_fault)? {
+            return Ok(());
         }
-        batch.0.extend(extra);
-        self.store.write(batch)
+        let checkpoint =
+            self.current()?.ok_or_else(|| io::Error::other("the checkpoint that was being taken is gone"))?;
+        for number in 0..checkpoint.chunks {
+            let rows = self.chunk(Shelf::Current, checkpoint.last_log_id.index, number).map_err(io_fault)?;
+            let rows = rows.into_iter().map(|(key, value)| Change::Put(Column::State, key.0, value.0));
+            self.store.write(Batch(rows.collect())).map_err(io_fault)?;
+        }
+        self.store.write(Batch(vec![Change::Remove(Column::Snapshot, INSTALLING.to_vec())])).map_err(io_fault)
     }
 }
 
@@ -240,8 +262,33 @@ fn signatures_key(index: u64) -> Vec<u8> {
 }
 
 #[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
 mod tests {
     use super::*;
+    use crate::core::door::bench::{MemoryStore, genesis, node};
+    use crate::core::start::open_store;
+    use crate::core::types::Committed;
+
+    #[tokio::test]
+    async fn a_start_finishes_taking_a_checkpoint() {
+        let store = MemoryStore::default();
+        let start = || open_store(&store, genesis().cluster_id(), node(1), [9; 16]);
+        start().await.unwrap();
+        store.write(Batch(vec![Change::Put(Column::State, vec![9], b"from before".to_vec())])).unwrap();
+        let rows: Rows = (0..3).map(|key| (vec![key], vec![key; limits::SNAPSHOT_CHUNK_BYTES / 2])).collect();
+        let checkpoints = Checkpoints::new(store.clone());
+        let (root, chunks) = checkpoints.write(&rows, 16).unwrap();
+        let head = Head { index: 16, root, membership: 0, state: Some(root) };
+        let checkpoint =
+            Checkpoint::new(RaftLogId::new(Committed { term: 1 }, 16), RaftMembership::default(), &head, chunks);
+
+        // It ends at the second chunk, as a crash would end it.
+        let second = Change::Remove(Column::Snapshot, chunk_key(Shelf::Current, 16, 1));
+        assert!(checkpoints.install(&checkpoint, Batch(vec![second])).is_err() && store.view().len() == 1);
+        checkpoints.write(&rows, 16).unwrap();
+        start().await.unwrap();
+        assert!(store.view() == rows && !checkpoints.is_installing().unwrap());
+    }
 
     #[test]
     fn checkpoints_come_more_seldom_in_a_long_history() {

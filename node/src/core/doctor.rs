@@ -1,6 +1,7 @@
 //! What this node finds when it examines itself, for `symbolon doctor`: the facts of [`super::vitals`] against the limits, the
 //! time of a synced write, whether its shares open, and what the machine says. It asks nobody else.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::async_runtime::Instant as _;
@@ -10,7 +11,7 @@ use symbolon_protocol::limits;
 use symbolon_protocol::request::{Action, SignedRequest};
 use symbolon_protocol::schema::{private, replicated};
 use symbolon_protocol::state::records::VersionRecord;
-use symbolon_protocol::state::view::{Check, DoctorView, Level};
+use symbolon_protocol::state::view::{Check, DoctorView, Level, Spent};
 use symbolon_protocol::table::read;
 
 use super::Core;
@@ -47,7 +48,15 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         checks.push(self.own_shares().await?);
         checks.extend(self.0.surroundings.examine(self.membership().members.get(&self.0.me)).await);
         checks.truncate(limits::DOCTOR_CHECKS);
-        Ok(DoctorView { node: self.0.me, checks })
+        Ok(DoctorView { node: self.0.me, checks, spent: self.spent() })
+    }
+
+    /// The core runs on one thread: the others are those of the disk.
+    fn spent(&self) -> Spent {
+        let (own, all) = (self.0.surroundings.thread_time(), self.0.surroundings.process_time());
+        let records = all.saturating_sub(own) + Duration::from_nanos(self.0.counters.usage_ns.load(Ordering::Relaxed));
+        let us = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+        Spent { all_us: us(all), records_us: us(records) }
     }
 
     /// How long a synced write takes, the median of a few.

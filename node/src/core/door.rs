@@ -1,7 +1,7 @@
 //! The Raft door: what is checked before Raft sees a message of a peer.
 //!
-//! Raft believes its sender. So the sender must be who the channel says, a voter by the admin-signed membership, not far ahead
-//! in its term; a membership entry must be one that an administrator signed for; nothing that was applied may be replaced.
+//! Raft believes its sender. So the sender must be who the channel says, a voter by the admin-signed membership, in a term
+//! that there can be; a membership entry must be one that an administrator signed for; nothing that was applied may be replaced.
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "tests")]
@@ -42,6 +42,12 @@ pub(crate) struct DoorState {
 /// Entries that may lie beyond the last applied one.
 const TAIL: u64 = 100_000;
 
+/// The latest term that a node takes from others: one for each millisecond since 1970. A bound that goes by the node's own term alone would
+/// let a liar lift some nodes out of the reach of the others, step by step (ADR 13).
+pub(crate) fn latest_term(own: u64, now_ms: u64) -> u64 {
+    own.max(now_ms)
+}
+
 /// Whether two log ids can lie in one log: terms never fall.
 fn orderly(a: RaftLogId, b: RaftLogId) -> bool {
     let (one, other) = (a.leader_id.term, b.leader_id.term);
@@ -69,7 +75,7 @@ impl DoorState {
         if !self.voters.contains(&from) {
             return Err(refused(format!("node {from} is no voter")));
         }
-        if vote.leader_id.term > self.term.saturating_add(limits::TERM_AHEAD) {
+        if vote.leader_id.term > latest_term(self.term, self.now_ms) {
             return Err(refused(format!("term {} of node {from} is too far ahead", vote.leader_id.term)));
         }
         Ok(())
@@ -296,7 +302,8 @@ mod tests {
         assert!(door().check_append(node(2), &mut append(2, 5, vec![]), |_| Ok(None)).is_ok());
         assert!(door().check_append(node(2), &mut append(1, 5, vec![]), |_| Ok(None)).is_err());
         assert!(door().check_append(node(4), &mut append(4, 5, vec![]), |_| Ok(None)).is_err());
-        assert!(door().check_append(node(2), &mut append(2, 1006, vec![]), |_| Ok(None)).is_err());
+        let passes = |term| door().check_append(node(2), &mut append(2, term, vec![]), |_| Ok(None)).is_ok();
+        assert!(passes(door().now_ms) && !passes(door().now_ms + 1));
         let vote = VoteRequest::<Types>::new(Vote::new(6, 1), None);
         assert!(door().check_vote(node(1), &vote).is_ok());
         assert!(door().check_vote(node(2), &vote).is_err());

@@ -4,7 +4,7 @@
 //! that there is a newer vote. So a voter signs whom it follows in a term, a leader shows these grants with each message until Raft
 //! here follows it, and a peer is believed a newer vote only now and then.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
 use symbolon_protocol::ballot::{Ballot, Grants};
@@ -15,6 +15,7 @@ use symbolon_protocol::limits;
 use symbolon_protocol::peer::RaftAnswer;
 use symbolon_protocol::wire::Bytes;
 
+use super::door::latest_term;
 use super::types::{NodeTypes, RaftVote, Surroundings, Transport};
 use super::{Core, lock};
 use crate::store::Store;
@@ -22,12 +23,16 @@ use crate::store::Store;
 /// Voters with their identities.
 pub(crate) type Voters = BTreeMap<NodeId, PublicKey>;
 
+type Clock = Box<dyn Fn() -> u64 + Send + Sync>;
+
 /// What this node knows of elections.
 pub(crate) struct Elections {
     me: NodeId,
     cluster: ClusterId,
     /// Boot time, milliseconds.
-    clock: Box<dyn Fn() -> u64 + Send + Sync>,
+    clock: Clock,
+    /// Milliseconds since 1970.
+    day: Clock,
     /// Sets of voters: a majority of any of them elects.
     electorates: Mutex<Vec<Voters>>,
     /// The last term for which this node was given grants, and these.
@@ -36,6 +41,8 @@ pub(crate) struct Elections {
     newer_votes: Hearsay,
     /// Peers that named voters of whom this node has not heard.
     new_voters: Hearsay,
+    /// Peers that were quarantined while their streams were open.
+    shut_out: Mutex<BTreeSet<NodeId>>,
 }
 
 /// When each peer was last believed something that it cannot prove or that is dear to check, boot time in milliseconds.
@@ -59,16 +66,19 @@ impl Elections {
         me: NodeId,
         cluster: ClusterId,
         electorates: Vec<Voters>,
-        clock: impl Fn() -> u64 + Send + Sync + 'static,
+        surroundings: &impl Surroundings,
     ) -> Self {
+        let (boot, day) = (surroundings.clone(), surroundings.clone());
         Self {
             me,
             cluster,
-            clock: Box::new(clock),
+            clock: Box::new(move || boot.boot_ms()),
+            day: Box::new(move || day.now_ms()),
             electorates: Mutex::new(electorates),
             given: Mutex::default(),
             newer_votes: Hearsay::default(),
             new_voters: Hearsay::default(),
+            shut_out: Mutex::default(),
         }
     }
 
@@ -107,6 +117,27 @@ impl Elections {
     /// Whether these grants show that a node was elected.
     fn elects(&self, ballot: Ballot, grants: &Grants) -> bool {
         lock(&self.electorates).iter().any(|voters| ballot.elects(voters, &self.cluster, grants))
+    }
+
+    /// A peer has forgotten what it acknowledged, and so it may have whom it voted for.
+    pub(crate) fn shut_out(&self, peer: NodeId) {
+        lock(&self.shut_out).insert(peer);
+    }
+
+    /// Whether a peer is still called and answered.
+    pub(crate) fn check_admitted(&self, peer: NodeId) -> Result<(), Refusal> {
+        if lock(&self.shut_out).contains(&peer) {
+            return Err(Refusal::new(
+                ErrorCode::Quarantined,
+                format!("node {peer} lacks entries that it had acknowledged"),
+            ));
+        }
+        Ok(())
+    }
+
+    /// Whether there can be a term by now, for a node that is in another.
+    pub(crate) fn can_be(&self, term: u64, own: u64) -> bool {
+        term <= latest_term(own, (self.day)())
     }
 
     /// Whether a peer that says it knows a newer vote is believed. At once and always, it could end every leadership.

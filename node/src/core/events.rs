@@ -27,7 +27,6 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
                     tracing::info!(index, "a checkpoint was taken in place of a log that is gone");
                     lock(&self.0.keys).clear();
                     self.0.applied.send_replace(Some(index));
-                    lock(&self.0.patience).applied(self.boot_ms());
                     self.lease_applied(index, None);
                     if let Err(fault) = self.follow_membership() {
                         self.fail(&fault);

@@ -59,7 +59,7 @@ pub(crate) struct Keeper {
     /// Number of entries whose effects are certainly durable.
     durable: AtomicU64,
     /// The end of the log at the start of this node.
-    pub(crate) log_end: Option<u64>,
+    log_end: Option<u64>,
     /// Entries up to which this node may have signed another history, before it took over that of a peer.
     said: u64,
     /// Whether this node says where it is.

@@ -251,8 +251,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         shares::erase_lone_slots(&store, parts.vault.as_ref()).await?;
         let voters = parts.genesis.voters().len();
         let append = parts.timing.heartbeat * 4;
-        let clock = parts.surroundings.clone();
-        let elections = Elections::new(parts.me, cluster, membership.electorates.clone(), move || clock.boot_ms());
+        let elections = Elections::new(parts.me, cluster, membership.electorates.clone(), &parts.surroundings);
         let elections = Arc::new(elections);
         let transport = parts.transport.clone();
         let network = RaftNetwork::new(parts.me, transport, store.clone(), voters, append, Arc::clone(&elections));
@@ -272,7 +271,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
             backend: parts.backend,
             holder: Mutex::new(Holder::new(parts.boot)),
             stock: Mutex::default(),
-            limits: signing::Limits::default(),
+            limits: signing::Limits::after(applied),
             gathering: signing::Gathering::default(),
             membership: Mutex::new(Arc::new(membership)),
             chain: Mutex::default(),

@@ -1,11 +1,15 @@
-//! Leaving a leader of which nothing comes.
+//! Leaving a leader, or a candidate, of which nothing comes.
 //!
-//! A leader orders a tick every minute. One that only says that it is there holds state time back, until nobody gives shares any
-//! more. So who has applied nothing for too long follows it no longer, and does not elect it either, until another had the chance.
+//! A leader orders a tick every minute. One that orders nothing, or dates back what it orders, holds state time back until nobody gives
+//! shares any more. So who sees state time fall behind for too long follows it no longer, and does not elect it either, until another had
+//! the chance. A candidate that asks for votes again and again would keep all others from being elected: it gets few.
 
+use std::collections::BTreeMap;
+
+use symbolon_protocol::contribute::Clocks;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::NodeId;
-use symbolon_protocol::limits::{IDLE_LEADER_MS, LEFT_LEADER_MS};
+use symbolon_protocol::limits::{HEARSAY_MS, IDLE_LEADER_MS, LEFT_LEADER_MS, VOTES_IN_VAIN};
 use symbolon_protocol::state::records;
 
 use super::types::{NodeTypes, RaftVote, Surroundings, Transport};
@@ -21,22 +25,31 @@ pub(crate) struct Patience {
     waits: Option<Wait>,
     /// Who was left, and until when.
     left: Option<(u64, u64)>,
+    /// State time at the last look, milliseconds since 1970.
+    state_ms: u64,
+    /// How many votes each candidate got since state time went on, and when the last one.
+    votes: BTreeMap<u64, (u32, u64)>,
 }
 
 #[derive(Debug)]
 struct Wait {
     leader: RaftVote,
-    /// When something was applied, or when it began.
+    /// When it began, and later by as much as state time went on since.
     since: u64,
     /// When the leader called last.
     called: u64,
 }
 
 impl Patience {
-    /// An entry was applied.
-    pub(crate) fn applied(&mut self, now: u64) {
+    /// Gives the leader as much more time as state time went on. It is never blamed for more than state time is behind.
+    fn look(&mut self, now: u64, Clocks { now_ms, state_ms }: Clocks) {
+        let went_on = state_ms.saturating_sub(std::mem::replace(&mut self.state_ms, state_ms));
+        if went_on > 0 {
+            self.votes.clear();
+        }
         if let Some(wait) = &mut self.waits {
-            wait.since = now;
+            let current = now.saturating_sub(now_ms.saturating_sub(state_ms));
+            wait.since = wait.since.saturating_add(went_on).clamp(current, now);
         }
     }
 
@@ -59,6 +72,17 @@ impl Patience {
     fn has_left(&self, node: u64, now: u64) -> bool {
         self.left.is_some_and(|(left, until)| left == node && now < until)
     }
+
+    /// This node voted for a candidate.
+    pub(crate) fn voted(&mut self, node: u64, now: u64) {
+        let (count, at) = self.votes.entry(node).or_default();
+        (*count, *at) = (count.saturating_add(1), now);
+    }
+
+    /// Whether a candidate has had enough votes for now.
+    fn is_in_vain(&self, node: u64, now: u64) -> bool {
+        self.votes.get(&node).is_some_and(|(count, at)| *count >= VOTES_IN_VAIN && now.saturating_sub(*at) < HEARSAY_MS)
+    }
 }
 
 impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
@@ -72,12 +96,17 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
             return Err(Refusal::new(ErrorCode::PeerMisbehaved, message));
         }
         let (now, mut patience) = (self.boot_ms(), lock(&self.0.patience));
+        patience.look(now, self.clocks()?);
         let has_begun = || records::cluster(&self.tables()).is_ok_and(|cluster| cluster.started);
         let node = vote.leader_id.voted_for;
         // One whose time is over says nothing of who leads.
         let leads = vote.committed && self.metrics(|m| *vote >= m.vote);
         if patience.has_left(node, now) || (leads && !patience.follows(vote, now, has_begun)) {
             let message = format!("node {node} led for long and nothing came of it: it is not followed for a while");
+            return Err(Refusal::new(ErrorCode::WrongState, message));
+        }
+        if !vote.committed && patience.is_in_vain(node, now) {
+            let message = format!("node {node} was voted for often and nothing came of it: others have their turn");
             return Err(Refusal::new(ErrorCode::WrongState, message));
         }
         Ok(())
@@ -98,7 +127,7 @@ mod tests {
         while patience.follows(&leader, now, || true) {
             now += 1_000;
             if applied.contains(&now) {
-                patience.applied(now);
+                patience.look(now, Clocks { now_ms: now, state_ms: now });
             }
         }
         now
@@ -122,6 +151,35 @@ mod tests {
     fn whatever_is_applied_counts() {
         let mut patience = Patience::default();
         assert_eq!(left_at(&mut patience, leader(1, 2), 0, &[60_000, 120_000]), 120_000 + IDLE_LEADER_MS);
+    }
+
+    /// Far behind the clock is also who catches up, and who has a wrong clock: there state time goes on at least as fast.
+    #[test]
+    fn what_is_dated_back_counts_for_as_much_as_it_moves_time() {
+        let left_after = |step_ms: u64, behind_ms: u64| {
+            let mut patience = Patience::default();
+            (0..1_000).find(|second| {
+                let now = second * 1_000;
+                patience.look(now, Clocks { now_ms: now + behind_ms, state_ms: second * step_ms });
+                !patience.follows(&leader(1, 2), now, || true)
+            })
+        };
+        assert_eq!([0, 1, 500].map(|step_ms| left_after(step_ms, 0)), [Some(75), Some(76), Some(150)]);
+        assert_eq!([1_000, 60_000].map(|step_ms| left_after(step_ms, 86_400_000)), [None, None]);
+    }
+
+    #[test]
+    fn a_candidate_of_which_nothing_comes_gets_few_votes() {
+        let mut patience = Patience::default();
+        for _ in 0..VOTES_IN_VAIN {
+            assert!(!patience.is_in_vain(2, 0));
+            patience.voted(2, 0);
+        }
+        assert!(
+            patience.is_in_vain(2, HEARSAY_MS - 1) && !patience.is_in_vain(2, HEARSAY_MS) && !patience.is_in_vain(3, 0)
+        );
+        patience.look(0, Clocks { now_ms: 1, state_ms: 1 });
+        assert!(!patience.is_in_vain(2, 0), "something was ordered");
     }
 
     #[test]

@@ -19,7 +19,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         let (verified, client) = self.admit_read(request).await?;
         let (tables, body) = (self.tables(), verified.body());
         let answer = match &body.action {
-            Action::ListPolicies => encode(&policies::all(&tables).map_err(|e| self.fail(&e))?),
+            Action::ListPolicies => encode(&policies::shown(&tables).map_err(|e| self.fail(&e))?),
             Action::ListGroups { after, limit } => {
                 let limit = usize::try_from(*limit).unwrap_or(1);
                 let page = policies::group_page(&tables, after, limit).map_err(|e| self.fail(&e))?;

@@ -196,6 +196,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
     }
 
     pub(crate) async fn call_raw(&self, to: NodeId, call: Vec<u8>, patience: Duration) -> Result<WorkAnswer, String> {
+        self.0.elections.check_admitted(to).map_err(|refusal| refusal.to_string())?;
         let _open = self.0.counters.calls_open.enter();
         let called = C::timeout(patience, self.0.transport.call(to, Lane::Work, call)).await;
         let bytes = match called {

@@ -4,8 +4,9 @@
 #[expect(clippy::unwrap_used, reason = "tests")]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use openraft::alias::{SnapshotOf, VoteOf};
@@ -17,12 +18,13 @@ use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use symbolon_protocol::id::NodeId;
-use symbolon_protocol::limits;
 use symbolon_protocol::peer::{RaftAnswer, RaftCall};
 use symbolon_protocol::wire::{Bytes, decode, encode};
 
+use super::boots::PeerBoots;
 use super::checkpoint::Checkpoints;
 use super::election::Elections;
+use super::lock;
 use super::raft_log::{pack, unpack};
 use super::raft_state::SnapshotHandle;
 use super::types::{Lane, NodeTypes, RaftLogId, RaftVote, Transport};
@@ -39,6 +41,9 @@ pub struct RaftNetwork<T, S> {
     /// Deadline of an append: Raft's own is one heartbeat, too short for a batch on a busy machine.
     append: Duration,
     elections: Arc<Elections>,
+    /// The last term in which each peer took entries of this node, and up to which index it has them on its disk.
+    taken: Arc<Mutex<BTreeMap<NodeId, (u64, u64)>>>,
+    boots: PeerBoots<S>,
 }
 
 impl<T: Transport, S: Store> RaftNetwork<T, S> {
@@ -51,18 +56,27 @@ impl<T: Transport, S: Store> RaftNetwork<T, S> {
         append: Duration,
         elections: Arc<Elections>,
     ) -> Self {
-        Self { me: u64::from(me.get()), transport, checkpoints: Checkpoints::new(store), voters, append, elections }
+        let (checkpoints, boots) = (Checkpoints::new(store.clone()), PeerBoots::new(store));
+        Self {
+            me: u64::from(me.get()),
+            transport,
+            checkpoints,
+            voters,
+            append,
+            elections,
+            taken: Arc::default(),
+            boots,
+        }
     }
 }
 
 impl<T, S> RaftNetwork<T, S> {
-    /// Whether a vote in an answer of a peer can be one: not far ahead, and none of this node's own that is newer than the one that
+    /// Whether a vote in an answer of a peer can be one: of a term that there can be, and none of this node's own that is newer than the one that
     /// it asks with, whether said to be won or only given. Older ones do come: whoever followed this node last holds such a vote.
     /// A newer one ends what this node began, so it is not believed at any time.
     fn believes(&self, peer: Option<NodeId>, vote: &RaftVote, asked: &RaftVote) -> bool {
-        let ahead = asked.leader_id.term.saturating_add(limits::TERM_AHEAD);
         let mine = vote.leader_id.voted_for == self.me;
-        let can_be = vote.leader_id.term <= ahead && (!mine || vote <= asked);
+        let can_be = self.elections.can_be(vote.leader_id.term, asked.leader_id.term) && (!mine || vote <= asked);
         can_be && (!is_newer(vote, asked) || peer.is_some_and(|peer| self.elections.believes_newer_vote(peer)))
     }
 }
@@ -100,6 +114,7 @@ impl<T: Transport, S: Store> RaftPeer<T, S> {
     async fn exchange<C: NodeTypes>(&self, call: RaftCall, deadline: Duration) -> Result<RaftAnswer, Unreachable<C>> {
         let unreachable = |what: String| Unreachable::<C>::from_string(what);
         let target = self.target.ok_or_else(|| unreachable("no such node".to_owned()))?;
+        self.network.elections.check_admitted(target).map_err(|refusal| unreachable(refusal.to_string()))?;
         let called = self.network.transport.call(target, Lane::Raft, encode(&call));
         let bytes = match C::timeout(deadline, called).await {
             Ok(Ok(bytes)) => bytes,
@@ -132,6 +147,30 @@ impl<T: Transport, S: Store> RaftPeer<T, S> {
             Err(error) => return Err(RPCError::Unreachable(error)),
         };
         Ok((unpack(&bytes.0).map_err(|e| unreachable(e.to_string()))?, Granted(granted)))
+    }
+
+    /// Whether the peer said in a term that it has an entry.
+    fn has_taken(&self, term: u64, id: RaftLogId) -> bool {
+        let taken = self.target.and_then(|peer| lock(&self.network.taken).get(&peer).copied());
+        taken.is_some_and(|(of, index)| of == term && id.index <= index)
+    }
+
+    fn note_taken(&self, term: u64, last: Option<RaftLogId>) {
+        if let (Some(peer), Some(last)) = (self.target, last) {
+            let mut taken = lock(&self.network.taken);
+            let taken = taken.entry(peer).or_default();
+            *taken = (term, last.index).max(*taken);
+        }
+    }
+
+    /// The peer lacks what it said it has: its store was put back, or it lies. Raft has no rule for that, and does not hear of it.
+    async fn went_back<C: NodeTypes>(&self) -> Unreachable<C> {
+        let Some(peer) = self.target else { return absurd::<C>() };
+        self.network.elections.shut_out(peer);
+        match self.network.boots.quarantine(peer).await {
+            Ok(()) => absurd::<C>(),
+            Err(fault) => Unreachable::<C>::from_string(fault.to_string()),
+        }
     }
 
     async fn send_snapshot<C: NodeTypes>(
@@ -193,6 +232,8 @@ impl<C: NodeTypes, T: Transport, S: Store> RaftNetworkV2<C> for RaftPeer<T, S> {
         let term = rpc.vote.leader_id.term;
         let grants = self.network.elections.given(term);
         let (call, deadline) = (|bytes| RaftCall::Append(bytes, grants), self.network.append.max(option.hard_ttl()));
+        // Before the call: what it acknowledges to another one meanwhile may have come later.
+        let had_beginning = rpc.prev_log_id.is_some_and(|id| self.has_taken(term, id));
         let (answer, _) = self.ask(call, &rpc, term, deadline).await?;
         let sent = |id: &RaftLogId| rpc.prev_log_id == Some(*id) || rpc.entries.iter().any(|entry| entry.log_id == *id);
         let sane = match &answer {
@@ -204,7 +245,16 @@ impl<C: NodeTypes, T: Transport, S: Store> RaftNetworkV2<C> for RaftPeer<T, S> {
         match answer {
             _ if !sane => Err(RPCError::Unreachable(absurd::<C>())),
             AppendEntriesResponse::HigherVote(vote) => Ok(AppendEntriesResponse::HigherVote(hearsay(vote, &rpc.vote))),
-            answer => Ok(answer),
+            AppendEntriesResponse::Conflict if had_beginning => Err(RPCError::Unreachable(self.went_back::<C>().await)),
+            AppendEntriesResponse::Conflict => Ok(answer),
+            AppendEntriesResponse::Success => {
+                self.note_taken(term, rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id));
+                Ok(answer)
+            }
+            AppendEntriesResponse::PartialSuccess(last) => {
+                self.note_taken(term, last);
+                Ok(answer)
+            }
         }
     }
 

@@ -283,9 +283,7 @@ impl<C: NodeTypes, S: Store> RaftStateMachine<C> for StateMachine<S> {
         // What is skipped here has no records; they are asked for later.
         let mut extra = Batch(vec![self.position()?]);
         Records::<S>::lack(&mut extra, before.map_or(0, |id| id.index.saturating_add(1)), index.saturating_add(1));
-        let install = || checkpoints.install(Shelf::Current, index, checkpoint.chunks, extra.0);
-        self.generation.replace(install).map_err(io_fault)?;
-        checkpoints.set_current(&checkpoint)?;
+        self.generation.replace(|| checkpoints.install(&checkpoint, extra))?;
         checkpoints.clear_incoming().map_err(io_fault)?;
         self.store.sync().await.map_err(io_fault)?;
         self.tell(Event::Installed { index });

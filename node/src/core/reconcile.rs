@@ -48,7 +48,6 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
     /// An entry was applied here.
     pub(crate) fn note_applied(&self, index: u64, outcome: &Outcome) {
         self.0.applied.send_replace(Some(index));
-        lock(&self.0.patience).applied(self.boot_ms());
         self.0.counters.applied(outcome);
         match outcome {
             Outcome::Noted
@@ -271,6 +270,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
             }
         }
         self.forget_early_subshares();
+        self.forget_votes();
         Ok(())
     }
 

@@ -334,11 +334,15 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         let mut asked = 0;
         for (key, version) in due {
             let Some((record, epoch)) = self.lacks_share(&key, version).map_err(|e| self.fail(&e))? else {
-                lock(&self.0.needs).remove(&(key, version));
+                // Who said that it lacks its share takes that back as a witness.
+                if lock(&self.0.needs).remove(&(key, version)).is_some_and(|next_ms| next_ms > 0) {
+                    lock(&self.0.owed).insert((key, version));
+                }
                 continue;
             };
             let healed = record.healed.get(&self.0.me).map_or(0, |at| at.saturating_add(limits::HEAL_MS));
-            if healed > now {
+            // That a share is lost is said at once, for the margin of the key.
+            if healed > now && record.stale.contains(&self.0.me) {
                 lock(&self.0.needs).insert((key, version), healed.min(now.saturating_add(NEED_MS)));
                 continue;
             }

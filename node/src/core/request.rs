@@ -3,18 +3,17 @@
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "tests")]
 mod tests;
+mod versions;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::type_config::TypeConfigExt as _;
 use symbolon_protocol::entry::Payload;
-use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
+use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::fresh::Report;
-use symbolon_protocol::generate::FaultKind;
-use symbolon_protocol::id::{KeyId, KeyVersion, NodeId};
+use symbolon_protocol::id::{KeyId, NodeId};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::limits;
 use symbolon_protocol::outcome::Outcome;
@@ -35,8 +34,6 @@ use crate::store::Store;
 
 /// How long an ordered request may take to be ordered.
 const ORDER: Duration = Duration::from_secs(4);
-/// How long a generation may take, all attempts together, before the client is told that it still runs.
-const GENERATION: Duration = Duration::from_secs(50);
 /// How long a read waits for a state that is certainly current.
 const CURRENT: Duration = Duration::from_millis(500);
 /// Between two questions to the leader on behalf of clients that this node does not know, milliseconds.
@@ -114,7 +111,10 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
     pub async fn order_request(&self, request: SignedRequest) -> Result<Ordered, Refusal> {
         let (verified, _) = self.admit(&request, Path::Ordered).await?;
         self.check_place(self.0.me, &request, &verified).await?;
-        self.check_roster_reachable(&verified.body().action)?;
+        if let Err(refusal) = self.check_roster_reachable(&verified.body().action) {
+            self.log_refusal(self.0.me, &request, &verified, &refusal)?;
+            return Err(refusal);
+        }
         if verified.body().action.takes_away() {
             self.spread_withdrawal(&request);
         }
@@ -211,75 +211,6 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         }
         self.0.asked_for_stranger.store(now, Ordering::Relaxed);
         true
-    }
-
-    /// A generation needs all of its roster: better refused now than failed in a minute.
-    fn check_roster_reachable(&self, action: &Action) -> Result<(), Refusal> {
-        let (Action::CreateKey { plan, .. } | Action::RotateKey { plan, .. }) = action else { return Ok(()) };
-        let down: BTreeSet<NodeId> = plan
-            .roster
-            .iter()
-            .copied()
-            .filter(|node| self.member_key(*node).is_some() && !self.is_reachable(*node))
-            .collect();
-        if down.is_empty() {
-            return Ok(());
-        }
-        let names: Vec<String> = down.into_iter().map(|node| self.name_of(node)).collect();
-        let message = format!("nodes of the roster cannot be reached: {}", names.join(", "));
-        Err(Refusal::new(ErrorCode::RosterUnreachable, message).with("unreachable", Detail::List(names)))
-    }
-
-    /// Waits for a version to be certified.
-    async fn generated(&self, key: KeyId, version: KeyVersion) -> Result<KeyView, Refusal> {
-        match C::timeout(GENERATION, self.watch_key(key, || self.certified(key, version))).await {
-            Ok(result) => result,
-            Err(_) => {
-                let message = "the generation still runs; `symbolon key show KEY` tells how far it is";
-                Err(Refusal::new(ErrorCode::DeadlineExceeded, message))
-            }
-        }
-    }
-
-    fn certified(&self, key: KeyId, version: KeyVersion) -> Result<Option<KeyView>, Refusal> {
-        let tables = self.tables();
-        let record = self.key_record(&key).map_err(|e| self.fail(&e))?;
-        let Some(record) = record else { return Ok(None) };
-        let view = view::key_view(&tables, record, self.now_ms()).map_err(|e| self.fail(&e))?;
-        let Some(made) = view.version(version) else { return Ok(None) };
-        if made.state == KeyState::Failed {
-            return Err(self.generation_failed(&view, made));
-        }
-        let complete = match &made.certificate {
-            Some(certificate) => {
-                let voters = self.voters_of(certificate.activation.head.membership).map_err(|e| self.fail(&e))?;
-                voters.is_some_and(|voters| certificate.is_complete(voters.len()))
-            }
-            None => false,
-        };
-        Ok(complete.then_some(view))
-    }
-
-    fn generation_failed(&self, key: &KeyView, version: &view::VersionView) -> Refusal {
-        let attempts: Vec<String> = version
-            .attempts
-            .iter()
-            .map(|attempt| {
-                let who: Vec<String> = attempt.culprits.iter().map(|node| self.name_of(*node)).collect();
-                let who = if who.is_empty() { "nobody named".to_owned() } else { who.join(", ") };
-                format!("{} ({who})", attempt.fault.map_or("committed", FaultKind::name))
-            })
-            .collect();
-        let message = format!(
-            "generation of key `{}` failed after {} attempts: {}",
-            key.name,
-            attempts.len(),
-            attempts.join("; ")
-        );
-        let culprits: BTreeSet<String> =
-            version.attempts.iter().flat_map(|a| &a.culprits).map(|node| self.name_of(*node)).collect();
-        Refusal::new(ErrorCode::GenerationFailed, message)
-            .with("culprits", Detail::List(culprits.into_iter().collect()))
     }
 
     /// A key with its certificates. While its shares are being made or moved, it is waited for the end of that, with so much patience.

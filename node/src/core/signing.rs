@@ -7,6 +7,7 @@ mod synced;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::type_config::TypeConfigExt as _;
@@ -100,7 +101,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
     }
 
     /// State time is read once for each applied entry.
-    fn clocks(&self) -> Result<Clocks, Refusal> {
+    pub(super) fn clocks(&self) -> Result<Clocks, Refusal> {
         let applied = self.applied_index();
         let (of, known_ms) = *lock(&self.0.state_time);
         let state_ms = if of == applied && known_ms > 0 {
@@ -261,11 +262,10 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         let core = &key.core;
         let share = key.share.as_ref().map_err(Clone::clone)?;
         self.log_usage(coordinator, request, verified, None, Some(core))?;
-        // The shares are computed while the disk writes. Nobody is given them before it has, so they are kept for repeats after that.
+        // The shares are computed while the disk writes. Nobody is given them before it has.
         let synced = self.synced();
         let shares = taken.sign(share, (coordinator != self.0.me).then_some(&*self.0.identity))?;
         synced.await.map_err(|e| self.fail(&e))?;
-        lock(&self.0.holder).keep(coordinator, &shares);
         // The state may have changed while the record was written: asked once more, right before the share leaves.
         self.await_fresh(verified).await;
         // And for the version that they are of, by the same rule for the messages: both may be others since.
@@ -273,6 +273,8 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
             self.log_usage(coordinator, request, verified, Some(&refusal), None)?;
             return Err(refusal);
         }
+        // For repeats: what was refused now is not to be had by asking again.
+        lock(&self.0.holder).keep(coordinator, &shares);
         tracing::debug!(request = %verified.body().request_id, key = %core.name, %coordinator, "a signature share leaves");
         Ok(shares)
     }
@@ -297,7 +299,11 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         }
         let used = core.map(|core| (core.key, (core.version, core.epoch)));
         let decision = Decision { now_ms: self.now_ms(), request, coordinator, refused, used };
-        self.0.usage.append(verified.body(), &decision).map_err(|e| self.fail(&e))?
+        let begun = self.0.surroundings.thread_time();
+        let appended = self.0.usage.append(verified.body(), &decision);
+        let took = self.0.surroundings.thread_time().saturating_sub(begun);
+        self.0.counters.usage_ns.fetch_add(u64::try_from(took.as_nanos()).unwrap_or(0), Ordering::Relaxed);
+        appended.map_err(|e| self.fail(&e))?
     }
 
     /// Wipes nonces that nobody came back for.

@@ -22,6 +22,7 @@ use symbolon_protocol::wire::{decode, encode};
 
 use super::Core;
 use super::adopt::{Adoption, adoption_in};
+use super::checkpoint::Checkpoints;
 use super::types::{NodeTypes, Surroundings, Transport};
 use crate::store::{Batch, Column, Store};
 
@@ -40,7 +41,7 @@ pub struct FormatRecord {
 symbolon_protocol::wire_struct!(FormatRecord { format, cluster, node, store });
 
 /// Layout of stores that this release writes.
-pub const STORE_FORMAT: u32 = 2;
+pub const STORE_FORMAT: u32 = 3;
 
 /// Opens a store for a node: makes its identity when it is new, else checks it, and counts the boot, durable before it returns.
 ///
@@ -69,6 +70,7 @@ pub async fn open_store<S: Store>(
     if let Some(why) = lacks {
         return Err(format!("this node {why} with `symbolond history adopt`"));
     }
+    Checkpoints::new(store.clone()).finish_install().map_err(|e| e.to_string())?;
     let before: Option<BootId> =
         read(schema::boot())?.map(|bytes| decode(&bytes)).transpose().map_err(|e| e.to_string())?;
     let boot = BootId { counter: before.map_or(1, |b| b.counter.saturating_add(1)), random };

@@ -146,6 +146,16 @@ pub trait Surroundings: Clone + Send + Sync + 'static {
         std::future::ready(Vec::new())
     }
 
+    /// Processor time of the calling thread; none where it is not known.
+    fn thread_time(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    /// The same of the whole process.
+    fn process_time(&self) -> Duration {
+        Duration::ZERO
+    }
+
     /// Free space where the store lies, bytes; no bound where there is none.
     fn disk_free(&self) -> u64 {
         u64::MAX

@@ -11,7 +11,7 @@ use symbolon_rpc::convert::to_status;
 use symbolon_rpc::serve::PeerInfo;
 use symbolon_rpc::v1::peer_server::{Peer, PeerServer};
 use symbolon_rpc::v1::{Frame, Item};
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
@@ -20,6 +20,14 @@ use super::{CALLS_OPEN, FRAME_BYTES, ITEMS_PER_FRAME, Peers, check_hello, hello}
 use crate::core::boots::Arrival;
 use crate::core::lock;
 use crate::core::types::Lane;
+
+/// So many bytes of an answer that is not sent yet take the room of a call.
+const ROOM_BYTES: usize = 16 * 1024;
+/// Frames that wait for a slow peer.
+const FRAMES: usize = 4;
+
+/// An answer, with the room that it takes until it is sent.
+type Answered = (Item, OwnedSemaphorePermit);
 
 /// Whoever answers calls of peers.
 pub trait Answering: Clone + Send + Sync + 'static {
@@ -64,7 +72,7 @@ impl<A: Answering> PeerService<A> {
         let theirs = theirs.ok_or_else(|| to_status(&Refusal::new(ErrorCode::PeerMisbehaved, "no hello")))?;
         let arrival = check_hello(&self.cluster, &theirs).map_err(|refusal| to_status(&refusal))?;
         self.answering.greet(from, arrival).await.map_err(|refusal| to_status(&refusal))?;
-        let (frames, outgoing) = mpsc::channel(16);
+        let (frames, outgoing) = mpsc::channel(FRAMES);
         let greeting = Frame { hello: Some(hello(&self.cluster, self.arrival)), items: Vec::new() };
         // The channel has room: nobody else has it yet.
         let _ = frames.try_send(Ok(greeting));
@@ -153,19 +161,23 @@ impl<A: Answering> Serving<A> {
     }
 
     /// Answers every call of a stream, many at a time.
-    async fn answer_all(&self, mut calls: Streaming<Frame>, answers: mpsc::Sender<Item>) {
+    async fn answer_all(&self, mut calls: Streaming<Frame>, answers: mpsc::Sender<Answered>) {
         while let Ok(Some(frame)) = calls.message().await {
             if frame.items.len() > ITEMS_PER_FRAME {
                 return;
             }
             for item in frame.items {
                 // A peer that asks faster than this node answers waits here, on its own stream.
-                let Ok(permit) = Arc::clone(&self.room).acquire_owned().await else { return };
+                let Ok(mut permit) = Arc::clone(&self.room).acquire_owned().await else { return };
                 let (answering, answers, from, lane) = (self.answering.clone(), answers.clone(), self.from, self.lane);
+                let room = Arc::clone(&self.room);
                 tokio::spawn(async move {
                     let payload = answering.answer(from, lane, item.payload.to_vec()).await;
-                    let _ = answers.send(Item { call: item.call, payload: payload.into() }).await;
-                    drop(permit);
+                    // Who asks for much and does not read it gets no more: else it could fill the memory of this node.
+                    let more = u32::try_from(payload.len() / ROOM_BYTES).unwrap_or(u32::MAX);
+                    let Ok(more) = room.try_acquire_many_owned(more) else { return };
+                    permit.merge(more);
+                    let _ = answers.send((Item { call: item.call, payload: payload.into() }, permit)).await;
                 });
             }
         }
@@ -173,20 +185,22 @@ impl<A: Answering> Serving<A> {
 }
 
 /// Sends answers back in shared frames.
-async fn send_answers(mut ready: mpsc::Receiver<Item>, frames: mpsc::Sender<Result<Frame, Status>>) {
+async fn send_answers(mut ready: mpsc::Receiver<Answered>, frames: mpsc::Sender<Result<Frame, Status>>) {
     let mut group = Vec::new();
     while ready.recv_many(&mut group, ITEMS_PER_FRAME).await > 0 {
         let mut frame = Frame { hello: None, items: Vec::new() };
-        let mut bytes = 0;
-        for item in group.drain(..) {
+        let (mut bytes, mut room) = (0, Vec::with_capacity(group.len()));
+        for (item, permit) in group.drain(..) {
             if bytes + item.payload.len() > symbolon_protocol::limits::PEER_ITEM_BYTES && !frame.items.is_empty() {
                 if frames.send(Ok(std::mem::take(&mut frame))).await.is_err() {
                     return;
                 }
                 bytes = 0;
+                room.clear();
             }
             bytes += item.payload.len();
             frame.items.push(item);
+            room.push(permit);
         }
         if frames.send(Ok(frame)).await.is_err() {
             return;

@@ -162,8 +162,9 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Sender<C, T, S, E> {
 
     /// Whether this node sends an event. Who sends only while it leads waits for a while: the leader may be lost.
     async fn is_ours(&self, event: &Event) -> bool {
-        // What one node can prove the others do not know.
-        if !self.hook.only_leader || event.kind == Kind::MemberBlamed {
+        // What one node found the others may not know, and the leader may be the one that it is about.
+        let accuses = matches!(event.kind, Kind::MemberBlamed | Kind::MemberEquivocated | Kind::MemberQuarantined);
+        if !self.hook.only_leader || accuses {
             return true;
         }
         loop {

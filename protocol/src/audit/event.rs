@@ -194,6 +194,10 @@ pub(crate) fn told(action: &Action, purpose: Purpose) -> (Option<Name>, String) 
         Action::Approve { proposal } | Action::Reject { proposal } | Action::Withdraw { proposal } => {
             (None, proposal.to_string())
         }
+        Action::PutPolicy { name, .. } | Action::RemovePolicy { name } => (Some(name.clone()), String::new()),
+        Action::AddToGroup { group, clients } | Action::RemoveFromGroup { group, clients } => {
+            (Some(group.clone()), clients.iter().map(Name::as_str).collect::<Vec<_>>().join(", "))
+        }
         Action::UpgradeCluster { to } => (None, format!("to state version {to}")),
         Action::SetClass { class, rules } => {
             let rules = rules.as_ref().map_or_else(|| "built-in values".to_owned(), ToString::to_string);

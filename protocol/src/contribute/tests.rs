@@ -38,6 +38,7 @@ fn standing(state: KeyState, expires_ms: Option<u64>) -> Standing {
         committed_ms: NOW,
         refresh_ms: None,
         healed: BTreeMap::new(),
+        found: BTreeMap::new(),
         destruction: None,
         rotate_ms: None,
         ends_ms: None,

@@ -65,8 +65,8 @@ fn appointed(
         }
         _ => return Ok(None),
     };
-    let appointment: Option<Appointment> = read(tables, &schema::appointment(key, number))?;
-    Ok(appointment.map(|appointment| (number, appointment)))
+    let Some(appointment) = read::<Appointment>(tables, &schema::appointment(key, number))? else { return Ok(None) };
+    Ok(Some((number, Appointment { client: records::name_behind(tables, appointment.client)?, ..appointment })))
 }
 
 /// The event that an entry makes; the tables are of any later state, and give names.

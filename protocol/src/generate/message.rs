@@ -272,9 +272,12 @@ pub enum FaultKind {
     WrongResult,
     /// The reporter restarted during the attempt. Names nobody.
     Restarted,
+    /// Something else was asked for the version meanwhile. Names nobody, and no node reports it.
+    CalledOff,
 }
 crate::wire_enum!(FaultKind {
     1 => BadMessage, 2 => BadProof, 3 => BadShare, 4 => SplitView, 5 => Unresponsive, 6 => WrongResult, 7 => Restarted,
+    8 => CalledOff,
 });
 
 impl FaultKind {
@@ -289,6 +292,7 @@ impl FaultKind {
             Self::Unresponsive => "unresponsive",
             Self::WrongResult => "wrong_result",
             Self::Restarted => "restarted",
+            Self::CalledOff => "called_off",
         }
     }
 }
@@ -342,7 +346,7 @@ impl FaultReport {
         let ascending = self.culprits.is_sorted_by(|a, b| a < b);
         let known = self.culprits.iter().all(|node| ceremony.roster.contains(node));
         let proved = match &self.evidence {
-            None => self.kind != FaultKind::SplitView,
+            None => !matches!(self.kind, FaultKind::SplitView | FaultKind::CalledOff),
             Some(evidence) => {
                 self.kind == FaultKind::SplitView
                     && self.culprits == [evidence.node]

@@ -28,8 +28,8 @@ unless { principal in Role::"admin" || principal in Role::"operator" };
 forbid (principal, action in [Action::"appoint", Action::"dismiss"], resource)
 unless { principal in Role::"admin" };
 
-// Other keys rest on a master key: nobody signs with one alone, nor takes the class from it.
+// Other keys rest on a master key: nobody signs with one alone, nor takes the class from it, gives it to other holders or destroys it.
 @id("role:master")
 @approval("1 of custodians")
-forbid (principal, action in [Action::"sign", Action::"set key policy"], resource)
+forbid (principal, action in [Action::"sign", Action::"set key policy", Action::"rotate key", Action::"reshare key", Action::"destroy key"], resource)
 when { resource.class == "master" };

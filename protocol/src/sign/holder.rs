@@ -251,6 +251,12 @@ impl Holder {
         self.served.expire(now_ms);
     }
 
+    /// Whether this node gave shares for a request before, to whomever: such a request asks for no more than it did then.
+    #[must_use]
+    pub fn has_served(&self, request: &Digest) -> bool {
+        self.served.has_granted(request)
+    }
+
     /// What this node's own coordinator needs of its own commitments: they need no check.
     #[must_use]
     pub fn own_pairs(&self, coordinator: NodeId, session: SigningSession, now_ms: u64) -> Option<OwnPairs> {

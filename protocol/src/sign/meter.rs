@@ -168,7 +168,7 @@ impl Meter {
         let new = || Block {
             version: used.version,
             first: given.first,
-            seen: vec![false; usize::try_from(given.count).unwrap_or(0)],
+            seen: vec![false; usize::try_from(limits::SERIALS).unwrap_or(0)],
             requests: BTreeMap::new(),
         };
         let block = self.blocks.entry((used.key, used.coordinator)).or_insert_with(new);

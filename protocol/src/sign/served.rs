@@ -13,7 +13,7 @@ use crate::request::VerifiedRequest;
 /// two commitments for one session, so nobody can frame it.
 #[derive(Debug, Default)]
 pub(super) struct Served {
-    requests: BTreeMap<(NodeId, Digest), ServedRequest>,
+    requests: BTreeMap<(Digest, NodeId), ServedRequest>,
     expiries: BTreeSet<(u64, NodeId, Digest)>,
     /// Requests that expire until then may have been forgotten: a clock that goes back does not bring them back.
     forgotten_ms: u64,
@@ -34,7 +34,7 @@ impl Served {
                 return;
             }
             self.expiries.pop_first();
-            self.requests.remove(&(coordinator, request));
+            self.requests.remove(&(request, coordinator));
             self.forgotten_ms = self.forgotten_ms.max(expires_ms);
         }
     }
@@ -51,7 +51,7 @@ impl Served {
         if request.body().expires_ms <= self.forgotten_ms {
             return Err(Refusal::new(ErrorCode::RequestExpired, "requests of this time have expired here"));
         }
-        let Some(served) = self.requests.get(&(coordinator, request.digest())) else {
+        let Some(served) = self.requests.get(&(request.digest(), coordinator)) else {
             if self.requests.len() < limits::SEEN_REQUESTS {
                 return Ok(());
             }
@@ -69,13 +69,19 @@ impl Served {
     pub(super) fn note(&mut self, slot: &Slot, epoch: Epoch, request: &VerifiedRequest) {
         let (coordinator, session) = *slot;
         let digest = request.digest();
-        self.requests.entry((coordinator, digest)).or_default().sessions.push((session, epoch));
+        self.requests.entry((digest, coordinator)).or_default().sessions.push((session, epoch));
         self.expiries.insert((request.body().expires_ms, coordinator, digest));
+    }
+
+    /// Whether anybody got shares for a request.
+    pub(super) fn has_granted(&self, request: &Digest) -> bool {
+        let of_it = self.requests.range((*request, NodeId::MIN)..).take_while(|((of, _), _)| of == request);
+        of_it.map(|(_, served)| served).any(|served| served.shares > 0)
     }
 
     /// Counts that shares are given. A request gets no more of them than sessions can be needed, whatever happens.
     pub(super) fn grant(&mut self, coordinator: NodeId, request: Digest, allowed: usize) -> Result<(), Refusal> {
-        match self.requests.get_mut(&(coordinator, request)) {
+        match self.requests.get_mut(&(request, coordinator)) {
             Some(served) if served.shares < allowed => {
                 served.shares += 1;
                 Ok(())

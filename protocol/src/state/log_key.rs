@@ -2,6 +2,7 @@
 
 use crate::error::{ErrorCode, Refusal};
 use crate::id::{KeyId, Name};
+use crate::payload::ContentRule;
 use crate::request::{Action, KeyPolicy, Planned, Purpose, RequestBody, Role, RosterPlan};
 use crate::table::{StoreFault, Tables};
 
@@ -30,7 +31,7 @@ pub fn log_key(tables: &impl Tables) -> Result<Option<KeyRecord>, StoreFault> {
 /// The rules for this key that others do not have; whoever may not do it with any key was refused before.
 pub(super) fn admit(tables: &impl Tables, client: &ClientRecord, body: &RequestBody) -> Result<(), Stop> {
     let plan = match &body.action {
-        Action::CreateKey { name, plan, policy, .. } => {
+        Action::CreateKey { name, plan, policy, expires_ms, .. } => {
             let is_named = name.as_str() == LOG_KEY;
             if is_named != (body.purpose == Purpose::Checkpoint) {
                 let message =
@@ -41,34 +42,44 @@ pub(super) fn admit(tables: &impl Tables, client: &ClientRecord, body: &RequestB
                 return Ok(());
             }
             check_policy(policy)?;
-            plan
+            check_end(*expires_ms)?;
+            Some(plan)
         }
         _ if !is_log_key(tables, body.key)? => return Ok(()),
-        Action::RotateKey { plan, .. } | Action::ReshareKey { plan, .. } => plan,
+        Action::RotateKey { plan, expires_ms } => check_end(*expires_ms).map(|()| Some(plan))?,
+        Action::ReshareKey { plan, .. } => Some(plan),
         Action::ScheduleKey { planned: Planned::Refresh, .. } => return Ok(()),
         Action::SuspendKey | Action::RevokeKey { .. } | Action::DestroyKey { .. } | Action::ScheduleKey { .. } => {
             let message =
                 "the key that signs the history is not taken away: `symbolon key rotate` puts another in its place";
             return refuse(ErrorCode::WrongState, message);
         }
-        Action::SetKeyPolicy { policy } => return check_policy(policy),
+        Action::SetKeyPolicy { policy } => check_policy(policy).map(|()| None)?,
         _ => return Ok(()),
     };
     if !client.grants.iter().any(|grant| grant.role == Role::Admin) {
         let message = format!("client `{}` may not do this with key `{LOG_KEY}`: it has no role `admin`", client.name);
         return refuse(ErrorCode::PermissionDenied, message);
     }
-    check_plan(plan)
+    plan.map_or(Ok(()), check_plan)
 }
 
 /// Whoever verifies the history has to be told of another log key first, so none comes by itself, and this one does not end by itself.
 fn check_policy(policy: &KeyPolicy) -> Result<(), Stop> {
     let ends = policy.max_age_ms.is_some() || policy.grace_ms.is_some();
     let has_limits = ends || policy.uses.is_some() || policy.rate.is_some();
-    if policy.rotate_every_ms.is_none() && !has_limits {
+    let is_plain = policy.class.is_none() && policy.content == ContentRule::Raw;
+    if policy.rotate_every_ms.is_none() && !has_limits && is_plain {
         return Ok(());
     }
-    refuse(ErrorCode::InvalidArgument, format!("key `{LOG_KEY}` is not rotated by schedule, and has no age or limit"))
+    refuse(
+        ErrorCode::InvalidArgument,
+        format!("key `{LOG_KEY}` is not rotated by schedule, and has no age, limit, class or type"),
+    )
+}
+
+fn check_end(expires_ms: Option<u64>) -> Result<(), Stop> {
+    expires_ms.map_or(Ok(()), |_| refuse(ErrorCode::InvalidArgument, format!("key `{LOG_KEY}` does not expire")))
 }
 
 fn check_plan(plan: &RosterPlan) -> Result<(), Stop> {

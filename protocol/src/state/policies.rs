@@ -12,7 +12,7 @@ use crate::schema::replicated as schema;
 use crate::table::{Overlay, StoreFault, Tables, read};
 use crate::wire::{decode, encode};
 
-use super::records::{ClientRecord, ClusterRecord};
+use super::records::{ClientRecord, ClusterRecord, name_behind};
 use super::{Stop, consents, refuse};
 
 /// A policy.
@@ -22,7 +22,7 @@ pub struct PolicyRecord {
     pub name: Name,
     /// Its statements, as they were written.
     pub text: String,
-    /// Name of the client that put it there.
+    /// Pseudonym of the client that put it there; in what is [`shown`] its name.
     pub put_by: Name,
     /// When, state time.
     pub put_ms: u64,
@@ -36,6 +36,15 @@ crate::wire_struct!(PolicyRecord { name, text, put_by, put_ms });
 pub fn all(tables: &impl Tables) -> Result<Vec<PolicyRecord>, StoreFault> {
     let rows = tables.scan(schema::POLICIES, b"", limits::POLICIES)?;
     Ok(rows.iter().map(|(_, row)| decode(row)).collect::<Result<_, _>>()?)
+}
+
+/// The same as clients are shown them.
+///
+/// # Errors
+/// [`StoreFault`] when they cannot be read.
+pub fn shown(tables: &impl Tables) -> Result<Vec<PolicyRecord>, StoreFault> {
+    let named = |policy: PolicyRecord| Ok(PolicyRecord { put_by: name_behind(tables, policy.put_by)?, ..policy });
+    all(tables)?.into_iter().map(named).collect()
 }
 
 /// Clients with the groups that they are in, and the name to go on after.
@@ -66,8 +75,12 @@ pub(crate) fn put<T: Tables>(
     text: &str,
 ) -> Result<Outcome, Stop> {
     crate::policy::check(text)?.map_err(Refusal::from)?;
-    let record =
-        PolicyRecord { name: name.clone(), text: text.to_owned(), put_by: by.name.clone(), put_ms: cluster.time_ms };
+    let record = PolicyRecord {
+        name: name.clone(),
+        text: text.to_owned(),
+        put_by: Name::pseudonym(&by.key),
+        put_ms: cluster.time_ms,
+    };
     tables.put(schema::policy(name), &record);
     if tables.scan(schema::POLICIES, b"", limits::POLICIES + 1)?.len() > limits::POLICIES {
         return refuse(ErrorCode::InvalidArgument, format!("a cluster has at most {} policies", limits::POLICIES));

@@ -66,7 +66,7 @@ pub struct KeyRecord {
     pub tags: BTreeMap<String, String>,
     /// Reserved for keys that are derived from others; none in this version.
     pub parent: Option<KeyId>,
-    /// Name of the client that created it.
+    /// Pseudonym of the client that asked for it.
     pub created_by: Name,
     /// State time of its creation.
     pub created_ms: u64,
@@ -168,6 +168,8 @@ pub struct VersionRecord {
     pub refresh_ms: Option<u64>,
     /// When a node last had its share healed, state time.
     pub healed: BTreeMap<NodeId, u64>,
+    /// When a node last said that it has the share that it had said it lacks, state time.
+    pub found: BTreeMap<NodeId, u64>,
     /// A destruction under way or done.
     pub destruction: Option<DestructionRecord>,
     /// When the cluster is to make the next version by schedule, state time.
@@ -196,6 +198,7 @@ crate::wire_struct!(VersionRecord {
     committed_ms,
     refresh_ms,
     healed,
+    found,
     destruction,
     rotate_ms,
     ends_ms,
@@ -339,6 +342,15 @@ pub fn client_of(tables: &impl Tables, identity: &PublicKey) -> Result<Option<Cl
         Some(name) => read(tables, &schema::client(&name)),
         None => Ok(None),
     }
+}
+
+/// The name of the client with a [pseudonym](Name::pseudonym); the pseudonym itself once that client is removed.
+///
+/// # Errors
+/// [`StoreFault`] when it cannot be read.
+pub fn name_behind(tables: &impl Tables, pseudonym: Name) -> Result<Name, StoreFault> {
+    let Ok(identity) = pseudonym.as_str().parse() else { return Ok(pseudonym) };
+    Ok(read(tables, &schema::client_name(&identity))?.unwrap_or(pseudonym))
 }
 
 /// The key with a name.

@@ -329,6 +329,10 @@ fn stop<T: Tables>(
     version: &mut VersionRecord,
 ) -> Result<(), StoreFault> {
     let Some(running) = operation_of(tables, key, version.number)? else { return Ok(()) };
+    // A generation that is called off ends its version, which says why.
+    if running.moved.is_some() {
+        version.remember(operations::ended(cluster, &running, Some(FaultKind::CalledOff), None, Vec::new()));
+    }
     if was_dealt(&running) {
         version.shares.push(operations::share_set(&running.ceremony));
     }

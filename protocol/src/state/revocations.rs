@@ -58,25 +58,42 @@ pub(super) fn note<T: Tables>(
     Ok(())
 }
 
+/// All of them, by key and version.
+fn all(tables: &impl Tables) -> Result<Vec<Revocation>, StoreFault> {
+    let (mut all, mut after) = (Vec::new(), Vec::new());
+    loop {
+        let page = tables.scan(schema::REVOCATIONS, &after, 256)?;
+        let Some((last, _)) = page.last() else { return Ok(all) };
+        after.clone_from(last);
+        for (_, value) in page {
+            all.push(decode(&value)?);
+        }
+    }
+}
+
 /// The lines of the list after the first `size` entries of the history, by key and version.
 ///
 /// # Errors
 /// [`StoreFault`] when the tables cannot be read.
 pub fn lines(tables: &impl Tables, size: u64) -> Result<String, StoreFault> {
-    let (mut lines, mut after) = (String::new(), Vec::new());
-    loop {
-        let page = tables.scan(schema::REVOCATIONS, &after, 256)?;
-        let Some((last, _)) = page.last() else { return Ok(lines) };
-        after.clone_from(last);
-        for (_, value) in page {
-            let Revocation { index, time_ms, key, name, version, public_key, reason } = decode(&value)?;
-            if index < size {
-                // One line each, whatever somebody typed.
-                let reason = reason.replace(char::is_control, "\u{fffd}");
-                let public_key = hex::encode(public_key);
-                // Writing to a text cannot fail.
-                let _ = writeln!(lines, "{public_key} {} {key} {version} {name} {reason}", time_ms / 1000);
-            }
+    let mut lines = String::new();
+    for revocation in all(tables)? {
+        let Revocation { index, time_ms, key, name, version, public_key, reason } = revocation;
+        if index < size {
+            // One line each, whatever somebody typed.
+            let reason = reason.replace(char::is_control, "\u{fffd}");
+            let public_key = hex::encode(public_key);
+            // Writing to a text cannot fail.
+            let _ = writeln!(lines, "{public_key} {} {key} {version} {name} {reason}", time_ms / 1000);
         }
     }
+    Ok(lines)
+}
+
+/// Whether the list after the first `size` entries lacks something that was revoked before a time, milliseconds since 1970.
+///
+/// # Errors
+/// [`StoreFault`] when the tables cannot be read.
+pub fn lacks(tables: &impl Tables, size: u64, before_ms: u64) -> Result<bool, StoreFault> {
+    Ok(all(tables)?.iter().any(|revocation| revocation.index >= size && revocation.time_ms < before_ms))
 }

@@ -52,7 +52,7 @@ impl Scheduled {
 /// Who scheduled what: for events, since entries that do it, miss it or call it off have its number alone.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Appointment {
-    /// Name of the client, as it was then.
+    /// Pseudonym of the client.
     pub client: Name,
     /// What was to happen.
     pub planned: Planned,
@@ -121,7 +121,7 @@ pub(super) fn schedule<T: Tables>(
         approvals,
         factor: request.confirmed_with(&client.credentials),
     });
-    let appointment = Appointment { client: client.name.clone(), planned: planned.clone(), at_ms };
+    let appointment = Appointment { client: Name::pseudonym(&client.key), planned: planned.clone(), at_ms };
     tables.put(schema::appointment(&key.id, number), &appointment);
     tables.put(schema::schedule(at_ms, &key.id, number), &true);
     tables.put(schema::key_record(&key.id), &key);

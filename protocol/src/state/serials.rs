@@ -34,6 +34,13 @@ impl Serials {
     pub fn end(&self) -> u64 {
         self.first.saturating_add(self.count.into())
     }
+
+    /// Those of them that are within a limit, which may have been lowered since they were given.
+    #[must_use]
+    pub fn below(self, most: u64) -> Self {
+        let room = u32::try_from(most.saturating_sub(self.first)).unwrap_or(u32::MAX);
+        Self { count: self.count.min(room), ..self }
+    }
 }
 
 /// The serials that a coordinator has.

@@ -41,7 +41,9 @@ pub(crate) fn witness<T: Tables>(
         // The first one stays: one that says the same again, in other bytes, changes nothing.
         certificate.activated.entry(witness.node).or_insert(signature);
         // Who said that it lacks its share, and found it, says so by this.
-        version.stale.remove(&witness.node);
+        if version.stale.remove(&witness.node) {
+            version.found.insert(witness.node, cluster.time_ms);
+        }
     }
     if let Some(signature) = witness.head {
         let voters = members::voters_at(tables, place.head.membership)?.unwrap_or_default();

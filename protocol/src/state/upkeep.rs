@@ -47,6 +47,14 @@ pub(crate) fn patience_ms(failed: u32) -> u64 {
     limits::REFRESH_RETRY_MS.saturating_mul(longer).min(limits::REFRESH_RETRY_MAX_MS)
 }
 
+/// Who has too many shares that it did not prove erased. Each is remembered, so there must be an end to them.
+fn debtors(version: &VersionRecord) -> Vec<NodeId> {
+    // What failed since the last commit nobody may erase yet.
+    let earlier = || version.shares.iter().filter(|set| version.core().is_some_and(|core| set.epoch < core.epoch));
+    let owed = |node: &NodeId| earlier().filter(|set| set.owing().contains(node)).count();
+    version.roster.iter().copied().filter(|node| owed(node) >= limits::OWED_EPOCHS).collect()
+}
+
 /// The schedule of a key says that its shares are to be renewed; valid only when that is true.
 pub(crate) fn scheduled<T: Tables>(
     tables: &mut Overlay<'_, T>,
@@ -65,7 +73,7 @@ pub(crate) fn scheduled<T: Tables>(
         let next = again(patience_ms(failed(&version)));
         shares::schedule(tables, id, &mut version, next);
         let (roster, threshold) = (version.roster.clone(), version.threshold);
-        let wish = Wish { trigger: Trigger::Schedule, roster, threshold, absent: &[] };
+        let wish = Wish { trigger: Trigger::Schedule, roster, threshold, absent: &debtors(&version) };
         match redistributions::begin(tables, cluster, &key, version.clone(), wish) {
             Err(Stop::Refused(_)) => {}
             begun => return begun,
@@ -95,7 +103,10 @@ pub(crate) fn needed<T: Tables>(
     let Some(holds) = signs.map(|core| core.holders.contains(&need.node)) else {
         return refuse(ErrorCode::WrongState, "a need for a share of an epoch that does not sign");
     };
-    let news = version.stale.insert(need.node) && holds;
+    // Who lacks its share, has it, and lacks it again could fill the log with that.
+    let found = version.found.get(&need.node);
+    let lately = found.is_some_and(|at| cluster.time_ms < at.saturating_add(limits::HEAL_MS));
+    let news = version.stale.insert(need.node) && holds && !lately;
     match heal(tables, cluster, &key, version.clone(), need.node) {
         Err(Stop::Refused(_)) if news => {
             tables.put(schema::version(&need.key, need.version), &version);
@@ -119,7 +130,7 @@ fn heal<T: Tables>(
         return refuse(ErrorCode::WrongState, message);
     }
     let (roster, threshold) = (version.roster.clone(), version.threshold);
-    let wish = Wish { trigger: Trigger::Need(node), roster, threshold, absent: &[] };
+    let wish = Wish { trigger: Trigger::Need(node), roster, threshold, absent: &debtors(&version) };
     redistributions::begin(tables, cluster, key, version, wish)
 }
 

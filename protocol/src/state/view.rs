@@ -15,7 +15,7 @@ use crate::request::{KeyPolicy, Planned, Purpose, Suite, VersionSelector};
 use crate::schema::replicated as schema;
 use crate::table::{StoreFault, Tables, read};
 
-pub use self::doctor::{Check, DoctorView, Level};
+pub use self::doctor::{Check, DoctorView, Level, Spent};
 pub use self::due::{Coming, Due, Warning, warnings};
 pub use self::members::{DepartedView, MemberView, MembersView, members_view};
 pub use self::operation::{OperationPhase, OperationView, SharesView, operation_page};
@@ -207,7 +207,7 @@ pub fn key_view(tables: &impl Tables, key: KeyRecord, now_ms: u64) -> Result<Key
         purpose: key.purpose,
         suite: key.suite,
         tags: key.tags,
-        created_by: key.created_by,
+        created_by: records::name_behind(tables, key.created_by)?,
         created_ms: key.created_ms,
         current: key.current,
         policy: key.policy,

@@ -140,6 +140,7 @@ fn a_hostile_member_gets_no_share_and_no_say() {
     the_good_request_passes(&scene);
     changed_requests(&scene);
     in_the_name_of_the_history(&scene);
+    statements_of_others(&scene);
     denied_by_a_policy(&scene);
     reused_requests(&scene);
     bent_packages(&scene);
@@ -274,6 +275,25 @@ fn in_the_name_of_the_history(scene: &Attacked) {
         [as_member, as_client].map(|body| scene.round1(SignedRequest::sign(&body, &scene.me), message));
     scene.no_commitments("for the history", &as_member, ErrorCode::WrongState);
     scene.no_commitments("a member as a client", &as_client, ErrorCode::UnknownClient);
+}
+
+/// It has seen what another member asked of the log key, and cannot use up with that what the other may have.
+fn statements_of_others(scene: &Attacked) {
+    let (cluster, other) = (&scene.cluster, scene.cluster.identity(1));
+    cluster.cli().ok(&["audit", "init", "--roster", "node1,node2"]);
+    let key = cluster.cli().json(&["key", "show", "audit-log"])["key_id"].as_str().unwrap().parse().unwrap();
+    let note = cluster.cli().ok(&["audit", "checkpoint"]).text();
+    let text: String = note.split_inclusive('\n').take(3).collect();
+    let size = text.lines().nth(1).unwrap().parse().unwrap();
+    let [own, seen] = [&scene.me, &other].map(|member| {
+        let (purpose, context) = (Purpose::Checkpoint, Statement::Checkpoint { size }.context());
+        let body = RequestBody { purpose, context, ..sign_body(cluster.genesis(), member, key, text.as_bytes()) };
+        Round1 { key, ..scene.round1(SignedRequest::sign(&body, member), text.as_bytes()) }
+    });
+    scene.commit(1, &own).expect("its own statement");
+    scene.no_commitments("the statement of another", &seen, ErrorCode::PermissionDenied);
+    let again = Raw::connect(cluster.genesis(), &cluster.endpoint(1)).sign(&seen.request, &[text.as_bytes()]);
+    assert_eq!(again.unwrap_err().code, ErrorCode::PermissionDenied, "nor through that member");
 }
 
 /// Each holder goes by the policies of its own state, whatever the coordinator thinks of them.

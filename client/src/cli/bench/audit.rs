@@ -1,4 +1,5 @@
-//! `symbolon bench audit`: how long a proof from the history takes, from the question to the checked answer.
+//! `symbolon bench audit`: how long a proof from the history takes, from the question to the checked answer, and what usage
+//! logs cost signing.
 
 use std::time::Instant;
 
@@ -8,8 +9,8 @@ use symbolon_protocol::audit::question::{Page, Target};
 
 use super::super::context::{Context, DEADLINE};
 use super::super::out::Done;
-use super::Audit;
 use super::figures::Times;
+use super::{Audit, Sign, load};
 
 /// Far more than a page of the history: those who ask are spread over it.
 const STRIDE: u64 = 7_919_777;
@@ -23,6 +24,7 @@ struct Report {
     p50_ms: f64,
     p99_ms: f64,
     max_ms: f64,
+    signing: Option<load::Cost>,
     release: &'static str,
 }
 
@@ -37,12 +39,18 @@ pub(crate) async fn run(context: &Context, args: Audit) -> Done {
         times.push(asked.elapsed());
     }
     let times = Times::new(times);
+    let Audit { clients, seconds, .. } = args;
+    let signing = match args.key {
+        Some(key) => Some(load::cost(&client, &Sign { key, clients, seconds, messages: 1, rate: None }).await?),
+        None => None,
+    };
     let report = Report {
         entries,
         proofs: args.proofs,
         p50_ms: times.percentile_ms(50),
         p99_ms: times.percentile_ms(99),
         max_ms: times.max_ms(),
+        signing,
         release: env!("CARGO_PKG_VERSION"),
     };
     if context.out.is_json() {
@@ -50,5 +58,8 @@ pub(crate) async fn run(context: &Context, args: Audit) -> Done {
     }
     let Report { proofs, p50_ms, p99_ms, max_ms, .. } = report;
     context.out.line(&format!("{proofs} proofs from a history of {entries} entries, one after the other"))?;
-    context.out.line(&format!("p50 {p50_ms:.2} ms, p99 {p99_ms:.2} ms, max {max_ms:.2} ms"))
+    context.out.line(&format!("p50 {p50_ms:.2} ms, p99 {p99_ms:.2} ms, max {max_ms:.2} ms"))?;
+    let Some(load::Cost { signatures_per_second, node_cpu_us, usage_log_percent }) = signing else { return Ok(()) };
+    let time = format!("{node_cpu_us:.0} us of processor time for each, {usage_log_percent:.1} % of it for usage logs");
+    context.out.line(&format!("{signatures_per_second:.0} signatures per second, {time}"))
 }

@@ -127,10 +127,37 @@ async fn measured(limit: impl FnOnce() -> Result<f64, String> + Send + 'static) 
     fail(ErrorCode::Internal, format!("the limit cannot be measured: {why}"))
 }
 
-/// Verified signatures a second.
-pub(super) async fn rate(client: &Client, args: &Sign) -> Done<f64> {
+/// What signing costs.
+#[derive(Debug, Clone, Copy, Serialize)]
+pub(super) struct Cost {
+    pub(super) signatures_per_second: f64,
+    /// Processor time of the nodes behind the endpoints for a signature, by their word.
+    pub(super) node_cpu_us: f64,
+    /// How much of that is for their usage logs.
+    pub(super) usage_log_percent: f64,
+}
+
+/// Signs, and asks the nodes what it cost them.
+pub(super) async fn cost(client: &Client, args: &Sign) -> Done<Cost> {
+    let before = spent(client).await?;
     let (tally, seconds) = load(client, args).await?;
-    Ok(rounded(tally.signatures as f64 / seconds))
+    let (after, signatures) = (spent(client).await?, tally.signatures as f64);
+    let (all_us, records_us) = (after.0 - before.0, after.1 - before.1);
+    Ok(Cost {
+        signatures_per_second: rounded(signatures / seconds),
+        node_cpu_us: rounded(all_us / signatures),
+        usage_log_percent: rounded(100.0 * records_us / all_us),
+    })
+}
+
+/// Processor time of the nodes so far, and of it for records, microseconds.
+async fn spent(client: &Client) -> Done<(f64, f64)> {
+    let mut sum = (0.0, 0.0);
+    for examined in client.doctor().await? {
+        let spent = examined.result?.spent;
+        sum = (sum.0 + spent.all_us as f64, sum.1 + spent.records_us as f64);
+    }
+    Ok(sum)
 }
 
 /// Runs all clients; each begins at another node, over the same connections.
@@ -189,7 +216,10 @@ impl Schedule {
         if due >= self.end || Instant::now() >= self.end {
             return None;
         }
-        tokio::time::sleep_until(due.into()).await;
+        // A timer waits for its next millisecond, also for a time that is over.
+        if due > Instant::now() {
+            tokio::time::sleep_until(due.into()).await;
+        }
         Some(due)
     }
 }

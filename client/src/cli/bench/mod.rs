@@ -139,12 +139,24 @@ pub(crate) struct Audit {
     /// How many entries, spread over the history
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=KEYS))]
     proofs: u32,
+    /// Sign with this key too, and tell how much of the processor time of the nodes goes into their usage logs
+    #[arg(long, value_parser = parse::name)]
+    key: Option<Name>,
+    /// Clients that sign at the same time
+    #[arg(long, default_value_t = 64, requires = "key", value_parser = clap::value_parser!(u32).range(1..=CLIENTS))]
+    clients: u32,
+    /// How long they sign
+    #[arg(long, default_value_t = 10, requires = "key", value_parser = clap::value_parser!(u32).range(1..=SECONDS))]
+    seconds: u32,
 }
 
-/// Runs on all cores.
+/// Runs on half of the cores: nodes may be on this machine, and threads that lack work take theirs from each other.
 pub(crate) fn run(context: &Context, command: Command) -> Done {
-    let runtime =
-        tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(|error| no_runtime(&error))?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(cores().div_ceil(2))
+        .enable_all()
+        .build()
+        .map_err(|error| no_runtime(&error))?;
     runtime.block_on(async {
         match command {
             Command::Sign(args) => load::run(context, args).await,

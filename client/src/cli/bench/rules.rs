@@ -33,16 +33,24 @@ struct Report {
 #[derive(Debug, Serialize)]
 struct Row {
     rules: String,
-    signatures_per_second: f64,
-    /// Against the first row.
+    #[serde(flatten)]
+    cost: load::Cost,
+    /// Of signatures a second, against the first row.
     change_percent: f64,
+    /// The same of the processor time for each.
+    cpu_change_percent: f64,
 }
 
 impl Row {
-    fn new(rules: &str, rate: f64, first: Option<&Self>) -> Self {
-        let first = first.map_or(rate, |first| first.signatures_per_second);
-        let change_percent = rounded((rate / first - 1.0) * 100.0);
-        Self { rules: rules.to_owned(), signatures_per_second: rate, change_percent }
+    fn new(rules: &str, cost: load::Cost, first: Option<&Self>) -> Self {
+        let first = first.map_or(cost, |first| first.cost);
+        let change = |now: f64, before: f64| rounded((now / before - 1.0) * 100.0);
+        Self {
+            rules: rules.to_owned(),
+            cost,
+            change_percent: change(cost.signatures_per_second, first.signatures_per_second),
+            cpu_change_percent: change(cost.node_cpu_us, first.node_cpu_us),
+        }
     }
 }
 
@@ -60,7 +68,7 @@ pub(crate) async fn run(context: &Context, args: Rules) -> Done {
     added.remove(context, &client).await;
     let mut rows = measured?;
     // The same as at the beginning: by how much the two differ is chance.
-    rows.push(Row::new("as it was", load::rate(&client, &signing(&args)).await?, rows.first()));
+    rows.push(Row::new("as it was", load::cost(&client, &signing(&args)).await?, rows.first()));
     let report = Report {
         rows,
         clients: args.clients,
@@ -72,10 +80,10 @@ pub(crate) async fn run(context: &Context, args: Rules) -> Done {
     if context.out.is_json() {
         return context.out.json(&report);
     }
-    for Row { rules, signatures_per_second, change_percent } in &report.rows {
-        context
-            .out
-            .line(&format!("{signatures_per_second:.0} signatures per second ({change_percent:+.1} %): {rules}"))?;
+    for Row { rules, cost, change_percent, cpu_change_percent } in &report.rows {
+        let rate = format!("{:.0} signatures per second ({change_percent:+.1} %)", cost.signatures_per_second);
+        let time = format!("{:.0} us of processor time for each ({cpu_change_percent:+.1} %)", cost.node_cpu_us);
+        context.out.line(&format!("{rate}, {time}: {rules}"))?;
     }
     Ok(())
 }
@@ -86,14 +94,14 @@ fn signing(args: &Rules) -> Sign {
 
 async fn measure(context: &Context, client: &Client, args: &Rules, prefix: &str, added: &mut Added) -> Done<Vec<Row>> {
     let sign = signing(args);
-    let mut rows = vec![Row::new("as it is", load::rate(client, &sign).await?, None)];
+    let mut rows = vec![Row::new("as it is", load::cost(client, &sign).await?, None)];
 
     let (clients, policies) = (args.registered, args.policies);
     context.out.note(&format!("adding {clients} clients and {policies} policies"));
     added.clients(client, prefix, clients).await?;
     added.policies(client, (1..=policies).map(|number| about_others(prefix, number)).collect()).await?;
     let more = format!("{clients} clients and {policies} policies more");
-    rows.push(Row::new(&more, load::rate(client, &sign).await?, rows.first()));
+    rows.push(Row::new(&more, load::cost(client, &sign).await?, rows.first()));
 
     let by_circumstances = format!(
         "forbid (principal, action == Action::\"sign\", resource == Key::\"{}\") unless {{ context.clock < 2400 && context.messages > 0 }};",
@@ -101,8 +109,8 @@ async fn measure(context: &Context, client: &Client, args: &Rules, prefix: &str,
     );
     // In the place of the last one: there may be no room for another.
     added.policies(client, vec![(format!("{prefix}-{policies}"), by_circumstances)]).await?;
-    let rate = load::rate(client, &sign).await?;
-    rows.push(Row::new("one of them by the circumstances of each request", rate, rows.first()));
+    let cost = load::cost(client, &sign).await?;
+    rows.push(Row::new("one of them by the circumstances of each request", cost, rows.first()));
     Ok(rows)
 }
 

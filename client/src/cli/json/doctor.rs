@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     fn says(node: &str, checks: Vec<Check>) -> Option<Examination> {
-        let view = DoctorView { node: NodeId::new(1)?, checks };
+        let view = DoctorView { node: NodeId::new(1)?, checks, spent: Default::default() };
         Some(Examination { node: node.to_owned(), result: Ok(view) })
     }
 

@@ -16,7 +16,7 @@ use symbolon_protocol::schema::replicated as schema;
 use symbolon_protocol::state::anchors::anchors;
 use symbolon_protocol::state::{decide_right, records, revocations};
 use symbolon_protocol::table::read;
-use symbolon_protocol::wire::encode;
+use symbolon_protocol::wire::{Bytes, encode};
 
 use crate::core::Core;
 use crate::core::types::{NodeTypes, Surroundings, Transport};
@@ -49,12 +49,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
             Question::Export { page, size } => encode(&self.export_page(page, *size)?),
             Question::Checkpoint { since } => encode(&self.newest_since(*since).await?),
             Question::Place { size } => encode(&self.place(*size)?),
-            Question::Examine { after } => {
-                let (core, after) = (self.clone(), after.clone());
-                let examined = C::spawn_blocking(move || core.examine_part(&after)).await;
-                let examined = examined.map_err(|e| Refusal::new(ErrorCode::Internal, e.to_string()))?;
-                encode::<Examined>(&examined.map_err(|e| Refusal::new(ErrorCode::StorageFailed, e.to_string()))?)
-            }
+            Question::Examine { after } => encode(&self.examine_aside(after.clone()).await?),
             Question::Revocations => encode(&self.revocation_list().await?),
             Question::Event { index } => {
                 let (_, signature) = self.sign_event(*index).await?;
@@ -62,6 +57,20 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
             }
         };
         Ok(answer)
+    }
+
+    /// A part of the examination, on another thread. Once more if a checkpoint may have replaced the tables under it.
+    async fn examine_aside(&self, after: Bytes) -> Result<Examined, Refusal> {
+        let part = || {
+            let (core, after) = (self.clone(), after.clone());
+            C::spawn_blocking(move || core.examine_part(&after))
+        };
+        let (before, mut examined) = (self.0.generation.of(None), part().await);
+        if self.0.generation.of(None) != before {
+            examined = part().await;
+        }
+        let examined = examined.map_err(|e| Refusal::new(ErrorCode::Internal, e.to_string()))?;
+        examined.map_err(|e| Refusal::new(ErrorCode::StorageFailed, e.to_string()))
     }
 
     fn wanted(&self, filter: &Filter) -> Result<Wanted, Refusal> {

@@ -42,6 +42,9 @@ pub(super) const LOG: &str = "log";
 const USAGE: &str = "usage";
 const SHARE: &str = "share";
 
+/// What is said of the last record that was removed.
+pub(super) const TOO_EARLY: &str = "and those before it are gone, and by `audit.retention_days` they are to be there";
+
 /// Where an examination goes on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 struct Place {
@@ -63,7 +66,7 @@ pub(crate) struct Examiner<'a, S, V: ?Sized> {
     pub(crate) genesis: &'a Genesis,
     pub(crate) vault: &'a V,
     pub(crate) me: NodeId,
-    /// Usage records from before this time may be gone, milliseconds since 1970; none may where it is none.
+    /// Records from before this time may be gone, milliseconds since 1970; none may where it is none.
     pub(crate) removable_ms: Option<u64>,
 }
 
@@ -125,8 +128,7 @@ impl<S: Store, V: Vault + ?Sized> Examiner<'_, S, V> {
                 let Some(last) = removed.last.as_ref().filter(|last| last.sequence > sequence) else { break };
                 let may_go = self.removable_ms.is_some_and(|ms| last.time_ms < ms);
                 if !may_go || anchor.is_none_or(|anchor| anchor.sequence <= last.sequence) {
-                    let what = "and those before it are gone, and by `audit.retention_days` they are to be there";
-                    findings.push(Finding::new(USAGE, format!("record {}", last.sequence), what));
+                    findings.push(Finding::new(USAGE, format!("record {}", last.sequence), TOO_EARLY));
                 }
                 (sequence, digest, bytes) = (last.sequence, Some(last.digest()), removed.bytes);
                 continue;

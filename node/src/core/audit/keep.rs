@@ -151,7 +151,8 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
     /// Records for a peer that lacks them.
     pub(crate) fn records_for(&self, from: u64, to: u64) -> Result<Vec<Record>, Refusal> {
         let (mut found, mut bytes) = (Vec::new(), 0);
-        for (index, record) in self.0.audit.records.page(from, RECORDS).map_err(|e| self.fail(&e))? {
+        let limit = usize::try_from(to.saturating_sub(from)).map_or(RECORDS, |wanted| wanted.min(RECORDS));
+        for (index, record) in self.0.audit.records.page(from, limit).map_err(|e| self.fail(&e))? {
             bytes += record.len();
             if index >= to || bytes > limits::SNAPSHOT_CHUNK_BYTES {
                 break;

@@ -14,8 +14,8 @@ pub(crate) const RECORD: u8 = b'r';
 pub(crate) const BY_REQUEST: u8 = b'q';
 /// Records that are missing: from the index in the key up to before the one in the value.
 const GAP: u8 = b'g';
-/// Where the records begin that are kept.
-const KEPT_FROM: &[u8] = b"k";
+/// The last record that was removed, whole: its leaf proves how old it was.
+const REMOVED: &[u8] = b"k";
 /// The newest checkpoint that this node took, as a note.
 const CHECKPOINT: &[u8] = b"c";
 /// Size and root of the largest checkpoint that this node signed as a holder.
@@ -117,35 +117,52 @@ impl<S: Store> Records<S> {
         self.0.write(batch)
     }
 
-    pub(crate) fn kept_from(&self) -> Result<u64, StoreFault> {
-        Ok(self.0.get(Column::Audit, KEPT_FROM)?.map(|bytes| decode(&bytes)).transpose()?.unwrap_or(0))
+    pub(crate) fn last_removed(&self) -> Result<Option<Record>, StoreFault> {
+        Ok(self.0.get(Column::Audit, REMOVED)?.map(|bytes| decode(&bytes)).transpose()?)
     }
 
-    /// Removes records from the front, as long as `is_old` says so of their time; those before an index at most.
+    /// Where the records begin that are kept.
+    pub(crate) fn kept_from(&self) -> Result<u64, StoreFault> {
+        Ok(self.last_removed()?.map_or(0, |last| last.index.saturating_add(1)))
+    }
+
+    /// Removes records from the front, as long as `is_old` says so of their time; those before an index at most. Entries of Raft have no
+    /// time, and go with the next one that has.
     pub(crate) fn prune(&self, before: u64, is_old: impl Fn(u64) -> bool) -> Result<u64, StoreFault> {
         let begin = self.kept_from()?;
-        let (mut batch, mut kept) = (Batch::default(), begin);
-        for (index, bytes) in self.page(begin, PAGE)? {
-            let record: Record = decode(&bytes)?;
-            let old = record.entry().is_none_or(|entry| is_old(entry.time_ms));
-            if index >= before || !old {
+        let (mut old, mut dated) = (Vec::new(), 0);
+        'pages: while dated == 0 {
+            let page = self.page(old.last().map_or(begin, |last: &Record| last.index.saturating_add(1)), PAGE)?;
+            if page.is_empty() {
                 break;
             }
+            for (index, bytes) in page {
+                let record = Record { index, ..decode(&bytes)? };
+                match record.entry() {
+                    _ if index >= before => break 'pages,
+                    Some(entry) if !is_old(entry.time_ms) => break 'pages,
+                    Some(_) => dated = old.len() + 1,
+                    None => {}
+                }
+                old.push(record);
+            }
+        }
+        old.truncate(dated);
+        let Some(last) = old.last() else { return Ok(0) };
+        let (mut batch, kept) = (Batch::default(), last.index.saturating_add(1));
+        for record in &old {
             if let Some(request) = record.request_id() {
-                batch.remove(Column::Audit, request_row(&request, index));
+                batch.remove(Column::Audit, request_row(&request, record.index));
             }
-            batch.remove(Column::Audit, numbered(RECORD, index));
-            kept = index.saturating_add(1);
+            batch.remove(Column::Audit, numbered(RECORD, record.index));
         }
-        if kept > begin {
-            for (from, to) in self.gaps()?.into_iter().filter(|(from, _)| *from < kept) {
-                batch.remove(Column::Audit, numbered(GAP, from));
-                Self::lack(&mut batch, kept, to);
-            }
-            batch.put(Column::Audit, KEPT_FROM.to_vec(), encode(&kept));
-            self.0.write(batch)?;
+        for (from, to) in self.gaps()?.into_iter().filter(|(from, _)| *from < kept) {
+            batch.remove(Column::Audit, numbered(GAP, from));
+            Self::lack(&mut batch, kept, to);
         }
-        Ok(kept - begin)
+        batch.put(Column::Audit, REMOVED.to_vec(), encode(last));
+        self.0.write(batch)?;
+        Ok(kept.saturating_sub(begin))
     }
 
     pub(crate) fn checkpoint(&self) -> Result<Option<Note>, StoreFault> {

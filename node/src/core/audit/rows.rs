@@ -10,7 +10,7 @@ use symbolon_protocol::schema::replicated as schema;
 use symbolon_protocol::table::{StoreFault, Tables as _, read};
 use symbolon_protocol::wire::decode;
 
-use super::examine::{Examiner, LEAF, LOG, PART, Part, RECORD, short};
+use super::examine::{Examiner, LEAF, LOG, PART, Part, RECORD, TOO_EARLY, short};
 use super::records::request_row;
 use crate::core::checkpoint::Checkpoints;
 use crate::core::raft_log::{RaftLog, pack};
@@ -51,7 +51,7 @@ impl<S: Store, V: Vault + ?Sized> Examiner<'_, S, V> {
         let (tables, kept) = (self.tables(), self.kept());
         let (kept_from, gaps) = (kept.kept_from()?, kept.gaps()?);
         let end = size.min(from.saturating_add(PART as u64));
-        let mut findings = Vec::new();
+        let mut findings = Vec::from_iter(self.removed()?.filter(|_| from == 0));
         let mut no_leaf = Run { kind: LEAF, what: "the tree lacks the leaf: it was cut off or taken out", open: None };
         let mut no_record = Run { kind: RECORD, what: "the record is missing", open: None };
         let mut records = kept.page(from, PART)?.into_iter().peekable();
@@ -87,6 +87,14 @@ impl<S: Store, V: Vault + ?Sized> Examiner<'_, S, V> {
         no_leaf.end(&mut findings);
         no_record.end(&mut findings);
         Ok((findings, end.saturating_sub(from), (end < size).then_some((end, 0))))
+    }
+
+    /// Whether what is said to be gone because of its age was that old.
+    fn removed(&self) -> Result<Option<Finding>, StoreFault> {
+        let Some(last) = self.kept().last_removed()? else { return Ok(None) };
+        let is_true = read(&self.tables(), &schema::tree(0, last.index))? == Some(last.leaf().hash());
+        let is_old = last.entry().zip(self.removable_ms).is_some_and(|(entry, ms)| entry.time_ms < ms);
+        Ok((!is_true || !is_old).then(|| Finding::new(RECORD, format!("entry {}", last.index), TOO_EARLY)))
     }
 
     /// Whether a leaf is the one that the tree above it was made of.

@@ -21,6 +21,7 @@ use symbolon_protocol::request::{Action, MessageDigest, Purpose, RequestBody, Si
 use symbolon_protocol::schema::replicated as schema;
 use symbolon_protocol::state::log_key::{LOG_KEY, log_key};
 use symbolon_protocol::state::records::{self, VersionRecord};
+use symbolon_protocol::state::revocations;
 use symbolon_protocol::table::read;
 use symbolon_protocol::wire::Bytes;
 
@@ -82,12 +83,21 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
             }
             Statement::Event { .. } => Ok(()),
             Statement::Checkpoint { .. } => self.continue_signed(&text.parse()?),
-            Statement::Revocations { time_s, .. } if time_s.abs_diff(self.now_s()) <= limits::REVOCATIONS_S => Ok(()),
-            Statement::Revocations { .. } => {
-                let message = "the clocks of the nodes differ too much for a list with a date";
-                Err(Refusal::new(ErrorCode::NotFresh, message))
-            }
+            Statement::Revocations { size, time_s } => self.check_date(size, time_s),
         }
+    }
+
+    /// Whether a revocation list is as new as it says: an old one with the date of today would hide what was revoked since.
+    fn check_date(&self, size: u64, time_s: u64) -> Result<(), Refusal> {
+        let refuse = |message: &str| Err(Refusal::new(ErrorCode::NotFresh, message));
+        if time_s.abs_diff(self.now_s()) > limits::REVOCATIONS_S {
+            return refuse("the clocks of the nodes differ too much for a list with a date");
+        }
+        let since_ms = time_s.saturating_sub(limits::REVOCATIONS_S).saturating_mul(1_000);
+        if revocations::lacks(&self.tables(), size, since_ms).map_err(|e| self.fail(&e))? {
+            return refuse("the list lacks what was revoked before its date");
+        }
+        Ok(())
     }
 
     /// What a statement says by this node's own history.
@@ -167,7 +177,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
             messages: vec![MessageDigest::of(text.as_bytes())],
         };
         let request = SignedRequest::sign(&body, &self.0.identity);
-        let signed = self.coordinate(request, vec![Bytes(text.clone().into_bytes())]).await?;
+        let signed = self.coordinate_any(request, vec![Bytes(text.clone().into_bytes())]).await?;
         let verifier = VerifierKey::of_log(&self.0.cluster, PublicKey::from_bytes(&signed.core.public_key)?);
         let lines = signed.signatures.into_iter().map(|bytes| verifier.line(&Signature::from_bytes(bytes)));
         Ok(Note { text, signatures: lines.collect() })

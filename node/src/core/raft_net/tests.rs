@@ -7,12 +7,13 @@ use openraft::{EntryPayload, LogId, StoredMembership};
 use symbolon_protocol::ballot::Ballot;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::history::Head;
-use symbolon_protocol::id::{ClusterId, Digest};
+use symbolon_protocol::id::{BootId, ClusterId, Digest};
 use symbolon_protocol::identity::Signature;
 
 use super::*;
+use crate::core::boots::Arrival;
 use crate::core::checkpoint::{Checkpoint, Shelf};
-use crate::core::door::bench::{MemoryStore, Types, identity, node};
+use crate::core::door::bench::{MemoryStore, NOW_MS, Still, Types, identity, node};
 use crate::core::types::{Committed, LinkError};
 
 type Answer = AppendEntriesResponse<Types>;
@@ -41,7 +42,7 @@ const CLUSTER: ClusterId = ClusterId::from_bytes([7; 32]);
 /// The way of node 1, one of three voters, to node 2. The clock stands still.
 fn way_to(parrot: Parrot) -> RaftPeer<Parrot, MemoryStore> {
     let voters = (1..=3).map(|number| (node(number), identity(number).public())).collect();
-    let elections = Arc::new(Elections::new(node(1), CLUSTER, vec![voters], || 0));
+    let elections = Arc::new(Elections::new(node(1), CLUSTER, vec![voters], &Still));
     let network = RaftNetwork::new(node(1), parrot, MemoryStore::default(), 3, Duration::from_secs(5), elections);
     RaftPeer { network, target: Some(node(2)) }
 }
@@ -127,7 +128,7 @@ async fn snapshot_passes(asked: RaftVote, vote: RaftVote) -> bool {
 /// Votes in an answer to node 1, which asked with one of its own, and whether an honest peer can hold them.
 fn votes(asked: RaftVote) -> Vec<(RaftVote, bool)> {
     let term = asked.leader_id.term;
-    let far = term + limits::TERM_AHEAD;
+    let far = NOW_MS;
     let kinds: [fn(u64, u64) -> RaftVote; 2] = [RaftVote::new, RaftVote::new_committed];
     let mut votes = vec![(asked, true), (RaftVote::new_committed(term, 1), asked.committed)];
     for vote in kinds {
@@ -231,4 +232,22 @@ async fn what_is_no_answer_counts_as_silence() {
     let mut nobody = RaftPeer { target: None, ..peer(&Answer::Success) };
     let result = RaftNetworkV2::<Types>::append_entries(&mut nobody, append(None, 0..=1), option()).await;
     assert!(matches!(result, Err(RPCError::Unreachable(_))), "{result:?}");
+}
+
+/// An image of a store that lacks only the last moment gets past the greeting.
+#[tokio::test]
+async fn who_lacks_what_it_had_acknowledged_is_quarantined() {
+    let mut way = peer(&Answer::Success);
+    let boots = way.network.boots.clone();
+    let arrival = Arrival { boot: BootId { counter: 1, random: [1; 16] }, entries: 0 };
+    boots.dialled_us(node(2), arrival).await.unwrap();
+    RaftNetworkV2::<Types>::append_entries(&mut way, append(Some(id(5, 3)), 4..=6), option()).await.unwrap();
+    way.network.transport = peer(&Answer::Conflict).network.transport;
+    for (term, prev, is_honest) in [(6, 7, true), (7, 6, true), (6, 6, false)] {
+        let rpc = append(Some(id(5, prev)), prev + 1..=8);
+        let rpc = AppendEntriesRequest { vote: RaftVote::new_committed(term, 1), ..rpc };
+        assert_eq!(passed(RaftNetworkV2::<Types>::append_entries(&mut way, rpc, option()).await), is_honest);
+        assert_eq!(boots.quarantined(&[node(2)]).unwrap().is_empty(), is_honest);
+        assert_eq!(way.network.elections.check_admitted(node(2)).is_ok(), is_honest);
+    }
 }

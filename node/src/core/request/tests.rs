@@ -1,8 +1,8 @@
 //! Which outcome of a request that was ordered is given to whom; what a status shows.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use symbolon_protocol::id::{Epoch, Name, RequestId, Threshold};
+use symbolon_protocol::id::{Epoch, KeyVersion, Name, RequestId, Threshold};
 use symbolon_protocol::identity::Identity;
 use symbolon_protocol::request::{Credentials, Grant, KeyPolicy, MessageDigest, Purpose, Role, Suite, VersionSelector};
 use symbolon_protocol::state::records::{KeyRecord, Schedules, VersionRecord};
@@ -140,6 +140,7 @@ fn make(voter: &Voter, number: u16, threshold: usize) {
         committed_ms: NOW_MS,
         refresh_ms: None,
         healed: BTreeMap::new(),
+        found: BTreeMap::new(),
         destruction: None,
         rotate_ms: None,
         ends_ms: None,

@@ -42,8 +42,8 @@ const PATIENCE_TIMES: u32 = 4;
 const CATCH_UP: Duration = Duration::from_millis(800);
 /// How often a request begins anew when the shares change under it.
 const EPOCHS: u32 = 3;
-/// Pause before it does; each time one more, for holders that apply the change a little later.
-const EPOCH_PAUSE: Duration = Duration::from_millis(50);
+/// Pause before it does so a second time, and twice that a third, for holders that apply the change later than this node.
+const EPOCH_PAUSE: Duration = Duration::from_millis(100);
 const _: () = assert!(LONGEST_PATIENCE.as_millis() < ROUND.as_millis());
 
 /// What a coordinated request led to.
@@ -82,6 +82,14 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
     /// # Errors
     /// Why there is no signature: the caller's fault by this node's state, too few holders, or holders that misbehave.
     pub async fn coordinate(&self, request: SignedRequest, messages: Vec<Bytes>) -> Result<Signed, Refusal> {
+        if request.signatures.iter().any(|signature| signature.signer == self.0.identity.public()) {
+            return Err(Refusal::new(ErrorCode::PermissionDenied, "a request of this node is not taken from others"));
+        }
+        self.coordinate_any(request, messages).await
+    }
+
+    /// The same, also for a request of this node.
+    pub(crate) async fn coordinate_any(&self, request: SignedRequest, messages: Vec<Bytes>) -> Result<Signed, Refusal> {
         let verified = Arc::new(request.verify(&self.0.cluster)?);
         verified.check_messages(&messages)?;
         let mut job = Job {
@@ -125,7 +133,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
                     epochs += 1;
                     tracing::info!(request = %job.verified.body().request_id, key = %key.core.name, %refusal, "begins anew");
                     self.catch_up(CATCH_UP).await;
-                    C::sleep(EPOCH_PAUSE * epochs).await;
+                    C::sleep(EPOCH_PAUSE * (epochs - 1)).await;
                 }
                 Err(refusal) => return Err(self.with_names(refusal)),
                 Ok(signed) => {
@@ -148,8 +156,8 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
     async fn number(&self, job: &mut Job, standing: &Standing) -> Result<(), Refusal> {
         let (core, limits) = (standing.core(), standing.limits());
         // Whoever waits for others must not be waited for.
-        job.serials.take_if(|taken| !limits.has_serials || taken.of != (core.version, core.epoch));
-        if limits.has_serials && job.serials.is_none() {
+        job.serials.take_if(|taken| limits.uses.is_none() || taken.of != (core.version, core.epoch));
+        if limits.uses.is_some() && job.serials.is_none() {
             if let Some(rate) = limits.rate.filter(|_| !job.is_counted) {
                 self.count_asked(core.key, &job.verified, rate)?;
                 job.is_counted = true;

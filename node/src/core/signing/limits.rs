@@ -4,14 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use symbolon_protocol::audit::Statement;
 use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::contribute::Permit;
 use symbolon_protocol::entry::{Payload, SerialsWanted};
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{Epoch, KeyId, KeyVersion, NodeId, SigningSession};
 use symbolon_protocol::identity::Domain;
+use symbolon_protocol::limits;
 use symbolon_protocol::outcome::Outcome;
-use symbolon_protocol::request::VerifiedRequest;
+use symbolon_protocol::request::{Purpose, VerifiedRequest};
 use symbolon_protocol::sign::meter::{Meter, Numbered};
 use symbolon_protocol::state::{Serials, serials_of};
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
@@ -27,15 +29,28 @@ const BLOCKS: usize = 4;
 /// How long a holder catches up that has not heard of the serials of a package.
 const CATCH_UP: Duration = Duration::from_millis(800);
 
+/// Statements of events count under this in the place of the log key: however many are asked for, checkpoints are signed.
+const EVENTS: KeyId = KeyId::from_bytes([0; 32]);
+
 /// What is counted here.
 #[derive(Default)]
 pub(crate) struct Limits {
+    /// The last entry that was applied when this node started. Which serials it saw before, it has forgotten. They were given by then: no
+    /// share left before its usage record was synced, and the tables with it.
+    since: u64,
     /// As a holder.
     meter: Mutex<Meter>,
     /// As a coordinator: what clients took serials for. Holders count too late for that.
     asked: Mutex<Meter>,
     /// Serials that this node may still use as a coordinator.
     stock: Mutex<BTreeMap<KeyId, Arc<Stock>>>,
+}
+
+impl Limits {
+    /// Of a node that starts with this entry applied.
+    pub(crate) fn after(applied: Option<u64>) -> Self {
+        Self { since: applied.unwrap_or(0), ..Self::default() }
+    }
 }
 
 /// The block of serials for a key. Holders take those of the newest one only, so another is asked for when nobody uses this one.
@@ -72,12 +87,12 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         session: SigningSession,
     ) -> Result<(), Refusal> {
         let (limits, body, now_ms) = (permit.limits(), verified.body(), self.now_ms());
-        if let Some(rate) = limits.rate {
-            lock(&self.0.limits.meter).admits((body.client, permit.key()), body.messages.len(), rate, now_ms)?;
+        if let Some((key, rate)) = self.rate_of(coordinator, permit, verified)? {
+            lock(&self.0.limits.meter).admits((body.client, key), body.messages.len(), rate, now_ms)?;
         }
-        if limits.has_serials {
+        if limits.uses.is_some() {
             let (used, given) = self.numbered(coordinator, permit, verified, session)?;
-            lock(&self.0.limits.meter).takes(&used, given.as_ref(), self.serials_since())?;
+            lock(&self.0.limits.meter).takes(&used, given.as_ref(), self.0.limits.since)?;
         }
         Ok(())
     }
@@ -91,19 +106,34 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         session: SigningSession,
     ) -> Result<(), Refusal> {
         let (limits, body, now_ms) = (permit.limits(), verified.body(), self.now_ms());
-        if limits.has_serials {
+        if limits.uses.is_some() {
             let (used, given) = self.numbered(coordinator, permit, verified, session)?;
-            lock(&self.0.limits.meter).spend(&used, given.as_ref(), self.serials_since(), now_ms)?;
+            lock(&self.0.limits.meter).spend(&used, given.as_ref(), self.0.limits.since, now_ms)?;
         }
-        if let Some(rate) = limits.rate {
-            lock(&self.0.limits.meter).count((body.client, permit.key()), body.messages.len(), rate, now_ms)?;
+        if let Some((key, rate)) = self.rate_of(coordinator, permit, verified)? {
+            lock(&self.0.limits.meter).count((body.client, key), body.messages.len(), rate, now_ms)?;
         }
         Ok(())
     }
 
-    /// What this node saw of serials before it started, it has forgotten. All of that lies in the log that it had then.
-    fn serials_since(&self) -> u64 {
-        self.0.keeper.log_end.unwrap_or(0)
+    /// Under which key and by which rate a request counts. Nobody who has seen it can use up what its client may have: that of a client
+    /// counts once, and that of a member is taken from nobody else.
+    fn rate_of(
+        &self,
+        coordinator: NodeId,
+        permit: &Permit,
+        verified: &VerifiedRequest,
+    ) -> Result<Option<(KeyId, u32)>, Refusal> {
+        let body = verified.body();
+        if body.purpose != Purpose::Checkpoint {
+            let rate = permit.limits().rate.filter(|_| !lock(&self.0.holder).has_served(&verified.digest()));
+            return Ok(rate.map(|rate| (permit.key(), rate)));
+        }
+        if self.member_key(coordinator) != Some(body.client) {
+            return Err(Refusal::new(ErrorCode::PermissionDenied, "a member coordinates its statements itself"));
+        }
+        let is_event = matches!(Statement::from_context(&body.context)?, Statement::Event { .. });
+        Ok(Some((if is_event { EVENTS } else { permit.key() }, limits::STATEMENTS)))
     }
 
     fn numbered(
@@ -115,6 +145,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
     ) -> Result<(Numbered, Option<Serials>), Refusal> {
         let (key, version, epoch) = (permit.key(), permit.version(), permit.epoch());
         let given = serials_of(&self.tables(), &key, version, coordinator).map_err(|e| self.fail(&e))?;
+        let given = given.zip(permit.limits().uses).map(|(given, most)| given.below(most));
         let (request, body) = (verified.digest(), verified.body());
         let (first, count, expires_ms) = (session.serial(), body.messages.len(), body.expires_ms);
         Ok((Numbered { key, version, epoch, coordinator, first, count, request, expires_ms }, given))
@@ -124,7 +155,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
     pub(super) async fn await_serials(&self, coordinator: NodeId, verified: &VerifiedRequest, session: SigningSession) {
         let Ok(standing) = self.standing(verified) else { return };
         let core = standing.core();
-        if !standing.limits().has_serials {
+        if standing.limits().uses.is_none() {
             return;
         }
         let given = serials_of(&self.tables(), &core.key, core.version, coordinator);

@@ -59,6 +59,11 @@ fn genesis() -> Genesis {
     }
 }
 
+/// Calls that begin with this byte get a large answer.
+const MUCH: u8 = 9;
+/// Its size, bytes.
+const MANY_BYTES: usize = 1 << 20;
+
 /// Answers each call with its length, as soon as the gate lets it.
 #[derive(Clone)]
 struct Desk {
@@ -82,6 +87,9 @@ impl Answering for Desk {
     async fn answer(&self, _: NodeId, _: Lane, call: Vec<u8>) -> Vec<u8> {
         self.entered.send_modify(|count| *count += 1);
         self.gate.acquire().await.unwrap().forget();
+        if call.first() == Some(&MUCH) {
+            return vec![0; MANY_BYTES];
+        }
         call.len().to_string().into_bytes()
     }
 }
@@ -120,7 +128,8 @@ impl Listening {
     /// Opens a stream as another member and exchanges hellos.
     async fn open(&self, number: u8, lane: Lane) -> PeerStream {
         let config = tls::peer_client_config(&identity(number), identity(1).public()).unwrap();
-        let mut client = PeerClient::new(rpc_serve::channel(self.address.to_string(), config, PATIENCE));
+        let mut client = PeerClient::new(rpc_serve::channel(self.address.to_string(), config, PATIENCE))
+            .max_decoding_message_size(FRAME_BYTES);
         let (frames, outgoing) = mpsc::channel(16);
         let arrival = Arrival { boot: BootId { counter: 1, random: [number; 16] }, entries: 0 };
         let greeting = Frame { hello: Some(hello(&genesis().cluster_id(), arrival)), items: Vec::new() };
@@ -270,13 +279,34 @@ async fn a_frame_with_too_many_bytes_ends_the_stream() {
 }
 
 #[tokio::test]
+async fn who_does_not_read_what_it_asked_for_gets_no_more() {
+    const CALLS: usize = 200;
+    let node = Listening::start(Semaphore::MAX_PERMITS).await;
+    let mut stream = node.open(2, Lane::Work).await;
+    let mut entered = node.desk.entered.subscribe();
+    for number in 0..CALLS {
+        let item = Item { call: 1, payload: vec![MUCH].into() };
+        stream.send(Frame { hello: None, items: vec![item] }).await;
+        soon(entered.wait_for(|count| *count > number)).await.unwrap();
+    }
+    stream.send(Frame { hello: None, items: vec![Item { call: 2, payload: vec![7].into() }] }).await;
+    let mut given = 0;
+    while stream.answers(1).await.iter().all(|item| item.call == 1) {
+        given += 1;
+    }
+    assert!((1..CALLS / 2).contains(&given), "{given} answers of {MANY_BYTES} bytes were kept");
+}
+
+#[tokio::test]
 async fn answers_share_a_frame_up_to_its_size() {
     let half = PEER_ITEM_BYTES / 2;
     for (second, expected) in [(half, vec![2]), (half + 1, vec![1, 1])] {
         let (answers, ready) = mpsc::channel(2);
         let (frames, mut sent) = mpsc::channel(2);
+        let room = Arc::new(Semaphore::new(2));
         for (call, bytes) in [(1, half), (2, second)] {
-            answers.send(Item { call, payload: vec![7; bytes].into() }).await.unwrap();
+            let permit = Arc::clone(&room).try_acquire_owned().unwrap();
+            answers.send((Item { call, payload: vec![7; bytes].into() }, permit)).await.unwrap();
         }
         drop(answers);
         send_answers(ready, frames).await;

@@ -192,6 +192,8 @@ fn what_was_revoked_stands_in_the_list_from_its_entry_on() {
         "the first reason, in one line"
     );
     assert_eq!(revocations::lines(&world.tables, index).unwrap(), "", "not before its entry");
+    let lacks = |size, before_ms| revocations::lacks(&world.tables, size, before_ms).unwrap();
+    assert!(lacks(index, 2_000) && !lacks(index, 1_000) && !lacks(index + 1, u64::MAX));
     let cluster = world.genesis.cluster_id();
     let text = |size| Statement::Revocations { size, time_s: 9 }.text(&cluster, &world.tables, |_| Ok(None)).unwrap();
     let texts: BTreeSet<_> = [text(index), text(index + 1), text(index + 2)].into();

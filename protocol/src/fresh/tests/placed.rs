@@ -60,6 +60,7 @@ impl Scene {
             committed_ms: NOW,
             refresh_ms: None,
             healed: BTreeMap::new(),
+            found: BTreeMap::new(),
             destruction: None,
             rotate_ms: None,
             ends_ms: None,

@@ -55,7 +55,7 @@ fn a_rule_has_a_place_until_there_is_another() {
     let [open, tight, open_again] = [any.clone(), git, any].map(|content| signs(&mut world, key, content));
     let (index, ..) = world.place(&tight);
     assert!(place(&world, index + 1, &tight).is_some(), "said again");
-    assert_eq!(place(&world, index + 1, &open), None, "takes nothing away");
+    assert!(place(&world, index + 1, &open).is_some(), "any policy may take something away");
     world.order(Payload::Request(open_again));
     assert_eq!(place(&world, index + 2, &tight), None, "by now the key signs anything");
 }

@@ -2,7 +2,6 @@
 
 use super::Action;
 use crate::id::Digest;
-use crate::payload::ContentRule;
 
 /// The name of making a new version: also what a schedule does by itself.
 pub(crate) const ROTATE: &str = "rotate key";
@@ -172,7 +171,7 @@ impl Action {
     }
 
     /// Whether it takes a right away, or may: such a request is answered after a barrier (`docs/spec/fresh.md`). A key's policy may do
-    /// so when it names what the key signs, and an approval when it is the last one.
+    /// so by its class, its limits and what the key signs, and an approval when it is the last one.
     #[must_use]
     pub const fn takes_away(&self) -> bool {
         matches!(
@@ -191,6 +190,7 @@ impl Action {
                 | Self::Approve { .. }
                 | Self::RemoveCredential { .. }
                 | Self::CloseCeremony { .. }
-        ) || matches!(self, Self::SetKeyPolicy { policy } if !matches!(policy.content, ContentRule::Raw))
+                | Self::SetKeyPolicy { .. }
+        )
     }
 }

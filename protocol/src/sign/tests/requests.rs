@@ -37,6 +37,9 @@ fn three_of_five_sign_several_messages() {
     let ended = world.drive(start, honest);
     world.assert_signed(&ended, &[2, 4, 5]);
     assert_eq!((ended.sessions(), ended.misbehaved.len()), (1, 0));
+    let request = world.verified.digest();
+    let served = world.nodes.iter().filter(|(_, node)| node.holder.has_served(&request)).map(|(node, _)| node.get());
+    assert_eq!(served.collect::<Vec<_>>(), [2, 4, 5]);
     let mut open = |now_ms| {
         world.nodes.values_mut().map(|node| (node.holder.expire(now_ms), node.holder.pool().open_pairs()).1).collect()
     };

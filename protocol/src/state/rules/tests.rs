@@ -72,7 +72,7 @@ fn nothing_is_added_to_a_state_version() {
     assert_eq!(tags::<Voice>(), upto(3));
     assert_eq!(tags::<VersionSelector>(), upto(3));
     assert_eq!(tags::<MemberRole>(), upto(2));
-    assert_eq!(tags::<FaultKind>(), upto(7));
+    assert_eq!(tags::<FaultKind>(), upto(8));
     assert_eq!(tags::<KeyClass>(), upto(6));
     assert_eq!(tags::<Quorum>(), upto(3));
     assert_eq!(tags::<Planned>(), upto(5));

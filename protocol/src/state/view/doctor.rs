@@ -71,8 +71,20 @@ pub struct DoctorView {
     pub node: NodeId,
     /// What it looked at.
     pub checks: Vec<Check>,
+    /// Its processor time so far.
+    pub spent: Spent,
 }
-crate::wire_struct!(DoctorView { node, checks });
+crate::wire_struct!(DoctorView { node, checks, spent });
+
+/// Processor time of a node since its start, microseconds.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Spent {
+    /// Of the whole process.
+    pub all_us: u64,
+    /// Of making usage records, and of the threads that write to the disk. While a node only signs, that is what its usage log costs.
+    pub records_us: u64,
+}
+crate::wire_struct!(Spent { all_us, records_us });
 
 impl DoctorView {
     /// Whether a node that keeps to the limits can have said this.
@@ -98,7 +110,7 @@ mod tests {
 
     #[test]
     fn a_view_over_the_limits_is_told_from_one_within() {
-        let view = |checks| NodeId::new(1).map(|node| DoctorView { node, checks });
+        let view = |checks| NodeId::new(1).map(|node| DoctorView { node, checks, spent: Spent::default() });
         let good = view(vec![Check::ok("clock", "x"); limits::DOCTOR_CHECKS]);
         assert!(good.as_ref().is_some_and(DoctorView::is_within_limits));
         assert_eq!(good.as_ref().map(|view| decode::<DoctorView>(&encode(view))), good.clone().map(Ok));

@@ -63,6 +63,8 @@ pub(super) enum Lie {
     Unelected,
     /// A voter ends every leadership.
     Deposes,
+    /// The leader drives the terms of the others apart.
+    DrivesApart,
     /// A voter signs two histories. Nothing that it says counts from then on, so this comes last.
     TwoHistories,
 }
@@ -104,12 +106,21 @@ async fn play_lies(seed: u64, forged: Option<Lie>) -> Result<String, String> {
     crowd.during(run.lies()).await?;
     // For longer than anybody waits for a change.
     run.idle().await?;
+    run.freeze_time().await?;
     Ok(cluster.trace().hash())
 }
 
 impl Run<'_> {
     async fn lies(&self) -> Result<(), String> {
-        let lies = [Lie::Withholds, Lie::Usurps, Lie::Impersonates, Lie::Corrupts, Lie::Unelected, Lie::Deposes];
+        let lies = [
+            Lie::Withholds,
+            Lie::Usurps,
+            Lie::Impersonates,
+            Lie::Corrupts,
+            Lie::Unelected,
+            Lie::Deposes,
+            Lie::DrivesApart,
+        ];
         for lie in shuffled(&lies, self.chance).into_iter().chain([Lie::TwoHistories]) {
             self.tell(lie).await.map_err(|why| format!("{lie:?}: {why}"))?;
             self.cluster.until("the cluster to be well again", Cluster::is_well).await?;
@@ -125,12 +136,17 @@ impl Run<'_> {
         self.cluster.trace().note("lie", format!("{lie:?}").as_bytes());
         self.cluster.until("the cluster to be well", Cluster::is_well).await?;
         match lie {
-            Lie::Withholds => self.withhold().await,
+            Lie::Withholds => {
+                self.withhold(Enforced::Crash).await?;
+                self.cluster.until("the cluster to be well", Cluster::is_well).await?;
+                self.withhold(Enforced::Byzantine).await
+            }
             Lie::Usurps => self.usurp().await,
             Lie::Impersonates => self.impersonate().await,
             Lie::Corrupts => self.corrupt().await,
             Lie::Unelected => self.lead_unelected().await,
             Lie::Deposes => self.depose().await,
+            Lie::DrivesApart => self.drive_apart().await,
             Lie::TwoHistories => self.tell_two_histories().await,
         }
     }
@@ -151,18 +167,18 @@ impl Run<'_> {
 
     /// Of a voter and a learner nobody signs after the answer, which says byzantine. With two voters the leader makes a majority
     /// that is stale, and the answer must not say that this is impossible.
-    async fn withhold(&self) -> Result<(), String> {
+    async fn withhold(&self, expected: Enforced) -> Result<(), String> {
         let (cluster, client) = (self.cluster, self.client);
         let drawn = self.chance.between(STALENESS_MS.0, STALENESS_MS.1);
         let max_staleness_ms = u32::try_from(drawn).map_err(|e| e.to_string())?;
         let policy = KeyPolicy { max_staleness_ms, ..KeyPolicy::default() };
         let on = one_of(&cluster.members(), self.chance)?;
-        let key = client.create_key(cluster, on, "withdrawn", THRESHOLD, policy).await?;
+        let key = client.create_key(cluster, on, &format!("withdrawn-{expected:?}"), THRESHOLD, policy).await?;
         cluster.settle().await?;
         let leader = self.leader()?;
         let mut victims = shuffled(&without(&self.voters(), &[leader]), self.chance);
         victims.truncate(2);
-        let byzantine = self.chance.between(0, 1) == 1;
+        let byzantine = expected == Enforced::Byzantine;
         if byzantine {
             victims.pop();
             victims.extend(without(&cluster.members(), &self.voters()));
@@ -178,7 +194,6 @@ impl Run<'_> {
         };
         cluster.network().deceive(leader, Arc::new(deceit));
         let checked = client.withdraw_by(cluster, leader, &request).await?;
-        let expected = if byzantine { Enforced::Byzantine } else { Enforced::Crash };
         if checked.enforced != expected || !victims.iter().all(|victim| checked.missing.contains(victim)) {
             return Err(format!("{victims:?} did not hear of it, and the report is {checked:?}"));
         }

@@ -296,3 +296,21 @@ async fn usage_records_may_be_gone_as_far_as_the_rules_say_and_no_further() {
     assert_eq!(found(Some(u64::MAX)), [(USAGE.to_owned(), "record 3".to_owned())], "the anchored one stays");
     assert_eq!(UsageLog::open(bench.store.clone(), 1 << 20).unwrap().end(), log.end(), "the numbers go on");
 }
+
+#[tokio::test]
+async fn so_may_records_of_the_history() {
+    let bench = Bench::new().await;
+    let records = Records::of(bench.store.clone());
+    assert_eq!(records.prune(8, |_| true).unwrap(), 8);
+    let last = records.last_removed().unwrap().unwrap();
+    let time_ms = last.entry().unwrap().time_ms;
+    let too_early = |index: u64| [Finding::new(RECORD, format!("entry {index}"), TOO_EARLY)];
+    assert_eq!(bench.examined_by(Some(time_ms + 1)), []);
+    assert_eq!(bench.examined_by(Some(time_ms)), too_early(7));
+    assert_eq!(bench.examined(), too_early(7));
+    // An old record under a later number.
+    let mut batch = Batch::default();
+    batch.put(Column::Audit, b"k".to_vec(), encode(&symbolon_protocol::audit::Record { index: 9, ..last }));
+    bench.store.write(batch).unwrap();
+    assert_eq!(bench.examined_by(Some(time_ms + 1)), too_early(9));
+}

@@ -1,6 +1,6 @@
 use std::time::Instant;
 
-use symbolon_protocol::entry::LogEntry;
+use symbolon_protocol::entry::{Entry, LogEntry, Payload};
 use symbolon_protocol::history::{Leaf, append, consistency, includes, path, root_of};
 use symbolon_protocol::id::Digest;
 use symbolon_protocol::outcome::Outcome;
@@ -12,7 +12,8 @@ use crate::store::StateTables;
 use crate::store::rocks::RocksStore;
 
 fn record(index: u64) -> Record {
-    Record::new(index, LogEntry::Blank, &Outcome::Noted, Digest::from_bytes([1; 32]))
+    let tick = encode(&Entry { time_ms: index, payload: Payload::Tick });
+    Record::new(index, LogEntry::Normal(&tick), &Outcome::Noted, Digest::from_bytes([1; 32]))
 }
 
 fn records(indices: impl IntoIterator<Item = u64>) -> Vec<Record> {
@@ -102,4 +103,13 @@ fn a_proof_in_a_log_of_a_million() {
         longest.as_secs_f64() * 1e3,
         proof.len()
     );
+}
+
+#[test]
+fn entries_without_a_time_go_with_the_next_one_however_many_they_are() {
+    let (kept, dated) = (Records::of(MemoryStore::default()), 2 * PAGE as u64);
+    let blank = |index| Record::new(index, LogEntry::Blank, &Outcome::Noted, Digest::from_bytes([1; 32]));
+    let all: Vec<_> = (0..dated).map(blank).chain([record(dated), blank(dated + 1)]).collect();
+    kept.fill((0, dated + 2), &all).unwrap();
+    assert_eq!([false, true, true].map(|is_old| kept.prune(u64::MAX, |_| is_old).unwrap()), [0, dated + 1, 0]);
 }

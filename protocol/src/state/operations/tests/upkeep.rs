@@ -191,8 +191,13 @@ fn a_lost_share_is_known_also_when_it_cannot_be_replaced() {
     let signature = identity(3).sign(Domain::Activated, &core.cluster, core.digest().as_bytes());
     let (key, version, epoch) = (core.key, core.version, core.epoch);
     let found = Witness { key, version, epoch, node: node(3), activated: Some(signature), head: None };
-    assert_eq!(bench.order(Payload::Witness(found)), Outcome::Noted);
+    assert_eq!(bench.order(Payload::Witness(found.clone())), Outcome::Noted);
     assert_eq!(bench.version().stale, [].into());
+    // Else it could say both in turn, for ever.
+    assert_eq!(bench.refusal(Payload::Need(bench.need(3, 1))), ErrorCode::BelowThreshold, "it has just found it");
+    bench.time_ms += limits::HEAL_MS;
+    assert_eq!(bench.order(Payload::Need(bench.need(3, 1))), Outcome::Noted);
+    assert_eq!(bench.order(Payload::Witness(found)), Outcome::Noted);
     assert!(matches!(bench.refresh(), Outcome::Redistributing { .. }));
 }
 
@@ -261,4 +266,31 @@ fn a_lower_staleness_counts_for_whoever_has_applied_it() {
     assert_eq!([0, lowered - 1, lowered, u64::MAX].map(|position| at(&bench, position)), [5_000, 5_000, 1_000, 1_000]);
     bench.keep(None, 10_000);
     assert_eq!(at(&bench, 0), 10_000, "longer than any before: the same for everybody");
+}
+
+#[test]
+fn who_never_proves_an_erasure_gets_no_shares_without_end() {
+    let most = limits::OWED_EPOCHS;
+    // Epoch 2 signs: those of 3 are of attempts that failed since.
+    for (n, of, owed, holders) in [(4, 1, most - 1, 4), (4, 1, most, 3), (3, 1, most, 0), (3, 3, most, 3)] {
+        let mut bench = Bench::active(n, 2);
+        bench.change(|version| {
+            let (holders, erased) = (nodes(1..=n), nodes(1..n).into_iter().collect());
+            let set =
+                crate::state::records::ShareSet { epoch: epoch(of), holders, threshold: version.threshold, erased };
+            (version.shares, version.epoch) = (vec![set; owed], epoch(3));
+            version.certificate.as_mut().unwrap().core.epoch = epoch(2);
+        });
+        bench.order(Payload::Need(bench.need(1, 2)));
+        assert_eq!(bench.running().map(|running| running.ceremony.holders).unwrap_or_default(), nodes(1..=holders));
+    }
+}
+
+#[test]
+fn an_attempt_that_is_called_off_is_remembered() {
+    let mut bench = Bench::active(3, 2);
+    bench.refresh();
+    bench.ask(Action::RevokeKey { reason: "lost".to_owned() });
+    let last = bench.version().attempts.pop().unwrap();
+    assert_eq!((last.epoch, last.fault, last.culprits), (epoch(2), Some(FaultKind::CalledOff), vec![]));
 }

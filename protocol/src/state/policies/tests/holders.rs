@@ -55,6 +55,7 @@ pub(super) fn with_key(world: &mut World) -> KeyRecord {
         committed_ms: 0,
         refresh_ms: None,
         healed: BTreeMap::new(),
+        found: BTreeMap::new(),
         destruction: None,
         rotate_ms: None,
         ends_ms: None,

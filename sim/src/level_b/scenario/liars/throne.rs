@@ -1,9 +1,10 @@
-//! Lies about who leads: one who was not elected, one who ends every leadership, and one who leads and orders nothing.
+//! Lies about who leads: one who was not elected, one who ends every leadership, one who drives the terms of others apart, and one who
+//! leads and holds time back.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
 use openraft::{EntryPayload, LogId, Vote};
 use symbolon_node::core::raft_log::{pack, unpack};
 use symbolon_node::core::types::{Committed, EntryBytes, Lane, RaftEntry, RaftLogId};
@@ -18,7 +19,7 @@ use tokio::time::sleep;
 
 use super::{Run, one_of, raft_call, shuffled, without};
 use crate::level_b::cluster::Cluster;
-use crate::level_b::evil::append_in;
+use crate::level_b::evil::{Keeps, append_in};
 use crate::level_b::network::Deceit;
 use crate::level_b::types::SimTypes;
 
@@ -30,6 +31,10 @@ const TRIES: u64 = 5;
 const CHANGES: usize = 6;
 /// How long each of them may take.
 const SOON: Duration = Duration::from_secs(50);
+/// How often terms are lifted, and for how long in between.
+const LIFTS: (u64, Duration) = (200, Duration::from_millis(100));
+/// By how much.
+const LIFT: u64 = 1_000;
 
 /// A voter that says to everybody who leads, or wants to, that it knows a newer vote.
 struct Deposes {
@@ -104,6 +109,34 @@ impl Run<'_> {
         }
     }
 
+    /// A leader that goes silent has half of the others vote in terms that the rest is far from, again and again. They elect
+    /// somebody all the same.
+    pub(super) async fn drive_apart(&self) -> Result<(), String> {
+        let (cluster, evil) = (self.cluster, self.leader()?);
+        let others = shuffled(&without(&self.voters(), &[evil]), self.chance);
+        let asks = |_: NodeId, lane, call: &[u8]| lane != Lane::Raft || matches!(decode(call), Ok(RaftCall::Vote(_)));
+        cluster.network().deceive(evil, Arc::new(Keeps(asks)));
+        // Whoever has the longest log may be elected by all, and nobody can look whether it has.
+        let last = last_entry(cluster, evil)?;
+        let longest = LogId::new(last.leader_id, last.index + LIFT);
+        for lift in 1..=LIFTS.0 {
+            let vote = Vote::new(last.leader_id.term + lift * LIFT, u64::from(evil.get()));
+            let rpc = VoteRequest::<SimTypes>::new(vote, Some(longest));
+            let call = RaftCall::Vote(Bytes(pack(&rpc).map_err(|e| e.to_string())?));
+            for to in others.iter().take(others.len() / 2) {
+                raft_call(cluster, evil, *to, &call).await?;
+            }
+            sleep(LIFTS.1).await;
+        }
+        if !has_left(cluster, evil)? {
+            return Err("one who asks for votes again and again keeps all others from being elected".to_owned());
+        }
+        let remains = cluster.crash(evil).await?;
+        cluster.network().repent(evil);
+        cluster.until("the others to elect somebody", Cluster::is_well).await?;
+        cluster.restart(evil, remains).await
+    }
+
     /// Changes are ordered all the same.
     pub(super) async fn depose(&self) -> Result<(), String> {
         let (cluster, leader) = (self.cluster, self.leader()?);
@@ -133,11 +166,7 @@ impl Run<'_> {
         if self.leader()? != leader {
             return Err("a leader was left before a tick was due".to_owned());
         }
-        let deposed = |cluster: &Cluster| {
-            let mut leaders = others.iter().map(|on| Ok::<_, String>(cluster.core(*on)?.leader()));
-            leaders.try_fold(true, |all, of| Ok(all && of?.is_some_and(|other| other != leader)))
-        };
-        cluster.until("the others to leave one who orders nothing", deposed).await?;
+        cluster.until("the others to leave one who orders nothing", |cluster| has_left(cluster, leader)).await?;
         for on in &others {
             self.client.sign(cluster, *on, &self.key, b"after a leader that ordered nothing").await?;
         }
@@ -146,6 +175,31 @@ impl Run<'_> {
         cluster.settle().await?;
         cluster.compare_histories()
     }
+
+    /// So is one that orders much, and dates all of it to one moment.
+    pub(super) async fn freeze_time(&self) -> Result<(), String> {
+        let (cluster, leader) = (self.cluster, self.leader()?);
+        let frozen_ms = cluster.now_ms();
+        while !has_left(cluster, leader)? {
+            let behind_ms = cluster.now_ms() - frozen_ms;
+            if behind_ms >= limits::STATE_BEHIND_MS {
+                return Err("a leader holds state time back until nobody signs".to_owned());
+            }
+            cluster.set_day(leader, -behind_ms.cast_signed());
+            // Refused once it is left.
+            let _ = cluster.core(leader)?.propose(&Payload::Tick, Duration::from_secs(1)).await;
+            sleep(Duration::from_secs(2)).await;
+        }
+        cluster.set_day(leader, 0);
+        cluster.until("the cluster to be well again", Cluster::is_well).await?;
+        cluster.settle().await
+    }
+}
+
+/// Whether all others follow somebody else.
+fn has_left(cluster: &Cluster, leader: NodeId) -> Result<bool, String> {
+    let mut others = without(&cluster.members(), &[leader]).into_iter();
+    others.try_fold(true, |all, on| Ok(all && cluster.core(on)?.leader().is_some_and(|other| other != leader)))
 }
 
 /// Where the log of a node ends, as far as it is applied.
