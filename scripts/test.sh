@@ -13,6 +13,8 @@ scripts/setup.sh --tests
 begin=$SECONDS
 # The tests, and with them the programs that the end-to-end tests start; with progress shown.
 cargo test --release --locked --workspace --no-run "$@"
+# Where tests are named, cargo builds no programs of other crates for them.
+(($# == 0)) || cargo build --release --locked --workspace
 build_seconds=$((SECONDS - begin))
 
 log=$(mktemp "${TMPDIR:-/tmp}/symbolon-test.XXXXXX")

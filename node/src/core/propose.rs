@@ -1,5 +1,6 @@
 //! Getting entries ordered, and knowing which state is certainly current.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver as _;
@@ -147,6 +148,10 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
     /// # Errors
     /// `no_quorum` when this node does not lead or no majority confirms it.
     pub(crate) async fn read_index_here(&self) -> Result<u64, Refusal> {
+        // To ask the others is a sign of life: clients that read would keep a leader in office that fell silent to be replaced.
+        if self.0.unfollowed.load(Ordering::Relaxed) {
+            return Err(self.no_quorum());
+        }
         match self.0.raft.ensure_linearizable(ReadPolicy::ReadIndex).await {
             Ok(read) => Ok(read.log_id().index),
             Err(RaftError::APIError(

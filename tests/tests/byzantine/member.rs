@@ -281,7 +281,7 @@ fn in_the_name_of_the_history(scene: &Attacked) {
 fn statements_of_others(scene: &Attacked) {
     let (cluster, other) = (&scene.cluster, scene.cluster.identity(1));
     cluster.cli().ok(&["audit", "init", "--roster", "node1,node2"]);
-    let key = cluster.cli().json(&["key", "show", "audit-log"])["key_id"].as_str().unwrap().parse().unwrap();
+    let key = cluster.cli().json(&["key", "show", "audit-log"])["id"].as_str().unwrap().parse().unwrap();
     let note = cluster.cli().ok(&["audit", "checkpoint"]).text();
     let text: String = note.split_inclusive('\n').take(3).collect();
     let size = text.lines().nth(1).unwrap().parse().unwrap();
