@@ -5,8 +5,13 @@
 use curve25519_dalek::edwards::CompressedEdwardsY;
 use curve25519_dalek::{EdwardsPoint, Scalar};
 use rand_core::{CryptoRng, RngCore};
-use sha2::{Digest as _, Sha512};
+use sha2::{Digest as _, Sha256, Sha512};
 use zeroize::Zeroize as _;
+
+use crate::memo::Memo;
+
+/// Proofs that were found good lately, by the hash of all that they are about: a vote is looked at before it is ordered and when it is applied.
+static GOOD: Memo<(), 1_024> = Memo::new();
 
 /// A proof, 64 bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,6 +54,11 @@ impl Pop {
     /// Checks the proof against a verifying share.
     #[must_use]
     pub fn verifies(&self, verifying_share: &[u8; 32], context: &[u8]) -> bool {
+        let all = [verifying_share.as_slice(), &self.commitment, &self.response, context].concat();
+        GOOD.recall(&Sha256::digest(all).into(), || self.holds(verifying_share, context).then_some(())).is_some()
+    }
+
+    fn holds(&self, verifying_share: &[u8; 32], context: &[u8]) -> bool {
         let Some(share) = CompressedEdwardsY(*verifying_share).decompress() else { return false };
         let Some(z) = Option::<Scalar>::from(Scalar::from_canonical_bytes(self.response)) else { return false };
         let c = challenge(verifying_share, &self.commitment, context);

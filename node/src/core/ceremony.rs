@@ -136,7 +136,8 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         let begun = C::now();
         let (mut said, mut pause) = (C::now(), RESEND);
         loop {
-            if machine.waiting_for().0 == Phase::Ended {
+            let before = machine.waiting_for().0;
+            if before == Phase::Ended {
                 return Ok(());
             }
             self.note_progress(&ceremony, &machine);
@@ -154,6 +155,9 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
             let phase = machine.waiting_for().0;
             if phase != Phase::Voted && begun.elapsed() >= patience(phase) {
                 machine = self.turn(machine, Input::Deadline).await?;
+            } else if phase != before {
+                // Nothing is repeated while it goes on: a busy cluster would only become busier.
+                said = C::now();
             } else if said.elapsed() >= pause {
                 (said, pause) = (C::now(), LONGEST_RESEND.min(pause * 2));
                 let step = machine.resend();
@@ -170,7 +174,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
     {
         let _turn = self.0.turn.lock().await;
         let done = compute();
-        C::yield_now().await;
+        tokio::task::yield_now().await;
         done
     }
 

@@ -8,11 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use frost_ed25519::Identifier;
-use frost_ed25519::keys::dkg::{self, round1, round2};
+use frost_core::Identifier;
+use frost_core::keys::dkg::{self, round1, round2};
 use rand_core::{CryptoRng, RngCore};
 
 use super::message::{Body, FaultKind, FaultReport, Kind, Seen, SignedMessage, Vote, parse_round2, put_round2};
+use super::suite::Ed25519;
 use super::transcript::{self, Refused, Session, identifier};
 use super::{Ceremony, OwnVotes, Participation, ShareSecret, VoteRefused, sign_ready};
 use crate::certificate::CertificateCore;
@@ -161,7 +162,7 @@ pub struct Generate {
     state: State,
 }
 
-type Packages = BTreeMap<Identifier, round1::Package>;
+type Packages = BTreeMap<Identifier<Ed25519>, round1::Package<Ed25519>>;
 
 /// The round; each holds exactly the secrets that it still needs.
 enum State {
@@ -174,18 +175,18 @@ enum State {
 }
 
 struct Commit {
-    secret: round1::SecretPackage,
+    secret: round1::SecretPackage<Ed25519>,
     own: Seen,
 }
 
 struct Echo {
-    secret: round1::SecretPackage,
+    secret: round1::SecretPackage<Ed25519>,
     packages: Packages,
     seen: BTreeMap<NodeId, Seen>,
 }
 
 struct Share {
-    secret: round2::SecretPackage,
+    secret: round2::SecretPackage<Ed25519>,
     /// The same map as in round 2, so that nobody can change a commitment in between.
     packages: Packages,
     round1: Digest,
@@ -384,7 +385,7 @@ fn part1(
     ceremony: &Ceremony,
     me: NodeId,
     rng: &mut (impl RngCore + CryptoRng),
-) -> Option<(round1::SecretPackage, Bytes)> {
+) -> Option<(round1::SecretPackage<Ed25519>, Bytes)> {
     let n = u16::try_from(ceremony.roster.len()).ok()?;
     let t = u16::try_from(ceremony.threshold.get()).ok()?;
     let (secret, package) = dkg::part1(identifier(me)?, n, t, rng).ok()?;

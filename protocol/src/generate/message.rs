@@ -5,11 +5,12 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use frost_ed25519::keys::SigningShare;
-use frost_ed25519::keys::dkg::{round1, round2};
+use frost_core::keys::SigningShare;
+use frost_core::keys::dkg::{round1, round2};
 use zeroize::Zeroizing;
 
 use super::Ceremony;
+use super::suite::Ed25519;
 use crate::certificate::{CertificateCore, Ready};
 use crate::error::{ErrorCode, Refusal};
 use crate::id::{ClusterId, Digest, Epoch, NodeId, OperationId, Threshold};
@@ -198,27 +199,27 @@ impl SignedMessage {
 /// None when it has another length (a commitment for another threshold), holds a point that is the identity or not of prime
 /// order, or is not the one encoding of its content: postcard ignores what follows and accepts longer forms of numbers.
 #[must_use]
-pub fn parse_round1(bytes: &[u8], threshold: Threshold) -> Option<round1::Package> {
+pub fn parse_round1(bytes: &[u8], threshold: Threshold) -> Option<round1::Package<Ed25519>> {
     if bytes.len() != 71 + 32 * threshold.get() {
         return None;
     }
     let package = round1::Package::deserialize(bytes).ok()?;
-    let points = package.commitment().serialize().ok()?.len();
-    (points == threshold.get() && package.serialize().ok()? == bytes).then_some(package)
+    // Its one encoding has this length only with t points.
+    (package.serialize().ok()? == bytes).then_some(package)
 }
 
 /// Reads FROST's round-2 package: `header(5) || f(j)(32)`, a canonical scalar; none when it is anything else.
 ///
 /// Read and written here and not by FROST, whose growing buffers would leave parts of the subshare in freed memory.
 #[must_use]
-pub fn parse_round2(package: &SecretBytes) -> Option<round2::Package> {
+pub fn parse_round2(package: &SecretBytes) -> Option<round2::Package<Ed25519>> {
     let share = package.expose().strip_prefix(&FROST_HEADER)?;
     Some(round2::Package::new(SigningShare::deserialize(share).ok()?))
 }
 
 /// The bytes of FROST's round-2 package, 37.
 #[must_use]
-pub fn put_round2(package: &round2::Package) -> SecretBytes {
+pub fn put_round2(package: &round2::Package<Ed25519>) -> SecretBytes {
     let share = Zeroizing::new(package.signing_share().serialize());
     let mut bytes = Zeroizing::new(Vec::with_capacity(FROST_HEADER.len() + share.len()));
     bytes.extend_from_slice(&FROST_HEADER);

@@ -11,6 +11,7 @@
 
 pub mod machine;
 pub mod message;
+pub mod suite;
 pub mod transcript;
 
 #[cfg(test)]

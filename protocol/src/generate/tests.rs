@@ -6,13 +6,14 @@ mod whole_runs;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use frost_ed25519::Identifier;
-use frost_ed25519::keys::dkg::{self, round1, round2};
+use frost_core::Identifier;
+use frost_core::keys::dkg::{self, round1, round2};
 use proptest::prelude::*;
 use rand_chacha::ChaCha20Rng;
 use rand_core::SeedableRng as _;
 
 use super::message::{Body, Evidence, Kind, MESSAGE_BYTES, SecretBytes, Seen, parse_round1, parse_round2, put_round2};
+use super::suite::Ed25519;
 use super::transcript::{identifier, on_one_polynomial, round1_digest};
 use super::*;
 use crate::identity::PublicKey;
@@ -60,8 +61,8 @@ fn release(step: Step<Effect>) -> (Vec<Write>, Vec<Effect>) {
 
 /// A peer of the machine under test, played by the test over the real codec.
 struct Puppet {
-    secret: round1::SecretPackage,
-    package: round1::Package,
+    secret: round1::SecretPackage<Ed25519>,
+    package: round1::Package<Ed25519>,
 }
 
 /// Node 1 is a machine, the others are puppets.
@@ -94,7 +95,7 @@ impl Bench {
         SignedMessage::sign(cluster, digest, node(from), to.map(node), body, &identity(node(from)))
     }
 
-    fn sign_package(&self, from: u16, package: &round1::Package) -> SignedMessage {
+    fn sign_package(&self, from: u16, package: &round1::Package<Ed25519>) -> SignedMessage {
         self.sign(from, None, Body::Round1 { package: Bytes(package.serialize().unwrap()) })
     }
 
@@ -112,7 +113,7 @@ impl Bench {
     }
 
     /// The genuine subshares of a puppet, by receiver.
-    fn subshares(&self, from: u16) -> BTreeMap<Identifier, round2::Package> {
+    fn subshares(&self, from: u16) -> BTreeMap<Identifier<Ed25519>, round2::Package<Ed25519>> {
         let Body::Round1 { package } = &self.own.body else { unreachable!() };
         let own = parse_round1(&package.0, self.ceremony.threshold).unwrap();
         let others = self.puppets.iter().filter(|(i, _)| i.get() != from);
@@ -257,7 +258,7 @@ fn garbage_names_its_sender() {
     let mut bad: Vec<SignedMessage> = Vec::new();
     // An encoding that FROST would read but not write: postcard ignores what follows.
     let mut longer = bench().puppets[&node(2)].package.serialize().unwrap();
-    assert!(round1::Package::deserialize(&[longer.clone(), vec![0]].concat()).is_ok());
+    assert!(round1::Package::<Ed25519>::deserialize(&[longer.clone(), vec![0]].concat()).is_ok());
     longer.push(0);
     bad.push(bench().sign(2, None, Body::Round1 { package: Bytes(longer) }));
     bad.push(bench().sign(2, None, Body::Round1 { package: Bytes(vec![0xff; 135]) }));
@@ -295,7 +296,7 @@ fn a_package_has_one_encoding() {
     let good = package.serialize().unwrap();
     assert_eq!(parse_round1(&good, threshold).as_ref(), Some(package));
     let padded = [&good[..5], &[1], &good[6..38], &good[70..], &[0; 32]].concat();
-    assert!(round1::Package::deserialize(&padded).is_ok());
+    assert!(round1::Package::<Ed25519>::deserialize(&padded).is_ok());
     assert_eq!((padded.len(), parse_round1(&padded, threshold)), (good.len(), None));
 }
 

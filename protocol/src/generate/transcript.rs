@@ -6,13 +6,14 @@ use std::sync::Arc;
 use curve25519_dalek::edwards::CompressedEdwardsY;
 use curve25519_dalek::traits::{Identity as _, VartimeMultiscalarMul as _};
 use curve25519_dalek::{EdwardsPoint, Scalar};
-use frost_ed25519::keys::dkg::round1;
-use frost_ed25519::keys::{KeyPackage, PublicKeyPackage};
-use frost_ed25519::{Error as FrostError, Identifier};
+use frost_core::keys::dkg::round1;
+use frost_core::keys::{KeyPackage, PublicKeyPackage};
+use frost_core::{Error as FrostError, Identifier};
 use zeroize::Zeroizing;
 
 use super::machine::Ignored;
 use super::message::{Body, Evidence, FaultKind, FaultReport, Kind, Seen, SignedMessage, parse_round1, parse_round2};
+use super::suite::Ed25519;
 use super::{Ceremony, ShareSecret};
 use crate::certificate::CertificateCore;
 use crate::id::{Digest, NodeId, Threshold};
@@ -24,7 +25,7 @@ use crate::wire::{Wire as _, Writer};
 pub(super) struct Received {
     pub(super) seen: Seen,
     /// What FROST reads in a message of round 1.
-    pub(super) package: Option<round1::Package>,
+    pub(super) package: Option<round1::Package<Ed25519>>,
     /// None once it was used.
     pub(super) body: Option<Body>,
 }
@@ -126,7 +127,7 @@ impl Session {
     }
 
     /// None for what is not well formed; inside, the package of round 1.
-    fn read(&self, body: &Body) -> Option<Option<round1::Package>> {
+    fn read(&self, body: &Body) -> Option<Option<round1::Package<Ed25519>>> {
         match body {
             Body::Round1 { package } => parse_round1(&package.0, self.ceremony.threshold).map(Some),
             Body::Echo { seen } => seen.keys().eq(self.keys.keys()).then_some(None),
@@ -153,7 +154,7 @@ impl Session {
     }
 
     /// A fault from what FROST refused.
-    pub(super) fn blame(&self, error: &FrostError) -> FaultReport {
+    pub(super) fn blame(&self, error: &FrostError<Ed25519>) -> FaultReport {
         let kind = match error {
             FrostError::InvalidProofOfKnowledge { .. } => FaultKind::BadProof,
             FrostError::InvalidSecretShare { .. } => FaultKind::BadShare,
@@ -196,8 +197,11 @@ static POINTS: Memo<EdwardsPoint, 2_048> = Memo::new();
 pub(crate) fn point(bytes: &[u8; 32]) -> Option<EdwardsPoint> {
     POINTS.recall(bytes, || {
         let point = CompressedEdwardsY(*bytes).decompress()?;
+        // L P = 0, asked as (L-1) P = -P with the integer L-1, in variable time.
+        let has_prime_order =
+            || EdwardsPoint::vartime_double_scalar_mul_basepoint(&-Scalar::ONE, &point, &Scalar::ZERO) == -point;
         // The other encodings that decompression takes have y too large, or are of points of small order.
-        let good = is_reduced(bytes) && point != EdwardsPoint::identity() && point.is_torsion_free();
+        let good = is_reduced(bytes) && point != EdwardsPoint::identity() && has_prime_order();
         good.then_some(point)
     })
 }
@@ -221,16 +225,19 @@ pub(crate) fn interpolate(base: &[(Scalar, EdwardsPoint)], at: &Scalar) -> Edwar
 /// any t of the holders sign under the same key, and fewer know nothing about it.
 #[must_use]
 pub fn on_one_polynomial(shares: &BTreeMap<NodeId, [u8; 32]>, threshold: Threshold, public_key: &[u8; 32]) -> bool {
-    let points: Option<Vec<_>> =
-        shares.iter().map(|(node, share)| Some((Scalar::from(node.get()), point(share)?))).collect();
-    let (Some(points), Some(constant)) = (points, point(public_key)) else { return false };
-    let Some((base, rest)) = points.split_at_checked(threshold.get()) else { return false };
-    rest.iter().chain([&(Scalar::ZERO, constant)]).all(|(x, y)| interpolate(base, x) == *y)
+    let mut shares = shares.iter().map(|(node, share)| (Scalar::from(node.get()), share));
+    let base: Option<Vec<_>> = shares.by_ref().take(threshold.get()).map(|(x, y)| Some((x, point(y)?))).collect();
+    let Some(base) = base.filter(|base| base.len() == threshold.get()) else { return false };
+    // What is made of points of prime order has that too, or is the identity.
+    shares.chain([(Scalar::ZERO, public_key)]).all(|(x, y)| {
+        let found = interpolate(&base, &x);
+        found != EdwardsPoint::identity() && found.compress().as_bytes() == y
+    })
 }
 
 /// The FROST identifier of a node: its number.
 #[must_use]
-pub fn identifier(node: NodeId) -> Option<Identifier> {
+pub fn identifier(node: NodeId) -> Option<Identifier<Ed25519>> {
     Identifier::try_from(node.get()).ok()
 }
 
@@ -245,8 +252,8 @@ pub(super) fn result(
     ceremony: &Ceremony,
     me: NodeId,
     round1: &Digest,
-    key: &KeyPackage,
-    public: &PublicKeyPackage,
+    key: &KeyPackage<Ed25519>,
+    public: &PublicKeyPackage<Ed25519>,
 ) -> Option<(CertificateCore, ShareSecret)> {
     let mut shares = BTreeMap::new();
     for node in &ceremony.roster {

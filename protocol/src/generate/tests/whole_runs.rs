@@ -117,11 +117,11 @@ impl Net {
         let (mut packages, mut commitments, mut verifying) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         for i in &core.roster {
             let share = VerifyingShare::deserialize(core.verifying_share(*i).unwrap()).unwrap();
-            verifying.insert(identifier(*i).unwrap(), share);
+            verifying.insert(frost::Identifier::try_from(i.get()).unwrap(), share);
         }
         let t = u16::try_from(core.threshold.get()).unwrap();
         for i in signers {
-            let id = identifier(i).unwrap();
+            let id = frost::Identifier::try_from(i.get()).unwrap();
             let share = SigningShare::deserialize(self.shares[&i].1.expose()).unwrap();
             let (nonces, commitment) = frost::round1::commit(&share, &mut self.rng);
             commitments.insert(id, commitment);
@@ -175,7 +175,7 @@ fn twist(net: &mut Net, evil: NodeId, to: NodeId, message: SignedMessage) -> Opt
             Body::Echo { seen }
         }
         Body::Round2 { .. } if choice < 2 => {
-            let share = SigningShare::deserialize(Scalar::random(&mut net.rng).as_bytes()).unwrap();
+            let share = frost_core::keys::SigningShare::deserialize(Scalar::random(&mut net.rng).as_bytes()).unwrap();
             Body::Round2 { package: put_round2(&round2::Package::new(share)) }
         }
         Body::Round1 { .. } | Body::Echo { .. } | Body::Round2 { .. } => return Some(message),

@@ -7,7 +7,6 @@ use frost_ed25519::{self as frost, Identifier, SigningPackage, VerifyingKey};
 use rand_core::RngCore as _;
 
 use super::*;
-use crate::generate::transcript::identifier;
 use crate::redistribute::vote::commitments_digest;
 
 /// How an evil node plays its parts.
@@ -268,7 +267,7 @@ pub(super) fn signs(core: &CertificateCore, signers: &[(NodeId, &ShareSecret)], 
     let t = u16::try_from(core.threshold.get()).unwrap();
     let (mut packages, mut commitments) = (Vec::new(), BTreeMap::new());
     for (i, share) in signers {
-        let id: Identifier = identifier(*i).unwrap();
+        let id = Identifier::try_from(i.get()).unwrap();
         let share = SigningShare::deserialize(share.expose()).unwrap();
         let (nonces, commitment) = frost::round1::commit(&share, rng);
         commitments.insert(id, commitment);
@@ -280,7 +279,7 @@ pub(super) fn signs(core: &CertificateCore, signers: &[(NodeId, &ShareSecret)], 
     let Some(shares) = packages.iter().map(sign).collect::<Option<BTreeMap<_, _>>>() else { return false };
     let of_roster = |i: &NodeId| {
         let share = VerifyingShare::deserialize(core.verifying_share(*i).unwrap()).unwrap();
-        (identifier(*i).unwrap(), share)
+        (Identifier::try_from(i.get()).unwrap(), share)
     };
     let verifying = core.roster.iter().map(of_roster).collect();
     let public = PublicKeyPackage::new(verifying, key, Some(t));
