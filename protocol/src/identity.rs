@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use curve25519_dalek_5::EdwardsPoint;
 use ed25519_dalek::{Signer as _, SigningKey, VerifyingKey};
 use rand_core::{CryptoRng, RngCore};
 use sha2::{Digest as _, Sha256};
@@ -92,7 +93,7 @@ impl Domain {
 }
 
 /// `length(tag) || tag || cluster id || length(payload) || payload`, the preimage of every identity signature.
-fn preimage(domain: Domain, cluster: &ClusterId, payload: &[u8]) -> Vec<u8> {
+pub(crate) fn preimage(domain: Domain, cluster: &ClusterId, payload: &[u8]) -> Vec<u8> {
     let mut w = Writer::default();
     w.bytes(domain.tag().as_bytes());
     cluster.put(&mut w);
@@ -103,9 +104,8 @@ fn preimage(domain: Domain, cluster: &ClusterId, payload: &[u8]) -> Vec<u8> {
 /// SHA-256 over a tag and a payload: `SHA-256(length(tag) || tag || payload)`.
 #[must_use]
 pub fn tagged_hash(tag: &str, payload: &[u8]) -> Digest {
-    let mut w = Writer::default();
-    w.bytes(tag.as_bytes());
-    Digest::from_bytes(Sha256::new().chain_update(w.finish()).chain_update(payload).finalize().into())
+    let length = u32::try_from(tag.len()).unwrap_or(u32::MAX).to_be_bytes();
+    Digest::from_bytes(Sha256::new().chain_update(length).chain_update(tag).chain_update(payload).finalize().into())
 }
 
 /// Whether y of an encoded point is less than the prime of the field, 2^255 - 19. Decompression takes the 19 that are not, too.
@@ -149,13 +149,21 @@ impl Wire for Signature {
 /// Keys that were decoded lately: each comes again and again, with every request and every record of a member.
 static DECODED: Memo<VerifyingKey, 1_024> = Memo::new();
 
+fn decoded(bytes: &[u8; 32]) -> Option<VerifyingKey> {
+    DECODED.recall(bytes, || {
+        let key = VerifyingKey::from_bytes(bytes).ok()?;
+        // Decompression accepts y >= p and "negative zero"; one key must have one encoding. The points of the latter are weak.
+        (is_reduced(bytes) && !key.is_weak()).then_some(key)
+    })
+}
+
 /// Signatures that were found good lately, by the hash of key, signature and preimage. What is ordered is looked at before it gets its
 /// place in the log and when it is applied, and the words of others come again and again.
 static GOOD: Memo<(), 16_384> = Memo::new();
 
-/// The public half of an identity: a canonical Ed25519 point of prime order, 32 bytes.
-#[derive(Clone, Copy)]
-pub struct PublicKey(VerifyingKey);
+/// The public half of an identity: a canonical Ed25519 point that has no small order, 32 bytes.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PublicKey([u8; 32]);
 
 impl PublicKey {
     /// Checks and takes a public key.
@@ -163,17 +171,12 @@ impl PublicKey {
     /// # Errors
     /// [`WireError::Invalid`] when the bytes are no canonical point, or a point of small order.
     pub fn from_bytes(bytes: &[u8; 32]) -> Result<Self, WireError> {
-        let decoded = DECODED.recall(bytes, || {
-            let key = VerifyingKey::from_bytes(bytes).ok()?;
-            // Decompression accepts y >= p and "negative zero"; one key must have one encoding. The points of the latter are weak.
-            (is_reduced(bytes) && !key.is_weak()).then_some(key)
-        });
-        decoded.map(Self).ok_or(WireError::Invalid("an Ed25519 public key"))
+        decoded(bytes).map(|_| Self(*bytes)).ok_or(WireError::Invalid("an Ed25519 public key"))
     }
     /// Its bytes.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8; 32] {
-        self.0.as_bytes()
+        &self.0
     }
     /// Verifies a signature strictly (RFC 8032, cofactorless, canonical, no small order).
     #[must_use]
@@ -193,27 +196,47 @@ impl PublicKey {
     pub fn verifies_raw(&self, message: &[u8], signature: &Signature) -> bool {
         match regulars::multiples_of(self.as_bytes()) {
             Some(multiples) => multiples.verify(self.as_bytes(), message, signature.as_bytes()),
-            None => self.0.verify_strict(message, &ed25519_dalek::Signature::from_bytes(signature.as_bytes())).is_ok(),
+            None => self.verifies_by_reference(message, signature),
         }
+    }
+    fn verifies_by_reference(&self, message: &[u8], signature: &Signature) -> bool {
+        let signature = ed25519_dalek::Signature::from_bytes(signature.as_bytes());
+        decoded(&self.0).is_some_and(|key| key.verify_strict(message, &signature).is_ok())
     }
 }
 
-impl PartialEq for PublicKey {
-    fn eq(&self, other: &Self) -> bool {
-        self.as_bytes() == other.as_bytes()
+/// What [`PublicKey::verifies_raw`] says of each of several keys, messages and signatures, for less.
+///
+/// Each equation is checked by itself, so a verdict never depends on the others; they share the inversion that encoding a point takes.
+/// `docs/spec/sign.md` says why they are not combined. Nothing is remembered for [`PublicKey::verifies`].
+pub fn verify_batch<'a, M: AsRef<[u8]>>(
+    batch: impl IntoIterator<Item = (&'a PublicKey, M, &'a Signature)>,
+) -> Vec<bool> {
+    enum Verdict<'a> {
+        Known(bool),
+        /// Good if it begins with the next of the encodings.
+        Open(&'a Signature),
     }
+    let mut points = Vec::new();
+    let begin = |(key, message, signature): (&PublicKey, M, &'a Signature)| {
+        let Some(multiples) = regulars::multiples_of(&key.0) else {
+            return Verdict::Known(key.verifies_by_reference(message.as_ref(), signature));
+        };
+        let Some(point) = multiples.expected(&key.0, message.as_ref(), &signature.0) else {
+            return Verdict::Known(false);
+        };
+        points.push(point);
+        Verdict::Open(signature)
+    };
+    let verdicts: Vec<_> = batch.into_iter().map(begin).collect();
+    let mut encodings = EdwardsPoint::compress_batch_alloc(&points).into_iter();
+    let end = |verdict| match verdict {
+        Verdict::Known(is_good) => is_good,
+        Verdict::Open(signature) => encodings.next().is_some_and(|found| signature.0.starts_with(found.as_bytes())),
+    };
+    verdicts.into_iter().map(end).collect()
 }
-impl Eq for PublicKey {}
-impl PartialOrd for PublicKey {
-    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
-        Some(self.cmp(other))
-    }
-}
-impl Ord for PublicKey {
-    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
-        self.as_bytes().cmp(other.as_bytes())
-    }
-}
+
 impl fmt::Display for PublicKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&hex::encode(self.as_bytes()))
@@ -263,7 +286,7 @@ impl Identity {
     /// The public half.
     #[must_use]
     pub fn public(&self) -> PublicKey {
-        PublicKey(self.0.verifying_key())
+        PublicKey(self.0.verifying_key().to_bytes())
     }
     /// Signs a payload for a domain of a cluster.
     #[must_use]
@@ -290,8 +313,39 @@ impl fmt::Debug for Identity {
 }
 
 #[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
 mod tests {
+    use curve25519_dalek_5::Scalar;
+    use curve25519_dalek_5::constants::EIGHT_TORSION;
+
     use super::*;
+
+    /// Where batches are known to differ (ePrint 2020/1244): keys and commitments with a part of small order, commitments with nothing else,
+    /// and errors that cancel each other in a sum.
+    #[test]
+    fn a_batch_accepts_what_the_reference_accepts_one_by_one() {
+        let (secret, mut cases) = (Scalar::from(0x5eed_u64), Vec::new());
+        for key in EIGHT_TORSION.map(|part| (EdwardsPoint::mul_base(&secret) + part).compress().0) {
+            for (nonce, part) in (0..3_u8).flat_map(|nonce| EIGHT_TORSION.map(|part| (Scalar::from(nonce), part))) {
+                let commitment = (EdwardsPoint::mul_base(&nonce) + part).compress().0;
+                let hash = sha2::Sha512::digest([&commitment[..], &key, b"m"].concat());
+                let response = nonce + Scalar::from_bytes_mod_order_wide(&hash.into()) * secret;
+                for response in [response, response + Scalar::ONE, response - Scalar::ONE] {
+                    let signature = Signature([commitment, response.to_bytes()].concat().try_into().unwrap());
+                    cases.push((PublicKey::from_bytes(&key).unwrap(), signature));
+                }
+            }
+        }
+        let alone: Vec<bool> =
+            cases.iter().map(|(key, signature)| key.verifies_by_reference(b"m", signature)).collect();
+        assert!(alone.iter().filter(|is_good| **is_good).count() > 2, "some with parts of small order are good");
+        // The keys become regulars on the way.
+        for size in [cases.len(), 32, 2, 1] {
+            let batches = cases.chunks(size).map(|some| some.iter().map(|(key, signature)| (key, b"m", signature)));
+            assert_eq!(batches.flat_map(verify_batch).collect::<Vec<_>>(), alone, "{size} at a time");
+        }
+        assert!(verify_batch::<&[u8]>([]).is_empty());
+    }
 
     /// A good signature is remembered by everything that it is about.
     #[test]

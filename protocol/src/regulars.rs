@@ -1,5 +1,5 @@
-//! Keys that come again and again: their multiples are computed once, and a signature then takes little but additions to verify, half
-//! of the time.
+//! Keys that come again and again: their multiples are computed once, and a signature then takes little but 64 additions to verify.
+//! The multiples are combs with signed bits (Lim and Lee, CRYPTO 1994; Hamburg, ePrint 2012/309, section 3.3).
 //!
 //! In variable time, since keys, messages and signatures are public. What is accepted does not depend on how it was verified.
 
@@ -11,10 +11,10 @@ use curve25519_dalek_5::traits::Identity as _;
 use curve25519_dalek_5::{EdwardsPoint, Scalar};
 use sha2::{Digest as _, Sha512};
 
-/// Keys that can be known, each with 55 KiB of multiples. Two that share a place and come as often have none: so there are many.
+/// Keys that can be known, each with 40 KiB of multiples. Two that share a place and come as often have none: so there are many.
 const PLACES: usize = 256;
 
-/// How much more often a key must come than the others that would have its place. Its multiples cost as much as four verifications.
+/// How much more often a key must come than the others that would have its place. Its multiples cost as much as two verifications.
 const REGULAR: u32 = 16;
 
 /// A key, how often it came of late, and its multiples once it came often.
@@ -67,78 +67,85 @@ impl Regulars {
     }
 }
 
-/// Digits of a scalar: of six bits each, and enough of them for 253 bits and whole rows.
-const DIGITS: usize = 44;
-/// Digits between those that a row of multiples is for. One row for each would be faster alone, but not beside what else needs the cache.
-const APART: usize = 4;
+/// A scalar is read as 16 limbs of so many bits.
+const LIMB_BITS: usize = 16;
+/// A comb takes one bit out of each of so many limbs.
+const TEETH: usize = 8;
 
-/// The digits of a scalar, the lowest first, each from -31 to 32.
-fn digits(scalar: &Scalar) -> [i8; DIGITS] {
-    let mut bytes = scalar.as_bytes().iter();
-    let (mut bits, mut left, mut carry) = (0_u16, 0_u8, 0_i8);
-    let mut digits = [0; DIGITS];
-    for digit in &mut digits {
-        if left < 6 {
-            bits |= bytes.next().map_or(0, |byte| u16::from(*byte) << left);
-            left += 8;
-        }
-        let [low, _] = (bits & 63).to_le_bytes();
-        (bits, left) = (bits >> 6, left - 6);
-        let sum = low.cast_signed() + carry;
-        carry = i8::from(sum > 32);
-        *digit = sum - 64 * carry;
+/// A scalar k, made odd, as the sum of ±2^i over all i below 256: a set bit is a plus. Nothing is reduced, so it holds for points of any order.
+struct Signs([[u16; TEETH]; 2]);
+
+impl Signs {
+    fn of(scalar: &Scalar) -> Self {
+        let bytes = scalar.as_bytes();
+        let [low, high] =
+            [bytes.first_chunk(), bytes.last_chunk()].map(|half| half.copied().map_or(0, u128::from_le_bytes));
+        let limbs = |half: u128| std::array::from_fn(|tooth| (half >> (tooth * LIMB_BITS)) as u16);
+        Self([low >> 1 | high << 127, high >> 1 | 1 << 127].map(limbs))
     }
-    digits
+
+    /// For each comb, what its teeth find at this bit of the limbs.
+    fn at(&self, bit: usize) -> [u8; 2] {
+        self.0.map(|limbs| limbs.iter().rfold(0, |signs, limb| signs << 1 | u8::from(limb >> bit & 1 == 1)))
+    }
 }
 
-fn times_64(point: &EdwardsPoint) -> EdwardsPoint {
-    point.mul_by_cofactor().mul_by_cofactor()
+/// Of a point P and each comb: all sums of ±2^(16 i) P over its teeth i in which the last one has a plus. The others are their negatives.
+pub(crate) struct Multiples {
+    point: EdwardsPoint,
+    combs: [Vec<EdwardsPoint>; 2],
 }
-
-/// `j 64^i P` of a point P, for each fourth i and j from 1 to 32.
-pub(crate) struct Multiples(Vec<Vec<EdwardsPoint>>);
 
 impl Multiples {
     fn of(point: EdwardsPoint) -> Self {
-        let (mut rows, mut unit) = (Vec::with_capacity(DIGITS / APART), point);
-        for _ in 0..DIGITS / APART {
-            let next = |sum: &EdwardsPoint| Some(sum + unit);
-            rows.push(std::iter::successors(Some(unit), next).take(32).collect());
-            unit = (0..APART).fold(unit, |unit, _| times_64(&unit));
-        }
-        Self(rows)
+        let next = |unit: &EdwardsPoint| Some((0..LIMB_BITS).fold(*unit, |unit, _| unit + unit));
+        let mut units = std::iter::successors(Some(point), next);
+        let combs = std::array::from_fn(|_| {
+            let lower: Vec<_> = units.by_ref().take(TEETH - 1).collect();
+            let last = Vec::from_iter(units.next());
+            lower.iter().rev().fold(last, |sums, unit| sums.iter().flat_map(|sum| [sum - unit, sum + unit]).collect())
+        });
+        Self { point, combs }
     }
 
-    /// Adds the multiples for every fourth digit, from one of the first four on.
-    fn add(&self, digits: &[i8; DIGITS], from: usize, mut sum: EdwardsPoint) -> EdwardsPoint {
-        for (row, digit) in self.0.iter().zip(digits.iter().skip(from).step_by(APART)) {
-            let at = digit.unsigned_abs().checked_sub(1);
-            if let Some(multiple) = at.and_then(|at| row.get(usize::from(at))) {
-                sum = if *digit < 0 { sum - multiple } else { sum + multiple };
+    fn add(&self, signs: [u8; 2], sum: &mut EdwardsPoint) {
+        for (comb, signs) in self.combs.iter().zip(signs) {
+            // A comb has 128 sums: with a minus at the last tooth, it has that of the opposite signs.
+            if let Some(multiple) = comb.get(usize::from(signs ^ 0x80)) {
+                *sum += multiple;
+            } else if let Some(multiple) = comb.get(usize::from(signs ^ 0x7f)) {
+                *sum -= multiple;
             }
         }
-        sum
     }
 
     /// `s B - c A` with the base point B and the key A, whose negative this is of: the commitment for which s is the response to the
     /// challenge c. A negated challenge would do only for keys of prime order.
     pub(crate) fn commitment(&self, response: &Scalar, challenge: &Scalar) -> EdwardsPoint {
-        let (response, challenge) = (digits(response), digits(challenge));
-        (0..APART).rev().fold(EdwardsPoint::identity(), |sum, from| {
-            self.add(&challenge, from, BASE.add(&response, from, times_64(&sum)))
-        })
+        let terms =
+            [(&*BASE, response), (self, challenge)].map(|(multiples, scalar)| (multiples, scalar, Signs::of(scalar)));
+        let mut sum = EdwardsPoint::identity();
+        for bit in (0..LIMB_BITS).rev() {
+            sum += sum;
+            terms.iter().for_each(|(multiples, _, signs)| multiples.add(signs.at(bit), &mut sum));
+        }
+        let made_odd = terms.iter().filter(|(_, scalar, _)| scalar.as_bytes()[0] & 1 == 0);
+        made_odd.fold(sum, |sum, (multiples, ..)| sum - multiples.point)
     }
 
-    /// Verifies a signature of this key, which has no small order, as `verify_strict` of ed25519-dalek does: RFC 8032 without the
-    /// cofactor, everything canonical, and no commitment of small order.
-    pub(crate) fn verify(&self, key: &[u8; 32], message: &[u8], signature: &[u8; 64]) -> bool {
-        let Some((commitment, response)) = signature.split_first_chunk::<32>() else { return false };
-        let response = response.first_chunk().and_then(|bytes| Scalar::from_canonical_bytes(*bytes).into_option());
-        let Some(response) = response else { return false };
-        let hash = Sha512::new().chain_update(commitment).chain_update(key).chain_update(message);
+    /// The point whose encoding a good signature of this key begins with; none where no beginning would make it good. That is
+    /// `verify_strict` of ed25519-dalek for a key that has no small order: RFC 8032 without the cofactor, everything canonical, and no
+    /// commitment of small order.
+    pub(crate) fn expected(&self, key: &[u8; 32], message: &[u8], signature: &[u8; 64]) -> Option<EdwardsPoint> {
+        let response = Scalar::from_canonical_bytes(*signature.last_chunk()?).into_option()?;
+        let hash = Sha512::new().chain_update(signature.first_chunk::<32>()?).chain_update(key).chain_update(message);
         let challenge = Scalar::from_bytes_mod_order_wide(&hash.finalize().into());
-        let found = self.commitment(&response, &challenge);
-        found.compress().as_bytes() == commitment && !found.is_small_order()
+        Some(self.commitment(&response, &challenge)).filter(|found| !found.is_small_order())
+    }
+
+    /// Verifies a signature of this key.
+    pub(crate) fn verify(&self, key: &[u8; 32], message: &[u8], signature: &[u8; 64]) -> bool {
+        self.expected(key, message, signature).is_some_and(|found| signature.starts_with(found.compress().as_bytes()))
     }
 }
 
@@ -196,6 +203,16 @@ mod tests {
                 signature[spoilt / 8] ^= 1 << (spoilt % 8);
                 prop_assert!(!both(&signature)?);
             }
+        }
+    }
+
+    #[test]
+    fn scalars_at_the_edges_give_their_multiples() {
+        let point = EdwardsPoint::mul_base(&wide([7; 32])) + EIGHT_TORSION[1];
+        let (multiples, half) = (Multiples::of(point), Scalar::from(u128::MAX));
+        for scalar in [Scalar::ZERO, Scalar::ONE, -Scalar::ONE, -Scalar::from(2_u8), half, half + Scalar::ONE] {
+            assert_eq!(multiples.commitment(&Scalar::ZERO, &scalar), point * scalar);
+            assert_eq!(multiples.commitment(&scalar, &Scalar::ZERO), EdwardsPoint::mul_base(&scalar));
         }
     }
 

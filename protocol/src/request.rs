@@ -7,6 +7,7 @@ mod action;
 mod ceremony;
 mod check;
 mod class;
+mod door;
 mod factor;
 mod grant;
 mod planned;
@@ -31,7 +32,7 @@ use crate::id::{ClusterId, Digest, KeyId, KeyVersion, NodeId, RequestId, Thresho
 use crate::identity::{Domain, PublicKey, Signature, tagged_hash};
 use crate::limits;
 use crate::payload::ContentRule;
-use crate::wire::{Bytes, decode, encode};
+use crate::wire::{Bytes, encode};
 
 /// Which version of a key a request means.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -434,62 +435,10 @@ impl SignedRequest {
         self.body.0.get(1 + 32 + 32 + 16 + 8 + 8).copied()
     }
 
-    /// The one door: encoding, limits, cluster, what this version supports, signature.
-    ///
-    /// # Errors
-    /// [`Refusal`] with the first rule that is broken.
-    pub fn verify(&self, cluster: &ClusterId) -> Result<VerifiedRequest, Refusal> {
-        if self.body.0.len() > limits::REQUEST_BODY_BYTES {
-            let message = format!("a request body has at most {} bytes", limits::REQUEST_BODY_BYTES);
-            return Err(Refusal::new(ErrorCode::TooLarge, message));
-        }
-        let body: RequestBody = decode(&self.body.0)?;
-        if body.cluster != *cluster {
-            let message = format!("the request is for cluster {}, this is {cluster}", body.cluster);
-            return Err(Refusal::new(ErrorCode::WrongCluster, message));
-        }
-        let digest = self.digest();
-        let factor = self.check_signatures(&body, &digest)?;
-        check::check_body(&body)?;
-        Ok(VerifiedRequest { body, digest, factor })
-    }
-
     /// SHA-256 over the canonical body, with its tag; nothing has been checked.
     #[must_use]
     pub fn digest(&self) -> Digest {
         let tagged = Sha256::new().chain_update(b"symbolon/request-digest/v1").chain_update(&self.body.0);
         Digest::from_bytes(tagged.finalize().into())
-    }
-
-    /// Checks the signature of the requester, and that of a second credential behind it, which it gives.
-    fn check_signatures(&self, body: &RequestBody, digest: &Digest) -> Result<Option<RequestSignature>, Refusal> {
-        let bad = |message: &str| Err(Refusal::new(ErrorCode::BadSignature, message));
-        if self.signatures.iter().any(|signature| signature.role == SignatureRole::Approver) {
-            let message =
-                "signatures in the role Approver are not supported by this version: approve with a request of your own";
-            return Err(Refusal::new(ErrorCode::Unsupported, message));
-        }
-        let (signature, factor) = match self.signatures.as_slice() {
-            [signature] => (signature, None),
-            [signature, factor] if factor.role != SignatureRole::Requester => (signature, Some(*factor)),
-            _ => {
-                return bad(
-                    "a request carries one signature of its requester, and at most one second factor behind it",
-                );
-            }
-        };
-        if signature.role != SignatureRole::Requester || signature.signer != body.client {
-            return bad("the request was not signed by the client that it names");
-        }
-        if !body.client.verifies(Domain::Request, &body.cluster, &self.body.0, &signature.signature) {
-            return bad("the signature over the request does not verify");
-        }
-        if let Some(factor) = &factor {
-            if factor.signer == body.client {
-                return bad("the second factor is the identity of the client once more");
-            }
-            factor.check_factor(&body.cluster, &self.body.0, digest)?;
-        }
-        Ok(factor)
     }
 }

@@ -1,7 +1,7 @@
 //! Signature verification against the vectors of project Wycheproof: what every authorisation stands on.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
-use symbolon_protocol::identity::{PublicKey, Signature};
+use symbolon_protocol::identity::{PublicKey, Signature, verify_batch};
 use wycheproof::TestResult;
 use wycheproof::eddsa::{TestName, TestSet};
 
@@ -13,6 +13,9 @@ fn ed25519_verification_agrees_with_wycheproof() {
     for (group, came) in set.test_groups.iter().flat_map(|group| [(group, 0), (group, 200)]) {
         let key = PublicKey::from_bytes(group.key.pk.as_slice().try_into().unwrap()).unwrap();
         assert!((0..came).all(|_| !key.verifies_raw(b"", &Signature::from_bytes([0; 64]))));
+        let whole =
+            group.tests.iter().filter_map(|test| Some((test.msg.as_slice(), test.sig.as_slice().try_into().ok()?)));
+        let whole: Vec<_> = whole.map(|(message, bytes)| (message, Signature::from_bytes(bytes))).collect();
         for test in &group.tests {
             let signature = <[u8; 64]>::try_from(test.sig.as_slice()).ok().map(Signature::from_bytes);
             let accepted = signature.is_some_and(|signature| key.verifies_raw(&test.msg, &signature));
@@ -29,6 +32,8 @@ fn ed25519_verification_agrees_with_wycheproof() {
                 TestResult::Acceptable => {}
             }
         }
+        let alone: Vec<bool> = whole.iter().map(|(message, signature)| key.verifies_raw(message, signature)).collect();
+        assert_eq!(verify_batch(whole.iter().map(|(message, signature)| (&key, message, signature))), alone);
     }
     assert!(valid > 50 && invalid > 50, "{valid} valid and {invalid} invalid cases");
 }

@@ -63,6 +63,22 @@ fn a_good_request_passes_and_binds_its_messages() {
 }
 
 #[test]
+fn in_a_batch_each_request_is_told_what_it_is_told_alone() {
+    let (identity, cluster) = (Identity::from_seed(&[3; 32]), ClusterId::from_bytes([7; 32]));
+    let good = SignedRequest::sign(&body(&identity), &identity);
+    let mut requests = vec![SignedRequest::sign(&RequestBody { messages: Vec::new(), ..body(&identity) }, &identity)];
+    for at in 0..good.body.0.len() {
+        let mut changed = good.clone();
+        changed.body.0[at] ^= 1;
+        requests.extend([changed, good.clone()]);
+    }
+    let told = |result: Result<VerifiedRequest, Refusal>| result.map(|verified| verified.digest());
+    let together: Vec<_> = SignedRequest::verify_batch(&requests, &cluster).into_iter().map(told).collect();
+    assert_eq!(together, requests.iter().map(|request| told(request.verify(&cluster))).collect::<Vec<_>>());
+    assert_eq!(together.iter().flatten().count(), good.body.0.len());
+}
+
+#[test]
 fn every_changed_byte_of_the_body_is_refused() {
     let identity = Identity::from_seed(&[3; 32]);
     let request = SignedRequest::sign(&body(&identity), &identity);

@@ -1,0 +1,92 @@
+//! The one door for requests: encoding, limits, cluster, what this version supports, signatures.
+
+use super::{RequestBody, RequestSignature, SignatureRole, SignedRequest, VerifiedRequest, check};
+use crate::error::{ErrorCode, Refusal};
+use crate::id::ClusterId;
+use crate::identity::{Domain, Signature, preimage, verify_batch};
+use crate::limits;
+use crate::wire::decode;
+
+/// A request that is well formed, before its signatures are verified.
+struct Read<'a> {
+    request: &'a SignedRequest,
+    body: RequestBody,
+    /// Said to be by the client that the body names.
+    signature: &'a Signature,
+    factor: Option<RequestSignature>,
+}
+
+fn bad<T>(message: &str) -> Result<T, Refusal> {
+    Err(Refusal::new(ErrorCode::BadSignature, message))
+}
+
+impl SignedRequest {
+    /// Takes a request through the door.
+    ///
+    /// # Errors
+    /// [`Refusal`] with the first rule that is broken.
+    pub fn verify(&self, cluster: &ClusterId) -> Result<VerifiedRequest, Refusal> {
+        let read = self.read(cluster)?;
+        let is_signed = read.body.client.verifies(Domain::Request, cluster, &self.body.0, read.signature);
+        read.finish(is_signed)
+    }
+
+    /// What [`SignedRequest::verify`] says of each, in their order, for less. Not for `apply` or blame.
+    #[must_use]
+    pub fn verify_batch(requests: &[Self], cluster: &ClusterId) -> Vec<Result<VerifiedRequest, Refusal>> {
+        let read: Vec<_> = requests.iter().map(|request| request.read(cluster)).collect();
+        let signed = |read: &Read<'_>| preimage(Domain::Request, cluster, &read.request.body.0);
+        let batch = read.iter().flatten().map(|read| (&read.body.client, signed(read), read.signature));
+        let mut verdicts = verify_batch(batch).into_iter();
+        read.into_iter().map(|read| read.and_then(|read| read.finish(verdicts.next() == Some(true)))).collect()
+    }
+
+    fn read(&self, cluster: &ClusterId) -> Result<Read<'_>, Refusal> {
+        if self.body.0.len() > limits::REQUEST_BODY_BYTES {
+            let message = format!("a request body has at most {} bytes", limits::REQUEST_BODY_BYTES);
+            return Err(Refusal::new(ErrorCode::TooLarge, message));
+        }
+        let body: RequestBody = decode(&self.body.0)?;
+        if body.cluster != *cluster {
+            let message = format!("the request is for cluster {}, this is {cluster}", body.cluster);
+            return Err(Refusal::new(ErrorCode::WrongCluster, message));
+        }
+        if self.signatures.iter().any(|signature| signature.role == SignatureRole::Approver) {
+            let message =
+                "signatures in the role Approver are not supported by this version: approve with a request of your own";
+            return Err(Refusal::new(ErrorCode::Unsupported, message));
+        }
+        let (signature, factor) = match self.signatures.as_slice() {
+            [signature] => (signature, None),
+            [signature, factor] if factor.role != SignatureRole::Requester => (signature, Some(*factor)),
+            _ => {
+                return bad(
+                    "a request carries one signature of its requester, and at most one second factor behind it",
+                );
+            }
+        };
+        if signature.role != SignatureRole::Requester || signature.signer != body.client {
+            return bad("the request was not signed by the client that it names");
+        }
+        Ok(Read { request: self, body, signature: &signature.signature, factor })
+    }
+}
+
+impl Read<'_> {
+    /// Goes on with the verdict on the signature of the requester.
+    fn finish(self, is_signed: bool) -> Result<VerifiedRequest, Refusal> {
+        let Self { request, body, factor, .. } = self;
+        if !is_signed {
+            return bad("the signature over the request does not verify");
+        }
+        let digest = request.digest();
+        if let Some(factor) = &factor {
+            if factor.signer == body.client {
+                return bad("the second factor is the identity of the client once more");
+            }
+            factor.check_factor(&body.cluster, &request.body.0, &digest)?;
+        }
+        check::check_body(&body)?;
+        Ok(VerifiedRequest { body, digest, factor })
+    }
+}
