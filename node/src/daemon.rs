@@ -242,6 +242,7 @@ pub fn run(path: &Path, ticket: Option<&Path>) -> Result<(), String> {
         slots: slots_path(&loaded.config),
         connections: (PEER_CONNECTIONS + loaded.config.max_connections) as u64,
         protections,
+        free: Default::default(),
     };
     // One thread: on small machines a node spends half of the time that two workers would. A turn may take as long as a few signatures
     // do, so it looks for what came from the network and from the disk after fewer turns than others need.

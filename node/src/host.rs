@@ -3,12 +3,15 @@
 use std::fs::{self, File};
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
 
 use nix::sys::resource::{Resource, getrlimit};
 use nix::sys::statvfs::statvfs;
 use symbolon_protocol::limits;
 use symbolon_protocol::state::view::{Check, Level};
 
+use crate::core::lock;
 use crate::core::types::DISK_RESERVE_BYTES;
 use crate::harden::Protection;
 
@@ -30,7 +33,12 @@ pub struct Host {
     pub connections: u64,
     /// What the process gave up at its start.
     pub protections: Vec<Protection>,
+    /// When the disk was last asked what is free, and its answer.
+    pub free: Mutex<Option<(Instant, u64)>>,
 }
+
+/// Every usage record asks what is free, and a node writes next to nothing of its reserve in this time.
+const FREE_KNOWN: Duration = Duration::from_millis(10);
 
 impl Host {
     /// Looks at everything.
@@ -44,7 +52,9 @@ impl Host {
     /// Free space in the data directory, bytes; none where it cannot be looked at.
     #[must_use]
     pub fn disk_free(&self) -> u64 {
-        free_bytes(&self.data).unwrap_or(0)
+        let mut free = lock(&self.free);
+        free.take_if(|(at, _)| at.elapsed() >= FREE_KNOWN);
+        free.get_or_insert_with(|| (Instant::now(), free_bytes(&self.data).unwrap_or(0))).1
     }
 }
 

@@ -8,7 +8,8 @@ use crate::request::KeyClass;
 
 /// Starts a key.
 fn key(prefix: u8, parts: &[&[u8]]) -> Vec<u8> {
-    let mut key = vec![prefix];
+    let mut key = Vec::with_capacity(1 + parts.iter().map(|part| part.len()).sum::<usize>());
+    key.push(prefix);
     for part in parts {
         key.extend_from_slice(part);
     }

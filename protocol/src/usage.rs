@@ -40,6 +40,11 @@ impl UsageRecord {
     /// Its hash.
     #[must_use]
     pub fn digest(&self) -> Digest {
-        tagged_hash("symbolon/usage/v1", &encode(self))
+        Self::digest_of(&encode(self))
+    }
+    /// The hash of one that is encoded.
+    #[must_use]
+    pub fn digest_of(encoded: &[u8]) -> Digest {
+        tagged_hash("symbolon/usage/v1", encoded)
     }
 }

@@ -46,7 +46,7 @@ pub struct Writer {
 impl Default for Writer {
     /// With room for most values: growing from nothing costs more than encoding.
     fn default() -> Self {
-        Self { bytes: Vec::with_capacity(256) }
+        Self { bytes: Vec::with_capacity(512) }
     }
 }
 

@@ -46,6 +46,8 @@ pub(crate) struct Barriers {
     open: Mutex<BTreeMap<u64, Arc<Mutex<Barrier>>>>,
     /// Requests that took a right away, as they were applied here.
     placed: Mutex<VecDeque<Placed>>,
+    /// Held by the one thread that looks at all keys, also when nobody waits for it any more.
+    scan: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// What a barrier is about.
@@ -173,9 +175,18 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
             return self.scope_of_rotation(request.digest(), ordered).await;
         }
         let Some(entry) = self.placed(request.digest()).await else { return Ok(None) };
-        let members = self.membership().members.keys().copied().collect::<Vec<_>>();
-        let holders = holders_of_change(&self.tables(), &ordered.outcome, members, |node| self.applied_by(node))?;
-        Ok(Some(Scope { entry, began: None, holders }))
+        let (core, outcome) = (self.clone(), ordered.outcome.clone());
+        let find = move || {
+            let members: Vec<_> = core.membership().members.keys().copied().collect();
+            holders_of_change(&core.0.store.view(), &outcome, members, |node| core.applied_by(node))
+        };
+        if matches!(ordered.outcome, Outcome::KeyChanged { .. } | Outcome::PolicyChanged { .. }) {
+            return Ok(Some(Scope { entry, began: None, holders: find()? }));
+        }
+        // What is about a client is about all keys, and those may be many: not while signatures wait.
+        let turn = Arc::clone(&self.0.barriers.scan).lock_owned().await;
+        let Ok((holders, _)) = C::spawn_blocking(move || (find(), turn)).await else { return Ok(None) };
+        Ok(Some(Scope { entry, began: None, holders: holders? }))
     }
 
     /// From the entry on that made the new version active, the ones before do not sign.

@@ -31,7 +31,7 @@ const SIGNATURES: &[u8] = b"h";
 const WIDEST: u64 = 4;
 
 /// Whether every node makes a checkpoint after an entry; `distance` is that of genesis. Each copies the whole state, and that grows with the
-/// history: so the distance doubles whenever the history has doubled, and what they cost for an entry stays the same.
+/// history: so the distance doubles whenever the history has doubled, up to [`WIDEST`]: a node that takes one applies what came since.
 pub(crate) fn is_due(index: u64, distance: u64) -> bool {
     let number = index / distance.max(1);
     let wide = (number / 16).checked_ilog2().map_or(1, |doubled| 1 << doubled);

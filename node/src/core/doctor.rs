@@ -15,7 +15,7 @@ use symbolon_protocol::state::view::{Check, DoctorView, Level, Spent};
 use symbolon_protocol::table::read;
 
 use super::Core;
-use super::types::{NodeTypes, Surroundings, Transport};
+use super::types::{NodeTypes, REST, Surroundings, Transport};
 use super::vitals::{Freshness, KeptKey, Peer, Vitals};
 use crate::store::{Batch, Column, Store};
 
@@ -91,7 +91,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
                 shut.push(named(&key));
             }
             if (opened + shut.len()).is_multiple_of(SHARES_AT_ONCE) {
-                C::yield_now().await;
+                C::sleep(REST).await;
             }
         }
         Ok(shares(opened, &shut, &stale))

@@ -62,8 +62,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use generation::Generation;
+use openraft::Raft;
 use openraft::type_config::TypeConfigExt as _;
-use openraft::{Config, Raft, SnapshotPolicy};
 use rand_core::RngCore as _;
 use symbolon_protocol::contribute::Standing;
 use symbolon_protocol::error::{ErrorCode, Refusal};
@@ -168,8 +168,10 @@ pub(crate) struct Inner<C: NodeTypes, T, S: Store, E> {
     pub(crate) backend: Backend,
     /// The signing side of a holder.
     pub(crate) holder: Mutex<Holder>,
-    /// Commitments of other holders, ahead of requests.
+    /// Commitments of holders, ahead of requests.
     pub(crate) stock: Mutex<Stock>,
+    /// Requests for signatures that are not verified yet.
+    pub(crate) arrivals: signing::Arrivals,
     /// How much keys are used.
     pub(crate) limits: signing::Limits,
     /// The flush for the next usage records, on a busy node.
@@ -256,7 +258,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         let transport = parts.transport.clone();
         let network = RaftNetwork::new(parts.me, transport, store.clone(), voters, append, Arc::clone(&elections));
         let id = u64::from(parts.me.get());
-        let config = Arc::new(raft_config(&parts)?);
+        let config = Arc::new(parts.raft_config()?);
         let raft = Raft::<C, _>::new(id, config, network, log.clone(), machine).await.map_err(|e| e.to_string())?;
         let usage = UsageLog::open(store.clone(), parts.usage_bytes).map_err(|e| e.to_string())?;
         let blames = Blames::new(store.clone());
@@ -271,6 +273,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
             backend: parts.backend,
             holder: Mutex::new(Holder::new(parts.boot)),
             stock: Mutex::default(),
+            arrivals: signing::Arrivals::new(cluster),
             limits: signing::Limits::after(applied),
             gathering: signing::Gathering::default(),
             membership: Mutex::new(Arc::new(membership)),
@@ -471,25 +474,6 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
     pub(crate) fn is_voter(&self, node: NodeId) -> bool {
         self.membership().members.get(&node).is_some_and(|member| member.role == MemberRole::Voter)
     }
-}
-
-fn raft_config<T, S, E>(parts: &Parts<T, S, E>) -> Result<Config, String> {
-    let ms = |d: std::time::Duration| u64::try_from(d.as_millis()).unwrap_or(u64::MAX);
-    let config = Config {
-        cluster_name: parts.genesis.name.to_string(),
-        heartbeat_interval: ms(parts.timing.heartbeat),
-        election_timeout_min: ms(parts.timing.election),
-        election_timeout_max: ms(parts.timing.election) * 2,
-        install_snapshot_timeout: 10_000,
-        // Checkpoints lie at fixed indices, so that all nodes sign the same ones.
-        snapshot_policy: SnapshotPolicy::Never,
-        max_in_snapshot_log_to_keep: parts.genesis.checkpoint_entries,
-        enable_pre_vote: Some(true),
-        // Others may have entries of this term that a crash took from this node: it would put different ones in their places.
-        enable_leader_restore: Some(false),
-        ..Config::default()
-    };
-    config.validate().map_err(|e| e.to_string())
 }
 
 fn raft_running<C: NodeTypes, S: Store>(raft: &Raft<C, StateMachine<S>>) -> Result<(), String> {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use openraft::{Config, SnapshotPolicy};
 use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::id::{BootId, NodeId};
 use symbolon_protocol::identity::Identity;
@@ -41,4 +42,26 @@ pub struct Parts<T, S, E> {
     pub auditing: Auditing,
     /// How it applies an entry: [`symbolon_protocol::state::apply`]; something else only where a later release is tried out.
     pub apply: Apply<S>,
+}
+
+impl<T, S, E> Parts<T, S, E> {
+    /// How Raft is to run.
+    pub(super) fn raft_config(&self) -> Result<Config, String> {
+        let ms = |d: std::time::Duration| u64::try_from(d.as_millis()).unwrap_or(u64::MAX);
+        let config = Config {
+            cluster_name: self.genesis.name.to_string(),
+            heartbeat_interval: ms(self.timing.heartbeat),
+            election_timeout_min: ms(self.timing.election),
+            election_timeout_max: ms(self.timing.election) * 2,
+            install_snapshot_timeout: 10_000,
+            // Checkpoints lie at fixed indices, so that all nodes sign the same ones.
+            snapshot_policy: SnapshotPolicy::Never,
+            max_in_snapshot_log_to_keep: self.genesis.checkpoint_entries,
+            enable_pre_vote: Some(true),
+            // Others may have entries of this term that a crash took from this node: it would put different ones in their places.
+            enable_leader_restore: Some(false),
+            ..Config::default()
+        };
+        config.validate().map_err(|e| e.to_string())
+    }
 }

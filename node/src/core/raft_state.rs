@@ -253,7 +253,7 @@ impl<C: NodeTypes, S: Store> RaftStateMachine<C> for StateMachine<S> {
                 responder.send(OutcomeBytes(encode(&outcome)));
             }
             // Many entries may come at once, and each takes a while: signatures come in between.
-            C::yield_now().await;
+            tokio::task::yield_now().await;
         }
         Ok(())
     }

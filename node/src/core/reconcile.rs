@@ -36,9 +36,9 @@ const BATCH: usize = 256;
 /// Of these so many, the first ones by id, are those that everybody joins.
 const COMMON: usize = BATCH / 2;
 /// Between two searches for shares of attempts that failed, milliseconds.
-const ORPHANS_MS: u64 = 5_000;
-/// Shares that are looked at in one search.
-const SHARES_AT_ONCE: usize = 1_024;
+const ORPHANS_MS: u64 = 500;
+/// Shares that are looked at in one search, while signatures wait.
+const SHARES_AT_ONCE: usize = 32;
 /// Between two questions to a peer how it is.
 const PEER_ROUND: Duration = Duration::from_millis(400);
 /// A peer that said nothing for so long counts as unreachable.

@@ -343,7 +343,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
                     shown.push(&**key);
                 }
             }
-            C::yield_now().await;
+            tokio::task::yield_now().await;
         }
         let dates = due_warnings(&shown, self.now_ms());
         let mut margins = self.margins(shown);

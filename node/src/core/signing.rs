@@ -1,5 +1,6 @@
 //! How a signature comes about on this node: as a holder, which decides alone, and as a coordinator, which has no authority.
 
+mod arrivals;
 mod coordinate;
 mod limits;
 mod lots;
@@ -21,6 +22,7 @@ use symbolon_protocol::sign::holder::{Context, Lookup, SignRefusal, Taken};
 use symbolon_protocol::sign::{CheckedSigners, Commitments, HolderShare, KeyGroup, Round1, Round2, Shares};
 use symbolon_protocol::state::records;
 
+pub(crate) use self::arrivals::Arrivals;
 pub use self::coordinate::Signed;
 pub(crate) use self::limits::Limits;
 pub(crate) use self::synced::Gathering;
@@ -43,6 +45,9 @@ const STANDINGS: usize = 65_536;
 
 /// Keys that are kept decoded, about 4 KiB each.
 const LOADED: usize = 16_384;
+
+/// One of so many steps of the usage log is timed for all: the clock of a thread takes a system call.
+const TIMED: u32 = 31;
 
 /// Between two sweeps of nonces that nobody came back for.
 const SWEEP: Duration = Duration::from_secs(5);
@@ -132,7 +137,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
 
     /// Round 1 as a holder.
     pub(crate) async fn sign_round1(&self, coordinator: NodeId, round1: Arc<Round1>) -> Result<Commitments, Refusal> {
-        let verified = Arc::new(round1.request.verify(&self.0.cluster)?);
+        let verified = Arc::new(self.0.arrivals.verify(&round1.request).await?);
         self.await_fresh(&verified).await;
         self.await_serials(coordinator, &verified, round1.session).await;
         self.commit_or_log(coordinator, &round1, &verified)
@@ -279,6 +284,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         Ok(shares)
     }
 
+    /// A refusal is written at once, what was granted by [`Core::synced`].
     pub(crate) fn log_usage(
         &self,
         coordinator: NodeId,
@@ -299,18 +305,30 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         }
         let used = core.map(|core| (core.key, (core.version, core.epoch)));
         let decision = Decision { now_ms: self.now_ms(), request, coordinator, refused, used };
-        let begun = self.0.surroundings.thread_time();
-        let appended = self.0.usage.append(verified.body(), &decision);
-        let took = self.0.surroundings.thread_time().saturating_sub(begun);
-        self.0.counters.usage_ns.fetch_add(u64::try_from(took.as_nanos()).unwrap_or(0), Ordering::Relaxed);
-        appended.map_err(|e| self.fail(&e))?
+        if refused.is_some() {
+            return self.0.usage.append(verified.body(), &decision).map_err(|e| self.fail(&e))?;
+        }
+        self.timed(|| self.0.usage.add(verified.body(), &decision))
     }
 
-    /// Wipes nonces that nobody came back for.
+    /// Does something for the usage log, and counts the processor time.
+    fn timed<R>(&self, work: impl FnOnce() -> R) -> R {
+        let (counters, clock) = (&self.0.counters, || self.0.surroundings.thread_time());
+        let begun = counters.usage_steps.fetch_add(1, Ordering::Relaxed).is_multiple_of(TIMED.into()).then(clock);
+        let done = work();
+        if let Some(begun) = begun {
+            let took = clock().saturating_sub(begun).saturating_mul(TIMED);
+            counters.usage_ns.fetch_add(u64::try_from(took.as_nanos()).unwrap_or(0), Ordering::Relaxed);
+        }
+        done
+    }
+
+    /// Wipes nonces that nobody came back for, and forgets commitments that nobody wanted.
     pub(crate) async fn sweep_nonces(self) {
         loop {
             C::sleep(SWEEP).await;
             lock(&self.0.holder).expire(self.now_ms());
+            lock(&self.0.stock).expire(self.now_ms());
         }
     }
 }

@@ -9,7 +9,7 @@ use symbolon_protocol::state::records::{KeyRecord, VersionRecord};
 use symbolon_protocol::table::{StoreFault, Tables as _, read};
 use symbolon_protocol::wire::{Reader, Wire, decode};
 
-use super::types::{NodeTypes, Surroundings, Transport};
+use super::types::{NodeTypes, REST, Surroundings, Transport};
 use super::{Core, lock};
 use crate::store::Store;
 
@@ -26,7 +26,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
                 Ok(None) => break self.0.wake.notify_one(),
                 Err(fault) => break drop(self.fail(&fault)),
             }
-            C::yield_now().await;
+            C::sleep(REST).await;
         }
     }
 

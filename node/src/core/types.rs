@@ -126,6 +126,9 @@ pub trait Transport: Clone + Send + Sync + 'static {
 /// taken away; `doctor` calls the disk a failure well before.
 pub const DISK_RESERVE_BYTES: u64 = limits::DISK_FAIL_BYTES / 2;
 
+/// Between two steps of long work that is in no hurry. What is, only lets others go first.
+pub(crate) const REST: Duration = Duration::from_millis(1);
+
 /// Clock, entropy, and the machine.
 pub trait Surroundings: Clone + Send + Sync + 'static {
     /// Where random bytes come from.

@@ -29,16 +29,11 @@ const PAGE: usize = 256;
 pub(crate) type End = (u64, Digest);
 
 pub(crate) fn record_key(sequence: u64) -> Vec<u8> {
-    let mut key = vec![RECORD];
-    key.extend_from_slice(&sequence.to_be_bytes());
-    key
+    [&[RECORD][..], &sequence.to_be_bytes()].concat()
 }
 
 pub(crate) fn request_key(request: &RequestId, sequence: u64) -> Vec<u8> {
-    let mut key = vec![BY_REQUEST];
-    key.extend_from_slice(request.as_bytes());
-    key.extend_from_slice(&sequence.to_be_bytes());
-    key
+    [&[BY_REQUEST][..], request.as_bytes(), &sequence.to_be_bytes()].concat()
 }
 
 /// What is kept of the records that were removed because of their age.
@@ -59,16 +54,20 @@ impl Removed {
 }
 
 struct Tail {
-    sequence: u64,
-    digest: Digest,
+    /// The last record, and the size of all, with those that are not written yet.
+    added: End,
     bytes: u64,
+    /// Records that the store does not have yet, and their rows in the index.
+    unwritten: [Batch; 2],
+    /// The last record that it has.
+    written: End,
     seen: Seen,
     /// Refusals that were written down, by when their requests expire: whoever saw a request can repeat it until then.
     refused: BTreeSet<(u64, Digest)>,
 }
 
-/// A request: identity of the client, and its id.
-type Name = ([u8; 32], RequestId);
+/// A request: half of a hash of its client and its id. There are hundreds of thousands, and nobody finds the name of another's.
+type Name = [u64; 2];
 
 /// Granted requests, as long as they may come again.
 #[derive(Default)]
@@ -101,20 +100,20 @@ impl<S: Store> UsageLog<S> {
     /// # Errors
     /// [`StoreFault`] when it cannot be read or a record is damaged.
     pub fn open(store: S, bytes_max: u64) -> Result<Self, StoreFault> {
-        let (sequence, digest) = removed_in(&store)?.end();
-        let mut tail = Tail { sequence, digest, bytes: 0, seen: Seen::default(), refused: BTreeSet::new() };
+        let (mut end, mut seen, mut bytes) = (removed_in(&store)?.end(), Seen::default(), 0);
         if let Some((_, value)) = store.last(Column::Usage, &[RECORD])? {
             let last: UsageRecord = decode(&value)?;
-            tail.sequence = last.sequence;
-            tail.digest = last.digest();
-            tail.seen = Seen::of(&store, &last)?;
+            end = (last.sequence, last.digest());
+            seen = Seen::of(&store, &last)?;
             let size = store.get(Column::Usage, SIZE)?.and_then(|bytes| bytes.try_into().ok()).map(u64::from_be_bytes);
-            tail.bytes = match size {
+            bytes = match size {
                 Some(size) => size,
                 // Somebody took it out: each record brings it along.
                 None => size_of(&store)?,
             };
         }
+        let tail =
+            Tail { added: end, bytes, unwritten: Default::default(), written: end, seen, refused: BTreeSet::new() };
         Ok(Self { store, tail: Mutex::new(tail), bytes_max })
     }
 
@@ -123,10 +122,9 @@ impl<S: Store> UsageLog<S> {
         (lock(&self.tail).bytes, self.bytes_max)
     }
 
-    /// Number and hash of the last record; zeros for an empty log.
+    /// Number and hash of the last record in the store; zeros for an empty log.
     pub(crate) fn end(&self) -> End {
-        let tail = lock(&self.tail);
-        (tail.sequence, tail.digest)
+        lock(&self.tail).written
     }
 
     /// A record by its number.
@@ -159,43 +157,57 @@ impl<S: Store> UsageLog<S> {
         body: &RequestBody,
         decision: &Decision<'_>,
     ) -> Result<Result<(), Refusal>, StoreFault> {
+        let added = self.add(body, decision);
+        self.write().map(|()| added)
+    }
+
+    /// Gives the store the records that were added, in one write.
+    ///
+    /// # Errors
+    /// [`StoreFault`].
+    pub(crate) fn write(&self) -> Result<(), StoreFault> {
+        lock(&self.tail).write(&self.store)
+    }
+
+    /// Adds a record, which counts against replays at once. It is lost in a crash until [`UsageLog::write`] and a sync have followed.
+    ///
+    /// # Errors
+    /// `storage_failed` when the log is full.
+    pub(crate) fn add(&self, body: &RequestBody, decision: &Decision<'_>) -> Result<(), Refusal> {
         let mut tail = lock(&self.tail);
         // Anybody can have requests refused: refusals have half of the room, so that they cannot stop this node from signing.
         if let Some(refusal) = decision.refused
             && (tail.bytes >= self.bytes_max / 2 || !tail.is_new(body, decision, refusal.code))
         {
-            return Ok(Ok(()));
+            return Ok(());
         }
         if tail.bytes >= self.bytes_max {
             let message = "the usage log of a holder is full: set audit.retention_days, or raise usage_log_max_mib";
-            return Ok(Err(Refusal::new(ErrorCode::StorageFailed, message)));
+            return Err(Refusal::new(ErrorCode::StorageFailed, message));
         }
         let record = UsageRecord {
-            sequence: tail.sequence + 1,
+            sequence: tail.added.0 + 1,
             time_ms: decision.now_ms,
             request: decision.request.clone(),
             coordinator: decision.coordinator,
             refused: decision.refused.map(|refusal| refusal.code),
             reason: decision.refused.map(|refusal| refusal.message.clone()).unwrap_or_default(),
             used: decision.used,
-            previous: tail.digest,
+            previous: tail.added.1,
         };
         let bytes = encode(&record);
         tail.bytes += bytes.len() as u64;
-        let mut batch = Batch::default();
-        batch.put(Column::Usage, SIZE.to_vec(), tail.bytes.to_be_bytes().to_vec());
-        batch.put(Column::Usage, request_key(&body.request_id, record.sequence), Vec::new());
-        batch.put(Column::Usage, record_key(record.sequence), bytes);
-        self.store.write(batch)?;
-        tail.sequence = record.sequence;
-        tail.digest = record.digest();
+        tail.added = (record.sequence, UsageRecord::digest_of(&bytes));
+        let [records, index] = &mut tail.unwritten;
+        records.put(Column::Usage, record_key(record.sequence), bytes);
+        index.put(Column::Usage, request_key(&body.request_id, record.sequence), Vec::new());
         // A refused request leaves no trace here: anybody can have one refused.
         if decision.refused.is_none() {
             tail.seen.forget(decision.now_ms);
             let expires_ms = body.expires_ms.min(decision.now_ms.saturating_add(limits::REQUEST_LIFETIME_MS));
             tail.seen.remember(body, digest_of(decision.request), expires_ms);
         }
-        Ok(Ok(()))
+        Ok(())
     }
 
     /// Removes the next records that are older than they are to be kept; how many. The anchored one stays, and all after it: by its hash the
@@ -205,6 +217,7 @@ impl<S: Store> UsageLog<S> {
     /// [`StoreFault`].
     pub(crate) fn prune(&self, anchored: u64, oldest_ms: u64) -> Result<usize, StoreFault> {
         let mut tail = lock(&self.tail);
+        tail.write(&self.store)?;
         let mut removed = removed_in(&self.store)?;
         let (mut batch, mut count) = (Batch::default(), 0);
         for (key, bytes) in self.store.scan(Column::Usage, &[RECORD], &record_key(removed.end().0), PAGE)? {
@@ -283,6 +296,22 @@ pub fn check_chain<S: Store>(store: &S) -> Result<u64, StoreFault> {
 }
 
 impl Tail {
+    fn write<S: Store>(&mut self, store: &S) -> Result<(), StoreFault> {
+        if self.written == self.added {
+            return Ok(());
+        }
+        // Rows that follow each other are the quickest to put in their places.
+        let [mut batch, index] = std::mem::take(&mut self.unwritten);
+        if batch.0.len() as u64 != self.added.0 - self.written.0 {
+            return Err(StoreFault("records of the usage log were lost in a write that failed".to_owned()));
+        }
+        batch.0.extend(index.0);
+        batch.put(Column::Usage, SIZE.to_vec(), self.bytes.to_be_bytes().to_vec());
+        store.write(batch)?;
+        self.written = self.added;
+        Ok(())
+    }
+
     /// Whether a request was not refused with this code before.
     fn is_new(&mut self, body: &RequestBody, decision: &Decision<'_>, code: ErrorCode) -> bool {
         while self.refused.first().is_some_and(|(expires_ms, _)| *expires_ms <= decision.now_ms) {
@@ -294,9 +323,9 @@ impl Tail {
 }
 
 impl Seen {
-    /// Those of the last records of a log. A request lives five minutes at most: what was logged long before the last one cannot come back.
+    /// Those that had not expired when the last record of a log was written. A request lives five minutes at most.
     fn of<S: Store>(store: &S, last: &UsageRecord) -> Result<Self, StoreFault> {
-        let horizon = last.time_ms.saturating_sub(2 * limits::REQUEST_LIFETIME_MS);
+        let horizon = last.time_ms.saturating_sub(limits::REQUEST_LIFETIME_MS);
         let (mut seen, mut end) = (Self::default(), last.sequence);
         while end > 0 {
             let before = end.saturating_sub(PAGE as u64);
@@ -310,6 +339,7 @@ impl Seen {
                 found = true;
                 is_old |= record.time_ms < horizon;
                 if let (false, None, Ok(body)) = (is_old, record.refused, decode::<RequestBody>(&record.request.body.0))
+                    && body.expires_ms > last.time_ms
                 {
                     seen.remember(&body, digest_of(&record.request), body.expires_ms);
                 }
@@ -341,7 +371,9 @@ impl Seen {
 }
 
 fn name_of(body: &RequestBody) -> Name {
-    (*body.client.as_bytes(), body.request_id)
+    let hash = tagged_hash("symbolon/seen-name/v1", &encode(&(body.client, body.request_id)));
+    [hash.as_bytes().first_chunk(), hash.as_bytes().last_chunk()]
+        .map(|part| part.copied().map_or(0, u64::from_be_bytes))
 }
 
 /// Size of all records, bytes.
@@ -361,4 +393,4 @@ fn digest_of(request: &SignedRequest) -> Digest {
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
-mod tests;
+pub(super) mod tests;

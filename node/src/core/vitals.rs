@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use openraft::type_config::TypeConfigExt as _;
 use openraft::type_config::alias::InstantOf;
 use symbolon_protocol::error::Refusal;
 use symbolon_protocol::fresh::LeaseView;
@@ -307,7 +306,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
             for (_, key) in page {
                 part.keys.extend(self.kept_key(decode(&key)?).map_err(|e| self.fail(&e))?.map(Arc::new));
             }
-            C::yield_now().await;
+            tokio::task::yield_now().await;
         }
     }
 

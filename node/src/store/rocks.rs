@@ -72,6 +72,9 @@ const WRITTEN_BYTES: usize = 32 << 20;
 /// Of the filters that tell which files lack a key: one in a hundred is read in vain.
 const BITS_PER_KEY: f64 = 10.0;
 
+/// The same filter for what is not in a file yet, as a part of the 64 MiB that RocksDB reckons with for a column.
+const FILTER_PART: f64 = 0.002;
+
 fn columns() -> impl Iterator<Item = ColumnFamilyDescriptor> {
     let cache = Cache::new_lru_cache(READ_BYTES);
     COLUMNS.iter().map(move |(column, name)| {
@@ -80,6 +83,8 @@ fn columns() -> impl Iterator<Item = ColumnFamilyDescriptor> {
         // Rows of these are asked for one by one, and lie anywhere.
         if matches!(column, Column::State | Column::Private) {
             tables.set_bloom_filter(BITS_PER_KEY, false);
+            options.set_memtable_whole_key_filtering(true);
+            options.set_memtable_prefix_bloom_ratio(FILTER_PART);
         }
         options.set_block_based_table_factory(&tables);
         ColumnFamilyDescriptor::new(*name, options)
@@ -361,6 +366,8 @@ impl Tables for RocksView {
     fn scan(&self, prefix: &[u8], after: &[u8], limit: usize) -> Result<Vec<Pair>, StoreFault> {
         let mut read = ReadOptions::default();
         read.set_snapshot(&self.snapshot);
+        // Views are for reading everything once, which would push out what is read often.
+        read.fill_cache(false);
         scan_with(&self._db, Column::State, read, prefix, after, limit)
     }
 }

@@ -80,6 +80,7 @@ fn holders_of_any_key(
     let left = departed(tables)?.into_iter().filter(|(_, gone)| gone.leaked > 0).map(|(node, _)| node);
     let nodes = members.into_iter().chain(left);
     let mut holders: Holders = nodes.map(|node| (node, limits::STALENESS_MS.into())).collect();
+    let applied: Vec<u64> = holders.keys().copied().map(known).collect();
     let mut after = Vec::new();
     loop {
         let page = tables.scan(schema::KEYS, &after, 256)?;
@@ -87,8 +88,8 @@ fn holders_of_any_key(
         after.clone_from(last);
         for (_, value) in page {
             let key: KeyRecord = decode(&value)?;
-            for (node, longest) in &mut holders {
-                *longest = (*longest).max(key.staleness_of(known(*node)).into());
+            for (longest, applied) in holders.values_mut().zip(&applied) {
+                *longest = (*longest).max(key.staleness_of(*applied).into());
             }
         }
     }

@@ -1,11 +1,11 @@
 //! The arithmetic of a session: one package, one nonce pair and one share for each of its messages.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use super::arithmetic::{Commitment, Nonces, Package, SignatureShare, all_good};
 use super::key::{HolderShare, KeyGroup};
-use super::{CommitmentPair, misbehaved};
+use super::{CommitmentPair, Round1, misbehaved};
 use crate::error::{ErrorCode, Refusal};
 use crate::id::NodeId;
 use crate::wire::Bytes;
@@ -24,28 +24,29 @@ pub(super) fn decode_pairs(node: NodeId, pairs: &[CommitmentPair]) -> Result<Dec
     pairs.iter().map(decode).collect::<Result<_, _>>().map(DecodedPairs)
 }
 
-/// Signing packages, one for each message.
-pub(super) struct Packages(Vec<Box<dyn Package>>, Arc<KeyGroup>);
+/// Signing packages, one for each message. They are computed when they are first needed: by then the questions to other signers and the
+/// usage record are on their way.
+pub(super) struct Packages {
+    group: Arc<KeyGroup>,
+    signers: Vec<(NodeId, DecodedPairs)>,
+    round1: Arc<Round1>,
+    computed: OnceLock<Option<Vec<Box<dyn Package>>>>,
+}
 
-/// Puts packages together. Every signer has a commitment for every message.
-///
-/// # Errors
-/// `peer_misbehaved`, naming a node with too few commitments; `internal`.
-pub(super) fn packages(
-    group: &Arc<KeyGroup>,
-    signers: &[(NodeId, DecodedPairs)],
-    messages: &[Bytes],
-) -> Result<Packages, Refusal> {
-    let mut packages = Vec::with_capacity(messages.len());
-    for (at, message) in messages.iter().enumerate() {
-        let mut list = BTreeMap::new();
-        for (node, pairs) in signers {
-            let pair = pairs.0.get(at).ok_or_else(|| misbehaved(*node, "sent too few nonce commitments"))?;
-            list.insert(*node, pair.clone());
-        }
-        packages.push(group.backend().package(group, &list, &message.0)?);
+impl Packages {
+    /// Of signers that each have a commitment for every message.
+    pub(super) fn new(group: &Arc<KeyGroup>, signers: Vec<(NodeId, DecodedPairs)>, round1: &Arc<Round1>) -> Self {
+        Self { group: Arc::clone(group), signers, round1: Arc::clone(round1), computed: OnceLock::new() }
     }
-    Ok(Packages(packages, Arc::clone(group)))
+
+    /// None when commitments add up to the identity, which nobody can bring about.
+    fn list(&self) -> Option<&[Box<dyn Package>]> {
+        let package = |(at, message): (usize, &Bytes)| {
+            let signers = self.signers.iter().map(|(node, pairs)| Some((*node, pairs.0.get(at)?.clone())));
+            self.group.backend().package(&self.group, &signers.collect::<Option<_>>()?, &message.0).ok()
+        };
+        self.computed.get_or_init(|| self.round1.messages.iter().enumerate().map(package).collect()).as_deref()
+    }
 }
 
 /// Computes a holder's signature share for each message. The nonces are used up, whatever comes of it.
@@ -53,10 +54,9 @@ pub(super) fn packages(
 /// # Errors
 /// `internal`: the packages were checked before.
 pub(super) fn sign(share: &HolderShare, nonces: Vec<Nonces>, packages: &Packages) -> Result<Vec<[u8; 32]>, Refusal> {
-    if nonces.len() != packages.0.len() {
-        return Err(Refusal::new(ErrorCode::Internal, "nonces and messages differ in number"));
-    }
-    nonces.into_iter().zip(&packages.0).map(|(nonces, package)| package.sign(share, nonces)).collect()
+    let list = packages.list().filter(|list| list.len() == nonces.len());
+    let list = list.ok_or_else(|| Refusal::new(ErrorCode::Internal, "there is not one package for each nonce pair"))?;
+    nonces.into_iter().zip(list).map(|(nonces, package)| package.sign(share, nonces)).collect()
 }
 
 /// Signature shares of one node, one for each message, as canonical scalars.
@@ -77,10 +77,9 @@ fn of_message(shares: &BTreeMap<NodeId, DecodedShares>, at: usize) -> BTreeMap<N
 
 /// The signatures of several messages if all are good, for a part of what it costs to verify each.
 fn together(packages: &Packages, shares: &BTreeMap<NodeId, DecodedShares>) -> Option<Vec<[u8; 64]>> {
-    let Packages(list, group) = packages;
+    let list = packages.list().filter(|list| list.len() > 1)?;
     let candidates = list.iter().enumerate().map(|(at, package)| package.candidate(&of_message(shares, at)));
-    let candidates: Vec<_> = if list.len() > 1 { candidates.collect::<Option<_>>()? } else { return None };
-    all_good(group.public_point(), &candidates)
+    all_good(packages.group.public_point(), &candidates.collect::<Option<Vec<_>>>()?)
 }
 
 /// Adds the shares up to one signature for each message and verifies them strictly.
@@ -95,9 +94,10 @@ pub(super) fn aggregate(
     if let Some(signatures) = together(packages, shares) {
         return Ok(signatures);
     }
-    let mut signatures = Vec::with_capacity(packages.0.len());
+    let list = packages.list().ok_or_else(BTreeMap::new)?;
+    let mut signatures = Vec::with_capacity(list.len());
     let mut culprits = BTreeMap::new();
-    for (at, package) in packages.0.iter().enumerate() {
+    for (at, package) in list.iter().enumerate() {
         let of_message = of_message(shares, at);
         match package.signature(&of_message) {
             Some(signature) => signatures.push(signature),
@@ -110,10 +110,10 @@ pub(super) fn aggregate(
             }
         }
     }
-    if signatures.len() == packages.0.len() { Ok(signatures) } else { Err(culprits) }
+    if signatures.len() == list.len() { Ok(signatures) } else { Err(culprits) }
 }
 
 /// The first message for which a node's share does not verify.
 pub(super) fn first_bad(packages: &Packages, node: NodeId, shares: &DecodedShares) -> Option<usize> {
-    packages.0.iter().zip(&shares.0).position(|(package, share)| package.verifies(node, share) == Some(false))
+    packages.list()?.iter().zip(&shares.0).position(|(package, share)| package.verifies(node, share) == Some(false))
 }

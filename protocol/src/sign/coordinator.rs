@@ -214,7 +214,7 @@ impl Coordinator {
             drawn.into_iter().map(|Drawn { signer, decoded }| (signer.clone(), (signer.node, decoded))).unzip();
         let one = OneRound { round1: Arc::clone(&round1), signers: Arc::new(signers) };
         self.sessions.push(Session { round1, asked: BTreeMap::new(), stage: Stage::Over });
-        self.send_package(self.sessions.len() - 1, Signers::Drawn(one), &points, effects);
+        self.send_package(self.sessions.len() - 1, Signers::Drawn(one), points, effects);
     }
 
     /// Asks so many that t and a spare have committed or may do so soon.
@@ -287,23 +287,20 @@ impl Coordinator {
             points.push((node, decoded));
         }
         let round2 = Arc::new(Round2 { session: session.round1.session, signers });
-        self.send_package(at, Signers::Committed(round2), &points, effects);
+        self.send_package(at, Signers::Committed(round2), points, effects);
     }
 
     fn send_package(
         &mut self,
         at: usize,
         signers: Signers,
-        points: &[(NodeId, DecodedPairs)],
+        points: Vec<(NodeId, DecodedPairs)>,
         effects: &mut Vec<Effect>,
     ) {
         let (plan, Some(session)) = (&self.plan, self.sessions.get_mut(at)) else { return };
         let round1 = Arc::clone(&session.round1);
-        let signers = match CheckedSigners::assemble(&plan.group, round1, signers, plan.digest, points) {
-            Ok(signers) => Arc::new(signers),
-            Err(refusal) => return self.fail(refusal, effects),
-        };
         let mut nodes: Vec<NodeId> = points.iter().map(|(node, _)| *node).collect();
+        let signers = Arc::new(CheckedSigners::assemble(&plan.group, round1, signers, plan.digest, points));
         nodes.sort_by_key(|node| *node == self.plan.coordinator);
         effects.extend(nodes.iter().map(|node| Effect::Finish(*node, Arc::clone(&signers))));
         let waiting = nodes.iter().copied().collect();

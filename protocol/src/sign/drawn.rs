@@ -96,13 +96,8 @@ impl OneRound {
         if own.is_some() {
             return refuse("sent a package that this node is no signer of".to_owned());
         }
-        CheckedSigners::assemble(
-            share.group(),
-            Arc::clone(&self.round1),
-            Signers::Drawn(self.clone()),
-            request,
-            &decoded,
-        )
+        let (round1, signers) = (Arc::clone(&self.round1), Signers::Drawn(self.clone()));
+        Ok(CheckedSigners::assemble(share.group(), round1, signers, request, decoded))
     }
 }
 

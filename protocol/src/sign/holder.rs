@@ -169,7 +169,7 @@ impl Pending {
             decoded.push((signer.node, pairs));
         }
         let (round1, signers) = (Arc::clone(&self.round1), Signers::Committed(Arc::clone(message)));
-        CheckedSigners::assemble(share.group(), round1, signers, self.request, &decoded)
+        Ok(CheckedSigners::assemble(share.group(), round1, signers, self.request, decoded))
     }
 
     fn check_other(

@@ -143,12 +143,18 @@ impl Making {
         lot
     }
 
-    /// What the coordinator on the same node needs: it takes its holder's word.
+    /// The commitments as points, for the coordinator on the same node: it takes its holder's word.
+    #[must_use]
+    pub fn commitments(&self) -> Vec<Commitment> {
+        self.nonces.iter().map(|nonces| nonces.commitment().clone()).collect()
+    }
+
+    /// The same, all for one request.
     #[must_use]
     pub fn drawn(&self, share: &HolderShare) -> Drawn {
         let numbered = (self.first_sequence..).zip(&self.nonces);
         let pairs = numbered.map(|(sequence, nonces)| DrawnPair { sequence, sent: nonces.sent() }).collect();
-        let decoded = DecodedPairs(self.nonces.iter().map(|nonces| nonces.commitment().clone()).collect());
+        let decoded = DecodedPairs(self.commitments());
         Drawn { signer: DrawnSigner { node: share.node(), boot: self.boot, pairs }, decoded }
     }
 }
@@ -205,14 +211,17 @@ impl Lots {
         self.waiting.len()
     }
 
-    /// Checks that `count` more fit in for a coordinator, beside those that are being made.
+    pub(super) fn pairs_for(&self, coordinator: NodeId) -> usize {
+        let making = self.making.values().filter(|(of, ..)| *of == coordinator).map(|(_, count, _)| *count);
+        self.of.get(&coordinator).copied().unwrap_or(0).saturating_add(making.sum())
+    }
+
+    /// Checks that `count` more fit in for a coordinator.
     ///
     /// # Errors
     /// `overloaded`.
     pub(super) fn check_room(&self, coordinator: NodeId, count: usize) -> Result<(), Refusal> {
-        let making = self.making.values().filter(|(of, ..)| *of == coordinator).map(|(_, count, _)| *count);
-        let open = self.of.get(&coordinator).copied().unwrap_or(0).saturating_add(making.sum());
-        if count <= limits::LOT_PAIRS && open.saturating_add(count) <= limits::LOT_PAIRS_OPEN {
+        if count <= limits::LOT_PAIRS && self.pairs_for(coordinator).saturating_add(count) <= limits::LOT_PAIRS_OPEN {
             return Ok(());
         }
         Err(Refusal::new(ErrorCode::Overloaded, "this node keeps as many nonces for this coordinator as it may"))

@@ -281,11 +281,11 @@ impl CheckedSigners {
         round1: Arc<Round1>,
         signers: Signers,
         request: Digest,
-        decoded: &[(NodeId, batch::DecodedPairs)],
-    ) -> Result<Self, Refusal> {
-        let packages = batch::packages(group, decoded, &round1.messages)?;
+        decoded: Vec<(NodeId, batch::DecodedPairs)>,
+    ) -> Self {
+        let packages = batch::Packages::new(group, decoded, &round1);
         let package = signers.digest(&request);
-        Ok(Self { round1, signers, request, package, packages })
+        Self { round1, signers, request, package, packages }
     }
     /// The client's request.
     #[must_use]

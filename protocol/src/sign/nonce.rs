@@ -123,7 +123,7 @@ pub struct NoncePool {
     /// Nonces that no session uses yet.
     pub(super) lots: Lots,
     next_sequence: u64,
-    answers: BTreeMap<Slot, Answer>,
+    answers: BTreeMap<Slot, Box<Answer>>,
     answer_pairs: usize,
     /// Exactly the keys of `answers`, the oldest first.
     answer_order: VecDeque<Slot>,
@@ -210,7 +210,7 @@ impl NoncePool {
         };
         let answer = Answer { package: signers.package, committed, request, content, shares: None };
         self.answer_pairs = self.answer_pairs.saturating_add(answer.pairs());
-        if self.answers.insert(*slot, answer).is_none() {
+        if self.answers.insert(*slot, Box::new(answer)).is_none() {
             self.answer_order.push_back(*slot);
         }
         while self.answer_order.len() > limits::CACHED_ANSWERS || self.answer_pairs > ANSWER_PAIRS {
@@ -222,7 +222,7 @@ impl NoncePool {
 
     /// The answer of a session whose nonces are used; none when it was forgotten.
     pub(super) fn answer(&self, slot: &Slot) -> Option<&Answer> {
-        self.answers.get(slot)
+        self.answers.get(slot).map(Box::as_ref)
     }
 
     /// Keeps an answer for identical repeats.

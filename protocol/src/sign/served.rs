@@ -69,7 +69,10 @@ impl Served {
     pub(super) fn note(&mut self, slot: &Slot, epoch: Epoch, request: &VerifiedRequest) {
         let (coordinator, session) = *slot;
         let digest = request.digest();
-        self.requests.entry((digest, coordinator)).or_default().sessions.push((session, epoch));
+        let sessions = &mut self.requests.entry((digest, coordinator)).or_default().sessions;
+        // Nearly every request has one.
+        sessions.reserve_exact(1);
+        sessions.push((session, epoch));
         self.expiries.insert((request.body().expires_ms, coordinator, digest));
     }
 

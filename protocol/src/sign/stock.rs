@@ -1,7 +1,8 @@
-//! The commitments that other holders gave this node ahead of any request ([`super::lot`]).
+//! The commitments that holders gave this node ahead of any request ([`super::lot`]).
 //!
 //! What is taken out is not put back: a nonce is named in one package only. How much is asked for follows what is used: a shelf that
-//! runs low within a second of its last lot gets twice as much, one on which commitments grew old half of it. A key that is used once in a while
+//! runs low within a second of its last lot gets twice as much, one on which commitments grew old half of it. What a request did not find is
+//! asked for earlier from then on, in several lots at once if need be: so a shelf lasts for as long as a lot takes. A key that is used once in a while
 //! has none: what was made for it would only grow old.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -21,6 +22,8 @@ const FIRST_PAIRS: usize = 8;
 const QUICK_MS: u64 = 1_000;
 /// What may still be used must live on for so long at its holder, milliseconds.
 const MARGIN_MS: u64 = 2_000;
+/// Lots that one shelf waits for at a time.
+const LOTS_AT_ONCE: usize = 4;
 /// Shelves of all keys and holders together.
 const SHELVES: usize = 16_384;
 
@@ -46,15 +49,18 @@ struct Shelf {
     next: usize,
     /// When something was wanted last.
     wanted_ms: Option<u64>,
-    /// When a lot was asked for that has not come.
-    asked_ms: Option<u64>,
+    /// Pairs that requests did not find: so many more are kept ahead.
+    reserve: usize,
+    /// Lots that have not come: when each was asked for, and its pairs.
+    asked: VecDeque<(u64, usize)>,
     came_ms: u64,
 }
 
 impl Shelf {
     fn new(core: &CertificateCore) -> Self {
         let shares = (core.version, core.epoch);
-        Self { shares, stocked: VecDeque::new(), next: FIRST_PAIRS, wanted_ms: None, asked_ms: None, came_ms: 0 }
+        let (stocked, asked) = (VecDeque::new(), VecDeque::new());
+        Self { shares, stocked, next: FIRST_PAIRS, wanted_ms: None, reserve: 0, asked, came_ms: 0 }
     }
 
     fn throw_old_away(&mut self, now_ms: u64) {
@@ -63,27 +69,36 @@ impl Shelf {
             self.stocked.pop_front();
         }
         if self.stocked.len() < before {
-            self.next = (self.next / 2).max(FIRST_PAIRS);
+            self.want_less();
         }
+    }
+
+    fn want_less(&mut self) {
+        (self.next, self.reserve) = ((self.next / 2).max(FIRST_PAIRS), self.reserve / 2);
     }
 
     /// How many pairs to ask for now, if any.
     fn refill(&mut self, count: usize, now_ms: u64) -> Option<usize> {
         let lately = self.wanted_ms.replace(now_ms).is_some_and(|at| now_ms.abs_diff(at) < limits::LOT_MS);
-        let waits = !lately || self.asked_ms.is_some_and(|asked| now_ms.abs_diff(asked) < QUICK_MS);
-        if waits || self.stocked.len() > self.next / 2 {
+        self.asked.retain(|(at, _)| now_ms.abs_diff(*at) < QUICK_MS);
+        let coming: usize = self.asked.iter().map(|(_, pairs)| pairs).sum();
+        if coming > 0 && self.stocked.len() < count {
+            self.reserve = self.reserve.saturating_add(count).min(LOTS_AT_ONCE * limits::LOT_PAIRS);
+        }
+        let is_enough = self.stocked.len() + coming > (self.next / 2).max(count) + self.reserve;
+        if !lately || is_enough || self.asked.len() >= LOTS_AT_ONCE {
             return None;
         }
         if now_ms.abs_diff(self.came_ms) < QUICK_MS {
             self.next = self.next.saturating_mul(2);
         }
         self.next = self.next.max(count.saturating_mul(4)).min(limits::LOT_PAIRS);
-        self.asked_ms = Some(now_ms);
+        self.asked.push_back((now_ms, self.next));
         Some(self.next)
     }
 }
 
-/// Commitments of other holders, by key and holder.
+/// Commitments of holders, by key and holder.
 #[derive(Default)]
 pub struct Stock(BTreeMap<(KeyId, NodeId), Shelf>);
 
@@ -98,8 +113,8 @@ impl Stock {
         count: usize,
         now_ms: u64,
     ) -> (Option<Vec<Drawn>>, Vec<(NodeId, usize)>) {
-        if self.0.len() > SHELVES {
-            self.0.retain(|_, shelf| now_ms.abs_diff(shelf.came_ms) < limits::LOT_MS);
+        if self.0.len() >= SHELVES && !holders.iter().any(|node| self.0.contains_key(&(core.key, *node))) {
+            return (None, Vec::new());
         }
         let mut chosen = Vec::with_capacity(needed);
         for node in holders {
@@ -127,18 +142,17 @@ impl Stock {
     fn take(&mut self, key: KeyId, node: NodeId, count: usize) -> Option<Drawn> {
         let shelf = self.0.get_mut(&(key, node))?;
         let boot = shelf.stocked.front()?.boot;
-        let (mut pairs, mut decoded) = (Vec::with_capacity(count), Vec::with_capacity(count));
-        for Stocked { pair, commitment, .. } in shelf.stocked.drain(..count.min(shelf.stocked.len())) {
-            pairs.push(pair);
-            decoded.push(commitment);
-        }
+        let mut taken: Vec<Stocked> = shelf.stocked.drain(..count.min(shelf.stocked.len())).collect();
+        // Lots may overtake each other.
+        taken.sort_unstable_by_key(|stocked| stocked.pair.sequence);
+        let (pairs, decoded) = taken.into_iter().map(|stocked| (stocked.pair, stocked.commitment)).unzip();
         Some(Drawn { signer: DrawnSigner { node, boot, pairs }, decoded: DecodedPairs(decoded) })
     }
 
     /// Takes a lot that was checked ([`Lot::check`]) and decoded ([`Lot::decode`]).
     pub fn put(&mut self, lot: &Lot, commitments: Vec<Commitment>, now_ms: u64) {
         let Some(shelf) = self.0.get_mut(&(lot.key, lot.node)) else { return };
-        if shelf.shares != (lot.version, lot.epoch) || shelf.asked_ms.take().is_none() {
+        if shelf.shares != (lot.version, lot.epoch) || shelf.asked.pop_front().is_none() {
             return;
         }
         shelf.came_ms = now_ms;
@@ -150,6 +164,19 @@ impl Stock {
             let pair = DrawnPair { sequence, sent: SentPair(sent.0) };
             shelf.stocked.push_back(Stocked { boot: lot.boot, pair, commitment, came_ms: now_ms });
         }
+    }
+
+    /// A lot will not come, perhaps because its holder keeps as many nonces as it may: the shelf leaves more of them to other keys.
+    pub fn refused(&mut self, key: KeyId, node: NodeId) {
+        let Some(shelf) = self.0.get_mut(&(key, node)) else { return };
+        shelf.want_less();
+        // It still counts as asked for, so that nobody is asked again and again.
+        shelf.asked.iter_mut().filter(|(_, pairs)| *pairs > 0).take(1).for_each(|(_, pairs)| *pairs = 0);
+    }
+
+    /// Clears the shelves of keys that nobody used for as long as a lot lives; to be called now and then.
+    pub fn expire(&mut self, now_ms: u64) {
+        self.0.retain(|_, shelf| shelf.wanted_ms.is_some_and(|at| now_ms.abs_diff(at) < limits::LOT_MS));
     }
 
     /// Forgets what a holder gave for a key: it said that the nonces are gone.

@@ -5,6 +5,7 @@ use std::sync::Mutex;
 
 use openraft::alias::{SnapshotOf, VoteOf};
 use openraft::raft::SnapshotResponse;
+use openraft::type_config::TypeConfigExt as _;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::history::{self, Head};
 use symbolon_protocol::id::NodeId;
@@ -111,7 +112,11 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         vote: VoteOf<C>,
     ) -> Result<RaftAnswer, Refusal> {
         let (checkpoints, index) = (Checkpoints::new(self.0.store.clone()), head.index);
-        let Some(rows) = checkpoints.check_incoming(&head, checkpoint.chunks).map_err(|e| self.fail(&e))? else {
+        // With many keys that takes seconds, in which this node is to answer others.
+        let chunks = checkpoint.chunks;
+        let checked = C::spawn_blocking(move || checkpoints.check_incoming(&head, chunks)).await;
+        let checked = checked.map_err(|error| refusal(ErrorCode::Internal, error.to_string()))?;
+        let Some(rows) = checked.map_err(|e| self.fail(&e))? else {
             tracing::error!(peer = %from, index, "a peer sent a checkpoint that is not the one the voters signed");
             return Err(refusal(ErrorCode::PeerMisbehaved, "the checkpoint is not the one that the voters signed"));
         };

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use openraft::async_runtime::Instant as _;
 use openraft::type_config::TypeConfigExt as _;
 use symbolon_protocol::audit::{Anchor, Record};
 use symbolon_protocol::entry::Payload;
@@ -17,13 +18,11 @@ use symbolon_protocol::wire::decode;
 
 use crate::core::Core;
 use crate::core::checkpoint::Checkpoints;
-use crate::core::types::{NodeTypes, Surroundings, Transport};
+use crate::core::types::{NodeTypes, REST, Surroundings, Transport};
 use crate::store::Store;
 
 /// Records in one answer to a peer.
 const RECORDS: usize = 512;
-/// Pages of the usage log that are removed in one round, of 256 records.
-const PAGES: usize = 1_000;
 /// How long an anchor may take to be ordered.
 const ORDER: Duration = Duration::from_secs(3);
 
@@ -73,17 +72,18 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
     /// Removes what is older than it is to be kept, a little at a time.
     async fn prune(&self) -> Result<(), Refusal> {
         let Some(oldest_ms) = self.0.audit.auditing.removable_ms(self.now_ms()) else { return Ok(()) };
-        self.prune_records(oldest_ms)?;
+        self.prune_records(oldest_ms).await?;
         let anchor = anchor_of(&self.tables(), self.0.me).map_err(|e| self.fail(&e))?;
         let Some(anchor) = anchor else { return Ok(()) };
         let mut removed = 0;
-        // No more in one round: anchors and checkpoints have their time too.
-        for _ in 0..PAGES {
+        // No longer in one round: anchors and checkpoints have their time too.
+        let begun = C::now();
+        while begun.elapsed() < self.0.audit.auditing.every / 2 {
             match self.0.usage.prune(anchor.sequence, oldest_ms).map_err(|e| self.fail(&e))? {
                 0 => break,
                 some => removed += some,
             }
-            C::yield_now().await;
+            C::sleep(REST).await;
         }
         if removed > 0 {
             tracing::info!(removed, "records of the usage log were removed because of their age");
@@ -92,7 +92,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
     }
 
     /// Of the history, all but those since the last checkpoint of the tables.
-    fn prune_records(&self, oldest_ms: u64) -> Result<(), Refusal> {
+    async fn prune_records(&self, oldest_ms: u64) -> Result<(), Refusal> {
         let checkpoint = Checkpoints::new(self.0.store.clone()).current();
         let checkpoint = checkpoint.map_err(|e| Refusal::new(ErrorCode::StorageFailed, e.to_string()))?;
         let Some(checkpoint) = checkpoint else { return Ok(()) };
@@ -103,6 +103,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
                 0 => break,
                 some => removed += some,
             }
+            C::sleep(REST).await;
         }
         if removed > 0 {
             tracing::info!(removed, "records of the history were removed because of their age; their hashes stay");

@@ -177,7 +177,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
             messages: vec![MessageDigest::of(text.as_bytes())],
         };
         let request = SignedRequest::sign(&body, &self.0.identity);
-        let signed = self.coordinate_any(request, vec![Bytes(text.clone().into_bytes())]).await?;
+        let signed = self.coordinate_own(request, vec![Bytes(text.clone().into_bytes())]).await?;
         let verifier = VerifierKey::of_log(&self.0.cluster, PublicKey::from_bytes(&signed.core.public_key)?);
         let lines = signed.signatures.into_iter().map(|bytes| verifier.line(&Signature::from_bytes(bytes)));
         Ok(Note { text, signatures: lines.collect() })

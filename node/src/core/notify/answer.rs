@@ -13,7 +13,7 @@ use symbolon_protocol::table::StoreFault;
 use symbolon_protocol::wire::{Bytes, decode};
 
 use crate::core::Core;
-use crate::core::types::{NodeTypes, Surroundings, Transport};
+use crate::core::types::{NodeTypes, REST, Surroundings, Transport};
 use crate::store::Store;
 
 /// Entries that are looked at for one page.
@@ -151,7 +151,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
             if at == before {
                 return Err(self.lacks(at.saturating_add(1), until.saturating_add(1)));
             }
-            C::yield_now().await;
+            C::sleep(REST).await;
         }
         Ok((events, at))
     }
@@ -213,7 +213,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
                 events.extend(self.told(&record, shown)?);
             }
             if index % RECORDS as u64 == 0 {
-                C::yield_now().await;
+                C::sleep(REST).await;
             }
         }
         let found = self.0.findings.after(last.saturating_sub(limit as u64), limit)?;

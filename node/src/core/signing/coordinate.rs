@@ -44,6 +44,8 @@ const CATCH_UP: Duration = Duration::from_millis(800);
 const EPOCHS: u32 = 3;
 /// Pause before it does so a second time, and twice that a third, for holders that apply the change later than this node.
 const EPOCH_PAUSE: Duration = Duration::from_millis(100);
+/// For so long a busy node asks the same holders, milliseconds.
+const MOMENT_MS: u64 = 64;
 const _: () = assert!(LONGEST_PATIENCE.as_millis() < ROUND.as_millis());
 
 /// What a coordinated request led to.
@@ -82,15 +84,32 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
     /// # Errors
     /// Why there is no signature: the caller's fault by this node's state, too few holders, or holders that misbehave.
     pub async fn coordinate(&self, request: SignedRequest, messages: Vec<Bytes>) -> Result<Signed, Refusal> {
+        let verified = self.verify_arrival(&request).await?;
+        self.coordinate_verified(request, verified, messages).await
+    }
+
+    /// The door for a client's request for signatures.
+    pub(crate) async fn verify_arrival(&self, request: &SignedRequest) -> Result<VerifiedRequest, Refusal> {
         if request.signatures.iter().any(|signature| signature.signer == self.0.identity.public()) {
             return Err(Refusal::new(ErrorCode::PermissionDenied, "a request of this node is not taken from others"));
         }
-        self.coordinate_any(request, messages).await
+        self.0.arrivals.verify(request).await
     }
 
-    /// The same, also for a request of this node.
-    pub(crate) async fn coordinate_any(&self, request: SignedRequest, messages: Vec<Bytes>) -> Result<Signed, Refusal> {
-        let verified = Arc::new(request.verify(&self.0.cluster)?);
+    /// Coordinates a request of this node.
+    pub(crate) async fn coordinate_own(&self, request: SignedRequest, messages: Vec<Bytes>) -> Result<Signed, Refusal> {
+        let verified = request.verify(&self.0.cluster)?;
+        self.coordinate_verified(request, verified, messages).await
+    }
+
+    /// Goes on with what the door made of a request.
+    pub(crate) async fn coordinate_verified(
+        &self,
+        request: SignedRequest,
+        verified: VerifiedRequest,
+        messages: Vec<Bytes>,
+    ) -> Result<Signed, Refusal> {
+        let verified = Arc::new(verified);
         verified.check_messages(&messages)?;
         let mut job = Job {
             request,
@@ -196,18 +215,26 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         }
     }
 
-    /// This node first, where it holds a share, then the reachable holders from a place that differs per request, so that
-    /// the work spreads.
+    /// The other holders that can be reached, from a place that differs per request, so that the work spreads. A busy node stays at one for a
+    /// moment, so that its questions share packets; and as all nodes go equally far from their own places, they ask different ones.
+    fn other_holders(&self, core: &CertificateCore, chance: u8) -> Vec<NodeId> {
+        let (before, after) =
+            core.holders.split_at(core.holders.iter().position(|node| *node == self.0.me).unwrap_or(0));
+        let others = after.iter().chain(before).copied().filter(|node| *node != self.0.me && self.is_reachable(*node));
+        let mut others: Vec<NodeId> = others.collect();
+        let [moment, ..] = (self.now_ms() / MOMENT_MS).to_le_bytes();
+        let place = usize::from(if self.is_busy() { moment } else { chance }) % others.len().max(1);
+        others.rotate_left(place);
+        others
+    }
+
+    /// This node comes first, where it holds a share.
     fn plan(&self, job: &Job, key: &Arc<LoadedKey>, two_rounds: bool) -> Plan {
         let core = &key.core;
-        let mut rng = self.0.surroundings.rng();
-        let mut random = || {
-            let mut session = [0; 16];
-            rng.fill_bytes(&mut session);
-            session
-        };
-        let [first, ..] = random();
-        let mut session = || match (random(), job.serials.as_ref()) {
+        let mut random = vec![[0; 16]; sessions_allowed(core) + 1];
+        self.0.surroundings.rng().fill_bytes(random.as_flattened_mut());
+        let others = self.other_holders(core, random.first().map_or(0, |[first, ..]| *first));
+        let session = |random: [u8; 16]| match (random, job.serials.as_ref()) {
             ([a, b, c, d, e, f, g, h, ..], Some(taken)) => {
                 SigningSession::with_serial([a, b, c, d, e, f, g, h], taken.first)
             }
@@ -215,11 +242,8 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         };
         let sessions = match &job.left {
             Some((shares, left)) if *shares == (core.version, core.epoch) => left.clone(),
-            _ => (0..=sessions_allowed(core)).map(|_| session()).collect(),
+            _ => random.into_iter().map(session).collect(),
         };
-        let (head, tail) = core.holders.split_at(usize::from(first) % core.holders.len().max(1));
-        let others = tail.iter().chain(head).copied().filter(|node| *node != self.0.me && self.is_reachable(*node));
-        let others: Vec<NodeId> = others.collect();
         // A request that begins anew takes two rounds.
         let ahead = !two_rounds && job.left.is_none() && job.excluded.is_empty();
         let drawn = if ahead { self.draw(key, &others, job.messages.len()) } else { None };
@@ -314,7 +338,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         let (session, key) = (signers.session(), signers.key());
         let answer = if node == self.0.me {
             // What is for the others leaves before this node does its own part.
-            C::yield_now().await;
+            tokio::task::yield_now().await;
             let shares = match signers.signers() {
                 Signers::Committed(round2) => {
                     let round2 = Arc::clone(round2);

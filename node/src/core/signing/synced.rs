@@ -17,7 +17,8 @@ use crate::store::Store;
 
 /// So many signatures and shares under way are many: each waits for the others anyway, and longer than a record for company.
 const MANY: u64 = 8;
-const COMPANY: Duration = Duration::from_millis(5);
+/// A record waits for a millisecond for each time that many are under way, and for so many at most.
+const COMPANY_MS: u64 = 4;
 
 type Flush = Shared<BoxFuture<'static, Result<(), StoreFault>>>;
 
@@ -50,15 +51,32 @@ impl Gathering {
 }
 
 impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
-    /// Completes once everything written before the call is durable.
+    /// Whether many signatures and shares are under way.
+    pub(super) fn is_busy(&self) -> bool {
+        self.0.counters.signing_open.get() >= MANY
+    }
+
+    /// Completes once every usage record from before the call is durable.
     pub(super) fn synced(&self) -> impl Future<Output = Result<(), StoreFault>> + Send {
-        if self.0.counters.signing_open.get() < MANY {
-            return Either::Left(self.0.store.sync());
+        if !self.is_busy() {
+            return Either::Left(self.flush());
         }
-        let store = self.0.store.clone();
-        Either::Right(
-            self.0.gathering.join(async { C::sleep(COMPANY).await }, move || async move { store.sync().await }),
-        )
+        let company = Duration::from_millis(COMPANY_MS.min(self.0.counters.signing_open.get() / MANY));
+        // The node keeps the flush, which must not keep the node.
+        let core = Arc::downgrade(&self.0);
+        let flush = move || async move {
+            let flush = Self(core.upgrade().ok_or_else(|| StoreFault("the node has stopped".to_owned()))?).flush();
+            flush.await
+        };
+        Either::Right(self.0.gathering.join(async move { C::sleep(company).await }, flush))
+    }
+
+    /// Begins at once.
+    fn flush(&self) -> BoxFuture<'static, Result<(), StoreFault>> {
+        match self.timed(|| self.0.usage.write()) {
+            Ok(()) => self.0.store.sync().boxed(),
+            Err(fault) => std::future::ready(Err(fault)).boxed(),
+        }
     }
 }
 

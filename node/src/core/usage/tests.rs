@@ -16,7 +16,7 @@ fn processor_time() -> f64 {
     fields[11..13].iter().map(|ticks| ticks.parse::<f64>().unwrap()).sum::<f64>() / 100.0
 }
 
-fn request(number: u32) -> (RequestBody, SignedRequest) {
+pub(in crate::core) fn request(number: u32) -> (RequestBody, SignedRequest) {
     let client = identity(100);
     let mut request_id = [0; 16];
     request_id[..4].copy_from_slice(&number.to_be_bytes());
@@ -75,8 +75,12 @@ fn old_records_go_and_the_anchored_one_stays() {
 #[test]
 fn a_request_is_remembered_until_it_expires() {
     let store = MemoryStore::default();
-    drop(log(&store, 300));
-    let again = UsageLog::open(store, u64::MAX).unwrap();
+    let before = UsageLog::open(store.clone(), u64::MAX).unwrap();
+    for (body, signed) in (1..=300).map(request) {
+        let decision = Decision { now_ms: NOW_MS, request: &signed, coordinator: node(1), refused: None, used: None };
+        before.append(&body, &decision).unwrap().unwrap();
+    }
+    let again = UsageLog::open(store.clone(), u64::MAX).unwrap();
     let replay = |number: u32| {
         let (body, _) = request(number);
         let other = RequestBody { messages: vec![MessageDigest::of(b"another")], ..body.clone() };
@@ -88,6 +92,24 @@ fn a_request_is_remembered_until_it_expires() {
     let decision = Decision { now_ms, request: &signed, coordinator: node(1), refused: None, used: None };
     again.append(&body, &decision).unwrap().unwrap();
     assert!(!(1..=300).any(replay), "they cannot come again");
+    let later = UsageLog::open(store, u64::MAX).unwrap();
+    assert!(lock(&later.tail).seen.digests.is_empty(), "and take no memory after a start");
+}
+
+/// What is anchored or shown to auditors must be in the store.
+#[test]
+fn a_record_counts_against_replays_at_once_and_ends_the_log_once_it_is_written() {
+    let store = MemoryStore::default();
+    let log = log(&store, 2);
+    for (body, signed) in [3, 4].map(request) {
+        let decision = Decision { now_ms: NOW_MS, request: &signed, coordinator: node(1), refused: None, used: None };
+        log.add(&body, &decision).unwrap();
+        assert!(log.check_replay(&body, &request(9).1).is_err());
+    }
+    assert_eq!((log.end().0, check_chain(&store)), (2, Ok(2)));
+    assert_eq!(log.prune(2, u64::MAX), Ok(1));
+    assert_eq!((log.end().0, check_chain(&store)), (4, Ok(3)));
+    assert_eq!(size_of(&store), Ok(UsageLog::open(store.clone(), u64::MAX).unwrap().fill().0));
 }
 
 #[test]
@@ -121,8 +143,9 @@ async fn what_usage_records_cost() {
         for (body, signed) in together {
             let used = Some((KeyId::from_bytes([7; 32]), (KeyVersion::FIRST, Epoch::FIRST)));
             let decision = Decision { now_ms: NOW_MS, request: signed, coordinator: node(1), refused: None, used };
-            log.append(body, &decision).unwrap().unwrap();
+            log.add(body, &decision).unwrap();
         }
+        log.write().unwrap();
         store.sync().await.unwrap();
     }
     let records = f64::from(FLUSHES * TOGETHER);

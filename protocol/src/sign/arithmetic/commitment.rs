@@ -1,6 +1,7 @@
 //! Nonces, and commitments to them that were checked.
 
 use std::fmt;
+use std::sync::Arc;
 
 use curve25519_dalek_5::edwards::CompressedEdwardsY;
 use curve25519_dalek_5::traits::IsIdentity as _;
@@ -39,17 +40,21 @@ fn has_prime_order(point: &EdwardsPoint) -> bool {
 
 /// Commitments to a hiding and a binding nonce that were checked, or made here: points of prime order, not the identity.
 #[derive(Clone)]
-pub struct Commitment {
+pub struct Commitment(Arc<Points>);
+
+/// Shared: they are 384 bytes, and go through many hands.
+struct Points {
     encoded: CommitmentPair,
-    pub(super) hiding: EdwardsPoint,
-    pub(super) binding: EdwardsPoint,
+    hiding: EdwardsPoint,
+    binding: EdwardsPoint,
 }
 
 impl Commitment {
     /// Decodes and checks a pair: each point must be canonical, of prime order and not the identity.
     #[must_use]
     pub fn decode(pair: &CommitmentPair) -> Option<Self> {
-        Some(Self { encoded: *pair, hiding: decode_point(&pair.hiding)?, binding: decode_point(&pair.binding)? })
+        let (hiding, binding) = (decode_point(&pair.hiding)?, decode_point(&pair.binding)?);
+        Some(Self(Arc::new(Points { encoded: *pair, hiding, binding })))
     }
 
     /// Decodes pairs that were sent divided by eight: eight times a point has prime order or is the identity. None when one is no pair.
@@ -68,13 +73,21 @@ impl Commitment {
     /// Of points of prime order or the identity, and their encodings.
     fn of([hiding, binding]: [EdwardsPoint; 2], encoded: [CompressedEdwardsY; 2]) -> Option<Self> {
         let is_good = !hiding.is_identity() && !binding.is_identity();
-        is_good.then(|| Self { encoded: pair_of(encoded), hiding, binding })
+        is_good.then(|| Self(Arc::new(Points { encoded: pair_of(encoded), hiding, binding })))
     }
 
     /// The canonical encodings: what is hashed (RFC 9591 section 4.3).
     #[must_use]
     pub fn encoded(&self) -> &CommitmentPair {
-        &self.encoded
+        &self.0.encoded
+    }
+
+    pub(super) fn hiding(&self) -> &EdwardsPoint {
+        &self.0.hiding
+    }
+
+    pub(super) fn binding(&self) -> &EdwardsPoint {
+        &self.0.binding
     }
 }
 
@@ -84,7 +97,7 @@ fn pair_of([hiding, binding]: [CompressedEdwardsY; 2]) -> CommitmentPair {
 
 impl fmt::Debug for Commitment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Commitment({:?})", self.encoded)
+        write!(f, "Commitment({:?})", self.encoded())
     }
 }
 
@@ -115,18 +128,16 @@ pub struct Nonces {
 impl Nonces {
     /// So many pairs by RFC 9591, sections 4.1 and 5.1: hedged with the share, so that a weak generator alone gives nothing away.
     pub(super) fn generate(share: &Scalar, count: usize, rng: &mut (impl RngCore + CryptoRng)) -> Option<Vec<Self>> {
-        let pair = |_| {
-            let mut randomness = Zeroizing::new([[0; 32]; 2]);
-            for bytes in randomness.iter_mut() {
-                rng.fill_bytes(bytes);
-            }
+        let mut randomness = Zeroizing::new(vec![[[0; 32]; 2]; count]);
+        rng.fill_bytes(randomness.as_flattened_mut().as_flattened_mut());
+        let pair = |randomness: &[[u8; 32]; 2]| {
             let mut secret = Box::new(Zeroizing::new([Scalar::ZERO; 2]));
             for (nonce, randomness) in secret.iter_mut().zip(randomness.iter()) {
                 nonce_generate(share, randomness, nonce);
             }
             secret
         };
-        Self::of((0..count).map(pair).collect())
+        Self::of(randomness.iter().map(pair).collect())
     }
 
     /// The commitments come from the table of the base point, in constant time; none when a nonce is zero.

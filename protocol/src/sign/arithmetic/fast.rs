@@ -45,8 +45,8 @@ impl FastPackage {
     pub(super) fn new(group: &Arc<KeyGroup>, signers: &BTreeMap<NodeId, Commitment>, message: &[u8]) -> Option<Self> {
         let public_key = group.public_key().as_bytes();
         let factors = binding_factors(public_key, signers, message);
-        let bindings = signers.values().map(|commitment| &commitment.binding);
-        let hiding: EdwardsPoint = signers.values().map(|commitment| commitment.hiding).sum();
+        let bindings = signers.values().map(Commitment::binding);
+        let hiding: EdwardsPoint = signers.values().map(Commitment::hiding).sum();
         let group_commitment = hiding + EdwardsPoint::vartime_multiscalar_mul(&factors, bindings);
         if group_commitment.is_identity() {
             return None;
@@ -115,8 +115,8 @@ impl Package for FastPackage {
         let verifying_share = self.group.verifying_point(node)?;
         // z B - rho E - (lambda c) Y = D
         let scalars = [share.0, -binding_factor, -weight];
-        let points = [ED25519_BASEPOINT_POINT, commitment.binding, *verifying_share];
-        Some(EdwardsPoint::vartime_multiscalar_mul(scalars, points) == commitment.hiding)
+        let points = [ED25519_BASEPOINT_POINT, *commitment.binding(), *verifying_share];
+        Some(EdwardsPoint::vartime_multiscalar_mul(scalars, points) == *commitment.hiding())
     }
 
     fn signature(&self, shares: &BTreeMap<NodeId, SignatureShare>) -> Option<[u8; 64]> {

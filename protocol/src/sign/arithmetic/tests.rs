@@ -45,7 +45,7 @@ impl RngCore for Given {
         0
     }
     fn fill_bytes(&mut self, dest: &mut [u8]) {
-        dest.copy_from_slice(&self.0.remove(0));
+        dest.chunks_mut(32).for_each(|part| part.copy_from_slice(&self.0.remove(0)));
     }
     fn try_fill_bytes(&mut self, dest: &mut [u8]) -> Result<(), rand_core::Error> {
         self.fill_bytes(dest);

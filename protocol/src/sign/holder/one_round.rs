@@ -38,6 +38,12 @@ impl Holder {
         Ok(making)
     }
 
+    /// Nonce pairs of lots that wait for a coordinator, or are being made for it.
+    #[must_use]
+    pub fn pairs_for(&self, coordinator: NodeId) -> usize {
+        self.pool.lots.pairs_for(coordinator)
+    }
+
     /// Keeps the nonces of a lot, before anybody is told of them.
     pub fn keep_lot(&mut self, making: Making, core: &CertificateCore, now_ms: u64) {
         self.pool.lots.put(making, core, now_ms);

@@ -305,3 +305,27 @@ fn a_stock_gives_each_pair_once_and_follows_demand() {
     let (drawn, refills) = stock.draw(&core, &holders, 1, 1, now + limits::LOT_MS);
     assert!(drawn.is_none() && refills.iter().all(|(_, pairs)| pairs < sizes.last().unwrap()), "{refills:?}");
 }
+
+/// Far away, or on a busy node, more than a lot is used up while one is on its way.
+#[test]
+fn a_stock_lasts_for_as_long_as_lots_take_and_is_gone_with_the_demand() {
+    const PAIRS: usize = 48;
+    let mut world = World::new(&[b"one"]);
+    let (core, mut stock) = (world.core.clone(), Stock::default());
+    let (mut coming, mut missed) = (Vec::new(), Vec::new());
+    for turn in 0..60 {
+        let (drawn, refills) = stock.draw(&core, &[id(2)], 1, PAIRS, NOW + turn);
+        missed.extend(drawn.is_none().then_some(turn));
+        assert!(drawn.iter().flatten().all(|drawn| drawn.signer.pairs.is_sorted_by_key(|pair| pair.sequence)));
+        coming.extend(refills.into_iter().map(|(node, pairs)| world.lot(node.get(), pairs)));
+        // They come now and then, and the last one first.
+        while let Some(lot) = coming.pop_if(|_| turn % 10 == 0) {
+            stock.put(&lot, lot.decode(&lot.pairs).unwrap(), NOW + turn);
+        }
+    }
+    assert!(missed.iter().all(|turn| *turn <= 20), "nothing was in stock at {missed:?}");
+    stock.expire(NOW + limits::LOT_MS);
+    assert!(stock.pairs() > 0);
+    stock.expire(NOW + 60 + limits::LOT_MS);
+    assert_eq!(stock.pairs(), 0);
+}
