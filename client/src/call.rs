@@ -12,18 +12,18 @@ use symbolon_protocol::id::{Digest, KeyId, NodeId, RequestId};
 use symbolon_protocol::request::SignedRequest;
 use symbolon_protocol::wire::{Wire, decode};
 use symbolon_rpc::{convert, v1};
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
 use crate::barrier::Withdrawal;
 use crate::client::Client;
-use crate::link::{Link, Stub};
+use crate::link::Link;
 use crate::retry::{Attempts, Round};
 use crate::trust::{bad, is_incomplete, is_newer};
 
 /// A call of the client service with its message.
 pub(crate) trait Rpc: Send + Sync {
     type Reply: Clone + Send;
-    fn send(&self, stub: Stub, budget: Duration) -> impl Future<Output = Result<Self::Reply, Status>> + Send;
+    fn send(&self, link: &Link, budget: Duration) -> impl Future<Output = Result<Self::Reply, Status>> + Send;
 }
 
 macro_rules! rpcs {
@@ -33,11 +33,11 @@ macro_rules! rpcs {
 
         impl Rpc for $name {
             type Reply = v1::$reply;
-            async fn send(&self, mut stub: Stub, budget: Duration) -> Result<v1::$reply, Status> {
+            async fn send(&self, link: &Link, budget: Duration) -> Result<v1::$reply, Status> {
                 let mut request = Request::new(self.0.clone());
                 // The node stops working for a client that has stopped waiting.
                 request.set_timeout(budget);
-                contained(stub.$method(request)).await.map(Response::into_inner)
+                contained(link.stub().$method(request)).await.map(Response::into_inner)
             }
         }
     )*};
@@ -45,8 +45,8 @@ macro_rules! rpcs {
 rpcs! {
     /// Something that changes state.
     Order(Call) => order -> OrderReply;
-    /// Threshold signatures.
-    Sign(SignCall) => sign -> SignReply;
+    /// Threshold signatures, in a call of their own.
+    SignAlone(SignCall) => sign -> SignReply;
     /// One key.
     ShowKey(Call) => show_key -> KeyReply;
     /// A page of keys.
@@ -71,6 +71,22 @@ rpcs! {
     ShowBlame(Call) => show_blame -> BlameReply;
     /// Events.
     ReadEvents(Call) => read_events -> EventsReply;
+}
+
+/// Threshold signatures.
+pub(crate) struct Sign(pub(crate) v1::SignCall);
+
+impl Rpc for Sign {
+    type Reply = v1::SignReply;
+    async fn send(&self, link: &Link, budget: Duration) -> Result<v1::SignReply, Status> {
+        match link.pipeline().sign(self.0.clone(), budget).await {
+            // Version 1 of the protocol does not promise streams.
+            Err(status) if status.code() == Code::Unimplemented => {
+                Box::pin(SignAlone(self.0.clone()).send(link, budget)).await
+            }
+            result => result,
+        }
+    }
 }
 
 /// Whoever waited so long for a node in vain is told why.
@@ -255,7 +271,7 @@ impl Client {
     pub(crate) async fn attempt<R: Rpc>(&self, link: &Link, rpc: &R, budget: Duration) -> Result<R::Reply, Refusal> {
         let exchange = async {
             link.greet(&self.trust().cluster()).await?;
-            rpc.send(link.stub(), budget).await.map_err(|status| convert::from_status(&status))
+            rpc.send(link, budget).await.map_err(|status| convert::from_status(&status))
         };
         let result = tokio::time::timeout(budget, exchange).await.unwrap_or_else(|_| {
             let message = format!("no answer within {:.1} s", budget.as_secs_f64());

@@ -17,6 +17,8 @@ use symbolon_protocol::request::{
 };
 use symbolon_protocol::state::log_key::LOG_KEY;
 use symbolon_protocol::{limits, payload};
+use symbolon_rpc::serve::STREAMED;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::barrier::Withdrawal;
 use crate::call::{Prepared, Proposed, to_call};
@@ -39,8 +41,13 @@ const VALID_MS: u64 = 60_000;
 const AFTER_DEADLINE_MS: u64 = 30_000;
 /// How long a key that was looked up by name is not looked up again.
 const VIEW_TTL: Duration = Duration::from_secs(10);
-/// Keys that are remembered by name; then the memory starts anew.
-const VIEWS: usize = 1024;
+/// Keys that are remembered by name; then any gives way to the next.
+const VIEWS: usize = 16_384;
+
+/// Requests for signatures that are under way at once, or as many as all endpoints work on.
+const SIGNING: usize = 256;
+/// Another one waits for a place for its deadline divided by this.
+const QUEUED: u32 = 10;
 
 /// What a client is made from.
 pub struct Config {
@@ -114,6 +121,8 @@ struct Shared {
     report: Option<Report>,
     /// Keys by name, with the time of the reading.
     views: Mutex<HashMap<Name, (Instant, Arc<VerifiedKey>)>>,
+    /// Places for requests for signatures.
+    signing: Semaphore,
 }
 
 /// A client of one cluster. Calls may run at the same time, also on handles that share its connections
@@ -150,10 +159,11 @@ impl Client {
         } else {
             (config.endpoints, 0)
         };
+        let signing = Semaphore::new(SIGNING.max(STREAMED.saturating_mul(endpoints.len())));
         let links = endpoints.into_iter().map(|address| Link::new(address, &trust).map(Arc::new));
         let links = Mutex::new(Arc::new(links.collect::<Result<Vec<_>, Error>>()?));
         let Config { identity, second_factor, report, .. } = config;
-        let shared = Shared { trust, identity, second_factor, links, report, views: Mutex::default() };
+        let shared = Shared { trust, identity, second_factor, links, report, views: Mutex::default(), signing };
         let (shared, preferred) = (Arc::new(shared), AtomicUsize::new(first));
         let client = Self { shared, preferred, deadline: config.deadline, context: Arc::new(config.context) };
         client.add_links();
@@ -245,6 +255,14 @@ impl Client {
         links.get(preferred).map(|link| link.name(self.trust())).unwrap_or_default()
     }
 
+    /// A place for a request for signatures, or "try later" before any work is done for it. With no end to the queue, each request would
+    /// leave it when its time is nearly over, and none would be answered.
+    pub(crate) async fn place_to_sign(&self) -> Result<SemaphorePermit<'_>, Error> {
+        let place = tokio::time::timeout(self.deadline / QUEUED, self.shared.signing.acquire()).await;
+        let message = "this client asks for signatures faster than the cluster makes them";
+        place.ok().and_then(Result::ok).ok_or_else(|| Error::new(ErrorCode::Overloaded, message))
+    }
+
     /// Signs a request.
     pub(crate) fn prepare(
         &self,
@@ -320,7 +338,7 @@ impl Client {
     pub(crate) fn remember(&self, name: &Name, key: &Arc<VerifiedKey>) {
         let mut views = lock(&self.shared.views);
         if views.len() >= VIEWS {
-            views.clear();
+            views.extract_if(|_, _| true).next();
         }
         views.insert(name.clone(), (Instant::now(), Arc::clone(key)));
     }
@@ -349,6 +367,20 @@ mod tests {
         let mut config = Config::new(genesis(), Identity::from_seed(&[99; 32]));
         config.endpoints = endpoints.iter().map(|&endpoint| endpoint.to_owned()).collect();
         Client::connect(config).await
+    }
+
+    #[tokio::test]
+    async fn a_request_that_finds_no_place_is_told_to_come_later() {
+        let client = client(&["127.0.0.1:1"]).await.unwrap().with_deadline(Duration::from_millis(100));
+        let mut taken = futures::future::try_join_all((0..SIGNING).map(|_| client.place_to_sign())).await.unwrap();
+        let (other, key) = (client.starting_at(0), Name::new("release").unwrap());
+        assert_eq!(other.sign(&key, b"").await.unwrap_err().code(), ErrorCode::Overloaded);
+        taken.pop();
+        assert_ne!(
+            other.sign(&key, b"").await.unwrap_err().code(),
+            ErrorCode::Overloaded,
+            "it asks, and nobody is there"
+        );
     }
 
     #[tokio::test]

@@ -50,6 +50,7 @@ mod keys;
 mod link;
 mod many;
 mod members;
+mod pipeline;
 mod policies;
 mod registry;
 mod retry;

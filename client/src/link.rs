@@ -15,6 +15,7 @@ use tonic::transport::Channel;
 
 use crate::call::contained;
 use crate::error::Error;
+use crate::pipeline::Pipeline;
 use crate::trust::Trust;
 use crate::{lock, now_ms};
 
@@ -38,6 +39,7 @@ struct Greeting {
 pub(crate) struct Link {
     address: String,
     stub: Stub,
+    pipeline: Mutex<Option<Arc<Pipeline>>>,
     /// The identity that was shown in the last handshake.
     identity: Arc<Mutex<Option<PublicKey>>>,
     greeting: Mutex<Option<Greeting>>,
@@ -81,7 +83,7 @@ impl Link {
         let config = tls::client_config(allowed).map_err(|error| Error::new(ErrorCode::Internal, error.to_string()))?;
         let channel = serve::channel(address.clone(), config, CONNECT_TIMEOUT);
         let stub = SymbolonClient::new(channel).max_decoding_message_size(REPLY_BYTES);
-        Ok(Self { address, stub, identity, greeting: Mutex::new(None) })
+        Ok(Self { address, stub, pipeline: Mutex::new(None), identity, greeting: Mutex::new(None) })
     }
 
     /// Where it leads.
@@ -92,6 +94,13 @@ impl Link {
     /// A handle for one call.
     pub(crate) fn stub(&self) -> Stub {
         self.stub.clone()
+    }
+
+    /// The stream for signatures: opened when it is first used, and again after it ended.
+    pub(crate) fn pipeline(&self) -> Arc<Pipeline> {
+        let mut open = lock(&self.pipeline);
+        open.take_if(|pipeline| pipeline.broken().is_some());
+        Arc::clone(open.get_or_insert_with(|| Arc::new(Pipeline::open(self.stub()))))
     }
 
     /// The member that answers here, as far as that is known.

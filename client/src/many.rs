@@ -3,6 +3,9 @@
 //! Messages that wait at the same time share a request, and a message that comes alone does not wait for others. Only so many requests are
 //! on the way at once; then nothing more is taken from the stream of messages until a result is taken from the other.
 
+use std::sync::Arc;
+
+use futures::FutureExt as _;
 use futures::stream::{self, Stream, StreamExt as _};
 use symbolon_protocol::id::{KeyVersion, Name};
 use symbolon_protocol::identity::{PublicKey, Signature};
@@ -41,7 +44,15 @@ impl Client {
     ) -> impl Stream<Item = Result<ManySigned, Error>> + Send + 'a {
         let batches =
             messages.ready_chunks(limits::MESSAGES_PER_REQUEST).flat_map(|waiting| stream::iter(in_requests(waiting)));
-        batches.map(move |batch| self.sign_one_of_many(key, batch)).buffered(REQUESTS).flat_map(stream::iter)
+        let client = Arc::new(self.with_deadline(self.deadline()));
+        let begin = move |batch: Vec<Vec<u8>>| {
+            // A task of its own, which ends with the stream: it gives its place to other calls also while nobody takes results.
+            let (client, key) = (Arc::clone(&client), key.clone());
+            let (task, results) = async move { client.sign_one_of_many(&key, batch).await }.remote_handle();
+            tokio::spawn(task);
+            results
+        };
+        batches.map(begin).buffered(REQUESTS).flat_map(stream::iter)
     }
 
     async fn sign_one_of_many(&self, key: &Name, batch: Vec<Vec<u8>>) -> Vec<Result<ManySigned, Error>> {
@@ -84,9 +95,9 @@ pub fn verify_many<'a>(
     key: &'a VerifiedKey,
     signed: impl Stream<Item = (Vec<u8>, Signature)> + Send + 'a,
 ) -> impl Stream<Item = Option<Signer>> + Send + 'a {
-    let key = std::sync::Arc::new(key.clone());
+    let key = Arc::new(key.clone());
     let verify = move |some: Vec<(Vec<u8>, Signature)>| {
-        let (key, count) = (std::sync::Arc::clone(&key), some.len());
+        let (key, count) = (Arc::clone(&key), some.len());
         async move {
             let check = move || some.iter().map(|(message, signature)| signer(&key, message, signature)).collect();
             // A task that was not run has verified nothing.

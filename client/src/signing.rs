@@ -6,7 +6,7 @@ use prost::bytes::Bytes;
 use symbolon_protocol::certificate::KeyCertificate;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{Epoch, KeyId, KeyVersion, Name, NodeId, RequestId};
-use symbolon_protocol::identity::{PublicKey, Signature};
+use symbolon_protocol::identity::{PublicKey, Signature, verify_batch};
 use symbolon_protocol::limits;
 use symbolon_protocol::request::{Action, MessageDigest, VersionSelector};
 use symbolon_rpc::v1;
@@ -44,7 +44,8 @@ impl Client {
     ///
     /// # Errors
     /// Any code of the error table; `bad_certificate` when every node answers with something that does not verify; `approval_needed`
-    /// when others have to approve it first, for whom there is [`Client::sign_approved`].
+    /// when others have to approve it first, for whom there is [`Client::sign_approved`]; `overloaded` when so many calls of this
+    /// client are under way that this one waited for a tenth of its deadline.
     pub async fn sign(&self, key: &Name, message: &[u8]) -> Result<SignOutcome, Error> {
         self.sign_batch(key, vec![message.to_vec()]).await
     }
@@ -56,6 +57,7 @@ impl Client {
     /// As [`Client::sign`].
     pub async fn sign_batch(&self, key: &Name, messages: Vec<Vec<u8>>) -> Result<SignOutcome, Error> {
         check_sizes(&messages)?;
+        let _place = self.place_to_sign().await?;
         let messages: Vec<Bytes> = messages.into_iter().map(Bytes::from).collect();
         let view = self.look_up(key).await?;
         match self.sign_with(&view, &messages).await {
@@ -142,14 +144,15 @@ impl Client {
             let (given, asked) = (reply.signatures.len(), messages.len());
             return Err(bad(format!("gives {given} signatures for {asked} messages")));
         }
-        let mut signatures = Vec::with_capacity(messages.len());
-        for (bytes, message) in reply.signatures.iter().zip(messages) {
-            let signature = <[u8; 64]>::try_from(bytes.as_ref()).map(Signature::from_bytes);
-            match signature {
-                Ok(good) if certified.public_key.verifies_raw(message, &good) => signatures.push(good),
-                _ => return Err(bad(format!("gives a signature that does not verify under version {version}"))),
-            }
-        }
+        let read = |bytes: &Bytes| bytes.as_ref().try_into().ok().map(Signature::from_bytes);
+        let are_good = |signatures: &Vec<Signature>| {
+            let batch =
+                messages.iter().zip(signatures).map(|(message, signature)| (&certified.public_key, message, signature));
+            !verify_batch(batch).contains(&false)
+        };
+        let Some(signatures) = reply.signatures.iter().map(read).collect::<Option<_>>().filter(are_good) else {
+            return Err(bad(format!("gives a signature that does not verify under version {version}")));
+        };
         let outcome = SignOutcome {
             signatures,
             key_id: key.view.id,

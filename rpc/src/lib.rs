@@ -3,6 +3,7 @@
 //! - [`v1`]: messages and services generated from `proto/symbolon/v1` (what a client asks, what nodes say to each other).
 //! - [`tls`]: certificates made from node identities, pinned in both directions; TLS 1.3 only, post-quantum between nodes.
 //! - [`serve`]: an accept loop with deadlines and caps for servers, and the channel for clients.
+//! - [`stream`]: many requests for signatures in one call, as a server takes them.
 //! - [`convert`]: a [`Refusal`](symbolon_protocol::error::Refusal) as a gRPC status and back.
 //!
 //! Everything inside a `bytes` field is canonical (`symbolon_protocol::wire`): whoever receives it decodes it there.
@@ -22,8 +23,10 @@ pub mod v1 {
     tonic::include_proto!("symbolon.v1");
 }
 
+mod codec;
 pub mod convert;
 pub mod serve;
+pub mod stream;
 pub mod tls;
 
 /// Oldest protocol version that this release speaks, to clients and to peers.

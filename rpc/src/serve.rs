@@ -59,12 +59,14 @@ pub struct AcceptLimits {
 }
 
 /// Who is on the other side; handlers find it in `request.extensions()`.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub struct PeerInfo {
     /// Where the connection comes from.
     pub remote: SocketAddr,
     /// The identity key that the other side proved; none on the listener for clients.
     pub peer: Option<PublicKey>,
+    /// Places for requests that come in streams: however many of these it opens, a connection has as many as it has for calls.
+    pub(crate) places: Arc<Semaphore>,
 }
 
 /// Connections of `listener` whose handshake is done. The stream yields no errors, and ends only with the runtime; the
@@ -180,7 +182,7 @@ impl Door {
         let preface = Preface { missing: PREFACE_BYTES, deadline: Box::pin(sleep(self.deadline)) };
         let connection = Conn {
             tls,
-            info: PeerInfo { remote, peer },
+            info: PeerInfo { remote, peer, places: Arc::new(Semaphore::new(STREAMED)) },
             preface: Some(preface),
             _slot: slot,
             _source: source,
@@ -277,7 +279,7 @@ pub struct Conn {
 impl Connected for Conn {
     type ConnectInfo = PeerInfo;
     fn connect_info(&self) -> PeerInfo {
-        self.info
+        self.info.clone()
     }
 }
 
@@ -321,6 +323,8 @@ impl AsyncWrite for Conn {
 
 /// Calls at the same time on one connection; further ones wait at the client.
 pub const MAX_STREAMS: u32 = 64;
+/// The same of requests in its streams.
+pub const STREAMED: usize = MAX_STREAMS as usize;
 
 /// A server with the settings of these connections, for [`incoming`]. Without its keepalive a client that vanished would
 /// hold its slot for ever.

@@ -23,13 +23,14 @@ use symbolon_protocol::pop::Pop;
 use symbolon_protocol::state::records::STATE_VERSION;
 use symbolon_protocol::state::view::KeyView;
 use symbolon_protocol::wire::{decode, encode};
+use symbolon_rpc::stream::{self, Replies};
 use symbolon_rpc::v1::peer_client::PeerClient;
 use symbolon_rpc::v1::symbolon_client::SymbolonClient;
 use symbolon_rpc::v1::symbolon_server::{Symbolon, SymbolonServer};
 use symbolon_rpc::v1::{
     AuditReply, BlameReply, Call, DoctorReply, EventsReply, ExplainReply, Frame, HelloReply, HelloRequest, Item,
-    KeyReply, ListClientsReply, ListKeysReply, ListMembersReply, ListOperationsReply, OrderReply, PeerHello,
-    PoliciesReply, SignCall, SignReply, StatusReply,
+    KeyReply, ListClientsReply, ListKeysReply, ListMembersReply, ListOperationsReply, NumberedCall, OrderReply,
+    PeerHello, PoliciesReply, SignCall, SignReply, StatusReply,
 };
 use symbolon_rpc::{PROTOCOL_VERSION_NEWEST, PROTOCOL_VERSION_OLDEST, convert, serve, tls};
 use tokio::net::TcpListener;
@@ -112,6 +113,7 @@ impl Liar {
     }
 }
 
+#[derive(Clone)]
 struct Proxy {
     honest: SymbolonClient<Channel>,
     telling: Arc<Telling>,
@@ -153,6 +155,14 @@ impl Symbolon for Proxy {
     async fn sign(&self, request: Request<SignCall>) -> Answer<SignReply> {
         let reply = self.honest().sign(request.into_inner()).await?.into_inner();
         Ok(Response::new(Self::sign(self, reply)))
+    }
+    type SignStreamStream = Replies;
+    async fn sign_stream(&self, request: Request<tonic::Streaming<NumberedCall>>) -> Answer<Replies> {
+        let node = self.clone();
+        stream::answer(request, move |call| {
+            let node = node.clone();
+            async move { Symbolon::sign(&node, Request::new(call)).await.map(Response::into_inner) }
+        })
     }
     async fn show_key(&self, request: Request<Call>) -> Answer<KeyReply> {
         let mut reply = self.honest().show_key(request.into_inner()).await?.into_inner();

@@ -13,6 +13,7 @@ use symbolon_rpc::v1::symbolon_client::SymbolonClient;
 use symbolon_rpc::{convert, serve, tls, v1};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
+use tokio_stream::StreamExt as _;
 use tonic::transport::Channel;
 
 use crate::now_ms;
@@ -71,17 +72,32 @@ impl Raw {
     /// # Panics
     /// When it does not answer.
     pub fn sign(&mut self, request: &SignedRequest, messages: &[&[u8]]) -> Result<v1::SignReply, Refusal> {
-        let sign = v1::SignCall {
-            call: Some(call(request)),
-            messages: messages.iter().map(|message| message.to_vec().into()).collect(),
-            ..Default::default()
-        };
+        let sign = sign_call(request, messages);
         let Self { runtime, client } = self;
         let answer = runtime.block_on(async { timeout(ANSWER, client.sign(sign)).await });
         answer
             .expect("an answer in time")
             .map(tonic::Response::into_inner)
             .map_err(|status| convert::from_status(&status))
+    }
+
+    /// Sends requests for signatures in one stream, all at once; their answers in their order.
+    ///
+    /// # Panics
+    /// When the stream breaks, or does not end.
+    pub fn sign_all(&mut self, requests: &[(SignedRequest, &[&[u8]])]) -> Vec<Result<v1::SignReply, Refusal>> {
+        let calls = (0..).zip(requests).map(|(number, (request, messages))| v1::NumberedCall {
+            number,
+            call: Some(sign_call(request, messages)),
+            timeout_ms: 0,
+        });
+        let calls = tokio_stream::iter(calls.collect::<Vec<_>>());
+        let Self { runtime, client } = self;
+        let all = async { client.sign_stream(calls).await?.into_inner().collect::<Result<Vec<_>, _>>().await };
+        let mut replies =
+            runtime.block_on(async { timeout(ANSWER, all).await }).expect("an end in time").expect("a stream");
+        replies.sort_by_key(|reply| reply.number);
+        replies.into_iter().map(|reply| reply.result().map_err(|status| convert::from_status(&status))).collect()
     }
 
     /// Sends a request to read a key.
@@ -99,6 +115,11 @@ impl Raw {
             .map(tonic::Response::into_inner)
             .map_err(|status| convert::from_status(&status))
     }
+}
+
+fn sign_call(request: &SignedRequest, messages: &[&[u8]]) -> v1::SignCall {
+    let messages = messages.iter().map(|message| message.to_vec().into()).collect();
+    v1::SignCall { call: Some(call(request)), messages, ..Default::default() }
 }
 
 /// A request as it travels.

@@ -392,3 +392,20 @@ fn garbage(scene: &Scene) {
         assert!(scene.cluster.is_healthy(node), "node{node} after garbage");
     }
 }
+
+#[test]
+fn forged_requests_take_neither_the_places_of_their_client_nor_memory() {
+    let mut scene = Scene::new();
+    let good =
+        || SignedRequest::sign(&sign_body(scene.cluster.genesis(), &scene.identity, scene.key, b""), &scene.identity);
+    let (one, most): (&[&[u8]], &[&[u8]]) = (&[b""], &[b"".as_slice(); limits::MESSAGES_PER_REQUEST]);
+    let forged = |_| (SignedRequest { signatures: good().signatures, ..good() }, most);
+    let requests: Vec<_> = (0..60).map(forged).chain([(good(), one)]).collect();
+    let bloated = SignedRequest { signatures: good().signatures.repeat(2_000), ..good() };
+
+    let mut answers = scene.raw.sign_all(&requests);
+    assert!(answers.pop().unwrap().is_ok());
+    assert_eq!(answers.into_iter().map(code).collect::<Vec<_>>(), [ErrorCode::BadSignature; 60]);
+    assert!(scene.raw.sign(&bloated, one).unwrap_err().message.contains("fields"));
+    scene.still_works();
+}

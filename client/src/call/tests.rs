@@ -1,6 +1,7 @@
 //! A client and nodes that answer as they are told.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use symbolon_protocol::identity::{Identity, Signature};
@@ -11,15 +12,15 @@ use symbolon_protocol::state::view::KeyView;
 use symbolon_protocol::wire::encode;
 use symbolon_rpc::convert::STATUS_MESSAGE_BYTES;
 use symbolon_rpc::serve::{self, AcceptLimits};
+use symbolon_rpc::stream::{self, Replies};
 use symbolon_rpc::tls;
 use symbolon_rpc::v1::symbolon_server::{Symbolon, SymbolonServer};
 use symbolon_rpc::v1::{
     AuditReply, BlameReply, Call, DoctorReply, EventsReply, ExplainReply, HelloReply, HelloRequest, KeyReply,
-    ListClientsReply, ListKeysReply, ListMembersReply, ListOperationsReply, OrderReply, PoliciesReply, SignCall,
-    SignReply, StatusReply,
+    ListClientsReply, ListKeysReply, ListMembersReply, ListOperationsReply, NumberedCall, OrderReply, PoliciesReply,
+    SignCall, SignReply, StatusReply,
 };
 use tokio::net::TcpListener;
-use tonic::Code;
 use tonic::codegen::http::{HeaderMap, HeaderValue};
 use tonic::metadata::MetadataMap;
 
@@ -39,6 +40,9 @@ struct Script {
     bad_hello: bool,
     /// A key that is shown has.
     bad_key: bool,
+    /// So many streams have, the first ones.
+    bad_streams: usize,
+    lacks_streams: bool,
     /// How often there is no quorum for what is to be ordered or signed.
     refusals: usize,
     key: Option<KeyView>,
@@ -52,6 +56,8 @@ struct Node {
     script: Arc<Script>,
     /// What it was to order or to sign.
     heard: Arc<Mutex<Vec<RequestBody>>>,
+    /// Streams that were opened.
+    streams: Arc<AtomicUsize>,
     address: String,
 }
 
@@ -60,7 +66,7 @@ impl Node {
     async fn start(number: u8, script: Script) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let node = Self { script: Arc::new(script), heard: Arc::default(), address };
+        let node = Self { script: Arc::new(script), heard: Arc::default(), streams: Arc::default(), address };
         let config = tls::client_server_config(&Identity::from_seed(&[number; 32])).unwrap();
         let limits = AcceptLimits { max_connections: 16, max_per_ip: 16, handshake_timeout: PATIENCE };
         let connections = serve::incoming(listener, config.into(), limits);
@@ -123,6 +129,20 @@ impl Symbolon for Node {
             certificate: Bytes::new(),
         };
         self.work(request.into_inner().call.unwrap(), reply)
+    }
+    type SignStreamStream = Replies;
+    async fn sign_stream(&self, request: Request<tonic::Streaming<NumberedCall>>) -> Answer<Replies> {
+        if self.script.lacks_streams {
+            return Err(Status::unimplemented(""));
+        }
+        if self.streams.fetch_add(1, Ordering::SeqCst) < self.script.bad_streams {
+            return Err(unreadable());
+        }
+        let node = self.clone();
+        stream::answer(request, move |call| {
+            let node = node.clone();
+            async move { Symbolon::sign(&node, Request::new(call)).await.map(Response::into_inner) }
+        })
     }
     async fn show_key(&self, _: Request<Call>) -> Answer<KeyReply> {
         if self.script.bad_key {
@@ -238,13 +258,25 @@ async fn a_key_that_is_not_certified_is_neither_used_nor_changed() {
 async fn each_round_has_another_request_for_signatures() {
     let (message, signature) = signed(50, b"payload");
     let script = |refusals| Script { refusals, key: Some(release()), signature: Some(signature), ..Script::default() };
-    let (first, second) = (Node::start(1, script(9)).await, Node::start(2, script(2)).await);
+    let (first, second) =
+        (Node::start(1, script(9)).await, Node::start(2, Script { lacks_streams: true, ..script(2) }).await);
     let (client, _) = client(&[&first, &second]).await;
     let outcome = client.sign(&name("release"), &message).await.unwrap();
     let asked = second.ids();
     assert_eq!(asked.iter().collect::<BTreeSet<_>>().len(), 3, "{asked:?}");
     assert_eq!(first.ids(), asked, "in one round everybody gets the same");
     assert_eq!(asked.last(), Some(&outcome.request_id));
+}
+
+#[tokio::test]
+async fn requests_share_a_stream_and_another_follows_one_that_broke() {
+    let (message, signature) = signed(50, b"payload");
+    let script = Script { bad_streams: 1, key: Some(release()), signature: Some(signature), ..Script::default() };
+    let node = Node::start(1, script).await;
+    let (client, key) = (client(&[&node]).await.0.with_deadline(PATIENCE), name("release"));
+    assert_eq!(client.sign(&key, &message).await.unwrap_err().code(), ErrorCode::BadCertificate);
+    futures::future::try_join_all((0..300).map(|_| client.sign(&key, &message))).await.unwrap();
+    assert_eq!((node.ids().len(), node.streams.load(Ordering::SeqCst)), (300, 2));
 }
 
 #[tokio::test]

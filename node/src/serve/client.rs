@@ -1,5 +1,6 @@
 //! The client service: decode, ask the core, encode.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -12,15 +13,16 @@ use symbolon_protocol::state::view::KeyView;
 use symbolon_protocol::table::Tables;
 use symbolon_protocol::wire::{Bytes, Wire, decode, encode};
 use symbolon_rpc::convert::to_status;
+use symbolon_rpc::stream::{self, Replies};
 use symbolon_rpc::v1::symbolon_server::{Symbolon, SymbolonServer};
 use symbolon_rpc::v1::{
     AuditReply, BlameReply, Call, DoctorReply, EventsReply, ExplainReply, HelloReply, HelloRequest, KeyReply,
-    ListClientsReply, ListKeysReply, ListMembersReply, ListOperationsReply, OrderReply, PoliciesReply, SignCall,
-    SignReply, StatusReply,
+    ListClientsReply, ListKeysReply, ListMembersReply, ListOperationsReply, NumberedCall, OrderReply, PoliciesReply,
+    SignCall, SignReply, StatusReply,
 };
 use symbolon_rpc::{PROTOCOL_VERSION_NEWEST, PROTOCOL_VERSION_OLDEST, negotiate};
 use tokio::sync::SemaphorePermit;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, Streaming};
 
 use crate::core::Core;
 use crate::core::types::{NodeTypes, Surroundings, Transport};
@@ -35,7 +37,7 @@ pub const CALL_BYTES: usize = limits::MESSAGES_BYTES + 64 * 1024;
 /// The client service.
 pub struct ClientService<C: NodeTypes, T: Transport, S: Store, E: Surroundings> {
     core: Core<C, T, S, E>,
-    room: Room,
+    room: Arc<Room>,
 }
 
 /// So many places must be free for questions that wait.
@@ -51,7 +53,7 @@ struct Place<'a> {
 impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> ClientService<C, T, S, E> {
     /// The service, ready to be served; at most `requests` are worked on at the same time.
     pub fn server(core: Core<C, T, S, E>, requests: usize) -> SymbolonServer<Self> {
-        SymbolonServer::new(Self { core, room: Room::new(requests) }).max_decoding_message_size(CALL_BYTES)
+        SymbolonServer::new(Self { core, room: Arc::new(Room::new(requests)) }).max_decoding_message_size(CALL_BYTES)
     }
 
     /// A place to work, or "try later" before queues grow.
@@ -61,9 +63,8 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> ClientService<C, T, 
     }
 
     /// What a client's request takes of the room; with many messages it is more: two more signatures take as long as another request.
-    /// Nobody who is not registered gets more. The signature is not looked at yet.
-    fn share(&self, request: &SignedRequest, messages: usize) -> Result<Option<Share<'_>>, Status> {
-        let Ok(body) = decode::<RequestBody>(&request.body.0) else { return Ok(None) };
+    /// Nobody who is not registered gets more.
+    fn share(&self, body: &RequestBody, messages: usize) -> Result<Option<Share<'_>>, Status> {
         let more = messages.min(limits::MESSAGES_PER_REQUEST) / 2;
         if more > 0 && !matches!(records::client_of(&self.core.state_tables(), &body.client), Ok(Some(_))) {
             return Ok(None);
@@ -74,11 +75,40 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> ClientService<C, T, 
             .ok_or_else(|| self.turn_away())
     }
 
-    /// The request of a call, with its share of the room: also a read may wait for a majority.
+    /// The request of a call, with its share of the room: also a read may wait for a majority. Its signature is to be verified before
+    /// anything is waited for.
     fn take(&self, call: Call) -> Result<(SignedRequest, Option<Share<'_>>), Status> {
         let request = take_request(call)?;
-        let share = self.share(&request, 0)?;
+        let share = decode(&request.body.0).map_or(Ok(None), |body| self.share(&body, 0))?;
         Ok((request, share))
+    }
+
+    async fn signatures(&self, call: SignCall) -> Result<SignReply, Status> {
+        let SignCall { call, messages, known_certificate } = call;
+        // Where there is no room, nothing is verified. And a request has no place while it waits for that: anybody can name a client.
+        drop(self.enter()?);
+        let request = take_request(call.unwrap_or_default())?;
+        let verified = self.core.verify_arrival(&request).await;
+        let place = self.enter()?;
+        let verified = verified.or_else(|refusal| self.note(&place, "sign", &request, Err(refusal)))?;
+        let (_share, _signing) =
+            (self.share(verified.body(), messages.len())?, self.core.counters().signing_open.enter());
+        let messages = messages.into_iter().map(|message| Bytes(message.to_vec())).collect();
+        let signed = self.core.coordinate_verified(request.clone(), verified, messages).await;
+        let signed = self.note(&place, "sign", &request, signed)?;
+        self.core.counters().signed(signed.attempts);
+        let known = known_certificate.as_ref() == signed.core.digest().as_bytes();
+        let certificate =
+            if known { Vec::new() } else { self.core.certificate_bytes(&signed.core).unwrap_or_default() };
+        Ok(SignReply {
+            signatures: signed.signatures.iter().map(|signature| signature.to_vec().into()).collect(),
+            version: signed.core.version.get(),
+            epoch: signed.core.epoch.get(),
+            coordinator: self.core.me().get().into(),
+            holders: signed.holders.iter().map(|node| node.get().into()).collect(),
+            attempts: signed.attempts,
+            certificate: certificate.into(),
+        })
     }
 
     fn turn_away(&self) -> Status {
@@ -177,26 +207,17 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Symbolon for ClientS
     }
 
     async fn sign(&self, request: Request<SignCall>) -> Result<Response<SignReply>, Status> {
-        let place = self.enter()?;
-        let _signing = self.core.counters().signing_open.enter();
-        let SignCall { call, messages, known_certificate } = request.into_inner();
-        let request = take_request(call.unwrap_or_default())?;
-        let _share = self.share(&request, messages.len())?;
-        let messages = messages.into_iter().map(|message| Bytes(message.to_vec())).collect();
-        let signed = self.note(&place, "sign", &request, self.core.coordinate(request.clone(), messages).await)?;
-        self.core.counters().signed(signed.attempts);
-        let known = known_certificate.as_ref() == signed.core.digest().as_bytes();
-        let certificate =
-            if known { Vec::new() } else { self.core.certificate_bytes(&signed.core).unwrap_or_default() };
-        Ok(Response::new(SignReply {
-            signatures: signed.signatures.iter().map(|signature| signature.to_vec().into()).collect(),
-            version: signed.core.version.get(),
-            epoch: signed.core.epoch.get(),
-            coordinator: self.core.me().get().into(),
-            holders: signed.holders.iter().map(|node| node.get().into()).collect(),
-            attempts: signed.attempts,
-            certificate: certificate.into(),
-        }))
+        self.signatures(request.into_inner()).await.map(Response::new)
+    }
+
+    type SignStreamStream = Replies;
+
+    async fn sign_stream(&self, request: Request<Streaming<NumberedCall>>) -> Result<Response<Replies>, Status> {
+        let service = Arc::new(Self { core: self.core.clone(), room: Arc::clone(&self.room) });
+        stream::answer(request, move |call| {
+            let service = Arc::clone(&service);
+            async move { service.signatures(call).await }
+        })
     }
 
     async fn show_key(&self, request: Request<Call>) -> Result<Response<KeyReply>, Status> {
