@@ -24,13 +24,14 @@ memory() {
 is_healthy() { symbolond health --config "$CLUSTER/node$1/symbolond.toml" >/dev/null 2>&1; }
 # knows K KEY : by the word of that node alone.
 knows() { SYMBOLON_ENDPOINTS=$(cut -d, -f "$1" <<<"$SYMBOLON_ENDPOINTS") symbolon key show "$2" >/dev/null 2>&1; }
-signing() { symbolon bench sign --key first --clients 64 --seconds 5 2>/dev/null | sed -n '1p;$p'; }
+# signing SECONDS
+signing() { symbolon bench sign --key first --clients 64 --seconds "$1" 2>/dev/null | sed -n '1p;$p'; }
 
 start_cluster 4
 symbolon key create first "${HOLDERS[@]}" >/dev/null
 symbolon audit init --threshold 2 --roster node1,node2,node3 >/dev/null
 kill_node 4
-signing
+signing 10
 symbolon bench keygen --keys "$keys" --parallel 64 "${HOLDERS[@]}" --keep
 memory 1 'after making them'
 
@@ -38,7 +39,9 @@ timed 'key create' symbolon key create last "${HOLDERS[@]}"
 timed 'key show' symbolon key show last
 timed 'status' symbolon status
 symbolon bench audit
-signing
+# For as long as a request lives: then a node remembers as many as it ever will at this rate.
+signing 60
+memory 1 'after a minute of signing'
 kill_node 3
 start_node 3
 timed 'a start after SIGKILL, until healthy' wait_for 'node3 to be healthy' 120 is_healthy 3

@@ -13,11 +13,12 @@ measure() {
   local notes=$WORK/notes
   report=$(symbolon bench "$@" -o json 2>"$notes" | tr -d ' \n') || { cat "$notes" >&2; fail "symbolon bench $*"; }
 }
+quietly() { symbolon "$@" >"$WORK/notes" 2>&1 || { cat "$WORK/notes" >&2; fail "symbolon $*"; }; }
 # figure NAME [OBJECT] : a number of the report, or of an object in it.
 figure() {
   local text=$report
-  [[ -z ${2:-} ]] || text=$(grep -o "\"$2\":{[^}]*}" <<<"$report")
-  grep -o "\"$1\":[0-9.]*" <<<"$text" | head -n 1 | cut -d: -f2
+  [[ -z ${2:-} ]] || text=${report#*\""$2"\":\{}
+  grep -o "\"$1\":[0-9.]*" <<<"$text" | sed -n 1p | cut -d: -f2
 }
 # row WHAT PER-SECOND P50 P99 [NOTE] : numbers that are empty are left out.
 row() {
@@ -40,8 +41,8 @@ cluster() {
   # shellcheck source=scripts/cluster.sh
   . scripts/cluster.sh
   start_cluster 5 "$1"
-  symbolon key create two --threshold 2 --roster node1,node2,node3 >/dev/null
-  symbolon key create three --threshold 3 >/dev/null
+  quietly key create two --threshold 2 --roster node1,node2,node3
+  quietly key create three --threshold 3
 }
 
 printf '%-52s%11s%10s%10s\n' '' 'per second' 'p50 ms' 'p99 ms'
@@ -51,12 +52,12 @@ printf '%-52s%11s%10s%10s\n' '' 'per second' 'p50 ms' 'p99 ms'
   signing 'signatures, 2 of 3, 64 clients, 32 in a request' --key two --clients 64 --messages 32
   signing 'signatures, 2 of 3, 64 clients' --key two --clients 64
   full=$(figure signatures_per_second)
-  signing 'twice as many requests, 2,000 clients' --key two --clients 2000 --rate $((2 * ${full%.*}))
+  signing '  twice as many requests, however they fare' --key two --clients $((${full%.*} < 16000 ? 4 * ${full%.*} : 64000)) --rate $((2 * ${full%.*}))
   signing 'signatures, 3 of 5, one client' --key three
   signing 'signatures, 3 of 5, 64 clients' --key three --clients 64
   measure keygen
   calls 'new keys, 3 of 5, one after the other' '' keys_per_second
-  measure keygen --keys 150 --parallel 32
+  measure keygen --keys 1000 --parallel 32 --keep
   calls 'new keys, 3 of 5, 32 at a time' '' keys_per_second
   measure refresh --keys 200 --parallel 8 --clients 1 --threshold 2 --seconds "$seconds"
   row 'refreshes, 2 of 5, 8 at a time' "$(figure refreshes_per_second)" "$(figure refresh_p50_ms)" "$(figure refresh_p99_ms)"
@@ -65,7 +66,7 @@ printf '%-52s%11s%10s%10s\n' '' 'per second' 'p50 ms' 'p99 ms'
   measure metadata --key two --seconds "$seconds"
   calls 'looks at a key, 16 clients' reads
   calls 'changes of a key, 16 clients' writes
-  symbolon audit init >/dev/null
+  quietly audit init
   measure audit --key two --seconds "$seconds"
   row "proofs from a history of $(figure entries) entries" '' "$(figure p50_ms)" "$(figure p99_ms)"
   row 'usage logs, 2 of 3, 64 clients' '' '' '' "$(figure usage_log_percent) % of the processor time of the nodes"

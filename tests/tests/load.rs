@@ -96,3 +96,27 @@ fn benchmarks_tell_what_rules_and_the_audit_log_cost_and_leave_nothing() {
     let part = audit["signing"]["usage_log_percent"].as_f64().unwrap();
     assert!(0.0 < part && part < 100.0, "{audit}");
 }
+
+/// One node computes with the reference, and each key is on some of the nodes.
+#[test]
+fn benchmarks_count_each_call_in_a_cluster_that_is_larger_than_its_rosters() {
+    let mut cluster = Cluster::made(4);
+    let text = fs::read_to_string(cluster.config(1)).unwrap();
+    fs::write(cluster.config(1), format!("signing.backend = \"frost-core\"\n{text}")).unwrap();
+    (1..=4).for_each(|node| cluster.start_node(node));
+    cluster.wait_ready();
+    let cli = cluster.cli();
+    let counted = |report: &serde_json::Value| {
+        assert!(report["errors"] == 0, "{report}");
+        report["histogram"].as_object().unwrap().values().map(|count| count.as_u64().unwrap()).sum::<u64>()
+    };
+    let made = cli.json(&["bench", "keygen", "--keys", "6", "--parallel", "3", "--holders", "3", "--keep"]);
+    assert!(counted(&made) == 6 && made["holders"] == 3 && made["limit_per_second"].as_f64() > Some(0.0), "{made}");
+    cli.ok(&["key", "create", "both", "--roster", "node1,node2", "--threshold", "2"]);
+    let keys: Vec<String> = (1..=6).map(|number| format!("{}-{number}", made["prefix"].as_str().unwrap())).collect();
+    let signed =
+        cli.json(&["bench", "sign", "--key", "both", "--also", &keys.join(","), "--clients", "14", "--seconds", "1"]);
+    assert!(signed["signatures"] == counted(&signed), "{signed}");
+    let looked = cli.json(&["bench", "metadata", "--key", "both", "--clients", "1", "--seconds", "1"]);
+    assert!(counted(&looked["reads"]) > 0 && counted(&looked["writes"]) > 0, "{looked}");
+}

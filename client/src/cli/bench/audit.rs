@@ -41,7 +41,9 @@ pub(crate) async fn run(context: &Context, args: Audit) -> Done {
     let times = Times::new(times);
     let Audit { clients, seconds, .. } = args;
     let signing = match args.key {
-        Some(key) => Some(load::cost(&client, &Sign { key, clients, seconds, messages: 1, rate: None }).await?),
+        Some(key) => {
+            Some(load::cost(&client, &Sign { key, clients, seconds, messages: 1, rate: None, also: Vec::new() }).await?)
+        }
         None => None,
     };
     let report = Report {

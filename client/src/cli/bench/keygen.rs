@@ -1,5 +1,6 @@
 //! `symbolon bench keygen`.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -10,8 +11,12 @@ use symbolon_client::{Client, Error, Name, NewKey, PlanOptions};
 
 use super::super::context::{Context, KEY_DEADLINE};
 use super::super::out::Done;
-use super::Keygen;
 use super::figures::{Times, rounded};
+use super::load::{Limit, measured};
+use super::{Keygen, limit};
+
+/// Name of the way to measure the limit: generations in a loop with the frost crate, all holders' work counted.
+const METHOD: &str = "frost-crate-dkg-v1";
 
 /// What was measured.
 #[derive(Debug, Serialize)]
@@ -25,7 +30,12 @@ struct Report {
     p50_ms: f64,
     p99_ms: f64,
     max_ms: f64,
+    /// Keys by the upper bound of their time, microseconds.
+    histogram: BTreeMap<u64, usize>,
     errors: u32,
+    /// What the frost crate reaches, without signed messages, votes and certificates.
+    #[serde(flatten)]
+    limit: Limit,
     threshold: usize,
     /// Size of the roster.
     holders: usize,
@@ -44,6 +54,7 @@ pub(crate) async fn run(context: &Context, args: Keygen) -> Done {
     let prefix = format!("bench-{:08x}", OsRng.next_u32());
     let (mut times, mut made) = (Vec::new(), Vec::new());
     let (mut errors, mut last_error, mut shape) = (0, None, (0, 0));
+    context.out.note(&format!("making {} keys", args.keys));
     let started = Instant::now();
     let names: Vec<String> = (1..=args.keys).map(|number| format!("{prefix}-{number}")).collect();
     let options = Arc::new(options);
@@ -72,15 +83,21 @@ pub(crate) async fn run(context: &Context, args: Keygen) -> Done {
     if let (true, Some(error)) = (made.is_empty(), last_error) {
         return Err(error.into());
     }
+    let [t, n] = [shape.0, shape.1].map(|count| u16::try_from(count).unwrap_or(0));
+    let limit =
+        measured(move || limit::on_all_cores(|_| limit::generate(t, n)).map_err(|error| error.to_string())).await?;
+    let rate = made.len() as f64 / seconds;
     let sorted = Times::new(times);
     let report = Report {
         count: made.len(),
         parallel: args.parallel,
-        keys_per_second: rounded(made.len() as f64 / seconds),
+        keys_per_second: rounded(rate),
         p50_ms: sorted.percentile_ms(50),
         p99_ms: sorted.percentile_ms(99),
         max_ms: sorted.max_ms(),
+        histogram: sorted.histogram(),
         errors,
+        limit: Limit::new(METHOD, limit, rate),
         threshold: shape.0,
         holders: shape.1,
         seconds: rounded(seconds),
@@ -88,13 +105,18 @@ pub(crate) async fn run(context: &Context, args: Keygen) -> Done {
         kept: args.keep,
         release: env!("CARGO_PKG_VERSION"),
     };
+    print(context, &report)
+}
+
+fn print(context: &Context, report: &Report) -> Done {
     if context.out.is_json() {
-        return context.out.json(&report);
+        return context.out.json(report);
     }
-    let Report { count, parallel, keys_per_second, p50_ms, p99_ms, max_ms, .. } = &report;
+    let Report { count, parallel, keys_per_second, p50_ms, p99_ms, max_ms, errors, .. } = report;
     let shape = format!("{} of {}, {parallel} at a time", report.threshold, report.holders);
     context.out.line(&format!("{count} keys, {shape}: {keys_per_second:.1} per second, {errors} errors"))?;
-    context.out.line(&format!("p50 {p50_ms:.1} ms, p99 {p99_ms:.1} ms, max {max_ms:.1} ms"))
+    context.out.line(&format!("p50 {p50_ms:.1} ms, p99 {p99_ms:.1} ms, max {max_ms:.1} ms"))?;
+    context.out.line(&report.limit.line(report.threshold, report.holders))
 }
 
 /// Makes one key; its time, and threshold and size of its roster.

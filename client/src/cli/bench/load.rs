@@ -56,16 +56,24 @@ struct Report {
 
 /// What this machine reaches without a cluster, everybody's work counted.
 #[derive(Debug, Serialize)]
-struct Limit {
+pub(super) struct Limit {
     limit_per_second: f64,
     limit_method: &'static str,
-    /// `signatures_per_second` by `limit_per_second`.
+    /// What the cluster reaches, by `limit_per_second`.
     ratio: f64,
 }
 
 impl Limit {
-    fn new(limit_method: &'static str, per_second: f64, rate: f64) -> Self {
+    pub(super) fn new(limit_method: &'static str, per_second: f64, rate: f64) -> Self {
         Self { limit_per_second: rounded(per_second), limit_method, ratio: rounded(rate / per_second) }
+    }
+
+    pub(super) fn line(&self, t: usize, n: usize) -> String {
+        let Self { limit_per_second, limit_method, ratio } = self;
+        let (cores, percent) = (cores(), ratio * 100.0);
+        format!(
+            "limit of this machine {limit_per_second:.0} ({limit_method}, {t} of {n}, {cores} cores): {percent:.0} % of it"
+        )
     }
 }
 
@@ -118,7 +126,7 @@ pub(crate) async fn run(context: &Context, args: Sign) -> Done {
     print(context, &report)
 }
 
-async fn measured(limit: impl FnOnce() -> Result<f64, String> + Send + 'static) -> Done<f64> {
+pub(super) async fn measured(limit: impl FnOnce() -> Result<f64, String> + Send + 'static) -> Done<f64> {
     let why = match tokio::task::spawn_blocking(limit).await {
         Ok(Ok(limit)) => return Ok(limit),
         Ok(Err(error)) => error,
@@ -162,9 +170,12 @@ async fn spent(client: &Client) -> Done<(f64, f64)> {
 
 /// Runs all clients; each begins at another node, over the same connections.
 async fn load(client: &Client, args: &Sign) -> Done<(Tally, f64)> {
+    let keys = std::iter::once(&args.key).chain(&args.also);
     // Connections and certificates first: they are not what is measured.
     for node in 0..client.trust().membership().members.len() {
-        client.starting_at(node).sign(&args.key, &random_message()).await?;
+        for key in keys.clone() {
+            client.starting_at(node).sign(key, &random_message()).await?;
+        }
     }
     let started = Instant::now();
     let schedule = Arc::new(Schedule {
@@ -174,9 +185,9 @@ async fn load(client: &Client, args: &Sign) -> Done<(Tally, f64)> {
         begun: AtomicU32::new(0),
     });
     let mut tasks = tokio::task::JoinSet::new();
-    for number in 0..args.clients {
+    for (number, key) in (0..args.clients).zip(keys.cycle()) {
         let client = client.starting_at(usize::try_from(number).unwrap_or(0));
-        tasks.spawn(one_client(client, args.key.clone(), args.messages, Arc::clone(&schedule)));
+        tasks.spawn(one_client(client, key.clone(), args.messages, Arc::clone(&schedule)));
     }
     let mut all = Tally::default();
     while let Some(done) = tasks.join_next().await {
@@ -257,14 +268,8 @@ fn print(context: &Context, report: &Report) -> Done {
     let Report { signatures_per_second, p50_ms, p99_ms, max_ms, errors, .. } = report;
     out.line(&format!("{signatures_per_second:.0} signatures per second with {} clients", report.clients))?;
     out.line(&format!("p50 {p50_ms:.2} ms, p99 {p99_ms:.2} ms, max {max_ms:.2} ms, {errors} errors"))?;
-    let n = report.holders.len();
-    for Limit { limit_per_second, limit_method, ratio } in [&report.limit, &report.arithmetic] {
-        out.line(&format!(
-            "limit of this machine {limit_per_second:.0} ({limit_method}, {} of {n}, {} cores): {:.0} % of it",
-            report.threshold,
-            report.cores,
-            ratio * 100.0
-        ))?;
+    for limit in [&report.limit, &report.arithmetic] {
+        out.line(&limit.line(report.threshold, report.holders.len()))?;
     }
     for (code, count) in &report.error_codes {
         out.line(&format!("  {count} times {code}"))?;

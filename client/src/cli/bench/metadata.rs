@@ -1,5 +1,6 @@
 //! `symbolon bench metadata`: reads that are confirmed current, and ordered changes.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
@@ -31,6 +32,8 @@ struct Calls {
     p50_ms: f64,
     p99_ms: f64,
     max_ms: f64,
+    /// Calls by the upper bound of their time, microseconds.
+    histogram: BTreeMap<u64, usize>,
     errors: u64,
 }
 
@@ -61,7 +64,7 @@ pub(crate) async fn run(context: &Context, args: Metadata) -> Done {
         return context.out.json(&report);
     }
     for (name, calls) in [("reads", &report.reads), ("writes", &report.writes)] {
-        let Calls { per_second, p50_ms, p99_ms, max_ms, errors } = calls;
+        let Calls { per_second, p50_ms, p99_ms, max_ms, errors, .. } = calls;
         let times = format!("p50 {p50_ms:.2} ms, p99 {p99_ms:.2} ms, max {max_ms:.2} ms");
         context.out.line(&format!("{per_second:.0} {name} per second, {times}, {errors} errors"))?;
     }
@@ -98,5 +101,5 @@ async fn measure(client: &Client, args: &Metadata, what: What) -> Done<Calls> {
     let per_second = rounded(times.len() as f64 / started.elapsed().as_secs_f64());
     let times = Times::new(times);
     let (p50_ms, p99_ms, max_ms) = (times.percentile_ms(50), times.percentile_ms(99), times.max_ms());
-    Ok(Calls { per_second, p50_ms, p99_ms, max_ms, errors })
+    Ok(Calls { per_second, p50_ms, p99_ms, max_ms, histogram: times.histogram(), errors })
 }

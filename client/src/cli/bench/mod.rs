@@ -22,7 +22,7 @@ use super::out::Done;
 use super::{no_runtime, parse};
 
 /// Most clients of one run: each is a task with a request on the way.
-const CLIENTS: i64 = 4096;
+const CLIENTS: i64 = 65_536;
 /// Longest run, seconds.
 const SECONDS: i64 = 3600;
 /// Most keys of one run.
@@ -49,6 +49,9 @@ pub(crate) struct Sign {
     /// Name of the key
     #[arg(long, value_parser = parse::name)]
     key: Name,
+    /// More keys, with commas between them: each client signs with one. The limits are those of the first key
+    #[arg(long, value_name = "KEYS", value_delimiter = ',', value_parser = parse::name)]
+    also: Vec<Name>,
     /// Clients that sign at the same time
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=CLIENTS))]
     clients: u32,

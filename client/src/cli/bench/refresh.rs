@@ -34,6 +34,8 @@ struct Report {
     /// From the request to the checked certificate.
     refresh_p50_ms: f64,
     refresh_p99_ms: f64,
+    /// Refreshes by the upper bound of their time, microseconds.
+    refresh_histogram: BTreeMap<u64, usize>,
     refresh_errors: BTreeMap<&'static str, u64>,
     /// Signing before the refreshes.
     without: Signing,
@@ -138,6 +140,7 @@ async fn measure(context: &Context, client: &Client, args: &Refresh, made: Vec<N
         refreshes_per_second: rounded(refreshes as f64 / seconds),
         refresh_p50_ms: times.percentile_ms(50),
         refresh_p99_ms: times.percentile_ms(99),
+        refresh_histogram: times.histogram(),
         refresh_errors: refreshed.errors,
         without,
         with,

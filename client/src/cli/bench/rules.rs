@@ -89,7 +89,14 @@ pub(crate) async fn run(context: &Context, args: Rules) -> Done {
 }
 
 fn signing(args: &Rules) -> Sign {
-    Sign { key: args.key.clone(), clients: args.clients, seconds: args.seconds, messages: 1, rate: None }
+    Sign {
+        key: args.key.clone(),
+        clients: args.clients,
+        seconds: args.seconds,
+        messages: 1,
+        rate: None,
+        also: Vec::new(),
+    }
 }
 
 async fn measure(context: &Context, client: &Client, args: &Rules, prefix: &str, added: &mut Added) -> Done<Vec<Row>> {
