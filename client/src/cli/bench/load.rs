@@ -94,6 +94,9 @@ pub(crate) async fn run(context: &Context, args: Sign) -> Done {
     };
     let (t, n) = (u16::try_from(core.threshold.get()), u16::try_from(core.roster.len()));
     let (Ok(t), Ok(n)) = (t, n) else { return fail(ErrorCode::Internal, "a roster is larger than it can be") };
+    for other in &args.also {
+        client.show_key(other).await?;
+    }
     let methods = (limit::METHOD, arithmetic::METHOD);
     context.out.note(&format!("measuring the limits ({}, {}; {t} of {n}, {} cores)", methods.0, methods.1, cores()));
     let limit = measured(move || limit::per_second(t, n).map_err(|error| error.to_string())).await?;
@@ -202,7 +205,8 @@ async fn load(client: &Client, args: &Sign) -> Done<(Tally, f64)> {
     if let (0, Some(error)) = (all.signatures, all.last_error.take()) {
         return Err(error.into());
     }
-    Ok((all, started.elapsed().as_secs_f64()))
+    // At a low rate the last request ends before its part of the time does.
+    Ok((all, started.elapsed().as_secs_f64().max(args.seconds.into())))
 }
 
 /// When requests begin.

@@ -40,7 +40,7 @@ pub(crate) enum Command {
     Refresh(Refresh),
     /// Register clients and policies that are about others, and compare signing before and after; they are removed at the end
     Rules(Rules),
-    /// Have entries of the history proved, and check the proofs
+    /// Have entries of the history proved, and check the proofs; after `audit init`
     Audit(Audit),
 }
 
