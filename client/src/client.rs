@@ -130,7 +130,7 @@ struct Shared {
 pub struct Client {
     shared: Arc<Shared>,
     /// The node that answered well last, by its place in the list of endpoints.
-    preferred: AtomicUsize,
+    preferred: Arc<AtomicUsize>,
     deadline: Duration,
     /// Attributes of its requests.
     context: Arc<BTreeMap<String, String>>,
@@ -164,7 +164,7 @@ impl Client {
         let links = Mutex::new(Arc::new(links.collect::<Result<Vec<_>, Error>>()?));
         let Config { identity, second_factor, report, .. } = config;
         let shared = Shared { trust, identity, second_factor, links, report, views: Mutex::default(), signing };
-        let (shared, preferred) = (Arc::new(shared), AtomicUsize::new(first));
+        let (shared, preferred) = (Arc::new(shared), Arc::new(AtomicUsize::new(first)));
         let client = Self { shared, preferred, deadline: config.deadline, context: Arc::new(config.context) };
         client.add_links();
         Ok(client)
@@ -203,8 +203,13 @@ impl Client {
         Self { context: Arc::new(context), ..self.handle(self.preferred.load(Ordering::Relaxed)) }
     }
 
+    /// This handle once more, for a task: what it learns of the nodes, this one knows too.
+    pub(crate) fn twin(&self) -> Self {
+        Self { preferred: Arc::clone(&self.preferred), ..self.handle(0) }
+    }
+
     fn handle(&self, first: usize) -> Self {
-        let (shared, preferred) = (Arc::clone(&self.shared), AtomicUsize::new(first));
+        let (shared, preferred) = (Arc::clone(&self.shared), Arc::new(AtomicUsize::new(first)));
         Self { shared, preferred, deadline: self.deadline, context: Arc::clone(&self.context) }
     }
 

@@ -44,10 +44,9 @@ impl Client {
     ) -> impl Stream<Item = Result<ManySigned, Error>> + Send + 'a {
         let batches =
             messages.ready_chunks(limits::MESSAGES_PER_REQUEST).flat_map(|waiting| stream::iter(in_requests(waiting)));
-        let client = Arc::new(self.with_deadline(self.deadline()));
         let begin = move |batch: Vec<Vec<u8>>| {
             // A task of its own, which ends with the stream: it gives its place to other calls also while nobody takes results.
-            let (client, key) = (Arc::clone(&client), key.clone());
+            let (client, key) = (self.twin(), key.clone());
             let (task, results) = async move { client.sign_one_of_many(&key, batch).await }.remote_handle();
             tokio::spawn(task);
             results

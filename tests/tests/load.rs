@@ -39,6 +39,32 @@ fn a_stream_takes_messages_as_fast_as_somebody_takes_signatures() {
     });
 }
 
+/// Else a node that hangs would cost each stream half of its deadline.
+#[test]
+fn a_stream_begins_at_the_node_that_answered_the_one_before() {
+    static CONNECTIONS: AtomicUsize = AtomicUsize::new(0);
+    let cluster = Cluster::start(3);
+    let cli = cluster.cli();
+    cli.ok(&["key", "create", "release", "--threshold", "2"]);
+    let mut config = Config::load(&cli.path("SYMBOLON_GENESIS"), &cli.path("SYMBOLON_IDENTITY")).unwrap();
+    Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
+        let useless = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        config.endpoints = vec![useless.local_addr().unwrap().to_string(), cluster.endpoint(1)];
+        tokio::spawn(async move {
+            while let Ok(_closed) = useless.accept().await {
+                CONNECTIONS.fetch_add(1, Ordering::SeqCst);
+            }
+        });
+        let (client, key) = (Client::connect(config).await.unwrap(), Name::new("release").unwrap());
+        let mut tried = Vec::new();
+        for _ in 0..2 {
+            pin!(client.sign_many(&key, tokio_stream::once(vec![1]))).next().await.unwrap().unwrap();
+            tried.push(CONNECTIONS.swap(0, Ordering::SeqCst) > 0);
+        }
+        assert_eq!(tried, [true, false]);
+    });
+}
+
 #[test]
 fn whoever_finds_no_room_is_told_so_and_comes_again() {
     let mut cluster = Cluster::made(3);
