@@ -38,7 +38,7 @@ const COMMON: usize = BATCH / 2;
 /// Between two searches for shares of attempts that failed, milliseconds.
 const ORPHANS_MS: u64 = 500;
 /// Shares that are looked at in one search, while signatures wait.
-const SHARES_AT_ONCE: usize = 32;
+const SHARES_AT_ONCE: usize = 128;
 /// Between two questions to a peer how it is.
 const PEER_ROUND: Duration = Duration::from_millis(400);
 /// A peer that said nothing for so long counts as unreachable.
