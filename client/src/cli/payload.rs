@@ -120,6 +120,11 @@ impl PayloadOptions {
             return usage(format!("`{name}` keys do not have all of these constraints"), hint);
         }
         rule.check()?;
+        // Checked here: `ContentRule::check` is part of state version 1 and must accept what it always did.
+        if matches!(&rule, ContentRule::Dsse(dsse) if !dsse.predicate_types.is_empty() && !dsse.allows_statements()) {
+            let hint = "add --payload-type application/vnd.in-toto+json, or leave --predicate-type out";
+            return usage("--predicate-type can never apply: no --payload-type is an in-toto statement", hint);
+        }
         Ok(Some(rule))
     }
 

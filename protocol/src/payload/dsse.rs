@@ -7,6 +7,8 @@ use super::{Checked, Patterns, Signer, Typed, Wrong};
 
 /// The payload type of in-toto statements.
 const STATEMENT: &str = "application/vnd.in-toto+json";
+/// Since in-toto attestation 1.2 a predicate's name may stand between these, as in `application/vnd.in-toto.provenance+json`.
+const STATEMENT_PARTS: (&str, &str) = ("application/vnd.in-toto", "+json");
 /// Versions of statements.
 const STATEMENTS: [&str; 2] = ["https://in-toto.io/Statement/v1", "https://in-toto.io/Statement/v0.1"];
 
@@ -44,7 +46,27 @@ fn is_subject(value: &Json) -> bool {
     !digests.is_empty() && digests.values().all(|digest| matches!(digest, Json::Text(_)))
 }
 
+/// Whether a verifier may read this media type as an in-toto statement. Media types ignore case and take parameters.
+fn is_statement_type(media_type: &str) -> bool {
+    let essence = media_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
+    essence.starts_with(STATEMENT_PARTS.0) && essence.ends_with(STATEMENT_PARTS.1)
+}
+
 impl Dsse {
+    /// Whether any allowed payload type can be an in-toto statement. If not, `predicate_types` restricts nothing.
+    #[must_use]
+    pub fn allows_statements(&self) -> bool {
+        let (prefix, suffix) = STATEMENT_PARTS;
+        self.payload_types.iter().any(|pattern| {
+            let Some((head, rest)) = pattern.as_str().split_once('*') else {
+                return is_statement_type(pattern.as_str());
+            };
+            let tail = rest.rsplit('*').next().unwrap_or_default();
+            let head = if prefix.starts_with(head) { prefix } else { head };
+            is_statement_type(&format!("{head}{}", if suffix.ends_with(tail) { suffix } else { tail }))
+        })
+    }
+
     fn admit_statement(&self, statement: &Object) -> Checked {
         if !STATEMENTS.contains(&json::text(statement, "_type")?) {
             return Err(Wrong::from("its `_type` is no version of in-toto statements"));
@@ -80,6 +102,7 @@ impl Typed for Dsse {
             return Err(Wrong::from("the length of the payload is wrong"));
         }
         allow(&self.payload_types, "payload type", kind)?;
-        if kind == STATEMENT { self.admit_statement(&json::object(body, "the statement")?) } else { Ok(()) }
+        let is_constrained = kind == STATEMENT || (is_statement_type(kind) && !self.predicate_types.is_empty());
+        if is_constrained { self.admit_statement(&json::object(body, "the statement")?) } else { Ok(()) }
     }
 }

@@ -91,12 +91,16 @@ fn extension<T: for<'a> Decode<'a, Error = der::Error> + Encode + AssociatedOid>
 }
 
 impl X509 {
-    fn admit_names(&self, certificate: &TbsCertificate) -> Checked {
+    fn admit_names(&self, certificate: &TbsCertificate, is_authority: bool) -> Checked {
         for one in certificate.subject().iter() {
             allow(&self.subjects, "subject", &attribute(one)?)?;
         }
         let names: Option<SubjectAltName> = extension(certificate, "the list of alternative names")?;
-        for name in names.into_iter().flat_map(|names| names.0) {
+        let names = names.map(|names| names.0).unwrap_or_default();
+        if names.is_empty() && !self.dns_names.is_empty() && !is_authority {
+            self.admit_common_names(certificate)?;
+        }
+        for name in names {
             match &name {
                 GeneralName::DnsName(name) if is_dns_name(name.as_str()) => {
                     allow(&self.dns_names, "DNS name", name.as_str())?;
@@ -107,8 +111,20 @@ impl X509 {
         Ok(())
     }
 
+    /// Without alternative names, TLS clients match the host against the common name (RFC 6125, section 6.4.4).
+    fn admit_common_names(&self, certificate: &TbsCertificate) -> Checked {
+        for one in certificate.subject().iter() {
+            // A name with an inner space, such as a person's, matches no host.
+            if let Some(name) = attribute(one)?.strip_prefix("CN=").filter(|name| !name.trim().contains(' ')) {
+                allow(&self.dns_names, "DNS name (a common name without subjectAltName)", name)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether it is a CA certificate.
     /// Without `basicConstraints` some programs take it for a certificate of an authority by other signs.
-    fn admit_authority(&self, certificate: &TbsCertificate) -> Checked {
+    fn admit_authority(&self, certificate: &TbsCertificate) -> Checked<bool> {
         let constraints: Option<BasicConstraints> = extension(certificate, "basicConstraints")?;
         let is_authority = constraints.ok_or("it has no basicConstraints, which say whether it is of an authority")?.ca;
         let usage: Option<KeyUsage> = extension(certificate, "keyUsage")?;
@@ -116,7 +132,7 @@ impl X509 {
         let uses: Option<ExtendedKeyUsage> = extension(certificate, "extKeyUsage")?;
         let speaks_for_it = uses.is_some_and(|uses| uses.0.iter().any(|one| FOR_AUTHORITY.contains(one)));
         if self.authority || !(is_authority || certifies || speaks_for_it) {
-            return Ok(());
+            return Ok(is_authority);
         }
         Err(Wrong::from("it is a certificate of an authority, or speaks for one, and these are not allowed"))
     }
@@ -160,8 +176,8 @@ impl Typed for X509 {
     fn admit(&self, signer: &Signer<'_>, payload: &[u8]) -> Checked {
         let certificate: TbsCertificate = read(payload, "the certificate")?;
         check_form(&certificate)?;
-        self.admit_authority(&certificate)?;
-        self.admit_names(&certificate)?;
+        let is_authority = self.admit_authority(&certificate)?;
+        self.admit_names(&certificate, is_authority)?;
         let validity = certificate.validity();
         let [from_s, until_s] = [validity.not_before, validity.not_after].map(|time| time.to_unix_duration().as_secs());
         signer.check_validity(self.max_validity_ms, Some(from_s), until_s)
