@@ -5,17 +5,14 @@ ARG BASE_IMAGE=debian:bookworm-slim
 FROM ${BUILDER_IMAGE} AS build
 WORKDIR /src
 # What the build needs beside the Rust toolchain, in a layer of its own.
-COPY .cargo .cargo
-COPY scripts/setup.sh scripts/setup.sh
-RUN mkdir -p protocol rpc node client sim tests && scripts/setup.sh && rm -rf /var/lib/apt/lists/*
-COPY Cargo.toml Cargo.lock ./
-COPY protocol protocol
-COPY rpc rpc
-COPY node node
-COPY client client
-COPY sim sim
-COPY tests tests
-RUN cargo build --release --locked --workspace
+COPY .cargo/config.toml .cargo/
+COPY scripts/setup.sh scripts/rocksdb.sh scripts/
+COPY Cargo.lock ./
+# The bundled RocksDB keeps the programs self-contained.
+ENV ROCKSDB_COMPILE=1
+RUN scripts/setup.sh && rm -rf /var/lib/apt/lists/*
+COPY . .
+RUN cargo build --release --locked -p symbolon-node -p symbolon-client
 # Mount points with the owner that the programs run as: a fresh named volume takes the owner of its place in the image.
 RUN mkdir -p /image/data/admin /image/data/node1 /image/data/node2 /image/data/node3 /image/data/node4 /image/data/node5
 

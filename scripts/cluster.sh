@@ -2,7 +2,7 @@
 # shellcheck shell=bash
 
 ROOT=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
-BIN=$ROOT/target/release
+BIN=${SYMBOLON_BIN:-$ROOT/target/release}
 WORK=''    # directory of this run
 CLUSTER='' # WORK/cluster
 DEV=''     # process id of `symbolond dev`
@@ -103,16 +103,23 @@ reachable_with_leader() {
 # node_pid K : of a node that `dev` started.
 node_pid() { cat "$CLUSTER/node$1/pid"; }
 
+# kill_node K [SIGNAL]
 kill_node() {
   local pid
   pid=$(node_pid "$1")
-  kill -KILL "$pid"
+  kill "-${2:-KILL}" "$pid"
   wait_for "node$1 to be gone" 10 gone "$pid"
 }
 
 start_node() {
   "$BIN/symbolond" run --config "$CLUSTER/node$1/symbolond.toml" >>"$CLUSTER/node$1/log" 2>&1 </dev/null 3>&- &
   RESTARTED+=($!)
+}
+
+# sign_and_verify KEY : OpenSSL checks a new signature under $WORK/KEY.pem.
+sign_and_verify() {
+  symbolon sign "$1" "$SYMBOLON_GENESIS" --format raw --out "$WORK/signature"
+  openssl pkeyutl -verify -pubin -inkey "$WORK/$1.pem" -rawin -in "$SYMBOLON_GENESIS" -sigfile "$WORK/signature"
 }
 
 all_gone() {

@@ -8,19 +8,15 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 if [[ ${1:-} == --plan ]]; then
-  built=$(find "${CARGO_HOME:-$HOME/.cargo}/symbolon-build" -name librocksdb.a -print -quit 2>/dev/null || true)
   printf 'This will\n'
   scripts/setup.sh --plan | sed 's/^/  - /'
-  if [[ -n $built ]]; then
-    printf '  - build what has changed, into target/release\n'
-  else
-    printf '  - build everything: about a quarter of an hour on two cores, this once, mostly for RocksDB\n'
-  fi
+  printf '  - build the programs into target/debug; README.md says how long the first build takes\n'
   printf '  - start five nodes on this machine, make a 3-of-5 key named "release", sign Cargo.lock and the symbolon program with it,\n'
   printf '    check the signatures with OpenSSL and OpenSSH, kill nodes and sign again, and clean up\n\n'
   exit 0
 fi
 
+SYMBOLON_BIN=$PWD/target/debug
 # shellcheck source=scripts/cluster.sh
 . scripts/cluster.sh
 for program in symbolond symbolon; do
@@ -74,8 +70,8 @@ ok "OpenSSL accepts the signature, and refuses it for a changed file"
 
 step "The symbolon program is signed in the format of OpenSSH, which ssh-keygen verifies"
 printf 'release %s\n' "$(<"$WORK/release.pub")" >"$WORK/allowed_signers"
-show symbolon sign release target/release/symbolon --format sshsig --namespace file --out "$WORK/symbolon.sig"
-show ssh-keygen -Y verify -f "$WORK/allowed_signers" -I release -n file -s "$WORK/symbolon.sig" <target/release/symbolon | indent ||
+show symbolon sign release target/debug/symbolon --format sshsig --namespace file --out "$WORK/symbolon.sig"
+show ssh-keygen -Y verify -f "$WORK/allowed_signers" -I release -n file -s "$WORK/symbolon.sig" <target/debug/symbolon | indent ||
   fail "ssh-keygen does not accept the signature"
 ok "OpenSSH accepts the signature"
 

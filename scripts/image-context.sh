@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
 # Makes the directory from which Dockerfile.prebuilt builds: the programs, and exactly the libraries that they are linked to.
 #
-#   scripts/image-context.sh DIRECTORY
+#   scripts/image-context.sh DIRECTORY [PROGRAM-DIRECTORY]
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
-context=${1:?usage: scripts/image-context.sh DIRECTORY}
-programs=(target/release/symbolond target/release/symbolon)
+context=${1:?usage: scripts/image-context.sh DIRECTORY [PROGRAM-DIRECTORY]}
+programs=("${2:-target/release}"/{symbolond,symbolon})
 
 for program in "${programs[@]}"; do
   [[ -x $program ]] || { printf '%s is not there: run make build\n' "$program" >&2; exit 1; }

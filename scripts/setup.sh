@@ -84,6 +84,7 @@ have make || lacks make make
 have git || lacks git git
 have openssl || lacks openssl openssl
 have ssh-keygen || lacks ssh-keygen openssh-client
+[[ ${SYMBOLON_REQUIRE:-} != *lint* ]] || have shellcheck || lacks shellcheck shellcheck
 compose_missing && lacks docker-compose docker-compose
 
 rust_problem=''
@@ -119,6 +120,7 @@ if [[ ${1:-} == --plan ]]; then
   else
     printf 'install nothing: all that is needed is here\n'
   fi
+  scripts/rocksdb.sh --plan
   [[ -z $rust_problem ]] || printf 'stop, because %s\n' "$rust_advice"
   exit 0
 fi
@@ -158,6 +160,8 @@ if [[ ${1:-} == --tests ]] && ((EUID == 0)) && have apt-get && ! has_faketime; t
   install_faketime </dev/null >/dev/null 2>&1 || printf 'libfaketime cannot be installed: the test of wrong clocks is skipped\n' >&2
 fi
 
+scripts/rocksdb.sh
+
 # All checkouts share one build directory (.cargo/config.toml), and cargo tells their crates apart by time alone, by neither path
 # nor content: it would take what another checkout built last for its own. So when the last build was another checkout's, every
 # crate of the workspace is built anew. RocksDB and the other dependencies stay.
@@ -166,7 +170,7 @@ if [[ -n $build ]]; then
   stamp=${CARGO_HOME:-$HOME/.cargo}/$build/last-checkout
   if [[ ! -e $stamp || $(<"$stamp") != "$PWD" ]]; then
     mkdir -p "${stamp%/*}"
-    find protocol rpc node client sim tests -type f \( -name '*.rs' -o -name '*.proto' \) -exec touch -c {} +
+    find . -path ./target -prune -o -type f \( -name '*.rs' -o -name '*.proto' \) -exec touch -c {} +
     printf '%s\n' "$PWD" >"$stamp"
   fi
 fi

@@ -5,6 +5,7 @@ use std::fmt;
 use std::io;
 use std::path::Path;
 
+use symbolon_files::secret::show_path;
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::id::{Digest, RequestId};
 
@@ -34,7 +35,7 @@ impl Error {
     /// A local file that cannot be used; `verb` is what was tried, such as `read`.
     #[must_use]
     pub fn file(verb: &str, path: &Path, error: &io::Error) -> Self {
-        Self::new(ErrorCode::LocalFile, format!("cannot {verb} {}: {error}", path.display()))
+        Self::new(ErrorCode::LocalFile, format!("cannot {verb} {}: {error}", show_path(path)))
     }
     /// With a hint of its own in place of the one in the error table.
     #[must_use]

@@ -14,6 +14,7 @@ use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
+use symbolon_files::secret::{IDENTITY_HEADER, contains_secret};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::identity::Identity;
 use zeroize::Zeroizing;
@@ -21,7 +22,7 @@ use zeroize::Zeroizing;
 use crate::error::Error;
 
 /// The first line.
-pub const HEAD: &str = "symbolon-identity-v1";
+pub const HEAD: &str = IDENTITY_HEADER;
 
 /// Longest file, bytes.
 const FILE_BYTES: usize = 256;
@@ -33,6 +34,9 @@ const OTHERS: u32 = 0o077;
 /// # Errors
 /// `local_file` when either exists or cannot be written.
 pub fn create(path: &Path, identity: &Identity) -> Result<(), Error> {
+    if contains_secret(&path.to_string_lossy()) {
+        return Err(Error::file("create", path, &io::ErrorKind::InvalidFilename.into()));
+    }
     let public = public_path(path);
     if public.try_exists().map_err(|error| Error::file("look at", &public, &error))? {
         let message = format!("{} exists: nothing was made", public.display());

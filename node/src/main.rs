@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Args, Parser, Subcommand};
+use symbolon_files::{is_stdio, output, secret};
 use symbolon_node::{daemon, setup, split};
 use symbolon_protocol::genesis::Enrolment;
 use symbolon_protocol::id::Name;
@@ -173,11 +174,9 @@ enum DevStep {
 }
 
 fn main() -> ExitCode {
-    match work(Cli::parse().command) {
-        Ok(text) => {
-            say(&text);
-            ExitCode::SUCCESS
-        }
+    let checked = secret::check_arguments().map_err(str::to_owned);
+    match checked.and_then(|()| work(Cli::parse().command)).and_then(|text| print(&text)) {
+        Ok(()) => ExitCode::SUCCESS,
         Err(why) => {
             let _ = writeln!(std::io::stderr(), "symbolond: {why}");
             ExitCode::FAILURE
@@ -185,12 +184,18 @@ fn main() -> ExitCode {
     }
 }
 
-/// Prints, and does not mind when nobody reads.
-fn say(text: &str) {
-    if !text.is_empty() {
-        let mut out = std::io::stdout();
-        let _ = writeln!(out, "{text}").and_then(|()| out.flush());
+/// Prints a result.
+fn print(text: &str) -> Result<(), String> {
+    if text.is_empty() {
+        return Ok(());
     }
+    let mut out = std::io::stdout();
+    writeln!(out, "{text}").and_then(|()| out.flush()).map_err(|e| format!("cannot write to standard output: {e}"))
+}
+
+/// Prints progress: a node keeps running when nobody reads it.
+fn say(text: &str) {
+    let _ = print(text);
 }
 
 fn work(command: Command) -> Result<String, String> {
@@ -225,7 +230,10 @@ fn init(args: InitArgs) -> Result<String, String> {
         None => address.to_owned(),
     };
     let InitArgs { dir, name, peer, client, peer_bind, client_bind, zone, passphrase_file, passphrase } = args;
-    setup::init(&setup::Init {
+    if passphrase_file.as_deref().is_some_and(|file| !secret::is_anchored(file)) {
+        return Err("--passphrase-file: no such file (value hidden: the path of a file is expected)".to_owned());
+    }
+    let line = setup::init(&setup::Init {
         directory: &dir,
         name,
         peer_bind: peer_bind.unwrap_or_else(|| everywhere(&peer)),
@@ -235,7 +243,11 @@ fn init(args: InitArgs) -> Result<String, String> {
         zone,
         passphrase_file,
         ask_passphrase: passphrase,
-    })
+    })?;
+    let saved = dir.join(setup::ENROLMENT);
+    print(&line)
+        .map_err(|why| format!("{why}; the node was created, and its enrolment line is in {}", saved.display()))?;
+    Ok(String::new())
 }
 
 fn genesis(args: GenesisArgs) -> Result<String, String> {
@@ -256,7 +268,11 @@ fn genesis(args: GenesisArgs) -> Result<String, String> {
         lines.push(if Enrolment::is_line(enrolment) { enrolment.clone() } else { read()? });
     }
     let genesis = setup::genesis(args.name, administrators, &lines, &args.learners, args.checkpoint_entries)?;
-    let file = std::fs::File::create_new(&args.out).and_then(|mut f| f.write_all(genesis.to_file().as_bytes()));
+    if is_stdio(&args.out) {
+        let _ = writeln!(std::io::stderr(), "cluster {}", genesis.cluster_id());
+        return Ok(genesis.to_file().trim_end().to_owned());
+    }
+    let file = output::create_new(&args.out, output::PUBLIC, genesis.to_file().as_bytes());
     file.map_err(|e| format!("{}: {e}", args.out.display()))?;
     Ok(format!("cluster {}", genesis.cluster_id()))
 }

@@ -6,6 +6,7 @@ use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use rand_core::{OsRng, RngCore as _};
+use symbolon_files::{output, secret};
 use symbolon_protocol::genesis::{Enrolment, Genesis, Member, MemberRole, NO_CLUSTER, valid_address};
 use symbolon_protocol::id::{Name, NodeId, StoreId};
 use symbolon_protocol::identity::{Domain, Identity, PublicKey};
@@ -20,8 +21,11 @@ const IDENTITY_HEAD: &str = "symbolon-identity-v1";
 /// File in a node's directory with the id of the store that it will make; the first start removes it.
 pub const STORE_ID: &str = "store-id";
 
+/// File in a node's directory with a copy of its enrolment line.
+pub const ENROLMENT: &str = "enrolment";
+
 fn at(path: &Path, what: impl std::fmt::Display) -> String {
-    format!("{}: {what}", path.display())
+    format!("{}: {what}", secret::show_path(path))
 }
 
 /// Writes a new identity; the file is readable by its owner alone and never overwritten.
@@ -87,7 +91,10 @@ pub fn init(init: &Init<'_>) -> Result<String, String> {
     std::fs::create_dir_all(directory).map_err(|e| at(directory, e))?;
     std::fs::set_permissions(directory, std::fs::Permissions::from_mode(0o700)).map_err(|e| at(directory, e))?;
     if directory.join("identity").exists() {
-        return Err(at(directory, "a node was made here already; choose another directory"));
+        let saved = directory.join(ENROLMENT);
+        let offer =
+            if saved.exists() { format!(" (its enrolment line is in {})", saved.display()) } else { String::new() };
+        return Err(at(directory, format!("a node was made here already{offer}; choose another directory")));
     }
     if init.peer_bind == init.client_bind || init.peer == init.client {
         return Err("peers and clients need two addresses".to_owned());
@@ -146,7 +153,13 @@ pub fn init(init: &Init<'_>) -> Result<String, String> {
     let store = StoreId::from_bytes(store);
     write_new(&directory.join(STORE_ID), &format!("{store}\n"))?;
     let signature = identity.sign(Domain::Enrolment, &NO_CLUSTER, &Enrolment::payload(&member, store));
-    Ok(Enrolment { member, store, signature }.to_line())
+    let line = Enrolment { member, store, signature }.to_line();
+    let saved = directory.join(ENROLMENT);
+    // Standard output may be redirected to this very file.
+    if !saved.exists() {
+        write_new(&saved, &format!("{line}\n"))?;
+    }
+    Ok(line)
 }
 
 /// The id that was enrolled for the store; none when a store has it already.
@@ -163,8 +176,7 @@ pub fn read_store_id(path: &Path) -> Result<Option<StoreId>, String> {
 
 /// Writes a file that must not exist yet.
 fn write_new(path: &Path, text: &str) -> Result<(), String> {
-    let mut file = std::fs::File::create_new(path).map_err(|e| at(path, e))?;
-    file.write_all(text.as_bytes()).map_err(|e| at(path, e))
+    output::create_new(path, output::PUBLIC, text.as_bytes()).map_err(|e| at(path, e))
 }
 
 /// Joins enrolment lines and administrators to a genesis.

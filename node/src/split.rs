@@ -1,10 +1,11 @@
 //! `symbolond history`: one history again, after a lying leader gave out two (`docs/spec/split.md`).
 
 use std::fs::File;
-use std::io::{BufReader, BufWriter};
+use std::io::{self, BufReader, BufWriter, Write};
 use std::path::Path;
 use std::sync::Arc;
 
+use symbolon_files::{is_stdio, output};
 use symbolon_protocol::state::apply;
 use symbolon_protocol::state::records::STATE_VERSION;
 
@@ -19,18 +20,13 @@ use crate::store::rocks::{self, RocksStore};
 pub fn export(config: &Path, out: &Path) -> Result<String, String> {
     let loaded = load(config, None)?;
     let store = RocksStore::open_read_only(&rocks::directory(&loaded.config.data)).map_err(|e| e.to_string())?;
-    let named = |error: String| format!("{}: {error}", out.display());
-    let file = File::create_new(out).map_err(|e| named(e.to_string()))?;
-    let written = adopt::export(&store, &loaded.genesis, loaded.me, BufWriter::new(&file));
-    let entries = written.and_then(|entries| file.sync_all().map(|()| entries).map_err(|e| e.to_string()));
-    match entries {
-        Ok(entries) => Ok(format!("{entries} entries of the history of node {} are in {}", loaded.me, out.display())),
-        Err(why) => {
-            // Half of it is of no use, and in the way of the next try.
-            let _ = std::fs::remove_file(out);
-            Err(named(why))
-        }
+    let export = |to: &mut dyn Write| adopt::export(&store, &loaded.genesis, loaded.me, BufWriter::new(to));
+    if is_stdio(out) {
+        return export(&mut io::stdout()).map(|_| String::new());
     }
+    let entries = output::create_new_with(out, output::PUBLIC, |file| export(file).map_err(io::Error::other));
+    let entries = entries.map_err(|error| format!("{}: {error}", out.display()))?;
+    Ok(format!("{entries} entries of the history of node {} are in {}", loaded.me, out.display()))
 }
 
 /// Says what a node that does not run would lose if it took over the history in a file, and does it when that is confirmed.

@@ -95,3 +95,22 @@ async fn a_view_does_not_move_and_ranges_go_as_one() {
     assert_eq!(store.last(Column::State, b"b").unwrap().unwrap().1, b"after");
     assert_eq!(store.last(Column::State, b"a").unwrap(), None);
 }
+
+/// A prebuilt RocksDB compresses by default, and the bundled one could not read that.
+#[tokio::test]
+async fn table_files_are_uncompressed_in_every_build() {
+    let directory = tempfile::tempdir().unwrap();
+    let value = [b'x'; 4096];
+    // Reopening flushes the write-ahead log into table files.
+    for columns in [&COLUMNS[..], &[]] {
+        let store = RocksStore::open(directory.path()).unwrap();
+        columns.iter().for_each(|(column, _)| write(&store, *column, b"key", &value));
+        store.sync().await.unwrap();
+        let closing = store.closing();
+        drop(store);
+        closing.wait();
+    }
+    let files = fs::read_dir(directory.path()).unwrap().map(|file| file.unwrap().path());
+    let tables = files.filter(|path| path.extension().is_some_and(|e| e == "sst")).map(|path| fs::read(path).unwrap());
+    assert_eq!(tables.filter(|table| table.windows(value.len()).any(|bytes| bytes == value)).count(), COLUMNS.len());
+}

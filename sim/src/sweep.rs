@@ -90,7 +90,7 @@ pub fn replay(options: &Options, bug: Option<Bug>) -> String {
     } else {
         format!("--options {}", options.line())
     };
-    format!("cargo run --release -p sim -- {run}{planted}")
+    format!("cargo run --bin sim -- {run}{planted}")
 }
 
 /// The first of some seeds that breaks an invariant with a planted bug, with its report.

@@ -1,5 +1,7 @@
 //! Level A: one seed is one run, honest code is clean, and every planted bug is found.
 
+mod scale;
+
 use std::io::{self, Write as _};
 
 use sim::bugs::Bug;
@@ -9,9 +11,6 @@ use sim::options::Options;
 use sim::shrink::shrink;
 use sim::sweep::{Sweep, each, first_failure, replay};
 use sim::{Report, run, run_with};
-
-/// Seeds that are run at every change.
-const CLEAN: u64 = 3_000;
 
 fn assert_clean(sweep: &Sweep) {
     let told: Vec<String> = sweep
@@ -37,7 +36,8 @@ fn one_seed_is_one_run() {
 
 #[test]
 fn honest_code_is_clean_and_the_faults_are_real() {
-    let sweep = Sweep::over(1..=CLEAN, None);
+    let seeds = scale::pick(300, 3_000);
+    let sweep = Sweep::over(1..=seeds, None);
     let written = writeln!(io::stdout(), "{sweep}");
     assert!(written.is_ok(), "the figures could not be printed");
     assert_clean(&sweep);
@@ -80,7 +80,7 @@ fn honest_code_is_clean_and_the_faults_are_real() {
     for what in met {
         assert!(sweep.count.times(what) > 0, "no seed met the situation `{what}`\n{sweep}");
     }
-    assert!(sweep.count.keys >= CLEAN && sweep.count.signatures >= CLEAN, "{sweep}");
+    assert!(sweep.count.keys >= seeds && sweep.count.signatures >= seeds, "{sweep}");
 }
 
 #[test]
@@ -127,18 +127,22 @@ fn a_failing_run_is_made_smaller() {
     assert_eq!(again, Ok(Some(still)), "{}", smaller.line());
 }
 
-/// Every share operation once, with one loss of power at each persist point in turn.
-fn assert_survives(nodes: u16) {
+/// Every share operation once, with one loss of power at each persist point in turn; outside the soak, at every `stride`th.
+fn assert_survives(nodes: u16, stride: usize) {
     let quiet = run_with(Options::script(nodes, 0), None, false);
     assert_eq!(quiet.violation, None, "without any crash");
     assert!(quiet.points > 100, "{} persist points", quiet.points);
     let mut broken = Vec::new();
-    each((1..=quiet.points).map(|point| Options::script(nodes, point)), None, |report| {
-        if let Some(violation) = report.violation {
-            broken.push(format!("crash at point {} of {}: {violation}", report.options.crash_at, quiet.points));
-        }
-        true
-    });
+    each(
+        (1..=quiet.points).step_by(scale::pick(stride, 1)).map(|point| Options::script(nodes, point)),
+        None,
+        |report| {
+            if let Some(violation) = report.violation {
+                broken.push(format!("crash at point {} of {}: {violation}", report.options.crash_at, quiet.points));
+            }
+            true
+        },
+    );
     assert!(broken.is_empty(), "{}", broken.join("\n"));
 }
 
@@ -165,10 +169,10 @@ fn fifty_nodes_have_one_state() {
 
 #[test]
 fn three_nodes_survive_a_crash_at_every_persist_point() {
-    assert_survives(3);
+    assert_survives(3, 3);
 }
 
 #[test]
 fn five_nodes_survive_a_crash_at_every_persist_point() {
-    assert_survives(5);
+    assert_survives(5, 11);
 }

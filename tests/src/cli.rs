@@ -44,6 +44,15 @@ impl Output {
         assert!(self.code == code, "exit code {} where {code} is expected\n{self}", self.code);
         self
     }
+    /// Checks that standard error contains a text.
+    ///
+    /// # Panics
+    /// When it does not.
+    #[track_caller]
+    pub fn says(self, text: &str) -> Self {
+        assert!(self.stderr.contains(text), "standard error lacks {text:?}\n{self}");
+        self
+    }
     /// Standard output as text, without white space at its ends.
     #[must_use]
     pub fn text(&self) -> String {
@@ -190,11 +199,15 @@ impl Cli {
     #[must_use]
     pub fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(binary("symbolon"));
-        for name in ["SYMBOLON_GENESIS", "SYMBOLON_IDENTITY", "SYMBOLON_ENDPOINTS"] {
+        self.configure(command.args(arguments));
+        command
+    }
+    /// Gives any command this environment, in place of the developer's own cluster and SSH agent.
+    pub fn configure(&self, command: &mut Command) {
+        for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"SYMBOLON_")) {
             command.env_remove(name);
         }
-        command.envs(&self.environment).args(arguments);
-        command
+        command.env_remove("SSH_AUTH_SOCK").envs(&self.environment);
     }
     /// Runs it.
     #[track_caller]

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs::{self, File};
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
@@ -18,7 +17,7 @@ use tempfile::TempDir;
 
 use crate::cli::{Cli, run};
 use crate::network::Network;
-use crate::{PATIENCE, Random, binary, eventually, now_ms, say, take_turn, wait_until, workspace};
+use crate::{PATIENCE, Slot, binary, eventually, say, wait_until, workspace};
 
 /// How long a node may take to stop when it is asked to.
 const STOP: Duration = Duration::from_secs(20);
@@ -35,7 +34,7 @@ pub struct Cluster {
     genesis: Genesis,
     directory: TempDir,
     // Given back last.
-    _turn: File,
+    slot: Slot,
 }
 
 impl Cluster {
@@ -91,10 +90,10 @@ impl Cluster {
     /// When that does not work.
     #[must_use]
     pub fn made_with(count: usize, arguments: &[&str]) -> Self {
-        let turn = take_turn();
+        let slot = Slot::take();
         let directory = TempDir::with_prefix("symbolon-e2e-").expect("a temporary directory");
         let root = directory.path().join("cluster");
-        dev_init(count, arguments, &root);
+        dev_init(&slot, count, arguments, &root);
 
         let environment = read_environment(&root.join("env"));
         let home = directory.path().join("home");
@@ -103,7 +102,7 @@ impl Cluster {
         let text = fs::read_to_string(cli.path("SYMBOLON_GENESIS")).expect("the genesis file that DIR/env names");
         let genesis = Genesis::parse_file(&text).expect("a genesis file");
         assert_eq!(genesis.members.len(), count, "members in genesis");
-        Self { nodes: (0..count).map(|_| None).collect(), cli, genesis, directory, _turn: turn }
+        Self { nodes: (0..count).map(|_| None).collect(), cli, genesis, directory, slot }
     }
 
     /// Number of nodes, running or not.
@@ -145,6 +144,11 @@ impl Cluster {
     #[must_use]
     pub fn scratch(&self, file: &str) -> PathBuf {
         self.directory.path().join(file)
+    }
+    /// A loopback address that no other test uses.
+    #[must_use]
+    pub fn free_address(&self) -> String {
+        format!("127.0.0.1:{}", self.slot.ports(1))
     }
     /// Where clients reach a node.
     #[must_use]
@@ -384,16 +388,8 @@ fn is_reachable(status: &Value, node: usize) -> bool {
 }
 
 /// `symbolond dev init` on ports that nobody uses.
-fn dev_init(count: usize, arguments: &[&str], root: &Path) {
-    let mut random = Random::new(now_ms() ^ (u64::from(std::process::id()) << 32));
-    let base = eventually("free ports", PATIENCE, || {
-        // Below the range from which the kernel takes ports for outgoing connections.
-        let base = u16::try_from(15_000 + random.below(1_600) * 10).ok()?;
-        let wanted = (1..=u16::try_from(count).ok()?).flat_map(|node| [base + 10 * node, base + 10 * node + 1]);
-        // Held all at once, and let go only now.
-        let held: Result<Vec<TcpListener>, _> = wanted.map(|port| TcpListener::bind(("127.0.0.1", port))).collect();
-        held.ok().map(|_| base)
-    });
+fn dev_init(slot: &Slot, count: usize, arguments: &[&str], root: &Path) {
+    let base = slot.ports(10 * (u16::try_from(count).expect("a small cluster") + 1));
     let mut command = Command::new(binary("symbolond"));
     command.args(["dev", "init", "--nodes", &count.to_string(), "--base-port", &base.to_string(), "--dir"]).arg(root);
     command.args(arguments).current_dir(workspace());

@@ -11,8 +11,7 @@
 //! - [`agent`] is an SSH agent with a security key that is software.
 //! - [`hostile`] has members that break the rules: a node that lies to clients, one that attacks its peers.
 //!
-//! Tests wait for conditions and never for time alone. Only one cluster runs at once on a machine, whichever test binary or
-//! checkout it belongs to: a [`Cluster`] holds a lock for as long as it lives.
+//! Tests wait for conditions and never for time alone. Clusters run side by side, each in a [`Slot`] with its own ports.
 //!
 //! `SYMBOLON_TEST_SEED` repeats the choices of a random test, `SYMBOLON_TEST_KEEP=1` leaves the directory of a failed test.
 #![allow(
@@ -34,9 +33,10 @@ pub mod metrics;
 pub mod network;
 pub mod proxy;
 mod raw;
+mod shell;
+mod slot;
 pub mod tamper;
 
-use std::fs::File;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::thread::sleep;
@@ -47,6 +47,8 @@ use rand_core::{OsRng, RngCore as _};
 pub use cli::{Cli, Output, assert_signs, public_key, run, signature_of};
 pub use cluster::Cluster;
 pub use raw::{Raw, body, sign_body};
+pub use shell::Shell;
+pub use slot::{Slot, lock};
 
 /// How long anything may take that should take seconds; only a run that fails waits this long.
 pub const PATIENCE: Duration = Duration::from_secs(60);
@@ -59,18 +61,22 @@ pub fn workspace() -> PathBuf {
     PathBuf::from(tests).parent().expect("the tests lie inside the workspace").to_owned()
 }
 
+/// The directory of the programs under test: `SYMBOLON_BIN`, or that of the profile this harness was built in.
+#[must_use]
+pub fn programs() -> PathBuf {
+    // OUT_DIR is PROFILE/build/PACKAGE/out.
+    let profile = Path::new(env!("OUT_DIR")).iter().nth_back(3).expect("a profile directory");
+    std::env::var_os("SYMBOLON_BIN").map_or_else(|| workspace().join("target").join(profile), PathBuf::from)
+}
+
 /// A program that the workspace builds.
 ///
 /// # Panics
 /// When it is not built.
 #[must_use]
 pub fn binary(name: &str) -> PathBuf {
-    let path = workspace().join("target/release").join(name);
-    assert!(
-        path.is_file(),
-        "{} is not there: run `make test`, or `cargo build --release --locked --workspace` first",
-        path.display()
-    );
+    let path = programs().join(name);
+    assert!(path.is_file(), "{} is missing: run `make test`, or `cargo build --workspace` first", path.display());
     path
 }
 
@@ -114,18 +120,6 @@ pub fn skip(means: &str, test: &str, why: &str) {
     let required = std::env::var("SYMBOLON_REQUIRE").is_ok_and(|names| names.contains(means));
     assert!(!required, "SYMBOLON_REQUIRE asks for {test}, but {why}");
     say(&format!("SKIPPED: {test}: {why} (SYMBOLON_REQUIRE={means} makes this a failure)"));
-}
-
-/// The right to run a cluster; given back when it is dropped.
-///
-/// # Panics
-/// When the lock file cannot be made.
-#[must_use]
-pub fn take_turn() -> File {
-    let path = std::env::temp_dir().join("symbolon-tests.lock");
-    let file = File::options().create(true).append(true).open(&path).expect("a lock file in the temporary directory");
-    file.lock().expect("a lock on a local file");
-    file
 }
 
 /// This machine's clock, milliseconds since 1970.

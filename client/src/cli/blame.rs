@@ -46,6 +46,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
 }
 
 async fn show(context: &Context, client: &Client, node: Name, number: Option<u64>, out: Option<&Path>) -> Done {
+    let out = context.outputs().optional(out)?;
     let named = roster::named(&client.trust().membership().members, &[node])?;
     let Some(accused) = named.first().copied() else { return fail(ErrorCode::NotFound, "no node is named") };
     let told = client.show_blame(accused, number).await?;
@@ -55,8 +56,8 @@ async fn show(context: &Context, client: &Client, node: Name, number: Option<u64
         let why = told.into_iter().find_map(|one| one.result.err());
         return Err(why.unwrap_or_else(|| Error::new(ErrorCode::Unreachable, "no node answers")).into());
     };
-    if let Some(path) = out {
-        files::write(path, format!("{}\n", hex::encode(encode(first))).as_bytes())?;
+    if let Some(out) = out {
+        out.write(format!("{}\n", hex::encode(encode(first))).as_bytes())?;
     }
     print(context, client, &all)
 }

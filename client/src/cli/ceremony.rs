@@ -246,6 +246,8 @@ async fn attest(context: &Context, args: &Attest) -> Done {
 }
 
 async fn record(context: &Context, args: &Record) -> Done {
+    let mut outputs = context.outputs();
+    let (out, page) = (outputs.state("--out", &args.out)?, outputs.optional(args.page.as_deref())?);
     let client = context.client(KEY_DEADLINE).await?;
     let genesis = client.trust().genesis().clone();
     // What was written and not closed, or closed without an answer, is closed once more: with the same digest.
@@ -259,12 +261,12 @@ async fn record(context: &Context, args: &Record) -> Done {
     }
     if file.anchor.is_none() {
         // First the file: a digest in the history whose record is lost proves nothing.
-        files::write(&args.out, file.to_json(&genesis)?.as_bytes())?;
+        out.write(file.to_json(&genesis)?.as_bytes())?;
         client.close_ceremony(&mut file).await?;
-        files::write(&args.out, file.to_json(&genesis)?.as_bytes())?;
+        out.write(file.to_json(&genesis)?.as_bytes())?;
     }
-    if let Some(page) = &args.page {
-        files::write(page, file.to_html(&genesis)?.as_bytes())?;
+    if let Some(page) = page {
+        page.write(file.to_html(&genesis)?.as_bytes())?;
     }
     told(context, &file, &genesis)
 }

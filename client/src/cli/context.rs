@@ -14,6 +14,7 @@ use tokio::time::timeout;
 
 use super::Global;
 use super::out::{Done, Out, fail};
+use super::outputs::Outputs;
 
 /// Deadline of most calls.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(10);
@@ -37,7 +38,7 @@ impl Context {
 
     /// A client with this deadline, unless the user set one.
     pub(crate) async fn client(&self, deadline: Duration) -> Done<Client> {
-        let genesis = file(self.global.genesis.as_ref(), "genesis", "--genesis", "SYMBOLON_GENESIS")?;
+        let genesis = self.genesis_path()?;
         let mut config = Config::load(&genesis, &self.identity_path()?)?;
         let factor = self.global.second_factor.as_ref().filter(|path| !path.as_os_str().is_empty());
         config.second_factor = factor.map(|path| SecondFactor::load(path)).transpose()?;
@@ -68,12 +69,22 @@ impl Context {
 
     /// The founding document, for what needs no cluster.
     pub(crate) fn genesis(&self) -> Done<Genesis> {
-        Ok(load_genesis(&file(self.global.genesis.as_ref(), "genesis", "--genesis", "SYMBOLON_GENESIS")?)?)
+        Ok(load_genesis(&self.genesis_path()?)?)
     }
 
     /// Attributes of every request.
     pub(crate) fn attributes(&self) -> BTreeMap<String, String> {
         self.global.context.iter().cloned().collect()
+    }
+
+    /// Where a command claims its output files. The files of the connection count as inputs.
+    pub(crate) fn outputs(&self) -> Outputs<'_> {
+        let connection = [self.genesis_path().ok(), self.identity_path().ok(), self.global.second_factor.clone()];
+        Outputs::new(&self.out).reading(connection.into_iter().flatten())
+    }
+
+    fn genesis_path(&self) -> Done<PathBuf> {
+        file(self.global.genesis.as_ref(), "genesis", "--genesis", "SYMBOLON_GENESIS")
     }
 
     /// The file of the identity that asks.

@@ -67,7 +67,7 @@ struct Verify {
     #[arg(long, value_name = "SIGNATURE")]
     cluster_signature: Option<String>,
     /// The key of the log, or a file with it, as `audit key` prints it [default: ask the cluster]
-    #[arg(long, value_name = "KEY", env = "SYMBOLON_LOG_KEY")]
+    #[arg(long, value_name = "KEY", env = "SYMBOLON_LOG_KEY", hide_env_values = true)]
     log_key: Option<String>,
     /// The header webhook-timestamp
     #[arg(long, value_name = "SECONDS", requires = "signature")]

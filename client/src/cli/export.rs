@@ -8,12 +8,13 @@ use clap::ValueEnum as _;
 use symbolon_client::format::PublicFormat;
 use symbolon_client::verify::may_verify;
 use symbolon_client::{Client, Name, VerifiedKey};
+use symbolon_files::is_stdio;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
 
 use super::context::{Context, DEADLINE, versioned};
 use super::out::{Done, fail, is_terminal, usage};
-use super::{files, json, parse};
+use super::{json, parse};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -31,7 +32,9 @@ pub(crate) struct Args {
     out: Option<PathBuf>,
 }
 
-pub(crate) async fn run(context: &Context, args: Args) -> Done {
+pub(crate) async fn run(context: &Context, mut args: Args) -> Done {
+    args.out.take_if(|path| is_stdio(path));
+    let out = context.outputs().optional(args.out.as_deref())?;
     let binary = matches!(args.format, PublicFormat::Der | PublicFormat::Raw);
     if binary && args.out.is_none() && !context.out.is_json() && is_terminal() {
         return usage("binary output is not for a terminal", "write it to a file with --out FILE");
@@ -48,8 +51,8 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
         context.out.warn(&format!("{what} is {}: its signatures no longer count", shown.state));
     }
     let bytes = args.format.encode(certified.public_key.as_bytes(), &format!("{}/{version}", view.name));
-    if let Some(path) = &args.out {
-        files::write(path, &bytes)?;
+    if let Some(out) = out {
+        out.write(&bytes)?;
     }
     if context.out.is_json() {
         let text = if binary { STANDARD.encode(&bytes) } else { String::from_utf8_lossy(&bytes).into_owned() };

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use clap::Subcommand;
 use symbolon_client::{Client, Error, MembershipChange, Name, roster};
+use symbolon_files::is_stdio;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::genesis::{Enrolment, MemberRole};
 use symbolon_protocol::id::NodeId;
@@ -13,6 +14,7 @@ use symbolon_protocol::state::view::{MemberView, MembersView};
 use super::context::{Context, DEADLINE, KEY_DEADLINE};
 use super::drain::{Drain, check_loss};
 use super::out::{Done, fail};
+use super::outputs::Output;
 use super::{files, json, parse};
 
 /// How long a change of members waits for nodes, unless `--wait` says otherwise.
@@ -119,7 +121,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
 
 impl Entry {
     /// The node that is to come, once it is certain that its ticket can be written.
-    fn enrolment(&self) -> Done<Enrolment> {
+    fn enrolment(&self, context: &Context) -> Done<Enrolment> {
         const HINT: &str = "give the line that `symbolond init` printed, or a file with it";
         let text = if Enrolment::is_line(&self.line) {
             self.line.clone()
@@ -131,8 +133,12 @@ impl Entry {
             Error::new(ErrorCode::InvalidArgument, format!("no enrolment line: {error}")).with_hint(HINT)
         };
         let enrolment = Enrolment::parse(&text).map_err(wrong)?;
-        self.ticket.as_deref().map_or(Ok(()), files::check_writable)?;
+        self.ticket_file(context)?;
         Ok(enrolment)
+    }
+
+    fn ticket_file(&self, context: &Context) -> Done<Option<Output>> {
+        context.outputs().reading([&self.line]).optional(self.ticket.as_deref().filter(|path| !is_stdio(path)))
     }
 
     const fn role(&self) -> MemberRole {
@@ -142,10 +148,10 @@ impl Entry {
     /// Gives the ticket out: to its file, else to standard output. In JSON it stands in the document.
     async fn give_ticket(&self, context: &Context, client: &Client, version: u64) -> Done<String> {
         let ticket = client.ticket(version).await?.to_file();
-        match &self.ticket {
-            Some(path) => {
-                files::write(path, ticket.as_bytes())?;
-                context.out.note(&format!("start the node with `symbolond run --ticket {}`", path.display()));
+        match self.ticket_file(context)? {
+            Some(out) => {
+                out.write(ticket.as_bytes())?;
+                context.out.note(&format!("start the node with `symbolond run --ticket {}`", out.path.display()));
             }
             None if context.out.is_json() => {}
             None => context.out.raw(ticket.as_bytes())?,
@@ -156,7 +162,7 @@ impl Entry {
 
 async fn add(context: &Context, args: Add) -> Done {
     let entry = &args.entry;
-    let enrolment = entry.enrolment()?;
+    let enrolment = entry.enrolment(context)?;
     let client = context.client(DEADLINE).await?;
     let change = client.add_member(entry.id, &enrolment, entry.role()).await?;
     let name = enrolment.member.name.to_string();
@@ -232,7 +238,7 @@ async fn relocate(context: &Context, args: Relocate) -> Done {
 /// The plan: the new node is a member, its shares are there, the old one leaves. Each step is passed over when it is done.
 async fn replace(context: &Context, args: Replace) -> Done {
     let entry = &args.entry;
-    let enrolment = entry.enrolment()?;
+    let enrolment = entry.enrolment(context)?;
     let client = context.client(KEY_DEADLINE).await?;
     let limit = Limit::of(args.wait);
     let view = client.list_members().await?;

@@ -25,6 +25,7 @@ mod keys;
 mod member;
 mod operation;
 mod out;
+mod outputs;
 mod parse;
 mod payload;
 mod policies;
@@ -45,6 +46,7 @@ use std::time::Duration;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{CommandFactory as _, Parser, Subcommand};
 use symbolon_client::Error;
+use symbolon_files::secret;
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 
 use context::Context;
@@ -68,19 +70,41 @@ pub(crate) struct Args {
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Global {
     /// Genesis file of the cluster
-    #[arg(long, global = true, env = "SYMBOLON_GENESIS", value_name = "FILE", help_heading = "Common options")]
+    #[arg(
+        long,
+        global = true,
+        env = "SYMBOLON_GENESIS",
+        hide_env_values = true,
+        value_name = "FILE",
+        help_heading = "Common options"
+    )]
     pub(crate) genesis: Option<PathBuf>,
     /// File of the identity that asks
-    #[arg(long, global = true, env = "SYMBOLON_IDENTITY", value_name = "FILE", help_heading = "Common options")]
+    #[arg(
+        long,
+        global = true,
+        env = "SYMBOLON_IDENTITY",
+        hide_env_values = true,
+        value_name = "FILE",
+        help_heading = "Common options"
+    )]
     pub(crate) identity: Option<PathBuf>,
     /// A second credential that signs every change and every signature as well: a key file, or an OpenSSH security key
-    #[arg(long, global = true, env = "SYMBOLON_SECOND_FACTOR", value_name = "FILE", help_heading = "Common options")]
+    #[arg(
+        long,
+        global = true,
+        env = "SYMBOLON_SECOND_FACTOR",
+        hide_env_values = true,
+        value_name = "FILE",
+        help_heading = "Common options"
+    )]
     pub(crate) second_factor: Option<PathBuf>,
     /// Endpoints in the order in which they are asked [default: those in the genesis file]
     #[arg(
         long,
         global = true,
         env = "SYMBOLON_ENDPOINTS",
+        hide_env_values = true,
         value_name = "HOST:PORT,...",
         value_delimiter = ',',
         help_heading = "Common options"
@@ -178,6 +202,10 @@ enum Command {
 
 /// Parses the arguments, runs the command and tells what went wrong.
 pub(crate) fn main() -> ExitCode {
+    if let Err(message) = secret::check_arguments() {
+        let error = Error::new(ErrorCode::LocalFile, message).with_hint("save it to a file of mode 600, and name that");
+        return Out::new(requested_style()).finish(Some(error.into()));
+    }
     let args = match Args::try_parse() {
         Ok(args) => args,
         Err(error) => return refused(&without_common(error)),
@@ -201,7 +229,7 @@ fn without_common(mut error: clap::Error) -> clap::Error {
 
 /// What clap has to say: help and versions are no errors.
 fn refused(error: &clap::Error) -> ExitCode {
-    if error.use_stderr() && wants_json(std::env::args_os().skip(1).map(|arg| arg.to_string_lossy().into_owned())) {
+    if error.use_stderr() && requested_style() == Style::Json {
         return Out::new(Style::Json).finish(Some(Stop::from(usage_error(error))));
     }
     // Nobody left to tell when this fails.
@@ -235,6 +263,12 @@ fn first_paragraph(text: &str) -> String {
     let first = lines.next().unwrap_or_default();
     let rest = lines.collect::<Vec<_>>().join(", ");
     format!("{first} {rest}").trim_end().to_owned()
+}
+
+/// The output style of a command line that was not parsed.
+fn requested_style() -> Style {
+    let arguments = std::env::args_os().skip(1).map(|arg| arg.to_string_lossy().into_owned());
+    if wants_json(arguments) { Style::Json } else { Style::Table }
 }
 
 /// Whether arguments that do not parse ask for JSON.

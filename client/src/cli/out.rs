@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::process::ExitCode;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use clap::ValueEnum;
 use comfy_table::{ContentArrangement, Table, presets};
 use serde::Serialize;
 use symbolon_client::Error;
+use symbolon_files::secret::redact;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 
 use super::json;
@@ -34,6 +36,14 @@ pub(crate) enum Stop {
 }
 
 impl Stop {
+    /// A failed write to standard output.
+    pub(crate) fn stdout(error: &io::Error) -> Self {
+        match error.kind() {
+            io::ErrorKind::BrokenPipe => Self::Gone,
+            _ => Error::new(ErrorCode::LocalFile, format!("cannot write to standard output: {error}")).into(),
+        }
+    }
+
     /// With a hint of its own, where it has one.
     pub(crate) fn with_hint(self, hint: &str) -> Self {
         match self {
@@ -74,11 +84,17 @@ pub(crate) struct Out {
     style: Style,
     /// In JSON warnings wait for the end, so that an error is one document.
     warnings: Mutex<Vec<String>>,
+    stdout_released: AtomicBool,
 }
 
 impl Out {
     pub(crate) fn new(style: Style) -> Self {
-        Self { style, warnings: Mutex::default() }
+        Self { style, warnings: Mutex::default(), stdout_released: AtomicBool::new(false) }
+    }
+
+    /// Leaves standard output to an output file: results are printed on standard error from now on.
+    pub(crate) fn release_stdout(&self) {
+        self.stdout_released.store(true, Ordering::Relaxed);
     }
 
     pub(crate) fn is_json(&self) -> bool {
@@ -87,11 +103,9 @@ impl Out {
 
     /// Prints bytes as they are.
     pub(crate) fn raw(&self, bytes: &[u8]) -> Done {
-        let mut stdout = io::stdout().lock();
-        stdout.write_all(bytes).and_then(|()| stdout.flush()).map_err(|error| match error.kind() {
-            io::ErrorKind::BrokenPipe => Stop::Gone,
-            _ => Error::new(ErrorCode::LocalFile, format!("cannot write to standard output: {error}")).into(),
-        })
+        let stream: &mut dyn io::Write =
+            if self.stdout_released.load(Ordering::Relaxed) { &mut io::stderr() } else { &mut io::stdout() };
+        stream.write_all(bytes).and_then(|()| stream.flush()).map_err(|error| Stop::stdout(&error))
     }
 
     /// Prints a line.
@@ -173,7 +187,7 @@ pub(crate) fn is_terminal() -> bool {
 /// A line on standard error; nobody is left to tell when that fails.
 fn say(text: &str) {
     let mut stderr = io::stderr().lock();
-    let _ = writeln!(stderr, "{text}");
+    let _ = writeln!(stderr, "{}", redact(text));
 }
 
 /// Warnings that waited for the end, beside a document.

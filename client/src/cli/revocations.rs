@@ -20,7 +20,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "FILE")]
     verify: Option<PathBuf>,
     /// The key of the log, or a file with it, as `audit key` prints it [default: ask the cluster]
-    #[arg(long, value_name = "KEY", env = "SYMBOLON_LOG_KEY")]
+    #[arg(long, value_name = "KEY", env = "SYMBOLON_LOG_KEY", hide_env_values = true)]
     log_key: Option<String>,
 }
 
@@ -28,6 +28,7 @@ pub(crate) struct Args {
 const LIST_BYTES: usize = 256 << 20;
 
 pub(crate) async fn run(context: &Context, args: Args) -> Done {
+    let out = context.outputs().reading(&args.log_key).optional(args.out.as_deref())?;
     let list = match &args.verify {
         Some(path) => {
             let key = log_key(context, args.log_key.as_deref()).await?;
@@ -36,8 +37,8 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
         }
         None => context.client(DEADLINE).await?.revocations().await?,
     };
-    if let Some(path) = &args.out {
-        files::write(path, list.file.as_bytes())?;
+    if let Some(out) = out {
+        out.write(list.file.as_bytes())?;
     }
     if context.out.is_json() {
         return context.out.json(&json::RevocationList::from(&list));

@@ -10,6 +10,7 @@ use clap::ValueEnum as _;
 use symbolon_client::format::sshsig::{self, SshsigHasher};
 use symbolon_client::format::{FormatError, SignatureFormat};
 use symbolon_client::{Client, Error, KeyClass, Name, SignOutcome, in_requests};
+use symbolon_files::is_stdio;
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::identity::Signature;
 use symbolon_protocol::lifecycle::KeyState;
@@ -19,6 +20,7 @@ use symbolon_protocol::state::view::KeyView;
 
 use super::context::{Context, DEADLINE, node_names};
 use super::out::{Done, Stop, fail, is_terminal, usage};
+use super::outputs::Output;
 use super::{files, json, keys, parse};
 
 /// Namespace of SSH signatures over files, as ssh-keygen's manual has it.
@@ -59,7 +61,8 @@ impl Args {
     }
 }
 
-pub(crate) async fn run(context: &Context, args: Args) -> Done {
+pub(crate) async fn run(context: &Context, mut args: Args) -> Done {
+    args.out.take_if(|path| is_stdio(path) && args.files.len() <= 1);
     let (named, files) = target(&args)?;
     let bare = args.out.is_none() && !context.out.is_json();
     check(&args, files, bare)?;
@@ -67,22 +70,26 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
     if left_out > 0 {
         context.out.note(&format!("left out: {left_out} signatures that lie beside their files"));
     }
+    let mut outputs = context.outputs().reading(&files);
+    let out = outputs.optional(args.out.as_deref())?;
+    let several = if args.files.len() > 1 { files.as_slice() } else { &[] };
+    let several = several.iter().map(|file| Ok((*file, outputs.claim(&beside(file))?))).collect::<Done<Vec<_>>>()?;
     let messages = files.iter().map(|file| message(&args, file)).collect::<Done<Vec<_>>>()?;
     let client = context.client(DEADLINE).await?;
     let key = match named {
         Some(name) => name,
         None => meant(&client, args.tags.clone(), args.class).await?,
     };
-    if args.files.len() > 1 {
-        return each(context, &client, &args, &key, (&files, messages)).await;
+    if !several.is_empty() {
+        return each(context, &client, &args, &key, (&several, messages)).await;
     }
     let signed = client.sign_approved(&key, messages).await?;
     let Some(signature) = signed.signatures.first() else {
         return fail(ErrorCode::Internal, "a signature was made and is missing");
     };
     let bytes = encode(&args, &signed, signature);
-    if let Some(path) = &args.out {
-        files::write(path, &bytes)?;
+    if let Some(out) = out {
+        out.write(&bytes)?;
     }
     if context.out.is_json() {
         return context.out.json(&document(&client, (&key, args.format), &signed, signature, &bytes));
@@ -100,15 +107,15 @@ async fn each(
     client: &Client,
     args: &Args,
     key: &Name,
-    (files, messages): (&[&PathBuf], Vec<Vec<u8>>),
+    (files, messages): (&[(&PathBuf, Output)], Vec<Vec<u8>>),
 ) -> Done {
     let (mut files, mut documents) = (files.iter(), Vec::new());
     for request in in_requests(messages) {
         let signed = client.sign_approved(key, request).await?;
-        for (signature, file) in signed.signatures.iter().zip(&mut files) {
-            let (bytes, out) = (encode(args, &signed, signature), beside(file));
-            files::write(&out, &bytes)?;
-            let out = out.display().to_string();
+        for (signature, (file, out)) in signed.signatures.iter().zip(&mut files) {
+            let bytes = encode(args, &signed, signature);
+            out.write(&bytes)?;
+            let out = out.path.display().to_string();
             if context.out.is_json() {
                 let signed = document(client, (key, args.format), &signed, signature, &bytes);
                 documents.push(json::SignedFile { file: file.display().to_string(), out, signed });

@@ -12,8 +12,8 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
 use rocksdb::{
-    BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBRecoveryMode, Direction, ErrorKind,
-    IteratorMode, Options, ReadOptions, WriteBatch,
+    BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType, DBRecoveryMode, Direction,
+    ErrorKind, IteratorMode, Options, ReadOptions, WriteBatch,
 };
 use symbolon_protocol::table::{Pair, StoreFault, Tables};
 use tokio::sync::oneshot;
@@ -75,10 +75,14 @@ const BITS_PER_KEY: f64 = 10.0;
 /// The same filter for what is not in a file yet, as a part of the 64 MiB that RocksDB reckons with for a column.
 const FILTER_PART: f64 = 0.002;
 
+/// Part of the store format. A prebuilt RocksDB defaults to LZ4, which the bundled build cannot read.
+const COMPRESSION: DBCompressionType = DBCompressionType::None;
+
 fn columns() -> impl Iterator<Item = ColumnFamilyDescriptor> {
     let cache = Cache::new_lru_cache(READ_BYTES);
     COLUMNS.iter().map(move |(column, name)| {
         let (mut options, mut tables) = (Options::default(), BlockBasedOptions::default());
+        options.set_compression_type(COMPRESSION);
         tables.set_block_cache(&cache);
         // Rows of these are asked for one by one, and lie anywhere.
         if matches!(column, Column::State | Column::Private) {
@@ -125,6 +129,7 @@ fn check_tail(db: &DB, synced: u64) -> Result<(), StoreFault> {
 
 fn options(is_new: bool) -> Options {
     let mut options = Options::default();
+    options.set_compression_type(COMPRESSION);
     options.create_if_missing(true);
     // One that a store had and lost must not come back empty.
     options.create_missing_column_families(is_new);

@@ -57,5 +57,5 @@ pub fn run(seed: u64) -> Result<String, String> {
 /// How a seed is replayed.
 #[must_use]
 pub fn replay(seed: u64) -> String {
-    format!("cargo run --release -p sim -- --level b --seed {seed}")
+    format!("cargo run --bin sim -- --level b --seed {seed}")
 }

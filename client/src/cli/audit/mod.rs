@@ -5,7 +5,7 @@ mod proofs;
 mod stores;
 mod witness;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use clap::Subcommand;
 use symbolon_client::{Client, Error, Name, PlanOptions};
@@ -124,12 +124,4 @@ pub(super) async fn log_key(context: &Context, given: Option<&str>) -> Done<Veri
             .with_hint("give the first line of `symbolon audit key`, or a file that begins with it")
             .into()
     })
-}
-
-/// Prints a text, or writes it into a file.
-pub(super) fn told(context: &Context, out: Option<&PathBuf>, text: &str) -> Done {
-    match out {
-        Some(path) => files::write(path, text.as_bytes()),
-        None => context.out.raw(text.as_bytes()),
-    }
 }

@@ -1,7 +1,6 @@
 //! Proofs, checkpoints and exports: written, and verified offline.
 
-use std::fs::File;
-use std::io::{BufWriter, Write as _};
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use symbolon_client::Error;
@@ -13,7 +12,7 @@ use symbolon_protocol::audit::question::Target;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::limits;
 
-use super::{log_key, told};
+use super::log_key;
 use crate::cli::context::{Context, DEADLINE};
 use crate::cli::out::{Done, usage};
 use crate::cli::{files, json};
@@ -40,13 +39,14 @@ fn target(text: &str) -> Result<Target, String> {
 }
 
 pub(crate) async fn prove(context: &Context, args: Prove) -> Done {
+    let out = context.outputs().or_stdout(args.out.as_deref())?;
     let client = context.client(DEADLINE).await?;
     let (file, _) = client.prove(args.entry).await?;
     if matches!(file.proven.shown, Shown::Hash(_)) {
         let index = file.proven.index;
         context.out.warn(&format!("the record of entry {index} was removed: the proof has its hash alone"));
     }
-    told(context, args.out.as_ref(), &file.to_string())
+    out.write(file.to_string().as_bytes())
 }
 
 #[derive(Debug, clap::Args)]
@@ -60,11 +60,12 @@ pub(crate) struct Checkpoint {
 }
 
 pub(crate) async fn checkpoint(context: &Context, args: Checkpoint) -> Done {
+    let out = context.outputs().reading(&args.since).or_stdout(args.out.as_deref())?;
     let since = args.since.as_deref().map(checkpoint_in).transpose()?;
     let client = context.client(DEADLINE).await?;
     let (signed, file) = client.checkpoint(since.as_ref()).await?;
     let text = if since.is_some() { file.to_string() } else { signed.note.to_string() };
-    told(context, args.out.as_ref(), &text)
+    out.write(text.as_bytes())
 }
 
 /// The checkpoint at the end of a file, whatever proof stands before it.
@@ -84,7 +85,7 @@ pub(crate) struct Verify {
     #[arg(value_name = "FILE", required_unless_present = "cluster", conflicts_with = "cluster")]
     files: Vec<PathBuf>,
     /// The key of the log, or a file with it, as `audit key` prints it [default: ask the cluster]
-    #[arg(long, value_name = "KEY", env = "SYMBOLON_LOG_KEY")]
+    #[arg(long, value_name = "KEY", env = "SYMBOLON_LOG_KEY", hide_env_values = true)]
     log_key: Option<String>,
     /// Also print the entries of exports
     #[arg(long, conflicts_with = "cluster")]
@@ -170,22 +171,13 @@ pub(crate) struct Export {
 }
 
 pub(crate) async fn export(context: &Context, args: Export) -> Done {
+    let out = context.outputs().or_stdout(args.out.as_deref())?;
     let client = context.client(DEADLINE).await?;
     let (signed, _) = client.checkpoint(None).await?;
     let (checkpoint, mut from) = (signed.checkpoint, args.from);
-    let mut file = match &args.out {
-        Some(path) => Some(BufWriter::new(File::create(path).map_err(|error| Error::file("write", path, &error))?)),
-        None => None,
-    };
+    let mut file = out.open()?;
     let mut write = |line: serde_json::Result<String>| -> Done {
-        // Texts, numbers and lists: serialisation cannot fail.
-        let line = line.unwrap_or_default() + "\n";
-        match (&mut file, &args.out) {
-            (Some(file), Some(path)) => {
-                file.write_all(line.as_bytes()).map_err(|error| Error::file("write", path, &error).into())
-            }
-            _ => context.out.raw(line.as_bytes()),
-        }
+        line.map_err(Into::into).and_then(|line| writeln!(file, "{line}")).map_err(|error| out.failed(&error))
     };
     write(serde_json::to_string(&ExportHead { checkpoint: signed.note.to_string() }))?;
     while from < checkpoint.size {
@@ -197,9 +189,7 @@ pub(crate) async fn export(context: &Context, args: Export) -> Done {
             from = proven.index + 1;
         }
     }
-    if let (Some(mut file), Some(path)) = (file, &args.out) {
-        file.flush().map_err(|error| Error::file("write", path, &error))?;
-    }
+    file.commit().map_err(|error| out.failed(&error))?;
     context.out.note(&format!("{} entries under the checkpoint of size {}", from - args.from, checkpoint.size));
     Ok(())
 }

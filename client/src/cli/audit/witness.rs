@@ -21,6 +21,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(context: &Context, args: Args) -> Done {
+    let state = context.outputs().state("--state", &args.state)?;
     let before = remembered(&args.state)?;
     let client = context.client(DEADLINE).await?;
     let identity = keyfile::load(&context.identity_path()?)?;
@@ -38,7 +39,7 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
     let name = args.name.unwrap_or_else(|| format!("symbolon-witness/{short}"));
     let key = VerifierKey { name, kind: KeyKind::Cosigner, key: identity.public() };
     // Remembered before it is vouched for.
-    files::write(&args.state, signed.note.to_string().as_bytes())?;
+    state.write(signed.note.to_string().as_bytes())?;
     let cosignature = key.cosign(&identity, now_ms() / 1000, &signed.note.text).to_string();
     let Checkpoint { size, root, .. } = signed.checkpoint;
     if context.out.is_json() {

@@ -1,0 +1,93 @@
+//! Recognises secrets that were passed in place of a path, so that no message repeats them.
+
+use std::path::Path;
+
+/// What a message shows in place of a secret.
+pub const HIDDEN: &str = "(value hidden: it looks like a secret, but the path of a file is expected)";
+
+/// First line of an identity file.
+pub const IDENTITY_HEADER: &str = "symbolon-identity-v1";
+
+/// Shortest run of hexadecimal or base64 characters that is treated as key material.
+const ENCODED_CHARS: usize = 32;
+
+/// Whether a text holds an identity, a PEM or OpenSSH private key, or a webhook secret.
+#[must_use]
+pub fn contains_secret(text: &str) -> bool {
+    let key_follows = |marker: &str| {
+        text.split(marker).skip(1).any(|rest| {
+            let rest = rest.trim_start().trim_start_matches("\\n");
+            rest.chars().take_while(|c| is_encoded(*c)).count() >= ENCODED_CHARS && !Path::new(text).exists()
+        })
+    };
+    text.contains("PRIVATE KEY-----") || key_follows(IDENTITY_HEADER) || key_follows("whsec_")
+}
+
+fn is_encoded(c: char) -> bool {
+    c.is_ascii_alphanumeric() || matches!(c, '+' | '/' | '=')
+}
+
+/// A path for a message, or [`HIDDEN`] if it is the content of a secret file, a bare seed or the base64 of either.
+#[must_use]
+pub fn show_path(path: &Path) -> String {
+    let text = path.to_string_lossy();
+    let word = text.trim();
+    let is_bare_key = word.len() >= ENCODED_CHARS
+        && word.chars().all(|c| is_encoded(c) || matches!(c, '\r' | '\n'))
+        && !is_anchored(path);
+    if contains_secret(&text) || is_bare_key { HIDDEN.to_owned() } else { text.into_owned() }
+}
+
+/// Whether a path, or a directory that it names, exists: evidence that it is a path and not a passphrase.
+#[must_use]
+pub fn is_anchored(path: &Path) -> bool {
+    path.ancestors().any(|part| part.file_name().is_some() && part.exists())
+}
+
+/// Refuses a command line that holds a secret, before an argument parser can echo it.
+///
+/// # Errors
+/// A message that does not repeat the secret.
+pub fn check_arguments() -> Result<(), &'static str> {
+    // Joined, because an unquoted `$(cat FILE)` arrives as several arguments.
+    let arguments: Vec<String> = std::env::args_os().skip(1).map(|one| one.to_string_lossy().into_owned()).collect();
+    if contains_secret(&arguments.join(" ")) {
+        return Err("an argument holds a private key or secret (not shown), but the path of a file is expected");
+    }
+    Ok(())
+}
+
+/// Removes from a message every secret that a `SYMBOLON_*` variable holds.
+#[must_use]
+pub fn redact(message: &str) -> String {
+    let ours = std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"SYMBOLON_"));
+    let secrets = ours.map(|(_, value)| value.to_string_lossy().into_owned()).filter(|value| contains_secret(value));
+    secrets.fold(message.to_owned(), |message, secret| {
+        // A message may hold the value in part, or with its line breaks escaped.
+        let pieces = secret.split(|c| !is_encoded(c)).filter(|piece| piece.len() >= ENCODED_CHARS / 2);
+        pieces.fold(message.replace(&secret, HIDDEN), |message, piece| message.replace(piece, "(hidden)"))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn secrets_are_hidden_and_paths_are_shown() {
+        let seed = "9d61".repeat(16);
+        for secret in [
+            format!("{IDENTITY_HEADER}\n{seed}\n"),
+            format!("/tmp/{IDENTITY_HEADER}\\n{seed}"),
+            format!("-----BEGIN OPENSSH PRIVATE KEY-----\n{seed}"),
+            format!("whsec_{seed}"),
+            format!("c3lt/{seed}=="),
+            seed.clone(),
+        ] {
+            assert_eq!(show_path(Path::new(&secret)), HIDDEN, "{secret}");
+        }
+        for path in ["id.key", "whsec_file", IDENTITY_HEADER, &format!("/tmp/{seed}"), &format!("{seed}.sig")] {
+            assert_eq!(show_path(Path::new(path)), path);
+        }
+    }
+}

@@ -1,0 +1,30 @@
+#!/usr/bin/env bash
+# Packs the programs in target/dist as a tarball and a .deb, into target/packages, and tries both outside the checkout.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+
+if [[ $(ldd target/dist/symbolond) == *librocksdb* ]]; then
+  printf 'target/dist/symbolond is not self-contained: run "make dist"\n' >&2 && exit 1
+fi
+name=$(target/dist/symbolon --version | tr ' ' -)-$(uname -m)-linux
+rm -rf target/stage target/packages
+mkdir -p target/packages
+
+DESTDIR=target/stage/tar scripts/install.sh target/dist /usr/local
+tar --create --gzip --file "target/packages/$name.tar.gz" --directory target/stage/tar/usr \
+  --sort=name --owner=0 --group=0 --numeric-owner --transform "s/^local/$name/" local
+
+DESTDIR=target/stage/deb scripts/install.sh target/dist /usr
+mv target/stage/deb/usr/share/zsh/{site-functions,vendor-completions}
+gzip -9n target/stage/deb/usr/share/man/man1/*
+scripts/tool.sh deb --package symbolon-node --no-build --no-strip --locked --output target/packages/
+
+unpacked=$(mktemp -d)
+trap 'rm -rf "$unpacked"' EXIT
+tar --extract --file "target/packages/$name.tar.gz" --directory "$unpacked"
+scripts/smoke.sh "$unpacked/$name/bin"
+if command -v dpkg-deb >/dev/null; then
+  dpkg-deb --extract target/packages/*.deb "$unpacked"
+  scripts/smoke.sh "$unpacked/usr/bin"
+fi
+(cd target/packages && sha256sum ./*.deb ./*.tar.gz | tee SHA256SUMS)

@@ -1,0 +1,32 @@
+#!/usr/bin/env bash
+# Installs built programs with their man pages, completions and systemd files. The result needs nothing from the checkout.
+#
+#   [DESTDIR=STAGE] scripts/install.sh PROGRAM-DIRECTORY PREFIX
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+umask 022
+bin=${1:?usage: scripts/install.sh PROGRAM-DIRECTORY PREFIX} prefix=${2?}
+root=${DESTDIR:-}$prefix
+programs=("$bin"/{symbolond,symbolon})
+
+for program in "${programs[@]}"; do
+  [[ -x $program ]] || { printf '%s is missing: run "make build" first, as the user who builds\n' "$program" >&2 && exit 1; }
+done
+install -D -m 755 -t "$root/bin" "${programs[@]}"
+
+# A prebuilt RocksDB lies in the builder's home, which the service can neither read nor trust: give the node its own copy.
+mapfile -t libraries < <(ldd "$bin/symbolond" | sed -n 's|.* => \(.*/symbolon-tools/.*\) (0x.*|\1|p')
+if ((${#libraries[@]})); then
+  install -D -m 644 -t "$root/lib/symbolon" "${libraries[@]}"
+  # shellcheck disable=SC2016 # $ORIGIN is for the loader.
+  "${libraries[0]%/lib/*}/bin/patchelf" --set-rpath '$ORIGIN/../lib/symbolon' "$root/bin/symbolond"
+fi
+
+put() { mkdir -p "$root/${1%/*}" && cat >"$root/$1"; }
+"$bin/symbolon" man --dir "$root/share/man/man1" -o json
+"$bin/symbolon" completions bash | put share/bash-completion/completions/symbolon
+"$bin/symbolon" completions zsh | put share/zsh/site-functions/_symbolon
+"$bin/symbolon" completions fish | put share/fish/vendor_completions.d/symbolon.fish
+sed "s|/usr/local/bin|$prefix/bin|g" deploy/symbolond.service | put lib/systemd/system/symbolond.service
+put lib/sysusers.d/symbolon.conf <deploy/symbolon.sysusers.conf
+install -D -m 644 -t "$root/share/doc/symbolon" README.md CHANGELOG.md LICENSE-APACHE LICENSE-MIT

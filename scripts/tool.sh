@@ -1,0 +1,22 @@
+#!/usr/bin/env bash
+# Runs a cargo plugin at its pinned version, installing it on first use.
+#
+#   scripts/tool.sh deb|deny|semver-checks [ARGUMENTS]
+set -euo pipefail
+
+name=${1:?usage: scripts/tool.sh TOOL [ARGUMENTS]}
+case $name in
+  deb) version=3.8 ;;
+  deny) version=0.20 ;;
+  semver-checks) version=0.51 ;;
+  *) printf 'unknown tool: %s\n' "$name" >&2 && exit 2 ;;
+esac
+root=${CARGO_HOME:-$HOME/.cargo}/symbolon-tools/$name-$version
+
+if [[ ! -x $root/bin/cargo-$name ]]; then
+  printf 'installing cargo-%s %s into %s\n' "$name" "$version" "$root" >&2
+  # Unoptimised, because compiling takes far longer than running; outside the checkout, whose cargo settings do not apply.
+  (cd / && CARGO_PROFILE_DEV_DEBUG=false CARGO_PROFILE_DEV_OPT_LEVEL=0 CARGO_INCREMENTAL=0 \
+    cargo install --quiet --locked --debug --root "$root" --version "~$version" "cargo-$name")
+fi
+exec "$root/bin/cargo-$name" "$@"

@@ -1,0 +1,3 @@
+//! Cargo requires a target; see Cargo.toml.
+
+fn main() {}

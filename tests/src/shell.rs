@@ -1,0 +1,75 @@
+//! Runs commands as a user would type them.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+use tempfile::TempDir;
+
+use crate::{Cli, Output, programs, run};
+
+const TIMEOUT: Duration = Duration::from_secs(180);
+
+/// Bash in an empty directory, with the programs on `PATH`.
+#[derive(Debug)]
+pub struct Shell {
+    cli: Cli,
+    directory: TempDir,
+}
+
+impl Shell {
+    /// With the environment of a client.
+    #[must_use]
+    pub fn new(cli: &Cli) -> Self {
+        Self { cli: cli.clone(), directory: TempDir::with_prefix("symbolon-shell-").unwrap() }
+    }
+
+    /// Without a cluster.
+    #[must_use]
+    pub fn offline() -> Self {
+        let directory = TempDir::with_prefix("symbolon-shell-").unwrap();
+        Self { cli: Cli::new(&[].into(), &directory.path().join("home")), directory }
+    }
+
+    /// A file in the working directory.
+    #[must_use]
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.directory.path().join(name)
+    }
+
+    /// The text of a file in the working directory.
+    #[must_use]
+    #[track_caller]
+    pub fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.path(name)).unwrap()
+    }
+
+    /// A script, not started. It stops at the first command that fails.
+    #[must_use]
+    pub fn command(&self, script: &str) -> Command {
+        let mut command = Command::new("bash");
+        command.args(["-euo", "pipefail", "-c", script]).current_dir(self.directory.path());
+        self.cli.configure(&mut command);
+        command.env("PATH", format!("{}:{}", programs().display(), std::env::var("PATH").unwrap()));
+        command
+    }
+
+    /// Runs a script.
+    #[track_caller]
+    pub fn run(&self, script: &str) -> Output {
+        run(&mut self.command(script), b"", TIMEOUT)
+    }
+
+    /// Runs a script that must succeed.
+    #[track_caller]
+    pub fn ok(&self, script: &str) -> Output {
+        self.run(script).exits(0)
+    }
+
+    /// Runs a script that must fail with this exit code and name this cause.
+    #[track_caller]
+    pub fn fails(&self, code: i32, cause: &str, script: &str) -> Output {
+        self.run(script).exits(code).says(cause)
+    }
+}
