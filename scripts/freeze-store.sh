@@ -1,9 +1,7 @@
 #!/usr/bin/env bash
-# Makes the store that later builds must be able to open: tests/fixtures/store-v3.tar.gz, and store-v3.json with what it holds.
-# Once a release has been made, its store is frozen for good: a new format gets a new fixture beside it.
+# Freezes a cluster in a new store format as tests/fixtures/store-vFORMAT.tar.gz. An existing fixture is never replaced.
 #
-#   scripts/freeze-store.sh           refuses to replace what is there
-#   scripts/freeze-store.sh --force   before the release, while the format still changes
+#   scripts/freeze-store.sh FORMAT
 set -euo pipefail
 # shellcheck source=scripts/cluster.sh
 . "$(dirname "${BASH_SOURCE[0]}")/cluster.sh"
@@ -11,11 +9,10 @@ cd "$ROOT"
 
 # The addresses of the nodes stand in genesis, so every run of the test needs these ports: 29410 to 29431.
 BASE_PORT=29400
-FIXTURE=$ROOT/tests/fixtures/store-v3
-# What runs the test that opens the fixture; it records what it sees when SYMBOLON_FREEZE is set.
-read -ra TEST <<<"${FROZEN_TEST:-cargo test --release --locked --workspace --test frozen}"
+[[ $# == 1 && $1 =~ ^[0-9]+$ ]] || fail "usage: scripts/freeze-store.sh FORMAT"
+FIXTURE=$ROOT/tests/fixtures/store-v$1
 
-[[ ${1:-} == --force || ! -e $FIXTURE.tar.gz ]] || fail "$FIXTURE.tar.gz is there: it is frozen (--force replaces it)"
+[[ ! -e $FIXTURE.tar.gz ]] || fail "$FIXTURE.tar.gz is released and is never remade: write a migration"
 for program in symbolond symbolon; do
   [[ -x $BIN/$program ]] || fail "$BIN/$program is not there: run make build"
 done
@@ -90,6 +87,3 @@ mkdir -p "${FIXTURE%/*}"
 rm -f "$CLUSTER"/node*/{log,pid} "$CLUSTER"/node*/store/LOG* "$CLUSTER"/node*/store/LOCK "$CLUSTER"/admin/*.pub "$CLUSTER/env"
 tar --create --directory "$CLUSTER" --sort=name --owner=0 --group=0 --numeric-owner --mtime=@0 . | gzip -9n >"$FIXTURE.tar.gz"
 ls -l "$FIXTURE.tar.gz"
-
-SYMBOLON_FREEZE=1 "${TEST[@]}"
-"${TEST[@]}"

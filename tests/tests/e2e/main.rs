@@ -21,6 +21,7 @@ mod outputs;
 mod payload;
 mod policy;
 mod refusals;
+mod released;
 mod restart;
 mod rules;
 mod second_factor;

@@ -1,0 +1,137 @@
+//! What a release offers keeps working: commands, flags, JSON fields, metrics, the library and the rules of the log.
+//!
+//! `tests/fixtures/README.md` describes the fixtures.
+
+mod log;
+#[path = "../../fixtures/released/program.rs"]
+mod program;
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::PathBuf;
+
+use serde_json::Value;
+use symbolon_tests::metrics::{ask, serve_metrics};
+use symbolon_tests::{Cluster, Shell, workspace};
+
+type Lines = BTreeSet<String>;
+
+fn fixture(name: &str) -> PathBuf {
+    workspace().join("tests/fixtures/released").join(name)
+}
+
+/// Asserts that every line of a snapshot is still there, and returns those that are new. `SYMBOLON_RECORD=1` adds these.
+fn assert_only_grew(name: &str, current: &Lines) -> Lines {
+    let released: Lines = fs::read_to_string(fixture(name)).unwrap().lines().map(str::to_owned).collect();
+    let lost = &released - current;
+    assert!(lost.is_empty(), "released in {name}, and gone now: {lost:#?}");
+    if std::env::var_os("SYMBOLON_RECORD").is_some() {
+        fs::write(fixture(name), current.iter().map(|line| line.clone() + "\n").collect::<String>()).unwrap();
+        return Lines::new();
+    }
+    current - &released
+}
+
+/// Collects a command's subcommands, flags, flag values and variables from its short help.
+fn crawl(sh: &Shell, command: &str, found: &mut Lines) {
+    found.insert(command.to_owned());
+    for section in sh.ok(&format!("COLUMNS=1000 {command} -h")).text().split("\n\n") {
+        if let Some(list) = section.strip_prefix("Commands:\n") {
+            let names = list.lines().filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
+            for name in names.filter(|name| !["", "help"].contains(name)) {
+                crawl(sh, &format!("{command} {name}"), found);
+            }
+        } else if !section.starts_with("Common options") || !command.contains(' ') {
+            found.extend(flags(section).into_iter().map(|flag| format!("{command} {flag}")));
+        }
+    }
+}
+
+fn flags(section: &str) -> Vec<String> {
+    let mut found = Vec::new();
+    for entry in section.replace("\n      --", "\n  --").split("\n  -").skip(1) {
+        let entry = format!("-{}", entry.split_whitespace().collect::<Vec<_>>().join(" "));
+        let names = entry.split(' ').take_while(|word| word.starts_with('-')).map(|name| name.trim_end_matches(','));
+        for name in names.filter(|name| !["-h", "--help"].contains(name)) {
+            found.push(name.to_owned());
+            for (label, sigil) in [("[possible values: ", ""), ("[env: ", "$")] {
+                let list = entry.split_once(label).and_then(|(_, rest)| rest.split([']', '=']).next());
+                found.extend(list.iter().flat_map(|list| list.split(", ")).map(|one| format!("{name} {sigil}{one}")));
+            }
+        }
+    }
+    found
+}
+
+#[test]
+fn commands_and_flags_only_grow() {
+    let (sh, mut found) = (Shell::offline(), Lines::new());
+    for program in ["symbolon", "symbolond"] {
+        crawl(&sh, program, &mut found);
+    }
+    for row in sh.ok("symbolon help errors -o json").json().as_array().unwrap() {
+        found.insert(format!("error {} exits {}", row["code"], row["exit"]));
+    }
+    let new = assert_only_grew("commands.txt", &found);
+    assert!(new.is_empty(), "run this test with SYMBOLON_RECORD=1 to add: {new:#?}");
+}
+
+/// Fields that are always there, but whose content differs from run to run.
+const TIMING_DEPENDENT: [&str; 3] = [".histogram", ".owing", ".activated"];
+
+/// Collects the path of every field, and its type unless it is null.
+fn fields(path: &str, value: &Value, found: &mut Lines) {
+    let kind = match value {
+        _ if TIMING_DEPENDENT.iter().any(|name| path.ends_with(name)) => return,
+        Value::Object(members) => {
+            for (name, value) in members {
+                found.insert(format!("{path}.{name}"));
+                fields(&format!("{path}.{name}"), value, found);
+            }
+            return;
+        }
+        Value::Array(items) => return items.iter().for_each(|item| fields(&format!("{path}[]"), item, found)),
+        Value::Null => return,
+        Value::Bool(_) => "boolean",
+        Value::Number(_) => "number",
+        Value::String(_) => "string",
+    };
+    found.insert(format!("{path} {kind}"));
+}
+
+#[test]
+fn json_fields_and_metrics_only_grow() {
+    let mut cluster = Cluster::made(3);
+    let addresses = [1, 2, 3].map(|node| serve_metrics(&cluster, node, 100));
+    (1..=3).for_each(|node| cluster.start_node(node));
+    cluster.wait_ready();
+
+    let mut found = Lines::new();
+    for line in Shell::new(cluster.cli()).ok(&format!(". '{}'", fixture("session.sh").display())).text().lines() {
+        let (command, document) = line.split_once('\t').unwrap();
+        fields(&format!("{command}: "), &serde_json::from_str(document).unwrap(), &mut found);
+    }
+    assert_only_grew("json.txt", &found);
+
+    let mut found = Lines::new();
+    for line in addresses.map(|address| ask(&address, "GET", "/metrics").2).concat().lines() {
+        if let Some(name_and_type) = line.strip_prefix("# TYPE ") {
+            found.insert(name_and_type.to_owned());
+        } else if let Some((name, labels)) = line.split_once('{').filter(|_| !line.starts_with('#')) {
+            found.extend(labels.split(',').filter_map(|pair| Some(format!("{name}{{{}}}", pair.split_once('=')?.0))));
+        }
+    }
+    assert_only_grew("metrics.txt", &found);
+}
+
+#[test]
+fn a_program_written_for_the_released_library_runs() {
+    let cluster = Cluster::start(3);
+    let [genesis, identity] = ["SYMBOLON_GENESIS", "SYMBOLON_IDENTITY"].map(|name| cluster.cli().path(name));
+    program::run(&genesis, &identity).unwrap();
+}
+
+#[test]
+fn frozen_fixtures_are_unchanged() {
+    Shell::offline().ok(&format!("cd '{}'; sha256sum --check --strict SHA256SUMS", fixture("..").display()));
+}
