@@ -2,6 +2,8 @@
 
 #![expect(clippy::unwrap_used, clippy::panic, reason = "tests")]
 
+mod scale;
+
 use std::process::{Child, Command, Stdio};
 
 use sim::level_b::replay;
@@ -103,8 +105,8 @@ fn changes_follow_the_order_of_the_log() {
 #[test]
 fn a_minority_that_stood_still_signs_nothing_when_it_goes_on() {
     succeeds(Scenario::Standstill, 0);
-    // Ten revocations in a run: two hundred in all.
-    all_succeed(&["--scenario", "standstill", "--from", "100", "--seeds", "20"]);
+    // Ten revocations in a run: two hundred in the soak.
+    all_succeed(&["--scenario", "standstill", "--from", "100"]);
 }
 
 #[test]
@@ -153,18 +155,23 @@ fn shares_are_kept_in_order_without_help() {
     succeeds(Scenario::Upkeep, 2);
 }
 
-/// Runs twenty seeds in one process.
+/// Runs several seeds in one process.
 #[track_caller]
 fn all_succeed(arguments: &[&str]) {
-    let output = Command::new(env!("CARGO_BIN_EXE_sim")).args(["--level", "b"]).args(arguments).output().unwrap();
+    let seeds = scale::pick("3", "20");
+    let output = Command::new(env!("CARGO_BIN_EXE_sim"))
+        .args(["--level", "b", "--seeds", seeds])
+        .args(arguments)
+        .output()
+        .unwrap();
     let said = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success() && said.contains("20 seeds of level b, 0 failed"), "{said}");
+    assert!(output.status.success() && said.contains(&format!("{seeds} seeds of level b, 0 failed")), "{said}");
 }
 
 /// Two keys are revoked in a run: so many runs are twice as many rounds.
 #[test]
 fn many_revocations_hold() {
-    all_succeed(&["--scenario", "barrier", "--from", "100", "--seeds", "20"]);
+    all_succeed(&["--scenario", "barrier", "--from", "100"]);
 }
 
 /// A seed that fails is named with the command that plays it again.
