@@ -1,14 +1,15 @@
-# Five nodes on one machine, to try Symbolon out: accepted by docker-compose 1.29 and by Compose v2.
+# A five-node evaluation cluster on one machine. Works with docker-compose 1.29 and Compose v2.
 #
 #   docker-compose up -d
 #   docker-compose run --rm client status
 #   docker-compose run --rm client key create release --threshold 3
 #
-# The service `genesis` runs once and makes everything; each node then sees only its own directory, and `client` only the
-# administrator's. All secrets of a real cluster are made on the hosts where they stay: docs/operating.md.
+# The `genesis` service runs once and generates all identities and configuration. Each node mounts only its own volume,
+# and `client` only the administrator's. In production, generate secrets on the host that uses them: see
+# docs/operating/containers.md.
 #
-# Nodes talk to each other on the network `peers`, which leads nowhere else, and know each other as peer1 to peer5. On the network
-# `clients` they are node1 to node5. The names differ so that no node reaches another around `peers`.
+# The nodes are peer1 to peer5 on the internal `peers` network, and node1 to node5 on the `clients` network. The names
+# differ so that traffic between nodes always uses `peers`.
 
 x-image: &image
   image: ${SYMBOLON_IMAGE:-symbolon:local}
@@ -33,7 +34,7 @@ x-node: &node
   pids_limit: 256
   ulimits:
     core: 0
-    # Where the engine may raise it, `memlock: -1` lets a node keep its secrets out of swap; without it, run without swap.
+    # To keep secrets out of swap, add `memlock: -1` if the engine allows it. Otherwise disable swap on the host.
   depends_on:
     genesis: {condition: service_completed_successfully}
   restart: unless-stopped

@@ -1,4 +1,4 @@
-// Two custodians agree to every change of the rules, of who belongs to the cluster, and of who may administer it.
+// Changes to rules, membership, state version, administrators and clients need approval from two custodians.
 @approval("2 of custodians")
 forbid (principal, action in [
   Action::"rules", Action::"members", Action::"upgrade cluster",

@@ -1,3 +1,3 @@
-// What contractors may do ends with January, whatever roles they have.
+// Contractors lose all access on 1 February 2027, regardless of their roles.
 forbid (principal in Group::"contractors", action, resource)
 when { context.date >= 20270201 };

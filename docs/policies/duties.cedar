@@ -1,3 +1,3 @@
-// Whoever manages a key does not sign with it.
+// A client that manages a key may not sign with it.
 forbid (principal, action == Action::"sign", resource)
 when { principal in Role::"key-admin" || principal in Role::"admin" };

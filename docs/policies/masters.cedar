@@ -1,5 +1,5 @@
-// Keys of the class master: custodians alone sign with them, and two others agree to every signature and every change. Without this policy
-// anybody with the role signs, and one custodian agrees.
+// Only custodians may sign with master keys. Signing and the changes listed below need approval from two custodians
+// other than the requester. Without this policy, any signer may sign with one approval.
 forbid (principal, action == Action::"sign", resource)
 when { resource.class == "master" }
 unless { principal in Group::"custodians" };
