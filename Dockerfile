@@ -12,12 +12,12 @@ COPY Cargo.lock ./
 ENV ROCKSDB_COMPILE=1
 RUN scripts/setup.sh && rm -rf /var/lib/apt/lists/*
 COPY . .
-RUN cargo build --release --locked -p symbolon-node -p symbolon-client
+RUN cargo build --release --locked -p symbolon-node -p symbolon-client -p symbolon-agent
 # Mount points with the owner that the programs run as: a fresh named volume takes the owner of its place in the image.
 RUN mkdir -p /image/data/admin /image/data/node1 /image/data/node2 /image/data/node3 /image/data/node4 /image/data/node5
 
 FROM ${BASE_IMAGE}
-COPY --from=build /src/target/release/symbolond /src/target/release/symbolon /usr/local/bin/
+COPY --from=build /src/target/release/symbolond /src/target/release/symbolon /src/target/release/symbolon-agent /usr/local/bin/
 COPY --from=build --chown=10001:10001 /image/data /data
 USER 10001:10001
 WORKDIR /data

@@ -9,19 +9,20 @@ MAKEFLAGS += --no-print-directory
 export PATH := $(PATH):$(or $(CARGO_HOME),$(HOME)/.cargo)/bin
 # Flags and directories come from .cargo/config.toml alone: others would rebuild every dependency.
 unexport RUSTFLAGS RUSTDOCFLAGS CARGO_ENCODED_RUSTFLAGS CARGO_ENCODED_RUSTDOCFLAGS CARGO_BUILD_RUSTFLAGS
-unexport CARGO_TARGET_DIR CARGO_BUILD_TARGET_DIR CARGO_BUILD_BUILD_DIR CARGO_BUILD_TARGET
+unexport CARGO_INCREMENTAL CARGO_TARGET_DIR CARGO_BUILD_TARGET_DIR CARGO_BUILD_BUILD_DIR CARGO_BUILD_TARGET
 
-PROGRAMS := --bin symbolond --bin symbolon
+PROGRAMS := --bin symbolond --bin symbolon --bin symbolon-agent
 # Development builds select the whole workspace, so that they all resolve the same features. Shipped builds leave the tests' out.
 DEVELOPMENT := --locked --workspace
-SHIPPED := --locked -p symbolon-node -p symbolon-client
+SHIPPED := --locked -p symbolon-node -p symbolon-client -p symbolon-agent
 
 PREFIX ?= /usr/local
 DESTDIR ?=
 CRATE ?= protocol
 MINUTES ?= 60
+FUZZ_SECONDS ?= 180
 
-.PHONY: help setup demo build quick test ci soak compat lint bench doc dist install uninstall clean
+.PHONY: help setup demo build quick test ci soak fuzz compat lint bench doc dist install uninstall clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z]+:.*## / { printf "  make %-10s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
@@ -52,6 +53,9 @@ soak: setup ## the simulation tests at full size (3,000 seeds, every crash point
 	@SYMBOLON_SOAK=1 cargo test $(DEVELOPMENT) --test level_a --test level_b
 	@target/debug/sim --minutes $(MINUTES)
 
+fuzz: setup ## fuzz the wire codec and each payload parser for FUZZ_SECONDS=180; TARGETS=x509 selects
+	@scripts/fuzz.sh $(FUZZ_SECONDS) $(TARGETS)
+
 compat: setup ## check against the last release: rolling upgrade, its client, the library's API
 	@cargo build $(DEVELOPMENT) $(PROGRAMS)
 	@scripts/compat.sh
@@ -68,7 +72,8 @@ doc: setup ## the documentation of the crates, into target/doc
 	@cargo doc $(DEVELOPMENT) --no-deps
 	@echo "open target/doc/symbolon_client/index.html"
 
-dist: setup ## a self-contained .deb and tarball, into target/packages; compiles RocksDB
+dist: ## a self-contained .deb and tarball, into target/packages; compiles RocksDB
+	@SYMBOLON_REQUIRE=deb scripts/setup.sh
 	@ROCKSDB_COMPILE=1 cargo build --profile dist $(SHIPPED)
 	@scripts/dist.sh
 
@@ -77,10 +82,10 @@ install: ## programs, man pages, completions and the systemd unit, under PREFIX 
 	@echo "installed under $(DESTDIR)$(PREFIX). For a node, as root:"
 	@echo "  systemd-sysusers $(PREFIX)/lib/sysusers.d/symbolon.conf     (or: useradd --system --shell /usr/sbin/nologin symbolon)"
 	@echo "  systemctl daemon-reload"
-	@echo "then docs/operating.md: symbolond init, genesis, and systemctl enable --now symbolond"
+	@echo "then docs/operating/deploy.md: symbolond init, genesis, and systemctl enable --now symbolond"
 
 uninstall: ## remove what install added; a node's data and the user stay
-	@rm -rf "$(DESTDIR)$(PREFIX)"/{bin/{symbolond,symbolon},lib/symbolon,share/doc/symbolon} \
+	@rm -rf "$(DESTDIR)$(PREFIX)"/{bin/{symbolond,symbolon,symbolon-agent},lib/symbolon,share/doc/symbolon} \
 	  "$(DESTDIR)$(PREFIX)"/lib/{systemd/system/symbolond.service,sysusers.d/symbolon.conf} \
 	  "$(DESTDIR)$(PREFIX)"/share/{man/man1/symbolon{,-*}.1,bash-completion/completions/symbolon} \
 	  "$(DESTDIR)$(PREFIX)"/share/{zsh/site-functions/_symbolon,fish/vendor_completions.d/symbolon.fish}

@@ -65,7 +65,7 @@ released_client() {
   local mixed=$ROOT/target/compat/mixed
   mkdir -p "$mixed"
   ln -sf "$OLD/symbolon" "$NEW/symbolond" "$mixed"
-  SYMBOLON_BIN=$mixed cargo test --locked --workspace --test e2e -- released::json
+  SYMBOLON_RELEASED_CLIENT=1 SYMBOLON_BIN=$mixed cargo test --locked --workspace --test e2e -- released::json
 }
 
 # `minor` allows additions only, whatever the version numbers say. The client's API exposes the protocol's types.

@@ -12,14 +12,14 @@ if [[ ${1:-} == --plan ]]; then
   scripts/setup.sh --plan | sed 's/^/  - /'
   printf '  - build the programs into target/debug; README.md says how long the first build takes\n'
   printf '  - start five nodes on this machine, make a 3-of-5 key named "release", sign Cargo.lock and the symbolon program with it,\n'
-  printf '    check the signatures with OpenSSL and OpenSSH, kill nodes and sign again, and clean up\n\n'
+  printf '    check the signatures with OpenSSL and OpenSSH, kill nodes and sign again, sign a git commit, and clean up\n\n'
   exit 0
 fi
 
 SYMBOLON_BIN=$PWD/target/debug
 # shellcheck source=scripts/cluster.sh
 . scripts/cluster.sh
-for program in symbolond symbolon; do
+for program in symbolond symbolon symbolon-agent; do
   [[ -x $BIN/$program ]] || fail "$BIN/$program is not there: run make demo"
 done
 
@@ -107,5 +107,23 @@ wait_for "all five nodes to be reachable again" 60 reachable_with_leader 5
 sign_lock Cargo.lock.sig3
 show symbolon status | indent
 ok "signed again, with all five back"
+
+step "Unmodified git signs a commit through symbolon-agent"
+export SSH_AUTH_SOCK=$WORK/agent.sock GIT_CONFIG_GLOBAL=/dev/null GIT_CONFIG_NOSYSTEM=1
+printf '    $ symbolon-agent --ssh agent.sock &\n'
+"$BIN/symbolon-agent" --ssh "$SSH_AUTH_SOCK" 2>"$WORK/agent.log" </dev/null 3>&- &
+RESTARTED+=($!)
+wait_for "the agent to listen" 10 test -S "$SSH_AUTH_SOCK"
+unset GIT_DIR GIT_WORK_TREE GIT_INDEX_FILE
+git init --quiet --initial-branch main "$WORK/repository"
+cd "$WORK/repository"
+git config user.name release
+git config user.email release@example.org
+show git config gpg.format ssh
+show git config user.signingKey "$WORK/release.pub"
+show git config gpg.ssh.allowedSignersFile "$WORK/allowed_signers"
+show git commit --quiet --allow-empty -S -m Release || fail "git cannot sign: $(<"$WORK/agent.log")"
+show git verify-commit HEAD 2>&1 | indent || fail "git does not accept the signature"
+ok "git accepts the commit's signature"
 
 printf '\nEverything held, in %d seconds.\n' "$((SECONDS - started))"

@@ -7,7 +7,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 umask 022
 bin=${1:?usage: scripts/install.sh PROGRAM-DIRECTORY PREFIX} prefix=${2?}
 root=${DESTDIR:-}$prefix
-programs=("$bin"/{symbolond,symbolon})
+programs=("$bin"/{symbolond,symbolon,symbolon-agent})
 
 for program in "${programs[@]}"; do
   [[ -x $program ]] || { printf '%s is missing: run "make build" first, as the user who builds\n' "$program" >&2 && exit 1; }
@@ -21,6 +21,7 @@ if ((${#libraries[@]})); then
   # shellcheck disable=SC2016 # $ORIGIN is for the loader.
   "${libraries[0]%/lib/*}/bin/patchelf" --set-rpath '$ORIGIN/../lib/symbolon' "$root/bin/symbolond"
 fi
+"$root/bin/symbolond" --version
 
 put() { mkdir -p "$root/${1%/*}" && cat >"$root/$1"; }
 "$bin/symbolon" man --dir "$root/share/man/man1" -o json

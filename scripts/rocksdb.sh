@@ -15,6 +15,9 @@ installed() { [[ -e $prefix/complete ]]; }
 available() { [[ ${ROCKSDB_COMPILE:-} != @(1|true) ]] && { installed || [[ -n $conda ]]; }; }
 
 install_prebuilt() {
+  # Another checkout may be installing it too.
+  mkdir -p "${prefix%/*}" && exec 9>"$prefix.lock" && flock 9
+  if installed; then return; fi
   printf 'installing RocksDB %s from conda-forge into %s\n' "$version" "$prefix" >&2
   rm -rf "$prefix"
   # `make install` uses patchelf to point the installed node at its own copy of the library.

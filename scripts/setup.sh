@@ -41,9 +41,9 @@ libclang() {
 
 # The compiler's own headers (stddef.h and the like) come in a package of their own, found from where libclang lies.
 libclang_headers() {
-  local library=$1 directory header
+  local library=$1 directory
   directory=$(dirname "$(readlink -f "$library")")
-  for header in "${library%/*}"/clang/*/include/stddef.h "$directory"/clang/*/include/stddef.h \
+  for _ in "${library%/*}"/clang/*/include/stddef.h "$directory"/clang/*/include/stddef.h \
     "${directory%/*}"/lib/clang/*/include/stddef.h /usr/lib/clang/*/include/stddef.h /usr/lib/llvm-*/lib/clang/*/include/stddef.h; do
     return 0
   done
@@ -85,6 +85,7 @@ have git || lacks git git
 have openssl || lacks openssl openssl
 have ssh-keygen || lacks ssh-keygen openssh-client
 [[ ${SYMBOLON_REQUIRE:-} != *lint* ]] || have shellcheck || lacks shellcheck shellcheck
+[[ ${SYMBOLON_REQUIRE:-} != *deb* ]] || have dpkg-shlibdeps || lacks dpkg-shlibdeps dpkg-dev
 compose_missing && lacks docker-compose docker-compose
 
 rust_problem=''
@@ -145,19 +146,24 @@ if [[ -n $rust_problem ]]; then
   exit 1
 fi
 
-# A library that gives a process another time of day. No reason to stop: the test of wrong clocks says when it is skipped.
-has_faketime() {
-  local library
-  for library in /usr/lib/*/faketime/libfaketimeMT.so.1; do return 0; done
-  return 1
+# What only tests need. No reason to stop: a test says when it is skipped.
+install_for_tests() {
+  local -a wanted=() faketime=(/usr/lib/*/faketime/libfaketimeMT.so.1)
+  ((${#faketime[@]})) || wanted+=(libfaketime)
+  have curl || wanted+=(curl)
+  /usr/bin/python3 -c 'import jwt, cryptography' 2>/dev/null || wanted+=(python3-jwt python3-cryptography)
+  if [[ ! -x /usr/sbin/sshd ]]; then
+    # The tests start sshd over a pipe. Installing it must not open port 22.
+    printf 'creating /etc/ssh/sshd_not_to_be_run, so that the SSH service stays off; remove it to run one\n' >&2
+    mkdir -p /etc/ssh && touch /etc/ssh/sshd_not_to_be_run && wanted+=(openssh-server)
+  fi
+  ((${#wanted[@]})) || return 0
+  printf 'installing with apt-get: %s\n' "${wanted[*]}" >&2
+  timeout 60 apt-get update -qq
+  DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${wanted[@]}"
 }
-install_faketime() {
-  export DEBIAN_FRONTEND=noninteractive
-  local install=(apt-get install -y -qq --no-install-recommends libfaketime)
-  "${install[@]}" || { timeout 60 apt-get update -qq && "${install[@]}"; }
-}
-if [[ ${1:-} == --tests ]] && ((EUID == 0)) && have apt-get && ! has_faketime; then
-  install_faketime </dev/null >/dev/null 2>&1 || printf 'libfaketime cannot be installed: the test of wrong clocks is skipped\n' >&2
+if [[ ${1:-} == --tests ]] && ((EUID == 0)) && have apt-get; then
+  install_for_tests </dev/null >/dev/null || printf 'the installation failed: tests that need these packages cannot run\n' >&2
 fi
 
 scripts/rocksdb.sh

@@ -1,13 +1,14 @@
 #!/usr/bin/env bash
 # Runs a cargo plugin at its pinned version, installing it on first use.
 #
-#   scripts/tool.sh deb|deny|semver-checks [ARGUMENTS]
+#   scripts/tool.sh deb|deny|fuzz|semver-checks [ARGUMENTS]
 set -euo pipefail
 
 name=${1:?usage: scripts/tool.sh TOOL [ARGUMENTS]}
 case $name in
   deb) version=3.8 ;;
   deny) version=0.20 ;;
+  fuzz) version=0.13 ;;
   semver-checks) version=0.51 ;;
   *) printf 'unknown tool: %s\n' "$name" >&2 && exit 2 ;;
 esac

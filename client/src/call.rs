@@ -132,7 +132,7 @@ pub(crate) fn to_call(request: SignedRequest) -> v1::Call {
             touch: touch.into(),
         }
     });
-    v1::Call { signatures: signatures.collect(), body: request.body.0.into(), patience_ms: 0, without_keys: false }
+    v1::Call { signatures: signatures.collect(), body: request.body.0.into(), ..v1::Call::default() }
 }
 
 /// Reads a canonical value in a reply.

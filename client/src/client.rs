@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use rand_core::{OsRng, RngCore as _};
+use symbolon_files::input::read_lines;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::id::{KeyId, Name, NodeId, RequestId};
@@ -99,12 +100,8 @@ impl fmt::Debug for Config {
 /// `local_file` when it cannot be read or holds something else.
 pub fn load_genesis(path: &Path) -> Result<Genesis, Error> {
     let hint = "name the genesis file of the cluster with --genesis or SYMBOLON_GENESIS";
-    let size = std::fs::metadata(path).map_err(|error| Error::file("read", path, &error).with_hint(hint))?.len();
-    if size > limits::GENESIS_BYTES as u64 {
-        let message = format!("{} is no genesis file: it has {size} bytes", path.display());
-        return Err(Error::new(ErrorCode::LocalFile, message).with_hint(hint));
-    }
-    let text = std::fs::read_to_string(path).map_err(|error| Error::file("read", path, &error).with_hint(hint))?;
+    let text =
+        read_lines(path, limits::GENESIS_BYTES).map_err(|error| Error::file("read", path, &error).with_hint(hint))?;
     Genesis::parse_file(&text).map_err(|error| {
         let message = format!("{} is no genesis file: {error}", path.display());
         Error::new(ErrorCode::LocalFile, message).with_hint(hint)

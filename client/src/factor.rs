@@ -2,16 +2,18 @@
 //! OpenSSH security key that somebody touches.
 
 use std::fmt;
-use std::io::{Read as _, Write as _};
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use symbolon_files::input;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::ClusterId;
 use symbolon_protocol::identity::{Identity, PublicKey, Signature};
 use symbolon_protocol::request::{
     CredentialKind, NAMESPACE, RequestSignature, SignedRequest, Touch, application_digest,
 };
+use zeroize::Zeroizing;
 
 use crate::error::Error;
 use crate::format::security_key::Touched;
@@ -19,10 +21,6 @@ use crate::format::sshsig::HashAlgorithm;
 use crate::format::{SecurityKey, parse_public};
 use crate::keyfile;
 
-/// Bytes of a file that are looked at: no key has more.
-const FILE_BYTES: u64 = 16 * 1024;
-/// How the private file of an OpenSSH key begins.
-const OPENSSH_PRIVATE: &[u8] = b"-----BEGIN OPENSSH PRIVATE KEY-----";
 const TOOL: &str = "ssh-keygen";
 
 /// What signs requests beside the identity.
@@ -48,20 +46,22 @@ impl fmt::Debug for SecondFactor {
 }
 
 impl SecondFactor {
-    /// Reads a key file, or the file of an OpenSSH security key: `id_ed25519_sk`, or `id_ed25519_sk.pub` where an agent has it.
+    /// Reads a key file as [`keyfile::load`] does, or the file of an OpenSSH security key: `id_ed25519_sk`, or `id_ed25519_sk.pub` where an agent has it.
     ///
     /// # Errors
     /// `local_file` when the file cannot be read or holds something else.
     pub fn load(path: &Path) -> Result<Self, Error> {
-        let start = read_start(path)?;
+        let start = read_key(path)?;
         if SecurityKey::is_line(&start) {
             let private = path.with_extension("");
             let is_there = path.extension().is_some_and(|extension| extension == "pub") && private.is_file();
             return Self::security_key(path, &start, if is_there { private } else { path.to_owned() });
         }
-        if start.starts_with(OPENSSH_PRIVATE) {
-            let public = keyfile::public_path(path);
-            return Self::security_key(&public, &read_start(&public)?, path.to_owned());
+        let public = keyfile::public_path(path);
+        if start.starts_with(b"-----BEGIN OPENSSH")
+            && let Some(line) = read_key(&public).ok().filter(|line| SecurityKey::is_line(line))
+        {
+            return Self::security_key(&public, &line, path.to_owned());
         }
         keyfile::load(path).map(Self::File)
     }
@@ -127,16 +127,11 @@ fn signature_of(key: &SecurityKey, armored: &[u8]) -> Result<RequestSignature, S
     Ok(RequestSignature::touched(signer, touch, Signature::from_bytes(touched.signature)))
 }
 
-/// The start of a file: whole, where it is a key.
-fn read_start(path: &Path) -> Result<Vec<u8>, Error> {
-    let unreadable = |error| {
+fn read_key(path: &Path) -> Result<Zeroizing<Vec<u8>>, Error> {
+    input::read(path, input::SMALL_BYTES).map(Zeroizing::new).map_err(|error| {
         let error = Error::file("read the second factor", path, &error);
         error.with_hint("name a key file or the file of an OpenSSH security key with --second-factor")
-    };
-    let mut start = Vec::new();
-    let file = std::fs::File::open(path).map_err(unreadable)?;
-    file.take(FILE_BYTES).read_to_end(&mut start).map_err(unreadable)?;
-    Ok(start)
+    })
 }
 
 /// Reads what is to be registered as a second credential: any public key, or the line of a security key.

@@ -6,51 +6,43 @@
 //! ```
 //!
 //! Only its owner may read it: it is made with mode 0600, and refused when others can read it. Beside it stands a file with
-//! the public key, which is for everybody.
+//! the public key, which is for everybody. [`load`] also reads OpenSSH and PKCS#8 Ed25519 private keys.
 
 use std::ffi::OsString;
-use std::fs::{DirBuilder, File, OpenOptions};
-use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::fs::DirBuilder;
+use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-use symbolon_files::secret::{IDENTITY_HEADER, contains_secret};
+use symbolon_files::secret::{HIDDEN, IDENTITY_HEADER, show_path};
+use symbolon_files::{identity, is_stdio, output};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::identity::Identity;
-use zeroize::Zeroizing;
 
 use crate::error::Error;
 
 /// The first line.
 pub const HEAD: &str = IDENTITY_HEADER;
 
-/// Longest file, bytes.
-const FILE_BYTES: usize = 256;
-/// Permissions of anybody but the owner.
-const OTHERS: u32 = 0o077;
-
 /// Writes a new file for an identity and one for its public key ([`public_path`]); neither may exist.
 ///
 /// # Errors
 /// `local_file` when either exists or cannot be written.
 pub fn create(path: &Path, identity: &Identity) -> Result<(), Error> {
-    if contains_secret(&path.to_string_lossy()) {
+    if show_path(path) == HIDDEN || is_stdio(path) {
         return Err(Error::file("create", path, &io::ErrorKind::InvalidFilename.into()));
     }
     let public = public_path(path);
     if public.try_exists().map_err(|error| Error::file("look at", &public, &error))? {
-        let message = format!("{} exists: nothing was made", public.display());
-        return Err(Error::new(ErrorCode::LocalFile, message).with_hint("choose another path with --file"));
+        return Err(not_created(&public, &io::ErrorKind::AlreadyExists.into()));
     }
     if let Some(directory) = path.parent().filter(|d| !d.as_os_str().is_empty()) {
         let made = DirBuilder::new().recursive(true).mode(0o700).create(directory);
         made.map_err(|error| Error::file("make the directory", directory, &error))?;
     }
-    let mut digits = Zeroizing::new([0u8; 64]);
-    // Cannot fail: 32 bytes are 64 digits.
-    let _ = hex::encode_to_slice(identity.expose_seed(), digits.as_mut_slice());
-    write_new(path, 0o600, &[HEAD.as_bytes(), b"\n", digits.as_slice(), b"\n"])?;
-    write_new(&public, 0o644, &[format!("{}\n", identity.public()).as_bytes()])
+    identity::create(path, identity.expose_seed()).map_err(|error| not_created(path, &error))?;
+    let line = format!("{}\n", identity.public());
+    output::create_new(&public, 0o644, line.as_bytes()).map_err(|error| not_created(&public, &error))
 }
 
 /// The file with the public key of the identity in `path`: its name with `.pub` behind it.
@@ -61,66 +53,31 @@ pub fn public_path(path: &Path) -> PathBuf {
     name.into()
 }
 
-fn write_new(path: &Path, mode: u32, pieces: &[&[u8]]) -> Result<(), Error> {
-    let opened = OpenOptions::new().write(true).create_new(true).mode(mode).open(path);
-    let mut file = opened.map_err(|error| match error.kind() {
-        io::ErrorKind::AlreadyExists => {
-            let message = format!("{} exists: nothing was made", path.display());
-            Error::new(ErrorCode::LocalFile, message).with_hint("choose another path with --file")
-        }
-        _ => Error::file("make", path, &error),
-    })?;
-    // Piece by piece, without a buffer that would have to be wiped.
-    let written = pieces.iter().try_for_each(|piece| file.write_all(piece)).and_then(|()| file.sync_all());
-    written.map_err(|error| {
-        // Half a file is worse than none; that it cannot be removed either changes nothing about the error.
-        let _ = std::fs::remove_file(path);
-        Error::file("write", path, &error)
-    })
+fn not_created(path: &Path, error: &io::Error) -> Error {
+    if error.kind() != io::ErrorKind::AlreadyExists {
+        return Error::file("create", path, error);
+    }
+    let message = format!("{} exists: nothing was created", path.display());
+    Error::new(ErrorCode::LocalFile, message).with_hint("choose another path with --file")
 }
 
-/// Reads an identity.
+/// Reads an identity. The passphrase of an encrypted OpenSSH key is asked for if standard error is a terminal.
 ///
 /// # Errors
 /// `local_file` when the file cannot be read, can be read by others, or holds something else.
 pub fn load(path: &Path) -> Result<Identity, Error> {
-    let unreadable = |error: io::Error| {
-        let error = Error::file("read the identity", path, &error);
-        error.with_hint("name your identity with --identity or SYMBOLON_IDENTITY, or make one: `symbolon identity new`")
-    };
-    let file = File::open(path).map_err(unreadable)?;
-    let mode = file.metadata().map_err(unreadable)?.permissions().mode();
-    if mode & OTHERS != 0 {
-        let message = format!("others may read the identity {} (mode {:04o})", path.display(), mode & 0o7777);
-        return Err(Error::new(ErrorCode::LocalFile, message).with_hint(format!("chmod 600 {}", path.display())));
-    }
-    // Room from the start, so that growing leaves no copy behind.
-    let mut bytes = Zeroizing::new(Vec::with_capacity(2 * FILE_BYTES));
-    file.take(FILE_BYTES as u64 + 1).read_to_end(&mut bytes).map_err(unreadable)?;
-    parse(&bytes).ok_or_else(|| {
-        let message = format!("{} is no identity: `{HEAD}` and 64 hexadecimal digits are expected", path.display());
-        Error::new(ErrorCode::LocalFile, message).with_hint("make one with `symbolon identity new`")
+    const HINT: &str =
+        "name your identity with --identity, SYMBOLON_IDENTITY or a profile, or create one: `symbolon identity new`";
+    identity::read(path).map(|seed| Identity::from_seed(&seed)).map_err(|error| {
+        Error::new(ErrorCode::LocalFile, error.message).with_hint(error.hint.as_deref().unwrap_or(HINT))
     })
-}
-
-fn parse(bytes: &[u8]) -> Option<Identity> {
-    if bytes.len() > FILE_BYTES {
-        return None;
-    }
-    let mut lines = std::str::from_utf8(bytes).ok()?.trim_end().lines();
-    let (head, digits) = (lines.next()?, lines.next()?);
-    if head != HEAD || lines.next().is_some() {
-        return None;
-    }
-    let mut seed = Zeroizing::new([0u8; 32]);
-    hex::decode_to_slice(digits, seed.as_mut_slice()).ok()?;
-    Some(Identity::from_seed(&seed))
 }
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "tests")]
 mod tests {
     use std::fs::Permissions;
+    use std::os::unix::fs::PermissionsExt as _;
 
     use super::*;
 
@@ -169,6 +126,12 @@ mod tests {
 
     #[test]
     fn something_else_is_refused() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let parse = |bytes: &[u8]| {
+            std::fs::write(&file, bytes).unwrap();
+            load(file.path()).ok()
+        };
+        assert!(parse(format!("{HEAD}\n\n{SEED}\n").as_bytes()).is_some(), "as nodes read theirs");
         let whole = format!("{HEAD}\n{SEED}\n");
         assert!(parse(whole.as_bytes()).is_some() && parse(whole.trim_end().as_bytes()).is_some());
         for text in [
@@ -176,11 +139,10 @@ mod tests {
             HEAD,
             SEED,
             &format!("{HEAD}\n{SEED}\n{SEED}\n"),
-            &format!("{HEAD}\n\n{SEED}\n"),
             &format!("{HEAD}\n{SEED}00\n"),
             &format!("{HEAD}\n{}\n", SEED.replace('9', "g")),
             &format!("symbolon-identity-v2\n{SEED}\n"),
-            &format!("{HEAD}\n{SEED}{}", " ".repeat(FILE_BYTES)),
+            &format!("{HEAD}\n{SEED}{}", " ".repeat(symbolon_files::input::SMALL_BYTES)),
         ] {
             assert!(parse(text.as_bytes()).is_none(), "{text}");
         }

@@ -162,8 +162,21 @@ impl Client {
     /// # Errors
     /// What the table has for reads.
     pub async fn list_keys(&self, after: &str, limit: u32, tags: &BTreeMap<String, String>) -> Result<KeyPage, Error> {
-        let action = Action::ListKeys { after: after.to_owned(), limit, tags: tags.clone() };
-        let prepared = self.prepare(action, None, VersionSelector::All, Vec::new())?;
+        self.key_page(Action::ListKeys { after: after.to_owned(), limit, tags: tags.clone() }, after, false).await
+    }
+
+    /// A page of the keys that this client may sign with, according to one node. A page that is not the last can be empty.
+    /// Nodes of release 0.1.0 answer with every key that the client may see.
+    ///
+    /// # Errors
+    /// As [`Client::list_keys`].
+    pub async fn list_signing_keys(&self, after: &str, limit: u32) -> Result<KeyPage, Error> {
+        self.key_page(Action::ListKeys { after: after.to_owned(), limit, tags: BTreeMap::new() }, after, true).await
+    }
+
+    async fn key_page(&self, action: Action, after: &str, signing_only: bool) -> Result<KeyPage, Error> {
+        let mut prepared = self.prepare(action, None, VersionSelector::All, Vec::new())?;
+        prepared.call.signing_only = signing_only;
         let check = |reply: v1::ListKeysReply| {
             let mut keys = Vec::new();
             for bytes in &reply.keys {

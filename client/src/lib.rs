@@ -32,10 +32,12 @@
 pub mod audit;
 pub mod barrier;
 pub mod ceremony;
+pub mod connection;
 pub mod error;
 pub mod factor;
 pub mod format;
 pub mod keyfile;
+pub mod profiles;
 pub mod roster;
 pub mod trust;
 pub mod verify;

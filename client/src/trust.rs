@@ -14,11 +14,15 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
+use symbolon_files::input::read_lines;
+use symbolon_files::output::Output;
 use symbolon_protocol::certificate::{CertificateCore, CertificateError, KeyCertificate};
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::id::{ClusterId, Digest, KeyId, KeyVersion, Name, NodeId};
 use symbolon_protocol::identity::PublicKey;
+use symbolon_protocol::lifecycle::KeyState;
+use symbolon_protocol::limits::TICKET_BYTES;
 use symbolon_protocol::membership::{Followed, JoinTicket, Link as SignedLink, Membership};
 use symbolon_protocol::state::view::{KeyView, VersionView};
 
@@ -81,6 +85,12 @@ impl VerifiedKey {
     #[must_use]
     pub fn current(&self) -> Option<&Certified> {
         self.view.current.and_then(|version| self.certified(version))
+    }
+    /// The certified current version, unless it is suspended, expired or revoked.
+    #[must_use]
+    pub fn active(&self) -> Option<&Certified> {
+        self.current()
+            .filter(|current| self.view.version(current.core.version).is_some_and(|v| v.state == KeyState::Active))
     }
     /// Whether a version is certified with the shares that it has now. Right after they changed the certificate is the one
     /// before, and who holds them is the node's word.
@@ -167,7 +177,7 @@ impl Trust {
         let cluster = genesis.cluster_id();
         let memory = state.map(|directory| directory.join(cluster.to_string()));
         let read =
-            |file: &str| memory.as_ref().and_then(|directory| std::fs::read_to_string(directory.join(file)).ok());
+            |file: &str| memory.as_ref().and_then(|directory| read_lines(&directory.join(file), TICKET_BYTES).ok());
         // Links prove themselves: a file that is damaged leads less far, never elsewhere.
         let kept = read(LINKS_FILE).and_then(|text| JoinTicket::parse_file(&text).ok());
         let kept = kept.and_then(|kept| kept.follow(&genesis).ok());
@@ -242,10 +252,8 @@ impl Trust {
 
     fn write(&self, file: &str, text: &str) {
         let Some(directory) = &self.memory else { return };
-        let (path, new) = (directory.join(file), directory.join(format!("{file}.new")));
         let _ = std::fs::create_dir_all(directory)
-            .and_then(|()| std::fs::write(&new, text))
-            .and_then(|()| std::fs::rename(&new, path));
+            .and_then(|()| Output::new(&directory.join(file))?.write(text.as_bytes()));
     }
 
     /// The id of a key that a node showed, as far as it is certified that a key of this name has it. A node could otherwise

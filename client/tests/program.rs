@@ -23,7 +23,9 @@ fn policy_test(file: &Path) -> Output {
 
 #[test]
 fn the_policies_in_the_guide_decide_what_it_says() {
-    let guide = fs::read_to_string(docs().join("operating.md")).unwrap();
+    let guide = ["policies.md", "approvals.md"]
+        .map(|page| fs::read_to_string(docs().join("operating").join(page)).unwrap())
+        .concat();
     let policies = docs().join("policies");
     for file in fs::read_dir(&policies).unwrap().map(|file| file.unwrap().path()) {
         if file.extension().is_some_and(|extension| extension == "cedar") {

@@ -1,10 +1,18 @@
 //! Local input and output shared by Symbolon's programs.
 //!
+//! - [`input`] reads files within a size limit, and [`text`] decodes them as people save them.
+//! - [`config`], [`identity`] and [`public_key`] read the formats that several programs take.
 //! - [`output`] writes files atomically, and never over an input or a private key.
-//! - [`secret`] keeps secrets that were passed in place of a path out of messages.
+//! - [`escape`] makes untrusted text safe to print, and [`secret`] keeps secrets out of messages.
 
+pub mod config;
+pub mod escape;
+pub mod identity;
+pub mod input;
 pub mod output;
+pub mod public_key;
 pub mod secret;
+pub mod text;
 
 use std::path::Path;
 

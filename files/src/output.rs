@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 
 use tempfile::{NamedTempFile, TempPath};
 
-use crate::is_stdio;
 use crate::secret::contains_secret;
+use crate::{is_stdio, text};
 
 /// Mode of a file that only its owner may read.
 pub const PRIVATE: u32 = 0o600;
@@ -64,13 +64,19 @@ impl Output {
     /// When the path is a directory, holds a private key, or lies in a directory that is missing or read-only.
     pub fn new(path: &Path) -> io::Result<Self> {
         let target = resolve(path)?;
-        if let Target::File(path) = &target {
-            if holds_secret(path) {
+        if let Target::File(resolved) = &target {
+            if holds_secret(path) || holds_secret(resolved) {
                 return Err(io::Error::other("it holds a private key or secret, which would be lost"));
             }
-            temporary(path, PRIVATE)?;
+            temporary(resolved, PRIVATE)?;
         }
         Ok(Self(target))
+    }
+
+    /// Whether this is standard output, by any of its names.
+    #[must_use]
+    pub const fn is_stdout(&self) -> bool {
+        matches!(self.0, Target::Stdout)
     }
 
     /// The regular file that writing would change, if any.
@@ -195,7 +201,7 @@ fn holds_secret(path: &Path) -> bool {
     }
     let mut start = Vec::new();
     File::open(path).and_then(|file| file.take(SNIFF_BYTES).read_to_end(&mut start)).is_ok()
-        && contains_secret(&String::from_utf8_lossy(&start))
+        && contains_secret(&text::decode(&start).unwrap_or_else(|_| String::from_utf8_lossy(&start).into_owned()))
 }
 
 fn directory_of(path: &Path) -> &Path {

@@ -5,6 +5,10 @@ use std::path::Path;
 /// What a message shows in place of a secret.
 pub const HIDDEN: &str = "(value hidden: it looks like a secret, but the path of a file is expected)";
 
+/// For a missing file whose content, such as a passphrase, could not be told from a path.
+pub const NO_SUCH_SECRET_FILE: &str =
+    "no such file (value hidden in case it is the secret: the path of a file is expected)";
+
 /// First line of an identity file.
 pub const IDENTITY_HEADER: &str = "symbolon-identity-v1";
 
@@ -16,11 +20,13 @@ const ENCODED_CHARS: usize = 32;
 pub fn contains_secret(text: &str) -> bool {
     let key_follows = |marker: &str| {
         text.split(marker).skip(1).any(|rest| {
-            let rest = rest.trim_start().trim_start_matches("\\n");
+            let rest = rest.trim_start().trim_start_matches("\\r").trim_start_matches("\\n");
             rest.chars().take_while(|c| is_encoded(*c)).count() >= ENCODED_CHARS && !Path::new(text).exists()
         })
     };
-    text.contains("PRIVATE KEY-----") || key_follows(IDENTITY_HEADER) || key_follows("whsec_")
+    // In the oldest PEM form of an encrypted key, headers come before the base64.
+    ["PRIVATE KEY-----", IDENTITY_HEADER, "whsec_"].into_iter().any(key_follows)
+        || text.contains("Proc-Type: 4,ENCRYPTED")
 }
 
 fn is_encoded(c: char) -> bool {
@@ -35,7 +41,7 @@ pub fn show_path(path: &Path) -> String {
     let is_bare_key = word.len() >= ENCODED_CHARS
         && word.chars().all(|c| is_encoded(c) || matches!(c, '\r' | '\n'))
         && !is_anchored(path);
-    if contains_secret(&text) || is_bare_key { HIDDEN.to_owned() } else { text.into_owned() }
+    if contains_secret(&text) || is_bare_key { HIDDEN.to_owned() } else { crate::escape::line(&text) }
 }
 
 /// Whether a path, or a directory that it names, exists: evidence that it is a path and not a passphrase.

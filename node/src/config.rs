@@ -1,10 +1,14 @@
-//! Configuration of a node: TOML, every key documented here and in `docs/operating.md`, unknown keys refused by name.
+//! Node configuration in TOML. Every key is documented here and in `docs/operating/configuration.md`.
+//! An unknown key is rejected with an error that names it.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use symbolon_files::config::read_toml;
+use symbolon_files::escape::excerpt;
+use symbolon_files::secret::{contains_secret, show_path};
 use symbolon_protocol::sign::arithmetic::Backend;
 
 use crate::core::audit::Auditing;
@@ -207,13 +211,17 @@ impl Config {
     /// # Errors
     /// [`ConfigError`] that names file and key.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
-        let fail = |what: String| ConfigError(format!("{}: {what}", path.display()));
-        let text = std::fs::read_to_string(path).map_err(|e| fail(e.to_string()))?;
-        let mut config: Self = toml::from_str(&text).map_err(|e| fail(e.message().to_owned()))?;
+        let fail = |what: String| ConfigError(format!("{}: {what}", show_path(path)));
+        let mut config: Self = read_toml(path).map_err(|e| fail(e.to_string()))?;
+        if config.paths().any(|path| contains_secret(&path.to_string_lossy())) {
+            return Err(fail(
+                "a value is a private key or secret (not shown), but the path of a file is expected".to_owned(),
+            ));
+        }
         let listeners = config.listeners();
         for (at, (key, bind)) in listeners.iter().enumerate() {
             if bind.parse::<std::net::SocketAddr>().is_err() {
-                return Err(fail(format!("{key} = \"{bind}\" is no address:port, such as 0.0.0.0:7400")));
+                return Err(fail(format!("{key} = \"{bind}\" is not an address:port such as 0.0.0.0:7400")));
             }
             if let Some((other, _)) = listeners.iter().skip(at + 1).find(|(_, address)| address == bind) {
                 return Err(fail(format!("{key} and {other} must differ")));
@@ -226,11 +234,11 @@ impl Config {
             ("usage_log_max_mib", config.usage_log_max_mib),
         ] {
             if number == 0 {
-                return Err(fail(format!("{key} = 0 would let nothing through")));
+                return Err(fail(format!("{key} = 0 is invalid: it must be at least 1")));
             }
         }
         if config.audit.every_seconds == 0 || config.audit.retention_days == Some(0) {
-            return Err(fail("audit.every_seconds and audit.retention_days are at least 1".to_owned()));
+            return Err(fail("audit.every_seconds and audit.retention_days must be at least 1".to_owned()));
         }
         match (&config.seal, &config.seal_key) {
             (SealMethod::KeyFile, None) => {
@@ -243,14 +251,30 @@ impl Config {
         }
         let absolute = std::path::absolute(path).map_err(|e| fail(e.to_string()))?;
         let base = absolute.parent().unwrap_or(Path::new("/"));
-        for path in [&mut config.genesis, &mut config.identity, &mut config.data, &mut config.health_socket] {
-            *path = base.join(&path);
-        }
-        for path in [&mut config.seal_key, &mut config.passphrase_file, &mut config.ticket].into_iter().flatten() {
-            *path = base.join(&path);
-        }
-        config.webhook.iter_mut().flat_map(|hook| hook.paths()).for_each(|path| *path = base.join(&path));
+        config.paths().for_each(|path| *path = base.join(&path));
         Ok(config)
+    }
+
+    fn paths(&mut self) -> impl Iterator<Item = &mut PathBuf> {
+        let required = [&mut self.genesis, &mut self.identity, &mut self.data, &mut self.health_socket];
+        let optional = [&mut self.seal_key, &mut self.passphrase_file, &mut self.ticket].into_iter().flatten();
+        required.into_iter().chain(optional).chain(self.webhook.iter_mut().flat_map(WebhookConfig::paths))
+    }
+
+    /// Settings that are valid but probably not meant.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<String> {
+        const LEVELS: &str = "the levels are error, warn, info, debug and trace";
+        let is_module =
+            |word: &str| word.contains(['=', ':', '[']) || ["symbolon", "openraft"].iter().any(|c| word.starts_with(c));
+        let words = self.log_filter.split(',').map(str::trim);
+        let unknown =
+            words.filter(|word| word.parse::<tracing::level_filters::LevelFilter>().is_err() && !is_module(word));
+        unknown
+            .map(|word| {
+                format!("log_filter: `{}` is not a level, so it selects a module of that name; {LEVELS}", excerpt(word))
+            })
+            .collect()
     }
 
     /// Keys and addresses of everything that listens.

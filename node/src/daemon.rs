@@ -10,6 +10,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use nix::sys::time::TimeValLike as _;
 use nix::time::ClockId;
 use rand_core::{OsRng, RngCore as _};
+use symbolon_files::secret::NO_SUCH_SECRET_FILE;
 use symbolon_protocol::genesis::Member;
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::state::records::STATE_VERSION;
@@ -117,6 +118,9 @@ fn seal_key(config: &Config) -> Result<SealKey, String> {
     let key = match (&config.seal, &config.seal_key, &config.passphrase_file) {
         (SealMethod::KeyFile, Some(file), _) => SealKey::from_key_file(&KeyFile::at(file)),
         (SealMethod::KeyFile, None, _) => return Err("seal_key is missing".to_owned()),
+        (SealMethod::Passphrase, _, Some(file)) if matches!(file.try_exists(), Ok(false)) => {
+            return Err(format!("passphrase_file: {NO_SUCH_SECRET_FILE}"));
+        }
         (SealMethod::Passphrase, _, Some(file)) => {
             SealKey::from_passphrase(&config.data.join(SEAL_PARAMS_FILE), &PassphraseSource::File(file.clone()))
         }
@@ -124,7 +128,12 @@ fn seal_key(config: &Config) -> Result<SealKey, String> {
             SealKey::from_passphrase(&config.data.join(SEAL_PARAMS_FILE), &PassphraseSource::Terminal)
         }
     };
-    key.map_err(|e| e.to_string())
+    key.map_err(|error| {
+        match config.passphrase_file.clone().and_then(|file| PassphraseSource::File(file).stray_bytes()) {
+            Some(stray) => format!("{error}. {stray}"),
+            None => error.to_string(),
+        }
+    })
 }
 
 fn slots_path(config: &Config) -> PathBuf {
@@ -154,7 +163,7 @@ pub fn check(path: &Path, whole: bool) -> Result<String, String> {
         std::net::TcpListener::bind(bind).map_err(|e| format!("{key} = \"{bind}\": {e}"))?;
     }
     open_all(&loaded.config.webhook)?;
-    let member = loaded.members().get(&loaded.me).ok_or("this node is no member")?;
+    let member = loaded.members().get(&loaded.me).ok_or("this node is not a member")?;
     for (what, address) in [("peer", &member.peer_address), ("client", &member.client_address)] {
         use std::net::ToSocketAddrs as _;
         address
@@ -165,7 +174,7 @@ pub fn check(path: &Path, whole: bool) -> Result<String, String> {
         return Err(format!("health_socket {} is too long for a Unix socket", loaded.config.health_socket.display()));
     }
     if !loaded.config.data.is_dir() {
-        return Err(format!("data: {} is no directory", loaded.config.data.display()));
+        return Err(format!("data: {} is not a directory", loaded.config.data.display()));
     }
     tracing_subscriber::EnvFilter::try_new(&loaded.config.log_filter).map_err(|e| format!("log_filter: {e}"))?;
     let is_new = !slots_path(&loaded.config).exists() && !rocks::directory(&loaded.config.data).exists();
@@ -208,9 +217,9 @@ fn check_boot(slots: &SlotFile, store: &RocksStore) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "the store is older than the key slots (boot {counted} after {}): it was restored or lost its tail. This node is \
-         quarantined: it must not sign or vote again with this identity. Put another node in its place (`symbolon member \
-         replace`)",
+        "the store is older than the key slots (boot {counted} after {}): it was restored or lost its latest \
+         writes. This node is quarantined: it must not sign or vote again with this identity. Replace it \
+         (`symbolon member replace`)",
         slots.sequence()
     ))
 }
@@ -235,7 +244,7 @@ pub fn run(path: &Path, ticket: Option<&Path>) -> Result<(), String> {
     loaded.keep_ticket()?;
     let protections = harden_process();
     for warning in protections.iter().filter_map(|protection| protection.warning.as_ref()) {
-        tracing::warn!(%warning, "the process is less protected than it could be");
+        tracing::warn!(%warning, "process hardening is incomplete");
     }
     let host = Host {
         data: loaded.config.data.clone(),
@@ -288,9 +297,9 @@ async fn serve(loaded: Loaded, host: Host, closing: &mut Option<Closing>) -> Res
     let Loaded { config, genesis, identity, me, followed } = loaded;
     let genesis = Arc::new(genesis);
     let cluster = genesis.cluster_id();
-    tracing::info!(node = %me, %cluster, name = %genesis.name, boot = boot.counter, "symbolond starts");
+    tracing::info!(node = %me, %cluster, name = %genesis.name, boot = boot.counter, "symbolond starting");
     if genesis.administrators.len() < 2 {
-        tracing::warn!("the cluster began with one administrator: register a second one before the first is lost");
+        tracing::warn!("the genesis file has only one administrator: register a second in case that identity is lost");
     }
     std::fs::write(config.data.join("pid"), std::process::id().to_string()).map_err(|e| e.to_string())?;
     let peers = bind(&config.peer_bind).await?;
@@ -351,7 +360,7 @@ async fn serve(loaded: Loaded, host: Host, closing: &mut Option<Closing>) -> Res
     }
     let mut terminate = signal(SignalKind::terminate()).map_err(|e| e.to_string())?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(|e| e.to_string())?;
-    tracing::info!(peers = %config.peer_bind, clients = %config.client_bind, "symbolond listens");
+    tracing::info!(peers = %config.peer_bind, clients = %config.client_bind, "symbolond listening");
     let result = tokio::select! {
         served = peer_server => served.map_err(|e| format!("the peer listener failed: {e}")),
         served = client_server => served.map_err(|e| format!("the client listener failed: {e}")),
@@ -362,16 +371,16 @@ async fn serve(loaded: Loaded, host: Host, closing: &mut Option<Closing>) -> Res
     core.shutdown().await;
     let _ = std::fs::remove_file(&config.health_socket);
     let _ = std::fs::remove_file(config.data.join("pid"));
-    tracing::info!(node = %me, "symbolond stops");
+    tracing::info!(node = %me, "symbolond stopping");
     result
 }
 
 /// Metrics go to whoever asks; so the listener should be reached by nobody else.
 fn serve_metrics(listener: TcpListener, core: Daemon, key_series: usize) -> Result<(), String> {
     let address = listener.local_addr().map_err(|e| e.to_string())?;
-    tracing::info!(%address, "metrics are served");
+    tracing::info!(%address, "serving metrics");
     if !address.ip().is_loopback() {
-        tracing::warn!(%address, "metrics are served in the clear beyond this machine, names of keys and nodes with them");
+        tracing::warn!(%address, "serving metrics unencrypted on a non-loopback address; they include key and node names");
     }
     tokio::spawn(metrics::serve(listener, move || {
         let core = core.clone();

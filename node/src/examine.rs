@@ -20,13 +20,13 @@ const PAGE: usize = 256;
 pub(crate) fn examine<S: Store, V: Vault>(examiner: &Examiner<'_, S, V>) -> Result<String, String> {
     let Examiner { store, vault, .. } = *examiner;
     if Checkpoints::new(store.clone()).is_installing().map_err(|e| e.to_string())? {
-        return Err("the node stopped while it took a checkpoint: start it once, and it finishes that".to_owned());
+        return Err("the node stopped while installing a snapshot: start it once to finish the installation".to_owned());
     }
     let records = read_all(store).map_err(|e| e.to_string())?;
     let (opened, shut) = check_shares(store, vault).map_err(|e| e.to_string())?;
     if !shut.is_empty() {
         return Err(format!(
-            "{} of {} shares cannot be opened ({}). The node runs without them; `symbolon key refresh` gives it others",
+            "{} of {} shares cannot be opened ({}). The node runs without them; `symbolon key refresh` replaces them",
             shut.len(),
             opened + shut.len(),
             shut.join("; ")
@@ -38,7 +38,7 @@ pub(crate) fn examine<S: Store, V: Vault>(examiner: &Examiner<'_, S, V>) -> Resu
         let told = |Finding { kind, record, what }: &Finding| format!("{kind}, {record}: {what}");
         let told: Vec<String> = findings.iter().map(told).collect();
         return Err(format!(
-            "{}. Somebody changed the store. Put another node in the place of this one (`symbolon member replace`)",
+            "{}. The store was modified. Replace this node (`symbolon member replace`)",
             told.join("; ")
         ));
     }

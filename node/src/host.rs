@@ -68,16 +68,16 @@ fn disk_space(data: &Path) -> Check {
     let bytes = match free_bytes(data) {
         Ok(bytes) => bytes,
         Err(error) => {
-            let detail = format!("the data directory cannot be looked at: {error}");
-            return Check::new(NAME, Level::Failure, detail, "look at the disk, and whether it is mounted");
+            let detail = format!("cannot inspect the data directory: {error}");
+            return Check::new(NAME, Level::Failure, detail, "check that the disk is working and mounted");
         }
     };
     let level = disk_level(bytes);
     let mut detail = format!("{} MiB are free in the data directory", bytes >> 20);
     if bytes < DISK_RESERVE_BYTES {
-        detail.push_str(": this node gives no shares");
+        detail.push_str(": this node has stopped signing");
     }
-    let advice = if level == Level::Ok { "" } else { "make room: a full disk stops the node" };
+    let advice = if level == Level::Ok { "" } else { "free disk space: a full disk stops the node" };
     Check::new(NAME, level, detail, advice)
 }
 
@@ -105,7 +105,7 @@ fn slot_file(path: &Path) -> Check {
     match read() {
         Ok(length) => Check::ok("slot_file", format!("readable, {} KiB", length >> 10)),
         Err(error) => {
-            let advice = "look at the disk; without its slot file a node has no shares";
+            let advice = "check the disk; shares cannot be opened without the slot file";
             Check::new("slot_file", Level::Failure, format!("the slot file cannot be read: {error}"), advice)
         }
     }

@@ -3,14 +3,17 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use symbolon_files::input::read_lines;
+use symbolon_files::output::Output;
 use symbolon_protocol::genesis::{Genesis, Member};
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::identity::Identity;
+use symbolon_protocol::limits;
 use symbolon_protocol::membership::{Followed, JoinTicket};
 
 use crate::config::Config;
 use crate::link::member_with;
-use crate::setup::read_identity;
+use crate::setup::{read_genesis, read_identity};
 
 /// Where the join ticket is kept, in the data directory.
 const TICKET: &str = "ticket";
@@ -37,9 +40,8 @@ impl Loaded {
         if self.followed.version() == 0 {
             return Ok(());
         }
-        let new = path.with_extension("new");
         let text = JoinTicket::of(&self.followed).to_file();
-        let written = std::fs::write(&new, text).and_then(|()| std::fs::rename(&new, &path));
+        let written = Output::new(&path).and_then(|file| file.write(text.as_bytes()));
         written.map_err(|e| format!("{}: {e}", path.display()))
     }
 }
@@ -49,7 +51,7 @@ fn read_ticket(config: &Config, given: Option<&Path>) -> Result<Option<JoinTicke
     let kept = config.data.join(TICKET);
     let path = given.or(config.ticket.as_deref()).or_else(|| kept.exists().then_some(kept.as_path()));
     let Some(path) = path else { return Ok(None) };
-    let text = std::fs::read_to_string(path).map_err(|e| format!("{}: {e}", path.display()))?;
+    let text = read_lines(path, limits::TICKET_BYTES).map_err(|e| format!("{}: {e}", path.display()))?;
     let ticket = JoinTicket::parse_file(&text).map_err(|e| format!("{}: {e}", path.display()))?;
     Ok(Some(ticket))
 }
@@ -61,8 +63,7 @@ fn read_ticket(config: &Config, given: Option<&Path>) -> Result<Option<JoinTicke
 pub(crate) fn load(path: &Path, ticket: Option<&Path>) -> Result<Loaded, String> {
     let config = Config::load(path).map_err(|e| e.to_string())?;
     let named = |path: &Path, what: String| format!("{}: {what}", path.display());
-    let text = std::fs::read_to_string(&config.genesis).map_err(|e| named(&config.genesis, e.to_string()))?;
-    let genesis = Genesis::parse_file(&text).map_err(|e| named(&config.genesis, e.to_string()))?;
+    let genesis = read_genesis(&config.genesis)?;
     let identity = read_identity(&config.identity)?;
     let followed = match read_ticket(&config, ticket)? {
         Some(ticket) => ticket.follow(&genesis)?,
@@ -71,8 +72,8 @@ pub(crate) fn load(path: &Path, ticket: Option<&Path>) -> Result<Loaded, String>
     let key = identity.public();
     let joined = member_with(&followed.newest().members, &key);
     let me = joined.or_else(|| member_with(&genesis.members, &key)).ok_or_else(|| {
-        let what = "this identity is a member neither in the genesis file nor by a join ticket: a node that joins later is started \
-                    with `symbolond run --ticket FILE`, and `symbolon member add` prints the ticket";
+        let what = "this identity is not in the genesis file and has no join ticket: to join an existing cluster, get a \
+         ticket from `symbolon member add` and start with `symbolond run --ticket FILE`";
         named(&config.identity, what.to_owned())
     })?;
     Ok(Loaded { config, genesis, identity, me, followed })

@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Args, Parser, Subcommand};
-use symbolon_files::{is_stdio, output, secret};
+use symbolon_files::{escape, input, is_stdio, output, public_key, secret};
+use symbolon_node::config::Config;
+use symbolon_node::seal::PassphraseSource;
 use symbolon_node::{daemon, setup, split};
 use symbolon_protocol::genesis::Enrolment;
 use symbolon_protocol::id::Name;
@@ -16,7 +18,7 @@ use symbolon_protocol::identity::PublicKey;
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// The node of a Symbolon cluster: holds shares of keys, never a whole one.
+/// Symbolon cluster node. Stores key shares, never a complete private key.
 #[derive(Parser)]
 #[command(name = "symbolond", version)]
 struct Cli {
@@ -26,33 +28,33 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Make a node's directory and print its enrolment line
+    /// Create a node directory and print its enrolment line
     Init(InitArgs),
-    /// Join enrolment lines and administrators to the genesis file of a cluster
+    /// Create a cluster's genesis file from enrolment lines and administrator keys
     Genesis(GenesisArgs),
     /// Run a node
     Run(RunArgs),
-    /// Say what would fail before the node runs
+    /// Check a node's configuration and files without starting it
     Check(CheckArgs),
-    /// Ask a node on this machine how it is; exit 0 when it is well
+    /// Query a local node's health; exit 0 if it is healthy
     Health(ConfigArgs),
-    /// One history again, after a lying leader gave out two; for nodes that do not run
+    /// Recover from a forked log (the nodes must be stopped)
     #[command(subcommand)]
     History(HistoryCommand),
-    /// Make and run a whole cluster on this machine, for development
+    /// Create and run a local development cluster
     Dev(DevArgs),
 }
 
 #[derive(Args)]
 struct ConfigArgs {
-    /// The node's configuration
+    /// Node configuration file
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
 }
 
 #[derive(Subcommand)]
 enum HistoryCommand {
-    /// Write the whole history of this node to a file; nothing in it is secret
+    /// Export this node's history to a file (contains no secrets)
     Export {
         #[command(flatten)]
         config: ConfigArgs,
@@ -60,13 +62,13 @@ enum HistoryCommand {
         #[arg(long, value_name = "FILE")]
         out: PathBuf,
     },
-    /// Show what this node would lose if it took over the history of another one, and do it with --confirm
+    /// Preview what adopting another node's history would discard; apply with --confirm
     Adopt {
         #[command(flatten)]
         config: ConfigArgs,
-        /// What `export` wrote on the other node
+        /// File written by `history export` on the other node
         file: PathBuf,
-        /// Do it
+        /// Replace this node's history
         #[arg(long)]
         confirm: bool,
     },
@@ -76,7 +78,7 @@ enum HistoryCommand {
 struct CheckArgs {
     #[command(flatten)]
     config: ConfigArgs,
-    /// Read the whole store too, and open every share; changes nothing
+    /// Also verify the whole store and decrypt every share (read-only)
     #[arg(long)]
     store: bool,
 }
@@ -85,14 +87,14 @@ struct CheckArgs {
 struct RunArgs {
     #[command(flatten)]
     config: ConfigArgs,
-    /// Join ticket, at the first start of a node that was not a member from the beginning
+    /// Join ticket, required at the first start of a node that is not in the genesis file
     #[arg(long, value_name = "FILE")]
     ticket: Option<PathBuf>,
 }
 
 #[derive(Args)]
 struct InitArgs {
-    /// Directory to make
+    /// Directory to create
     #[arg(long)]
     dir: PathBuf,
     /// Name of the node
@@ -104,10 +106,10 @@ struct InitArgs {
     /// Address at which clients reach the node
     #[arg(long, value_name = "HOST:PORT")]
     client: String,
-    /// Address to listen on for peers [default: 0.0.0.0 and the port of --peer]
+    /// Address to listen on for peers [default: 0.0.0.0, or [::] for IPv6, and the port of --peer]
     #[arg(long, value_name = "ADDRESS:PORT")]
     peer_bind: Option<String>,
-    /// Address to listen on for clients [default: 0.0.0.0 and the port of --client]
+    /// Address to listen on for clients [default: 0.0.0.0, or [::] for IPv6, and the port of --client]
     #[arg(long, value_name = "ADDRESS:PORT")]
     client_bind: Option<String>,
     /// Failure domain such as a rack or a site
@@ -116,7 +118,7 @@ struct InitArgs {
     /// Seal with the passphrase in this file instead of a key file
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
-    /// Seal with a passphrase that is asked for at the terminal, now and at every start
+    /// Seal with a passphrase entered at the terminal, now and at every start
     #[arg(long, conflicts_with = "passphrase_file")]
     passphrase: bool,
 }
@@ -126,16 +128,16 @@ struct GenesisArgs {
     /// Name of the cluster
     #[arg(long)]
     name: Name,
-    /// First administrators; two or more, so that one can be lost
-    #[arg(long = "admin", value_name = "NAME=PUBLIC-KEY", required = true)]
+    /// Initial administrators; give at least two in case an identity is lost
+    #[arg(long = "admin", value_name = "NAME=KEY|FILE", required = true)]
     admins: Vec<String>,
     /// Enrolment lines, or files with one line each; the first becomes node 1
     #[arg(long = "enrolment", value_name = "LINE|FILE", required = true, num_args = 1..)]
     enrolments: Vec<String>,
-    /// Nodes that follow the log and do not vote
+    /// Nodes that replicate the log but do not vote
     #[arg(long = "learner", value_name = "NAME")]
     learners: Vec<Name>,
-    /// Entries between two checkpoints
+    /// Number of log entries between Raft snapshots
     #[arg(long)]
     checkpoint_entries: Option<u64>,
     /// File to write
@@ -145,40 +147,41 @@ struct GenesisArgs {
 
 #[derive(Args)]
 struct DevArgs {
-    /// Only make the cluster, or only run it
+    /// Only create or only run the cluster [default: both]
     #[arg(value_enum)]
     step: Option<DevStep>,
     /// Directory of the cluster
     #[arg(long)]
     dir: PathBuf,
-    /// Number of nodes [default: 5, or as many as were made]
+    /// Number of nodes [default: 5, or the size of the existing cluster]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=99))]
     nodes: Option<u16>,
-    /// Node k listens on this port plus 10·k for peers, one above for clients [default: 7400]
+    /// Node k listens on this port + 10*k for peers, and on the next port for clients [default: 7400]
     #[arg(long)]
     base_port: Option<u16>,
-    /// Host names of the nodes; each then listens everywhere, on 7400 for peers and 7401 for clients
+    /// Host names of the nodes; each listens on all interfaces, on 7400 for peers and 7401 for clients
     #[arg(long, value_delimiter = ',')]
     hosts: Vec<String>,
-    /// Entries between two checkpoints
+    /// Number of log entries between Raft snapshots
     #[arg(long)]
     checkpoint_entries: Option<u64>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum DevStep {
-    /// Make it
+    /// Create the cluster
     Init,
-    /// Run it
+    /// Run the existing cluster
     Run,
 }
 
 fn main() -> ExitCode {
     let checked = secret::check_arguments().map_err(str::to_owned);
-    match checked.and_then(|()| work(Cli::parse().command)).and_then(|text| print(&text)) {
+    let parse = || Cli::try_parse().unwrap_or_else(|error| escape::usage_error(error).exit());
+    match checked.and_then(|()| work(parse().command)).and_then(|text| print(&text)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(why) => {
-            let _ = writeln!(std::io::stderr(), "symbolond: {why}");
+            let _ = writeln!(std::io::stderr(), "symbolond: {}", escape::block(&why));
             ExitCode::FAILURE
         }
     }
@@ -190,7 +193,9 @@ fn print(text: &str) -> Result<(), String> {
         return Ok(());
     }
     let mut out = std::io::stdout();
-    writeln!(out, "{text}").and_then(|()| out.flush()).map_err(|e| format!("cannot write to standard output: {e}"))
+    writeln!(out, "{}", escape::block(text))
+        .and_then(|()| out.flush())
+        .map_err(|e| format!("cannot write to standard output: {e}"))
 }
 
 /// Prints progress: a node keeps running when nobody reads it.
@@ -198,15 +203,22 @@ fn say(text: &str) {
     let _ = print(text);
 }
 
+fn warn(text: &str) {
+    let _ = writeln!(std::io::stderr(), "warning: {}", escape::line(text));
+}
+
 fn work(command: Command) -> Result<String, String> {
     match command {
         Command::Init(args) => init(args),
         Command::Genesis(args) => genesis(args),
         Command::Run(args) => {
-            say(&cluster_line(&args.config.config)?);
+            let config = load_and_warn(&args.config.config)?;
+            say(&format!("cluster {}", setup::read_genesis(&config.genesis)?.cluster_id()));
             daemon::run(&args.config.config, args.ticket.as_deref()).map(|()| String::new())
         }
-        Command::Check(args) => daemon::check(&args.config.config, args.store),
+        Command::Check(args) => {
+            load_and_warn(&args.config.config).and_then(|_| daemon::check(&args.config.config, args.store))
+        }
         Command::Health(args) => daemon::ask_health(&args.config),
         Command::History(HistoryCommand::Export { config, out }) => split::export(&config.config, &out),
         Command::History(HistoryCommand::Adopt { config, file, confirm }) => {
@@ -216,28 +228,25 @@ fn work(command: Command) -> Result<String, String> {
     }
 }
 
-fn cluster_line(config: &Path) -> Result<String, String> {
-    let config = symbolon_node::config::Config::load(config).map_err(|e| e.to_string())?;
-    let text = std::fs::read_to_string(&config.genesis).map_err(|e| format!("{}: {e}", config.genesis.display()))?;
-    let genesis = symbolon_protocol::genesis::Genesis::parse_file(&text);
-    let genesis = genesis.map_err(|e| format!("{}: {e}", config.genesis.display()))?;
-    Ok(format!("cluster {}", genesis.cluster_id()))
+fn load_and_warn(path: &Path) -> Result<Config, String> {
+    let config = Config::load(path).map_err(|e| e.to_string())?;
+    config.warnings().iter().for_each(|warning| warn(warning));
+    Ok(config)
 }
 
 fn init(args: InitArgs) -> Result<String, String> {
-    let everywhere = |address: &str| match address.rsplit_once(':') {
-        Some((_, port)) => format!("0.0.0.0:{port}"),
-        None => address.to_owned(),
-    };
     let InitArgs { dir, name, peer, client, peer_bind, client_bind, zone, passphrase_file, passphrase } = args;
     if passphrase_file.as_deref().is_some_and(|file| !secret::is_anchored(file)) {
-        return Err("--passphrase-file: no such file (value hidden: the path of a file is expected)".to_owned());
+        return Err(format!("--passphrase-file: {}", secret::NO_SUCH_SECRET_FILE));
+    }
+    if let Some(stray) = passphrase_file.clone().and_then(|file| PassphraseSource::File(file).stray_bytes()) {
+        warn(&format!("{stray}; the passphrase will not unseal this node without them"));
     }
     let line = setup::init(&setup::Init {
         directory: &dir,
         name,
-        peer_bind: peer_bind.unwrap_or_else(|| everywhere(&peer)),
-        client_bind: client_bind.unwrap_or_else(|| everywhere(&client)),
+        peer_bind: peer_bind.unwrap_or_else(|| setup::default_bind(&peer)),
+        client_bind: client_bind.unwrap_or_else(|| setup::default_bind(&client)),
         peer,
         client,
         zone,
@@ -255,16 +264,19 @@ fn genesis(args: GenesisArgs) -> Result<String, String> {
     for admin in &args.admins {
         let pair = admin.split_once('=').ok_or_else(|| format!("`{admin}` is not NAME=PUBLIC-KEY"))?;
         let name = Name::new(pair.0).map_err(|e| e.to_string())?;
-        let key: PublicKey = pair.1.parse().map_err(|e| format!("administrator {name}: {e}"))?;
-        administrators.insert(name, key);
+        let key =
+            administrator_key(pair.1).map_err(|e| format!("administrator {name}: {}: {e}", escape::excerpt(pair.1)))?;
+        if administrators.insert(name.clone(), key).is_some_and(|other| other != key) {
+            return Err(format!("administrator `{name}` is given twice: each key needs a name of its own"));
+        }
     }
     if administrators.len() < 2 {
-        let _ =
-            writeln!(std::io::stderr(), "warning: with one administrator the cluster is lost to its owners with it");
+        warn("with one administrator, losing that identity means losing control of the cluster");
     }
     let mut lines = Vec::new();
     for enrolment in &args.enrolments {
-        let read = || std::fs::read_to_string(enrolment).map_err(|e| format!("{enrolment}: {e}"));
+        let read =
+            || input::read_lines(Path::new(enrolment), input::SMALL_BYTES).map_err(|e| format!("{enrolment}: {e}"));
         lines.push(if Enrolment::is_line(enrolment) { enrolment.clone() } else { read()? });
     }
     let genesis = setup::genesis(args.name, administrators, &lines, &args.learners, args.checkpoint_entries)?;
@@ -277,16 +289,22 @@ fn genesis(args: GenesisArgs) -> Result<String, String> {
     Ok(format!("cluster {}", genesis.cluster_id()))
 }
 
+fn administrator_key(argument: &str) -> Result<PublicKey, Box<dyn std::error::Error>> {
+    let is_inline = public_key::is_inline(argument);
+    let bytes = if is_inline { argument.into() } else { input::read(Path::new(argument), input::SMALL_BYTES)? };
+    Ok(PublicKey::from_bytes(&public_key::parse(&bytes)?)?)
+}
+
 fn dev(args: DevArgs) -> Result<String, String> {
     let DevArgs { step, dir, nodes, base_port, hosts, checkpoint_entries } = args;
     let dev = setup::Dev { directory: dir.clone(), nodes, base_port, hosts, checkpoint_entries };
     if step != Some(DevStep::Run) {
         setup::dev_init(&dev)?;
-        say(&format!("source {}", dir.join("env").display()));
+        say(&format!("source {}", escape::shell(dir.join("env"))));
     }
     if step != Some(DevStep::Init) {
         let made =
-            dev.existing()?.ok_or_else(|| format!("{}: there is no cluster; make one with `init`", dir.display()))?;
+            dev.existing()?.ok_or_else(|| format!("{}: there is no cluster; create one with `init`", dir.display()))?;
         let nodes = u16::try_from(made.members.len()).map_err(|e| e.to_string())?;
         daemon::dev_run(&dir, nodes, || say("ready"))?;
     }

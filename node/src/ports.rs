@@ -19,17 +19,17 @@ pub async fn ports(me: &Member) -> Check {
         .filter_map(|(who, address, answer)| Some(format!("{address} for {who}: {}", why(&answer.err()?))))
         .collect();
     if silent.is_empty() {
-        return Check::ok("ports", format!("it answers at {peer} for peers and at {client} for clients"));
+        return Check::ok("ports", format!("reachable at {peer} for peers and at {client} for clients"));
     }
-    let advice = "compare peer_bind and client_bind with `symbolon member list`; open the port, or correct the address with \
-                  `symbolon member move`. Where a network does not lead a host back to itself, try from another host";
-    Check::new("ports", Level::Warning, format!("it does not answer at {}", silent.join("; ")), advice)
+    let advice = "compare peer_bind and client_bind with `symbolon member list`; open the port, or correct the address \
+     with `symbolon member move`. If the network lacks hairpin routing, test from another host";
+    Check::new("ports", Level::Warning, format!("not reachable at {}", silent.join("; ")), advice)
 }
 
 fn why(error: &io::Error) -> String {
     match error.kind() {
-        io::ErrorKind::TimedOut => format!("nothing within {} s", PATIENCE.as_secs()),
-        io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => "something else does".to_owned(),
+        io::ErrorKind::TimedOut => format!("no response within {} s", PATIENCE.as_secs()),
+        io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => "a different service answered".to_owned(),
         _ => error.to_string(),
     }
 }
@@ -85,6 +85,9 @@ mod tests {
         assert!(found.advice.contains("member move"), "{found:?}");
 
         let found = ports(&member(&me, [mine[0].clone(), theirs[1].clone()])).await;
-        assert!(found.detail.ends_with(&format!("{} for clients: something else does", theirs[1])), "{found:?}");
+        assert!(
+            found.detail.ends_with(&format!("{} for clients: a different service answered", theirs[1])),
+            "{found:?}"
+        );
     }
 }

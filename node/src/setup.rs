@@ -1,22 +1,20 @@
 //! Files that a node is set up with: identity, seal key, genesis; and whole clusters for development.
 
-use std::collections::BTreeMap;
-use std::io::Write as _;
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use rand_core::{OsRng, RngCore as _};
-use symbolon_files::{output, secret};
-use symbolon_protocol::genesis::{Enrolment, Genesis, Member, MemberRole, NO_CLUSTER, valid_address};
+use symbolon_files::config::address;
+use symbolon_files::{escape, identity, input, output, secret};
+use symbolon_protocol::genesis::{Enrolment, Genesis, Member, MemberRole, NO_CLUSTER};
 use symbolon_protocol::id::{Name, NodeId, StoreId};
 use symbolon_protocol::identity::{Domain, Identity, PublicKey};
 use symbolon_protocol::limits;
-use zeroize::Zeroizing;
 
 use crate::config::{AuditConfig, Config, LogFormat, MetricsConfig, SealMethod, SigningConfig};
 use crate::seal::{KeyFile, PassphraseSource, SEAL_PARAMS_FILE, SealKey};
-
-const IDENTITY_HEAD: &str = "symbolon-identity-v1";
 
 /// File in a node's directory with the id of the store that it will make; the first start removes it.
 pub const STORE_ID: &str = "store-id";
@@ -33,10 +31,7 @@ fn at(path: &Path, what: impl std::fmt::Display) -> String {
 /// # Errors
 /// When the file exists or cannot be written.
 pub fn write_identity(path: &Path, identity: &Identity) -> Result<(), String> {
-    let mut options = std::fs::OpenOptions::new();
-    let mut file = options.write(true).create_new(true).mode(0o600).open(path).map_err(|e| at(path, e))?;
-    let text = Zeroizing::new(format!("{IDENTITY_HEAD}\n{}\n", &*Zeroizing::new(hex::encode(identity.expose_seed()))));
-    file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).map_err(|e| at(path, e))
+    identity::create(path, identity.expose_seed()).map_err(|e| at(path, e))
 }
 
 /// Reads an identity.
@@ -44,15 +39,30 @@ pub fn write_identity(path: &Path, identity: &Identity) -> Result<(), String> {
 /// # Errors
 /// When others may read the file, or it holds something else.
 pub fn read_identity(path: &Path) -> Result<Identity, String> {
-    let mode = std::fs::metadata(path).map_err(|e| at(path, e))?.permissions().mode();
-    if mode & 0o077 != 0 {
-        return Err(at(path, format!("others may read this file: run chmod 600 {}", path.display())));
-    }
-    let text = Zeroizing::new(std::fs::read_to_string(path).map_err(|e| at(path, e))?);
-    let digits = text.strip_prefix(IDENTITY_HEAD).map(str::trim).ok_or_else(|| at(path, "no identity file"))?;
-    let mut seed = Zeroizing::new([0; 32]);
-    hex::decode_to_slice(digits, seed.as_mut_slice()).map_err(|_| at(path, "no identity file"))?;
-    Ok(Identity::from_seed(&seed))
+    identity::read(path).map(|seed| Identity::from_seed(&seed)).map_err(|error| match error.hint {
+        // Other hints advise a new identity, which would not be this node's.
+        Some(hint) if hint.starts_with("chmod") => format!("{}: run {hint}", error.message),
+        _ => error.message,
+    })
+}
+
+/// Reads a genesis file.
+///
+/// # Errors
+/// When it cannot be read or holds something else.
+pub fn read_genesis(path: &Path) -> Result<Genesis, String> {
+    let text = input::read_lines(path, limits::GENESIS_BYTES).map_err(|error| match error.kind() {
+        std::io::ErrorKind::NotFound => at(path, format!("{error}; copy the file that `symbolond genesis` wrote here")),
+        _ => at(path, error),
+    })?;
+    Genesis::parse_file(&text).map_err(|e| at(path, e))
+}
+
+/// Every interface of an advertised address's family, with its port.
+#[must_use]
+pub fn default_bind(advertised: &str) -> String {
+    let (host, port) = advertised.rsplit_once(':').unwrap_or_default();
+    format!("{}:{port}", if host.contains(':') { "[::]" } else { "0.0.0.0" })
 }
 
 /// What `symbolond init` is told.
@@ -77,16 +87,38 @@ pub struct Init<'a> {
     pub ask_passphrase: bool,
 }
 
+impl Init<'_> {
+    /// Refuses what `check` or `genesis` would refuse later.
+    fn check(&self) -> Result<(), String> {
+        for (flag, advertised, bind) in
+            [("--peer", &self.peer, &self.peer_bind), ("--client", &self.client, &self.client_bind)]
+        {
+            if address(advertised).map_err(|why| format!("{flag}: {why}"))? != *advertised {
+                return Err(format!("{flag}: host:port is expected, without blanks"));
+            }
+            if bind.parse::<SocketAddr>().is_err() {
+                return Err(format!(
+                    "{flag}-bind: `{}` is not an IP address and port, such as 0.0.0.0:7400",
+                    escape::excerpt(bind)
+                ));
+            }
+        }
+        if self.peer_bind == self.client_bind || self.peer == self.client {
+            return Err("peers and clients need two addresses".to_owned());
+        }
+        if self.zone.len() > limits::NAME_BYTES {
+            return Err(format!("--zone exceeds the limit of {} bytes", limits::NAME_BYTES));
+        }
+        Ok(())
+    }
+}
+
 /// Makes a node's directory: identity, seal, configuration. Gives its enrolment line.
 ///
 /// # Errors
 /// When something of it exists or cannot be written, or an argument makes no sense.
 pub fn init(init: &Init<'_>) -> Result<String, String> {
-    for address in [&init.peer, &init.client] {
-        if !valid_address(address) {
-            return Err(format!("`{address}` is no host:port that others can reach"));
-        }
-    }
+    init.check()?;
     let directory = init.directory;
     std::fs::create_dir_all(directory).map_err(|e| at(directory, e))?;
     std::fs::set_permissions(directory, std::fs::Permissions::from_mode(0o700)).map_err(|e| at(directory, e))?;
@@ -94,10 +126,7 @@ pub fn init(init: &Init<'_>) -> Result<String, String> {
         let saved = directory.join(ENROLMENT);
         let offer =
             if saved.exists() { format!(" (its enrolment line is in {})", saved.display()) } else { String::new() };
-        return Err(at(directory, format!("a node was made here already{offer}; choose another directory")));
-    }
-    if init.peer_bind == init.client_bind || init.peer == init.client {
-        return Err("peers and clients need two addresses".to_owned());
+        return Err(at(directory, format!("a node already exists here{offer}; choose another directory")));
     }
     // The seal first: what can fail for want of a passphrase fails before anything is there.
     let source = match (&init.passphrase_file, init.ask_passphrase) {
@@ -155,10 +184,8 @@ pub fn init(init: &Init<'_>) -> Result<String, String> {
     let signature = identity.sign(Domain::Enrolment, &NO_CLUSTER, &Enrolment::payload(&member, store));
     let line = Enrolment { member, store, signature }.to_line();
     let saved = directory.join(ENROLMENT);
-    // Standard output may be redirected to this very file.
-    if !saved.exists() {
-        write_new(&saved, &format!("{line}\n"))?;
-    }
+    let written = output::Output::new(&saved).and_then(|file| file.write(format!("{line}\n").as_bytes()));
+    written.map_err(|e| at(&saved, e))?;
     Ok(line)
 }
 
@@ -167,7 +194,7 @@ pub fn init(init: &Init<'_>) -> Result<String, String> {
 /// # Errors
 /// When the file cannot be read or holds something else.
 pub fn read_store_id(path: &Path) -> Result<Option<StoreId>, String> {
-    match std::fs::read_to_string(path) {
+    match input::read_lines(path, input::SMALL_BYTES) {
         Ok(text) => text.trim().parse().map(Some).map_err(|e| at(path, e)),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(at(path, error)),
@@ -198,6 +225,9 @@ pub fn genesis(
         }
         let id = NodeId::new(number).ok_or("node numbers begin at 1")?;
         members.insert(id, member);
+    }
+    if let Some(unknown) = learners.iter().find(|name| members.values().all(|member| member.name != **name)) {
+        return Err(format!("--learner {unknown}: no enrolled node has that name"));
     }
     let mut salt = [0; 16];
     OsRng.fill_bytes(&mut salt);
@@ -230,12 +260,8 @@ pub struct Dev {
 impl Dev {
     fn addresses(&self, number: u16) -> Result<[String; 4], String> {
         if let Some(host) = self.hosts.get(usize::from(number) - 1) {
-            return Ok([
-                format!("{host}:7400"),
-                format!("{host}:7401"),
-                "0.0.0.0:7400".to_owned(),
-                "0.0.0.0:7401".to_owned(),
-            ]);
+            let on = |port: u16| address(&format!("{}:{port}", host.trim())).map_err(|why| format!("--hosts: {why}"));
+            return Ok([on(7400)?, on(7401)?, default_bind(&on(7400)?), default_bind(&on(7401)?)]);
         }
         let base = self.base_port.unwrap_or(DEV_PORT);
         let port = number.checked_mul(10).and_then(|offset| base.checked_add(offset));
@@ -252,9 +278,7 @@ impl Dev {
         if !self.directory.join("env").exists() {
             return Ok(None);
         }
-        let path = self.directory.join("admin/genesis");
-        let text = std::fs::read_to_string(&path).map_err(|e| at(&path, e))?;
-        let genesis = Genesis::parse_file(&text).map_err(|e| at(&path, e))?;
+        let genesis = read_genesis(&self.directory.join("admin/genesis"))?;
         let first = genesis.members.values().next().map(|member| &member.peer_address);
         let wanted = self.addresses(1)?;
         let is_elsewhere = first != wanted.first();
@@ -269,7 +293,7 @@ impl Dev {
             return Ok(Some(genesis));
         }
         let what = format!(
-            "a cluster of {} nodes was made here with other values of {}",
+            "a cluster of {} nodes was created here with different values of {}",
             genesis.members.len(),
             other.join(", ")
         );
@@ -289,9 +313,15 @@ pub fn dev_init(dev: &Dev) -> Result<(), String> {
     if !dev.hosts.is_empty() && dev.hosts.len() != usize::from(nodes) {
         return Err(format!("{nodes} nodes need {nodes} hosts, and {} are named", dev.hosts.len()));
     }
+    let addresses = (1..=nodes).map(|number| dev.addresses(number)).collect::<Result<Vec<_>, _>>()?;
+    if addresses.iter().collect::<BTreeSet<_>>().len() < addresses.len() {
+        return Err("--hosts names a host twice".to_owned());
+    }
+    if dev.checkpoint_entries.is_some_and(|entries| entries < 16) {
+        return Err("--checkpoint-entries must be at least 16".to_owned());
+    }
     let (mut lines, mut learners) = (Vec::new(), Vec::new());
-    for number in 1..=nodes {
-        let [peer, client, peer_bind, client_bind] = dev.addresses(number)?;
+    for (number, [peer, client, peer_bind, client_bind]) in (1..=nodes).zip(addresses) {
         let name = Name::new(&format!("node{number}")).map_err(|e| e.to_string())?;
         let directory = dev.directory.join(name.as_str());
         // A larger cluster has three zones, and learners beside the voters.
@@ -330,12 +360,11 @@ pub fn dev_init(dev: &Dev) -> Result<(), String> {
 fn write_env(dev: &Dev, genesis: &Genesis) -> Result<(), String> {
     let directory = std::path::absolute(&dev.directory).map_err(|e| at(&dev.directory, e))?;
     let endpoints: Vec<&str> = genesis.members.values().map(|m| m.client_address.as_str()).collect();
-    let quote = |text: String| format!("'{}'", text.replace('\'', "'\\''"));
     let text = format!(
         "export SYMBOLON_GENESIS={}\nexport SYMBOLON_IDENTITY={}\nexport SYMBOLON_ENDPOINTS={}\n",
-        quote(directory.join("admin/genesis").display().to_string()),
-        quote(directory.join("admin/identity").display().to_string()),
-        endpoints.join(","),
+        escape::shell(directory.join("admin/genesis")),
+        escape::shell(directory.join("admin/identity")),
+        escape::shell(endpoints.join(",")),
     );
     write_new(&dev.directory.join("env"), &text)
 }

@@ -80,7 +80,7 @@ async fn a_log_that_is_cut_anywhere_is_refused_or_has_every_synced_write() {
             File::options().write(true).open(&log).unwrap().set_len(cut).unwrap();
             fs::write(at.with_extension("synced"), &marked).unwrap();
             let refused = read(&at).unwrap_err();
-            assert!(refused.contains("lost its tail"), "cut at {cut}: {refused}");
+            assert!(refused.contains("lost its latest writes"), "cut at {cut}: {refused}");
             // Without the mark the writes before are there, and nothing of the torn one.
             fs::remove_file(at.with_extension("synced")).unwrap();
             let expected = whole.iter().filter(|((_, key), _)| usize::from(key[1]) < left);

@@ -78,7 +78,7 @@ macro_rules! error_table {
 // gRPC: 3 INVALID_ARGUMENT, 4 DEADLINE_EXCEEDED, 5 NOT_FOUND, 6 ALREADY_EXISTS, 7 PERMISSION_DENIED, 8 RESOURCE_EXHAUSTED,
 // 9 FAILED_PRECONDITION, 12 UNIMPLEMENTED, 13 INTERNAL, 14 UNAVAILABLE, 15 DATA_LOSS, 16 UNAUTHENTICATED.
 error_table! {
-    /// The request or its arguments make no sense.
+    /// The request or one of its arguments is invalid.
     InvalidArgument = 1, "invalid_argument", Caller, 3, 2, false, "correct the argument that the message names";
     /// The request asks for something that this release does not do.
     Unsupported = 2, "unsupported", Caller, 12, 2, false, "use a feature that this release supports, or upgrade the cluster";
@@ -99,17 +99,17 @@ error_table! {
     /// The request id was used before, with another body.
     RequestReplayed = 10, "request_replayed", Caller, 7, 3, false, "choose a new random request id for every request";
     /// There is no such key, version or client.
-    NotFound = 11, "not_found", Caller, 5, 5, false, "list what there is with `symbolon key list` or `symbolon client list`";
-    /// This is there already.
-    AlreadyExists = 12, "already_exists", Caller, 6, 5, false, "there is nothing to do if this is what you wanted; otherwise choose something that is not taken";
+    NotFound = 11, "not_found", Caller, 5, 5, false, "check the name with `symbolon key list` or `symbolon client list`";
+    /// It already exists.
+    AlreadyExists = 12, "already_exists", Caller, 6, 5, false, "there is nothing to do if this is what you wanted; otherwise choose a value that is not in use";
     /// The state of the key does not allow this.
-    WrongState = 13, "wrong_state", Caller, 9, 5, false, "look at the state with `symbolon key show KEY`";
+    WrongState = 13, "wrong_state", Caller, 9, 5, false, "check the state with `symbolon key show KEY`";
     /// No administrator who can change policies would be left.
-    LastAdministrator = 14, "last_administrator", Caller, 9, 5, false, "leave one administrator who can change policies: register another, narrow the rule, or fill the group whose approval it takes";
+    LastAdministrator = 14, "last_administrator", Caller, 9, 5, false, "keep one administrator who can change policies: register another, narrow the rule, or add clients to the approving group";
     /// Another share operation of this key is not finished.
     OperationRunning = 15, "operation_running", Environment, 9, 5, true, "wait until the operation ends; `symbolon key show KEY` shows its phase";
     /// The key's generation ended without a key.
-    GenerationFailed = 16, "generation_failed", Environment, 9, 4, false, "the message names who was at fault; create the key again when they are well";
+    GenerationFailed = 16, "generation_failed", Environment, 9, 4, false, "create the key again once the nodes named in the message are healthy";
     /// Fewer than the threshold of signers can be reached.
     BelowThreshold = 17, "below_threshold", Environment, 14, 4, true, "bring back enough of the unreachable holders";
     /// Nodes of the roster cannot be reached.
@@ -121,43 +121,43 @@ error_table! {
     /// The node has more work than it can take.
     Overloaded = 21, "overloaded", Environment, 8, 4, true, "try again a little later";
     /// No answer within the deadline.
-    DeadlineExceeded = 22, "deadline_exceeded", Environment, 4, 4, true, "try again; `symbolon status` shows who is reachable";
+    DeadlineExceeded = 22, "deadline_exceeded", Environment, 4, 4, true, "try again; `symbolon status` shows which nodes are reachable";
     /// No node could be reached at all.
-    Unreachable = 23, "unreachable", Environment, 14, 4, true, "check the endpoints (SYMBOLON_ENDPOINTS) and that the nodes run";
+    Unreachable = 23, "unreachable", Environment, 14, 4, true, "check the endpoints (SYMBOLON_ENDPOINTS or the profile) and that the nodes are running";
     /// A node answered with something that does not verify.
-    BadCertificate = 24, "bad_certificate", Peer, 15, 6, true, "a node shows a key that the cluster did not certify: take it out of service and look at it";
+    BadCertificate = 24, "bad_certificate", Peer, 15, 6, true, "a node returned a key that the cluster did not certify: take the node out of service and investigate";
     /// The signature does not verify.
-    VerificationFailed = 25, "verification_failed", Caller, 3, 6, false, "the file, the signature or the key is not the one that was signed with";
+    VerificationFailed = 25, "verification_failed", Caller, 3, 6, false, "check that the file, the signature and the key belong together";
     /// The nodes of this cluster do not know this version.
     VersionUnknown = 26, "version_unknown", Environment, 9, 4, false, "upgrade the program to the release that the message names";
     /// The node cannot use its store.
-    StorageFailed = 27, "storage_failed", Environment, 14, 4, false, "look at the disk of the node that the message names";
+    StorageFailed = 27, "storage_failed", Environment, 14, 4, false, "check the disk of the node named in the message";
     /// The node is quarantined.
     Quarantined = 28, "quarantined", Environment, 9, 4, false, "the node's store is older than what its peers saw: re-enrol it under a new identity";
-    /// Something that cannot be.
+    /// An internal error occurred.
     Internal = 29, "internal", Bug, 13, 1, false, "this is a bug: please report it with the request id and the nodes' logs";
     /// A peer broke the protocol.
-    PeerMisbehaved = 30, "peer_misbehaved", Peer, 13, 4, true, "the message names the node: look at it";
+    PeerMisbehaved = 30, "peer_misbehaved", Peer, 13, 4, true, "investigate the node named in the message";
     /// A local file cannot be read or written, or holds something else.
     LocalFile = 31, "local_file", Caller, 9, 1, false, "check the path and its permissions";
     /// A holder has, or waits for, the shares of another epoch than the coordinator means.
-    EpochChanged = 32, "epoch_changed", Environment, 14, 4, true, "try again: the shares of the key have just changed, and not every node knows yet";
+    EpochChanged = 32, "epoch_changed", Environment, 14, 4, true, "try again: the key's shares have just changed and some nodes are still catching up";
     /// Keys need the shares of a node that is to leave.
-    StillNeeded = 33, "still_needed", Caller, 9, 5, false, "move its shares first with `symbolon member remove NODE --drain`; with --lost it leaves without";
-    /// The key signs only payloads of a type, and this is none that it may sign.
-    PayloadRefused = 34, "payload_refused", Caller, 7, 3, false, "`symbolon key show KEY` says what the key signs; files are signed with an sshsig key by --format sshsig";
+    StillNeeded = 33, "still_needed", Caller, 9, 5, false, "reshare its keys first with `symbolon member remove NODE --drain`, or give up its shares with --lost";
+    /// The key's payload rule does not allow this payload.
+    PayloadRefused = 34, "payload_refused", Caller, 7, 3, false, "`symbolon key show KEY` shows the allowed payloads; to sign files with an sshsig key, use --format sshsig";
     /// The change waits until enough clients have approved it.
-    ApprovalNeeded = 35, "approval_needed", Caller, 9, 5, false, "`symbolon approval list` shows what waits, and for whose approval";
+    ApprovalNeeded = 35, "approval_needed", Caller, 9, 5, false, "`symbolon approval list` shows pending changes and the approvals they need";
     /// The client has asked for as many signatures as the key gives it in a minute.
-    RateLimited = 36, "rate_limited", Caller, 8, 4, true, "try again after the seconds that the error names; `symbolon key show KEY` says how many a minute there are";
+    RateLimited = 36, "rate_limited", Caller, 8, 4, true, "try again after the delay given in the error; `symbolon key show KEY` shows the rate limit";
     /// The version has made as many signatures as it may.
-    UsesSpent = 37, "uses_spent", Caller, 9, 5, false, "make the next version with `symbolon key rotate KEY`, or raise the limit with `symbolon key policy KEY --uses`";
+    UsesSpent = 37, "uses_spent", Caller, 9, 5, false, "create the next version with `symbolon key rotate KEY`, or raise the limit with `symbolon key policy KEY --uses`";
     /// A holder does not take the serials of a signature.
-    SerialsRefused = 38, "serials_refused", Environment, 14, 4, true, "try again: the node that coordinates gets others";
+    SerialsRefused = 38, "serials_refused", Environment, 14, 4, true, "try again: the coordinator will obtain new serial numbers";
     /// A policy asks for a second credential of the client beside the request.
-    SecondFactorNeeded = 44, "second_factor_needed", Caller, 7, 3, false, "name a second credential with --second-factor; an administrator registers one with `symbolon client credential add`";
-    /// What was read from a node after a key ceremony is not what the cluster certified.
-    WrongCheckValue = 45, "wrong_check_value", Caller, 9, 6, false, "read the value from the node once more; if it shows another one, the node lies or somebody stands between";
+    SecondFactorNeeded = 44, "second_factor_needed", Caller, 7, 3, false, "pass a second credential with --second-factor; an administrator registers one with `symbolon client credential add`";
+    /// The check value does not match the key that the cluster certified.
+    WrongCheckValue = 45, "wrong_check_value", Caller, 9, 6, false, "read the value from the node again; if it still differs, the node is Byzantine or the connection is being intercepted";
 }
 
 impl fmt::Display for ErrorCode {

@@ -169,14 +169,14 @@ impl Door {
         let (tls, peer) = match handshake(tcp, &self.acceptor, self.deadline).await {
             Ok(done) => done,
             Err(error) => {
-                tracing::debug!(%remote, %error, "no connection");
+                tracing::debug!(%remote, %error, "connection handshake failed");
                 return;
             }
         };
         // One member must not take the places of the others.
         let identity = peer.map(|peer| self.identities.enter(*peer.as_bytes()));
         if identity.as_ref().is_some_and(Option::is_none) {
-            tracing::debug!(%remote, "too many connections of this identity");
+            tracing::debug!(%remote, "too many connections from this identity");
             return;
         }
         let preface = Preface { missing: PREFACE_BYTES, deadline: Box::pin(sleep(self.deadline)) };

@@ -47,7 +47,7 @@ use rand_core::{OsRng, RngCore as _};
 pub use cli::{Cli, Output, assert_signs, public_key, run, signature_of};
 pub use cluster::Cluster;
 pub use raw::{Raw, body, sign_body};
-pub use shell::Shell;
+pub use shell::{Background, Shell};
 pub use slot::{Slot, lock};
 
 /// How long anything may take that should take seconds; only a run that fails waits this long.
@@ -114,7 +114,7 @@ pub fn say(line: &str) {
 /// A test, or a part of one, that this machine has not the means for.
 ///
 /// # Panics
-/// When `SYMBOLON_REQUIRE` names the means: `docker`, `disk` (file systems can be mounted), `clock` (libfaketime).
+/// When `SYMBOLON_REQUIRE` names the means: `docker`, `disk` (file systems can be mounted), `clock` (libfaketime), `interop` (sshd, PyJWT).
 #[track_caller]
 pub fn skip(means: &str, test: &str, why: &str) {
     let required = std::env::var("SYMBOLON_REQUIRE").is_ok_and(|names| names.contains(means));

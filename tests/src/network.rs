@@ -5,7 +5,6 @@
 //! for the one that dialled. What a node sends to another is carried by one line, whoever opened the connection.
 
 use std::collections::BTreeMap;
-use std::net::TcpListener as Reserved;
 use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
@@ -103,8 +102,7 @@ impl Network {
 
 /// Has a node listen for its peers on a free port. Gives the address.
 fn listen_elsewhere(cluster: &Cluster, node: usize, advertised: &str) -> String {
-    let reserved = Reserved::bind("127.0.0.1:0").expect("a free port");
-    let behind = reserved.local_addr().expect("an address").to_string();
+    let behind = cluster.free_address();
     let path = cluster.config(node);
     let config = fs::read_to_string(&path).expect("a configuration");
     let (old, new) = (format!("peer_bind = \"{advertised}\""), format!("peer_bind = \"{behind}\""));

@@ -138,6 +138,7 @@ fn call(request: &SignedRequest) -> v1::Call {
         body: request.body.0.clone().into(),
         patience_ms: 0,
         without_keys: false,
+        signing_only: false,
     }
 }
 

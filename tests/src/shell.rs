@@ -1,10 +1,13 @@
 //! Runs commands as a user would type them.
 
 use std::fs;
+use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
-use std::process::Command;
+use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::Pid;
 use tempfile::TempDir;
 
 use crate::{Cli, Output, programs, run};
@@ -55,6 +58,12 @@ impl Shell {
         command
     }
 
+    /// Starts a script that runs beside the test.
+    #[must_use]
+    pub fn spawn(&self, script: &str) -> Background {
+        Background(self.command(script).stdin(Stdio::null()).stdout(Stdio::null()).process_group(0).spawn().unwrap())
+    }
+
     /// Runs a script.
     #[track_caller]
     pub fn run(&self, script: &str) -> Output {
@@ -71,5 +80,29 @@ impl Shell {
     #[track_caller]
     pub fn fails(&self, code: i32, cause: &str, script: &str) -> Output {
         self.run(script).exits(code).says(cause)
+    }
+}
+
+/// A running script, killed with its children on drop.
+#[derive(Debug)]
+pub struct Background(Child);
+
+impl Background {
+    /// Its process id.
+    #[must_use]
+    pub fn pid(&self) -> Pid {
+        Pid::from_raw(self.0.id().cast_signed())
+    }
+
+    /// Whether it succeeded; none while it runs.
+    pub fn succeeded(&mut self) -> Option<bool> {
+        self.0.try_wait().unwrap().map(|status| status.success())
+    }
+}
+
+impl Drop for Background {
+    fn drop(&mut self) {
+        let _ = killpg(self.pid(), Signal::SIGKILL);
+        let _ = self.0.wait();
     }
 }

@@ -142,7 +142,23 @@ impl Client {
     /// `not_found` while the log has no key, `bad_certificate` when it does not continue the older one, and what the table has
     /// for reads.
     pub async fn checkpoint(&self, since: Option<&Checkpoint>) -> Result<(SignedCheckpoint, ConsistencyFile), Error> {
-        let old = since.map_or(0, |since| since.size);
+        self.checkpoint_from(since.map_or(0, |since| since.size), since).await
+    }
+
+    /// The newest checkpoint, with a consistency proof from a tree size, for a witness that knows the root at that size.
+    /// Only the checkpoint's signature is checked here.
+    ///
+    /// # Errors
+    /// As [`Client::checkpoint`].
+    pub async fn checkpoint_since_size(&self, size: u64) -> Result<(SignedCheckpoint, ConsistencyFile), Error> {
+        self.checkpoint_from(size, None).await
+    }
+
+    async fn checkpoint_from(
+        &self,
+        old: u64,
+        since: Option<&Checkpoint>,
+    ) -> Result<(SignedCheckpoint, ConsistencyFile), Error> {
         let check = |answer: CheckpointAnswer| {
             let signed = self.trust().check_checkpoint(&answer.signed)?;
             let file = ConsistencyFile { old, path: answer.path, checkpoint: signed.note.clone() };

@@ -1,5 +1,6 @@
 //! The signed list of revoked key versions, online and in a file.
 
+use symbolon_files::text::tidy;
 use symbolon_protocol::audit::note::{Note, VerifierKey};
 use symbolon_protocol::audit::question::{Question, RevocationsAnswer};
 use symbolon_protocol::audit::revocations_head;
@@ -56,10 +57,15 @@ impl Revocations {
     /// # Errors
     /// `verification_failed` when the key did not sign it, or it is no such list.
     pub fn verify(file: &str, key: &VerifierKey) -> Result<Self, Error> {
-        let mut parts = file.splitn(3, "\n\n");
-        let (Some(text), Some(signatures), Some(lines)) = (parts.next(), parts.next(), parts.next()) else {
-            return Err(wrong("it has not three parts"));
-        };
+        // A reason may end with a blank, which is signed: blanks are dropped only if the list fails with them.
+        Self::verify_exact(file, key)
+            .or_else(|_| Self::verify_exact(&format!("{}\n", file.trim_matches('\n')), key))
+            .or_else(|_| Self::verify_exact(&tidy(file), key))
+    }
+
+    fn verify_exact(file: &str, key: &VerifierKey) -> Result<Self, Error> {
+        let (text, rest) = file.split_once("\n\n").ok_or_else(|| wrong("it has no signed head"))?;
+        let (signatures, lines) = rest.split_once("\n\n").unwrap_or((rest.trim_end(), ""));
         let note: Note = format!("{text}\n\n{signatures}\n").parse().map_err(|_| wrong("it has no signed head"))?;
         if note.signed_by(key).is_none() {
             return Err(wrong("the key of the log did not sign it"));

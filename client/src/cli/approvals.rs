@@ -21,19 +21,19 @@ use super::{json, parse, sign};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// List what waits for approvals, as far as it concerns this client
+    /// List pending approval requests that concern this client
     List {
-        /// Also what ended
+        /// Include closed requests
         #[arg(long)]
         all: bool,
     },
-    /// Say what exactly will happen, and who has approved it
+    /// Show exactly what a change will do and who has approved it
     Show(Show),
-    /// Approve a change; the last approval has it made
+    /// Approve a change; the final approval applies it
     Approve(Target),
-    /// Speak against a change; it is dropped when as many do as would have to approve it
+    /// Reject a change; it is dropped once rejections reach the number of required approvals
     Reject(Target),
-    /// Take back what this client asked for
+    /// Withdraw a change that this client requested
     Withdraw(Target),
 }
 
@@ -42,7 +42,7 @@ const SAFE_DIGITS: usize = 32;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Target {
-    /// Digest of the change, which an approver signs; its first 8 digits are enough where no other has them, 32 to approve
+    /// Digest of the change, which approvers sign. A unique prefix of 8 digits is enough, but approving requires 32
     #[arg(value_parser = parse::digest_start)]
     digest: String,
 }
@@ -51,11 +51,11 @@ pub(crate) struct Target {
 pub(crate) struct Show {
     #[command(flatten)]
     target: Target,
-    /// Say whether this file is what is to be signed; given once for each file. Exit 6 when one of them is not, or something else is
-    /// to be signed too
+    /// Check that the request signs exactly these files; may be repeated. Exit 6 if a file is not in the request or the
+    /// request includes anything else
     #[arg(long = "file", value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// What SSH signatures over them are for, such as file or git [default: file]
+    /// Namespace of the SSH signatures, such as file or git [default: file]
     #[arg(long, value_name = "NS", requires = "files")]
     namespace: Option<String>,
 }
@@ -151,14 +151,15 @@ fn compare(messages: &[MessageDigest], files: &[PathBuf], namespace: &str) -> Do
     for file in files {
         let found = sign::digests(file, namespace)?;
         if !messages.iter().any(|message| found.contains(message)) {
-            let hint = "it was changed, or is signed as something else: for SSH signatures the --namespace counts too";
-            return differs(format!("{} is none of the files that are to be signed", file.display()), hint);
+            let hint =
+                "the file has changed or is signed in another format; for SSH signatures, --namespace must also match";
+            return differs(format!("{} is not among the files to be signed", file.display()), hint);
         }
         left.retain(|message| !found.contains(message));
     }
     let Some(first) = left.first() else { return Ok(()) };
     let message = format!("{} more to be signed than these files; the first has digest {}", left.len(), first.digest);
-    differs(message, "get all files from whoever asks, and name each with a --file of its own")
+    differs(message, "get all the files from the requester and pass each with --file")
 }
 
 /// What exactly will happen.
@@ -190,7 +191,7 @@ async fn show(context: &Context, args: Show) -> Done {
         return context.out.json(&json::Proposal::new(&proposal, Some(what)));
     }
     let out = &context.out;
-    out.line(&what)?;
+    out.block(&what)?;
     out.line(&format!(
         "asked by {} ({}) at {}",
         json::requester(&proposal),
@@ -210,7 +211,7 @@ async fn show(context: &Context, args: Show) -> Done {
         return out.line(&format!("this and nothing else is to be signed: {}", files.join(", ")));
     }
     if !body.messages.is_empty() {
-        out.note(&format!("`symbolon approval show {digest} --file FILE` compares your file, or several, with this"));
+        out.note(&format!("compare your files with this request using `symbolon approval show {digest} --file FILE`"));
     }
     Ok(())
 }
@@ -230,14 +231,14 @@ fn done(outcome: &Outcome, requester: &str) -> String {
 
 async fn speak(context: &Context, digest: &str, word: Word) -> Done {
     if word == Word::Approve && digest.len() < SAFE_DIGITS {
-        let message = format!("an approval takes at least {SAFE_DIGITS} digits of the digest");
-        return usage(message, "`symbolon approval show` prints all of them");
+        let message = format!("an approval requires at least {SAFE_DIGITS} digits of the digest");
+        return usage(message, "`symbolon approval show` prints the full digest");
     }
     // The last approval may take a right away.
     let client = context.client(if word == Word::Approve { BARRIER_DEADLINE } else { DEADLINE }).await?;
     let proposal = client.proposal(digest).await?;
     if word == Word::Approve && !context.out.is_json() {
-        context.out.line(&what(&client, &proposal).await?)?;
+        context.out.block(&what(&client, &proposal).await?)?;
     }
     let (request, said) = match word {
         Word::Approve => client.approve(&proposal).await?,

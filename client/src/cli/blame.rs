@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 use symbolon_client::{Client, Error, Name, roster};
+use symbolon_files::input::read_lines;
 use symbolon_protocol::blame::Proofs;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::limits::MESSAGE_BYTES;
@@ -18,21 +19,21 @@ const FILE_BYTES: usize = 2 * (MESSAGE_BYTES + 256 * 1024);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Show what each node can prove against another
+    /// Show each node's evidence against a given node
     Show {
-        /// The other node, by name or number
+        /// Name or number of the accused node
         #[arg(value_parser = parse::name)]
         node: Name,
-        /// Number of the blame [default: the newest]
+        /// Number of the blame record [default: the latest]
         #[arg(long, value_name = "N")]
         number: Option<u64>,
-        /// Write the proofs of the first node that has some to a file
+        /// Write the proofs from the first node that has any to a file
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
     },
-    /// Check proofs in a file; no node is asked
+    /// Verify a file of proofs offline
     Verify {
-        /// The file; - is standard input
+        /// File of proofs; - for standard input
         file: PathBuf,
     },
 }
@@ -48,7 +49,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
 async fn show(context: &Context, client: &Client, node: Name, number: Option<u64>, out: Option<&Path>) -> Done {
     let out = context.outputs().optional(out)?;
     let named = roster::named(&client.trust().membership().members, &[node])?;
-    let Some(accused) = named.first().copied() else { return fail(ErrorCode::NotFound, "no node is named") };
+    let Some(accused) = named.first().copied() else { return fail(ErrorCode::NotFound, "no node was given") };
     let told = client.show_blame(accused, number).await?;
     let all: Vec<(String, Proofs)> =
         told.iter().filter_map(|one| Some((one.node.clone(), one.result.as_ref().ok()?.clone()))).collect();
@@ -63,11 +64,11 @@ async fn show(context: &Context, client: &Client, node: Name, number: Option<u64
 }
 
 fn verify(context: &Context, client: &Client, path: &Path) -> Done {
-    let text = files::read(path, FILE_BYTES)?.unwrap_or_default();
-    let digits: Vec<u8> = text.into_iter().filter(|byte| !byte.is_ascii_whitespace()).collect();
+    let text = read_lines(path, FILE_BYTES).map_err(files::refused(ErrorCode::VerificationFailed, path))?;
+    let digits: String = text.split_whitespace().collect();
     let proofs = hex::decode(digits).ok().and_then(|bytes| decode::<Proofs>(&bytes).ok());
     let Some(proofs) = proofs else {
-        return fail(ErrorCode::VerificationFailed, format!("{} holds no proofs", path.display()));
+        return fail(ErrorCode::VerificationFailed, format!("{} contains no proofs", path.display()));
     };
     if !client.holds(&proofs) {
         let message = format!("nothing is proved against {}", client.node_name(proofs.accused));

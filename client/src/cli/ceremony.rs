@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use clap::Subcommand;
 use symbolon_client::ceremony::{Ceremony, CeremonyFile, Shown, is_spoken, spoken};
 use symbolon_client::{Client, Error, Name, NewKey};
+use symbolon_files::input::read_lines;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{Digest, KeyId, NodeId};
 use symbolon_protocol::request::{Action, KeyCeremony, KeyClass, Participant, RosterPlan, check_value};
@@ -19,29 +20,29 @@ const FILE_BYTES: usize = 16 << 20;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Plan a key that is made before witnesses, of class master unless --class says otherwise; prints the digest that each participant
-    /// confirms
+    /// Plan a witnessed key creation and print the digest for participants to confirm; the class is master unless
+    /// --class is given
     Plan(Plan),
-    /// Confirm a plan, as a participant
+    /// Confirm a plan as a participant
     Confirm(Target),
-    /// Have the key made, once every other participant has confirmed the plan
+    /// Generate the key once all other participants have confirmed the plan
     Run(Target),
-    /// Show who confirmed and attested what, or what one node shows
+    /// Show confirmations and attestations, or one node's check value
     Show {
         /// Name of the key
         #[arg(value_parser = parse::name)]
         key: Name,
-        /// Ask this node alone, and print the check value of the key that it shows
+        /// Query only this node and print its check value for the key
         #[arg(long, value_parser = parse::name)]
         node: Option<Name>,
     },
-    /// Sign what a node shows, as the participant who answers for it
+    /// Attest the check value of a node that you are responsible for
     Attest(Attest),
-    /// Write the record, and put its digest into the history
+    /// Write the ceremony record and commit its digest to the history
     Record(Record),
-    /// Check a record, with the genesis file and nothing else
+    /// Verify a ceremony record using only the genesis file
     Verify {
-        /// The record
+        /// Ceremony record
         file: PathBuf,
     },
 }
@@ -50,7 +51,7 @@ pub(crate) enum Command {
 pub(crate) struct Plan {
     #[command(flatten)]
     key: keys::Create,
-    /// Who takes part, and for which nodes it answers; this client is one of them. May be repeated
+    /// A participant and the nodes they are responsible for; may be repeated. This client must be a participant
     #[arg(long = "participant", value_name = "CLIENT[=NODE,...]", value_parser = participant, required = true)]
     participants: Vec<(Name, Vec<Name>)>,
 }
@@ -67,10 +68,10 @@ pub(crate) struct Attest {
     /// Name of the key
     #[arg(value_parser = parse::name)]
     key: Name,
-    /// The node
+    /// Node to attest
     #[arg(long, value_parser = parse::name)]
     node: Name,
-    /// The check value as the others have it: 32 digits
+    /// Check value that the other participants have (32 digits)
     #[arg(long, value_name = "VALUE")]
     check: String,
 }
@@ -80,10 +81,10 @@ pub(crate) struct Record {
     /// Name of the key
     #[arg(value_parser = parse::name)]
     key: Name,
-    /// Where the record goes
+    /// Output file for the record
     #[arg(long, value_name = "FILE")]
     out: PathBuf,
-    /// Where a page to print goes, as HTML
+    /// Output file for a printable HTML page
     #[arg(long, value_name = "FILE")]
     page: Option<PathBuf>,
 }
@@ -120,7 +121,9 @@ async fn plan(context: &Context, mut args: Plan) -> Done {
     }
     context.out.line(&format!("the ceremony of key {name} is planned"))?;
     context.out.line(&format!("digest {digest}"))?;
-    context.out.note(&format!("each participant looks at it with `symbolon approval show {digest}`, then confirms it"));
+    context
+        .out
+        .note(&format!("each participant reviews the plan with `symbolon approval show {digest}`, then confirms it"));
     Ok(())
 }
 
@@ -155,9 +158,9 @@ async fn ceremony(client: &Client, plan: &RosterPlan, named: Vec<(Name, Vec<Name
             Ok(KeyCeremony { participants, release: (*release).to_owned() })
         }
         _ => {
-            let message = "the holders do not all run one release, or not all can be reached";
+            let message = "the holders run different releases, or some are unreachable";
             Err(Error::new(ErrorCode::RosterUnreachable, message)
-                .with_hint("`symbolon status` shows what each of them runs")
+                .with_hint("`symbolon status` shows each node's release")
                 .into())
         }
     }
@@ -167,7 +170,7 @@ async fn make(context: &Context, digest: Digest) -> Done {
     let client = context.client(KEY_DEADLINE).await?;
     let created = client.run_ceremony(&client.proposal(&digest.to_string()).await?).await?;
     let Some(certified) = created.key.certified(created.version) else {
-        return fail(ErrorCode::Internal, "a key was made without a certificate");
+        return fail(ErrorCode::Internal, "a key was created without a certificate");
     };
     let name = &created.key.view.name;
     let check = spoken(&check_value(certified.public_key.as_bytes(), &created.key.view.id));
@@ -183,7 +186,7 @@ async fn make(context: &Context, digest: Digest) -> Done {
     context.out.line(&format!("key {name} is made"))?;
     context.out.line(&format!("public key {}", certified.public_key))?;
     context.out.line(&format!("check value {check}"))?;
-    context.out.note("read the check value aloud; whoever answers for a node compares it with what that node shows");
+    context.out.note("read the check value aloud; participants compare it with the value shown by their own nodes");
     Ok(())
 }
 
@@ -272,21 +275,19 @@ async fn record(context: &Context, args: &Record) -> Done {
 }
 
 fn read(path: &std::path::Path, genesis: &symbolon_protocol::genesis::Genesis) -> Done<CeremonyFile> {
-    let Some(bytes) = files::read(path, FILE_BYTES)? else {
-        return fail(
-            ErrorCode::LocalFile,
-            format!("{} has more than {FILE_BYTES} bytes: it is no record", path.display()),
-        );
-    };
-    Ok(CeremonyFile::parse(&String::from_utf8_lossy(&bytes), genesis)?)
+    let text = read_lines(path, FILE_BYTES).map_err(|error| match error.kind() {
+        std::io::ErrorKind::InvalidData => files::refused(ErrorCode::VerificationFailed, path)(error),
+        _ => files::unreadable(path, &error),
+    })?;
+    Ok(CeremonyFile::parse(&text, genesis)?)
 }
 
 fn verify(context: &Context, path: &std::path::Path) -> Done {
     let genesis = context.genesis()?;
     let file = read(path, &genesis)?;
     if file.anchor.is_none() {
-        let message = "the record holds, but nothing shows that it is in the history: the ceremony was not closed";
-        let hint = "the participant who planned it runs `symbolon ceremony record` with this file once more";
+        let message = "the record is valid but has no proof of inclusion in the history: the ceremony was not closed";
+        let hint = "the participant who planned it must run `symbolon ceremony record` again with this file";
         return Err(Error::new(ErrorCode::VerificationFailed, message).with_hint(hint).into());
     }
     told(context, &file, &genesis)

@@ -21,7 +21,7 @@ pub(crate) struct Target {
     /// Name of the key
     #[arg(value_parser = parse::name)]
     key: Name,
-    /// Which version [default: the active one]
+    /// Key version [default: the active one]
     #[arg(long, value_parser = parse::version)]
     version: Option<KeyVersion>,
 }
@@ -31,10 +31,10 @@ pub(crate) struct Revoke {
     /// Name of the key
     #[arg(value_parser = parse::name)]
     key: Name,
-    /// Why; stays with the key for ever
+    /// Reason, recorded permanently with the key
     #[arg(long, value_name = "TEXT")]
     reason: String,
-    /// Which version [default: all]
+    /// Key version [default: all]
     #[arg(long, value_parser = parse::version)]
     version: Option<KeyVersion>,
 }
@@ -44,16 +44,16 @@ pub(crate) struct Destroy {
     /// Name of the key
     #[arg(value_parser = parse::name)]
     key: Name,
-    /// The name of the key once more
+    /// Repeat the key name to confirm
     #[arg(long, value_name = "KEY", value_parser = parse::name, required_unless_present = "cancel")]
     confirm: Option<Name>,
-    /// Wait before anything is erased, such as 7d
+    /// Delay before shares are erased, such as 7d
     #[arg(long = "in", value_name = "TIME", value_parser = parse::duration)]
     wait: Option<Duration>,
-    /// Call a destruction off while it waits
+    /// Cancel a pending destruction
     #[arg(long, conflicts_with_all = ["confirm", "wait"])]
     cancel: bool,
-    /// Which version [default: all]
+    /// Key version [default: all]
     #[arg(long, value_parser = parse::version)]
     version: Option<KeyVersion>,
 }
@@ -123,10 +123,8 @@ pub(crate) fn enforced(out: &Out, client: &Client, enforcement: Option<&Enforcem
     if *enforced != Enforced::No {
         return Ok(());
     }
-    let message =
-        format!("the change is ordered and stays, and nodes that have not heard of it may still act{without}");
-    let hint =
-        "bring the named nodes back, or give it more time with --timeout; any later change that is enforced covers it";
+    let message = format!("the change is committed, but nodes that have not received it may still act{without}");
+    let hint = "bring the named nodes back or increase --timeout; enforcing any later change also enforces this one";
     let refusal = Refusal::new(ErrorCode::NoQuorum, message).with("missing", Detail::List(node_names(client, missing)));
     Err(Error::from(refusal).with_hint(hint).into())
 }

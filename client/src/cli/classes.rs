@@ -15,17 +15,18 @@ pub(crate) enum Command {
     List,
     /// Show the rules of a class
     Show(Target),
-    /// Set the rules of a class for the whole cluster; what no option names stays as it is
+    /// Set the cluster-wide rules of a class; omitted options keep their values
     ///
-    /// From then on a key gets the class only with these rules or stricter ones, whoever makes it. Keys that exist stay as they are.
+    /// A key can then be assigned the class only if its rules are at least as strict, whoever creates it. Existing keys
+    /// are not changed.
     Set(Set),
-    /// Go back to the built-in values of a class; a key of it may then have any rules
+    /// Restore the built-in values of a class and allow its keys to have any rules
     Reset(Target),
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Target {
-    /// The class: master, kek, dek, api, signing or tls
+    /// Key class: master, kek, dek, api, signing or tls
     #[arg(value_parser = parse::class)]
     class: KeyClass,
 }
@@ -36,7 +37,7 @@ pub(crate) struct Set {
     target: Target,
     #[command(flatten)]
     rules: RuleOptions,
-    /// How many of the holders of a key sign together, at least: majority, two-thirds or all
+    /// Minimum fraction of a key's holders required to sign: majority, two-thirds or all
     #[arg(long, value_parser = parse::quorum)]
     quorum: Option<Quorum>,
 }

@@ -1,7 +1,5 @@
 //! `symbolon client`.
 
-use std::path::Path;
-
 use clap::Subcommand;
 use symbolon_client::format::parse_public;
 use symbolon_client::{Client, Error, Name};
@@ -16,22 +14,19 @@ use super::context::{Context, DEADLINE};
 use super::out::{Done, usage};
 use super::{credentials, files, json, parse};
 
-/// So many hexadecimal digits are a key, or what is left of one, and no name of a file.
-const DIGITS: usize = 40;
-
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Register a client, or give one another role
+    /// Register a client, or grant an existing client another role
     Add(Add),
     /// List clients with their roles
     List,
-    /// Remove a client with all of its roles
+    /// Remove a client and all its roles
     Remove {
         /// Name of the client
         #[arg(value_parser = parse::name)]
         name: Name,
     },
-    /// Give clients a second credential, for what takes two
+    /// Manage clients' second-factor credentials
     #[command(subcommand)]
     Credential(credentials::Command),
 }
@@ -41,14 +36,14 @@ pub(crate) struct Add {
     /// Name of the client
     #[arg(value_parser = parse::name)]
     name: Name,
-    /// Its public key: 64 hexadecimal digits, or a file with it (hexadecimal, PEM, DER or OpenSSH)
+    /// Public key of the client: 64 hexadecimal digits, or a file (hexadecimal, PEM, DER, JWK or OpenSSH)
     #[arg(long, value_name = "KEY|FILE")]
     public_key: String,
-    /// What it may do: admin (everything), key-admin (create and manage keys), signer (sign), auditor (read) or operator (look
-    /// after nodes and shares)
+    /// Role: admin (everything), key-admin (create and manage keys), signer (sign), auditor (read) or operator (manage
+    /// nodes and shares)
     #[arg(long, value_parser = parse::role)]
     role: Role,
-    /// On which keys: a name, or a pattern in which * stands for anything; admins and operators have all
+    /// Keys that the role covers: a name or a pattern with * wildcards; admin and operator cover all keys
     #[arg(long = "key", value_name = "PATTERN")]
     keys: Option<String>,
 }
@@ -76,7 +71,10 @@ async fn add(context: &Context, args: Add) -> Done {
         (role, None) if role.is_steward() => "*".to_owned(),
         // A role on everything is given on purpose only.
         (role, None) => {
-            return usage(format!("role `{role}` on which keys?"), "name them with --key NAME or --key 'PATTERN*'");
+            return usage(
+                format!("role `{role}` requires the keys that it applies to"),
+                "name them with --key NAME or --key 'PATTERN*'",
+            );
         }
     };
     let grant = Grant { role: args.role, keys };
@@ -124,27 +122,13 @@ async fn list(context: &Context) -> Done {
 /// A public key that was given as text or in a file.
 pub(crate) fn public_key(text: &str) -> Done<PublicKey> {
     const HINT: &str = "give 64 hexadecimal digits or the path of a public key";
-    let path = Path::new(text);
-    let bytes = if path.exists() || !is_key_text(text) {
-        files::read_small(path).map_err(|stop| stop.with_hint(HINT))?
-    } else {
-        text.as_bytes().to_vec()
-    };
+    let bytes = files::key_or_file(text).map_err(|stop| stop.with_hint(HINT))?;
     let wrong = |error: String| {
-        let message = format!("`{}` is no public key: {error}", text.chars().take(80).collect::<String>());
+        let message = format!("`{}` is not a public key: {error}", text.chars().take(80).collect::<String>());
         Error::new(ErrorCode::InvalidArgument, message).with_hint(HINT)
     };
     let key = parse_public(&bytes).map_err(|error| wrong(error.to_string()))?;
     Ok(PublicKey::from_bytes(&key).map_err(|error| wrong(error.to_string()))?)
-}
-
-/// Whether a text is meant as a key; everything else is the name of a file, which may be missing.
-pub(super) fn is_key_text(text: &str) -> bool {
-    let text = text.trim();
-    let is_hexadecimal = text.len() >= DIGITS && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let kind = text.split_once(' ').map(|(kind, _)| kind);
-    let is_line = kind.is_some_and(|kind| ["ssh-", "ecdsa-", "sk-"].iter().any(|start| kind.starts_with(start)));
-    is_hexadecimal || is_line || text.starts_with("-----BEGIN")
 }
 
 #[cfg(test)]
@@ -185,10 +169,10 @@ mod tests {
         assert_eq!(told("no-such-file.pub").0, ErrorCode::LocalFile);
         assert_eq!(told(directory.path().to_str().unwrap()).0, ErrorCode::LocalFile);
         let (short, line) = ("ab".repeat(31), format!("ssh-rsa {}", "A".repeat(80)));
-        for text in [short.as_str(), &"0".repeat(DIGITS), &line, "-----BEGIN CERTIFICATE-----"] {
+        for text in [short.as_str(), &"0".repeat(40), &line, "-----BEGIN CERTIFICATE-----"] {
             let (code, message) = told(text);
             assert_eq!(code, ErrorCode::InvalidArgument, "{message}");
-            assert!(message.contains("no public key"), "{message}");
+            assert!(message.contains("not a public key"), "{message}");
         }
     }
 }

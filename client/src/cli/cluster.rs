@@ -14,16 +14,16 @@ use super::{json, parse};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Go over to the next state version, for good, once every member runs a release that knows it
+    /// Upgrade irreversibly to the next state version; every member must run a release that supports it
     Upgrade(Args),
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// The next state version; `status` shows the present one
+    /// Next state version; `status` shows the current one
     #[arg(long, value_name = "VERSION", value_parser = clap::value_parser!(u32).range(1..))]
     to: u32,
-    /// How long to wait for members that do not know it yet, such as 30m [default: not at all]
+    /// How long to wait for all members to support it, such as 30m [default: do not wait]
     #[arg(long, value_name = "TIME", value_parser = parse::duration)]
     wait: Option<Duration>,
 }
@@ -53,10 +53,10 @@ async fn upgrade(context: &Context, client: &Client, args: &Args) -> Done<Upgrad
             return Err(explained(error).into());
         };
         if lacking != told {
-            context.out.note(&format!("waiting for a release that knows it on {lacking}"));
+            context.out.note(&format!("waiting for a release that supports it on {lacking}"));
             told = lacking;
         }
-        limit.pause(&format!("state version {} is not known to {told}", args.to)).await?;
+        limit.pause(&format!("state version {} is not supported by {told}", args.to)).await?;
     }
 }
 
@@ -72,7 +72,7 @@ fn explained(error: Error) -> Error {
     match lacking(&error) {
         Some(names) => {
             let hint =
-                format!("install a release that knows it on {names}, one node at a time; then repeat the upgrade");
+                format!("install a release that supports it on {names}, one node at a time; then repeat the upgrade");
             error.with_hint(hint)
         }
         None => error,

@@ -6,14 +6,16 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use symbolon_client::{Client, Config, Name, SecondFactor, load_genesis};
-use symbolon_protocol::error::{ErrorCode, Refusal};
+use symbolon_client::connection::Connection;
+use symbolon_client::profiles::Profiles;
+use symbolon_client::{Client, Error, Name, load_genesis};
+use symbolon_protocol::error::Refusal;
 use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::id::NodeId;
 use tokio::time::timeout;
 
 use super::Global;
-use super::out::{Done, Out, fail};
+use super::out::{Done, Out};
 use super::outputs::Outputs;
 
 /// Deadline of most calls.
@@ -28,27 +30,24 @@ const SOON: Duration = Duration::from_secs(4);
 pub(crate) struct Context {
     /// Where results and errors go.
     pub(crate) out: Arc<Out>,
+    /// An error here concerns only the commands that connect.
+    connection: Result<Connection, Error>,
     global: Global,
 }
 
 impl Context {
-    pub(crate) fn new(global: Global) -> Self {
-        Self { out: Arc::new(Out::new(global.output)), global }
+    pub(crate) fn new(connection: Result<Connection, Error>, global: Global) -> Self {
+        Self { out: Arc::new(Out::new(global.output)), connection, global }
     }
 
     /// A client with this deadline, unless the user set one.
     pub(crate) async fn client(&self, deadline: Duration) -> Done<Client> {
-        let genesis = self.genesis_path()?;
-        let mut config = Config::load(&genesis, &self.identity_path()?)?;
-        let factor = self.global.second_factor.as_ref().filter(|path| !path.as_os_str().is_empty());
-        config.second_factor = factor.map(|path| SecondFactor::load(path)).transpose()?;
-        config.endpoints = self.global.endpoints.iter().filter(|text| !text.is_empty()).cloned().collect();
+        let mut config = self.connection()?.load()?;
         config.deadline = self.global.timeout.unwrap_or(deadline);
         config.context = self.attributes();
-        config.state = directory("XDG_STATE_HOME", ".local/state");
         let out = Arc::clone(&self.out);
         config.report = Some(Arc::new(move |refusal: &Refusal| {
-            out.warn(&format!("{}: {}; going on with another node", refusal.code, refusal.message));
+            out.warn(&format!("{}: {}; trying another node", refusal.code, refusal.message));
         }));
         Ok(Client::connect(config).await?)
     }
@@ -60,7 +59,7 @@ impl Context {
             Ok(done) => done,
             Err(_) => {
                 self.out.note(
-                    "still waiting: a change needs a majority of the nodes, and then all that can be had; `symbolon status` says who is missing",
+                    "still waiting: a change needs a majority of the voters, then waits for all reachable nodes; `symbolon status` shows which are missing",
                 );
                 change.await
             }
@@ -69,7 +68,7 @@ impl Context {
 
     /// The founding document, for what needs no cluster.
     pub(crate) fn genesis(&self) -> Done<Genesis> {
-        Ok(load_genesis(&self.genesis_path()?)?)
+        Ok(load_genesis(&self.connection()?.genesis_path()?)?)
     }
 
     /// Attributes of every request.
@@ -79,35 +78,21 @@ impl Context {
 
     /// Where a command claims its output files. The files of the connection count as inputs.
     pub(crate) fn outputs(&self) -> Outputs<'_> {
-        let connection = [self.genesis_path().ok(), self.identity_path().ok(), self.global.second_factor.clone()];
-        Outputs::new(&self.out).reading(connection.into_iter().flatten())
+        let files = self.connection.iter().flat_map(|connection| {
+            [connection.genesis_path().ok(), connection.identity_path().ok(), connection.second_factor.clone()]
+        });
+        Outputs::new(&self.out).reading(files.flatten()).reading(Profiles::path())
     }
 
-    fn genesis_path(&self) -> Done<PathBuf> {
-        file(self.global.genesis.as_ref(), "genesis", "--genesis", "SYMBOLON_GENESIS")
+    /// The connection that flags, variables and the profile name.
+    pub(crate) fn connection(&self) -> Done<&Connection> {
+        self.connection.as_ref().map_err(|error| error.clone().into())
     }
 
-    /// The file of the identity that asks.
+    /// The file of the client's identity.
     pub(crate) fn identity_path(&self) -> Done<PathBuf> {
-        file(self.global.identity.as_ref(), "identity", "--identity", "SYMBOLON_IDENTITY")
+        Ok(self.connection()?.identity_path()?)
     }
-}
-
-/// The file that was given, else the one in the user's configuration.
-fn file(given: Option<&PathBuf>, name: &str, flag: &str, variable: &str) -> Done<PathBuf> {
-    if let Some(path) = given.filter(|path| !path.as_os_str().is_empty()) {
-        return Ok(path.clone());
-    }
-    match directory("XDG_CONFIG_HOME", ".config") {
-        Some(directory) => Ok(directory.join(name)),
-        None => fail(ErrorCode::LocalFile, format!("no {name} file: name it with {flag} or {variable}")),
-    }
-}
-
-/// Our part of a directory of the XDG base directory specification.
-fn directory(variable: &str, under_home: &str) -> Option<PathBuf> {
-    let absolute = |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
-    absolute(variable).or_else(|| Some(absolute("HOME")?.join(under_home))).map(|path| path.join("symbolon"))
 }
 
 /// Names of nodes.

@@ -1,7 +1,5 @@
 //! `symbolon client credential`.
 
-use std::path::Path;
-
 use clap::Subcommand;
 use symbolon_client::Name;
 use symbolon_client::factor::parse_credential;
@@ -10,22 +8,22 @@ use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::request::CredentialKind;
 
 use super::change::{BARRIER_DEADLINE, enforced};
-use super::clients::{all, is_key_text};
+use super::clients::all;
 use super::context::{Context, DEADLINE};
 use super::out::{Done, fail};
 use super::{files, json, parse};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Register a second credential of a client
+    /// Register a second-factor credential for a client
     Add(Target),
-    /// List the second credentials of a client
+    /// List a client's second-factor credentials
     List {
         /// Name of the client
         #[arg(value_parser = parse::name)]
         name: Name,
     },
-    /// Take a second credential from a client
+    /// Remove a second-factor credential from a client
     Remove(Target),
 }
 
@@ -34,17 +32,14 @@ pub(crate) struct Target {
     /// Name of the client
     #[arg(value_parser = parse::name)]
     name: Name,
-    /// Public key of the credential: 64 hexadecimal digits, or a file with it; for an OpenSSH security key its .pub file
+    /// Public key of the credential: 64 hexadecimal digits or a file; for an OpenSSH security key, its .pub file
     #[arg(long, value_name = "KEY|FILE")]
     public_key: String,
 }
 
 impl Target {
     fn credential(&self) -> Done<(PublicKey, CredentialKind)> {
-        let path = Path::new(&self.public_key);
-        let is_file = path.exists() || !is_key_text(&self.public_key);
-        let text = if is_file { files::read_small(path)? } else { self.public_key.as_bytes().to_vec() };
-        Ok(parse_credential(&text)?)
+        Ok(parse_credential(&files::key_or_file(&self.public_key)?)?)
     }
 }
 
@@ -68,7 +63,13 @@ async fn add(context: &Context, target: &Target) -> Done {
     let (key, kind) = target.credential()?;
     let words = format!("has {} as a second credential", told(&kind));
     let client = context.client(DEADLINE).await?;
+    let is_file = kind == CredentialKind::File;
     let request = client.add_credential(&target.name, key, kind).await?;
+    if is_file {
+        context
+            .out
+            .note("--second-factor needs this key's private file, not an agent: try it before a policy requires it");
+    }
     changed(context, target, key, &request.to_string(), &words, json::Enforcement::new(&client, None))
 }
 

@@ -13,7 +13,7 @@ use super::out::{Done, usage};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Completions {
-    /// Shell
+    /// Shell to generate completions for
     #[arg(value_enum)]
     shell: Shell,
 }
@@ -66,7 +66,7 @@ pub(crate) fn help(context: &Context, args: &Help) -> Done {
         };
     }
     let text = Command::render_long_help(found).to_string();
-    context.out.line(text.trim_end())
+    context.out.block(text.trim_end())
 }
 
 /// The whole error table.
@@ -120,13 +120,13 @@ mod tests {
         let global = super::super::Args::try_parse_from(["symbolon", "status", "-o", "json"]).unwrap().global;
         let parent = tempfile::tempdir().unwrap();
         let directory = parent.path().join("man1");
-        assert!(man(&Context::new(global), &Man { dir: Some(directory.clone()) }).is_ok());
+        assert!(man(&Context::new(Ok(Default::default()), global), &Man { dir: Some(directory.clone()) }).is_ok());
         let mut expected = BTreeSet::new();
         names(&super::super::Args::command(), "symbolon".to_owned(), &mut expected);
         assert!(expected.contains("symbolon.1") && expected.contains("symbolon-key-rotate.1"));
         let made = std::fs::read_dir(&directory).unwrap().map(|entry| entry.unwrap().file_name());
         assert_eq!(made.map(|name| name.into_string().unwrap()).collect::<BTreeSet<_>>(), expected);
         let page = std::fs::read_to_string(directory.join("symbolon-key-rotate.1")).unwrap();
-        assert!(page.contains("expires") && page.contains("not taken over"), "{page}");
+        assert!(page.contains("expires") && page.contains("not inherited"), "{page}");
     }
 }

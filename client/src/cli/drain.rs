@@ -66,9 +66,9 @@ impl Drain<'_> {
         if failed.is_empty() {
             return Ok(());
         }
-        let message = format!("some shares have not moved: {}", failed.join("; "));
+        let message = format!("resharing failed for some keys: {}", failed.join("; "));
         let refusal = Refusal::new(ErrorCode::RosterUnreachable, message).with("keys", Detail::List(failed));
-        let hint = "put right what the message names, then run the same command again: what has moved stays";
+        let hint = "fix the reported problem and run the same command again; completed resharings are kept";
         Err(Error::from(refusal).with_hint(hint).into())
     }
 
@@ -97,7 +97,7 @@ impl Drain<'_> {
 
     fn held_back(&self, mut stuck: Vec<String>) -> Stop {
         let node = self.client.node_name(self.from);
-        let message = format!("{node} has shares that cannot be moved, of {}", first_of(&mut stuck));
+        let message = format!("{node} holds key versions that cannot be reshared: {}", first_of(&mut stuck));
         let hint = format!(
             "destroy these versions first (`symbolon key destroy KEY --confirm KEY --version N`), or remove the node with \
              `--lost --confirm {node}`: its shares then count as leaked"
@@ -142,9 +142,10 @@ impl Drain<'_> {
         let stays = |node: &NodeId| *node != self.from && members.contains_key(node);
         let (left, threshold) = (held.roster.iter().filter(|node| stays(node)).count(), held.threshold);
         let message = format!(
-            "no other node can take the share of {node} in {what}: {left} holders would be left, and it takes {threshold} to sign"
+            "no other node can take the share of {node} in {what}: {left} holders would be left, and signing requires {threshold}"
         );
-        let hint = "add a node first with `symbolon member add`, or give the key fewer holders yourself with `symbolon key reshare`";
+        let hint =
+            "add a node first with `symbolon member add`, or reduce the key's holders with `symbolon key reshare`";
         Err(Error::new(ErrorCode::WrongState, message).with_hint(hint).into())
     }
 
@@ -187,7 +188,7 @@ pub(super) async fn check_loss(client: &Client, leaving: &MemberView, confirm: O
         Some(confirm) if confirm == node => return Ok(()),
         Some(confirm) => {
             let message = format!("the confirmation `{confirm}` is not the name of the node, `{node}`");
-            return usage(message, "type the name of the node that is to leave with --confirm");
+            return usage(message, "pass the name of the node to remove with --confirm");
         }
         None => {}
     }
@@ -198,7 +199,7 @@ pub(super) async fn check_loss(client: &Client, leaving: &MemberView, confirm: O
         }
     }
     let count = ending.len();
-    let answers = leaving.reachable.then(|| "it answers".to_owned());
+    let answers = leaving.reachable.then(|| "it still answers".to_owned());
     let ends = (count > 0).then(|| {
         format!("{count} of the keys could never sign again, with too few holders left: {}", first_of(&mut ending))
     });
@@ -206,9 +207,9 @@ pub(super) async fn check_loss(client: &Client, leaving: &MemberView, confirm: O
     if reasons.is_empty() {
         return Ok(());
     }
-    let message = format!("{node} is not removed as lost: {}", reasons.join("; "));
+    let message = format!("refusing to remove {node} as lost: {}", reasons.join("; "));
     let refusal = Refusal::new(ErrorCode::StillNeeded, message).with("keys", Detail::List(ending));
-    let hint = format!("if {node} is the node that you mean, and its shares are to be given up, add --confirm {node}");
+    let hint = format!("to remove {node} anyway and give up its shares, add --confirm {node}");
     Err(Error::from(refusal).with_hint(hint).into())
 }
 

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 use symbolon_client::{Client, Error, Name};
+use symbolon_files::text;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::events::question::{EventPage, Filter};
 use symbolon_protocol::events::webhook::{Message, Secret, by_cluster, is_said_by_cluster};
@@ -26,27 +27,28 @@ pub(crate) struct Args {
 
 #[derive(Debug, clap::Args)]
 struct List {
-    /// Only what came after this event, by its id or the index of an entry; 0 for everything [default: the newest]
+    /// Only events after this event id or entry index; 0 for all [default: the most recent events]
     #[arg(long, value_name = "ID")]
     after: Option<String>,
-    /// Only such events: a name of `events kinds`, or a beginning such as key.*
-    #[arg(long = "kind", value_name = "KIND,...", value_delimiter = ',')]
+    /// Only events of this kind: a name from `events kinds`, or a prefix such as key.*
+    #[arg(long = "kind", value_name = "KIND,...", value_delimiter = ',', value_parser = parse::word)]
     kinds: Vec<String>,
-    /// Only what is about this key
+    /// Only events for this key
     #[arg(long, value_name = "KEY", value_parser = parse::name)]
     key: Option<Name>,
-    /// Only what is at least so urgent: info, warning or critical
+    /// Minimum severity: info, warning or critical
     #[arg(long, value_name = "SEVERITY", default_value = "info")]
     severity: Severity,
-    /// At most so many of the newest, where none is named to begin after
+    /// Maximum number of recent events when --after is not given
     #[arg(short = 'n', long, value_name = "COUNT", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=500))]
     limit: u32,
-    /// Go on with new events as they come; in JSON one on each line
+    /// Follow new events; JSON output has one event per line
     #[arg(long)]
     follow: bool,
-    /// Have the cluster sign what is told of its history, check that, and show the signature in JSON; it takes the right to audit
+    /// Request and verify cluster signatures on events from the history, and include them in JSON output; requires the
+    /// audit permission
     ///
-    /// Without it an event is the word of the node that was asked.
+    /// Without this option, an event is an unverified claim by the queried node.
     #[arg(long)]
     signed: bool,
 }
@@ -55,27 +57,27 @@ struct List {
 enum Command {
     /// List the kinds of events
     Kinds,
-    /// Check whose word an event is: that of the cluster, or of the node that sent it
+    /// Verify that an event was signed by the cluster or by the node that sent it
     Verify(Verify),
 }
 
 #[derive(Debug, clap::Args)]
 struct Verify {
-    /// The body of a webhook, as it came, or a line of `events --signed -o json`; - is standard input
+    /// Unmodified webhook body, or a line from `events --signed -o json`; - for standard input
     body: PathBuf,
-    /// The header symbolon-signature: the cluster says so
+    /// Value of the symbolon-signature header (the cluster's signature)
     #[arg(long, value_name = "SIGNATURE")]
     cluster_signature: Option<String>,
-    /// The key of the log, or a file with it, as `audit key` prints it [default: ask the cluster]
+    /// Public log key as printed by `audit key`, or a file containing it [default: ask the cluster]
     #[arg(long, value_name = "KEY", env = "SYMBOLON_LOG_KEY", hide_env_values = true)]
     log_key: Option<String>,
-    /// The header webhook-timestamp
+    /// Value of the webhook-timestamp header
     #[arg(long, value_name = "SECONDS", requires = "signature")]
     timestamp: Option<u64>,
-    /// The header webhook-signature: a node of the cluster sent it
+    /// Value of the webhook-signature header (the sending node's signature)
     #[arg(long, value_name = "SIGNATURES", requires = "timestamp")]
     signature: Option<String>,
-    /// File with the secrets of the webhook, one on each line: one of them must have signed too
+    /// File of webhook secrets, one per line; the event must also be signed with one of them
     #[arg(long, value_name = "FILE", requires = "signature")]
     secret_file: Option<PathBuf>,
 }
@@ -129,7 +131,7 @@ async fn list(context: &Context, args: List) -> Done {
         return context.out.json(&json::Events { events, next });
     }
     if all.is_empty() {
-        context.out.note("no such events");
+        context.out.note("no matching events");
         return Ok(());
     }
     context.out.table(&HEADINGS, all.iter().map(row).collect())
@@ -145,7 +147,7 @@ async fn follow(
     loop {
         match stream.next().await {
             Ok(events) => print(context, client, &events, signed).await?,
-            Err(error) if error.is_retryable() => context.out.note(&format!("{}; trying on", error.message())),
+            Err(error) if error.is_retryable() => context.out.note(&format!("{}; retrying", error.message())),
             Err(error) => return Err(error.into()),
         }
     }
@@ -167,7 +169,7 @@ async fn signatures(context: &Context, client: &Client, events: &[Event], wanted
             Ok(signature) => drop(signatures.insert(event.place, by_cluster(&signature))),
             Err(error) => {
                 let index = event.place.index;
-                context.out.note(&format!("{index} is the word of one node: {}", error.message()));
+                context.out.note(&format!("{index} is an unverified claim by one node: {}", error.message()));
                 // Of a single event too few may have the record. Else nothing is signed, and the others need not wait for that.
                 if error.code() != ErrorCode::NotFound {
                     break;
@@ -202,11 +204,17 @@ struct Claim {
 
 async fn verify(context: &Context, args: Verify) -> Done {
     let (mut body, mut word) = (files::read_small(&args.body)?, args.cluster_signature);
-    if let Some((document, signature)) = signed_line(&body) {
+    if let Some((document, signature)) = text::decode(&body).ok().and_then(|line| signed_line(line.trim().as_bytes())) {
         (body, word) = (document, Some(signature));
     }
     let Ok(claim) = serde_json::from_slice::<Claim>(&body) else {
-        return fail(ErrorCode::VerificationFailed, format!("{} is no event", args.body.display()));
+        return fail(
+            ErrorCode::VerificationFailed,
+            format!(
+                "{} is not an event; a webhook body must be saved byte for byte, without a byte order mark",
+                args.body.display()
+            ),
+        );
     };
     if let Some(word) = &word {
         let log = log_key(context, args.log_key.as_deref()).await?;
@@ -245,8 +253,7 @@ fn signed_line(line: &[u8]) -> Option<(Vec<u8>, String)> {
 /// Checks that whoever sent a webhook has one of the secrets in a file, if there is one.
 fn check_secret(message: &Message<'_>, header: &str, file: Option<&Path>) -> Done {
     let Some(path) = file else { return Ok(()) };
-    let text = zeroize::Zeroizing::new(files::read_small(path)?);
-    let text = std::str::from_utf8(&text).unwrap_or_default();
+    let text = zeroize::Zeroizing::new(files::read_lines(path, ErrorCode::LocalFile)?);
     let secrets = text.lines().filter(|line| !line.trim().is_empty()).map(Secret::parse);
     let secrets: Vec<Secret> = secrets.collect::<Result<_, _>>().map_err(|error| {
         Stop::from(Error::new(ErrorCode::LocalFile, format!("{}: {error} is expected", path.display())))
@@ -254,7 +261,7 @@ fn check_secret(message: &Message<'_>, header: &str, file: Option<&Path>) -> Don
     if secrets.iter().any(|secret| message.is_signed_with(secret, header)) {
         return Ok(());
     }
-    fail(ErrorCode::VerificationFailed, "nobody who has the secret signed this")
+    fail(ErrorCode::VerificationFailed, "the event is not signed with any of the given secrets")
 }
 
 /// The member that sent a webhook: the one that found something, and anybody for what the history says.
@@ -262,7 +269,7 @@ async fn sender(context: &Context, claim: &Claim, message: &Message<'_>, header:
     let failed = |message: String| fail(ErrorCode::VerificationFailed, message);
     let client = context.client(DEADLINE).await?;
     if claim.cluster_id != client.trust().cluster().to_string() {
-        return failed(format!("this is an event of another cluster, {}", claim.cluster_id));
+        return failed(format!("the event belongs to another cluster, {}", claim.cluster_id));
     }
     let (known, node) = (client.trust().membership(), claim.node.as_deref());
     let mut members = known.members.values().filter(|member| node.is_none_or(|node| member.name.as_str() == node));

@@ -11,9 +11,9 @@ use super::{json, parse};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// What each node did for a request and why, from the nodes' usage logs
+    /// Show how each node handled a request and why, from the usage logs
     Explain {
-        /// The request, as receipts and errors name it
+        /// Request id from a receipt or an error
         #[arg(value_name = "ID", value_parser = parse::request_id)]
         id: RequestId,
     },
@@ -35,8 +35,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
     }
     let found = explained.iter().filter_map(|node| node.result.as_ref().ok()).any(|records| !records.is_empty());
     if !found {
-        let error = Error::new(ErrorCode::NotFound, format!("no node that answers has a record of request {id}"));
-        let hint = "usage logs hold sign requests; other people's are shown to auditors of all keys only";
+        let error = Error::new(ErrorCode::NotFound, format!("no reachable node has a record of request {id}"));
+        let hint = "usage logs record signing requests; only auditors of all keys can see other clients' requests";
         return Err(error.with_hint(hint).into());
     }
     let nodes: Vec<json::NodeExplained> = explained

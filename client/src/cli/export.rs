@@ -4,8 +4,10 @@ use std::path::PathBuf;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use clap::ValueEnum as _;
+use clap::ValueEnum;
+use clap::builder::PossibleValue;
 use symbolon_client::format::PublicFormat;
+use symbolon_client::format::public::to_jwk;
 use symbolon_client::verify::may_verify;
 use symbolon_client::{Client, Name, VerifiedKey};
 use symbolon_files::is_stdio;
@@ -21,10 +23,10 @@ pub(crate) struct Args {
     /// Name of the key
     #[arg(value_parser = parse::name)]
     key: Name,
-    /// Form of the public key
-    #[arg(long, value_enum, default_value_t = PublicFormat::Pem)]
-    format: PublicFormat,
-    /// Which version [default: the one that signs, else the newest that is certified]
+    /// Public key format
+    #[arg(long, value_enum, default_value = "pem")]
+    format: Format,
+    /// Key version [default: the active one, otherwise the latest certified one]
     #[arg(long, value_parser = parse::version)]
     version: Option<KeyVersion>,
     /// Write to a file
@@ -32,12 +34,47 @@ pub(crate) struct Args {
     out: Option<PathBuf>,
 }
 
+#[derive(Debug, Clone, Copy)]
+enum Format {
+    One(PublicFormat),
+    Jwks,
+}
+
+impl ValueEnum for Format {
+    fn value_variants<'a>() -> &'a [Self] {
+        use PublicFormat::{Der, Jwk, Pem, Raw, Ssh};
+        &[Self::One(Pem), Self::One(Der), Self::One(Ssh), Self::One(Jwk), Self::Jwks, Self::One(Raw)]
+    }
+
+    fn to_possible_value(&self) -> Option<PossibleValue> {
+        match self {
+            Self::One(format) => format.to_possible_value(),
+            Self::Jwks => Some(PossibleValue::new("jwks").help("A JWK Set of every version that still verifies")),
+        }
+    }
+}
+
+/// The `kid` of a version in JWKs and tokens, and its comment as an SSH key.
+pub(super) fn key_id(name: &Name, version: KeyVersion) -> String {
+    format!("{name}/{version}")
+}
+
+/// Every version that still verifies, or only the one asked for; the newest first.
+fn jwks(key: &VerifiedKey, only: Option<KeyVersion>) -> Vec<u8> {
+    let versions =
+        key.view.versions.iter().rev().filter(|version| may_verify(key, version)).map(|version| version.number);
+    let jwk = |version| Some(to_jwk(key.public_key(version)?.as_bytes(), &key_id(&key.view.name, version)));
+    let keys: Vec<String> =
+        versions.filter(|version| only.is_none_or(|only| only == *version)).filter_map(jwk).collect();
+    format!("{{\"keys\":[{}]}}\n", keys.join(",")).into_bytes()
+}
+
 pub(crate) async fn run(context: &Context, mut args: Args) -> Done {
     args.out.take_if(|path| is_stdio(path));
     let out = context.outputs().optional(args.out.as_deref())?;
-    let binary = matches!(args.format, PublicFormat::Der | PublicFormat::Raw);
+    let binary = matches!(args.format, Format::One(PublicFormat::Der | PublicFormat::Raw));
     if binary && args.out.is_none() && !context.out.is_json() && is_terminal() {
-        return usage("binary output is not for a terminal", "write it to a file with --out FILE");
+        return usage("refusing to write binary output to a terminal", "write it to a file with --out FILE");
     }
     let client = context.client(DEADLINE).await?;
     let (key, version) = certified(&client, &args.key, args.version).await?;
@@ -48,9 +85,12 @@ pub(crate) async fn run(context: &Context, mut args: Args) -> Done {
     };
     if !may_verify(&key, shown) {
         let what = versioned(&args.key, version);
-        context.out.warn(&format!("{what} is {}: its signatures no longer count", shown.state));
+        context.out.warn(&format!("{what} is {}: its signatures are no longer accepted", shown.state));
     }
-    let bytes = args.format.encode(certified.public_key.as_bytes(), &format!("{}/{version}", view.name));
+    let bytes = match args.format {
+        Format::One(format) => format.encode(certified.public_key.as_bytes(), &key_id(&view.name, version)),
+        Format::Jwks => jwks(&key, args.version),
+    };
     if let Some(out) = out {
         out.write(&bytes)?;
     }

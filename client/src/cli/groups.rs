@@ -10,17 +10,17 @@ use super::{json, parse, policies};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Put clients into a group; there is one as soon as somebody is in it
+    /// Add clients to a group, creating it if necessary
     Add(Members),
     /// List groups with their clients
     List,
-    /// Take clients out of a group
+    /// Remove clients from a group
     Remove(Members),
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Members {
-    /// Name of the group, as policies have it: Group::"NAME"
+    /// Name of the group; policies refer to it as Group::"NAME"
     #[arg(value_parser = parse::name)]
     group: Name,
     /// Names of registered clients

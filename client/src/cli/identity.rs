@@ -13,7 +13,7 @@ use super::out::Done;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Make a new identity: FILE, for you alone, and FILE.pub, for the administrator
+    /// Create an identity: FILE (keep it private) and FILE.pub (give it to the administrator)
     New(File),
     /// Print the public key of an identity
     Show(File),
@@ -21,7 +21,8 @@ pub(crate) enum Command {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct File {
-    /// File of the identity [default: what --identity or SYMBOLON_IDENTITY names, else ~/.config/symbolon/identity]
+    /// Identity file [default: from --identity, SYMBOLON_IDENTITY or the profile, otherwise
+    /// ~/.config/symbolon/identity]
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
 }
@@ -44,7 +45,7 @@ pub(crate) fn run(context: &Context, command: Command) -> Done {
         return context.out.json(&document);
     }
     if is_new {
-        context.out.note(&format!("made {} and {}", file.display(), keyfile::public_path(&file).display()));
+        context.out.note(&format!("created {} and {}", file.display(), keyfile::public_path(&file).display()));
     }
     context.out.line(&public.to_string())
 }

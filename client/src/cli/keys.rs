@@ -28,7 +28,7 @@ const LOOK: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Make a key: the nodes generate it together, no machine ever holds it
+    /// Create a key by distributed key generation; no machine ever holds the private key
     Create(Create),
     /// List keys
     List {
@@ -38,10 +38,10 @@ pub(crate) enum Command {
         /// Only keys of this class
         #[arg(long, value_parser = parse::class)]
         class: Option<KeyClass>,
-        /// Only keys whose names come after this one
+        /// Only keys whose names sort after this one
         #[arg(long, value_name = "NAME", value_parser = parse::name)]
         after: Option<Name>,
-        /// At most so many [default: all; the certificate of each is checked]
+        /// Maximum number of keys; each key's certificate is verified [default: all]
         #[arg(long, short = 'n', value_name = "COUNT")]
         limit: Option<usize>,
     },
@@ -54,32 +54,34 @@ pub(crate) enum Command {
         #[arg(long, value_parser = parse::version)]
         version: Option<KeyVersion>,
     },
-    /// Make a new version; the one before verifies and no longer signs
+    /// Create a new version; the previous one still verifies but no longer signs
     ///
-    /// The new version signs at once, also where the key was suspended: a rotation resumes it. The expiry of the version before
-    /// is not taken over: without --expires the new one does not expire. A warning says so where either is the case.
+    /// The new version signs immediately, so rotating a suspended key resumes it. The previous version's expiry is not
+    /// inherited: without --expires, the new version never expires. Both cases print a warning.
     Rotate(Rotate),
-    /// Give the holders new shares of the same key
+    /// Replace the holders' shares without changing the key
     ///
-    /// Old and new shares do not fit together, and holders erase the old ones once every one of them has confirmed its new one. So
-    /// whoever stole fewer old shares than the threshold has nothing. The key signs meanwhile. Members that take no part have
-    /// no share until the next change of shares, which the cluster begins by itself once they are back.
+    /// Old and new shares cannot be combined, so stolen old shares are useless if there are fewer of them than the
+    /// threshold. Holders erase the old shares once all of them have confirmed the new ones. Signing continues during
+    /// the refresh. Absent members have no share until the next share operation, which the cluster starts automatically
+    /// when they return.
     Refresh(shares::Refresh),
-    /// Move the shares to other holders or another threshold; the public key stays
+    /// Change a key's holders or threshold without changing its public key
     ///
-    /// Holders of the old shares deal new ones to the new roster, as in a refresh. The key signs meanwhile.
+    /// The current holders deal new shares to the new roster, as in a refresh. Signing continues during resharing.
     Reshare(shares::Reshare),
-    /// Show or change how a key is kept and what it signs
+    /// Show or change a key's lifecycle rules, limits and allowed payloads
     Policy(shares::Policy),
-    /// Have something happen to a key at a time, list what is scheduled, or call it off
+    /// Schedule an action on a key, or list or cancel scheduled actions
     ///
-    /// It happens once, and only if whoever scheduled it still has the right to it then. Times are those of the cluster.
+    /// An action runs once, and only if the client that scheduled it still has permission. Times refer to the cluster's
+    /// clock.
     Schedule(schedule::Schedule),
-    /// Stop signing until resumed
+    /// Suspend signing until the key is resumed
     Suspend(change::Target),
-    /// Sign again
+    /// Resume signing with a suspended key
     Resume(change::Target),
-    /// Withdraw for good
+    /// Revoke a key permanently
     Revoke(change::Revoke),
     /// Erase every share of a revoked or expired key
     Destroy(change::Destroy),
@@ -90,13 +92,13 @@ pub(crate) enum Command {
 /// Who holds shares.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Holders {
-    /// Holders needed for a signature [default: more than half of the roster]
+    /// Holders required to sign [default: more than half of the roster]
     #[arg(long, value_name = "T")]
     threshold: Option<usize>,
-    /// Holders, in order and without a spare [default: all nodes, at most seven, by rendezvous hash]
+    /// Ordered list of holders, with no spares [default: all nodes, at most seven, by rendezvous hash]
     #[arg(long, value_name = "NODE,...", value_delimiter = ',', value_parser = parse::name)]
     roster: Vec<Name>,
-    /// How many holders, spread over zones by rendezvous hash: in a large cluster a key need not be on every node
+    /// Number of holders, spread over zones by rendezvous hash; places a key on a subset of a large cluster
     #[arg(long, value_name = "N", conflicts_with = "roster")]
     holders: Option<usize>,
 }
@@ -109,12 +111,12 @@ impl From<Holders> for PlanOptions {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Create {
-    /// Name of the key; never used again once it had an active version
+    /// Name of the key; cannot be reused once the key has had an active version
     #[arg(value_parser = parse::name)]
     name: Name,
     #[command(flatten)]
     holders: Holders,
-    /// When it stops signing: 2027-01-31, 2027-01-31T12:00:00Z or a time span such as 90d
+    /// Expiry: 2027-01-31, 2027-01-31T12:00:00Z or a duration such as 90d
     #[arg(long, value_name = "DATE", value_parser = parse::when)]
     expires: Option<When>,
     /// Tag; may be repeated
@@ -132,13 +134,13 @@ pub(crate) struct Rotate {
     #[arg(value_parser = parse::name, required_unless_present = "all")]
     #[arg(conflicts_with_all = ["all", "tags", "class", "before", "parallel", "dry_run"])]
     key: Option<Name>,
-    /// Holders needed for a signature [default: as before]
+    /// Holders required to sign [default: unchanged]
     #[arg(long, value_name = "T")]
     threshold: Option<usize>,
-    /// Holders, in order and without a spare [default: as before, with the other nodes as spares]
+    /// Ordered list of holders, with no spares [default: unchanged, with the other nodes as spares]
     #[arg(long, value_name = "NODE,...", value_delimiter = ',', value_parser = parse::name)]
     roster: Vec<Name>,
-    /// When the new version stops signing: 2027-01-31, 2027-01-31T12:00:00Z or a time span such as 90d [default: never]
+    /// Expiry of the new version: 2027-01-31, 2027-01-31T12:00:00Z or a duration such as 90d [default: never]
     #[arg(long, value_name = "DATE", value_parser = parse::when)]
     expires: Option<When>,
     #[command(flatten)]
@@ -175,6 +177,7 @@ pub(super) async fn planned(context: &Context, args: Create) -> Done<(Client, Na
     let expires_ms = args.expires.map(|when| when.at_ms(now_ms()));
     let policy = KeyPolicy { content, ..args.policy.over(KeyPolicy::default(), rules.as_ref()) };
     warn_if_inexact(context, &policy, plan.threshold.get(), plan.roster.len());
+    payload::warn_of_short_grace(context, &policy);
     Ok((client, args.name, NewKey { plan, tags, expires_ms, policy, ceremony: None }))
 }
 
@@ -191,7 +194,7 @@ async fn rotate(context: &Context, args: Rotate) -> Done {
     if args.many.all {
         return rotation::run(context, args.many, expires_ms).await;
     }
-    let Some(name) = args.key else { return usage("no key is named", "name one, or rotate all of them with --all") };
+    let Some(name) = args.key else { return usage("no key was given", "name a key, or rotate all keys with --all") };
     let client = context.client(KEY_DEADLINE).await?;
     let key = client.peek_key(&name).await?;
     let options = PlanOptions { threshold: args.threshold, roster: args.roster, ..PlanOptions::default() };
@@ -228,7 +231,7 @@ fn left_behind(
     }
     if let (Some(ms), None) = (expired_ms, expires_ms) {
         let (old, at) = (versioned(key, before), parse::rfc3339(ms));
-        said.push(format!("the expiry of {old} ({at}) is not taken over: version {made} does not expire"));
+        said.push(format!("the expiry of {old} ({at}) is not inherited: version {made} does not expire"));
     }
     said
 }
@@ -246,15 +249,15 @@ pub(crate) fn tag_map(tags: Vec<(String, String)>) -> Done<BTreeMap<String, Stri
 pub(super) fn warn_if_fragile(context: &Context, plan: &RosterPlan) {
     if plan.threshold.get() == plan.roster.len() {
         let n = plan.roster.len();
-        context.out.warn(&format!("all {n} of {n} holders are needed: the key is lost with the first of them"));
+        context.out.warn(&format!("all {n} of {n} holders are needed: losing any one of them loses the key"));
     }
 }
 
 /// Two sets of signers that share nobody can each be shown the same serial.
 pub(super) fn warn_if_inexact(context: &Context, policy: &KeyPolicy, t: usize, n: usize) {
     if policy.uses.is_some() && 2 * t <= n {
-        let advice = "it takes a threshold above half of the holders";
-        context.out.warn(&format!("with {t} of {n} any node that lies can exceed the limit of uses: {advice}"));
+        let advice = "use a threshold above half of the holders";
+        context.out.warn(&format!("with {t} of {n} a single Byzantine node can exceed the usage limit: {advice}"));
     }
 }
 
@@ -305,7 +308,7 @@ fn told(context: &Context, client: &Client, created: &Created, started: Instant)
     let elapsed = started.elapsed();
     let (view, version) = (&created.key.view, created.version);
     let (Some(certified), Some(shown)) = (created.key.certified(version), view.version(version)) else {
-        return Err(Stop::from(Error::new(ErrorCode::Internal, "a key was made without a certificate")));
+        return Err(Stop::from(Error::new(ErrorCode::Internal, "a key was created without a certificate")));
     };
     if context.out.is_json() {
         return context.out.json(&json::Made {
@@ -459,8 +462,8 @@ mod tests {
         let said = |state, before, now| left_behind(&key, (first, state, before), second, now);
         assert!(said(KeyState::Active, None, None).is_empty());
         assert!(said(KeyState::Active, Some(5), Some(9)).is_empty());
-        let expiry = "the expiry of version 1 of key `release` (1970-01-01T00:00:05Z) is not taken over: \
-                      version 2 does not expire";
+        let expiry = "the expiry of version 1 of key `release` (1970-01-01T00:00:05Z) is not inherited: version 2 does not \
+         expire";
         assert_eq!(said(KeyState::Active, Some(5_000), None), [expiry]);
         let resumed = "key `release` was suspended and signs again: version 2 of key `release` is active";
         assert_eq!(said(KeyState::Suspended, None, None), [resumed]);

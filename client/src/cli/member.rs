@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use clap::Subcommand;
 use symbolon_client::{Client, Error, MembershipChange, Name, roster};
-use symbolon_files::is_stdio;
+use symbolon_files::{config, escape, is_stdio};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::genesis::{Enrolment, MemberRole};
 use symbolon_protocol::id::NodeId;
@@ -24,31 +24,31 @@ const LOOK: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Add a node by its enrolment line, and print the ticket with which it starts
+    /// Add a node from its enrolment line and print its join ticket
     Add(Add),
     /// Remove a node
     Remove(Remove),
-    /// Put a new node in the place of another: the keys move over. Run it again to go on
+    /// Replace a node and reshare its keys to the new one; run again to resume
     Replace(Replace),
-    /// Tell the cluster that a node is reached elsewhere
+    /// Change a node's addresses
     Move(Relocate),
-    /// List the members, and who left
+    /// List current and former members
     List,
 }
 
 /// What a new node is made a member with.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Entry {
-    /// What `symbolond init` printed, or a file with it
+    /// Enrolment line printed by `symbolond init`, or a file containing it
     #[arg(value_name = "LINE|FILE")]
     line: String,
-    /// Its number: one that no node of this cluster ever had
+    /// Node number; must never have been used in this cluster
     #[arg(long, value_parser = parse::node)]
     id: NodeId,
-    /// It follows the log and does not vote
+    /// Add the node as a learner, which replicates the log but does not vote
     #[arg(long)]
     learner: bool,
-    /// File for the ticket [default: standard output]
+    /// Output file for the join ticket [default: standard output]
     #[arg(long, value_name = "FILE")]
     ticket: Option<PathBuf>,
 }
@@ -61,51 +61,51 @@ pub(crate) struct Add {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Remove {
-    /// The node, by name or number
+    /// Name or number of the node
     #[arg(value_parser = parse::name)]
     node: Name,
-    /// Move its shares to other nodes first
+    /// Reshare the node's keys to other nodes first
     #[arg(long, conflicts_with = "lost")]
     drain: bool,
-    /// It will not come back: its shares count as leaked
+    /// Treat the node as permanently lost and its shares as leaked
     #[arg(long)]
     lost: bool,
-    /// With --lost: the name of the node once more, needed where it still answers or keys would end with it
+    /// With --lost: repeat the node name to confirm; required if the node is still reachable or keys would be lost
     #[arg(long, value_name = "NODE", value_parser = parse::name, requires = "lost")]
     confirm: Option<Name>,
-    /// How long its shares may take to move, such as 30m [default: 10m]
+    /// How long to wait for resharing, such as 30m [default: 10m]
     #[arg(long, value_name = "TIME", value_parser = parse::duration)]
     wait: Option<Duration>,
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Replace {
-    /// The node that leaves, by name or number
+    /// Name or number of the node to replace
     #[arg(value_parser = parse::name)]
     node: Name,
     #[command(flatten)]
     entry: Entry,
-    /// It will not come back: it leaves at once, and its shares count as leaked
+    /// Treat the old node as permanently lost: remove it immediately and count its shares as leaked
     #[arg(long)]
     lost: bool,
-    /// With --lost: the name of the node once more, needed where it still answers or keys would end with it
+    /// With --lost: repeat the node name to confirm; required if the node is still reachable or keys would be lost
     #[arg(long, value_name = "NODE", value_parser = parse::name, requires = "lost")]
     confirm: Option<Name>,
-    /// How long the new node may take to come up, and the shares to move, such as 30m [default: 10m]
+    /// How long to wait for the new node to start and for resharing, such as 30m [default: 10m]
     #[arg(long, value_name = "TIME", value_parser = parse::duration)]
     wait: Option<Duration>,
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Relocate {
-    /// The node, by name or number
+    /// Name or number of the node
     #[arg(value_parser = parse::name)]
     node: Name,
-    /// Where peers reach it from now on [default: as before]
-    #[arg(long, value_name = "HOST:PORT", required_unless_present = "client")]
+    /// New address for peers [default: unchanged]
+    #[arg(long, value_name = "HOST:PORT", value_parser = config::address, required_unless_present = "client")]
     peer: Option<String>,
-    /// Where clients reach it from now on [default: as before]
-    #[arg(long, value_name = "HOST:PORT")]
+    /// New address for clients [default: unchanged]
+    #[arg(long, value_name = "HOST:PORT", value_parser = config::address)]
     client: Option<String>,
 }
 
@@ -122,15 +122,14 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
 impl Entry {
     /// The node that is to come, once it is certain that its ticket can be written.
     fn enrolment(&self, context: &Context) -> Done<Enrolment> {
-        const HINT: &str = "give the line that `symbolond init` printed, or a file with it";
+        const HINT: &str = "give the line that `symbolond init` printed, or a file containing it";
         let text = if Enrolment::is_line(&self.line) {
             self.line.clone()
         } else {
-            let read = files::read_small(Path::new(&self.line)).map_err(|stop| stop.with_hint(HINT))?;
-            String::from_utf8_lossy(&read).into_owned()
+            files::read_lines(Path::new(&self.line), ErrorCode::InvalidArgument).map_err(|stop| stop.with_hint(HINT))?
         };
         let wrong = |error: symbolon_protocol::wire::WireError| {
-            Error::new(ErrorCode::InvalidArgument, format!("no enrolment line: {error}")).with_hint(HINT)
+            Error::new(ErrorCode::InvalidArgument, format!("invalid enrolment line: {error}")).with_hint(HINT)
         };
         let enrolment = Enrolment::parse(&text).map_err(wrong)?;
         self.ticket_file(context)?;
@@ -151,7 +150,7 @@ impl Entry {
         match self.ticket_file(context)? {
             Some(out) => {
                 out.write(ticket.as_bytes())?;
-                context.out.note(&format!("start the node with `symbolond run --ticket {}`", out.path.display()));
+                context.out.note(&format!("start the node with `symbolond run --ticket {}`", escape::shell(&out.path)));
             }
             None if context.out.is_json() => {}
             None => context.out.raw(ticket.as_bytes())?,
@@ -217,9 +216,7 @@ async fn remove(context: &Context, args: Remove) -> Done {
     let name = leaving.member.name.to_string();
     context.out.note(&format!("{name} left: membership {}", change.version));
     if args.lost && leaving.needed > 0 {
-        context
-            .out
-            .warn(&format!("{} key versions count a share of {name} as leaked: move their shares", leaving.needed));
+        context.out.warn(&format!("{} key versions count a share of {name} as leaked: reshare them", leaving.needed));
     }
     done(context, &client, &name, Some(&change), None)
 }
@@ -289,7 +286,7 @@ fn old_node(view: &MembersView, name: &Name) -> Done<NodeId> {
     let by_name = all.iter().find(|(_, known)| *known == name);
     match by_name.or_else(|| all.iter().find(|(id, _)| Some(*id) == number)) {
         Some((id, _)) => Ok(*id),
-        None => fail(ErrorCode::NotFound, format!("there is and was no node `{name}`")),
+        None => fail(ErrorCode::NotFound, format!("`{name}` is not a current or former member")),
     }
 }
 
@@ -310,8 +307,8 @@ impl Limit {
     /// Waits a moment; `what` says why.
     pub(super) async fn pause(&self, what: &str) -> Done {
         if self.begun.elapsed() >= self.wait {
-            let error = Error::new(ErrorCode::DeadlineExceeded, format!("waited too long: {what}"));
-            return Err(error.with_hint("run the same command again to go on").into());
+            let error = Error::new(ErrorCode::DeadlineExceeded, format!("timed out: {what}"));
+            return Err(error.with_hint("run the same command again to resume").into());
         }
         tokio::time::sleep(LOOK).await;
         Ok(())
@@ -339,7 +336,7 @@ async fn await_member(context: &Context, client: &Client, id: NodeId, limit: &Li
             return Ok(());
         }
         if !std::mem::replace(&mut told, true) {
-            context.out.note(&format!("waiting for {} to come up and to catch up", client.node_name(id)));
+            context.out.note(&format!("waiting for {} to start and catch up", client.node_name(id)));
         }
         limit.pause(&format!("{} has not come up", client.node_name(id))).await?;
     }
@@ -355,7 +352,7 @@ async fn list(context: &Context) -> Done {
     }
     out.line(&format!("membership {} ({})", view.version, if view.settled { "settled" } else { "Raft is moving" }))?;
     if proved < view.version {
-        out.warn(&format!("only membership {proved} is proved yet"));
+        out.warn(&format!("only membership {proved} is proved so far"));
     }
     let rows = view.members.iter().map(|member| {
         vec![

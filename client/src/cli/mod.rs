@@ -20,8 +20,10 @@ mod export;
 mod files;
 mod groups;
 mod identity;
+mod issue;
 mod json;
 mod keys;
+mod lint;
 mod member;
 mod operation;
 mod out;
@@ -29,6 +31,7 @@ mod outputs;
 mod parse;
 mod payload;
 mod policies;
+mod profile;
 mod revocations;
 mod rotation;
 mod schedule;
@@ -38,25 +41,28 @@ mod status;
 mod verify;
 
 use std::future::Future;
-use std::path::PathBuf;
 use std::pin::Pin;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{CommandFactory as _, Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use symbolon_client::Error;
-use symbolon_files::secret;
+use symbolon_client::connection::ConnectionArgs;
+use symbolon_files::{escape, secret};
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 
 use context::Context;
 use out::{Done, Out, Stop, Style};
 
-/// Signs with keys that exist nowhere, and manages them.
+/// Manage threshold signing keys in a Symbolon cluster and sign with them.
 ///
-/// Every command asks the nodes of a cluster (SYMBOLON_ENDPOINTS, or those of the genesis file) with the identity in
-/// SYMBOLON_IDENTITY. Exit codes: 0 ok, 1 other failure, 2 usage, 3 denied, 4 unavailable, 5 wrong state, 6 verification failed;
-/// `symbolon help errors` prints them all.
+/// To connect, pass a genesis file and a client identity as options or in SYMBOLON_GENESIS and SYMBOLON_IDENTITY. Save
+/// them as a profile with `symbolon profile add NAME`, and switch profiles with --profile or `symbolon profile use`.
+/// Commands contact the nodes in the genesis file unless --endpoints, SYMBOLON_ENDPOINTS or the profile lists others.
+///
+/// Exit codes: 0 success, 1 other failure, 2 usage, 3 denied, 4 unavailable, 5 wrong state, 6 verification failed.
+/// `symbolon help errors` lists every error code.
 #[derive(Debug, Parser)]
 #[command(name = "symbolon", version, disable_help_subcommand = true, arg_required_else_help = true)]
 pub(crate) struct Args {
@@ -66,57 +72,19 @@ pub(crate) struct Args {
     command: Command,
 }
 
-/// What every command takes. Flags go before environment variables.
+/// Options common to all commands. Flags override environment variables.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Global {
-    /// Genesis file of the cluster
-    #[arg(
-        long,
-        global = true,
-        env = "SYMBOLON_GENESIS",
-        hide_env_values = true,
-        value_name = "FILE",
-        help_heading = "Common options"
-    )]
-    pub(crate) genesis: Option<PathBuf>,
-    /// File of the identity that asks
-    #[arg(
-        long,
-        global = true,
-        env = "SYMBOLON_IDENTITY",
-        hide_env_values = true,
-        value_name = "FILE",
-        help_heading = "Common options"
-    )]
-    pub(crate) identity: Option<PathBuf>,
-    /// A second credential that signs every change and every signature as well: a key file, or an OpenSSH security key
-    #[arg(
-        long,
-        global = true,
-        env = "SYMBOLON_SECOND_FACTOR",
-        hide_env_values = true,
-        value_name = "FILE",
-        help_heading = "Common options"
-    )]
-    pub(crate) second_factor: Option<PathBuf>,
-    /// Endpoints in the order in which they are asked [default: those in the genesis file]
-    #[arg(
-        long,
-        global = true,
-        env = "SYMBOLON_ENDPOINTS",
-        hide_env_values = true,
-        value_name = "HOST:PORT,...",
-        value_delimiter = ',',
-        help_heading = "Common options"
-    )]
-    pub(crate) endpoints: Vec<String>,
-    /// Deadline of each call in seconds [default: 10; 30 where a right is taken away, 60 where a key is made or shares are moved]
+    #[command(flatten)]
+    pub(crate) connection: ConnectionArgs,
+    /// Timeout of each call in seconds [default: 10; 30 to withdraw a permission; 60 to generate, refresh or reshare a
+    /// key]
     #[arg(long, global = true, value_name = "SECONDS", value_parser = parse::seconds, help_heading = "Common options")]
     pub(crate) timeout: Option<Duration>,
-    /// An attribute of the request, which policies may go by; more of them with more --context
+    /// Request attribute for policies to evaluate; may be repeated
     #[arg(long, global = true, value_name = "NAME=VALUE", value_parser = parse::tag, help_heading = "Common options")]
     pub(crate) context: Vec<(String, String)>,
-    /// Form of the output
+    /// Output format
     #[arg(
         short = 'o',
         long = "output",
@@ -131,86 +99,103 @@ pub(crate) struct Global {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Make or show the identity of this client
+    /// Create or show this client's identity
     #[command(subcommand)]
     Identity(identity::Command),
+    /// Save and select named connections
+    #[command(subcommand)]
+    Profile(profile::Command),
     /// Register, list and remove clients
     #[command(subcommand)]
     Client(clients::Command),
-    /// Say who may do what, and ask why
+    /// Manage and test access policies
     #[command(subcommand)]
     Policy(policies::Command),
-    /// Show, approve and reject changes that wait for approvals
+    /// Review, approve and reject pending changes
     #[command(subcommand)]
     Approval(approvals::Command),
-    /// Put clients into groups, for policies
+    /// Manage the client groups used in policies
     #[command(subcommand)]
     Group(groups::Command),
     /// Add, remove, replace and list the nodes of the cluster
     #[command(subcommand)]
     Member(member::Command),
-    /// Change the rules by which the whole cluster goes
+    /// Upgrade the cluster's state version
     #[command(subcommand)]
     Cluster(cluster::Command),
-    /// Show nodes, leader and keys as a node sees them
+    /// Show one node's view of the members, leader and keys
     Status,
-    /// Show and check what proves that a node broke the rules
+    /// Show and verify evidence of node misbehaviour
     #[command(subcommand)]
     Blame(blame::Command),
-    /// Have every node examine itself; exit 0 when nothing failed, 4 otherwise
+    /// Run health checks on every node; exit 0 if none fails, 4 otherwise
     Doctor {
-        /// Also what is well
+        /// Include passing checks
         #[arg(long)]
         all: bool,
     },
-    /// Make, show and manage keys
+    /// Create, show and manage keys
     #[command(subcommand)]
     Key(keys::Command),
-    /// Show and change the rules that the whole cluster has for classes of keys
+    /// Show and change the cluster-wide rules for key classes
     #[command(subcommand)]
     Class(classes::Command),
-    /// Make a key before witnesses, and a record that proves it
+    /// Run a witnessed key creation with a verifiable record
     #[command(subcommand)]
     Ceremony(ceremony::Command),
-    /// Show share operations: keys that are made, refreshed or moved
+    /// Show share operations: key generation, refresh and resharing
     #[command(subcommand)]
     Operation(operation::Command),
     /// Sign a file
     Sign(sign::Args),
     /// Verify a signature
     Verify(verify::Args),
-    /// Ask the nodes about a request
+    /// Issue OpenSSH certificates
+    #[command(subcommand)]
+    SshCert(issue::ssh::Command),
+    /// Issue X.509 certificates
+    #[command(subcommand)]
+    X509(issue::x509::Command),
+    /// Issue JSON Web Tokens
+    #[command(subcommand)]
+    Jwt(issue::jwt::Command),
+    /// Sign an in-toto statement about files, as a DSSE envelope
+    Attest(issue::attest::Args),
+    /// Inspect how the nodes handled a request
     #[command(subcommand)]
     Request(explain::Command),
-    /// Show what operators should know, and go on as it happens
+    /// Show or follow operational events
     Events(events::Args),
-    /// Read, prove and verify what was done in the cluster
+    /// Read, prove and verify the cluster's audit history
     #[command(subcommand)]
     Audit(audit::Command),
     /// Print the signed list of revoked key versions, or verify one
     Revocations(revocations::Args),
-    /// Measure the cluster
+    /// Benchmark the cluster
     #[command(subcommand)]
     Bench(bench::Command),
-    /// Print completions for a shell
+    /// Print shell completions
     Completions(docs::Completions),
-    /// Print the manual page, or write all of them
+    /// Print the manual page, or write pages for all commands
     Man(docs::Man),
-    /// Print help: of the program, a command, or `errors`
+    /// Print help for the program or a command; `help errors` lists error codes
     Help(docs::Help),
 }
 
 /// Parses the arguments, runs the command and tells what went wrong.
 pub(crate) fn main() -> ExitCode {
     if let Err(message) = secret::check_arguments() {
-        let error = Error::new(ErrorCode::LocalFile, message).with_hint("save it to a file of mode 600, and name that");
+        let error =
+            Error::new(ErrorCode::LocalFile, message).with_hint("save it to a file with mode 600 and pass the path");
         return Out::new(requested_style()).finish(Some(error.into()));
     }
-    let args = match Args::try_parse() {
-        Ok(args) => args,
-        Err(error) => return refused(&without_common(error)),
+    let parsed = Args::command().try_get_matches().and_then(|matches| Ok((Args::from_arg_matches(&matches)?, matches)));
+    let (args, matches) = match parsed {
+        Ok(parsed) => parsed,
+        Err(error) => return refused(&escape::usage_error(without_common(error))),
     };
-    let context = Context::new(args.global);
+    let context = Context::new(args.global.connection.resolve(&matches), args.global);
+    lint::warnings(&matches).iter().for_each(|warning| context.out.warn(warning));
     let result = run(&context, args.command);
     context.out.finish(result.err())
 }
@@ -304,6 +289,11 @@ fn run(context: &Context, command: Command) -> Done {
         Command::Operation(command) => block_on(operation::run(context, command)),
         Command::Sign(args) => block_on(sign::run(context, args)),
         Command::Verify(args) => block_on(verify::run(context, args)),
+        Command::SshCert(command) => block_on(issue::ssh::run(context, command)),
+        Command::X509(command) => block_on(issue::x509::run(context, command)),
+        Command::Jwt(command) => block_on(issue::jwt::run(context, command)),
+        Command::Attest(args) => block_on(issue::attest::run(context, args)),
+        Command::Profile(command) => profile::run(context, command),
         Command::Request(command) => block_on(explain::run(context, command)),
         Command::Events(args) => block_on(events::run(context, args)),
         Command::Audit(command) => block_on(audit::run(context, command)),
@@ -323,7 +313,7 @@ fn block_on<'a>(command: impl Future<Output = Done> + 'a) -> Done {
 }
 
 fn no_runtime(error: &std::io::Error) -> Stop {
-    Error::new(ErrorCode::Internal, format!("the runtime does not start: {error}")).into()
+    Error::new(ErrorCode::Internal, format!("cannot start the runtime: {error}")).into()
 }
 
 #[cfg(test)]

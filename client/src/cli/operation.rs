@@ -16,9 +16,9 @@ use super::{json, parse};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// List the share operations that run
+    /// List running share operations
     List,
-    /// Show the share operations of a key: what runs, how earlier ones ended, and who was blamed
+    /// Show a key's running and past share operations, with outcomes and blamed nodes
     Show {
         /// Name of the key
         #[arg(value_parser = parse::name)]

@@ -10,6 +10,7 @@ use clap::ValueEnum;
 use comfy_table::{ContentArrangement, Table, presets};
 use serde::Serialize;
 use symbolon_client::Error;
+use symbolon_files::escape;
 use symbolon_files::secret::redact;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 
@@ -18,9 +19,9 @@ use super::json;
 /// Form of the output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Style {
-    /// For people
+    /// Human-readable text
     Table,
-    /// For programs: one JSON document on standard output, errors as JSON on standard error
+    /// One JSON document on standard output; errors as JSON on standard error
     Json,
 }
 
@@ -108,14 +109,19 @@ impl Out {
         stream.write_all(bytes).and_then(|()| stream.flush()).map_err(|error| Stop::stdout(&error))
     }
 
-    /// Prints a line.
+    /// Prints one line, whatever the text holds.
     pub(crate) fn line(&self, text: &str) -> Done {
-        self.raw(format!("{}\n", clean(text)).as_bytes())
+        self.raw(format!("{}\n", escape::line(text)).as_bytes())
     }
 
-    /// Prints a document.
+    /// Prints several lines. Untrusted parts that must stay on one line are escaped by the caller.
+    pub(crate) fn block(&self, text: &str) -> Done {
+        self.raw(format!("{}\n", escape::block(text)).as_bytes())
+    }
+
+    /// Prints a document. Only a terminal gets it escaped: signed events must keep their exact bytes.
     pub(crate) fn json(&self, document: &impl Serialize) -> Done {
-        let mut text = to_json(document);
+        let mut text = if is_terminal() { escape::json(&to_json(document)) } else { to_json(document) };
         text.push('\n');
         self.raw(text.as_bytes())
     }
@@ -126,18 +132,18 @@ impl Out {
         table.load_preset(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
         table.set_header(headings.iter().copied());
         for row in rows {
-            table.add_row(row.iter().map(|cell| clean(cell)).collect::<Vec<_>>());
+            table.add_row(row.iter().map(|cell| escape::line(cell)).collect::<Vec<_>>());
         }
         for column in table.column_iter_mut() {
             column.set_padding((0, 2));
         }
-        self.line(&table.trim_fmt())
+        self.block(&table.trim_fmt())
     }
 
     /// Says something beside the result; only to people.
     pub(crate) fn note(&self, text: &str) {
         if !self.is_json() {
-            say(&clean(text));
+            say(&escape::line(text));
         }
     }
 
@@ -146,7 +152,7 @@ impl Out {
         if self.is_json() {
             self.waiting().push(text.to_owned());
         } else {
-            say(&format!("warning: {}", clean(text)));
+            say(&format!("warning: {}", escape::line(text)));
         }
     }
 
@@ -169,9 +175,10 @@ impl Out {
             Some(Stop::Gone) => ExitCode::FAILURE,
             Some(Stop::Error(error)) => {
                 if self.is_json() {
-                    say(&to_json(&json::ErrorDocument::new(&error, warnings)));
+                    say(&escape::json(&to_json(&json::ErrorDocument::new(&error, warnings))));
                 } else {
-                    say(&clean(&format!("error: {}\nhint: {}", error.message(), error.hint())));
+                    let [message, hint] = [error.message(), error.hint()].map(|text| escape::line(&redact(text)));
+                    say(&format!("error: {message}\nhint: {hint}"));
                 }
                 ExitCode::from(error.code().row().exit)
             }
@@ -193,26 +200,11 @@ fn say(text: &str) {
 /// Warnings that waited for the end, beside a document.
 fn say_warnings(warnings: Vec<String>) {
     for warning in warnings {
-        say(&to_json(&BTreeMap::from([("warning", warning)])));
+        say(&escape::json(&to_json(&BTreeMap::from([("warning", warning)]))));
     }
 }
 
 fn to_json(document: &impl Serialize) -> String {
     // Documents are structs of texts, numbers and lists: serialisation cannot fail.
     serde_json::to_string(document).unwrap_or_default()
-}
-
-/// Text of other people, such as reasons of revocations, must not steer a terminal.
-fn clean(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() && c != '\n' && c != '\t' { '\u{fffd}' } else { c }).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn control_characters_do_not_reach_a_terminal() {
-        assert_eq!(clean("a\u{1b}[31mb\r\n\tc\u{7}"), "a\u{fffd}[31mb\u{fffd}\n\tc\u{fffd}");
-    }
 }

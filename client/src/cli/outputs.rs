@@ -35,7 +35,7 @@ impl<'a> Outputs<'a> {
             let message = format!("the output {} is also {role} of this command", path.display());
             return usage(message, "name another output file; nothing was changed");
         }
-        if is_stdio(path) {
+        if is_stdio(path) || (target.is_stdout() && !self.out.is_json()) {
             self.out.release_stdout();
         }
         Ok(Output { path: path.to_owned(), target })
@@ -51,12 +51,13 @@ impl<'a> Outputs<'a> {
         self.claim(path.unwrap_or(Path::new("-")))
     }
 
-    /// Claims a file that the command reads back on its next run.
+    /// Claims a file that is read back later.
     pub(crate) fn state(&mut self, flag: &str, path: &Path) -> Done<Output> {
-        if is_stdio(path) {
+        let output = self.claim(path)?;
+        if output.target.is_stdout() {
             return usage(format!("{flag} is read back later, so it cannot be standard output"), "name a file");
         }
-        self.claim(path)
+        Ok(output)
     }
 }
 

@@ -3,7 +3,9 @@
 use std::str::FromStr;
 use std::time::Duration;
 
-use jiff::Timestamp;
+use jiff::SignedDuration;
+use jiff::civil::DateTime;
+use jiff::fmt::temporal::Pieces;
 use symbolon_client::Name;
 use symbolon_protocol::id::{Digest, KeyVersion, NodeId, RequestId};
 use symbolon_protocol::request::{KeyClass, Quorum, Role};
@@ -11,23 +13,32 @@ use symbolon_protocol::request::{KeyClass, Quorum, Role};
 /// Longest deadline, seconds: a request lives at most five minutes.
 const LONGEST_TIMEOUT: f64 = 240.0;
 
+/// Times are computed from civil dates, because jiff's timestamps end a day before the year 9999 does.
+const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
+
 /// Characters of a date without a time.
 const DATE: usize = 10;
 
 /// A key, client or node name.
 pub(crate) fn name(text: &str) -> Result<Name, String> {
-    Name::new(text).map_err(|error| error.to_string())
+    Name::new(text.trim()).map_err(|error| error.to_string())
+}
+
+/// An item of a list, without the blanks around it.
+pub(crate) fn word(text: &str) -> Result<String, &'static str> {
+    let word = Some(text.trim()).filter(|word| !word.is_empty() && !word.contains(char::is_control));
+    word.map(str::to_owned).ok_or("expected a non-empty value without control characters")
 }
 
 /// The number of a node.
 pub(crate) fn node(text: &str) -> Result<NodeId, String> {
-    text.parse().ok().and_then(NodeId::new).ok_or_else(|| "a node's number lies between 1 and 65535".to_owned())
+    text.parse().ok().and_then(NodeId::new).ok_or_else(|| "a node number must be between 1 and 65535".to_owned())
 }
 
 /// A version of a key.
 pub(crate) fn version(text: &str) -> Result<KeyVersion, String> {
-    let number = text.parse::<u32>().map_err(|_| "a version is a number".to_owned())?;
-    KeyVersion::new(number).ok_or_else(|| "versions count from 1".to_owned())
+    let number = text.parse::<u32>().map_err(|_| "a version must be a number".to_owned())?;
+    KeyVersion::new(number).ok_or_else(|| "versions start at 1".to_owned())
 }
 
 /// A request id.
@@ -48,11 +59,11 @@ pub(crate) fn digest_start(text: &str) -> Result<String, String> {
     Err("a digest has 64 hexadecimal digits, of which the first 8 or more are enough".to_owned())
 }
 
-/// A deadline in seconds.
+/// A timeout: seconds, or a time span such as `30s`.
 pub(crate) fn seconds(text: &str) -> Result<Duration, String> {
-    match text.parse::<f64>() {
+    match text.parse::<f64>().or_else(|_| duration(text).map(|span| span.as_secs_f64())) {
         Ok(seconds) if seconds > 0.0 && seconds <= LONGEST_TIMEOUT => Ok(Duration::from_secs_f64(seconds)),
-        _ => Err(format!("more than 0 and at most {LONGEST_TIMEOUT} seconds are expected")),
+        _ => Err(format!("expected more than 0 and at most {LONGEST_TIMEOUT} seconds")),
     }
 }
 
@@ -97,7 +108,10 @@ pub(crate) fn when(text: &str) -> Result<When, String> {
         return Ok(When::In(duration));
     }
     let stamp = if text.len() == DATE { format!("{text}T00:00:00Z") } else { text.to_owned() };
-    let stamp = stamp.parse::<Timestamp>().ok().and_then(|stamp| u64::try_from(stamp.as_millisecond()).ok());
+    let stamp = Pieces::parse(&stamp).ok().and_then(|pieces| {
+        let local_ms = pieces.date().to_datetime(pieces.time()?).duration_since(EPOCH).as_millis();
+        u64::try_from(local_ms - i128::from(pieces.to_numeric_offset()?.seconds()) * 1000).ok()
+    });
     let expected = "2027-01-31, 2027-01-31T12:00:00Z or a time span such as 90d is expected";
     stamp.map(When::At).ok_or_else(|| expected.to_owned())
 }
@@ -167,12 +181,19 @@ pub(crate) fn most<N: FromStr>(text: &str) -> Result<Most<N>, String> {
 }
 
 /// Units of time spans, milliseconds, the longest first.
-const UNITS: [(&str, u64); 6] =
-    [("w", 7 * 24 * 3_600_000), ("d", 24 * 3_600_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
+const UNITS: [(&str, u64); 7] = [
+    ("y", 365 * 24 * 3_600_000),
+    ("w", 7 * 24 * 3_600_000),
+    ("d", 24 * 3_600_000),
+    ("h", 3_600_000),
+    ("m", 60_000),
+    ("s", 1_000),
+    ("ms", 1),
+];
 
-/// A time span: numbers, each with its unit (ms, s, m, h, d, w), such as `7d` or `1d12h`.
+/// A time span: numbers, each with its unit (ms, s, m, h, d, w, y of 365 days), such as `7d` or `1d12h`.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
-    let wrong = || "a time span is written like 300ms, 30m, 12h, 7d or 2w".to_owned();
+    let wrong = || "a time span is written like 300ms, 30m, 12h, 7d, 2w or 1y".to_owned();
     let mut total: u64 = 0;
     let mut rest = text;
     while !rest.is_empty() {
@@ -199,8 +220,8 @@ pub(crate) fn age(ms: u64) -> String {
 
 fn in_units(ms: u64, most: usize) -> String {
     let (mut rest, mut parts) = (ms, Vec::new());
-    // Weeks are for people to write: days are easier to compare.
-    for (unit, size) in UNITS.iter().filter(|(unit, _)| *unit != "w") {
+    // Years and weeks are for people to write: days are easier to compare.
+    for (unit, size) in UNITS.iter().filter(|(unit, _)| !["y", "w"].contains(unit)) {
         if rest >= *size {
             parts.push(format!("{}{unit}", rest / size));
             rest %= size;
@@ -212,14 +233,13 @@ fn in_units(ms: u64, most: usize) -> String {
 
 /// A time as it is printed: RFC 3339, UTC, whole seconds.
 pub(crate) fn rfc3339(ms: u64) -> String {
-    let stamp = i64::try_from(ms / 1000).ok().and_then(|seconds| Timestamp::from_second(seconds).ok());
-    stamp.map_or_else(|| format!("{ms} ms"), |stamp| stamp.to_string())
+    exact(ms - ms % 1000)
 }
 
 /// A time to the millisecond, as [`date`] reads it.
 pub(crate) fn exact(ms: u64) -> String {
-    let stamp = i64::try_from(ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
-    stamp.map_or_else(|| format!("{ms} ms"), |stamp| stamp.to_string())
+    let stamp = i64::try_from(ms).ok().and_then(|ms| EPOCH.checked_add(SignedDuration::from_millis(ms)).ok());
+    stamp.map_or_else(|| format!("{ms} ms"), |stamp| format!("{stamp}Z"))
 }
 
 #[cfg(test)]
@@ -233,10 +253,11 @@ mod tests {
         let seconds = |text| duration(text).map(|duration| duration.as_secs());
         assert_eq!(seconds("90d"), Ok(90 * DAY));
         assert_eq!(seconds("1w2d3h4m5s"), Ok(9 * DAY + 3 * 3600 + 4 * 60 + 5));
+        assert_eq!(seconds("1y"), Ok(365 * DAY));
         assert_eq!(seconds("0s"), Ok(0));
         assert_eq!(duration("1m300ms"), Ok(Duration::from_millis(60_300)));
         for wrong in
-            ["", "90", "d", "-1d", "1.5d", "1y", "7 d", "7dd", "99999999999999999999d", "99999999999999999w", "1ü"]
+            ["", "90", "d", "-1d", "1.5d", "1mo", "7 d", "7dd", "99999999999999999999d", "99999999999999999w", "1ü"]
         {
             assert!(seconds(wrong).is_err(), "{wrong}");
         }

@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use clap::builder::PossibleValuesParser;
 use serde_json::Value;
+use symbolon_client::KeyPolicy;
 use symbolon_protocol::payload::{
     CertificateKind, Checkpoint, ContentRule, Dsse, Jws, Pattern, Patterns, SshCertificate, SshUserauth, Sshsig, TYPES,
     X509,
 };
 
+use super::context::Context;
 use super::out::{Done, usage};
 use super::{json, parse};
 
@@ -18,58 +20,58 @@ const TOKEN: &str = "JWT";
 
 /// What a key signs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
-#[command(next_help_heading = "What the key signs")]
+#[command(next_help_heading = "Allowed payloads")]
 pub(crate) struct PayloadOptions {
-    /// Only payloads of this type, which every holder reads before it signs; raw is any bytes, and the default. The names below
-    /// may be repeated, and * in them stands for any run of characters
+    /// Sign only this payload type, which every holder validates; the default, raw, allows any bytes. The options below
+    /// that take names may be repeated and accept * wildcards
     #[arg(long, value_name = "TYPE", value_parser = PossibleValuesParser::new(TYPES))]
     payload: Option<String>,
-    /// sshsig: what a signature may be for, such as git or file
+    /// sshsig: allowed namespaces, such as git or file
     #[arg(long = "namespace", value_name = "NAME", value_parser = pattern)]
     namespaces: Vec<Pattern>,
-    /// ssh-userauth: as whom one may log in
+    /// ssh-userauth: allowed login names
     #[arg(long = "user", value_name = "NAME", value_parser = pattern)]
     users: Vec<Pattern>,
-    /// ssh-certificate: for users or for hosts
+    /// ssh-certificate: certificate type, user or host
     #[arg(long, value_name = "user|host", value_parser = kind)]
     certificate: Option<CertificateKind>,
-    /// ssh-certificate: names of users or hosts
+    /// ssh-certificate: allowed user or host names
     #[arg(long = "principal", value_name = "NAME", value_parser = pattern)]
     principals: Vec<Pattern>,
-    /// ssh-certificate: also without a principal, which means every one
+    /// ssh-certificate: allow certificates without principals, which are valid for any principal
     #[arg(long)]
     any_principal: bool,
-    /// ssh-certificate: critical options and extensions, such as permit-pty
+    /// ssh-certificate: allowed critical options and extensions, such as permit-pty
     #[arg(long = "option", value_name = "NAME", value_parser = pattern)]
     options: Vec<Pattern>,
-    /// x509: attributes of the subject, such as O=Example or CN=*.example.org
+    /// x509: allowed subject attributes, such as O=Example or CN=*.example.org
     #[arg(long = "subject", value_name = "TYPE=VALUE", value_parser = pattern)]
     subjects: Vec<Pattern>,
-    /// x509: DNS names
+    /// x509: allowed DNS names
     #[arg(long = "dns", value_name = "NAME", value_parser = pattern)]
     dns_names: Vec<Pattern>,
-    /// x509: also certificates of authorities, which certify others as they like
+    /// x509: allow CA certificates, whose owners can issue certificates without these constraints
     #[arg(long)]
     authority: bool,
-    /// jws: types of tokens [default: JWT]
+    /// jws: allowed token types [default: JWT]
     #[arg(long = "token-type", value_name = "TYPE", value_parser = pattern)]
     token_types: Vec<Pattern>,
-    /// jws: issuers
+    /// jws: allowed issuers
     #[arg(long = "issuer", value_name = "NAME", value_parser = pattern)]
     issuers: Vec<Pattern>,
-    /// jws: audiences
+    /// jws: allowed audiences
     #[arg(long = "audience", value_name = "NAME", value_parser = pattern)]
     audiences: Vec<Pattern>,
-    /// dsse: types of payloads, such as application/vnd.in-toto+json
+    /// dsse: allowed payload types, such as application/vnd.in-toto+json
     #[arg(long = "payload-type", value_name = "TYPE", value_parser = pattern)]
     payload_types: Vec<Pattern>,
-    /// dsse: types of predicates in in-toto statements
+    /// dsse: allowed predicate types of in-toto statements
     #[arg(long = "predicate-type", value_name = "URI", value_parser = pattern)]
     predicate_types: Vec<Pattern>,
-    /// checkpoint: names of logs
+    /// checkpoint: allowed log names
     #[arg(long = "origin", value_name = "NAME", value_parser = pattern)]
     origins: Vec<Pattern>,
-    /// ssh-certificate, x509, jws: longest validity, such as 90d
+    /// ssh-certificate, x509, jws: maximum validity, such as 90d
     #[arg(long, value_name = "TIME", value_parser = parse::duration)]
     max_validity: Option<Duration>,
 }
@@ -80,7 +82,7 @@ fn pattern(text: &str) -> Result<Pattern, String> {
 
 fn kind(text: &str) -> Result<CertificateKind, String> {
     let kinds = [CertificateKind::User, CertificateKind::Host];
-    kinds.into_iter().find(|kind| kind.name() == text).ok_or_else(|| "it is `user` or `host`".to_owned())
+    kinds.into_iter().find(|kind| kind.name() == text).ok_or_else(|| "expected `user` or `host`".to_owned())
 }
 
 fn set(list: &mut Vec<Pattern>) -> Patterns {
@@ -94,7 +96,7 @@ impl PayloadOptions {
             if self == Self::default() {
                 return Ok(None);
             }
-            return usage("a constraint belongs to a type of payloads", "say which with --payload TYPE");
+            return usage("constraints require a payload type", "add --payload TYPE");
         };
         let rule = match name.as_str() {
             "sshsig" => ContentRule::Sshsig(Sshsig { namespaces: set(&mut self.namespaces) }),
@@ -116,8 +118,8 @@ impl PayloadOptions {
         };
         // Whatever belongs to the type was taken.
         if self != Self::default() {
-            let hint = "`symbolon help key create` says to which type each constraint belongs";
-            return usage(format!("`{name}` keys do not have all of these constraints"), hint);
+            let hint = "`symbolon help key create` lists the constraints of each payload type";
+            return usage(format!("`{name}` keys do not support all of these constraints"), hint);
         }
         rule.check()?;
         // Checked here: `ContentRule::check` is part of state version 1 and must accept what it always did.
@@ -130,7 +132,7 @@ impl PayloadOptions {
 
     fn ssh_certificate(&mut self) -> Done<SshCertificate> {
         let Some(kind) = self.certificate.take() else {
-            return usage("certificates are for users or for hosts", "add --certificate user, or --certificate host");
+            return usage("the certificate type is missing", "add --certificate user, or --certificate host");
         };
         Ok(SshCertificate {
             kind,
@@ -156,6 +158,18 @@ impl PayloadOptions {
     /// Zero where nothing is said: the rule itself refuses that.
     fn max_validity_ms(&mut self) -> u64 {
         self.max_validity.take().map_or(0, |time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
+    }
+}
+
+/// A rotated version leaves the JWKS when its grace ends, even if tokens that it signed are still valid.
+pub(super) fn warn_of_short_grace(context: &Context, policy: &KeyPolicy) {
+    if let (ContentRule::Jws(rule), Some(grace_ms)) = (&policy.content, policy.grace_ms)
+        && grace_ms < rule.max_validity_ms
+    {
+        let (grace, validity) = (parse::span(grace_ms), parse::span(rule.max_validity_ms));
+        context.out.warn(&format!(
+            "--grace {grace} is shorter than --max-validity {validity}: after a rotation, unexpired tokens stop verifying"
+        ));
     }
 }
 

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use clap::Subcommand;
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use symbolon_client::{AccessChange, Client, Error, Name, Question, now_ms};
+use symbolon_files::{escape, input};
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::lifecycle::{Event, Verdict, decide};
 use symbolon_protocol::limits;
@@ -29,19 +30,19 @@ const DENIED: u8 = 3;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Write a policy, or write it anew; it holds at every node when the command ends
+    /// Create or replace a policy; it is enforced on every node when the command returns
     Put {
-        /// Name of the policy; refusals name it
+        /// Name of the policy, shown when it denies a request
         #[arg(value_parser = parse::name)]
         name: Name,
-        /// File with its statements; - for standard input
+        /// File of Cedar statements; - for standard input
         file: PathBuf,
     },
     /// List policies
     List,
     /// Print a policy
     Show {
-        /// Name of the policy; role:NAME for one that every cluster has, such as role:signer
+        /// Name of the policy, or role:NAME for a built-in one such as role:signer
         name: String,
     },
     /// Remove a policy
@@ -50,27 +51,28 @@ pub(crate) enum Command {
         #[arg(value_parser = parse::name)]
         name: Name,
     },
-    /// Ask whether a client may do something, or who may, and which policy decides; exit 0 for yes, 3 for no
+    /// Check whether a client may perform an action, or list who may, and show the deciding policy; exit 0 if allowed,
+    /// 3 if denied
     Check(Check),
-    /// Compare decisions with a file of expected ones; exit 0 when all are as expected, 1 otherwise
+    /// Test policies against expected decisions; exit 0 if all match, 1 otherwise
     Test {
-        /// File with expectations; with policies in it, no cluster is asked
+        /// File of expected decisions; the test runs offline if the file includes policies
         file: PathBuf,
     },
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Check {
-    /// Name of the client that would ask [default: lists everybody who may]
+    /// Client to check [default: list all permitted clients]
     #[arg(long, value_parser = parse::name)]
     client: Option<Name>,
-    /// What it would do, such as sign, "create key" or create-key
+    /// Action to check, such as sign, "create key" or create-key
     #[arg(long)]
     action: String,
-    /// The key that it is about
+    /// Key that the action applies to
     #[arg(long, value_parser = parse::name)]
     key: Option<Name>,
-    /// When: a time such as 2027-01-31T12:00:00Z, or in 12h [default: now]
+    /// Evaluation time: 2027-01-31T12:00:00Z or a duration from now such as 12h [default: now]
     #[arg(long, value_parser = parse::when)]
     at: Option<parse::When>,
 }
@@ -108,8 +110,8 @@ async fn warn_of_small_groups(context: &Context, client: &Client, approvals: &BT
         let found = groups.get(group).map_or(0, BTreeSet::len);
         if found < usize::from(*needed) {
             context.out.warn(&format!(
-                "group `{group}` has {found} of the {needed} clients whose approval this policy takes: add some with \
-                 `symbolon group add {group} CLIENT`"
+                "group `{group}` has {found} of the {needed} clients whose approval this policy requires: add more \
+                 with `symbolon group add {group} CLIENT`"
             ));
         }
     }
@@ -135,9 +137,7 @@ async fn warn_of_strangers(context: &Context, client: &Client, text: &str) {
         };
         if !is_known {
             let kind = kind.to_lowercase();
-            context
-                .out
-                .warn(&format!("the policy names {kind} `{name}`, and there is none: look whether it is spelt right"));
+            context.out.warn(&format!("the policy names {kind} `{name}`, which does not exist: check the spelling"));
         }
     }
 }
@@ -145,23 +145,29 @@ async fn warn_of_strangers(context: &Context, client: &Client, text: &str) {
 /// Reads a policy from a file, and tells what is wrong with it before anybody is asked. Also gives the approvals that it
 /// takes.
 fn read_policy(file: &Path) -> Done<(String, BTreeSet<Approval>)> {
-    let Some(bytes) = files::read(file, limits::POLICY_BYTES)? else {
-        let message =
-            format!("{} has more than {} bytes: make several policies of it", file.display(), limits::POLICY_BYTES);
-        return fail(ErrorCode::TooLarge, message);
-    };
-    let Ok(text) = String::from_utf8(bytes) else {
-        return fail(ErrorCode::InvalidArgument, format!("{} is no text", file.display()));
+    // The limit is on the decoded text; UTF-16 and CRLF make the file longer.
+    let text = match input::read_text(file, input::SMALL_BYTES) {
+        Ok(text) if text.len() <= limits::POLICY_BYTES => text,
+        Err(error) if error.kind() != std::io::ErrorKind::FileTooLarge => {
+            return Err(files::refused(ErrorCode::InvalidArgument, file)(error));
+        }
+        _ => {
+            let message = format!("{} exceeds the size limit of {} bytes", file.display(), limits::POLICY_BYTES);
+            return Err(Error::new(ErrorCode::TooLarge, message).with_hint("split it into several policies").into());
+        }
     };
     let checked = policy::check(&text).map_err(|fault| Error::new(ErrorCode::Internal, fault.to_string()))?;
     let approvals = checked.map_err(|fault| {
-        let message = format!("{}:{}:{}: {}", file.display(), fault.line, fault.column, fault.reason);
+        let message = format!("{}:{}:{}: {}", file.display(), fault.line, fault.column, escape::excerpt(&fault.reason));
         let number = |n: usize| Detail::Number(u64::try_from(n).unwrap_or(u64::MAX));
         let refusal = Refusal::new(ErrorCode::InvalidArgument, message)
             .with("line", number(fault.line))
             .with("column", number(fault.column))
             .with("reason", Detail::Text(fault.reason));
-        Stop::from(Error::from(refusal).with_hint("docs/spec/policy.md has what policies can speak of"))
+        Stop::from(
+            Error::from(refusal)
+                .with_hint("see docs/spec/policy.md for the available entities, actions and attributes"),
+        )
     })?;
     Ok((text, approvals))
 }
@@ -205,7 +211,7 @@ async fn show(context: &Context, name: &str) -> Done {
     if context.out.is_json() {
         context.out.json(&json::Policy::from(policy))
     } else {
-        context.out.line(policy.text.trim_end())
+        context.out.block(policy.text.trim_end())
     }
 }
 
@@ -216,10 +222,10 @@ fn show_built_in(context: &Context, name: &str) -> Done {
         let names: Vec<&str> = all.iter().map(|(name, _)| *name).collect();
         return fail(
             ErrorCode::NotFound,
-            format!("there is no policy `{name}`; every cluster has {}", names.join(", ")),
+            format!("there is no policy `{name}`; the built-in policies are {}", names.join(", ")),
         );
     };
-    if context.out.is_json() { context.out.json(&json::BuiltInPolicy { name, text }) } else { context.out.line(text) }
+    if context.out.is_json() { context.out.json(&json::BuiltInPolicy { name, text }) } else { context.out.block(text) }
 }
 
 /// An action as policies name it; on a command line hyphens are easier.
@@ -259,7 +265,7 @@ async fn warn_of_silent_key(context: &Context, client: &Client, key: Option<&Nam
     let Ok(key) = client.peek_key(name).await else { return };
     let current = key.view.current.and_then(|current| key.view.version(current));
     if let Some(version) = current.filter(|version| decide(version.state, Event::Sign) == Verdict::No) {
-        context.out.warn(&format!("key `{name}` is {}: it signs nothing, whoever may", version.state));
+        context.out.warn(&format!("key `{name}` is {}: it cannot sign, regardless of permissions", version.state));
     }
 }
 

@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use symbolon_client::audit::revocations::Revocations;
 use symbolon_client::now_ms;
+use symbolon_files::input::read_text;
+use symbolon_protocol::error::ErrorCode;
 
 use super::audit::log_key;
 use super::context::{Context, DEADLINE};
@@ -16,10 +18,10 @@ pub(crate) struct Args {
     /// Write the signed list to a file
     #[arg(long, value_name = "FILE", conflicts_with = "verify")]
     out: Option<PathBuf>,
-    /// Verify a list that was written before, offline if the key of the log is given
+    /// Verify a saved list; works offline with --log-key
     #[arg(long, value_name = "FILE")]
     verify: Option<PathBuf>,
-    /// The key of the log, or a file with it, as `audit key` prints it [default: ask the cluster]
+    /// Public log key as printed by `audit key`, or a file containing it [default: ask the cluster]
     #[arg(long, value_name = "KEY", env = "SYMBOLON_LOG_KEY", hide_env_values = true)]
     log_key: Option<String>,
 }
@@ -32,8 +34,8 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
     let list = match &args.verify {
         Some(path) => {
             let key = log_key(context, args.log_key.as_deref()).await?;
-            let bytes = files::read(path, LIST_BYTES)?.unwrap_or_default();
-            Revocations::verify(&String::from_utf8_lossy(&bytes), &key)?
+            let text = read_text(path, LIST_BYTES).map_err(files::refused(ErrorCode::VerificationFailed, path))?;
+            Revocations::verify(&text, &key)?
         }
         None => context.client(DEADLINE).await?.revocations().await?,
     };

@@ -23,7 +23,7 @@ const SOME_FAILED: u8 = 4;
 /// Which keys, when not one is named.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Many {
-    /// Rotate every active key instead of one. Keys that are suspended or expired are left as they are
+    /// Rotate all active keys; suspended and expired keys are skipped
     #[arg(long, conflicts_with_all = ["threshold", "roster"])]
     pub(super) all: bool,
     /// With --all: only keys with this tag (name=value); may be repeated
@@ -32,13 +32,13 @@ pub(crate) struct Many {
     /// With --all: only keys of this class
     #[arg(long, value_parser = parse::class, requires = "all")]
     class: Option<KeyClass>,
-    /// With --all: only versions made before this date, to go on with what was begun then [default: now]
+    /// With --all: only versions created before this time, to resume an interrupted run [default: now]
     #[arg(long, value_name = "DATE", value_parser = parse::date, requires = "all")]
     before: Option<u64>,
-    /// With --all: keys that are rotated at once, at most 32 [default: 4]
+    /// With --all: number of concurrent rotations, at most 32 [default: 4]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=32), requires = "all")]
     parallel: Option<u8>,
-    /// With --all: only say what would be done
+    /// With --all: show the plan without rotating anything
     #[arg(long, requires = "all")]
     dry_run: bool,
 }
@@ -90,7 +90,7 @@ pub(super) async fn run(context: &Context, many: Many, expires_ms: Option<u64>) 
     let now_ms = client.node_status().await?.time_ms;
     let before_ms = many.before.unwrap_or(now_ms);
     if before_ms > now_ms {
-        return usage("--before lies in the future", "give the time at which the plan began, as it was printed then");
+        return usage("--before is in the future", "give the start time printed by the original run");
     }
     let found = keys::all(&client, &tags, many.class).await?;
     let mut plan: Vec<(Name, Step)> =
@@ -106,7 +106,7 @@ pub(super) async fn run(context: &Context, many: Many, expires_ms: Option<u64>) 
         }
     }
     if !many.dry_run {
-        context.out.note(&format!("if this is interrupted, go on with --before {}", parse::exact(before_ms)));
+        context.out.note(&format!("if interrupted, resume with --before {}", parse::exact(before_ms)));
         let parallel = usize::from(many.parallel.unwrap_or(PARALLEL));
         work(context, &client, &mut plan, (before_ms, expires_ms), parallel).await;
     }
@@ -157,7 +157,8 @@ async fn rotate(
     };
     keys::warn_left_behind(context, &key, &created);
     if created.enforcement.is_some_and(|found| found.enforced == Enforced::No) {
-        let warning = format!("key `{name}`: nodes that have not heard of the rotation may still sign as before");
+        let warning =
+            format!("key `{name}`: nodes that have not received the rotation may still sign with the previous version");
         context.out.warn(&warning);
     }
     Ok(Step::Done(created.version))
@@ -188,7 +189,7 @@ fn finish(context: &Context, plan: &[(Name, Step)], before_ms: u64) -> Done {
     if failed == 0 {
         return Ok(());
     }
-    context.out.note(&format!("go on with --before {}: what is done stays done", parse::exact(before_ms)));
+    context.out.note(&format!("resume with --before {}: completed rotations are kept", parse::exact(before_ms)));
     Err(Stop::Told(SOME_FAILED))
 }
 

@@ -16,39 +16,39 @@ use super::{json, keys};
 /// What can be scheduled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum What {
-    /// Make the next version
+    /// Create the next version
     Rotate,
-    /// Give the holders new shares
+    /// Refresh the holders' shares
     Refresh,
-    /// Stop signing until resumed
+    /// Suspend signing until the key is resumed
     Suspend,
-    /// Withdraw for good
+    /// Revoke a key permanently
     Revoke,
-    /// Erase every share of what is revoked or expired by then
+    /// Erase all shares of versions that are revoked or expired by then
     Destroy,
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Schedule {
-    /// Name of the key [default: list what is scheduled for all of them]
+    /// Name of the key [default: list scheduled actions for all keys]
     #[arg(value_parser = parse::name)]
     key: Option<Name>,
-    /// What is to happen [default: list what is scheduled]
+    /// Action to schedule [default: list scheduled actions]
     #[arg(value_enum, requires = "at")]
     what: Option<What>,
-    /// When: 2027-01-31, 2027-01-31T12:00:00Z or a time span such as 90d
+    /// Time to run: 2027-01-31, 2027-01-31T12:00:00Z or a duration such as 90d
     #[arg(long, value_name = "TIME", value_parser = parse::when, requires = "what")]
     at: Option<When>,
-    /// Which version [default: as for the action itself]
+    /// Key version [default: the action's own default]
     #[arg(long, value_parser = parse::version, requires = "what")]
     version: Option<KeyVersion>,
-    /// Why, for revoke
+    /// For revoke: the reason
     #[arg(long, value_name = "TEXT", requires = "what")]
     reason: Option<String>,
-    /// The name of the key once more, for destroy
+    /// For destroy: repeat the key name to confirm
     #[arg(long, value_name = "KEY", value_parser = parse::name, requires = "what")]
     confirm: Option<Name>,
-    /// Call the action with this number off
+    /// Cancel the scheduled action with this number
     #[arg(long, value_name = "NUMBER", requires = "key", conflicts_with = "what")]
     cancel: Option<u32>,
 }
@@ -85,11 +85,13 @@ fn planned(what: What, reason: Option<String>, confirm: Option<Name>) -> Done<Pl
         (What::Suspend, None, None) => Ok(Planned::Suspend),
         (What::Revoke, Some(reason), None) => Ok(Planned::Revoke { reason }),
         (What::Destroy, None, Some(confirm)) => Ok(Planned::Destroy { confirm }),
-        (What::Revoke, None, _) => usage("a revocation has a reason", "say why with --reason TEXT"),
+        (What::Revoke, None, _) => usage("a revocation requires a reason", "add --reason TEXT"),
         (What::Destroy, _, None) => {
             usage("the destruction is not confirmed", "type the name of the key with --confirm KEY")
         }
-        _ => usage("--reason is for revoke, --confirm for destroy", "leave out what does not belong to the action"),
+        _ => {
+            usage("--reason is for revoke, --confirm for destroy", "omit the option that does not apply to this action")
+        }
     }
 }
 

@@ -18,13 +18,13 @@ use super::{change, json, keys};
 /// What both ways to move shares take.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Move {
-    /// Which version [default: the active one]
+    /// Key version [default: the active one]
     #[arg(long, value_parser = parse::version)]
     version: Option<KeyVersion>,
-    /// Members that take no part [default: those that cannot be reached]
+    /// Members to leave out [default: unreachable members]
     #[arg(long, value_name = "NODE,...", value_delimiter = ',', value_parser = parse::name)]
     absent: Vec<Name>,
-    /// Return as soon as it has begun
+    /// Return as soon as the operation has started
     #[arg(long)]
     no_wait: bool,
 }
@@ -43,7 +43,7 @@ pub(crate) struct Reshare {
     /// Name of the key
     #[arg(value_parser = parse::name)]
     key: Name,
-    /// New holders by name or number, in order [default: as before]
+    /// Ordered list of new holders, by name or number [default: unchanged]
     #[arg(
         long,
         value_name = "NODE,...",
@@ -52,7 +52,7 @@ pub(crate) struct Reshare {
         required_unless_present = "threshold"
     )]
     roster: Vec<Name>,
-    /// Holders needed for a signature [default: as before for as many holders, else more than half]
+    /// Holders required to sign [default: unchanged if the number of holders is unchanged, otherwise more than half]
     #[arg(long, value_name = "T")]
     threshold: Option<usize>,
     #[command(flatten)]
@@ -62,39 +62,38 @@ pub(crate) struct Reshare {
 /// Rules of a key, or of a class, each by its value.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::Args)]
 pub(crate) struct RuleOptions {
-    /// Renew the shares by schedule, such as 24h, at most every 10s; or never
+    /// Interval between automatic share refreshes, such as 24h (minimum 10s), or never
     #[arg(long, value_name = "TIME", value_parser = parse::every)]
     refresh_every: Option<Every>,
-    /// How long a holder that hears of no majority of the nodes goes on signing: 300ms to 5m, 1s unless set. Longer: the key
-    /// signs for longer without a majority. Shorter: a revocation takes hold sooner at a node that is cut off. A shorter time
-    /// takes hold fully only after the old one has passed
+    /// How long a holder keeps signing after losing contact with a majority of the voters: 300ms to 5m, 1s by default.
+    /// A higher value keeps the key available for longer without a majority. A lower value enforces a revocation sooner
+    /// on a partitioned node. A reduction takes full effect only after the old interval has passed
     #[arg(long, value_name = "TIME", value_parser = parse::duration)]
     max_staleness: Option<Duration>,
-    /// Rounds of a signature: 1, with nonces that holders make ahead and keep for seconds, or 2, with nonces made for each
-    /// request, which takes one more round trip [default for new keys: 1]
+    /// Signing rounds: 1 uses precomputed nonces that holders keep for seconds; 2 generates nonces per request and adds
+    /// a round trip [default for new keys: 1]
     #[arg(long, value_name = "1|2", value_parser = clap::value_parser!(u8).range(1..=2))]
     rounds: Option<u8>,
-    /// Make a new version by schedule, such as 90d, with the same holders; or never. The one before verifies and no longer signs. The
-    /// new one has a new public key, and the expiry of the one before
+    /// Interval between automatic rotations, such as 90d, or never. The new version has a new public key and inherits
+    /// the holders and expiry. The previous version still verifies but no longer signs
     #[arg(long, value_name = "TIME", value_parser = parse::every)]
     rotate_every: Option<Every>,
-    /// How old a version becomes before it expires, such as 365d; or never. Counted from when it was asked for
+    /// Age at which a version expires, such as 365d, or never; measured from the request that created it
     #[arg(long, value_name = "TIME", value_parser = parse::every)]
     max_age: Option<Every>,
-    /// How long after a rotation `verify` takes signatures of the version before, such as 30d; or never to end that [default: as long
-    /// as nobody revokes it]
+    /// How long `verify` accepts the previous version's signatures after a rotation, such as 30d, or never for no time
+    /// limit [default: until revoked]
     #[arg(long, value_name = "TIME", value_parser = parse::every)]
     grace: Option<Every>,
-    /// How long before a version expires or rotates, or something scheduled happens, it is warned of [default for new keys: 7d]
+    /// How far in advance to warn of an expiry, rotation or scheduled action [default for new keys: 7d]
     #[arg(long, value_name = "TIME", value_parser = parse::duration)]
     warn: Option<Duration>,
-    /// How many signatures a version makes from when a limit is set, or unlimited.
-    /// They then take two rounds. Exact while fewer than 2t-n holders lie: t of
-    /// the n holders sign
+    /// Maximum signatures per version, counted from when a limit is set, or unlimited. A limit forces two-round
+    /// signing. For a t-of-n key it is exact while fewer than 2t-n holders are Byzantine
     #[arg(long, value_name = "N", value_parser = parse::most::<u64>)]
     uses: Option<Most<u64>>,
-    /// How many signatures a minute a client gets, or unlimited. Each holder counts for itself, so a client that spreads its requests
-    /// over all n holders gets up to n/t times as many
+    /// Maximum signatures per minute per client, or unlimited. Holders count independently, so a client that spreads
+    /// requests over all n holders can get up to n/t times as many
     #[arg(long, value_name = "N", value_parser = parse::most::<u32>)]
     rate: Option<Most<u32>>,
 }
@@ -102,8 +101,8 @@ pub(crate) struct RuleOptions {
 /// How a key is kept.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::Args)]
 pub(crate) struct PolicyOptions {
-    /// Take the rules of a class, but for what other options say: master, kek, dek, api, signing or tls. `symbolon class list`
-    /// shows them
+    /// Apply the rules of a class: master, kek, dek, api, signing or tls. Other options override them; see `symbolon
+    /// class list`
     #[arg(long, value_parser = parse::class)]
     class: Option<KeyClass>,
     #[command(flatten)]
@@ -204,7 +203,7 @@ fn absent(client: &Client, how: &Move) -> Done<Option<Vec<NodeId>>> {
 async fn finish(context: &Context, client: &Client, begun: &ShareMove, started: Instant, no_wait: bool) -> Done {
     if !begun.absent.is_empty() {
         let names = node_names(client, &begun.absent).join(", ");
-        context.out.note(&format!("taking no part: {names}"));
+        context.out.note(&format!("not participating: {names}"));
     }
     let ShareMove { key, version, epoch, .. } = begun;
     if no_wait {
@@ -213,7 +212,7 @@ async fn finish(context: &Context, client: &Client, begun: &ShareMove, started: 
         }
         return context.out.line(&format!("shares of key {key} version {version} are being moved: epoch {epoch}"));
     }
-    let mut progress = Progress::new(context, format!("moving shares of `{key}`"));
+    let mut progress = Progress::new(context, format!("dealing new shares of `{key}`"));
     let shares = client.await_shares(begun, |operation| progress.show(client, operation)).await;
     drop(progress);
     let (shares, milliseconds) = (shares?, started.elapsed().as_secs_f64() * 1000.0);
@@ -261,6 +260,7 @@ pub(crate) async fn policy(context: &Context, args: Policy) -> Done {
         keys::warn_if_inexact(context, &policy, version.threshold.get(), version.roster.len());
     }
     policy.content = content.unwrap_or(policy.content);
+    payload::warn_of_short_grace(context, &policy);
     let changed = if is_change { Some(client.set_key_policy(&args.key, policy.clone()).await?) } else { None };
     let enforcement = changed.as_ref().and_then(|changed| changed.enforcement.as_ref());
     if context.out.is_json() {
@@ -277,7 +277,7 @@ pub(crate) async fn policy(context: &Context, args: Policy) -> Done {
     }
     if policy.max_staleness_ms < before_ms {
         let old = parse::span(before_ms.into());
-        context.out.note(&format!("the shorter time takes hold fully once {old}, the old one, has passed"));
+        context.out.note(&format!("the lower limit takes full effect once the previous limit of {old} has passed"));
     }
     change::enforced(&context.out, &client, enforcement)
 }

@@ -10,7 +10,7 @@ use clap::ValueEnum as _;
 use symbolon_client::format::sshsig::{self, SshsigHasher};
 use symbolon_client::format::{FormatError, SignatureFormat};
 use symbolon_client::{Client, Error, KeyClass, Name, SignOutcome, in_requests};
-use symbolon_files::is_stdio;
+use symbolon_files::{input, is_stdio};
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::identity::Signature;
 use symbolon_protocol::lifecycle::KeyState;
@@ -31,23 +31,23 @@ pub(crate) const NAMESPACE: &str = "file";
     override_usage = "symbolon sign [OPTIONS] <KEY> <FILE>...\n       symbolon sign [OPTIONS] [--class <CLASS>] [--tag <NAME=VALUE>]... <FILE>"
 )]
 pub(crate) struct Args {
-    /// Name of the key; with --tag or --class there is none, and the file stands here
+    /// Name of the key; omit it with --tag or --class
     key: PathBuf,
-    /// File to sign; - for standard input. More than 1 MiB only as sshsig. Of several each signature is written beside its file, as
-    /// FILE.sig
+    /// Files to sign; - for standard input. Files over 1 MiB require the sshsig format. With several files, each
+    /// signature is written to FILE.sig
     #[arg(value_name = "FILE", required_unless_present_any = ["tags", "class"], conflicts_with_all = ["tags", "class"])]
     files: Vec<PathBuf>,
-    /// Sign with the one active key that has this tag, instead of naming one; may be repeated. Tags are what a node says: name the
-    /// key where another of your keys must not sign
+    /// Select the only active key with this tag; may be repeated. Tags are an unverified claim by one node, so name the
+    /// key if signing with another of your keys would be unsafe
     #[arg(long = "tag", value_name = "NAME=VALUE", value_parser = parse::tag)]
     tags: Vec<(String, String)>,
-    /// The same with the one active key of this class, which also has the tags that are given
+    /// Select the only active key with this class and any given tags
     #[arg(long, value_parser = parse::class)]
     class: Option<KeyClass>,
-    /// Form of the signature: over the bytes of the file (base64, raw), or as ssh-keygen makes it (sshsig)
+    /// Signature format: over the file's bytes (base64, raw), or compatible with ssh-keygen (sshsig)
     #[arg(long, value_enum, default_value_t = SignatureFormat::Base64)]
     format: SignatureFormat,
-    /// What an SSH signature is for, such as file or git [default: file]
+    /// Namespace of an SSH signature, such as file or git [default: file]
     #[arg(long, value_name = "NS")]
     namespace: Option<String>,
     /// Write the signature to a file
@@ -68,7 +68,7 @@ pub(crate) async fn run(context: &Context, mut args: Args) -> Done {
     check(&args, files, bare)?;
     let (files, left_out) = without_signatures(files);
     if left_out > 0 {
-        context.out.note(&format!("left out: {left_out} signatures that lie beside their files"));
+        context.out.note(&format!("skipped {left_out} signature files that belong to other inputs"));
     }
     let mut outputs = context.outputs().reading(&files);
     let out = outputs.optional(args.out.as_deref())?;
@@ -150,10 +150,10 @@ fn check(args: &Args, files: &[PathBuf], bare: bool) -> Done {
     }
     if files.len() > 1 {
         if args.out.is_some() {
-            return usage("--out takes one signature", "leave it out: each is written beside its file, as FILE.sig");
+            return usage("--out takes one signature", "omit --out: each signature is written to FILE.sig");
         }
         if files.iter().any(|file| file.as_os_str() == "-") {
-            return usage("standard input has no place for a signature beside it", "sign it alone");
+            return usage("standard input cannot be signed together with other files", "sign it separately");
         }
         return Ok(());
     }
@@ -161,11 +161,14 @@ fn check(args: &Args, files: &[PathBuf], bare: bool) -> Done {
         && !parent.as_os_str().is_empty()
         && !parent.is_dir()
     {
-        return usage(format!("--out: there is no directory {}", parent.display()), "make it, or name another file");
+        return usage(
+            format!("--out: there is no directory {}", parent.display()),
+            "create the directory or choose another path",
+        );
     }
     if args.format == SignatureFormat::Raw && bare && is_terminal() {
         let hint = "write it to a file with --out FILE, or use --format base64";
-        return usage("a raw signature is not for a terminal", hint);
+        return usage("refusing to write a raw signature to a terminal", hint);
     }
     Ok(())
 }
@@ -178,7 +181,7 @@ fn target(args: &Args) -> Done<(Option<Name>, &[PathBuf])> {
     match args.key.to_str().map(parse::name) {
         Some(Ok(name)) => Ok((Some(name), &args.files)),
         Some(Err(wrong)) => usage(wrong, "the name of the key comes first, then the file"),
-        None => usage("the name of the key is no text", "the name of the key comes first, then the file"),
+        None => usage("the key name is not valid UTF-8", "the name of the key comes first, then the file"),
     }
 }
 
@@ -216,9 +219,11 @@ fn message(args: &Args, file: &Path) -> Done<Vec<u8>> {
 
 /// The bytes of a file that is signed as it is.
 fn whole(file: &Path) -> Done<Vec<u8>> {
-    files::read(file, limits::MESSAGE_BYTES)?.ok_or_else(|| {
-        let message = format!("{} has more than {} bytes", file.display(), limits::MESSAGE_BYTES);
-        Error::new(ErrorCode::TooLarge, message).into()
+    input::read(file, limits::MESSAGE_BYTES).map_err(|error| match error.kind() {
+        std::io::ErrorKind::FileTooLarge => {
+            Error::new(ErrorCode::TooLarge, format!("{}: {error}", file.display())).into()
+        }
+        _ => files::unreadable(file, &error),
     })
 }
 
@@ -281,7 +286,7 @@ fn document(
     }
 }
 
-fn receipt(client: &Client, key: &Name, signed: &SignOutcome) -> String {
+pub(super) fn receipt(client: &Client, key: &Name, signed: &SignOutcome) -> String {
     let holders = node_names(client, &signed.holders).join(", ");
     let by = signed.coordinator.map(|node| format!(", coordinated by {}", client.node_name(node))).unwrap_or_default();
     let tries = if signed.attempts > 1 { format!(", attempt {}", signed.attempts) } else { String::new() };

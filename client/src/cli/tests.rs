@@ -254,7 +254,7 @@ fn usage_errors_in_json_name_the_arguments() {
         (
             "key show release --version 0",
             &["--version <VERSION>"][..],
-            "invalid value '0' for '--version <VERSION>': versions count from 1",
+            "invalid value '0' for '--version <VERSION>': versions start at 1",
         ),
         ("key list --wobble", &["--wobble"][..], "unexpected argument '--wobble' found"),
     ] {
@@ -286,7 +286,7 @@ fn the_help_of_a_policy_says_what_either_choice_costs() {
     let policy = command.find_subcommand("key").and_then(|key| key.find_subcommand("policy"));
     let staleness = policy.and_then(|policy| policy.get_arguments().find(|arg| arg.get_id() == "max_staleness"));
     let help = staleness.and_then(|arg| arg.get_help()).map(ToString::to_string).unwrap_or_default();
-    for said in ["longer without a majority", "a revocation takes hold sooner", "only after the old one has passed"] {
+    for said in ["longer without a majority", "enforces a revocation sooner", "only after the old interval"] {
         assert!(help.contains(said), "{help}");
     }
 }
@@ -295,7 +295,7 @@ fn the_help_of_a_policy_says_what_either_choice_costs() {
 fn global_options_are_found_before_and_behind_the_command() {
     for line in ["-o json --endpoints a:1,b:2 --timeout 3 status", "status -o json --endpoints a:1,b:2 --timeout 3"] {
         let args = parse(line).ok().map(|args| args.global);
-        let found = args.map(|global| (global.output, global.endpoints.len(), global.timeout));
+        let found = args.map(|global| (global.output, global.connection.given.endpoints.len(), global.timeout));
         assert_eq!(found, Some((Style::Json, 2, Some(Duration::from_secs(3)))), "{line}");
     }
 }

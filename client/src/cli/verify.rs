@@ -16,7 +16,7 @@ use super::sign::NAMESPACE;
 use super::{files, json, parse};
 
 /// Digits of a signature in base64 and in hexadecimal.
-const SIGNATURE_DIGITS: [usize; 2] = [88, 128];
+const SIGNATURE_DIGITS: [usize; 3] = [86, 88, 128];
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -25,15 +25,15 @@ pub(crate) struct Args {
     key: Name,
     /// File that was signed; - for standard input
     file: PathBuf,
-    /// Signature: a file (raw, base64, hexadecimal or an SSH signature), - for standard input, or the text itself
+    /// Signature: a file (raw, base64, base64url, hexadecimal or an SSH signature), - for standard input, or the text itself
     signature: String,
-    /// Take signatures of a version that was revoked or destroyed, or whose grace after a rotation is over
+    /// Accept signatures from versions that are revoked, destroyed or past their rotation grace period
     #[arg(long)]
     allow_revoked: bool,
-    /// What an SSH signature has to be for [default: file]
+    /// Required namespace of an SSH signature [default: file]
     #[arg(long, value_name = "NS")]
     namespace: Option<String>,
-    /// Verify under this public key and ask no node: 64 hexadecimal digits, or a file with it
+    /// Verify offline with this public key: 64 hexadecimal digits or a file
     #[arg(long, value_name = "KEY|FILE", conflicts_with = "allow_revoked")]
     public_key: Option<String>,
 }
@@ -89,7 +89,7 @@ fn check_input(args: &Args) -> Done {
     if both.len() < 2 {
         return Ok(());
     }
-    let message = format!("standard input (-) can be read once, and {} name it", both.join(" and "));
+    let message = format!("standard input (-) can be read only once, but {} use it", both.join(" and "));
     usage(message, "give all but one of them as files")
 }
 
@@ -109,11 +109,11 @@ fn check_namespace(parsed: &ParsedSignature, namespace: Option<&str>) -> Done {
     let expected = namespace.unwrap_or(NAMESPACE);
     match parsed {
         ParsedSignature::Plain(_) if namespace.is_some() => {
-            fail(ErrorCode::VerificationFailed, "the signature is no SSH signature: it has no namespace")
+            fail(ErrorCode::VerificationFailed, "the signature is not an SSH signature: it has no namespace")
         }
         ParsedSignature::Sshsig(sshsig) if sshsig.namespace != expected => {
             let message = format!("the SSH signature is for `{}`, not for `{expected}`", sshsig.namespace);
-            let hint = "name what it has to be for with --namespace";
+            let hint = "set the expected namespace with --namespace";
             Err(Error::new(ErrorCode::VerificationFailed, message).with_hint(hint).into())
         }
         ParsedSignature::Plain(_) | ParsedSignature::Sshsig(_) => Ok(()),
@@ -123,7 +123,7 @@ fn check_namespace(parsed: &ParsedSignature, namespace: Option<&str>) -> Done {
 fn check_named(parsed: &ParsedSignature, key: &PublicKey) -> Done {
     match parsed {
         ParsedSignature::Sshsig(sshsig) if !names_signer(sshsig, key) => {
-            fail(ErrorCode::VerificationFailed, "the SSH signature names another key than the one that verifies it")
+            fail(ErrorCode::VerificationFailed, "the SSH signature names a different key from the one that verifies it")
         }
         ParsedSignature::Plain(_) | ParsedSignature::Sshsig(_) => Ok(()),
     }
@@ -136,7 +136,7 @@ fn message(parsed: &ParsedSignature, file: &Path) -> Done<Vec<u8>> {
         Ok(Some(message)) => Ok(message),
         Ok(None) => {
             let message = format!("the file has more than {} bytes", limits::MESSAGE_BYTES);
-            fail(ErrorCode::VerificationFailed, format!("{message}: only an SSH signature can be over it"))
+            fail(ErrorCode::VerificationFailed, format!("{message}: only SSH signatures support files this large"))
         }
         Err(error) => fail(ErrorCode::VerificationFailed, error.to_string()),
     }

@@ -10,15 +10,13 @@
 //! * [`parse_signature`]: a signature file in any form read here, told apart by its contents.
 //!
 //! Nothing here does arithmetic on the curve: a parsed key has the right shape, and whether it is
-//! a valid point is settled by whoever verifies with it. The parsers are strict (one canonical
-//! reading, nothing left over) and take the whole file as a slice; every form is under a few
-//! hundred bytes, so a caller should refuse to load a large file in the first place.
+//! a valid point is settled by whoever verifies with it. The parsers take a whole file, in any encoding
+//! and line ending that editors save; a caller should refuse to load a large one.
 
-mod armor;
 pub mod public;
 pub mod security_key;
+mod ssh;
 pub mod sshsig;
-mod wire;
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "tests")]
@@ -27,7 +25,8 @@ mod testing;
 use std::fmt;
 
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
+use symbolon_files::{public_key, text};
 
 pub use public::{PublicFormat, parse_public};
 pub use security_key::SecurityKey;
@@ -35,6 +34,8 @@ pub use sshsig::Sshsig;
 
 /// Digits of 64 bytes in base64, with its padding.
 const SIGNATURE_BASE64: usize = 88;
+/// The same without padding, as in a JWT.
+const SIGNATURE_UNPADDED: usize = 86;
 /// Digits of 64 bytes in hex.
 const SIGNATURE_HEX: usize = 128;
 
@@ -69,7 +70,7 @@ impl ParsedSignature {
     }
 }
 
-/// Reads a signature, recognising its form: armored SSHSIG, 64 raw bytes, base64 or hex.
+/// Reads a signature, recognising its form: armored SSHSIG, 64 raw bytes, base64, base64url or hex.
 ///
 /// White space around text and line breaks within it are allowed (`openssl base64` and `base64`
 /// break the line). Bytes that are all printable ASCII are always taken for text, so that a
@@ -80,28 +81,25 @@ impl ParsedSignature {
 ///
 /// [`FormatError`] when the input is in none of these forms, or is in one but is not whole.
 pub fn parse_signature(input: &[u8]) -> Result<ParsedSignature, FormatError> {
-    let trimmed = input.trim_ascii();
-    if trimmed.starts_with(armor::BEGIN) {
-        return sshsig::decode(trimmed).map(ParsedSignature::Sshsig);
+    if let Some(raw) = input.try_into().ok().filter(|_| !text::is_ascii_text(input)) {
+        return Ok(ParsedSignature::Plain(raw));
     }
-    let signature = if is_text(input) { signature_from_text(trimmed) } else { <[u8; 64]>::try_from(input).ok() };
-    let length = input.len();
-    signature.map(ParsedSignature::Plain).ok_or(FormatError::UnknownSignature { length })
+    let text = text::tidy(&text::decode(input).unwrap_or_default());
+    if text.starts_with("-----BEGIN ") {
+        return sshsig::decode(text).map(ParsedSignature::Sshsig);
+    }
+    signature_from_text(&text).map(ParsedSignature::Plain).ok_or(FormatError::UnknownSignature { length: input.len() })
 }
 
-fn signature_from_text(text: &[u8]) -> Option<[u8; 64]> {
-    let digits: Vec<u8> = text.iter().copied().filter(|byte| !matches!(byte, b'\r' | b'\n')).collect();
+fn signature_from_text(text: &str) -> Option<[u8; 64]> {
+    let digits = text.replace('\n', "").replace('-', "+").replace('_', "/");
     let bytes = match digits.len() {
         SIGNATURE_BASE64 => STANDARD.decode(&digits).ok()?,
+        SIGNATURE_UNPADDED => STANDARD_NO_PAD.decode(&digits).ok()?,
         SIGNATURE_HEX => hex::decode(&digits).ok()?,
         _ => return None,
     };
-    <[u8; 64]>::try_from(bytes).ok()
-}
-
-/// Whether every byte is printable ASCII or ASCII white space.
-fn is_text(bytes: &[u8]) -> bool {
-    bytes.iter().all(|byte| byte.is_ascii_graphic() || byte.is_ascii_whitespace())
+    bytes.try_into().ok()
 }
 
 /// Why a public key or a signature could not be read or written, and what to do about it.
@@ -150,6 +148,17 @@ pub enum FormatError {
     },
 }
 
+impl FormatError {
+    fn of_key(error: public_key::Error, length: usize) -> Self {
+        match error {
+            public_key::Error::Private => Self::PrivateKey,
+            public_key::Error::NotEd25519(found) => Self::NotEd25519 { found },
+            public_key::Error::Malformed(form, problem) => Self::Malformed { form, problem },
+            _ => Self::UnknownPublicKey { length },
+        }
+    }
+}
+
 impl std::error::Error for FormatError {}
 
 impl fmt::Display for FormatError {
@@ -157,9 +166,8 @@ impl fmt::Display for FormatError {
         match self {
             Self::UnknownPublicKey { length } => write!(
                 f,
-                "these {length} bytes are not an Ed25519 public key in a known form; give PEM \
-                 (-----BEGIN PUBLIC KEY-----), DER, an OpenSSH line (ssh-ed25519 AAAA...), 64 hex \
-                 digits or 32 raw bytes"
+                "these {length} bytes are not an Ed25519 public key in a known form; give {}",
+                public_key::FORMS
             ),
             Self::UnknownSignature { length } => write!(
                 f,
@@ -255,7 +263,10 @@ mod tests {
 
     #[test]
     fn truncated_and_overlong_signatures_are_refused() {
-        let base64 = STANDARD.encode(rfc8032());
+        let base64 = STANDARD_NO_PAD.encode(rfc8032());
+        for padding in ["=", "==A"] {
+            assert!(parse_signature(format!("{base64}{padding}").as_bytes()).is_err());
+        }
         let forms = [rfc8032().to_vec(), base64.into_bytes(), RFC8032_TEST1.into()];
         for form in forms {
             testing::assert_prefixes_refused(&form, parse_signature);

@@ -2,26 +2,11 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use pem::{EncodeConfig, LineEnding, Pem};
 use serde_json::{Map, Value};
+use symbolon_files::public_key::{self, SPKI_PREFIX};
 
-use super::armor::{self, Armor};
-use super::{FormatError, is_text, wire};
-
-/// Everything of an Ed25519 SubjectPublicKeyInfo before the key (RFC 8410 section 4): a SEQUENCE
-/// of 42 bytes, the algorithm 1.3.101.112 without parameters, a BIT STRING without unused bits.
-/// DER has one encoding of this, so comparing bytes is the whole parser.
-const SPKI_PREFIX: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
-
-/// The first byte of every DER structure that could be a key.
-const DER_SEQUENCE: &[u8] = &[0x30];
-
-/// RFC 7468 section 13.
-const PEM: Armor = Armor { label: "PUBLIC KEY", width: 64, form: "PEM public key" };
-
-const SSH_FORM: &str = "OpenSSH public key";
-
-/// How the lines of OpenSSH public keys start, whatever their type.
-const SSH_TYPES: [&[u8]; 3] = [b"ssh-", b"ecdsa-", b"sk-"];
+use super::{FormatError, ssh};
 
 /// The form a public key is written in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -66,7 +51,7 @@ pub fn to_spki_der(key: &[u8; 32]) -> [u8; 44] {
 /// PEM of [`to_spki_der`], with a newline at its end.
 #[must_use]
 pub fn to_pem(key: &[u8; 32]) -> String {
-    PEM.encode(&to_spki_der(key))
+    pem::encode_config(&Pem::new("PUBLIC KEY", to_spki_der(key)), EncodeConfig::new().set_line_ending(LineEnding::LF))
 }
 
 /// The line of an OpenSSH public key file, with a newline at its end.
@@ -75,19 +60,18 @@ pub fn to_pem(key: &[u8; 32]) -> String {
 /// someone else's choice into an `authorized_keys` file.
 #[must_use]
 pub fn to_openssh(key: &[u8; 32], comment: &str) -> String {
-    let blob = STANDARD.encode(wire::ed25519_blob(key));
+    let blob = STANDARD.encode(ssh::ed25519_blob(key));
     let comment = comment.replace(char::is_control, " ");
-    let line = format!("{} {blob} {}", wire::ED25519, comment.trim());
+    let line = format!("{} {blob} {}", ssh::ED25519, comment.trim());
     format!("{}\n", line.trim_end())
 }
 
 /// A JWK (RFC 8037) for verifying signatures, on one line without a newline. An empty `kid` is
-/// left out.
+/// left out. It has no `alg`, so that it verifies tokens of both `EdDSA` and `Ed25519` (RFC 9864).
 #[must_use]
 pub fn to_jwk(key: &[u8; 32], kid: &str) -> String {
     let x = URL_SAFE_NO_PAD.encode(key);
-    let members =
-        [("kty", "OKP"), ("crv", "Ed25519"), ("x", x.as_str()), ("alg", "EdDSA"), ("use", "sig"), ("kid", kid)];
+    let members = [("kty", "OKP"), ("crv", "Ed25519"), ("x", x.as_str()), ("use", "sig"), ("kid", kid)];
     let jwk: Map<String, Value> = members
         .into_iter()
         .filter(|(_, value)| !value.is_empty())
@@ -102,7 +86,7 @@ pub fn to_hex(key: &[u8; 32]) -> String {
     hex::encode(key)
 }
 
-/// Reads a public key, recognising its form: PEM, DER, an OpenSSH line, 64 hex digits or 32 raw
+/// Reads a public key, recognising its form: PEM, DER, an OpenSSH line, RFC 4716, a JWK, 64 hex digits or 32 raw
 /// bytes. White space around text is allowed.
 ///
 /// Bytes that are all printable ASCII, or start as the DER of an Ed25519 key does, are never taken
@@ -114,69 +98,7 @@ pub fn to_hex(key: &[u8; 32]) -> String {
 /// [`FormatError`] when the input is in none of these forms, is in one but is not whole, or is
 /// a key of another kind.
 pub fn parse_public(input: &[u8]) -> Result<[u8; 32], FormatError> {
-    let trimmed = input.trim_ascii();
-    if trimmed.starts_with(armor::BEGIN) {
-        return parse_pem(trimmed);
-    }
-    // Before asking whether this is ASCII, because the comment need not be.
-    if trimmed.starts_with(wire::ED25519.as_bytes()) {
-        return parse_openssh(trimmed);
-    }
-    if is_text(input) {
-        return parse_other_text(trimmed);
-    }
-    parse_binary(input)
-}
-
-fn parse_other_text(text: &[u8]) -> Result<[u8; 32], FormatError> {
-    if SSH_TYPES.iter().any(|start| text.starts_with(start)) {
-        return parse_openssh(text);
-    }
-    let length = text.len();
-    <[u8; 32] as hex::FromHex>::from_hex(text).map_err(|_| FormatError::UnknownPublicKey { length })
-}
-
-fn parse_binary(input: &[u8]) -> Result<[u8; 32], FormatError> {
-    if input.starts_with(&SPKI_PREFIX) {
-        return parse_spki_der(input);
-    }
-    match <[u8; 32]>::try_from(input) {
-        Ok(key) => Ok(key),
-        Err(_) if input.starts_with(DER_SEQUENCE) => parse_spki_der(input),
-        Err(_) => Err(FormatError::UnknownPublicKey { length: input.len() }),
-    }
-}
-
-fn parse_spki_der(der: &[u8]) -> Result<[u8; 32], FormatError> {
-    let key = der.strip_prefix(&SPKI_PREFIX).ok_or_else(|| FormatError::NotEd25519 {
-        found: "a DER structure other than the public key (SubjectPublicKeyInfo) of Ed25519".to_owned(),
-    })?;
-    <[u8; 32]>::try_from(key)
-        .map_err(|_| FormatError::Malformed { form: "DER public key", problem: "it is not 44 bytes long" })
-}
-
-fn parse_pem(text: &[u8]) -> Result<[u8; 32], FormatError> {
-    let header = text.split(|byte| *byte == b'\n').next().unwrap_or(text);
-    if header.trim_ascii_end().ends_with(b"PRIVATE KEY-----") {
-        return Err(FormatError::PrivateKey);
-    }
-    parse_spki_der(&PEM.decode(text)?)
-}
-
-fn parse_openssh(line: &[u8]) -> Result<[u8; 32], FormatError> {
-    let malformed = |problem| FormatError::Malformed { form: SSH_FORM, problem };
-    let line = std::str::from_utf8(line).map_err(|_| malformed("its comment is not UTF-8"))?;
-    if line.contains(['\n', '\r']) {
-        return Err(malformed("there are several lines and one key is expected"));
-    }
-    let mut words = line.split_ascii_whitespace();
-    let name = words.next().unwrap_or_default();
-    if name != wire::ED25519 {
-        return Err(wire::other_type(SSH_FORM, name.as_bytes()));
-    }
-    let digits = words.next().ok_or_else(|| malformed("there is no key after its type"))?;
-    let blob = STANDARD.decode(digits).map_err(|_| malformed("its key is not base64"))?;
-    wire::parse_ed25519_blob(&blob, SSH_FORM)
+    public_key::parse(input).map_err(|error| FormatError::of_key(error, input.len()))
 }
 
 #[cfg(test)]
@@ -218,7 +140,7 @@ mod tests {
         let written: Value = serde_json::from_str(&to_jwk(&key, RFC8037_KID)).unwrap();
         let expected = serde_json::json!({
             "kty": "OKP", "crv": "Ed25519", "x": RFC8037_X,
-            "alg": "EdDSA", "use": "sig", "kid": RFC8037_KID,
+            "use": "sig", "kid": RFC8037_KID,
         });
         assert_eq!(written, expected);
         assert!(!to_jwk(&key, "").contains("kid"));

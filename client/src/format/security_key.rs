@@ -1,17 +1,13 @@
 //! OpenSSH security keys (`sk-ssh-ed25519@openssh.com`): the line of such a public key, and the signature file that
 //! `ssh-keygen -Y sign` makes with one, as OpenSSH's PROTOCOL.u2f and PROTOCOL.sshsig describe them.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use ssh_key::Algorithm;
+use ssh_key::public::KeyData;
+use symbolon_files::{public_key, text};
+use zeroize::Zeroizing;
 
-use super::FormatError;
-use super::sshsig::{self, HashAlgorithm};
-use super::wire::{self, Reader};
-
-/// The name of such keys and their signatures.
-const NAME: &str = "sk-ssh-ed25519@openssh.com";
-const LINE: &str = "OpenSSH security key";
-const SIGNATURE: &str = "signature of a security key";
+use super::sshsig::HashAlgorithm;
+use super::{FormatError, ssh};
 
 /// The public half of a security key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,7 +22,9 @@ impl SecurityKey {
     /// Whether a text is meant as the line of one.
     #[must_use]
     pub fn is_line(text: &[u8]) -> bool {
-        text.trim_ascii_start().starts_with(NAME.as_bytes())
+        text::decode(text)
+            .map(Zeroizing::new)
+            .is_ok_and(|text| text.trim_start().starts_with(Algorithm::SkEd25519.as_str()))
     }
 
     /// Reads the line of a `.pub` file.
@@ -34,26 +32,13 @@ impl SecurityKey {
     /// # Errors
     /// [`FormatError`] when it is not exactly one such line.
     pub fn parse(line: &[u8]) -> Result<Self, FormatError> {
-        let malformed = |problem| FormatError::Malformed { form: LINE, problem };
-        let line = std::str::from_utf8(line).map_err(|_| malformed("its comment is not UTF-8"))?.trim();
-        if line.contains(['\n', '\r']) {
-            return Err(malformed("there are several lines and one key is expected"));
-        }
-        let digits = line.split_ascii_whitespace().nth(1).ok_or_else(|| malformed("there is no key after its type"))?;
-        Self::from_blob(&STANDARD.decode(digits).map_err(|_| malformed("its key is not base64"))?, LINE)
+        let key = public_key::parse_ssh(&text::decode(line).unwrap_or_default());
+        Self::of(key.map_err(|error| FormatError::of_key(error, line.len()))?.key_data())
     }
 
-    fn from_blob(blob: &[u8], form: &'static str) -> Result<Self, FormatError> {
-        let malformed = |problem| FormatError::Malformed { form, problem };
-        let mut fields = Reader::new(blob, form);
-        let name = fields.string()?;
-        if name != NAME.as_bytes() {
-            return Err(wire::other_type(form, name));
-        }
-        let public = fields.string()?.try_into().map_err(|_| malformed("its public key is not 32 bytes long"))?;
-        let application = std::str::from_utf8(fields.string()?).map_err(|_| malformed("its application is no text"))?;
-        fields.finish()?;
-        Ok(Self { public, application: application.to_owned() })
+    fn of(key: &KeyData) -> Result<Self, FormatError> {
+        let key = key.sk_ed25519().ok_or_else(|| ssh::other_type(key.algorithm().as_str()))?;
+        Ok(Self { public: key.public_key().0, application: key.application().to_owned() })
     }
 }
 
@@ -80,19 +65,11 @@ impl Touched {
     /// # Errors
     /// [`FormatError`] when it is not exactly one SSHSIG by a security key.
     pub fn decode(armored: &[u8]) -> Result<Self, FormatError> {
-        let malformed = |problem| FormatError::Malformed { form: SIGNATURE, problem };
-        let blob = sshsig::dearmor(armored)?;
-        let opened = sshsig::open(&blob)?;
-        let key = SecurityKey::from_blob(opened.public, SIGNATURE)?;
-        let mut fields = Reader::new(opened.signature, SIGNATURE);
-        let name = fields.string()?;
-        if name != NAME.as_bytes() {
-            return Err(wire::other_type(SIGNATURE, name));
-        }
-        let signature = fields.string()?.try_into().map_err(|_| malformed("it is not 64 bytes long"))?;
-        let (flags, counter) = (fields.byte()?, fields.uint32()?);
-        fields.finish()?;
-        let (namespace, hash_algorithm) = (opened.namespace, opened.hash_algorithm);
-        Ok(Self { key, namespace, hash_algorithm, signature, flags, counter })
+        let (file, hash_algorithm) = ssh::decode_signature(armored)?;
+        let (key, namespace) = (SecurityKey::of(file.public_key())?, file.namespace().to_owned());
+        let Ok([signature @ .., flags, a, b, c, d]) = <[u8; 69]>::try_from(file.signature_bytes()) else {
+            return Err(ssh::other_type(file.algorithm().as_str()));
+        };
+        Ok(Self { key, namespace, hash_algorithm, signature, flags, counter: u32::from_be_bytes([a, b, c, d]) })
     }
 }

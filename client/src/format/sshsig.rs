@@ -17,21 +17,13 @@ use std::io::{self, Read};
 use sha2::digest::Output;
 use sha2::{Digest, Sha256, Sha512};
 
-use super::FormatError;
-use super::armor::Armor;
-use super::wire::{self, Reader};
+use super::{FormatError, ssh};
 
 /// What both the file and the signed blob begin with: no SSH login can be mistaken for it.
 const MAGIC: &[u8; 6] = b"SSHSIG";
 const VERSION: u32 = 1;
 /// Bytes read from a message at a time.
 const CHUNK: usize = 64 * 1024;
-
-const FORM: &str = "SSH signature";
-
-/// The document says lines of 76, OpenSSH writes 70; files that are the same byte for byte are
-/// worth more.
-const ARMOR: Armor = Armor { label: "SSH SIGNATURE", width: 70, form: FORM };
 
 /// The hash over the message that an SSHSIG is made with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,13 +63,6 @@ impl HashAlgorithm {
             Self::Sha256 => Ok(digest::<Sha256>(reader)?.to_vec()),
             Self::Sha512 => Ok(digest::<Sha512>(reader)?.to_vec()),
         }
-    }
-
-    fn from_name(name: &[u8]) -> Result<Self, FormatError> {
-        [Self::Sha256, Self::Sha512]
-            .into_iter()
-            .find(|algorithm| algorithm.name().as_bytes() == name)
-            .ok_or_else(|| FormatError::HashAlgorithm(wire::excerpt(name)))
     }
 }
 
@@ -164,12 +149,11 @@ pub fn encode(public: &[u8; 32], namespace: &str, signature: &[u8; 64]) -> Strin
 /// [`FormatError`] if this is not exactly one whole SSHSIG of version 1 by an Ed25519 key, with
 /// a namespace, SHA-256 or SHA-512, and nothing after it but white space.
 pub fn decode(armored: impl AsRef<[u8]>) -> Result<Sshsig, FormatError> {
-    parse_blob(&dearmor(armored.as_ref())?)
-}
-
-/// The blob in an armored signature file.
-pub(super) fn dearmor(armored: &[u8]) -> Result<Vec<u8>, FormatError> {
-    ARMOR.decode(armored)
+    let (file, hash_algorithm) = ssh::decode_signature(armored.as_ref())?;
+    let (Some(public), Ok(signature)) = (file.public_key().ed25519(), file.signature_bytes().try_into()) else {
+        return Err(ssh::other_type(file.algorithm().as_str()));
+    };
+    Ok(Sshsig { public: public.0, namespace: file.namespace().to_owned(), hash_algorithm, signature })
 }
 
 /// What an SSHSIG file says. Nothing of it is verified.
@@ -201,12 +185,9 @@ impl Sshsig {
     /// The file, armored as OpenSSH writes it.
     #[must_use]
     pub fn to_armored(&self) -> String {
-        let mut blob = MAGIC.to_vec();
-        blob.extend_from_slice(&VERSION.to_be_bytes());
-        wire::put_string(&mut blob, &wire::ed25519_blob(&self.public));
-        put_context(&mut blob, &self.namespace, self.hash_algorithm);
-        wire::put_string(&mut blob, &wire::ed25519_blob(&self.signature));
-        ARMOR.encode(&blob)
+        let (public, signature) = (ssh::ed25519_blob(&self.public), ssh::ed25519_blob(&self.signature));
+        let fields = [&public, self.namespace.as_bytes(), b"", self.hash_algorithm.name().as_bytes(), &signature];
+        ssh::armor(&[MAGIC.as_slice(), &VERSION.to_be_bytes(), &ssh::strings(&fields)].concat())
     }
 }
 
@@ -216,20 +197,11 @@ fn blob_to_sign(namespace: &str, algorithm: HashAlgorithm, hash: &[u8]) -> Resul
     if found != expected {
         return Err(FormatError::HashLength { expected, found });
     }
-    let mut blob = MAGIC.to_vec();
-    put_context(&mut blob, namespace, algorithm);
-    wire::put_string(&mut blob, hash);
-    Ok(blob)
+    // ssh-key builds this only from a whole message in memory.
+    Ok([MAGIC.as_slice(), &ssh::strings(&[namespace.as_bytes(), b"", algorithm.name().as_bytes(), hash])].concat())
 }
 
-/// The fields that the file and the signed blob share: namespace, reserved, hash algorithm.
-fn put_context(blob: &mut Vec<u8>, namespace: &str, algorithm: HashAlgorithm) {
-    wire::put_string(blob, namespace.as_bytes());
-    wire::put_string(blob, b"");
-    wire::put_string(blob, algorithm.name().as_bytes());
-}
-
-fn check_namespace(namespace: &str) -> Result<(), FormatError> {
+pub(super) fn check_namespace(namespace: &str) -> Result<(), FormatError> {
     if namespace.is_empty() {
         return Err(FormatError::Namespace { problem: "is empty" });
     }
@@ -237,45 +209,6 @@ fn check_namespace(namespace: &str) -> Result<(), FormatError> {
         return Err(FormatError::Namespace { problem: "contains a NUL byte" });
     }
     Ok(())
-}
-
-fn parse_blob(blob: &[u8]) -> Result<Sshsig, FormatError> {
-    let Opened { public, namespace, hash_algorithm, signature } = open(blob)?;
-    let public = wire::parse_ed25519_blob(public, FORM)?;
-    Ok(Sshsig { public, namespace, hash_algorithm, signature: wire::parse_ed25519_blob(signature, FORM)? })
-}
-
-/// The fields of a blob, whatever key made it.
-pub(super) struct Opened<'a> {
-    pub(super) public: &'a [u8],
-    pub(super) namespace: String,
-    pub(super) hash_algorithm: HashAlgorithm,
-    pub(super) signature: &'a [u8],
-}
-
-pub(super) fn open(blob: &[u8]) -> Result<Opened<'_>, FormatError> {
-    let malformed = |problem| FormatError::Malformed { form: FORM, problem };
-    let body = blob.strip_prefix(MAGIC).ok_or_else(|| malformed("it does not start with SSHSIG"))?;
-    let mut fields = Reader::new(body, FORM);
-    let version = fields.uint32()?;
-    if version != VERSION {
-        return Err(FormatError::SshsigVersion(version));
-    }
-    let public = fields.string()?;
-    let namespace = parse_namespace(fields.string()?)?;
-    if !fields.string()?.is_empty() {
-        return Err(malformed("its reserved field is not empty"));
-    }
-    let hash_algorithm = HashAlgorithm::from_name(fields.string()?)?;
-    let signature = fields.string()?;
-    fields.finish()?;
-    Ok(Opened { public, namespace, hash_algorithm, signature })
-}
-
-fn parse_namespace(bytes: &[u8]) -> Result<String, FormatError> {
-    let namespace = std::str::from_utf8(bytes).map_err(|_| FormatError::Namespace { problem: "is not UTF-8" })?;
-    check_namespace(namespace)?;
-    Ok(namespace.to_owned())
 }
 
 #[cfg(test)]

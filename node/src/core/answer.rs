@@ -340,13 +340,13 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         match checked {
             Ok(passed) => Ok(passed),
             Err(Barred::Refused(refusal)) => {
-                tracing::warn!(peer = %from, %refusal, "a Raft message did not pass the door");
+                tracing::warn!(peer = %from, %refusal, "Raft message failed validation");
                 Err(refusal)
             }
             Err(Barred::Rewrites { index }) => {
                 // Nothing of it reaches Raft. Stopping would let any one member stop every node.
                 self.0.counters.blame.count(from);
-                tracing::error!(peer = %from, index, "a peer sends another entry for an index that was applied here");
+                tracing::error!(peer = %from, index, "peer sent a conflicting entry for an applied index");
                 Err(refusal(ErrorCode::PeerMisbehaved, "what was applied is not rewritten"))
             }
         }

@@ -164,7 +164,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         let place = |entry: &Placed| entry.place(&self.tables(), applied()).map_err(|e| self.fail(&e));
         let (place, began) = (place(&scope.entry)?, scope.began.as_ref().map(place).transpose()?.flatten());
         let index = report.index;
-        tracing::info!(request = %request.body().request_id, index, enforced = enforced.name(), "a right is taken away");
+        tracing::info!(request = %request.body().request_id, index, enforced = enforced.name(), "permission withdrawn");
         let index = scope.began.map_or(index, |began| began.index);
         Ok((index, Report { place, began, ..report }))
     }

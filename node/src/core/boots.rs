@@ -186,7 +186,7 @@ impl<S: Store> PeerBoots<S> {
     /// A peer lacks entries that it had acknowledged.
     pub(crate) async fn quarantine(&self, peer: NodeId) -> Result<(), StoreFault> {
         let Some(known) = self.known(peer)?.filter(|known| !known.quarantined) else { return Ok(()) };
-        tracing::error!(%peer, "a peer lacks entries that it had acknowledged: it is quarantined");
+        tracing::error!(%peer, "peer quarantined: it lacks entries that it had acknowledged");
         self.keep(peer, PeerBoot { quarantined: true, ..known }).await
     }
 
@@ -216,7 +216,7 @@ impl<S: Store> PeerBoots<S> {
         if next.quarantined && !known.is_some_and(|known| known.quarantined) {
             tracing::error!(
                 peer = %peer, counter = boot.counter, highest = next.highest.counter,
-                "a peer came back with an older or an empty store, or runs twice: it is quarantined and takes no part"
+                "peer quarantined: it restarted with an older or empty store, or is running twice"
             );
         }
         let message = format!(

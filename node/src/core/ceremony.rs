@@ -93,7 +93,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         let core = self.clone();
         let _task = C::spawn(async move {
             if let Err(refusal) = core.run_ceremony(ceremony, heard).await {
-                tracing::warn!(%refusal, "this node's part in a generation ended");
+                tracing::warn!(%refusal, "key generation aborted on this node");
             }
         });
     }
@@ -127,11 +127,11 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
                 return Ok(());
             }
             Err(refused) => {
-                tracing::error!(%refused, key = %ceremony.name, "this node takes no part in a generation");
+                tracing::error!(%refused, key = %ceremony.name, "refusing to take part in key generation");
                 return Ok(());
             }
         };
-        tracing::info!(key = %ceremony.name, version = %ceremony.version, epoch = %ceremony.epoch, "generation begins");
+        tracing::info!(key = %ceremony.name, version = %ceremony.version, epoch = %ceremony.epoch, "key generation started");
         machine = self.perform(machine, step).await?;
         let begun = C::now();
         let (mut said, mut pause) = (C::now(), RESEND);
@@ -181,7 +181,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
     async fn turn(&self, machine: Generate, input: Input) -> Result<Generate, Refusal> {
         let advance = machine.handle(input, &self.0.identity, &mut self.0.surroundings.rng());
         if let Some(ignored) = advance.ignored {
-            tracing::trace!(%ignored, "a message of a generation changed nothing");
+            tracing::trace!(%ignored, "ignored a key generation message");
         }
         self.perform(advance.next, advance.step).await
     }
@@ -235,11 +235,11 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         let _task = C::spawn(async move {
             match core.propose(&payload, Duration::from_secs(5)).await {
                 Ok((index, outcome)) if !matches!(outcome, Outcome::Refused(_)) => {
-                    tracing::debug!(index, ?outcome, "a vote was ordered");
+                    tracing::debug!(index, ?outcome, "vote committed");
                     return;
                 }
-                Ok((index, outcome)) => tracing::debug!(index, ?outcome, "a vote was not taken"),
-                Err(refusal) => tracing::debug!(%refusal, "a vote was not ordered"),
+                Ok((index, outcome)) => tracing::debug!(index, ?outcome, "vote rejected"),
+                Err(refusal) => tracing::debug!(%refusal, "failed to commit vote"),
             }
             lock(&core.0.votes).remove(&vote);
         });

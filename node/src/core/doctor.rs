@@ -148,7 +148,7 @@ fn clock(vitals: &Vitals) -> Check {
         })
         .collect();
     if differences.is_empty() && !vitals.peers.is_empty() {
-        return Check::new("clock", Level::Warning, "no peer to compare it with", "");
+        return Check::new("clock", Level::Warning, "no peer clock to compare with", "");
     }
     let worst = differences.iter().map(|(ms, _)| *ms).max().unwrap_or(0);
     let level = level(worst, limits::CLOCK_WARN_MS, limits::ENTRY_AHEAD_MS);
@@ -176,10 +176,10 @@ fn peers(vitals: &Vitals) -> Check {
         }
     }
     let advice = if quarantined.is_empty() {
-        "bring them back, or look at the network between"
+        "restart the unreachable nodes, or check the network"
     } else {
-        "take quarantined nodes out of service: their stores went back in time, or they run twice. `symbolon member replace` puts another in \
-         the place of one"
+        "take quarantined nodes out of service: their stores were rolled back, or they are running twice. \
+         Replace each with `symbolon member replace`"
     };
     Check::new("peers", Level::Failure, detail, advice)
 }
@@ -211,15 +211,25 @@ fn members(vitals: &Vitals) -> Check {
     let part = if vitals.is_voter { "voter" } else { "learner" };
     let detail = format!("{part}; {} voters, membership version {}", vitals.voters, vitals.membership);
     if !vitals.admitted && vitals.started {
-        let detail = "this store has no start certificate: the node takes no part";
-        return Check::new("members", Level::Failure, detail, "a lost or exchanged disk: see docs/operating.md");
+        let detail = "this store has no start certificate: the node cannot participate";
+        return Check::new(
+            "members",
+            Level::Failure,
+            detail,
+            "the disk was lost or replaced: see docs/operating/recovery.md",
+        );
     }
     if !vitals.started {
-        let advice = "start every voter of genesis";
+        let advice = "start every voter listed in the genesis file";
         return Check::new("members", Level::Failure, "the cluster has not started", advice);
     }
     if vitals.voters < 3 || vitals.voters.is_multiple_of(2) {
-        return Check::new("members", Level::Warning, detail, "three, five or seven voters survive the most");
+        return Check::new(
+            "members",
+            Level::Warning,
+            detail,
+            "use three, five or seven voters for the best fault tolerance",
+        );
     }
     Check::ok("members", detail)
 }
@@ -238,10 +248,10 @@ fn leader(vitals: &Vitals) -> Check {
 fn applied(vitals: &Vitals) -> Check {
     let at = format!("index {}", vitals.applied);
     let Some(behind) = vitals.behind else {
-        return Check::new("applied", Level::Warning, format!("{at}; no leader to compare it with"), "");
+        return Check::new("applied", Level::Warning, format!("{at}; no leader to compare with"), "");
     };
     let level = level(behind, limits::LAG_WARN_ENTRIES, limits::LAG_FAIL_ENTRIES);
-    let advice = "look at its disk and its network if it does not catch up";
+    let advice = "check this node's disk and network if it does not catch up";
     graded("applied", level, format!("{at}, {behind} entries behind the leader"), advice)
 }
 
@@ -249,10 +259,10 @@ fn state_time(vitals: &Vitals) -> Check {
     let behind = vitals.now_ms.saturating_sub(vitals.state_ms);
     if vitals.started && behind > limits::STATE_BEHIND_MS {
         let detail = format!("{} s behind the clock of this node", behind / 1000);
-        let advice = "the leader orders something every minute: look at the leader, and at the clocks";
+        let advice = "the leader should commit an entry every minute: check the leader and the clocks";
         return Check::new("state_time", Level::Failure, detail, advice);
     }
-    Check::ok("state_time", "replicated time goes on")
+    Check::ok("state_time", "state time is advancing")
 }
 
 fn keys(vitals: &Vitals) -> Check {
@@ -260,9 +270,9 @@ fn keys(vitals: &Vitals) -> Check {
         vitals.margins.iter().filter(|key| wanted(key.margin)).map(|key| key.key.to_string()).collect()
     };
     let (below, at) = (named(&|margin| margin < 0), named(&|margin| margin == 0));
-    let mut detail = format!("{} sign or are suspended", vitals.margins.len());
+    let mut detail = format!("{} active or suspended", vitals.margins.len());
     if !vitals.all_keys {
-        detail.push_str(" (the first by name: there are more)");
+        detail.push_str(" (only the first keys by name were checked)");
     }
     for (what, names) in [("below the threshold", &below), ("with no holder to spare", &at)] {
         if !names.is_empty() {
@@ -278,7 +288,7 @@ fn keys(vitals: &Vitals) -> Check {
         "keys",
         level,
         detail,
-        "bring back their holders, which `symbolon status` names, or spread them wider: `symbolon key reshare`",
+        "restore the holders listed by `symbolon status`, or add holders with `symbolon key reshare`",
     )
 }
 
@@ -292,15 +302,15 @@ fn usage_log(vitals: &Vitals) -> Check {
 fn freshness(vitals: &Vitals) -> Check {
     let Freshness { age_ms, staleness_ms, fresh, liars } = &vitals.lease;
     if !liars.is_empty() {
-        let detail = format!("voters that signed two histories: {}", listed(liars));
+        let detail = format!("equivocating voters: {}", listed(liars));
         return Check::new("freshness", Level::Failure, detail, "replace them; `symbolon status` shows the proof");
     }
     let Some(allowed) = staleness_ms else {
-        return Check::ok("freshness", "this node holds no share, and asks nobody");
+        return Check::ok("freshness", "this node holds no share and needs no lease");
     };
     let detail = match age_ms {
         Some(age) => format!("confirmed by a majority {age} ms ago; {allowed} ms are allowed"),
-        None => "never confirmed by a majority since the start".to_owned(),
+        None => "not confirmed by a majority since start-up".to_owned(),
     };
     // A lease that lapsed a moment ago is renewed when a request needs it.
     let lapsed = age_ms.is_some_and(|age| age < allowed.saturating_mul(LAPSES));
@@ -309,26 +319,26 @@ fn freshness(vitals: &Vitals) -> Check {
         (false, true) => Level::Warning,
         (false, false) => Level::Failure,
     };
-    graded("freshness", level, detail, "it gives no share until a majority of the voters answers it")
+    graded("freshness", level, detail, "this node cannot sign until it reaches a majority of the voters")
 }
 
 fn disk_sync(took: Duration) -> Check {
     let ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
     let detail = format!("a synced write takes {:.1} ms", took.as_secs_f64() * 1000.0);
     let level = level(ms, limits::SYNC_WARN_MS, limits::SYNC_FAIL_MS);
-    graded("disk_sync", level, detail, "the store needs a faster disk, or one with less other work")
+    graded("disk_sync", level, detail, "move the store to a faster or less busy disk")
 }
 
 fn shares(opened: usize, shut: &[String], stale: &[String]) -> Check {
     let detail = format!("{opened} can be opened");
     if !shut.is_empty() {
         let detail = format!("{detail}; {} cannot: {}", shut.len(), listed(shut));
-        let advice = "look at the disk and the slot file; without them these keys have one holder less";
+        let advice = "check the disk and the slot file; each affected key has one holder fewer";
         return Check::new("shares", Level::Failure, detail, advice);
     }
     if !stale.is_empty() {
-        let detail = format!("{detail}; {} missed a change of shares: {}", stale.len(), listed(stale));
-        return Check::new("shares", Level::Warning, detail, "the node asks for new ones by itself");
+        let detail = format!("{detail}; {} missed a refresh or resharing: {}", stale.len(), listed(stale));
+        return Check::new("shares", Level::Warning, detail, "the node requests new shares automatically");
     }
     Check::ok("shares", detail)
 }

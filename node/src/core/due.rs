@@ -43,11 +43,11 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         for (what, key, payload) in refreshes.chain(rotations).chain(actions) {
             match self.propose(&payload, Duration::from_secs(3)).await {
                 Ok((index, Outcome::Missed { number, why, again, .. })) => {
-                    tracing::warn!(index, %key, number, %why, again, "a scheduled action could not be done when it was due");
+                    tracing::warn!(index, %key, number, %why, again, "scheduled action could not run when due");
                 }
-                Ok((index, outcome)) => tracing::info!(index, %key, ?outcome, "a scheduled {what} was due"),
+                Ok((index, outcome)) => tracing::info!(index, %key, ?outcome, "scheduled {what} committed"),
                 Err(refusal) if refusal.code == ErrorCode::NoQuorum => return Ok(()),
-                Err(refusal) => tracing::warn!(%key, %refusal, "a scheduled {what} that is due was not ordered"),
+                Err(refusal) => tracing::warn!(%key, %refusal, "failed to commit scheduled {what}"),
             }
         }
         Ok(())
@@ -70,7 +70,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
                 let what = (key.id, warning.at_ms, warning.what.name());
                 current.insert(what);
                 if !lock(&self.0.warned).said.contains(&what) {
-                    tracing::warn!(key = %key.name, "a key {}", warning.told(now_ms));
+                    tracing::warn!(key = %key.name, "key {}", warning.told(now_ms));
                 }
             }
         }

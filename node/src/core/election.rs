@@ -170,7 +170,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
             }
         }
         let message = format!("node {from} does not show that a majority elected it in term {term}");
-        tracing::warn!(peer = %from, term, "a peer leads that shows no election");
+        tracing::warn!(peer = %from, term, "peer claims leadership without proof of election");
         Err(Refusal::new(ErrorCode::PeerMisbehaved, message))
     }
 

@@ -24,7 +24,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
                     self.lease_applied(index, Some((&outcome, recorded)));
                 }
                 Event::Installed { index } => {
-                    tracing::info!(index, "a checkpoint was taken in place of a log that is gone");
+                    tracing::info!(index, "installed a snapshot in place of purged log entries");
                     lock(&self.0.keys).clear();
                     self.0.applied.send_replace(Some(index));
                     self.lease_applied(index, None);

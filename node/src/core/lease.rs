@@ -229,7 +229,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
             Notice::Equivocates(proof) => {
                 let (peer, index) = (self.name_of(proof.node()), proof.index());
                 self.0.counters.blame.count(proof.node());
-                tracing::error!(%peer, index, "a voter signed two histories: nothing that it says counts any more");
+                tracing::error!(%peer, index, "excluding equivocating voter: it signed two histories");
                 if let Err(fault) = self.keep_proof(proof) {
                     self.fail(&fault);
                 }
@@ -237,15 +237,15 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
             }
             Notice::Differs { node, index, theirs, ours } => {
                 let peer = self.name_of(*node);
-                tracing::error!(%peer, index, %theirs, %ours, "a voter has another history than this node");
+                tracing::error!(%peer, index, %theirs, %ours, "fork detected: voter is on another history");
             }
             Notice::Ahead { node, index } => {
                 let peer = self.name_of(*node);
-                tracing::error!(%peer, index, "a voter says that it is ahead, and the others find this node current");
+                tracing::error!(%peer, index, "voter claims to be ahead, but the others confirm that this node is current");
             }
             Notice::Forged { node } => {
                 let peer = self.name_of(*node);
-                tracing::error!(%peer, "a peer shows a position that its voter did not sign");
+                tracing::error!(%peer, "peer relayed a log position that the voter did not sign");
             }
         }
     }

@@ -148,7 +148,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         let Some(member) = membership.members.get(&me) else {
             // Who leaves has to sign that, and Raft may need it for the last time.
             if !membership.peers().contains_key(&me) && self.0.admitted.swap(false, Ordering::Relaxed) {
-                tracing::error!(node = %me, "this node is no member of the cluster any more: it takes no part");
+                tracing::error!(node = %me, "this node was removed from the cluster and no longer participates");
             }
             return Ok(());
         };
@@ -163,8 +163,8 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         if certified.is_some() && !admitted {
             tracing::error!(
                 node = %me,
-                "the cluster knows another store of this node: it lost its disk. It takes no part; replace it by a node with a \
-                 new identity"
+                "the cluster has another store registered for this node: its disk was lost. It cannot participate; \
+                 replace it with a node that has a new identity"
             );
         }
         self.0.admitted.store(admitted, Ordering::Relaxed);
@@ -232,7 +232,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         let known: BTreeSet<u64> = self.metrics(|m| m.membership_config.nodes().map(|(id, _)| *id).collect());
         for id in wanted.members.keys().map(|id| u64::from(id.get())).filter(|id| !known.contains(id)) {
             let added = C::timeout(STEP, self.0.raft.add_learner(id, EmptyNode {}, false)).await;
-            tracing::info!(node = id, done = matches!(added, Ok(Ok(_))), "a member follows the log");
+            tracing::info!(node = id, done = matches!(added, Ok(Ok(_))), "adding member as a Raft learner");
         }
         if !self.is_barrier_passed(wanted.version).map_err(|e| self.fail(&e))? {
             return Ok(());
@@ -247,7 +247,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         if !gone.is_empty() {
             let removed = self.0.raft.change_membership(ChangeMembers::RemoveNodes(gone.clone()), false);
             let removed = C::timeout(STEP, removed).await;
-            tracing::info!(nodes = ?gone, done = matches!(removed, Ok(Ok(_))), "nodes that left follow the log no more");
+            tracing::info!(nodes = ?gone, done = matches!(removed, Ok(Ok(_))), "removing former members from Raft");
         }
         Ok(())
     }
@@ -285,11 +285,11 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         let votes: BTreeSet<u64> = self.metrics(|m| m.membership_config.membership().voter_ids().collect());
         let behind: Vec<u64> = target.difference(&votes).copied().filter(|id| !self.has_caught_up(*id)).collect();
         if !behind.is_empty() {
-            tracing::debug!(nodes = ?behind, "new voters are not close to the end of the log yet");
+            tracing::debug!(nodes = ?behind, "waiting for new voters to catch up");
             return Ok(());
         }
         let changed = C::timeout(STEP, self.0.raft.change_membership(target.clone(), false)).await;
-        tracing::info!(voters = ?target, done = matches!(changed, Ok(Ok(_))), "Raft changes its voters");
+        tracing::info!(voters = ?target, done = matches!(changed, Ok(Ok(_))), "changing Raft voters");
         Ok(())
     }
 
@@ -314,13 +314,13 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
             let answer = self.call_work(from, &call, self.0.timing.call).await;
             let Ok(WorkAnswer::Chain(links)) = answer else { break };
             let taken = followed.take_all(links).map_err(|error| {
-                tracing::error!(peer = %from, %error, "a peer shows a change of the membership that does not hold");
+                tracing::error!(peer = %from, %error, "peer sent an invalid membership change");
                 Refusal::new(ErrorCode::PeerMisbehaved, format!("the links of node {from} do not hold: {error}"))
             })?;
             if taken == 0 {
                 break;
             }
-            tracing::info!(peer = %from, version = followed.version(), "members that this node did not know were learned");
+            tracing::info!(peer = %from, version = followed.version(), "learned a newer membership from peer");
             self.join(followed).map_err(|e| self.fail(&e))?;
         }
         Ok(())
@@ -351,7 +351,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         for node in self.others().into_iter().filter(|node| self.0.transport.reachable(*node)) {
             // What one peer says wrong does not keep the others from being asked.
             if let Err(refusal) = self.learn_membership(node, u64::MAX).await {
-                tracing::warn!(peer = %node, %refusal, "a peer's word on the members is not taken");
+                tracing::warn!(peer = %node, %refusal, "rejected membership information from peer");
             }
         }
         Ok(())

@@ -439,7 +439,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
     }
 
     pub(crate) fn stop(&self, reason: String) {
-        tracing::error!(%reason, "the node stops on purpose");
+        tracing::error!(%reason, "stopping after a fatal error");
         self.0.fatal.send_if_modified(|fatal| {
             let first = fatal.is_none();
             if first {

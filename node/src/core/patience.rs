@@ -60,7 +60,7 @@ impl Patience {
         let too_long = now.saturating_sub(since) >= IDLE_LEADER_MS;
         if too_long && has_begun() {
             let node = leader.leader_id.voted_for;
-            tracing::warn!(node, "a leader of which nothing comes is left");
+            tracing::warn!(node, "no longer following stalled leader");
             self.left = Some((node, now.saturating_add(LEFT_LEADER_MS)));
             return false;
         }

@@ -103,7 +103,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
                 let is_due = whole.is_none_or(|at: InstantOf<C>| at.elapsed() >= self.0.timing.reconcile);
                 let joined = if is_due { self.join_operations() } else { self.join_new() };
                 if let Err(refusal) = joined {
-                    tracing::warn!(%refusal, "this node could not join the attempts that run");
+                    tracing::warn!(%refusal, "failed to join running share operations");
                 }
                 if is_due {
                     whole = Some(C::now());
@@ -119,7 +119,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
             if self.admitted()
                 && let Err(refusal) = self.reconcile().await
             {
-                tracing::warn!(%refusal, "the reconciler could not do all of its work");
+                tracing::warn!(%refusal, "reconciliation incomplete");
             }
             let woken = self.0.wake.notified();
             // Whether woken or not: look again.
@@ -152,7 +152,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         let (orphans, after) = self.orphaned_shares(&after, SHARES_AT_ONCE).map_err(|e| self.fail(&e))?;
         *lock(&self.0.orphans) = (now, after);
         for (key, version, epoch) in orphans {
-            tracing::info!(%key, %version, %epoch, "a share of an attempt that failed is erased");
+            tracing::info!(%key, %version, %epoch, "erased the share of a failed attempt");
             self.erase_share(&key, version, epoch).await?;
         }
         Ok(())
@@ -316,7 +316,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
             return Ok(None);
         }
         if let Err(refusal) = self.read_share(core) {
-            tracing::error!(key = %core.name, %refusal, "this node cannot activate its share");
+            tracing::error!(key = %core.name, %refusal, "failed to activate share");
             return Ok(None);
         }
         let record = private::activated_vote(&core.key, core.version, core.epoch);
@@ -329,7 +329,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
                 Ok(sealed.release(&receipt).into_iter().next())
             }
             Err(refused) => {
-                tracing::error!(key = %core.name, %refused, "this node does not activate a key version");
+                tracing::error!(key = %core.name, %refused, "refusing to activate key version");
                 Ok(None)
             }
         }
@@ -348,7 +348,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
             self.erase_shares_below(&key, version, below).await?;
             let payload = Erasure::payload(&key, version, below, self.0.me);
             let signature = self.0.identity.sign(Domain::Erased, &self.0.cluster, &payload);
-            tracing::info!(%key, %version, %below, "shares that are no longer needed are erased");
+            tracing::info!(%key, %version, %below, "erased obsolete shares");
             let proof = Payload::Erased(Erasure { key, version, below, node: self.0.me, signature });
             // Not ordered now means ordered in a later round: the erasure is done already.
             let _ = self.propose(&proof, Duration::from_secs(3)).await;
@@ -375,7 +375,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
             if let Ok(WorkAnswer::Checkpoint(Some(signature))) = answer
                 && let Err(refusal) = self.take_checkpoint_signature(node, &head, signature)
             {
-                tracing::warn!(peer = %node, %refusal, "a peer's signature over a checkpoint is not taken");
+                tracing::warn!(peer = %node, %refusal, "rejected snapshot signature from peer");
             }
         }
         Ok(())
@@ -440,7 +440,14 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         let majority = voters.len() / 2 + 1;
         let off = take < majority || are_ahead >= majority;
         if self.0.unfollowed.swap(off, Ordering::Relaxed) != off {
-            tracing::warn!(off, "whether too few voters answer this node or share its time; if so it does not lead");
+            if off {
+                tracing::warn!(
+                    off,
+                    "leadership disabled: too few voters are reachable or agree with this node's clock"
+                );
+            } else {
+                tracing::info!(off, "leadership enabled: a majority of voters is reachable and clocks agree");
+            }
             self.0.raft.runtime_config().heartbeat(!off);
             self.0.raft.runtime_config().elect(!off);
         }

@@ -118,7 +118,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         let (core, ceremony) = (self.clone(), ceremony.clone());
         let _task = C::spawn(async move {
             if let Err(refusal) = core.run_move(ceremony, heard).await {
-                tracing::warn!(%refusal, "this node's part in a redistribution ended");
+                tracing::warn!(%refusal, "share redistribution aborted on this node");
             }
         });
     }
@@ -154,11 +154,11 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         let (mut machine, step) = match started {
             Ok(started) => started,
             Err(refused) => {
-                tracing::error!(%refused, key = %ceremony.name, "this node takes no part in a redistribution");
+                tracing::error!(%refused, key = %ceremony.name, "refusing to take part in share redistribution");
                 return Ok(());
             }
         };
-        tracing::info!(key = %ceremony.name, version = %ceremony.version, epoch = %ceremony.epoch, "redistribution begins");
+        tracing::info!(key = %ceremony.name, version = %ceremony.version, epoch = %ceremony.epoch, "share redistribution started");
         machine = self.perform_move(machine, step).await?;
         machine = self.turn_move(machine, Input::Log(dealings)).await?;
         let (mut said, mut pause, mut looked) = (C::now(), RESEND, C::now());
@@ -223,7 +223,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         let step = match vote {
             Ok(step) => step,
             Err(refused) => {
-                tracing::error!(%refused, key = %core.name, "this node does not repeat its vote");
+                tracing::error!(%refused, key = %core.name, "refusing to repeat vote");
                 return Ok(false);
             }
         };
@@ -253,7 +253,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         match self.read_share(base) {
             Ok(share) => Some(ShareSecret::new(&share)),
             Err(refusal) => {
-                tracing::error!(key = %base.name, %refusal, "this node cannot deal its share");
+                tracing::error!(key = %base.name, %refusal, "failed to deal subshares");
                 None
             }
         }
@@ -268,7 +268,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
             }
         };
         if let Some(ignored) = advance.ignored {
-            tracing::trace!(%ignored, "a message of a redistribution changed nothing");
+            tracing::trace!(%ignored, "ignored a share redistribution message");
         }
         self.perform_move(advance.next, advance.step).await
     }
@@ -356,11 +356,11 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
             lock(&self.0.needs).insert((key, version), now.saturating_add(NEED_MS));
             match self.propose(&Payload::Need(need), Duration::from_secs(1)).await {
                 Ok((_, Outcome::Redistributing { .. })) => {
-                    tracing::info!(%key, %version, "this node asked for a share that it lacks");
+                    tracing::info!(%key, %version, "requested healing of a missing share");
                 }
-                Ok((_, outcome)) => tracing::debug!(%key, %version, ?outcome, "a share is not given yet"),
+                Ok((_, outcome)) => tracing::debug!(%key, %version, ?outcome, "healing request not accepted yet"),
                 Err(refusal) if refusal.code == ErrorCode::NoQuorum => return Ok(()),
-                Err(refusal) => tracing::debug!(%key, %version, %refusal, "a share is not given yet"),
+                Err(refusal) => tracing::debug!(%key, %version, %refusal, "healing request failed"),
             }
         }
         Ok(())

@@ -261,13 +261,27 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
     /// # Errors
     /// What the door says.
     pub async fn list_keys(&self, request: &SignedRequest) -> Result<(u64, Vec<KeyView>, Option<String>), Refusal> {
+        self.key_page(request, false).await
+    }
+
+    /// As [`Core::list_keys`], optionally only with keys that the client may sign with.
+    pub(crate) async fn key_page(
+        &self,
+        request: &SignedRequest,
+        signing_only: bool,
+    ) -> Result<(u64, Vec<KeyView>, Option<String>), Refusal> {
         let (verified, client) = self.admit(request, Path::Read).await?;
         let Action::ListKeys { after, limit, tags } = &verified.body().action else { return Err(wrong_call()) };
         let limit = usize::try_from(*limit).unwrap_or(1);
         let viewer = self.viewer(&client, verified.body())?;
         let page = view::key_page(&self.tables(), &viewer, after, limit, tags, self.now_ms());
-        let (keys, next) = page.map_err(|e| self.fail(&e))?;
-        let keys = keys.into_iter().map(|key| self.refine_key(key)).collect::<Result<_, _>>()?;
+        let (visible, next) = page.map_err(|e| self.fail(&e))?;
+        let mut keys = Vec::new();
+        for key in visible {
+            if !signing_only || viewer.may_sign(&self.tables(), &key).map_err(|e| self.fail(&e))? {
+                keys.push(self.refine_key(key)?);
+            }
+        }
         Ok((self.applied_index().unwrap_or(0), keys, next))
     }
 

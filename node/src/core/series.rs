@@ -42,7 +42,7 @@ fn seconds(ms: u64) -> f64 {
 fn process(out: &mut Exposition, counters: &Counters) {
     let build = [(vec![env!("CARGO_PKG_VERSION").to_owned()], 1)];
     out.many(("symbolon_build_info", "gauge", "Release of this node."), &["version"], build);
-    let help = "Start of the process, seconds since 1970.";
+    let help = "Process start time in seconds since the Unix epoch.";
     out.one("process_start_time_seconds", "gauge", help, seconds(counters.started_ms));
     let requests = counters.requests.all();
     let ended = || {
@@ -50,99 +50,103 @@ fn process(out: &mut Exposition, counters: &Counters) {
         requests.iter().map(move |((call, code), times)| (labels(call, *code), &**times))
     };
     out.many(
-        ("symbolon_requests_total", "counter", "Requests of clients that were answered, by call and outcome."),
+        ("symbolon_requests_total", "counter", "Client requests answered, by call and outcome."),
         &["call", "code"],
         ended().map(|(labels, times)| (labels, times.count())),
     );
-    let help = "Time from a request to its answer, by call and outcome.";
+    let help = "Request latency, by call and outcome.";
     out.histograms(("symbolon_request_seconds", help), &["call", "code"], ended());
-    let help = "Requests of clients that were turned away because too many are worked on.";
+    let help = "Client requests rejected because too many were in flight.";
     out.one("symbolon_requests_turned_away_total", "counter", help, counters.turned_away.load(Ordering::Relaxed));
-    let help = "Requests of clients that are worked on.";
+    let help = "Client requests in flight.";
     out.one("symbolon_requests_in_flight", "gauge", help, counters.requests_open.get());
-    let help = "Calls to peers on the work lane that wait for their answer.";
+    let help = "Outgoing peer calls in flight on the work lane.";
     out.one("symbolon_work_calls_in_flight", "gauge", help, counters.calls_open.get());
-    let help = "Calls of peers on the work lane that are worked on.";
+    let help = "Incoming peer calls in flight on the work lane.";
     out.one("symbolon_work_answers_in_flight", "gauge", help, counters.answers_open.get());
-    let help = "Events for webhooks that arrived or were given up, and attempts that failed.";
+    let help = "Webhook events delivered or dropped, and failed delivery attempts.";
     let events = counters.webhooks.counts([]).into_iter();
     let events = events.map(|((name, outcome), count)| (vec![name, outcome.to_owned()], count));
     out.many(("symbolon_webhook_events_total", "counter", help), &["webhook", "outcome"], events);
 }
 
 fn signing(out: &mut Exposition, counters: &Counters, vitals: &Vitals) {
-    let help = "Sets of holders that were tried for a signature that came about, coordinated by this node.";
+    let help = "Holder sets tried per successful signature coordinated by this node.";
     out.histograms(("symbolon_sign_sessions", help), &[], [(Vec::new(), &counters.sign_sessions)]);
     let counts = counters.shares.counts([None]).into_iter();
     out.many(
-        ("symbolon_share_answers_total", "counter", "Shares asked of this node as a holder: given, or why not."),
+        ("symbolon_share_answers_total", "counter", "Signature share requests to this node, by outcome."),
         &["code"],
         counts.map(|(code, count)| (vec![code_name(code).to_owned()], count)),
     );
     out.one("symbolon_usage_log_bytes", "gauge", "Size of the usage log.", vitals.usage_bytes);
-    let help = "Size of the usage log at which this node gives no more shares.";
+    let help = "Usage log size at which this node stops signing.";
     out.one("symbolon_usage_log_max_bytes", "gauge", help, vitals.usage_max_bytes);
     if let Some(age_ms) = vitals.lease.age_ms {
         let help = "Time since a majority of the voters confirmed the state of this node.";
         out.one("symbolon_lease_age_seconds", "gauge", help, seconds(age_ms));
     }
     if vitals.lease.staleness_ms.is_some() {
-        let help = "Whether that is fresh enough for every key of which this node holds a share.";
+        let help = "Whether this node's lease is fresh enough for every key it holds a share of.";
         out.one("symbolon_lease_fresh", "gauge", help, u8::from(vitals.lease.fresh));
     }
 }
 
 fn raft(out: &mut Exposition, vitals: &Vitals) {
-    out.one("symbolon_applied_index", "gauge", "Index of the last entry that was applied.", vitals.applied);
+    out.one("symbolon_applied_index", "gauge", "Index of the last applied entry.", vitals.applied);
     if let Some(behind) = vitals.behind {
-        let help = "Entries that the leader applied and this node did not.";
+        let help = "Entries applied by the leader but not yet by this node.";
         out.one("symbolon_applied_lag_entries", "gauge", help, behind);
     }
     let roles = ROLES.map(|role| (vec![role.to_owned()], u8::from(vitals.role == role)));
-    out.many(("symbolon_raft_role", "gauge", "Role of this node in Raft: 1 for the one it has."), &["role"], roles);
-    out.one("symbolon_raft_term", "gauge", "Term of Raft.", vitals.term);
-    let help = "Whether there is a leader with a majority, as far as this node knows.";
+    out.many(("symbolon_raft_role", "gauge", "Raft role of this node: 1 for the current role."), &["role"], roles);
+    out.one("symbolon_raft_term", "gauge", "Current Raft term.", vitals.term);
+    let help = "Whether this node knows of a leader with a quorum.";
     out.one("symbolon_raft_leader_known", "gauge", help, u8::from(vitals.leader.is_some()));
-    out.one("symbolon_state_version", "gauge", "Version of the rules of the replicated state.", vitals.state_version);
-    let help = "Replicated time, seconds since 1970.";
+    out.one(
+        "symbolon_state_version",
+        "gauge",
+        "Version of the replicated state machine's rules.",
+        vitals.state_version,
+    );
+    let help = "State time in seconds since the Unix epoch.";
     out.one("symbolon_state_time_seconds", "gauge", help, seconds(vitals.state_ms));
 }
 
 fn peers(out: &mut Exposition, counters: &Counters, vitals: &Vitals) {
     let named = |name: &str| vec![name.to_owned()];
     let reachable = vitals.peers.iter().map(|peer| (named(&peer.name), u8::from(peer.reachable)));
-    let family = ("symbolon_peer_reachable", "gauge", "Whether another member can be reached from this node.");
+    let family = ("symbolon_peer_reachable", "gauge", "Whether the peer is reachable from this node.");
     out.many(family, &["node"], reachable);
     let heard = vitals.peers.iter().filter(|peer| peer.reachable);
     let ahead = heard.filter_map(|peer| Some((named(&peer.name), peer.said.as_ref()?.1 as f64 / 1000.0)));
-    let family =
-        ("symbolon_peer_clock_ahead_seconds", "gauge", "By how much the clock of another member is certainly ahead.");
+    let family = ("symbolon_peer_clock_ahead_seconds", "gauge", "Lower bound on how far the peer's clock is ahead.");
     out.many(family, &["node"], ahead);
     let blamed = counters.blame.counts(vitals.peers.iter().map(|peer| peer.id)).into_iter().map(|(node, count)| {
         let peer = vitals.peers.iter().find(|peer| peer.id == node);
         (vec![peer.map_or_else(|| node.to_string(), |peer| peer.name.clone())], count)
     });
-    let family = ("symbolon_blame_total", "counter", "Times that a member was found to break the protocol.");
+    let family = ("symbolon_blame_total", "counter", "Protocol violations attributed to a member.");
     out.many(family, &["node"], blamed);
 }
 
 fn keys(out: &mut Exposition, vitals: &Vitals, key_series: usize) {
     let count = |wanted: &dyn Fn(i64) -> bool| vitals.margins.iter().filter(|key| wanted(key.margin)).count();
-    let help = "Keys that sign or are suspended, as far as they are counted.";
+    let help = "Active or suspended keys, up to the scan limit.";
     out.one("symbolon_keys", "gauge", help, vitals.margins.len());
-    let help = "Such keys with fewer usable holders than their threshold.";
+    let help = "Active or suspended keys with fewer usable holders than their threshold.";
     out.one("symbolon_keys_below_threshold", "gauge", help, count(&|margin| margin < 0));
-    let help = "Such keys with no usable holder to spare.";
+    let help = "Active or suspended keys with exactly as many usable holders as their threshold.";
     out.one("symbolon_keys_at_threshold", "gauge", help, count(&|margin| margin == 0));
     let shown = vitals.margins.iter().take(key_series).map(|key| (vec![key.key.to_string()], key.margin));
-    let help = "Holders of a key that may be lost before it does not sign; the smallest, up to the configured number.";
+    let help = "Holders a key can lose and still sign. Only the lowest margins are exported, up to key_series.";
     out.many(("symbolon_key_margin", "gauge", help), &["key"], shown);
 }
 
 fn operations(out: &mut Exposition, counters: &Counters, vitals: &Vitals) {
-    out.one("symbolon_share_operations_running", "gauge", "Share operations that run.", vitals.operations);
+    out.one("symbolon_share_operations_running", "gauge", "Share operations in progress.", vitals.operations);
     let ends = counters.attempts.counts(ATTEMPT_ENDS).into_iter();
-    let help = "Attempts of share operations that ended: with new shares, with another attempt, or with nothing.";
+    let help = "Finished share operation attempts, by outcome: new shares, a retry, or failure.";
     let family = ("symbolon_share_attempts_ended_total", "counter", help);
     out.many(family, &["end"], ends.map(|(end, count)| (vec![end.to_owned()], count)));
 }

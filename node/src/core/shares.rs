@@ -100,7 +100,7 @@ pub(crate) async fn erase_lone_slots<S: Store>(store: &S, vault: &dyn Vault) -> 
     if lone.is_empty() {
         return Ok(());
     }
-    tracing::warn!(slots = lone.len(), "key slots without a share are erased");
+    tracing::warn!(slots = lone.len(), "erasing orphaned key slots");
     for record in lone {
         vault.erase(record)?;
     }
@@ -115,7 +115,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         secret: &ShareSecret,
     ) -> Result<ShareSecret, Refusal> {
         let failed = |what: String| {
-            tracing::error!(%what, "a share cannot be stored");
+            tracing::error!(%what, "failed to store share");
             Refusal::new(ErrorCode::StorageFailed, "a share cannot be stored")
         };
         let id = record_id(&core.key, core.version, core.epoch);

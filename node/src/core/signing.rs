@@ -248,7 +248,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
     /// What the coordinator is told; a second use of nonces is an alarm.
     fn alarmed(&self, coordinator: NodeId, key: &LoadedKey, refused: SignRefusal) -> Refusal {
         if refused.alarm {
-            tracing::error!(peer = %coordinator, refusal = %refused.refusal, "a second use of nonces was attempted");
+            tracing::error!(peer = %coordinator, refusal = %refused.refusal, "peer attempted nonce reuse");
             self.keep_blames(key, refused.blames);
         }
         refused.refusal
@@ -280,7 +280,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         }
         // For repeats: what was refused now is not to be had by asking again.
         lock(&self.0.holder).keep(coordinator, &shares);
-        tracing::debug!(request = %verified.body().request_id, key = %core.name, %coordinator, "a signature share leaves");
+        tracing::debug!(request = %verified.body().request_id, key = %core.name, %coordinator, "releasing signature share");
         Ok(shares)
     }
 

@@ -63,8 +63,10 @@ pub async fn open_store<S: Store>(
         }
     }
     let lacks = match adoption_in(store).map_err(|e| e.to_string())? {
-        Some(Adoption { unfinished: Some(_), .. }) => Some("began to take over another history: give it the same file"),
-        Some(Adoption { lies: true, .. }) => Some("took over a history that lies: give it that of another node"),
+        Some(Adoption { unfinished: Some(_), .. }) => {
+            Some("was interrupted while adopting a history: supply the same file")
+        }
+        Some(Adoption { lies: true, .. }) => Some("adopted a forged history: supply another node's history"),
         _ => None,
     };
     if let Some(why) = lacks {
@@ -121,15 +123,15 @@ pub(crate) fn check_owner<S: Store>(
     node: NodeId,
 ) -> Result<(), String> {
     let record = store.get(Column::Private, &schema::format()).map_err(|e| e.to_string())?;
-    check_format(&record.ok_or("the store is new: there is no history in it")?, cluster, node)
+    check_format(&record.ok_or("the store is new and has no history")?, cluster, node)
 }
 
 fn check_format(bytes: &[u8], cluster: symbolon_protocol::id::ClusterId, node: NodeId) -> Result<(), String> {
     let record: FormatRecord = decode(bytes).map_err(|e| format!("the store's first record is damaged: {e}"))?;
     if record.format < STORE_FORMAT {
         return Err(format!(
-            "the store has format {}, written before the first release; this release reads format {STORE_FORMAT} only: it is left \
-             untouched, set the node up anew",
+            "the store has format {}, written before the first release; this release reads format {STORE_FORMAT} \
+             only. The store is left untouched; set up the node again",
             record.format
         ));
     }
@@ -195,8 +197,8 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         if self.is_voter(self.0.me) && certificate.store_of(self.0.me) != Some(store) {
             tracing::error!(
                 node = %self.0.me,
-                "this store is empty, but the cluster knows another store of this node: it lost its disk. It takes no part; \
-                 replace it by a node with a new identity"
+                "this store is empty, but the cluster has another store registered for this node: its disk was lost. \
+                 It cannot participate; replace it with a node that has a new identity"
             );
             return Err(Refusal::new(ErrorCode::Quarantined, "the cluster knows another store of this node"));
         }
@@ -283,7 +285,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
             let _ = self.0.raft.initialize(members).await;
         }
         let (_, outcome) = self.propose(&Payload::Start(certificate), Duration::from_secs(5)).await?;
-        tracing::info!(?outcome, "the start certificate was ordered");
+        tracing::info!(?outcome, "start certificate committed");
         Ok(())
     }
 }

@@ -62,15 +62,15 @@ async fn all_well(directory: &Path, children: &mut [Child]) -> Result<(), String
         let config = Config::load(&node.join("symbolond.toml")).map_err(|e| e.to_string())?;
         while let Err(why) = health::ask(&config.health_socket).await {
             if let Ok(Some(status)) = child.try_wait() {
-                return Err(format!("node{number} ended at once ({status}): look at {}", log.display()));
+                return Err(format!("node{number} exited at start-up ({status}): see {}", log.display()));
             }
             if begun.elapsed() > Duration::from_secs(30) {
-                return Err(format!("node{number} is not well after half a minute ({why}): look at {}", log.display()));
+                return Err(format!("node{number} is not healthy after 30 s ({why}): see {}", log.display()));
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         if let Ok(Some(status)) = child.try_wait() {
-            return Err(format!("node{number} runs already, or ended ({status}): look at {}", log.display()));
+            return Err(format!("node{number} is already running, or exited ({status}): see {}", log.display()));
         }
     }
     Ok(())

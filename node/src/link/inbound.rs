@@ -150,11 +150,11 @@ impl<A: Answering> Serving<A> {
         tokio::select! {
             () = served => {}
             _ = replaced => {
-                tracing::debug!(peer = %self.from, lane = ?self.lane, "a newer stream takes the place of this one");
+                tracing::debug!(peer = %self.from, lane = ?self.lane, "peer stream replaced by a newer one");
                 sender.abort();
             }
             () = self.peers.left(self.from) => {
-                tracing::info!(peer = %self.from, lane = ?self.lane, "a node that left the cluster is cut off");
+                tracing::info!(peer = %self.from, lane = ?self.lane, "disconnecting former member");
                 sender.abort();
             }
         }

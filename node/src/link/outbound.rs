@@ -129,7 +129,7 @@ impl Transport for Links {
                 }
                 match (self.dial)(*peer, member, lane) {
                     Ok(wire) => drop(wires.insert((*peer, lane), wire)),
-                    Err(error) => tracing::error!(%peer, %error, "a peer cannot be dialled"),
+                    Err(error) => tracing::error!(%peer, %error, "cannot dial peer"),
                 }
             }
         }
@@ -148,23 +148,23 @@ impl<S: Store> Dialler<S> {
             let opened = opened.map(|opened| opened.unwrap_or_else(|_| Err("the answer cannot be read".to_owned())));
             match opened {
                 Ok(Ok((frames, answers))) => {
-                    tracing::info!(peer = %self.peer, lane = ?self.lane, "stream to peer is open");
+                    tracing::info!(peer = %self.peer, lane = ?self.lane, "peer stream opened");
                     self.up.store(true, Ordering::Relaxed);
                     pause = Duration::from_millis(20);
                     let carried = AssertUnwindSafe(carry(&mut queue, frames, answers)).catch_unwind().await;
                     let why = carried.unwrap_or_else(|_| Some("the peer's answer cannot be read".to_owned()));
                     self.up.store(false, Ordering::Relaxed);
                     let Some(why) = why else { return };
-                    tracing::info!(peer = %self.peer, lane = ?self.lane, %why, "stream to peer is closed");
+                    tracing::info!(peer = %self.peer, lane = ?self.lane, %why, "peer stream closed");
                 }
                 // A peer that refuses this node as stale says what its operator must know.
                 Ok(Err(error)) if error.starts_with("quarantined") && !std::mem::replace(&mut told, true) => {
-                    tracing::error!(peer = %self.peer, %error, "a peer does not let this node take part, or is kept out by it");
+                    tracing::error!(peer = %self.peer, %error, "peer connection rejected: one side has put the other in quarantine");
                 }
                 Ok(Err(error)) => {
-                    tracing::debug!(peer = %self.peer, lane = ?self.lane, %error, "peer is not reachable")
+                    tracing::debug!(peer = %self.peer, lane = ?self.lane, %error, "peer unreachable")
                 }
-                Err(_) => tracing::debug!(peer = %self.peer, lane = ?self.lane, "peer does not answer"),
+                Err(_) => tracing::debug!(peer = %self.peer, lane = ?self.lane, "peer connection timed out"),
             }
             // Whoever waits for a stream that broke is told at once.
             while let Ok(call) = queue.try_recv() {

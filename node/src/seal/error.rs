@@ -245,7 +245,7 @@ impl SealError {
                 f,
                 "{} is open to group or others (mode {mode:04o}): run `chmod 600 {}`",
                 path.display(),
-                path.display()
+                symbolon_files::escape::shell(path)
             ),
             Self::Terminal { source } => write!(
                 f,
@@ -254,8 +254,8 @@ impl SealError {
             ),
             Self::WrongPassphrase { path } => write!(
                 f,
-                "wrong passphrase for {}: give the passphrase that this node was created with; \
-                 if it is surely right, restore that file from a backup of the same node",
+                "wrong passphrase for {}: give the passphrase that this node was created with, byte for byte; \
+                 a byte order mark, blank or extra line break in the original file counts",
                 path.display()
             ),
             Self::WrongSealKey { path } => write!(
@@ -273,8 +273,8 @@ impl SealError {
         match self {
             Self::SequenceBackwards { path, stored, asked } => write!(
                 f,
-                "{} holds sequence number {stored}, and {asked} is lower: the store has lost its last \
-                 writes; keep the node stopped and follow the quarantine steps of the operating guide",
+                "{} holds sequence number {stored}, and {asked} is lower: the store has lost its last writes; keep \
+                 the node stopped and follow the quarantine steps in docs/operating/recovery.md",
                 path.display()
             ),
             Self::SequenceUnreadable { path } => {
@@ -282,7 +282,7 @@ impl SealError {
             }
             Self::SlotContradiction { path, slot } => write!(
                 f,
-                "slot {slot} in {} contradicts its other copy or another slot (pieces of two histories): {REPLACE_NODE}",
+                "slot {slot} in {} contradicts its other copy or another slot (mixed versions of the file): {REPLACE_NODE}",
                 path.display()
             ),
             Self::SlotFileDamaged { path } => {

@@ -1,11 +1,12 @@
 //! Small files with secrets or parameters: read with a permission check, written once.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use rand_core::{CryptoRng, RngCore};
+use symbolon_files::{input, output};
 use zeroize::Zeroizing;
 
 use super::error::SealError;
@@ -69,19 +70,10 @@ pub(super) fn read_public(
 /// # Errors
 /// [`SealError::AlreadyExists`] when the file is there; [`SealError::Io`].
 pub(super) fn write_new(path: &Path, bytes: &[u8]) -> Result<(), SealError> {
-    let mut file = match OpenOptions::new().write(true).create_new(true).mode(PRIVATE_MODE).open(path) {
-        Ok(file) => file,
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-            return Err(SealError::AlreadyExists { path: path.to_owned() });
-        }
-        Err(error) => return Err(io_error("create", path)(error)),
-    };
-    if let Err(error) = file.write_all(bytes).and_then(|()| file.sync_all()) {
-        // Half a file would look like a damaged one at the next start; the first error is the one to tell.
-        drop(fs::remove_file(path));
-        return Err(io_error("write", path)(error));
-    }
-    sync_parent(path)
+    output::create_new(path, PRIVATE_MODE, bytes).map_err(|error| match error.kind() {
+        io::ErrorKind::AlreadyExists => SealError::AlreadyExists { path: path.to_owned() },
+        _ => io_error("write", path)(error),
+    })
 }
 
 /// Syncs the directory of `path`, so that a new name in it survives a power cut.
@@ -106,18 +98,10 @@ fn open_existing(path: &Path, what: &'static str) -> Result<File, SealError> {
     })
 }
 
-/// Reads into a buffer that never grows: a growing one leaves pieces of the secret behind in freed memory.
-fn read_bounded(mut file: File, path: &Path, max: usize) -> Result<Option<Zeroizing<Vec<u8>>>, SealError> {
-    let mut buffer = Zeroizing::new(vec![0; max.saturating_add(1)]);
-    let mut length: usize = 0;
-    while let Some(space) = buffer.get_mut(length..) {
-        match file.read(space) {
-            Ok(0) => break,
-            Ok(count) => length = length.saturating_add(count),
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(io_error("read", path)(error)),
-        }
+fn read_bounded(file: File, path: &Path, max: usize) -> Result<Option<Zeroizing<Vec<u8>>>, SealError> {
+    match input::read_open(&file, max) {
+        Ok(bytes) => Ok(Some(Zeroizing::new(bytes))),
+        Err(error) if error.kind() == io::ErrorKind::FileTooLarge => Ok(None),
+        Err(error) => Err(io_error("read", path)(error)),
     }
-    buffer.truncate(length);
-    Ok((length <= max).then_some(buffer))
 }

@@ -59,6 +59,23 @@ pub enum PassphraseSource {
 }
 
 impl PassphraseSource {
+    /// Describes invisible bytes that an editor may have added to a passphrase file. They count, so that existing seals open.
+    #[must_use]
+    pub fn stray_bytes(&self) -> Option<String> {
+        let bytes = matches!(self, Self::File(_)).then(|| self.read(false))?.ok()?;
+        let is_blank = |byte: &u8| matches!(byte, b' ' | b'\t');
+        let kinds = [
+            (bytes.starts_with(b"\xef\xbb\xbf"), "a byte order mark"),
+            (bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff"), "UTF-16 encoding"),
+            (bytes.contains(&b'\n') || bytes.contains(&b'\r'), "an extra line break"),
+            (bytes.first().is_some_and(is_blank), "a leading blank"),
+            (bytes.last().is_some_and(is_blank), "a trailing blank"),
+        ];
+        let found: Vec<&str> = kinds.into_iter().filter_map(|(is_there, kind)| is_there.then_some(kind)).collect();
+        (!found.is_empty())
+            .then(|| format!("{self} has {}, and these bytes are part of the passphrase", found.join(" and ")))
+    }
+
     /// Reads the passphrase; with `confirm` a terminal is asked twice.
     fn read(&self, confirm: bool) -> Result<Zeroizing<Vec<u8>>, SealError> {
         let passphrase = match self {

@@ -133,11 +133,11 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> ClientService<C, T, 
         };
         match result {
             Ok(reply) => {
-                tracing::debug!(request = %id(), what, "answered");
+                tracing::debug!(request = %id(), what, "request answered");
                 Ok(reply)
             }
             Err(refusal) => {
-                tracing::info!(request = %id(), what, code = %refusal.code, message = %refusal.message, "refused");
+                tracing::info!(request = %id(), what, code = %refusal.code, message = %refusal.message, "request refused");
                 Err(to_status(&refusal))
             }
         }
@@ -234,8 +234,10 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Symbolon for ClientS
 
     async fn list_keys(&self, request: Request<Call>) -> Result<Response<ListKeysReply>, Status> {
         let place = self.enter()?;
+        let signing_only = request.get_ref().signing_only;
         let (request, _share) = self.take(request.into_inner())?;
-        let (index, keys, next) = self.note(&place, "list keys", &request, self.core.list_keys(&request).await)?;
+        let page = self.core.key_page(&request, signing_only).await;
+        let (index, keys, next) = self.note(&place, "list keys", &request, page)?;
         Ok(Response::new(ListKeysReply {
             index,
             keys: keys.iter().map(bytes_of).collect(),

@@ -128,7 +128,7 @@ pub(super) fn is_whole(store: &Path) -> io::Result<bool> {
     };
     let Some(note) = Note::decode(&bytes) else {
         if !bytes.is_empty() {
-            tracing::warn!(file = %path(store).display(), "damaged: a manifest that lost its end would not be noticed at this start");
+            tracing::warn!(file = %path(store).display(), "file damaged: cannot detect a truncated manifest at this start");
         }
         return Ok(true);
     };

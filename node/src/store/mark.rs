@@ -60,7 +60,7 @@ pub(super) fn synced(store: &Path) -> io::Result<u64> {
     let sequence = bytes.first_chunk().map(|number| u64::from_be_bytes(*number));
     let known = sequence.filter(|sequence| encode(*sequence) == bytes);
     if known.is_none() && !bytes.is_empty() {
-        tracing::warn!(file = %path(store).display(), "damaged: a tail that the store lost would not be noticed at this start");
+        tracing::warn!(file = %path(store).display(), "file damaged: cannot detect lost writes at this start");
     }
     Ok(known.unwrap_or(0))
 }

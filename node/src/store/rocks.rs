@@ -55,10 +55,10 @@ impl Closing {
 fn fault(error: &rocksdb::Error) -> StoreFault {
     let advice = match error.kind() {
         ErrorKind::Corruption | ErrorKind::InvalidArgument => {
-            "; what was written does not come back: the disk is failing, its files were changed, or a loss of power tore the end of \
-             the log. Put another node in the place of this one (`symbolon member replace`)"
+            "; stored data is corrupt: the disk is failing, its files were changed, or a power loss tore the end \
+             of the log. Replace this node (`symbolon member replace`)"
         }
-        ErrorKind::IOError => "; look at the disk: whether it is full, mounted read-only or failing",
+        ErrorKind::IOError => "; check the disk: it may be full, mounted read-only or failing",
         _ => "",
     };
     StoreFault(format!("{error}{advice}"))
@@ -108,9 +108,9 @@ fn check_manifest(directory: &Path) -> Result<(), StoreFault> {
         return Ok(());
     }
     Err(StoreFault(
-        "the list of its files (MANIFEST or CURRENT) is not the one that was written: the disk is failing, or files were changed or \
-         restored. This node is quarantined: it must not sign or vote again with this identity. Put another node in its place \
-         (`symbolon member replace`)"
+        "its file list (MANIFEST or CURRENT) differs from what was written: the disk is failing, or files \
+         were changed or restored. This node is quarantined: it must not sign or vote again with this \
+         identity. Replace it (`symbolon member replace`)"
             .to_owned(),
     ))
 }
@@ -122,8 +122,9 @@ fn check_tail(db: &DB, synced: u64) -> Result<(), StoreFault> {
         return Ok(());
     }
     Err(StoreFault(format!(
-        "it ends with write {end}, and write {synced} was synced: it was restored or lost its tail. This node is quarantined: it \
-         must not sign or vote again with this identity. Put another node in its place (`symbolon member replace`)"
+        "it ends with write {end}, but write {synced} was synced: it was restored or lost its latest writes. \
+         This node is quarantined: it must not sign or vote again with this identity. Replace it (`symbolon \
+         member replace`)"
     )))
 }
 
@@ -238,7 +239,7 @@ fn flush_loop(db: Arc<DB>, mut notes: Notes, waiters: &mpsc::Receiver<Waiter>) {
     drop(db);
     // Files may have come and gone since the last flush.
     if let Err(error) = notes.manifest.look() {
-        tracing::warn!(%error, "what the manifest says at the end is not noted");
+        tracing::warn!(%error, "failed to record the manifest state at shutdown");
     }
 }
 

@@ -5,6 +5,8 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use symbolon_files::secret::NO_SUCH_SECRET_FILE;
+use symbolon_files::text;
 use symbolon_protocol::events::Severity;
 use symbolon_protocol::events::question::Filter;
 use symbolon_protocol::events::webhook::Secret;
@@ -106,14 +108,17 @@ impl WebhookConfig {
 }
 
 fn read_secret(path: &Path) -> Result<Zeroizing<String>, String> {
+    if matches!(path.try_exists(), Ok(false)) {
+        return Err(format!("url_file or secret_file: {NO_SUCH_SECRET_FILE}"));
+    }
     let bytes = read_private(path, "file of a webhook", FILE_BYTES).map_err(|error| error.to_string())?;
-    let text = bytes.and_then(|bytes| std::str::from_utf8(&bytes).ok().map(|text| Zeroizing::new(text.to_owned())));
+    let text = bytes.and_then(|bytes| text::decode(&bytes).ok().map(Zeroizing::new));
     text.ok_or_else(|| format!("{}: a text of at most {FILE_BYTES} bytes is expected", path.display()))
 }
 
 fn read_secrets(path: &Path) -> Result<Vec<Secret>, String> {
     let text = read_secret(path)?;
-    let secrets = text.lines().filter(|line| !line.trim().is_empty()).map(Secret::parse);
+    let secrets = text.lines().map(str::trim).filter(|line| !line.is_empty()).map(Secret::parse);
     let secrets: Vec<Secret> =
         secrets.collect::<Result<_, _>>().map_err(|error| format!("{}: {error} is expected", path.display()))?;
     if secrets.is_empty() { Err(format!("{}: there is no secret in it", path.display())) } else { Ok(secrets) }

@@ -105,7 +105,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Sender<C, T, S, E> {
     pub async fn run(mut self) {
         // When the store fails the node stops, and somebody else says so.
         if let Err(refusal) = self.send_for_ever().await {
-            tracing::error!(webhook = %self.hook.name, %refusal, "no more events are sent");
+            tracing::error!(webhook = %self.hook.name, %refusal, "webhook delivery stopped");
         }
     }
 
@@ -146,7 +146,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Sender<C, T, S, E> {
     fn skipped(&self, place: Place, refusal: &Refusal) -> Place {
         let Some(Detail::Number(index)) = refusal.details.get(KEPT_AFTER) else { return place };
         self.core.counters().webhook(&self.hook.name, "dropped");
-        tracing::error!(webhook = %self.hook.name, %refusal, "events are lost: records were removed before they were sent");
+        tracing::error!(webhook = %self.hook.name, %refusal, "events lost: their records were removed before delivery");
         Place { index: *index, ..place }
     }
 
@@ -187,7 +187,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Sender<C, T, S, E> {
         let counted = |outcome| self.core.counters().webhook(&self.hook.name, outcome);
         loop {
             if attempts.are_over(self.core.clock_ms()) {
-                tracing::error!(webhook = %self.hook.name, id, "an event was given up: the receiver did not take it");
+                tracing::error!(webhook = %self.hook.name, id, "event dropped: the receiver did not accept it");
                 return counted("dropped");
             }
             if by_cluster.is_none() {
@@ -199,7 +199,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Sender<C, T, S, E> {
             }
             counted("failed");
             let pause = attempts.failed(answer);
-            tracing::warn!(webhook = %self.hook.name, id, why, seconds = pause.as_secs(), "an event did not arrive: it is sent again");
+            tracing::warn!(webhook = %self.hook.name, id, why, seconds = pause.as_secs(), "event delivery failed; retrying");
             // A little apart, so that nodes that failed together do not come back together.
             let apart = self.core.random().next_u32() % 250;
             sleep(pause + Duration::from_millis(apart.into())).await;

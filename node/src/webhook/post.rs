@@ -14,6 +14,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::version::TLS13;
 use rustls::{ClientConfig, RootCertStore};
+use symbolon_files::{input, text};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -49,14 +50,16 @@ impl Receiver {
     /// # Errors
     /// What is wrong, without the URL.
     pub fn new(url: &str, authorities: Option<&Path>, allow_http: bool) -> Result<Self, String> {
-        let wrong = || "the URL begins with https:// and names a host".to_owned();
+        let wrong = || "the URL must begin with https:// and name a host".to_owned();
         let uri: Uri = url.parse().map_err(|_| wrong())?;
         let authority = uri.authority().ok_or_else(wrong)?;
         let host = authority.host().trim_start_matches('[').trim_end_matches(']').to_owned();
         let is_tls = match uri.scheme_str() {
             Some("https") => true,
             Some("http") if allow_http || is_loopback(&host) => false,
-            Some("http") => return Err("events in the clear beyond this machine need allow_http = true".to_owned()),
+            Some("http") => {
+                return Err("sending events unencrypted to another host requires allow_http = true".to_owned());
+            }
             _ => return Err(wrong()),
         };
         if authority.as_str().contains('@') {
@@ -120,6 +123,8 @@ fn is_loopback(host: &str) -> bool {
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }
 
+const CA_FILE_BYTES: usize = 16 << 20;
+
 fn tls_config(authorities: Option<&Path>) -> Result<ClientConfig, String> {
     let path = match authorities {
         Some(path) => path.to_owned(),
@@ -129,7 +134,10 @@ fn tls_config(authorities: Option<&Path>) -> Result<ClientConfig, String> {
         })?,
     };
     let named = |what: String| format!("{}: {what}", path.display());
-    let certificates = CertificateDer::pem_file_iter(&path).map_err(|error| named(error.to_string()))?;
+    let bytes = input::read(&path, CA_FILE_BYTES).map_err(|error| named(error.to_string()))?;
+    // Comments in a bundle may be in any encoding.
+    let bytes = text::decode(&bytes).map_or(bytes, |text| text::tidy(&text).into_bytes());
+    let certificates = CertificateDer::pem_slice_iter(&bytes);
     let mut roots = RootCertStore::empty();
     // The list of a machine may hold some that this library does not read.
     roots.add_parsable_certificates(certificates.filter_map(Result::ok));

@@ -12,7 +12,9 @@ use crate::request::{Action, KeyPolicy, ROTATE, RequestBody, VerifiedRequest};
 use crate::schema::replicated as schema;
 use crate::table::{StoreFault, Tables, read};
 
+use super::log_key::LOG_KEY;
 use super::records::{self, ClientRecord, KeyRecord};
+use super::view::KeyView;
 use super::{Stop, ceremonies, proposals, refuse};
 
 impl ClientRecord {
@@ -259,6 +261,18 @@ impl<'a> Viewer<'a> {
     /// [`StoreFault`] when the store fails.
     pub fn sees(&self, key: KeyFacts) -> Result<bool, StoreFault> {
         self.may("show key", &Subject::Key(key))
+    }
+
+    /// Whether it may sign with a key, at once or with approvals or a second factor. Advisory: the holders decide.
+    ///
+    /// # Errors
+    /// [`StoreFault`] when the store fails.
+    pub fn may_sign(&self, tables: &impl Tables, key: &KeyView) -> Result<bool, StoreFault> {
+        let subject = Subject::Key(KeyFacts::named(tables, &key.name)?);
+        let circumstances = Circumstances { messages: 1, payload: key.policy.content.name(), ..self.circumstances };
+        let decision = self.policies.case(&self.asker, SIGN, &subject)?.decide(&circumstances);
+        let is_possible = decision.permitted || decision.lacks_factor || !decision.approvals.is_empty();
+        Ok(is_possible && key.name.as_str() != LOG_KEY)
     }
 
     /// Whether it may read what nodes say about requests of others.

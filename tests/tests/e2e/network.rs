@@ -13,7 +13,7 @@ use symbolon_tests::{Cli, Cluster, PATIENCE, Random, assert_signs, eventually, p
 
 const NODES: usize = 5;
 /// What a connection that says nothing is given: 10 s until it is asked, 5 s to answer.
-const GIVEN_UP: &str = "stream to peer is closed";
+const GIVEN_UP: &str = "peer stream closed";
 
 fn everybody() -> impl Iterator<Item = usize> + Clone {
     1..=NODES
@@ -38,7 +38,7 @@ fn assert_one_history(cluster: &mut Cluster) {
     for node in everybody() {
         wait_until("everybody to have everything", PATIENCE, || applied(node) >= highest);
         let log = cluster.log(node);
-        for wrong in ["two histories", "another history", "broke the protocol", "panicked"] {
+        for wrong in ["two histories", "another history", "violated the signing protocol", "panicked"] {
             assert!(!log.contains(wrong), "the log of node{node} says: {wrong}");
         }
     }

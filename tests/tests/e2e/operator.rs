@@ -69,10 +69,7 @@ fn doctor_names_what_is_wrong() {
             assert!(wrong || check["advice"].is_null(), "advice where nothing is to be done: {check}");
         }
         assert!(check(&well, node, "shares")["detail"].as_str().unwrap().starts_with("1 can be opened"), "{said}");
-        assert!(
-            check(&well, node, "keys")["detail"].as_str().unwrap().starts_with("1 sign or are suspended"),
-            "{said}"
-        );
+        assert!(check(&well, node, "keys")["detail"].as_str().unwrap().starts_with("1 active or suspended"), "{said}");
     }
     let table = cli.ok(&["doctor", "--all"]).text();
     for word in ["node1", "node2", "node3", "CHECK", "LEVEL", "disk_sync", "3 nodes asked: 0 failures"] {
@@ -421,8 +418,8 @@ fn what_is_not_served(cluster: &Cluster, address: &str) {
     let (_, _, text) = ask(address, "GET", "/metrics");
     assert!(!text.contains("quiet-client"), "a client's name is in the metrics");
     // On loopback there is nothing to warn of; where nobody asked for it nothing is served.
-    let served = "metrics are served";
+    let served = "serving metrics";
     let log = cluster.log(1);
-    assert!(log.contains(served) && !log.contains("metrics are served in the clear"), "{log}");
+    assert!(log.contains(served) && !log.contains("serving metrics unencrypted"), "{log}");
     assert!(!cluster.log(2).contains(served));
 }

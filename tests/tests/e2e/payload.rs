@@ -1,22 +1,29 @@
 //! Keys for one purpose: `docs/payloads.md` as it stands, and what such keys refuse.
 
-use std::fs;
+use symbolon_tests::{Cluster, Shell};
 
-use symbolon_tests::{Cluster, Shell, workspace};
+use crate::guides::blocks;
 
-/// The blocks of a page that are to be run, as one script.
-fn script(page: &str) -> String {
-    let text = fs::read_to_string(workspace().join("docs").join(page)).unwrap();
-    let blocks = text.split("```sh\n").skip(1).map(|rest| rest.split("```").next().unwrap());
-    blocks.collect()
-}
+/// A key of each type that `docs/payloads.md` does not create, and what it signed.
+const OTHER_TYPES: &str = "
+    symbolon key create deploy --payload ssh-userauth --user deploy
+    symbolon key create ssh-ca --payload ssh-certificate --certificate user --principal alice --max-validity 8h
+    symbolon ssh-cert issue ssh-ca allowed_signers --principal alice --payload-out alice.tbs
+    symbolon key create tls-ca --payload x509 --subject CN=Root --authority --max-validity 1d
+    symbolon x509 root tls-ca --subject CN=Root --payload-out root.tbs --out root.crt
+    symbolon key policy tls-ca --payload x509 --subject 'CN=*' --dns www --max-validity 1d
+    symbolon x509 issue tls-ca --issuer root.crt --subject-key log --subject CN=www --payload-out www.tbs
+    symbolon key create tokens --payload jws --issuer me --audience api --max-validity 15m
+    symbolon jwt sign tokens --payload-out token
+    symbolon key create builds --payload dsse --payload-type '*' --predicate-type urn:x
+    symbolon attest builds notes.txt --predicate-type urn:x --payload-out statement.pae";
 
 #[test]
-fn the_manual_makes_every_payload_and_its_keys_sign_nothing_else() {
+fn each_type_of_key_signs_its_payload_and_nothing_else() {
     let cluster = Cluster::start(3);
     let cli = cluster.cli();
     let sh = Shell::new(cli);
-    let script = script("payloads.md");
+    let script = blocks("docs/payloads.md".as_ref(), "sh") + OTHER_TYPES;
     assert!(script.matches("symbolon key create").count() == 7, "a type without a recipe:\n{script}");
     sh.ok(&script);
 

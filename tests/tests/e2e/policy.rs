@@ -90,7 +90,9 @@ fn a_change_that_cannot_be_is_refused_and_says_why() {
 fn the_policies_to_begin_with_decide_as_is_said_of_them() {
     let (home, documents) = (tempfile::tempdir().unwrap(), workspace().join("docs"));
     let cli = Cli::new(&BTreeMap::new(), home.path());
-    let page = fs::read_to_string(documents.join("operating.md")).unwrap();
+    let page = ["policies.md", "approvals.md"]
+        .map(|page| fs::read_to_string(documents.join("operating").join(page)).unwrap())
+        .concat();
     let (mut policies, mut tested) = (0, 0);
     for file in fs::read_dir(documents.join("policies")).unwrap() {
         let path = file.unwrap().path();
@@ -100,7 +102,7 @@ fn the_policies_to_begin_with_decide_as_is_said_of_them() {
             tested += 1;
         } else {
             let text = fs::read_to_string(&path).unwrap();
-            assert!(page.contains(text.trim_end()), "docs/operating.md shows another {}", path.display());
+            assert!(page.contains(text.trim_end()), "the manual shows another {}", path.display());
             policies += 1;
         }
     }

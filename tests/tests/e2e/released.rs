@@ -66,7 +66,7 @@ fn flags(section: &str) -> Vec<String> {
 #[test]
 fn commands_and_flags_only_grow() {
     let (sh, mut found) = (Shell::offline(), Lines::new());
-    for program in ["symbolon", "symbolond"] {
+    for program in ["symbolon", "symbolond", "symbolon-agent"] {
         crawl(&sh, program, &mut found);
     }
     for row in sh.ok("symbolon help errors -o json").json().as_array().unwrap() {
@@ -106,12 +106,19 @@ fn json_fields_and_metrics_only_grow() {
     (1..=3).for_each(|node| cluster.start_node(node));
     cluster.wait_ready();
 
-    let mut found = Lines::new();
-    for line in Shell::new(cluster.cli()).ok(&format!(". '{}'", fixture("session.sh").display())).text().lines() {
-        let (command, document) = line.split_once('\t').unwrap();
-        fields(&format!("{command}: "), &serde_json::from_str(document).unwrap(), &mut found);
+    // `make compat` runs this with the client of 0.1.0.
+    let is_released_client = std::env::var_os("SYMBOLON_RELEASED_CLIENT").is_some();
+    let next = if is_released_client { "/dev/null".into() } else { fixture("session-next.sh") };
+    let sh = Shell::new(cluster.cli());
+    sh.ok(&format!(". '{}' >json.txt; . '{}' >json-next.txt", fixture("session.sh").display(), next.display()));
+    for name in ["json.txt"].into_iter().chain((!is_released_client).then_some("json-next.txt")) {
+        let mut found = Lines::new();
+        for line in sh.read(name).lines() {
+            let (command, document) = line.split_once('\t').unwrap();
+            fields(&format!("{command}: "), &serde_json::from_str(document).unwrap(), &mut found);
+        }
+        assert_only_grew(name, &found);
     }
-    assert_only_grew("json.txt", &found);
 
     let mut found = Lines::new();
     for line in addresses.map(|address| ask(&address, "GET", "/metrics").2).concat().lines() {

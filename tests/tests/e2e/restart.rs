@@ -206,7 +206,7 @@ fn a_node_that_was_down_for_long_catches_up_from_a_checkpoint() {
     let applied = |at: usize| cluster.cli_at(at).json(&["status"])["applied_index"].as_u64().unwrap();
     wait_until("node 3 to have everything", PATIENCE, || applied(3) >= applied(1));
     let log = std::fs::read_to_string(cluster.node_directory(3).join("log")).unwrap();
-    assert!(log.contains("a checkpoint was taken"), "node 3 replayed a log that should have been purged");
+    assert!(log.contains("installed a snapshot"), "node 3 replayed a log that should have been purged");
     // With another node dead its own share is needed.
     cluster.kill(1);
     let at_three = cluster.cli_at(3);

@@ -3,6 +3,7 @@
 //! Texts of the client that asks are quoted, with line ends and signs that cannot be seen escaped: they must not pass for ours.
 
 use symbolon_client::Client;
+use symbolon_files::escape;
 use symbolon_protocol::genesis::{Member, MemberRole};
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::limits;
@@ -101,7 +102,7 @@ fn action(action: &Action, what: &str, nodes: impl Fn(&[NodeId]) -> String) -> S
         }
         Action::UpgradeCluster { to } => format!("raise the state version of the cluster to {to}, for good"),
         Action::PutPolicy { name, text } => {
-            let lines: String = text.lines().map(|line| format!("\n    {}", visible(line))).collect();
+            let lines: String = escape::block(text).lines().map(|line| format!("\n    {line}")).collect();
             format!("write policy `{name}`:{lines}")
         }
         Action::RemovePolicy { name } => format!("remove policy `{name}`"),
@@ -129,15 +130,6 @@ fn witnesses(ceremony: &KeyCeremony, nodes: impl Fn(&[NodeId]) -> String) -> Str
     };
     let people: String = ceremony.participants.iter().map(one).collect();
     format!("{people}\non nodes of release {:?}", ceremony.release)
-}
-
-/// A line of somebody else's text, in which nothing hides.
-fn visible(line: &str) -> String {
-    let mut text = String::new();
-    for c in line.chars() {
-        if matches!(c, '"' | '\'' | '\\' | '\t') { text.push(c) } else { text.extend(c.escape_debug()) }
-    }
-    text
 }
 
 fn held(plan: &RosterPlan, nodes: impl Fn(&[NodeId]) -> String) -> String {

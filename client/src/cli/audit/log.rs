@@ -17,34 +17,34 @@ const LOOK: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Args {
-    /// Only what is about this key
+    /// Only entries for this key
     #[arg(long, value_name = "KEY", value_parser = parse::name)]
     key: Option<Name>,
-    /// Only what this client asked for; its public key when it was removed
+    /// Only requests by this client; for a removed client, give its public key
     #[arg(long, value_name = "CLIENT")]
     client: Option<String>,
     /// Only this action, such as create-key, revoke-key or add-client
     #[arg(long, value_name = "ACTION")]
     action: Option<String>,
-    /// Only from then on: 2027-01-31, 2027-01-31T12:00:00Z or a time span before now such as 7d
+    /// Start time: 2027-01-31, 2027-01-31T12:00:00Z or a duration before now such as 7d
     #[arg(long, value_name = "DATE", value_parser = parse::when)]
     since: Option<When>,
-    /// Only before then
+    /// End time (exclusive)
     #[arg(long, value_name = "DATE", value_parser = parse::when)]
     until: Option<When>,
-    /// The usage log of this node instead: who had it sign with which key, and what it decided
+    /// Show this node's usage log instead: the client, key and decision for each signing request
     #[arg(long, value_name = "NODE", value_parser = parse::name, conflicts_with_all = ["action", "all"])]
     node: Option<Name>,
-    /// Only what was refused: by the cluster, and by each node that somebody asked
+    /// Only requests refused by the cluster or by individual nodes
     #[arg(long)]
     refused: bool,
-    /// Also what nodes had ordered: votes, ticks, anchors
+    /// Include entries proposed by nodes: votes, ticks and anchors
     #[arg(long)]
     all: bool,
-    /// At most so many entries, the newest; 0 for all
+    /// Maximum number of recent entries; 0 for all
     #[arg(short = 'n', long, value_name = "COUNT", default_value_t = 100)]
     limit: usize,
-    /// Go on with new entries as they come
+    /// Follow new entries
     #[arg(long)]
     follow: bool,
 }
@@ -110,7 +110,7 @@ impl Line for UsageLine {
     const HEADINGS: &'static [&'static str] =
         &["NUMBER", "TIME", "CLIENT", "KEY", "SHARE", "COORDINATOR", "REQUEST", "WHY"];
     async fn page(client: &Client, args: &Args, page: Page) -> Done<(Vec<Self>, Option<u64>, u64)> {
-        let Some(node) = &args.node else { return usage("no node is named", "name one with --node") };
+        let Some(node) = &args.node else { return usage("no node was given", "name one with --node") };
         let found = client.usage_log(node, page, &args.filter()).await?;
         Ok((found.lines, found.next, found.last.saturating_add(1)))
     }
@@ -144,7 +144,7 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
     }
     let shown = shown::<LogLine>(context, &client, &args).await?;
     if let (true, Some(action)) = (shown.is_empty(), &args.action) {
-        let advice = "the column ACTION has the names that there are, and signatures are under --node NODE";
+        let advice = "see the ACTION column for valid names; to list signatures, use --node NODE";
         context.out.note(&format!("no entry has the action `{action}`: {advice}"));
     }
     let entry = |line: &LogLine| json::LogEntry::new(&client, &line.record, line.client.as_ref(), line.key.as_ref());
@@ -159,7 +159,7 @@ fn finish(context: &Context, args: &Args, document: &impl serde::Serialize) -> D
 /// What was refused, in one table: the history has what was ordered, the usage log of each node what it decided by itself.
 async fn refused(context: &Context, client: &Client, args: &Args) -> Done {
     if args.follow {
-        return usage("refusals of all nodes are not followed", "name one node with --node NODE");
+        return usage("cannot follow refusals on all nodes at once", "name one node with --node NODE");
     }
     let (ordered, _) = newest::<LogLine>(client, args).await?;
     let ordered =
@@ -175,7 +175,7 @@ async fn refused(context: &Context, client: &Client, args: &Args) -> Done {
                 lines.iter().map(|line| json::RefusedEntry::by(&member.name, json::UsageEntry::new(client, line))),
             ),
             Err(Stop::Error(error)) => {
-                context.out.warn(&format!("{} shows no refusals: {}", member.name, error.message()))
+                context.out.warn(&format!("cannot read refusals from {}: {}", member.name, error.message()))
             }
             Err(other) => return Err(other),
         }

@@ -19,30 +19,30 @@ use super::{files, json, parse};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Make the key that signs the history; once for each cluster
+    /// Create the log key, which signs the history; run once per cluster
     ///
-    /// The nodes sign with it by themselves, and for no client. A proof can be checked with its public part, which `audit key`
-    /// prints.
+    /// The nodes use this key automatically, and clients cannot sign with it. Proofs are verified with its public key,
+    /// which `audit key` prints.
     Init(Init),
-    /// Print the keys under which checkpoints are verified
+    /// Print the public keys that verify checkpoints
     Key,
-    /// Show what was ordered: the newest entries last
+    /// Show committed entries, newest last
     Log(log::Args),
-    /// Prove that an entry is in the history, for somebody who has the key of the log and nothing else
+    /// Write an inclusion proof for an entry, verifiable with only the public log key
     Prove(proofs::Prove),
-    /// Print the newest checkpoint: size and root of the history, signed
+    /// Print the latest checkpoint: the signed size and root hash of the history
     Checkpoint(proofs::Checkpoint),
-    /// Verify proofs, checkpoints and exports; or the stores of all nodes
+    /// Verify proofs, checkpoints and exports, or the stores of all nodes
     Verify(proofs::Verify),
     /// Write all entries with their proofs, as JSON lines
     Export(proofs::Export),
-    /// Remember the newest checkpoint, refuse one that does not continue it, and cosign it
+    /// Check that the latest checkpoint extends the saved one, then save and cosign it
     Witness(witness::Args),
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Init {
-    /// Holders needed for a signature [default: the least that withstands lying holders]
+    /// Holders required to sign [default: the lowest threshold that tolerates Byzantine holders]
     #[arg(long, value_name = "T")]
     threshold: Option<usize>,
     /// Holders [default: all nodes, at most seven]
@@ -72,7 +72,7 @@ async fn init(context: &Context, args: Init) -> Done {
         _ => error,
     })?;
     let Some(certified) = created.key.certified(created.version) else {
-        return Err(Error::new(ErrorCode::Internal, "a key was made without a certificate").into());
+        return Err(Error::new(ErrorCode::Internal, "a key was created without a certificate").into());
     };
     let (core, cluster) = (&certified.core, client.trust().cluster());
     let plan = symbolon_protocol::request::RosterPlan {
@@ -115,12 +115,11 @@ pub(super) async fn log_key(context: &Context, given: Option<&str>) -> Done<Veri
     };
     let text = match given.parse::<VerifierKey>() {
         Ok(key) => return Ok(key),
-        Err(_) if Path::new(given).exists() => files::read_small(Path::new(given))?,
-        Err(_) => given.as_bytes().to_vec(),
+        Err(_) if Path::new(given).exists() => files::read_lines(Path::new(given), ErrorCode::InvalidArgument)?,
+        Err(_) => given.trim().to_owned(),
     };
-    let text = String::from_utf8_lossy(&text).into_owned();
     text.lines().next().unwrap_or_default().parse().map_err(|error| {
-        Error::new(ErrorCode::InvalidArgument, format!("`{given}` is no key of a log: {error}"))
+        Error::new(ErrorCode::InvalidArgument, format!("`{given}` is not a log key: {error}"))
             .with_hint("give the first line of `symbolon audit key`, or a file that begins with it")
             .into()
     })

@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 
 use symbolon_client::Error;
 use symbolon_client::audit::offline::{ExportHead, ExportedLeaf, Verifier, is_export};
+use symbolon_files::escape::excerpt;
+use symbolon_files::input::read_lines;
 use symbolon_protocol::audit::Record;
 use symbolon_protocol::audit::note;
 use symbolon_protocol::audit::proof::{Proven, Shown};
@@ -14,7 +16,7 @@ use symbolon_protocol::limits;
 
 use super::log_key;
 use crate::cli::context::{Context, DEADLINE};
-use crate::cli::out::{Done, usage};
+use crate::cli::out::Done;
 use crate::cli::{files, json};
 
 /// The longest file that is verified, bytes.
@@ -22,7 +24,7 @@ const FILE_BYTES: usize = 1 << 30;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Prove {
-    /// Index of the entry, or the request that it ordered
+    /// Index or request id of the entry
     #[arg(value_name = "INDEX|REQUEST-ID", value_parser = target)]
     entry: Target,
     /// Write to a file
@@ -35,7 +37,7 @@ fn target(text: &str) -> Result<Target, String> {
         return Ok(Target::Request(request));
     }
     let index = text.parse().map(Target::Index);
-    index.map_err(|_| "an index is a number, a request id has 32 hexadecimal digits".to_owned())
+    index.map_err(|_| "expected an entry index or a request id of 32 hexadecimal digits".to_owned())
 }
 
 pub(crate) async fn prove(context: &Context, args: Prove) -> Done {
@@ -44,15 +46,15 @@ pub(crate) async fn prove(context: &Context, args: Prove) -> Done {
     let (file, _) = client.prove(args.entry).await?;
     if matches!(file.proven.shown, Shown::Hash(_)) {
         let index = file.proven.index;
-        context.out.warn(&format!("the record of entry {index} was removed: the proof has its hash alone"));
+        context.out.warn(&format!("the record of entry {index} was removed: the proof contains only its hash"));
     }
     out.write(file.to_string().as_bytes())
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Checkpoint {
-    /// An older checkpoint: with the proof that the new one continues it
-    #[arg(long, value_name = "FILE")]
+    /// Add a consistency proof from an older checkpoint, or from a tree size such as a witness reports
+    #[arg(long, value_name = "FILE|SIZE")]
     since: Option<PathBuf>,
     /// Write to a file
     #[arg(long, value_name = "FILE")]
@@ -61,36 +63,41 @@ pub(crate) struct Checkpoint {
 
 pub(crate) async fn checkpoint(context: &Context, args: Checkpoint) -> Done {
     let out = context.outputs().reading(&args.since).or_stdout(args.out.as_deref())?;
-    let since = args.since.as_deref().map(checkpoint_in).transpose()?;
+    let size = args.since.as_deref().filter(|path| !path.exists()).and_then(|path| path.to_str()?.parse().ok());
+    let since = args.since.as_deref().filter(|_| size.is_none()).map(checkpoint_in).transpose()?;
     let client = context.client(DEADLINE).await?;
-    let (signed, file) = client.checkpoint(since.as_ref()).await?;
-    let text = if since.is_some() { file.to_string() } else { signed.note.to_string() };
+    let (signed, file) = match size {
+        Some(size) => client.checkpoint_since_size(size).await?,
+        None => client.checkpoint(since.as_ref()).await?,
+    };
+    let text = if args.since.is_some() { file.to_string() } else { signed.note.to_string() };
     out.write(text.as_bytes())
 }
 
 /// The checkpoint at the end of a file, whatever proof stands before it.
 fn checkpoint_in(path: &Path) -> Done<note::Checkpoint> {
-    let text = String::from_utf8_lossy(&files::read_small(path)?).into_owned();
+    let text = files::read_lines(path, ErrorCode::InvalidArgument)?;
     let is_proof = text.starts_with("old ") || text.starts_with("c2sp.org/");
     let note = if is_proof { text.split_once("\n\n").map_or("", |(_, note)| note) } else { &text };
     let found = note.parse::<note::Note>().and_then(|note| note.text.parse());
     found.map_err(|error| {
-        Error::new(ErrorCode::InvalidArgument, format!("{} holds no checkpoint: {error}", path.display())).into()
+        Error::new(ErrorCode::InvalidArgument, format!("{} does not contain a checkpoint: {error}", path.display()))
+            .into()
     })
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Verify {
-    /// Files that `symbolon audit` wrote; `-` is standard input
+    /// Files written by `symbolon audit`; - for standard input
     #[arg(value_name = "FILE", required_unless_present = "cluster", conflicts_with = "cluster")]
     files: Vec<PathBuf>,
-    /// The key of the log, or a file with it, as `audit key` prints it [default: ask the cluster]
+    /// Public log key as printed by `audit key`, or a file containing it [default: ask the cluster]
     #[arg(long, value_name = "KEY", env = "SYMBOLON_LOG_KEY", hide_env_values = true)]
     log_key: Option<String>,
     /// Also print the entries of exports
     #[arg(long, conflicts_with = "cluster")]
     entries: bool,
-    /// Have every node examine its whole store, and compare the nodes with each other
+    /// Check every node's entire store and compare the nodes
     #[arg(long)]
     pub(super) cluster: bool,
 }
@@ -100,13 +107,10 @@ pub(crate) async fn verify(context: &Context, args: Verify) -> Done {
     let mut has_export = false;
     for path in &args.files {
         let named = |error: Error| {
-            let message = format!("{}: {}", path.display(), error.message());
+            let message = format!("{}: {}", path.display(), excerpt(error.message()));
             Error::new(error.code(), message).with_hint(error.hint().to_owned())
         };
-        let Some(bytes) = files::read(path, FILE_BYTES)? else {
-            return usage(format!("{} is too long", path.display()), "split the export");
-        };
-        let text = String::from_utf8_lossy(&bytes);
+        let text = read_lines(path, FILE_BYTES).map_err(files::refused(ErrorCode::InvalidArgument, path))?;
         verifier.take(&text).map_err(named)?;
         has_export |= is_export(&text);
     }
@@ -115,7 +119,7 @@ pub(crate) async fn verify(context: &Context, args: Verify) -> Done {
     let entries: Vec<_> = verifier.leaves.iter().map(entry).collect();
     for entry in &entries {
         if verifier.words.get(&entry.index).is_some_and(|words| !entry.is_told_by(words)) {
-            let message = format!("the export says something else of entry {} than its record", entry.index);
+            let message = format!("entry {} of the export does not match its record", entry.index);
             return Err(Error::new(ErrorCode::VerificationFailed, message).into());
         }
     }
@@ -123,7 +127,7 @@ pub(crate) async fn verify(context: &Context, args: Verify) -> Done {
         let hint = "`symbolon audit checkpoint --since FILE` writes that proof";
         context
             .out
-            .warn(&format!("no file says that the checkpoint of size {new} continues that of size {old}: {hint}"));
+            .warn(&format!("no file says that the checkpoint of size {new} extends the one of size {old}: {hint}"));
     }
     if context.out.is_json() {
         let (checkpoints, continued, unproved) = (history.sizes, history.continued, history.unproved);
@@ -190,6 +194,10 @@ pub(crate) async fn export(context: &Context, args: Export) -> Done {
         }
     }
     file.commit().map_err(|error| out.failed(&error))?;
-    context.out.note(&format!("{} entries under the checkpoint of size {}", from - args.from, checkpoint.size));
+    context.out.note(&format!(
+        "{} entries under the checkpoint of size {}",
+        from.saturating_sub(args.from),
+        checkpoint.size
+    ));
     Ok(())
 }

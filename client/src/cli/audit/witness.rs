@@ -12,12 +12,18 @@ use crate::cli::{files, json};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Where the newest checkpoint is remembered; made at the first time
+    /// File that stores the latest checkpoint; created on first use
     #[arg(long, value_name = "FILE")]
     state: PathBuf,
-    /// Name of the witness in its signature [default: the beginning of its public key]
-    #[arg(long, value_name = "NAME")]
+    /// Witness name in the cosignature [default: a prefix of its public key]
+    #[arg(long, value_name = "NAME", value_parser = witness_name)]
     name: Option<String>,
+}
+
+/// A key name of C2SP's signed-note format.
+fn witness_name(text: &str) -> Result<String, &'static str> {
+    let is_valid = !text.is_empty() && !text.contains(|c: char| c.is_whitespace() || c.is_control() || c == '+');
+    is_valid.then(|| text.to_owned()).ok_or("a name without spaces or `+` is expected, such as example.org/witness")
 }
 
 pub(crate) async fn run(context: &Context, args: Args) -> Done {
@@ -28,7 +34,7 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
     let (signed, _) = client.checkpoint(before.as_ref()).await.map_err(|error| match error.code() {
         ErrorCode::BadCertificate => {
             let hint = format!(
-                "keep {}: with what the nodes show now it proves that there are two histories",
+                "keep {}: together with the nodes' current checkpoint, it proves that the history has forked",
                 args.state.display()
             );
             Stop::from(error.with_hint(hint))
@@ -57,11 +63,11 @@ fn remembered(path: &Path) -> Done<Option<Checkpoint>> {
     if !path.exists() {
         return Ok(None);
     }
-    let text = String::from_utf8_lossy(&files::read_small(path)?).into_owned();
+    let text = files::read_lines(path, ErrorCode::LocalFile)?;
     let found = text.parse::<Note>().and_then(|note| note.text.parse());
     Ok(Some(found.map_err(|error| {
-        let message = format!("{} holds no checkpoint: {error}", path.display());
+        let message = format!("{} does not contain a checkpoint: {error}", path.display());
         Error::new(ErrorCode::LocalFile, message)
-            .with_hint("a witness that forgets is none: look for the file that it wrote")
+            .with_hint("restore the witness's state file; it cannot detect a fork without it")
     })?))
 }

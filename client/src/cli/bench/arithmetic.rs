@@ -36,7 +36,7 @@ struct Parties {
 
 /// Signatures per second on all cores together.
 pub(crate) fn per_second(t: u16, n: u16) -> Result<f64, Refusal> {
-    let parties = parties(t, n).ok_or_else(|| failed("no key could be made"))?;
+    let parties = parties(t, n).ok_or_else(|| failed("key generation failed"))?;
     limit::on_all_cores(|message| sign(&parties, message))
 }
 
@@ -100,18 +100,19 @@ fn sign(parties: &Parties, message: &[u8]) -> Result<[u8; 64], Refusal> {
             Some((*node, commitment))
         };
         let commitments = nonces.iter().map(see).collect::<Option<_>>();
-        group.backend().package(group, &commitments.ok_or_else(|| failed("a commitment is bad"))?, message)
+        group.backend().package(group, &commitments.ok_or_else(|| failed("a commitment is invalid"))?, message)
     };
     let mut packages = holders.keys().map(|node| seen_by(*node)).collect::<Result<Vec<_>, _>>()?.into_iter();
-    let coordinator = packages.next().ok_or_else(|| failed("nobody signs"))?;
+    let coordinator = packages.next().ok_or_else(|| failed("there are no signers"))?;
     let mut shares = BTreeMap::new();
     for ((node, share), (_, nonces)) in holders.iter().zip(nonces.into_values()) {
         // The first one is the coordinator: it has its package already.
         let package = if shares.is_empty() { None } else { packages.next() };
         let signed = package.as_ref().unwrap_or(&coordinator).sign(share, nonces)?;
-        shares.insert(*node, SignatureShare::decode(&signed).ok_or_else(|| failed("a share is no scalar"))?);
+        shares.insert(*node, SignatureShare::decode(&signed).ok_or_else(|| failed("a share is not a scalar"))?);
     }
-    let signature = coordinator.signature(&shares).ok_or_else(|| failed("the shares add up to no signature"))?;
+    let signature =
+        coordinator.signature(&shares).ok_or_else(|| failed("the shares do not combine into a signature"))?;
     let verifies = group.public_key().verifies_raw(message, &Signature::from_bytes(signature));
     if verifies { Ok(signature) } else { Err(failed("the signature does not verify")) }
 }

@@ -54,7 +54,7 @@ pub(crate) async fn run(context: &Context, args: Keygen) -> Done {
     let prefix = format!("bench-{:08x}", OsRng.next_u32());
     let (mut times, mut made) = (Vec::new(), Vec::new());
     let (mut errors, mut last_error, mut shape) = (0, None, (0, 0));
-    context.out.note(&format!("making {} keys", args.keys));
+    context.out.note(&format!("creating {} keys", args.keys));
     let started = Instant::now();
     let names: Vec<String> = (1..=args.keys).map(|number| format!("{prefix}-{number}")).collect();
     let options = Arc::new(options);
@@ -70,7 +70,7 @@ pub(crate) async fn run(context: &Context, args: Keygen) -> Done {
                 shape = plan;
             }
             Err(error) => {
-                context.out.note(&format!("a key was not made: {error}"));
+                context.out.note(&format!("cannot create a key: {error}"));
                 errors += 1;
                 last_error = Some(error);
             }
@@ -163,7 +163,7 @@ pub(super) async fn clean_up(context: &Context, client: &Client, made: &[Name]) 
             Ok(_) => client.destroy_key(&name, None, &name, Duration::ZERO).await,
             Err(error) => Err(error),
         };
-        result.err().map(|error| format!("key {name} is left behind: {error}"))
+        result.err().map(|error| format!("cannot clean up key {name}: {error}"))
     });
     left.await.into_iter().flatten().for_each(|what| context.out.warn(&what));
 }

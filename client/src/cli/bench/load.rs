@@ -93,7 +93,7 @@ pub(crate) async fn run(context: &Context, args: Sign) -> Done {
         return fail(ErrorCode::WrongState, format!("key `{}` has no active version", args.key));
     };
     let (t, n) = (u16::try_from(core.threshold.get()), u16::try_from(core.roster.len()));
-    let (Ok(t), Ok(n)) = (t, n) else { return fail(ErrorCode::Internal, "a roster is larger than it can be") };
+    let (Ok(t), Ok(n)) = (t, n) else { return fail(ErrorCode::Internal, "the roster is too large") };
     for other in &args.also {
         client.show_key(other).await?;
     }

@@ -30,17 +30,17 @@ const KEYS: i64 = 1_000_000;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Sign with many clients at once, and compare with the cryptography alone on this machine
+    /// Measure concurrent signing and compare it with the cryptography alone on this machine
     Sign(Sign),
-    /// Make keys; they are revoked and destroyed at the end
+    /// Measure key generation; the keys are revoked and destroyed afterwards
     Keygen(Keygen),
-    /// Read and change what the cluster knows of a key, with many clients at once
+    /// Measure concurrent reads and writes of key metadata
     Metadata(Metadata),
-    /// Refresh the shares of many keys while clients sign with them, and compare with signing undisturbed
+    /// Measure share refreshes and their effect on concurrent signing
     Refresh(Refresh),
-    /// Register clients and policies that are about others, and compare signing before and after; they are removed at the end
+    /// Measure how unrelated clients and policies affect signing; they are removed afterwards
     Rules(Rules),
-    /// Have entries of the history proved, and check the proofs; after `audit init`
+    /// Measure fetching and verifying inclusion proofs; requires `audit init`
     Audit(Audit),
 }
 
@@ -49,106 +49,106 @@ pub(crate) struct Sign {
     /// Name of the key
     #[arg(long, value_parser = parse::name)]
     key: Name,
-    /// More keys, with commas between them: each client signs with one. The limits are those of the first key
+    /// Additional keys, comma-separated; each client signs with one key. Limits are computed for the first key
     #[arg(long, value_name = "KEYS", value_delimiter = ',', value_parser = parse::name)]
     also: Vec<Name>,
-    /// Clients that sign at the same time
+    /// Number of concurrent signing clients
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=CLIENTS))]
     clients: u32,
-    /// How long they sign
+    /// Duration of the signing run
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=SECONDS))]
     seconds: u32,
-    /// Messages in each request
+    /// Messages per request
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=limits::MESSAGES_PER_REQUEST as i64))]
     messages: u32,
-    /// Begin so many requests a second, however long they take; a request that finds no client free waits, and that counts
+    /// Start this many requests per second regardless of latency; waiting for a free client counts as latency
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     rate: Option<u32>,
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Keygen {
-    /// How many keys
+    /// Number of keys
     #[arg(long, alias = "count", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=KEYS))]
     keys: u32,
-    /// Keys that are made at the same time
+    /// Number of keys to generate concurrently
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1024))]
     parallel: u32,
     #[command(flatten)]
     holders: Holders,
-    /// Leave the keys as they are
+    /// Keep the keys afterwards
     #[arg(long)]
     keep: bool,
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Metadata {
-    /// Name of a key; its policy is set to what it is
+    /// Name of the key; its policy is rewritten unchanged
     #[arg(long, value_parser = parse::name)]
     key: Name,
-    /// Clients that ask at the same time
+    /// Number of concurrent clients
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=CLIENTS))]
     clients: u32,
-    /// How long they read, and then as long again how long they write
+    /// Duration of each phase: reads, then writes
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=SECONDS))]
     seconds: u32,
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Refresh {
-    /// How many keys; each is refreshed once
+    /// Number of keys; each is refreshed once
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=KEYS))]
     keys: u32,
-    /// Refreshes that run at the same time
+    /// Number of concurrent refreshes
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=limits::REDISTRIBUTIONS_AT_ONCE as i64))]
     parallel: u32,
-    /// Clients that sign meanwhile
+    /// Number of concurrent signing clients
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=CLIENTS))]
     clients: u32,
-    /// How long they sign before the refreshes begin
+    /// Duration of the baseline signing run before the refreshes
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=SECONDS))]
     seconds: u32,
-    /// Take active keys whose names begin with this, and make none
+    /// Use existing active keys with this name prefix instead of creating keys
     #[arg(long, value_name = "TEXT", conflicts_with_all = ["threshold", "roster", "keep"])]
     prefix: Option<String>,
     #[command(flatten)]
     holders: Holders,
-    /// Leave the keys as they are
+    /// Keep the keys afterwards
     #[arg(long)]
     keep: bool,
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Rules {
-    /// Name of the key that is signed with
+    /// Name of the signing key
     #[arg(long, value_parser = parse::name)]
     key: Name,
-    /// Clients that sign at the same time
+    /// Number of concurrent signing clients
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=CLIENTS))]
     clients: u32,
-    /// How long they sign, each time
+    /// Duration of each signing run
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=SECONDS))]
     seconds: u32,
-    /// Clients that are registered
+    /// Number of clients to register
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=KEYS))]
     registered: u32,
-    /// Policies that are put
+    /// Number of policies to add
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=limits::POLICIES as i64))]
     policies: u32,
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Audit {
-    /// How many entries, spread over the history
+    /// Number of entries to prove, spread over the history
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=KEYS))]
     proofs: u32,
-    /// Sign with this key too, and tell how much of the processor time of the nodes goes into their usage logs
+    /// Also sign with this key and report the fraction of node CPU time spent on usage logs
     #[arg(long, value_parser = parse::name)]
     key: Option<Name>,
-    /// Clients that sign at the same time
+    /// Number of concurrent signing clients
     #[arg(long, default_value_t = 64, requires = "key", value_parser = clap::value_parser!(u32).range(1..=CLIENTS))]
     clients: u32,
-    /// How long they sign
+    /// Duration of the signing run
     #[arg(long, default_value_t = 10, requires = "key", value_parser = clap::value_parser!(u32).range(1..=SECONDS))]
     seconds: u32,
 }

@@ -99,7 +99,7 @@ pub(crate) async fn run(context: &Context, args: Refresh) -> Done {
     let made = if args.prefix.is_some() {
         existing(&client, &prefix, wanted).await?
     } else {
-        context.out.note(&format!("making {wanted} keys"));
+        context.out.note(&format!("creating {wanted} keys"));
         new_keys(&client, &prefix, &args, wanted).await?
     };
     let report = measure(context, &client, &args, made.clone(), prefix).await;

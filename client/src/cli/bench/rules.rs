@@ -177,12 +177,12 @@ impl Added {
     async fn remove(&self, context: &Context, client: &Client) {
         let policies = for_each(client, self.policies.clone(), PARALLEL, |client, name| async move {
             let removed = client.remove_policy(&name).await;
-            removed.err().map(|error| format!("policy {name} is left behind: {error}"))
+            removed.err().map(|error| format!("cannot clean up policy {name}: {error}"))
         });
         let mut left = policies.await;
         let clients = for_each(client, self.clients.clone(), PARALLEL, |client, name| async move {
             let removed = client.remove_client(&name).await;
-            removed.err().map(|error| format!("client {name} is left behind: {error}"))
+            removed.err().map(|error| format!("cannot clean up client {name}: {error}"))
         });
         left.extend(clients.await);
         left.into_iter().flatten().for_each(|what| context.out.warn(&what));

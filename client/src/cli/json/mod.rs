@@ -14,6 +14,7 @@ mod clients;
 mod doctor;
 mod errors;
 mod events;
+mod issued;
 mod keys;
 mod members;
 mod payload;
@@ -35,6 +36,7 @@ pub(crate) use clients::{ClientChanged, Clients, CredentialChanged, Credentials,
 pub(crate) use doctor::{Doctor, NodeExamined};
 pub(crate) use errors::{ErrorDocument, ErrorRow};
 pub(crate) use events::{Event, EventKinds, EventVerified, Events};
+pub(crate) use issued::{Document, Issued};
 pub(crate) use keys::{Changed, Enforcement, Exported, Key, Keys, Made, Planned, Rotations, VersionState};
 pub(crate) use members::{MemberChanged, Members};
 pub(crate) use payload::Payload;

@@ -5,6 +5,8 @@ use std::path::Path;
 
 use serde::Deserialize;
 use symbolon_client::{Client, Error, Name, Question, now_ms};
+use symbolon_files::config::read_toml;
+use symbolon_files::escape::excerpt;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::lifecycle::{KeyState, STATES};
 use symbolon_protocol::payload;
@@ -19,8 +21,6 @@ use crate::cli::{files, json, parse};
 
 /// Exit code when something is not as expected.
 const MISSED: u8 = 1;
-/// Longest file of expectations, bytes.
-const FILE_BYTES: usize = 1 << 20;
 
 /// The file.
 #[derive(Debug, Deserialize)]
@@ -69,7 +69,8 @@ struct Expected {
     client: String,
     action: String,
     key: Option<String>,
-    at: Option<String>,
+    /// A string or a TOML date.
+    at: Option<toml::Value>,
     #[serde(default)]
     context: BTreeMap<String, String>,
     /// Whether it is permitted.
@@ -79,7 +80,7 @@ struct Expected {
 }
 
 fn wrong<T>(what: impl std::fmt::Display) -> Done<T> {
-    fail(ErrorCode::InvalidArgument, format!("the expectations: {what}"))
+    fail(ErrorCode::InvalidArgument, format!("invalid expectations: {}", excerpt(&what.to_string())))
 }
 
 fn named(text: &str) -> Done<Name> {
@@ -88,7 +89,13 @@ fn named(text: &str) -> Done<Name> {
 
 impl Expected {
     fn question(&self) -> Done<Question> {
-        let at = self.at.as_deref().map(parse::when).transpose().or_else(wrong)?;
+        let at = match &self.at {
+            None => None,
+            Some(toml::Value::String(text)) => Some(text.clone()),
+            Some(toml::Value::Datetime(date)) => Some(date.to_string()),
+            Some(_) => return wrong("`at` must be a date, such as 2027-01-04T09:30:00Z"),
+        };
+        let at = at.as_deref().map(parse::when).transpose().or_else(wrong)?;
         Ok(Question {
             client: named(&self.client)?,
             action: action(&self.action),
@@ -108,9 +115,7 @@ impl Expected {
 }
 
 pub(super) async fn run(context: &Context, file: &Path) -> Done {
-    let Some(text) = files::read(file, FILE_BYTES)? else { return wrong("the file is too long") };
-    let text = String::from_utf8(text).or_else(wrong)?;
-    let expectations: Expectations = toml::from_str(&text).or_else(wrong)?;
+    let expectations: Expectations = read_toml(file).map_err(files::refused(ErrorCode::InvalidArgument, file))?;
     let judge = if expectations.policies.is_empty() {
         Judge::Cluster(Box::new(context.client(DEADLINE).await?))
     } else {
@@ -192,8 +197,8 @@ impl Files {
             (Some(true), Some(name)) => {
                 Subject::Key(self.keys.get(name).cloned().unwrap_or_else(|| KeyFacts::missing(name.clone())))
             }
-            (None, _) => return wrong(format!("policies know no action `{action}`")),
-            _ => return wrong(format!("`{action}` is about {} key", if key.is_some() { "no" } else { "a" })),
+            (None, _) => return wrong(format!("unknown action `{action}`")),
+            _ => return wrong(format!("`{action}` takes {} key", if key.is_some() { "no" } else { "a" })),
         };
         let signs = key.as_ref().and_then(|key| self.keys.get(key)).filter(|_| action == "sign");
         let (time_ms, payload) = (at_ms.unwrap_or_else(now_ms), signs.map_or(payload::RAW, |key| key.signs));
@@ -220,12 +225,15 @@ fn key(name: Name, what: &What) -> Done<(Name, KeyFacts)> {
         Some(text) => STATES.into_iter().find(|state| state.name() == text),
         None => Some(KeyState::Active),
     };
-    let Some(state) = state else { return wrong(format!("key `{name}` has a state that there is not")) };
+    let Some(state) = state else { return wrong(format!("key `{name}` has an unknown state")) };
     let (tags, threshold) = (what.tags.clone(), what.threshold);
     let class = what.class.as_deref().map(parse::class).transpose().or_else(wrong)?;
     let signs = what.signs.as_deref().unwrap_or(payload::RAW);
     let Some(signs) = payload::TYPES.into_iter().find(|known| *known == signs) else {
-        return wrong(format!("key `{name}` signs `{signs}`; there are {}", payload::TYPES.join(", ")));
+        return wrong(format!(
+            "key `{name}` has unknown payload type `{signs}`; the types are {}",
+            payload::TYPES.join(", ")
+        ));
     };
     Ok((name.clone(), KeyFacts { tags, threshold, state: Some(state), class, signs, ..KeyFacts::missing(name) }))
 }

@@ -102,10 +102,10 @@ fn a_file_cut_anywhere_is_refused() {
     let scratch = Scratch::new("cut");
     let (file, _) = signed_by_ssh_keygen(&scratch, "file", "hashalg=sha512");
     testing::assert_prefixes_refused(file.trim_ascii_end(), |text| decode(std::str::from_utf8(text).unwrap()));
-    let blob = ARMOR.decode(&file).unwrap();
-    testing::assert_prefixes_refused(&blob, |cut| decode(ARMOR.encode(cut)));
+    let blob = ssh::dearmor(&file).unwrap();
+    testing::assert_prefixes_refused(&blob, |cut| decode(ssh::armor(cut)));
     let overlong = [blob.as_slice(), b"\0"].concat();
-    assert!(decode(ARMOR.encode(&overlong)).is_err());
+    assert!(decode(ssh::armor(&overlong)).is_err());
 }
 
 /// The fields of a file, to be spoiled one at a time.
@@ -122,20 +122,20 @@ struct Fields {
 fn decode_spoiled(spoil: impl FnOnce(&mut Fields)) -> Result<Sshsig, FormatError> {
     let mut fields = Fields {
         version: 1,
-        public: wire::ed25519_blob(&[1; 32]),
+        public: ssh::ed25519_blob(&[1; 32]),
         namespace: b"file".to_vec(),
         reserved: Vec::new(),
         hash_algorithm: b"sha512".to_vec(),
-        signature: wire::ed25519_blob(&[2; 64]),
+        signature: ssh::ed25519_blob(&[2; 64]),
     };
     spoil(&mut fields);
     let mut blob = b"SSHSIG".to_vec();
     blob.extend_from_slice(&fields.version.to_be_bytes());
     let strings = [&fields.public, &fields.namespace, &fields.reserved, &fields.hash_algorithm, &fields.signature];
     for string in strings {
-        wire::put_string(&mut blob, string);
+        blob.extend(ssh::strings(&[string]));
     }
-    decode(ARMOR.encode(&blob))
+    decode(ssh::armor(&blob))
 }
 
 #[test]
@@ -155,12 +155,11 @@ fn every_field_is_checked() {
 
 #[test]
 fn keys_and_signatures_of_other_types_and_lengths_are_refused() {
-    assert!(decode_spoiled(|f| f.public = wire::ed25519_blob(&[1; 31])).is_err());
+    assert!(decode_spoiled(|f| f.public = ssh::ed25519_blob(&[1; 31])).is_err());
     assert!(decode_spoiled(|f| f.public.push(0)).is_err());
-    assert!(decode_spoiled(|f| f.signature = wire::ed25519_blob(&[2; 63])).is_err());
+    assert!(decode_spoiled(|f| f.signature = ssh::ed25519_blob(&[2; 63])).is_err());
     assert!(decode_spoiled(|f| f.signature.push(0)).is_err());
-    let mut rsa = Vec::new();
-    wire::put_string(&mut rsa, b"ssh-rsa");
+    let rsa = ssh::strings(&[b"ssh-rsa"]);
     let error = decode_spoiled(|f| f.public = rsa).unwrap_err();
     assert!(error.to_string().contains("\"ssh-rsa\""), "{error}");
 }
@@ -215,4 +214,18 @@ fn a_message_over_many_chunks_hashes_as_openssl_hashes_it() {
     let expected = scratch.run("openssl", &hash, None);
     let found = SshsigHasher::hash_reader(message.as_slice()).unwrap();
     assert_eq!(found.as_slice(), expected);
+}
+
+#[test]
+fn armor_is_read_at_any_width_and_only_whole() {
+    let armored = ssh::armor(b"foobar");
+    assert_eq!(armored, "-----BEGIN SSH SIGNATURE-----\nZm9vYmFy\n-----END SSH SIGNATURE-----\n");
+    for text in [armored.trim_end(), &armored.replace('\n', "\r\n"), &armored.replace("Zm9v", "Zm9v\n")] {
+        assert_eq!(ssh::dearmor(text.as_bytes()).unwrap(), b"foobar");
+    }
+    let damaged = ["Ym-y", "Yg", "Zh=="].map(|digits| armored.replace("YmFy", digits));
+    for text in damaged.into_iter().chain([format!("{armored}more"), armored.repeat(2), armored.replace("SSH", "PGP")])
+    {
+        assert!(ssh::dearmor(text.as_bytes()).is_err(), "{text}");
+    }
 }

@@ -219,7 +219,7 @@ async fn with_voters_that_nobody_signed_for_a_node_does_not_start_before_it_has_
         let refused = take(&given_up, &genesis, &file).await.unwrap_err();
         assert!(refused.contains(&format!("entry {lie} ")) && refused.contains("no administrator signed"), "{refused}");
         let refused = open_store(&given_up, genesis.cluster_id(), node(2), [2; 16]).await.unwrap_err();
-        assert!(refused.contains("lies") && refused.contains("history adopt"), "{refused}");
+        assert!(refused.contains("forged history") && refused.contains("history adopt"), "{refused}");
 
         let difference = take(&given_up, &genesis, &exported(&kept, &genesis, 3)).await.unwrap().unwrap();
         assert_eq!(difference.index, differs);

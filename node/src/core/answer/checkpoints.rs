@@ -117,7 +117,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         let checked = C::spawn_blocking(move || checkpoints.check_incoming(&head, chunks)).await;
         let checked = checked.map_err(|error| refusal(ErrorCode::Internal, error.to_string()))?;
         let Some(rows) = checked.map_err(|e| self.fail(&e))? else {
-            tracing::error!(peer = %from, index, "a peer sent a checkpoint that is not the one the voters signed");
+            tracing::error!(peer = %from, index, "peer sent a snapshot that differs from the one the voters signed");
             return Err(refusal(ErrorCode::PeerMisbehaved, "the checkpoint is not the one that the voters signed"));
         };
         self.pass(from, check_checkpoint_membership(&rows, &checkpoint))?;
@@ -157,7 +157,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
             return Err(refusal(ErrorCode::PeerMisbehaved, "a head that its sender did not sign"));
         }
         if own != *head {
-            tracing::error!(peer = %from, index = head.index, "a peer has another history at the same index");
+            tracing::error!(peer = %from, index = head.index, "fork detected: peer is on another history at the same index");
             return Ok(None);
         }
         checkpoints.add_signature(head.index, from, signature).map_err(|e| self.fail(&e))?;

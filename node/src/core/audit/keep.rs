@@ -38,7 +38,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
             {
                 // What could not be done now is done in a later round.
                 if let Err(refusal) = result {
-                    tracing::warn!(%refusal, "the audit log could not be kept as it should");
+                    tracing::warn!(%refusal, "audit log maintenance failed");
                 }
             }
         }
@@ -86,7 +86,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
             C::sleep(REST).await;
         }
         if removed > 0 {
-            tracing::info!(removed, "records of the usage log were removed because of their age");
+            tracing::info!(removed, "removed expired usage log records");
         }
         Ok(())
     }
@@ -106,7 +106,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
             C::sleep(REST).await;
         }
         if removed > 0 {
-            tracing::info!(removed, "records of the history were removed because of their age; their hashes stay");
+            tracing::info!(removed, "removed expired history records; their hashes are kept");
         }
         Ok(())
     }
@@ -124,7 +124,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
                     let good = self.true_records(gap, found)?;
                     let Some(last) = good.last().map(|record| record.index) else { break };
                     records.fill(gap, &good).map_err(|e| self.fail(&e))?;
-                    tracing::info!(peer = %node, from = gap.0, records = good.len(), "missing records of the history came");
+                    tracing::info!(peer = %node, from = gap.0, records = good.len(), "fetched missing history records");
                     gap.0 = last.saturating_add(1);
                 }
                 if records.gaps().map_err(|e| self.fail(&e))?.is_empty() {

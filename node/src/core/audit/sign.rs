@@ -78,7 +78,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
                 Err(Refusal::new(ErrorCode::NotFound, message))
             }
             _ if !is_own => {
-                tracing::error!(client = %body.client, ?statement, "a member asks for a signature over another history");
+                tracing::error!(client = %body.client, ?statement, "member requested a signature over another history");
                 Err(peer_misbehaved("what is to be signed is not what this node's history says"))
             }
             Statement::Event { .. } => Ok(()),
@@ -124,7 +124,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         }
         tracing::error!(
             size = new.size,
-            "this node's history does not continue what it signed: its tables were exchanged"
+            "local history does not extend what this node signed: its tables were replaced"
         );
         let message = format!("{} signs no history: its own does not continue", self.name_of(self.0.me));
         Err(Refusal::new(ErrorCode::Quarantined, message))
@@ -203,7 +203,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         }
         let why = match C::timeout(EVENT, self.sign_event(place.index)).await {
             Ok(Ok((text, signature))) if text == document => return Some(signature),
-            Ok(Ok(_)) => "its words have changed".to_owned(),
+            Ok(Ok(_)) => "the event text has changed".to_owned(),
             Ok(Err(refusal)) => {
                 // What is not found is this event alone.
                 if refusal.code != ErrorCode::NotFound {
@@ -213,10 +213,10 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
             }
             Err(_) => {
                 unsigned.begin(self.boot_ms());
-                "it takes too long".to_owned()
+                "signing timed out".to_owned()
             }
         };
-        tracing::info!(index = place.index, why, "an event goes without the signature of the cluster");
+        tracing::info!(index = place.index, why, "sending event without the cluster signature");
         None
     }
 
@@ -328,7 +328,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
             Some(own) if own == checkpoint.root => {}
             Some(own) => {
                 let size = checkpoint.size;
-                tracing::error!(size, signed = %checkpoint.root, %own, "the signed history is not the one of this node");
+                tracing::error!(size, signed = %checkpoint.root, %own, "signed checkpoint does not match the local history");
                 return Err(peer_misbehaved("a checkpoint of another history than this node's"));
             }
             None => {

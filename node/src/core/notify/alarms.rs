@@ -72,7 +72,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
                 && self.applied_index().is_some()
                 && let Err(refusal) = self.tell_alarms(&mut told).await
             {
-                tracing::warn!(%refusal, "could not look for what an operator should know");
+                tracing::warn!(%refusal, "failed to evaluate alarms");
             }
         }
     }

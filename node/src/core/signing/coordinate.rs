@@ -137,7 +137,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
                 // A holder that started since does not know which were used.
                 Err(refusal) if refusal.code == ErrorCode::SerialsRefused && epochs < EPOCHS => {
                     epochs += 1;
-                    tracing::info!(request = %job.verified.body().request_id, key = %key.core.name, %refusal, "gets other serials");
+                    tracing::info!(request = %job.verified.body().request_id, key = %key.core.name, %refusal, "retrying with new serials");
                     if let Some(refused) = job.serials.take() {
                         self.drop_serials(&key.core, &refused);
                     }
@@ -150,7 +150,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
                         && epochs < EPOCHS =>
                 {
                     epochs += 1;
-                    tracing::info!(request = %job.verified.body().request_id, key = %key.core.name, %refusal, "begins anew");
+                    tracing::info!(request = %job.verified.body().request_id, key = %key.core.name, %refusal, "retrying with updated state");
                     self.catch_up(CATCH_UP).await;
                     C::sleep(EPOCH_PAUSE * (epochs - 1)).await;
                 }
@@ -284,7 +284,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
                         }));
                     }
                     Effect::Misbehaved { node, refusal, blame } => {
-                        tracing::error!(peer = %node, %refusal, proved = blame.is_some(), "a holder broke the protocol");
+                        tracing::error!(peer = %node, %refusal, proved = blame.is_some(), "holder violated the signing protocol");
                         self.0.counters.blame.count(node);
                         job.excluded.insert(node);
                         self.keep_blames(key, blame.map(|blame| *blame));
@@ -391,7 +391,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
             if !blame.verifies(&key.core, &key.members) {
                 continue;
             }
-            tracing::error!(peer = %blame.accused, kind = %blame.kind(), "a node is proved to have broken the protocol");
+            tracing::error!(peer = %blame.accused, kind = %blame.kind(), "obtained proof of a protocol violation");
             let ready = self.ready_of(&key.core, blame.accused);
             let record = BlameRecord { time_ms: self.now_ms(), core: key.core.clone(), blame, ready };
             if let Err(fault) = self.0.blames.keep(&record) {

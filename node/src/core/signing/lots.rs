@@ -136,7 +136,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
             WorkCall::Lot { key: core.key, version: core.version, epoch: core.epoch, pairs: pairs.try_into().ok()? };
         let Ok(WorkAnswer::Lot(lot)) = self.call_work(node, &call, REFILL).await else { return None };
         let thrown_away = |refusal: Refusal| {
-            tracing::error!(peer = %node, %refusal, "a lot of nonces is thrown away");
+            tracing::error!(peer = %node, %refusal, "discarded nonce batch");
             self.0.counters.blame.count(node);
         };
         lot.check(node, self.0.me, core, key.members.get(&node)?).map_err(thrown_away).ok()?;

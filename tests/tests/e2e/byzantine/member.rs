@@ -368,7 +368,7 @@ fn bent_packages(scene: &Attacked) {
     scene.no_share("all signers", session, &[&first, &second, &own]);
     let again = scene.commit(1, &round1).expect_err("a session that is over");
     assert_eq!(again.code, ErrorCode::PeerMisbehaved, "{again}");
-    assert!(scene.cluster.log(1).contains("a second use of nonces was attempted"), "nobody is alarmed");
+    assert!(scene.cluster.log(1).contains("peer attempted nonce reuse"), "nobody is alarmed");
 
     // A session of which the holder never heard.
     let unknown = scene.round1(scene.request(b"unknown"), b"unknown");

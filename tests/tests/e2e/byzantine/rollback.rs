@@ -8,7 +8,7 @@ use symbolon_protocol::identity::{Identity, PublicKey};
 use symbolon_tests::{Cluster, PATIENCE, assert_signs, eventually, public_key, run, wait_until};
 
 /// What a node says of each stream, once, that its peer does not let it open.
-const REFUSED: &str = "does not let this node take part";
+const REFUSED: &str = "peer connection rejected";
 /// Streams of one node of three: two peers, two lanes.
 const STREAMS: usize = 4;
 /// Signatures after which every holder that can be asked was asked.
@@ -82,7 +82,7 @@ fn a_node_that_went_back_in_time_takes_no_part() {
     if cluster.runs(3) {
         cluster.stop(3);
     }
-    let starts = |cluster: &Cluster| cluster.log(3).matches("symbolond listens").count();
+    let starts = |cluster: &Cluster| cluster.log(3).matches("symbolond listening").count();
     let before = starts(&cluster);
     cluster.start_node(3);
     wait_until("the copy to start once more", PATIENCE, || starts(&cluster) > before);

@@ -11,7 +11,7 @@ use super::{assert_others_sign, cluster, doctor};
 /// Records that are cut off one after the other, from the end on: all of them in a log as short as here.
 const RECORDS: usize = 250;
 
-const LOST: &str = "lost its tail";
+const LOST: &str = "lost its latest writes";
 
 /// The newest write-ahead log of a node.
 pub(super) fn newest_log(directory: &Path) -> PathBuf {

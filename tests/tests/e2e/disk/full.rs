@@ -32,7 +32,7 @@ fn on_a_full_disk_nobody_signs_and_a_right_is_still_taken_away() {
     let refused = cli.refused(4, "storage_failed", &["sign", "kept", cluster.config(1).to_str().unwrap()]);
     assert!(refused.error()["message"].as_str().unwrap().contains("nearly full"), "{refused}");
     let space = doctor(&cluster, 1, "disk_space").unwrap();
-    assert!(space["level"] == "failure" && space["detail"].as_str().unwrap().contains("no shares"), "{space}");
+    assert!(space["level"] == "failure" && space["detail"].as_str().unwrap().contains("stopped signing"), "{space}");
     cli.ok(&["key", "revoke", "revoked", "--reason", "the disk is full"]);
     assert_eq!(cli.state("revoked", 1), "revoked");
 
@@ -94,8 +94,8 @@ fn a_disk_that_fails_to_sync_stops_the_node() {
         let _ = cli.sign("three", b"until the log needs another block");
         !cluster.runs(3)
     });
-    assert!(cluster.log(3).contains("the node stops on purpose"), "it does not say that it stops");
-    assert!(cluster.log(3).contains("look at the disk"), "it does not say what to do");
+    assert!(cluster.log(3).contains("stopping after a fatal error"), "it does not say that it stops");
+    assert!(cluster.log(3).contains("check the disk:"), "it does not say what to do");
     assert_others_sign(&cluster, &two);
     cli.ok(&["key", "suspend", "three"]);
     cli.ok(&["key", "resume", "three"]);

@@ -1,0 +1,83 @@
+//! A Unix socket that only its owner can use.
+
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fs, io};
+
+use nix::sys::stat::{Mode, umask};
+use symbolon_files::escape;
+use tokio::net::{UnixListener, UnixStream};
+use tokio::sync::Semaphore;
+
+/// Connections served at once, each with one open request. More wait to be accepted.
+const MAX_CONNECTIONS: usize = 256;
+/// Pause after `accept` fails, which means that descriptors or memory ran out.
+const ACCEPT_BACKOFF: Duration = Duration::from_secs(1);
+
+/// A listening socket, removed on drop.
+pub(crate) struct Socket {
+    listener: UnixListener,
+    path: PathBuf,
+    inode: u64,
+}
+
+impl Socket {
+    /// Binds with mode 0600. Replaces the socket of a dead agent, but never a live one or another file.
+    pub(crate) fn bind(path: &Path) -> io::Result<Self> {
+        if let Ok(found) = fs::symlink_metadata(path) {
+            if !found.file_type().is_socket() {
+                return Err(io::Error::other("it exists and is not a socket"));
+            }
+            match std::os::unix::net::UnixStream::connect(path) {
+                Ok(_) => return Err(io::Error::other("another program is listening there")),
+                Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => fs::remove_file(path)?,
+                Err(error) => return Err(error),
+            }
+        }
+        // A chmod after binding would leave a moment in which others can connect.
+        let before = umask(Mode::from_bits_truncate(0o177));
+        let listener = UnixListener::bind(path);
+        umask(before);
+        Ok(Self { listener: listener?, path: std::path::absolute(path)?, inode: fs::metadata(path)?.ino() })
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Runs a session for each connection, forever.
+    pub(crate) async fn serve<F>(&self, session: impl Fn(UnixStream) -> F)
+    where
+        F: Future<Output = io::Result<()>> + Send + 'static,
+    {
+        let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+        while let Ok(slot) = Arc::clone(&slots).acquire_owned().await {
+            match self.listener.accept().await {
+                Ok((stream, _)) => {
+                    let session = session(stream);
+                    tokio::spawn(async move {
+                        if let Err(error) = session.await {
+                            tracing::warn!("connection closed: {}", escape::line(&error.to_string()));
+                        }
+                        drop(slot);
+                    });
+                }
+                Err(error) => {
+                    tracing::warn!("cannot accept a connection: {error}");
+                    tokio::time::sleep(ACCEPT_BACKOFF).await;
+                }
+            }
+        }
+    }
+}
+
+impl Drop for Socket {
+    fn drop(&mut self) {
+        // Another agent may have taken the path since.
+        if fs::symlink_metadata(&self.path).is_ok_and(|found| found.ino() == self.inode) {
+            let _ = fs::remove_file(&self.path);
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! The cluster's keys as SSH keys. Every listing asks the cluster, so rotations and new grants need no restart.
+
+use std::fmt;
+
+use ssh_key::public::{Ed25519PublicKey, KeyData};
+use ssh_key::{Algorithm, Signature};
+use symbolon_client::{Client, Error, Name, VerifiedKey};
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::KeyVersion;
+use symbolon_protocol::payload::ContentRule;
+
+/// Keys offered at most; the list must fit into one agent message.
+const MAX_KEYS: usize = 1024;
+const PAGE: u32 = 100;
+
+/// The active version of a key.
+pub(super) struct Offered {
+    name: Name,
+    version: KeyVersion,
+    can_log_in: bool,
+    pub(super) public: KeyData,
+}
+
+impl Offered {
+    fn of(key: &VerifiedKey) -> Result<Self, String> {
+        let can_log_in = match &key.view.policy.content {
+            ContentRule::Raw | ContentRule::SshUserauth(_) => true,
+            ContentRule::Sshsig(_) | ContentRule::SshCertificate(_) => false,
+            other => return Err(format!("it signs only {}", other.name())),
+        };
+        let state = || key.view.latest().map_or("not active", |version| version.state.name());
+        let active = key.active().ok_or_else(|| format!("it is {}", state()))?;
+        let public = Ed25519PublicKey(*active.public_key.as_bytes()).into();
+        Ok(Self { name: key.view.name.clone(), version: active.core.version, can_log_in, public })
+    }
+}
+
+impl fmt::Display for Offered {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.name, self.version)
+    }
+}
+
+/// The keys that one identity may sign with.
+pub(crate) struct Keys {
+    client: Client,
+    /// The names given with `--key`; empty for all.
+    only: Vec<Name>,
+}
+
+impl Keys {
+    pub(crate) fn new(client: Client, only: Vec<Name>) -> Self {
+        Self { client, only }
+    }
+
+    /// Logs what is offered at the start, so that a mistake shows before the first use.
+    pub(crate) async fn announce(&self) {
+        match self.list().await {
+            Ok(keys) if keys.is_empty() => {
+                tracing::warn!("no keys to offer: the identity may sign with no active SSH key")
+            }
+            Ok(keys) => {
+                tracing::info!("offering {}", keys.iter().map(Offered::to_string).collect::<Vec<_>>().join(", "))
+            }
+            Err(error) => super::log_refusal(&error),
+        }
+    }
+
+    pub(super) async fn list(&self) -> Result<Vec<Offered>, Error> {
+        if self.only.is_empty() {
+            return self.list_all().await;
+        }
+        let mut offered = Vec::new();
+        for name in &self.only {
+            match self.find(name).await?.as_ref().map(Offered::of) {
+                Some(Ok(key)) => offered.push(key),
+                Some(Err(why)) => tracing::warn!("key `{name}` is not offered: {why}"),
+                None => tracing::warn!(
+                    "key `{name}` is not offered: it does not exist, or the identity may not sign with it"
+                ),
+            }
+        }
+        Ok(offered)
+    }
+
+    async fn list_all(&self) -> Result<Vec<Offered>, Error> {
+        let (mut offered, mut next) = (Vec::new(), Some(String::new()));
+        while let Some(after) = next {
+            let page = self.client.list_signing_keys(&after, PAGE).await?;
+            offered.extend(page.keys.iter().filter_map(|key| Offered::of(key).ok()));
+            next = page.next;
+            if offered.len() > MAX_KEYS {
+                tracing::warn!("only the first {MAX_KEYS} keys are offered: choose some with --key");
+                offered.truncate(MAX_KEYS);
+                break;
+            }
+        }
+        // ssh tries keys in order, and sshd allows six tries.
+        offered.sort_by_key(|key| !key.can_log_in);
+        Ok(offered)
+    }
+
+    /// Lists from just before a name, because only a listing says whether the identity may sign.
+    async fn find(&self, name: &Name) -> Result<Option<VerifiedKey>, Error> {
+        let mut before = name.to_string();
+        before.pop();
+        let mut next = Some(before);
+        while let Some(after) = next.filter(|after| after.as_str() < name.as_str()) {
+            let page = self.client.list_signing_keys(&after, PAGE).await?;
+            if let Some(key) = page.keys.into_iter().find(|key| key.view.name == *name) {
+                return Ok(Some(key));
+            }
+            next = page.next;
+        }
+        Ok(None)
+    }
+
+    pub(super) async fn sign(&self, key: &Offered, data: &[u8]) -> Result<Signature, Error> {
+        // Only a file signature is the same when it is tried again, so only there can an approval help.
+        let signed = if data.starts_with(b"SSHSIG") {
+            self.client.sign_approved(&key.name, vec![data.to_vec()]).await?
+        } else {
+            self.client.sign(&key.name, data).await?
+        };
+        let Some(signature) = signed.signatures.first().filter(|_| signed.version == key.version) else {
+            return Err(Error::new(
+                ErrorCode::WrongState,
+                format!("{key} was rotated: version {} signs now", signed.version),
+            ));
+        };
+        tracing::info!(request = %signed.request_id, "signed with {key}");
+        Signature::new(Algorithm::Ed25519, signature.as_bytes())
+            .map_err(|error| Error::new(ErrorCode::Internal, error.to_string()))
+    }
+}

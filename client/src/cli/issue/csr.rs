@@ -1,0 +1,122 @@
+//! The inputs of X.509 issuance: certificate signing requests (PKCS#10), certificates and distinguished names.
+
+use std::path::Path;
+
+use rustls::pki_types::SubjectPublicKeyInfoDer;
+use symbolon_files::text;
+use x509_cert::Certificate;
+use x509_cert::der::oid::AssociatedOid as _;
+use x509_cert::der::{self, Any, Decode as _, Encode as _};
+use x509_cert::ext::Extension;
+use x509_cert::ext::pkix::SubjectAltName;
+use x509_cert::ext::pkix::name::GeneralName;
+use x509_cert::name::Name;
+use x509_cert::request::{CertReq, ExtensionReq};
+use x509_cert::spki::SubjectPublicKeyInfoOwned;
+
+use super::invalid;
+use crate::cli::files;
+use crate::cli::out::Done;
+
+/// Whom a certificate is for. Nothing else is taken from a CSR: the issuer decides constraints and usages.
+pub(super) struct Subject {
+    pub(super) name: Name,
+    pub(super) key: SubjectPublicKeyInfoOwned,
+    pub(super) alternative_names: Vec<GeneralName>,
+}
+
+/// Reads a CSR and checks its self-signature.
+pub(super) fn read_request(path: &Path) -> Done<Subject> {
+    let blocks = read_der(path, "CERTIFICATE REQUEST")?;
+    let [der] = blocks.as_slice() else { return Err(invalid(path, "exactly one certificate request is expected")) };
+    let malformed = |error: der::Error| invalid(path, format!("not a PKCS#10 certificate request: {error}"));
+    let request = CertReq::from_der(der).map_err(malformed)?;
+    if !is_self_signed(der, &request).map_err(malformed)? {
+        let supported = "RSA of 2048 to 8192 bits, P-256, P-384 or P-521, with SHA-2; or Ed25519";
+        return Err(invalid(path, format!("its signature is wrong, or its algorithm is not one of: {supported}")));
+    }
+    let alternative_names = requested_names(&request).map_err(malformed)?;
+    Ok(Subject { name: request.info.subject, key: request.info.public_key, alternative_names })
+}
+
+fn is_self_signed(der: &[u8], request: &CertReq) -> der::Result<bool> {
+    // The bytes as they were signed: encoding the parsed request again could reorder its attributes.
+    let Some(info) = Vec::<Any>::from_der(der)?.into_iter().next() else { return Ok(false) };
+    let (info, key) = (info.to_der()?, SubjectPublicKeyInfoDer::from(request.info.public_key.to_der()?));
+    let Ok(key) = webpki::RawPublicKeyEntity::try_from(&key) else { return Ok(false) };
+    let signature = request.signature.raw_bytes();
+    Ok(webpki::ALL_VERIFICATION_ALGS.iter().any(|algorithm| key.verify_signature(*algorithm, &info, signature).is_ok()))
+}
+
+fn requested_names(request: &CertReq) -> der::Result<Vec<GeneralName>> {
+    let mut names = Vec::new();
+    let attributes = request.info.attributes.iter().filter(|attribute| attribute.oid == ExtensionReq::OID);
+    for value in attributes.flat_map(|attribute| attribute.values.iter()) {
+        for extension in value.decode_as::<Vec<Extension>>()?.iter().filter(|one| one.extn_id == SubjectAltName::OID) {
+            names.extend(SubjectAltName::from_der(extension.extn_value.as_bytes())?.0);
+        }
+    }
+    Ok(names)
+}
+
+/// Reads one certificate or a chain.
+pub(super) fn read_certificates(path: &Path) -> Done<Vec<Certificate>> {
+    let parsed = read_der(path, "CERTIFICATE")?.into_iter().map(|der| Certificate::from_der(&der));
+    parsed.collect::<Result<_, _>>().map_err(|error| invalid(path, format!("not an X.509 certificate: {error}")))
+}
+
+/// The PEM blocks with a label, or the whole file if it is DER.
+fn read_der(path: &Path, label: &str) -> Done<Vec<Vec<u8>>> {
+    let bytes = files::read_small(path)?;
+    let Ok(text) = text::decode(&bytes) else { return Ok(vec![bytes]) };
+    let blocks = pem::parse_many(text::tidy(&text)).map_err(|_| invalid(path, "its PEM is damaged"))?;
+    // Windows and Java write NEW CERTIFICATE REQUEST.
+    let (wanted, others): (Vec<_>, Vec<_>) = blocks.into_iter().partition(|block| block.tag().ends_with(label));
+    if wanted.is_empty() {
+        let found = others.first().map_or("no complete PEM block", pem::Pem::tag);
+        return Err(invalid(path, format!("a {label} in PEM or DER is expected; found: {found}")));
+    }
+    Ok(wanted.into_iter().map(pem::Pem::into_contents).collect())
+}
+
+/// A name as RFC 4514 writes it (`CN=Root,O=Example`), or as OpenSSL takes it (`/O=Example/CN=Root`).
+pub(super) fn distinguished_name(text: &str) -> Result<Name, &'static str> {
+    const EXPECTED: &str =
+        r"a name such as 'CN=Example Root,O=Example\, Inc.' or '/O=Example/CN=Example Root' is expected";
+    let parts: Vec<String> = match text.trim().strip_prefix('/') {
+        Some(path) => {
+            split(path, '/').iter().rev().map(|part| part.replace(',', r"\2c").replace('+', r"\2b")).collect()
+        }
+        None => split(text, ','),
+    };
+    let trimmed = parts.iter().map(|part| match part.split_once('=') {
+        Some((kind, value)) if !value.trim().is_empty() => Ok(format!("{}={}", kind.trim(), value.trim())),
+        _ => Err(EXPECTED),
+    });
+    let name = trimmed.collect::<Result<Vec<_>, _>>()?.join(",").parse::<Name>().ok();
+    name.filter(|name| !name.is_empty() && !text.contains(char::is_control)).ok_or(EXPECTED)
+}
+
+/// Splits at a separator; escaped separators become RFC 4514's hexadecimal escapes.
+fn split(text: &str, separator: char) -> Vec<String> {
+    let escapes = [(r"\\", r"\5c"), (r"\,", r"\2c"), (r"\+", r"\2b"), (r"\/", r"\2f")];
+    let text = escapes.iter().fold(text.to_owned(), |text, (from, to)| text.replace(from, to));
+    text.split_terminator(separator).map(str::to_owned).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_spellings_give_one_name() {
+        let expected = r"CN=Wurzel ä/1,O=Example\, Inc.,C=DE";
+        let spaced = r"CN = Wurzel ä/1, O = Example\, Inc., C = DE";
+        for text in [expected, spaced, r"/C=DE/O=Example, Inc./CN=Wurzel ä\/1/"] {
+            assert_eq!(distinguished_name(text).map(|name| name.to_string()).as_deref(), Ok(expected), "{text}");
+        }
+        for wrong in ["", "/", "Root", "CN=", "O=Example, Inc.", "XYZ=1", "CN=a\nb"] {
+            assert!(distinguished_name(wrong).is_err(), "{wrong}");
+        }
+    }
+}

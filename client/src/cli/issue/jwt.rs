@@ -1,0 +1,103 @@
+//! `symbolon jwt`: JSON Web Tokens (RFC 7519) with EdDSA (RFC 8037).
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use clap::Subcommand;
+use serde_json::{Map, Value};
+use symbolon_protocol::payload::ContentRule;
+
+use super::{Common, Issuer, only_allowed, read_object};
+use crate::cli::context::Context;
+use crate::cli::out::{Done, usage};
+use crate::cli::{json, parse};
+
+const DEFAULT_VALIDITY: Duration = Duration::from_mins(15);
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Sign a token; its `kid` names a key of `key export-public --format jwks`
+    Sign(Sign),
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Sign {
+    #[command(flatten)]
+    common: Common,
+    /// File with claims as a JSON object; - is standard input. Flags override it
+    claims: Option<PathBuf>,
+    /// The `iss` claim [default: the key's issuer, if it allows only one]
+    #[arg(long, value_name = "NAME")]
+    issuer: Option<String>,
+    /// The `sub` claim
+    #[arg(long, value_name = "NAME")]
+    subject: Option<String>,
+    /// The `aud` claim [default: the key's audience, if it allows only one]
+    #[arg(long = "audience", value_name = "NAME,...", value_delimiter = ',', value_parser = parse::word)]
+    audiences: Vec<String>,
+    /// Another claim, with a string value; may be repeated
+    #[arg(long = "claim", value_name = "NAME=VALUE", value_parser = parse::tag)]
+    more: Vec<(String, String)>,
+    /// Lifetime [default: until the file's `exp`; else 15m, or the key's --max-validity if that is shorter]
+    #[arg(long, value_name = "TIME", value_parser = parse::duration)]
+    valid_for: Option<Duration>,
+    /// The `typ` header [default: the key's token type, if it allows only one; else JWT]
+    #[arg(long, value_name = "TYPE")]
+    token_type: Option<String>,
+}
+
+pub(crate) async fn run(context: &Context, Command::Sign(args): Command) -> Done {
+    let mut claims = given_claims(&args)?;
+    let issuer = Issuer::new(context, &args.common, args.claims.as_deref().as_slice()).await?;
+    let mut token_type = args.token_type.as_deref();
+    if let ContentRule::Jws(rule) = &issuer.rule {
+        token_type = token_type.or(only_allowed(&rule.types));
+        for (name, allowed) in [("iss", &rule.issuers), ("aud", &rule.audiences)] {
+            if let Some(only) = only_allowed(allowed) {
+                claims.entry(name).or_insert(only.into());
+            }
+        }
+    }
+    claims.entry("iat").or_insert(issuer.now_s.into());
+    let expiry_s = match claims.get("exp").and_then(Value::as_u64) {
+        Some(given) if args.valid_for.is_none() => given,
+        _ => issuer.expiry_s(args.valid_for, DEFAULT_VALIDITY)?,
+    };
+    if expiry_s <= issuer.now_s {
+        context.out.warn("`exp` is in the past: the token is already expired");
+    }
+    claims.insert("exp".to_owned(), expiry_s.into());
+
+    let header = serde_json::json!({"alg": "EdDSA", "typ": token_type.unwrap_or("JWT"), "kid": issuer.key_id()});
+    let payload = [header, claims.into()].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+    let (signed, signature) = issuer.sign(payload.as_bytes()).await?;
+    let token = format!("{payload}.{}", URL_SAFE_NO_PAD.encode(signature));
+    issuer.deliver(&signed, json::Document::new(&token, None, Some(expiry_s)))
+}
+
+fn given_claims(args: &Sign) -> Done<Map<String, Value>> {
+    let mut claims = args.claims.as_deref().map(read_object).transpose()?.unwrap_or_default();
+    let audience = match args.audiences.as_slice() {
+        [] => Value::Null,
+        [only] => only.clone().into(),
+        several => several.into(),
+    };
+    let registered = [("iss", args.issuer.clone().into()), ("sub", args.subject.clone().into()), ("aud", audience)];
+    let more = args.more.iter().map(|(name, value)| (name.as_str(), Value::from(value.clone())));
+    let mut flags = Map::new();
+    for (name, value) in registered.into_iter().chain(more).filter(|(_, value)| !value.is_null()) {
+        if flags.insert(name.to_owned(), value).is_some() {
+            return usage(format!("claim `{name}` is given twice"), "put a list of values into a claims file");
+        }
+    }
+    claims.extend(flags);
+    match ["exp", "nbf", "iat"].into_iter().find(|name| claims.get(*name).is_some_and(|time| !time.is_u64())) {
+        Some(name) => usage(
+            format!("claim `{name}` must be a whole number of seconds since 1970"),
+            "use --valid-for, or a JSON number in a claims file",
+        ),
+        None => Ok(claims),
+    }
+}

@@ -1,0 +1,183 @@
+//! Commands that build a document, have the cluster sign it, and write it in the form that its verifiers read.
+
+pub(super) mod attest;
+mod csr;
+pub(super) mod jwt;
+pub(super) mod ssh;
+pub(super) mod x509;
+mod x509_profile;
+
+use std::fmt::Display;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use serde_json::{Map, Value};
+use symbolon_client::{Client, Error, Name, SignOutcome, now_ms};
+use symbolon_files::{input, is_stdio};
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::{Digest, KeyVersion};
+use symbolon_protocol::identity::PublicKey;
+use symbolon_protocol::limits;
+use symbolon_protocol::payload::{ContentRule, Pattern, Patterns};
+use symbolon_protocol::state::proposals::ProposalState;
+
+use super::context::{Context, DEADLINE};
+use super::export::key_id;
+use super::out::{Done, Stop, fail, usage};
+use super::outputs::Output;
+use super::{files, json, parse, sign};
+
+/// Certificates start this long ago, for verifiers whose clocks are behind.
+const BACKDATE_S: u64 = 60;
+/// The end of the year 9999, the last date that X.509 can express.
+const LATEST_S: u64 = 253_402_300_799;
+const APPROVAL_POLL: Duration = Duration::from_secs(1);
+
+/// What every issuing command takes.
+#[derive(Debug, clap::Args)]
+struct Common {
+    /// Name of the key that signs
+    #[arg(value_parser = parse::name)]
+    key: Name,
+    /// Write to a file [default: standard output]
+    #[arg(long, value_name = "FILE")]
+    out: Option<PathBuf>,
+    /// If the key needs approvals, wait this long for them, such as 30m
+    #[arg(long, value_name = "TIME", value_parser = parse::duration)]
+    wait: Option<Duration>,
+    /// Also write the bytes to be signed, for approvers to check with `approval show --file`
+    #[arg(long, value_name = "FILE")]
+    payload_out: Option<PathBuf>,
+}
+
+/// The key version that a document names as its signer.
+struct Issuer<'a> {
+    context: &'a Context,
+    args: &'a Common,
+    client: Client,
+    version: KeyVersion,
+    public_key: PublicKey,
+    rule: ContentRule,
+    now_s: u64,
+    out: Option<Output>,
+    payload_out: Option<Output>,
+}
+
+impl<'a> Issuer<'a> {
+    /// Checks the outputs against `inputs`, and looks the key up.
+    async fn new(context: &'a Context, args: &'a Common, inputs: &[&Path]) -> Done<Self> {
+        if inputs.iter().filter(|path| is_stdio(path)).count() > 1 {
+            return usage("standard input (-) can be read only once", "give the other inputs as files");
+        }
+        let mut outputs = context.outputs().reading(inputs);
+        let out = outputs.optional(args.out.as_deref().filter(|path| !is_stdio(path)))?;
+        let payload_out = args.payload_out.as_deref().map(|path| outputs.state("--payload-out", path)).transpose()?;
+        let client = context.client(DEADLINE).await?;
+        let key = client.show_key(&args.key).await?;
+        let Some(current) = key.current() else {
+            return fail(ErrorCode::WrongState, format!("key `{}` has no active version", args.key));
+        };
+        let (version, public_key, rule) = (current.core.version, current.public_key, key.view.policy.content.clone());
+        Ok(Self { context, args, client, version, public_key, rule, now_s: now_ms() / 1000, out, payload_out })
+    }
+
+    /// The `kid` of this version in `key export-public --format jwks`.
+    fn key_id(&self) -> String {
+        key_id(&self.args.key, self.version)
+    }
+
+    /// The end of validity in seconds since 1970: as asked, or else the default within what the key allows.
+    fn expiry_s(&self, asked: Option<Duration>, default: Duration) -> Done<u64> {
+        let allowed_ms = match &self.rule {
+            ContentRule::SshCertificate(rule) => rule.max_validity_ms,
+            ContentRule::X509(rule) => rule.max_validity_ms,
+            ContentRule::Jws(rule) => rule.max_validity_ms,
+            _ => u64::MAX,
+        };
+        let validity = asked.unwrap_or(default.min(Duration::from_millis(allowed_ms)));
+        match self.now_s.saturating_add(validity.as_secs()) {
+            end if end > self.now_s && end <= LATEST_S => Ok(end),
+            _ => usage("--valid-for is out of range", "give at least 1s, ending before the year 10000"),
+        }
+    }
+
+    async fn sign(&self, payload: &[u8]) -> Done<(SignOutcome, [u8; 64])> {
+        self.payload_out.iter().try_for_each(|out| out.write(payload))?;
+        let (client, key) = (&self.client, &self.args.key);
+        let mut result = match self.args.wait {
+            Some(_) => client.sign_approved(key, vec![payload.to_vec()]).await,
+            None => client.sign(key, payload).await,
+        };
+        if let Some(proposal) = result.as_ref().err().and_then(Error::proposal) {
+            self.await_approval(proposal).await?;
+            result = client.sign(key, payload).await;
+        }
+        let signed = result.map_err(|error| match error.code() {
+            // A second run would have another serial number and time, which the approval does not cover.
+            ErrorCode::ApprovalNeeded => error.with_hint("add --wait 30m to request approval and wait for it"),
+            ErrorCode::TooLarge => error.with_hint("shorten the document"),
+            _ => error,
+        })?;
+        match signed.signatures.first().map(|signature| *signature.as_bytes()) {
+            Some(signature) if signed.public_key == self.public_key => Ok((signed, signature)),
+            _ => fail(ErrorCode::EpochChanged, format!("key `{key}` was rotated meanwhile: run the command again")),
+        }
+    }
+
+    async fn await_approval(&self, digest: Digest) -> Done {
+        self.context.out.note(&format!("waiting for approval: symbolon approval approve {digest}"));
+        let started = Instant::now();
+        loop {
+            let found = self.client.proposals().await?.into_iter().find(|proposal| proposal.digest == digest);
+            match found.map(|proposal| (proposal.view.state, proposal)) {
+                Some((ProposalState::Executed, _)) => return Ok(()),
+                None | Some((ProposalState::Waiting, _)) if Some(started.elapsed()) < self.args.wait => {
+                    tokio::time::sleep(APPROVAL_POLL).await;
+                }
+                Some((ProposalState::Waiting, proposal)) => {
+                    self.client.withdraw(&proposal).await?;
+                    let error = Error::new(ErrorCode::ApprovalNeeded, "not approved in time; the request is withdrawn");
+                    return Err(error.with_hint("run the command again with a longer --wait").into());
+                }
+                _ => return fail(ErrorCode::PermissionDenied, format!("proposal {digest} was not approved")),
+            }
+        }
+    }
+
+    /// Writes the finished document.
+    fn deliver(&self, signed: &SignOutcome, issued: json::Document) -> Done {
+        let (out, text) = (&self.context.out, format!("{}\n", issued.document));
+        match &self.out {
+            Some(file) => file.write(text.as_bytes())?,
+            None if out.is_json() => {}
+            None => out.raw(text.as_bytes())?,
+        }
+        if out.is_json() {
+            return out.json(&json::Issued::new(&self.args.key, signed, issued));
+        }
+        out.note(&sign::receipt(&self.client, &self.args.key, signed));
+        Ok(())
+    }
+}
+
+/// The value to use by default, where a key's rule allows only one.
+fn only_allowed(patterns: &Patterns) -> Option<&str> {
+    patterns.first().map(Pattern::as_str).filter(|only| patterns.len() == 1 && !only.contains('*'))
+}
+
+/// An input that is not what it should be.
+fn invalid(input: impl AsRef<Path>, why: impl Display) -> Stop {
+    Error::new(ErrorCode::InvalidArgument, format!("{}: {why}", symbolon_files::secret::show_path(input.as_ref())))
+        .into()
+}
+
+/// Reads a file with one JSON object.
+fn read_object(path: &Path) -> Done<Map<String, Value>> {
+    let text =
+        input::read_text(path, limits::MESSAGE_BYTES).map_err(files::refused(ErrorCode::InvalidArgument, path))?;
+    match serde_json::from_str(&text) {
+        Ok(Value::Object(object)) => Ok(object),
+        Ok(_) => Err(invalid(path, "a JSON object is expected")),
+        Err(error) => Err(invalid(path, format!("invalid JSON: {error}"))),
+    }
+}

@@ -1,0 +1,159 @@
+//! `symbolon ssh-cert`: OpenSSH user and host certificates.
+
+use std::cell::Cell;
+use std::path::Path;
+use std::time::Duration;
+
+use clap::Subcommand;
+use ed25519_dalek::{SignatureError, Signer};
+use rand_core::{OsRng, RngCore as _};
+use ssh_key::certificate::{Builder, CertType};
+use ssh_key::public::{Ed25519PublicKey, KeyData};
+use ssh_key::{Algorithm, PublicKey, Signature};
+use symbolon_files::{escape, public_key, text};
+use symbolon_protocol::payload::{CertificateKind, ContentRule};
+
+use super::{BACKDATE_S, Common, Issuer, invalid};
+use crate::cli::context::Context;
+use crate::cli::out::Done;
+use crate::cli::{files, json, parse};
+
+const DEFAULT_VALIDITY: Duration = Duration::from_hours(8);
+/// What ssh-keygen grants a user certificate.
+const DEFAULT_EXTENSIONS: [&str; 5] =
+    ["permit-X11-forwarding", "permit-agent-forwarding", "permit-port-forwarding", "permit-pty", "permit-user-rc"];
+/// Restrictions, which sshd ignores if they are sent as extensions.
+const CRITICAL_OPTIONS: [&str; 3] = ["force-command", "source-address", "verify-required"];
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Certify an SSH public key for users or hosts
+    Issue(Issue),
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Issue {
+    #[command(flatten)]
+    common: Common,
+    /// The SSH public key to certify, or its .pub file; - is standard input
+    public_key: String,
+    /// User or host names that the certificate is valid for
+    #[arg(long = "principal", value_name = "NAME,...", value_delimiter = ',', value_parser = parse::word, required = true)]
+    principals: Vec<String>,
+    /// Issue a host certificate [default: a user certificate, unless the key signs only host certificates]
+    #[arg(long)]
+    host: bool,
+    /// Key ID, which sshd logs [default: the first principal]
+    #[arg(long, value_name = "TEXT", value_parser = parse::word)]
+    id: Option<String>,
+    /// Lifetime [default: 8h, or the key's --max-validity if that is shorter]
+    #[arg(long, value_name = "TIME", value_parser = parse::duration)]
+    valid_for: Option<Duration>,
+    /// Serial number, for revocation lists [default: random]
+    #[arg(long, value_name = "N")]
+    serial: Option<u64>,
+    /// Add force-command=COMMAND, source-address=CIDR, verify-required, or an extension such as permit-pty; may be repeated
+    #[arg(long = "option", value_name = "NAME[=VALUE]", value_parser = option)]
+    options: Vec<CertificateOption>,
+    /// Leave out the default extensions: those permit-* of ssh-keygen that the key allows
+    #[arg(long)]
+    no_default_extensions: bool,
+}
+
+#[derive(Debug, Clone)]
+struct CertificateOption {
+    name: String,
+    value: String,
+}
+
+/// Unknown names are refused: sshd would ignore a misspelt restriction.
+fn option(text: &str) -> Result<CertificateOption, String> {
+    let (name, value) = text.split_once('=').unwrap_or((text, ""));
+    let is_flag = DEFAULT_EXTENSIONS.contains(&name) || ["no-touch-required", "verify-required"].contains(&name);
+    match (is_flag, value.is_empty()) {
+        (true, false) => Err(format!("{name} takes no value")),
+        (false, true) if CRITICAL_OPTIONS.contains(&name) => Err(format!("{name}=VALUE is expected")),
+        (false, _) if !CRITICAL_OPTIONS.contains(&name) && !name.contains('@') => {
+            let known = [&CRITICAL_OPTIONS[..], &DEFAULT_EXTENSIONS].concat().join(", ");
+            Err(format!("the options are {known}, no-touch-required and NAME@DOMAIN"))
+        }
+        _ => Ok(CertificateOption { name: name.to_owned(), value: value.to_owned() }),
+    }
+}
+
+pub(crate) async fn run(context: &Context, Command::Issue(args): Command) -> Done {
+    let subject = read_subject(&args.public_key)?;
+    let issuer = Issuer::new(context, &args.common, &[Path::new(&args.public_key)]).await?;
+    let expiry_s = issuer.expiry_s(args.valid_for, DEFAULT_VALIDITY)?;
+    let serial = args.serial.unwrap_or_else(|| OsRng.next_u64());
+    let mut nonce = [0; 32];
+    OsRng.fill_bytes(&mut nonce);
+    let build = |authority: &Authority| {
+        let mut builder = Builder::new(nonce, subject.clone(), issuer.now_s.saturating_sub(BACKDATE_S), expiry_s)?;
+        describe(builder.serial(serial)?.comment(escape::line(subject.comment()))?, &args, &issuer.rule)?;
+        builder.sign(authority)?.to_openssh()
+    };
+    let failed = |error: ssh_key::Error| invalid("the certificate", format!("{error}; is an option given twice?"));
+
+    let mut authority = Authority { key: *issuer.public_key.as_bytes(), payload: Cell::new(None), signature: None };
+    let payload = match (build(&authority), authority.payload.take()) {
+        (_, Some(payload)) => payload,
+        (result, None) => return result.map(drop).map_err(failed),
+    };
+    let (signed, signature) = issuer.sign(&payload).await?;
+    authority.signature = Some(signature);
+    let document = build(&authority).map_err(failed)?;
+    issuer.deliver(&signed, json::Document::new(&document, Some(serial.to_string()), Some(expiry_s)))
+}
+
+fn read_subject(argument: &str) -> Done<PublicKey> {
+    let text = text::decode(&files::key_or_file(argument)?).map_err(|error| invalid(argument, error))?;
+    public_key::parse_ssh(&text::tidy(&text)).map_err(|error| match error {
+        public_key::Error::Unknown => invalid(argument, "an OpenSSH public key such as id_ed25519.pub is expected"),
+        error => invalid(argument, error),
+    })
+}
+
+fn describe(builder: &mut Builder, args: &Issue, rule: &ContentRule) -> ssh_key::Result<()> {
+    let rule = if let ContentRule::SshCertificate(rule) = rule { Some(rule) } else { None };
+    let is_host = args.host || rule.is_some_and(|rule| rule.kind == CertificateKind::Host);
+    builder.cert_type(if is_host { CertType::Host } else { CertType::User })?;
+    builder.key_id(args.id.as_ref().or(args.principals.first()).cloned().unwrap_or_default())?;
+    for principal in &args.principals {
+        builder.valid_principal(principal)?;
+    }
+    for CertificateOption { name, value } in &args.options {
+        if CRITICAL_OPTIONS.contains(&name.as_str()) {
+            builder.critical_option(name, value)?;
+        } else {
+            builder.extension(name, value)?;
+        }
+    }
+    for name in DEFAULT_EXTENSIONS.into_iter().filter(|_| !is_host && !args.no_default_extensions) {
+        let is_allowed = rule.is_none_or(|rule| rule.options.iter().any(|pattern| pattern.covers(name)));
+        if is_allowed && args.options.iter().all(|option| option.name != name) {
+            builder.extension(name, "")?;
+        }
+    }
+    Ok(())
+}
+
+/// Adapts ssh-key's synchronous signer: a first build records the payload, and a second one inserts the cluster's signature.
+struct Authority {
+    key: [u8; 32],
+    payload: Cell<Option<Vec<u8>>>,
+    signature: Option<[u8; 64]>,
+}
+
+impl Signer<Signature> for Authority {
+    fn try_sign(&self, payload: &[u8]) -> Result<Signature, SignatureError> {
+        self.payload.set(Some(payload.to_vec()));
+        Ok(Signature::new(Algorithm::Ed25519, self.signature.ok_or_else(SignatureError::new)?)?)
+    }
+}
+
+impl From<&Authority> for KeyData {
+    fn from(authority: &Authority) -> Self {
+        Ed25519PublicKey(authority.key).into()
+    }
+}

@@ -1,0 +1,233 @@
+//! `symbolon x509`: a certificate authority whose key is in the cluster.
+
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Subcommand;
+use rand_core::{OsRng, RngCore as _};
+use rustls::pki_types::DnsName;
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::identity::PublicKey;
+use x509_cert::builder::{Builder as _, CertificateBuilder};
+use x509_cert::der::asn1::{BitString, Ia5String};
+use x509_cert::der::pem::LineEnding;
+use x509_cert::der::{DateTime, EncodePem as _};
+use x509_cert::ext::pkix::name::GeneralName;
+use x509_cert::ext::pkix::{BasicConstraints, KeyUsage};
+use x509_cert::name::Name;
+use x509_cert::serial_number::SerialNumber;
+use x509_cert::spki::SubjectPublicKeyInfoOwned;
+use x509_cert::time::{Time, Validity};
+use x509_cert::{Certificate, TbsCertificate};
+
+use super::csr::{Subject, distinguished_name, read_certificates, read_request};
+use super::x509_profile::{ClusterKey, Profile, Usage};
+use super::{BACKDATE_S, Common, Issuer, invalid};
+use crate::cli::context::{Context, versioned};
+use crate::cli::out::{Done, Stop, fail, usage};
+use crate::cli::{json, parse};
+
+const ROOT_VALIDITY: Duration = Duration::from_hours(10 * 365 * 24);
+const INTERMEDIATE_VALIDITY: Duration = Duration::from_hours(5 * 365 * 24);
+const LEAF_VALIDITY: Duration = Duration::from_hours(90 * 24);
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Create the self-signed certificate of a root CA
+    Root(Root),
+    /// Issue a certificate for a server, a client or an intermediate CA
+    Issue(Issue),
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Root {
+    #[command(flatten)]
+    common: Common,
+    /// Name of the CA, as 'CN=Example Root,O=Example' or '/O=Example/CN=Example Root'
+    #[arg(long, value_name = "NAME", value_parser = distinguished_name)]
+    subject: Name,
+    /// Lifetime [default: 10y, or the key's --max-validity if that is shorter]
+    #[arg(long, value_name = "TIME", value_parser = parse::duration)]
+    valid_for: Option<Duration>,
+    /// Levels of intermediate CAs allowed below it [default: any number]
+    #[arg(long, value_name = "N")]
+    path_length: Option<u8>,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Issue {
+    #[command(flatten)]
+    common: Common,
+    /// Certificate signing request in PEM or DER; - is standard input. Only its key and names are used
+    #[arg(required_unless_present = "subject_key")]
+    csr: Option<PathBuf>,
+    /// The CA certificate of KEY, optionally with its chain
+    #[arg(long, value_name = "FILE")]
+    issuer: PathBuf,
+    /// Certify this key of the cluster instead of a CSR
+    #[arg(long, value_name = "KEY", value_parser = parse::name, conflicts_with = "csr", requires = "subject")]
+    subject_key: Option<symbolon_client::Name>,
+    /// Subject name [default: that of the CSR]
+    #[arg(long, value_name = "NAME", value_parser = distinguished_name)]
+    subject: Option<Name>,
+    /// DNS names, in place of the CSR's alternative names [default: those, or else the common name of a server]
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',', value_parser = dns_name)]
+    dns: Vec<GeneralName>,
+    /// IP addresses, in place of the CSR's alternative names; keys with an x509 payload rule refuse them
+    #[arg(long, value_name = "ADDRESS,...", value_delimiter = ',')]
+    ip: Vec<IpAddr>,
+    /// Extended key usages [default: server,client; unrestricted for a CA]
+    #[arg(long = "usage", value_name = "USAGE,...", value_delimiter = ',')]
+    usages: Vec<Usage>,
+    /// Issue the certificate of an intermediate CA
+    #[arg(long)]
+    ca: bool,
+    /// Levels of further CAs allowed below the intermediate
+    #[arg(long, value_name = "N", default_value_t = 0, requires = "ca")]
+    path_length: u8,
+    /// Lifetime [default: 90d, or 5y for a CA; at most what the key and the issuer's certificate allow]
+    #[arg(long, value_name = "TIME", value_parser = parse::duration)]
+    valid_for: Option<Duration>,
+    /// Append the intermediate certificates of --issuer, as TLS servers send them
+    #[arg(long)]
+    chain: bool,
+}
+
+fn dns_name(text: &str) -> Result<GeneralName, &'static str> {
+    let text = text.trim().trim_end_matches('.');
+    let name = DnsName::try_from(text.strip_prefix("*.").unwrap_or(text)).ok().and(Ia5String::new(text).ok());
+    name.map(GeneralName::DnsName).ok_or("a DNS name in ASCII (punycode) is expected; addresses take --ip")
+}
+
+pub(crate) async fn run(context: &Context, command: Command) -> Done {
+    match command {
+        Command::Root(args) => root(context, args).await,
+        Command::Issue(args) => issue(context, args).await,
+    }
+}
+
+async fn root(context: &Context, args: Root) -> Done {
+    let issuer = Issuer::new(context, &args.common, &[]).await?;
+    let subject = Subject { name: args.subject, key: key_info(issuer.public_key)?, alternative_names: Vec::new() };
+    let constraints = BasicConstraints { ca: true, path_len_constraint: args.path_length };
+    let expiry_s = issuer.expiry_s(args.valid_for, ROOT_VALIDITY)?;
+    certify(&issuer, Profile { subject, parent: None, constraints, usages: &[] }, expiry_s, &[]).await
+}
+
+async fn issue(context: &Context, args: Issue) -> Done {
+    let inputs: Vec<&Path> = args.csr.iter().chain([&args.issuer]).map(PathBuf::as_path).collect();
+    let issuer = Issuer::new(context, &args.common, &inputs).await?;
+    let certificates = read_certificates(&args.issuer)?;
+    let parent = parent(&issuer, &args, &certificates)?;
+
+    let parent_expiry_s = parent.validity().not_after.to_unix_duration().as_secs();
+    let expiry_s = issuer.expiry_s(args.valid_for, if args.ca { INTERMEDIATE_VALIDITY } else { LEAF_VALIDITY })?;
+    if parent_expiry_s <= issuer.now_s || (args.valid_for.is_some() && parent_expiry_s < expiry_s) {
+        let message = format!("the issuer's certificate is valid only until {}", parent.validity().not_after);
+        return usage(message, "shorten --valid-for, or renew the issuer's certificate");
+    }
+    let usages = if args.usages.is_empty() && !args.ca { &[Usage::Server, Usage::Client][..] } else { &args.usages };
+    let subject = subject(&issuer, &args, !args.ca && usages.contains(&Usage::Server)).await?;
+    if subject.name == *parent.subject() {
+        return usage("the subject equals the issuer's name, so it would look self-signed", "give another --subject");
+    }
+    let constraints = BasicConstraints { ca: args.ca, path_len_constraint: args.ca.then_some(args.path_length) };
+    let is_root = |one: &Certificate| one.tbs_certificate().subject() == one.tbs_certificate().issuer();
+    let chain: Vec<&Certificate> = certificates.iter().filter(|one| args.chain && !is_root(one)).collect();
+    let profile = Profile { subject, parent: Some(parent), constraints, usages };
+    certify(&issuer, profile, expiry_s.min(parent_expiry_s), &chain).await
+}
+
+/// Finds the signing key's certificate, and refuses what no verifier would accept under it.
+fn parent<'a>(issuer: &Issuer<'_>, args: &Issue, certificates: &'a [Certificate]) -> Done<&'a TbsCertificate> {
+    let key = key_info(issuer.public_key)?;
+    let own = certificates.iter().map(Certificate::tbs_certificate).filter(|one| *one.subject_public_key_info() == key);
+    let Some(parent) = own.max_by_key(|one| one.validity().not_after.to_unix_duration()) else {
+        let error =
+            invalid(&args.issuer, format!("it does not certify {}", versioned(&args.common.key, issuer.version)));
+        return Err(error.with_hint("name that key's own CA certificate; a rotated key needs a new one"));
+    };
+    let constraints = parent.get_extension::<BasicConstraints>().map_err(|error| invalid(&args.issuer, error))?;
+    let usage = parent.get_extension::<KeyUsage>().map_err(|error| invalid(&args.issuer, error))?;
+    let may_certify = usage.is_none_or(|(_, usage)| usage.key_cert_sign());
+    match constraints.filter(|(_, found)| found.ca && may_certify).map(|(_, found)| found.path_len_constraint) {
+        None => Err(invalid(&args.issuer, "it is not a CA certificate")),
+        Some(Some(levels)) if args.ca && args.path_length >= levels => {
+            Err(invalid(&args.issuer, format!("its path length allows only {levels} levels of CAs below it")))
+        }
+        Some(_) => Ok(parent),
+    }
+}
+
+async fn subject(issuer: &Issuer<'_>, args: &Issue, is_server: bool) -> Done<Subject> {
+    let mut subject = match (&args.csr, &args.subject_key) {
+        (Some(path), _) => read_request(path)?,
+        (None, Some(name)) => {
+            let key = issuer.client.show_key(name).await?;
+            let Some(active) = key.active() else {
+                return fail(ErrorCode::WrongState, format!("key `{name}` has no active version"));
+            };
+            Subject { name: Name::default(), key: key_info(active.public_key)?, alternative_names: Vec::new() }
+        }
+        (None, None) => return usage("there is nothing to certify", "give a CSR or --subject-key"),
+    };
+    subject.name = args.subject.clone().unwrap_or(subject.name);
+    if !args.dns.is_empty() || !args.ip.is_empty() {
+        subject.alternative_names = args.dns.iter().cloned().chain(args.ip.iter().map(|ip| (*ip).into())).collect();
+    }
+    // Current TLS clients ignore the common name.
+    if is_server && subject.alternative_names.is_empty() {
+        let common_name = subject.name.common_name().ok().flatten();
+        subject.alternative_names.extend(common_name.and_then(|name| dns_name(&name.value()).ok()));
+    }
+    if subject.name.is_empty() && (args.ca || subject.alternative_names.is_empty()) {
+        return usage("the request names no subject", "give --subject");
+    }
+    Ok(subject)
+}
+
+async fn certify(issuer: &Issuer<'_>, profile: Profile<'_>, expiry_s: u64, chain: &[&Certificate]) -> Done {
+    let time =
+        |seconds| DateTime::from_unix_duration(Duration::from_secs(seconds)).map(Time::from).map_err(unencodable);
+    let validity = Validity::new(time(issuer.now_s.saturating_sub(BACKDATE_S))?, time(expiry_s)?);
+    // Positive and of fixed length, with 128 random bits.
+    let mut serial = [1; 17];
+    OsRng.fill_bytes(&mut serial[1..]);
+    let summary = format!("certified {} until {}", describe(&profile.subject), validity.not_after);
+
+    let (signer, key) = (ClusterKey(issuer.public_key), profile.subject.key.clone());
+    let number = SerialNumber::new(&serial).map_err(unencodable)?;
+    let mut builder = CertificateBuilder::new(profile, number, validity, key).map_err(unencodable)?;
+    let (signed, signature) = issuer.sign(&builder.finalize(&signer).map_err(unencodable)?).await?;
+    let signature = BitString::from_bytes(&signature).map_err(unencodable)?;
+    let certificate = builder.assemble(signature, &signer).map_err(unencodable)?;
+
+    let pem: Result<String, _> = [&certificate].iter().chain(chain).map(|one| one.to_pem(LineEnding::LF)).collect();
+    issuer.context.out.note(&summary);
+    issuer.deliver(&signed, json::Document::new(&pem.map_err(unencodable)?, Some(hex::encode(serial)), Some(expiry_s)))
+}
+
+/// Every name, since a CSR may ask for more than its sender said.
+fn describe(subject: &Subject) -> String {
+    let names = subject.alternative_names.iter().map(|name| match name {
+        GeneralName::DnsName(name) => format!(", DNS:{name}"),
+        GeneralName::Rfc822Name(name) => format!(", email:{name}"),
+        GeneralName::UniformResourceIdentifier(name) => format!(", URI:{name}"),
+        GeneralName::IpAddress(bytes) => {
+            let v4 = <[u8; 4]>::try_from(bytes.as_bytes()).map(IpAddr::from);
+            let address = v4.or_else(|_| <[u8; 16]>::try_from(bytes.as_bytes()).map(IpAddr::from));
+            address.map_or_else(|_| format!(", {name:?}"), |address| format!(", IP:{address}"))
+        }
+        other => format!(", {other:?}"),
+    });
+    format!("`{}`{}", subject.name, names.collect::<String>())
+}
+
+fn key_info(key: PublicKey) -> Done<SubjectPublicKeyInfoOwned> {
+    SubjectPublicKeyInfoOwned::from_key(&ClusterKey(key)).map_err(unencodable)
+}
+
+fn unencodable(error: impl std::fmt::Display) -> Stop {
+    invalid("the certificate cannot be encoded", error)
+}

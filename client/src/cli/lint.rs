@@ -1,0 +1,37 @@
+//! Warnings for arguments that are valid but probably not meant. They keep their released meaning.
+
+use std::collections::BTreeSet;
+
+use clap::ArgMatches;
+use symbolon_protocol::payload::Pattern;
+
+/// Checks every `NAME=VALUE` and pattern argument of a command, whichever flag it belongs to.
+pub(super) fn warnings(mut matches: &ArgMatches) -> Vec<String> {
+    while let Some((_, inner)) = matches.subcommand() {
+        matches = inner;
+    }
+    let (mut values, mut warnings) = (Vec::new(), Vec::new());
+    for id in matches.ids().map(clap::Id::as_str) {
+        let mut names = BTreeSet::new();
+        for (name, value) in of_type::<(String, String)>(matches, id) {
+            values.push(format!("{name}={value}"));
+            if !names.insert(name) && id == "context" {
+                warnings.push(format!("--context {name} is given twice: only the last value is sent"));
+            }
+        }
+        values.extend(of_type::<Pattern>(matches, id).map(Pattern::to_string));
+    }
+    let lists = values.iter().filter(|value| looks_like_a_list(value));
+    warnings
+        .extend(lists.map(|value| format!("`{value}` is one value, comma included: repeat the flag to give several")));
+    warnings
+}
+
+fn of_type<'a, T: Clone + Send + Sync + 'static>(matches: &'a ArgMatches, id: &str) -> impl Iterator<Item = &'a T> {
+    matches.try_get_many::<T>(id).ok().flatten().into_iter().flatten()
+}
+
+/// `a,b` and `a=1,b=2` do; `O=Example, Inc.` does not.
+fn looks_like_a_list(value: &str) -> bool {
+    value.split_once(',').is_some_and(|(first, rest)| !first.contains('=') || rest.contains('='))
+}

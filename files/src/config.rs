@@ -1,0 +1,53 @@
+//! TOML files and the addresses in them, with errors that a person can act on.
+
+use std::io;
+use std::path::Path;
+
+use serde::de::DeserializeOwned;
+
+use crate::escape::excerpt;
+use crate::input::{CONFIG_BYTES, read_text};
+
+/// Reads a TOML file.
+///
+/// # Errors
+/// As [`read_text`], and [`io::ErrorKind::InvalidData`] naming line and key. The line is not repeated: it may hold a secret.
+pub fn read_toml<T: DeserializeOwned>(path: &Path) -> io::Result<T> {
+    let text = read_text(path, CONFIG_BYTES)?;
+    toml::from_str(&text).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, describe(&text, &error)))
+}
+
+fn describe(text: &str, error: &toml::de::Error) -> String {
+    let mut problem = error.message().to_owned();
+    for integer in ["usize", "u64", "u32", "u16"] {
+        problem = problem.replace(&format!("expected {integer}"), "expected a whole number without quotes or sign");
+    }
+    let Some((before, after)) = error.span().and_then(|span| text.split_at_checked(span.start)) else {
+        return excerpt(&problem);
+    };
+    let line = before.matches('\n').count() + 1;
+    let Some((key, _)) = before.rsplit('\n').next().and_then(|start| start.split_once('=')) else {
+        return format!("line {line}: {}", excerpt(&problem));
+    };
+    // The parser takes `info` for a misspelt `inf`, and an address for a malformed number.
+    let is_bare = ["invalid float", "invalid boolean"].iter().any(|start| problem.starts_with(start));
+    if is_bare && !after.starts_with(['"', '\'']) {
+        "text must be in quotes; only numbers, dates, true and false go without".clone_into(&mut problem);
+    }
+    format!("line {line}, key `{}`: {}", excerpt(key.trim()), excerpt(&problem))
+}
+
+/// Checks a `host:port` that a user typed, and returns it without surrounding blanks.
+///
+/// # Errors
+/// A message that says what is expected.
+pub fn address(text: &str) -> Result<String, String> {
+    let text = text.trim();
+    let is_host = |host: &str| !host.is_empty() && host.chars().all(|c| c.is_alphanumeric() || ".-_[]:%".contains(c));
+    let is_port = |port: &str| port.parse::<u16>().is_ok_and(|port| port != 0);
+    if text.len() <= 255 && text.rsplit_once(':').is_some_and(|(host, port)| is_host(host) && is_port(port)) {
+        return Ok(text.to_owned());
+    }
+    let found = if text.contains("://") { "is a URL" } else { "is not an address" };
+    Err(format!("`{}` {found}: host:port is expected, such as kms1.example.org:7401", excerpt(text)))
+}

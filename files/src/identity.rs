@@ -1,0 +1,136 @@
+//! Identity files: an Ed25519 private key in Symbolon's own format, OpenSSH's, or PKCS#8.
+
+use std::io::{self, ErrorKind, IsTerminal as _};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
+use ed25519_dalek::SigningKey;
+use ed25519_dalek::pkcs8::DecodePrivateKey as _;
+use zeroize::Zeroizing;
+
+use crate::secret::{IDENTITY_HEADER, show_path};
+use crate::{escape, input, output, public_key, text};
+
+/// The private key of RFC 8032.
+pub type Seed = Zeroizing<[u8; 32]>;
+
+/// Why an identity was not read.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Error {
+    /// The cause, with the path.
+    pub message: String,
+    /// What to do about it, where the cause tells.
+    pub hint: Option<String>,
+}
+
+/// Writes a new identity that only its owner can read.
+///
+/// # Errors
+/// As [`output::create_new`].
+pub fn create(path: &Path, seed: &[u8; 32]) -> io::Result<()> {
+    let digits = Zeroizing::new(hex::encode(seed));
+    output::create_new(
+        path,
+        output::PRIVATE,
+        Zeroizing::new([IDENTITY_HEADER, "\n", &digits, "\n"].concat()).as_bytes(),
+    )
+}
+
+/// Reads an identity. The passphrase of an encrypted OpenSSH key is asked for if standard error is a terminal.
+///
+/// # Errors
+/// When the file cannot be read, holds something else, or is open to other users.
+pub fn read(path: &Path) -> Result<Seed, Error> {
+    let shown = show_path(path);
+    let unreadable = |error| Error { message: format!("cannot read the identity {shown}: {error}"), hint: None };
+    let file = input::open(path).map_err(unreadable)?;
+    let bytes = Zeroizing::new(input::read_open(&file, input::SMALL_BYTES).map_err(unreadable)?);
+    let seed = parse(&bytes, || ask_passphrase(&shown)).map_err(|(found, hint)| Error {
+        message: format!("{shown} is not a usable identity: {found}"),
+        hint: Some(hint.to_owned()),
+    })?;
+    // After parsing: a file that is no private key needs no other mode.
+    let mode = file.metadata().map_err(unreadable)?.mode() & 0o7777;
+    if mode & 0o077 != 0 {
+        let message = format!("others may read the identity {shown} (mode {mode:04o})");
+        return Err(Error { message, hint: Some(format!("chmod 600 {}", escape::shell(path))) });
+    }
+    Ok(seed)
+}
+
+fn ask_passphrase(file: &str) -> io::Result<String> {
+    if !io::stderr().is_terminal() {
+        return Err(ErrorKind::Unsupported.into());
+    }
+    rpassword::prompt_password(format!("Passphrase for {file}: "))
+}
+
+/// What a file is instead of an identity, and what to do.
+type Problem = (&'static str, &'static str);
+
+const CREATE: &str = "create one with `symbolon identity new`";
+const NOT_ED25519: Problem = ("it is damaged, or not a plain Ed25519 key", CREATE);
+
+fn parse(bytes: &[u8], passphrase: impl FnOnce() -> io::Result<String>) -> Result<Seed, Problem> {
+    if let Ok(key) = SigningKey::from_pkcs8_der(bytes) {
+        return Ok(key.to_bytes().into());
+    }
+    let decoded = Zeroizing::new(text::decode(bytes).unwrap_or_default());
+    let text = Zeroizing::new(text::tidy(&decoded));
+    if let Some(digits) = text.strip_prefix(IDENTITY_HEADER) {
+        let mut seed = Seed::default();
+        let decoded = hex::decode_to_slice(digits.trim(), seed.as_mut_slice());
+        return decoded.map(|()| seed).map_err(|_| ("64 hexadecimal digits must follow its first line", CREATE));
+    }
+    if let Some(block) = up_to_footer(&text, "OPENSSH PRIVATE KEY") {
+        return parse_openssh(block, passphrase);
+    }
+    if let Some(block) = up_to_footer(&text, "PRIVATE KEY") {
+        return SigningKey::from_pkcs8_pem(block).map(|key| key.to_bytes().into()).map_err(|_| NOT_ED25519);
+    }
+    Err(if text.contains("ENCRYPTED PRIVATE KEY") {
+        ("it is encrypted PKCS#8", "decrypt a copy with `openssl pkey -in FILE -out COPY`")
+    } else if text.contains("PRIVATE KEY") {
+        NOT_ED25519
+    } else if public_key::parse(bytes).is_ok() {
+        ("it is a public key", "name the private half, usually the same file name without .pub")
+    } else {
+        ("a Symbolon identity or an OpenSSH or PKCS#8 Ed25519 private key is expected", CREATE)
+    })
+}
+
+/// `openssl pkey -text` prints more after the PEM block.
+fn up_to_footer<'a>(text: &'a str, label: &str) -> Option<&'a str> {
+    let footer = format!("-----END {label}-----\n");
+    text.get(..text.find(&footer)? + footer.len())
+}
+
+fn parse_openssh(block: &str, passphrase: impl FnOnce() -> io::Result<String>) -> Result<Seed, Problem> {
+    let key = ssh_key::PrivateKey::from_openssh(block).ok().filter(|key| key.algorithm().is_ed25519());
+    let mut key = key.ok_or(NOT_ED25519)?;
+    if key.is_encrypted() {
+        let hint = "run this at a terminal, or remove the passphrase from a copy with `ssh-keygen -p -N '' -f COPY`";
+        let passphrase = Zeroizing::new(passphrase().map_err(|_| ("it is encrypted with a passphrase", hint))?);
+        key = key.decrypt(&passphrase).map_err(|_| ("the passphrase is wrong", "try again"))?;
+    }
+    Ok(key.key_data().ed25519().ok_or(NOT_ED25519)?.private.to_bytes().into())
+}
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_encrypted_openssh_key_opens_with_its_passphrase() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("key");
+        let mut keygen = std::process::Command::new("ssh-keygen");
+        assert!(keygen.args(["-qt", "ed25519", "-a1", "-N", "sesame", "-f"]).arg(&path).status().unwrap().success());
+        let open = |passphrase: &str| parse(&std::fs::read(&path).unwrap(), || Ok(passphrase.to_owned()));
+        let public = public_key::parse(&std::fs::read(path.with_extension("pub")).unwrap()).unwrap();
+        assert_eq!(SigningKey::from_bytes(&open("sesame").unwrap()).verifying_key().to_bytes(), public);
+        assert_eq!(open("barley").unwrap_err().0, "the passphrase is wrong");
+    }
+}

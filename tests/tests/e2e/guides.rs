@@ -1,0 +1,97 @@
+//! The manual as written: the `sh` blocks of each page run in order against a fresh cluster, and every link resolves.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use symbolon_protocol::identity::{Domain, Identity};
+use symbolon_protocol::request::RequestBody;
+use symbolon_protocol::wire::decode;
+use symbolon_tests::{Cluster, Shell, eventually, workspace};
+
+fn pages(directory: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(workspace().join(directory)).unwrap().map(|entry| entry.unwrap().path());
+    entries.filter(|path| path.extension().is_some_and(|extension| extension == "md")).collect()
+}
+
+fn guides() -> Vec<PathBuf> {
+    ["", "docs", "docs/operating"].iter().flat_map(|directory| pages(Path::new(directory))).collect()
+}
+
+/// The fenced blocks of one language, as one text.
+pub(crate) fn blocks(page: &Path, language: &str) -> String {
+    let text = fs::read_to_string(workspace().join(page)).unwrap();
+    text.split(&format!("```{language}\n")).skip(1).map(|rest| rest.split("```").next().unwrap()).collect()
+}
+
+#[test]
+fn every_sh_block_runs() {
+    let scripts: Vec<_> =
+        guides().into_iter().map(|page| (blocks(&page, "sh"), page)).filter(|(script, _)| !script.is_empty()).collect();
+    assert!(scripts.len() >= 10, "only {} pages have commands", scripts.len());
+    for (script, page) in scripts {
+        let cluster = Cluster::start(5);
+        let sh = Shell::new(cluster.cli());
+        std::os::unix::fs::symlink(workspace().join("docs"), sh.path("docs")).unwrap();
+        let mut running = sh.spawn(&format!("exec &>.transcript; set -x\n{script}"));
+        let succeeded = eventually(&page.to_string_lossy(), Duration::from_secs(180), || running.succeeded());
+        assert!(succeeded, "{}:\n{}", page.display(), sh.read(".transcript"));
+    }
+}
+
+/// `bash` blocks need other hosts, root or a failure, so only their commands and flags are checked.
+#[test]
+fn every_other_command_exists_with_its_flags() {
+    let known = fs::read_to_string(workspace().join("tests/fixtures/released/commands.txt")).unwrap();
+    let exists = |line: &str| known.lines().any(|known| known == line);
+    for page in guides() {
+        for line in blocks(&page, "bash").replace("\\\n", " ").lines() {
+            let words: Vec<&str> = line.split(['#', '|', ';', '&']).next().unwrap().split_whitespace().collect();
+            let words = words.strip_prefix(&["sudo", "-u", "symbolon"]).unwrap_or(&words);
+            let Some(program) = words.first().filter(|word| exists(word)) else { continue };
+            let extend = |command: String, word: &&str| {
+                Some(format!("{command} {word}")).filter(|longer| exists(longer)).unwrap_or(command)
+            };
+            let command = words.iter().filter(|word| !word.starts_with('-')).fold((*program).to_owned(), extend);
+            assert!(command != *program || words[1].starts_with('-'), "{}: {line}", page.display());
+            for flag in words.iter().filter(|word| word.starts_with("--")) {
+                assert!(
+                    exists(&format!("{command} {flag}")) || exists(&format!("{program} {flag}")),
+                    "{}: {line}",
+                    page.display()
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn every_link_resolves() {
+    for page in [guides(), pages(Path::new("docs/spec")), pages(Path::new("docs/adr"))].concat() {
+        let prose: String = fs::read_to_string(&page).unwrap().split('`').step_by(2).collect();
+        for target in prose.split("](").skip(1).map(|rest| rest.split([')', '#']).next().unwrap()) {
+            assert!(
+                target.contains("://") || page.with_file_name("").join(target).exists(),
+                "{}: {target}",
+                page.display()
+            );
+        }
+    }
+}
+
+#[test]
+fn the_request_vectors_of_the_wire_specification_decode_and_verify() {
+    let page = fs::read_to_string(workspace().join("docs/spec/wire.md")).unwrap();
+    let digits: String = page.split_whitespace().collect();
+    let vectors: Vec<&str> = page.split("```\n").filter(|block| block.starts_with("01 0707")).collect();
+    assert!(vectors.len() >= 3);
+    for vector in vectors {
+        // Comments follow two spaces.
+        let lines =
+            vector.lines().take_while(|line| !line.is_empty()).map(|line| line.trim().split("  ").next().unwrap());
+        let body = hex::decode(lines.collect::<String>().replace(' ', "")).unwrap();
+        let cluster = decode::<RequestBody>(&body).unwrap().cluster;
+        let signature = Identity::from_seed(&[3; 32]).sign(Domain::Request, &cluster, &body);
+        assert!(digits.contains(&hex::encode(signature.as_bytes())), "{vector}");
+    }
+}
