@@ -82,3 +82,4 @@ for round_trip_ms in 30 100; do
 done
 printf '\n'
 scripts/bench-failover.sh
+scripts/bench-startup.sh

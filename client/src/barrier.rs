@@ -97,7 +97,7 @@ impl Withdrawal {
 /// The entry from which on the version before does not sign, by the certificate of the new one.
 fn activation(outcome: &Outcome, key: Option<&VerifiedKey>) -> Result<Leaf, Refusal> {
     let (Outcome::Generating { version, .. } | Outcome::Activated { version, .. }) = outcome else {
-        return Err(bad("answers with an outcome that is no rotation"));
+        return Err(bad("answers with an outcome that is not a rotation"));
     };
     let key = key.ok_or_else(|| bad("answers without the key that it rotated"))?;
     key.demand(*version)?;

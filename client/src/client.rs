@@ -103,7 +103,7 @@ pub fn load_genesis(path: &Path) -> Result<Genesis, Error> {
     let text =
         read_lines(path, limits::GENESIS_BYTES).map_err(|error| Error::file("read", path, &error).with_hint(hint))?;
     Genesis::parse_file(&text).map_err(|error| {
-        let message = format!("{} is no genesis file: {error}", path.display());
+        let message = format!("{} is not a genesis file: {error}", path.display());
         Error::new(ErrorCode::LocalFile, message).with_hint(hint)
     })
 }

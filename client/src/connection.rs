@@ -92,6 +92,15 @@ impl ConnectionArgs {
         let genesis = path("genesis", &self.given.genesis);
         let uses_profile = named.is_some() || genesis.is_none();
         let saved = if uses_profile { Profiles::load()?.connection(named)? } else { Connection::default() };
+        if let (Some(name), Some(other)) = (named, &genesis)
+            && !is_flag("genesis")
+            && saved.genesis.as_ref().is_some_and(|own| own.canonicalize().ok() != other.canonicalize().ok())
+        {
+            let message = format!("SYMBOLON_GENESIS and profile `{name}` name different genesis files");
+            return Err(
+                Error::new(ErrorCode::InvalidArgument, message).with_hint("unset one of them, or use --profile")
+            );
+        }
         let mut endpoints = self.given.endpoints.clone();
         endpoints.retain(|text| counts("endpoints") && !text.trim().is_empty());
         Ok(Connection {

@@ -68,7 +68,7 @@ impl SecondFactor {
 
     fn security_key(public: &Path, line: &[u8], path: PathBuf) -> Result<Self, Error> {
         let key = SecurityKey::parse(line).map_err(|error| {
-            let message = format!("{} is no security key: {error}", public.display());
+            let message = format!("{} is not a security key: {error}", public.display());
             Error::new(ErrorCode::LocalFile, message).with_hint("make one with `ssh-keygen -t ed25519-sk`")
         })?;
         Ok(Self::SecurityKey { key, path })
@@ -141,7 +141,7 @@ fn read_key(path: &Path) -> Result<Zeroizing<Vec<u8>>, Error> {
 pub fn parse_credential(text: &[u8]) -> Result<(PublicKey, CredentialKind), Error> {
     let wrong = |why: String| {
         let hint = "give 64 hexadecimal digits, or the path of a public key: for a security key its .pub file";
-        Error::new(ErrorCode::InvalidArgument, format!("this is no public key: {why}")).with_hint(hint)
+        Error::new(ErrorCode::InvalidArgument, format!("this is not a public key: {why}")).with_hint(hint)
     };
     let (public, kind) = if SecurityKey::is_line(text) {
         let key = SecurityKey::parse(text).map_err(|error| wrong(error.to_string()))?;

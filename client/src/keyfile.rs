@@ -61,7 +61,7 @@ fn not_created(path: &Path, error: &io::Error) -> Error {
     Error::new(ErrorCode::LocalFile, message).with_hint("choose another path with --file")
 }
 
-/// Reads an identity. The passphrase of an encrypted OpenSSH key is asked for if standard error is a terminal.
+/// Reads an identity. The passphrase of an encrypted OpenSSH key is asked for if standard input or error is a terminal.
 ///
 /// # Errors
 /// `local_file` when the file cannot be read, can be read by others, or holds something else.

@@ -68,7 +68,7 @@ impl Link {
 
     fn to(address: String, may_answer: impl Fn(&PublicKey) -> bool + Send + Sync + 'static) -> Result<Self, Error> {
         if !valid_address(&address) {
-            let message = format!("`{address}` is no endpoint: host:port is expected");
+            let message = format!("`{address}` is not an endpoint: host:port is expected");
             return Err(Error::new(ErrorCode::InvalidArgument, message));
         }
         let identity = Arc::new(Mutex::new(None));

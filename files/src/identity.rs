@@ -4,8 +4,11 @@ use std::io::{self, ErrorKind, IsTerminal as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use ed25519_dalek::SigningKey;
 use ed25519_dalek::pkcs8::DecodePrivateKey as _;
+use ssh_key::Algorithm;
 use zeroize::Zeroizing;
 
 use crate::secret::{IDENTITY_HEADER, show_path};
@@ -37,7 +40,7 @@ pub fn create(path: &Path, seed: &[u8; 32]) -> io::Result<()> {
     )
 }
 
-/// Reads an identity. The passphrase of an encrypted OpenSSH key is asked for if standard error is a terminal.
+/// Reads an identity. The passphrase of an encrypted OpenSSH key is asked for if standard input or error is a terminal.
 ///
 /// # Errors
 /// When the file cannot be read, holds something else, or is open to other users.
@@ -60,7 +63,7 @@ pub fn read(path: &Path) -> Result<Seed, Error> {
 }
 
 fn ask_passphrase(file: &str) -> io::Result<String> {
-    if !io::stderr().is_terminal() {
+    if !io::stdin().is_terminal() && !io::stderr().is_terminal() {
         return Err(ErrorKind::Unsupported.into());
     }
     rpassword::prompt_password(format!("Passphrase for {file}: "))
@@ -107,8 +110,20 @@ fn up_to_footer<'a>(text: &'a str, label: &str) -> Option<&'a str> {
 }
 
 fn parse_openssh(block: &str, passphrase: impl FnOnce() -> io::Result<String>) -> Result<Seed, Problem> {
-    let key = ssh_key::PrivateKey::from_openssh(block).ok().filter(|key| key.algorithm().is_ed25519());
-    let mut key = key.ok_or(NOT_ED25519)?;
+    // ssh-key reads PEM only at OpenSSH's own line width.
+    let lines = block.lines().skip_while(|line| !line.starts_with("-----")).filter(|line| !line.starts_with("-----"));
+    let digits = Zeroizing::new(lines.collect::<Vec<_>>().concat());
+    let blob = Zeroizing::new(STANDARD.decode(&digits).unwrap_or_default());
+    let unreadable =
+        ("it is damaged, or not a standard Ed25519 key", "`ssh-keygen -p -f COPY` rewrites a key of another tool");
+    let mut key = ssh_key::PrivateKey::from_bytes(&blob).map_err(|_| unreadable)?;
+    match key.algorithm() {
+        Algorithm::Ed25519 => {}
+        Algorithm::SkEd25519 => {
+            return Err(("it is a security key", "use it as --second-factor, with its .pub file beside it"));
+        }
+        _ => return Err(NOT_ED25519),
+    }
     if key.is_encrypted() {
         let hint = "run this at a terminal, or remove the passphrase from a copy with `ssh-keygen -p -N '' -f COPY`";
         let passphrase = Zeroizing::new(passphrase().map_err(|_| ("it is encrypted with a passphrase", hint))?);

@@ -6,7 +6,9 @@ use std::os::fd::AsFd as _;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
+use ed25519_dalek::pkcs8::PrivateKeyInfo;
 use tempfile::{NamedTempFile, TempPath};
+use zeroize::Zeroizing;
 
 use crate::secret::contains_secret;
 use crate::{is_stdio, text};
@@ -199,9 +201,10 @@ fn holds_secret(path: &Path) -> bool {
     if path.exists() && (path.ends_with("seal.key") || path.ends_with("seal.params")) {
         return true;
     }
-    let mut start = Vec::new();
-    File::open(path).and_then(|file| file.take(SNIFF_BYTES).read_to_end(&mut start)).is_ok()
-        && contains_secret(&text::decode(&start).unwrap_or_else(|_| String::from_utf8_lossy(&start).into_owned()))
+    let mut start = Zeroizing::new(Vec::new());
+    let _ = File::open(path).and_then(|file| file.take(SNIFF_BYTES).read_to_end(&mut start));
+    let text = Zeroizing::new(text::decode(&start).unwrap_or_else(|_| String::from_utf8_lossy(&start).into_owned()));
+    contains_secret(&text) || PrivateKeyInfo::try_from(start.as_slice()).is_ok()
 }
 
 fn directory_of(path: &Path) -> &Path {

@@ -15,7 +15,7 @@ pub const IDENTITY_HEADER: &str = "symbolon-identity-v1";
 /// Shortest run of hexadecimal or base64 characters that is treated as key material.
 const ENCODED_CHARS: usize = 32;
 
-/// Whether a text holds an identity, a PEM or OpenSSH private key, or a webhook secret.
+/// Whether a text holds an identity, a private key as PEM or JWK, or a webhook secret.
 #[must_use]
 pub fn contains_secret(text: &str) -> bool {
     let key_follows = |marker: &str| {
@@ -27,6 +27,7 @@ pub fn contains_secret(text: &str) -> bool {
     // In the oldest PEM form of an encrypted key, headers come before the base64.
     ["PRIVATE KEY-----", IDENTITY_HEADER, "whsec_"].into_iter().any(key_follows)
         || text.contains("Proc-Type: 4,ENCRYPTED")
+        || (text.contains(r#""kty""#) && text.contains(r#""d":"#))
 }
 
 fn is_encoded(c: char) -> bool {
@@ -87,6 +88,7 @@ mod tests {
             format!("/tmp/{IDENTITY_HEADER}\\n{seed}"),
             format!("-----BEGIN OPENSSH PRIVATE KEY-----\n{seed}"),
             format!("whsec_{seed}"),
+            format!(r#"{{"kty":"OKP","d":"{seed}"}}"#),
             format!("c3lt/{seed}=="),
             seed.clone(),
         ] {

@@ -104,7 +104,7 @@ impl Verifier {
 
     fn take_export(&mut self, text: &str) -> Result<(), Error> {
         let wrong = |line: usize, error: String| {
-            Error::new(ErrorCode::InvalidArgument, format!("line {line} is none of an export: {error}"))
+            Error::new(ErrorCode::InvalidArgument, format!("line {line} is not part of an export: {error}"))
         };
         let mut lines = text.lines().enumerate().map(|(at, line)| (at + 1, line));
         let head = lines.next().map_or("", |(_, line)| line);

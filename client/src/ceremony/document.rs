@@ -208,7 +208,7 @@ impl CeremonyFile {
         };
         let (core, head) = (&self.record.certificate.core, &self.record.certificate.activation.head);
         let Action::CreateKey { expires_ms, tags, .. } = body_of(&self.record.plan)?.action else {
-            return Err(failed("the plan is no request for a key".to_owned()));
+            return Err(failed("the plan is not a request for a key".to_owned()));
         };
         Ok(Document {
             format: FORMAT,

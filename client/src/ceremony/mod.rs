@@ -91,7 +91,7 @@ impl Client {
     pub async fn run_ceremony(&self, proposal: &Proposal) -> Result<Created, Error> {
         let started = Instant::now();
         let Action::CreateKey { name, ceremony: Some(_), .. } = &proposal.body.action else {
-            return Err(Error::new(ErrorCode::InvalidArgument, "this is no plan of a key ceremony"));
+            return Err(Error::new(ErrorCode::InvalidArgument, "this is not a plan of a key ceremony"));
         };
         // The approval of anybody else only confirms the plan.
         if proposal.body.client != self.identity() {

@@ -20,24 +20,11 @@ footer { margin-top: 8mm; font-size: 9pt }
 
 /// Text as it may stand anywhere in a page.
 fn safe(text: &str) -> String {
-    let mut out = String::new();
-    for c in text.chars() {
-        match c {
-            '&' => out.push_str("&amp;"),
-            '<' => out.push_str("&lt;"),
-            '>' => out.push_str("&gt;"),
-            '"' => out.push_str("&quot;"),
-            // What cannot be seen must not move what can.
-            c if c.is_control() || is_hidden(c) => out.push('\u{fffd}'),
-            c => out.push(c),
-        }
-    }
-    out
-}
-
-/// Signs that turn the direction of writing or take no place.
-fn is_hidden(c: char) -> bool {
-    matches!(c, '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}')
+    symbolon_files::escape::line(text)
+        .replace('&', "&amp;")
+        .replace('<', "&lt;")
+        .replace('>', "&gt;")
+        .replace('"', "&quot;")
 }
 
 fn code(text: &str) -> String {
@@ -121,6 +108,6 @@ mod tests {
     #[test]
     fn nothing_that_somebody_named_becomes_part_of_the_page() {
         assert_eq!(safe("<b a=\"x\">&"), "&lt;b a=&quot;x&quot;&gt;&amp;");
-        assert_eq!(safe("a\u{202e}b\n"), "a\u{fffd}b\u{fffd}");
+        assert_eq!(safe("a\u{202e}b\n"), r"a\u{202e}b\n");
     }
 }

@@ -68,7 +68,7 @@ async fn add(context: &Context, target: &Target) -> Done {
     if is_file {
         context
             .out
-            .note("--second-factor needs this key's private file, not an agent: try it before a policy requires it");
+            .warn("--second-factor needs this key's private file, not an agent: try it before a policy requires it");
     }
     changed(context, target, key, &request.to_string(), &words, json::Enforcement::new(&client, None))
 }

@@ -60,13 +60,18 @@ pub(super) fn key_id(name: &Name, version: KeyVersion) -> String {
 }
 
 /// Every version that still verifies, or only the one asked for; the newest first.
-fn jwks(key: &VerifiedKey, only: Option<KeyVersion>) -> Vec<u8> {
-    let versions =
-        key.view.versions.iter().rev().filter(|version| may_verify(key, version)).map(|version| version.number);
-    let jwk = |version| Some(to_jwk(key.public_key(version)?.as_bytes(), &key_id(&key.view.name, version)));
-    let keys: Vec<String> =
-        versions.filter(|version| only.is_none_or(|only| only == *version)).filter_map(jwk).collect();
-    format!("{{\"keys\":[{}]}}\n", keys.join(",")).into_bytes()
+async fn jwks(client: &Client, key: &VerifiedKey, only: Option<KeyVersion>) -> Done<Vec<u8>> {
+    let (name, mut keys) = (&key.view.name, Vec::new());
+    let versions = key.view.versions.iter().rev().filter(|version| may_verify(key, version));
+    for version in versions.map(|version| version.number).filter(|version| only.is_none_or(|only| only == *version)) {
+        // Only the current version's certificate has been demanded so far.
+        let public = match key.public_key(version) {
+            None => client.show_version(name, version).await?.public_key(version),
+            certified => certified,
+        };
+        keys.extend(public.map(|public| to_jwk(public.as_bytes(), &key_id(name, version))));
+    }
+    Ok(format!("{{\"keys\":[{}]}}\n", keys.join(",")).into_bytes())
 }
 
 pub(crate) async fn run(context: &Context, mut args: Args) -> Done {
@@ -89,7 +94,7 @@ pub(crate) async fn run(context: &Context, mut args: Args) -> Done {
     }
     let bytes = match args.format {
         Format::One(format) => format.encode(certified.public_key.as_bytes(), &key_id(&view.name, version)),
-        Format::Jwks => jwks(&key, args.version),
+        Format::Jwks => jwks(&client, &key, args.version).await?,
     };
     if let Some(out) = out {
         out.write(&bytes)?;

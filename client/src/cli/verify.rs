@@ -26,6 +26,7 @@ pub(crate) struct Args {
     /// File that was signed; - for standard input
     file: PathBuf,
     /// Signature: a file (raw, base64, base64url, hexadecimal or an SSH signature), - for standard input, or the text itself
+    #[arg(allow_hyphen_values = true)]
     signature: String,
     /// Accept signatures from versions that are revoked, destroyed or past their rotation grace period
     #[arg(long)]

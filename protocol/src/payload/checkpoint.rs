@@ -24,7 +24,7 @@ impl Typed for Checkpoint {
         demand(&self.origins, "origin")
     }
     fn admit(&self, _: &Signer<'_>, payload: &[u8]) -> Checked {
-        let text = std::str::from_utf8(payload).map_err(|_| "it is no text")?;
+        let text = std::str::from_utf8(payload).map_err(|_| "it is not text")?;
         let lines: Vec<&str> = text.split('\n').collect();
         let [origin, size, root, ""] = lines.as_slice() else {
             return Err(Wrong::from("it is not three lines: origin, size and root"));
@@ -34,7 +34,7 @@ impl Typed for Checkpoint {
             return Err(Wrong::from("its origin is empty, or holds a space, a control character or `+`"));
         }
         if decimal(size.as_bytes()).is_none() {
-            return Err(Wrong::from("its size is no decimal number"));
+            return Err(Wrong::from("its size is not a decimal number"));
         }
         if STANDARD.decode(root).map_or(0, |root| root.len()) != 32 {
             return Err(Wrong::from("its root is not 32 bytes in base64"));

@@ -69,14 +69,14 @@ impl Dsse {
 
     fn admit_statement(&self, statement: &Object) -> Checked {
         if !STATEMENTS.contains(&json::text(statement, "_type")?) {
-            return Err(Wrong::from("its `_type` is no version of in-toto statements"));
+            return Err(Wrong::from("its `_type` is not a version of in-toto statements"));
         }
         match json::member(statement, "subject")? {
             Some(Json::List(subjects)) if !subjects.is_empty() && subjects.iter().all(is_subject) => {}
-            _ => return Err(Wrong::from("`subject` is no list of subjects with their digests")),
+            _ => return Err(Wrong::from("`subject` is not a list of subjects with their digests")),
         }
         if !matches!(json::member(statement, "predicate")?, None | Some(Json::Object(_))) {
-            return Err(Wrong::from("`predicate` is no object"));
+            return Err(Wrong::from("`predicate` is not an object"));
         }
         allow(&self.predicate_types, "predicate type", json::text(statement, "predicateType")?)
     }
@@ -95,7 +95,7 @@ impl Typed for Dsse {
     }
     fn admit(&self, _: &Signer<'_>, payload: &[u8]) -> Checked {
         let mut rest = payload.strip_prefix(b"DSSEv1 ").ok_or("it does not begin with DSSEv1")?;
-        let kind = std::str::from_utf8(counted(&mut rest, "the payload type")?).map_err(|_| "its type is no text")?;
+        let kind = std::str::from_utf8(counted(&mut rest, "the payload type")?).map_err(|_| "its type is not text")?;
         rest = rest.strip_prefix(b" ").ok_or("the length of the payload type is wrong")?;
         let body = counted(&mut rest, "the payload")?;
         if !rest.is_empty() {

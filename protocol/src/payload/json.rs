@@ -51,7 +51,7 @@ pub(super) fn member<'a>(object: &'a Object, name: &str) -> Checked<Option<&'a J
 pub(super) fn text<'a>(object: &'a Object, name: &str) -> Checked<&'a str> {
     match member(object, name)? {
         Some(Json::Text(text)) => Ok(text),
-        Some(_) => Err(Wrong::from(format!("`{name}` is no text"))),
+        Some(_) => Err(Wrong::from(format!("`{name}` is not text"))),
         None => Err(Wrong::from(format!("`{name}` is missing"))),
     }
 }

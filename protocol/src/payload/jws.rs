@@ -37,7 +37,7 @@ fn seconds(claims: &Object, name: &str) -> Checked<Option<u64>> {
     match json::member(claims, name)? {
         None => Ok(None),
         Some(Json::Seconds(seconds)) => Ok(Some(*seconds)),
-        Some(_) => Err(Wrong::from(format!("`{name}` is no whole number of seconds"))),
+        Some(_) => Err(Wrong::from(format!("`{name}` is not a whole number of seconds"))),
     }
 }
 

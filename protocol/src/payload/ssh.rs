@@ -10,7 +10,7 @@ pub(super) const ED25519: &str = "ssh-ed25519";
 /// Reads a string that people see: UTF-8 without control characters.
 pub(super) fn text<'a>(r: &mut Reader<'a>, what: &'static str) -> Checked<&'a str> {
     let text = std::str::from_utf8(r.bytes(what)?).ok().filter(|text| !text.contains(char::is_control));
-    text.ok_or_else(|| Wrong::from(format!("{what} is no text")))
+    text.ok_or_else(|| Wrong::from(format!("{what} is not text")))
 }
 
 /// Reads a string that must be this one.
@@ -39,6 +39,6 @@ pub(super) fn positive(r: &mut Reader<'_>, what: &'static str) -> Checked {
     match r.bytes(what)? {
         [0, second, ..] if *second >= 0x80 => Ok(()),
         [first, ..] if (1..0x80).contains(first) => Ok(()),
-        _ => Err(Wrong::from(format!("{what} is no positive number in its shortest form"))),
+        _ => Err(Wrong::from(format!("{what} is not a positive number in its shortest form"))),
     }
 }

@@ -85,7 +85,7 @@ impl Field {
                 point.len() == *count && point.starts_with(&[4])
             }
         };
-        if good { Ok(()) } else { Err(Wrong::from("the certified key is none of its type")) }
+        if good { Ok(()) } else { Err(Wrong::from("the certified key does not match its type")) }
     }
 }
 

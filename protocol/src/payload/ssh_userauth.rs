@@ -35,7 +35,7 @@ impl Typed for SshUserauth {
             return Err(Wrong::from("it does not begin with a session id"));
         }
         if u8::take(&mut r)? != USERAUTH_REQUEST {
-            return Err(Wrong::from("it is no request for authentication"));
+            return Err(Wrong::from("it is not a request for authentication"));
         }
         let user = ssh::text(&mut r, "the user")?;
         if user.contains(ENDS) {

@@ -64,7 +64,7 @@ fn attribute(attribute: &AttributeTypeAndValue) -> Checked<String> {
     let printable = || PrintableStringRef::try_from(value).map(|text| text.as_str().to_owned());
     let ascii = || Ia5StringRef::try_from(value).map(|text| text.as_str().to_owned());
     let text = utf8.or_else(|_| printable()).or_else(|_| ascii()).ok().filter(|text| !text.contains(char::is_control));
-    let text = text.ok_or_else(|| Wrong::from(format!("the attribute {oid} of a name is no text")))?;
+    let text = text.ok_or_else(|| Wrong::from(format!("the attribute {oid} of a name is not text")))?;
     let name = ATTRIBUTES
         .iter()
         .find(|(known, _)| *known == oid)

@@ -59,6 +59,8 @@ fn the_client_reads_every_file_as_editors_save_it() {
     }
     sh.fails(6, "not those that were signed", "sed s/lost/found/ some | symbolon revocations --verify -");
     sh.fails(6, "does not verify", r"sed 's/$/\r/' m | symbolon verify k - sig");
+    sh.fails(6, "does not verify", &format!("symbolon verify k m -{}", "A".repeat(85)));
+    sh.ok("umask 077; fold -w 40 openssh >narrow; symbolon identity show --file narrow");
     sh.fails(2, "line 1 is not UTF-8", r"printf '// caf\xe9' | symbolon policy put p -");
 
     sh.ok(r#"field() { grep -o "\"$1\":\"[^\"]*" | cut -d'"' -f4; }
@@ -148,6 +150,7 @@ fn profiles_replace_the_variables_and_never_mix_with_them() {
     bare("symbolon profile use other; symbolon key show k").exits(3);
     sh.ok("symbolon key show k");
     sh.fails(1, "symbolon/identity", "unset SYMBOLON_IDENTITY; symbolon identity show");
+    sh.fails(2, "different genesis files", "SYMBOLON_PROFILE=main SYMBOLON_GENESIS=other symbolon status");
     bare("symbolon-agent --ssh x --profile typo").exits(2).says("no profile `typo`");
     let left = bare("symbolon profile remove other -o json").json();
     assert!(left["default"].is_null() && left["profiles"].as_object().unwrap().keys().eq(["main"]), "{left}");

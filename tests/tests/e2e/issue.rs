@@ -33,9 +33,14 @@ fn a_chain_verifies_strictly_for_every_usual_key_type_and_serves_tls() {
     sh.run(&format!("{curl} https://other.example.org")).exits(60);
 
     sh.ok("openssl req -in csr -outform DER | LC_ALL=C sed s/www.example/xxx.example/ >forged
-           openssl req -new -key key -subj /CN=web -addext subjectAltName=DNS:bank.test >foreign");
+           openssl req -new -key key -subj /CN=web -addext subjectAltName=DNS:bank.test >foreign
+           openssl req -new -key key -subj /CN=web -addext subjectAltName=email:root@example.org >mail
+           symbolon x509 issue root --issuer root.crt --ca --usage server --subject-key ca --subject CN=Servers >servers.crt");
     for (code, cause, arguments) in [
         (3, "bank.test", "foreign --issuer ca.crt"),
+        (2, "email:root@example.org", "mail --issuer ca.crt"),
+        (2, "does not allow this usage", "csr --issuer servers.crt --usage client"),
+        (2, "cannot be used with", "csr --issuer ca.crt --ca --dns example.org"),
         (2, "signature is wrong", "forged --issuer ca.crt"),
         (2, "found: PRIVATE KEY", "key --issuer ca.crt"),
         (2, "does not certify", "csr --issuer root.crt"),
@@ -56,6 +61,7 @@ fn a_master_key_issues_once_a_custodian_approves() {
     let root = "symbolon x509 root root --subject CN=Root --out root.crt --payload-out tbs";
     sh.fails(5, "add --wait", root);
     sh.fails(5, "withdrawn", &format!("{root} --wait 1s"));
+    sh.fails(5, "withdrawn", "symbolon jwt sign root --valid-for 1s --wait 1h");
     std::thread::scope(|scope| {
         scope.spawn(|| sh.ok(&format!("{root} --wait 2m")));
         let digest = eventually("a proposal", PATIENCE, || {
@@ -93,6 +99,7 @@ print(json.dumps(jwt.decode(token, key.key, ["EdDSA"], audience="api", issuer="m
     sh.ok("symbolon key revoke t --version 1 --reason leaked");
     decode("old").exits(1).says("t/1");
     decode("new").exits(0);
+    sh.fails(2, "before its `nbf`", r#"echo '{"nbf": 99999999999}' | symbolon jwt sign t -"#);
     sh.fails(3, "audience", "symbolon jwt sign t --audience other");
     sh.fails(2, "whole number", "symbolon jwt sign t --claim exp=tomorrow");
 }

@@ -10,7 +10,8 @@ fn an_output_is_never_an_input_a_key_or_another_output() {
            echo document >m; echo second >n; ln -s m soft; ln m hard; ln -s m n.sig
            cp $SYMBOLON_IDENTITY me; cp $SYMBOLON_GENESIS genesis; ssh-keygen -q -t ed25519 -N '' -f ssh
            symbolond init --dir new --name new --peer 127.0.0.1:1 --client 127.0.0.1:2 >line
-           sha256sum m me genesis ssh old line new/seal.key >sums");
+           openssl genpkey -algorithm ed25519 -outform DER -out der
+           sha256sum der m me genesis ssh old line new/seal.key >sums");
     for command in [
         "sign k m --out m",
         "sign k m --out ./soft",
@@ -24,7 +25,7 @@ fn an_output_is_never_an_input_a_key_or_another_output() {
         sh.fails(2, "is also an input", &format!("symbolon {command}"));
     }
     for command in ["sign k m", "key export-public k", "audit export", "audit prove 1", "revocations"] {
-        for key in ["me", "ssh", "new/seal.key"] {
+        for key in ["me", "der", "ssh", "new/seal.key"] {
             sh.fails(1, "private key", &format!("symbolon --identity me {command} --out {key}"));
         }
     }

@@ -144,6 +144,8 @@ fn sshd_accepts_issued_certificates_and_enforces_their_options() {
     sh.fails(3, "principal", &format!("{issue},other rsa.pub"));
     sh.fails(3, "allowed: 3600 s", &format!("{issue} rsa.pub --valid-for 1d"));
     sh.fails(2, "the options are", &format!("{issue} rsa.pub --option force-comand=x"));
+    sh.fails(2, "networks such as", &format!("{issue} rsa.pub --option source-address=192.0.2.0/33"));
+    sh.fails(2, "critical options", &format!("{issue} rsa.pub --host --option verify-required"));
     sh.fails(2, "private key", &format!("{issue} rsa"));
     sh.fails(2, "also an input", &format!("{issue} rsa.pub --out rsa.pub"));
 }

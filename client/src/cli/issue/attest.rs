@@ -63,7 +63,7 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
     let payload_type = args.payload_type.as_deref().or(of_key).unwrap_or(PAYLOAD_TYPE);
     // DSSE's pre-authentication encoding.
     let payload = format!("DSSEv1 {} {payload_type} {} {statement}", payload_type.len(), statement.len());
-    let (signed, signature) = issuer.sign(payload.as_bytes()).await?;
+    let (signed, signature) = issuer.sign(payload.as_bytes(), None).await?;
     // The optional `keyid` stays empty: verifiers each derive their own, and some skip a signature that names another.
     let envelope = json!({
         "payloadType": payload_type,

@@ -65,6 +65,9 @@ pub(crate) async fn run(context: &Context, Command::Sign(args): Command) -> Done
         Some(given) if args.valid_for.is_none() => given,
         _ => issuer.expiry_s(args.valid_for, DEFAULT_VALIDITY)?,
     };
+    if claims.get("nbf").and_then(Value::as_u64) >= Some(expiry_s) {
+        return usage("the token would expire before its `nbf`", "give a later `exp`, or a longer --valid-for");
+    }
     if expiry_s <= issuer.now_s {
         context.out.warn("`exp` is in the past: the token is already expired");
     }
@@ -72,7 +75,7 @@ pub(crate) async fn run(context: &Context, Command::Sign(args): Command) -> Done
 
     let header = serde_json::json!({"alg": "EdDSA", "typ": token_type.unwrap_or("JWT"), "kid": issuer.key_id()});
     let payload = [header, claims.into()].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
-    let (signed, signature) = issuer.sign(payload.as_bytes()).await?;
+    let (signed, signature) = issuer.sign(payload.as_bytes(), Some(expiry_s)).await?;
     let token = format!("{payload}.{}", URL_SAFE_NO_PAD.encode(signature));
     issuer.deliver(&signed, json::Document::new(&token, None, Some(expiry_s)))
 }

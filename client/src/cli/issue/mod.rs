@@ -101,7 +101,8 @@ impl<'a> Issuer<'a> {
         }
     }
 
-    async fn sign(&self, payload: &[u8]) -> Done<(SignOutcome, [u8; 64])> {
+    /// Signs, after waiting for approvals if asked to, but not beyond the document's expiry.
+    async fn sign(&self, payload: &[u8], expiry_s: Option<u64>) -> Done<(SignOutcome, [u8; 64])> {
         self.payload_out.iter().try_for_each(|out| out.write(payload))?;
         let (client, key) = (&self.client, &self.args.key);
         let mut result = match self.args.wait {
@@ -109,7 +110,8 @@ impl<'a> Issuer<'a> {
             None => client.sign(key, payload).await,
         };
         if let Some(proposal) = result.as_ref().err().and_then(Error::proposal) {
-            self.await_approval(proposal).await?;
+            let lifetime = Duration::from_secs(expiry_s.unwrap_or(u64::MAX).saturating_sub(now_ms() / 1000));
+            self.await_approval(proposal, self.args.wait.unwrap_or_default().min(lifetime)).await?;
             result = client.sign(key, payload).await;
         }
         let signed = result.map_err(|error| match error.code() {
@@ -124,20 +126,22 @@ impl<'a> Issuer<'a> {
         }
     }
 
-    async fn await_approval(&self, digest: Digest) -> Done {
+    async fn await_approval(&self, digest: Digest, limit: Duration) -> Done {
         self.context.out.note(&format!("waiting for approval: symbolon approval approve {digest}"));
         let started = Instant::now();
         loop {
             let found = self.client.proposals().await?.into_iter().find(|proposal| proposal.digest == digest);
             match found.map(|proposal| (proposal.view.state, proposal)) {
                 Some((ProposalState::Executed, _)) => return Ok(()),
-                None | Some((ProposalState::Waiting, _)) if Some(started.elapsed()) < self.args.wait => {
+                None | Some((ProposalState::Waiting, _)) if started.elapsed() < limit => {
                     tokio::time::sleep(APPROVAL_POLL).await;
                 }
                 Some((ProposalState::Waiting, proposal)) => {
                     self.client.withdraw(&proposal).await?;
                     let error = Error::new(ErrorCode::ApprovalNeeded, "not approved in time; the request is withdrawn");
-                    return Err(error.with_hint("run the command again with a longer --wait").into());
+                    return Err(error
+                        .with_hint("run the command again with a longer --wait; the wait counts against --valid-for")
+                        .into());
                 }
                 _ => return fail(ErrorCode::PermissionDenied, format!("proposal {digest} was not approved")),
             }

@@ -1,6 +1,7 @@
 //! `symbolon ssh-cert`: OpenSSH user and host certificates.
 
 use std::cell::Cell;
+use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use symbolon_protocol::payload::{CertificateKind, ContentRule};
 
 use super::{BACKDATE_S, Common, Issuer, invalid};
 use crate::cli::context::Context;
-use crate::cli::out::Done;
+use crate::cli::out::{Done, usage};
 use crate::cli::{files, json, parse};
 
 const DEFAULT_VALIDITY: Duration = Duration::from_hours(8);
@@ -77,13 +78,25 @@ fn option(text: &str) -> Result<CertificateOption, String> {
             let known = [&CRITICAL_OPTIONS[..], &DEFAULT_EXTENSIONS].concat().join(", ");
             Err(format!("the options are {known}, no-touch-required and NAME@DOMAIN"))
         }
+        _ if name == "source-address" && !value.split(',').all(is_network) => {
+            Err("addresses or networks such as 192.0.2.0/24 are expected, separated by commas".to_owned())
+        }
         _ => Ok(CertificateOption { name: name.to_owned(), value: value.to_owned() }),
     }
 }
 
-pub(crate) async fn run(context: &Context, Command::Issue(args): Command) -> Done {
+fn is_network(text: &str) -> bool {
+    let (address, prefix) = text.split_once('/').unwrap_or((text, "0"));
+    matches!((address.parse(), prefix.parse::<u8>()), (Ok(IpAddr::V4(_)), Ok(..=32)) | (Ok(IpAddr::V6(_)), Ok(..=128)))
+}
+
+pub(crate) async fn run(context: &Context, Command::Issue(mut args): Command) -> Done {
     let subject = read_subject(&args.public_key)?;
     let issuer = Issuer::new(context, &args.common, &[Path::new(&args.public_key)]).await?;
+    args.host |= matches!(&issuer.rule, ContentRule::SshCertificate(rule) if rule.kind == CertificateKind::Host);
+    if args.host && args.options.iter().any(|option| CRITICAL_OPTIONS.contains(&option.name.as_str())) {
+        return usage("ssh refuses a host certificate with critical options", "leave --option out");
+    }
     let expiry_s = issuer.expiry_s(args.valid_for, DEFAULT_VALIDITY)?;
     let serial = args.serial.unwrap_or_else(|| OsRng.next_u64());
     let mut nonce = [0; 32];
@@ -100,7 +113,7 @@ pub(crate) async fn run(context: &Context, Command::Issue(args): Command) -> Don
         (_, Some(payload)) => payload,
         (result, None) => return result.map(drop).map_err(failed),
     };
-    let (signed, signature) = issuer.sign(&payload).await?;
+    let (signed, signature) = issuer.sign(&payload, Some(expiry_s)).await?;
     authority.signature = Some(signature);
     let document = build(&authority).map_err(failed)?;
     issuer.deliver(&signed, json::Document::new(&document, Some(serial.to_string()), Some(expiry_s)))
@@ -116,8 +129,7 @@ fn read_subject(argument: &str) -> Done<PublicKey> {
 
 fn describe(builder: &mut Builder, args: &Issue, rule: &ContentRule) -> ssh_key::Result<()> {
     let rule = if let ContentRule::SshCertificate(rule) = rule { Some(rule) } else { None };
-    let is_host = args.host || rule.is_some_and(|rule| rule.kind == CertificateKind::Host);
-    builder.cert_type(if is_host { CertType::Host } else { CertType::User })?;
+    builder.cert_type(if args.host { CertType::Host } else { CertType::User })?;
     builder.key_id(args.id.as_ref().or(args.principals.first()).cloned().unwrap_or_default())?;
     for principal in &args.principals {
         builder.valid_principal(principal)?;
@@ -129,7 +141,7 @@ fn describe(builder: &mut Builder, args: &Issue, rule: &ContentRule) -> ssh_key:
             builder.extension(name, value)?;
         }
     }
-    for name in DEFAULT_EXTENSIONS.into_iter().filter(|_| !is_host && !args.no_default_extensions) {
+    for name in DEFAULT_EXTENSIONS.into_iter().filter(|_| !args.host && !args.no_default_extensions) {
         let is_allowed = rule.is_none_or(|rule| rule.options.iter().any(|pattern| pattern.covers(name)));
         if is_allowed && args.options.iter().all(|option| option.name != name) {
             builder.extension(name, "")?;

@@ -9,12 +9,13 @@ use rand_core::{OsRng, RngCore as _};
 use rustls::pki_types::DnsName;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::identity::PublicKey;
+use symbolon_protocol::payload::ContentRule;
 use x509_cert::builder::{Builder as _, CertificateBuilder};
 use x509_cert::der::asn1::{BitString, Ia5String};
 use x509_cert::der::pem::LineEnding;
 use x509_cert::der::{DateTime, EncodePem as _};
 use x509_cert::ext::pkix::name::GeneralName;
-use x509_cert::ext::pkix::{BasicConstraints, KeyUsage};
+use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage};
 use x509_cert::name::Name;
 use x509_cert::serial_number::SerialNumber;
 use x509_cert::spki::SubjectPublicKeyInfoOwned;
@@ -77,11 +78,14 @@ pub(crate) struct Issue {
     /// IP addresses, in place of the CSR's alternative names; keys with an x509 payload rule refuse them
     #[arg(long, value_name = "ADDRESS,...", value_delimiter = ',')]
     ip: Vec<IpAddr>,
+    /// Also accept alternative names of the CSR that are not DNS names or IP addresses, such as email addresses and URIs
+    #[arg(long)]
+    all_names: bool,
     /// Extended key usages [default: server,client; unrestricted for a CA]
     #[arg(long = "usage", value_name = "USAGE,...", value_delimiter = ',')]
     usages: Vec<Usage>,
     /// Issue the certificate of an intermediate CA
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["dns", "ip"])]
     ca: bool,
     /// Levels of further CAs allowed below the intermediate
     #[arg(long, value_name = "N", default_value_t = 0, requires = "ca")]
@@ -127,7 +131,7 @@ async fn issue(context: &Context, args: Issue) -> Done {
         let message = format!("the issuer's certificate is valid only until {}", parent.validity().not_after);
         return usage(message, "shorten --valid-for, or renew the issuer's certificate");
     }
-    let usages = if args.usages.is_empty() && !args.ca { &[Usage::Server, Usage::Client][..] } else { &args.usages };
+    let usages = &usages(&args, parent)?;
     let subject = subject(&issuer, &args, !args.ca && usages.contains(&Usage::Server)).await?;
     if subject.name == *parent.subject() {
         return usage("the subject equals the issuer's name, so it would look self-signed", "give another --subject");
@@ -160,6 +164,18 @@ fn parent<'a>(issuer: &Issuer<'_>, args: &Issue, certificates: &'a [Certificate]
     }
 }
 
+/// Verifiers accept only usages that the issuer's certificate also has.
+fn usages(args: &Issue, parent: &TbsCertificate) -> Done<Vec<Usage>> {
+    let limit = parent.get_extension::<ExtendedKeyUsage>().map_err(|error| invalid(&args.issuer, error))?;
+    let is_allowed = |usage: &Usage| limit.as_ref().is_none_or(|(_, allowed)| allowed.0.contains(&usage.oid()));
+    let defaults = [Usage::Server, Usage::Client].into_iter().filter(|usage| !args.ca && is_allowed(usage));
+    let usages = if args.usages.is_empty() { defaults.collect() } else { args.usages.clone() };
+    if !usages.iter().all(is_allowed) || (usages.is_empty() && !args.ca) {
+        return usage("the issuer's certificate does not allow this usage", "give a --usage that it lists");
+    }
+    Ok(usages)
+}
+
 async fn subject(issuer: &Issuer<'_>, args: &Issue, is_server: bool) -> Done<Subject> {
     let mut subject = match (&args.csr, &args.subject_key) {
         (Some(path), _) => read_request(path)?,
@@ -176,10 +192,19 @@ async fn subject(issuer: &Issuer<'_>, args: &Issue, is_server: bool) -> Done<Sub
     if !args.dns.is_empty() || !args.ip.is_empty() {
         subject.alternative_names = args.dns.iter().cloned().chain(args.ip.iter().map(|ip| (*ip).into())).collect();
     }
-    // Current TLS clients ignore the common name.
+    let is_host = |name: &GeneralName| matches!(name, GeneralName::DnsName(_) | GeneralName::IpAddress(_));
+    if !args.all_names && !subject.alternative_names.iter().all(is_host) {
+        let message = format!("the request asks for more than host names: {}", describe(&subject));
+        return usage(message, "check them and add --all-names, or replace them with --dns");
+    }
     if is_server && subject.alternative_names.is_empty() {
-        let common_name = subject.name.common_name().ok().flatten();
-        subject.alternative_names.extend(common_name.and_then(|name| dns_name(&name.value()).ok()));
+        let is_allowed = !matches!(&issuer.rule, ContentRule::X509(rule) if rule.dns_names.is_empty());
+        let common_name = subject.name.common_name().ok().flatten().filter(|_| is_allowed);
+        let host = |name: &str| name.parse::<IpAddr>().map(GeneralName::from).or(dns_name(name)).ok();
+        match common_name.and_then(|name| host(&name.value())) {
+            Some(host) => subject.alternative_names.push(host),
+            None => issuer.context.out.warn("no DNS name: TLS servers need --dns; for a client, give --usage client"),
+        }
     }
     if subject.name.is_empty() && (args.ca || subject.alternative_names.is_empty()) {
         return usage("the request names no subject", "give --subject");
@@ -194,17 +219,16 @@ async fn certify(issuer: &Issuer<'_>, profile: Profile<'_>, expiry_s: u64, chain
     // Positive and of fixed length, with 128 random bits.
     let mut serial = [1; 17];
     OsRng.fill_bytes(&mut serial[1..]);
-    let summary = format!("certified {} until {}", describe(&profile.subject), validity.not_after);
+    issuer.context.out.note(&format!("certifying {} until {}", describe(&profile.subject), validity.not_after));
 
     let (signer, key) = (ClusterKey(issuer.public_key), profile.subject.key.clone());
     let number = SerialNumber::new(&serial).map_err(unencodable)?;
     let mut builder = CertificateBuilder::new(profile, number, validity, key).map_err(unencodable)?;
-    let (signed, signature) = issuer.sign(&builder.finalize(&signer).map_err(unencodable)?).await?;
+    let (signed, signature) = issuer.sign(&builder.finalize(&signer).map_err(unencodable)?, Some(expiry_s)).await?;
     let signature = BitString::from_bytes(&signature).map_err(unencodable)?;
     let certificate = builder.assemble(signature, &signer).map_err(unencodable)?;
 
     let pem: Result<String, _> = [&certificate].iter().chain(chain).map(|one| one.to_pem(LineEnding::LF)).collect();
-    issuer.context.out.note(&summary);
     issuer.deliver(&signed, json::Document::new(&pem.map_err(unencodable)?, Some(hex::encode(serial)), Some(expiry_s)))
 }
 

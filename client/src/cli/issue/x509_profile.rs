@@ -27,7 +27,7 @@ pub(super) enum Usage {
 }
 
 impl Usage {
-    const fn oid(self) -> ObjectIdentifier {
+    pub(super) const fn oid(self) -> ObjectIdentifier {
         match self {
             Self::Server => rfc5280::ID_KP_SERVER_AUTH,
             Self::Client => rfc5280::ID_KP_CLIENT_AUTH,

@@ -147,7 +147,7 @@ fn x509_certificates() {
     let authority = of(X509 { authority: true, ..rule.clone() });
     assert_eq!(admit(&authority, &changed(&server, &use_of(1), &use_of(9))), Ok(()));
     // A name with a NUL, which some take for its end.
-    refused(&of(rule.clone()), &changed(&server, b"www.example.org0", b"ww\0.example.org0"), "of a name is no text");
+    refused(&of(rule.clone()), &changed(&server, b"www.example.org0", b"ww\0.example.org0"), "of a name is not text");
     refused(&of(rule.clone()), &changed(&server, b"\x82\x0fwww.", b"\x82\x0fww\0."), "no DNS name");
     // `FALSE` is left out in DER: it is the default.
     let explicit = changed(&server, b"\x01\x01\xff\x04\x02\x30\x00", b"\x01\x01\x00\x04\x02\x30\x00");
@@ -198,7 +198,7 @@ fn tokens() {
         (header, r#"{"iss":"joe","aud":"api","exp":1.5}"#, "whole number"),
         (header, r#"{"iss":"joe","aud":"api","exp":99999999999}"#, "allowed: 900 s"),
         (header, r#"{"iss":"joe","aud":["api",7],"exp":1}"#, "something else than text"),
-        (header, r#"{"iss":["joe"],"aud":"api","exp":1}"#, "`iss` is no text"),
+        (header, r#"{"iss":["joe"],"aud":"api","exp":1}"#, "`iss` is not text"),
         (header, r#"{"iss":"joe","aud":"api","exp":1} "#, "no JSON object"),
         // For others these are tokens for `admin`, without an end, and with an issuer like no other.
         (header, r#"{"iss":"joe","aud":"api","exp":1,"Aud":"admin"}"#, "another spelling of `aud`"),
@@ -222,7 +222,7 @@ fn envelopes() {
     assert_eq!(admit(&of(rule.clone()), &good), Ok(()));
     refused(&of(Dsse { predicate_types: names(&["https://x"]), ..rule.clone() }), &good, "predicate type");
     refused(&of(rule.clone()), DSSE.as_bytes(), "payload type");
-    refused(&of(rule.clone()), &changed(&good, b"Statement/v1", b"Statement/v9"), "no version");
+    refused(&of(rule.clone()), &changed(&good, b"Statement/v1", b"Statement/v9"), "not a version");
     refused(&of(rule.clone()), &changed(&good, b"\"digest\"", b"\"digesT\""), "subjects");
     let twice = r#"{"_type":"https://in-toto.io/Statement/v1","subject":[{"digest":{"sha256":"00"}}],"predicateType":"https://slsa.dev/provenance/v1","PredicateType":"x"}"#;
     let twice = format!("DSSEv1 28 application/vnd.in-toto+json {} {twice}", twice.len());
