@@ -106,10 +106,10 @@ struct InitArgs {
     /// Address at which clients reach the node
     #[arg(long, value_name = "HOST:PORT")]
     client: String,
-    /// Address to listen on for peers [default: 0.0.0.0, or [::] for IPv6, and the port of --peer]
+    /// Address to listen on for peers [default: every address, and the port of --peer]
     #[arg(long, value_name = "ADDRESS:PORT")]
     peer_bind: Option<String>,
-    /// Address to listen on for clients [default: 0.0.0.0, or [::] for IPv6, and the port of --client]
+    /// Address to listen on for clients [default: every address, and the port of --client]
     #[arg(long, value_name = "ADDRESS:PORT")]
     client_bind: Option<String>,
     /// Failure domain such as a rack or a site
