@@ -25,7 +25,7 @@ pub struct Connection {
     /// Second credential that co-signs changes and signing requests: a key file or an OpenSSH security key
     #[arg(long, global = true, env = "SYMBOLON_SECOND_FACTOR", hide_env_values = true, value_name = "FILE")]
     pub second_factor: Option<PathBuf>,
-    /// Nodes to contact, in order [default: those in the genesis file]
+    /// Nodes to try first, in order; the other members are the fallback
     #[arg(long, global = true, env = "SYMBOLON_ENDPOINTS", hide_env_values = true)]
     #[arg(value_name = "HOST:PORT,...", value_delimiter = ',')]
     pub endpoints: Vec<String>,

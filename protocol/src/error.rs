@@ -139,13 +139,13 @@ error_table! {
     /// A peer broke the protocol.
     PeerMisbehaved = 30, "peer_misbehaved", Peer, 13, 4, true, "investigate the node named in the message";
     /// A local file cannot be read or written, or holds something else.
-    LocalFile = 31, "local_file", Caller, 9, 1, false, "check the path and its permissions";
+    LocalFile = 31, "local_file", Caller, 9, 1, false, "check the file's path, permissions and content";
     /// A holder has, or waits for, the shares of another epoch than the coordinator means.
     EpochChanged = 32, "epoch_changed", Environment, 14, 4, true, "try again: the key's shares have just changed and some nodes are still catching up";
     /// Keys need the shares of a node that is to leave.
     StillNeeded = 33, "still_needed", Caller, 9, 5, false, "reshare its keys first with `symbolon member remove NODE --drain`, or give up its shares with --lost";
     /// The key's payload rule does not allow this payload.
-    PayloadRefused = 34, "payload_refused", Caller, 7, 3, false, "`symbolon key show KEY` shows the allowed payloads; to sign files with an sshsig key, use --format sshsig";
+    PayloadRefused = 34, "payload_refused", Caller, 7, 3, false, "`symbolon key show KEY` shows the allowed payloads";
     /// The change waits until enough clients have approved it.
     ApprovalNeeded = 35, "approval_needed", Caller, 9, 5, false, "`symbolon approval list` shows pending changes and the approvals they need";
     /// The client has asked for as many signatures as the key gives it in a minute.

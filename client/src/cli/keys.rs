@@ -177,7 +177,7 @@ pub(super) async fn planned(context: &Context, args: Create) -> Done<(Client, Na
     let expires_ms = args.expires.map(|when| when.at_ms(now_ms()));
     let policy = KeyPolicy { content, ..args.policy.over(KeyPolicy::default(), rules.as_ref()) };
     warn_if_inexact(context, &policy, plan.threshold.get(), plan.roster.len());
-    payload::warn_of_short_grace(context, &policy);
+    payload::warn_of_pitfalls(context, &policy);
     Ok((client, args.name, NewKey { plan, tags, expires_ms, policy, ceremony: None }))
 }
 

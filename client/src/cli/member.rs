@@ -150,7 +150,10 @@ impl Entry {
         match self.ticket_file(context)? {
             Some(out) => {
                 out.write(ticket.as_bytes())?;
-                context.out.note(&format!("start the node with `symbolond run --ticket {}`", escape::shell(&out.path)));
+                context.out.note(&format!(
+                    "start the node with `symbolond run --config FILE --ticket {}`",
+                    escape::shell(&out.path)
+                ));
             }
             None if context.out.is_json() => {}
             None => context.out.raw(ticket.as_bytes())?,

@@ -161,8 +161,17 @@ impl PayloadOptions {
     }
 }
 
-/// A rotated version leaves the JWKS when its grace ends, even if tokens that it signed are still valid.
-pub(super) fn warn_of_short_grace(context: &Context, policy: &KeyPolicy) {
+/// Warns of rules that are valid but hardly what their author meant.
+pub(super) fn warn_of_pitfalls(context: &Context, policy: &KeyPolicy) {
+    if let ContentRule::SshCertificate(rule) = &policy.content {
+        if rule.options.iter().any(|option| option.as_str().contains('=')) {
+            context.out.warn("--option NAME=VALUE has no effect: a rule cannot require an option or fix its value");
+        }
+        if rule.kind == CertificateKind::User && rule.options.is_empty() {
+            context.out.warn("without --option permit-pty, this key's certificates get no terminal");
+        }
+    }
+    // A rotated version leaves the JWKS when its grace ends, even if tokens that it signed are still valid.
     if let (ContentRule::Jws(rule), Some(grace_ms)) = (&policy.content, policy.grace_ms)
         && grace_ms < rule.max_validity_ms
     {

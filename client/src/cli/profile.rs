@@ -39,7 +39,15 @@ pub(crate) enum Command {
 
 pub(crate) fn run(context: &Context, command: Command) -> Done {
     let profiles = match command {
-        Command::Add { name, force } => add(name.to_string(), checked(context.connection()?)?, force)?,
+        Command::Add { name, force } => {
+            let given = context.connection()?;
+            if std::env::var_os("SYMBOLON_GENESIS").is_some_and(|path| given.genesis != Some(path.into())) {
+                context
+                    .out
+                    .warn("the SYMBOLON_* variables name another genesis file: check the saved identity and endpoints");
+            }
+            add(name.to_string(), checked(given)?, force)?
+        }
         Command::Use { name } => {
             if ["SYMBOLON_GENESIS", "SYMBOLON_PROFILE"].iter().any(|variable| std::env::var_os(variable).is_some()) {
                 context.out.warn("the SYMBOLON_* variables of this shell override the default profile: unset them");

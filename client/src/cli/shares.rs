@@ -260,7 +260,7 @@ pub(crate) async fn policy(context: &Context, args: Policy) -> Done {
         keys::warn_if_inexact(context, &policy, version.threshold.get(), version.roster.len());
     }
     policy.content = content.unwrap_or(policy.content);
-    payload::warn_of_short_grace(context, &policy);
+    payload::warn_of_pitfalls(context, &policy);
     let changed = if is_change { Some(client.set_key_policy(&args.key, policy.clone()).await?) } else { None };
     let enforcement = changed.as_ref().and_then(|changed| changed.enforcement.as_ref());
     if context.out.is_json() {

@@ -155,7 +155,7 @@ impl Signer<'_> {
             return Ok(());
         }
         let (length_s, max_s) = (length_ms / 1000, (max_ms - limits::VALIDITY_SLACK_MS) / 1000);
-        let from = "from its beginning, or from now on if that is earlier";
+        let from = "from its start, or from now if that is earlier";
         Err(Wrong::from(format!("it is valid for {length_s} s {from}; allowed: {max_s} s")))
     }
 }

@@ -98,7 +98,11 @@ fn ordinary_forms_of_arguments_are_taken_and_doubtful_ones_get_a_warning() {
     sh.ok("symbolon key create c --tag env=prod,team=a").says("`env=prod,team=a` is one value");
     assert_eq!(cluster.cli().json(&["key", "show", "c"])["tags"]["env"], "prod,team=a");
     sh.ok("symbolon key policy c --payload ssh-certificate --certificate user --principal a,b --max-validity 1h")
-        .says("`a,b` is one value");
+        .says("`a,b` is one value")
+        .says("no terminal");
+    sh.ok("symbolon key policy c --payload ssh-certificate --certificate user --principal a --max-validity 1h \
+           --option force-command=ls")
+        .says("cannot require an option");
     sh.ok("symbolon key policy c --payload jws --issuer i --audience a --max-validity 1d --grace 1m")
         .says("--grace 1m is shorter");
     sh.ok("symbolon --context a=1 --context a=2 key list").says("only the last value");
@@ -142,7 +146,7 @@ fn profiles_replace_the_variables_and_never_mix_with_them() {
     let other = sh.ok("symbolon identity new --file other").text();
     sh.ok("symbolon profile add main; symbolon profile add other --identity other");
     sh.fails(5, "--force", "symbolon profile add main --identity other");
-    sh.fails(1, "missing", "symbolon profile add broken --genesis missing");
+    sh.fails(1, "missing", "symbolon profile add broken --genesis missing").says("another genesis file");
     bare("symbolon key create k").exits(0);
     assert_eq!(bare("SYMBOLON_PROFILE=other symbolon identity show").text(), other);
     assert_eq!(sh.ok("symbolon identity show --profile other").text(), other, "the flag overrides the variables");

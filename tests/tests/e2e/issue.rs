@@ -62,6 +62,7 @@ fn a_master_key_issues_once_a_custodian_approves() {
     sh.fails(5, "add --wait", root);
     sh.fails(5, "withdrawn", &format!("{root} --wait 1s"));
     sh.fails(5, "withdrawn", "symbolon jwt sign root --valid-for 1s --wait 1h");
+    sh.fails(5, "withdrawn", &format!("timeout --foreground --preserve-status -s INT 5 {root} --wait 1h"));
     std::thread::scope(|scope| {
         scope.spawn(|| sh.ok(&format!("{root} --wait 2m")));
         let digest = eventually("a proposal", PATIENCE, || {
@@ -100,6 +101,7 @@ print(json.dumps(jwt.decode(token, key.key, ["EdDSA"], audience="api", issuer="m
     decode("old").exits(1).says("t/1");
     decode("new").exits(0);
     sh.fails(2, "before its `nbf`", r#"echo '{"nbf": 99999999999}' | symbolon jwt sign t -"#);
+    sh.fails(3, "max validity 10m", "symbolon jwt sign t --valid-for 1y");
     sh.fails(3, "audience", "symbolon jwt sign t --audience other");
     sh.fails(2, "whole number", "symbolon jwt sign t --claim exp=tomorrow");
 }

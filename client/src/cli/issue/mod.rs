@@ -25,6 +25,7 @@ use super::context::{Context, DEADLINE};
 use super::export::key_id;
 use super::out::{Done, Stop, fail, usage};
 use super::outputs::Output;
+use super::payload::signs;
 use super::{files, json, parse, sign};
 
 /// Certificates start this long ago, for verifiers whose clocks are behind.
@@ -117,6 +118,7 @@ impl<'a> Issuer<'a> {
         let signed = result.map_err(|error| match error.code() {
             // A second run would have another serial number and time, which the approval does not cover.
             ErrorCode::ApprovalNeeded => error.with_hint("add --wait 30m to request approval and wait for it"),
+            ErrorCode::PayloadRefused => error.with_hint(format!("key `{key}` {}", signs(&self.rule))),
             ErrorCode::TooLarge => error.with_hint("shorten the document"),
             _ => error,
         })?;
@@ -126,7 +128,8 @@ impl<'a> Issuer<'a> {
         }
     }
 
-    async fn await_approval(&self, digest: Digest, limit: Duration) -> Done {
+    async fn await_approval(&self, digest: Digest, mut limit: Duration) -> Done {
+        let mut interrupt = std::pin::pin!(tokio::signal::ctrl_c());
         self.context.out.note(&format!("waiting for approval: symbolon approval approve {digest}"));
         let started = Instant::now();
         loop {
@@ -134,7 +137,9 @@ impl<'a> Issuer<'a> {
             match found.map(|proposal| (proposal.view.state, proposal)) {
                 Some((ProposalState::Executed, _)) => return Ok(()),
                 None | Some((ProposalState::Waiting, _)) if started.elapsed() < limit => {
-                    tokio::time::sleep(APPROVAL_POLL).await;
+                    if tokio::time::timeout(APPROVAL_POLL, &mut interrupt).await.is_ok() {
+                        limit = Duration::ZERO;
+                    }
                 }
                 Some((ProposalState::Waiting, proposal)) => {
                     self.client.withdraw(&proposal).await?;
