@@ -34,20 +34,37 @@ pub struct RocksStore {
     queues: Arc<Queues>,
     recent: Arc<Recent>,
     flusher: mpsc::Sender<Waiter>,
-    thread: Arc<Mutex<Option<JoinHandle<()>>>>,
+    // Dropped after `flusher`, whose last clone ends the thread.
+    thread: Arc<FlushThread>,
 }
 
-/// Waits for a store to close. A process that ends while RocksDB still closes in another thread may be aborted by it.
-pub struct Closing(Arc<Mutex<Option<JoinHandle<()>>>>);
+/// The thread that also closes the database. The last handle joins it: a process that exits while RocksDB is closing aborts.
+#[derive(Default)]
+struct FlushThread(Mutex<Option<JoinHandle<()>>>);
 
-impl Closing {
-    /// Returns once the store is closed; every handle to it must have been dropped, or this waits for ever.
-    pub fn wait(self) {
+impl FlushThread {
+    fn join(&self) {
         let thread = self.0.lock().ok().and_then(|mut thread| thread.take());
         if let Some(thread) = thread {
             // A thread that panicked has ended too.
             let _ = thread.join();
         }
+    }
+}
+
+impl Drop for FlushThread {
+    fn drop(&mut self) {
+        self.join();
+    }
+}
+
+/// Waits for a store whose handles other threads may still hold.
+pub struct Closing(Arc<FlushThread>);
+
+impl Closing {
+    /// Blocks until every handle is dropped and the store is closed.
+    pub fn wait(self) {
+        self.0.join();
     }
 }
 
@@ -166,7 +183,13 @@ impl RocksStore {
             .name("wal-flush".to_owned())
             .spawn(move || flush_loop(flushed, notes, &waiters))
             .map_err(|e| StoreFault(e.to_string()))?;
-        Ok(Self { db, queues, recent: Arc::default(), flusher, thread: Arc::new(Mutex::new(Some(thread))) })
+        Ok(Self {
+            db,
+            queues,
+            recent: Arc::default(),
+            flusher,
+            thread: Arc::new(FlushThread(Mutex::new(Some(thread)))),
+        })
     }
 
     /// Opens the store of a node that does not run, to read it; nothing on the disk changes.
