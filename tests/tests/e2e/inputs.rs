@@ -39,7 +39,7 @@ fn the_client_reads_every_file_as_editors_save_it() {
         symbolon revocations --out none; symbolon key create r; symbolon key revoke r --reason lost; symbolon revocations --out some
         symbolon audit key >log; symbolon audit prove 1 >proof; symbolon audit checkpoint >note; symbolon audit export >export
         symbolon x509 root k --subject CN=Root >crt; openssl req -new -key pkcs8 -subj /CN=a >csr; echo '{}' >claims
-        printf 'forbid (principal, action, resource)\nwhen { context.messages > 60 };\n' >cedar"#);
+        printf 'forbid (principal, action == Action::"sign", resource)\nwhen { context.messages > 60 };\n' >cedar"#);
     for (files, command) in [
         ("pem ssh jwk jwks hex described rfc4716 signers", "verify k m sig --public-key f"),
         ("sig sshsig url", "verify k m f --public-key pem"),
@@ -127,7 +127,7 @@ fn openssh_and_pkcs8_keys_serve_as_identity_and_second_factor() {
         openssl pkey -in pkcs8 -pubout | symbolon client add c --public-key - --role signer --key k
         symbolon key create k; symbolon --identity pkcs8 sign k ssh.pub
         symbolon client credential add admin --public-key ssh.pub
-        echo '@second_factor forbid (principal, action in Action::"rules", resource);' | symbolon policy put p -"#);
+        echo '@second_factor("required") forbid (principal, action in Action::"rules", resource);' | symbolon policy put p -"#);
     sh.run("symbolon policy remove p").exits(3);
     sh.ok("symbolon policy remove p --second-factor ssh");
     for (file, cause) in

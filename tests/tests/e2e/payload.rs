@@ -30,10 +30,10 @@ fn each_type_of_key_signs_its_payload_and_nothing_else() {
     let path = |file: &str| sh.path(file).to_str().unwrap().to_owned();
     // What each key signed, and the notes.
     let payloads = ["alice.tbs", "www.tbs", "token", "statement.pae", "checkpoint", "notes.txt"].map(path);
-    let keys = ["ssh-ca", "tls-ca", "tokens", "builds", "log", "release", "deploy"];
+    let keys = ["ssh-ca", "tls-ca", "tokens", "builds", "log", "artifacts", "deploy"];
     for (number, key) in keys.iter().enumerate() {
         for (of, payload) in payloads.iter().enumerate() {
-            if of == number && *key != "release" {
+            if of == number && *key != "artifacts" {
                 cli.ok(&["sign", key, payload]);
             } else {
                 cli.refused(3, "payload_refused", &["sign", key, payload]);
@@ -42,27 +42,27 @@ fn each_type_of_key_signs_its_payload_and_nothing_else() {
     }
 
     // Files are signed for what the key is for, and the refusal says how.
-    let refused = cli.refused(3, "payload_refused", &["sign", "release", &path("notes.txt")]);
+    let refused = cli.refused(3, "payload_refused", &["sign", "artifacts", &path("notes.txt")]);
     assert!(refused.error()["message"].as_str().unwrap().contains("--format sshsig"), "{refused}");
     let sshsig = |namespace: &str| {
         let file = path("notes.txt");
-        cli.call(&["sign", "release", &file, "--format", "sshsig", "--namespace", namespace, "-o", "json"])
+        cli.call(&["sign", "artifacts", &file, "--format", "sshsig", "--namespace", namespace, "-o", "json"])
     };
     assert_eq!(sshsig("git").code, 0);
     assert_eq!(sshsig("email").exits(3).error_code(), "payload_refused");
-    let shown = cli.json(&["key", "show", "release"]);
+    let shown = cli.json(&["key", "show", "artifacts"]);
     assert_eq!(shown["policy"]["payload"]["type"], "sshsig", "{shown}");
     assert_eq!(shown["policy"]["payload"]["namespaces"], serde_json::json!(["file", "git"]), "{shown}");
 
     // The authority's own certificate was made before that right was taken away.
     cli.refused(3, "payload_refused", &["sign", "tls-ca", &path("root.tbs")]);
     // A tighter rule holds as soon as it was answered, and says so.
-    let changed = cli.json(&["key", "policy", "release", "--payload", "sshsig", "--namespace", "file"]);
+    let changed = cli.json(&["key", "policy", "artifacts", "--payload", "sshsig", "--namespace", "file"]);
     assert_eq!(changed["enforced"], "byzantine", "{changed}");
     assert_eq!(sshsig("git").exits(3).error_code(), "payload_refused");
-    let opened = cli.json(&["key", "policy", "release", "--payload", "raw"]);
+    let opened = cli.json(&["key", "policy", "artifacts", "--payload", "raw"]);
     assert_eq!(opened["enforced"], "byzantine", "as every change of a policy: {opened}");
-    cli.ok(&["sign", "release", &path("notes.txt")]);
+    cli.ok(&["sign", "artifacts", &path("notes.txt")]);
 }
 
 #[test]
