@@ -13,7 +13,7 @@ use std::time::Duration;
 use rand_core::{OsRng, RngCore as _};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadHalf, WriteHalf, split};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -82,13 +82,15 @@ impl Line {
 pub struct Switch {
     line: watch::Sender<Line>,
     bytes: Arc<AtomicU64>,
+    /// Notified when bytes are dropped on arrival.
+    dropped: Arc<Notify>,
 }
 
 impl Switch {
     /// A direction that begins like this.
     #[must_use]
     pub fn new(line: Line) -> Self {
-        Self { line: watch::Sender::new(line), bytes: Arc::default() }
+        Self { line: watch::Sender::new(line), bytes: Arc::default(), dropped: Arc::default() }
     }
     /// Changes how it carries, at once and for connections that are open.
     pub fn set(&self, line: Line) {
@@ -170,7 +172,10 @@ async fn direction<R: AsyncRead, W: AsyncWrite>(mut from: ReadHalf<R>, mut to: W
             }
             read = from.read(&mut chunk), if !ended && queued < ON_THE_WAY => match read {
                 Ok(0) => ended = true,
-                Ok(_) if lost || now.flow == Flow::Lost => lost = true,
+                Ok(_) if lost || now.flow == Flow::Lost => {
+                    lost = true;
+                    switch.dropped.notify_one();
+                }
                 Ok(count) => {
                     last = now.arrival(count, last);
                     queue.push_back((last, chunk.get(..count).unwrap_or_default().to_vec()));
@@ -287,10 +292,7 @@ mod tests {
 
         back.set(Line::flowing(Flow::Lost));
         stream.write_all(b"lost").await.unwrap();
-        let before = there.carried();
-        while there.carried() < before + 4 {
-            sleep(Duration::from_millis(1)).await;
-        }
+        timeout(SOON, back.dropped.notified()).await.unwrap();
         back.set(Line::default());
         stream.write_all(b"also").await.unwrap();
         assert!(
