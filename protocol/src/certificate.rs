@@ -7,16 +7,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::genesis::{Member, MemberRole};
+use crate::group::{Ed25519, Group};
 use crate::history::{self, Head, Leaf};
 use crate::id::{ClusterId, Digest, Epoch, KeyId, KeyVersion, Name, NodeId, Threshold};
 use crate::identity::{Domain, PublicKey, Signature, tagged_hash};
 use crate::pop::Pop;
-use crate::request::Suite;
-use crate::wire::{Wire, Writer, encode};
+use crate::wire::{Wire, encode, joined};
 
 /// What every holder votes for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct CertificateCore {
+pub struct CertificateCore<G: Group = Ed25519> {
     /// The cluster.
     pub cluster: ClusterId,
     /// The key.
@@ -25,10 +25,10 @@ pub struct CertificateCore {
     pub name: Name,
     /// The version.
     pub version: KeyVersion,
-    /// The algorithm.
-    pub suite: Suite,
-    /// The public key, 32 bytes (RFC 8032 encoding).
-    pub public_key: [u8; 32],
+    /// The group.
+    pub suite: G,
+    /// The public key.
+    pub public_key: G::Encoding,
     /// The nodes that are to hold shares, in the order that was signed for.
     pub roster: Vec<NodeId>,
     /// Those of them that do, in the order of the roster: at least `min(n, t+1)`. The others missed the epoch.
@@ -39,14 +39,14 @@ pub struct CertificateCore {
     pub membership: u64,
     /// Epoch of the shares.
     pub epoch: Epoch,
-    /// Verifying share of each node of the roster, 32 bytes each, in its order; also of those that hold no share.
-    pub verifying_shares: Vec<[u8; 32]>,
+    /// Verifying share of each node of the roster, in its order; also of those that hold no share.
+    pub verifying_shares: Vec<G::Encoding>,
     /// Hash of everything that was said in the operation.
     pub transcript: Digest,
     /// Hash of the certificate core of the epoch before; none for the first.
     pub previous: Option<Digest>,
 }
-crate::wire_struct!(CertificateCore {
+crate::wire_struct!(CertificateCore<G: Group> {
     cluster,
     key,
     name,
@@ -63,7 +63,7 @@ crate::wire_struct!(CertificateCore {
     previous,
 });
 
-impl CertificateCore {
+impl<G: Group> CertificateCore<G> {
     /// What votes sign.
     #[must_use]
     pub fn digest(&self) -> Digest {
@@ -71,7 +71,7 @@ impl CertificateCore {
     }
     /// The verifying share of a node of the roster.
     #[must_use]
-    pub fn verifying_share(&self, node: NodeId) -> Option<&[u8; 32]> {
+    pub fn verifying_share(&self, node: NodeId) -> Option<&G::Encoding> {
         self.roster.iter().position(|n| *n == node).and_then(|at| self.verifying_shares.get(at))
     }
 }
@@ -86,26 +86,23 @@ pub fn enough_holders(roster: &[NodeId], holders: &[NodeId], threshold: Threshol
 
 /// A holder's word that its share is durable.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Ready {
+pub struct Ready<G: Group = Ed25519> {
     /// Proof that the share, re-read from disk, belongs to the verifying share.
-    pub possession: Pop,
+    pub possession: Pop<G>,
     /// By the holder's identity, over the core's digest and the proof.
     pub signature: Signature,
 }
-crate::wire_struct!(Ready { possession, signature });
+crate::wire_struct!(Ready<G: Group> { possession, signature });
 
-impl Ready {
+impl<G: Group> Ready<G> {
     /// What is signed.
     #[must_use]
-    pub fn payload(core: &Digest, possession: &Pop) -> Vec<u8> {
-        let mut w = Writer::default();
-        core.put(&mut w);
-        possession.put(&mut w);
-        w.finish()
+    pub fn payload(core: &Digest, possession: &Pop<G>) -> Vec<u8> {
+        joined!(core, possession)
     }
     /// Checks signature and proof of possession.
     #[must_use]
-    pub fn verifies(&self, core: &CertificateCore, node: NodeId, key: &PublicKey) -> bool {
+    pub fn verifies(&self, core: &CertificateCore<G>, node: NodeId, key: &PublicKey) -> bool {
         let digest = core.digest();
         let signed =
             key.verifies(Domain::Ready, &core.cluster, &Self::payload(&digest, &self.possession), &self.signature);
@@ -129,11 +126,11 @@ crate::wire_struct!(Activation { entry, writes, path, head });
 
 /// A certificate as it is stored and shown; it may not have all of its votes yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct KeyCertificate {
+pub struct KeyCertificate<G: Group = Ed25519> {
     /// What was voted for.
-    pub core: CertificateCore,
+    pub core: CertificateCore<G>,
     /// READY of each holder.
-    pub ready: BTreeMap<NodeId, Ready>,
+    pub ready: BTreeMap<NodeId, Ready<G>>,
     /// ACTIVATED of holders: by the holder's identity, over the core's digest.
     pub activated: BTreeMap<NodeId, Signature>,
     /// The place in the history.
@@ -141,7 +138,7 @@ pub struct KeyCertificate {
     /// The head's signatures by voters.
     pub heads: BTreeMap<NodeId, Signature>,
 }
-crate::wire_struct!(KeyCertificate { core, ready, activated, activation, heads });
+crate::wire_struct!(KeyCertificate<G: Group> { core, ready, activated, activation, heads });
 
 /// Why a certificate is not believed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -183,7 +180,7 @@ impl std::fmt::Display for CertificateError {
 
 impl std::error::Error for CertificateError {}
 
-impl KeyCertificate {
+impl<G: Group> KeyCertificate<G> {
     /// Whether all votes are there; [`KeyCertificate::verify`] says whether they are good.
     #[must_use]
     pub fn is_complete(&self, voters: usize) -> bool {

@@ -10,7 +10,7 @@
 //! 3. [`policy`]: who may do what. [`entry`], [`state`], [`outcome`], [`history`], [`lifecycle`], [`table`], [`schema`]: the
 //!    replicated state.
 //! 4. [`generate`], [`certificate`], [`pop`]: how a key comes about and why a client may believe in it; [`redistribute`]: how
-//!    it gets new shares.
+//!    it gets new shares; [`group`]: the groups that all of this runs in.
 //! 5. [`sign`], [`blame`], [`contribute`], [`fresh`], [`usage`]: how a signature comes about, and who broke the rules.
 //! 6. [`audit`]: what is kept of the history, and how it is proved to others; [`ceremony`]: what is left of a key ceremony.
 //! 7. [`events`]: what operators and their tools are told.
@@ -29,6 +29,7 @@ pub mod events;
 pub mod fresh;
 pub mod generate;
 pub mod genesis;
+pub mod group;
 pub mod history;
 pub mod id;
 pub mod identity;

@@ -1,92 +1,70 @@
-//! Schnorr proof of possession of a share, over the transcript of the operation that made it.
+//! Schnorr proof of possession of a share, bound to the operation that created the share.
 //!
-//! `R = k·B`, `c = H(tag, Y, R, context)`, `z = k + c·s`; checked as `z·B = R + c·Y`.
+//! `R = k·B`, `c = H(domain, Y, R, context)`, `z = k + c·s`; checked as `z·B = R + c·Y`. Each group has its own domain.
 
-use curve25519_dalek::edwards::CompressedEdwardsY;
-use curve25519_dalek::{EdwardsPoint, Scalar};
 use rand_core::{CryptoRng, RngCore};
 use sha2::{Digest as _, Sha256, Sha512};
-use zeroize::Zeroize as _;
+use vsss_rs::elliptic_curve::ff::PrimeField as _;
+use zeroize::Zeroizing;
 
+use crate::group::{Ed25519, Group, commit, scalar};
 use crate::memo::Memo;
+use crate::wire::{Wire as _, joined};
 
-/// Proofs that were found good lately, by the hash of all that they are about: a vote is looked at before it is ordered and when it is applied.
+/// Recently verified proofs, by a hash of all their inputs: a vote is verified both before it is ordered and when it is applied.
 static GOOD: Memo<(), 1_024> = Memo::new();
 
-/// A proof, 64 bytes.
+/// A proof: a point and a scalar.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Pop {
+pub struct Pop<G: Group = Ed25519> {
     /// R, a compressed point.
-    pub commitment: [u8; 32],
+    pub commitment: G::Encoding,
     /// z, a canonical scalar.
     pub response: [u8; 32],
 }
-crate::wire_struct!(Pop { commitment, response });
+crate::wire_struct!(Pop<G: Group> { commitment, response });
 
-fn challenge(share: &[u8; 32], commitment: &[u8; 32], context: &[u8]) -> Scalar {
-    let hash = Sha512::new()
-        .chain_update(b"symbolon/possession/v1")
-        .chain_update(share)
-        .chain_update(commitment)
-        .chain_update(context);
-    Scalar::from_bytes_mod_order_wide(&hash.finalize().into())
+fn hash<G: Group>(label: &str, parts: [&[u8]; 3]) -> G::Scalar {
+    let hash = parts.iter().fold(Sha512::new().chain_update(G::DOMAIN).chain_update(label), Sha512::chain_update);
+    G::reduce(&hash.finalize().into())
+}
+
+fn challenge<G: Group>(share: &G::Encoding, commitment: &G::Encoding, context: &[u8]) -> G::Scalar {
+    hash::<G>("possession/v1", [share.as_ref(), commitment.as_ref(), context])
 }
 
 impl Pop {
-    /// Proves knowledge of `secret`, a canonical scalar. None when it is not canonical.
+    /// [`Pop::new`] for Ed25519.
     #[must_use]
     pub fn prove(secret: &[u8; 32], context: &[u8], rng: &mut (impl RngCore + CryptoRng)) -> Option<Self> {
-        let mut s = Option::<Scalar>::from(Scalar::from_canonical_bytes(*secret))?;
-        let verifying = EdwardsPoint::mul_base(&s).compress().to_bytes();
-        // Hedged: a weak generator alone does not give the share away.
-        let mut seed = [0; 32];
-        rng.fill_bytes(&mut seed);
-        let hash = Sha512::new().chain_update(b"symbolon/possession-nonce/v1").chain_update(seed).chain_update(secret);
-        let mut k = Scalar::from_bytes_mod_order_wide(&hash.chain_update(context).finalize().into());
-        let commitment = EdwardsPoint::mul_base(&k).compress().to_bytes();
-        let response = (k + challenge(&verifying, &commitment, context) * s).to_bytes();
-        s.zeroize();
-        k.zeroize();
-        seed.zeroize();
-        Some(Self { commitment, response })
+        Self::new(secret, context, rng)
+    }
+}
+
+impl<G: Group> Pop<G> {
+    /// Proves knowledge of `secret`. None when it is not a canonical scalar.
+    #[must_use]
+    pub fn new(secret: &[u8; 32], context: &[u8], rng: &mut (impl RngCore + CryptoRng)) -> Option<Self> {
+        let s = Zeroizing::new(scalar::<G>(secret)?);
+        // The nonce is hedged: a weak generator alone does not reveal the share.
+        let mut seed = Zeroizing::new([0; 32]);
+        rng.fill_bytes(seed.as_mut_slice());
+        let k = Zeroizing::new(hash::<G>("possession-nonce/v1", [seed.as_slice(), secret, context]));
+        let commitment = commit::<G>(&k);
+        let response = *k + challenge::<G>(&commit::<G>(&s), &commitment, context) * *s;
+        Some(Self { commitment, response: response.to_repr().into() })
     }
 
     /// Checks the proof against a verifying share.
     #[must_use]
-    pub fn verifies(&self, verifying_share: &[u8; 32], context: &[u8]) -> bool {
-        let all = [verifying_share.as_slice(), &self.commitment, &self.response, context].concat();
-        GOOD.recall(&Sha256::digest(all).into(), || self.holds(verifying_share, context).then_some(())).is_some()
+    pub fn verifies(&self, verifying_share: &G::Encoding, context: &[u8]) -> bool {
+        let inputs = Sha256::new().chain_update(joined!(G::SUITE, verifying_share, self)).chain_update(context);
+        GOOD.recall(&inputs.finalize().into(), || self.check(verifying_share, context)).is_some()
     }
 
-    fn holds(&self, verifying_share: &[u8; 32], context: &[u8]) -> bool {
-        let Some(share) = CompressedEdwardsY(*verifying_share).decompress() else { return false };
-        let Some(z) = Option::<Scalar>::from(Scalar::from_canonical_bytes(self.response)) else { return false };
-        let c = challenge(verifying_share, &self.commitment, context);
-        let expected = EdwardsPoint::vartime_double_scalar_mul_basepoint(&-c, &share, &z);
-        expected.compress().to_bytes() == self.commitment
-    }
-}
-
-#[cfg(test)]
-#[expect(clippy::unwrap_used, reason = "tests")]
-mod tests {
-    use super::*;
-    use rand_chacha::ChaCha20Rng;
-    use rand_core::SeedableRng as _;
-
-    #[test]
-    fn only_the_holder_of_the_share_proves_it() {
-        let mut rng = ChaCha20Rng::seed_from_u64(1);
-        let s = Scalar::from(77u64);
-        let verifying = EdwardsPoint::mul_base(&s).compress().to_bytes();
-        let pop = Pop::prove(s.as_bytes(), b"transcript", &mut rng).unwrap();
-        assert!(pop.verifies(&verifying, b"transcript"));
-        assert!(!pop.verifies(&verifying, b"another"));
-        let other = EdwardsPoint::mul_base(&Scalar::from(78u64)).compress().to_bytes();
-        assert!(!pop.verifies(&other, b"transcript"));
-        let mut bent = pop;
-        bent.response[0] ^= 1;
-        assert!(!bent.verifies(&verifying, b"transcript"));
-        assert!(Pop::prove(&[0xff; 32], b"", &mut rng).is_none());
+    fn check(&self, verifying_share: &G::Encoding, context: &[u8]) -> Option<()> {
+        let (share, z) = (G::decompress(verifying_share)?, scalar::<G>(&self.response)?);
+        let c = challenge::<G>(verifying_share, &self.commitment, context);
+        (G::encode(&G::vartime_double_mul(&-c, &share, &z)) == self.commitment).then_some(())
     }
 }

@@ -328,11 +328,21 @@ impl<K: Wire + Ord, V: Wire> Wire for BTreeMap<K, V> {
     }
 }
 
+/// The encodings of several values, one after the other and without a format version: the input of a signature or a hash.
+macro_rules! joined {
+    ($($value:expr),+ $(,)?) => {{
+        let mut w = $crate::wire::Writer::default();
+        $($value.put(&mut w);)+
+        w.finish()
+    }};
+}
+pub(crate) use joined;
+
 /// Implements [`Wire`] for a struct: its fields, in the order that is written here.
 #[macro_export]
 macro_rules! wire_struct {
-    ($name:ident { $($field:ident),* $(,)? }) => {
-        impl $crate::wire::Wire for $name {
+    ($name:ident $(<$param:ident: $bound:path>)? { $($field:ident),* $(,)? }) => {
+        impl$(<$param: $bound>)? $crate::wire::Wire for $name$(<$param>)? {
             fn put(&self, w: &mut $crate::wire::Writer) {
                 let Self { $($field),* } = self;
                 $($crate::wire::Wire::put($field, w);)*
@@ -350,8 +360,8 @@ macro_rules! wire_struct {
 /// Implements [`Wire`] for an enum: a tag (u8), then the fields of the variant in the order that is written here.
 #[macro_export]
 macro_rules! wire_enum {
-    ($name:ident { $($tag:literal => $variant:ident $({ $($field:ident),* $(,)? })? $(( $($item:ident),* ))?),* $(,)? }) => {
-        impl $crate::wire::Wire for $name {
+    ($name:ident $(<$param:ident: $bound:path>)? { $($tag:literal => $variant:ident $({ $($field:ident),* $(,)? })? $(( $($item:ident),* ))?),* $(,)? }) => {
+        impl$(<$param: $bound>)? $crate::wire::Wire for $name$(<$param>)? {
             fn put(&self, w: &mut $crate::wire::Writer) {
                 match self {
                     $(Self::$variant $({ $($field),* })? $(( $($item),* ))? => {

@@ -12,22 +12,22 @@ use frost_core::Identifier;
 use frost_core::keys::dkg::{self, round1, round2};
 use rand_core::{CryptoRng, RngCore};
 
-use super::message::{Body, FaultKind, FaultReport, Kind, Seen, SignedMessage, Vote, parse_round2, put_round2};
-use super::suite::Ed25519;
-use super::transcript::{self, Refused, Session, identifier};
+use super::message::{Body, FaultKind, FaultReport, Kind, Seen, SignedMessage, Vote};
+use super::package::{identifier, parse_round2, put_round2};
+use super::transcript::{self, Refused, Session};
 use super::{Ceremony, OwnVotes, Participation, ShareSecret, VoteRefused, sign_ready};
 use crate::certificate::CertificateCore;
+use crate::group::{Ed25519, Group};
 use crate::id::{Digest, NodeId};
 use crate::identity::{Identity, PublicKey};
-use crate::request::Suite;
 use crate::step::Step;
 use crate::wire::{Bytes, encode};
 
 /// What a machine is started with.
 #[derive(Debug)]
-pub struct Start {
+pub struct Start<G: Group = Ed25519> {
     /// The attempt, as replicated.
-    pub ceremony: Ceremony,
+    pub ceremony: Ceremony<G>,
     /// This node.
     pub me: NodeId,
     /// Identities of at least the roster.
@@ -81,7 +81,7 @@ pub enum Input {
 
 /// What a machine wants done.
 #[derive(Debug)]
-pub enum Effect {
+pub enum Effect<G: Group = Ed25519> {
     /// Send a message through the authenticated, confidential channel to a peer.
     Send {
         /// The peer.
@@ -92,12 +92,12 @@ pub enum Effect {
     /// Seal the share, write its key slot and record, sync, re-read, unseal, and answer with [`Input::Staged`].
     Stage {
         /// What the share belongs to; stored beside it.
-        core: CertificateCore,
+        core: CertificateCore<G>,
         /// The share.
         secret: ShareSecret,
     },
     /// Have a vote ordered through the log.
-    Propose(Vote),
+    Propose(Vote<G>),
 }
 
 /// Why an input changed nothing.
@@ -130,11 +130,11 @@ impl fmt::Display for Ignored {
 /// The answer to an input.
 #[derive(Debug)]
 #[must_use = "the next state and its step are lost"]
-pub struct Advance {
+pub struct Advance<G: Group = Ed25519> {
     /// The machine afterwards.
-    pub next: Generate,
+    pub next: Generate<G>,
     /// What to persist and then do.
-    pub step: Step<Effect>,
+    pub step: Step<Effect<G>>,
     /// Why nothing changed, when nothing did.
     pub ignored: Option<Ignored>,
 }
@@ -157,71 +157,71 @@ pub enum Phase {
 }
 
 /// One node's part in one attempt.
-pub struct Generate {
-    session: Session,
-    state: State,
+pub struct Generate<G: Group = Ed25519> {
+    session: Session<G>,
+    state: State<G>,
 }
 
-type Packages = BTreeMap<Identifier<Ed25519>, round1::Package<Ed25519>>;
+type Packages<G> = BTreeMap<Identifier<<G as Group>::Frost>, round1::Package<<G as Group>::Frost>>;
 
 /// The round; each holds exactly the secrets that it still needs.
-enum State {
-    Commit(Commit),
-    Echo(Echo),
-    Share(Share),
-    Stage(Stage),
-    Voted(Voted),
-    Ended(Ended),
+enum State<G: Group> {
+    Commit(Commit<G>),
+    Echo(Echo<G>),
+    Share(Share<G>),
+    Stage(Stage<G>),
+    Voted(Voted<G>),
+    Ended(Ended<G>),
 }
 
-struct Commit {
-    secret: round1::SecretPackage<Ed25519>,
+struct Commit<G: Group> {
+    secret: round1::SecretPackage<G::Frost>,
     own: Seen,
 }
 
-struct Echo {
-    secret: round1::SecretPackage<Ed25519>,
-    packages: Packages,
+struct Echo<G: Group> {
+    secret: round1::SecretPackage<G::Frost>,
+    packages: Packages<G>,
     seen: BTreeMap<NodeId, Seen>,
 }
 
-struct Share {
-    secret: round2::SecretPackage<Ed25519>,
+struct Share<G: Group> {
+    secret: round2::SecretPackage<G::Frost>,
     /// The same map as in round 2, so that nobody can change a commitment in between.
-    packages: Packages,
+    packages: Packages<G>,
     round1: Digest,
 }
 
-struct Stage {
-    core: CertificateCore,
+struct Stage<G: Group> {
+    core: CertificateCore<G>,
 }
 
-struct Voted {
+struct Voted<G: Group> {
     core: Digest,
-    vote: Vote,
+    vote: Vote<G>,
 }
 
-struct Ended {
-    vote: Vote,
+struct Ended<G: Group> {
+    vote: Vote<G>,
 }
 
 /// How a round goes on.
-enum Turn {
-    Wait(State),
-    Next(State, Vec<Effect>),
+enum Turn<G: Group> {
+    Wait(State<G>),
+    Next(State<G>, Vec<Effect<G>>),
     Fault(FaultReport),
 }
 
-impl Generate {
+impl<G: Group> Generate<G> {
     /// Begins an attempt: draws the polynomial and says round 1 to everybody, after a durable [`Participation::Begun`].
     ///
     /// # Errors
     /// [`StartRefused`]; then nothing was drawn or said.
     pub fn start(
-        start: Start,
+        start: Start<G>,
         identity: &Identity,
         rng: &mut (impl RngCore + CryptoRng),
-    ) -> Result<(Self, Step<Effect>), StartRefused> {
+    ) -> Result<(Self, Step<Effect<G>>), StartRefused> {
         let Start { ceremony, me, mut keys, own } = start;
         ceremony.check().ok().filter(|()| ceremony.base.is_none()).ok_or(StartRefused::Ceremony)?;
         own.may_begin().map_err(StartRefused::Own)?;
@@ -232,9 +232,7 @@ impl Generate {
         if keys.len() != ceremony.roster.len() || keys.get(&me) != Some(&identity.public()) {
             return Err(StartRefused::Keys);
         }
-        let (secret, package) = match ceremony.suite {
-            Suite::Ed25519 => part1(&ceremony, me, rng).ok_or(StartRefused::Ceremony)?,
-        };
+        let (secret, package) = part1(&ceremony, me, rng).ok_or(StartRefused::Ceremony)?;
         let mut session = Session::new(ceremony, me, keys);
         let message = session.say(None, Body::Round1 { package }, identity);
         let step = record(&session, Participation::Begun).effects(sends(&session, &message));
@@ -245,7 +243,7 @@ impl Generate {
     ///
     /// Faults end the machine: its secrets are wiped and the step proposes one [`Vote::Fault`]. Nothing that a peer can send
     /// does more than that.
-    pub fn handle(self, input: Input, identity: &Identity, rng: &mut (impl RngCore + CryptoRng)) -> Advance {
+    pub fn handle(self, input: Input, identity: &Identity, rng: &mut (impl RngCore + CryptoRng)) -> Advance<G> {
         match input {
             Input::Message { from, message } => self.hear(from, message, identity),
             Input::Staged(secret) => self.staged(&secret, identity, rng),
@@ -255,7 +253,7 @@ impl Generate {
 
     /// Everything said so far once more, for peers and a leader that did not get it. The step writes this node's record
     /// again, so that this is no way around the rule that it is durable first. After staging the share is not repeated.
-    pub fn resend(&self) -> Step<Effect> {
+    pub fn resend(&self) -> Step<Effect<G>> {
         let session = &self.session;
         let messages = session.sent.iter().flat_map(|message| sends(session, message));
         match &self.state {
@@ -285,7 +283,7 @@ impl Generate {
 
     /// The attempt.
     #[must_use]
-    pub fn ceremony(&self) -> &Ceremony {
+    pub fn ceremony(&self) -> &Ceremony<G> {
         &self.session.ceremony
     }
 
@@ -301,7 +299,7 @@ impl Generate {
         drop(self);
     }
 
-    fn hear(self, from: NodeId, message: SignedMessage, identity: &Identity) -> Advance {
+    fn hear(self, from: NodeId, message: SignedMessage, identity: &Identity) -> Advance<G> {
         let Self { mut session, state } = self;
         if matches!(state, State::Voted(_) | State::Ended(_)) {
             return Advance::ignored(Self { session, state }, Ignored::Over);
@@ -314,7 +312,7 @@ impl Generate {
     }
 
     /// Turns as long as everything that the current round needs is there.
-    fn advance(self, identity: &Identity) -> Advance {
+    fn advance(self, identity: &Identity) -> Advance<G> {
         let Self { mut session, mut state } = self;
         let mut step = Step::default();
         loop {
@@ -336,7 +334,7 @@ impl Generate {
     }
 
     /// The share is on disk and readable: proves possession of what was read, and votes.
-    fn staged(self, secret: &ShareSecret, identity: &Identity, rng: &mut (impl RngCore + CryptoRng)) -> Advance {
+    fn staged(self, secret: &ShareSecret, identity: &Identity, rng: &mut (impl RngCore + CryptoRng)) -> Advance<G> {
         let Self { session, state } = self;
         let State::Stage(Stage { core }) = state else {
             return Advance::ignored(Self { session, state }, Ignored::NotStaging);
@@ -351,7 +349,7 @@ impl Generate {
         Advance { next: Self { session, state: State::Voted(Voted { core, vote }) }, step, ignored: None }
     }
 
-    fn deadline(self, identity: &Identity) -> Advance {
+    fn deadline(self, identity: &Identity) -> Advance<G> {
         if matches!(self.state, State::Voted(_) | State::Ended(_)) {
             return Advance::ignored(self, Ignored::Over);
         }
@@ -361,7 +359,7 @@ impl Generate {
     }
 }
 
-impl fmt::Debug for Generate {
+impl<G: Group> fmt::Debug for Generate<G> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (phase, waiting) = self.waiting_for();
         f.debug_struct("Generate")
@@ -374,35 +372,35 @@ impl fmt::Debug for Generate {
     }
 }
 
-impl Advance {
-    fn ignored(next: Generate, why: Ignored) -> Self {
+impl<G: Group> Advance<G> {
+    fn ignored(next: Generate<G>, why: Ignored) -> Self {
         Self { next, step: Step::default(), ignored: Some(why) }
     }
 }
 
 /// FROST DKG round 1: a polynomial of degree t-1, its commitment and the proof that its constant term is known.
-fn part1(
-    ceremony: &Ceremony,
+fn part1<G: Group>(
+    ceremony: &Ceremony<G>,
     me: NodeId,
     rng: &mut (impl RngCore + CryptoRng),
-) -> Option<(round1::SecretPackage<Ed25519>, Bytes)> {
+) -> Option<(round1::SecretPackage<G::Frost>, Bytes)> {
     let n = u16::try_from(ceremony.roster.len()).ok()?;
     let t = u16::try_from(ceremony.threshold.get()).ok()?;
-    let (secret, package) = dkg::part1(identifier(me)?, n, t, rng).ok()?;
+    let (secret, package) = dkg::part1(identifier::<G>(me)?, n, t, rng).ok()?;
     Some((secret, Bytes(package.serialize().ok()?)))
 }
 
-impl Commit {
+impl<G: Group> Commit<G> {
     /// All round-1 messages are in: tells everybody which ones.
-    fn turn(self, session: &mut Session, identity: &Identity) -> Turn {
+    fn turn(self, session: &mut Session<G>, identity: &Identity) -> Turn<G> {
         if !session.missing(Kind::Round1).is_empty() {
             return Turn::Wait(State::Commit(self));
         }
         let mut seen = BTreeMap::from([(session.me, self.own)]);
-        let mut packages = Packages::new();
+        let mut packages = BTreeMap::new();
         for (node, received) in session.heard(Kind::Round1) {
             seen.insert(node, received.seen);
-            let (Some(id), Some(package)) = (identifier(node), received.package.clone()) else {
+            let (Some(id), Some(package)) = (identifier::<G>(node), received.package.clone()) else {
                 return Turn::Fault(FaultReport::new(FaultKind::BadMessage, [node]));
             };
             packages.insert(id, package);
@@ -413,10 +411,10 @@ impl Commit {
     }
 }
 
-impl Echo {
+impl<G: Group> Echo<G> {
     /// Every echo is compared as soon as it is here; when all are equal, FROST DKG round 2: a subshare for everybody. The
     /// polynomial is wiped with the state.
-    fn turn(self, session: &mut Session, identity: &Identity) -> Turn {
+    fn turn(self, session: &mut Session<G>, identity: &Identity) -> Turn<G> {
         if let Some(report) = session.compare_echoes(&self.seen) {
             return Turn::Fault(report);
         }
@@ -430,10 +428,10 @@ impl Echo {
         };
         let mut effects = Vec::new();
         for node in session.others() {
-            let Some(subshare) = identifier(node).and_then(|id| subshares.get(&id)) else {
+            let Some(subshare) = identifier::<G>(node).and_then(|id| subshares.get(&id)) else {
                 return Turn::Fault(FaultReport::new(FaultKind::WrongResult, []));
             };
-            let body = Body::Round2 { package: put_round2(subshare) };
+            let body = Body::Round2 { package: put_round2::<G>(subshare) };
             let message = session.say(Some(node), body, identity);
             effects.extend(sends(session, &message));
         }
@@ -442,9 +440,9 @@ impl Echo {
     }
 }
 
-impl Share {
+impl<G: Group> Share<G> {
     /// All subshares are in: FROST DKG part 3, the checks of the result, and the share goes to disk. Subshares are wiped here.
-    fn turn(self, session: &mut Session) -> Turn {
+    fn turn(self, session: &mut Session<G>) -> Turn<G> {
         if !session.missing(Kind::Round2).is_empty() {
             return Turn::Wait(State::Share(self));
         }
@@ -452,10 +450,10 @@ impl Share {
         for node in session.others() {
             let body = session.take_body(Kind::Round2, node);
             let subshare = match &body {
-                Some(Body::Round2 { package }) => parse_round2(package),
+                Some(Body::Round2 { package }) => parse_round2::<G>(package),
                 Some(Body::Round1 { .. } | Body::Echo { .. }) | None => None,
             };
-            let (Some(id), Some(subshare)) = (identifier(node), subshare) else {
+            let (Some(id), Some(subshare)) = (identifier::<G>(node), subshare) else {
                 return Turn::Fault(FaultReport::new(FaultKind::BadMessage, [node]));
             };
             subshares.insert(id, subshare);
@@ -475,17 +473,22 @@ impl Share {
 }
 
 /// The effects that send a message: to its receiver, or to everybody.
-fn sends(session: &Session, message: &Arc<SignedMessage>) -> Vec<Effect> {
+fn sends<G: Group>(session: &Session<G>, message: &Arc<SignedMessage>) -> Vec<Effect<G>> {
     let receivers = message.to.map_or_else(|| session.others(), |to| vec![to]);
     receivers.into_iter().map(|to| Effect::Send { to, message: Arc::clone(message) }).collect()
 }
 
-fn record(session: &Session, participation: Participation) -> Step<Effect> {
+fn record<G: Group>(session: &Session<G>, participation: Participation) -> Step<Effect<G>> {
     Step::default().write(session.ceremony.record_key(), Some(encode(&participation)))
 }
 
 /// Wipes what was said and heard, and reports.
-fn end(mut session: Session, report: FaultReport, identity: &Identity, step: Step<Effect>) -> Advance {
+fn end<G: Group>(
+    mut session: Session<G>,
+    report: FaultReport,
+    identity: &Identity,
+    step: Step<Effect<G>>,
+) -> Advance<G> {
     session.wipe();
     let vote = Vote::fault(&session.ceremony, session.me, report, identity);
     let step = step.effect(Effect::Propose(vote.clone()));

@@ -5,24 +5,20 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use frost_core::keys::SigningShare;
 use frost_core::keys::dkg::{round1, round2};
 use zeroize::Zeroizing;
 
-use super::Ceremony;
-use super::suite::Ed25519;
+use super::{Ceremony, package, suite};
 use crate::certificate::{CertificateCore, Ready};
 use crate::error::{ErrorCode, Refusal};
+use crate::group::{Ed25519, Group};
 use crate::id::{ClusterId, Digest, Epoch, NodeId, OperationId, Threshold};
 use crate::identity::{Domain, Identity, PublicKey, Signature, tagged_hash};
 use crate::limits;
-use crate::wire::{Bytes, Reader, Wire, WireError, Writer, decode, encode};
+use crate::wire::{Bytes, Reader, Wire, WireError, Writer, decode, encode, joined};
 
 /// The largest message: an echo of the largest roster, bytes.
 pub const MESSAGE_BYTES: usize = 105 + 98 * limits::ROSTER_NODES;
-
-/// FROST's header: format 0, then the CRC-32 of `FROST-ED25519-SHA512-v1`.
-const FROST_HEADER: [u8; 5] = [0, 0xb1, 0x69, 0xf0, 0xda];
 
 /// Secret bytes on their way to one node. Wiped when dropped, never shown, cloned or compared.
 pub struct SecretBytes(Zeroizing<Vec<u8>>);
@@ -112,9 +108,7 @@ impl Body {
     /// What is signed in its place, so that a signature can be shown to others without a secret body.
     #[must_use]
     pub fn digest(&self) -> Digest {
-        let mut w = Writer::default();
-        self.put(&mut w);
-        tagged_hash("symbolon/generate/body/v1", &Zeroizing::new(w.finish()))
+        tagged_hash("symbolon/generate/body/v1", &Zeroizing::new(joined!(self)))
     }
 }
 
@@ -138,13 +132,7 @@ crate::wire_struct!(SignedMessage { ceremony, from, to, signature, body });
 
 /// What the signature covers, 68 or 70 bytes. The preimage names cluster and domain.
 fn payload(ceremony: &Digest, from: NodeId, to: Option<NodeId>, kind: Kind, body: &Digest) -> Vec<u8> {
-    let mut w = Writer::default();
-    ceremony.put(&mut w);
-    from.put(&mut w);
-    to.put(&mut w);
-    kind.put(&mut w);
-    body.put(&mut w);
-    w.finish()
+    joined!(ceremony, from, to, kind, body)
 }
 
 impl SignedMessage {
@@ -194,37 +182,22 @@ impl SignedMessage {
     }
 }
 
-/// Reads FROST's round-1 package: `header(5) || t || t points(32) || 64 || R(32) || z(32)`.
-///
-/// None when it has another length (a commitment for another threshold), holds a point that is the identity or not of prime
-/// order, or is not the one encoding of its content: postcard ignores what follows and accepts longer forms of numbers.
+/// Reads an Ed25519 round-1 package; none unless it is the canonical encoding of a package for this threshold.
 #[must_use]
-pub fn parse_round1(bytes: &[u8], threshold: Threshold) -> Option<round1::Package<Ed25519>> {
-    if bytes.len() != 71 + 32 * threshold.get() {
-        return None;
-    }
-    let package = round1::Package::deserialize(bytes).ok()?;
-    // Its one encoding has this length only with t points.
-    (package.serialize().ok()? == bytes).then_some(package)
+pub fn parse_round1(bytes: &[u8], threshold: Threshold) -> Option<round1::Package<suite::Ed25519>> {
+    package::parse_round1::<Ed25519>(bytes, threshold)
 }
 
-/// Reads FROST's round-2 package: `header(5) || f(j)(32)`, a canonical scalar; none when it is anything else.
-///
-/// Read and written here and not by FROST, whose growing buffers would leave parts of the subshare in freed memory.
+/// Reads an Ed25519 round-2 package; none unless it is canonical.
 #[must_use]
-pub fn parse_round2(package: &SecretBytes) -> Option<round2::Package<Ed25519>> {
-    let share = package.expose().strip_prefix(&FROST_HEADER)?;
-    Some(round2::Package::new(SigningShare::deserialize(share).ok()?))
+pub fn parse_round2(package: &SecretBytes) -> Option<round2::Package<suite::Ed25519>> {
+    package::parse_round2::<Ed25519>(package)
 }
 
-/// The bytes of FROST's round-2 package, 37.
+/// The 37 bytes of an Ed25519 round-2 package.
 #[must_use]
-pub fn put_round2(package: &round2::Package<Ed25519>) -> SecretBytes {
-    let share = Zeroizing::new(package.signing_share().serialize());
-    let mut bytes = Zeroizing::new(Vec::with_capacity(FROST_HEADER.len() + share.len()));
-    bytes.extend_from_slice(&FROST_HEADER);
-    bytes.extend_from_slice(&share);
-    SecretBytes(bytes)
+pub fn put_round2(package: &round2::Package<suite::Ed25519>) -> SecretBytes {
+    package::put_round2::<Ed25519>(package)
 }
 
 /// Proof that a node said two different things where it may say one: two of its signatures over different bodies of one
@@ -334,16 +307,12 @@ impl FaultReport {
 
     /// What the reporter signs.
     fn payload(&self, ceremony: &Digest, reporter: NodeId) -> Vec<u8> {
-        let mut w = Writer::default();
-        ceremony.put(&mut w);
-        reporter.put(&mut w);
-        self.put(&mut w);
-        w.finish()
+        joined!(ceremony, reporter, self)
     }
 
     /// Culprits are in the roster, in order; a split view has evidence that proves it, nothing else has any. The only report in a
     /// redistribution is that a holder restarted: what else goes wrong there shows in its other votes, and in their absence.
-    fn is_sound(&self, ceremony: &Ceremony, key_of: impl Fn(NodeId) -> Option<PublicKey>) -> bool {
+    fn is_sound(&self, ceremony: &Ceremony<impl Group>, key_of: impl Fn(NodeId) -> Option<PublicKey>) -> bool {
         let ascending = self.culprits.is_sorted_by(|a, b| a < b);
         let known = self.culprits.iter().all(|node| ceremony.roster.contains(node));
         let proved = match &self.evidence {
@@ -362,15 +331,15 @@ impl FaultReport {
 
 /// What a holder has ordered through the log; at most 931 bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Vote {
+pub enum Vote<G: Group = Ed25519> {
     /// Its share is durable.
     Ready {
         /// Who votes.
         node: NodeId,
         /// For what.
-        core: CertificateCore,
+        core: CertificateCore<G>,
         /// Proof and signature.
-        ready: Ready,
+        ready: Ready<G>,
     },
     /// The attempt must end.
     Fault {
@@ -386,12 +355,12 @@ pub enum Vote {
         signature: Signature,
     },
 }
-crate::wire_enum!(Vote { 1 => Ready { node, core, ready }, 2 => Fault { node, operation, epoch, report, signature } });
+crate::wire_enum!(Vote<G: Group> { 1 => Ready { node, core, ready }, 2 => Fault { node, operation, epoch, report, signature } });
 
-impl Vote {
+impl<G: Group> Vote<G> {
     /// Signs a report.
     #[must_use]
-    pub fn fault(ceremony: &Ceremony, node: NodeId, report: FaultReport, identity: &Identity) -> Self {
+    pub fn fault(ceremony: &Ceremony<G>, node: NodeId, report: FaultReport, identity: &Identity) -> Self {
         let payload = report.payload(&ceremony.digest(), node);
         let signature = identity.sign(Domain::Fault, &ceremony.cluster, &payload);
         Self::Fault { node, operation: ceremony.operation, epoch: ceremony.epoch, report, signature }
@@ -410,7 +379,7 @@ impl Vote {
     /// # Errors
     /// `permission_denied` when the voter is no holder of the attempt, `wrong_state` when the vote is for another attempt,
     /// `invalid_argument` when a report is not sound, `bad_signature` when signature or proof do not verify.
-    pub fn verify(&self, ceremony: &Ceremony, key_of: impl Fn(NodeId) -> Option<PublicKey>) -> Result<(), Refusal> {
+    pub fn verify(&self, ceremony: &Ceremony<G>, key_of: impl Fn(NodeId) -> Option<PublicKey>) -> Result<(), Refusal> {
         let node = self.node();
         let key = key_of(node).filter(|_| ceremony.holders.contains(&node));
         let Some(key) = key else {

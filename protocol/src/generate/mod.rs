@@ -11,28 +11,34 @@
 
 pub mod machine;
 pub mod message;
-pub mod suite;
+mod package;
 pub mod transcript;
 
+/// The FROST ciphersuite of Ed25519.
+pub mod suite {
+    pub use crate::group::ed25519::frost::{Ed25519, Element};
+}
+
 #[cfg(test)]
-#[expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
+crate::group::testing::for_each_group!(tests);
+#[cfg(false)] // for rustfmt, which does not expand macros
 mod tests;
 
 use std::fmt;
 
-use curve25519_dalek::{EdwardsPoint, Scalar};
 use rand_core::{CryptoRng, RngCore};
-use zeroize::{Zeroize as _, Zeroizing};
+use zeroize::Zeroizing;
 
 use crate::certificate::{CertificateCore, Ready, enough_holders};
 use crate::error::{ErrorCode, Refusal};
+use crate::group::{Ed25519, Group, commit, scalar};
 use crate::id::{ClusterId, Digest, Epoch, KeyId, KeyVersion, Name, NodeId, OperationId, Threshold};
 use crate::identity::{Domain, Identity, Signature, tagged_hash};
 use crate::pop::Pop;
-use crate::request::{RosterPlan, Suite};
+use crate::request::RosterPlan;
 use crate::schema::private as schema;
 use crate::step::Step;
-use crate::wire::encode;
+use crate::wire::{Wire, encode, joined};
 
 pub use machine::{Advance, Effect, Generate, Ignored, Input, Phase, Start, StartRefused};
 pub use message::{FaultKind, FaultReport, SignedMessage, Vote};
@@ -41,7 +47,7 @@ pub use message::{FaultKind, FaultReport, SignedMessage, Vote};
 ///
 /// Without a base it makes a new key (Generate); with one it gives a key new shares ([`crate::redistribute`]).
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Ceremony {
+pub struct Ceremony<G: Group = Ed25519> {
     /// The cluster.
     pub cluster: ClusterId,
     /// The operation: the same for all of its attempts.
@@ -52,8 +58,8 @@ pub struct Ceremony {
     pub name: Name,
     /// The version that gets shares.
     pub version: KeyVersion,
-    /// The algorithm.
-    pub suite: Suite,
+    /// The group.
+    pub suite: G,
     /// Future holders, in the order that was signed for.
     pub roster: Vec<NodeId>,
     /// Who must store a share before the result counts, in the order of the roster: all of it for a new key, else at least
@@ -68,7 +74,7 @@ pub struct Ceremony {
     /// Where the shares come from; none for a new key.
     pub base: Option<Base>,
 }
-crate::wire_struct!(Ceremony {
+crate::wire_struct!(Ceremony<G: Group> {
     cluster,
     operation,
     key,
@@ -93,7 +99,7 @@ pub struct Base {
 }
 crate::wire_struct!(Base { core, dealers });
 
-impl Ceremony {
+impl<G: Group> Ceremony<G> {
     /// Binds every message and vote to this attempt: FROST's proofs of knowledge have no context of their own.
     #[must_use]
     pub fn digest(&self) -> Digest {
@@ -117,27 +123,38 @@ impl Ceremony {
     /// Whether this attempt gives new shares to the key of a certificate core: its digest is the base, it is of the same
     /// version and of an earlier epoch, and those who may deal are holders of it, ascending, and at least its threshold.
     #[must_use]
-    pub fn follows(&self, core: &CertificateCore) -> bool {
+    pub fn follows(&self, core: &CertificateCore<G>) -> bool {
         let Some(base) = &self.base else { return false };
         base.core == core.digest()
             && core.cluster == self.cluster
             && core.key == self.key
             && core.name == self.name
             && core.version == self.version
-            && core.suite == self.suite
             && core.epoch < self.epoch
             && base.dealers.is_sorted_by(|a, b| a < b)
             && base.dealers.len() >= core.threshold.get()
             && base.dealers.iter().all(|dealer| core.holders.contains(dealer))
     }
 
-    /// The certificate core that this attempt ends with.
-    pub(crate) fn core(
+    /// The certificate core that this attempt ends with. Its transcript is `H(tag, ceremony || said || shares || public key)`,
+    /// where `said` is everything public that the shares were derived from.
+    pub(crate) fn conclude(
         &self,
-        public_key: [u8; 32],
-        verifying_shares: Vec<[u8; 32]>,
+        tag: &str,
+        said: &impl Wire,
+        shares: Vec<G::Encoding>,
+        public_key: G::Encoding,
+    ) -> CertificateCore<G> {
+        let transcript = tagged_hash(tag, &joined!(self.digest(), said, shares, public_key));
+        self.core(public_key, shares, transcript)
+    }
+
+    fn core(
+        &self,
+        public_key: G::Encoding,
+        verifying_shares: Vec<G::Encoding>,
         transcript: Digest,
-    ) -> CertificateCore {
+    ) -> CertificateCore<G> {
         CertificateCore {
             cluster: self.cluster,
             key: self.key,
@@ -158,19 +175,9 @@ impl Ceremony {
 
     /// Whether a certificate core can be the result of this attempt.
     #[must_use]
-    pub fn fits(&self, core: &CertificateCore) -> bool {
-        core.cluster == self.cluster
-            && core.key == self.key
-            && core.name == self.name
-            && core.version == self.version
-            && core.suite == self.suite
-            && core.roster == self.roster
-            && core.holders == self.holders
-            && core.threshold == self.threshold
-            && core.membership == self.membership
-            && core.epoch == self.epoch
-            && core.verifying_shares.len() == self.roster.len()
-            && core.previous == self.base.as_ref().map(|base| base.core)
+    pub fn fits(&self, core: &CertificateCore<G>) -> bool {
+        core.verifying_shares.len() == self.roster.len()
+            && *core == self.core(core.public_key, core.verifying_shares.clone(), core.transcript)
     }
 
     /// Where this node keeps its [`Participation`].
@@ -198,13 +205,15 @@ impl ShareSecret {
     pub fn expose(&self) -> &[u8; 32] {
         &self.0
     }
-    /// The verifying share `s·B` that belongs to it; none when the bytes are no canonical scalar.
+    /// [`ShareSecret::verifying_share_in`] for Ed25519.
     #[must_use]
     pub fn verifying_share(&self) -> Option<[u8; 32]> {
-        let mut s = Option::<Scalar>::from(Scalar::from_canonical_bytes(*self.expose()))?;
-        let point = EdwardsPoint::mul_base(&s).compress().to_bytes();
-        s.zeroize();
-        Some(point)
+        self.verifying_share_in::<Ed25519>()
+    }
+    /// The verifying share `s·B` in a group; none when the bytes are not a canonical scalar.
+    #[must_use]
+    pub fn verifying_share_in<G: Group>(&self) -> Option<G::Encoding> {
+        Some(commit::<G>(&Zeroizing::new(scalar::<G>(self.expose())?)))
     }
 }
 
@@ -295,11 +304,10 @@ impl fmt::Display for VoteRefused {
 
 impl std::error::Error for VoteRefused {}
 
-/// READY for a core whose share is staged on this node's disk; for a node that restarted between staging and voting. (The
-/// machine votes by itself.) Writes [`Participation::Ready`]; the vote comes out only against the receipt.
+/// [`ready_vote_in`] for Ed25519.
 ///
 /// # Errors
-/// [`VoteRefused::OtherCore`], [`VoteRefused::Activated`] or [`VoteRefused::WrongShare`].
+/// As [`ready_vote_in`].
 pub fn ready_vote(
     me: NodeId,
     core: &CertificateCore,
@@ -308,6 +316,22 @@ pub fn ready_vote(
     identity: &Identity,
     rng: &mut (impl RngCore + CryptoRng),
 ) -> Result<Step<Effect>, VoteRefused> {
+    ready_vote_in(me, core, secret, own, identity, rng)
+}
+
+/// READY for a core whose share is staged on this node's disk; for a node that restarted between staging and voting. (The
+/// machine votes by itself.) Writes [`Participation::Ready`]; the vote comes out only against the receipt.
+///
+/// # Errors
+/// [`VoteRefused::OtherCore`], [`VoteRefused::Activated`] or [`VoteRefused::WrongShare`].
+pub fn ready_vote_in<G: Group>(
+    me: NodeId,
+    core: &CertificateCore<G>,
+    secret: &ShareSecret,
+    own: OwnVotes,
+    identity: &Identity,
+    rng: &mut (impl RngCore + CryptoRng),
+) -> Result<Step<Effect<G>>, VoteRefused> {
     let digest = core.digest();
     own.may_vote_ready(&digest)?;
     let vote = sign_ready(me, core, secret, identity, rng).ok_or(VoteRefused::WrongShare)?;
@@ -316,18 +340,18 @@ pub fn ready_vote(
 }
 
 /// The vote itself; none when the share is not the one of `me` in the core.
-pub(crate) fn sign_ready(
+pub(crate) fn sign_ready<G: Group>(
     me: NodeId,
-    core: &CertificateCore,
+    core: &CertificateCore<G>,
     secret: &ShareSecret,
     identity: &Identity,
     rng: &mut (impl RngCore + CryptoRng),
-) -> Option<Vote> {
-    if core.verifying_share(me) != Some(&secret.verifying_share()?) {
+) -> Option<Vote<G>> {
+    if core.verifying_share(me) != Some(&secret.verifying_share_in::<G>()?) {
         return None;
     }
     let digest = core.digest();
-    let possession = Pop::prove(secret.expose(), digest.as_bytes(), rng)?;
+    let possession = Pop::new(secret.expose(), digest.as_bytes(), rng)?;
     let signature = identity.sign(Domain::Ready, &core.cluster, &Ready::payload(&digest, &possession));
     Some(Vote::Ready { node: me, core: core.clone(), ready: Ready { possession, signature } })
 }
@@ -340,7 +364,7 @@ pub(crate) fn sign_ready(
 /// # Errors
 /// [`VoteRefused::OtherCore`] when the record names another core.
 pub fn activated_vote(
-    core: &CertificateCore,
+    core: &CertificateCore<impl Group>,
     identity: &Identity,
     existing: Option<Digest>,
 ) -> Result<Step<Signature>, VoteRefused> {

@@ -8,34 +8,28 @@ use std::sync::Arc;
 
 use frost_core::Identifier;
 use frost_core::keys::dkg::{self, round1, round2};
-use proptest::prelude::*;
 use rand_chacha::ChaCha20Rng;
 use rand_core::SeedableRng as _;
 
-use super::message::{Body, Evidence, Kind, MESSAGE_BYTES, SecretBytes, Seen, parse_round1, parse_round2, put_round2};
-use super::suite::Ed25519;
-use super::transcript::{identifier, on_one_polynomial, round1_digest};
-use super::*;
-use crate::identity::PublicKey;
+use super::{G, Other};
+use crate::generate::message::{Body, Evidence, Kind, MESSAGE_BYTES, SecretBytes, Seen};
+use crate::generate::package::{identifier, parse_round1, parse_round2, put_round2};
+use crate::generate::transcript::round1_digest;
+use crate::generate::*;
+use crate::group::testing::{assert_vector, identity, key_of, node, release, secret};
 use crate::step::Write;
 use crate::wire::{Bytes, decode};
 
-fn node(number: u16) -> NodeId {
-    NodeId::new(number).unwrap()
-}
+type Frost = <G as Group>::Frost;
 
-fn identity(node: NodeId) -> Identity {
-    Identity::from_seed(&[u8::try_from(node.get()).unwrap(); 32])
-}
-
-fn ceremony(n: u16, t: usize) -> Ceremony {
+fn ceremony<H: Group>(n: u16, t: usize) -> Ceremony<H> {
     Ceremony {
         cluster: ClusterId::from_bytes([1; 32]),
         operation: OperationId::from_bytes([2; 32]),
         key: KeyId::from_bytes([3; 32]),
         name: Name::new("release").unwrap(),
         version: KeyVersion::FIRST,
-        suite: Suite::Ed25519,
+        suite: H::SUITE,
         roster: (1..=n).rev().map(node).collect(),
         holders: (1..=n).rev().map(node).collect(),
         threshold: Threshold::new(t, usize::from(n)).unwrap(),
@@ -45,30 +39,21 @@ fn ceremony(n: u16, t: usize) -> Ceremony {
     }
 }
 
-fn key_of(node: NodeId) -> Option<PublicKey> {
-    (node.get() < 100).then(|| identity(node).public())
-}
-
-fn start(ceremony: &Ceremony, me: NodeId, own: OwnVotes) -> Start {
+fn start<H: Group>(ceremony: &Ceremony<H>, me: NodeId, own: OwnVotes) -> Start<H> {
     let keys = (1..=20).map(|i| (node(i), identity(node(i)).public())).collect();
     Start { ceremony: ceremony.clone(), me, keys, own }
 }
 
-fn release(step: Step<Effect>) -> (Vec<Write>, Vec<Effect>) {
-    let (writes, sealed) = step.split();
-    (writes.list().to_vec(), sealed.release(&writes.durable()))
-}
-
 /// A peer of the machine under test, played by the test over the real codec.
 struct Puppet {
-    secret: round1::SecretPackage<Ed25519>,
-    package: round1::Package<Ed25519>,
+    secret: round1::SecretPackage<Frost>,
+    package: round1::Package<Frost>,
 }
 
 /// Node 1 is a machine, the others are puppets.
 struct Bench {
-    ceremony: Ceremony,
-    machine: Generate,
+    ceremony: Ceremony<G>,
+    machine: Generate<G>,
     own: Arc<SignedMessage>,
     puppets: BTreeMap<NodeId, Puppet>,
     rng: ChaCha20Rng,
@@ -77,14 +62,14 @@ struct Bench {
 impl Bench {
     fn new(n: u16, t: usize) -> Self {
         let mut rng = ChaCha20Rng::seed_from_u64(7);
-        let ceremony = ceremony(n, t);
+        let ceremony = ceremony::<G>(n, t);
         let begin = start(&ceremony, node(1), OwnVotes::default());
         let (machine, step) = Generate::start(begin, &identity(node(1)), &mut rng).unwrap();
         let own = release(step).1.iter().find_map(sent).unwrap();
         let mut puppets = BTreeMap::new();
         for i in (2..=n).map(node) {
             let t = u16::try_from(t).unwrap();
-            let (secret, package) = dkg::part1(identifier(i).unwrap(), n, t, &mut rng).unwrap();
+            let (secret, package) = dkg::part1(identifier::<G>(i).unwrap(), n, t, &mut rng).unwrap();
             puppets.insert(i, Puppet { secret, package });
         }
         Self { ceremony, machine, own, puppets, rng }
@@ -95,7 +80,7 @@ impl Bench {
         SignedMessage::sign(cluster, digest, node(from), to.map(node), body, &identity(node(from)))
     }
 
-    fn sign_package(&self, from: u16, package: &round1::Package<Ed25519>) -> SignedMessage {
+    fn sign_package(&self, from: u16, package: &round1::Package<Frost>) -> SignedMessage {
         self.sign(from, None, Body::Round1 { package: Bytes(package.serialize().unwrap()) })
     }
 
@@ -113,18 +98,18 @@ impl Bench {
     }
 
     /// The genuine subshares of a puppet, by receiver.
-    fn subshares(&self, from: u16) -> BTreeMap<Identifier<Ed25519>, round2::Package<Ed25519>> {
+    fn subshares(&self, from: u16) -> BTreeMap<Identifier<Frost>, round2::Package<Frost>> {
         let Body::Round1 { package } = &self.own.body else { unreachable!() };
-        let own = parse_round1(&package.0, self.ceremony.threshold).unwrap();
+        let own = parse_round1::<G>(&package.0, self.ceremony.threshold).unwrap();
         let others = self.puppets.iter().filter(|(i, _)| i.get() != from);
-        let packages = others.map(|(i, puppet)| (identifier(*i).unwrap(), puppet.package.clone()));
-        let packages = packages.chain([(identifier(node(1)).unwrap(), own)]).collect();
+        let packages = others.map(|(i, puppet)| (identifier::<G>(*i).unwrap(), puppet.package.clone()));
+        let packages = packages.chain([(identifier::<G>(node(1)).unwrap(), own)]).collect();
         dkg::part2(self.puppets[&node(from)].secret.clone(), &packages).unwrap().1
     }
 
     /// The genuine subshare for `owner`, sent to the machine.
     fn round2(&self, from: u16, owner: u16) -> SignedMessage {
-        let package = put_round2(&self.subshares(from)[&identifier(node(owner)).unwrap()]);
+        let package = put_round2::<G>(&self.subshares(from)[&identifier::<G>(node(owner)).unwrap()]);
         self.sign(from, Some(1), Body::Round2 { package })
     }
 
@@ -136,19 +121,19 @@ impl Bench {
         }
     }
 
-    fn input(self, input: Input) -> (Self, Vec<Effect>, Option<Ignored>) {
+    fn input(self, input: Input) -> (Self, Vec<Effect<G>>, Option<Ignored>) {
         let Self { ceremony, machine, own, puppets, mut rng } = self;
         let Advance { next: machine, step, ignored } = machine.handle(input, &identity(node(1)), &mut rng);
         (Self { ceremony, machine, own, puppets, rng }, release(step).1, ignored)
     }
 
-    fn hear(self, from: u16, message: SignedMessage) -> (Self, Vec<Effect>, Option<Ignored>) {
+    fn hear(self, from: u16, message: SignedMessage) -> (Self, Vec<Effect<G>>, Option<Ignored>) {
         let message = SignedMessage::from_bytes(&message.to_bytes()).unwrap();
         self.input(Input::Message { from: node(from), message })
     }
 
     /// Hears what must not end the attempt.
-    fn well(self, from: u16, message: SignedMessage) -> (Self, Vec<Effect>) {
+    fn well(self, from: u16, message: SignedMessage) -> (Self, Vec<Effect<G>>) {
         let (bench, effects, ignored) = self.hear(from, message);
         assert_eq!(ignored, None);
         assert_ne!(bench.machine.waiting_for().0, Phase::Ended);
@@ -156,7 +141,7 @@ impl Bench {
     }
 
     /// Hears all of one kind from everybody.
-    fn all(mut self, kind: Kind) -> (Self, Vec<Effect>) {
+    fn all(mut self, kind: Kind) -> (Self, Vec<Effect<G>>) {
         let mut effects = Vec::new();
         for i in self.puppets.keys().map(|i| i.get()).collect::<Vec<_>>() {
             let message = self.genuine(kind, i);
@@ -171,7 +156,7 @@ impl Bench {
         bench.ended(&effects)
     }
 
-    fn ended(self, effects: &[Effect]) -> (FaultKind, Vec<u16>) {
+    fn ended(self, effects: &[Effect<G>]) -> (FaultKind, Vec<u16>) {
         let votes: Vec<_> = effects.iter().filter_map(vote).collect();
         let [Vote::Fault { report, .. }] = votes.as_slice() else { unreachable!("{votes:?}") };
         votes[0].verify(&self.ceremony, key_of).unwrap();
@@ -185,15 +170,15 @@ impl Bench {
     }
 }
 
-fn sent(effect: &Effect) -> Option<Arc<SignedMessage>> {
+fn sent(effect: &Effect<G>) -> Option<Arc<SignedMessage>> {
     if let Effect::Send { message, .. } = effect { Some(Arc::clone(message)) } else { None }
 }
 
-fn vote(effect: &Effect) -> Option<Vote> {
+fn vote(effect: &Effect<G>) -> Option<Vote<G>> {
     if let Effect::Propose(vote) = effect { Some(vote.clone()) } else { None }
 }
 
-fn staged(effects: Vec<Effect>) -> (CertificateCore, ShareSecret) {
+fn staged(effects: Vec<Effect<G>>) -> (CertificateCore<G>, ShareSecret) {
     let stage = |effect| if let Effect::Stage { core, secret } = effect { Some((core, secret)) } else { None };
     effects.into_iter().find_map(stage).unwrap()
 }
@@ -246,7 +231,7 @@ fn a_bad_subshare_names_its_dealer() {
 fn a_commitment_of_another_length_names_its_maker() {
     for t in [2, 4] {
         let mut bench = Bench::new(5, 3);
-        let (_, package) = dkg::part1(identifier(node(4)).unwrap(), 5, t, &mut bench.rng).unwrap();
+        let (_, package) = dkg::part1(identifier::<G>(node(4)).unwrap(), 5, t, &mut bench.rng).unwrap();
         let message = bench.sign_package(4, &package);
         assert_eq!(bench.fault(4, message), (FaultKind::BadMessage, vec![4]));
     }
@@ -258,7 +243,7 @@ fn garbage_names_its_sender() {
     let mut bad: Vec<SignedMessage> = Vec::new();
     // An encoding that FROST would read but not write: postcard ignores what follows.
     let mut longer = bench().puppets[&node(2)].package.serialize().unwrap();
-    assert!(round1::Package::<Ed25519>::deserialize(&[longer.clone(), vec![0]].concat()).is_ok());
+    assert!(round1::Package::<Frost>::deserialize(&[longer.clone(), vec![0]].concat()).is_ok());
     longer.push(0);
     bad.push(bench().sign(2, None, Body::Round1 { package: Bytes(longer) }));
     bad.push(bench().sign(2, None, Body::Round1 { package: Bytes(vec![0xff; 135]) }));
@@ -270,7 +255,7 @@ fn garbage_names_its_sender() {
     seen.insert(node(4), bench().own.seen());
     bad.push(bench().sign(2, None, Body::Echo { seen }));
     // Addressed to somebody else, or to one where everybody must get the same.
-    let package = put_round2(&bench().subshares(2)[&identifier(node(3)).unwrap()]);
+    let package = put_round2::<G>(&bench().subshares(2)[&identifier::<G>(node(3)).unwrap()]);
     bad.push(bench().sign(2, Some(3), Body::Round2 { package }));
     let Body::Round1 { package } = bench().round1(2).body else { unreachable!() };
     bad.push(bench().sign(2, Some(1), Body::Round1 { package }));
@@ -294,10 +279,10 @@ fn a_package_has_one_encoding() {
     let package = &Bench::new(3, 2).puppets[&node(2)].package;
     let threshold = Threshold::new(2, 3).unwrap();
     let good = package.serialize().unwrap();
-    assert_eq!(parse_round1(&good, threshold).as_ref(), Some(package));
+    assert_eq!(parse_round1::<G>(&good, threshold).as_ref(), Some(package));
     let padded = [&good[..5], &[1], &good[6..38], &good[70..], &[0; 32]].concat();
-    assert!(round1::Package::<Ed25519>::deserialize(&padded).is_ok());
-    assert_eq!((padded.len(), parse_round1(&padded, threshold)), (good.len(), None));
+    assert!(round1::Package::<Frost>::deserialize(&padded).is_ok());
+    assert_eq!((padded.len(), parse_round1::<G>(&padded, threshold)), (good.len(), None));
 }
 
 #[test]
@@ -316,7 +301,7 @@ fn only_other_nodes_of_the_roster_are_heard() {
 fn a_node_that_says_two_things_proves_it_itself() {
     let mut bench = Bench::new(3, 2);
     let first = bench.round1(2);
-    let (_, other) = dkg::part1(identifier(node(2)).unwrap(), 3, 2, &mut bench.rng).unwrap();
+    let (_, other) = dkg::part1(identifier::<G>(node(2)).unwrap(), 3, 2, &mut bench.rng).unwrap();
     let second = bench.sign_package(2, &other);
     let (bench, _) = bench.well(2, first);
     let again = bench.round1(2);
@@ -329,7 +314,7 @@ fn a_node_that_says_two_things_proves_it_itself() {
 #[test]
 fn an_equivocating_dealer_is_convicted_by_an_echo() {
     let (mut bench, _) = Bench::new(3, 2).all(Kind::Round1);
-    let (_, other) = dkg::part1(identifier(node(2)).unwrap(), 3, 2, &mut bench.rng).unwrap();
+    let (_, other) = dkg::part1(identifier::<G>(node(2)).unwrap(), 3, 2, &mut bench.rng).unwrap();
     let mut seen = bench.seen();
     seen.insert(node(2), bench.sign_package(2, &other).seen());
     let echo = bench.sign(3, None, Body::Echo { seen });
@@ -384,7 +369,7 @@ fn the_deadline_names_who_is_silent() {
 }
 
 /// A machine that waits for its disk, and what it gave the disk.
-fn staging() -> (Bench, CertificateCore, ShareSecret) {
+fn staging() -> (Bench, CertificateCore<G>, ShareSecret) {
     let (bench, effects) = Bench::new(3, 2).all(Kind::Round1).0.all(Kind::Echo).0.all(Kind::Round2);
     let (core, secret) = staged(effects);
     (bench, core, secret)
@@ -392,7 +377,7 @@ fn staging() -> (Bench, CertificateCore, ShareSecret) {
 
 #[test]
 fn a_share_that_the_disk_gives_back_changed_is_refused() {
-    for wrong in [[0xff; 32], *Scalar::from(5u8).as_bytes()] {
+    for wrong in [[0xff; 32], *secret(<G as Group>::Scalar::from(5u64)).expose()] {
         let (bench, effects, _) = staging().0.input(Input::Staged(ShareSecret::new(&wrong)));
         assert_eq!(bench.ended(&effects), (FaultKind::WrongResult, vec![1]));
     }
@@ -403,7 +388,7 @@ fn a_share_that_the_disk_gives_back_changed_is_refused() {
 
 #[test]
 fn ready_comes_out_only_against_the_receipt_of_its_write() {
-    let record = |core: &CertificateCore| Write {
+    let record = |core: &CertificateCore<G>| Write {
         key: schema::ready_vote(&core.key, core.version, core.epoch),
         value: Some(encode(&Participation::Ready(core.digest()))),
     };
@@ -414,7 +399,7 @@ fn ready_comes_out_only_against_the_receipt_of_its_write() {
         let (writes, sealed) = advance.step.split();
         assert_eq!(writes.list(), [record(&core)]);
         if foreign_receipt {
-            let (others, _sealed) = Step::<Effect>::default().split();
+            let (others, _sealed) = Step::<()>::default().split();
             assert!(sealed.release(&others.durable()).is_empty());
         } else {
             let votes: Vec<_> = sealed.release(&writes.durable()).iter().filter_map(vote).collect();
@@ -444,9 +429,9 @@ fn layouts_and_sizes_are_those_of_the_specification() {
     assert!(sizes.into_iter().all(|size| size <= MESSAGE_BYTES));
     assert!(SignedMessage::from_bytes(&[1; MESSAGE_BYTES + 1]).is_err());
     // Ours and FROST's encoding of a subshare are the same.
-    let subshare = &bench.subshares(2)[&identifier(node(1)).unwrap()];
-    assert_eq!(put_round2(subshare).expose(), subshare.serialize().unwrap());
-    assert_eq!(parse_round2(&put_round2(subshare)), Some(subshare.clone()));
+    let subshare = &bench.subshares(2)[&identifier::<G>(node(1)).unwrap()];
+    assert_eq!(put_round2::<G>(subshare).expose(), subshare.serialize().unwrap());
+    assert_eq!(parse_round2::<G>(&put_round2::<G>(subshare)), Some(subshare.clone()));
     let message = bench.round1(2);
     assert_eq!(encode(&SignedMessage::from_bytes(&message.to_bytes()).unwrap()), *message.to_bytes());
 }
@@ -454,39 +439,37 @@ fn layouts_and_sizes_are_those_of_the_specification() {
 /// Computed from the specification by another program (Python's hashlib).
 #[test]
 fn known_digests() {
-    let ceremony = ceremony(3, 2);
-    assert_eq!(ceremony.digest().to_string(), "aa2adcc5c4a5fe2855f4cf6e5abc62df3ba8a1dc40559f11c9519809e4cb68bc");
+    let ceremony = ceremony::<G>(3, 2);
+    assert_vector::<G>("dkg-ceremony", ceremony.digest().as_bytes());
     let body = Body::Round2 { package: SecretBytes::new(Zeroizing::new(vec![5; 37])) };
     assert_eq!(body.digest().to_string(), "5255421f023a866fda587ee93b856d97cd3fe877c1f3993aad78db31e07122ad");
     let seen = Seen { body: body.digest(), signature: Signature::from_bytes([6; 64]) };
     let seen = BTreeMap::from([(node(1), seen), (node(2), seen)]);
-    assert_eq!(
-        round1_digest(&ceremony.digest(), &seen).to_string(),
-        "88e77f367ae958b3f44cf137124a4dac147be3955e5950acd13ff5920c3e296c"
-    );
+    assert_vector::<G>("dkg-round1", round1_digest(&ceremony.digest(), &seen).as_bytes());
 }
 
-proptest! {
-    #[test]
-    fn only_points_of_one_polynomial_pass(seed: u64, n in 2u16..8, t in 2usize..8, bent in 0usize..9) {
-        let t = t.min(usize::from(n));
-        let mut rng = ChaCha20Rng::seed_from_u64(seed);
-        let coefficients: Vec<Scalar> = (0..t).map(|_| Scalar::random(&mut rng)).collect();
-        let at = |x: u16| {
-            let value = coefficients.iter().rev().fold(Scalar::ZERO, |sum, c| sum * Scalar::from(x) + c);
-            EdwardsPoint::mul_base(&value).compress().to_bytes()
-        };
-        let mut shares: BTreeMap<NodeId, [u8; 32]> = (1..=n).map(|i| (node(i * 3), at(i * 3))).collect();
-        let threshold = Threshold::new(t, usize::from(n)).unwrap();
-        prop_assert!(on_one_polynomial(&shares, threshold, &at(0)));
-        // Another degree: t+1 points of a true polynomial of degree t-1 do not lie on one of degree t-2.
-        if let Some(lower) = Threshold::new(t - 1, usize::from(n)) {
-            prop_assert!(!on_one_polynomial(&shares, lower, &at(0)));
+#[test]
+fn nothing_of_another_group_is_accepted() {
+    let (bench, core, share) = staging();
+    let (mut bench, effects, _) = bench.input(Input::Staged(share));
+    assert!(decode::<Ceremony<Other>>(&encode(&bench.ceremony)).is_err());
+    assert!(decode::<CertificateCore<Other>>(&encode(&core)).is_err());
+    assert!(decode::<Vote<Other>>(&encode(&vote(&effects[0]).unwrap())).is_err());
+    // The same attempt in the other group. It ignores our messages, and blames a peer that signs our packages for it.
+    let other = ceremony::<Other>(3, 2);
+    let fault = Vote::fault(&bench.ceremony, node(2), FaultReport::new(FaultKind::Restarted, []), &identity(node(2)));
+    let fault: Vote<Other> = decode(&encode(&fault)).unwrap();
+    assert_eq!(fault.verify(&other, key_of).unwrap_err().code, ErrorCode::BadSignature);
+    for kind in [Kind::Round1, Kind::Round2] {
+        let (ours, SignedMessage { to, body, .. }) = (bench.genuine(kind, 2), bench.genuine(kind, 2));
+        let resigned = SignedMessage::sign(&other.cluster, other.digest(), node(2), to, body, &identity(node(2)));
+        for (message, expected) in
+            [(ours, (Some(Ignored::OtherCeremony), Phase::Round1)), (resigned, (None, Phase::Ended))]
+        {
+            let (me, rng) = (identity(node(1)), &mut bench.rng);
+            let machine = Generate::start(start(&other, node(1), OwnVotes::default()), &me, rng).unwrap().0;
+            let advance = machine.handle(Input::Message { from: node(2), message }, &me, rng);
+            assert_eq!((advance.ignored, advance.next.waiting_for().0), expected);
         }
-        let other = EdwardsPoint::mul_base(&Scalar::random(&mut rng)).compress().to_bytes();
-        prop_assert!(!on_one_polynomial(&shares, threshold, &other));
-        let victim = shares.values_mut().nth(bent % usize::from(n)).unwrap();
-        *victim = other;
-        prop_assert!(!on_one_polynomial(&shares, threshold, &at(0)));
     }
 }

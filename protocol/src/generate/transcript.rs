@@ -3,29 +3,27 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use curve25519_dalek::edwards::CompressedEdwardsY;
-use curve25519_dalek::traits::{Identity as _, VartimeMultiscalarMul as _};
-use curve25519_dalek::{EdwardsPoint, Scalar};
 use frost_core::keys::dkg::round1;
 use frost_core::keys::{KeyPackage, PublicKeyPackage};
 use frost_core::{Error as FrostError, Identifier};
 use zeroize::Zeroizing;
 
 use super::machine::Ignored;
-use super::message::{Body, Evidence, FaultKind, FaultReport, Kind, Seen, SignedMessage, parse_round1, parse_round2};
-use super::suite::Ed25519;
-use super::{Ceremony, ShareSecret};
+use super::message::{Body, Evidence, FaultKind, FaultReport, Kind, Seen, SignedMessage};
+use super::package::{self, parse_round1, parse_round2};
+use super::{Ceremony, ShareSecret, suite};
 use crate::certificate::CertificateCore;
+use crate::group::polynomial::is_sharing;
+use crate::group::{Ed25519, Group};
 use crate::id::{Digest, NodeId, Threshold};
-use crate::identity::{Identity, PublicKey, is_reduced, tagged_hash};
-use crate::memo::Memo;
-use crate::wire::{Wire as _, Writer};
+use crate::identity::{Identity, PublicKey, tagged_hash};
+use crate::wire::{Wire as _, joined};
 
 /// A message that was heard: signature and shape were good.
-pub(super) struct Received {
+pub(super) struct Received<G: Group> {
     pub(super) seen: Seen,
     /// What FROST reads in a message of round 1.
-    pub(super) package: Option<round1::Package<Ed25519>>,
+    pub(super) package: Option<round1::Package<G::Frost>>,
     /// None once it was used.
     pub(super) body: Option<Body>,
 }
@@ -37,21 +35,21 @@ pub(super) enum Refused {
 }
 
 /// What was said and heard, and between whom: the part of a machine that all rounds share.
-pub(super) struct Session {
-    pub(super) ceremony: Ceremony,
+pub(super) struct Session<G: Group> {
+    pub(super) ceremony: Ceremony<G>,
     pub(super) digest: Digest,
     pub(super) me: NodeId,
     /// Of exactly the roster.
     keys: BTreeMap<NodeId, PublicKey>,
     /// At most one per kind and sender; those of later rounds wait here for their turn.
-    inbox: BTreeMap<(Kind, NodeId), Received>,
+    inbox: BTreeMap<(Kind, NodeId), Received<G>>,
     /// Everything said so far.
     pub(super) sent: Vec<Arc<SignedMessage>>,
 }
 
-impl Session {
+impl<G: Group> Session<G> {
     /// Nothing said yet. `keys` are those of exactly the roster, `me` among them.
-    pub(super) fn new(ceremony: Ceremony, me: NodeId, keys: BTreeMap<NodeId, PublicKey>) -> Self {
+    pub(super) fn new(ceremony: Ceremony<G>, me: NodeId, keys: BTreeMap<NodeId, PublicKey>) -> Self {
         Self { digest: ceremony.digest(), ceremony, me, keys, inbox: BTreeMap::new(), sent: Vec::new() }
     }
 
@@ -69,7 +67,7 @@ impl Session {
     }
 
     /// Messages of a kind, ascending by sender.
-    pub(super) fn heard(&self, kind: Kind) -> impl Iterator<Item = (NodeId, &Received)> {
+    pub(super) fn heard(&self, kind: Kind) -> impl Iterator<Item = (NodeId, &Received<G>)> {
         self.inbox.iter().filter(move |((k, _), _)| *k == kind).map(|((_, node), received)| (*node, received))
     }
 
@@ -127,11 +125,11 @@ impl Session {
     }
 
     /// None for what is not well formed; inside, the package of round 1.
-    fn read(&self, body: &Body) -> Option<Option<round1::Package<Ed25519>>> {
+    fn read(&self, body: &Body) -> Option<Option<round1::Package<G::Frost>>> {
         match body {
-            Body::Round1 { package } => parse_round1(&package.0, self.ceremony.threshold).map(Some),
+            Body::Round1 { package } => parse_round1::<G>(&package.0, self.ceremony.threshold).map(Some),
             Body::Echo { seen } => seen.keys().eq(self.keys.keys()).then_some(None),
-            Body::Round2 { package } => parse_round2(package).map(|_| None),
+            Body::Round2 { package } => parse_round2::<G>(package).map(|_| None),
         }
     }
 
@@ -154,14 +152,14 @@ impl Session {
     }
 
     /// A fault from what FROST refused.
-    pub(super) fn blame(&self, error: &FrostError<Ed25519>) -> FaultReport {
+    pub(super) fn blame(&self, error: &FrostError<G::Frost>) -> FaultReport {
         let kind = match error {
             FrostError::InvalidProofOfKnowledge { .. } => FaultKind::BadProof,
             FrostError::InvalidSecretShare { .. } => FaultKind::BadShare,
             _ => FaultKind::WrongResult,
         };
         let culprits = error.culprits();
-        let named = |node: &NodeId| identifier(*node).is_some_and(|id| culprits.contains(&id));
+        let named = |node: &NodeId| package::identifier::<G>(*node).is_some_and(|id| culprits.contains(&id));
         FaultReport::new(kind, self.others().into_iter().filter(named))
     }
 }
@@ -172,110 +170,49 @@ impl Session {
 #[must_use]
 pub fn round1_digest(ceremony: &Digest, seen: &BTreeMap<NodeId, Seen>) -> Digest {
     let bodies: BTreeMap<NodeId, Digest> = seen.iter().map(|(node, seen)| (*node, seen.body)).collect();
-    let mut w = Writer::default();
-    ceremony.put(&mut w);
-    bodies.put(&mut w);
-    tagged_hash("symbolon/generate/round1/v1", &w.finish())
+    tagged_hash("symbolon/generate/round1/v1", &joined!(ceremony, bodies))
 }
 
-/// The transcript: `H(ceremony || h1 || n || n verifying shares in the order of the roster || public key)`.
-///
-/// It holds everything public that was said; subshares enter through the verifying shares that they add up to.
-fn transcript_digest(ceremony: &Digest, round1: &Digest, shares: &Vec<[u8; 32]>, public_key: &[u8; 32]) -> Digest {
-    let mut w = Writer::default();
-    ceremony.put(&mut w);
-    round1.put(&mut w);
-    shares.put(&mut w);
-    public_key.put(&mut w);
-    tagged_hash("symbolon/generate/transcript/v1", &w.finish())
-}
-
-/// Points that were found good lately: each is asked for by every vote of its attempt, and its order costs as much as a signature.
-static POINTS: Memo<EdwardsPoint, 2_048> = Memo::new();
-
-/// A point as it may stand in a certificate: canonical, of prime order, not the identity.
-pub(crate) fn point(bytes: &[u8; 32]) -> Option<EdwardsPoint> {
-    POINTS.recall(bytes, || {
-        let point = CompressedEdwardsY(*bytes).decompress()?;
-        // L P = 0, asked as (L-1) P = -P with the integer L-1, in variable time.
-        let has_prime_order =
-            || EdwardsPoint::vartime_double_scalar_mul_basepoint(&-Scalar::ONE, &point, &Scalar::ZERO) == -point;
-        // The other encodings that decompression takes have y too large, or are of points of small order.
-        let good = is_reduced(bytes) && point != EdwardsPoint::identity() && has_prime_order();
-        good.then_some(point)
-    })
-}
-
-/// The value at `at` of the polynomial of degree below `base.len()` through `base` (Lagrange, in the exponent).
-///
-/// `P(at) = sum over i of y_i · prod over k != i of (at - x_k) / (x_i - x_k)`; the x are distinct. In variable time: for what is public.
-pub(crate) fn interpolate(base: &[(Scalar, EdwardsPoint)], at: &Scalar) -> EdwardsPoint {
-    let product = |i: usize, x: &Scalar| -> Scalar {
-        base.iter().enumerate().filter(|(k, _)| *k != i).map(|(_, (x_k, _))| x - x_k).product()
-    };
-    let mut divisors: Vec<Scalar> = base.iter().enumerate().map(|(i, (x_i, _))| product(i, x_i)).collect();
-    Scalar::batch_invert(&mut divisors);
-    let weights = divisors.iter().enumerate().map(|(i, inverse)| product(i, at) * inverse);
-    EdwardsPoint::vartime_multiscalar_mul(weights, base.iter().map(|(_, y_i)| y_i))
-}
-
-/// Whether all verifying shares lie on one polynomial of degree t-1 whose constant term is the public key.
-///
-/// Exact: t of the points fix the only polynomial that can be meant; every other share and the key are compared with it. Then
-/// any t of the holders sign under the same key, and fewer know nothing about it.
+/// [`is_sharing`] for Ed25519.
 #[must_use]
 pub fn on_one_polynomial(shares: &BTreeMap<NodeId, [u8; 32]>, threshold: Threshold, public_key: &[u8; 32]) -> bool {
-    let mut shares = shares.iter().map(|(node, share)| (Scalar::from(node.get()), share));
-    let base: Option<Vec<_>> = shares.by_ref().take(threshold.get()).map(|(x, y)| Some((x, point(y)?))).collect();
-    let Some(base) = base.filter(|base| base.len() == threshold.get()) else { return false };
-    // What is made of points of prime order has that too, or is the identity.
-    shares.chain([(Scalar::ZERO, public_key)]).all(|(x, y)| {
-        let found = interpolate(&base, &x);
-        found != EdwardsPoint::identity() && found.compress().as_bytes() == y
-    })
+    is_sharing::<Ed25519>(shares, threshold, public_key)
 }
 
-/// The FROST identifier of a node: its number.
+/// The Ed25519 FROST identifier of a node: its number.
 #[must_use]
-pub fn identifier(node: NodeId) -> Option<Identifier<Ed25519>> {
-    Identifier::try_from(node.get()).ok()
+pub fn identifier(node: NodeId) -> Option<Identifier<suite::Ed25519>> {
+    package::identifier::<Ed25519>(node)
 }
 
-fn bytes32(bytes: &[u8]) -> Option<[u8; 32]> {
-    bytes.try_into().ok()
-}
-
-/// What this node votes for and what it stores, from what FROST made; none when a check fails:
-/// every identifier of the roster is there and no other, `s·B` is this node's verifying share, and all of them lie
-/// [`on_one_polynomial`] with the public key.
-pub(super) fn result(
-    ceremony: &Ceremony,
+/// The certificate core and this node's share, from FROST's output. None unless there is one verifying share per roster node,
+/// this node's is `s·B`, and together they are a sharing of the public key ([`is_sharing`]).
+pub(super) fn result<G: Group>(
+    ceremony: &Ceremony<G>,
     me: NodeId,
     round1: &Digest,
-    key: &KeyPackage<Ed25519>,
-    public: &PublicKeyPackage<Ed25519>,
-) -> Option<(CertificateCore, ShareSecret)> {
+    key: &KeyPackage<G::Frost>,
+    public: &PublicKeyPackage<G::Frost>,
+) -> Option<(CertificateCore<G>, ShareSecret)> {
     let mut shares = BTreeMap::new();
     for node in &ceremony.roster {
-        let share = public.verifying_shares().get(&identifier(*node)?)?;
-        shares.insert(*node, bytes32(&share.serialize().ok()?)?);
+        let share = public.verifying_shares().get(&package::identifier::<G>(*node)?)?;
+        shares.insert(*node, G::Encoding::try_from(&share.serialize().ok()?).ok()?);
     }
-    let public_key = bytes32(&public.verifying_key().serialize().ok()?)?;
+    let public_key = G::Encoding::try_from(&public.verifying_key().serialize().ok()?).ok()?;
     let bytes = Zeroizing::new(key.signing_share().serialize());
     let secret = ShareSecret::new(bytes.as_slice().try_into().ok()?);
 
     let complete = shares.len() == ceremony.roster.len() && public.verifying_shares().len() == shares.len();
-    let own = secret.verifying_share()?;
+    let own = secret.verifying_share_in::<G>()?;
     let sound = complete
-        && *key.identifier() == identifier(me)?
+        && *key.identifier() == package::identifier::<G>(me)?
         && shares.get(&me) == Some(&own)
         && key.verifying_key() == public.verifying_key()
-        && on_one_polynomial(&shares, ceremony.threshold, &public_key);
+        && is_sharing::<G>(&shares, ceremony.threshold, &public_key);
     if !sound {
         return None;
     }
-    let verifying_shares: Vec<[u8; 32]> = ceremony.roster.iter().filter_map(|node| shares.get(node).copied()).collect();
-    let transcript = transcript_digest(&ceremony.digest(), round1, &verifying_shares, &public_key);
-    let core = ceremony.core(public_key, verifying_shares, transcript);
-    Some((core, secret))
+    let shares = ceremony.roster.iter().filter_map(|node| shares.get(node).copied()).collect();
+    Some((ceremony.conclude("symbolon/generate/transcript/v1", round1, shares, public_key), secret))
 }

@@ -1,25 +1,21 @@
-//! The one place that touches vsss-rs: a share is dealt out, subshares become a share (Feldman).
+//! The secret side of a resharing, on vsss-rs: splits a share into subshares and combines subshares into a share (Feldman).
 //!
-//! vsss-rs is on curve25519-dalek 5, the rest of a redistribution on dalek 4. Only encodings of 32 bytes cross over, and only those that
-//! a value has exactly one of: canonical scalars, canonical points of prime order that are not the identity.
-//!
-//! What has to be known of vsss-rs 6, and what is done about it:
-//! - It keeps the generator in the first slot of a commitment and checks against whatever stands there, for any degree. So the
-//!   generator never travels, and subshares are checked by [`super::arithmetic::fits`], which is equal to it otherwise.
-//! - It combines any two shares or more and says that all is well. So there are exactly t, and the caller compares the result
-//!   with a known verifying share.
-//! - It numbers receivers from 1, takes a number twice when it is told to, and would hand out the secret itself under number 0.
-//!   So the numbers are always those of nodes: never 0, and none twice (`Ceremony::check`).
-//! - Its scalars are copied, printed and compared freely and never wiped. So its storage is [`Wiped`]; nothing of it is left on
-//!   the heap, and no such type leaves this file. What remains are copies on the stack while a value is computed, as with every
-//!   scalar that is `Copy`, those of dalek 4 and FROST too.
+//! vsss-rs 6 has these pitfalls:
+//! - It stores the generator in the first slot of a commitment and verifies against whatever is there, for any degree. So the
+//!   generator is never sent, and [`super::arithmetic::fits`] verifies subshares.
+//! - It combines any two or more shares without an error. So exactly t are passed, and the caller compares the result with a
+//!   known verifying share.
+//! - It numbers receivers from 1 by default, accepts duplicates, and returns the secret itself for number 0. So the numbers are
+//!   node numbers, which are distinct (`Ceremony::check`) and never 0.
+//! - It copies, prints and compares scalars and never wipes them. So its storage is [`Wiped`], and its types stay in this file.
+//!   Temporary copies on the stack remain, as with every `Copy` scalar.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::marker::PhantomData;
 
-use curve25519_dalek_5::Scalar;
-use curve25519_dalek_5::edwards::SubgroupPoint;
 use rand_core::{CryptoRng, RngCore};
+use vsss_rs::elliptic_curve::ff::PrimeField;
 use vsss_rs::elliptic_curve::rand_core::{TryCryptoRng, TryRng};
 use vsss_rs::{
     Feldman, FeldmanVerifierSet, IdentifierPrimeField, Polynomial, PrimeFieldShare, ReadableShareSet as _, Shamir,
@@ -28,16 +24,16 @@ use vsss_rs::{
 use zeroize::{Zeroize, Zeroizing};
 
 use crate::generate::ShareSecret;
+use crate::group::{Group, abscissa, scalar};
 use crate::id::{NodeId, Threshold};
 
-type Element = IdentifierPrimeField<Scalar>;
-type Share = PrimeFieldShare<Scalar>;
-type Commitment = ShareVerifierGroup<SubgroupPoint>;
+type Share<G> = PrimeFieldShare<<G as Group>::Scalar>;
+type Commitment<G> = ShareVerifierGroup<<G as Group>::Point>;
 
 /// What a dealer makes of its share.
-pub(super) struct Dealing {
+pub(super) struct Dealing<G: Group> {
     /// Commitments to the coefficients of its polynomial, constant term first; exactly t, compressed points.
-    pub(super) commitments: Vec<[u8; 32]>,
+    pub(super) commitments: Vec<G::Encoding>,
     /// The polynomial at the number of each receiver.
     pub(super) subshares: BTreeMap<NodeId, ShareSecret>,
 }
@@ -45,27 +41,27 @@ pub(super) struct Dealing {
 /// Deals a share to receivers: a fresh polynomial of degree t-1 with the share as its constant term, at the number of each.
 ///
 /// None when the share is no canonical scalar or there are fewer receivers than t.
-pub(super) fn deal(
+pub(super) fn deal<G: Group>(
     share: &ShareSecret,
     threshold: Threshold,
     receivers: &[NodeId],
     rng: &mut (impl RngCore + CryptoRng),
-) -> Option<Dealing> {
-    let mut secret = element(share.expose())?;
-    let dealt = InWiped::split_secret_with_participant_ids_iter_and_verifiers(
+) -> Option<Dealing<G>> {
+    let mut secret = IdentifierPrimeField(scalar::<G>(share.expose())?);
+    let dealt = InWiped::<G>::split_secret_with_participant_ids_iter_and_verifiers(
         threshold.get(),
         receivers.len(),
         &secret,
-        Some(Commitment::one()),
+        Some(Commitment::<G>::one()),
         Rng(rng),
-        receivers.iter().map(|node| number(*node)),
+        receivers.iter().map(|node| IdentifierPrimeField(abscissa(*node))),
     );
     secret.0.zeroize();
     let (shares, commitments) = dealt.ok()?;
-    let coefficients = FeldmanVerifierSet::<Share, Commitment>::verifiers(&commitments);
-    let values = shares.0.iter().map(|share| ShareSecret::new(&Zeroizing::new(share.value().serialize())));
+    let coefficients = FeldmanVerifierSet::<Share<G>, Commitment<G>>::verifiers(&commitments);
+    let values = shares.0.iter().map(|share| export::<G>(&share.value.0));
     Some(Dealing {
-        commitments: coefficients.iter().map(|point| point.serialize()).collect(),
+        commitments: coefficients.iter().map(|point| G::encode(&point.0)).collect(),
         subshares: receivers.iter().copied().zip(values).collect(),
     })
 }
@@ -73,45 +69,29 @@ pub(super) fn deal(
 /// The share that exactly t subshares, by dealer, add up to: `sum over i of λ_i · f_i(node)`, λ the Lagrange weights at 0.
 ///
 /// None when there are not exactly t, or one is no canonical scalar. Whether the result is the right one is not known here.
-pub(super) fn combine(subshares: &[(NodeId, &ShareSecret)], threshold: Threshold) -> Option<ShareSecret> {
+pub(super) fn combine<G: Group>(subshares: &[(NodeId, &ShareSecret)], threshold: Threshold) -> Option<ShareSecret> {
     if subshares.len() != threshold.get() {
         return None;
     }
-    let mut sum = Element::ZERO;
-    let combined = Wiped::of(subshares)?.combine_in_place(&mut sum);
-    let share = ShareSecret::new(&Zeroizing::new(sum.serialize()));
+    let mut list = Wiped::<G>(Vec::with_capacity(subshares.len()));
+    for (node, share) in subshares {
+        let (x, y) = (abscissa(*node), scalar::<G>(share.expose())?);
+        list.0.push(Share::<G>::with_identifier_and_value(IdentifierPrimeField(x), IdentifierPrimeField(y)));
+    }
+    let mut sum = IdentifierPrimeField::ZERO;
+    let share = list.combine_in_place(&mut sum).ok().map(|()| export::<G>(&sum.0));
     sum.0.zeroize();
-    combined.ok().map(|()| share)
+    share
 }
 
-/// The number of a node as a scalar.
-fn number(node: NodeId) -> Element {
-    IdentifierPrimeField(Scalar::from(node.get()))
-}
-
-/// A scalar from its only encoding.
-pub(super) fn element(bytes: &[u8; 32]) -> Option<Element> {
-    Element::deserialize(bytes).ok()
+fn export<G: Group>(scalar: &G::Scalar) -> ShareSecret {
+    ShareSecret::new(&Zeroizing::new(scalar.to_repr().into()))
 }
 
 /// Coefficients or shares as vsss-rs stores them, wiped when dropped. It never grows, so it leaves no copy behind.
-pub(super) struct Wiped(pub(super) Vec<Share>);
+pub(super) struct Wiped<G: Group>(pub(super) Vec<Share<G>>);
 
-impl Wiped {
-    fn zeros(count: usize) -> Self {
-        Self(vec![Share::default(); count])
-    }
-
-    fn of(shares: &[(NodeId, &ShareSecret)]) -> Option<Self> {
-        let mut list = Self(Vec::with_capacity(shares.len()));
-        for (node, share) in shares {
-            list.0.push(Share::with_identifier_and_value(number(*node), element(share.expose())?));
-        }
-        Some(list)
-    }
-}
-
-impl Zeroize for Wiped {
+impl<G: Group> Zeroize for Wiped<G> {
     fn zeroize(&mut self) {
         for share in &mut self.0 {
             // vsss-rs keeps the coefficients of a polynomial, but for the constant term, in the place of the number.
@@ -121,56 +101,56 @@ impl Zeroize for Wiped {
     }
 }
 
-impl Drop for Wiped {
+impl<G: Group> Drop for Wiped<G> {
     fn drop(&mut self) {
         self.zeroize();
     }
 }
 
-impl AsRef<[Share]> for Wiped {
-    fn as_ref(&self) -> &[Share] {
+impl<G: Group> AsRef<[Share<G>]> for Wiped<G> {
+    fn as_ref(&self) -> &[Share<G>] {
         &self.0
     }
 }
 
-impl AsMut<[Share]> for Wiped {
-    fn as_mut(&mut self) -> &mut [Share] {
+impl<G: Group> AsMut<[Share<G>]> for Wiped<G> {
+    fn as_mut(&mut self) -> &mut [Share<G>] {
         &mut self.0
     }
 }
 
-impl WriteableShareSet<Share> for Wiped {
+impl<G: Group> WriteableShareSet<Share<G>> for Wiped<G> {
     fn create(size_hint: usize) -> Self {
-        Self::zeros(size_hint)
+        Self(vec![Share::<G>::default(); size_hint])
     }
 }
 
-impl Polynomial<Share> for Wiped {
+impl<G: Group> Polynomial<Share<G>> for Wiped<G> {
     fn create(size_hint: usize) -> Self {
-        Self::zeros(size_hint)
+        Self(vec![Share::<G>::default(); size_hint])
     }
-    fn coefficients(&self) -> &[Share] {
+    fn coefficients(&self) -> &[Share<G>] {
         &self.0
     }
-    fn coefficients_mut(&mut self) -> &mut [Share] {
+    fn coefficients_mut(&mut self) -> &mut [Share<G>] {
         &mut self.0
     }
 }
 
 /// Feldman's scheme as vsss-rs has it, on storage that is wiped.
-struct InWiped;
+struct InWiped<G>(PhantomData<G>);
 
-impl Shamir<Share> for InWiped {
-    type InnerPolynomial = Wiped;
-    type ShareSet = Wiped;
+impl<G: Group> Shamir<Share<G>> for InWiped<G> {
+    type InnerPolynomial = Wiped<G>;
+    type ShareSet = Wiped<G>;
 }
 
-impl Feldman<Share, Commitment> for InWiped {
-    type VerifierSet = Vec<Commitment>;
+impl<G: Group> Feldman<Share<G>, Commitment<G>> for InWiped<G> {
+    type VerifierSet = Vec<Commitment<G>>;
 }
 
 /// Our source of randomness (`rand_core` 0.6) as vsss-rs wants it (`rand_core` 0.10).
-struct Rng<'a, R>(&'a mut R);
+pub(super) struct Rng<'a, R>(pub(super) &'a mut R);
 
 impl<R: RngCore> TryRng for Rng<'_, R> {
     type Error = Infallible;

@@ -6,15 +6,15 @@ use super::machine::{Attempt, Ignored};
 use super::vote::commitments_digest;
 use super::{Chosen, DealingVote, SubshareMessage, arithmetic, bridge};
 use crate::generate::ShareSecret;
+use crate::group::Group;
 use crate::id::{Digest, NodeId};
 use crate::identity::Identity;
 
 /// What came so far, and what this node says of it.
-#[derive(Default)]
-pub(super) struct Collect {
+pub(super) struct Collect<G: Group> {
     heard: BTreeMap<NodeId, Subshare>,
     /// The whole word on the dealings in the log, signed anew whenever it grows.
-    word: Option<DealingVote>,
+    word: Option<DealingVote<G>>,
 }
 
 /// What came from a dealer.
@@ -36,14 +36,23 @@ pub(super) enum Sum {
     Wrong,
 }
 
-impl Collect {
+impl<G: Group> Collect<G> {
+    pub(super) fn new() -> Self {
+        Self { heard: BTreeMap::new(), word: None }
+    }
+
     /// Keeps what this node as a dealer gives to itself as a holder.
     pub(super) fn keep_own(&mut self, me: NodeId, bound: Digest, subshare: ShareSecret) {
         self.heard.insert(me, Subshare::Heard(bound, Some(subshare)));
     }
 
     /// Takes the first subshare of a dealer, after checking what can be checked of it alone.
-    pub(super) fn accept(&mut self, attempt: &Attempt, from: NodeId, message: &SubshareMessage) -> Result<(), Ignored> {
+    pub(super) fn accept(
+        &mut self,
+        attempt: &Attempt<G>,
+        from: NodeId,
+        message: &SubshareMessage,
+    ) -> Result<(), Ignored> {
         let key = attempt.keys.get(&from).filter(|_| from != attempt.me && attempt.dealers().contains(&from));
         let key = key.ok_or(Ignored::UnknownSender)?;
         if message.ceremony != attempt.digest {
@@ -62,13 +71,13 @@ impl Collect {
     }
 
     /// Compares subshares with the commitments in the log, as soon as these are there.
-    pub(super) fn judge(&mut self, attempt: &Attempt) {
+    pub(super) fn judge(&mut self, attempt: &Attempt<G>) {
         for (dealer, subshare) in &mut self.heard {
             let Some(commitments) = attempt.log.commitments(*dealer) else { continue };
             let Subshare::Heard(bound, secret) = subshare else { continue };
             let bound = *bound == commitments_digest(&attempt.digest, *dealer, commitments);
             let good = |secret: &ShareSecret| {
-                bound && arithmetic::fits(commitments, attempt.ceremony.threshold, attempt.me, secret)
+                bound && arithmetic::fits::<G>(commitments, attempt.ceremony.threshold, attempt.me, secret)
             };
             *subshare = secret.take().filter(good).map_or(Subshare::Bad, Subshare::Good);
         }
@@ -85,7 +94,7 @@ impl Collect {
 
     /// Signs the word anew when it grew, and gives it back when it is to be said at once: with the t-th good subshare, and with
     /// every accusation. Whatever else it has grown by is said with the next repetition.
-    pub(super) fn speak(&mut self, attempt: &Attempt, identity: &Identity) -> Option<DealingVote> {
+    pub(super) fn speak(&mut self, attempt: &Attempt<G>, identity: &Identity) -> Option<DealingVote<G>> {
         let (good, mut bad) = (self.judged(true), self.judged(false));
         // What it acknowledged before it lost its RAM it cannot take back.
         bad.retain(|dealer| !attempt.log.acknowledges(attempt.me, *dealer));
@@ -104,7 +113,7 @@ impl Collect {
     }
 
     /// The word, unless the log has all of it or needs no more.
-    pub(super) fn unheard(&self, attempt: &Attempt) -> Option<&DealingVote> {
+    pub(super) fn unheard(&self, attempt: &Attempt<G>) -> Option<&DealingVote<G>> {
         let (log, me) = (&attempt.log, attempt.me);
         self.word.as_ref().filter(|word| match word {
             DealingVote::Acknowledged { dealers, accused, .. } => {
@@ -118,7 +127,7 @@ impl Collect {
 
     /// Dealers whose subshares are needed and not here: some, until there are t good ones; those of the dealing set, once it is
     /// fixed.
-    pub(super) fn missing(&self, attempt: &Attempt) -> BTreeSet<NodeId> {
+    pub(super) fn missing(&self, attempt: &Attempt<G>) -> BTreeSet<NodeId> {
         let good = self.judged(true);
         let needed = match &attempt.log.result {
             Some(chosen) => chosen.dealers.as_slice(),
@@ -129,7 +138,7 @@ impl Collect {
     }
 
     /// Adds up the subshares of the dealing set, and compares the sum with the verifying share that the log computed.
-    pub(super) fn share(&self, attempt: &Attempt, chosen: &Chosen) -> Sum {
+    pub(super) fn share(&self, attempt: &Attempt<G>, chosen: &Chosen<G>) -> Sum {
         let good = |dealer: &NodeId| match self.heard.get(dealer) {
             Some(Subshare::Good(secret)) => Some((*dealer, secret)),
             Some(Subshare::Heard(..) | Subshare::Bad) | None => None,
@@ -140,8 +149,8 @@ impl Collect {
         let subshares: Option<Vec<_>> = chosen.dealers.iter().map(good).collect();
         let Some(subshares) = subshares else { return Sum::Missing };
         let expected = chosen.core.verifying_share(attempt.me).filter(|_| attempt.ceremony.fits(&chosen.core));
-        let secret = bridge::combine(&subshares, attempt.base.threshold);
-        let right = |secret: &ShareSecret| expected.is_some() && secret.verifying_share().as_ref() == expected;
+        let secret = bridge::combine::<G>(&subshares, attempt.base.threshold);
+        let right = |secret: &ShareSecret| expected.is_some() && secret.verifying_share_in::<G>().as_ref() == expected;
         secret.filter(right).map_or(Sum::Wrong, Sum::Share)
     }
 }

@@ -18,6 +18,7 @@ use crate::certificate::CertificateCore;
 use crate::generate::{
     Ceremony, FaultKind, FaultReport, OwnVotes, Participation, ShareSecret, Vote, VoteRefused, sign_ready,
 };
+use crate::group::{Ed25519, Group};
 use crate::id::{Digest, NodeId};
 use crate::identity::{Identity, PublicKey};
 use crate::step::Step;
@@ -25,11 +26,11 @@ use crate::wire::encode;
 
 /// What a machine is started with.
 #[derive(Debug)]
-pub struct Start {
+pub struct Start<G: Group = Ed25519> {
     /// The attempt, as replicated.
-    pub ceremony: Ceremony,
+    pub ceremony: Ceremony<G>,
     /// The certificate core of the epoch whose shares are dealt.
-    pub base: CertificateCore,
+    pub base: CertificateCore<G>,
     /// This node.
     pub me: NodeId,
     /// Identities of at least the dealers and the holders.
@@ -49,7 +50,7 @@ pub enum StartRefused {
     NoPart,
     /// The identity of a dealer or a holder is not known, or this node's is another.
     Keys,
-    /// An earlier vote forbids it. After READY ([`VoteRefused::Begun`]): [`crate::generate::ready_vote`] repeats it.
+    /// An earlier vote forbids it. After READY ([`VoteRefused::Begun`]): [`crate::generate::ready_vote_in`] repeats it.
     Own(VoteRefused),
 }
 
@@ -68,7 +69,7 @@ impl std::error::Error for StartRefused {}
 
 /// What happens to a machine.
 #[derive(Debug)]
-pub enum Input {
+pub enum Input<G: Group = Ed25519> {
     /// A subshare came through the authenticated channel of a peer.
     Message {
         /// The peer, as the channel knows it; never what the message says.
@@ -77,14 +78,14 @@ pub enum Input {
         message: SubshareMessage,
     },
     /// What the log holds of the attempt, by this node's own applied state.
-    Log(Dealings),
+    Log(Dealings<G>),
     /// The share of [`Effect::Stage`] as re-read from disk and unsealed.
     Staged(ShareSecret),
 }
 
 /// What a machine wants done.
 #[derive(Debug)]
-pub enum Effect {
+pub enum Effect<G: Group = Ed25519> {
     /// Send a subshare through the authenticated, confidential channel to a peer.
     Send {
         /// The peer.
@@ -93,16 +94,16 @@ pub enum Effect {
         message: Arc<SubshareMessage>,
     },
     /// Have a dealing or an acknowledgement ordered through the log.
-    Deal(DealingVote),
+    Deal(DealingVote<G>),
     /// Seal the share, write its key slot and record, sync, re-read, unseal, and answer with [`Input::Staged`].
     Stage {
         /// What the share belongs to; stored beside it.
-        core: CertificateCore,
+        core: CertificateCore<G>,
         /// The share.
         secret: ShareSecret,
     },
     /// Have READY ordered through the log, or that this node restarted.
-    Propose(Vote),
+    Propose(Vote<G>),
 }
 
 /// Why an input changed nothing.
@@ -138,11 +139,11 @@ impl fmt::Display for Ignored {
 /// The answer to an input.
 #[derive(Debug)]
 #[must_use = "the next state and its step are lost"]
-pub struct Advance {
+pub struct Advance<G: Group = Ed25519> {
     /// The machine afterwards.
-    pub next: Redistribute,
+    pub next: Redistribute<G>,
     /// What to persist and then do.
-    pub step: Step<Effect>,
+    pub step: Step<Effect<G>>,
     /// Why nothing changed, when nothing did.
     pub ignored: Option<Ignored>,
 }
@@ -164,57 +165,57 @@ pub enum Phase {
 }
 
 /// One node's part in one attempt.
-pub struct Redistribute {
-    attempt: Attempt,
+pub struct Redistribute<G: Group = Ed25519> {
+    attempt: Attempt<G>,
     /// None when it does not deal.
-    dealer: Option<Dealer>,
-    holder: Holder,
+    dealer: Option<Dealer<G>>,
+    holder: Holder<G>,
 }
 
 /// What both parts know.
-pub(super) struct Attempt {
-    pub(super) ceremony: Ceremony,
+pub(super) struct Attempt<G: Group> {
+    pub(super) ceremony: Ceremony<G>,
     pub(super) digest: Digest,
-    pub(super) base: CertificateCore,
+    pub(super) base: CertificateCore<G>,
     pub(super) me: NodeId,
     /// Of exactly the dealers and the holders.
     pub(super) keys: BTreeMap<NodeId, PublicKey>,
-    pub(super) log: Dealings,
+    pub(super) log: Dealings<G>,
 }
 
 /// What was dealt. The polynomial is gone; what it gave to others waits for their acknowledgements.
-struct Dealer {
-    commitments: Vec<[u8; 32]>,
-    vote: DealingVote,
+struct Dealer<G: Group> {
+    commitments: Vec<G::Encoding>,
+    vote: DealingVote<G>,
     messages: Vec<Arc<SubshareMessage>>,
 }
 
 /// The part of a holder; each state holds exactly the secrets that it still needs.
-enum Holder {
+enum Holder<G: Group> {
     /// It is none, or its disk failed: it says nothing.
     Silent,
-    Collect(Collect),
-    Stage(CertificateCore),
+    Collect(Collect<G>),
+    Stage(CertificateCore<G>),
     Voted {
         core: Digest,
-        vote: Vote,
+        vote: Vote<G>,
     },
     /// It acknowledged its own dealing, lost it with its RAM, and that dealing was chosen: it has said so.
     Lost {
-        vote: Vote,
+        vote: Vote<G>,
     },
 }
 
-impl Redistribute {
+impl<G: Group> Redistribute<G> {
     /// Begins this node's part. A dealer draws a polynomial, writes [`Participation::Begun`], and then says what it dealt.
     ///
     /// # Errors
     /// [`StartRefused`]; then nothing was drawn or said.
     pub fn start(
-        start: Start,
+        start: Start<G>,
         identity: &Identity,
         rng: &mut (impl RngCore + CryptoRng),
-    ) -> Result<(Self, Step<Effect>), StartRefused> {
+    ) -> Result<(Self, Step<Effect<G>>), StartRefused> {
         let Start { ceremony, base, me, mut keys, own, share } = start;
         if ceremony.check().is_err() || !ceremony.follows(&base) {
             return Err(StartRefused::Ceremony);
@@ -233,7 +234,7 @@ impl Redistribute {
         let holds = ceremony.holders.contains(&me);
         let digest = ceremony.digest();
         let attempt = Attempt { ceremony, digest, base, me, keys, log: Dealings::default() };
-        let mut collect = Collect::default();
+        let mut collect = Collect::new();
         let dealer = match share.filter(|share| own.participation.is_none() && attempt.may_deal(share)) {
             Some(share) => Some(attempt.deal(&share, &mut collect, identity, rng).ok_or(StartRefused::Ceremony)?),
             None if holds => None,
@@ -246,7 +247,7 @@ impl Redistribute {
     }
 
     /// Takes an input. Nothing that a peer can send ends the machine.
-    pub fn handle(self, input: Input, identity: &Identity, rng: &mut (impl RngCore + CryptoRng)) -> Advance {
+    pub fn handle(self, input: Input<G>, identity: &Identity, rng: &mut (impl RngCore + CryptoRng)) -> Advance<G> {
         match input {
             Input::Message { from, message } => self.hear(from, &message, identity),
             Input::Log(log) => self.follow(log, identity),
@@ -259,7 +260,7 @@ impl Redistribute {
     /// log has all of it, a vote.
     ///
     /// The step writes this node's record again, so that this is no way around the rule that it is durable first.
-    pub fn resend(&self) -> Step<Effect> {
+    pub fn resend(&self) -> Step<Effect<G>> {
         let deals = self.dealer.iter().flat_map(|dealer| dealer.repeats(&self.attempt));
         self.record().effects(deals).effects(self.holder.repeats(&self.attempt))
     }
@@ -283,7 +284,7 @@ impl Redistribute {
 
     /// The attempt.
     #[must_use]
-    pub fn ceremony(&self) -> &Ceremony {
+    pub fn ceremony(&self) -> &Ceremony<G> {
         &self.attempt.ceremony
     }
 
@@ -299,7 +300,7 @@ impl Redistribute {
     }
 
     /// This node's record, before anything it says.
-    fn record(&self) -> Step<Effect> {
+    fn record(&self) -> Step<Effect<G>> {
         let participation = match (&self.holder, &self.dealer) {
             (Holder::Voted { core, .. }, _) => Participation::Ready(*core),
             (_, Some(_)) => Participation::Begun,
@@ -308,7 +309,7 @@ impl Redistribute {
         Step::default().write(self.attempt.ceremony.record_key(), Some(encode(&participation)))
     }
 
-    fn hear(mut self, from: NodeId, message: &SubshareMessage, identity: &Identity) -> Advance {
+    fn hear(mut self, from: NodeId, message: &SubshareMessage, identity: &Identity) -> Advance<G> {
         let Holder::Collect(collect) = &mut self.holder else { return Advance::ignored(self, Ignored::Over) };
         match collect.accept(&self.attempt, from, message) {
             Ok(()) => self.advance(identity),
@@ -316,7 +317,7 @@ impl Redistribute {
         }
     }
 
-    fn follow(mut self, log: Dealings, identity: &Identity) -> Advance {
+    fn follow(mut self, log: Dealings<G>, identity: &Identity) -> Advance<G> {
         let attempt = &mut self.attempt;
         attempt.log = log;
         // Nobody needs what was dealt when others were chosen. Other commitments in this node's name are those of a store that
@@ -327,7 +328,7 @@ impl Redistribute {
 
     /// Compares what was heard with what the log holds. Says what there is to say of it; or stages the share, once the dealing
     /// set is fixed.
-    fn advance(self, identity: &Identity) -> Advance {
+    fn advance(self, identity: &Identity) -> Advance<G> {
         let Self { attempt, dealer, holder } = self;
         let Holder::Collect(mut collect) = holder else {
             return Advance { next: Self { attempt, dealer, holder }, step: Step::default(), ignored: None };
@@ -358,7 +359,7 @@ impl Redistribute {
     }
 
     /// The share is on disk and readable: proves possession of what was read, and votes.
-    fn staged(mut self, secret: &ShareSecret, identity: &Identity, rng: &mut (impl RngCore + CryptoRng)) -> Advance {
+    fn staged(mut self, secret: &ShareSecret, identity: &Identity, rng: &mut (impl RngCore + CryptoRng)) -> Advance<G> {
         let Holder::Stage(core) = &self.holder else { return Advance::ignored(self, Ignored::NotStaging) };
         self.holder = match sign_ready(self.attempt.me, core, secret, identity, rng) {
             Some(vote) => Holder::Voted { core: core.digest(), vote },
@@ -369,7 +370,7 @@ impl Redistribute {
     }
 }
 
-impl fmt::Debug for Redistribute {
+impl<G: Group> fmt::Debug for Redistribute<G> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (phase, waiting) = self.waiting_for();
         f.debug_struct("Redistribute")
@@ -383,13 +384,13 @@ impl fmt::Debug for Redistribute {
     }
 }
 
-impl Advance {
-    fn ignored(next: Redistribute, why: Ignored) -> Self {
+impl<G: Group> Advance<G> {
+    fn ignored(next: Redistribute<G>, why: Ignored) -> Self {
         Self { next, step: Step::default(), ignored: Some(why) }
     }
 }
 
-impl Attempt {
+impl<G: Group> Attempt<G> {
     /// Who may deal.
     pub(super) fn dealers(&self) -> &[NodeId] {
         self.ceremony.base.as_ref().map(|base| base.dealers.as_slice()).unwrap_or_default()
@@ -398,19 +399,19 @@ impl Attempt {
     /// Whether this is the share that this node is known to hold, and it may deal it.
     fn may_deal(&self, share: &ShareSecret) -> bool {
         let known = self.base.verifying_share(self.me);
-        self.dealers().contains(&self.me) && known.is_some() && share.verifying_share().as_ref() == known
+        self.dealers().contains(&self.me) && known.is_some() && share.verifying_share_in::<G>().as_ref() == known
     }
 
     /// Draws a polynomial and writes the messages of a dealer. What it gives to itself goes where the others' subshares come.
     fn deal(
         &self,
         share: &ShareSecret,
-        collect: &mut Collect,
+        collect: &mut Collect<G>,
         identity: &Identity,
         rng: &mut (impl RngCore + CryptoRng),
-    ) -> Option<Dealer> {
+    ) -> Option<Dealer<G>> {
         let bridge::Dealing { commitments, subshares } =
-            bridge::deal(share, self.ceremony.threshold, &self.ceremony.holders, rng)?;
+            bridge::deal::<G>(share, self.ceremony.threshold, &self.ceremony.holders, rng)?;
         let bound = commitments_digest(&self.digest, self.me, &commitments);
         let mut messages = Vec::new();
         for (to, subshare) in subshares {
@@ -436,14 +437,14 @@ impl Attempt {
     }
 }
 
-impl Dealer {
-    fn is_of_use(&self, attempt: &Attempt) -> bool {
+impl<G: Group> Dealer<G> {
+    fn is_of_use(&self, attempt: &Attempt<G>) -> bool {
         let known = attempt.log.commitments(attempt.me);
         let chosen = attempt.log.result.as_ref().is_none_or(|chosen| chosen.dealers.contains(&attempt.me));
         chosen && known.is_none_or(|known| *known == self.commitments)
     }
 
-    fn repeats(&self, attempt: &Attempt) -> Vec<Effect> {
+    fn repeats(&self, attempt: &Attempt<G>) -> Vec<Effect<G>> {
         let (log, me) = (&attempt.log, attempt.me);
         let commit = log.commitments(me).is_none().then(|| Effect::Deal(self.vote.clone()));
         let needed = |to: NodeId| log.result.is_some() || !log.acknowledges(to, me);
@@ -453,8 +454,8 @@ impl Dealer {
     }
 }
 
-impl Holder {
-    fn repeats(&self, attempt: &Attempt) -> Option<Effect> {
+impl<G: Group> Holder<G> {
+    fn repeats(&self, attempt: &Attempt<G>) -> Option<Effect<G>> {
         match self {
             Self::Voted { vote, .. } | Self::Lost { vote } => Some(Effect::Propose(vote.clone())),
             Self::Collect(collect) => collect.unheard(attempt).map(|word| Effect::Deal(word.clone())),

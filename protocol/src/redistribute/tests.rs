@@ -11,37 +11,29 @@ mod whole_runs;
 
 use std::sync::Arc;
 
-use curve25519_dalek::{EdwardsPoint, Scalar};
 use proptest::prelude::*;
 use rand_chacha::ChaCha20Rng;
 use rand_core::SeedableRng as _;
+use vsss_rs::elliptic_curve::ff::Field;
 
-use super::*;
+use super::{G, Other};
 use crate::generate::{Base, OwnVotes, Participation, ShareSecret, Vote};
+use crate::group::testing::{assert_vector, identity, key_of, node, random, release, secret, signs, vectors};
+use crate::group::{abscissa, commit, scalar};
 use crate::id::{ClusterId, Digest, Epoch, KeyId, KeyVersion, Name, OperationId, Threshold};
-use crate::identity::Identity;
-use crate::request::Suite;
+use crate::redistribute::*;
 use crate::step::{Step, Write};
 use crate::wire::{decode, encode};
 
-fn node(number: u16) -> NodeId {
-    NodeId::new(number).unwrap()
-}
+type Scalar = <G as Group>::Scalar;
+type Encoding = <G as Group>::Encoding;
 
 fn nodes(numbers: &[u16]) -> Vec<NodeId> {
     numbers.iter().copied().map(node).collect()
 }
 
-fn identity(node: NodeId) -> Identity {
-    Identity::from_seed(&[u8::try_from(node.get()).unwrap(); 32])
-}
-
-fn key_of(node: NodeId) -> Option<PublicKey> {
-    (node.get() < 100).then(|| identity(node).public())
-}
-
-fn point(scalar: &Scalar) -> [u8; 32] {
-    EdwardsPoint::mul_base(scalar).compress().to_bytes()
+fn invert(scalar: Scalar) -> Scalar {
+    Field::invert(&scalar).unwrap()
 }
 
 /// A polynomial, by its coefficients.
@@ -50,21 +42,21 @@ struct Poly(Vec<Scalar>);
 
 impl Poly {
     fn random(constant: Option<Scalar>, t: usize, rng: &mut ChaCha20Rng) -> Self {
-        let mut coefficients: Vec<Scalar> = (0..t).map(|_| Scalar::random(rng)).collect();
+        let mut coefficients: Vec<Scalar> = (0..t).map(|_| random::<G>(rng)).collect();
         coefficients[0] = constant.unwrap_or(coefficients[0]);
         Self(coefficients)
     }
     fn at(&self, x: NodeId) -> Scalar {
-        self.0.iter().rev().fold(Scalar::ZERO, |sum, coefficient| sum * Scalar::from(x.get()) + coefficient)
+        self.0.iter().rev().fold(Scalar::ZERO, |sum, coefficient| sum * abscissa::<Scalar>(x) + coefficient)
     }
-    fn commitments(&self) -> Vec<[u8; 32]> {
-        self.0.iter().map(point).collect()
+    fn commitments(&self) -> Vec<Encoding> {
+        self.0.iter().map(commit::<G>).collect()
     }
 }
 
 /// A key in some epoch: what is known of it, and all its shares.
 struct Key {
-    core: CertificateCore,
+    core: CertificateCore<G>,
     shares: BTreeMap<NodeId, ShareSecret>,
 }
 
@@ -77,18 +69,18 @@ impl Key {
             key: KeyId::from_bytes([3; 32]),
             name: Name::new("release").unwrap(),
             version: KeyVersion::FIRST,
-            suite: Suite::Ed25519,
-            public_key: point(&poly.0[0]),
+            suite: G::SUITE,
+            public_key: commit::<G>(&poly.0[0]),
             holders: roster.clone(),
             threshold: Threshold::new(poly.0.len(), roster.len()).unwrap(),
             membership: 0,
             epoch: Epoch::FIRST,
-            verifying_shares: roster.iter().map(|i| point(&poly.at(*i))).collect(),
+            verifying_shares: roster.iter().map(|i| commit::<G>(&poly.at(*i))).collect(),
             transcript: Digest::from_bytes([4; 32]),
             previous: None,
             roster,
         };
-        let shares = core.roster.iter().map(|i| (*i, ShareSecret::new(poly.at(*i).as_bytes()))).collect();
+        let shares = core.roster.iter().map(|i| (*i, secret(poly.at(*i)))).collect();
         Self { core, shares }
     }
 
@@ -97,11 +89,11 @@ impl Key {
     }
 
     fn scalar(&self, node: NodeId) -> Scalar {
-        Scalar::from_canonical_bytes(*self.shares[&node].expose()).unwrap()
+        scalar::<G>(self.shares[&node].expose()).unwrap()
     }
 
     /// An attempt from this epoch to another roster and threshold; all holders may deal.
-    fn moves(&self, roster: &[u16], holders: &[u16], t: usize) -> Ceremony {
+    fn moves(&self, roster: &[u16], holders: &[u16], t: usize) -> Ceremony<G> {
         let mut dealers = self.core.holders.clone();
         dealers.sort_unstable();
         Ceremony {
@@ -121,38 +113,38 @@ impl Key {
     }
 
     /// An attempt to renew the shares.
-    fn refresh(&self) -> Ceremony {
+    fn refresh(&self) -> Ceremony<G> {
         let roster: Vec<u16> = self.core.roster.iter().map(|i| i.get()).collect();
         self.moves(&roster, &roster, self.core.threshold.get())
     }
 
     /// A polynomial that an honest dealer could draw.
-    fn dealing(&self, dealer: u16, ceremony: &Ceremony, rng: &mut ChaCha20Rng) -> Poly {
+    fn dealing(&self, dealer: u16, ceremony: &Ceremony<G>, rng: &mut ChaCha20Rng) -> Poly {
         Poly::random(Some(self.scalar(node(dealer))), ceremony.threshold.get(), rng)
     }
 }
 
-fn dealt(ceremony: &Ceremony, dealer: u16, commitments: Vec<[u8; 32]>) -> DealingVote {
+fn dealt(ceremony: &Ceremony<G>, dealer: u16, commitments: Vec<Encoding>) -> DealingVote<G> {
     DealingVote::dealt(ceremony, node(dealer), commitments, &identity(node(dealer)))
 }
 
-fn acknowledged(ceremony: &Ceremony, holder: u16, good: &[u16], bad: &[u16]) -> DealingVote {
+fn acknowledged(ceremony: &Ceremony<G>, holder: u16, good: &[u16], bad: &[u16]) -> DealingVote<G> {
     DealingVote::acknowledged(ceremony, node(holder), nodes(good), nodes(bad), &identity(node(holder)))
 }
 
 /// A key, an attempt at it, and the log of the attempt.
 struct Log {
     key: Key,
-    ceremony: Ceremony,
-    dealings: Dealings,
+    ceremony: Ceremony<G>,
+    dealings: Dealings<G>,
 }
 
 impl Log {
-    fn new(key: Key, ceremony: Ceremony) -> Self {
+    fn new(key: Key, ceremony: Ceremony<G>) -> Self {
         Self { key, ceremony, dealings: Dealings::default() }
     }
 
-    fn take(&mut self, vote: &DealingVote) -> Result<(), Refusal> {
+    fn take(&mut self, vote: &DealingVote<G>) -> Result<(), Refusal> {
         // Everything travels and is stored as bytes.
         let vote = decode(&encode(vote)).unwrap();
         let before = self.dealings.clone();

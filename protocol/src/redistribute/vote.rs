@@ -8,21 +8,18 @@ use zeroize::Zeroizing;
 use crate::error::{ErrorCode, Refusal};
 use crate::generate::message::SecretBytes;
 use crate::generate::{Ceremony, ShareSecret};
+use crate::group::{Ed25519, Group};
 use crate::id::{ClusterId, Digest, Epoch, NodeId, OperationId};
 use crate::identity::{Domain, Identity, PublicKey, Signature, tagged_hash};
-use crate::wire::{Wire, WireError, Writer, decode, encode};
+use crate::wire::{Wire, WireError, decode, encode, joined};
 
 /// The largest subshare message, bytes; every honest one has this size.
 pub const MESSAGE_BYTES: usize = 169;
 
 /// What a dealer commits to, as a subshare names it: `H(ceremony || dealer || t commitments)`.
 #[must_use]
-pub fn commitments_digest(ceremony: &Digest, dealer: NodeId, commitments: &Vec<[u8; 32]>) -> Digest {
-    let mut w = Writer::default();
-    ceremony.put(&mut w);
-    dealer.put(&mut w);
-    commitments.put(&mut w);
-    tagged_hash("symbolon/redistribute/commitments/v1", &w.finish())
+pub fn commitments_digest(ceremony: &Digest, dealer: NodeId, commitments: &Vec<impl Wire>) -> Digest {
+    tagged_hash("symbolon/redistribute/commitments/v1", &joined!(ceremony, dealer, commitments))
 }
 
 /// A dealer's polynomial at the number of one holder, over their authenticated and confidential channel.
@@ -66,13 +63,8 @@ impl SubshareMessage {
 
     /// What the signature covers, 100 bytes: it can be shown to others without the subshare.
     pub(super) fn payload(&self) -> Vec<u8> {
-        let mut w = Writer::default();
-        self.ceremony.put(&mut w);
-        self.from.put(&mut w);
-        self.to.put(&mut w);
-        self.commitments.put(&mut w);
-        tagged_hash("symbolon/redistribute/subshare/v1", self.subshare.expose()).put(&mut w);
-        w.finish()
+        let subshare = tagged_hash("symbolon/redistribute/subshare/v1", self.subshare.expose());
+        joined!(self.ceremony, self.from, self.to, self.commitments, subshare)
     }
 
     /// Checks the signature.
@@ -106,7 +98,7 @@ impl SubshareMessage {
 
 /// What a node of a redistribution has ordered through the log; at most 588 bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum DealingVote {
+pub enum DealingVote<G: Group = Ed25519> {
     /// A dealer commits to its polynomial.
     Dealt {
         /// The dealer.
@@ -116,7 +108,7 @@ pub enum DealingVote {
         /// The attempt.
         epoch: Epoch,
         /// Commitments to its coefficients, constant term first; exactly t compressed points.
-        commitments: Vec<[u8; 32]>,
+        commitments: Vec<G::Encoding>,
         /// By the dealer, over ceremony, dealer and commitments.
         signature: Signature,
     },
@@ -136,33 +128,16 @@ pub enum DealingVote {
         signature: Signature,
     },
 }
-crate::wire_enum!(DealingVote {
+crate::wire_enum!(DealingVote<G: Group> {
     1 => Dealt { node, operation, epoch, commitments, signature },
     2 => Acknowledged { node, operation, epoch, dealers, accused, signature },
 });
 
-fn dealt_payload(ceremony: &Ceremony, node: NodeId, commitments: &Vec<[u8; 32]>) -> Vec<u8> {
-    let mut w = Writer::default();
-    ceremony.digest().put(&mut w);
-    node.put(&mut w);
-    commitments.put(&mut w);
-    w.finish()
-}
-
-fn acknowledged_payload(ceremony: &Ceremony, node: NodeId, dealers: &Vec<NodeId>, accused: &Vec<NodeId>) -> Vec<u8> {
-    let mut w = Writer::default();
-    ceremony.digest().put(&mut w);
-    node.put(&mut w);
-    dealers.put(&mut w);
-    accused.put(&mut w);
-    w.finish()
-}
-
-impl DealingVote {
+impl<G: Group> DealingVote<G> {
     /// Signs a dealer's commitments.
     #[must_use]
-    pub fn dealt(ceremony: &Ceremony, node: NodeId, commitments: Vec<[u8; 32]>, identity: &Identity) -> Self {
-        let payload = dealt_payload(ceremony, node, &commitments);
+    pub fn dealt(ceremony: &Ceremony<G>, node: NodeId, commitments: Vec<G::Encoding>, identity: &Identity) -> Self {
+        let payload = joined!(ceremony.digest(), node, commitments);
         let signature = identity.sign(Domain::Dealing, &ceremony.cluster, &payload);
         Self::Dealt { node, operation: ceremony.operation, epoch: ceremony.epoch, commitments, signature }
     }
@@ -170,13 +145,13 @@ impl DealingVote {
     /// Signs a holder's word. Both lists ascend and share nobody.
     #[must_use]
     pub fn acknowledged(
-        ceremony: &Ceremony,
+        ceremony: &Ceremony<G>,
         node: NodeId,
         dealers: Vec<NodeId>,
         accused: Vec<NodeId>,
         identity: &Identity,
     ) -> Self {
-        let payload = acknowledged_payload(ceremony, node, &dealers, &accused);
+        let payload = joined!(ceremony.digest(), node, dealers, accused);
         let signature = identity.sign(Domain::Acknowledged, &ceremony.cluster, &payload);
         Self::Acknowledged { node, operation: ceremony.operation, epoch: ceremony.epoch, dealers, accused, signature }
     }
@@ -208,17 +183,17 @@ impl DealingVote {
     /// Checks who votes, for which attempt, and the signature; what is said is checked by [`super::Dealings::take`].
     pub(super) fn verify(
         &self,
-        ceremony: &Ceremony,
+        ceremony: &Ceremony<G>,
         key_of: impl Fn(NodeId) -> Option<PublicKey>,
     ) -> Result<(), Refusal> {
         let node = self.node();
         let (named, domain, payload, signature) = match self {
             Self::Dealt { commitments, signature, .. } => {
                 let deals = ceremony.base.as_ref().is_some_and(|base| base.dealers.contains(&node));
-                (deals, Domain::Dealing, dealt_payload(ceremony, node, commitments), signature)
+                (deals, Domain::Dealing, joined!(ceremony.digest(), node, commitments), signature)
             }
             Self::Acknowledged { dealers, accused, signature, .. } => {
-                let payload = acknowledged_payload(ceremony, node, dealers, accused);
+                let payload = joined!(ceremony.digest(), node, dealers, accused);
                 (ceremony.holders.contains(&node), Domain::Acknowledged, payload, signature)
             }
         };

@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn who_restarted_does_not_begin_again() {
-    let ceremony = ceremony(3, 2);
+    let ceremony = ceremony::<G>(3, 2);
     let mut rng = ChaCha20Rng::seed_from_u64(1);
     let mut begin = |own| Generate::start(start(&ceremony, node(1), own), &identity(node(1)), &mut rng);
     let (machine, step) = begin(OwnVotes::default()).unwrap();
@@ -25,7 +25,7 @@ fn a_machine_starts_only_for_a_sound_ceremony_and_as_itself() {
     let mut rng = ChaCha20Rng::seed_from_u64(1);
     let own = OwnVotes::default();
     let mut refused = |begin, me: u16| Generate::start(begin, &identity(node(me)), &mut rng).unwrap_err();
-    let good = ceremony(3, 2);
+    let good = ceremony::<G>(3, 2);
     assert_eq!(refused(start(&good, node(4), own), 4), StartRefused::NotInRoster);
     assert_eq!(refused(start(&good, node(1), own), 2), StartRefused::Keys);
     let twice = Ceremony { roster: vec![node(1), node(2), node(2)], ..good.clone() };
@@ -42,9 +42,9 @@ fn a_machine_starts_only_for_a_sound_ceremony_and_as_itself() {
 #[test]
 fn one_ready_per_epoch_and_none_beside_a_key() {
     let (mut bench, core, secret) = staging();
-    let mut ready = |core: &CertificateCore, participation, activated| {
+    let mut ready = |core: &CertificateCore<G>, participation, activated| {
         let own = OwnVotes { participation, activated };
-        ready_vote(node(1), core, &secret, own, &identity(node(1)), &mut bench.rng).map(|step| release(step).1)
+        ready_vote_in(node(1), core, &secret, own, &identity(node(1)), &mut bench.rng).map(|step| release(step).1)
     };
     let voted = Some(Participation::Ready(core.digest()));
     // After a restart between staging and voting, and between voting and the log.
@@ -76,7 +76,7 @@ fn one_activated_per_epoch() {
 
 #[test]
 fn votes_are_for_this_attempt_by_its_roster() {
-    let ceremony = ceremony(3, 2);
+    let ceremony = ceremony::<G>(3, 2);
     let report = |kind, culprits: &[u16]| FaultReport::new(kind, culprits.iter().map(|i| node(*i)));
     let by = |i: u16, report| Vote::fault(&ceremony, node(i), report, &identity(node(i)));
     let good = by(1, report(FaultKind::BadShare, &[3, 2, 3]));
@@ -90,7 +90,7 @@ fn votes_are_for_this_attempt_by_its_roster() {
     assert!(stolen.verify(&ceremony, key_of).is_err());
     let seen = Bench::new(3, 2).round1(2).seen();
     let mut other = Bench::new(3, 2);
-    let (_, package) = dkg::part1(identifier(node(2)).unwrap(), 3, 2, &mut other.rng).unwrap();
+    let (_, package) = dkg::part1(identifier::<G>(node(2)).unwrap(), 3, 2, &mut other.rng).unwrap();
     let second = other.sign_package(2, &package).seen();
     let split = FaultReport::split(Evidence { node: node(2), to: None, kind: Kind::Round1, first: seen, second });
     by(1, split.clone()).verify(&ceremony, key_of).unwrap();

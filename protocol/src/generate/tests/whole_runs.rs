@@ -1,17 +1,15 @@
 //! Whole runs: every node a machine, over the real codec.
 
-use frost_ed25519::keys::{KeyPackage, SigningShare, VerifyingShare};
-use frost_ed25519::{self as frost, SigningPackage, VerifyingKey};
-
 use super::*;
+use crate::group::testing::{random, signs};
 
 /// A machine per node and a network that reorders, repeats and loses.
 struct Net {
-    ceremony: Ceremony,
-    machines: BTreeMap<NodeId, Generate>,
+    ceremony: Ceremony<G>,
+    machines: BTreeMap<NodeId, Generate<G>>,
     queue: Vec<(NodeId, NodeId, Vec<u8>)>,
-    shares: BTreeMap<NodeId, (CertificateCore, ShareSecret)>,
-    votes: BTreeMap<NodeId, Vote>,
+    shares: BTreeMap<NodeId, (CertificateCore<G>, ShareSecret)>,
+    votes: BTreeMap<NodeId, Vote<G>>,
     /// Everything that was ever formatted, and everything that must not be in it.
     shown: String,
     secrets: Vec<Vec<u8>>,
@@ -19,7 +17,7 @@ struct Net {
 }
 
 impl Net {
-    fn new(ceremony: Ceremony, seed: u64) -> Self {
+    fn new(ceremony: Ceremony<G>, seed: u64) -> Self {
         let rng = ChaCha20Rng::seed_from_u64(seed);
         let (machines, shares, votes) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         let (queue, shown, secrets) = (Vec::new(), String::new(), Vec::new());
@@ -33,7 +31,7 @@ impl Net {
         net
     }
 
-    fn act(&mut self, i: NodeId, step: Step<Effect>) {
+    fn act(&mut self, i: NodeId, step: Step<Effect<G>>) {
         self.shown += &format!("{step:?}");
         for effect in release(step).1 {
             match effect {
@@ -103,37 +101,14 @@ impl Net {
         }
         let holders: Vec<NodeId> = self.shares.keys().copied().collect();
         for first in 0..holders.len() {
-            let signers = holders.iter().cycle().skip(first).take(core.threshold.get()).copied();
-            assert!(self.signs(&core, signers.collect()), "seed {seed}, first {first}");
+            let signers = holders.iter().cycle().skip(first).take(core.threshold.get());
+            let signers: Vec<_> = signers.map(|i| (*i, &self.shares[i].1)).collect();
+            assert!(signs(&core, &signers, &mut self.rng), "seed {seed}, first {first}");
         }
         for secret in &self.secrets {
             let list = format!("{secret:?}");
             assert!(!self.shown.contains(list.trim_matches(['[', ']'])) && !self.shown.contains(&hex::encode(secret)));
         }
-    }
-
-    fn signs(&mut self, core: &CertificateCore, signers: Vec<NodeId>) -> bool {
-        let key = VerifyingKey::deserialize(&core.public_key).unwrap();
-        let (mut packages, mut commitments, mut verifying) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        for i in &core.roster {
-            let share = VerifyingShare::deserialize(core.verifying_share(*i).unwrap()).unwrap();
-            verifying.insert(frost::Identifier::try_from(i.get()).unwrap(), share);
-        }
-        let t = u16::try_from(core.threshold.get()).unwrap();
-        for i in signers {
-            let id = frost::Identifier::try_from(i.get()).unwrap();
-            let share = SigningShare::deserialize(self.shares[&i].1.expose()).unwrap();
-            let (nonces, commitment) = frost::round1::commit(&share, &mut self.rng);
-            commitments.insert(id, commitment);
-            packages.insert(id, (nonces, KeyPackage::new(id, share, verifying[&id], key, t)));
-        }
-        let package = SigningPackage::new(commitments, b"message");
-        let sign = |(nonces, key): &(_, KeyPackage)| frost::round2::sign(&package, nonces, key).unwrap();
-        let shares = packages.iter().map(|(id, parts)| (*id, sign(parts))).collect();
-        let public = frost::keys::PublicKeyPackage::new(verifying, key, Some(t));
-        let signature = frost::aggregate(&package, &shares, &public).unwrap().serialize().unwrap();
-        let signature = Signature::from_bytes(signature.try_into().unwrap());
-        PublicKey::from_bytes(&core.public_key).unwrap().verifies_raw(b"message", &signature)
     }
 }
 
@@ -141,7 +116,7 @@ impl Net {
 fn whole_runs_in_any_order_end_with_one_key() {
     for (n, t) in [(2, 2), (3, 2), (5, 3), (4, 4)] {
         for seed in 0..8 {
-            let mut net = Net::new(ceremony(n, t), seed);
+            let mut net = Net::new(ceremony::<G>(n, t), seed);
             net.run(0);
             net.check(seed);
         }
@@ -151,7 +126,7 @@ fn whole_runs_in_any_order_end_with_one_key() {
 #[test]
 fn whole_runs_over_a_lossy_network_end_by_repeating() {
     for seed in 0..8 {
-        let mut net = Net::new(ceremony(5, 3), seed);
+        let mut net = Net::new(ceremony::<G>(5, 3), seed);
         net.run(30);
         net.check(seed);
     }
@@ -165,7 +140,7 @@ fn twist(net: &mut Net, evil: NodeId, to: NodeId, message: SignedMessage) -> Opt
         Body::Round1 { .. } if choice == 0 => {
             let (n, t) = (net.ceremony.roster.len(), net.ceremony.threshold.get());
             let (n, t) = (u16::try_from(n).unwrap(), u16::try_from(t).unwrap());
-            let (_, package) = dkg::part1(identifier(evil).unwrap(), n, t, &mut net.rng).unwrap();
+            let (_, package) = dkg::part1(identifier::<G>(evil).unwrap(), n, t, &mut net.rng).unwrap();
             Body::Round1 { package: Bytes(package.serialize().unwrap()) }
         }
         Body::Echo { seen } if choice < 3 => {
@@ -175,8 +150,9 @@ fn twist(net: &mut Net, evil: NodeId, to: NodeId, message: SignedMessage) -> Opt
             Body::Echo { seen }
         }
         Body::Round2 { .. } if choice < 2 => {
-            let share = frost_core::keys::SigningShare::deserialize(Scalar::random(&mut net.rng).as_bytes()).unwrap();
-            Body::Round2 { package: put_round2(&round2::Package::new(share)) }
+            let share =
+                frost_core::keys::SigningShare::deserialize(secret(random::<G>(&mut net.rng)).expose()).unwrap();
+            Body::Round2 { package: put_round2::<G>(&round2::Package::new(share)) }
         }
         Body::Round1 { .. } | Body::Echo { .. } | Body::Round2 { .. } => return Some(message),
     };
@@ -190,7 +166,7 @@ fn twist(net: &mut Net, evil: NodeId, to: NodeId, message: SignedMessage) -> Opt
 fn one_evil_node_never_gets_an_honest_one_blamed() {
     let mut kinds = BTreeSet::new();
     for seed in 0..150 {
-        let (mut net, evil) = (Net::new(ceremony(4, 3), seed), node(2));
+        let (mut net, evil) = (Net::new(ceremony::<G>(4, 3), seed), node(2));
         while !net.queue.is_empty() {
             let at = net.draw() as usize % net.queue.len();
             let (from, to, bytes) = net.queue.swap_remove(at);

@@ -9,7 +9,7 @@ use crate::outcome::Outcome;
 use crate::pop::Pop;
 
 /// A 3-of-5 key whose node 4 missed the epoch: READY of the others, ACTIVATED of three, heads of three.
-fn certificate() -> (KeyCertificate, Key) {
+fn certificate() -> (KeyCertificate<G>, Key) {
     let mut key = Key::new(&[1, 2, 3, 4, 5], 3, 1);
     key.core.holders = nodes(&[1, 2, 3, 5]);
     let core = key.core.clone();
@@ -24,18 +24,18 @@ fn certificate() -> (KeyCertificate, Key) {
     (KeyCertificate { core, ready, activated, activation: Activation { entry, writes, path, head }, heads }, key)
 }
 
-fn ready(core: &CertificateCore, key: &Key, i: NodeId) -> Ready {
+fn ready(core: &CertificateCore<G>, key: &Key, i: NodeId) -> Ready<G> {
     let rng = &mut ChaCha20Rng::seed_from_u64(2);
-    let possession = Pop::prove(key.shares[&i].expose(), core.digest().as_bytes(), rng).unwrap();
+    let possession = Pop::new(key.shares[&i].expose(), core.digest().as_bytes(), rng).unwrap();
     let signature = identity(i).sign(Domain::Ready, &core.cluster, &Ready::payload(&core.digest(), &possession));
     Ready { possession, signature }
 }
 
-fn activated(core: &CertificateCore, i: NodeId) -> Signature {
+fn activated(core: &CertificateCore<G>, i: NodeId) -> Signature {
     identity(i).sign(Domain::Activated, &core.cluster, core.digest().as_bytes())
 }
 
-fn verify(certificate: &KeyCertificate) -> Result<(), CertificateError> {
+fn verify(certificate: &KeyCertificate<G>) -> Result<(), CertificateError> {
     let member = |i: u16| Member {
         name: Name::new(&format!("node-{i}")).unwrap(),
         key: identity(node(i)).public(),
@@ -52,6 +52,7 @@ fn verify(certificate: &KeyCertificate) -> Result<(), CertificateError> {
 fn ready_is_needed_of_exactly_the_holders() {
     let (good, key) = certificate();
     assert_eq!(verify(&good), Ok(()));
+    assert!(decode::<KeyCertificate<Other>>(&encode(&good)).is_err());
     let mut missing = good.clone();
     missing.ready.remove(&node(5));
     assert_eq!(verify(&missing), Err(CertificateError::Ready(None)));

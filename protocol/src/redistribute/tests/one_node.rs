@@ -10,7 +10,7 @@ use crate::redistribute::vote::{MESSAGE_BYTES, commitments_digest};
 /// Node 1 is a machine, the other dealers are played.
 struct Bench {
     log: Log,
-    machine: Redistribute,
+    machine: Redistribute<G>,
     polys: BTreeMap<u16, Poly>,
     rng: ChaCha20Rng,
 }
@@ -19,38 +19,35 @@ fn keys() -> BTreeMap<NodeId, PublicKey> {
     (1..=20).map(|i| (node(i), identity(node(i)).public())).collect()
 }
 
-fn start(key: &Key, ceremony: &Ceremony, me: u16, own: OwnVotes) -> Start {
+fn start(key: &Key, ceremony: &Ceremony<G>, me: u16, own: OwnVotes) -> Start<G> {
     let share = key.shares.get(&node(me)).map(|share| ShareSecret::new(share.expose()));
     Start { ceremony: ceremony.clone(), base: key.core.clone(), me: node(me), keys: keys(), own, share }
 }
 
-fn begin(begin: Start, rng: &mut ChaCha20Rng) -> Result<(Redistribute, Vec<Write>, Vec<Effect>), StartRefused> {
+type Begun = (Redistribute<G>, Vec<Write>, Vec<Effect<G>>);
+
+fn begin(begin: Start<G>, rng: &mut ChaCha20Rng) -> Result<Begun, StartRefused> {
     let me = identity(begin.me);
     let (machine, step) = Redistribute::start(begin, &me, rng)?;
     let (writes, effects) = release(step);
     Ok((machine, writes, effects))
 }
 
-fn release(step: Step<Effect>) -> (Vec<Write>, Vec<Effect>) {
-    let (writes, sealed) = step.split();
-    (writes.list().to_vec(), sealed.release(&writes.durable()))
-}
-
-fn sent(effects: &[Effect]) -> Vec<(u16, Arc<SubshareMessage>)> {
-    let send = |effect: &Effect| match effect {
+fn sent(effects: &[Effect<G>]) -> Vec<(u16, Arc<SubshareMessage>)> {
+    let send = |effect: &Effect<G>| match effect {
         Effect::Send { to, message } => Some((to.get(), Arc::clone(message))),
         _ => None,
     };
     effects.iter().filter_map(send).collect()
 }
 
-fn said(effects: &[Effect]) -> Vec<DealingVote> {
-    let deal = |effect: &Effect| if let Effect::Deal(vote) = effect { Some(vote.clone()) } else { None };
+fn said(effects: &[Effect<G>]) -> Vec<DealingVote<G>> {
+    let deal = |effect: &Effect<G>| if let Effect::Deal(vote) = effect { Some(vote.clone()) } else { None };
     effects.iter().filter_map(deal).collect()
 }
 
 /// What an acknowledgement names.
-fn word(votes: &[DealingVote]) -> Option<(Vec<u16>, Vec<u16>)> {
+fn word(votes: &[DealingVote<G>]) -> Option<(Vec<u16>, Vec<u16>)> {
     let numbers = |list: &[NodeId]| list.iter().map(|i| i.get()).collect();
     votes.iter().find_map(|vote| match vote {
         DealingVote::Acknowledged { dealers, accused, .. } => Some((numbers(dealers), numbers(accused))),
@@ -58,7 +55,7 @@ fn word(votes: &[DealingVote]) -> Option<(Vec<u16>, Vec<u16>)> {
     })
 }
 
-fn staged(effects: Vec<Effect>) -> Option<(CertificateCore, ShareSecret)> {
+fn staged(effects: Vec<Effect<G>>) -> Option<(CertificateCore<G>, ShareSecret)> {
     effects.into_iter().find_map(|effect| match effect {
         Effect::Stage { core, secret } => Some((core, secret)),
         _ => None,
@@ -78,7 +75,7 @@ impl Bench {
         Self { log: Log::new(key, ceremony), machine, polys, rng }
     }
 
-    fn input(mut self, input: Input) -> (Self, Vec<Effect>, Option<Ignored>) {
+    fn input(mut self, input: Input<G>) -> (Self, Vec<Effect<G>>, Option<Ignored>) {
         let advance = self.machine.handle(input, &identity(node(1)), &mut self.rng);
         self.machine = advance.next;
         (self, release(advance.step).1, advance.ignored)
@@ -92,7 +89,7 @@ impl Bench {
 
     fn bound(&self, from: u16, to: u16, bound: Digest, scalar: Scalar) -> SubshareMessage {
         let (cluster, digest) = (&self.log.ceremony.cluster, self.log.ceremony.digest());
-        let share = ShareSecret::new(scalar.as_bytes());
+        let share = secret(scalar);
         SubshareMessage::sign(cluster, digest, node(from), node(to), bound, &share, &identity(node(from)))
     }
 
@@ -100,13 +97,13 @@ impl Bench {
         self.subshare(from, 1, self.polys[&from].at(node(1)))
     }
 
-    fn hear(self, from: u16, message: &SubshareMessage) -> (Self, Vec<Effect>, Option<Ignored>) {
+    fn hear(self, from: u16, message: &SubshareMessage) -> (Self, Vec<Effect<G>>, Option<Ignored>) {
         let message = SubshareMessage::from_bytes(&message.to_bytes()).unwrap();
         self.input(Input::Message { from: node(from), message })
     }
 
     /// A good subshare of a dealer; gives back what the node says.
-    fn well(self, from: u16) -> (Self, Vec<DealingVote>) {
+    fn well(self, from: u16) -> (Self, Vec<DealingVote<G>>) {
         let message = self.good(from);
         let (bench, effects, ignored) = self.hear(from, &message);
         assert_eq!(ignored, None);
@@ -114,7 +111,7 @@ impl Bench {
     }
 
     /// Orders votes and shows the log to the node.
-    fn order(mut self, votes: &[DealingVote]) -> (Self, Vec<Effect>) {
+    fn order(mut self, votes: &[DealingVote<G>]) -> (Self, Vec<Effect<G>>) {
         for vote in votes {
             self.log.take(vote).unwrap();
         }
@@ -125,20 +122,20 @@ impl Bench {
     }
 
     /// Orders the commitments of played dealers.
-    fn commit(self, dealers: &[u16]) -> (Self, Vec<Effect>) {
+    fn commit(self, dealers: &[u16]) -> (Self, Vec<Effect<G>>) {
         let vote = |i: &u16| dealt(&self.log.ceremony, *i, self.polys[i].commitments());
         let votes: Vec<_> = dealers.iter().map(vote).collect();
         self.order(&votes)
     }
 
     /// The other holders acknowledge dealers.
-    fn others(self, dealers: &[u16]) -> (Self, Vec<Effect>) {
+    fn others(self, dealers: &[u16]) -> (Self, Vec<Effect<G>>) {
         let votes: Vec<_> = (2..=5).map(|i| acknowledged(&self.log.ceremony, i, dealers, &[])).collect();
         self.order(&votes)
     }
 
     /// What a repetition says.
-    fn again(&self) -> Vec<Effect> {
+    fn again(&self) -> Vec<Effect<G>> {
         release(self.machine.resend()).1
     }
 }
@@ -229,7 +226,7 @@ fn only_dealers_are_heard_in_their_own_name_and_for_this_attempt() {
     let digest = bench().log.ceremony.digest();
     let sign = |from: u16, to: u16, ceremony: Digest, signer: u16| {
         let cluster = &ClusterId::from_bytes([1; 32]);
-        let share = ShareSecret::new(Scalar::ONE.as_bytes());
+        let share = secret(Scalar::ONE);
         SubshareMessage::sign(
             cluster,
             ceremony,
@@ -278,7 +275,7 @@ fn a_dealer_repeats_until_each_holder_has_acknowledged() {
     let record = Write { key: ceremony.record_key(), value: Some(encode(&Participation::Begun)) };
     assert_eq!(writes, std::slice::from_ref(&record));
     let (_, sealed) = machine.resend().split();
-    assert!(sealed.release(&Step::<Effect>::default().split().0.durable()).is_empty());
+    assert!(sealed.release(&Step::<()>::default().split().0.durable()).is_empty());
     let votes = said(&effects);
     let [DealingVote::Dealt { commitments, .. }] = &votes[..] else { unreachable!("{votes:?}") };
     let receivers: Vec<u16> = sent(&effects).iter().map(|(to, _)| *to).collect();
@@ -286,7 +283,7 @@ fn a_dealer_repeats_until_each_holder_has_acknowledged() {
     for (to, message) in sent(&effects) {
         assert!(message.verifies(&ceremony.cluster, &identity(node(1)).public()));
         let secret = message.secret().unwrap();
-        assert!(super::super::arithmetic::fits(commitments, ceremony.threshold, node(to), &secret));
+        assert!(arithmetic::fits::<G>(commitments, ceremony.threshold, node(to), &secret));
     }
     let mut bench = Bench { log: Log::new(key, ceremony.clone()), machine, polys: BTreeMap::new(), rng };
     assert_eq!(said(&bench.again()), votes);
@@ -315,14 +312,14 @@ fn a_share_is_staged_read_back_and_voted_for() {
         let (bench, effects) = bench.others(&[2, 4, 5]);
         let (core, secret) = staged(effects).unwrap();
         assert_eq!(core, bench.log.dealings.result.clone().unwrap().core);
-        assert_eq!(secret.verifying_share().as_ref(), core.verifying_share(node(1)));
+        assert_eq!(secret.verifying_share_in::<G>().as_ref(), core.verifying_share(node(1)));
         assert_eq!(bench.machine.waiting_for(), (Phase::Staging, BTreeSet::from([node(1)])));
         assert!(bench.again().is_empty());
         // A late subshare changes nothing any more.
         let late = bench.good(3);
         let (mut bench, _, ignored) = bench.hear(3, &late);
         assert_eq!(ignored, Some(Ignored::Over));
-        let read = ShareSecret::new(if wrong { Scalar::ONE.as_bytes() } else { secret.expose() });
+        let read = if wrong { super::secret(Scalar::ONE) } else { ShareSecret::new(secret.expose()) };
         let advance = bench.machine.handle(Input::Staged(read), &identity(node(1)), &mut bench.rng);
         bench.machine = advance.next;
         let (writes, effects) = release(advance.step);
@@ -381,7 +378,7 @@ fn a_machine_starts_only_for_a_sound_attempt_and_as_itself() {
     let key = Key::new(&[1, 2, 3], 2, 21);
     let good = key.moves(&[2, 3, 4], &[2, 3, 4], 2);
     let mut rng = ChaCha20Rng::seed_from_u64(1);
-    let mut refused = |begin_with: Start, as_node: u16| {
+    let mut refused = |begin_with: Start<G>, as_node: u16| {
         Redistribute::start(begin_with, &identity(node(as_node)), &mut rng).map(|_| ()).unwrap_err()
     };
     let none = OwnVotes::default();

@@ -2,7 +2,6 @@
 
 use rand_core::RngCore as _;
 
-use super::whole_runs::signs;
 use super::*;
 
 /// One redistribution by hand: what each dealer drew, and the new shares.
@@ -26,14 +25,13 @@ fn moved(seed: u64) -> Moved {
     let core = log.dealings.result.unwrap().core;
     let threshold = log.key.core.threshold;
     let share = |i: &NodeId| {
-        let subshares: Vec<_> =
-            polys.iter().map(|(d, poly)| (node(*d), ShareSecret::new(poly.at(*i).as_bytes()))).collect();
+        let subshares: Vec<_> = polys.iter().map(|(d, poly)| (node(*d), secret(poly.at(*i)))).collect();
         let list: Vec<_> = subshares.iter().map(|(d, share)| (*d, share)).collect();
-        (*i, bridge::combine(&list, threshold).unwrap())
+        (*i, bridge::combine::<G>(&list, threshold).unwrap())
     };
     let shares: BTreeMap<_, _> = core.holders.iter().map(share).collect();
     for (i, share) in &shares {
-        assert_eq!(share.verifying_share().as_ref(), core.verifying_share(*i));
+        assert_eq!(share.verifying_share_in::<G>().as_ref(), core.verifying_share(*i));
     }
     Moved { old: log.key, new: Key { core, shares } }
 }
@@ -56,8 +54,8 @@ fn old_and_new_shares_together_sign_nothing() {
                 assert_eq!(signs(core, &signers, &mut rng), of_one_epoch, "{members:?} {mix:03b}");
             }
             // Nor do they interpolate to the key's secret.
-            let sum = bridge::combine(&signers, old.core.threshold).unwrap();
-            assert_eq!(sum.verifying_share() == Some(old.core.public_key), of_one_epoch);
+            let sum = bridge::combine::<G>(&signers, old.core.threshold).unwrap();
+            assert_eq!(sum.verifying_share_in::<G>() == Some(old.core.public_key), of_one_epoch);
         }
     }
 }
@@ -69,7 +67,7 @@ fn rank(mut rows: Vec<Vec<Scalar>>) -> usize {
     for column in 0..width {
         let Some(pivot) = (rank..rows.len()).find(|row| rows[*row][column] != Scalar::ZERO) else { continue };
         rows.swap(rank, pivot);
-        let scale = rows[rank][column].invert();
+        let scale = invert(rows[rank][column]);
         let above = rows[rank].clone();
         for row in rows.iter_mut().skip(rank + 1) {
             let factor = row[column] * scale;
@@ -91,7 +89,7 @@ struct Knowledge {
 
 impl Knowledge {
     fn powers(x: u16, count: usize) -> impl Iterator<Item = Scalar> {
-        std::iter::successors(Some(Scalar::ONE), move |power| Some(power * Scalar::from(x))).take(count)
+        std::iter::successors(Some(Scalar::ONE), move |power| Some(power * abscissa::<Scalar>(node(x)))).take(count)
     }
 
     fn zeros(&self) -> Vec<Scalar> {

@@ -1,4 +1,4 @@
-//! The vectors of the specification, computed from it by another program (Python: hashlib, and edwards25519 on integers).
+//! The vectors of the specification, computed from it by another program (Python: hashlib, and the curve on integers).
 
 use super::*;
 use crate::redistribute::vote::commitments_digest;
@@ -13,16 +13,16 @@ fn poly(coefficients: &[u64]) -> Poly {
 fn known_digests() {
     let key = Key::of(&poly(&[5, 7]), &[1, 2, 3]);
     assert_eq!(encode(&key.core).len(), 279);
-    assert_eq!(key.core.digest().to_string(), "1988377eb4e383d35e78b16e1df7793a9bfef38bd2989a71bf76008ba75c8c9a");
+    assert_vector::<G>("reshare-base", key.core.digest().as_bytes());
     let ceremony = key.moves(&[3, 2, 1], &[3, 2, 1], 2);
     let digest = ceremony.digest();
     assert_eq!(encode(&ceremony).len(), 189);
-    assert_eq!(digest.to_string(), "5433d7b9179de40e091360049c097ff213626d5d7b6fa0a788567334b278bdb9");
+    assert_vector::<G>("reshare-ceremony", digest.as_bytes());
 
     let (first, third) = (poly(&[12, 11]), poly(&[26, 13]));
     let bound = commitments_digest(&digest, node(1), &first.commitments());
-    assert_eq!(bound.to_string(), "d42f076420ec23525e00aa113c15c85325cc51479233fdfaa395f3afa50c7ad4");
-    let subshare = ShareSecret::new(first.at(node(2)).as_bytes());
+    assert_vector::<G>("reshare-commitments", bound.as_bytes());
+    let subshare = secret(first.at(node(2)));
     assert_eq!(subshare.expose()[0], 34);
     let message =
         SubshareMessage::sign(&key.core.cluster, digest, node(1), node(2), bound, &subshare, &identity(node(1)));
@@ -45,9 +45,9 @@ fn known_digests() {
         log.take(&acknowledged(&ceremony, i, &[1, 3], &[])).unwrap();
     }
     let core = log.dealings.result.unwrap().core;
-    assert_eq!(core.verifying_shares, [35u64, 25, 15].map(|share| point(&Scalar::from(share))));
-    assert_eq!(core.transcript.to_string(), "c2df6df4d1a9e4b41f14adc73b838bd25b0de2ec1a066bda5922bc50ce44bea0");
-    assert_eq!(core.digest().to_string(), "bc71d2022b4d4c002d3ce58a41c1e12583d0716947c080793d6fcea36d3c46ab");
+    assert_eq!(core.verifying_shares, [35u64, 25, 15].map(|share| commit::<G>(&Scalar::from(share))));
+    assert_vector::<G>("reshare-transcript", core.transcript.as_bytes());
+    assert_vector::<G>("reshare-core", core.digest().as_bytes());
 }
 
 #[test]

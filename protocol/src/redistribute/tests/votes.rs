@@ -1,8 +1,5 @@
 //! What the log takes, and what it makes of it.
 
-use curve25519_dalek::constants::EIGHT_TORSION;
-use curve25519_dalek::edwards::CompressedEdwardsY;
-
 use super::*;
 use crate::error::ErrorCode::{BadSignature, InvalidArgument, PermissionDenied, WrongState};
 
@@ -24,11 +21,8 @@ fn a_dealing_is_to_the_dealers_own_share_and_of_the_right_degree() {
     let (mut log, polys) = small();
     let mut rng = ChaCha20Rng::seed_from_u64(1);
     let good = polys[&1].commitments();
-    let mixed = CompressedEdwardsY(good[1]).decompress().unwrap() + EIGHT_TORSION[1];
     let other_constant = Poly::random(None, 2, &mut rng).commitments();
     let identity = Poly(vec![polys[&1].0[0], Scalar::ZERO]).commitments();
-    let mut not_canonical = [0xff; 32];
-    (not_canonical[0], not_canonical[31]) = (0xee, 0x7f);
     let bad = [
         other_constant,
         polys[&2].commitments(),
@@ -36,12 +30,10 @@ fn a_dealing_is_to_the_dealers_own_share_and_of_the_right_degree() {
         vec![good[0]],
         [good.clone(), vec![good[1]]].concat(),
         identity,
-        vec![good[0], mixed.compress().to_bytes()],
-        vec![good[0], not_canonical],
-        vec![good[0], [0x02; 32]],
         vec![good[1], good[0]],
     ];
-    for (i, commitments) in bad.into_iter().enumerate() {
+    let invalid = vectors::<G, _>("invalid").into_iter().map(|point| vec![good[0], point]);
+    for (i, commitments) in bad.into_iter().chain(invalid).enumerate() {
         let vote = dealt(&log.ceremony, 1, commitments);
         assert_eq!(code(log.take(&vote)), InvalidArgument, "case {i}");
     }
@@ -95,6 +87,12 @@ fn votes_are_signed_and_for_this_attempt() {
     // The same attempt by its number, and yet another one: what is signed says so.
     let elsewhere = Ceremony { holders: nodes(&[1, 2]), ..ceremony.clone() };
     assert_eq!(code(log.take(&dealt(&elsewhere, 1, polys[&1].commitments()))), BadSignature);
+    // The same attempt in another group: only the suite tag differs.
+    let mut retagged = encode(&ceremony);
+    retagged[1 + 3 * 32 + 4 + "release".len() + 4] = encode(&Other::SUITE)[1];
+    let foreign: Ceremony<Other> = decode(&retagged).unwrap();
+    let foreign = DealingVote::dealt(&foreign, node(1), polys[&1].commitments(), &identity(node(1)));
+    assert_eq!(code(log.take(&decode(&encode(&foreign)).unwrap())), BadSignature);
     let forged = DealingVote::dealt(&ceremony, node(1), polys[&1].commitments(), &identity(node(2)));
     assert_eq!(code(log.take(&forged)), BadSignature);
     for i in 1..=3 {
@@ -220,11 +218,11 @@ fn log_order_decides_among_those_that_everybody_acknowledged() {
 fn a_share_that_is_nothing_is_no_choice_and_names_its_holder() {
     let (mut log, polys) = small();
     let ceremony = log.ceremony.clone();
-    let weight = |i: u16, k: u16| Scalar::from(k) * (Scalar::from(k) - Scalar::from(i)).invert();
+    let weight = |i: u64, k: u64| Scalar::from(k) * invert(Scalar::from(k) - Scalar::from(i));
     let (w1, w3) = (weight(1, 3), weight(3, 1));
-    let wanted = -(w1 * polys[&1].at(node(3))) * w3.invert();
+    let wanted = -(w1 * polys[&1].at(node(3))) * invert(w3);
     let share = log.key.scalar(node(3));
-    let poly = Poly(vec![share, (wanted - share) * Scalar::from(3u8).invert()]);
+    let poly = Poly(vec![share, (wanted - share) * invert(3u64.into())]);
     assert_eq!(w1 * polys[&1].at(node(3)) + w3 * poly.at(node(3)), Scalar::ZERO);
     log.take(&dealt(&ceremony, 1, polys[&1].commitments())).unwrap();
     log.take(&dealt(&ceremony, 3, poly.commitments())).unwrap();
@@ -238,7 +236,7 @@ fn a_share_that_is_nothing_is_no_choice_and_names_its_holder() {
 #[test]
 fn a_base_that_does_not_belong_to_its_key_gives_nothing() {
     let mut key = Key::new(&[1, 2, 3], 2, 11);
-    key.core.public_key = point(&Scalar::from(5u8));
+    key.core.public_key = commit::<G>(&Scalar::from(5u64));
     let ceremony = key.refresh();
     let mut rng = ChaCha20Rng::seed_from_u64(3);
     let polys: Vec<Poly> = (1..=3).map(|i| key.dealing(i, &ceremony, &mut rng)).collect();
@@ -257,16 +255,16 @@ fn an_attempt_follows_exactly_its_base() {
     let key = Key::new(&[1, 2, 3, 4, 5], 3, 2);
     let good = key.moves(&[2, 3, 4], &[2, 3, 4], 2);
     assert!(good.follows(&key.core) && good.check().is_ok());
-    let with = |change: fn(&mut Ceremony)| {
+    let with = |change: fn(&mut Ceremony<G>)| {
         let mut ceremony = good.clone();
         change(&mut ceremony);
         ceremony
     };
-    fn dealers(ceremony: &mut Ceremony) -> &mut Vec<NodeId> {
+    fn dealers(ceremony: &mut Ceremony<G>) -> &mut Vec<NodeId> {
         &mut ceremony.base.as_mut().unwrap().dealers
     }
     for (i, change) in [
-        (|c| c.base = None) as fn(&mut Ceremony),
+        (|c| c.base = None) as fn(&mut Ceremony<G>),
         |c| c.base.as_mut().unwrap().core = Digest::from_bytes([9; 32]),
         |c| c.epoch = Epoch::FIRST,
         |c| c.version = KeyVersion::new(2).unwrap(),
@@ -320,7 +318,7 @@ proptest! {
         let list = |bits: u8| (1..=6u16).filter(|i| bits >> (i - 1) & 1 == 1).collect::<Vec<_>>();
         let mut log = Log::new(key, ceremony.clone());
         let mut again = Dealings::default();
-        let mut chosen: Option<Chosen> = None;
+        let mut chosen: Option<Chosen<G>> = None;
         for (kind, who, good, bad) in votes {
             let vote = if kind == 0 {
                 dealt(&ceremony, who, polys[usize::from(who).min(5) - 1].commitments())
@@ -340,7 +338,7 @@ proptest! {
             prop_assert!(dealers.len() == 3 && dealers.is_sorted_by(|a, b| a < b) && ceremony.fits(&core));
             prop_assert!(dealers.iter().all(|d| ceremony.holders.iter().all(|h| log.dealings.acknowledges(*h, *d))));
             let shares = core.roster.iter().copied().zip(core.verifying_shares.iter().copied()).collect();
-            let sound = crate::generate::transcript::on_one_polynomial(&shares, core.threshold, &log.key.core.public_key);
+            let sound = crate::group::polynomial::is_sharing::<G>(&shares, core.threshold, &log.key.core.public_key);
             prop_assert!(sound);
         }
     }

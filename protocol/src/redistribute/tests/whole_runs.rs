@@ -2,8 +2,6 @@
 
 mod evil;
 
-use frost_ed25519::keys::{KeyPackage, PublicKeyPackage, SigningShare, VerifyingShare};
-use frost_ed25519::{self as frost, Identifier, SigningPackage, VerifyingKey};
 use rand_core::RngCore as _;
 
 use super::*;
@@ -33,14 +31,14 @@ enum Evil {
 /// A machine per node, a network that reorders, repeats and loses, and a log that everybody sees at another pace.
 struct Net {
     key: Key,
-    ceremony: Ceremony,
-    machines: BTreeMap<NodeId, Redistribute>,
+    ceremony: Ceremony<G>,
+    machines: BTreeMap<NodeId, Redistribute<G>>,
     queue: Vec<(NodeId, NodeId, Vec<u8>)>,
-    proposed: Vec<DealingVote>,
-    log: Dealings,
-    seen: BTreeMap<NodeId, Dealings>,
-    staged: BTreeMap<NodeId, (CertificateCore, ShareSecret)>,
-    votes: BTreeMap<NodeId, Vote>,
+    proposed: Vec<DealingVote<G>>,
+    log: Dealings<G>,
+    seen: BTreeMap<NodeId, Dealings<G>>,
+    staged: BTreeMap<NodeId, (CertificateCore<G>, ShareSecret)>,
+    votes: BTreeMap<NodeId, Vote<G>>,
     /// Who said that it lost what it dealt to itself.
     lost: BTreeSet<NodeId>,
     evil: BTreeMap<NodeId, Evil>,
@@ -51,7 +49,7 @@ struct Net {
 }
 
 impl Net {
-    fn new(key: Key, ceremony: Ceremony, log: Dealings, evil: &[(u16, Evil)], seed: u64) -> Self {
+    fn new(key: Key, ceremony: Ceremony<G>, log: Dealings<G>, evil: &[(u16, Evil)], seed: u64) -> Self {
         let mut net = Self {
             key,
             machines: BTreeMap::new(),
@@ -88,10 +86,9 @@ impl Net {
         }
     }
 
-    fn act(&mut self, i: NodeId, step: Step<Effect>) {
+    fn act(&mut self, i: NodeId, step: Step<Effect<G>>) {
         self.shown += &format!("{step:?}");
-        let (writes, sealed) = step.split();
-        for effect in sealed.release(&writes.durable()) {
+        for effect in release(step).1 {
             match effect {
                 Effect::Send { to, message } => {
                     self.secrets.push(message.subshare.expose().to_vec());
@@ -118,22 +115,22 @@ impl Net {
     }
 
     fn send(&mut self, from: NodeId, to: NodeId, message: &SubshareMessage) {
-        let (bound, secret) = match self.evil.get(&from) {
+        let (bound, value) = match self.evil.get(&from) {
             Some(Evil::Withholds(victim)) if node(*victim) == to => return,
-            Some(Evil::Wrong(victim)) if node(*victim) == to => (message.commitments, Scalar::random(&mut self.rng)),
+            Some(Evil::Wrong(victim)) if node(*victim) == to => (message.commitments, random::<G>(&mut self.rng)),
             Some(Evil::Other(victim)) if node(*victim) == to => {
                 let poly = self.key.dealing(from.get(), &self.ceremony, &mut self.rng);
                 (commitments_digest(&message.ceremony, from, &poly.commitments()), poly.at(to))
             }
             _ => return self.queue.push((from, to, message.to_bytes().to_vec())),
         };
-        let share = ShareSecret::new(secret.as_bytes());
+        let share = secret(value);
         let cluster = &self.ceremony.cluster;
         let bent = SubshareMessage::sign(cluster, message.ceremony, from, to, bound, &share, &identity(from));
         self.queue.push((from, to, bent.to_bytes().to_vec()));
     }
 
-    fn propose(&mut self, i: NodeId, vote: DealingVote) {
+    fn propose(&mut self, i: NodeId, vote: DealingVote<G>) {
         let all: Vec<u16> = self.log.dealt.iter().map(|(dealer, _)| dealer.get()).collect();
         let without = |bad: &[u16]| {
             let good: Vec<u16> = all.iter().copied().filter(|dealer| !bad.contains(dealer)).collect();
@@ -156,7 +153,7 @@ impl Net {
         self.proposed.push(vote);
     }
 
-    fn input(&mut self, i: NodeId, input: Input) {
+    fn input(&mut self, i: NodeId, input: Input<G>) {
         self.shown += &format!("{input:?}");
         let Some(machine) = self.machines.remove(&i) else { return };
         let advance = machine.handle(input, &identity(i), &mut self.rng);
@@ -261,37 +258,7 @@ impl Net {
     }
 }
 
-/// Whether these shares sign under the key: with FROST, checked by FROST and by everybody else's rule (RFC 8032, strict).
-pub(super) fn signs(core: &CertificateCore, signers: &[(NodeId, &ShareSecret)], rng: &mut ChaCha20Rng) -> bool {
-    let key = VerifyingKey::deserialize(&core.public_key).unwrap();
-    let t = u16::try_from(core.threshold.get()).unwrap();
-    let (mut packages, mut commitments) = (Vec::new(), BTreeMap::new());
-    for (i, share) in signers {
-        let id = Identifier::try_from(i.get()).unwrap();
-        let share = SigningShare::deserialize(share.expose()).unwrap();
-        let (nonces, commitment) = frost::round1::commit(&share, rng);
-        commitments.insert(id, commitment);
-        packages.push((id, nonces, KeyPackage::new(id, share, VerifyingShare::from(share), key, t)));
-    }
-    let package = SigningPackage::new(commitments, b"message");
-    let sign =
-        |(id, nonces, key): &(Identifier, _, KeyPackage)| Some((*id, frost::round2::sign(&package, nonces, key).ok()?));
-    let Some(shares) = packages.iter().map(sign).collect::<Option<BTreeMap<_, _>>>() else { return false };
-    let of_roster = |i: &NodeId| {
-        let share = VerifyingShare::deserialize(core.verifying_share(*i).unwrap()).unwrap();
-        (Identifier::try_from(i.get()).unwrap(), share)
-    };
-    let verifying = core.roster.iter().map(of_roster).collect();
-    let public = PublicKeyPackage::new(verifying, key, Some(t));
-    let Ok(signature) = frost::aggregate(&package, &shares, &public) else { return false };
-    let bytes: [u8; 64] = signature.serialize().unwrap().try_into().unwrap();
-    let by_dalek = ed25519_dalek::VerifyingKey::from_bytes(&core.public_key)
-        .unwrap()
-        .verify_strict(b"message", &ed25519_dalek::Signature::from_bytes(&bytes));
-    key.verify(b"message", &signature).is_ok() && by_dalek.is_ok()
-}
-
-fn honest(key: Key, ceremony: Ceremony, lost: usize, seed: u64) -> Key {
+fn honest(key: Key, ceremony: Ceremony<G>, lost: usize, seed: u64) -> Key {
     let mut net = Net::new(key, ceremony, Dealings::default(), &[], seed);
     assert!(net.run(lost), "seed {seed}: {:?}", net.machines);
     net.check(seed)
@@ -304,7 +271,7 @@ fn refreshes_keep_the_key_again_and_again() {
             let roster: Vec<u16> = (1..=n).collect();
             let mut key = Key::new(&roster, t, seed);
             for round in 0..3 {
-                let before: Vec<[u8; 32]> = key.core.verifying_shares.clone();
+                let before: Vec<Encoding> = key.core.verifying_shares.clone();
                 let ceremony = key.refresh();
                 key = honest(key, ceremony, 0, 1000 * seed + round);
                 assert!(before.iter().zip(&key.core.verifying_shares).all(|(old, new)| old != new));
@@ -409,7 +376,7 @@ fn restarts_in_the_middle() {
 }
 
 /// What the replicated state makes of an attempt that ended: leaves out whom it can spare.
-fn next_attempt(net: Net) -> (Key, Ceremony, Dealings) {
+fn next_attempt(net: Net) -> (Key, Ceremony<G>, Dealings<G>) {
     let Net { key, mut ceremony, log, votes, .. } = net;
     let Suspects { without_dealers, mut without_holders } = log.suspects(&ceremony, &key.core);
     if log.result.is_some() {

@@ -1,11 +1,11 @@
-//! FROST(Ed25519, SHA-512) for frost-core's key generation: the suite of frost-ed25519, byte for byte, with quicker multiplications.
+//! FROST(Ed25519, SHA-512) for frost-core's DKG: byte for byte the suite of frost-ed25519, with faster multiplication.
 //!
-//! That crate multiplies every point in the one general way. Nearly all that a generation multiplies is the base point, which has a table,
-//! or a commitment by a power of a node's number, which is short.
+//! A DKG mostly multiplies the base point, which has a table, or a commitment by a power of a node number, which is short.
 
 use std::ops::{Add, Mul, Sub};
 
 use curve25519_dalek::constants::ED25519_BASEPOINT_POINT;
+use curve25519_dalek::edwards::CompressedEdwardsY;
 use curve25519_dalek::{EdwardsPoint, Scalar};
 use frost_core::{Ciphersuite, Group, GroupError};
 use frost_ed25519::{Ed25519Group, Ed25519ScalarField, Ed25519Sha512};
@@ -67,7 +67,8 @@ impl Group for Ed25519 {
         Ed25519Group::serialize(&element.0)
     }
     fn deserialize(bytes: &[u8; 32]) -> Result<Element, GroupError> {
-        super::transcript::point(bytes).map(Element).ok_or(GroupError::MalformedElement)
+        let valid = <super::Ed25519 as super::Group>::decode(bytes);
+        valid.and_then(|_| CompressedEdwardsY(*bytes).decompress()).map(Element).ok_or(GroupError::MalformedElement)
     }
 }
 

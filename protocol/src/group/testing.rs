@@ -1,0 +1,128 @@
+//! What the tests that run once per group share.
+
+use std::collections::BTreeMap;
+
+use frost_core::keys::{KeyPackage, PublicKeyPackage, SigningShare, VerifyingShare};
+use frost_core::{Ciphersuite, Identifier, SigningPackage, VerifyingKey, round1, round2};
+use rand_chacha::ChaCha20Rng;
+use rand_core::RngCore as _;
+use vsss_rs::elliptic_curve::ff::PrimeField;
+
+use super::{Ed25519, Group, Ristretto255};
+use crate::certificate::CertificateCore;
+use crate::generate::ShareSecret;
+use crate::id::NodeId;
+use crate::identity::{Identity, PublicKey, Signature};
+use crate::step::{Step, Write};
+
+/// Compiles a test module once per group. In it, `super::G` is the group and `super::Other` another with points of the same size.
+macro_rules! for_each_group {
+    ($tests:ident) => {
+        $crate::group::testing::for_each_group!($tests, on_ed25519, Ed25519, Ristretto255);
+        $crate::group::testing::for_each_group!($tests, on_ristretto255, Ristretto255, Ed25519);
+    };
+    ($tests:ident, $module:ident, $group:ident, $other:ident) => {
+        #[path = "."]
+        #[allow(clippy::duplicate_mod, clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
+        mod $module {
+            use $crate::group::{$group as G, $other as Other};
+            mod $tests;
+        }
+    };
+}
+pub(crate) use for_each_group;
+
+/// What a group is tested against.
+pub(crate) trait Tested: Group {
+    /// Lines of a label and a hexadecimal value.
+    const VECTORS: &str;
+    /// The unmodified ciphersuite of the FROST crates.
+    type Reference: Ciphersuite;
+
+    /// Whether verifiers other than FROST's, if there are any, accept a signature.
+    fn others_accept(_key: &Self::Encoding, _message: &[u8], _signature: &[u8]) -> bool {
+        true
+    }
+}
+
+impl Tested for Ed25519 {
+    const VECTORS: &str = include_str!("../../tests/vectors/ed25519.txt");
+    type Reference = frost_ed25519::Ed25519Sha512;
+
+    fn others_accept(key: &[u8; 32], message: &[u8], signature: &[u8]) -> bool {
+        let signature: [u8; 64] = signature.try_into().unwrap();
+        ed25519_dalek::VerifyingKey::from_bytes(key).unwrap().verify_strict(message, &signature.into()).is_ok()
+            && PublicKey::from_bytes(key).unwrap().verifies_raw(message, &Signature::from_bytes(signature))
+    }
+}
+
+impl Tested for Ristretto255 {
+    const VECTORS: &str = include_str!("../../tests/vectors/ristretto255.txt");
+    type Reference = frost_ristretto255::Ristretto255Sha512;
+}
+
+/// The group's vectors with a label, of which there must be at least one.
+pub(crate) fn vectors<G: Tested, const N: usize>(label: &str) -> Vec<[u8; N]> {
+    let values = G::VECTORS.lines().filter_map(|line| line.strip_prefix(label)?.strip_prefix(' '));
+    let values: Vec<_> = values.map(|value| hex::decode(value).unwrap().try_into().unwrap()).collect();
+    assert!(!values.is_empty(), "no vector {label}");
+    values
+}
+
+/// Asserts that a value equals the group's vector.
+#[track_caller]
+pub(crate) fn assert_vector<G: Tested>(label: &str, value: &[u8]) {
+    let line = format!("{label} {}", hex::encode(value));
+    assert!(G::VECTORS.lines().any(|known| known == line), "not a vector: {line}");
+}
+
+pub(crate) fn node(number: u16) -> NodeId {
+    NodeId::new(number).unwrap()
+}
+
+pub(crate) fn identity(node: NodeId) -> Identity {
+    Identity::from_seed(&[u8::try_from(node.get()).unwrap(); 32])
+}
+
+pub(crate) fn key_of(node: NodeId) -> Option<PublicKey> {
+    (node.get() < 100).then(|| identity(node).public())
+}
+
+pub(crate) fn release<E>(step: Step<E>) -> (Vec<Write>, Vec<E>) {
+    let (writes, sealed) = step.split();
+    (writes.list().to_vec(), sealed.release(&writes.durable()))
+}
+
+pub(crate) fn random<G: Group>(rng: &mut ChaCha20Rng) -> G::Scalar {
+    let mut bytes = [0; 64];
+    rng.fill_bytes(&mut bytes);
+    G::reduce(&bytes)
+}
+
+pub(crate) fn secret(scalar: impl PrimeField<Repr: Into<[u8; 32]>>) -> ShareSecret {
+    ShareSecret::new(&scalar.to_repr().into())
+}
+
+/// Whether these shares produce a valid signature under the key, with the reference implementation of FROST.
+pub(crate) fn signs<G: Tested>(
+    core: &CertificateCore<G>,
+    signers: &[(NodeId, &ShareSecret)],
+    rng: &mut ChaCha20Rng,
+) -> bool {
+    let key = VerifyingKey::<G::Reference>::deserialize(core.public_key.as_ref()).unwrap();
+    let (t, id) = (u16::try_from(core.threshold.get()).unwrap(), |i: &NodeId| Identifier::try_from(i.get()).unwrap());
+    let (mut packages, mut commitments) = (Vec::new(), BTreeMap::new());
+    for (i, share) in signers {
+        let share = SigningShare::deserialize(share.expose()).unwrap();
+        let (nonces, commitment) = round1::commit(&share, rng);
+        commitments.insert(id(i), commitment);
+        packages.push((nonces, KeyPackage::new(id(i), share, share.into(), key, t)));
+    }
+    let package = SigningPackage::new(commitments, b"message");
+    let shares = packages.iter().map(|(nonces, key)| (*key.identifier(), round2::sign(&package, nonces, key).unwrap()));
+    let verifying = core.verifying_shares.iter().map(|share| VerifyingShare::deserialize(share.as_ref()).unwrap());
+    let public = PublicKeyPackage::new(core.roster.iter().map(id).zip(verifying).collect(), key, Some(t));
+    let Ok(signature) = frost_core::aggregate(&package, &shares.collect(), &public) else { return false };
+    key.verify(b"message", &signature).is_ok()
+        && G::others_accept(&core.public_key, b"message", &signature.serialize().unwrap())
+}
