@@ -4,10 +4,10 @@ use symbolon_protocol::audit::question::Finding;
 use symbolon_protocol::table::StoreFault;
 
 use crate::core::audit::examine::{Examiner, examine_whole};
-use crate::core::checkpoint::Checkpoints;
-use crate::core::shares::check_shares;
+use crate::core::consensus::snapshot::SnapshotStore;
+use crate::core::holder::shares::check_shares;
+use crate::core::holder::usage::check_chain;
 use crate::core::types::Vault;
-use crate::core::usage::check_chain;
 use crate::store::{COLUMNS, Store};
 
 /// Records that are read at once.
@@ -19,7 +19,7 @@ const PAGE: usize = 256;
 /// What is damaged, and what to do.
 pub(crate) fn examine<S: Store, V: Vault>(examiner: &Examiner<'_, S, V>) -> Result<String, String> {
     let Examiner { store, vault, .. } = *examiner;
-    if Checkpoints::new(store.clone()).is_installing().map_err(|e| e.to_string())? {
+    if SnapshotStore::new(store.clone()).is_installing().map_err(|e| e.to_string())? {
         return Err("the node stopped while installing a snapshot: start it once to finish the installation".to_owned());
     }
     let records = read_all(store).map_err(|e| e.to_string())?;

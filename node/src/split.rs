@@ -9,7 +9,7 @@ use symbolon_files::{is_stdio, output};
 use symbolon_protocol::state::apply;
 use symbolon_protocol::state::records::STATE_VERSION;
 
-use crate::core::adopt;
+use crate::core::consensus::adopt;
 use crate::load::load;
 use crate::store::rocks::{self, RocksStore};
 

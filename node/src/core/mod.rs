@@ -1,106 +1,83 @@
-//! The core of a node: what it does, over whatever runtime, transport, store and clock it is given.
+//! The core of a node, generic over runtime, transport, store and clock.
 //!
-//! symbolond runs it on tokio, gRPC over TLS and RocksDB; the simulator on a deterministic runtime, an in-memory network and a
-//! store that loses what was not synced. Everything that is decided is decided in `symbolon-protocol`.
+//! `symbolond` runs it on tokio, gRPC and RocksDB, and the simulator on deterministic stand-ins. Decisions are made in
+//! `symbolon-protocol`; the components here supply time, storage and the network. Each layer uses only earlier ones:
 //!
-//! - [`raft_log`], [`raft_state`], [`checkpoint`], [`raft_net`], [`door`], `incoming`: Raft and what is checked before it;
-//!   `election`, `patience`: whom this node follows.
-//! - [`propose`]: getting entries ordered, and reading what is certainly current.
-//! - [`members`]: who belongs to the cluster, and how Raft follows.
-//! - [`answer`]: what this node answers its peers; [`start`]: the start rule; [`boots`]: who came back from the past;
-//!   [`adopt`]: one history again after a leader gave out two.
-//! - [`reconcile`]: making this node's part of the replicated state true; `survey`: what that begins with; [`ceremony`]: a generation.
-//! - [`signing`], [`usage`], [`blames`]: how a signature comes about, the log of it, and what is proved against others.
-//! - [`lease`], [`barrier`]: knowing that one's state is current, and taking rights away.
-//! - [`request`], [`policies`]: what clients are answered; [`generation`]: how long the state says the same of them; [`audit`]: what auditors
-//!   are answered, and everything behind it.
-//! - [`notify`]: events, for operators and their tools.
-//! - [`vitals`]: how the node is; [`doctor`] judges it, [`series`] shows it to Prometheus.
+//! | Layer | Responsibility |
+//! |---|---|
+//! | `context` | Identity, store, clocks, counters |
+//! | `consensus` | Raft, membership, leases, barriers, snapshots |
+//! | `holder` | Sealed shares, the usage log, signing |
+//! | `dealing` | DKG, resharing, healing, erasure |
+//! | [`audit`] | Signed checkpoints, auditors' queries |
+//! | `health` | Status, `doctor`, metrics, events |
+//! | `api` | Admission and routing of client and peer calls |
+//!
+//! `components` wires them together, and [`Core`] is their public face.
 
-pub mod adopt;
-pub(crate) mod allowance;
-pub mod answer;
+mod api;
 pub mod audit;
-pub mod barrier;
-pub mod blames;
-pub mod boots;
-pub mod ceremony;
-pub mod checkpoint;
-pub mod doctor;
-pub mod door;
-mod due;
-pub(crate) mod election;
-mod events;
-pub mod generation;
-pub(crate) mod incoming;
-pub mod lease;
-pub mod members;
-pub mod notify;
-pub mod operations;
+mod components;
+pub(crate) mod consensus;
+mod context;
+mod dealing;
+pub(crate) mod health;
+pub(crate) mod holder;
+mod invalidation;
 mod parts;
-pub(crate) mod patience;
-pub mod policies;
-pub mod propose;
-pub mod raft_log;
-pub mod raft_net;
-pub mod raft_state;
-pub mod reconcile;
-pub mod redistribution;
-pub mod request;
-pub mod series;
-pub mod shares;
-pub mod signing;
-pub mod start;
-mod survey;
+mod paths;
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+pub(crate) mod testing;
 pub mod types;
-pub mod usage;
-pub mod vitals;
-mod words;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
-use generation::Generation;
-use openraft::Raft;
-use openraft::type_config::TypeConfigExt as _;
-use rand_core::RngCore as _;
-use symbolon_protocol::contribute::Standing;
-use symbolon_protocol::error::{ErrorCode, Refusal};
-use symbolon_protocol::genesis::{Genesis, MemberRole};
-use symbolon_protocol::id::{BootId, ClusterId, Digest, KeyId, KeyVersion, NodeId, OperationId};
-use symbolon_protocol::identity::{Identity, PublicKey};
+use futures::future::select;
+use symbolon_protocol::blame::Proofs;
+use symbolon_protocol::certificate::CertificateCore;
+use symbolon_protocol::entry::Payload;
+use symbolon_protocol::error::Refusal;
+use symbolon_protocol::events::Place;
+use symbolon_protocol::events::question::{EventPage, Filter};
+use symbolon_protocol::events::webhook::{self, Secret};
+use symbolon_protocol::fresh::LeaseView;
+use symbolon_protocol::id::{ClusterId, NodeId};
+use symbolon_protocol::identity::Signature;
 use symbolon_protocol::membership::Followed;
-use symbolon_protocol::sign::arithmetic::Backend;
-use symbolon_protocol::sign::holder::Holder;
-use symbolon_protocol::sign::stock::Stock;
-use symbolon_protocol::state::view::OperationPhase;
+use symbolon_protocol::outcome::Outcome;
+use symbolon_protocol::request::SignedRequest;
+use symbolon_protocol::state::records::ClientRecord;
+use symbolon_protocol::state::view::{DoctorView, ExplainView, KeyView, MembersView, StatusView};
 use symbolon_protocol::table::StoreFault;
-use tokio::sync::{mpsc, watch};
+use symbolon_protocol::wire::Bytes;
 
+use self::api::reads::{OperationPage, Page};
+use self::components::Components;
+use self::consensus::barrier::Ordered;
+use self::consensus::boots::Arrival;
+use self::holder::coordinator::{Signed, SigningCoordinator};
+pub use self::parts::Parts;
+pub use self::paths::*;
+use self::types::{Lane, NodeTypes, Surroundings, Transport};
 use crate::metrics::Counters;
 use crate::store::{StateTables, Store};
-use allowance::Allowances;
-use audit::Audit;
-use audit::records::Records;
-use blames::Blames;
-use boots::Notes;
-use ceremony::Said;
-use election::Elections;
-use members::Membership;
-use notify::Findings;
-pub use parts::Parts;
-use patience::Patience;
-use raft_log::RaftLog;
-use raft_net::RaftNetwork;
-use raft_state::StateMachine;
-use signing::LoadedKey;
-use types::{NodeTypes, Surroundings, Timing, Transport, Vault};
-use usage::UsageLog;
-use vitals::{Heard, KeptKeys};
 
-/// A node.
-pub struct Core<C: NodeTypes, T: Transport, S: Store, E: Surroundings>(Arc<Inner<C, T, S, E>>);
+/// Why a node cannot start.
+type StartError = Box<dyn std::error::Error + Send + Sync>;
+
+/// Locks a mutex, ignoring poisoning: no critical section here leaves its data half updated.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// A running node. Clones are handles to the same one.
+///
+/// Methods that take a [`SignedRequest`] verify and authorise it first. After a store fault, any method may return
+/// `storage_failed`, and [`Core::failed`] completes.
+pub struct Core<C: NodeTypes, T: Transport, S: Store, E: Surroundings>(Arc<Components<(C, T, S, E)>>);
 
 impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Clone for Core<C, T, S, E> {
     fn clone(&self) -> Self {
@@ -108,375 +85,230 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Clone for Core<C, T,
     }
 }
 
-/// By client and key: the generation of what it rests on when it was looked up, and what was found.
-type Standings = BTreeMap<([u8; 32], Option<KeyId>), (u64, Arc<Standing>)>;
-
-pub(crate) struct Inner<C: NodeTypes, T, S: Store, E> {
-    pub(crate) me: NodeId,
-    pub(crate) identity: Arc<Identity>,
-    pub(crate) genesis: Arc<Genesis>,
-    /// Who is a member, as far as this node knows.
-    pub(crate) membership: Mutex<Arc<Membership>>,
-    /// Changes of the membership that lead, or led, further than the replicated state.
-    pub(crate) chain: Mutex<Option<Followed>>,
-    /// Peers that are asked how they are.
-    pub(crate) watched: Mutex<BTreeSet<NodeId>>,
-    /// When a node without a leader last asked who the members are, milliseconds since 1970.
-    pub(crate) asked_for_members: AtomicU64,
-    pub(crate) cluster: ClusterId,
-    pub(crate) boot: BootId,
-    /// The highest state version by whose rules this program can apply.
-    pub(crate) state_version: u32,
-    pub(crate) store: S,
-    pub(crate) transport: T,
-    pub(crate) surroundings: E,
-    pub(crate) vault: Box<dyn Vault>,
-    pub(crate) timing: Timing,
-    pub(crate) raft: Raft<C, StateMachine<S>>,
-    pub(crate) log: RaftLog<S>,
-    /// What was applied so far; none before the first entry.
-    pub(crate) applied: watch::Sender<Option<u64>>,
-    /// Wakes the reconciler.
-    pub(crate) wake: tokio::sync::Notify,
-    /// Attempts begin or end.
-    pub(crate) began: tokio::sync::Notify,
-    /// What peers said of themselves, and when.
-    pub(crate) heard: Mutex<BTreeMap<NodeId, Heard<C>>>,
-    /// Attempts that run here, by ceremony digest.
-    pub(crate) ceremonies: Mutex<BTreeMap<Digest, (OperationId, mpsc::Sender<Said>)>>,
-    /// Messages of attempts that this node has not heard of yet.
-    pub(crate) early: Mutex<VecDeque<Said>>,
-    /// How long each holder took for signature shares lately.
-    pub(crate) answers: Mutex<BTreeMap<NodeId, std::time::Duration>>,
-    /// Held by whoever computes for a share operation.
-    pub(crate) turn: tokio::sync::Mutex<()>,
-    /// Redistributions that run here.
-    pub(crate) moves: Mutex<redistribution::Moves>,
-    /// Subshares of redistributions that this node has not heard of yet.
-    pub(crate) early_subshares: Mutex<VecDeque<redistribution::Early>>,
-    /// Versions of which this node may lack a usable share, and when it may next ask for one, milliseconds since 1970.
-    pub(crate) needs: Mutex<BTreeMap<(KeyId, KeyVersion), u64>>,
-    /// How far generations are in which this node takes part, by ceremony digest.
-    pub(crate) progress: Mutex<BTreeMap<Digest, (OperationPhase, BTreeSet<NodeId>)>>,
-    /// Votes of this node that are being ordered or were taken, and when it began to ask, boot time in milliseconds.
-    pub(crate) votes: Mutex<BTreeMap<Digest, u64>>,
-    /// When shares of failed attempts were last looked for, boot time in milliseconds or 0, and behind which share that goes on.
-    pub(crate) orphans: Mutex<(u64, Vec<u8>)>,
-    /// Versions whose activation this node has yet to witness.
-    pub(crate) owed: Mutex<BTreeSet<(KeyId, KeyVersion)>>,
-    /// What computes signature shares and signatures.
-    pub(crate) backend: Backend,
-    /// The signing side of a holder.
-    pub(crate) holder: Mutex<Holder>,
-    /// Commitments of holders, ahead of requests.
-    pub(crate) stock: Mutex<Stock>,
-    /// Requests for signatures that are not verified yet.
-    pub(crate) arrivals: signing::Arrivals,
-    /// How much keys are used.
-    pub(crate) limits: signing::Limits,
-    /// The flush for the next usage records, on a busy node.
-    pub(crate) gathering: signing::Gathering,
-    /// Keys as the signing path needs them; emptied whenever the state changes.
-    pub(crate) keys: Mutex<BTreeMap<KeyId, Arc<LoadedKey>>>,
-    /// What the state said of clients and keys, each under the generation in which it was looked up.
-    pub(crate) standings: Mutex<Standings>,
-    /// Counts changes of what was looked up in the state.
-    pub(crate) generation: Arc<Generation>,
-    /// State time, and the applied index at which it was read.
-    pub(crate) state_time: Mutex<(Option<u64>, u64)>,
-    /// Operations that run and were looked at, to take part in them, since all were looked at last.
-    pub(crate) known: Mutex<BTreeSet<OperationId>>,
-    /// The operation that was looked at last, to take part in it, and by the leader, to end it: the next ones come next.
-    pub(crate) joined: Mutex<Option<OperationId>>,
-    pub(crate) expired: Mutex<Option<OperationId>>,
-    /// What refused requests are told.
-    pub(crate) words: Mutex<words::Words>,
-    pub(crate) usage: UsageLog<S>,
-    /// The freshness lease.
-    pub(crate) keeper: lease::Keeper,
-    /// What takes rights away, and how far that is.
-    pub(crate) barriers: barrier::Barriers,
-    pub(crate) blames: Blames<S>,
-    pub(crate) audit: Audit<S>,
-    pub(crate) findings: Findings<S>,
-    /// What is counted.
-    pub(crate) counters: Counters,
-    /// Keys as their margins need them; looked up again when the state has changed and somebody asks.
-    pub(crate) kept: Mutex<Arc<KeptKeys>>,
-    /// What the log of this node has warned of.
-    pub(crate) warned: Mutex<due::Warned>,
-    /// When the leader was last asked on behalf of a client that this node does not know.
-    pub(crate) asked_for_stranger: AtomicU64,
-    /// Whether Raft messages are accepted: the store is the certified one.
-    pub(crate) admitted: AtomicBool,
-    /// The version of the membership to which this node moves Raft as the leader, and since when, milliseconds.
-    pub(crate) moving: Mutex<(u64, u64)>,
-    /// Whether too few voters answer this node or share its time: then it does not lead.
-    pub(crate) unfollowed: AtomicBool,
-    pub(crate) elections: Arc<Elections>,
-    pub(crate) allowances: Mutex<Allowances>,
-    /// The same of clients that have something ordered.
-    pub(crate) orders: Mutex<Allowances<PublicKey>>,
-    /// How far peers said they are.
-    pub(crate) notes: Notes,
-    pub(crate) patience: Mutex<Patience>,
-    /// An incoming checkpoint.
-    pub(crate) incoming: Mutex<Option<incoming::Incoming>>,
-    /// Why the node must stop.
-    pub(crate) fatal: watch::Sender<Option<String>>,
-}
-
-/// A lock whose holder failed protects nothing that a later reader could not use.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
-    /// Starts a node: Raft on its store, then its own tasks. It answers peers once [`answer`] is served.
+    /// Starts Raft and the background tasks. Peers are answered once [`Core::answer_peer`] is served.
     ///
     /// # Errors
-    /// What the operator should know: the store fails, or its content is not this node's.
+    /// A message for the operator: the store fails, or belongs to another node.
     pub async fn start(parts: Parts<T, S, E>) -> Result<Self, String> {
-        let (events, happened) = mpsc::unbounded_channel();
-        let store = parts.store.clone();
-        let generation = Arc::new(Generation::default());
-        let genesis = Arc::clone(&parts.genesis);
-        let rules = (parts.state_version, parts.apply);
-        let machine = StateMachine::open(store.clone(), genesis, events, Arc::clone(&generation), rules);
-        let machine = machine.map_err(|e| e.to_string())?;
-        let applied = machine.applied_index();
-        let membership = Membership::read(&StateTables(store.clone())).map_err(|e| e.to_string())?;
-        let log = RaftLog::new(store.clone());
-        let cluster = parts.genesis.cluster_id();
-        let keeper = lease::Keeper::open::<C, S>(parts.me, cluster, &store, log.clone()).await?;
-        // Before anything runs here: no share is staged meanwhile, and no erasure is vouched for.
-        shares::erase_lone_slots(&store, parts.vault.as_ref()).await?;
-        let voters = parts.genesis.voters().len();
-        let append = parts.timing.heartbeat * 4;
-        let elections = Elections::new(parts.me, cluster, membership.electorates.clone(), &parts.surroundings);
-        let elections = Arc::new(elections);
-        let transport = parts.transport.clone();
-        let network = RaftNetwork::new(parts.me, transport, store.clone(), voters, append, Arc::clone(&elections));
-        let id = u64::from(parts.me.get());
-        let config = Arc::new(parts.raft_config()?);
-        let raft = Raft::<C, _>::new(id, config, network, log.clone(), machine).await.map_err(|e| e.to_string())?;
-        let usage = UsageLog::open(store.clone(), parts.usage_bytes).map_err(|e| e.to_string())?;
-        let blames = Blames::new(store.clone());
-        let records = Records::open(store.clone(), applied).map_err(|e| e.to_string())?;
-        let audit = Audit::new(records, parts.auditing);
-        let findings = Findings::open(store.clone()).map_err(|e| e.to_string())?;
-        let counters = Counters::new(parts.surroundings.now_ms());
-        let inner = Inner {
-            me: parts.me,
-            identity: Arc::new(parts.identity),
-            cluster,
-            backend: parts.backend,
-            holder: Mutex::new(Holder::new(parts.boot)),
-            stock: Mutex::default(),
-            arrivals: signing::Arrivals::new(cluster),
-            limits: signing::Limits::after(applied),
-            gathering: signing::Gathering::default(),
-            membership: Mutex::new(Arc::new(membership)),
-            chain: Mutex::default(),
-            watched: Mutex::default(),
-            asked_for_members: AtomicU64::new(0),
-            genesis: parts.genesis,
-            boot: parts.boot,
-            state_version: parts.state_version,
-            store,
-            transport: parts.transport,
-            surroundings: parts.surroundings,
-            vault: parts.vault,
-            timing: parts.timing,
-            raft,
-            log,
-            applied: watch::Sender::new(applied),
-            wake: tokio::sync::Notify::new(),
-            began: tokio::sync::Notify::new(),
-            heard: Mutex::new(BTreeMap::new()),
-            ceremonies: Mutex::new(BTreeMap::new()),
-            early: Mutex::new(VecDeque::new()),
-            answers: Mutex::default(),
-            turn: tokio::sync::Mutex::default(),
-            moves: Mutex::new(BTreeMap::new()),
-            early_subshares: Mutex::new(VecDeque::new()),
-            needs: Mutex::new(BTreeMap::new()),
-            progress: Mutex::new(BTreeMap::new()),
-            votes: Mutex::default(),
-            orphans: Mutex::default(),
-            owed: Mutex::new(BTreeSet::new()),
-            keys: Mutex::new(BTreeMap::new()),
-            standings: Mutex::new(BTreeMap::new()),
-            generation,
-            state_time: Mutex::default(),
-            known: Mutex::default(),
-            joined: Mutex::default(),
-            expired: Mutex::default(),
-            words: Mutex::default(),
-            usage,
-            keeper,
-            barriers: barrier::Barriers::default(),
-            blames,
-            audit,
-            findings,
-            counters,
-            kept: Mutex::default(),
-            warned: Mutex::default(),
-            asked_for_stranger: AtomicU64::new(0),
-            admitted: AtomicBool::new(false),
-            moving: Mutex::default(),
-            unfollowed: AtomicBool::new(false),
-            elections,
-            allowances: Mutex::default(),
-            orders: Mutex::default(),
-            notes: Notes::default(),
-            patience: Mutex::default(),
-            incoming: Mutex::new(None),
-            fatal: watch::Sender::new(None),
-        };
-        let core = Self(Arc::new(inner));
-        core.follow_membership().map_err(|e| e.to_string())?;
-        let _task = C::spawn(core.clone().follow_events(happened));
-        let _task = C::spawn(core.clone().keep_fresh());
-        let _task = C::spawn(core.clone().survey());
-        let _task = C::spawn(core.clone().join_for_ever());
-        let _task = C::spawn(core.clone().reconcile_for_ever());
-        let _task = C::spawn(core.clone().found_cluster());
-        let _task = C::spawn(core.clone().sweep_nonces());
-        let _task = C::spawn(core.clone().keep_audit_log());
-        let _task = C::spawn(core.clone().watch_for_alarms());
-        Ok(core)
-    }
-
-    /// The node's number.
-    #[must_use]
-    pub fn me(&self) -> NodeId {
-        self.0.me
+        Components::start(parts).await.map(Self).map_err(|error| error.to_string())
     }
 
     /// Completes when the node must stop, with the reason.
     pub async fn failed(&self) -> String {
-        let mut fatal = self.0.fatal.subscribe();
-        let mut running = self.0.raft.metrics();
-        loop {
-            let reason = fatal.borrow_and_update().clone();
-            if let Some(reason) = reason {
-                return reason;
-            }
-            if let Err(stopped) = raft_running(&self.0.raft) {
-                return stopped;
-            }
-            use openraft::async_runtime::WatchReceiver as _;
-            let changed = std::pin::pin!(fatal.changed());
-            let metrics = std::pin::pin!(running.changed());
-            futures::future::select(changed, metrics).await;
-        }
+        let mut fatal = self.0.cx.fatal.subscribe();
+        let own =
+            pin!(async { fatal.wait_for(Option::is_some).await.ok().and_then(|why| why.clone()).unwrap_or_default() });
+        select(own, pin!(self.0.consensus.replica.stopped())).await.factor_first().0
     }
 
-    /// Stops Raft. The tasks end with the runtime.
+    /// Stops Raft. The other tasks end with the runtime.
     pub async fn shutdown(&self) {
-        let _ = self.0.raft.shutdown().await;
+        self.0.consensus.replica.shutdown().await;
     }
 
-    /// What was applied so far.
-    #[must_use]
-    pub fn applied_index(&self) -> Option<u64> {
-        *self.0.applied.borrow()
+    /// The node's number.
+    pub fn me(&self) -> NodeId {
+        self.0.cx.me
+    }
+
+    /// The node's name.
+    pub fn own_name(&self) -> String {
+        self.0.consensus.members.name_of(self.me())
     }
 
     /// The cluster's id.
-    #[must_use]
     pub fn cluster(&self) -> ClusterId {
-        self.0.cluster
+        self.0.cx.cluster
     }
 
-    /// What this node counts.
-    #[must_use]
+    /// The cluster's name.
+    pub fn cluster_name(&self) -> String {
+        self.0.cx.genesis.name.to_string()
+    }
+
+    /// The node's metrics.
     pub fn counters(&self) -> &Counters {
-        &self.0.counters
+        &self.0.cx.counters
     }
 
     /// The node's clock, milliseconds since 1970.
-    #[must_use]
     pub fn clock_ms(&self) -> u64 {
-        self.now_ms()
+        self.0.cx.now_ms()
     }
 
     /// A source of random bytes.
-    #[must_use]
     pub fn random(&self) -> E::Rng {
-        self.0.surroundings.rng()
+        self.0.cx.surroundings.rng()
     }
 
-    /// The replicated tables, to read.
-    #[must_use]
+    /// The replicated tables.
     pub fn state_tables(&self) -> StateTables<S> {
-        self.tables()
+        self.0.cx.tables()
     }
 
-    pub(crate) fn tables(&self) -> StateTables<S> {
-        StateTables(self.0.store.clone())
+    /// The index of the last applied entry.
+    pub fn applied_index(&self) -> Option<u64> {
+        self.0.consensus.replica.applied_index()
     }
 
-    pub(crate) fn now_ms(&self) -> u64 {
-        self.0.surroundings.now_ms()
+    /// The leader, if one is known.
+    pub fn leader(&self) -> Option<NodeId> {
+        self.0.consensus.replica.leader()
     }
 
-    pub(crate) fn boot_ms(&self) -> u64 {
-        self.0.surroundings.boot_ms()
+    /// The leader, if it and a majority of the voters are reachable.
+    pub fn believable_leader(&self) -> Option<NodeId> {
+        self.0.consensus.replica.live_leader()
     }
 
-    pub(crate) fn new_nonce(&self) -> [u8; 16] {
-        let mut nonce = [0; 16];
-        self.0.surroundings.rng().fill_bytes(&mut nonce);
-        nonce
+    /// Whether this node is the leader.
+    pub fn leads(&self) -> bool {
+        self.0.consensus.replica.is_leader()
     }
 
-    /// The store failed: nothing that this node would say from now on can be trusted, so it stops.
-    pub(crate) fn fail(&self, fault: &StoreFault) -> Refusal {
-        self.stop(format!("node {} stops: {fault}", self.0.me));
-        Refusal::new(ErrorCode::StorageFailed, format!("node {} cannot use its store and stops", self.0.me))
+    /// Whether a node is connected and has answered recently.
+    pub fn is_reachable(&self, node: NodeId) -> bool {
+        self.0.consensus.peers.is_reachable(node)
     }
 
-    pub(crate) fn stop(&self, reason: String) {
-        tracing::error!(%reason, "stopping after a fatal error");
-        self.0.fatal.send_if_modified(|fatal| {
-            let first = fatal.is_none();
-            if first {
-                *fatal = Some(reason);
-            }
-            first
-        });
+    /// The state of the lease.
+    pub fn lease_view(&self) -> LeaseView {
+        self.0.consensus.lease.view()
     }
 
-    /// Who is a member, by what was applied here.
-    pub(crate) fn membership(&self) -> Arc<Membership> {
-        Arc::clone(&lock(&self.0.membership))
+    /// Adopts a verified membership chain, such as that of a join ticket, if it leads further than the known one.
+    pub fn join(&self, followed: Followed) -> Result<(), StoreFault> {
+        self.0.consensus.reconfiguration.join(followed)
     }
 
-    pub(crate) fn voters(&self) -> BTreeSet<NodeId> {
-        self.membership().voters()
+    /// Commits a payload through the leader, possibly more than once, and waits until this node has applied it.
+    pub async fn propose(&self, payload: &Payload, timeout: Duration) -> Result<(u64, Outcome), Refusal> {
+        self.0.consensus.replica.propose(payload, timeout).await
     }
 
-    pub(crate) fn member_key(&self, node: NodeId) -> Option<PublicKey> {
-        self.membership().members.get(&node).map(|member| member.key)
+    /// Checks the boot that a peer presents on a new stream: `quarantined` if its store was rolled back.
+    pub async fn greeted(&self, from: NodeId, arrival: Arrival) -> Result<(), Refusal> {
+        self.0.api.router.greeted(from, arrival).await
     }
 
-    pub(crate) fn others(&self) -> Vec<NodeId> {
-        self.membership().members.keys().copied().filter(|id| *id != self.0.me).collect()
+    /// Answers a call from an authenticated peer.
+    pub async fn answer_peer(&self, from: NodeId, lane: Lane, call: Vec<u8>) -> Vec<u8> {
+        self.0.api.router.answer_peer(from, lane, call).await
     }
 
-    /// Name of a node, for messages to people.
-    pub(crate) fn name_of(&self, node: NodeId) -> String {
-        self.membership().members.get(&node).map_or_else(|| format!("node {node}"), |member| member.name.to_string())
+    /// Commits a client's request, and waits for the key or the barrier that it brings about.
+    pub async fn order_request(&self, request: SignedRequest) -> Result<Ordered, Refusal> {
+        self.0.api.orders.submit(request).await
     }
 
-    pub(crate) fn is_voter(&self, node: NodeId) -> bool {
-        self.membership().members.get(&node).is_some_and(|member| member.role == MemberRole::Voter)
+    /// Coordinates a client's signing request.
+    pub async fn coordinate(&self, request: SignedRequest, messages: Vec<Bytes>) -> Result<Signed, Refusal> {
+        self.coordinator().coordinate(request, messages).await
     }
-}
 
-fn raft_running<C: NodeTypes, S: Store>(raft: &Raft<C, StateMachine<S>>) -> Result<(), String> {
-    use openraft::async_runtime::WatchReceiver as _;
-    raft.metrics().borrow_watched().running_state.clone().map_err(|e| format!("Raft stopped: {e}"))
+    /// The coordinator, for callers that verify a request before they reserve capacity for it.
+    pub(crate) fn coordinator(&self) -> &Arc<SigningCoordinator<(C, T, S, E)>> {
+        &self.0.holder.coordinator
+    }
+
+    /// The encoded certificate of a key version, if the tables have it.
+    pub fn certificate_bytes(&self, core: &CertificateCore) -> Option<Vec<u8>> {
+        self.0.api.reads.certificate(core)
+    }
+
+    /// The applied index and a key. Waits up to `timeout` for a running DKG or resharing.
+    pub async fn show_key(&self, request: &SignedRequest, timeout: Duration) -> Result<(u64, KeyView), Refusal> {
+        self.0.api.reads.show_key(request, timeout).await
+    }
+
+    /// A page of keys.
+    pub async fn list_keys(&self, request: &SignedRequest) -> Result<Page<KeyView>, Refusal> {
+        self.key_page(request, false).await
+    }
+
+    /// A page of keys, optionally only those that the client may sign with.
+    pub(crate) async fn key_page(&self, request: &SignedRequest, signing_only: bool) -> Result<Page<KeyView>, Refusal> {
+        self.0.api.reads.key_page(request, signing_only).await
+    }
+
+    /// A page of clients.
+    pub async fn list_clients(&self, request: &SignedRequest) -> Result<Page<ClientRecord>, Refusal> {
+        self.0.api.reads.list_clients(request).await
+    }
+
+    /// The members, and the complete links after a membership version.
+    pub async fn list_members(&self, request: &SignedRequest) -> Result<MembersView, Refusal> {
+        self.0.api.reads.list_members(request).await
+    }
+
+    /// A page of running share operations.
+    pub async fn list_operations(&self, request: &SignedRequest) -> Result<OperationPage, Refusal> {
+        self.0.api.reads.list_operations(request).await
+    }
+
+    /// The applied index, and the encoded answer to a query about policies, groups, classes, approvals or ceremonies.
+    pub async fn read_policies(&self, request: &SignedRequest) -> Result<(u64, Vec<u8>), Refusal> {
+        self.0.api.reads.read_policies(request).await
+    }
+
+    /// This node's usage records for a request. Auditors see every client's, others their own.
+    pub async fn explain(&self, request: &SignedRequest) -> Result<Vec<ExplainView>, Refusal> {
+        self.0.api.reads.explain(request).await
+    }
+
+    /// This node's evidence against another node.
+    pub async fn show_blame(&self, request: &SignedRequest) -> Result<Proofs, Refusal> {
+        self.0.api.reads.show_blame(request).await
+    }
+
+    /// The encoded answer to an audit query.
+    pub async fn audit(&self, request: &SignedRequest) -> Result<Vec<u8>, Refusal> {
+        self.0.api.reads.query_audit(request).await
+    }
+
+    /// The cluster as this node sees it; answered even without a quorum.
+    pub async fn status(&self, request: &SignedRequest, with_keys: bool) -> Result<StatusView, Refusal> {
+        self.0.api.reads.cluster_status(request, with_keys).await
+    }
+
+    /// The results of this node's self-examination.
+    pub async fn doctor(&self, request: &SignedRequest) -> Result<DoctorView, Refusal> {
+        self.0.api.reads.run_doctor(request).await
+    }
+
+    /// The events that a client may see.
+    pub async fn read_events(&self, request: &SignedRequest) -> Result<EventPage, Refusal> {
+        self.0.api.reads.read_events(request).await
+    }
+
+    /// The Prometheus exposition, with per-key series for at most `key_series` keys.
+    pub async fn series(&self, key_series: usize) -> Result<String, Refusal> {
+        Ok(health::series::text(self.counters(), &self.0.health.vitals.read().await?, key_series))
+    }
+
+    /// All events that match a filter, for this node's webhooks.
+    pub async fn own_events(&self, after: Option<Place>, limit: usize, filter: &Filter) -> Result<EventPage, Refusal> {
+        self.0.health.events.for_webhook(after, limit, filter).await
+    }
+
+    /// A webhook's cursor; none for a new webhook.
+    pub fn webhook_place(&self, name: &str) -> Result<Option<Place>, Refusal> {
+        self.0.health.events.webhook_place(name)
+    }
+
+    /// Stores a webhook's cursor.
+    pub fn set_webhook_place(&self, name: &str, place: Place) -> Result<(), Refusal> {
+        self.0.health.events.set_webhook_place(name, place)
+    }
+
+    /// The signature header of a webhook delivery, over its time in seconds and its body.
+    pub fn sign_webhook(&self, place: Place, delivery: (u64, &[u8]), secrets: &[Secret]) -> String {
+        webhook::sign((place, &self.0.cx.cluster), delivery, secrets, &self.0.cx.identity)
+    }
+
+    /// The log key's signature over an event of the history, if it can be had quickly.
+    pub async fn signature_of_cluster(&self, place: Place, document: &str) -> Option<Signature> {
+        self.0.audit.notary.event_signature(place, document).await
+    }
 }

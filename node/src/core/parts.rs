@@ -9,7 +9,7 @@ use symbolon_protocol::identity::Identity;
 use symbolon_protocol::sign::arithmetic::Backend;
 
 use super::audit::Auditing;
-use super::raft_state::Apply;
+use super::consensus::raft_state::Apply;
 use super::types::{Timing, Vault};
 
 /// What a node is made of.
@@ -45,7 +45,7 @@ pub struct Parts<T, S, E> {
 }
 
 impl<T, S, E> Parts<T, S, E> {
-    /// How Raft is to run.
+    /// Raft's configuration.
     pub(super) fn raft_config(&self) -> Result<Config, String> {
         let ms = |d: std::time::Duration| u64::try_from(d.as_millis()).unwrap_or(u64::MAX);
         let config = Config {

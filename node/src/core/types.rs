@@ -6,7 +6,9 @@ use std::future::Future;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use openraft::alias::{InstantOf, SleepOf, TimeoutOf};
 use openraft::impls::leader_id_std;
+use openraft::type_config::TypeConfigExt as _;
 use openraft::vote::RaftLeaderId;
 use openraft::{EmptyNode, Entry, EntryPayload, LogId, RaftTypeConfig, StoredMembership, Vote};
 use rand_core::{CryptoRng, RngCore};
@@ -16,6 +18,8 @@ use symbolon_protocol::id::NodeId;
 use symbolon_protocol::limits;
 use symbolon_protocol::state::view::Check;
 use zeroize::Zeroizing;
+
+use crate::store::Store;
 
 /// A canonical [`symbolon_protocol::entry::Entry`], as Raft carries it.
 #[derive(Clone, Serialize, Deserialize)]
@@ -198,6 +202,44 @@ pub trait Vault: Send + Sync + 'static {
 
     /// Records that have a slot.
     fn records(&self) -> Vec<[u8; 32]>;
+}
+
+/// The four type parameters of a node as one, with the runtime's task and timer functions.
+pub(crate) trait Platform: Send + Sync + 'static {
+    type Raft: NodeTypes;
+    type Transport: Transport;
+    type Store: Store;
+    type Surroundings: Surroundings;
+
+    fn now() -> InstantOf<Self::Raft> {
+        Self::Raft::now()
+    }
+
+    fn sleep(duration: Duration) -> SleepOf<Self::Raft> {
+        Self::Raft::sleep(duration)
+    }
+
+    fn timeout<F: Future + Send>(duration: Duration, future: F) -> TimeoutOf<Self::Raft, F::Output, F> {
+        Self::Raft::timeout(duration, future)
+    }
+
+    /// Starts a detached task, which ends with the runtime at the latest.
+    fn spawn(task: impl Future<Output = ()> + Send + 'static) {
+        drop(Self::Raft::spawn(task));
+    }
+
+    fn spawn_blocking<R: Send + 'static>(
+        work: impl FnOnce() -> R + Send + 'static,
+    ) -> impl Future<Output = std::io::Result<R>> + Send {
+        Self::Raft::spawn_blocking(work)
+    }
+}
+
+impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Platform for (C, T, S, E) {
+    type Raft = C;
+    type Transport = T;
+    type Store = S;
+    type Surroundings = E;
 }
 
 /// Time limits of the core.

@@ -17,7 +17,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{CALLS_OPEN, FRAME_BYTES, ITEMS_PER_FRAME, Peers, check_hello, hello};
-use crate::core::boots::Arrival;
+use crate::core::consensus::boots::Arrival;
 use crate::core::lock;
 use crate::core::types::Lane;
 

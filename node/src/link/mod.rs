@@ -19,7 +19,7 @@ use symbolon_rpc::v1::PeerHello;
 use symbolon_rpc::{PROTOCOL_VERSION_NEWEST, PROTOCOL_VERSION_OLDEST, negotiate};
 use tokio::sync::watch;
 
-use crate::core::boots::Arrival;
+use crate::core::consensus::boots::Arrival;
 
 /// Calls that may wait for an answer on one stream.
 pub const CALLS_OPEN: usize = 4096;

@@ -20,7 +20,7 @@ use tonic::Streaming;
 use tonic::transport::Channel;
 
 use super::{CALLS_OPEN, FRAME_BYTES, ITEMS_PER_FRAME, Peers, check_hello, hello};
-use crate::core::boots::{Arrival, PeerBoots};
+use crate::core::consensus::boots::{Arrival, PeerBoots};
 use crate::core::lock;
 use crate::core::types::{Lane, LinkError, Transport};
 use crate::store::Store;

@@ -10,7 +10,6 @@ use symbolon_protocol::limits;
 use symbolon_protocol::request::{RequestBody, RequestSignature, SignatureRole, SignedRequest};
 use symbolon_protocol::state::records;
 use symbolon_protocol::state::view::KeyView;
-use symbolon_protocol::table::Tables;
 use symbolon_protocol::wire::{Bytes, Wire, decode, encode};
 use symbolon_rpc::convert::to_status;
 use symbolon_rpc::stream::{self, Replies};
@@ -88,13 +87,13 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> ClientService<C, T, 
         // Where there is no room, nothing is verified. And a request has no place while it waits for that: anybody can name a client.
         drop(self.enter()?);
         let request = take_request(call.unwrap_or_default())?;
-        let verified = self.core.verify_arrival(&request).await;
+        let verified = self.core.coordinator().verify_arrival(&request).await;
         let place = self.enter()?;
         let verified = verified.or_else(|refusal| self.note(&place, "sign", &request, Err(refusal)))?;
         let (_share, _signing) =
             (self.share(verified.body(), messages.len())?, self.core.counters().signing_open.enter());
         let messages = messages.into_iter().map(|message| Bytes(message.to_vec())).collect();
-        let signed = self.core.coordinate_verified(request.clone(), verified, messages).await;
+        let signed = self.core.coordinator().coordinate_verified(request.clone(), verified, messages).await;
         let signed = self.note(&place, "sign", &request, signed)?;
         self.core.counters().signed(signed.attempts);
         let known = known_certificate.as_ref() == signed.core.digest().as_bytes();
@@ -321,19 +320,5 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Symbolon for ClientS
         let (request, _share) = self.take(request.into_inner())?;
         let page = self.note(&place, "read events", &request, self.core.read_events(&request).await)?;
         Ok(Response::new(EventsReply { page: bytes_of(&page) }))
-    }
-}
-
-impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
-    /// The certificate of a core, canonical, where the tables have it.
-    #[must_use]
-    pub fn certificate_bytes(&self, core: &symbolon_protocol::certificate::CertificateCore) -> Option<Vec<u8>> {
-        use symbolon_protocol::schema::replicated as schema;
-        use symbolon_protocol::state::records;
-        let tables = self.state_tables();
-        let bytes = tables.get(&schema::version(&core.key, core.version)).ok()??;
-        let version = decode(&bytes).ok()?;
-        let certificate = records::shown_certificate(&tables, &core.key, &version).ok()??;
-        Some(encode(&certificate))
     }
 }

@@ -83,7 +83,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::core::door::bench::MemoryStore;
+    use crate::core::testing::MemoryStore;
     use crate::store::{Batch, Store as _};
 
     proptest! {

@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 
 use self::config::Webhook;
 use crate::core::Core;
-use crate::core::notify::KEPT_AFTER;
+use crate::core::health::events::KEPT_AFTER;
 use crate::core::types::{NodeTypes, Surroundings, Transport};
 use crate::store::Store;
 

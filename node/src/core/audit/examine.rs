@@ -13,22 +13,16 @@ use symbolon_protocol::table::StoreFault;
 use symbolon_protocol::usage::{NO_RECORD, UsageRecord};
 use symbolon_protocol::wire::{Bytes, decode, encode};
 
-use super::records::Records;
-use crate::core::Core;
-use crate::core::raft_state::applied_in;
-use crate::core::shares::check_shares;
-use crate::core::types::{NodeTypes, Surroundings, Transport, Vault};
-use crate::core::usage::{self, SIZE, record_key, request_key};
+use crate::core::consensus::raft_state::applied_in;
+use crate::core::consensus::records::Records;
+use crate::core::holder::shares::check_shares;
+use crate::core::holder::usage;
+use crate::core::holder::usage::{SIZE, record_key, request_key};
+use crate::core::types::Vault;
 use crate::store::{Column, StateTables, Store};
 
 /// Records in one part.
 pub(super) const PART: usize = 10_000;
-/// Findings of one part: where there are more, one tells as much as all.
-const FINDINGS: usize = 64;
-
-/// Number of the last part.
-const LAST_PART: u8 = 8;
-
 /// Records, and the rows that lead to them.
 pub(super) const RECORD: &str = "record";
 /// The tree.
@@ -39,11 +33,14 @@ pub(super) const STATE: &str = "state";
 pub(super) const CHECKPOINT: &str = "checkpoint";
 /// Raft's log.
 pub(super) const LOG: &str = "log";
-const USAGE: &str = "usage";
-const SHARE: &str = "share";
-
 /// What is said of the last record that was removed.
 pub(super) const TOO_EARLY: &str = "and those before it are gone, and by `audit.retention_days` they are to be there";
+/// Findings of one part: where there are more, one tells as much as all.
+const FINDINGS: usize = 64;
+/// Number of the last part.
+const LAST_PART: u8 = 8;
+const USAGE: &str = "usage";
+const SHARE: &str = "share";
 
 /// Where an examination goes on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -55,6 +52,7 @@ struct Place {
     /// What the part has to remember.
     sum: u64,
 }
+
 symbolon_protocol::wire_struct!(Place { part, at, sum });
 
 /// What a part found, and where it goes on; none when it is over.
@@ -229,15 +227,6 @@ pub(crate) fn examine_whole<S: Store, V: Vault + ?Sized>(
             Some(next) => after = next,
             None => return Ok((findings, read)),
         }
-    }
-}
-
-impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
-    /// The next part of this node's own store.
-    pub(super) fn examine_part(&self, after: &Bytes) -> Result<Examined, StoreFault> {
-        let (store, genesis, vault) = (&self.0.store, &*self.0.genesis, &*self.0.vault);
-        let removable_ms = self.0.audit.auditing.removable_ms(self.now_ms());
-        Examiner { store, genesis, vault, me: self.0.me, removable_ms }.part(after)
     }
 }
 

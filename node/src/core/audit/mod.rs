@@ -1,26 +1,25 @@
-//! The audit log on this node: records of the history, checkpoints, anchors, and what auditors ask (`docs/spec/audit.md`).
+//! The audit log: signed checkpoints of the history, its upkeep, and auditors' queries (`docs/spec/audit.md`).
 //!
-//! - `records`: what was applied, by index, in a column of its own.
-//! - `sign`: what this node signs as a holder of the log key, and how checkpoints come about.
-//! - `keep`: what is done again and again: anchors, missing records, old ones, checkpoints.
-//! - `answer`: what auditors are answered.
-//! - `examine`, `rows`, `replay`: whether the store is still as it was written.
+//! `examine`, `rows` and `replay` check that a store is unchanged; they also run on the store of a stopped node.
 
-mod answer;
 pub(crate) mod examine;
-mod keep;
-pub(crate) mod records;
+pub(crate) mod history;
+pub(crate) mod maintenance;
+pub(crate) mod notary;
+pub(crate) mod queries;
 mod replay;
 mod rows;
-mod sign;
 
-use std::sync::Mutex;
+use std::sync::Arc;
 use std::time::Duration;
 
-use symbolon_protocol::audit::question::RevocationsAnswer;
-
-use records::Records;
-use sign::Unsigned;
+use self::history::History;
+use self::maintenance::AuditMaintenance;
+use self::notary::Notary;
+use self::queries::AuditQueries;
+use super::consensus::Consensus;
+use super::holder::Holder;
+use super::types::Platform;
 
 /// How the audit log is kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,28 +44,24 @@ impl Auditing {
     }
 }
 
-/// What the core holds of it.
-pub(crate) struct Audit<S> {
-    pub(crate) records: Records<S>,
-    auditing: Auditing,
-    /// Held by whoever makes a checkpoint: one at a time is enough for everybody who waits.
-    making: tokio::sync::Mutex<()>,
-    /// Held while a checkpoint is compared with the last one that was taken, and kept.
-    taking: Mutex<()>,
-    /// The revocation list that was signed last, and when, in seconds since 1970.
-    revocations: tokio::sync::Mutex<Option<(u64, RevocationsAnswer)>>,
-    unsigned: Unsigned,
+/// The audit components. Each uses only those above it in this list.
+pub(crate) struct Audit<P: Platform> {
+    pub(crate) history: Arc<History<P>>,
+    pub(crate) notary: Arc<Notary<P>>,
+    pub(crate) maintenance: Arc<AuditMaintenance<P>>,
+    pub(crate) queries: Arc<AuditQueries<P>>,
 }
 
-impl<S> Audit<S> {
-    pub(crate) fn new(records: Records<S>, auditing: Auditing) -> Self {
-        Self {
-            records,
-            auditing,
-            making: tokio::sync::Mutex::default(),
-            taking: Mutex::default(),
-            revocations: tokio::sync::Mutex::default(),
-            unsigned: Unsigned::default(),
-        }
+impl<P: Platform> Audit<P> {
+    pub(super) fn new(
+        consensus: &Consensus<P>,
+        holder: &Holder<P>,
+        history: Arc<History<P>>,
+        auditing: Auditing,
+    ) -> Self {
+        let notary = Notary::new(consensus, holder, &history);
+        let maintenance = AuditMaintenance::new(consensus, holder, &history, &notary, auditing);
+        let queries = AuditQueries::new(consensus, holder, &history, &notary, auditing);
+        Self { history, notary, maintenance, queries }
     }
 }

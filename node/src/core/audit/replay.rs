@@ -7,14 +7,15 @@ use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::history::Head;
 use symbolon_protocol::identity::{Domain, PublicKey};
 use symbolon_protocol::schema::replicated as schema;
-use symbolon_protocol::state::{self, StreamDigest, members, records};
+use symbolon_protocol::state;
+use symbolon_protocol::state::{StreamDigest, members, records};
 use symbolon_protocol::table::{Overlay, Pair, StoreFault, Tables, write_to};
 use symbolon_protocol::wire::encode;
 
 use super::examine::{CHECKPOINT, Examiner, PART, Part, STATE};
-use crate::core::checkpoint::{Checkpoint, Checkpoints, Rows, Shelf};
-use crate::core::raft_log::{RaftLog, unpack};
-use crate::core::raft_state::uniform;
+use crate::core::consensus::raft_log::{RaftLog, unpack};
+use crate::core::consensus::raft_state::uniform;
+use crate::core::consensus::snapshot::{Rows, Snapshot, SnapshotSlot, SnapshotStore};
 use crate::core::types::Vault;
 use crate::store::Store;
 
@@ -51,9 +52,9 @@ impl<S: Store, V: Vault + ?Sized> Examiner<'_, S, V> {
     /// The last checkpoint, unless another one takes its place while it is read.
     fn last_checkpoint<R>(
         &self,
-        mut read: impl FnMut(&Checkpoints<S>, &Checkpoint) -> Result<R, StoreFault>,
+        mut read: impl FnMut(&SnapshotStore<S>, &Snapshot) -> Result<R, StoreFault>,
     ) -> Result<Option<R>, StoreFault> {
-        let checkpoints = Checkpoints::new(self.store.clone());
+        let checkpoints = SnapshotStore::new(self.store.clone());
         let current = || checkpoints.current().map_err(|e| StoreFault(e.to_string()));
         let mut result = None;
         for _ in 0..TRIES {
@@ -72,7 +73,7 @@ impl<S: Store, V: Vault + ?Sized> Examiner<'_, S, V> {
             let (head, index) = (checkpoint.head()?, checkpoint.last_log_id.index);
             let (mut digest, mut read) = (StreamDigest::default(), 0);
             for number in 0..checkpoint.chunks {
-                let Ok(chunk) = checkpoints.chunk(Shelf::Current, index, number) else {
+                let Ok(chunk) = checkpoints.chunk(SnapshotSlot::Current, index, number) else {
                     return Ok((wrong(index, "lacks a part, or one cannot be read"), read));
                 };
                 read += chunk.len() as u64;
@@ -99,11 +100,11 @@ impl<S: Store, V: Vault + ?Sized> Examiner<'_, S, V> {
     /// Whether something is there that comes only after a checkpoint.
     fn had_checkpoint(&self) -> Result<bool, StoreFault> {
         let purged = RaftLog::new(self.store.clone()).purged().map_err(|e| StoreFault(e.to_string()))?;
-        Ok(purged.is_some() || Checkpoints::new(self.store.clone()).has_signatures()?)
+        Ok(purged.is_some() || SnapshotStore::new(self.store.clone()).has_signatures()?)
     }
 
     /// Whether every signature over a checkpoint is one of its voters. They come in one by one.
-    fn is_signed(&self, checkpoints: &Checkpoints<S>, head: &Head) -> Result<bool, StoreFault> {
+    fn is_signed(&self, checkpoints: &SnapshotStore<S>, head: &Head) -> Result<bool, StoreFault> {
         let voters = members::voters_at(&self.tables(), head.membership)?.unwrap_or_default();
         let payload = encode(head);
         Ok(checkpoints.signatures(head.index)?.iter().all(|(node, signature)| {
@@ -120,7 +121,7 @@ impl<S: Store, V: Vault + ?Sized> Examiner<'_, S, V> {
         let base = self.last_checkpoint(|checkpoints, checkpoint| {
             let (index, mut rows) = (checkpoint.last_log_id.index, Rows::new());
             for number in 0..checkpoint.chunks {
-                let chunk = checkpoints.chunk(Shelf::Current, index, number)?;
+                let chunk = checkpoints.chunk(SnapshotSlot::Current, index, number)?;
                 rows.extend(chunk.into_iter().map(|(key, value)| (key.0, value.0)).filter(|(key, _)| !is_history(key)));
             }
             Ok((index + 1, rows))

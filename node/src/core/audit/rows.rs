@@ -11,9 +11,9 @@ use symbolon_protocol::table::{StoreFault, Tables as _, read};
 use symbolon_protocol::wire::decode;
 
 use super::examine::{Examiner, LEAF, LOG, PART, Part, RECORD, TOO_EARLY, short};
-use super::records::request_row;
-use crate::core::checkpoint::Checkpoints;
-use crate::core::raft_log::{RaftLog, pack};
+use crate::core::consensus::raft_log::{RaftLog, pack};
+use crate::core::consensus::records::request_row;
+use crate::core::consensus::snapshot::SnapshotStore;
 use crate::core::types::Vault;
 use crate::store::{Column, Store};
 
@@ -166,7 +166,7 @@ impl<S: Store, V: Vault + ?Sized> Examiner<'_, S, V> {
         let log = RaftLog::new(self.store.clone());
         let entries = log.page(from, size, PART).map_err(fault)?;
         // Read after them: Raft removes what a checkpoint has.
-        let checkpoint = Checkpoints::new(self.store.clone()).current().map_err(fault)?.map(|last| last.last_log_id);
+        let checkpoint = SnapshotStore::new(self.store.clone()).current().map_err(fault)?.map(|last| last.last_log_id);
         let first = checkpoint.max(log.purged().map_err(fault)?).map_or(0, |last| last.index + 1);
         let mut gone = Run { kind: LOG, what: "is missing", open: None };
         for (index, entry) in entries {

@@ -21,7 +21,7 @@ use tokio_rustls::TlsAcceptor;
 use tonic::transport::Channel;
 
 use super::*;
-use crate::core::door::bench;
+use crate::core::testing as bench;
 
 /// Long enough for whatever a busy machine does; reached only when something hangs.
 const PATIENCE: Duration = Duration::from_secs(60);

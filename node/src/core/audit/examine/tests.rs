@@ -20,12 +20,12 @@ use symbolon_protocol::state::records::STATE_VERSION;
 use tokio::sync::mpsc;
 
 use super::*;
-use crate::core::checkpoint::Checkpoints;
-use crate::core::door::bench::{MemoryStore, NOW_MS, NoVault, Types, genesis, identity, node};
-use crate::core::raft_log::pack;
-use crate::core::raft_state::StateMachine;
+use crate::core::consensus::raft_log::pack;
+use crate::core::consensus::raft_state::StateMachine;
+use crate::core::consensus::snapshot::SnapshotStore;
+use crate::core::holder::usage::{Decision, UsageLog};
+use crate::core::testing::{MemoryStore, NOW_MS, NoVault, Types, genesis, identity, node};
 use crate::core::types::{Committed, EntryBytes, RaftEntry};
-use crate::core::usage::{Decision, UsageLog};
 use crate::store::Batch;
 
 /// Entries of the history: one checkpoint, and some more.
@@ -161,7 +161,7 @@ impl Bench {
                 RaftSnapshotBuilder::<Types>::build_snapshot(&mut builder).await.unwrap();
             }
         }
-        let checkpoints = Checkpoints::new(store.clone());
+        let checkpoints = SnapshotStore::new(store.clone());
         let head = checkpoints.current().unwrap().unwrap().head().unwrap();
         for number in 1..=3 {
             let signature = identity(number).sign(Domain::Head, &genesis.cluster_id(), &encode(&head));

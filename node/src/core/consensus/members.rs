@@ -1,0 +1,245 @@
+//! The signed membership, from the tables or from a verified chain of links that leads further.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+
+use symbolon_protocol::error::Refusal;
+use symbolon_protocol::genesis::{Member, MemberRole, StartCertificate};
+use symbolon_protocol::id::{NodeId, StoreId};
+use symbolon_protocol::identity::PublicKey;
+use symbolon_protocol::limits;
+use symbolon_protocol::membership::{Followed, Link, is_majority};
+use symbolon_protocol::schema::private as schema;
+use symbolon_protocol::state::members::VoterSets;
+use symbolon_protocol::state::{links, members, records};
+use symbolon_protocol::table::{StoreFault, Tables};
+use symbolon_protocol::wire::decode;
+
+use super::election::Voters;
+use super::store_identity::FormatRecord;
+use crate::core::context::{NodeContext, OrStop as _};
+use crate::core::lock;
+use crate::core::types::Platform;
+use crate::store::{Column, Store};
+
+/// The members as this node knows them, and what Raft may have as voters.
+#[derive(Debug)]
+pub(crate) struct Membership {
+    /// Counts changes; genesis is 0.
+    pub(crate) version: u64,
+    /// By number.
+    pub(crate) members: BTreeMap<NodeId, Member>,
+    /// Everybody who is or ever was a member, by what was applied here. Raft sends those who left the log until it has moved.
+    pub(crate) ever: BTreeSet<NodeId>,
+    /// The sets of voters that Raft may have, by what was applied here.
+    pub(crate) sets: VoterSets,
+    /// The same by the newest version, with identities: whom a majority of any of them elected may lead.
+    pub(crate) electorates: Vec<Voters>,
+}
+
+impl Membership {
+    /// As the tables have it.
+    pub(crate) fn read(tables: &impl Tables) -> Result<Self, StoreFault> {
+        let (members, sets) = (records::members(tables)?, members::voter_sets(tables)?);
+        let keys = |set: &BTreeMap<NodeId, Member>| set.iter().map(|(id, member)| (*id, member.key)).collect();
+        Ok(Self {
+            version: records::cluster(tables)?.membership,
+            ever: members.keys().copied().chain(members::departed(tables)?.into_keys()).collect(),
+            members,
+            electorates: sets.sets.iter().map(keys).collect(),
+            sets,
+        })
+    }
+
+    /// By a chain that leads further, otherwise by the tables.
+    fn newest(tables: &impl Tables, chain: Option<&Followed>) -> Result<Self, StoreFault> {
+        let applied = Self::read(tables)?;
+        let Some(chain) = chain.filter(|chain| chain.version() > applied.version) else { return Ok(applied) };
+        let (newest, voters) = (chain.newest(), chain.newest().voters());
+        // Raft may still have the voters from before the last change of them, and none from before that.
+        let mut earlier = (0..newest.version).rev().filter_map(|version| Some(chain.at(version)?.voters()));
+        let before = earlier.find(|before| *before != voters);
+        let electorates = std::iter::once(voters).chain(before).collect();
+        let ever = applied.ever.iter().chain(newest.departed.keys()).copied().collect();
+        Ok(Self { version: newest.version, members: newest.members.clone(), ever, electorates, ..applied })
+    }
+
+    /// Who votes.
+    pub(crate) fn voters(&self) -> BTreeSet<NodeId> {
+        self.members.iter().filter(|(_, member)| member.role == MemberRole::Voter).map(|(id, _)| *id).collect()
+    }
+
+    /// Whom there is to speak with: members and, until Raft has moved, voters that leave. Their votes may be needed for that.
+    pub(crate) fn peers(&self) -> BTreeMap<NodeId, Member> {
+        let leaving = self.sets.sets.iter().filter(|_| !self.sets.is_settled()).flatten();
+        let mut peers: BTreeMap<NodeId, Member> = leaving.map(|(id, member)| (*id, member.clone())).collect();
+        peers.extend(self.members.iter().map(|(id, member)| (*id, member.clone())));
+        peers
+    }
+
+    /// Who may lead or ask for a vote.
+    pub(crate) fn candidates(&self) -> BTreeSet<NodeId> {
+        self.sets.sets.iter().flat_map(BTreeMap::keys).copied().chain(self.voters()).collect()
+    }
+}
+
+/// Who belongs to the cluster, and whether this store is the one registered for this node.
+pub(crate) struct Members<P: Platform> {
+    cx: Arc<NodeContext<P>>,
+    current: Mutex<Arc<Membership>>,
+    /// Verified links, which may lead further than the tables.
+    chain: Mutex<Option<Followed>>,
+    /// Whether this store may take part in Raft.
+    admitted: AtomicBool,
+}
+
+impl<P: Platform> Members<P> {
+    pub(super) fn new(cx: &Arc<NodeContext<P>>, membership: Membership) -> Arc<Self> {
+        Arc::new(Self {
+            cx: Arc::clone(cx),
+            current: Mutex::new(Arc::new(membership)),
+            chain: Mutex::default(),
+            admitted: AtomicBool::default(),
+        })
+    }
+
+    /// Who is a member, by what was applied here.
+    pub(crate) fn current(&self) -> Arc<Membership> {
+        Arc::clone(&lock(&self.current))
+    }
+
+    pub(crate) fn voters(&self) -> BTreeSet<NodeId> {
+        self.current().voters()
+    }
+
+    fn voter_keys(&self) -> BTreeMap<NodeId, PublicKey> {
+        let membership = self.current();
+        let voters = membership.members.iter().filter(|(_, member)| member.role == MemberRole::Voter);
+        voters.map(|(node, member)| (*node, member.key)).collect()
+    }
+
+    pub(crate) fn key_of(&self, node: NodeId) -> Option<PublicKey> {
+        self.current().members.get(&node).map(|member| member.key)
+    }
+
+    pub(crate) fn others(&self) -> Vec<NodeId> {
+        self.current().members.keys().copied().filter(|id| *id != self.cx.me).collect()
+    }
+
+    /// Name of a node, for messages to people.
+    pub(crate) fn name_of(&self, node: NodeId) -> String {
+        self.current().members.get(&node).map_or_else(|| format!("node {node}"), |member| member.name.to_string())
+    }
+
+    pub(crate) fn is_voter(&self, node: NodeId) -> bool {
+        self.current().members.get(&node).is_some_and(|member| member.role == MemberRole::Voter)
+    }
+
+    /// The voters at a version of the membership, as far as it is known.
+    pub(crate) fn voters_of(&self, version: u64) -> Result<Option<BTreeMap<NodeId, PublicKey>>, StoreFault> {
+        let applied = members::voters_at(&self.cx.tables(), version)?;
+        Ok(applied.or_else(|| Some(lock(&self.chain).as_ref()?.at(version)?.voters())))
+    }
+
+    /// Whose heads make a checkpoint good: the voters of the newest membership that this node knows, so that whoever left vouches
+    /// for nothing. Where a new voter would be needed for its own majority, those from before it came.
+    pub(super) fn snapshot_voters(&self) -> Result<BTreeMap<NodeId, PublicKey>, StoreFault> {
+        let (voters, mut version) = (self.voter_keys(), self.current().version);
+        let others = voters.len().saturating_sub(usize::from(voters.contains_key(&self.cx.me)));
+        if is_majority(others, voters.len()) {
+            return Ok(voters);
+        }
+        while let Some(before) = version.checked_sub(1) {
+            let earlier = self.voters_of(before)?.unwrap_or_default();
+            if !earlier.contains_key(&self.cx.me) {
+                return Ok(earlier);
+            }
+            version = before;
+        }
+        Ok(voters)
+    }
+
+    /// Links after a version, for a peer.
+    pub(crate) fn links_after(&self, version: u64) -> Result<Vec<Link>, Refusal> {
+        links::links_after(&self.cx.tables(), version, limits::LINKS).or_stop(&self.cx)
+    }
+
+    /// As far as this node can walk by itself.
+    pub(super) fn verified_chain(&self) -> Result<Followed, StoreFault> {
+        let known = lock(&self.chain).clone();
+        let mut followed = known.unwrap_or_else(|| Followed::genesis(&self.cx.genesis));
+        loop {
+            let links = links::links_after(&self.cx.tables(), followed.version(), limits::LINKS)?;
+            match followed.take_all(links) {
+                Ok(0) => return Ok(followed),
+                Ok(_) => {}
+                Err(error) => return Err(StoreFault(format!("a stored link does not hold: {error}"))),
+            }
+        }
+    }
+
+    pub(crate) fn is_admitted(&self) -> bool {
+        self.admitted.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn store_id(&self) -> Result<StoreId, StoreFault> {
+        let bytes = self.cx.store.get(Column::Private, &schema::format())?;
+        let bytes = bytes.ok_or_else(|| StoreFault("the store's first record is missing".to_owned()))?;
+        Ok(decode::<FormatRecord>(&bytes)?.store)
+    }
+
+    pub(crate) fn start_certificate(&self) -> Result<Option<StartCertificate>, StoreFault> {
+        Ok(self.cx.store.get(Column::Private, &schema::start())?.map(|bytes| decode(&bytes)).transpose()?)
+    }
+
+    /// Whether this store is the one under which this node is a member.
+    pub(super) fn check_admission(&self) -> Result<(), StoreFault> {
+        let me = self.cx.me;
+        let membership = self.current();
+        let Some(member) = membership.members.get(&me) else {
+            // Who leaves has to sign that, and Raft may need it for the last time.
+            if !membership.peers().contains_key(&me) && self.admitted.swap(false, Ordering::Relaxed) {
+                tracing::error!(node = %me, "this node was removed from the cluster and no longer participates");
+            }
+            return Ok(());
+        };
+        let by_chain = lock(&self.chain).as_ref().and_then(|chain| chain.store_of(me));
+        let by_start = self.start_certificate()?.and_then(|certificate| certificate.store_of(me));
+        let certified = members::store_of(&self.cx.tables(), me)?.or(by_chain).or(by_start);
+        let admitted = match certified {
+            Some(store) => store == self.store_id()?,
+            // A learner of genesis does not vote: a lost disk costs it nothing but time.
+            None => member.role == MemberRole::Learner,
+        };
+        if certified.is_some() && !admitted {
+            tracing::error!(
+                node = %me,
+                "the cluster has another store registered for this node: its disk was lost. It cannot participate; \
+                 replace it with a node that has a new identity"
+            );
+        }
+        self.admitted.store(admitted, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Admits this store, once its start certificate is durable.
+    pub(crate) fn set_admitted(&self) {
+        self.admitted.store(true, Ordering::Relaxed);
+    }
+
+    /// Keeps a verified chain if it leads further than the known one. It takes effect at the next reload.
+    pub(super) fn extend_chain(&self, followed: Followed) {
+        let mut chain = lock(&self.chain);
+        if chain.as_ref().is_none_or(|known| known.version() < followed.version()) {
+            *chain = Some(followed);
+        }
+    }
+
+    /// Reads the membership again.
+    pub(super) fn reload(&self) -> Result<Arc<Membership>, StoreFault> {
+        let next = Arc::new(Membership::newest(&self.cx.tables(), lock(&self.chain).as_ref())?);
+        *lock(&self.current) = Arc::clone(&next);
+        Ok(next)
+    }
+}

@@ -1,0 +1,91 @@
+//! Consensus: Raft, the signed membership, and the leases and barriers that prove state current.
+//!
+//! Raft provides order and durability. It is not trusted for identity, so messages pass [`inbound`] and [`raft_net`],
+//! which check them against the signed membership.
+
+pub mod adopt;
+pub(crate) mod barrier;
+pub mod boots;
+pub(crate) mod bootstrap;
+mod election;
+pub(crate) mod inbound;
+pub(crate) mod lease;
+pub(crate) mod members;
+mod monitor;
+pub(crate) mod peers;
+pub mod raft_log;
+pub mod raft_net;
+pub mod raft_state;
+pub(crate) mod reconfiguration;
+pub(crate) mod records;
+pub(crate) mod replica;
+pub(crate) mod snapshot;
+mod stall;
+pub mod store_identity;
+mod validation;
+
+use std::sync::Arc;
+
+use openraft::{Config, Raft};
+
+use self::barrier::Barriers;
+use self::bootstrap::Bootstrap;
+use self::election::Elections;
+use self::inbound::RaftInbound;
+use self::lease::LeaseKeeper;
+use self::members::{Members, Membership};
+use self::monitor::PeerMonitor;
+use self::peers::Peers;
+use self::raft_log::RaftLog;
+use self::raft_net::RaftNetwork;
+use self::raft_state::StateMachine;
+use self::reconfiguration::Reconfiguration;
+use self::replica::Replica;
+use self::snapshot::transfer::SnapshotTransfer;
+use super::StartError;
+use super::context::NodeContext;
+use super::types::Platform;
+
+/// The consensus components. Each uses only those above it in this list.
+pub(crate) struct Consensus<P: Platform> {
+    pub(crate) cx: Arc<NodeContext<P>>,
+    pub(crate) members: Arc<Members<P>>,
+    pub(crate) peers: Arc<Peers<P>>,
+    pub(crate) replica: Arc<Replica<P>>,
+    pub(crate) bootstrap: Arc<Bootstrap<P>>,
+    pub(crate) reconfiguration: Arc<Reconfiguration<P>>,
+    pub(crate) lease: Arc<LeaseKeeper<P>>,
+    pub(crate) barriers: Arc<Barriers<P>>,
+    pub(crate) snapshots: Arc<SnapshotTransfer<P>>,
+    pub(crate) inbound: Arc<RaftInbound<P>>,
+}
+
+impl<P: Platform> Consensus<P> {
+    /// Starts Raft on the store.
+    pub(super) async fn start(
+        cx: Arc<NodeContext<P>>,
+        transport: P::Transport,
+        machine: StateMachine<P::Store>,
+        config: Config,
+    ) -> Result<Self, StartError> {
+        let (log, applied) = (RaftLog::new(cx.store.clone()), machine.applied_index());
+        let log_end = log.last()?.map(|id| id.index);
+        let membership = Membership::read(&cx.tables())?;
+        let elections = Arc::new(Elections::new(cx.me, cx.cluster, membership.electorates.clone(), &cx.surroundings));
+        let members = Members::new(&cx, membership);
+        let peers = Peers::new(&cx, &members, transport.clone(), &elections);
+
+        let (voters, append_timeout) = (cx.genesis.voters().len(), cx.timing.heartbeat * 4);
+        let network = RaftNetwork::new(cx.me, transport, cx.store.clone(), voters, append_timeout, elections.clone());
+        let raft = Raft::new(u64::from(cx.me.get()), Arc::new(config), network, log, machine).await?;
+        let replica = Replica::new(&cx, &members, &peers, raft, applied);
+
+        let bootstrap = Bootstrap::new(&replica);
+        let reconfiguration = Reconfiguration::new(&replica, &PeerMonitor::new(&replica), &elections);
+        let lease = LeaseKeeper::open(&replica, log_end)?;
+        let barriers = Barriers::new(&replica, &lease);
+        let snapshots = SnapshotTransfer::new(&replica, &lease);
+        let inbound = RaftInbound::new(&replica, &reconfiguration, &lease, &snapshots, &elections);
+        Ok(Self { cx, members, peers, replica, bootstrap, reconfiguration, lease, barriers, snapshots, inbound })
+    }
+}

@@ -1,0 +1,103 @@
+//! What every component shares: the identity of the node, its store, clocks and counters, and the way to stop it.
+
+use std::sync::Arc;
+
+use rand_core::RngCore as _;
+use symbolon_protocol::error::{ErrorCode, Refusal};
+use symbolon_protocol::genesis::Genesis;
+use symbolon_protocol::id::{BootId, ClusterId, KeyId, NodeId};
+use symbolon_protocol::identity::Identity;
+use symbolon_protocol::request::VerifiedRequest;
+use symbolon_protocol::schema::replicated;
+use symbolon_protocol::state::records;
+use symbolon_protocol::state::records::{ClientRecord, KeyRecord};
+use symbolon_protocol::table::{StoreFault, read};
+use tokio::sync::{Notify, watch};
+
+use super::invalidation::Generation;
+use super::types::{Platform, Surroundings, Timing};
+use crate::metrics::Counters;
+use crate::store::StateTables;
+
+/// The parts of a node that all components use. It holds no protocol state.
+pub(crate) struct NodeContext<P: Platform> {
+    pub(crate) me: NodeId,
+    pub(crate) identity: Identity,
+    pub(crate) genesis: Arc<Genesis>,
+    pub(crate) cluster: ClusterId,
+    pub(crate) boot: BootId,
+    /// The newest state version that this program supports.
+    pub(crate) state_version: u32,
+    pub(crate) store: P::Store,
+    pub(crate) surroundings: P::Surroundings,
+    pub(crate) timing: Timing,
+    pub(crate) counters: Counters,
+    /// Tells caches when the tables have changed.
+    pub(crate) generation: Arc<Generation>,
+    /// Wakes the maintenance loop.
+    pub(crate) wake: Notify,
+    /// The first fatal error.
+    pub(crate) fatal: watch::Sender<Option<String>>,
+}
+
+/// Handling of store faults, which are fatal.
+pub(crate) trait OrStop<T> {
+    /// Stops the node on a fault, and returns the refusal for the request at hand.
+    fn or_stop<P: Platform>(self, cx: &NodeContext<P>) -> Result<T, Refusal>;
+}
+
+impl<T> OrStop<T> for Result<T, StoreFault> {
+    fn or_stop<P: Platform>(self, cx: &NodeContext<P>) -> Result<T, Refusal> {
+        self.map_err(|fault| cx.fail(&fault))
+    }
+}
+
+impl<P: Platform> NodeContext<P> {
+    pub(crate) fn tables(&self) -> StateTables<P::Store> {
+        StateTables(self.store.clone())
+    }
+
+    pub(crate) fn now_ms(&self) -> u64 {
+        self.surroundings.now_ms()
+    }
+
+    pub(crate) fn boot_ms(&self) -> u64 {
+        self.surroundings.boot_ms()
+    }
+
+    pub(crate) fn now_s(&self) -> u64 {
+        self.now_ms() / 1_000
+    }
+
+    pub(crate) fn new_nonce(&self) -> [u8; 16] {
+        let mut nonce = [0; 16];
+        self.surroundings.rng().fill_bytes(&mut nonce);
+        nonce
+    }
+
+    /// The key record with an id.
+    pub(crate) fn key_record(&self, id: &KeyId) -> Result<Option<KeyRecord>, StoreFault> {
+        read(&self.tables(), &replicated::key_record(id))
+    }
+
+    pub(crate) fn client(&self, request: &VerifiedRequest) -> Result<Option<ClientRecord>, Refusal> {
+        records::client_of(&self.tables(), &request.body().client).map_err(|e| self.fail(&e))
+    }
+
+    /// The store failed: nothing that this node would say from now on can be trusted, so it stops.
+    pub(crate) fn fail(&self, fault: &StoreFault) -> Refusal {
+        self.stop(format!("node {} stops: {fault}", self.me));
+        Refusal::new(ErrorCode::StorageFailed, format!("node {} cannot use its store and stops", self.me))
+    }
+
+    pub(crate) fn stop(&self, reason: String) {
+        tracing::error!(%reason, "stopping after a fatal error");
+        self.fatal.send_if_modified(|fatal| {
+            let first = fatal.is_none();
+            if first {
+                *fatal = Some(reason);
+            }
+            first
+        });
+    }
+}

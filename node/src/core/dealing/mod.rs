@@ -1,0 +1,29 @@
+//! The life of shares: DKG and resharing, then activation, healing and erasure.
+
+pub(crate) mod attempts;
+mod reconciler;
+mod scheduler;
+
+use std::sync::Arc;
+
+use self::attempts::Attempts;
+use self::reconciler::Reconciler;
+use self::scheduler::Scheduler;
+use super::consensus::Consensus;
+use super::holder::Holder;
+use super::types::Platform;
+
+/// The dealing components.
+pub(crate) struct Dealing<P: Platform> {
+    pub(crate) attempts: Arc<Attempts<P>>,
+    pub(crate) reconciler: Arc<Reconciler<P>>,
+    pub(crate) scheduler: Arc<Scheduler<P>>,
+}
+
+impl<P: Platform> Dealing<P> {
+    pub(super) fn new(consensus: &Consensus<P>, holder: &Holder<P>) -> Self {
+        let attempts = Attempts::new(consensus, holder);
+        let reconciler = Reconciler::new(consensus, holder, &attempts);
+        Self { attempts, reconciler, scheduler: Scheduler::new(consensus) }
+    }
+}

@@ -1,0 +1,48 @@
+//! What operators are told: status, `doctor`, metrics, alarms and events. Nothing here affects the cluster.
+
+mod alarms;
+pub(crate) mod doctor;
+pub(crate) mod events;
+mod findings;
+mod inventory;
+pub(crate) mod series;
+pub(crate) mod status;
+mod vitals;
+
+use std::sync::Arc;
+
+use symbolon_protocol::table::StoreFault;
+
+use self::alarms::AlarmMonitor;
+use self::doctor::Doctor;
+use self::events::EventFeed;
+use self::findings::Findings;
+use self::inventory::KeyInventory;
+use self::status::StatusReporter;
+use self::vitals::VitalsReader;
+use super::audit::Audit;
+use super::consensus::Consensus;
+use super::holder::Holder;
+use super::types::Platform;
+
+/// The health components. Each uses only those above it in this list.
+pub(crate) struct Health<P: Platform> {
+    pub(crate) vitals: Arc<VitalsReader<P>>,
+    pub(crate) doctor: Arc<Doctor<P>>,
+    pub(crate) alarms: Arc<AlarmMonitor<P>>,
+    pub(crate) events: Arc<EventFeed<P>>,
+    pub(crate) status: Arc<StatusReporter<P>>,
+}
+
+impl<P: Platform> Health<P> {
+    pub(super) fn open(consensus: &Consensus<P>, holder: &Holder<P>, audit: &Audit<P>) -> Result<Self, StoreFault> {
+        let findings = Arc::new(Findings::open(consensus.cx.store.clone())?);
+        let inventory = KeyInventory::new(consensus);
+        let vitals = VitalsReader::new(consensus, holder, &inventory);
+        let doctor = Doctor::new(consensus, holder, &inventory, &vitals);
+        let alarms = AlarmMonitor::new(consensus, &inventory, &holder.blames, &findings);
+        let events = EventFeed::new(consensus, audit, &findings);
+        let status = StatusReporter::new(consensus, &inventory, &alarms, &holder.blames);
+        Ok(Self { vitals, doctor, alarms, events, status })
+    }
+}

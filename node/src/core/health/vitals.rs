@@ -1,0 +1,228 @@
+//! The health of this node at one moment. [`super::doctor`] judges it, and [`super::series`] exports it.
+
+use std::sync::Arc;
+
+use symbolon_protocol::error::Refusal;
+use symbolon_protocol::fresh::LeaseView;
+use symbolon_protocol::id::NodeId;
+use symbolon_protocol::peer::PeerStatus;
+use symbolon_protocol::state::{records, running_operations};
+
+use super::inventory::{KeyInventory, Margin};
+use crate::core::consensus::Consensus;
+use crate::core::consensus::boots::PeerBoots;
+use crate::core::consensus::lease::LeaseKeeper;
+use crate::core::consensus::members::Members;
+use crate::core::consensus::peers::Peers;
+use crate::core::consensus::replica::Replica;
+use crate::core::context::{NodeContext, OrStop as _};
+use crate::core::holder::Holder;
+use crate::core::holder::recorder::UsageRecorder;
+use crate::core::types::Platform;
+
+/// Share operations that are counted.
+const OPERATIONS: usize = 1_000;
+
+/// Another member as this node sees it.
+#[derive(Debug)]
+pub(crate) struct Peer {
+    pub(crate) id: NodeId,
+    pub(crate) name: String,
+    pub(crate) reachable: bool,
+    pub(crate) quarantined: bool,
+    /// What it said last, and by how much its clock is ahead.
+    pub(crate) said: Option<(PeerStatus, i64)>,
+}
+
+/// How this node is.
+#[derive(Debug)]
+pub(crate) struct Vitals {
+    pub(crate) now_ms: u64,
+    /// Whether the store is the certified one.
+    pub(crate) admitted: bool,
+    /// Whether the cluster has started.
+    pub(crate) started: bool,
+    pub(crate) role: String,
+    pub(crate) term: u64,
+    /// Name of the leader, as long as it can be one.
+    pub(crate) leader: Option<String>,
+    pub(crate) applied: u64,
+    /// Entries that the leader applied and this node did not; none while no leader is known.
+    pub(crate) behind: Option<u64>,
+    pub(crate) state_version: u32,
+    pub(crate) state_ms: u64,
+    pub(crate) membership: u64,
+    pub(crate) voters: usize,
+    /// Voters that can be reached, this node included if it is one.
+    pub(crate) voters_reachable: usize,
+    pub(crate) is_voter: bool,
+    pub(crate) peers: Vec<Peer>,
+    /// Of the keys that sign or are suspended; the smallest first.
+    pub(crate) margins: Vec<Margin>,
+    /// Whether all keys were looked at.
+    pub(crate) all_keys: bool,
+    pub(crate) usage_bytes: u64,
+    pub(crate) usage_max_bytes: u64,
+    pub(crate) operations: usize,
+    pub(crate) lease: Freshness,
+}
+
+/// Whether the state of this node is proved to be current.
+#[derive(Debug)]
+pub(crate) struct Freshness {
+    /// Age of the proof, milliseconds; none where there is none.
+    pub(crate) age_ms: Option<u64>,
+    /// How old it may be for the most demanding key of which this node holds a share, milliseconds; none where it holds none.
+    pub(crate) staleness_ms: Option<u64>,
+    pub(crate) fresh: bool,
+    /// Voters that signed two histories.
+    pub(crate) liars: Vec<String>,
+}
+
+/// Collects [`Vitals`] from the other components.
+pub(crate) struct VitalsReader<P: Platform> {
+    cx: Arc<NodeContext<P>>,
+    members: Arc<Members<P>>,
+    peers: Arc<Peers<P>>,
+    replica: Arc<Replica<P>>,
+    lease: Arc<LeaseKeeper<P>>,
+    usage: Arc<UsageRecorder<P>>,
+    inventory: Arc<KeyInventory<P>>,
+}
+
+impl<P: Platform> VitalsReader<P> {
+    pub(super) fn new(consensus: &Consensus<P>, holder: &Holder<P>, inventory: &Arc<KeyInventory<P>>) -> Arc<Self> {
+        Arc::new(Self {
+            cx: Arc::clone(&consensus.cx),
+            members: Arc::clone(&consensus.members),
+            peers: Arc::clone(&consensus.peers),
+            replica: Arc::clone(&consensus.replica),
+            lease: Arc::clone(&consensus.lease),
+            usage: Arc::clone(&holder.usage),
+            inventory: Arc::clone(inventory),
+        })
+    }
+
+    /// Reads everything.
+    pub(crate) async fn read(&self) -> Result<Vitals, Refusal> {
+        let kept = self.inventory.keys().await?;
+        let cluster = records::cluster(&self.cx.tables()).or_stop(&self.cx)?;
+        let operations = running_operations(&self.cx.tables(), OPERATIONS).or_stop(&self.cx)?;
+        let voters = self.members.voters();
+        let (usage_bytes, usage_max_bytes) = self.usage.log().fill();
+        Ok(Vitals {
+            now_ms: self.cx.now_ms(),
+            admitted: self.members.is_admitted(),
+            started: cluster.started,
+            role: self.replica.role(),
+            term: self.replica.metrics(|m| m.current_term),
+            leader: self.replica.live_leader().map(|leader| self.members.name_of(leader)),
+            applied: self.replica.applied_index().unwrap_or(0),
+            behind: self.behind_leader(),
+            state_version: cluster.state_version,
+            state_ms: cluster.time_ms,
+            membership: cluster.membership,
+            voters: voters.len(),
+            voters_reachable: voters.iter().filter(|node| self.peers.is_reachable(**node)).count(),
+            is_voter: self.members.is_voter(self.cx.me),
+            peers: self.other_members()?,
+            margins: self.inventory.margins(kept.signing(self.cx.now_ms())),
+            all_keys: kept.all,
+            usage_bytes,
+            usage_max_bytes,
+            operations: operations.len(),
+            lease: self.freshness(),
+        })
+    }
+
+    fn freshness(&self) -> Freshness {
+        let LeaseView { age_ms, fresh, staleness_ms, equivocations, .. } = self.lease.view();
+        let liars = equivocations.iter().map(|proof| self.members.name_of(proof.node())).collect();
+        Freshness { age_ms, staleness_ms, fresh, liars }
+    }
+
+    fn behind_leader(&self) -> Option<u64> {
+        let leader = self.replica.live_leader()?;
+        if leader == self.cx.me {
+            return Some(0);
+        }
+        let applied = self.peers.last_report(leader)?.status.applied_index;
+        Some(applied.saturating_sub(self.replica.applied_index().unwrap_or(0)))
+    }
+
+    fn other_members(&self) -> Result<Vec<Peer>, Refusal> {
+        let others = self.members.others();
+        let quarantined = PeerBoots::new(self.cx.store.clone()).quarantined(&others).or_stop(&self.cx)?;
+        let said = |id: &NodeId| self.peers.last_report(*id).map(|heard| (heard.status, heard.ahead_ms));
+        let peer = |id: NodeId| Peer {
+            id,
+            name: self.members.name_of(id),
+            reachable: self.peers.is_reachable(id),
+            quarantined: quarantined.contains(&id),
+            said: said(&id),
+        };
+        Ok(others.into_iter().map(peer).collect())
+    }
+}
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+pub(crate) mod tests {
+    use super::*;
+    use symbolon_protocol::id::{BootId, Name};
+
+    /// A follower of three, with everything as it should be.
+    pub(crate) fn well() -> Vitals {
+        let peer = |number: u16, role: &str| Peer {
+            id: NodeId::new(number).unwrap(),
+            name: format!("node{number}"),
+            reachable: true,
+            quarantined: false,
+            said: Some((
+                PeerStatus {
+                    role: role.to_owned(),
+                    applied_index: 40,
+                    release: env!("CARGO_PKG_VERSION").to_owned(),
+                    boot: BootId { counter: 1, random: [0; 16] },
+                    state_version: records::STATE_VERSION,
+                    time_ms: 1_000_000,
+                },
+                0,
+            )),
+        };
+        Vitals {
+            now_ms: 1_000_000,
+            admitted: true,
+            started: true,
+            role: "follower".to_owned(),
+            term: 3,
+            leader: Some("node2".to_owned()),
+            applied: 40,
+            behind: Some(0),
+            state_version: records::STATE_VERSION,
+            state_ms: 990_000,
+            membership: 0,
+            voters: 3,
+            voters_reachable: 3,
+            is_voter: true,
+            peers: vec![peer(2, "leader"), peer(3, "follower")],
+            margins: vec![margin("release", 1)],
+            all_keys: true,
+            usage_bytes: 1 << 20,
+            usage_max_bytes: 1 << 30,
+            operations: 0,
+            lease: Freshness { age_ms: Some(250), staleness_ms: Some(1_000), fresh: true, liars: Vec::new() },
+        }
+    }
+
+    pub(crate) fn margin(key: &str, margin: i64) -> Margin {
+        Margin { margin, key: Name::new(key).unwrap() }
+    }
+
+    #[test]
+    fn the_smallest_margin_comes_first() {
+        let mut margins = vec![margin("a", 2), margin("z", -1), margin("b", 0), margin("c", 0)];
+        margins.sort_unstable();
+        assert_eq!(margins, [margin("z", -1), margin("b", 0), margin("c", 0), margin("a", 2)]);
+    }
+}

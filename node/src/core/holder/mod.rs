@@ -1,0 +1,65 @@
+//! Holding shares and using them: storage, the usage log, and signing as a holder and as a coordinator.
+
+mod arrivals;
+pub mod blames;
+pub(crate) mod coordinator;
+pub(crate) mod keys;
+pub(crate) mod pool;
+pub(crate) mod recorder;
+mod serials;
+pub mod shares;
+pub(crate) mod signer;
+pub mod usage;
+
+use std::sync::Arc;
+
+use symbolon_protocol::error::Refusal;
+use symbolon_protocol::request::RequestBody;
+use symbolon_protocol::sign::arithmetic::Backend;
+
+use self::blames::Blames;
+use self::coordinator::SigningCoordinator;
+use self::keys::KeyCache;
+use self::pool::CommitmentPool;
+use self::recorder::UsageRecorder;
+use self::serials::SerialPool;
+use self::shares::ShareStore;
+use self::signer::Signer;
+use self::usage::UsageLog;
+use super::consensus::Consensus;
+use super::types::{Platform, Vault};
+
+/// Checks what a member asks the log key to sign against this node's own history.
+pub(crate) trait StatementCheck: Send + Sync {
+    /// Requests for other keys pass.
+    fn check(&self, body: &RequestBody) -> Result<(), Refusal>;
+}
+
+/// The holder components. Each uses only those above it in this list.
+pub(crate) struct Holder<P: Platform> {
+    pub(crate) keys: Arc<KeyCache>,
+    pub(crate) blames: Arc<Blames<P::Store>>,
+    pub(crate) usage: Arc<UsageRecorder<P>>,
+    pub(crate) shares: Arc<ShareStore<P>>,
+    pub(crate) signer: Arc<Signer<P>>,
+    pub(crate) pool: Arc<CommitmentPool<P>>,
+    pub(crate) coordinator: Arc<SigningCoordinator<P>>,
+}
+
+impl<P: Platform> Holder<P> {
+    pub(super) fn new(
+        consensus: &Consensus<P>,
+        vault: Box<dyn Vault>,
+        log: UsageLog<P::Store>,
+        statements: Arc<dyn StatementCheck>,
+        backend: Backend,
+    ) -> Self {
+        let (keys, blames) = (Arc::default(), Arc::new(Blames::new(consensus.cx.store.clone())));
+        let usage = UsageRecorder::new(consensus, log);
+        let shares = ShareStore::new(consensus, vault, &keys);
+        let signer = Signer::new(consensus, &usage, &shares, &keys, &blames, statements, backend);
+        let pool = CommitmentPool::new(consensus, &signer);
+        let coordinator = SigningCoordinator::new(consensus, &usage, &signer, &pool, &SerialPool::new(consensus));
+        Self { keys, blames, usage, shares, signer, pool, coordinator }
+    }
+}

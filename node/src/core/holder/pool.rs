@@ -1,0 +1,114 @@
+//! The commitment pool of a coordinator: nonce batches fetched ahead of requests, which save a signing round.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use symbolon_protocol::error::Refusal;
+use symbolon_protocol::id::{KeyId, NodeId};
+use symbolon_protocol::peer::{WorkAnswer, WorkCall};
+use symbolon_protocol::sign::arithmetic::Commitment;
+use symbolon_protocol::sign::lot::{Drawn, Lot};
+use symbolon_protocol::sign::stock::Stock;
+
+use super::keys::LoadedKey;
+use super::signer::Signer;
+use crate::core::consensus::Consensus;
+use crate::core::consensus::peers::Peers;
+use crate::core::context::NodeContext;
+use crate::core::lock;
+use crate::core::types::{Platform, REST};
+
+/// Between two sweeps of nonces that nobody came back for.
+const SWEEP: Duration = Duration::from_secs(5);
+/// How long a lot may take.
+const REFILL: Duration = Duration::from_secs(1);
+
+/// Commitments of holders, by key.
+pub(crate) struct CommitmentPool<P: Platform> {
+    cx: Arc<NodeContext<P>>,
+    peers: Arc<Peers<P>>,
+    signer: Arc<Signer<P>>,
+    stock: Mutex<Stock>,
+}
+
+impl<P: Platform> CommitmentPool<P> {
+    pub(super) fn new(consensus: &Consensus<P>, signer: &Arc<Signer<P>>) -> Arc<Self> {
+        Arc::new(Self {
+            cx: Arc::clone(&consensus.cx),
+            peers: Arc::clone(&consensus.peers),
+            signer: Arc::clone(signer),
+            stock: Mutex::default(),
+        })
+    }
+
+    /// Takes commitments of t holders out of the stock for a request, this node first where it is one, and has the stock refilled.
+    pub(super) fn draw(
+        self: &Arc<Self>,
+        key: &Arc<LoadedKey>,
+        others: &[NodeId],
+        messages: usize,
+    ) -> Option<Vec<Drawn>> {
+        let needed = key.core.threshold.get() - usize::from(key.share.is_ok());
+        let from_stock = |holders: &[NodeId], needed| {
+            let (drawn, refills) = lock(&self.stock).draw(&key.core, holders, needed, messages, self.cx.now_ms());
+            for (node, pairs) in refills {
+                P::spawn(Arc::clone(self).refill(node, Arc::clone(key), pairs));
+            }
+            drawn
+        };
+        let mut drawn = from_stock(others, needed)?;
+        if let Ok(share) = &key.share {
+            match from_stock(&[self.cx.me], 1) {
+                Some(own) => drawn.extend(own),
+                None => drawn.push(self.signer.draw_own(key, share, messages).ok()?),
+            }
+        }
+        Some(drawn)
+    }
+
+    /// Gets a lot of a holder. What goes wrong is told by nobody: the next requests take two rounds.
+    async fn refill(self: Arc<Self>, node: NodeId, key: Arc<LoadedKey>, pairs: usize) {
+        let got = if node == self.cx.me {
+            self.signer.own_batch(&key, pairs).await
+        } else {
+            self.fetch_batch(node, &key, pairs).await
+        };
+        match got {
+            Some((lot, commitments)) => lock(&self.stock).put(&lot, commitments, self.cx.now_ms()),
+            None => lock(&self.stock).refused(key.core.key, node),
+        }
+    }
+
+    async fn fetch_batch(&self, node: NodeId, key: &LoadedKey, pairs: usize) -> Option<(Lot, Vec<Commitment>)> {
+        let core = &key.core;
+        let call =
+            WorkCall::Lot { key: core.key, version: core.version, epoch: core.epoch, pairs: pairs.try_into().ok()? };
+        let Ok(WorkAnswer::Lot(lot)) = self.peers.call(node, &call, REFILL).await else { return None };
+        let thrown_away = |refusal: Refusal| {
+            tracing::error!(peer = %node, %refusal, "discarded nonce batch");
+            self.cx.counters.blame.count(node);
+        };
+        lot.check(node, self.cx.me, core, key.members.get(&node)?).map_err(thrown_away).ok()?;
+        let mut commitments = Vec::with_capacity(lot.pairs.len());
+        // To check a pair takes a quarter of the time that it takes to make one.
+        for some in lot.pairs.chunks(self.signer.step(lot.pairs.len()).saturating_mul(4)) {
+            commitments.extend(lot.decode(some).map_err(thrown_away).ok()?);
+            P::sleep(REST).await;
+        }
+        Some((lot, commitments))
+    }
+
+    /// Wipes nonces that nobody came back for, and forgets commitments that nobody wanted.
+    pub(crate) async fn sweep_nonces(self: Arc<Self>) {
+        loop {
+            P::sleep(SWEEP).await;
+            self.signer.expire_nonces();
+            lock(&self.stock).expire(self.cx.now_ms());
+        }
+    }
+
+    /// Drops a holder's commitments, whose nonces it no longer has.
+    pub(super) fn forget(&self, key: KeyId, holder: NodeId) {
+        lock(&self.stock).forget(key, holder);
+    }
+}

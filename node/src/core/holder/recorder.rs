@@ -1,0 +1,196 @@
+//! Writes usage records and syncs them.
+//!
+//! A flush costs about as much CPU time as a signature share, so a busy node delays it briefly to commit records in groups.
+
+use std::future::Future;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, Either, Shared};
+use symbolon_protocol::certificate::CertificateCore;
+use symbolon_protocol::error::{ErrorCode, Refusal};
+use symbolon_protocol::id::NodeId;
+use symbolon_protocol::request::{SignedRequest, VerifiedRequest};
+use symbolon_protocol::table::StoreFault;
+
+use super::usage::{Decision, UsageLog};
+use crate::core::consensus::Consensus;
+use crate::core::consensus::members::Members;
+use crate::core::context::{NodeContext, OrStop as _};
+use crate::core::lock;
+use crate::core::types::{DISK_RESERVE_BYTES, Platform, Surroundings};
+use crate::store::Store;
+
+/// One of so many steps of the usage log is timed for all: the clock of a thread takes a system call.
+const TIMED: u32 = 31;
+/// So many signatures and shares under way are many: each waits for the others anyway, and longer than a record for company.
+const MANY: u64 = 8;
+/// A record waits for a millisecond for each time that many are under way, and for so many at most.
+const COMPANY_MS: u64 = 4;
+
+type Flush = Shared<BoxFuture<'static, Result<(), StoreFault>>>;
+
+/// The flush that the next records share, and whether it has begun.
+#[derive(Default)]
+pub(crate) struct Gathering(Mutex<Option<(Arc<AtomicBool>, Flush)>>);
+
+impl Gathering {
+    /// The flush that others wait for already, or a new one, which `sync` begins after `wait`.
+    fn join<F>(&self, wait: impl Future + Send + 'static, sync: impl FnOnce() -> F + Send + 'static) -> Flush
+    where
+        F: Future<Output = Result<(), StoreFault>> + Send + 'static,
+    {
+        let mut next = lock(&self.0);
+        // One that has begun may have missed what was written since.
+        if let Some((_, flush)) = next.as_ref().filter(|(begun, _)| !begun.load(Ordering::SeqCst)) {
+            return flush.clone();
+        }
+        let begun = Arc::new(AtomicBool::new(false));
+        let begins = Arc::clone(&begun);
+        let flush = async move {
+            wait.await;
+            begins.store(true, Ordering::SeqCst);
+            sync().await
+        };
+        let flush = flush.boxed().shared();
+        *next = Some((begun, flush.clone()));
+        flush
+    }
+}
+
+/// Records decisions in the [`UsageLog`].
+pub(crate) struct UsageRecorder<P: Platform> {
+    cx: Arc<NodeContext<P>>,
+    members: Arc<Members<P>>,
+    log: UsageLog<P::Store>,
+    gathering: Gathering,
+}
+
+impl<P: Platform> UsageRecorder<P> {
+    pub(super) fn new(consensus: &Consensus<P>, log: UsageLog<P::Store>) -> Arc<Self> {
+        Arc::new(Self {
+            cx: Arc::clone(&consensus.cx),
+            members: Arc::clone(&consensus.members),
+            log,
+            gathering: Gathering::default(),
+        })
+    }
+
+    /// Refusals are logged too; they wait for nobody. A stranger's are not worth a place, whatever they are refused for. Nor is an old
+    /// request: whoever saw it can send it again in its client's name.
+    pub(crate) fn log_refusal(
+        &self,
+        coordinator: NodeId,
+        request: &SignedRequest,
+        verified: &VerifiedRequest,
+        refusal: &Refusal,
+    ) -> Result<(), Refusal> {
+        if refusal.code == ErrorCode::RequestExpired || self.cx.client(verified)?.is_none() {
+            return Ok(());
+        }
+        self.log_usage(coordinator, request, verified, Some(refusal), None)
+    }
+
+    /// A refusal is written at once, what was granted by [`Core::synced`].
+    pub(crate) fn log_usage(
+        &self,
+        coordinator: NodeId,
+        request: &SignedRequest,
+        verified: &VerifiedRequest,
+        refused: Option<&Refusal>,
+        core: Option<&CertificateCore>,
+    ) -> Result<(), Refusal> {
+        if self.cx.surroundings.disk_free() < DISK_RESERVE_BYTES {
+            // A share needs its record; a refusal can do without.
+            let full = || {
+                format!(
+                    "the disk of {} is nearly full: it gives no shares until there is room",
+                    self.members.name_of(self.cx.me)
+                )
+            };
+            return refused.map(|_| ()).ok_or_else(|| Refusal::new(ErrorCode::StorageFailed, full()));
+        }
+        let used = core.map(|core| (core.key, (core.version, core.epoch)));
+        let decision = Decision { now_ms: self.cx.now_ms(), request, coordinator, refused, used };
+        if refused.is_some() {
+            return self.log.append(verified.body(), &decision).or_stop(&self.cx)?;
+        }
+        self.timed(|| self.log.add(verified.body(), &decision))
+    }
+
+    /// Does something for the usage log, and counts the processor time.
+    fn timed<R>(&self, work: impl FnOnce() -> R) -> R {
+        let (counters, clock) = (&self.cx.counters, || self.cx.surroundings.thread_time());
+        let begun = counters.usage_steps.fetch_add(1, Ordering::Relaxed).is_multiple_of(TIMED.into()).then(clock);
+        let done = work();
+        if let Some(begun) = begun {
+            let took = clock().saturating_sub(begun).saturating_mul(TIMED);
+            counters.usage_ns.fetch_add(u64::try_from(took.as_nanos()).unwrap_or(0), Ordering::Relaxed);
+        }
+        done
+    }
+
+    /// Whether many signatures and shares are under way.
+    pub(super) fn is_busy(&self) -> bool {
+        self.cx.counters.signing_open.get() >= MANY
+    }
+
+    /// Completes once every usage record from before the call is durable.
+    pub(super) fn synced(self: &Arc<Self>) -> impl Future<Output = Result<(), StoreFault>> + Send {
+        if !self.is_busy() {
+            return Either::Left(self.flush());
+        }
+        let company = Duration::from_millis(COMPANY_MS.min(self.cx.counters.signing_open.get() / MANY));
+        // The node keeps the flush, which must not keep the node.
+        let recorder = Arc::downgrade(self);
+        let flush = move || async move {
+            let flush = recorder.upgrade().ok_or_else(|| StoreFault("the node has stopped".to_owned()))?.flush();
+            flush.await
+        };
+        Either::Right(self.gathering.join(async move { P::sleep(company).await }, flush))
+    }
+
+    /// Begins at once.
+    fn flush(&self) -> BoxFuture<'static, Result<(), StoreFault>> {
+        match self.timed(|| self.log.write()) {
+            Ok(()) => self.cx.store.sync().boxed(),
+            Err(fault) => std::future::ready(Err(fault)).boxed(),
+        }
+    }
+
+    pub(crate) fn log(&self) -> &UsageLog<P::Store> {
+        &self.log
+    }
+}
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests {
+    use std::sync::atomic::AtomicU32;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn who_comes_before_a_flush_begins_shares_it_and_nobody_else() {
+        let (gathering, flushes) = (Gathering::default(), Arc::new(AtomicU32::new(0)));
+        let join = || {
+            let flushes = Arc::clone(&flushes);
+            gathering.join(tokio::task::yield_now(), move || {
+                flushes.fetch_add(1, Ordering::SeqCst);
+                // While it is under way.
+                tokio::task::yield_now().map(Ok)
+            })
+        };
+        let (first, second) = (join(), join());
+        drop(first);
+        let under_way = tokio::spawn(second);
+        while flushes.load(Ordering::SeqCst) == 0 {
+            tokio::task::yield_now().await;
+        }
+        join().await.unwrap();
+        under_way.await.unwrap().unwrap();
+        assert_eq!(flushes.load(Ordering::SeqCst), 2);
+    }
+}

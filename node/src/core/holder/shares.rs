@@ -1,0 +1,341 @@
+//! This node's shares at rest: a sealed record in the private store, its key slot in the vault.
+//!
+//! Written in this order: key slot, synced; record, synced. Erased in this order: intent, synced; slot overwritten, synced;
+//! record removed. So after any crash it is clear what was meant.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+
+use symbolon_protocol::certificate::CertificateCore;
+use symbolon_protocol::error::{ErrorCode, Refusal};
+use symbolon_protocol::generate::{Ceremony, ShareSecret};
+use symbolon_protocol::id::{Digest, Epoch, KeyId, KeyVersion};
+use symbolon_protocol::identity::tagged_hash;
+use symbolon_protocol::lifecycle::KeyState;
+use symbolon_protocol::schema::{private, replicated};
+use symbolon_protocol::state::records::{AttemptRecord, Trigger, VersionRecord};
+use symbolon_protocol::table::{StoreFault, read};
+use symbolon_protocol::wire::{Bytes, Reader, Wire, decode, encode};
+use zeroize::Zeroizing;
+
+use super::keys::KeyCache;
+use crate::core::consensus::Consensus;
+use crate::core::consensus::members::Members;
+use crate::core::context::{NodeContext, OrStop as _};
+use crate::core::lock;
+use crate::core::types::{Platform, Vault};
+use crate::store::{Batch, Column, Store};
+
+/// A staged share of a version that failed is kept for so long after the version was asked for, milliseconds.
+const ORPHAN_MS: u64 = 24 * 3600 * 1000;
+const RECORD_ID: &str = "symbolon/share-record/v1";
+
+/// A share record as it is stored.
+#[derive(Debug)]
+struct ShareRecord {
+    /// Digest of the certificate core that it belongs to.
+    core: Digest,
+    /// Sealed under the key of its slot.
+    sealed: Bytes,
+}
+
+symbolon_protocol::wire_struct!(ShareRecord { core, sealed });
+
+/// A share that nobody will need, by key, version and epoch.
+type Orphan = (KeyId, KeyVersion, Epoch);
+
+/// Unseals a share record, as it lies in a store under its key.
+///
+/// # Errors
+/// Why it cannot be opened.
+pub fn unseal(vault: &(impl Vault + ?Sized), key: &[u8], record: &[u8]) -> Result<Zeroizing<[u8; 32]>, String> {
+    let record: ShareRecord = decode(record).map_err(|e| e.to_string())?;
+    vault.open(*tagged_hash(RECORD_ID, key).as_bytes(), &record.sealed.0)
+}
+
+/// Unseals every share of a node that does not run: how many open, and which key versions and epochs do not.
+///
+/// # Errors
+/// [`StoreFault`].
+pub fn check_shares<S: Store>(store: &S, vault: &(impl Vault + ?Sized)) -> Result<(usize, Vec<String>), StoreFault> {
+    let (mut opened, mut shut, mut after) = (0, Vec::new(), Vec::new());
+    loop {
+        let page = store.scan(Column::Private, private::SHARES, &after, 256)?;
+        let Some((last, _)) = page.last() else { return Ok((opened, shut)) };
+        after.clone_from(last);
+        for (key, bytes) in page {
+            let id = *tagged_hash(RECORD_ID, &key).as_bytes();
+            if store.get(Column::Private, &private::erase_intent(&Digest::from_bytes(id)))?.is_some() {
+                continue;
+            }
+            match unseal(vault, &key, &bytes) {
+                Ok(_) => opened += 1,
+                Err(why) => {
+                    let (key, (version, epoch)): (KeyId, (KeyVersion, Epoch)) =
+                        Wire::take(&mut Reader::new(key.get(1..).unwrap_or_default()))?;
+                    shut.push(format!("key {key} version {version} epoch {epoch}: {why}"));
+                }
+            }
+        }
+    }
+}
+
+/// Erases every key slot whose record is not in the store, on disk before it returns: a crash came between slot and record, or
+/// an older slot file was put back and brought the keys of erased shares with it. Only while nothing is staged, since a slot
+/// comes before its record.
+///
+/// # Errors
+/// What the operator should know: the store cannot be read, or a slot cannot be overwritten.
+pub(crate) async fn erase_lone_slots<S: Store>(store: &S, vault: &dyn Vault) -> Result<(), String> {
+    let mut lone: BTreeSet<[u8; 32]> = vault.records().into_iter().collect();
+    let mut after = Vec::new();
+    loop {
+        let page = store.scan(Column::Private, private::SHARES, &after, 256).map_err(|e| e.to_string())?;
+        let Some((last, _)) = page.last() else { break };
+        after.clone_from(last);
+        for (key, _) in &page {
+            lone.remove(tagged_hash(RECORD_ID, key).as_bytes());
+        }
+    }
+    if lone.is_empty() {
+        return Ok(());
+    }
+    tracing::warn!(slots = lone.len(), "erasing orphaned key slots");
+    for record in lone {
+        vault.erase(record)?;
+    }
+    vault.synced().await
+}
+
+/// This node's sealed shares.
+pub(crate) struct ShareStore<P: Platform> {
+    cx: Arc<NodeContext<P>>,
+    members: Arc<Members<P>>,
+    vault: Box<dyn Vault>,
+    /// Erasing a share evicts its key.
+    keys: Arc<KeyCache>,
+    /// Versions whose share may be missing, and when healing may next be requested, milliseconds since 1970.
+    needs: Mutex<BTreeMap<(KeyId, KeyVersion), u64>>,
+}
+
+impl<P: Platform> ShareStore<P> {
+    pub(super) fn new(consensus: &Consensus<P>, vault: Box<dyn Vault>, keys: &Arc<KeyCache>) -> Arc<Self> {
+        Arc::new(Self {
+            cx: Arc::clone(&consensus.cx),
+            members: Arc::clone(&consensus.members),
+            vault,
+            keys: Arc::clone(keys),
+            needs: Mutex::default(),
+        })
+    }
+
+    /// Seals a share and stores it, durable before this returns; gives it back as re-read from the store and unsealed.
+    pub(crate) async fn stage(&self, core: &CertificateCore, secret: &ShareSecret) -> Result<ShareSecret, Refusal> {
+        let failed = |what: String| {
+            tracing::error!(%what, "failed to store share");
+            Refusal::new(ErrorCode::StorageFailed, "a share cannot be stored")
+        };
+        let id = record_id(&core.key, core.version, core.epoch);
+        // After a failed write nothing is known of the slots: the node stops.
+        let broken = |what: String| {
+            self.cx.stop(format!("the key slots cannot be written: {what}"));
+            failed(what)
+        };
+        // An earlier try may have left a slot. It is gone from the disk before another one may name this record.
+        self.vault.erase(id).map_err(failed)?;
+        self.vault.synced().await.map_err(broken)?;
+        let sealed = self.vault.seal(id, secret.expose()).map_err(failed)?;
+        self.vault.synced().await.map_err(broken)?;
+        let record = ShareRecord { core: core.digest(), sealed: Bytes(sealed) };
+        let mut batch = Batch::default();
+        batch.put(Column::Private, private::share(&core.key, core.version, core.epoch), encode(&record));
+        self.cx.store.write(batch).or_stop(&self.cx)?;
+        self.cx.store.sync().await.or_stop(&self.cx)?;
+        let read_back = self.read(core)?;
+        Ok(ShareSecret::new(&read_back))
+    }
+
+    /// Whether this node stored the share that it got in an attempt.
+    pub(crate) fn has_staged(&self, attempt: &Ceremony) -> Result<bool, Refusal> {
+        let key = private::share(&attempt.key, attempt.version, attempt.epoch);
+        Ok(self.cx.store.get(Column::Private, &key).or_stop(&self.cx)?.is_some())
+    }
+
+    /// The share for a certificate, unsealed.
+    ///
+    /// # Errors
+    /// `storage_failed` when it is not there or cannot be opened.
+    pub(crate) fn read(&self, core: &CertificateCore) -> Result<Zeroizing<[u8; 32]>, Refusal> {
+        let lost = |what: String| {
+            let message =
+                format!("{} has no usable share of key `{}`: {what}", self.members.name_of(self.cx.me), core.name);
+            Refusal::new(ErrorCode::StorageFailed, message)
+        };
+        let key = private::share(&core.key, core.version, core.epoch);
+        let bytes = self.cx.store.get(Column::Private, &key).or_stop(&self.cx)?;
+        let bytes = bytes.ok_or_else(|| lost("there is no record".to_owned()))?;
+        let record: ShareRecord = decode(&bytes).map_err(|e| lost(e.to_string()))?;
+        if record.core != core.digest() {
+            return Err(lost("the record belongs to another result of the generation".to_owned()));
+        }
+        self.vault.open(record_id(&core.key, core.version, core.epoch), &record.sealed.0).map_err(lost)
+    }
+
+    /// Erases all shares of a version below an epoch for good.
+    pub(crate) async fn erase_below(&self, key: &KeyId, version: KeyVersion, below: Epoch) -> Result<(), Refusal> {
+        let own = private::shares_of(key, version);
+        let mut after = Vec::new();
+        loop {
+            let page = self.cx.store.scan(Column::Private, &own, &after, 256).or_stop(&self.cx)?;
+            let Some((last, _)) = page.last() else { return Ok(()) };
+            after.clone_from(last);
+            for (record, _) in page {
+                let epoch: Epoch = Wire::take(&mut Reader::new(record.get(own.len()..).unwrap_or_default()))?;
+                if epoch < below {
+                    self.erase(key, version, epoch).await?;
+                }
+            }
+        }
+    }
+
+    /// Erases a share for good.
+    pub(crate) async fn erase(&self, key: &KeyId, version: KeyVersion, epoch: Epoch) -> Result<(), Refusal> {
+        let id = record_id(key, version, epoch);
+        let intent = private::erase_intent(&Digest::from_bytes(id));
+        let mut batch = Batch::default();
+        batch.put(Column::Private, intent.clone(), private::share(key, version, epoch));
+        self.cx.store.write(batch).or_stop(&self.cx)?;
+        self.cx.store.sync().await.or_stop(&self.cx)?;
+        self.finish_erasure(&intent, &private::share(key, version, epoch), id).await
+    }
+
+    async fn finish_erasure(&self, intent: &[u8], record: &[u8], id: [u8; 32]) -> Result<(), Refusal> {
+        let key: KeyId = Wire::take(&mut Reader::new(record.get(1..).unwrap_or_default()))?;
+        self.keys.evict(&key);
+        let erased = match self.vault.erase(id) {
+            Ok(()) => self.vault.synced().await,
+            Err(what) => Err(what),
+        };
+        erased.map_err(|what| {
+            self.cx.stop(format!("a key slot cannot be overwritten: {what}"));
+            Refusal::new(ErrorCode::StorageFailed, what)
+        })?;
+        let mut batch = Batch::default();
+        batch.remove(Column::Private, record.to_vec());
+        batch.remove(Column::Private, intent.to_vec());
+        self.cx.store.write(batch).or_stop(&self.cx)?;
+        self.cx.store.sync().await.or_stop(&self.cx)
+    }
+
+    /// Finishes erasures that a crash interrupted.
+    pub(crate) async fn finish_erasures(&self) -> Result<(), Refusal> {
+        let intents = self.cx.store.scan(Column::Private, private::ERASE_INTENTS, b"", 1024).or_stop(&self.cx)?;
+        for (intent, record) in intents {
+            if let Some(id) = intent.get(1..).and_then(|id| id.try_into().ok()) {
+                self.finish_erasure(&intent, &record, id).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Shares of attempts that are over without a key, and of versions that failed, among the next ones in the store; and where to go on, which
+    /// is the beginning after the last.
+    pub(crate) fn orphans(&self, after: &[u8], count: usize) -> Result<(Vec<Orphan>, Vec<u8>), StoreFault> {
+        let page = self.cx.store.scan(Column::Private, private::SHARES, after, count)?;
+        let mut orphans = Vec::new();
+        for (key, _) in &page {
+            let mut reader = Reader::new(key.get(1..).unwrap_or_default());
+            let (id, (number, epoch)): (KeyId, (KeyVersion, Epoch)) = Wire::take(&mut reader)?;
+            if self.is_orphan(&id, number, epoch)? {
+                orphans.push((id, number, epoch));
+            }
+        }
+        let last = page.last().filter(|_| page.len() == count);
+        Ok((orphans, last.map(|(key, _)| key.clone()).unwrap_or_default()))
+    }
+
+    fn is_orphan(&self, key: &KeyId, version: KeyVersion, epoch: Epoch) -> Result<bool, StoreFault> {
+        let record: Option<VersionRecord> = read(&self.cx.tables(), &replicated::version(key, version))?;
+        let Some(record) = record else {
+            // A node that lags keeps what it does not understand yet.
+            return Ok(false);
+        };
+        // Not at once: were this node shown another history than its peers, its share might still be needed.
+        let committed = record.certificate.as_ref().filter(|c| c.heads.len() > self.members.voters().len() / 2);
+        let replaced = committed.is_some_and(|c| c.core.epoch != epoch);
+        let old = self.cx.now_ms() >= record.created_ms.saturating_add(ORPHAN_MS);
+        // Of a generation only: what a redistribution left are shares of the key, and are erased when a later epoch is final.
+        let of_generation = |attempt: &AttemptRecord| attempt.trigger == Trigger::Generate && attempt.fault.is_some();
+        let ended = record.attempts.iter().any(|attempt| attempt.epoch == epoch && of_generation(attempt));
+        Ok((ended && replaced) || (record.state == KeyState::Failed && old))
+    }
+
+    /// Notes a version whose share may be missing or damaged.
+    pub(crate) fn note_need(&self, key: KeyId, version: KeyVersion) {
+        lock(&self.needs).entry((key, version)).or_insert(0);
+    }
+
+    /// The noted versions, for healing.
+    pub(crate) fn needs(&self) -> std::sync::MutexGuard<'_, BTreeMap<(KeyId, KeyVersion), u64>> {
+        lock(&self.needs)
+    }
+
+    pub(crate) fn vault(&self) -> &dyn Vault {
+        &*self.vault
+    }
+}
+
+/// Name of a record and of its slot.
+fn record_id(key: &KeyId, version: KeyVersion, epoch: Epoch) -> [u8; 32] {
+    *tagged_hash(RECORD_ID, &private::share(key, version, epoch)).as_bytes()
+}
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests {
+    use rand_core::OsRng;
+
+    use super::*;
+    use crate::core::testing::{MemoryStore, voter_with};
+    use crate::seal::{FileVault, KeyFile, SlotFile};
+
+    const CLUSTER: [u8; 32] = [0xc1; 32];
+    const NODE: u16 = 2;
+
+    /// More shares than one page of the store.
+    const SHARES: u32 = 300;
+
+    /// Stages a share, as far as its slot and, if told, its record. Returns the slot's name.
+    fn stage(vault: &FileVault, store: &MemoryStore, epoch: u32, recorded: bool) -> [u8; 32] {
+        let (key, version, epoch) = (KeyId::from_bytes([3; 32]), KeyVersion::FIRST, Epoch::new(epoch).unwrap());
+        let id = record_id(&key, version, epoch);
+        let sealed = vault.seal(id, &[5; 32]).unwrap();
+        if recorded {
+            let record = ShareRecord { core: Digest::from_bytes([4; 32]), sealed: Bytes(sealed) };
+            let mut batch = Batch::default();
+            batch.put(Column::Private, private::share(&key, version, epoch), encode(&record));
+            store.write(batch).unwrap();
+        }
+        id
+    }
+
+    #[tokio::test]
+    async fn a_start_erases_the_slots_without_a_record_and_no_others() {
+        let directory = tempfile::tempdir().unwrap();
+        let seal = KeyFile::at(directory.path().join("seal.key")).create(&mut OsRng).unwrap();
+        let path = directory.path().join("slots");
+        let vault = FileVault::new(SlotFile::create(&path, &seal, CLUSTER, NODE).unwrap()).unwrap();
+        let store = MemoryStore::default();
+        let recorded: BTreeSet<_> = (1..=SHARES).map(|epoch| stage(&vault, &store, epoch, true)).collect();
+        let lone = [SHARES + 1, SHARES + 2].map(|epoch| stage(&vault, &store, epoch, false));
+        vault.synced().await.unwrap();
+        assert!(lone.iter().all(|id| vault.records().contains(id)), "the slots without a record are there");
+
+        let _voter = voter_with(NODE, store, Box::new(vault)).await;
+        // A copy says what is on disk; the file itself is locked.
+        let copy = directory.path().join("copy");
+        std::fs::copy(&path, &copy).unwrap();
+        let left: BTreeSet<_> = SlotFile::open(&copy, &seal, CLUSTER, NODE).unwrap().records().collect();
+        assert!(left == recorded, "{} slots are left of {SHARES} with a record", left.len());
+    }
+}

@@ -1,0 +1,396 @@
+//! The usage log in the store: what this holder decided for each request, durable before a share leaves.
+
+use std::collections::BTreeSet;
+use std::collections::btree_map::{BTreeMap, Entry};
+use std::sync::Mutex;
+
+use symbolon_protocol::error::{ErrorCode, Refusal};
+use symbolon_protocol::id::{Digest, Epoch, KeyId, KeyVersion, NodeId, RequestId};
+use symbolon_protocol::identity::tagged_hash;
+use symbolon_protocol::limits;
+use symbolon_protocol::request::{RequestBody, SignedRequest};
+use symbolon_protocol::table::StoreFault;
+use symbolon_protocol::usage::{NO_RECORD, UsageRecord};
+use symbolon_protocol::wire::{decode, encode};
+
+use crate::core::lock;
+use crate::store::{Batch, Column, Store};
+
+pub(crate) const RECORD: u8 = b'u';
+const BY_REQUEST: u8 = b'q';
+/// Key of the size of all records, bytes (u64, big-endian).
+pub(crate) const SIZE: &[u8] = b"t";
+/// Key of what is kept of removed records.
+const REMOVED: &[u8] = b"k";
+/// Records that are read at once.
+const PAGE: usize = 256;
+
+/// Number and hash of a record.
+pub(crate) type End = (u64, Digest);
+
+pub(crate) fn record_key(sequence: u64) -> Vec<u8> {
+    [&[RECORD][..], &sequence.to_be_bytes()].concat()
+}
+
+pub(crate) fn request_key(request: &RequestId, sequence: u64) -> Vec<u8> {
+    [&[BY_REQUEST][..], request.as_bytes(), &sequence.to_be_bytes()].concat()
+}
+
+/// What is kept of the records that were removed because of their age.
+#[derive(Debug, Default)]
+pub(crate) struct Removed {
+    /// The last of them, whole: the next one names its hash, so it is what it was, its time too.
+    pub(crate) last: Option<UsageRecord>,
+    /// Size of all of them, bytes.
+    pub(crate) bytes: u64,
+}
+symbolon_protocol::wire_struct!(Removed { last, bytes });
+
+impl Removed {
+    /// Number and hash of the last of them; number 0 and zeros where none was.
+    pub(crate) fn end(&self) -> End {
+        self.last.as_ref().map_or((0, NO_RECORD), |last| (last.sequence, last.digest()))
+    }
+}
+
+struct Tail {
+    /// The last record, and the size of all, with those that are not written yet.
+    added: End,
+    bytes: u64,
+    /// Records that the store does not have yet, and their rows in the index.
+    unwritten: [Batch; 2],
+    /// The last record that it has.
+    written: End,
+    seen: Seen,
+    /// Refusals that were written down, by when their requests expire: whoever saw a request can repeat it until then.
+    refused: BTreeSet<(u64, Digest)>,
+}
+
+/// A request: half of a hash of its client and its id. There are hundreds of thousands, and nobody finds the name of another's.
+type Name = [u64; 2];
+
+/// Granted requests, as long as they may come again.
+#[derive(Default)]
+struct Seen {
+    /// Digests of their bodies.
+    digests: BTreeMap<Name, Digest>,
+    /// When each expires, milliseconds since 1970.
+    ends: BTreeSet<(u64, Name)>,
+}
+
+/// The log.
+pub struct UsageLog<S> {
+    store: S,
+    tail: Mutex<Tail>,
+    bytes_max: u64,
+}
+
+/// What goes into a record.
+pub(crate) struct Decision<'a> {
+    pub(crate) now_ms: u64,
+    pub(crate) request: &'a SignedRequest,
+    pub(crate) coordinator: NodeId,
+    pub(crate) refused: Option<&'a Refusal>,
+    pub(crate) used: Option<(KeyId, (KeyVersion, Epoch))>,
+}
+
+impl<S: Store> UsageLog<S> {
+    /// Opens the log and rebuilds the set of seen requests from its last records.
+    ///
+    /// # Errors
+    /// [`StoreFault`] when it cannot be read or a record is damaged.
+    pub fn open(store: S, bytes_max: u64) -> Result<Self, StoreFault> {
+        let (mut end, mut seen, mut bytes) = (removed_in(&store)?.end(), Seen::default(), 0);
+        if let Some((_, value)) = store.last(Column::Usage, &[RECORD])? {
+            let last: UsageRecord = decode(&value)?;
+            end = (last.sequence, last.digest());
+            seen = Seen::of(&store, &last)?;
+            let size = store.get(Column::Usage, SIZE)?.and_then(|bytes| bytes.try_into().ok()).map(u64::from_be_bytes);
+            bytes = match size {
+                Some(size) => size,
+                // Somebody took it out: each record brings it along.
+                None => size_of(&store)?,
+            };
+        }
+        let tail =
+            Tail { added: end, bytes, unwritten: Default::default(), written: end, seen, refused: BTreeSet::new() };
+        Ok(Self { store, tail: Mutex::new(tail), bytes_max })
+    }
+
+    /// Size of the log, and at which size it stops this node, bytes.
+    pub(crate) fn fill(&self) -> (u64, u64) {
+        (lock(&self.tail).bytes, self.bytes_max)
+    }
+
+    /// Number and hash of the last record in the store; zeros for an empty log.
+    pub(crate) fn end(&self) -> End {
+        lock(&self.tail).written
+    }
+
+    /// A record by its number.
+    ///
+    /// # Errors
+    /// [`StoreFault`].
+    pub(crate) fn record(&self, sequence: u64) -> Result<Option<UsageRecord>, StoreFault> {
+        Ok(self.store.get(Column::Usage, &record_key(sequence))?.map(|bytes| decode(&bytes)).transpose()?)
+    }
+
+    /// Whether a client used a request id for another body that was granted.
+    ///
+    /// # Errors
+    /// `request_replayed`.
+    pub(crate) fn check_replay(&self, body: &RequestBody, signed: &SignedRequest) -> Result<(), Refusal> {
+        match lock(&self.tail).seen.digests.get(&name_of(body)) {
+            Some(digest) if *digest != digest_of(signed) => {
+                Err(Refusal::new(ErrorCode::RequestReplayed, "this request id was used for another request"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Appends a record: visible at once, durable after the store's next sync.
+    ///
+    /// # Errors
+    /// Inside: `storage_failed` when the log is full. Outside: [`StoreFault`].
+    pub(crate) fn append(
+        &self,
+        body: &RequestBody,
+        decision: &Decision<'_>,
+    ) -> Result<Result<(), Refusal>, StoreFault> {
+        let added = self.add(body, decision);
+        self.write().map(|()| added)
+    }
+
+    /// Gives the store the records that were added, in one write.
+    ///
+    /// # Errors
+    /// [`StoreFault`].
+    pub(crate) fn write(&self) -> Result<(), StoreFault> {
+        lock(&self.tail).write(&self.store)
+    }
+
+    /// Adds a record, which counts against replays at once. It is lost in a crash until [`UsageLog::write`] and a sync have followed.
+    ///
+    /// # Errors
+    /// `storage_failed` when the log is full.
+    pub(crate) fn add(&self, body: &RequestBody, decision: &Decision<'_>) -> Result<(), Refusal> {
+        let mut tail = lock(&self.tail);
+        // Anybody can have requests refused: refusals have half of the room, so that they cannot stop this node from signing.
+        if let Some(refusal) = decision.refused
+            && (tail.bytes >= self.bytes_max / 2 || !tail.is_new(body, decision, refusal.code))
+        {
+            return Ok(());
+        }
+        if tail.bytes >= self.bytes_max {
+            let message = "the usage log of a holder is full: set audit.retention_days, or raise usage_log_max_mib";
+            return Err(Refusal::new(ErrorCode::StorageFailed, message));
+        }
+        let record = UsageRecord {
+            sequence: tail.added.0 + 1,
+            time_ms: decision.now_ms,
+            request: decision.request.clone(),
+            coordinator: decision.coordinator,
+            refused: decision.refused.map(|refusal| refusal.code),
+            reason: decision.refused.map(|refusal| refusal.message.clone()).unwrap_or_default(),
+            used: decision.used,
+            previous: tail.added.1,
+        };
+        let bytes = encode(&record);
+        tail.bytes += bytes.len() as u64;
+        tail.added = (record.sequence, UsageRecord::digest_of(&bytes));
+        let [records, index] = &mut tail.unwritten;
+        records.put(Column::Usage, record_key(record.sequence), bytes);
+        index.put(Column::Usage, request_key(&body.request_id, record.sequence), Vec::new());
+        // A refused request leaves no trace here: anybody can have one refused.
+        if decision.refused.is_none() {
+            tail.seen.forget(decision.now_ms);
+            let expires_ms = body.expires_ms.min(decision.now_ms.saturating_add(limits::REQUEST_LIFETIME_MS));
+            tail.seen.remember(body, digest_of(decision.request), expires_ms);
+        }
+        Ok(())
+    }
+
+    /// Removes the next records that are older than they are to be kept; how many. The anchored one stays, and all after it: by its hash the
+    /// cluster knows the log.
+    ///
+    /// # Errors
+    /// [`StoreFault`].
+    pub(crate) fn prune(&self, anchored: u64, oldest_ms: u64) -> Result<usize, StoreFault> {
+        let mut tail = lock(&self.tail);
+        tail.write(&self.store)?;
+        let mut removed = removed_in(&self.store)?;
+        let (mut batch, mut count) = (Batch::default(), 0);
+        for (key, bytes) in self.store.scan(Column::Usage, &[RECORD], &record_key(removed.end().0), PAGE)? {
+            let record: UsageRecord = decode(&bytes)?;
+            if record.sequence >= anchored || record.time_ms >= oldest_ms {
+                break;
+            }
+            batch.remove(Column::Usage, key);
+            if let Some(body) = record.body() {
+                batch.remove(Column::Usage, request_key(&body.request_id, record.sequence));
+            }
+            tail.bytes = tail.bytes.saturating_sub(bytes.len() as u64);
+            removed = Removed { bytes: removed.bytes + bytes.len() as u64, last: Some(record) };
+            count += 1;
+        }
+        if count > 0 {
+            batch.put(Column::Usage, SIZE.to_vec(), tail.bytes.to_be_bytes().to_vec());
+            batch.put(Column::Usage, REMOVED.to_vec(), encode(&removed));
+            self.store.write(batch)?;
+        }
+        Ok(count)
+    }
+
+    /// What is kept of removed records.
+    ///
+    /// # Errors
+    /// [`StoreFault`].
+    pub(crate) fn removed(&self) -> Result<Removed, StoreFault> {
+        removed_in(&self.store)
+    }
+
+    /// Records for a request, in order.
+    ///
+    /// # Errors
+    /// [`StoreFault`].
+    pub(crate) fn explain(&self, request: &RequestId) -> Result<Vec<UsageRecord>, StoreFault> {
+        let mut prefix = vec![BY_REQUEST];
+        prefix.extend_from_slice(request.as_bytes());
+        let mut records = Vec::new();
+        for (key, _) in self.store.scan(Column::Usage, &prefix, b"", 64)? {
+            let sequence = key.get(17..).and_then(|s| s.try_into().ok()).map(u64::from_be_bytes);
+            let Some(sequence) = sequence else { continue };
+            if let Some(bytes) = self.store.get(Column::Usage, &record_key(sequence))? {
+                records.push(decode(&bytes)?);
+            }
+        }
+        Ok(records)
+    }
+}
+
+/// What is kept of records that were removed from a log.
+pub(crate) fn removed_in<S: Store>(store: &S) -> Result<Removed, StoreFault> {
+    Ok(store.get(Column::Usage, REMOVED)?.map(|bytes| decode(&bytes)).transpose()?.unwrap_or_default())
+}
+
+/// Reads the whole log of a node that does not run, each record against the one before; how many there are.
+///
+/// # Errors
+/// [`StoreFault`]: it cannot be read, or a record is damaged, missing or exchanged.
+pub fn check_chain<S: Store>(store: &S) -> Result<u64, StoreFault> {
+    let (first, mut digest) = removed_in(store)?.end();
+    let (mut last, mut after) = (first, Vec::new());
+    loop {
+        let page = store.scan(Column::Usage, &[RECORD], &after, PAGE)?;
+        let Some((end, _)) = page.last() else { return Ok(last - first) };
+        after.clone_from(end);
+        for (_, bytes) in page {
+            let record: UsageRecord = decode(&bytes)?;
+            last = last.saturating_add(1);
+            if record.sequence != last || record.previous != digest {
+                return Err(StoreFault(format!("the usage log is broken at record {last}")));
+            }
+            digest = record.digest();
+        }
+    }
+}
+
+impl Tail {
+    fn write<S: Store>(&mut self, store: &S) -> Result<(), StoreFault> {
+        if self.written == self.added {
+            return Ok(());
+        }
+        // Rows that follow each other are the quickest to put in their places.
+        let [mut batch, index] = std::mem::take(&mut self.unwritten);
+        if batch.0.len() as u64 != self.added.0 - self.written.0 {
+            return Err(StoreFault("records of the usage log were lost in a write that failed".to_owned()));
+        }
+        batch.0.extend(index.0);
+        batch.put(Column::Usage, SIZE.to_vec(), self.bytes.to_be_bytes().to_vec());
+        store.write(batch)?;
+        self.written = self.added;
+        Ok(())
+    }
+
+    /// Whether a request was not refused with this code before.
+    fn is_new(&mut self, body: &RequestBody, decision: &Decision<'_>, code: ErrorCode) -> bool {
+        while self.refused.first().is_some_and(|(expires_ms, _)| *expires_ms <= decision.now_ms) {
+            self.refused.pop_first();
+        }
+        let refusal = encode(&(decision.request.body.clone(), code));
+        self.refused.insert((body.expires_ms, tagged_hash("symbolon/refused/v1", &refusal)))
+    }
+}
+
+impl Seen {
+    /// Those that had not expired when the last record of a log was written. A request lives five minutes at most.
+    fn of<S: Store>(store: &S, last: &UsageRecord) -> Result<Self, StoreFault> {
+        let horizon = last.time_ms.saturating_sub(limits::REQUEST_LIFETIME_MS);
+        let (mut seen, mut end) = (Self::default(), last.sequence);
+        while end > 0 {
+            let before = end.saturating_sub(PAGE as u64);
+            let page = store.scan(Column::Usage, &[RECORD], &record_key(before), PAGE)?;
+            let (mut is_old, mut found) = (page.is_empty(), false);
+            for (_, bytes) in page.into_iter().rev() {
+                let record: UsageRecord = decode(&bytes)?;
+                if record.sequence > end {
+                    continue;
+                }
+                found = true;
+                is_old |= record.time_ms < horizon;
+                if let (false, None, Ok(body)) = (is_old, record.refused, decode::<RequestBody>(&record.request.body.0))
+                    && body.expires_ms > last.time_ms
+                {
+                    seen.remember(&body, digest_of(&record.request), body.expires_ms);
+                }
+            }
+            if is_old || !found {
+                break;
+            }
+            end = before;
+        }
+        Ok(seen)
+    }
+
+    /// The first body wins; another one is refused before it comes here.
+    fn remember(&mut self, body: &RequestBody, digest: Digest, expires_ms: u64) {
+        let name = name_of(body);
+        if let Entry::Vacant(free) = self.digests.entry(name) {
+            free.insert(digest);
+            self.ends.insert((expires_ms, name));
+        }
+    }
+
+    /// Forgets what has expired.
+    fn forget(&mut self, now_ms: u64) {
+        while let Some((_, name)) = self.ends.first().copied().filter(|(expires_ms, _)| *expires_ms <= now_ms) {
+            self.ends.pop_first();
+            self.digests.remove(&name);
+        }
+    }
+}
+
+fn name_of(body: &RequestBody) -> Name {
+    let hash = tagged_hash("symbolon/seen-name/v1", &encode(&(body.client, body.request_id)));
+    [hash.as_bytes().first_chunk(), hash.as_bytes().last_chunk()]
+        .map(|part| part.copied().map_or(0, u64::from_be_bytes))
+}
+
+/// Size of all records, bytes.
+fn size_of<S: Store>(store: &S) -> Result<u64, StoreFault> {
+    let (mut size, mut after) = (0, Vec::new());
+    loop {
+        let page = store.scan(Column::Usage, &[RECORD], &after, PAGE)?;
+        let Some((last, _)) = page.last() else { return Ok(size) };
+        after.clone_from(last);
+        size += page.iter().map(|(_, record)| record.len() as u64).sum::<u64>();
+    }
+}
+
+fn digest_of(request: &SignedRequest) -> Digest {
+    tagged_hash("symbolon/seen/v1", &request.body.0)
+}
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
+pub(super) mod tests;

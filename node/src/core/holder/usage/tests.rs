@@ -1,0 +1,157 @@
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use symbolon_protocol::request::{Action, MessageDigest, Purpose, VersionSelector};
+
+use super::*;
+use crate::core::testing::{MemoryStore, NOW_MS, genesis, identity, node};
+use crate::store::Change;
+use crate::store::rocks::RocksStore;
+
+/// Processor time of this process so far, seconds.
+fn processor_time() -> f64 {
+    let stat = std::fs::read_to_string("/proc/self/stat").unwrap();
+    let fields: Vec<&str> = stat.rsplit(')').next().unwrap().split_whitespace().collect();
+    // In ticks of 10 ms.
+    fields[11..13].iter().map(|ticks| ticks.parse::<f64>().unwrap()).sum::<f64>() / 100.0
+}
+
+pub(in crate::core) fn request(number: u32) -> (RequestBody, SignedRequest) {
+    let client = identity(100);
+    let mut request_id = [0; 16];
+    request_id[..4].copy_from_slice(&number.to_be_bytes());
+    let body = RequestBody {
+        cluster: genesis().cluster_id(),
+        client: client.public(),
+        request_id: RequestId::from_bytes(request_id),
+        not_before_ms: NOW_MS,
+        expires_ms: NOW_MS + 60_000,
+        action: Action::Sign,
+        key: Some(KeyId::from_bytes([7; 32])),
+        version: VersionSelector::Active,
+        purpose: Purpose::Sign,
+        payload_type: "raw".to_owned(),
+        context: BTreeMap::new(),
+        messages: vec![MessageDigest::of(&number.to_be_bytes())],
+    };
+    let signed = SignedRequest::sign(&body, &client);
+    (body, signed)
+}
+
+/// A log with so many granted requests, a second between two of them.
+fn log(store: &MemoryStore, count: u32) -> UsageLog<MemoryStore> {
+    let log = UsageLog::open(store.clone(), u64::MAX).unwrap();
+    for number in 1..=count {
+        let (body, signed) = request(number);
+        let now_ms = NOW_MS + u64::from(number) * 1_000;
+        let decision = Decision { now_ms, request: &signed, coordinator: node(1), refused: None, used: None };
+        log.append(&body, &decision).unwrap().unwrap();
+    }
+    log
+}
+
+#[test]
+fn old_records_go_and_the_anchored_one_stays() {
+    let store = MemoryStore::default();
+    let kept = log(&store, 10);
+    let (end, full) = (kept.end(), kept.fill().0);
+    assert_eq!(kept.prune(0, u64::MAX).unwrap(), 0, "nothing is anchored");
+    assert_eq!(kept.prune(8, NOW_MS + 4_000).unwrap(), 3, "the others are too young");
+    assert_eq!(kept.prune(8, u64::MAX).unwrap(), 4);
+    assert_eq!(kept.prune(8, u64::MAX).unwrap(), 0);
+    assert!(kept.record(7).unwrap().is_none() && kept.record(8).unwrap().is_some());
+    assert!(kept.explain(&request(7).0.request_id).unwrap().is_empty());
+    assert_eq!(kept.removed().unwrap().end().0, 7);
+
+    // Who opens it again finds a whole log that goes on where it ended.
+    assert_eq!(check_chain(&store), Ok(3));
+    let again = UsageLog::open(store.clone(), u64::MAX).unwrap();
+    assert_eq!((again.end(), again.fill().0), (end, kept.fill().0));
+    assert!(again.fill().0 < full);
+    store.write(Batch(vec![Change::Remove(Column::Usage, record_key(8))])).unwrap();
+    assert!(check_chain(&store).is_err(), "another one is missing");
+}
+
+#[test]
+fn a_request_is_remembered_until_it_expires() {
+    let store = MemoryStore::default();
+    let before = UsageLog::open(store.clone(), u64::MAX).unwrap();
+    for (body, signed) in (1..=300).map(request) {
+        let decision = Decision { now_ms: NOW_MS, request: &signed, coordinator: node(1), refused: None, used: None };
+        before.append(&body, &decision).unwrap().unwrap();
+    }
+    let again = UsageLog::open(store.clone(), u64::MAX).unwrap();
+    let replay = |number: u32| {
+        let (body, _) = request(number);
+        let other = RequestBody { messages: vec![MessageDigest::of(b"another")], ..body.clone() };
+        again.check_replay(&body, &SignedRequest::sign(&other, &identity(100))).is_err()
+    };
+    assert!((1..=300).all(replay), "after a start too");
+    let (body, signed) = request(301);
+    let now_ms = request(0).0.expires_ms;
+    let decision = Decision { now_ms, request: &signed, coordinator: node(1), refused: None, used: None };
+    again.append(&body, &decision).unwrap().unwrap();
+    assert!(!(1..=300).any(replay), "they cannot come again");
+    let later = UsageLog::open(store, u64::MAX).unwrap();
+    assert!(lock(&later.tail).seen.digests.is_empty(), "and take no memory after a start");
+}
+
+/// What is anchored or shown to auditors must be in the store.
+#[test]
+fn a_record_counts_against_replays_at_once_and_ends_the_log_once_it_is_written() {
+    let store = MemoryStore::default();
+    let log = log(&store, 2);
+    for (body, signed) in [3, 4].map(request) {
+        let decision = Decision { now_ms: NOW_MS, request: &signed, coordinator: node(1), refused: None, used: None };
+        log.add(&body, &decision).unwrap();
+        assert!(log.check_replay(&body, &request(9).1).is_err());
+    }
+    assert_eq!((log.end().0, check_chain(&store)), (2, Ok(2)));
+    assert_eq!(log.prune(2, u64::MAX), Ok(1));
+    assert_eq!((log.end().0, check_chain(&store)), (4, Ok(3)));
+    assert_eq!(size_of(&store), Ok(UsageLog::open(store.clone(), u64::MAX).unwrap().fill().0));
+}
+
+#[test]
+fn a_request_that_is_repeated_is_written_down_as_refused_once() {
+    let log = UsageLog::open(MemoryStore::default(), u64::MAX).unwrap();
+    let refuse = |number: u32, code: ErrorCode, now_ms: u64| {
+        let ((body, signed), refusal) = (request(number), Refusal::new(code, "no"));
+        let decision = Decision { now_ms, request: &signed, coordinator: node(1), refused: Some(&refusal), used: None };
+        log.append(&body, &decision).unwrap().unwrap();
+        log.end().0
+    };
+    assert_eq!([1, 1, 2].map(|number| refuse(number, ErrorCode::PermissionDenied, NOW_MS)), [1, 1, 2]);
+    assert_eq!(refuse(1, ErrorCode::WrongState, NOW_MS), 3, "for another reason");
+    refuse(3, ErrorCode::WrongState, request(1).0.expires_ms);
+    assert_eq!(lock(&log.tail).refused.len(), 1, "what has expired cannot come again");
+}
+
+/// `cargo test --release --workspace -- --ignored --nocapture what_usage_records_cost`
+#[tokio::test]
+#[ignore = "a measurement: it writes a usage log to the disk, with as many records for each flush as a busy node has"]
+#[expect(clippy::print_stdout, reason = "what it is for")]
+async fn what_usage_records_cost() {
+    const FLUSHES: u32 = 5_000;
+    const TOGETHER: u32 = 10;
+    let directory = tempfile::tempdir().unwrap();
+    let store = RocksStore::open(directory.path()).unwrap();
+    let log = UsageLog::open(store.clone(), u64::MAX).unwrap();
+    let requests: Vec<_> = (0..FLUSHES * TOGETHER).map(request).collect();
+    let (begun, before) = (Instant::now(), processor_time());
+    for together in requests.chunks(usize::try_from(TOGETHER).unwrap()) {
+        for (body, signed) in together {
+            let used = Some((KeyId::from_bytes([7; 32]), (KeyVersion::FIRST, Epoch::FIRST)));
+            let decision = Decision { now_ms: NOW_MS, request: signed, coordinator: node(1), refused: None, used };
+            log.add(body, &decision).unwrap();
+        }
+        log.write().unwrap();
+        store.sync().await.unwrap();
+    }
+    let records = f64::from(FLUSHES * TOGETHER);
+    println!(
+        "{records} usage records, {TOGETHER} for each flush: {:.1} us of processor time each, {:.0} a second",
+        (processor_time() - before) * 1e6 / records,
+        records / begun.elapsed().as_secs_f64()
+    );
+}
