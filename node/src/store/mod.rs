@@ -8,6 +8,7 @@ use std::future::Future;
 
 use symbolon_protocol::step::{Receipt, Writes};
 use symbolon_protocol::table::{OrderedWrites, Pair, StoreFault, Tables};
+use symbolon_protocol::wire::{Wire, decode, encode};
 
 #[cfg(feature = "rocksdb")]
 mod manifest;
@@ -31,7 +32,7 @@ pub enum Column {
     Private,
     /// The usage log.
     Usage,
-    /// The last checkpoint of the replicated tables, in chunks.
+    /// The last snapshot of the replicated tables, in chunks.
     Snapshot,
     /// Records of the history.
     Audit,
@@ -80,6 +81,10 @@ impl Batch {
     pub fn remove(&mut self, column: Column, key: Vec<u8>) {
         self.0.push(Change::Remove(column, key));
     }
+    /// Removes the keys in `from..to`.
+    pub fn remove_range(&mut self, column: Column, from: Vec<u8>, to: Vec<u8>) {
+        self.0.push(Change::RemoveRange(column, from, to));
+    }
     /// Adds the ordered writes of `apply`.
     pub fn state(&mut self, writes: OrderedWrites) {
         for (key, value) in writes {
@@ -126,8 +131,33 @@ pub trait Store: Clone + Send + Sync + 'static {
     /// A consistent copy of the replicated tables as they are now; cheap, read later.
     type View: Tables + Send + Sync + 'static;
 
-    /// Takes one.
+    /// Takes a view.
     fn view(&self) -> Self::View;
+
+    /// Reads and decodes a value. A damaged record is a fault.
+    fn read<V: Wire>(&self, column: Column, key: &[u8]) -> Result<Option<V>, StoreFault> {
+        Ok(self.get(column, key)?.map(|bytes| decode(&bytes)).transpose()?)
+    }
+
+    /// Encodes and writes one value, which is durable after the next sync.
+    fn put<V: Wire>(&self, column: Column, key: &[u8], value: &V) -> Result<(), StoreFault> {
+        self.write(Batch(vec![Change::Put(column, key.to_vec(), encode(value))]))
+    }
+}
+
+/// Iterates over a paged scan until a page is empty or fails. `scan` returns the page after a key.
+pub(crate) fn paged(
+    mut scan: impl FnMut(&[u8]) -> Result<Vec<Pair>, StoreFault>,
+) -> impl Iterator<Item = Result<Pair, StoreFault>> {
+    let mut cursor = Some(Vec::new());
+    let pages = std::iter::from_fn(move || match scan(&cursor.take()?) {
+        Ok(page) => {
+            cursor = page.last().map(|(key, _)| key.clone());
+            Some(page.into_iter().map(Ok).collect())
+        }
+        Err(fault) => Some(vec![Err(fault)]),
+    });
+    pages.flatten()
 }
 
 /// The replicated tables of a store.
