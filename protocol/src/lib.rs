@@ -11,7 +11,7 @@
 //!    replicated state.
 //! 4. [`generate`], [`certificate`], [`pop`]: how a key comes about and why a client may believe in it; [`redistribute`]: how
 //!    it gets new shares; [`group`]: the groups that all of this runs in.
-//! 5. [`sign`], [`blame`], [`contribute`], [`fresh`], [`usage`]: how a signature comes about, and who broke the rules.
+//! 5. [`sign`], [`blame`], [`contribute`], [`release`], [`fresh`], [`usage`]: how a signature comes about, and who broke the rules.
 //! 6. [`audit`]: what is kept of the history, and how it is proved to others; [`ceremony`]: what is left of a key ceremony.
 //! 7. [`events`]: what operators and their tools are told.
 //! 8. [`peer`]: what nodes say to each other; [`ballot`]: who leads them.
@@ -44,6 +44,7 @@ pub mod policy;
 pub mod pop;
 pub mod redistribute;
 mod regulars;
+pub mod release;
 pub mod request;
 pub mod schema;
 pub mod sign;

@@ -2,6 +2,11 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+/// Locks a mutex, ignoring poison.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 /// A name of 32 bytes and its value, if there is one.
 type Named<V> = Option<([u8; 32], V)>;
 
@@ -18,7 +23,7 @@ impl<V: Copy, const N: usize> Memo<V, N> {
     fn place(&self, name: &[u8; 32]) -> Option<MutexGuard<'_, Named<V>>> {
         let [first, second, ..] = *name;
         let place = self.0.get(usize::from(u16::from_be_bytes([first, second])) % N);
-        place.map(|place| place.lock().unwrap_or_else(PoisonError::into_inner))
+        place.map(lock)
     }
 
     /// The value of a name, by `find` where it is not remembered. That there is none is not remembered.

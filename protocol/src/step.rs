@@ -19,7 +19,7 @@ pub struct Write {
 #[derive(Debug)]
 pub struct Writes {
     list: Vec<Write>,
-    ticket: Arc<()>,
+    ticket: Ticket,
 }
 
 impl Writes {
@@ -36,14 +36,27 @@ impl Writes {
     /// Said by a store once all of the writes are durable, in order; by nobody else.
     #[must_use]
     pub fn durable(self) -> Receipt {
-        Receipt { ticket: self.ticket }
+        self.ticket.receipt()
     }
 }
 
 /// Proof that the writes of one step are durable.
 #[derive(Debug)]
 pub struct Receipt {
-    ticket: Arc<()>,
+    ticket: Ticket,
+}
+
+/// Ties a receipt to the writes that it is for.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Ticket(Arc<()>);
+
+impl Ticket {
+    pub(crate) fn receipt(self) -> Receipt {
+        Receipt { ticket: self }
+    }
+    pub(crate) fn matches(&self, receipt: &Receipt) -> bool {
+        Arc::ptr_eq(&self.0, &receipt.ticket.0)
+    }
 }
 
 /// Effects that wait for their receipt.
@@ -51,14 +64,14 @@ pub struct Receipt {
 #[must_use = "effects that are not released are lost"]
 pub struct Sealed<E> {
     effects: Vec<E>,
-    ticket: Arc<()>,
+    ticket: Ticket,
 }
 
 impl<E> Sealed<E> {
     /// The effects, against the receipt for the writes of the same step. With the receipt of another step nothing comes out.
     #[must_use]
     pub fn release(self, receipt: &Receipt) -> Vec<E> {
-        if Arc::ptr_eq(&self.ticket, &receipt.ticket) { self.effects } else { Vec::new() }
+        if self.ticket.matches(receipt) { self.effects } else { Vec::new() }
     }
 }
 
@@ -99,8 +112,8 @@ impl<E> Step<E> {
     }
     /// Parts for the driver: writes for the store, effects for later.
     pub fn split(self) -> (Writes, Sealed<E>) {
-        let ticket = Arc::new(());
-        (Writes { list: self.writes, ticket: Arc::clone(&ticket) }, Sealed { effects: self.effects, ticket })
+        let ticket = Ticket::default();
+        (Writes { list: self.writes, ticket: ticket.clone() }, Sealed { effects: self.effects, ticket })
     }
 }
 

@@ -46,6 +46,15 @@ pub trait Tables {
     fn scan(&self, prefix: &[u8], after: &[u8], limit: usize) -> Result<Vec<Pair>, StoreFault>;
 }
 
+impl Tables for &dyn Tables {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
+        (**self).get(key)
+    }
+    fn scan(&self, prefix: &[u8], after: &[u8], limit: usize) -> Result<Vec<Pair>, StoreFault> {
+        (**self).scan(prefix, after, limit)
+    }
+}
+
 impl Tables for BTreeMap<Vec<u8>, Vec<u8>> {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
         Ok(Self::get(self, key).cloned())

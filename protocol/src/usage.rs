@@ -1,6 +1,6 @@
 //! The usage log: what a holder decided for each request, durable before its share leaves, each record bound to the one before.
 
-use crate::error::ErrorCode;
+use crate::error::{ErrorCode, Refusal};
 use crate::id::{Digest, Epoch, KeyId, KeyVersion, NodeId};
 use crate::identity::tagged_hash;
 use crate::request::{RequestBody, SignedRequest};
@@ -46,5 +46,37 @@ impl UsageRecord {
     #[must_use]
     pub fn digest_of(encoded: &[u8]) -> Digest {
         tagged_hash("symbolon/usage/v1", encoded)
+    }
+}
+
+/// A decision that has no place in the log yet.
+#[derive(Debug, Clone, Copy)]
+pub struct Decision<'a> {
+    /// The node's clock, milliseconds since 1970.
+    pub now_ms: u64,
+    /// The client's request.
+    pub request: &'a SignedRequest,
+    /// Who coordinated.
+    pub coordinator: NodeId,
+    /// Why it was refused; none for a grant.
+    pub refused: Option<&'a Refusal>,
+    /// The key, version and epoch of a grant.
+    pub used: Option<(KeyId, (KeyVersion, Epoch))>,
+}
+
+impl Decision<'_> {
+    /// Its record, following the one with this number and hash.
+    #[must_use]
+    pub fn record(&self, (sequence, previous): (u64, Digest)) -> UsageRecord {
+        UsageRecord {
+            sequence: sequence.saturating_add(1),
+            time_ms: self.now_ms,
+            request: self.request.clone(),
+            coordinator: self.coordinator,
+            refused: self.refused.map(|refusal| refusal.code),
+            reason: self.refused.map(|refusal| refusal.message.clone()).unwrap_or_default(),
+            used: self.used,
+            previous,
+        }
     }
 }

@@ -81,10 +81,16 @@ pub enum Bug {
     Unsealed,
     /// A holder takes every version for one without a date.
     NoDates,
+    /// A holder reads every key as having no rate limit.
+    NoRate,
+    /// A holder reads every key as having no usage limit.
+    NoUseLimit,
+    /// A holder keeps losing its replay window.
+    ForgetsRequests,
 }
 
 /// All of them.
-pub const BUGS: [Bug; 37] = [
+pub const BUGS: [Bug; 40] = [
     Bug::SendBeforePersist,
     Bug::ReuseNonce,
     Bug::OwnClock,
@@ -122,6 +128,9 @@ pub const BUGS: [Bug; 37] = [
     Bug::NobodyNamed,
     Bug::Unsealed,
     Bug::NoDates,
+    Bug::NoRate,
+    Bug::NoUseLimit,
+    Bug::ForgetsRequests,
 ];
 
 impl Bug {
@@ -166,6 +175,9 @@ impl Bug {
             Self::NobodyNamed => "nobody-named",
             Self::Unsealed => "unsealed",
             Self::NoDates => "no-dates",
+            Self::NoRate => "no-rate",
+            Self::NoUseLimit => "no-use-limit",
+            Self::ForgetsRequests => "forgets-requests",
         }
     }
 
@@ -214,6 +226,9 @@ impl Bug {
             | Self::NobodyElse
             | Self::NobodyNamed
             | Self::Unsealed
+            | Self::NoRate
+            | Self::NoUseLimit
+            | Self::ForgetsRequests
             | Self::NoDates => 300,
         }
     }
@@ -231,9 +246,12 @@ impl Bug {
             // A second share may also take the place of the one that was voted for.
             Self::BeginAgain => &[invariants::NO_FALSE_BLAME, invariants::KEY_USABLE],
             // After a rotation old and new decisions do not fit together.
-            Self::StalePermit => {
-                &[invariants::REVOCATION_FINAL, invariants::WITHDRAWN_SILENT, invariants::SIGN_ANSWERED]
-            }
+            Self::StalePermit => &[
+                invariants::PERMIT_CURRENT,
+                invariants::REVOCATION_FINAL,
+                invariants::WITHDRAWN_SILENT,
+                invariants::SIGN_ANSWERED,
+            ],
             Self::ShareInLog => &[invariants::NO_SECRET_IN_LOG],
             Self::ShareBeforeUsage => &[invariants::USAGE_FIRST],
             // Its first word stands in the log: what it deals then fits nothing, and its peers say so.
@@ -261,7 +279,12 @@ impl Bug {
             Self::ReadyLate => &[invariants::VOTES_FOLLOW_LOG],
             Self::SignBeforeSync | Self::AnswerUnapplied => &[invariants::POSITION_DURABLE],
             Self::LiarCounts => &[invariants::LIAR_SILENT],
-            Self::LeaseForever | Self::PermitOnce => &[invariants::REVOCATION_FINAL],
+            Self::LeaseForever => &[invariants::REVOCATION_FINAL],
+            Self::PermitOnce => &[invariants::PERMIT_CURRENT, invariants::REVOCATION_FINAL],
+            Self::NoRate => &[invariants::WITHIN_RATE],
+            Self::NoUseLimit => &[invariants::WITHIN_USES],
+            // The meters are lost with it.
+            Self::ForgetsRequests => &[invariants::REQUEST_ONCE, invariants::WITHIN_RATE, invariants::WITHIN_USES],
             Self::StolenKey => &[invariants::SHARE_AUTHORISED],
             Self::AdministratorsKey => &[invariants::REQUEST_MADE],
             // What it is told of a new key is no signature.

@@ -16,7 +16,7 @@ use symbolon_protocol::request::{
     Action, Grant, KeyPolicy, MessageDigest, Purpose, RequestBody, Role, RosterPlan, SignedRequest, Suite,
     VersionSelector,
 };
-use symbolon_protocol::wire::Bytes;
+use symbolon_protocol::wire::{Bytes, decode};
 
 use crate::bugs::Bug;
 use crate::draw::Draw;
@@ -113,6 +113,9 @@ const TWO_ROUNDS: u32 = 150;
 /// Keys of a thousand that expire, and how long they live, milliseconds.
 const EXPIRES: u32 = 150;
 const LIVES_MS: (u64, u64) = (4_000, 20_000);
+/// Rate and usage limits, low enough for a run to reach them.
+const LIMITS: [(Option<u32>, Option<u64>); 4] =
+    [(Some(2), None), (Some(3), Some(20)), (None, Some(3)), (None, Some(8))];
 /// Holders of a key at most, with spares.
 const LARGEST: usize = 7;
 /// At most so many keys are made at random.
@@ -146,6 +149,12 @@ pub(crate) struct Clients {
     bug: Option<Bug>,
     /// Now, milliseconds since 1970, while keys get dates.
     dates: Option<u64>,
+    /// Keys per thousand that get a limit.
+    limited: u32,
+    /// The policy that each key was created with.
+    policies: BTreeMap<Name, KeyPolicy>,
+    /// The id for the next request, if that is to reuse one.
+    reused: Option<RequestId>,
 }
 
 /// Seed of the administrator's identity, as genesis needs it.
@@ -179,6 +188,9 @@ impl Clients {
             believed: BTreeMap::new(),
             bug,
             dates: None,
+            limited: options.limited,
+            policies: BTreeMap::new(),
+            reused: None,
         }
     }
 
@@ -256,7 +268,11 @@ impl Clients {
         let every = if goal == Goal::Make && self.draw.chance(200) { Some(limits::REFRESH_EVERY_MS) } else { None };
         let max_staleness_ms = if goal == Goal::Make { self.staleness_ms() } else { limits::STALENESS_MS };
         let two_rounds = goal == Goal::Make && self.draw.chance(TWO_ROUNDS);
-        let policy = KeyPolicy { refresh_every_ms: every, max_staleness_ms, two_rounds, ..KeyPolicy::default() };
+        let mut policy = KeyPolicy { refresh_every_ms: every, max_staleness_ms, two_rounds, ..KeyPolicy::default() };
+        if goal == Goal::Make && self.limited > 0 && self.draw.chance(self.limited) {
+            (policy.rate, policy.uses) = self.draw.pick(&LIMITS)?;
+        }
+        self.policies.insert(name.clone(), policy.clone());
         let expires_ms = self.dates.filter(|_| goal == Goal::Make && self.draw.chance(EXPIRES)).map(|now_ms| {
             let (least, most) = LIVES_MS;
             now_ms + self.draw.between(least, most)
@@ -341,8 +357,14 @@ impl Clients {
         ticket
     }
 
+    /// Makes the next request reuse the id of an earlier one.
+    pub(crate) fn reuse_id(&mut self, ticket: u64) {
+        let body = self.op(ticket).and_then(|op| decode::<RequestBody>(&op.request.body.0).ok());
+        self.reused = body.map(|body| body.request_id);
+    }
+
     fn request(&mut self, now_ms: u64, wish: &Wish) -> SignedRequest {
-        let request_id = RequestId::from_bytes(self.draw.bytes());
+        let request_id = self.reused.take().unwrap_or_else(|| RequestId::from_bytes(self.draw.bytes()));
         let identity = self.identity(wish.who);
         let body = RequestBody {
             cluster: self.cluster,

@@ -126,6 +126,14 @@ pub mod situation {
     pub const ONE_ROUND: &str = "shares given in one round";
     /// A holder gave no share because its disk was full.
     pub const FULL: &str = "share refused by a full disk";
+    /// A holder refused a request id that it had served with another request.
+    pub const REPLAY_REFUSED: &str = "reused request id refused";
+    /// A holder refused a client that was over the rate limit.
+    pub const RATE_REFUSED: &str = "request over the rate limit refused";
+    /// A holder refused serials that were used or not granted.
+    pub const SERIALS_REFUSED: &str = "serials refused";
+    /// A computed share did not get its second permit.
+    pub const WITHHELD_FOR_GOOD: &str = "computed share refused its second permit";
     /// A crash between the staging of a share and the vote.
     pub const STAGED: &str = "crash between stage and vote";
     /// A node restarted in an attempt that it took part in.
@@ -209,7 +217,11 @@ pub mod situation {
     /// The clock of such a holder was slower by 2% at least.
     pub const SLOW_CLOCK: &str = "barrier waited for a slower clock";
     /// All.
-    pub const ALL: [&str; 49] = [
+    pub const ALL: [&str; 53] = [
+        REPLAY_REFUSED,
+        RATE_REFUSED,
+        SERIALS_REFUSED,
+        WITHHELD_FOR_GOOD,
         SLOT_WRITTEN,
         SLOT_WIPED,
         DRAWN,

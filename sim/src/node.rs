@@ -8,7 +8,7 @@ mod barrier;
 mod ceremony;
 mod coordinate;
 mod fresh;
-mod hold;
+mod host;
 mod lots;
 mod moves;
 mod reconcile;
@@ -21,7 +21,6 @@ use std::sync::Arc;
 
 use rand_chacha::ChaCha20Rng;
 use rand_core::RngCore as _;
-use symbolon_protocol::contribute::Standing;
 use symbolon_protocol::entry::Payload;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::generate::{Ceremony, SignedMessage};
@@ -30,10 +29,13 @@ use symbolon_protocol::id::{BootId, ClusterId, Digest, Epoch, KeyId, KeyVersion,
 use symbolon_protocol::identity::{Identity, tagged_hash};
 use symbolon_protocol::peer::{WorkAnswer, WorkCall};
 use symbolon_protocol::redistribute::SubshareMessage;
+use symbolon_protocol::release::{Gate, ReplayWindow, Revisions};
 use symbolon_protocol::request::{Path, SignedRequest};
 use symbolon_protocol::schema::private;
-use symbolon_protocol::sign::holder::Holder;
+use symbolon_protocol::sign::arithmetic::Backend;
+use symbolon_protocol::sign::frost::{Frost, Package};
 use symbolon_protocol::sign::stock::Stock;
+use symbolon_protocol::sign::{Round1, Signers};
 use symbolon_protocol::state::records;
 use symbolon_protocol::state::unknown_client;
 use symbolon_protocol::step::{Receipt, Writes};
@@ -45,7 +47,6 @@ use crate::count::situation;
 use crate::disk::{Batch, Column, Disk, Map};
 use crate::invariants::promises;
 
-pub(crate) use self::hold::has_usage_record;
 pub(crate) use self::slots::{opens, usable_share};
 pub(crate) use self::surroundings::{Env, Frame, Out, Permitted, Released, Reply, Seen, Timer, Verified};
 use self::want::{Asker, Want};
@@ -151,13 +152,14 @@ pub(crate) struct Node {
     owed: BTreeMap<(KeyId, KeyVersion), u64>,
     /// Versions whose share is erased here, and when to say it again.
     erased: BTreeMap<(KeyId, KeyVersion, Epoch), u64>,
-    usage: hold::Usage,
-    holder: Holder,
-    /// What was asked in the sessions of this start.
-    asked: BTreeMap<(NodeId, SigningSession), Vec<Bytes>>,
-    keys: BTreeMap<KeyId, Arc<hold::Loaded>>,
-    /// What the state says of clients and keys; emptied whenever it changes.
-    standings: BTreeMap<([u8; 32], Option<KeyId>), Arc<Standing>>,
+    gate: Gate,
+    revisions: Arc<Revisions>,
+    frost: Frost,
+    /// Number and hash of the last usage record.
+    usage_end: (u64, Digest),
+    /// For the oracle: round 1 of the sessions of this start, and the shares that have left, with their packages.
+    asked: BTreeMap<(NodeId, SigningSession), Arc<Round1>>,
+    released: BTreeSet<(Digest, Vec<[u8; 32]>)>,
     /// Commitments of others for requests to come.
     stock: Stock,
     refills: BTreeMap<u64, lots::Refill>,
@@ -166,7 +168,7 @@ pub(crate) struct Node {
     keeper: fresh::Keeper,
     barriers: barrier::Barriers,
     /// Shares that are wanted and wait.
-    wanted: BTreeMap<u64, want::Waiting>,
+    wanted: BTreeMap<u64, want::Task>,
     counter: u64,
     /// Nodes that did not answer, until when they are asked last.
     silent: BTreeMap<NodeId, u64>,
@@ -218,7 +220,8 @@ impl Node {
         disk.sync();
 
         let applied: Option<u64> = read(disk.live(Column::Position), APPLIED)?;
-        let usage = hold::Usage::open(disk.live(Column::Usage))?;
+        let (usage_end, replays) = host::open_usage_log(disk.live(Column::Usage))?;
+        let revisions = Arc::default();
         let cluster = genesis.cluster_id();
         let keeper = fresh::Keeper::open(me, cluster, boot, disk.live(Column::Private), log_end)?;
         let mut node = Self {
@@ -239,11 +242,12 @@ impl Node {
             waiting: BTreeMap::new(),
             owed: BTreeMap::new(),
             erased: BTreeMap::new(),
-            usage,
-            holder: Holder::new(boot),
+            gate: Gate::new(me, applied, Arc::clone(&revisions), replays),
+            revisions,
+            frost: Frost::new(me, boot, Backend::default()),
+            usage_end,
             asked: BTreeMap::new(),
-            keys: BTreeMap::new(),
-            standings: BTreeMap::new(),
+            released: BTreeSet::new(),
             early: VecDeque::new(),
             stock: Stock::default(),
             refills: BTreeMap::new(),
@@ -299,7 +303,7 @@ impl Node {
             ("attempts to make or move shares", self.parts.len() + self.moves.len()),
             ("questions for shares", self.wanted.len()),
             ("barriers", self.barriers.open()),
-            ("nonce pairs", self.holder.pool().open_pairs()),
+            ("nonce pairs", self.frost.open_pairs()),
             ("proposals", self.proposals.len()),
         ];
         open.into_iter().find(|(_, count)| *count > 0).map(|(what, count)| format!("{count} {what}"))
@@ -335,8 +339,10 @@ impl Node {
             WorkCall::Generate(message) => self.hear_ceremony(env, from, message),
             WorkCall::Subshare(message) => self.hear_subshare(env, from, message),
             WorkCall::SignRound1(round1) => self.want(env, asker, Want::Commitments(round1)),
-            WorkCall::SignRound2(round2) => self.want(env, asker, Want::Shares(round2, None)),
-            WorkCall::SignOneRound(one) => self.want(env, asker, Want::AtOnce(Box::new(one), None)),
+            WorkCall::SignRound2(round2) => {
+                self.want(env, asker, Want::Shares(Package::Received(Signers::Committed(round2))))
+            }
+            WorkCall::SignOneRound(one) => self.want(env, asker, Want::Shares(Package::Received(Signers::Drawn(one)))),
             WorkCall::Lot { key, version, epoch, pairs } => {
                 self.hear_lot(env, (from, frame.call), (key, version, epoch), pairs)
             }
@@ -353,7 +359,10 @@ impl Node {
             Timer::Reconcile => {
                 env.wake(RECONCILE_MS, Timer::Reconcile);
                 if !env.has(Bug::NeverExpires) {
-                    self.holder.expire(env.now_ms);
+                    self.frost.expire(env.now_ms);
+                }
+                if env.has(Bug::ForgetsRequests) {
+                    self.gate = Gate::new(self.me, None, Arc::clone(&self.revisions), ReplayWindow::default());
                 }
                 self.repeat_proposals(env);
                 self.reconcile(env)?;
@@ -362,7 +371,7 @@ impl Node {
             Timer::Ceremony(digest) => self.look_after(env, digest),
             Timer::Move(digest) => self.look_after_move(env, digest),
             Timer::Call(call) => self.unanswered(env, call),
-            Timer::Want(number) => self.waited(env, number),
+            Timer::Want(number) => self.resume(env, number, true),
             Timer::Question(number) => self.question_waited(env, number),
             Timer::Barrier(ticket) => self.barrier_waited(env, ticket),
         }
@@ -450,6 +459,11 @@ impl Node {
             return Ok(());
         }
         self.disk.write(batch);
+        self.sync(env, sync)
+    }
+
+    /// The same for what is already written.
+    fn sync(&mut self, env: &mut Env<'_>, sync: bool) -> Result<(), Halt> {
         env.crash_point(situation::BEFORE_SYNC)?;
         if env.sync_fails > 0 && env.chaos.chance(env.sync_fails) {
             // Nobody knows what is durable now: this node stops, and does not ask again.

@@ -35,6 +35,10 @@ pub struct Options {
     pub operations: u32,
     /// Signatures of a thousand after which the client asks the same node for another one at once.
     pub burst: u32,
+    /// Of those further requests, how many per thousand reuse the request id.
+    pub replay: u32,
+    /// Keys per thousand that have a rate limit or a usage limit.
+    pub limited: u32,
     /// Lost messages of a thousand.
     pub drop: u32,
     /// Doubled messages of a thousand.
@@ -151,6 +155,8 @@ impl Options {
             gone_ms: some(150, 2_000, 12_000),
             back_ms: some(200, 3_000, 12_000),
             twice_ms: some(150, 2_000, 12_000),
+            replay: small(some(600, 200, 600)),
+            limited: small(some(350, 300, 900)),
             scripted: false,
             one_ready: false,
             crash_at: 0,
@@ -246,6 +252,8 @@ numbers!(
     chaos_ms,
     operations,
     burst,
+    replay,
+    limited,
     drop,
     duplicate,
     echo,

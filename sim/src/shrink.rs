@@ -43,6 +43,8 @@ fn smaller(options: &Options) -> Vec<Options> {
         |o| o.blackout = 0,
         |o| o.long = 0,
         |o| o.burst = 0,
+        |o| o.replay = 0,
+        |o| o.limited = 0,
         |o| o.lie_maker = 0,
         |o| o.lie_holder = 0,
         |o| o.lie_coordinator = 0,

@@ -1,9 +1,8 @@
 //! The signing side of one holder: nonces, answers and counters. Nothing of it survives a restart, on purpose.
 //!
-//! The caller decides first whether a request may be signed (`contribute`) and shows the [`Permit`]. [`Holder::round1`] and
-//! [`Holder::round2`] do everything in one call. A driver that does not want to hold a lock while points are decoded and
-//! shares are computed takes the parts: [`Holder::lookup`], [`Pending::check`], [`Holder::take`], [`Taken::sign`],
-//! [`Holder::keep`]; only the first, third and last need the holder, and none of them computes anything.
+//! Nodes use it through [`Frost`](super::frost::Frost), which supplies the [`Permit`]. Round 2 comes in parts, so that no lock is held
+//! across curve arithmetic: [`Holder::lookup`], [`Pending::check`], [`Holder::take`], [`Taken::sign`], [`Holder::keep`].
+//! [`Holder::round2`] runs them all in one call.
 
 mod one_round;
 

@@ -22,6 +22,7 @@ pub mod arithmetic;
 mod batch;
 pub mod coordinator;
 pub mod drawn;
+pub mod frost;
 pub mod holder;
 mod key;
 pub mod lot;
@@ -42,6 +43,7 @@ use crate::certificate::CertificateCore;
 use crate::error::{Detail, ErrorCode, Refusal};
 use crate::id::{BootId, ClusterId, Digest, Epoch, KeyId, KeyVersion, NodeId, SigningSession};
 use crate::identity::{Domain, Identity, PublicKey, Signature, tagged_hash};
+use crate::peer::WorkCall;
 use crate::request::SignedRequest;
 use crate::wire::{Bytes, Wire, Writer};
 
@@ -256,6 +258,15 @@ pub enum Signers {
 }
 
 impl Signers {
+    /// The call that asks each signer for its shares.
+    #[must_use]
+    pub fn call(&self) -> WorkCall {
+        match self {
+            Self::Committed(round2) => WorkCall::SignRound2(Arc::clone(round2)),
+            Self::Drawn(one) => WorkCall::SignOneRound(one.clone()),
+        }
+    }
+
     /// The package digest.
     fn digest(&self, request: &Digest) -> Digest {
         match self {

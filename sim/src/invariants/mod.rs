@@ -14,6 +14,7 @@ mod liar_silent;
 mod no_false_blame;
 mod no_secret_in_log;
 mod nonce_once;
+mod permit_current;
 mod position_durable;
 pub(crate) mod promises;
 mod reference;
@@ -23,7 +24,8 @@ mod secrecy;
 mod share_authorised;
 pub(crate) mod sign_answered;
 mod signature_valid;
-mod usage_first;
+pub(crate) mod usage_first;
+mod use_counted;
 pub(crate) mod withdrawn_silent;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -76,6 +78,14 @@ pub const MEMORY_ONLY: &str = "memory-only";
 pub const VOTES_FOLLOW_LOG: &str = "votes-follow-log";
 /// A usage record is durable before a share leaves.
 pub const USAGE_FIRST: &str = "usage-first";
+/// A share leaves only if the holder's state allows it at that moment.
+pub const PERMIT_CURRENT: &str = "permit-current";
+/// A holder serves only one request for each request id.
+pub const REQUEST_ONCE: &str = "request-once";
+/// A holder keeps each client to the key's rate limit.
+pub const WITHIN_RATE: &str = "within-rate";
+/// A holder accepts each serial for one request, and none beyond the key's usage limit.
+pub const WITHIN_USES: &str = "within-uses";
 /// A share whose erasure was said is gone.
 pub const ERASED_GONE: &str = "erased-gone";
 /// What an honest node says to anybody holds no share, but for the one whom it is for.
@@ -152,6 +162,7 @@ pub(crate) struct Oracle {
     gone: revocation_final::Gone,
     proved: liar_silent::Proved,
     made: request_made::Made,
+    uses: BTreeMap<NodeId, use_counted::Uses>,
 }
 
 impl Oracle {
@@ -171,6 +182,7 @@ impl Oracle {
             gone: revocation_final::Gone::default(),
             proved: liar_silent::Proved::default(),
             made: request_made::Made::default(),
+            uses: BTreeMap::new(),
         }
     }
 
@@ -281,10 +293,13 @@ impl Oracle {
                 self.gone.check(node, &released.permitted)?;
                 self.proved.check(node, released)?;
                 self.asked.check(node, released)?;
-                usage_first::check(node, released, disk)?;
+                usage_first::check(node, &released.request, disk.durable(Column::Usage))?;
                 if let Some(version) = self.reference.version(&released.permitted.key, released.permitted.version)? {
                     expired_silent::check(node, &version, released.now_ms)?;
                 }
+                permit_current::check(node, &released.permitted, disk.live(Column::State))?;
+                let policy = self.reference.policy(&released.permitted.key)?;
+                self.uses.entry(node).or_default().check(node, released, &policy, disk.live(Column::Usage))?;
                 self.nonces.check(node, released)
             }
             Seen::Blamed { culprits, what } => no_false_blame::coordinator(&self.evil, node, culprits, what),

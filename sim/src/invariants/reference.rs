@@ -8,6 +8,7 @@ use symbolon_protocol::entry::LogEntry;
 use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::id::{Digest, KeyId, KeyVersion};
 use symbolon_protocol::lifecycle::KeyState;
+use symbolon_protocol::request::KeyPolicy;
 use symbolon_protocol::schema::replicated;
 use symbolon_protocol::state::records::{self, KeyRecord, OperationRecord, VersionRecord};
 use symbolon_protocol::state::{self, Applied, running_operations};
@@ -65,6 +66,12 @@ impl Reference {
     /// A version.
     pub(crate) fn version(&self, key: &KeyId, version: KeyVersion) -> Result<Option<VersionRecord>, Violation> {
         read(&self.tables, &replicated::version(key, version)).map_err(|fault| failed(&fault))
+    }
+
+    /// The policy of a key.
+    pub(crate) fn policy(&self, key: &KeyId) -> Result<KeyPolicy, Violation> {
+        let record: Option<KeyRecord> = read(&self.tables, &replicated::key_record(key)).map_err(|e| failed(&e))?;
+        Ok(record.map(|record| record.policy).unwrap_or_default())
     }
 
     pub(super) fn core(&self, key: &KeyId, version: KeyVersion) -> Result<CertificateCore, Violation> {

@@ -7,11 +7,13 @@ use symbolon_protocol::state::records::VersionRecord;
 
 use super::{Oracle, SIGN_ANSWERED, Violation, liveness};
 
-/// The core under which a version must sign; none when it need not.
+/// The core under which a version must sign; none when it need not. A key with limits may have reached them.
 pub(crate) fn must_sign<'a>(oracle: &Oracle, version: &'a VersionRecord, now_ms: u64) -> Option<&'a CertificateCore> {
     let core = &version.certificate.as_ref()?.core;
     let able = oracle.honest_holders(core) >= core.threshold.get();
-    (able && version.state_at(now_ms) == KeyState::Active).then_some(core)
+    let unlimited =
+        oracle.reference.policy(&core.key).is_ok_and(|policy| policy.rate.is_none() && policy.uses.is_none());
+    (able && unlimited && version.state_at(now_ms) == KeyState::Active).then_some(core)
 }
 
 /// A request that should have been answered was not.

@@ -1,17 +1,18 @@
 //! The usage record of a request is durable before a share for it leaves.
 
 use symbolon_protocol::id::NodeId;
-use symbolon_protocol::request::RequestBody;
+use symbolon_protocol::request::SignedRequest;
+use symbolon_protocol::usage::UsageRecord;
 use symbolon_protocol::wire::decode;
 
 use super::{USAGE_FIRST, Violation, safety};
-use crate::disk::{Column, Disk};
-use crate::node::{Released, has_usage_record};
+use crate::disk::Map;
 
-pub(super) fn check(node: NodeId, released: &Released, disk: &Disk) -> Result<(), Violation> {
-    let body: Option<RequestBody> = decode(&released.request.body.0).ok();
-    match body {
-        Some(body) if has_usage_record(disk.durable(Column::Usage), &body.request_id) => Ok(()),
-        _ => Err(safety(USAGE_FIRST, format!("node {node} gave a share and no durable usage record tells of it"))),
+/// `log` is the durable part of the holder's usage column. Rows that are not records are skipped, so key layout does not matter.
+pub(crate) fn check(node: NodeId, request: &SignedRequest, log: &Map) -> Result<(), Violation> {
+    let mut newest_first = log.values().rev().filter_map(|row| decode::<UsageRecord>(row).ok());
+    if newest_first.any(|record| record.refused.is_none() && record.request.body == request.body) {
+        return Ok(());
     }
+    Err(safety(USAGE_FIRST, format!("node {node} released a share without a durable usage record")))
 }

@@ -5,18 +5,21 @@ use std::sync::Arc;
 
 use rand_core::RngCore as _;
 use symbolon_protocol::blame::{Blame, BlameKind};
+use symbolon_protocol::entry::{Payload, SerialsWanted};
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{Digest, NodeId, SigningSession};
+use symbolon_protocol::identity::Domain;
 use symbolon_protocol::limits::SIGN_PATIENCE_MS;
 use symbolon_protocol::peer::{WorkAnswer, WorkCall};
 use symbolon_protocol::request::{SignedRequest, VerifiedRequest};
 use symbolon_protocol::sign::coordinator::{Answer, Coordinator, Effect, Input, Patience, Plan};
-use symbolon_protocol::sign::{Signers, sessions_allowed};
+use symbolon_protocol::sign::frost::{LoadedKey, Package};
+use symbolon_protocol::sign::sessions_allowed;
+use symbolon_protocol::state::serials_of;
 use symbolon_protocol::wire::{Bytes, decode, encode};
 
-use super::hold::Loaded;
 use super::want::{Asker, Want};
-use super::{Env, Halt, Node, Reply, Seen, Stop, Timer, settled};
+use super::{Env, Halt, Node, PROPOSE_MS, Reply, Seen, Stop, Timer, settled};
 use crate::bugs::Bug;
 use crate::count::situation;
 
@@ -40,7 +43,7 @@ struct Wanted {
 /// A request that is coordinated here.
 pub(super) struct Job {
     wanted: Wanted,
-    loaded: Arc<Loaded>,
+    loaded: Arc<LoadedKey>,
     /// Who broke the protocol for it.
     excluded: BTreeSet<NodeId>,
     /// How often it began anew.
@@ -126,11 +129,15 @@ impl Node {
         wanted: &Wanted,
         verified: &VerifiedRequest,
         before: Option<&Job>,
-    ) -> Result<(Arc<Loaded>, Coordinator, Vec<Effect>), Stop> {
-        let clocks = self.clocks(env)?;
-        let standing = self.standing(env, verified)?;
-        let core = Arc::clone(standing.allows_messages(clocks, verified, &wanted.messages)?);
-        let loaded = self.loaded(&core)?;
+    ) -> Result<(Arc<LoadedKey>, Coordinator, Vec<Effect>), Stop> {
+        let (standing, loaded) = self.hosting(env, |host| {
+            let Node { gate, frost, .. } = host.node;
+            let standing = gate.standing(&host, verified)?;
+            let loaded =
+                frost.key(&host, standing.allows_messages(gate.clocks(&host)?, verified, &wanted.messages)?)?;
+            Ok((standing, loaded))
+        })?;
+        let core = loaded.core();
         let mut plan = self.plan(env.boot_ms, wanted, &loaded);
         // A request that begins anew takes two rounds.
         if before.is_none() && !standing.two_rounds() {
@@ -140,8 +147,16 @@ impl Node {
         }
         if let Some(before) = before {
             plan.excluded.clone_from(&before.excluded);
-            if before.loaded.core == *core {
+            if before.loaded.core() == core {
                 plan.sessions = before.machine.unused_sessions().to_vec();
+            }
+        }
+        // This coordinator keeps no count. It claims the start of its block until holders refuse, so the limit rests on them alone.
+        if standing.limits().uses.is_some() {
+            let block = serials_of(self.tables(), &core.key, core.version, self.me).map_err(Halt::from)?;
+            for session in &mut plan.sessions {
+                let random = session.as_bytes().first_chunk().copied().unwrap_or_default();
+                *session = SigningSession::with_serial(random, block.map_or(0, |block| block.first));
             }
         }
         let (machine, effects) = Coordinator::new(plan);
@@ -153,8 +168,8 @@ impl Node {
     }
 
     /// This node first, where it holds a share, then the others from a random place on; those that were silent last.
-    fn plan(&mut self, boot_ms: u64, wanted: &Wanted, loaded: &Loaded) -> Plan {
-        let core = &loaded.core;
+    fn plan(&mut self, boot_ms: u64, wanted: &Wanted, loaded: &LoadedKey) -> Plan {
+        let core = loaded.core();
         let mut random = || {
             let mut session = [0; 16];
             self.rng.fill_bytes(&mut session);
@@ -195,18 +210,10 @@ impl Node {
                 }
                 Effect::Finish(node, signers) if node == self.me => {
                     let asker = Asker::Own { job: id, session: signers.session() };
-                    let want = match signers.signers().clone() {
-                        Signers::Committed(round2) => Want::Shares(round2, Some(signers)),
-                        Signers::Drawn(one) => Want::AtOnce(Box::new(one), Some(signers)),
-                    };
-                    self.want(env, asker, want)?;
+                    self.want(env, asker, Want::Shares(Package::Checked(signers)))?;
                 }
                 Effect::Finish(node, signers) => {
-                    let call = match signers.signers() {
-                        Signers::Committed(round2) => WorkCall::SignRound2(Arc::clone(round2)),
-                        Signers::Drawn(one) => WorkCall::SignOneRound(one.clone()),
-                    };
-                    self.call(env, id, (node, signers.session(), true), &call);
+                    self.call(env, id, (node, signers.session(), true), &signers.signers().call());
                 }
                 Effect::Wait(patience) => {
                     self.await_time(env, SIGN_PATIENCE_MS, Call { job: id, what: Awaited::Patience(patience) });
@@ -253,7 +260,7 @@ impl Node {
         job.excluded.insert(node);
         job.owing.go_without(node);
         let Some(blame) = blame else { return Ok(()) };
-        if blame.accused != node || !blame.verifies(&job.loaded.core, &job.loaded.members) {
+        if blame.accused != node || !blame.verifies(job.loaded.core(), &job.loaded.members) {
             return Err(Halt::Fault(format!("the evidence against node {node} proves nothing: {refusal}")));
         }
         if blame.kind() == BlameKind::SplitView {
@@ -267,7 +274,7 @@ impl Node {
         if sessions > 1 {
             env.count.situation(situation::WITHOUT_CHEAT);
         }
-        let core = &job.loaded.core;
+        let core = job.loaded.core();
         let reply = match self.shown_certificate(&core.key, core.version)? {
             Some(certificate) => Reply::Signed { signatures, certificate: Box::new(certificate) },
             None => Reply::Refused(Refusal::new(ErrorCode::Internal, "the version has no certificate")),
@@ -279,21 +286,23 @@ impl Node {
     /// There is no signature: told to the client, unless the state may have gone on.
     fn failed(&mut self, env: &mut Env<'_>, id: u64, refusal: Refusal) -> Result<(), Halt> {
         let Some(job) = self.jobs.get_mut(&id) else { return Ok(()) };
-        if refusal.code == ErrorCode::EpochChanged && job.epochs < EPOCHS {
-            job.epochs += 1;
-            job.owing = Owing::default();
-            let after_ms = EPOCH_PAUSE_MS * job.epochs;
-            self.await_time(env, after_ms, Call { job: id, what: Awaited::Epoch });
+        if !matches!(refusal.code, ErrorCode::EpochChanged | ErrorCode::SerialsRefused) || job.epochs >= EPOCHS {
+            env.reply(job.wanted.ticket, Reply::Refused(refusal));
+            self.jobs.remove(&id);
             return Ok(());
         }
-        self.refuse(env, id, refusal);
-        Ok(())
-    }
-
-    fn refuse(&mut self, env: &mut Env<'_>, id: u64, refusal: Refusal) {
-        if let Some(job) = self.jobs.remove(&id) {
-            env.reply(job.wanted.ticket, Reply::Refused(refusal));
+        job.epochs += 1;
+        job.owing = Owing::default();
+        let (key, version, node) = (job.loaded.core().key, job.loaded.core().version, self.me);
+        let (least, after_ms) = (u32::try_from(job.wanted.messages.len()).unwrap_or(0), EPOCH_PAUSE_MS * job.epochs);
+        if refusal.code == ErrorCode::SerialsRefused {
+            let end = serials_of(self.tables(), &key, version, node)?.map_or(0, |block| block.end());
+            let payload = SerialsWanted::payload(&key, version, node, end, least);
+            let signature = self.identity.sign(Domain::Serials, &self.cluster, &payload);
+            self.propose(env, &Payload::Serials(SerialsWanted { key, version, node, least, signature }), PROPOSE_MS);
         }
+        self.await_time(env, after_ms, Call { job: id, what: Awaited::Epoch });
+        Ok(())
     }
 
     /// A request begins anew with the shares that this node knows of now.
@@ -348,7 +357,7 @@ impl Node {
             && refusal.code == ErrorCode::DeadlineExceeded
         {
             // Its nonces are gone: what is in stock of it may be of an earlier start.
-            self.stock.forget(job.loaded.core.key, from);
+            self.stock.forget(job.loaded.core().key, from);
         }
         let answer = match (said, second) {
             (Ok(WorkAnswer::Commitments(commitments)), false) => Answer::Commitments(commitments),

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use rand_core::RngCore as _;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::fresh::{
-    Equivocation, Evidence, Fresh, Lease, Notice, Position, Question, SignedPosition, Subject, Withdrawals,
+    Equivocation, Evidence, Lease, Notice, Position, Question, SignedPosition, Subject, Withdrawals,
 };
 use symbolon_protocol::genesis::MemberRole;
 use symbolon_protocol::history::root_at;
@@ -277,9 +277,10 @@ impl Node {
         self.keeper.lease.evidence()
     }
 
-    /// The proof that evidence is young enough.
-    pub(super) fn fresh_by(&self, env: &Env<'_>, evidence: Option<Evidence>, staleness_ms: u64) -> Option<Fresh> {
-        evidence?.fresh(env.boot_ms, if env.has(Bug::LeaseForever) { u64::MAX } else { staleness_ms })
+    /// The clock on which evidence ages. A planted bug stops it at the moment of the evidence.
+    pub(super) fn lease_clock_ms(&self, env: &Env<'_>) -> u64 {
+        let stopped = self.evidence().filter(|_| env.has(Bug::LeaseForever));
+        env.boot_ms - stopped.and_then(|evidence| evidence.age_ms(env.boot_ms)).unwrap_or(0)
     }
 
     /// The longest staleness of the key that a request is about, milliseconds.
@@ -290,18 +291,12 @@ impl Node {
     }
 
     pub(super) fn is_fresh_for(&self, env: &Env<'_>, body: &RequestBody, staleness_ms: u64) -> bool {
-        self.fresh_by(env, self.evidence(), staleness_ms).is_some() && !self.withholds(body, env.now_ms)
+        self.keeper.lease.fresh(self.lease_clock_ms(env), staleness_ms).is_some() && !self.withholds(body, env.now_ms)
     }
 
     /// Whether a request that is on its way to the log takes away what this one asks for.
     pub(crate) fn withholds(&self, body: &RequestBody, now_ms: u64) -> bool {
         self.keeper.withdrawn.hit(body, now_ms)
-    }
-
-    pub(super) fn not_fresh(&self, env: &Env<'_>, staleness_ms: u64) -> Refusal {
-        let (answered, needed) =
-            (self.keeper.lease.tally(env.boot_ms, staleness_ms).counted.len(), self.keeper.lease.needed());
-        Refusal::new(ErrorCode::NotFresh, format!("{answered} of {needed} needed voters find this node current"))
     }
 
     /// Voters whose answers count now.

@@ -56,6 +56,7 @@ impl Node {
         };
         let bytes = if let LogEntry::Normal(bytes) = applied_entry { bytes } else { &[] };
         let placed = Placed::of(&self.cluster, self.disk.live(Column::State), index, bytes, &applied.outcome, &writes)?;
+        self.invalidate(env, &writes);
         let mut batch: Batch = writes.into_iter().map(|(key, value)| (Column::State, key, value)).collect();
         let position = (Column::Position, APPLIED.to_vec(), Some(encode(&index)));
         if env.has(Bug::PositionFirst) {
@@ -89,7 +90,7 @@ impl Node {
             Outcome::Activated { key, version, .. } => {
                 self.owed.insert((*key, *version), 0);
                 self.needs.insert((*key, *version), 0);
-                self.forget_what_was_looked_up(env);
+                self.frost.unload(None);
                 if let (true, Some(certificate)) = (env.has(Bug::EraseAtCommit), self.certificate(key, *version)?) {
                     self.erase_at_commit(env, &certificate.core)?;
                 }
@@ -110,7 +111,7 @@ impl Node {
             | Outcome::Scheduled { .. }
             | Outcome::Missed { .. }
             | Outcome::Granted { .. }
-            | Outcome::Dropped { .. } => self.forget_what_was_looked_up(env),
+            | Outcome::Dropped { .. } => self.frost.unload(None),
         }
         if let Some(payload) = payload_of(entry) {
             let digest = payload_digest(&payload);

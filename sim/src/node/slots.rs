@@ -124,7 +124,7 @@ impl Node {
         }
         let intent = private::erase_intent(&tagged_hash("symbolon/share-record/v1", &name));
         self.persist(env, vec![(Column::Private, intent.clone(), Some(name.clone()))], true)?;
-        self.forget_what_was_looked_up(env);
+        self.frost.unload(None);
         if !env.has(Bug::KeepSlot) {
             self.disk.wipe_slot(&name);
             env.crash_point(situation::SLOT_WIPED)?;

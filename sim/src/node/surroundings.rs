@@ -6,7 +6,7 @@ use std::sync::Arc;
 use symbolon_protocol::certificate::KeyCertificate;
 use symbolon_protocol::error::Refusal;
 use symbolon_protocol::fresh::{Position, Report};
-use symbolon_protocol::id::{BootId, ClusterId, Digest, Epoch, KeyId, KeyVersion, NodeId};
+use symbolon_protocol::id::{BootId, ClusterId, Digest, Epoch, KeyId, KeyVersion, NodeId, SigningSession};
 use symbolon_protocol::identity::{PublicKey, tagged_hash};
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::peer::WorkAnswer;
@@ -90,6 +90,8 @@ pub(crate) struct Permitted {
 pub(crate) struct Released {
     pub(crate) permitted: Permitted,
     pub(crate) request: SignedRequest,
+    pub(crate) verified: Arc<VerifiedRequest>,
+    pub(crate) session: SigningSession,
     /// The holder's clock, milliseconds since 1970.
     pub(crate) now_ms: u64,
     /// The messages that the coordinator sent.

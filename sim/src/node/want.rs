@@ -1,133 +1,119 @@
-//! Shares that are wanted of this node. Each waits for a moment where this node is not fresh, and where its disk is slow; it is
-//! decided anew whenever it goes on.
+//! Drives the release path: a call waits for a lease and for the disk, and the oracle is told what leaves.
 
 use std::sync::Arc;
 
-use symbolon_protocol::contribute::Permit;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{NodeId, SigningSession};
 use symbolon_protocol::peer::WorkAnswer;
-use symbolon_protocol::request::VerifiedRequest;
+use symbolon_protocol::release::{Begun, Caller, Host as _, Unsynced, Withheld};
 use symbolon_protocol::sign::coordinator::{Answer, Input};
-use symbolon_protocol::sign::{CheckedSigners, Commitments, OneRound, Round1, Round2, Shares};
+use symbolon_protocol::sign::frost::{Frost, Package};
+use symbolon_protocol::sign::{Round1, Shares, Signers};
+use symbolon_protocol::step::Receipt;
 
-use super::{Env, Halt, Node, Stop, Timer, settled};
+use super::host::DISK_FULL;
+use super::{Env, Halt, Node, Permitted, Released, Seen, Stop, Timer, settled};
 use crate::bugs::Bug;
 use crate::count::situation;
+use crate::disk::Map;
 
-/// How long a request waits for a lease that has lapsed, by the clock that nobody sets, milliseconds.
-const PATIENCE_MS: u64 = 1_200;
-/// While it waits, voters are asked this often at least, milliseconds.
+/// How long a call waits for a lapsed lease, in milliseconds of boot time.
+const TIMEOUT_MS: u64 = 1_200;
+/// While it waits, the voters are asked at least this often, in milliseconds.
 const ASK_MS: u64 = 400;
-/// Usage records of a thousand that take a while until they are durable, where the disk is slow.
-const SLOW: u32 = 250;
+/// Usage records per thousand whose sync is delayed on a slow disk.
+const SLOW: u32 = 400;
 
-/// Who wants it.
+/// Where the answer goes.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Asker {
     Peer { node: NodeId, call: u64 },
     Own { job: u64, session: SigningSession },
 }
 
-/// What is wanted.
+/// The next step of a call.
 pub(super) enum Want {
     Commitments(Arc<Round1>),
-    Shares(Arc<Round2>, Option<Arc<CheckedSigners>>),
-    /// Both rounds at once.
-    AtOnce(Box<OneRound>, Option<Arc<CheckedSigners>>),
-    /// They are made: may they leave?
-    Leave(Box<Made>),
+    Shares(Package),
+    Sync(Box<Computed>, Unsynced),
+    Release(Box<Computed>, Receipt),
 }
 
-/// Shares whose usage record is durable.
-pub(super) struct Made {
-    pub(super) shares: Shares,
-    pub(super) signers: Arc<CheckedSigners>,
-    pub(super) verified: Arc<VerifiedRequest>,
-    pub(super) permit: Permit,
+/// Shares that are withheld.
+pub(super) struct Computed {
+    withheld: Withheld<Frost>,
+    package: Package,
+    /// For a planted bug: the tables that the first permit saw, to be shown to the second.
+    stale: Option<Map>,
 }
 
-/// What a holder has for a coordinator.
-pub(super) enum Given {
-    Commitments(Commitments),
-    Shares(Shares),
-}
-
-/// Something that waits.
-pub(super) struct Waiting {
+/// A call in progress.
+pub(super) struct Task {
     asker: Asker,
+    caller: Caller,
     want: Want,
-    /// Until when it waits to become fresh, boot time; not yet while the disk is busy with it.
+    /// Set while it waits for a lease: the boot time at which it stops waiting.
     until_ms: Option<u64>,
 }
 
 impl Node {
-    fn coordinator_of(&self, asker: Asker) -> NodeId {
-        match asker {
-            Asker::Peer { node, .. } => node,
-            Asker::Own { .. } => self.me,
-        }
-    }
-
-    /// The request behind a want; none where what is wanted cannot be given anyway.
-    fn request_behind(&self, env: &mut Env<'_>, asker: Asker, want: &Want) -> Option<Arc<VerifiedRequest>> {
-        match want {
-            Want::Commitments(round1) => env.verified.of(&round1.request, &self.cluster).ok(),
-            Want::AtOnce(one, _) => env.verified.of(&one.round1.request, &self.cluster).ok(),
-            Want::Shares(round2, _) => {
-                self.holder.request_of(self.coordinator_of(asker), round2.session, env.now_ms).cloned()
-            }
-            Want::Leave(made) => Some(Arc::clone(&made.verified)),
-        }
-    }
-
-    /// Gives a share, or lets whoever wants it wait until this node is fresh.
+    /// Starts a call from a coordinator.
     pub(super) fn want(&mut self, env: &mut Env<'_>, asker: Asker, want: Want) -> Result<(), Halt> {
-        let Some(request) = self.request_behind(env, asker, &want) else { return self.give(env, asker, want) };
-        let staleness_ms = self.staleness_ms(request.body())?;
-        let fresh = self.is_fresh_for(env, request.body(), staleness_ms);
-        // As a real node would have done in the background.
+        let coordinator = if let Asker::Peer { node, .. } = asker { node } else { self.me };
+        let request = match &want {
+            Want::Commitments(round1) => env.verified.of(&round1.request, &self.cluster),
+            Want::Shares(package) => match package.signers() {
+                Signers::Drawn(one) => env.verified.of(&one.round1.request, &self.cluster),
+                Signers::Committed(round2) => self.frost.request_of(coordinator, round2.session, env.now_ms),
+            },
+            Want::Sync(..) | Want::Release(..) => return Err(Halt::Fault("a call starts in the middle".to_owned())),
+        };
+        match request {
+            Ok(request) => self.await_lease(env, asker, Caller { coordinator, request }, want),
+            Err(refusal) => self.deliver(env, asker, WorkAnswer::Refused(refusal)),
+        }
+    }
+
+    /// Takes a step now if this node has a lease, and otherwise once it has one or the wait times out.
+    fn await_lease(&mut self, env: &mut Env<'_>, asker: Asker, caller: Caller, want: Want) -> Result<(), Halt> {
+        let staleness_ms = self.staleness_ms(caller.request.body())?;
+        // A real node renews its lease in the background.
         self.ask_voters(env, staleness_ms / 3)?;
-        if fresh || self.is_fresh_for(env, request.body(), staleness_ms) {
-            return self.give(env, asker, want);
+        if self.is_fresh_for(env, caller.request.body(), staleness_ms) {
+            return self.step(env, asker, caller, want);
         }
         env.count.situation(situation::LAPSED);
-        let until_ms = Some(env.boot_ms + PATIENCE_MS);
+        let task = Task { asker, caller, want, until_ms: Some(env.boot_ms + TIMEOUT_MS) };
+        self.suspend(env, task, staleness_ms.div_ceil(3).min(ASK_MS));
+        Ok(())
+    }
+
+    fn suspend(&mut self, env: &mut Env<'_>, task: Task, wait_ms: u64) {
         let number = self.next_number();
-        self.wanted.insert(number, Waiting { asker, want, until_ms });
-        env.wake(staleness_ms.div_ceil(3).min(ASK_MS), Timer::Want(number));
-        Ok(())
+        self.wanted.insert(number, task);
+        env.wake(wait_ms, Timer::Want(number));
     }
 
-    /// This node may be fresh now: looks at everything that waits for that.
+    /// The lease may have been renewed: looks at every call that waits for it.
     pub(super) fn look_wanted(&mut self, env: &mut Env<'_>) -> Result<(), Halt> {
-        let waiting = self.wanted.iter().filter(|(_, waiting)| waiting.until_ms.is_some());
+        let waiting = self.wanted.iter().filter(|(_, task)| task.until_ms.is_some());
         let numbers: Vec<u64> = waiting.map(|(number, _)| *number).collect();
-        for number in numbers {
-            self.go_on(env, number, false)?;
-        }
-        Ok(())
+        numbers.into_iter().try_for_each(|number| self.resume(env, number, false))
     }
 
-    /// Something waited for a while.
-    pub(super) fn waited(&mut self, env: &mut Env<'_>, number: u64) -> Result<(), Halt> {
-        self.go_on(env, number, true)
-    }
-
-    fn go_on(&mut self, env: &mut Env<'_>, number: u64, timer: bool) -> Result<(), Halt> {
-        let Some(Waiting { asker, want, until_ms }) = self.wanted.remove(&number) else { return Ok(()) };
-        let Some(until_ms) = until_ms else { return self.want(env, asker, want) };
-        let Some(request) = self.request_behind(env, asker, &want) else { return self.give(env, asker, want) };
-        let staleness_ms = self.staleness_ms(request.body())?;
-        if self.is_fresh_for(env, request.body(), staleness_ms) {
+    /// Resumes a call if its wait is over. `timer` says whether its own timer fired.
+    pub(super) fn resume(&mut self, env: &mut Env<'_>, number: u64, timer: bool) -> Result<(), Halt> {
+        let Some(task) = self.wanted.remove(&number) else { return Ok(()) };
+        let body = task.caller.request.body();
+        let staleness_ms = self.staleness_ms(body)?;
+        let renewed = task.until_ms.is_some() && self.is_fresh_for(env, body, staleness_ms);
+        if renewed {
             env.count.situation(situation::RENEWED);
-            return self.give(env, asker, want);
         }
-        if env.boot_ms >= until_ms {
-            // Refused, by the decision itself.
-            return self.give(env, asker, want);
+        if renewed || task.until_ms.is_none_or(|until_ms| env.boot_ms >= until_ms) {
+            return self.step(env, task.asker, task.caller, task.want);
         }
-        self.wanted.insert(number, Waiting { asker, want, until_ms: Some(until_ms) });
+        self.wanted.insert(number, task);
         if timer {
             let again_ms = staleness_ms.div_ceil(3).min(ASK_MS);
             env.wake(again_ms, Timer::Want(number));
@@ -136,75 +122,149 @@ impl Node {
         Ok(())
     }
 
-    fn give(&mut self, env: &mut Env<'_>, asker: Asker, want: Want) -> Result<(), Halt> {
-        let coordinator = self.coordinator_of(asker);
-        let shares = match want {
-            Want::Commitments(round1) => {
-                let given = settled(self.sign_round1(env, coordinator, &round1))?.map(Given::Commitments);
-                return self.deliver(env, asker, given);
+    fn step(&mut self, env: &mut Env<'_>, asker: Asker, caller: Caller, want: Want) -> Result<(), Halt> {
+        let answer = match want {
+            Want::Commitments(round1) => self.commit_nonces(env, &caller, round1).map(Some),
+            Want::Shares(package) => self.begin_shares(env, asker, caller, package),
+            Want::Sync(computed, unsynced) => {
+                self.sync(env, !env.has(Bug::ShareBeforeUsage))?;
+                return self.await_lease(env, asker, caller, Want::Release(computed, unsynced.durable()));
             }
-            Want::Leave(made) => {
-                let given = settled(self.let_go(env, coordinator, *made))?.map(Given::Shares);
-                return self.deliver(env, asker, given);
-            }
-            Want::Shares(round2, checked) => settled(self.sign_round2(env, coordinator, &round2, checked))?,
-            Want::AtOnce(one, checked) => settled(self.sign_one_round(env, coordinator, &one, checked))?,
+            Want::Release(computed, receipt) => self.release(env, &caller, *computed, &receipt).map(Some),
         };
-        match shares {
-            Ok(Ok(repeated)) => self.deliver(env, asker, Ok(Given::Shares(repeated))),
-            Ok(Err(made)) => self.leave_later(env, asker, made),
-            Err(refusal) => self.deliver(env, asker, Err(refusal)),
-        }
+        let answer = settled(answer)?.unwrap_or_else(|refusal| Some(WorkAnswer::Refused(refusal)));
+        answer.map_or(Ok(()), |answer| self.deliver(env, asker, answer))
     }
 
-    /// A slow disk: the record is durable, and that is told a while later.
-    fn leave_later(&mut self, env: &mut Env<'_>, asker: Asker, made: Made) -> Result<(), Halt> {
-        let want = Want::Leave(Box::new(made));
-        if env.slow_ms == 0 || !env.chaos.chance(SLOW) {
-            return self.want(env, asker, want);
-        }
-        let number = self.next_number();
-        self.wanted.insert(number, Waiting { asker, want, until_ms: None });
-        let wait_ms = env.chaos.between(1, env.slow_ms);
-        env.wake(wait_ms, Timer::Want(number));
-        Ok(())
+    fn commit_nonces(&mut self, env: &mut Env<'_>, caller: &Caller, round1: Arc<Round1>) -> Result<WorkAnswer, Stop> {
+        let mut rng = self.nonce_rng(env);
+        let commitments =
+            self.hosting(env, |host| host.node.frost.commit(&host.node.gate, &host, caller, &round1, &mut rng))?;
+        let (key, version, client) = (round1.key, round1.version, caller.request.body().client);
+        env.saw(Seen::Permitted(Box::new(Permitted { key, version, client })));
+        self.asked.insert((caller.coordinator, round1.session), round1);
+        Ok(WorkAnswer::Commitments(commitments))
     }
 
-    fn deliver(&mut self, env: &mut Env<'_>, asker: Asker, result: Result<Given, Refusal>) -> Result<(), Halt> {
-        if result.as_ref().is_err_and(|refusal| refusal.code == ErrorCode::NotFresh) {
-            env.count.situation(situation::NOT_FRESH);
+    /// Returns an answer only for a retry; new shares go on to the sync.
+    fn begin_shares(
+        &mut self,
+        env: &mut Env<'_>,
+        asker: Asker,
+        caller: Caller,
+        package: Package,
+    ) -> Result<Option<WorkAnswer>, Stop> {
+        let (recorded, unsynced) =
+            match self.hosting(env, |host| host.node.gate.begin(&host, &host.node.frost, &caller, &package))? {
+                Begun::Repeated(shares) => return self.leave(env, &caller, &package, shares).map(Some),
+                Begun::Recorded(recorded, unsynced) => (recorded, unsynced),
+            };
+        let withheld = self.hosting(env, |host| recorded.compute(&host, &host.node.frost))?;
+        let stale = env.has(Bug::PermitOnce).then(|| self.tables().clone());
+        let want = Want::Sync(Box::new(Computed { withheld, package, stale }), unsynced);
+        if env.slow_ms > 0 && env.chaos.chance(SLOW) {
+            let wait_ms = env.chaos.between(1, env.slow_ms);
+            self.suspend(env, Task { asker, caller, want, until_ms: None }, wait_ms);
+        } else {
+            self.step(env, asker, caller, want)?;
+        }
+        Ok(None)
+    }
+
+    fn release(
+        &mut self,
+        env: &mut Env<'_>,
+        caller: &Caller,
+        computed: Computed,
+        receipt: &Receipt,
+    ) -> Result<WorkAnswer, Stop> {
+        let Computed { withheld, package, stale } = computed;
+        let shares = self.hosting(env, |host| {
+            let Node { gate, frost, revisions, .. } = host.node;
+            match &stale {
+                Some(tables) => revisions.replace(|| withheld.release(gate, &host.showing(tables), frost, receipt)),
+                None => withheld.release(gate, &host, frost, receipt),
+            }
+        });
+        let shares = shares.inspect_err(|_| env.count.situation(situation::WITHHELD_FOR_GOOD))?;
+        self.leave(env, caller, &package, shares)
+    }
+
+    /// Shares leave. The oracle judges them, unless the very same ones have left before.
+    fn leave(
+        &mut self,
+        env: &mut Env<'_>,
+        caller: &Caller,
+        package: &Package,
+        mut shares: Shares,
+    ) -> Result<WorkAnswer, Stop> {
+        if !self.released.insert((shares.package, shares.shares.clone())) {
+            env.count.situation(situation::REPEATED_SHARE);
+            return Ok(WorkAnswer::Shares(shares));
+        }
+        let (round1, nonces) = match package.signers() {
+            Signers::Committed(round2) => {
+                let own = round2.signers.iter().find(|signer| signer.node == self.me);
+                let nonces = own.map(|own| (own.first_sequence..).zip(own.pairs.iter().copied()).collect());
+                (self.asked.get(&(caller.coordinator, shares.session)), nonces)
+            }
+            Signers::Drawn(one) => {
+                env.count.situation(situation::ONE_ROUND);
+                let own = one.signers.iter().find(|signer| signer.node == self.me);
+                let nonces = own.map(|own| own.pairs.iter().map(|pair| (pair.sequence, pair.sent.0)).collect());
+                (Some(&one.round1), nonces)
+            }
+        };
+        let round1 = round1.cloned().ok_or_else(|| Halt::Fault("shares left without a round 1".to_owned()))?;
+        let body = caller.request.body();
+        let released = Released {
+            permitted: Permitted { key: round1.key, version: round1.version, client: body.client },
+            counted: self.counted(env, self.staleness_ms(body)?),
+            request: round1.request.clone(),
+            verified: Arc::clone(&caller.request),
+            now_ms: env.now_ms,
+            messages: round1.messages.clone(),
+            session: shares.session,
+            package: shares.package,
+            boot: self.boot(),
+            nonces: nonces.unwrap_or_default(),
+        };
+        env.saw(Seen::Released(Box::new(released)));
+        if env.has(Bug::ShareItself) {
+            let secret =
+                self.hosting(env, |host| host.share(host.node.gate.standing(&host, &caller.request)?.core()))?;
+            shares.shares.fill(*secret);
+        }
+        Ok(WorkAnswer::Shares(shares))
+    }
+
+    fn deliver(&mut self, env: &mut Env<'_>, asker: Asker, answer: WorkAnswer) -> Result<(), Halt> {
+        if let WorkAnswer::Refused(refusal) = &answer {
+            situation_of(refusal).into_iter().for_each(|what| env.count.situation(what));
         }
         match asker {
-            Asker::Peer { node, call } => {
-                let answer = match result {
-                    Ok(Given::Commitments(commitments)) => WorkAnswer::Commitments(commitments),
-                    Ok(Given::Shares(shares)) => WorkAnswer::Shares(shares),
-                    Err(refusal) => WorkAnswer::Refused(refusal),
-                };
-                env.answer(node, call, &answer);
-                Ok(())
-            }
+            Asker::Peer { node, call } => env.answer(node, call, &answer),
             Asker::Own { job, session } => {
-                let answer = match result {
-                    // Its own points need no check.
-                    Ok(Given::Commitments(commitments)) => match self.holder.own_pairs(self.me, session, env.now_ms) {
-                        Some(pairs) => Answer::Own(commitments, pairs),
-                        None => Answer::Commitments(commitments),
-                    },
-                    Ok(Given::Shares(shares)) => Answer::Shares(shares),
-                    Err(refusal) => Answer::Refused(refusal),
+                let answer = match answer {
+                    WorkAnswer::Commitments(commitments) => self.frost.own_answer(commitments, env.now_ms),
+                    WorkAnswer::Shares(shares) => Answer::Shares(shares),
+                    WorkAnswer::Refused(refusal) => Answer::Refused(refusal),
+                    _ => Answer::Silent,
                 };
-                self.tell(env, job, Input::Answer { from: self.me, session, answer })
+                self.tell(env, job, Input::Answer { from: self.me, session, answer })?;
             }
         }
+        Ok(())
     }
+}
 
-    /// The last question before shares leave.
-    fn let_go(&mut self, env: &mut Env<'_>, coordinator: NodeId, made: Made) -> Result<Shares, Stop> {
-        if !env.has(Bug::PermitOnce) {
-            self.permit(env, &made.verified)?.covers(&made.permit)?;
-        }
-        self.release(env, coordinator, &made)?;
-        Ok(made.shares)
+fn situation_of(refusal: &Refusal) -> Option<&'static str> {
+    match refusal.code {
+        ErrorCode::NotFresh => Some(situation::NOT_FRESH),
+        ErrorCode::BadSignature => Some(situation::CHANGED_REFUSED),
+        ErrorCode::RequestReplayed => Some(situation::REPLAY_REFUSED),
+        ErrorCode::RateLimited => Some(situation::RATE_REFUSED),
+        ErrorCode::SerialsRefused => Some(situation::SERIALS_REFUSED),
+        _ => (refusal.message == DISK_FULL).then_some(situation::FULL),
     }
 }

@@ -192,6 +192,9 @@ impl World {
             && self.misfortune.chance(self.options.burst)
         {
             let wish = self.clients.signing(goal, who, key);
+            if self.misfortune.chance(self.options.replay) {
+                self.clients.reuse_id(ticket);
+            }
             self.ask(Wish { first: Some(from), ..wish });
         }
         Ok(())

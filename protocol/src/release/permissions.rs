@@ -1,0 +1,173 @@
+//! The permission cache, and the revision counters that invalidate only the part of it that a log entry can have changed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+
+use super::Host;
+use crate::contribute::Standing;
+use crate::error::Refusal;
+use crate::id::{KeyId, KeyVersion};
+use crate::memo::lock;
+use crate::request::{VerifiedRequest, VersionSelector};
+use crate::schema::replicated as schema;
+use crate::state::records;
+use crate::table::OrderedWrites;
+
+/// The cache is emptied when it reaches this size.
+const CAPACITY: usize = 65_536;
+
+/// Keys whose ids begin with the same byte share a counter; there are this many.
+const KEYS: usize = 256;
+/// Index of the counter for clients, members, groups and policies.
+const RIGHTS: usize = KEYS;
+/// Index of the counter that every write raises.
+const ANY: usize = KEYS + 1;
+
+/// Client, key, version number if the request names one, and action.
+type Subject = ([u8; 32], Option<KeyId>, Option<KeyVersion>, &'static str);
+
+/// Lookups in the tables, each with the revision at which it was made.
+pub(super) struct Permissions {
+    revisions: Arc<Revisions>,
+    standings: Mutex<BTreeMap<Subject, (u64, Arc<Standing>)>>,
+    state_time: Mutex<Option<(u64, u64)>>,
+}
+
+impl Permissions {
+    pub(super) fn new(revisions: Arc<Revisions>) -> Self {
+        Self { revisions, standings: Mutex::default(), state_time: Mutex::default() }
+    }
+
+    pub(super) fn standing(&self, host: &dyn Host, request: &VerifiedRequest) -> Result<Arc<Standing>, Refusal> {
+        let body = request.body();
+        let version = if let VersionSelector::Number(number) = body.version { Some(number) } else { None };
+        let subject = (*body.client.as_bytes(), body.key, version, body.action.name());
+        let revision = self.revisions.of(body.key);
+        if let Some((_, known)) = lock(&self.standings).get(&subject).filter(|(at, _)| *at == revision) {
+            return Ok(Arc::clone(known));
+        }
+        let standing = Arc::new(Standing::of(&host.tables(), request).map_err(|e| host.fail(&e))??);
+        let mut standings = lock(&self.standings);
+        if standings.len() >= CAPACITY {
+            standings.clear();
+        }
+        standings.insert(subject, (revision, Arc::clone(&standing)));
+        Ok(standing)
+    }
+
+    /// State time, read once for each write to the tables.
+    pub(super) fn state_ms(&self, host: &dyn Host) -> Result<u64, Refusal> {
+        let revision = self.revisions.get(ANY);
+        if let Some((_, time_ms)) = lock(&self.state_time).filter(|(at, _)| *at == revision) {
+            return Ok(time_ms);
+        }
+        let time_ms = records::cluster(&host.tables()).map_err(|e| host.fail(&e))?.time_ms;
+        *lock(&self.state_time) = Some((revision, time_ms));
+        Ok(time_ms)
+    }
+}
+
+/// Counters that are raised before and after each write to the tables. A lookup stays valid while its counters are unchanged.
+pub struct Revisions([AtomicU64; ANY + 1]);
+
+impl Default for Revisions {
+    fn default() -> Self {
+        Self(std::array::from_fn(|_| AtomicU64::new(0)))
+    }
+}
+
+impl Revisions {
+    fn get(&self, index: usize) -> u64 {
+        self.0.get(index).map_or(0, |counter| counter.load(Ordering::Acquire))
+    }
+
+    /// The revision of everything that a request with this key depends on. Counters only grow, so the sum changes if either does.
+    #[must_use]
+    pub fn of(&self, key: Option<KeyId>) -> u64 {
+        self.get(RIGHTS) + key.and_then(|key| key.as_bytes().first().map(|first| self.of_keys(*first))).unwrap_or(0)
+    }
+
+    /// The revision of the keys whose ids begin with this byte.
+    #[must_use]
+    pub fn of_keys(&self, first: u8) -> u64 {
+        self.get(first.into())
+    }
+
+    /// The revision of all keys and rights.
+    #[must_use]
+    pub fn of_all(&self) -> u64 {
+        (0..=RIGHTS).map(|index| self.get(index)).sum()
+    }
+
+    /// Runs a write that replaces the tables.
+    pub fn replace<R>(&self, write: impl FnOnce() -> R) -> R {
+        self.change(&Touched((0..=RIGHTS).collect()), write)
+    }
+
+    /// Runs a write that changes the `touched` rows.
+    pub fn change<R>(&self, touched: &Touched, write: impl FnOnce() -> R) -> R {
+        let raise = || {
+            for counter in touched.0.iter().chain(&[ANY]).filter_map(|index| self.0.get(*index)) {
+                counter.fetch_add(1, Ordering::AcqRel);
+            }
+        };
+        raise();
+        let written = write();
+        raise();
+        written
+    }
+}
+
+/// The counters that a set of writes raises.
+#[derive(Default)]
+pub struct Touched(BTreeSet<usize>);
+
+impl Touched {
+    /// Classifies writes by their rows.
+    #[must_use]
+    pub fn by(writes: &OrderedWrites) -> Self {
+        let of_key = [schema::KEYS, schema::VERSIONS, schema::CONSENTS];
+        let of_rights = [schema::CLIENTS, schema::CLIENT_NAMES, schema::MEMBERS, schema::GROUPS, schema::POLICIES];
+        let is_one = |row: &[u8], prefixes: &[&[u8]]| prefixes.iter().any(|prefix| row.starts_with(prefix));
+        let changed = |row: &Vec<u8>| match row.get(1) {
+            Some(first) if is_one(row, &of_key) => Some(usize::from(*first)),
+            _ => is_one(row, &of_rights).then_some(RIGHTS),
+        };
+        Self(writes.keys().filter_map(changed).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::id::Digest;
+    use crate::identity::Identity;
+
+    #[test]
+    fn only_what_an_entry_touched_is_looked_up_again() {
+        let revisions = Revisions::default();
+        let [one, other] = [1, 2].map(|first| KeyId::from_bytes([first; 32]));
+        let now = || [Some(one), Some(other), None].map(|key| revisions.of(key));
+        let after = |row: Vec<u8>| {
+            let before = now();
+            revisions.change(&Touched::by(&OrderedWrites::from([(row, None)])), || ());
+            let after = now();
+            [0, 1, 2].map(|at| before.get(at) != after.get(at))
+        };
+        assert_eq!(after(schema::cluster()), [false; 3]);
+        assert_eq!(after(schema::root(7)), [false; 3]);
+        assert_eq!(after(schema::key_record(&one)), [true, false, false]);
+        assert_eq!(after(schema::version(&other, KeyVersion::FIRST)), [false, true, false]);
+        let (client, wanted) = (Identity::from_seed(&[2; 32]).public(), Digest::from_bytes([2; 32]));
+        assert_eq!(after(schema::consent(&one, &client, &wanted)), [true, false, false], "approved, or over");
+        assert_eq!(after([schema::POLICIES, b"x"].concat()), [true; 3]);
+        assert_eq!(after([schema::GROUPS, b"x"].concat()), [true; 3]);
+        assert_eq!(after([schema::CLIENTS, b"x"].concat()), [true; 3]);
+        assert_eq!(after([schema::MEMBERS, b"x"].concat()), [true; 3], "members ask for signatures of the history");
+        let before = now();
+        let meanwhile = revisions.replace(now);
+        let differ = |a: [u64; 3], b: [u64; 3]| a.iter().zip(b).all(|(a, b)| *a != b);
+        assert!(differ(before, meanwhile) && differ(meanwhile, now()), "before and after");
+    }
+}

@@ -1,0 +1,330 @@
+//! FROST as a [`Scheme`] of the release path: a holder's nonce pool and decoded keys.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use rand_core::{CryptoRng, RngCore};
+
+use super::arithmetic::Backend;
+use super::coordinator::Answer;
+use super::holder::{self, Holder, Lookup, Met, SignRefusal, Taken};
+use super::lot::{Drawn, Lot, Making};
+use super::{CheckedSigners, Commitments, HolderShare, KeyGroup, Round1, Shares, Signers};
+use crate::certificate::CertificateCore;
+use crate::error::{ErrorCode, Refusal};
+use crate::id::{BootId, Epoch, KeyId, KeyVersion, NodeId, SigningSession};
+use crate::identity::PublicKey;
+use crate::memo::lock;
+use crate::release::{Caller, Context, Gate, Host, Scheme, Validated};
+use crate::request::{SignedRequest, VerifiedRequest};
+use crate::schema::replicated as schema;
+use crate::state::records::{KeyRecord, VersionRecord};
+use crate::table::read;
+
+/// How many keys are kept decoded, at about 4 KiB each.
+const LOADED: usize = 16_384;
+
+/// One epoch of a key version, decoded for signing.
+#[non_exhaustive]
+pub struct LoadedKey {
+    /// The public side.
+    pub group: Arc<KeyGroup>,
+    /// Identity keys of the roster.
+    pub members: Arc<BTreeMap<NodeId, PublicKey>>,
+    /// This node's share, or why it has none. It can coordinate either way.
+    pub share: Result<HolderShare, Refusal>,
+}
+
+impl LoadedKey {
+    /// The certificate core.
+    #[must_use]
+    pub fn core(&self) -> &CertificateCore {
+        self.group.core()
+    }
+
+    /// This node's share.
+    ///
+    /// # Errors
+    /// `epoch_changed` if it is no holder, `storage_failed` if the share is lost.
+    pub fn share(&self) -> Result<&HolderShare, Refusal> {
+        self.share.as_ref().map_err(Clone::clone)
+    }
+
+    fn context<'a>(&'a self, context: &'a Context<'_>) -> Result<holder::Context<'a>, Refusal> {
+        let Context { host, caller, permit } = context;
+        let (now_ms, coordinator, identity) = (host.now_ms(), caller.coordinator, host.identity());
+        Ok(holder::Context { now_ms, coordinator, permit, share: self.share()?, identity })
+    }
+
+    /// Reports attempted nonce reuse to the host, and returns what the coordinator is told.
+    fn refuse(&self, context: &Context<'_>, SignRefusal { refusal, alarm, mut blames }: SignRefusal) -> Refusal {
+        if alarm {
+            blames.retain(|blame| blame.verifies(self.core(), &self.members));
+            context.host.alarm(context.caller.coordinator, &refusal, self.core(), blames);
+        }
+        refusal
+    }
+}
+
+/// A signing package of either one or two rounds.
+#[derive(Debug, Clone)]
+pub enum Package {
+    /// From a peer.
+    Received(Signers),
+    /// From this node's own coordinator, which has checked it.
+    Checked(Arc<CheckedSigners>),
+}
+
+impl Package {
+    /// Who signs with which commitments.
+    #[must_use]
+    pub fn signers(&self) -> &Signers {
+        match self {
+            Self::Received(signers) => signers,
+            Self::Checked(checked) => checked.signers(),
+        }
+    }
+}
+
+/// The signing state of one node. Nothing in it survives a restart.
+pub struct Frost {
+    me: NodeId,
+    backend: Backend,
+    holder: Mutex<Holder>,
+    keys: Mutex<BTreeMap<KeyId, Arc<LoadedKey>>>,
+}
+
+impl Frost {
+    /// Starts with no nonces and no keys.
+    #[must_use]
+    pub fn new(me: NodeId, boot: BootId, backend: Backend) -> Self {
+        Self { me, backend, holder: Mutex::new(Holder::new(boot)), keys: Mutex::default() }
+    }
+
+    /// Decodes a key and unseals this node's share, unless both are cached.
+    ///
+    /// # Errors
+    /// `bad_certificate`.
+    pub fn key(&self, host: &dyn Host, core: &CertificateCore) -> Result<Arc<LoadedKey>, Refusal> {
+        let known = lock(&self.keys).get(&core.key).cloned();
+        if let Some(known) = known.filter(|known| known.core() == core) {
+            return Ok(known);
+        }
+        let group = Arc::new(KeyGroup::with_backend(core, self.backend)?);
+        let share = if core.holders.contains(&self.me) {
+            host.share(core).and_then(|secret| HolderShare::of_group(self.me, secret, Arc::clone(&group)))
+        } else {
+            let message = format!("node {} holds no share of key `{}`", self.me, core.name);
+            Err(Refusal::new(ErrorCode::EpochChanged, message))
+        };
+        lock(&self.holder).shares_changed(core);
+        let members = core.roster.iter().filter_map(|node| Some((*node, host.member_key(*node)?))).collect();
+        let loaded = Arc::new(LoadedKey { group, members: Arc::new(members), share });
+        let mut keys = lock(&self.keys);
+        if keys.len() >= LOADED {
+            // Ids are random, so evicting the next one is random eviction.
+            let next = keys.range(core.key..).next().or_else(|| keys.first_key_value()).map(|(key, _)| *key);
+            next.and_then(|key| keys.remove(&key));
+        }
+        keys.insert(core.key, Arc::clone(&loaded));
+        Ok(loaded)
+    }
+
+    /// Drops a decoded key and its unsealed share; with `None`, all of them.
+    pub fn unload(&self, key: Option<&KeyId>) {
+        match key {
+            Some(key) => drop(lock(&self.keys).remove(key)),
+            None => lock(&self.keys).clear(),
+        }
+    }
+
+    /// Wipes nonces that have expired.
+    pub fn expire(&self, now_ms: u64) {
+        lock(&self.holder).expire(now_ms);
+    }
+
+    /// How many nonce pairs wait to be used.
+    #[must_use]
+    pub fn open_pairs(&self) -> usize {
+        lock(&self.holder).pool().open_pairs()
+    }
+
+    /// Round 1: commits to fresh nonces.
+    ///
+    /// # Errors
+    /// As [`Gate::prepare`] and [`Holder::round1`].
+    pub fn commit(
+        &self,
+        gate: &Gate,
+        host: &dyn Host,
+        caller: &Caller,
+        round1: &Arc<Round1>,
+        rng: &mut (impl RngCore + CryptoRng),
+    ) -> Result<Commitments, Refusal> {
+        gate.prepare(host, caller, (&round1.request, round1.session), |context| {
+            let key = self.key(host, context.permit.core())?;
+            lock(&self.holder).round1(&key.context(context)?, round1, &caller.request, rng)
+        })
+    }
+
+    /// Wraps commitments for this node's own coordinator, which then need not decode them.
+    #[must_use]
+    pub fn own_answer(&self, commitments: Commitments, now_ms: u64) -> Answer {
+        match lock(&self.holder).own_pairs(self.me, commitments.session, now_ms) {
+            Some(pairs) => Answer::Own(commitments, pairs),
+            None => Answer::Commitments(commitments),
+        }
+    }
+
+    /// The request that round 1 of a session was for.
+    ///
+    /// # Errors
+    /// `deadline_exceeded` if the session is unknown.
+    pub fn request_of(
+        &self,
+        coordinator: NodeId,
+        session: SigningSession,
+        now_ms: u64,
+    ) -> Result<Arc<VerifiedRequest>, Refusal> {
+        let request = lock(&self.holder).request_of(coordinator, session, now_ms).cloned();
+        request.ok_or_else(|| Refusal::new(ErrorCode::DeadlineExceeded, "the nonces of this session are gone"))
+    }
+
+    /// The key for which a coordinator requests a nonce batch.
+    ///
+    /// # Errors
+    /// `not_found`; `wrong_state` if its policy demands two rounds; `epoch_changed` unless this node holds exactly these shares.
+    pub fn batch_key(
+        &self,
+        host: &dyn Host,
+        (id, version, epoch): (KeyId, KeyVersion, Epoch),
+    ) -> Result<Arc<LoadedKey>, Refusal> {
+        let (tables, unknown) = (host.tables(), || Refusal::new(ErrorCode::NotFound, "this node knows of no such key"));
+        let key: KeyRecord = read(&tables, &schema::key_record(&id)).map_err(|e| host.fail(&e))?.ok_or_else(unknown)?;
+        if key.policy.two_rounds {
+            return Err(Refusal::new(ErrorCode::WrongState, "nonces for this key are made for each request"));
+        }
+        let current = schema::version(&id, key.current.ok_or_else(unknown)?);
+        let current: Option<VersionRecord> = read(&tables, &current).map_err(|e| host.fail(&e))?;
+        let key = self.key(host, current.as_ref().and_then(VersionRecord::core).ok_or_else(unknown)?)?;
+        key.share()?;
+        if (key.core().version, key.core().epoch) != (version, epoch) {
+            return Err(Refusal::new(ErrorCode::EpochChanged, "this node holds other shares of the key"));
+        }
+        Ok(key)
+    }
+
+    /// Reserves room for a nonce batch. The driver fills it at its own pace, with [`Making::go_on`].
+    ///
+    /// # Errors
+    /// `overloaded`.
+    pub fn begin_batch(&self, coordinator: NodeId, pairs: usize, now_ms: u64) -> Result<Making, Refusal> {
+        lock(&self.holder).begin_lot(coordinator, pairs, now_ms)
+    }
+
+    /// Keeps the nonces of a filled batch, and returns the signed commitments.
+    #[must_use]
+    pub fn finish_batch(&self, host: &dyn Host, making: Making, share: &HolderShare) -> Lot {
+        let core = share.group().core();
+        let lot = making.lot(share, host.identity(), &core.cluster);
+        lock(&self.holder).keep_lot(making, core, host.now_ms());
+        lot
+    }
+
+    /// How many nonce pairs are batched for a coordinator.
+    #[must_use]
+    pub fn batched_for(&self, coordinator: NodeId) -> usize {
+        lock(&self.holder).pairs_for(coordinator)
+    }
+
+    /// Makes nonces on the spot for a one-round session that this node coordinates.
+    ///
+    /// # Errors
+    /// `overloaded`.
+    pub fn draw_own(
+        &self,
+        share: &HolderShare,
+        pairs: usize,
+        now_ms: u64,
+        rng: &mut (impl RngCore + CryptoRng),
+    ) -> Result<Drawn, Refusal> {
+        let mut making = self.begin_batch(self.me, pairs, now_ms)?;
+        making.go_on(share, pairs, rng)?;
+        let drawn = making.drawn(share);
+        lock(&self.holder).keep_lot(making, share.group().core(), now_ms);
+        Ok(drawn)
+    }
+}
+
+impl Scheme for Frost {
+    type Input = Package;
+    type Job = (Arc<LoadedKey>, Arc<CheckedSigners>);
+    type Nonces = Taken;
+    type Reply = Shares;
+
+    fn carried_request(package: &Package) -> Option<&SignedRequest> {
+        match package.signers() {
+            Signers::Committed(_) => None,
+            Signers::Drawn(one) => Some(&one.round1.request),
+        }
+    }
+
+    fn subject((_, signers): &Self::Job) -> (&SignedRequest, SigningSession) {
+        (signers.request(), signers.session())
+    }
+
+    fn validate(&self, context: &Context<'_>, package: &Package) -> Result<Validated<Self>, Refusal> {
+        let (permit, request) = (&context.permit, &context.caller.request);
+        if let Signers::Drawn(_) = package.signers() {
+            permit.takes_lots()?;
+        }
+        let key = self.key(context.host, permit.core())?;
+        let held = key.context(context)?;
+        let signers = match package.signers() {
+            Signers::Committed(round2) => {
+                let found = lock(&self.holder).lookup(&held, round2);
+                match (found.map_err(|refused| key.refuse(context, refused))?, package) {
+                    (Lookup::Answered(shares), _) => return Ok(Validated::Repeated(shares)),
+                    (Lookup::Open(_), Package::Checked(signers)) => Arc::clone(signers),
+                    (Lookup::Open(pending), _) => Arc::new(pending.check(held.share, &key.members, round2)?),
+                }
+            }
+            Signers::Drawn(one) => {
+                let met = lock(&self.holder).meet(&held, one, request);
+                match (met.map_err(|refused| key.refuse(context, refused))?, package) {
+                    (Met::Answered(shares), _) => return Ok(Validated::Repeated(shares)),
+                    (Met::Open(_), Package::Checked(signers)) => {
+                        // The payload rule may have changed since the coordinator checked the messages.
+                        permit.content().admit(permit.core(), held.now_ms, &one.round1.messages)?;
+                        Arc::clone(signers)
+                    }
+                    (Met::Open(own), _) => Arc::new(Holder::check_one(&held, one, request, own)?),
+                }
+            }
+        };
+        Ok(Validated::New((key, signers)))
+    }
+
+    fn take_nonces(&self, context: &Context<'_>, (key, signers): &Self::Job) -> Result<Taken, Refusal> {
+        let held = key.context(context)?;
+        let taken = match signers.signers() {
+            Signers::Committed(_) => lock(&self.holder).take(&held, signers),
+            Signers::Drawn(_) => lock(&self.holder).take_one(&held, signers, &context.caller.request),
+        };
+        taken.map_err(|refused| key.refuse(context, refused))
+    }
+
+    fn compute(
+        &self,
+        host: &dyn Host,
+        caller: &Caller,
+        (key, _): &Self::Job,
+        nonces: Taken,
+    ) -> Result<Shares, Refusal> {
+        nonces.sign(key.share()?, (caller.coordinator != self.me).then(|| host.identity()))
+    }
+
+    fn remember(&self, caller: &Caller, shares: &Shares) {
+        lock(&self.holder).keep(caller.coordinator, shares);
+    }
+}
