@@ -1,9 +1,7 @@
-//! One history again, after a lying leader gave out two: a node that does not run takes over that of another one
-//! (`docs/spec/split.md`).
+//! Recovery from a forked log: a stopped node adopts the history of another node (`docs/spec/split.md`).
 //!
-//! It takes entries in their order and nothing else, and applies each of them itself, from genesis on. So whoever hands them out
-//! can do no more than a leader can: leave out, and put in another order. What Raft believes without a signature, its voters, is
-//! compared with those that administrators signed for.
+//! The node takes only the entries, and applies them itself from genesis. Their supplier can therefore do no more than
+//! a leader can: omit and reorder. Raft's voter sets, which are unsigned, are checked against the signed membership.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Seek, SeekFrom, Write};
@@ -26,51 +24,48 @@ use symbolon_protocol::wire::{Bytes, decode, encode};
 use tokio::sync::mpsc;
 
 use super::raft_log::{RaftLog, io_fault, pack, unpack};
-use super::raft_state::{Apply, StateMachine, configuration, position_in};
+use super::raft_state::{Apply, StateMachine, applied_state, configuration};
 use super::records::Records;
 use super::snapshot::SnapshotStore;
 use super::store_identity::check_owner;
 use crate::core::types::{Committed, EntryBytes, RaftEntry, RaftLogId};
-use crate::store::{Batch, Change, Column, StateTables, Store};
+use crate::store::{Batch, Column, StateTables, Store};
 
-/// Entries that are read at once.
 const PAGE: usize = 256;
-/// Of a file that cannot be read.
 const DAMAGED: &str = "this is no history of a node, or the file is damaged: make it again";
 
-/// What a file with a history begins with.
+/// The first frame of a history file.
 struct Preamble {
     cluster: ClusterId,
-    /// Whose it is.
     node: NodeId,
-    /// Entries in it.
     entries: u64,
-    /// How many of them the node had applied.
+    /// How many of the entries the node had applied.
     applied: u64,
-    /// How many of them its Raft does not have any more.
+    /// How many of them it had purged from its Raft log.
     cut: u64,
 }
 symbolon_protocol::wire_struct!(Preamble { cluster, node, entries, applied, cut });
 
-/// What a node remembers of having taken over a history.
-pub(crate) struct Adoption {
-    /// Entries up to which it may have signed another history: it says nothing of where it is before it has more.
-    pub(crate) said: u64,
-    /// The file that it had begun to take over, by its digest; none once it was through.
-    pub(crate) unfinished: Option<Digest>,
-    /// Whether what it took over gives Raft voters for whom nobody signed: with that it does not start, and any other history is better.
-    pub(crate) lies: bool,
+/// The record of a node's last adoption.
+pub(super) struct Adoption {
+    /// The number of entries for which it may have signed another history. It signs no position until it has more.
+    pub(super) signed_entries: u64,
+    /// The digest of the file being adopted, until the adoption completes.
+    pub(super) unfinished: Option<Digest>,
+    /// Whether the adopted history gives Raft unauthorised voters. The node then cannot start, and accepts any other
+    /// history.
+    pub(super) forged: bool,
 }
-symbolon_protocol::wire_struct!(Adoption { said, unfinished, lies });
+symbolon_protocol::wire_struct!(Adoption { signed_entries, unfinished, forged });
 
-/// How the history of a node differs from one that it could take over.
+/// How a node's history differs from one that it could adopt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Difference {
-    /// Whose history the other one is.
+    /// The node that exported the other history.
     pub node: NodeId,
-    /// The first entry that is another one.
+    /// The index of the first differing entry.
     pub index: u64,
-    /// Requests and scheduled changes that the other history lacks, in words: what they did is undone.
+    /// Descriptions of the requests and scheduled changes that the other history lacks. Adoption undoes them.
     pub dropped: Vec<String>,
 }
 
@@ -85,36 +80,36 @@ impl fmt::Display for Difference {
     }
 }
 
-/// What this node remembers of the last history that it took over.
-pub(crate) fn adoption_in<S: Store>(store: &S) -> Result<Option<Adoption>, StoreFault> {
-    Ok(store.get(Column::Private, &private::adoption())?.map(|bytes| decode(&bytes)).transpose()?)
+pub(super) fn read_adoption<S: Store>(store: &S) -> Result<Option<Adoption>, StoreFault> {
+    store.read(Column::Private, &private::adoption())
 }
 
-fn text(error: impl fmt::Display) -> String {
+pub(super) fn text(error: impl fmt::Display) -> String {
     error.to_string()
 }
 
-/// Entries that this node has applied.
-fn applied_in<S: Store>(store: &S) -> Result<u64, String> {
-    Ok(position_in(store).map_err(text)?.0.map_or(0, |id| id.index.saturating_add(1)))
+fn applied_entries<S: Store>(store: &S) -> Result<u64, String> {
+    Ok(applied_state(store).map_err(text)?.0.map_or(0, |id| id.index.saturating_add(1)))
 }
 
-/// Entries up to which this node may have signed its history: none of one that it had begun to take over, or that lies.
-fn signed_in<S: Store>(store: &S) -> Result<u64, String> {
-    match adoption_in(store).map_err(text)? {
-        Some(Adoption { said, unfinished: None, lies: false }) => Ok(applied_in(store)?.max(said)),
-        Some(Adoption { said, .. }) => Ok(said),
-        None => applied_in(store),
+/// The number of entries that this node may have signed for. It signed nothing of an unfinished or forged adoption.
+fn signed_entries<S: Store>(store: &S) -> Result<u64, String> {
+    match read_adoption(store).map_err(text)? {
+        Some(Adoption { signed_entries, unfinished: None, forged: false }) => {
+            Ok(applied_entries(store)?.max(signed_entries))
+        }
+        Some(Adoption { signed_entries, .. }) => Ok(signed_entries),
+        None => applied_entries(store),
     }
 }
 
-/// Writes frames, and a digest of all of them at the end.
-struct Frames<W> {
+/// Writes length-prefixed frames, followed by the digest of all of them.
+struct FrameWriter<W> {
     to: W,
     digest: Sha256,
 }
 
-impl<W: Write> Frames<W> {
+impl<W: Write> FrameWriter<W> {
     fn put(&mut self, bytes: &[u8]) -> io::Result<()> {
         let length = u32::try_from(bytes.len()).map_err(io::Error::other)?.to_be_bytes();
         for part in [&length, bytes] {
@@ -130,23 +125,23 @@ impl<W: Write> Frames<W> {
     }
 }
 
-/// Writes the whole history of a node that does not run, and gives the number of its entries.
+/// Writes the whole history of a stopped node, and returns the number of entries.
 ///
 /// # Errors
-/// That the store is another node's, that it cannot be read, or lacks records.
+/// The store belongs to another node, cannot be read, or lacks records.
 pub fn export<S: Store>(store: &S, genesis: &Genesis, me: NodeId, to: impl Write) -> Result<u64, String> {
     check_owner(store, genesis.cluster_id(), me)?;
     let (log, records) = (RaftLog::new(store.clone()), Records::of(store.clone()));
-    let (applied, membership) = position_in(store).map_err(text)?;
-    let checkpoint = SnapshotStore::new(store.clone()).current().map_err(text)?;
+    let (applied, membership) = applied_state(store).map_err(text)?;
+    let snapshot = SnapshotStore::new(store.clone()).current().map_err(text)?;
     let (purged, last) = (log.purged().map_err(text)?, log.last().map_err(text)?);
     let count = |id: Option<RaftLogId>| id.map_or(0, |id| id.index.saturating_add(1));
     let (cut, entries) = (count(purged), count(applied.max(last)));
-    // Of entries that were cut off only these are still known by their ids, and no others are asked for.
-    let members = checkpoint.as_ref().map(|checkpoint| &checkpoint.membership).into_iter().chain([&membership]);
+    // These are the only purged entries whose log ids are still known, or needed.
+    let members = snapshot.as_ref().map(|snapshot| &snapshot.membership).into_iter().chain([&membership]);
     let known: Vec<RaftLogId> = members.filter_map(|members| *members.log_id()).chain(purged).collect();
 
-    let mut frames = Frames { to, digest: Sha256::new() };
+    let mut frames = FrameWriter { to, digest: Sha256::new() };
     let preamble = Preamble { cluster: genesis.cluster_id(), node: me, entries, applied: count(applied), cut };
     frames.put(&encode(&preamble)).map_err(text)?;
     let mut next = 0;
@@ -158,11 +153,8 @@ pub fn export<S: Store>(store: &S, genesis: &Genesis, me: NodeId, to: impl Write
             log.page(next, entries, PAGE).map_err(text)?.into_iter().filter_map(|(_, entry)| entry).collect()
         };
         let before = next;
-        for entry in page {
-            if entry.log_id.index != next {
-                break;
-            }
-            frames.put(&pack(&entry).map_err(text)?).map_err(text)?;
+        for (entry, _) in page.iter().zip(before..).take_while(|(entry, index)| entry.log_id.index == *index) {
+            frames.put(&pack(entry).map_err(text)?).map_err(text)?;
             next += 1;
         }
         if next == before {
@@ -176,7 +168,7 @@ pub fn export<S: Store>(store: &S, genesis: &Genesis, me: NodeId, to: impl Write
     Ok(entries)
 }
 
-/// The entry of a record, with its id where that is known.
+/// Rebuilds the Raft entry of a record. Its term is 0 unless its log id is known.
 fn entry_of(record: &Record, known: &[RaftLogId]) -> Result<RaftEntry, String> {
     let payload = match &record.content {
         Content::Blank => EntryPayload::Blank,
@@ -195,19 +187,19 @@ fn content_of(entry: &RaftEntry) -> Result<Content, String> {
     })
 }
 
-/// A file with a history, read from its beginning.
-struct History<R> {
+/// Reads a history file from its beginning.
+struct HistoryReader<R> {
     from: R,
     digest: Sha256,
     preamble: Preamble,
     next: u64,
 }
 
-impl<R: Read + Seek> History<R> {
+impl<R: Read + Seek> HistoryReader<R> {
     fn open(mut from: R, genesis: &Genesis) -> Result<Self, String> {
         from.seek(SeekFrom::Start(0)).map_err(text)?;
         let mut digest = Sha256::new();
-        let preamble = frame(&mut from, &mut digest)?;
+        let preamble = read_frame(&mut from, &mut digest)?;
         let preamble: Preamble = decode(&preamble).map_err(|error| format!("this is no history of a node: {error}"))?;
         if preamble.cut > preamble.applied || preamble.applied > preamble.entries {
             return Err(format!("{DAMAGED}: it says that more was applied, or cut off, than there is"));
@@ -218,12 +210,11 @@ impl<R: Read + Seek> History<R> {
         Ok(Self { from, digest, preamble, next: 0 })
     }
 
-    /// The next entry; none after the last one.
     fn next(&mut self) -> Result<Option<RaftEntry>, String> {
         if self.next >= self.preamble.entries {
             return Ok(None);
         }
-        let entry: RaftEntry = unpack(&frame(&mut self.from, &mut self.digest)?).map_err(text)?;
+        let entry: RaftEntry = unpack(&read_frame(&mut self.from, &mut self.digest)?).map_err(text)?;
         if entry.log_id.index != self.next {
             return Err(format!("{DAMAGED}: entry {} stands in the place of {}", entry.log_id.index, self.next));
         }
@@ -231,7 +222,7 @@ impl<R: Read + Seek> History<R> {
         Ok(Some(entry))
     }
 
-    /// The digest of the whole file, which is the one at its end.
+    /// Verifies and returns the digest that ends the file.
     fn end(mut self) -> Result<Digest, String> {
         let mut at_end = [0; 32];
         self.from.read_exact(&mut at_end).map_err(|_| DAMAGED.to_owned())?;
@@ -239,7 +230,7 @@ impl<R: Read + Seek> History<R> {
     }
 }
 
-fn frame(from: &mut impl Read, digest: &mut Sha256) -> Result<Vec<u8>, String> {
+fn read_frame(from: &mut impl Read, digest: &mut Sha256) -> Result<Vec<u8>, String> {
     let mut length = [0; 4];
     from.read_exact(&mut length).map_err(|_| DAMAGED.to_owned())?;
     let size = usize::try_from(u32::from_be_bytes(length)).unwrap_or(usize::MAX);
@@ -253,27 +244,27 @@ fn frame(from: &mut impl Read, digest: &mut Sha256) -> Result<Vec<u8>, String> {
     Ok(bytes)
 }
 
-/// What would become of a node that does not run if it took over the history in a file; changes nothing.
+/// Reports what a stopped node would lose by adopting the history in a file. Changes nothing.
 ///
 /// # Errors
-/// That it cannot or need not, and why; that the file or the store cannot be read.
+/// Adoption is unsafe or unnecessary, or the file or the store cannot be read.
 pub fn compare<S: Store>(
     store: &S,
     genesis: &Genesis,
     me: NodeId,
     file: &mut (impl Read + Seek),
 ) -> Result<Difference, String> {
-    look(store, genesis, me, file).map(|(difference, _)| difference)
+    examine(store, genesis, me, file).map(|(difference, _)| difference)
 }
 
-fn look<S: Store>(
+fn examine<S: Store>(
     store: &S,
     genesis: &Genesis,
     me: NodeId,
     file: &mut (impl Read + Seek),
 ) -> Result<(Difference, Digest), String> {
     check_owner(store, genesis.cluster_id(), me)?;
-    let mut history = History::open(file, genesis)?;
+    let mut history = HistoryReader::open(file, genesis)?;
     let (records, log) = (Records::of(store.clone()), RaftLog::new(store.clone()));
     let (mut index, mut theirs, mut last) = (None, BTreeSet::new(), None);
     let (mut term, latest) = (0, log.term().map_err(text)?.saturating_add(limits::TERM_AHEAD));
@@ -282,79 +273,79 @@ fn look<S: Store>(
         let content = content_of(&entry)?;
         let own = records.get(entry.log_id.index).map_err(text)?;
         index = index.or_else(|| own.filter(|own| own.content != content).map(|own| own.index));
-        theirs.extend(index.and_then(|_| Wish::of(&content)));
+        theirs.extend(index.and_then(|_| Intent::of(&content)));
         last = Some(entry.log_id);
     }
     let Preamble { node, applied, entries, .. } = history.preamble;
     let digest = history.end()?;
-    // What lies may be a true history that goes on, and this node voted for nothing in it.
-    let lies = adoption_in(store).map_err(text)?.is_some_and(|adoption| adoption.lies);
-    let Some(index) = index.or(lies.then_some(entries)) else {
+    // A forged history may extend the true one, and this node voted for nothing in it.
+    let forged = read_adoption(store).map_err(text)?.is_some_and(|adoption| adoption.forged);
+    let Some(index) = index.or(forged.then_some(entries)) else {
         return Err(format!("node {node} has the same history as this one: there is nothing to take over"));
     };
-    let signed = signed_in(store)?;
-    if signed > applied || (!lies && continues(&log, last).map_err(text)?) {
+    let signed = signed_entries(store)?;
+    if signed > applied || (!forged && continues(&log, last).map_err(text)?) {
         return Err(format!(
             "node {node} had applied {applied} entries and this one {signed}, and it would forget what it voted for. Let all nodes \
              of the cluster run together for two minutes, stop them, and make the file again"
         ));
     }
-    let dropped = dropped(store, &records, (index, applied_in(store)?), &theirs).map_err(text)?;
+    let dropped = dropped(store, &records, (index, applied_entries(store)?), &theirs).map_err(text)?;
     Ok((Difference { node, index, dropped }, digest))
 }
 
-/// Raft believes what is in its own log: an entry of a term that nobody reaches, or a membership without its nodes, would end it. Of a
-/// membership that was not applied nobody can say whether administrators signed for it.
+/// Raft trusts its own log: an unreachable term or a membership without its nodes would crash it. An unapplied
+/// membership is refused too, because its authorisation cannot be checked.
 fn check_entry(entry: &RaftEntry, applied: u64, term: &mut u64, latest: u64) -> Result<(), String> {
-    let of = entry.log_id.committed_leader_id().term;
-    let is_whole = |membership: &Membership<u64, EmptyNode>| {
+    let entry_term = entry.log_id.committed_leader_id().term;
+    let is_complete = |membership: &Membership<u64, EmptyNode>| {
         let nodes: BTreeSet<u64> = membership.nodes().map(|(id, _)| *id).collect();
         membership.voter_ids().all(|id| nodes.contains(&id)) && membership.voter_ids().next().is_some()
     };
     let fits = match &entry.payload {
-        EntryPayload::Membership(membership) => is_whole(membership) && entry.log_id.index < applied,
+        EntryPayload::Membership(membership) => is_complete(membership) && entry.log_id.index < applied,
         _ => true,
     };
-    // Of entries that were cut off the term is not known.
-    if !fits || of > latest || (of > 0 && of < *term) {
+    // Purged entries have term 0.
+    if !fits || entry_term > latest || (entry_term > 0 && entry_term < *term) {
         return Err(format!("entry {} cannot stand there: take the history of another node", entry.log_id.index));
     }
-    *term = of.max(*term);
+    *term = entry_term.max(*term);
     Ok(())
 }
 
-/// Whether the log goes on where another one ends: others may count on that this node has it.
+/// Whether the local log extends one that ends at `last`. Other nodes may rely on those entries.
 fn continues<S: Store>(log: &RaftLog<S>, last: Option<RaftLogId>) -> io::Result<bool> {
     let Some(last) = last else { return Ok(true) };
-    let is_cut = log.purged()?.is_some_and(|purged| purged.index > last.index);
-    Ok(log.last()?.is_some_and(|own| own.index > last.index) && (is_cut || log.log_id_at(last.index)? == Some(last)))
+    let is_purged = log.purged()?.is_some_and(|purged| purged.index > last.index);
+    Ok(log.last()?.is_some_and(|own| own.index > last.index) && (is_purged || log.log_id_at(last.index)? == Some(last)))
 }
 
-/// What somebody wanted, or a schedule: the same in two histories wherever it stands in them.
+/// The identity of a request or scheduled change, independent of its position in a history.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Wish {
+enum Intent {
     Request(RequestId),
-    Due(Digest),
+    Scheduled(Digest),
 }
 
-impl Wish {
+impl Intent {
     fn of(content: &Content) -> Option<Self> {
         match content.entry()?.payload {
             Payload::Request(_) => content.request_id().map(Self::Request),
             Payload::Refresh { .. } | Payload::Rotate { .. } | Payload::Scheduled { .. } => {
-                Some(Self::Due(content.log_entry().digest()))
+                Some(Self::Scheduled(content.log_entry().digest()))
             }
             _ => None,
         }
     }
 }
 
-/// What was granted in a part of this node's history, and is not among other wishes.
+/// Describes the successful requests and scheduled changes in a range of the local history that `theirs` lacks.
 fn dropped<S: Store>(
     store: &S,
     records: &Records<S>,
     (mut next, end): (u64, u64),
-    theirs: &BTreeSet<Wish>,
+    theirs: &BTreeSet<Intent>,
 ) -> Result<Vec<String>, StoreFault> {
     let (tables, mut dropped) = (StateTables(store.clone()), Vec::new());
     while next < end {
@@ -364,7 +355,7 @@ fn dropped<S: Store>(
         for (index, bytes) in page {
             let record: Record = decode(&bytes)?;
             let event = Event::of(&record);
-            if event.refused.is_some() || Wish::of(&record.content).is_none_or(|wish| theirs.contains(&wish)) {
+            if event.refused.is_some() || Intent::of(&record.content).is_none_or(|intent| theirs.contains(&intent)) {
                 continue;
             }
             let key: Option<KeyRecord> = match event.key {
@@ -379,24 +370,23 @@ fn dropped<S: Store>(
     Ok(dropped)
 }
 
-/// Takes over the history in a file: everything that is replicated is made anew from its entries. What is this node's own stays. Gives
-/// none where an earlier call was interrupted and this one ended it.
+/// Adopts the history in a file: rebuilds all replicated state from its entries, and keeps the node's private state.
+/// Returns `None` if it completed an interrupted adoption.
 ///
 /// # Errors
-/// As [`compare`]. After a store that failed the node does not start before this was called again with the same file. And that the
-/// history which was taken over gives Raft other voters than administrators signed for: then it does not start before it has taken over
-/// another one.
+/// As for [`compare`]. After a store failure, the node cannot start until this is repeated with the same file. If the
+/// history gives Raft unauthorised voters, it cannot start until it has adopted another one.
 pub async fn adopt<S: Store>(
     store: &S,
     genesis: &Arc<Genesis>,
     (me, rules): (NodeId, (u32, Apply<S>)),
     file: &mut (impl Read + Seek),
 ) -> Result<Option<Difference>, String> {
-    let begun = adoption_in(store).map_err(text)?.and_then(|before| before.unfinished);
+    let begun = read_adoption(store).map_err(text)?.and_then(|before| before.unfinished);
     let (difference, digest) = match begun {
-        None => look(store, genesis, me, file).map(|(difference, digest)| (Some(difference), digest))?,
+        None => examine(store, genesis, me, file).map(|(difference, digest)| (Some(difference), digest))?,
         Some(begun) => {
-            let mut history = History::open(&mut *file, genesis)?;
+            let mut history = HistoryReader::open(&mut *file, genesis)?;
             while history.next()?.is_some() {}
             let digest = history.end()?;
             if digest != begun {
@@ -405,22 +395,20 @@ pub async fn adopt<S: Store>(
             (None, digest)
         }
     };
-    let mut adoption = Adoption { said: signed_in(store)?, unfinished: Some(digest), lies: false };
+    let mut adoption = Adoption { signed_entries: signed_entries(store)?, unfinished: Some(digest), forged: false };
     let mut batch = Batch::default();
     batch.put(Column::Private, private::adoption(), encode(&adoption));
     for column in [Column::Snapshot, Column::Audit] {
-        batch.0.push(Change::RemoveRange(column, Vec::new(), vec![0xff; 80]));
+        batch.remove_range(column, Vec::new(), vec![0xff; 80]);
     }
     RaftLog::<S>::clear(&mut batch);
     StateMachine::<S>::clear(&mut batch);
     store.write(batch).map_err(text)?;
     store.sync().await.map_err(text)?;
 
-    let unsigned = replay(store, genesis, (me, rules), History::open(file, genesis)?).map_err(text)?;
-    (adoption.unfinished, adoption.lies) = (None, unsigned.is_some());
-    let mut batch = Batch::default();
-    batch.put(Column::Private, private::adoption(), encode(&adoption));
-    store.write(batch).map_err(text)?;
+    let unsigned = replay(store, genesis, (me, rules), HistoryReader::open(file, genesis)?).map_err(text)?;
+    (adoption.unfinished, adoption.forged) = (None, unsigned.is_some());
+    store.put(Column::Private, &private::adoption(), &adoption).map_err(text)?;
     store.sync().await.map_err(text)?;
     unsigned.map_or(Ok(difference), |index| {
         Err(format!(
@@ -430,15 +418,14 @@ pub async fn adopt<S: Store>(
     })
 }
 
-/// Applies the entries of a history to tables that hold nothing, and puts them into the log as far as they were in that of the other
-/// node. Gives the first one by which Raft has voters that it may not have, by the entries before it.
+/// Applies a history to empty tables, and restores the log as the exporting node had it. Returns the index of the first
+/// membership entry that the entries before it do not authorise.
 fn replay<S: Store>(
     store: &S,
     genesis: &Arc<Genesis>,
     (me, rules): (NodeId, (u32, Apply<S>)),
-    mut history: History<impl Read + Seek>,
+    mut history: HistoryReader<impl Read + Seek>,
 ) -> io::Result<Option<u64>> {
-    // Nobody listens.
     let (events, _) = mpsc::unbounded_channel();
     let mut machine = StateMachine::open(store.clone(), Arc::clone(genesis), events, Arc::default(), rules)?;
     let (log, applied, cut) = (RaftLog::new(store.clone()), history.preamble.applied, history.preamble.cut);
@@ -456,10 +443,10 @@ fn replay<S: Store>(
         }
         if number >= cut {
             log.restore(&entry, number == cut)?;
-            log.reach_term(entry.log_id, u64::from(me.get()))?;
+            log.raise_term(entry.log_id, super::raft_id(me))?;
         }
     }
-    machine.make_checkpoint()?;
+    machine.build_due_snapshot()?;
     Ok(unsigned)
 }
 

@@ -33,35 +33,32 @@ use crate::core::lock;
 use crate::core::types::Platform;
 use crate::store::Store;
 
-/// How long a node may take to say where it is; it waits for a moment to be there.
-const ANSWER: Duration = Duration::from_millis(1_500);
-/// Between two questions to the same node.
-const AGAIN: Duration = Duration::from_millis(50);
-/// How long this node may take to apply what another one has, and what it ordered itself.
-const CATCH_UP: Duration = Duration::from_secs(2);
-/// Between two looks at who can be reached.
-const LOOK: Duration = Duration::from_millis(250);
+/// How long a node may take to report its position, including its wait for the index.
+const REPLY_TIMEOUT: Duration = Duration::from_millis(1_500);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// How long this node may take to apply a committed entry.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
+const REACHABILITY_INTERVAL: Duration = Duration::from_millis(250);
 
-/// What a barrier is about.
 struct Scope {
-    /// The entry that takes the right away.
+    /// The entry that withdraws the permission.
     entry: Placed,
-    /// The request, where that is an earlier one.
+    /// The entry of the request, if that is an earlier one.
     began: Option<Placed>,
-    /// Whose shares are concerned, and how stale each of them may be, milliseconds.
+    /// The affected holders, each with its staleness bound in milliseconds.
     holders: Holders,
 }
 
-/// An answer to an ordered request.
+/// The reply to a committed request.
 #[derive(Debug)]
 pub struct Ordered {
-    /// Index of the entry.
+    /// The index of its entry.
     pub index: u64,
-    /// What became of it.
+    /// The outcome of applying it.
     pub outcome: Outcome,
     /// For a new key version: the key as it is now.
     pub key: Option<KeyView>,
-    /// For a request that takes a right away: how far the right is gone.
+    /// For a withdrawal: how far it is enforced.
     pub barrier: Option<Report>,
 }
 
@@ -94,25 +91,25 @@ impl<P: Platform> Barriers<P> {
         })
     }
 
-    /// Stops acting on the right that a request takes away, and tells everybody else to, before it is ordered.
+    /// Suspends the permission that a request withdraws, here and on all peers, before the request is committed.
     pub(crate) fn announce(self: &Arc<Self>, request: &SignedRequest) {
-        // What is wrong with a request is said when it is ordered.
+        // An invalid request is refused when it is proposed.
         if !matches!(self.lease.withhold(request), Ok(true)) {
             return;
         }
         for node in self.members.others() {
             let (this, call) = (Arc::clone(self), WorkCall::Withdrawn(request.clone()));
             P::spawn(async move {
-                // Whoever does not hear of it is what the barrier is for.
+                // Best effort: the barrier covers nodes that miss this.
                 let _ = this.peers.call(node, &call, this.cx.timing.call).await;
             });
         }
     }
 
-    /// A request that takes a right away was applied here.
+    /// Records where a withdrawal was applied.
     pub(crate) fn on_applied(&self, placed: Placed) {
         let mut list = lock(&self.placed);
-        // The first time counts: a repeat finds the outcome in the tables.
+        // Keep the first entry: a repeat only returns the stored outcome.
         if list.iter().all(|known| known.request != placed.request) {
             list.push_back(placed);
             if list.len() > limits::BARRIERS_KEPT {
@@ -121,62 +118,33 @@ impl<P: Platform> Barriers<P> {
         }
     }
 
-    /// Where a request was applied here; none when this node took a checkpoint in its place.
-    async fn placed(&self, request: Digest) -> Option<Placed> {
-        let find = || lock(&self.placed).iter().find(|placed| placed.request == request).copied();
-        let mut applied = self.replica.watch_applied();
-        let wait = async {
-            loop {
-                if let Some(placed) = find() {
-                    return Some(placed);
-                }
-                if applied.changed().await.is_err() {
-                    return None;
-                }
-            }
-        };
-        P::timeout(CATCH_UP, wait).await.ok().flatten()
-    }
-
-    /// An ordered request that takes a right away, once that is gone as far as that can be had.
-    ///
-    /// # Errors
-    /// `storage_failed`.
+    /// Waits until a committed withdrawal is enforced as far as possible, and adds the report.
     pub(crate) async fn enforce(
         self: &Arc<Self>,
         request: &VerifiedRequest,
         ordered: Ordered,
     ) -> Result<Ordered, Refusal> {
-        let (index, report) = self.report(request, &ordered).await?;
-        Ok(Ordered { index, barrier: Some(report), ..ordered })
-    }
-
-    /// The report, and the index of the request: that this node knows from its own log, not from the leader.
-    async fn report(self: &Arc<Self>, request: &VerifiedRequest, ordered: &Ordered) -> Result<(u64, Report), Refusal> {
-        let Some(scope) = self.scope(request, ordered).await.or_stop(&self.cx)? else {
-            let (positions, holders) = (Vec::new(), BTreeSet::new());
+        let Some(scope) = self.scope(request, &ordered).await.or_stop(&self.cx)? else {
             let report = Report {
                 index: ordered.index,
                 enforced: Enforced::No,
-                positions,
-                holders,
+                positions: Vec::new(),
+                holders: BTreeSet::new(),
                 staleness_ms: 0,
                 place: None,
                 began: None,
                 endorsements: Vec::new(),
             };
-            return Ok((ordered.index, report));
+            return Ok(Ordered { barrier: Some(report), ..ordered });
         };
         let barrier = self.barrier(&scope).or_stop(&self.cx)?;
         let enforced = self.collect(&barrier).await.or_stop(&self.cx)?;
         let report = {
             let barrier = lock(&barrier);
             let (positions, holders) = (barrier.positions(), barrier.holders());
-            let staleness_ms = barrier.staleness_ms();
+            let (index, staleness_ms) = (barrier.index(), barrier.staleness_ms());
             let confirmed = positions.iter().map(|signed| signed.position.node).collect();
-            let beside = links::endorsements_beside(&self.cx.tables(), barrier.index(), &confirmed);
-            let endorsements = beside.or_stop(&self.cx)?;
-            let index = barrier.index();
+            let endorsements = links::endorsements_beside(&self.cx.tables(), index, &confirmed).or_stop(&self.cx)?;
             Report { index, enforced, positions, holders, staleness_ms, place: None, began: None, endorsements }
         };
         let applied = || report.positions.iter().map(|signed| signed.position.applied);
@@ -184,11 +152,25 @@ impl<P: Platform> Barriers<P> {
         let (place, began) = (place(&scope.entry)?, scope.began.as_ref().map(place).transpose()?.flatten());
         let index = report.index;
         tracing::info!(request = %request.body().request_id, index, enforced = enforced.name(), "permission withdrawn");
+        // The request's index comes from the local log, not from the leader.
         let index = scope.began.map_or(index, |began| began.index);
-        Ok((index, Report { place, began, ..report }))
+        Ok(Ordered { index, barrier: Some(Report { place, began, ..report }), ..ordered })
     }
 
-    /// None where this node cannot tell.
+    /// Waits for the entry of a request; `None` if a snapshot skipped it.
+    async fn placed(&self, request: Digest) -> Option<Placed> {
+        let find = || lock(&self.placed).iter().find(|placed| placed.request == request).copied();
+        let mut applied = self.replica.watch_applied();
+        let wait = async {
+            while find().is_none() {
+                applied.changed().await.ok()?;
+            }
+            find()
+        };
+        P::timeout(APPLY_TIMEOUT, wait).await.ok().flatten()
+    }
+
+    /// What a request's barrier covers; `None` if this node cannot tell.
     async fn scope(
         self: &Arc<Self>,
         request: &VerifiedRequest,
@@ -206,13 +188,13 @@ impl<P: Platform> Barriers<P> {
         if matches!(ordered.outcome, Outcome::KeyChanged { .. } | Outcome::PolicyChanged { .. }) {
             return Ok(Some(Scope { entry, began: None, holders: find()? }));
         }
-        // What is about a client is about all keys, and those may be many: not while signatures wait.
-        let turn = Arc::clone(&self.scan).lock_owned().await;
-        let Ok((holders, _)) = P::spawn_blocking(move || (find(), turn)).await else { return Ok(None) };
+        // A change to a client affects all keys. Scan them on another thread, so that signing is not delayed.
+        let guard = Arc::clone(&self.scan).lock_owned().await;
+        let Ok((holders, _)) = P::spawn_blocking(move || (find(), guard)).await else { return Ok(None) };
         Ok(Some(Scope { entry, began: None, holders: holders? }))
     }
 
-    /// From the entry on that made the new version active, the ones before do not sign.
+    /// Earlier versions stop signing at the entry that activates the new one.
     async fn scope_of_rotation(&self, request: Digest, ordered: &Ordered) -> Result<Option<Scope>, StoreFault> {
         let (Some(key), Outcome::Generating { version, .. }) = (&ordered.key, &ordered.outcome) else {
             return Ok(None);
@@ -225,12 +207,12 @@ impl<P: Platform> Barriers<P> {
         Ok(Some(Scope { entry, began: Some(began), holders }))
     }
 
-    /// The highest index that a node is known to have applied; 0 where nothing is known.
+    /// The highest index that a node is known to have applied, or 0.
     fn applied_by(&self, node: NodeId) -> u64 {
         self.lease.known_position(node).unwrap_or(0)
     }
 
-    /// The barrier of an index, as far as it came before.
+    /// Creates or resumes the barrier of an entry.
     fn barrier(&self, scope: &Scope) -> Result<Arc<Mutex<Barrier>>, StoreFault> {
         let index = scope.entry.index;
         let electorates = links::electorates(&self.cx.tables(), index)?;
@@ -243,9 +225,9 @@ impl<P: Platform> Barriers<P> {
         Ok(barrier)
     }
 
-    /// Gathers positions until the barrier is passed, or will not be.
+    /// Collects positions until the barrier is passed or has failed.
     async fn collect(self: &Arc<Self>, barrier: &Mutex<Barrier>) -> Result<Enforced, StoreFault> {
-        let begun = self.cx.boot_ms();
+        let started = self.cx.boot_ms();
         let (index, missing) = {
             let barrier = lock(barrier);
             (barrier.index(), barrier.missing())
@@ -259,66 +241,60 @@ impl<P: Platform> Barriers<P> {
                 let mut barrier = lock(barrier);
                 barrier.leave_out(now, &self.lease.equivocators());
                 barrier.set_electorates(now, electorates);
-                barrier.progress(begun, now, |node| self.peers.is_reachable(node))
+                barrier.progress(started, now, |node| self.peers.is_reachable(node))
             };
             let until = match progress {
                 Progress::Done(enforced) => return Ok(enforced),
                 Progress::Until(until) => Duration::from_millis(until.saturating_sub(now).max(1)),
             };
-            // Who can be reached may change without an answer.
-            let patience = until.min(LOOK);
+            // Reachability can change without a reply arriving.
+            let timeout = until.min(REACHABILITY_INTERVAL);
             if answers.is_empty() {
-                P::sleep(patience).await;
-            } else if let Ok(Some(signed)) = P::timeout(patience, answers.next()).await {
+                P::sleep(timeout).await;
+            } else if let Ok(Some(signed)) = P::timeout(timeout, answers.next()).await {
                 lock(barrier).take(self.cx.boot_ms(), signed);
             }
         }
     }
 
-    /// The identity of a member, or of one that left.
-    fn key_of_any(&self, node: NodeId) -> Option<PublicKey> {
-        let gone = || read::<DepartedRecord>(&self.cx.tables(), &replicated::departed(node)).or_stop(&self.cx);
-        self.members.key_of(node).or_else(|| Some(gone().ok()??.key))
+    fn current_or_former_key(&self, node: NodeId) -> Option<PublicKey> {
+        let departed = || read::<DepartedRecord>(&self.cx.tables(), &replicated::departed(node)).or_stop(&self.cx);
+        self.members.key_of(node).or_else(|| Some(departed().ok()??.key))
     }
 
-    /// A position of a node at or above an index, once it has one. Dropped when nobody waits for it any more.
+    /// Polls a node until it confirms a position at or above an index. Cancelled by dropping.
     async fn confirmation(self: Arc<Self>, node: NodeId, index: u64) -> SignedPosition {
         loop {
             if let Some(signed) = self.try_confirmation(node, index).await {
                 return signed;
             }
-            P::sleep(AGAIN).await;
+            P::sleep(RETRY_DELAY).await;
         }
     }
 
     async fn try_confirmation(&self, node: NodeId, index: u64) -> Option<SignedPosition> {
         let nonce = self.cx.new_nonce();
         let signed = if node == self.cx.me {
-            self.replica.wait_applied(index, ANSWER).await;
+            self.replica.wait_applied(index, REPLY_TIMEOUT).await;
             self.lease.own_position(nonce).await.ok()?
         } else {
             let question = Question { nonce, at_least: index, seen: Vec::new() };
-            match self.peers.call(node, &WorkCall::Position(question), ANSWER).await {
+            match self.peers.call(node, &WorkCall::Position(question), REPLY_TIMEOUT).await {
                 Ok(WorkAnswer::Position(signed)) => signed,
                 Ok(_) | Err(_) => return None,
             }
         };
         let position = &signed.position;
         let asked_for = position.node == node && position.nonce == nonce && position.applied >= index;
-        let key = self.key_of_any(node)?;
+        let key = self.current_or_former_key(node)?;
         if !asked_for || !signed.verifies(&key, &self.cx.cluster) || !self.lease.record_position(&signed).await? {
             return None;
         }
-        // One that has another history confirms nothing.
-        if !self.replica.wait_applied(position.applied, CATCH_UP).await {
+        // A position on another history confirms nothing.
+        if !self.replica.wait_applied(position.applied, APPLY_TIMEOUT).await {
             return None;
         }
-        match history::root_at(&self.cx.tables(), position.applied) {
-            Ok(ours) => (ours == Some(position.head)).then_some(signed),
-            Err(fault) => {
-                self.cx.fail(&fault);
-                None
-            }
-        }
+        let ours = history::root_at(&self.cx.tables(), position.applied).or_stop(&self.cx).ok()?;
+        (ours == Some(position.head)).then_some(signed)
     }
 }

@@ -1,9 +1,8 @@
-//! What this node remembers of the starts of its peers: the highest boot that was seen, how far the peer was, and who went back
-//! in time.
+//! Rollback detection: the highest boot and position seen from each peer.
 //!
-//! A boot counter that falls, or one that comes twice with other random bytes, is a store that was restored or a second process
-//! with one identity. So is a later boot that begins with less than the peer signed for in an earlier one: its store was copied
-//! while it ran. Such a peer is quarantined, durably: restarting until the counter is high enough does not help it.
+//! A boot counter that decreases, or repeats with other random bytes, means a restored store or a second process with
+//! the same identity. A later boot with fewer entries than the peer signed for means a store that was copied while
+//! running. Such a peer is quarantined durably, so restarting it until the counter is high enough does not help.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -13,28 +12,24 @@ use symbolon_protocol::fresh::Position;
 use symbolon_protocol::id::{BootId, NodeId};
 use symbolon_protocol::schema::{private as schema, replicated};
 use symbolon_protocol::table::StoreFault;
-use symbolon_protocol::wire::{decode, encode};
 
 use crate::core::lock;
-use crate::store::{Batch, Column, Store};
+use crate::store::{Column, Store};
 
-/// Between two notes how far a peer is, milliseconds, unless something depends on one.
-const NOTE_MS: u64 = 1_000;
+/// The minimum interval between stored positions of a peer, unless one is urgent.
+const RECORD_INTERVAL_MS: u64 = 1_000;
 
-/// What a node says of its start when a stream opens.
+/// What a node presents when a stream opens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Arrival {
-    /// The start.
+    /// Its current boot.
     pub boot: BootId,
-    /// Entries that its store had applied then.
+    /// The number of entries that it had applied at that boot.
     pub entries: u64,
 }
 
 impl Arrival {
-    /// Of a node that starts on a store, before it applies anything.
-    ///
-    /// # Errors
-    /// [`StoreFault`].
+    /// Reads the arrival of a starting node, before it applies anything.
     pub fn new<S: Store>(store: &S, boot: BootId) -> Result<Self, StoreFault> {
         let last = store.last(Column::State, replicated::ROOTS)?;
         let index = last.and_then(|(key, _)| key.get(1..)?.try_into().ok()).map(u64::from_be_bytes);
@@ -42,25 +37,25 @@ impl Arrival {
     }
 }
 
-/// How far a peer was, by its own signature, which it gives only for what it has durably.
+/// A peer's signed position. Peers sign only durable positions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct PeerPosition {
-    /// Counter of the boot in which it said so.
+    /// The boot in which it was signed.
     counter: u64,
     entries: u64,
 }
 symbolon_protocol::wire_struct!(PeerPosition { counter, entries });
 
-/// When which positions of peers were noted: not every one is.
+/// The last stored position of each peer, and when it was stored.
 #[derive(Debug, Default)]
-pub(crate) struct Notes(Mutex<BTreeMap<NodeId, (u64, u64)>>);
+pub(super) struct PositionThrottle(Mutex<BTreeMap<NodeId, (u64, u64)>>);
 
-impl Notes {
-    /// Whether a position is to be noted now.
-    fn is_due(&self, node: NodeId, entries: u64, now: u64, at_once: bool) -> bool {
+impl PositionThrottle {
+    fn is_due(&self, node: NodeId, entries: u64, now: u64, urgent: bool) -> bool {
         let mut last = lock(&self.0);
         let known = last.get(&node);
-        let due = known.is_none_or(|(noted, at)| entries > *noted && (at_once || now.saturating_sub(*at) >= NOTE_MS));
+        let due = known
+            .is_none_or(|(noted, at)| entries > *noted && (urgent || now.saturating_sub(*at) >= RECORD_INTERVAL_MS));
         if due {
             last.insert(node, (entries, now));
         }
@@ -68,7 +63,6 @@ impl Notes {
     }
 }
 
-/// What is remembered of a peer's boots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct PeerBoot {
     highest: BootId,
@@ -76,18 +70,18 @@ struct PeerBoot {
 }
 symbolon_protocol::wire_struct!(PeerBoot { highest, quarantined });
 
-/// The memory of peers' boots.
+/// The stored boots and positions of peers.
 #[derive(Clone)]
 pub struct PeerBoots<S> {
     store: S,
 }
 
-/// Refused, or the store failed and the node must stop.
+/// Why a peer's boot was not accepted.
 #[derive(Debug)]
 pub enum BootRefused {
     /// The peer is quarantined.
     Refused(Refusal),
-    /// The store failed.
+    /// The store failed, and the node must stop.
     Fault(StoreFault),
 }
 
@@ -107,20 +101,12 @@ impl From<StoreFault> for BootRefused {
 }
 
 impl<S: Store> PeerBoots<S> {
-    /// In a node's store.
+    /// Uses the records in a node's store.
     pub fn new(store: S) -> Self {
         Self { store }
     }
 
-    fn known(&self, peer: NodeId) -> Result<Option<PeerBoot>, StoreFault> {
-        let bytes = self.store.get(Column::Private, &schema::peer_boot(peer))?;
-        Ok(bytes.map(|bytes| decode(&bytes)).transpose()?)
-    }
-
-    /// Peers that are quarantined here.
-    ///
-    /// # Errors
-    /// [`StoreFault`].
+    /// Those of `peers` that are quarantined.
     pub fn quarantined(&self, peers: &[NodeId]) -> Result<Vec<NodeId>, StoreFault> {
         let mut list = Vec::new();
         for peer in peers {
@@ -131,86 +117,77 @@ impl<S: Store> PeerBoots<S> {
         Ok(list)
     }
 
-    /// The highest boot of a peer so far; asked before it is dialled.
-    ///
-    /// # Errors
-    /// [`StoreFault`].
+    /// The highest known boot of a peer. Read it before dialling.
     pub fn highest(&self, peer: NodeId) -> Result<Option<BootId>, StoreFault> {
         Ok(self.known(peer)?.map(|known| known.highest))
     }
 
-    /// Notes how far a peer says it is, if it is further than is known. True when something is to be synced.
-    ///
-    /// # Errors
-    /// [`StoreFault`].
-    pub(crate) fn note(
+    /// Stores a peer's position if it is newer and the throttle allows it. Returns whether a sync is needed.
+    pub(super) fn note(
         &self,
         position: &Position,
-        notes: &Notes,
-        (now, at_once): (u64, bool),
+        throttle: &PositionThrottle,
+        (now, urgent): (u64, bool),
     ) -> Result<bool, StoreFault> {
         let (peer, entries) = (position.node, position.applied.saturating_add(1));
-        if !notes.is_due(peer, entries, now, at_once) || self.position(peer)?.is_some_and(|of| of.entries >= entries) {
+        if !throttle.is_due(peer, entries, now, urgent)
+            || self.position(peer)?.is_some_and(|stored| stored.entries >= entries)
+        {
             return Ok(false);
         }
-        let mut batch = Batch::default();
         let position = PeerPosition { counter: position.boot.counter, entries };
-        batch.put(Column::Private, schema::peer_position(peer), encode(&position));
-        self.store.write(batch)?;
+        self.store.put(Column::Private, &schema::peer_position(peer), &position)?;
         Ok(true)
     }
 
-    fn position(&self, peer: NodeId) -> Result<Option<PeerPosition>, StoreFault> {
-        let bytes = self.store.get(Column::Private, &schema::peer_position(peer))?;
-        Ok(bytes.map(|bytes| decode(&bytes)).transpose()?)
-    }
-
-    /// A peer that dialled shows its boot. A lower one than was seen is refused and no more: packets of an earlier start may
-    /// simply have been on their way for long. What is learnt is durable before this returns.
-    ///
-    /// # Errors
-    /// [`BootRefused`].
+    /// Checks and durably records the boot of a peer that dialled this node. An older boot is refused but not
+    /// quarantined: it may be a delayed packet from an earlier run.
     pub async fn dialled_us(&self, peer: NodeId, arrival: Arrival) -> Result<(), BootRefused> {
-        self.meet(peer, arrival, None).await
+        self.check_boot(peer, arrival, None).await
     }
 
-    /// A peer that was dialled shows its boot, in answer to this node and therefore now. `before` is the highest boot that was
-    /// known when the dialling began: a lower one is a store that went back in time.
-    ///
-    /// # Errors
-    /// [`BootRefused`].
+    /// Checks the boot of a dialled peer, which cannot be a delayed packet. One older than `before`, the highest boot
+    /// known when dialling began, is a rollback.
     pub async fn was_dialled(&self, peer: NodeId, arrival: Arrival, before: Option<BootId>) -> Result<(), BootRefused> {
-        self.meet(peer, arrival, before).await
+        self.check_boot(peer, arrival, before).await
     }
 
-    /// A peer lacks entries that it had acknowledged.
-    pub(crate) async fn quarantine(&self, peer: NodeId) -> Result<(), StoreFault> {
+    /// Quarantines a peer that lacks entries which it had acknowledged.
+    pub(super) async fn quarantine(&self, peer: NodeId) -> Result<(), StoreFault> {
         let Some(known) = self.known(peer)?.filter(|known| !known.quarantined) else { return Ok(()) };
         tracing::error!(%peer, "peer quarantined: it lacks entries that it had acknowledged");
-        self.keep(peer, PeerBoot { quarantined: true, ..known }).await
+        self.save(peer, PeerBoot { quarantined: true, ..known }).await
     }
 
-    async fn keep(&self, peer: NodeId, boot: PeerBoot) -> Result<(), StoreFault> {
-        let mut batch = Batch::default();
-        batch.put(Column::Private, schema::peer_boot(peer), encode(&boot));
-        self.store.write(batch)?;
+    fn known(&self, peer: NodeId) -> Result<Option<PeerBoot>, StoreFault> {
+        self.store.read(Column::Private, &schema::peer_boot(peer))
+    }
+
+    fn position(&self, peer: NodeId) -> Result<Option<PeerPosition>, StoreFault> {
+        self.store.read(Column::Private, &schema::peer_position(peer))
+    }
+
+    async fn save(&self, peer: NodeId, boot: PeerBoot) -> Result<(), StoreFault> {
+        self.store.put(Column::Private, &schema::peer_boot(peer), &boot)?;
         self.store.sync().await
     }
 
-    async fn meet(&self, peer: NodeId, arrival: Arrival, before: Option<BootId>) -> Result<(), BootRefused> {
+    async fn check_boot(&self, peer: NodeId, arrival: Arrival, before: Option<BootId>) -> Result<(), BootRefused> {
         let (known, Arrival { boot, entries }) = (self.known(peer)?, arrival);
-        let has_forgotten =
-            self.position(peer)?.is_some_and(|said| said.counter < boot.counter && entries < said.entries);
-        let is_back = |than: BootId| boot.counter <= than.counter && boot != than;
+        let lost_entries =
+            self.position(peer)?.is_some_and(|signed| signed.counter < boot.counter && entries < signed.entries);
+        let is_rollback_of = |other: BootId| boot.counter <= other.counter && boot != other;
         let next = PeerBoot {
-            // One that is refused is not remembered: with an equal counter it would take the place of the true one.
-            highest: known.map(|known| known.highest).filter(|highest| is_back(*highest)).unwrap_or(boot),
-            quarantined: known.is_some_and(|known| known.quarantined) || before.is_some_and(is_back) || has_forgotten,
+            // A refused boot is not stored: with an equal counter it would replace the genuine one.
+            highest: known.map(|known| known.highest).filter(|highest| is_rollback_of(*highest)).unwrap_or(boot),
+            quarantined: known.is_some_and(|known| known.quarantined)
+                || before.is_some_and(is_rollback_of)
+                || lost_entries,
         };
         if known != Some(next) {
-            self.keep(peer, next).await?;
+            self.save(peer, next).await?;
         }
-        if !next.quarantined && !known.is_some_and(|known| is_back(known.highest)) {
+        if !next.quarantined && !known.is_some_and(|known| is_rollback_of(known.highest)) {
             return Ok(());
         }
         if next.quarantined && !known.is_some_and(|known| known.quarantined) {
@@ -246,11 +223,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_later_boot_begins_with_all_that_was_signed_for() {
-        let (boots, notes) = (PeerBoots::new(MemoryStore::default()), Notes::default());
+    async fn a_later_boot_must_keep_every_signed_entry() {
+        let (boots, throttle) = (PeerBoots::new(MemoryStore::default()), PositionThrottle::default());
         let greet = async |counter, entries| boots.dialled_us(node(2), arrival(counter, entries)).await.is_ok();
         assert!(greet(3, 10).await);
-        assert!(boots.note(&position(3, 99), &notes, (0, false)).unwrap());
+        assert!(boots.note(&position(3, 99), &throttle, (0, false)).unwrap());
         assert!(greet(3, 10).await, "the same boot began before it signed that");
         assert!(greet(4, 100).await, "nothing is lost");
         assert!(!greet(5, 99).await, "an image from before");
@@ -259,16 +236,17 @@ mod tests {
     }
 
     #[test]
-    fn not_every_position_is_noted() {
-        let (boots, notes) = (PeerBoots::new(MemoryStore::default()), Notes::default());
-        let note = |applied, now, at_once| boots.note(&position(3, applied), &notes, (now, at_once)).unwrap();
+    fn recording_positions_is_throttled() {
+        let (boots, throttle) = (PeerBoots::new(MemoryStore::default()), PositionThrottle::default());
+        let note = |applied, now, urgent| boots.note(&position(3, applied), &throttle, (now, urgent)).unwrap();
         assert!(note(5, 0, false));
-        assert!(!note(6, NOTE_MS - 1, false) && note(7, NOTE_MS - 1, true), "unless something depends on it");
-        assert!(!note(7, 5 * NOTE_MS, true) && !note(6, 5 * NOTE_MS, true), "nothing new");
-        assert!(note(8, 5 * NOTE_MS, false));
         assert!(
-            !boots.note(&position(3, 8), &Notes::default(), (0, true)).unwrap(),
-            "it is known from an earlier start"
+            !note(6, RECORD_INTERVAL_MS - 1, false) && note(7, RECORD_INTERVAL_MS - 1, true),
+            "unless something depends on it"
         );
+        assert!(!note(7, 5 * RECORD_INTERVAL_MS, true) && !note(6, 5 * RECORD_INTERVAL_MS, true), "nothing new");
+        assert!(note(8, 5 * RECORD_INTERVAL_MS, false));
+        let restarted = PositionThrottle::default();
+        assert!(!boots.note(&position(3, 8), &restarted, (0, true)).unwrap(), "it is known from an earlier start");
     }
 }

@@ -19,7 +19,8 @@ use super::replica::Replica;
 use super::snapshot::Snapshot;
 use super::snapshot::transfer::SnapshotTransfer;
 use super::stall::StallDetector;
-use super::validation::{Validator, numbers};
+use super::validation::{Rejection, Validator, voter_ids};
+use super::{OrRefuse as _, misbehaved, raft_id};
 use crate::core::context::NodeContext;
 use crate::core::lock;
 use crate::core::types::{Platform, RaftVote};
@@ -59,58 +60,49 @@ impl<P: Platform> RaftInbound<P> {
     }
 
     pub(crate) async fn handle(&self, from: NodeId, call: &[u8]) -> Result<RaftAnswer, Refusal> {
-        let internal = |error: std::io::Error| Refusal::new(ErrorCode::InvalidArgument, format!("malformed: {error}"));
+        let malformed = |error: std::io::Error| Refusal::new(ErrorCode::InvalidArgument, format!("malformed: {error}"));
         match decode::<RaftCall>(call)? {
             RaftCall::Append(Bytes(bytes), grants) => {
-                let rpc: AppendEntriesRequest<P::Raft> = unpack(&bytes).map_err(internal)?;
-                self.append(from, rpc, &grants).await
+                self.append(from, unpack(&bytes).map_err(malformed)?, &grants).await
             }
             RaftCall::Vote(Bytes(bytes)) => {
-                let rpc: VoteRequest<P::Raft> = unpack(&bytes).map_err(internal)?;
-                self.validator()
-                    .check_vote(from, &rpc)
-                    .map_err(|rejection| rejection.report(from, &self.cx.counters))?;
+                let rpc: VoteRequest<P::Raft> = unpack(&bytes).map_err(malformed)?;
+                self.validate(from, |validator| validator.check_vote(from, &rpc))?;
                 self.check_progress(from, &rpc.vote)?;
                 let vote = rpc.vote;
-                let answer = self.replica.raft().vote(rpc).await.map_err(|e| stopped(&e))?;
-                let bytes = pack(&answer).map_err(internal)?;
+                let answer = self.replica.raft().vote(rpc).await.map_err(stopped)?;
+                let bytes = pack(&answer).map_err(malformed)?;
                 if !answer.vote_granted {
                     return Ok(RaftAnswer::Raft(Bytes(bytes)));
                 }
                 lock(&self.stalls).voted(vote.leader_id.voted_for, self.cx.boot_ms());
-                // By now Raft has stored the vote, synced.
-                Ok(self.granted(bytes, &vote, from))
+                // Raft has synced the vote by now.
+                Ok(self.with_grant(bytes, &vote, from))
             }
             RaftCall::PreVote(Bytes(bytes)) => {
-                let rpc: VoteRequest<P::Raft> = unpack(&bytes).map_err(internal)?;
-                self.validator()
-                    .check_vote(from, &rpc)
-                    .map_err(|rejection| rejection.report(from, &self.cx.counters))?;
+                let rpc: VoteRequest<P::Raft> = unpack(&bytes).map_err(malformed)?;
+                self.validate(from, |validator| validator.check_vote(from, &rpc))?;
                 self.check_progress(from, &rpc.vote)?;
-                let answer = self.replica.raft().pre_vote(rpc).await.map_err(|e| stopped(&e))?;
-                Ok(RaftAnswer::Raft(Bytes(pack(&answer).map_err(internal)?)))
+                let answer = self.replica.raft().pre_vote(rpc).await.map_err(stopped)?;
+                Ok(RaftAnswer::Raft(Bytes(pack(&answer).map_err(malformed)?)))
             }
             RaftCall::SnapshotBegin { meta, head, signatures, grants } => {
-                let (vote, checkpoint): (RaftVote, Snapshot) = unpack(&meta.0).map_err(internal)?;
-                // Whose signatures count is the membership's word, and this node may be further behind than its last change.
+                let (vote, snapshot): (RaftVote, Snapshot) = unpack(&meta.0).map_err(malformed)?;
+                // The membership decides whose signatures count, and this node may have missed its last change.
                 self.reconfiguration.learn(from, head.membership).await?;
                 if self.snapshots.has_applied(&head)? {
-                    // The answer to it was lost, or it came by the log: the leader is to go on from there.
-                    self.validator()
-                        .check_sender(from, &vote)
-                        .map_err(|rejection| rejection.report(from, &self.cx.counters))?;
+                    // The reply was lost, or the log got there first: tell the leader to continue.
+                    self.validate(from, |validator| validator.check_sender(from, &vote))?;
                     let answer: SnapshotResponse<P::Raft> = SnapshotResponse::new(self.replica.metrics(|m| m.vote));
-                    return Ok(RaftAnswer::Raft(Bytes(pack(&answer).map_err(internal)?)));
+                    return Ok(RaftAnswer::Raft(Bytes(pack(&answer).map_err(malformed)?)));
                 }
-                self.validator()
-                    .check_checkpoint(from, &vote, &checkpoint)
-                    .map_err(|rejection| rejection.report(from, &self.cx.counters))?;
+                self.validate(from, |validator| validator.check_snapshot(from, &vote, &snapshot))?;
                 self.check_elected(from, &vote, &grants).await?;
                 if self.replica.metrics(|m| vote < m.vote) {
-                    // With appends Raft tells it that. There is one place for a checkpoint, and it would only hold that.
+                    // A deposed leader would only occupy the one incoming slot. Raft informs it when it appends.
                     return Err(Refusal::new(ErrorCode::WrongState, "a checkpoint of a leader whose time is over"));
                 }
-                self.snapshots.begin((from, vote, checkpoint), head, &signatures)
+                self.snapshots.begin((from, vote, snapshot), head, &signatures)
             }
             RaftCall::SnapshotChunk { index, number, pairs } => self.snapshots.chunk(from, index, number, &pairs),
             RaftCall::SnapshotEnd { index, chunks } => self.snapshots.end(from, index, chunks).await,
@@ -123,46 +115,41 @@ impl<P: Platform> RaftInbound<P> {
         mut rpc: AppendEntriesRequest<P::Raft>,
         grants: &Grants,
     ) -> Result<RaftAnswer, Refusal> {
-        let local = |index| self.log.log_id_at(index);
-        let cut = self
-            .validator()
-            .check_append(from, &mut rpc, local)
-            .map_err(|rejection| rejection.report(from, &self.cx.counters))?;
+        let truncated_at =
+            self.validate(from, |validator| validator.check_append(from, &mut rpc, |index| self.log.log_id_at(index)))?;
         self.check_elected(from, &rpc.vote, grants).await?;
         self.check_progress(from, &rpc.vote)?;
         let vote = rpc.vote;
-        let mut answer = self.replica.raft().append_entries(rpc).await.map_err(|e| stopped(&e))?;
+        let mut answer = self.replica.raft().append_entries(rpc).await.map_err(stopped)?;
         let follows = matches!(answer, AppendEntriesResponse::Success);
-        if let (Some(last), true) = (cut, follows) {
-            // The leader counts what it sent unless it is told what was taken.
+        if let (Some(last), true) = (truncated_at, follows) {
+            // Otherwise the leader would count everything it sent as replicated.
             answer = AppendEntriesResponse::PartialSuccess(Some(last));
         }
-        let bytes = pack(&answer).map_err(|e| Refusal::new(ErrorCode::Internal, e.to_string()))?;
-        // A leader may outlast the voters who elected it: those of today say that they follow it.
-        let owes = follows && !grants.contains_key(&self.cx.me);
-        Ok(if owes { self.granted(bytes, &vote, from) } else { RaftAnswer::Raft(Bytes(bytes)) })
+        let bytes = pack(&answer).or_refuse(ErrorCode::Internal)?;
+        // A leader may outlast the voters that elected it, so current voters add their grants.
+        let owes_grant = follows && !grants.contains_key(&self.cx.me);
+        Ok(if owes_grant { self.with_grant(bytes, &vote, from) } else { RaftAnswer::Raft(Bytes(bytes)) })
     }
 
-    fn validator(&self) -> Validator {
-        let id = |node: &NodeId| u64::from(node.get());
+    /// Runs a check against the current state, and reports a rejection.
+    fn validate<T>(&self, from: NodeId, check: impl FnOnce(&Validator) -> Result<T, Rejection>) -> Result<T, Refusal> {
         let membership = self.members.current();
-        Validator {
-            voters: membership.candidates().iter().map(id).collect(),
-            // Also those who left: whoever follows the log without a vote changes nothing, and Raft may list them for a while.
-            members: membership.peers().keys().chain(&membership.ever).map(id).collect(),
-            sets: numbers(&membership.sets),
+        let validator = Validator {
+            voters: membership.candidates().into_iter().map(raft_id).collect(),
+            // Includes former members: Raft may list them for a while, and a learner can do no harm.
+            members: membership.peers().keys().chain(&membership.ever).copied().map(raft_id).collect(),
+            sets: voter_ids(&membership.sets),
             term: self.replica.metrics(|m| m.current_term),
             now_ms: self.cx.now_ms(),
-            // Raft's own word, not the core's, which may lag behind it.
+            // Raft's own value: the published applied index may lag behind it.
             applied: self.replica.metrics(|m| m.last_applied),
-        }
+        };
+        check(&validator).map_err(|rejection| rejection.report(from, &self.cx.counters))
     }
 
-    /// Lets a message of a leader through: of one that Raft follows here, which it remembers, of one that shows that it was elected,
-    /// and of one whose time is over, which Raft tells it.
-    ///
-    /// # Errors
-    /// `peer_misbehaved`.
+    /// Requires proof of election, except from the leader that Raft already follows and from a deposed one, which Raft
+    /// rejects itself.
     async fn check_elected(&self, from: NodeId, vote: &RaftVote, grants: &Grants) -> Result<(), Refusal> {
         if self.replica.metrics(|m| *vote <= m.vote) {
             return Ok(());
@@ -172,21 +159,20 @@ impl<P: Platform> RaftInbound<P> {
         if elections.elects(ballot, grants) {
             return Ok(());
         }
-        // Voters of whom this node has not heard may have elected it.
-        let strangers = grants.keys().any(|voter| elections.key_of(*voter).is_none());
-        if strangers && elections.believes_new_voters(from) {
+        // It may have been elected by voters that this node does not know yet.
+        let has_unknown_voters = grants.keys().any(|voter| elections.key_of(*voter).is_none());
+        if has_unknown_voters && elections.accepts_new_voters(from) {
             self.reconfiguration.learn(from, u64::MAX).await?;
             if elections.elects(ballot, grants) {
                 return Ok(());
             }
         }
-        let message = format!("node {from} does not show that a majority elected it in term {term}");
         tracing::warn!(peer = %from, term, "peer claims leadership without proof of election");
-        Err(Refusal::new(ErrorCode::PeerMisbehaved, message))
+        Err(misbehaved(format!("node {from} does not show that a majority elected it in term {term}")))
     }
 
-    /// An answer of Raft to the node that this one follows from now on, durably: with this node's grant, if it votes.
-    fn granted(&self, answer: Vec<u8>, vote: &RaftVote, leader: NodeId) -> RaftAnswer {
+    /// Adds this node's grant, if it is a voter, to a reply to the leader that it now durably follows.
+    fn with_grant(&self, answer: Vec<u8>, vote: &RaftVote, leader: NodeId) -> RaftAnswer {
         if self.elections.key_of(self.cx.me).is_none() {
             return RaftAnswer::Raft(Bytes(answer));
         }
@@ -194,26 +180,22 @@ impl<P: Platform> RaftInbound<P> {
         RaftAnswer::Granted(Bytes(answer), ballot.sign(&self.cx.identity, &self.cx.cluster))
     }
 
-    /// Whether this node follows a leader, or elects a candidate, that calls.
-    ///
-    /// # Errors
-    /// `wrong_state`, and `peer_misbehaved` of one that signed two histories.
+    /// Refuses a leader or candidate that has equivocated or stalled.
     fn check_progress(&self, from: NodeId, vote: &RaftVote) -> Result<(), Refusal> {
         if self.lease.equivocators().contains(&from) {
-            let message = format!("node {from} signed two histories: it makes none any more");
-            return Err(Refusal::new(ErrorCode::PeerMisbehaved, message));
+            return Err(misbehaved(format!("node {from} signed two histories: it makes none any more")));
         }
         let (now, mut stalls) = (self.cx.boot_ms(), lock(&self.stalls));
-        stalls.look(now, self.replica.clocks()?);
-        let has_begun = || records::cluster(&self.cx.tables()).is_ok_and(|cluster| cluster.started);
+        stalls.observe(now, self.replica.clocks()?);
+        let has_started = || records::cluster(&self.cx.tables()).is_ok_and(|cluster| cluster.started);
         let node = vote.leader_id.voted_for;
-        // One whose time is over says nothing of who leads.
+        // A deposed leader's message says nothing about the current one.
         let leads = vote.committed && self.replica.metrics(|m| *vote >= m.vote);
-        if stalls.has_left(node, now) || (leads && !stalls.follows(vote, now, has_begun)) {
+        if stalls.is_shunned(node, now) || (leads && !stalls.follows(vote, now, has_started)) {
             let message = format!("node {node} led for long and nothing came of it: it is not followed for a while");
             return Err(Refusal::new(ErrorCode::WrongState, message));
         }
-        if !vote.committed && stalls.is_in_vain(node, now) {
+        if !vote.committed && stalls.is_throttled(node, now) {
             let message = format!("node {node} was voted for often and nothing came of it: others have their turn");
             return Err(Refusal::new(ErrorCode::WrongState, message));
         }
@@ -221,7 +203,7 @@ impl<P: Platform> RaftInbound<P> {
     }
 }
 
-fn stopped(error: &impl std::fmt::Display) -> Refusal {
+fn stopped(error: impl std::fmt::Display) -> Refusal {
     Refusal::new(ErrorCode::StorageFailed, format!("Raft stopped on this node: {error}"))
 }
 

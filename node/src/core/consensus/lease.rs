@@ -1,6 +1,6 @@
 //! The freshness lease: polling the voters, answering their polls, and waiting for a valid lease (`docs/spec/fresh.md`).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -22,8 +22,9 @@ use symbolon_protocol::table::{StoreFault, Tables, read};
 use symbolon_protocol::wire::{decode, encode};
 use tokio::sync::{Notify, watch};
 
-use super::adopt::adoption_in;
-use super::boots::{Notes, PeerBoots};
+use super::adopt::read_adoption;
+use super::boots::{PeerBoots, PositionThrottle};
+use super::election::Voters;
 use super::members::Members;
 use super::peers::Peers;
 use super::raft_state::RequestName;
@@ -31,17 +32,15 @@ use super::replica::Replica;
 use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::lock;
 use crate::core::types::Platform;
-use crate::store::{Batch, Column, Store};
+use crate::store::{Column, Store};
 
-/// How long a voter may take for an answer.
-const ANSWER: Duration = Duration::from_millis(1_500);
-/// How long an answer waits for an index that is asked for.
-const AT_LEAST: Duration = Duration::from_secs(1);
-/// How long a request waits for a lease that has lapsed. A coordinator waits a little longer for each round.
-const PATIENCE: Duration = Duration::from_millis(1_200);
-/// Between two rounds of questions at least.
-const GAP: Duration = Duration::from_millis(limits::LEASE_PERIOD_MIN_MS);
-/// What stands for "this node holds no share": no staleness is longer.
+const REPLY_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// How long a reply waits for the requested index to be applied.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a request waits for a lapsed lease. A coordinator waits slightly longer for each round.
+const RENEWAL_TIMEOUT: Duration = Duration::from_millis(1_200);
+const MIN_PERIOD: Duration = Duration::from_millis(limits::LEASE_PERIOD_MIN_MS);
+/// The staleness bound of a node that holds no share.
 const NO_KEY: u64 = u64::MAX;
 
 /// Drives this node's [`Lease`], and tracks withdrawals that are not applied yet.
@@ -61,12 +60,13 @@ pub(crate) struct LeaseKeeper<P: Platform> {
     /// The end of the log at start-up.
     log_end: Option<u64>,
     /// The number of entries for which this node may have signed another history, before it adopted a peer's.
-    said: u64,
+    signed_entries: u64,
     /// Whether this node reports its position.
     ready: AtomicBool,
     /// The smallest `max_staleness_ms` among the keys that this node holds.
-    smallest: AtomicU64,
-    notes: Notes,
+    min_staleness_ms: AtomicU64,
+    boots: PeerBoots<P::Store>,
+    throttle: PositionThrottle,
 }
 
 impl<P: Platform> LeaseKeeper<P> {
@@ -86,30 +86,211 @@ impl<P: Platform> LeaseKeeper<P> {
             wanted: Notify::new(),
             durable: AtomicU64::new(0),
             log_end,
-            said: adoption_in(&cx.store)?.map_or(0, |adoption| adoption.said),
+            signed_entries: read_adoption(&cx.store)?.map_or(0, |adoption| adoption.signed_entries),
             ready: AtomicBool::new(false),
-            smallest: AtomicU64::new(NO_KEY),
-            notes: Notes::default(),
+            min_staleness_ms: AtomicU64::new(NO_KEY),
+            boots: PeerBoots::new(cx.store.clone()),
+            throttle: PositionThrottle::default(),
         }))
     }
 
-    /// Asks the voters again and again, as long as this node holds a share, and whenever a request needs it.
+    /// Polls the voters periodically while this node holds a share, and on demand.
     pub(crate) async fn run(self: Arc<Self>) {
         let mut wanted = false;
         loop {
-            match self.cx.store.scan(Column::Private, private::SHARES, b"", 1) {
-                Ok(shares) if self.members.is_admitted() && (wanted || !shares.is_empty()) => self.ask_voters(),
-                Ok(_) => {}
-                Err(fault) => drop(self.cx.fail(&fault)),
+            if let Ok(shares) = self.cx.store.scan(Column::Private, private::SHARES, b"", 1).or_stop(&self.cx)
+                && self.members.is_admitted()
+                && (wanted || !shares.is_empty())
+            {
+                self.poll_voters();
             }
-            P::sleep(GAP).await;
-            let woken = self.wanted.notified();
-            wanted = P::timeout(self.period().saturating_sub(GAP), woken).await.is_ok();
+            P::sleep(MIN_PERIOD).await;
+            wanted = P::timeout(self.period().saturating_sub(MIN_PERIOD), self.wanted.notified()).await.is_ok();
         }
     }
 
-    /// One round of questions; the answers come when they come.
-    fn ask_voters(self: &Arc<Self>) {
+    /// Takes a verified position for a barrier and returns whether its signer is trusted; `None` after a store fault. A
+    /// trusted position is stored durably, so that a later rollback of that node is detected.
+    pub(super) async fn record_position(self: &Arc<Self>, signed: &SignedPosition) -> Option<bool> {
+        let trusted = self.with_lease(|lease, _| Ok(lease.compare_one(signed)))?;
+        if trusted && signed.position.node != self.cx.me {
+            self.boots.note(&signed.position, &self.throttle, (self.cx.boot_ms(), true)).or_stop(&self.cx).ok()?;
+            self.cx.store.sync().await.or_stop(&self.cx).ok()?;
+        }
+        Some(trusted)
+    }
+
+    /// The voters that signed two histories. Their statements are ignored.
+    pub(crate) fn equivocators(&self) -> BTreeSet<NodeId> {
+        lock(&self.lease).liars()
+    }
+
+    /// Handles an applied entry or, with `None`, an installed snapshot.
+    pub(crate) fn on_applied(self: &Arc<Self>, index: u64, entry: Option<(&Outcome, Option<RequestName>)>) {
+        self.check_ready();
+        let tables = self.cx.tables();
+        // Replies that waited for this entry came from the previous voters, and prove nothing about a later state.
+        let voters_changed = entry.is_none_or(|(outcome, _)| matches!(outcome, Outcome::MembershipChanged { .. }));
+        let voters = if voters_changed { self.electorate().map(Some) } else { Ok(None) };
+        self.with_lease(|lease, now| {
+            if let Some(voters) = voters? {
+                lease.set_voters(voters);
+            }
+            Ok(((), lease.applied(now, Some(index), &tables)?))
+        });
+        let settled = {
+            let mut withdrawn = lock(&self.withdrawn);
+            let may_have_applied =
+                |client: &PublicKey, id: &RequestId| entry.is_none_or(|(_, recorded)| recorded == Some((*client, *id)));
+            if withdrawn.is_empty() { Ok(false) } else { withdrawn.settle(&tables, self.cx.now_ms(), may_have_applied) }
+        };
+        let tracked = match entry {
+            Some((Outcome::Activated { key, .. } | Outcome::PolicyChanged { key }, _)) => {
+                self.cx.key_record(key).and_then(|record| record.map_or(Ok(()), |key| self.track_key(&key)))
+            }
+            // After a snapshot, all keys are examined anyway.
+            Some(_) | None => Ok(()),
+        };
+        if let Ok(true) = settled.and_then(|settled| tracked.map(|()| settled)).or_stop(&self.cx) {
+            self.wake_waiters();
+        }
+    }
+
+    /// Tightens this node's staleness bound to that of a key whose share it holds.
+    pub(crate) fn track_staleness(&self, key: &KeyRecord) {
+        self.min_staleness_ms.fetch_min(key.policy.max_staleness_ms.into(), Ordering::Relaxed);
+    }
+
+    /// Answers a peer's poll, after comparing the positions that it relays with the local history.
+    pub(crate) async fn answer_position(
+        self: &Arc<Self>,
+        from: NodeId,
+        question: Question,
+    ) -> Result<SignedPosition, Refusal> {
+        if question.seen.len() > limits::POSITIONS_TOLD {
+            return Err(Refusal::new(ErrorCode::TooLarge, "a question that tells of more positions than there can be"));
+        }
+        let (applied, tables) = (self.replica.applied_index(), self.cx.tables());
+        self.with_lease(|lease, now| Ok(((), lease.compare(now, from, &question.seen, applied, &tables)?)));
+        if question.at_least > 0 {
+            self.replica.wait_applied(question.at_least, APPLY_TIMEOUT).await;
+        }
+        self.own_position(question.nonce).await
+    }
+
+    /// This node's position, made durable before it is signed; `not_fresh` until the node is ready.
+    pub(super) async fn own_position(self: &Arc<Self>, nonce: [u8; 16]) -> Result<SignedPosition, Refusal> {
+        let position = if self.check_ready() { self.position(nonce).or_stop(&self.cx)? } else { None };
+        let Some(position) = position else {
+            let message = format!("{} has not applied its log since it started", self.members.name_of(self.cx.me));
+            return Err(Refusal::new(ErrorCode::NotFresh, message));
+        };
+        let entries = position.applied.saturating_add(1);
+        if self.durable.load(Ordering::Acquire) < entries {
+            self.cx.store.sync().await.or_stop(&self.cx)?;
+            self.durable.fetch_max(entries, Ordering::AcqRel);
+        }
+        Ok(position.sign(&self.cx.identity, &self.cx.cluster))
+    }
+
+    /// The current evidence. Take it before reading the state that is to be acted on.
+    pub(crate) fn evidence(&self) -> Option<Evidence> {
+        lock(&self.lease).evidence()
+    }
+
+    /// The highest index that a node is known to have applied.
+    pub(super) fn known_position(&self, node: NodeId) -> Option<u64> {
+        lock(&self.lease).highest(node).map(|position| position.applied)
+    }
+
+    /// Waits briefly until this node is fresh for a request. The caller's own check decides whether it is.
+    pub(crate) async fn await_fresh(&self, request: &VerifiedRequest) {
+        let body = request.body();
+        if self.staleness_ms().is_some_and(|bound| self.is_fresh_for(body, bound)) {
+            return;
+        }
+        let key = body.key.and_then(|key| self.cx.key_record(&key).ok().flatten());
+        let staleness_ms: u64 = key.map_or(limits::STALENESS_MS, |key| key.policy.max_staleness_ms).into();
+        let mut changed = self.changed.subscribe();
+        let wait = async {
+            while !self.is_fresh_for(body, staleness_ms) {
+                self.wanted.notify_one();
+                if changed.changed().await.is_err() {
+                    return;
+                }
+            }
+        };
+        let _ = P::timeout(RENEWAL_TIMEOUT, wait).await;
+    }
+
+    /// Refuses with `not_fresh` a request that relies on a permission whose withdrawal is pending.
+    pub(crate) fn check_withdrawn(&self, body: &RequestBody) -> Result<(), Refusal> {
+        if !lock(&self.withdrawn).hit(body, self.cx.now_ms()) {
+            return Ok(());
+        }
+        let message = format!("{} waits for a request that takes this right away", self.members.name_of(self.cx.me));
+        Err(Refusal::new(ErrorCode::NotFresh, message))
+    }
+
+    /// The `not_fresh` refusal, with the tally of voters.
+    pub(crate) fn not_fresh(&self, staleness_ms: u64) -> Refusal {
+        let now = self.cx.boot_ms();
+        let (tally, needed) = {
+            let lease = lock(&self.lease);
+            (lease.tally(now, staleness_ms), lease.needed())
+        };
+        let ahead: Vec<String> = tally.ahead.iter().map(|node| self.members.name_of(*node)).collect();
+        let behind = if ahead.is_empty() { String::new() } else { format!("; it is behind {}", ahead.join(", ")) };
+        let (answered, me) = (tally.counted.len(), self.members.name_of(self.cx.me));
+        let message = format!("{me} is not fresh: {answered} of {needed} needed voters find its state current{behind}");
+        Refusal::new(ErrorCode::NotFresh, message)
+            .with("answered", Detail::Number(answered as u64))
+            .with("needed", Detail::Number(needed as u64))
+            .with("ahead", Detail::List(ahead))
+    }
+
+    pub(crate) fn view(&self) -> LeaseView {
+        let now = self.cx.boot_ms();
+        lock(&self.lease).view(now, self.staleness_ms())
+    }
+
+    /// Verifies an uncommitted withdrawal and suspends the permission until the request is applied locally or expires.
+    /// False if it withdraws nothing that is in use.
+    pub(crate) fn withhold(&self, request: &SignedRequest) -> Result<bool, Refusal> {
+        let (tables, now_ms) = (self.cx.tables(), self.cx.now_ms());
+        let checked = Subject::withdrawn_by(&tables, &self.cx.cluster, now_ms, request).or_stop(&self.cx)?;
+        let Some((verified, subject)) = checked? else { return Ok(false) };
+        let mut withdrawn = lock(&self.withdrawn);
+        withdrawn.note(&verified, subject);
+        // It may have been applied already.
+        let body = verified.body();
+        let noted = |client: &PublicKey, id: &RequestId| (*client, *id) == (body.client, body.request_id);
+        withdrawn.settle(&tables, now_ms, noted).or_stop(&self.cx)?;
+        Ok(true)
+    }
+
+    /// Nodes whose history differs from this node's, each with an index at which it does.
+    pub(crate) fn diverged(&self) -> impl IntoIterator<Item = (NodeId, u64)> {
+        lock(&self.lease).parted()
+    }
+
+    fn wake_waiters(&self) {
+        self.changed.send_modify(|count| *count = count.wrapping_add(1));
+    }
+
+    /// The smallest `max_staleness_ms` among the keys that this node holds, if it holds any.
+    fn staleness_ms(&self) -> Option<u64> {
+        Some(self.min_staleness_ms.load(Ordering::Relaxed)).filter(|bound| *bound != NO_KEY)
+    }
+
+    /// The polling period: three polls fit into the shortest lease.
+    fn period(&self) -> Duration {
+        let staleness_ms = self.staleness_ms().unwrap_or(limits::STALENESS_MS.into());
+        Duration::from_millis(staleness_ms / 3).max(MIN_PERIOD)
+    }
+
+    /// Starts one round of polls without awaiting the replies.
+    fn poll_voters(self: &Arc<Self>) {
         self.check_ready();
         let Ok(voters) = self.electorate().or_stop(&self.cx) else { return };
         let others: Vec<NodeId> = voters.keys().copied().filter(|node| *node != self.cx.me).collect();
@@ -123,22 +304,22 @@ impl<P: Platform> LeaseKeeper<P> {
         for node in others {
             let (this, call) = (Arc::clone(self), call.clone());
             P::spawn(async move {
-                if let Ok(WorkAnswer::Position(answer)) = this.peers.call_encoded(node, call, ANSWER).await {
+                if let Ok(WorkAnswer::Position(answer)) = this.peers.call_encoded(node, call, REPLY_TIMEOUT).await {
                     this.on_position(node, &answer);
                 }
             });
         }
     }
 
-    /// On whom the lease rests: the voters of the state that it is to prove current, never those of links that lead beyond it. A
-    /// barrier reckons with the voters from before its entry only.
-    fn electorate(&self) -> Result<BTreeMap<NodeId, PublicKey>, StoreFault> {
+    /// The voters that the lease rests on: those of the applied state, never of a chain that is ahead of it, because a
+    /// barrier counts only the voters from before its entry.
+    fn electorate(&self) -> Result<Voters, StoreFault> {
         let tables = self.cx.tables();
         let version = records::cluster(&tables)?.membership;
         Ok(members::voters_at(&tables, version)?.unwrap_or_default())
     }
 
-    /// Does something with the lease, tells what there is to tell, and wakes whom new evidence may help.
+    /// Updates the lease, wakes waiters if its evidence changed, and reports its notices. `None` after a store fault.
     fn with_lease<R>(
         self: &Arc<Self>,
         act: impl FnOnce(&mut Lease, u64) -> Result<(R, Vec<Notice>), StoreFault>,
@@ -152,16 +333,9 @@ impl<P: Platform> LeaseKeeper<P> {
         if renewed {
             self.wake_waiters();
         }
-        match result {
-            Ok((result, notices)) => {
-                notices.iter().for_each(|notice| self.report(notice));
-                Some(result)
-            }
-            Err(fault) => {
-                self.cx.fail(&fault);
-                None
-            }
-        }
+        let (result, notices) = result.or_stop(&self.cx).ok()?;
+        notices.iter().for_each(|notice| self.report(notice));
+        Some(result)
     }
 
     fn on_position(self: &Arc<Self>, from: NodeId, answer: &SignedPosition) {
@@ -173,28 +347,9 @@ impl<P: Platform> LeaseKeeper<P> {
             Ok((lease.highest(from), notices))
         });
         let Some(highest) = highest.flatten() else { return };
-        match PeerBoots::new(self.cx.store.clone()).note(&highest, &self.notes, (self.cx.boot_ms(), false)) {
-            Ok(true) => self.sync_soon(),
-            Ok(false) => {}
-            Err(fault) => drop(self.cx.fail(&fault)),
+        if let Ok(true) = self.boots.note(&highest, &self.throttle, (self.cx.boot_ms(), false)).or_stop(&self.cx) {
+            self.sync_soon();
         }
-    }
-
-    /// Takes a position of a barrier, whose signature was checked: whether the word of its node counts. Then it is noted, durably, so
-    /// that a node which goes back behind it is found. None when the store fails.
-    pub(super) async fn record_position(self: &Arc<Self>, signed: &SignedPosition) -> Option<bool> {
-        let counts = self.with_lease(|lease, _| Ok(lease.compare_one(signed)))?;
-        if counts && signed.position.node != self.cx.me {
-            let boots = PeerBoots::new(self.cx.store.clone());
-            boots.note(&signed.position, &self.notes, (self.cx.boot_ms(), true)).or_stop(&self.cx).ok()?;
-            self.cx.store.sync().await.or_stop(&self.cx).ok()?;
-        }
-        Some(counts)
-    }
-
-    /// Who signed two histories: nothing that they say counts.
-    pub(crate) fn equivocators(&self) -> BTreeSet<NodeId> {
-        lock(&self.lease).liars()
     }
 
     fn report(self: &Arc<Self>, notice: &Notice) {
@@ -203,8 +358,9 @@ impl<P: Platform> LeaseKeeper<P> {
                 let (peer, index) = (self.members.name_of(proof.node()), proof.index());
                 self.cx.counters.blame.count(proof.node());
                 tracing::error!(%peer, index, "excluding equivocating voter: it signed two histories");
-                if let Err(fault) = self.store_proof(proof) {
-                    self.cx.fail(&fault);
+                let stored = self.cx.store.put(Column::Private, &private::equivocation(proof.node()), &**proof);
+                if stored.or_stop(&self.cx).is_ok() {
+                    self.sync_soon();
                 }
                 self.broadcast_proof(proof);
             }
@@ -223,70 +379,23 @@ impl<P: Platform> LeaseKeeper<P> {
         }
     }
 
-    fn store_proof(self: &Arc<Self>, proof: &Equivocation) -> Result<(), StoreFault> {
-        let mut batch = Batch::default();
-        batch.put(Column::Private, private::equivocation(proof.node()), encode(proof));
-        self.cx.store.write(batch)?;
-        self.sync_soon();
-        Ok(())
-    }
-
-    /// Everybody is to know at the same time: a leader that some leave and others follow would leave the first ones behind.
+    /// Tells all nodes at once: if only some stopped following an equivocating leader, they would fall behind.
     fn broadcast_proof(self: &Arc<Self>, proof: &Equivocation) {
         let question = Question { nonce: self.cx.new_nonce(), at_least: 0, seen: vec![proof.first, proof.second] };
         let call = encode(&WorkCall::Position(question));
         for node in self.members.others() {
             let (this, call) = (Arc::clone(self), call.clone());
-            // Where the other is does not matter here.
-            P::spawn(async move { drop(this.peers.call_encoded(node, call, ANSWER).await) });
+            // The reply is irrelevant.
+            P::spawn(async move { drop(this.peers.call_encoded(node, call, REPLY_TIMEOUT).await) });
         }
     }
 
-    fn sync_soon(self: &Arc<Self>) {
-        let (this, synced) = (Arc::clone(self), self.cx.store.sync());
-        P::spawn(async move {
-            if let Err(fault) = synced.await {
-                this.cx.fail(&fault);
-            }
-        });
+    fn sync_soon(&self) {
+        let (cx, synced) = (Arc::clone(&self.cx), self.cx.store.sync());
+        P::spawn(async move { drop(synced.await.or_stop(&cx)) });
     }
 
-    /// An entry was applied here, or a checkpoint in the place of many.
-    pub(crate) fn on_applied(self: &Arc<Self>, index: u64, entry: Option<(&Outcome, Option<RequestName>)>) {
-        self.check_ready();
-        let tables = self.cx.tables();
-        // Answers that waited for this entry were given by the voters from before it: they prove nothing about a later state.
-        let is_other = entry.is_none_or(|(outcome, _)| matches!(outcome, Outcome::MembershipChanged { .. }));
-        let voters = if is_other { self.electorate().map(Some) } else { Ok(None) };
-        self.with_lease(|lease, now| {
-            if let Some(voters) = voters? {
-                lease.set_voters(voters);
-            }
-            Ok(((), lease.applied(now, Some(index), &tables)?))
-        });
-        let settled = {
-            let mut withdrawn = lock(&self.withdrawn);
-            let may_be_there = |client: &PublicKey, id: &RequestId| match entry {
-                Some((_, recorded)) => recorded == Some((*client, *id)),
-                None => true,
-            };
-            if withdrawn.is_empty() { Ok(false) } else { withdrawn.settle(&tables, self.cx.now_ms(), may_be_there) }
-        };
-        let measured = match entry {
-            Some((Outcome::Activated { key, .. } | Outcome::PolicyChanged { key }, _)) => {
-                self.cx.key_record(key).and_then(|record| record.map_or(Ok(()), |key| self.track_key(&key)))
-            }
-            // After a checkpoint everything is looked at.
-            Some(_) | None => Ok(()),
-        };
-        match settled.and_then(|settled| measured.map(|()| settled)) {
-            Ok(true) => self.wake_waiters(),
-            Ok(false) => {}
-            Err(fault) => drop(self.cx.fail(&fault)),
-        }
-    }
-
-    /// A staleness that was raised counts after the next start: until then this node asks more often than it must.
+    /// A relaxed staleness bound takes effect at the next start; until then this node polls more often than necessary.
     fn track_key(&self, key: &KeyRecord) -> Result<(), StoreFault> {
         let Some(current) = key.current else { return Ok(()) };
         let version: Option<VersionRecord> = read(&self.cx.tables(), &replicated::version(&key.id, current))?;
@@ -296,22 +405,18 @@ impl<P: Platform> LeaseKeeper<P> {
         Ok(())
     }
 
-    /// This node has to be as fresh as a key of which it holds a share demands.
-    pub(crate) fn track_staleness(&self, key: &KeyRecord) {
-        self.smallest.fetch_min(key.policy.max_staleness_ms.into(), Ordering::Relaxed);
-    }
-
-    /// After a start this node says where it is once it has applied its log to the end, or is fresh without its own word.
+    /// Whether this node may report its position: it has applied the log it started with, or is fresh without counting
+    /// itself.
     fn check_ready(self: &Arc<Self>) -> bool {
         if self.ready.load(Ordering::Relaxed) {
             return true;
         }
         let applied = self.replica.applied_index();
-        // Who says two things of one index is a liar to everybody.
-        if applied.is_none_or(|applied| applied < self.said) {
+        // Signing a second head for an index would be equivocation.
+        if applied.is_none_or(|applied| applied < self.signed_entries) {
             return false;
         }
-        // The end may have been cut off since: then what is left is the end.
+        // The log may have been truncated since the start.
         let last = self.replica.metrics(|m| m.last_log_index);
         let at_end = applied.is_some() && (applied >= self.log_end || (last.is_some() && applied >= last));
         let staleness_ms = self.staleness_ms().unwrap_or(limits::STALENESS_MS.into());
@@ -327,51 +432,13 @@ impl<P: Platform> LeaseKeeper<P> {
         ready
     }
 
-    /// Answers a peer that asks where this node is.
-    ///
-    /// # Errors
-    /// `not_fresh` right after a start, `too_large`.
-    pub(crate) async fn answer_position(
-        self: &Arc<Self>,
-        from: NodeId,
-        question: Question,
-    ) -> Result<SignedPosition, Refusal> {
-        if question.seen.len() > limits::POSITIONS_TOLD {
-            return Err(Refusal::new(ErrorCode::TooLarge, "a question that tells of more positions than there can be"));
-        }
-        let (applied, tables) = (self.replica.applied_index(), self.cx.tables());
-        self.with_lease(|lease, now| Ok(((), lease.compare(now, from, &question.seen, applied, &tables)?)));
-        if question.at_least > 0 {
-            self.replica.wait_applied(question.at_least, AT_LEAST).await;
-        }
-        self.own_position(question.nonce).await
-    }
-
-    /// Where this node is, signed, and durable before it is signed.
-    ///
-    /// # Errors
-    /// `not_fresh` right after a start.
-    pub(super) async fn own_position(self: &Arc<Self>, nonce: [u8; 16]) -> Result<SignedPosition, Refusal> {
-        let position = if self.check_ready() { self.position(nonce).or_stop(&self.cx)? } else { None };
-        let Some(position) = position else {
-            let message = format!("{} has not applied its log since it started", self.members.name_of(self.cx.me));
-            return Err(Refusal::new(ErrorCode::NotFresh, message));
-        };
-        let entries = position.applied.saturating_add(1);
-        if self.durable.load(Ordering::Acquire) < entries {
-            self.cx.store.sync().await.or_stop(&self.cx)?;
-            self.durable.fetch_max(entries, Ordering::AcqRel);
-        }
-        Ok(position.sign(&self.cx.identity, &self.cx.cluster))
-    }
-
-    /// Index, root and membership of one view of the tables: the three must belong together.
+    /// Reads index, root and membership from one view, so that they are consistent.
     fn position(&self, nonce: [u8; 16]) -> Result<Option<Position>, StoreFault> {
         let Some(applied) = self.replica.applied_index() else { return Ok(None) };
         let view = self.cx.store.view();
         let mut after = applied.checked_sub(1).map_or_else(Vec::new, replicated::root);
         let mut newest = None;
-        // The view may be a little ahead of what the core was told.
+        // The view may be slightly ahead of the published applied index.
         while let Some((key, value)) = view.scan(replicated::ROOTS, &after, 256)?.pop() {
             let index = key.get(1..).and_then(|index| index.try_into().ok()).map(u64::from_be_bytes);
             newest = index.zip(Some(decode(&value)?));
@@ -382,112 +449,9 @@ impl<P: Platform> LeaseKeeper<P> {
         Ok(newest.map(|(applied, head)| Position { node, boot, nonce, applied, head, membership }))
     }
 
-    /// The evidence so far. To be taken before the state is read that is to be acted on.
-    pub(crate) fn evidence(&self) -> Option<Evidence> {
-        lock(&self.lease).evidence()
-    }
-
-    /// The highest index that a node is known to have applied.
-    pub(super) fn known_position(&self, node: NodeId) -> Option<u64> {
-        lock(&self.lease).highest(node).map(|position| position.applied)
-    }
-
     fn is_fresh_for(&self, body: &RequestBody, staleness_ms: u64) -> bool {
         let now = self.cx.boot_ms();
         self.evidence().is_some_and(|evidence| evidence.fresh(now, staleness_ms).is_some())
             && !lock(&self.withdrawn).hit(body, self.cx.now_ms())
-    }
-
-    /// Waits for a moment until this node is fresh for a request, where it is not. Whether it is then the decision says.
-    pub(crate) async fn await_fresh(&self, request: &VerifiedRequest) {
-        let body = request.body();
-        if self.staleness_ms().is_some_and(|smallest| self.is_fresh_for(body, smallest)) {
-            return;
-        }
-        let key = body.key.and_then(|key| self.cx.key_record(&key).ok().flatten());
-        let staleness_ms: u64 = key.map_or(limits::STALENESS_MS, |key| key.policy.max_staleness_ms).into();
-        let mut changed = self.changed.subscribe();
-        let wait = async {
-            while !self.is_fresh_for(body, staleness_ms) {
-                self.wanted.notify_one();
-                if changed.changed().await.is_err() {
-                    return;
-                }
-            }
-        };
-        let _ = P::timeout(PATIENCE, wait).await;
-    }
-
-    /// Refuses what a request that is on its way to the log takes away.
-    ///
-    /// # Errors
-    /// `not_fresh`.
-    pub(crate) fn check_withdrawn(&self, body: &RequestBody) -> Result<(), Refusal> {
-        if !lock(&self.withdrawn).hit(body, self.cx.now_ms()) {
-            return Ok(());
-        }
-        let message = format!("{} waits for a request that takes this right away", self.members.name_of(self.cx.me));
-        Err(Refusal::new(ErrorCode::NotFresh, message))
-    }
-
-    /// Why this node is not fresh, in numbers.
-    pub(crate) fn not_fresh(&self, staleness_ms: u64) -> Refusal {
-        let now = self.cx.boot_ms();
-        let (tally, needed) = {
-            let lease = lock(&self.lease);
-            (lease.tally(now, staleness_ms), lease.needed())
-        };
-        let ahead: Vec<String> = tally.ahead.iter().map(|node| self.members.name_of(*node)).collect();
-        let behind = if ahead.is_empty() { String::new() } else { format!("; it is behind {}", ahead.join(", ")) };
-        let (answered, me) = (tally.counted.len(), self.members.name_of(self.cx.me));
-        let message = format!("{me} is not fresh: {answered} of {needed} needed voters find its state current{behind}");
-        Refusal::new(ErrorCode::NotFresh, message)
-            .with("answered", Detail::Number(answered as u64))
-            .with("needed", Detail::Number(needed as u64))
-            .with("ahead", Detail::List(ahead))
-    }
-
-    /// The lease as clients are shown it.
-    pub(crate) fn view(&self) -> LeaseView {
-        let now = self.cx.boot_ms();
-        lock(&self.lease).view(now, self.staleness_ms())
-    }
-
-    /// Takes a request that is on its way to the log: if it is good, this node does not act on the right until its own state
-    /// holds what became of the request, or it has expired. False when it takes nothing away that anybody uses now.
-    ///
-    /// # Errors
-    /// Why it is not good.
-    pub(crate) fn withhold(&self, request: &SignedRequest) -> Result<bool, Refusal> {
-        let (tables, now_ms) = (self.cx.tables(), self.cx.now_ms());
-        let checked = Subject::withdrawn_by(&tables, &self.cx.cluster, now_ms, request).or_stop(&self.cx)?;
-        let Some((verified, subject)) = checked? else { return Ok(false) };
-        let mut withdrawn = lock(&self.withdrawn);
-        withdrawn.note(&verified, subject);
-        // It may have been applied here already.
-        let body = verified.body();
-        let noted = |client: &PublicKey, id: &RequestId| (*client, *id) == (body.client, body.request_id);
-        withdrawn.settle(&tables, now_ms, noted).or_stop(&self.cx)?;
-        Ok(true)
-    }
-
-    /// Nodes whose history differs from this node's, each with an index at which it does.
-    pub(crate) fn diverged(&self) -> impl IntoIterator<Item = (NodeId, u64)> {
-        lock(&self.lease).parted()
-    }
-
-    fn wake_waiters(&self) {
-        self.changed.send_modify(|count| *count = count.wrapping_add(1));
-    }
-
-    /// The smallest `max_staleness_ms` among the keys that this node holds, if it holds any.
-    fn staleness_ms(&self) -> Option<u64> {
-        Some(self.smallest.load(Ordering::Relaxed)).filter(|smallest| *smallest != NO_KEY)
-    }
-
-    /// The polling period: three polls fit into the shortest lease.
-    fn period(&self) -> Duration {
-        let staleness_ms = self.staleness_ms().unwrap_or(limits::STALENESS_MS.into());
-        Duration::from_millis(staleness_ms / 3).max(GAP)
     }
 }

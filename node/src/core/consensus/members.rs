@@ -14,7 +14,6 @@ use symbolon_protocol::schema::private as schema;
 use symbolon_protocol::state::members::VoterSets;
 use symbolon_protocol::state::{links, members, records};
 use symbolon_protocol::table::{StoreFault, Tables};
-use symbolon_protocol::wire::decode;
 
 use super::election::Voters;
 use super::store_identity::FormatRecord;
@@ -23,23 +22,21 @@ use crate::core::lock;
 use crate::core::types::Platform;
 use crate::store::{Column, Store};
 
-/// The members as this node knows them, and what Raft may have as voters.
+/// The members known to this node, and the voter sets that Raft may use.
 #[derive(Debug)]
 pub(crate) struct Membership {
-    /// Counts changes; genesis is 0.
+    /// The number of changes since genesis.
     pub(crate) version: u64,
-    /// By number.
     pub(crate) members: BTreeMap<NodeId, Member>,
-    /// Everybody who is or ever was a member, by what was applied here. Raft sends those who left the log until it has moved.
+    /// All current and former members in the applied state. Raft replicates to former members until it is reconfigured.
     pub(crate) ever: BTreeSet<NodeId>,
-    /// The sets of voters that Raft may have, by what was applied here.
+    /// The voter sets that the applied state allows Raft to use.
     pub(crate) sets: VoterSets,
-    /// The same by the newest version, with identities: whom a majority of any of them elected may lead.
+    /// The voter sets of the newest known version, with keys. A majority of any of them elects a leader.
     pub(crate) electorates: Vec<Voters>,
 }
 
 impl Membership {
-    /// As the tables have it.
     pub(crate) fn read(tables: &impl Tables) -> Result<Self, StoreFault> {
         let (members, sets) = (records::members(tables)?, members::voter_sets(tables)?);
         let keys = |set: &BTreeMap<NodeId, Member>| set.iter().map(|(id, member)| (*id, member.key)).collect();
@@ -52,12 +49,12 @@ impl Membership {
         })
     }
 
-    /// By a chain that leads further, otherwise by the tables.
+    /// The membership of the chain if that is ahead of the tables, otherwise that of the tables.
     fn newest(tables: &impl Tables, chain: Option<&Followed>) -> Result<Self, StoreFault> {
         let applied = Self::read(tables)?;
         let Some(chain) = chain.filter(|chain| chain.version() > applied.version) else { return Ok(applied) };
         let (newest, voters) = (chain.newest(), chain.newest().voters());
-        // Raft may still have the voters from before the last change of them, and none from before that.
+        // Raft may still use the previous voter set, but no older one.
         let mut earlier = (0..newest.version).rev().filter_map(|version| Some(chain.at(version)?.voters()));
         let before = earlier.find(|before| *before != voters);
         let electorates = std::iter::once(voters).chain(before).collect();
@@ -65,12 +62,11 @@ impl Membership {
         Ok(Self { version: newest.version, members: newest.members.clone(), ever, electorates, ..applied })
     }
 
-    /// Who votes.
     pub(crate) fn voters(&self) -> BTreeSet<NodeId> {
         self.members.iter().filter(|(_, member)| member.role == MemberRole::Voter).map(|(id, _)| *id).collect()
     }
 
-    /// Whom there is to speak with: members and, until Raft has moved, voters that leave. Their votes may be needed for that.
+    /// The members and, until Raft is reconfigured, the departing voters: the change may need their votes.
     pub(crate) fn peers(&self) -> BTreeMap<NodeId, Member> {
         let leaving = self.sets.sets.iter().filter(|_| !self.sets.is_settled()).flatten();
         let mut peers: BTreeMap<NodeId, Member> = leaving.map(|(id, member)| (*id, member.clone())).collect();
@@ -78,7 +74,7 @@ impl Membership {
         peers
     }
 
-    /// Who may lead or ask for a vote.
+    /// The nodes that may lead or request votes.
     pub(crate) fn candidates(&self) -> BTreeSet<NodeId> {
         self.sets.sets.iter().flat_map(BTreeMap::keys).copied().chain(self.voters()).collect()
     }
@@ -104,19 +100,12 @@ impl<P: Platform> Members<P> {
         })
     }
 
-    /// Who is a member, by what was applied here.
     pub(crate) fn current(&self) -> Arc<Membership> {
         Arc::clone(&lock(&self.current))
     }
 
     pub(crate) fn voters(&self) -> BTreeSet<NodeId> {
         self.current().voters()
-    }
-
-    fn voter_keys(&self) -> BTreeMap<NodeId, PublicKey> {
-        let membership = self.current();
-        let voters = membership.members.iter().filter(|(_, member)| member.role == MemberRole::Voter);
-        voters.map(|(node, member)| (*node, member.key)).collect()
     }
 
     pub(crate) fn key_of(&self, node: NodeId) -> Option<PublicKey> {
@@ -127,7 +116,7 @@ impl<P: Platform> Members<P> {
         self.current().members.keys().copied().filter(|id| *id != self.cx.me).collect()
     }
 
-    /// Name of a node, for messages to people.
+    /// A node's name, for messages.
     pub(crate) fn name_of(&self, node: NodeId) -> String {
         self.current().members.get(&node).map_or_else(|| format!("node {node}"), |member| member.name.to_string())
     }
@@ -136,36 +125,36 @@ impl<P: Platform> Members<P> {
         self.current().members.get(&node).is_some_and(|member| member.role == MemberRole::Voter)
     }
 
-    /// The voters at a version of the membership, as far as it is known.
-    pub(crate) fn voters_of(&self, version: u64) -> Result<Option<BTreeMap<NodeId, PublicKey>>, StoreFault> {
+    /// The voters of a membership version, if it is known.
+    pub(crate) fn voters_of(&self, version: u64) -> Result<Option<Voters>, StoreFault> {
         let applied = members::voters_at(&self.cx.tables(), version)?;
         Ok(applied.or_else(|| Some(lock(&self.chain).as_ref()?.at(version)?.voters())))
     }
 
-    /// Whose heads make a checkpoint good: the voters of the newest membership that this node knows, so that whoever left vouches
-    /// for nothing. Where a new voter would be needed for its own majority, those from before it came.
-    pub(super) fn snapshot_voters(&self) -> Result<BTreeMap<NodeId, PublicKey>, StoreFault> {
-        let (voters, mut version) = (self.voter_keys(), self.current().version);
+    /// The voters whose signatures certify a snapshot: those of the newest known membership, so that former voters
+    /// cannot vouch for one. If this node is needed for their majority, the voters from before it joined.
+    pub(super) fn snapshot_voters(&self) -> Result<Voters, StoreFault> {
+        let membership = self.current();
+        let voters = membership.members.iter().filter(|(_, member)| member.role == MemberRole::Voter);
+        let voters: Voters = voters.map(|(node, member)| (*node, member.key)).collect();
         let others = voters.len().saturating_sub(usize::from(voters.contains_key(&self.cx.me)));
         if is_majority(others, voters.len()) {
             return Ok(voters);
         }
-        while let Some(before) = version.checked_sub(1) {
-            let earlier = self.voters_of(before)?.unwrap_or_default();
+        for version in (0..membership.version).rev() {
+            let earlier = self.voters_of(version)?.unwrap_or_default();
             if !earlier.contains_key(&self.cx.me) {
                 return Ok(earlier);
             }
-            version = before;
         }
         Ok(voters)
     }
 
-    /// Links after a version, for a peer.
     pub(crate) fn links_after(&self, version: u64) -> Result<Vec<Link>, Refusal> {
         links::links_after(&self.cx.tables(), version, limits::LINKS).or_stop(&self.cx)
     }
 
-    /// As far as this node can walk by itself.
+    /// The longest chain that this node can verify without asking a peer.
     pub(super) fn verified_chain(&self) -> Result<Followed, StoreFault> {
         let known = lock(&self.chain).clone();
         let mut followed = known.unwrap_or_else(|| Followed::genesis(&self.cx.genesis));
@@ -184,21 +173,20 @@ impl<P: Platform> Members<P> {
     }
 
     pub(super) fn store_id(&self) -> Result<StoreId, StoreFault> {
-        let bytes = self.cx.store.get(Column::Private, &schema::format())?;
-        let bytes = bytes.ok_or_else(|| StoreFault("the store's first record is missing".to_owned()))?;
-        Ok(decode::<FormatRecord>(&bytes)?.store)
+        let record: Option<FormatRecord> = self.cx.store.read(Column::Private, &schema::format())?;
+        Ok(record.ok_or_else(|| StoreFault("the store's first record is missing".to_owned()))?.store)
     }
 
     pub(crate) fn start_certificate(&self) -> Result<Option<StartCertificate>, StoreFault> {
-        Ok(self.cx.store.get(Column::Private, &schema::start())?.map(|bytes| decode(&bytes)).transpose()?)
+        self.cx.store.read(Column::Private, &schema::start())
     }
 
-    /// Whether this store is the one under which this node is a member.
+    /// Admits this store if it is the one registered for this node, and revokes its admission otherwise.
     pub(super) fn check_admission(&self) -> Result<(), StoreFault> {
         let me = self.cx.me;
         let membership = self.current();
         let Some(member) = membership.members.get(&me) else {
-            // Who leaves has to sign that, and Raft may need it for the last time.
+            // A departing voter stays admitted: it must endorse the change, and Raft may need its vote.
             if !membership.peers().contains_key(&me) && self.admitted.swap(false, Ordering::Relaxed) {
                 tracing::error!(node = %me, "this node was removed from the cluster and no longer participates");
             }
@@ -209,7 +197,7 @@ impl<P: Platform> Members<P> {
         let certified = members::store_of(&self.cx.tables(), me)?.or(by_chain).or(by_start);
         let admitted = match certified {
             Some(store) => store == self.store_id()?,
-            // A learner of genesis does not vote: a lost disk costs it nothing but time.
+            // A genesis learner does not vote, so losing its disk is harmless.
             None => member.role == MemberRole::Learner,
         };
         if certified.is_some() && !admitted {
@@ -228,7 +216,7 @@ impl<P: Platform> Members<P> {
         self.admitted.store(true, Ordering::Relaxed);
     }
 
-    /// Keeps a verified chain if it leads further than the known one. It takes effect at the next reload.
+    /// Keeps a verified chain if it is longer than the known one. It takes effect at the next reload.
     pub(super) fn extend_chain(&self, followed: Followed) {
         let mut chain = lock(&self.chain);
         if chain.as_ref().is_none_or(|known| known.version() < followed.version()) {
@@ -236,7 +224,6 @@ impl<P: Platform> Members<P> {
         }
     }
 
-    /// Reads the membership again.
     pub(super) fn reload(&self) -> Result<Arc<Membership>, StoreFault> {
         let next = Arc::new(Membership::newest(&self.cx.tables(), lock(&self.chain).as_ref())?);
         *lock(&self.current) = Arc::clone(&next);

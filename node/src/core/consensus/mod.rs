@@ -22,11 +22,15 @@ pub(crate) mod replica;
 pub(crate) mod snapshot;
 mod stall;
 pub mod store_identity;
+#[cfg(test)]
+mod testing;
 mod validation;
 
 use std::sync::Arc;
 
 use openraft::{Config, Raft};
+use symbolon_protocol::error::{ErrorCode, Refusal};
+use symbolon_protocol::id::NodeId;
 
 use self::barrier::Barriers;
 use self::bootstrap::Bootstrap;
@@ -77,7 +81,7 @@ impl<P: Platform> Consensus<P> {
 
         let (voters, append_timeout) = (cx.genesis.voters().len(), cx.timing.heartbeat * 4);
         let network = RaftNetwork::new(cx.me, transport, cx.store.clone(), voters, append_timeout, elections.clone());
-        let raft = Raft::new(u64::from(cx.me.get()), Arc::new(config), network, log, machine).await?;
+        let raft = Raft::new(raft_id(cx.me), Arc::new(config), network, log, machine).await?;
         let replica = Replica::new(&cx, &members, &peers, raft, applied);
 
         let bootstrap = Bootstrap::new(&replica);
@@ -88,4 +92,27 @@ impl<P: Platform> Consensus<P> {
         let inbound = RaftInbound::new(&replica, &reconfiguration, &lease, &snapshots, &elections);
         Ok(Self { cx, members, peers, replica, bootstrap, reconfiguration, lease, barriers, snapshots, inbound })
     }
+}
+
+/// Turns a foreign error into a refusal with the same text.
+trait OrRefuse<T> {
+    fn or_refuse(self, code: ErrorCode) -> Result<T, Refusal>;
+}
+
+impl<T, E: std::fmt::Display> OrRefuse<T> for Result<T, E> {
+    fn or_refuse(self, code: ErrorCode) -> Result<T, Refusal> {
+        self.map_err(|error| Refusal::new(code, error.to_string()))
+    }
+}
+
+fn misbehaved(message: impl Into<String>) -> Refusal {
+    Refusal::new(ErrorCode::PeerMisbehaved, message)
+}
+
+fn raft_id(node: NodeId) -> u64 {
+    node.get().into()
+}
+
+fn node_id(raft_id: u64) -> Option<NodeId> {
+    NodeId::new(raft_id.try_into().ok()?)
 }

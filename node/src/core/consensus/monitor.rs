@@ -15,12 +15,11 @@ use crate::core::context::NodeContext;
 use crate::core::lock;
 use crate::core::types::Platform;
 
-/// Between two questions to a peer how it is.
-const PEER_ROUND: Duration = Duration::from_millis(400);
+const POLL_INTERVAL: Duration = Duration::from_millis(400);
 
-/// By how much a peer's clock is certainly ahead of this node's, milliseconds; below zero when it is behind. The peer read it
-/// somewhere between the question and the answer, so that a slow answer alone makes no difference.
-pub(crate) fn clock_difference(theirs_ms: u64, asked_ms: u64, answered_ms: u64) -> i64 {
+/// A lower bound on a peer's clock offset in milliseconds, negative if it is behind. The peer read its clock between
+/// request and reply, so latency alone never counts as skew.
+fn clock_difference(theirs_ms: u64, asked_ms: u64, answered_ms: u64) -> i64 {
     let signed = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
     let late = signed(theirs_ms.saturating_sub(answered_ms));
     let early = signed(asked_ms.saturating_sub(theirs_ms));
@@ -28,7 +27,7 @@ pub(crate) fn clock_difference(theirs_ms: u64, asked_ms: u64, answered_ms: u64) 
 }
 
 /// Runs one polling task for each peer.
-pub(crate) struct PeerMonitor<P: Platform> {
+pub(super) struct PeerMonitor<P: Platform> {
     cx: Arc<NodeContext<P>>,
     members: Arc<Members<P>>,
     peers: Arc<Peers<P>>,
@@ -47,18 +46,21 @@ impl<P: Platform> PeerMonitor<P> {
         })
     }
 
-    /// Whether a peer is still to be asked how it is.
-    fn is_watched(&self, node: NodeId) -> bool {
-        lock(&self.watched).contains(&node)
+    /// Polls exactly these peers from now on.
+    pub(super) fn watch_only(self: &Arc<Self>, peers: BTreeSet<NodeId>) {
+        let before = std::mem::replace(&mut *lock(&self.watched), peers.clone());
+        for node in peers.difference(&before) {
+            P::spawn(Arc::clone(self).poll(*node));
+        }
     }
 
-    /// Asks a peer again and again how it is, as long as it is one.
-    pub(super) async fn poll(self: Arc<Self>, node: NodeId) {
-        while self.is_watched(node) {
+    /// Polls a peer until it is no longer watched.
+    async fn poll(self: Arc<Self>, node: NodeId) {
+        while lock(&self.watched).contains(&node) {
             let asked_ms = self.cx.now_ms();
             let answer = self.peers.call(node, &WorkCall::Status, Duration::from_millis(1_500)).await;
             if let Ok(WorkAnswer::Status(mut status)) = answer {
-                // Kept and shown: a peer does not decide how much.
+                // These are stored and displayed, so bound their size.
                 for text in [&mut status.role, &mut status.release] {
                     if text.len() > limits::NAME_BYTES {
                         *text = "unreadable".to_owned();
@@ -68,40 +70,32 @@ impl<P: Platform> PeerMonitor<P> {
                 self.peers.record_report(node, StatusReport { status, at: P::now(), ahead_ms });
             }
             self.update_eligibility();
-            P::sleep(PEER_ROUND).await;
+            P::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// A leader that is heard but hears too few has nothing ordered, nor has one whose entries come from a future in which too few
-    /// others live; one that lives far in the past holds state time back. So it falls silent, and another is elected.
+    /// Stops heartbeats and candidacy, so that another node is elected, while this one could not lead: it reaches too
+    /// few voters, too many would reject its timestamps as future, or its slow clock would hold back state time.
     fn update_eligibility(&self) {
         let (voters, me) = (self.members.voters(), self.cx.me);
         if !voters.contains(&me) {
             return;
         }
         let limit = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
-        let (mut take, mut are_ahead) = (1, 0);
+        let (mut accepting, mut ahead) = (1, 0);
         for node in voters.iter().filter(|node| **node != me) {
-            let ahead_ms = self.peers.last_report(*node).map_or(0, |heard| heard.ahead_ms);
-            take += usize::from(ahead_ms >= -limit(limits::ENTRY_AHEAD_MS) && self.peers.is_reachable(*node));
-            are_ahead += usize::from(ahead_ms > limit(limits::STATE_BEHIND_MS));
+            let ahead_ms = self.peers.last_report(*node).map_or(0, |report| report.ahead_ms);
+            accepting += usize::from(ahead_ms >= -limit(limits::ENTRY_AHEAD_MS) && self.peers.is_reachable(*node));
+            ahead += usize::from(ahead_ms > limit(limits::STATE_BEHIND_MS));
         }
         let majority = voters.len() / 2 + 1;
-        let off = take < majority || are_ahead >= majority;
-        if self.replica.set_eligible(!off) {
-            if off {
+        let eligible = accepting >= majority && ahead < majority;
+        match (self.replica.set_eligible(eligible), eligible) {
+            (true, true) => tracing::info!("leadership enabled: a majority of voters is reachable and clocks agree"),
+            (true, false) => {
                 tracing::warn!("leadership disabled: too few voters are reachable or agree with this node's clock");
-            } else {
-                tracing::info!("leadership enabled: a majority of voters is reachable and clocks agree");
             }
-        }
-    }
-
-    /// Polls exactly these peers from now on.
-    pub(super) fn watch_only(self: &Arc<Self>, peers: BTreeSet<NodeId>) {
-        let before = std::mem::replace(&mut *lock(&self.watched), peers.clone());
-        for node in peers.difference(&before) {
-            P::spawn(Arc::clone(self).poll(*node));
+            (false, _) => {}
         }
     }
 }
@@ -111,7 +105,7 @@ mod tests {
     use super::clock_difference;
 
     #[test]
-    fn a_slow_answer_is_no_difference_of_clocks() {
+    fn latency_is_not_clock_skew() {
         assert_eq!(clock_difference(5_000, 4_000, 6_000), 0);
         assert_eq!(clock_difference(4_000, 4_000, 6_000), 0);
         assert_eq!(clock_difference(6_000, 4_000, 6_000), 0);

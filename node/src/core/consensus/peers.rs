@@ -18,15 +18,15 @@ use crate::core::context::NodeContext;
 use crate::core::lock;
 use crate::core::types::{Lane, NodeTypes, Platform, Transport};
 
-/// A peer that said nothing for so long counts as unreachable.
-const SILENCE: Duration = Duration::from_millis(2_500);
+/// A peer that has been silent for this long counts as unreachable.
+const SILENCE_TIMEOUT: Duration = Duration::from_millis(2_500);
 
-/// What a peer said of itself last.
+/// A peer's last reported status.
 #[derive(Clone)]
 pub(crate) struct StatusReport<C: NodeTypes> {
     pub(crate) status: PeerStatus,
     pub(crate) at: InstantOf<C>,
-    /// By how much its clock is ahead of this node's, see [`clock_difference`].
+    /// A lower bound on its clock offset, negative if it is behind.
     pub(crate) ahead_ms: i64,
 }
 
@@ -55,10 +55,7 @@ impl<P: Platform> Peers<P> {
         })
     }
 
-    /// Calls a peer on the work stream.
-    ///
-    /// # Errors
-    /// Why there is no answer, in words.
+    /// Calls a peer on the work lane. The error is a message for people.
     pub(crate) async fn call(&self, to: NodeId, call: &WorkCall, timeout: Duration) -> Result<WorkAnswer, String> {
         self.call_encoded(to, encode(call), timeout).await
     }
@@ -69,25 +66,21 @@ impl<P: Platform> Peers<P> {
         call: Vec<u8>,
         timeout: Duration,
     ) -> Result<WorkAnswer, String> {
-        self.elections.check_admitted(to).map_err(|refusal| refusal.to_string())?;
+        self.elections.check_not_quarantined(to).map_err(|refusal| refusal.to_string())?;
         let _open = self.cx.counters.calls_open.enter();
         let called = P::timeout(timeout, self.transport.call(to, Lane::Work, call)).await;
-        let bytes = match called {
-            Ok(Ok(bytes)) => bytes,
-            Ok(Err(error)) => return Err(error.to_string()),
-            Err(_) => return Err(format!("{} did not answer within {timeout:?}", self.members.name_of(to))),
-        };
+        let timed_out = |_| format!("{} did not answer within {timeout:?}", self.members.name_of(to));
+        let bytes = called.map_err(timed_out)?.map_err(|error| error.to_string())?;
         decode(&bytes).map_err(|error| format!("{} answered nonsense: {error}", self.members.name_of(to)))
     }
 
-    /// Whether a node answers, as far as this node knows.
     pub(crate) fn is_reachable(&self, node: NodeId) -> bool {
-        // A stream that is open counts until the peer behind it has been silent for too long.
-        let silent = lock(&self.reports).get(&node).is_some_and(|heard| heard.at.elapsed() >= SILENCE);
+        // An open stream counts until its peer has been silent for too long.
+        let silent = lock(&self.reports).get(&node).is_some_and(|report| report.at.elapsed() >= SILENCE_TIMEOUT);
         node == self.cx.me || (!silent && self.transport.reachable(node))
     }
 
-    /// Sends a call without waiting for the reply; for messages that are repeated until they have had their effect.
+    /// Sends a call without awaiting the reply, for messages that are repeated until they take effect.
     pub(crate) fn send(&self, to: NodeId, call: Vec<u8>) {
         let (called, timeout) = (self.transport.call(to, Lane::Work, call), self.cx.timing.call);
         P::spawn(async move { drop(P::timeout(timeout, called).await) });
@@ -95,15 +88,14 @@ impl<P: Platform> Peers<P> {
 
     /// Refuses a peer that was quarantined while its streams were open.
     pub(crate) fn check_not_quarantined(&self, node: NodeId) -> Result<(), Refusal> {
-        self.elections.check_admitted(node)
+        self.elections.check_not_quarantined(node)
     }
 
-    /// Whether the transport has a connection to a peer, however long that has been silent.
+    /// Whether the transport has a connection to a peer, even a silent one.
     pub(super) fn is_connected(&self, node: NodeId) -> bool {
         self.transport.reachable(node)
     }
 
-    /// A peer's last status report.
     pub(crate) fn last_report(&self, node: NodeId) -> Option<StatusReport<P::Raft>> {
         lock(&self.reports).get(&node).cloned()
     }

@@ -28,48 +28,38 @@ fn entry_key(index: u64) -> Vec<u8> {
     [ENTRY, &index.to_be_bytes()].concat()
 }
 
-/// Any failure of the store stops Raft.
+/// Wraps a store fault, which stops Raft.
 pub(crate) fn io_fault(fault: StoreFault) -> io::Error {
     io::Error::other(fault)
 }
 
-/// Raft's own structures, as they are stored and sent; never signed.
-///
-/// # Errors
-/// When a value has no encoding.
+/// Encodes one of Raft's own structures for storage or the wire. These bytes are never signed.
 pub fn pack(value: &impl Serialize) -> io::Result<Vec<u8>> {
     postcard::to_stdvec(value).map_err(io::Error::other)
 }
 
-/// The opposite of [`pack`].
-///
-/// # Errors
-/// When the bytes are no such value.
+/// Decodes the output of [`pack`].
 pub fn unpack<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
     postcard::from_bytes(bytes).map_err(io::Error::other)
 }
 
 impl<S: Store> RaftLog<S> {
-    /// The log in a store.
+    /// Uses the log in a store.
     pub fn new(store: S) -> Self {
         Self { store }
     }
 
-    fn read<T: DeserializeOwned>(&self, key: &[u8]) -> io::Result<Option<T>> {
-        self.store.get(Column::Raft, key).map_err(io_fault)?.map(|bytes| unpack(&bytes)).transpose()
-    }
-
-    /// The log id at an index, where the log still has it.
-    pub(crate) fn log_id_at(&self, index: u64) -> io::Result<Option<RaftLogId>> {
+    /// The log id at an index, unless the entry is absent or purged.
+    pub(super) fn log_id_at(&self, index: u64) -> io::Result<Option<RaftLogId>> {
         Ok(self.read::<RaftEntry>(&entry_key(index))?.map(|entry| entry.log_id))
     }
 
-    /// The last entry that was removed because a checkpoint has it.
+    /// The last entry that was purged after a snapshot.
     pub(crate) fn purged(&self) -> io::Result<Option<RaftLogId>> {
         self.read(PURGED)
     }
 
-    /// The last entry that was ever in it.
+    /// The last entry, even if it was purged.
     pub(crate) fn last(&self) -> io::Result<Option<RaftLogId>> {
         match self.store.last(Column::Raft, ENTRY).map_err(io_fault)? {
             Some((_, value)) => Ok(Some(unpack::<RaftEntry>(&value)?.log_id)),
@@ -77,45 +67,32 @@ impl<S: Store> RaftLog<S> {
         }
     }
 
-    fn add(batch: &mut Batch, entry: &RaftEntry) -> io::Result<()> {
-        batch.put(Column::Raft, entry_key(entry.log_id.index), pack(entry)?);
-        Ok(())
-    }
-
-    /// Removes all entries, and what says that there were some.
-    pub(crate) fn clear(batch: &mut Batch) {
-        batch.0.push(Change::RemoveRange(Column::Raft, entry_key(0), entry_key(u64::MAX)));
+    /// Removes all entries and the purge marker.
+    pub(super) fn clear(batch: &mut Batch) {
+        batch.remove_range(Column::Raft, entry_key(0), entry_key(u64::MAX));
         batch.remove(Column::Raft, PURGED.to_vec());
     }
 
-    /// Adds an entry to a log that was cleared; one that was cut off in the log that it is of leaves nothing but its id.
-    pub(crate) fn restore(&self, entry: &RaftEntry, is_cut: bool) -> io::Result<()> {
-        let mut batch = Batch::default();
-        if is_cut {
-            batch.put(Column::Raft, PURGED.to_vec(), pack(&entry.log_id)?);
-        } else {
-            Self::add(&mut batch, entry)?;
-        }
-        self.store.write(batch).map_err(io_fault)
+    /// Adds an entry to a cleared log. Of a purged entry, only the log id is kept.
+    pub(super) fn restore(&self, entry: &RaftEntry, is_purged: bool) -> io::Result<()> {
+        if is_purged { self.put(PURGED, &entry.log_id) } else { self.put(&entry_key(entry.log_id.index), entry) }
     }
 
-    /// The term of the vote.
+    /// The term of the stored vote.
     pub(crate) fn term(&self) -> io::Result<u64> {
         Ok(self.read::<RaftVote>(VOTE)?.map_or(0, |vote| vote.leader_id.term))
     }
 
-    /// Whoever has an entry of a term has no vote in an earlier one any more, and none in this.
-    pub(crate) fn reach_term(&self, last: RaftLogId, me: u64) -> io::Result<()> {
+    /// Raises the vote to an entry's term, so that this node cannot vote for another in that term or an earlier one.
+    pub(super) fn raise_term(&self, last: RaftLogId, me: u64) -> io::Result<()> {
         let (vote, term): (Option<RaftVote>, u64) = (self.read(VOTE)?, last.committed_leader_id().term);
         if vote.is_some_and(|vote| vote.leader_id.term >= term) {
             return Ok(());
         }
-        let mut batch = Batch::default();
-        batch.put(Column::Raft, VOTE.to_vec(), pack(&RaftVote::new(term, me))?);
-        self.store.write(batch).map_err(io_fault)
+        self.put(VOTE, &RaftVote::new(term, me))
     }
 
-    /// The entries that are there from an index up to before another, by index; none for one that cannot be read.
+    /// At most `limit` entries of `from..to`, with their indices; `None` for one that cannot be decoded.
     pub(crate) fn page(&self, from: u64, to: u64, limit: usize) -> io::Result<Vec<(u64, Option<RaftEntry>)>> {
         let after = from.checked_sub(1).map_or_else(Vec::new, entry_key);
         let page = self.store.scan(Column::Raft, ENTRY, &after, limit).map_err(io_fault)?;
@@ -126,13 +103,19 @@ impl<S: Store> RaftLog<S> {
         Ok(numbered.collect())
     }
 
+    fn read<T: DeserializeOwned>(&self, key: &[u8]) -> io::Result<Option<T>> {
+        self.store.get(Column::Raft, key).map_err(io_fault)?.map(|bytes| unpack(&bytes)).transpose()
+    }
+
+    fn put(&self, key: &[u8], value: &impl Serialize) -> io::Result<()> {
+        self.store.write(Batch(vec![Change::Put(Column::Raft, key.to_vec(), pack(value)?)])).map_err(io_fault)
+    }
+
     fn entries(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<RaftEntry>> {
-        let mut list = Vec::new();
-        let mut bytes = 0;
-        let mut next = from;
+        let (mut list, mut bytes, mut next) = (Vec::new(), 0, from);
         while next < to {
             let limit = usize::try_from((to - next).min(256)).unwrap_or(256);
-            // Keys ascend without gaps, so the key before the first one is a good place to start after.
+            // Indices have no gaps, so scan from the preceding key.
             let after = next.checked_sub(1).map_or_else(Vec::new, entry_key);
             let page = self.store.scan(Column::Raft, ENTRY, &after, limit).map_err(io_fault)?;
             if page.is_empty() {
@@ -183,9 +166,7 @@ impl<C: NodeTypes, S: Store> RaftLogStorage<C> for RaftLog<S> {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<C>> {
-        let last_purged_log_id = self.purged()?;
-        let last_log_id = self.last()?;
-        Ok(LogState { last_purged_log_id, last_log_id })
+        Ok(LogState { last_purged_log_id: self.purged()?, last_log_id: self.last()? })
     }
 
     async fn get_log_reader(&mut self) -> Self {
@@ -193,8 +174,7 @@ impl<C: NodeTypes, S: Store> RaftLogStorage<C> for RaftLog<S> {
     }
 
     async fn save_vote(&mut self, vote: &RaftVote) -> io::Result<()> {
-        let change = Change::Put(Column::Raft, VOTE.to_vec(), pack(vote)?);
-        self.store.write(Batch(vec![change])).map_err(io_fault)?;
+        self.put(VOTE, vote)?;
         self.store.sync().await.map_err(io_fault)
     }
 
@@ -205,10 +185,10 @@ impl<C: NodeTypes, S: Store> RaftLogStorage<C> for RaftLog<S> {
     {
         let mut batch = Batch::default();
         for entry in entries {
-            Self::add(&mut batch, &entry)?;
+            batch.put(Column::Raft, entry_key(entry.log_id.index), pack(&entry)?);
         }
         self.store.write(batch).map_err(io_fault)?;
-        // Syncs complete in the order in which they were asked for, so callbacks do too; Raft counts on that.
+        // Raft needs the callbacks in order, which holds because syncs complete in the order of their requests.
         let synced = self.store.sync();
         let _task = C::spawn(async move { callback.io_completed(synced.await.map_err(io_fault)) });
         Ok(())
@@ -223,7 +203,7 @@ impl<C: NodeTypes, S: Store> RaftLogStorage<C> for RaftLog<S> {
     async fn purge(&mut self, log_id: RaftLogId) -> io::Result<()> {
         let mut batch = Batch::default();
         batch.put(Column::Raft, PURGED.to_vec(), pack(&log_id)?);
-        batch.0.push(Change::RemoveRange(Column::Raft, entry_key(0), entry_key(log_id.index + 1)));
+        batch.remove_range(Column::Raft, entry_key(0), entry_key(log_id.index + 1));
         self.store.write(batch).map_err(io_fault)
     }
 }

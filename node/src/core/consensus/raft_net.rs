@@ -1,14 +1,13 @@
-//! Raft's calls to peers, over the Raft stream.
-
-#[cfg(test)]
-#[expect(clippy::unwrap_used, reason = "tests")]
-mod tests;
+//! Raft's calls to peers. Replies are validated before Raft sees them.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::future::Future;
+use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures::future::{Either, select};
 use openraft::alias::{SnapshotOf, VoteOf};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
@@ -26,29 +25,29 @@ use super::election::Elections;
 use super::raft_log::{pack, unpack};
 use super::raft_state::SnapshotHandle;
 use super::snapshot::SnapshotStore;
+use super::{node_id, raft_id};
 use crate::core::lock;
 use crate::core::types::{Lane, NodeTypes, RaftLogId, RaftVote, Transport};
 use crate::store::Store;
 
-/// Makes the way to each peer.
+/// Creates the Raft client for each peer.
 #[derive(Clone)]
 pub struct RaftNetwork<T, S> {
     transport: T,
     me: u64,
-    checkpoints: SnapshotStore<S>,
-    /// Voters of genesis.
+    snapshots: SnapshotStore<S>,
+    /// The number of genesis voters.
     voters: usize,
-    /// Deadline of an append: Raft's own is one heartbeat, too short for a batch on a busy machine.
+    /// The timeout of an append. Raft's own is one heartbeat, too short for a batch on a busy machine.
     append: Duration,
     elections: Arc<Elections>,
-    /// The last term in which each peer took entries of this node, and up to which index it has them on its disk.
-    taken: Arc<Mutex<BTreeMap<NodeId, (u64, u64)>>>,
+    /// For each peer, the latest term in which it acknowledged entries, and the highest index among them.
+    acknowledged: Arc<Mutex<BTreeMap<NodeId, (u64, u64)>>>,
     boots: PeerBoots<S>,
 }
 
 impl<T: Transport, S: Store> RaftNetwork<T, S> {
-    /// Over a transport; checkpoints are read from the store.
-    pub(crate) fn new(
+    pub(super) fn new(
         me: NodeId,
         transport: T,
         store: S,
@@ -56,44 +55,28 @@ impl<T: Transport, S: Store> RaftNetwork<T, S> {
         append: Duration,
         elections: Arc<Elections>,
     ) -> Self {
-        let (checkpoints, boots) = (SnapshotStore::new(store.clone()), PeerBoots::new(store));
-        Self {
-            me: u64::from(me.get()),
-            transport,
-            checkpoints,
-            voters,
-            append,
-            elections,
-            taken: Arc::default(),
-            boots,
-        }
+        let (snapshots, boots) = (SnapshotStore::new(store.clone()), PeerBoots::new(store));
+        Self { me: raft_id(me), transport, snapshots, voters, append, elections, acknowledged: Arc::default(), boots }
     }
-}
 
-impl<T, S> RaftNetwork<T, S> {
-    /// Whether a vote in an answer of a peer can be one: of a term that there can be, and none of this node's own that is newer than the one that
-    /// it asks with, whether said to be won or only given. Older ones do come: whoever followed this node last holds such a vote.
-    /// A newer one ends what this node began, so it is not believed at any time.
-    fn believes(&self, peer: Option<NodeId>, vote: &RaftVote, asked: &RaftVote) -> bool {
+    /// Whether to accept the vote in a peer's reply. Its term must be plausible, and a vote for this node cannot be
+    /// newer than the request's; older ones are normal among former followers. A newer vote ends this node's leadership
+    /// or candidacy, so it is rate-limited.
+    fn accepts_vote(&self, peer: Option<NodeId>, vote: &RaftVote, asked: &RaftVote) -> bool {
         let mine = vote.leader_id.voted_for == self.me;
-        let can_be = self.elections.can_be(vote.leader_id.term, asked.leader_id.term) && (!mine || vote <= asked);
-        can_be && (!is_newer(vote, asked) || peer.is_some_and(|peer| self.elections.believes_newer_vote(peer)))
+        let plausible =
+            self.elections.is_plausible_term(vote.leader_id.term, asked.leader_id.term) && (!mine || vote <= asked);
+        let is_newer = vote > asked;
+        plausible && (!is_newer || peer.is_some_and(|peer| self.elections.accepts_newer_vote(peer)))
     }
 }
 
-fn is_newer(vote: &RaftVote, asked: &RaftVote) -> bool {
-    vote > asked
+/// Strips the claim that a newer vote won its election: only the winner can prove that.
+fn uncommitted_if_newer(vote: RaftVote, asked: &RaftVote) -> RaftVote {
+    if vote > *asked { RaftVote { committed: false, ..vote } } else { vote }
 }
 
-/// What a peer says of a newer vote, as Raft may have it: that it was won, whoever won it shows.
-fn hearsay(vote: RaftVote, asked: &RaftVote) -> RaftVote {
-    if is_newer(&vote, asked) { RaftVote { committed: false, ..vote } } else { vote }
-}
-
-/// Whether a good grant came with an answer.
-struct Granted(bool);
-
-/// The way to one peer.
+/// The Raft client for one peer.
 #[derive(Clone)]
 pub struct RaftPeer<T, S> {
     network: RaftNetwork<T, S>,
@@ -104,121 +87,113 @@ impl<C: NodeTypes, T: Transport, S: Store> RaftNetworkFactory<C> for RaftNetwork
     type Network = RaftPeer<T, S>;
 
     async fn new_client(&mut self, target: u64, _node: &C::Node) -> RaftPeer<T, S> {
-        let target = u16::try_from(target).ok().and_then(NodeId::new);
-        RaftPeer { network: self.clone(), target }
+        RaftPeer { network: self.clone(), target: node_id(target) }
     }
 }
 
 impl<T: Transport, S: Store> RaftPeer<T, S> {
-    /// Any failure is "unreachable": Raft waits a little before the next try.
-    async fn exchange<C: NodeTypes>(&self, call: RaftCall, deadline: Duration) -> Result<RaftAnswer, Unreachable<C>> {
-        let unreachable = |what: String| Unreachable::<C>::from_string(what);
-        let target = self.target.ok_or_else(|| unreachable("no such node".to_owned()))?;
-        self.network.elections.check_admitted(target).map_err(|refusal| unreachable(refusal.to_string()))?;
+    /// Every failure is reported as unreachable, so that Raft backs off before it retries.
+    async fn exchange<C: NodeTypes>(&self, call: RaftCall, timeout: Duration) -> Result<RaftAnswer, Unreachable<C>> {
+        let target = self.target.ok_or_else(|| failed("no such node"))?;
+        self.network.elections.check_not_quarantined(target).map_err(failed)?;
         let called = self.network.transport.call(target, Lane::Raft, encode(&call));
-        let bytes = match C::timeout(deadline, called).await {
-            Ok(Ok(bytes)) => bytes,
-            Ok(Err(error)) => return Err(unreachable(error.to_string())),
-            Err(_) => return Err(unreachable(format!("node {target} did not answer within {deadline:?}"))),
-        };
-        match decode::<RaftAnswer>(&bytes) {
-            Ok(RaftAnswer::Refused(refusal)) => Err(unreachable(refusal.to_string())),
-            Ok(answer) => Ok(answer),
-            Err(error) => Err(unreachable(error.to_string())),
+        let timed_out = |_| failed(format!("node {target} did not answer within {timeout:?}"));
+        let bytes = C::timeout(timeout, called).await.map_err(timed_out)?.map_err(failed)?;
+        match decode(&bytes).map_err(failed)? {
+            RaftAnswer::Refused(refusal) => Err(failed(refusal)),
+            answer => Ok(answer),
         }
     }
 
-    /// Asks a question in a term of this node. Whoever answers that it follows this node in it has signed that.
-    async fn ask<C: NodeTypes, Q: Serialize, A: DeserializeOwned>(
+    /// Sends a request in one of this node's terms, and returns the reply and whether it carried a valid grant.
+    async fn request<C: NodeTypes, Q: Serialize, A: DeserializeOwned>(
         &self,
         wrap: impl FnOnce(Bytes) -> RaftCall,
-        question: &Q,
+        request: &Q,
         term: u64,
-        deadline: Duration,
-    ) -> Result<(A, Granted), RPCError<C>> {
-        let unreachable = |what: String| RPCError::Unreachable(Unreachable::<C>::from_string(what));
-        let bytes = pack(question).map_err(|e| unreachable(e.to_string()))?;
-        let (bytes, granted) = match self.exchange::<C>(wrap(Bytes(bytes)), deadline).await {
-            Ok(RaftAnswer::Raft(bytes)) => (bytes, false),
-            Ok(RaftAnswer::Granted(bytes, grant)) => {
-                (bytes, self.target.is_some_and(|target| self.network.elections.take(target, term, grant)))
+        timeout: Duration,
+    ) -> Result<(A, bool), Unreachable<C>> {
+        let call = wrap(Bytes(pack(request).map_err(failed)?));
+        let (bytes, granted) = match self.exchange::<C>(call, timeout).await? {
+            RaftAnswer::Raft(bytes) => (bytes, false),
+            RaftAnswer::Granted(bytes, grant) => {
+                (bytes, self.target.is_some_and(|target| self.network.elections.add_grant(target, term, grant)))
             }
-            Ok(_) => return Err(unreachable("an answer to another question".to_owned())),
-            Err(error) => return Err(RPCError::Unreachable(error)),
+            _ => return Err(failed("an answer to another question")),
         };
-        Ok((unpack(&bytes.0).map_err(|e| unreachable(e.to_string()))?, Granted(granted)))
+        Ok((unpack(&bytes.0).map_err(failed)?, granted))
     }
 
-    /// Whether the peer said in a term that it has an entry.
-    fn has_taken(&self, term: u64, id: RaftLogId) -> bool {
-        let taken = self.target.and_then(|peer| lock(&self.network.taken).get(&peer).copied());
-        taken.is_some_and(|(of, index)| of == term && id.index <= index)
+    /// Whether the peer acknowledged an entry in this term.
+    fn has_acknowledged(&self, term: u64, id: RaftLogId) -> bool {
+        let acknowledged = self.target.and_then(|peer| lock(&self.network.acknowledged).get(&peer).copied());
+        acknowledged.is_some_and(|(acked_term, index)| acked_term == term && id.index <= index)
     }
 
-    fn note_taken(&self, term: u64, last: Option<RaftLogId>) {
+    fn record_acknowledged(&self, term: u64, last: Option<RaftLogId>) {
         if let (Some(peer), Some(last)) = (self.target, last) {
-            let mut taken = lock(&self.network.taken);
-            let taken = taken.entry(peer).or_default();
-            *taken = (term, last.index).max(*taken);
+            let mut acknowledged = lock(&self.network.acknowledged);
+            let acknowledged = acknowledged.entry(peer).or_default();
+            *acknowledged = (term, last.index).max(*acknowledged);
         }
     }
 
-    /// The peer lacks what it said it has: its store was put back, or it lies. Raft has no rule for that, and does not hear of it.
-    async fn went_back<C: NodeTypes>(&self) -> Unreachable<C> {
-        let Some(peer) = self.target else { return absurd::<C>() };
-        self.network.elections.shut_out(peer);
-        match self.network.boots.quarantine(peer).await {
-            Ok(()) => absurd::<C>(),
-            Err(fault) => Unreachable::<C>::from_string(fault.to_string()),
-        }
+    /// Quarantines a peer that lacks acknowledged entries, through rollback or malice. Raft cannot handle that, and is
+    /// not told.
+    async fn on_rollback<C: NodeTypes>(&self) -> Unreachable<C> {
+        let Some(peer) = self.target else { return implausible::<C>() };
+        self.network.elections.quarantine(peer);
+        self.network.boots.quarantine(peer).await.map_or_else(failed, |()| implausible())
     }
 
     async fn send_snapshot<C: NodeTypes>(
         &self,
         vote: VoteOf<C>,
-        snapshot: SnapshotOf<C, SnapshotHandle>,
+        SnapshotHandle { slot, snapshot }: SnapshotHandle,
     ) -> Result<SnapshotResponse<C>, Unreachable<C>> {
-        let failed = |what: String| Unreachable::<C>::from_string(what);
-        let deadline = Duration::from_secs(10);
-        let SnapshotHandle { shelf, checkpoint } = snapshot.snapshot;
-        let index = checkpoint.last_log_id.index;
-        let head = checkpoint.head().map_err(|e| failed(e.to_string()))?;
-        let signatures = self.network.checkpoints.signatures(index).map_err(|e| failed(e.to_string()))?;
-        let voters = self.network.checkpoints.voters_at(head.membership).map_err(|e| failed(e.to_string()))?;
+        let timeout = Duration::from_secs(10);
+        let index = snapshot.last_log_id.index;
+        let head = snapshot.head().map_err(failed)?;
+        let signatures = self.network.snapshots.signatures(index).map_err(failed)?;
+        let voters = self.network.snapshots.voters_at(head.membership).map_err(failed)?;
         if signatures.len() <= voters.unwrap_or(self.network.voters) / 2 {
             return Err(failed(format!("checkpoint {index} is not signed by a majority yet")));
         }
-        let asked = vote;
-        let meta = Bytes(pack(&(vote, checkpoint.clone())).map_err(|e| failed(e.to_string()))?);
-        let grants = self.network.elections.given(vote.leader_id.term);
+        let meta = Bytes(pack(&(vote, snapshot.clone())).map_err(failed)?);
+        let grants = self.network.elections.grants(vote.leader_id.term);
         let begin = RaftCall::SnapshotBegin { meta, head, signatures: signatures.into_iter().collect(), grants };
-        if let RaftAnswer::Raft(bytes) = self.exchange::<C>(begin, deadline).await? {
-            return self.installed::<C>(&bytes, &asked);
+        if let RaftAnswer::Raft(bytes) = self.exchange::<C>(begin, timeout).await? {
+            return self.installed::<C>(&bytes, &vote);
         }
-        for number in 0..checkpoint.chunks {
-            let chunk = self.network.checkpoints.chunk(shelf, index, number).map_err(|e| failed(e.to_string()))?;
-            self.exchange::<C>(RaftCall::SnapshotChunk { index, number, pairs: chunk }, deadline).await?;
+        for number in 0..snapshot.chunks {
+            let chunk = self.network.snapshots.chunk(slot, index, number).map_err(failed)?;
+            self.exchange::<C>(RaftCall::SnapshotChunk { index, number, pairs: chunk }, timeout).await?;
         }
-        // Installing may take longer. Then it is offered again, and answered at once when it is there.
-        match self.exchange::<C>(RaftCall::SnapshotEnd { index, chunks: checkpoint.chunks }, deadline).await? {
-            RaftAnswer::Raft(bytes) => self.installed::<C>(&bytes, &asked),
-            _ => Err(failed("an answer to another question".to_owned())),
+        // Installation may outlast the timeout. The snapshot is then offered again, and acknowledged at once if it is
+        // installed.
+        match self.exchange::<C>(RaftCall::SnapshotEnd { index, chunks: snapshot.chunks }, timeout).await? {
+            RaftAnswer::Raft(bytes) => self.installed::<C>(&bytes, &vote),
+            _ => Err(failed("an answer to another question")),
         }
     }
 
-    /// The answer of a node that has a checkpoint.
+    /// Validates the reply of a peer that has the snapshot.
     fn installed<C: NodeTypes>(&self, bytes: &Bytes, asked: &VoteOf<C>) -> Result<SnapshotResponse<C>, Unreachable<C>> {
-        let answer: SnapshotResponse<C> = unpack(&bytes.0).map_err(|e| Unreachable::<C>::from_string(e.to_string()))?;
-        if !self.network.believes(self.target, &answer.vote, asked) {
-            return Err(absurd::<C>());
+        let answer: SnapshotResponse<C> = unpack(&bytes.0).map_err(failed)?;
+        if !self.network.accepts_vote(self.target, &answer.vote, asked) {
+            return Err(implausible::<C>());
         }
-        Ok(SnapshotResponse::new(hearsay(answer.vote, asked)))
+        Ok(SnapshotResponse::new(uncommitted_if_newer(answer.vote, asked)))
     }
 }
 
-/// Raft adopts and stores what an answer claims, and computes with it: what no honest node can say is no answer.
-fn absurd<C: NodeTypes>() -> Unreachable<C> {
-    Unreachable::<C>::from_string("the answer claims what cannot be")
+fn failed<C: NodeTypes>(error: impl Display) -> Unreachable<C> {
+    Unreachable::from_string(error.to_string())
+}
+
+/// Raft stores and computes with what a reply claims, so one that no honest node can give counts as no reply.
+fn implausible<C: NodeTypes>() -> Unreachable<C> {
+    failed("the answer claims what cannot be")
 }
 
 impl<C: NodeTypes, T: Transport, S: Store> RaftNetworkV2<C> for RaftPeer<T, S> {
@@ -230,47 +205,47 @@ impl<C: NodeTypes, T: Transport, S: Store> RaftNetworkV2<C> for RaftPeer<T, S> {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<C>, RPCError<C>> {
         let term = rpc.vote.leader_id.term;
-        let grants = self.network.elections.given(term);
-        let (call, deadline) = (|bytes| RaftCall::Append(bytes, grants), self.network.append.max(option.hard_ttl()));
-        // Before the call: what it acknowledges to another one meanwhile may have come later.
-        let had_beginning = rpc.prev_log_id.is_some_and(|id| self.has_taken(term, id));
-        let (answer, _) = self.ask(call, &rpc, term, deadline).await?;
+        let grants = self.network.elections.grants(term);
+        let (call, timeout) = (|bytes| RaftCall::Append(bytes, grants), self.network.append.max(option.hard_ttl()));
+        // Read before the call: an acknowledgement of a concurrent append may be later than this reply.
+        let prev_acknowledged = rpc.prev_log_id.is_some_and(|id| self.has_acknowledged(term, id));
+        let (mut answer, _) = self.request::<C, _, _>(call, &rpc, term, timeout).await?;
         let sent = |id: &RaftLogId| rpc.prev_log_id == Some(*id) || rpc.entries.iter().any(|entry| entry.log_id == *id);
-        let sane = match &answer {
+        let plausible = match &answer {
             AppendEntriesResponse::Success => true,
             AppendEntriesResponse::PartialSuccess(matched) => matched.as_ref().is_some_and(sent),
             AppendEntriesResponse::Conflict => rpc.prev_log_id.is_some(),
-            AppendEntriesResponse::HigherVote(vote) => self.network.believes(self.target, vote, &rpc.vote),
+            AppendEntriesResponse::HigherVote(vote) => self.network.accepts_vote(self.target, vote, &rpc.vote),
         };
         match answer {
-            _ if !sane => Err(RPCError::Unreachable(absurd::<C>())),
-            AppendEntriesResponse::HigherVote(vote) => Ok(AppendEntriesResponse::HigherVote(hearsay(vote, &rpc.vote))),
-            AppendEntriesResponse::Conflict if had_beginning => Err(RPCError::Unreachable(self.went_back::<C>().await)),
-            AppendEntriesResponse::Conflict => Ok(answer),
+            _ if !plausible => return Err(implausible::<C>().into()),
+            AppendEntriesResponse::HigherVote(ref mut vote) => *vote = uncommitted_if_newer(*vote, &rpc.vote),
+            AppendEntriesResponse::Conflict if prev_acknowledged => return Err(self.on_rollback::<C>().await.into()),
+            AppendEntriesResponse::Conflict => {}
             AppendEntriesResponse::Success => {
-                self.note_taken(term, rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id));
-                Ok(answer)
+                self.record_acknowledged(term, rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id));
             }
-            AppendEntriesResponse::PartialSuccess(last) => {
-                self.note_taken(term, last);
-                Ok(answer)
-            }
+            AppendEntriesResponse::PartialSuccess(last) => self.record_acknowledged(term, last),
         }
+        Ok(answer)
     }
 
     async fn vote(&mut self, rpc: VoteRequest<C>, option: RPCOption) -> Result<VoteResponse<C>, RPCError<C>> {
         let term = rpc.vote.leader_id.term;
-        let (answer, granted): (VoteResponse<C>, _) = self.ask(RaftCall::Vote, &rpc, term, option.hard_ttl()).await?;
-        // A vote that this node could not show to the others is none.
-        let sane = self.network.believes(self.target, &answer.vote, &rpc.vote) && (granted.0 || !answer.vote_granted);
-        if sane { Ok(answer) } else { Err(RPCError::Unreachable(absurd::<C>())) }
+        let (answer, granted): (VoteResponse<C>, _) =
+            self.request::<C, _, _>(RaftCall::Vote, &rpc, term, option.hard_ttl()).await?;
+        // A vote without a grant is useless as proof of election.
+        let plausible =
+            self.network.accepts_vote(self.target, &answer.vote, &rpc.vote) && (granted || !answer.vote_granted);
+        if plausible { Ok(answer) } else { Err(implausible::<C>().into()) }
     }
 
     async fn pre_vote(&mut self, rpc: VoteRequest<C>, option: RPCOption) -> Result<VoteResponse<C>, RPCError<C>> {
         let term = rpc.vote.leader_id.term;
-        let (answer, _): (VoteResponse<C>, _) = self.ask(RaftCall::PreVote, &rpc, term, option.hard_ttl()).await?;
-        let sane = self.network.believes(self.target, &answer.vote, &rpc.vote);
-        if sane { Ok(answer) } else { Err(RPCError::Unreachable(absurd::<C>())) }
+        let (answer, _): (VoteResponse<C>, _) =
+            self.request::<C, _, _>(RaftCall::PreVote, &rpc, term, option.hard_ttl()).await?;
+        let plausible = self.network.accepts_vote(self.target, &answer.vote, &rpc.vote);
+        if plausible { Ok(answer) } else { Err(implausible::<C>().into()) }
     }
 
     async fn full_snapshot(
@@ -280,11 +255,13 @@ impl<C: NodeTypes, T: Transport, S: Store> RaftNetworkV2<C> for RaftPeer<T, S> {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<C>, StreamingError<C>> {
-        let send = std::pin::pin!(self.send_snapshot::<C>(vote, snapshot));
-        let cancel = std::pin::pin!(cancel);
-        match futures::future::select(send, cancel).await {
-            futures::future::Either::Left((result, _)) => result.map_err(StreamingError::Unreachable),
-            futures::future::Either::Right((closed, _)) => Err(StreamingError::Closed(closed)),
+        match select(pin!(self.send_snapshot::<C>(vote, snapshot.snapshot)), pin!(cancel)).await {
+            Either::Left((result, _)) => result.map_err(StreamingError::Unreachable),
+            Either::Right((closed, _)) => Err(StreamingError::Closed(closed)),
         }
     }
 }
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests;

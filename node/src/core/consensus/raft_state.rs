@@ -8,7 +8,7 @@ use futures::{Stream, TryStreamExt as _};
 use openraft::alias::{SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::type_config::TypeConfigExt as _;
-use openraft::{EntryPayload, OptionalSend, StoredMembership};
+use openraft::{EmptyNode, EntryPayload, Membership, OptionalSend, StoredMembership};
 use symbolon_protocol::audit::Record;
 use symbolon_protocol::entry::LogEntry;
 use symbolon_protocol::fresh::Placed;
@@ -18,17 +18,17 @@ use symbolon_protocol::id::{ClusterId, Digest, NodeId, RequestId};
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::schema::replicated as schema;
-use symbolon_protocol::state;
-use symbolon_protocol::state::records;
+use symbolon_protocol::state::{self, records};
 use symbolon_protocol::table::{OrderedWrites, Overlay, StoreFault, Tables};
 use symbolon_protocol::wire::{Reader, Wire as _, encode};
 use tokio::sync::mpsc::UnboundedSender;
 
+use super::node_id;
 use super::raft_log::{io_fault, pack, unpack};
 use super::records::Records;
-use super::snapshot;
-use super::snapshot::{Snapshot, SnapshotSlot, SnapshotStore};
+use super::snapshot::{self, Snapshot, SnapshotSlot, SnapshotStore};
 use crate::core::invalidation::{Generation, Touched};
+use crate::core::lock;
 use crate::core::types::{NodeTypes, OutcomeBytes, RaftEntry, RaftLogId, RaftMembership};
 use crate::store::{Batch, Change, Column, StateTables, Store};
 
@@ -37,48 +37,55 @@ const APPLIED: &[u8] = b"a";
 /// A request, by its client and its id.
 pub type RequestName = (PublicKey, RequestId);
 
-/// What the core is told after an entry.
+/// What the state machine reports to the core.
 #[derive(Debug, Clone)]
 pub enum Event {
     /// An entry was applied.
     Applied {
         /// Its index.
         index: u64,
-        /// What became of it.
+        /// Its outcome.
         outcome: Outcome,
-        /// Root of the history after it.
+        /// The history root after it.
         root: Digest,
-        /// For a request that takes a right away: what its place in the history is shown with.
+        /// For a withdrawal: the data that proves its place in the history.
         placed: Option<Placed>,
         /// The request whose outcome was recorded.
         recorded: Option<RequestName>,
     },
-    /// A checkpoint is due: Raft is to be asked for a snapshot.
+    /// A snapshot is due, and Raft should be asked to build it.
     CheckpointDue,
-    /// A checkpoint was made; its head is to be signed.
+    /// A snapshot was built, and its head should be signed.
     CheckpointMade(Head),
-    /// The tables were replaced by a checkpoint.
+    /// The tables were replaced by a snapshot.
     Installed {
         /// Its index.
         index: u64,
     },
 }
 
-/// A checkpoint on its way through Raft.
+/// A reference to a stored snapshot, which Raft passes around in place of its data.
 #[derive(Clone, Debug)]
 pub struct SnapshotHandle {
-    pub(crate) shelf: SnapshotSlot,
-    pub(crate) checkpoint: Snapshot,
+    pub(super) slot: SnapshotSlot,
+    pub(super) snapshot: Snapshot,
 }
 
-struct Due<S: Store> {
+impl SnapshotHandle {
+    pub(super) fn into_raft<C: NodeTypes>(self) -> SnapshotOf<C, Self> {
+        SnapshotOf::<C, Self> { meta: self.snapshot.meta::<C>(), snapshot: self }
+    }
+}
+
+/// The state at a snapshot index, waiting to be written.
+struct DueSnapshot<S: Store> {
     view: S::View,
     last_log_id: RaftLogId,
     membership: RaftMembership,
     root: Digest,
 }
 
-/// How a program applies an entry.
+/// The function that applies an entry.
 pub type Apply<S> =
     fn(&mut Overlay<'_, StateTables<S>>, &Genesis, u64, LogEntry<'_>) -> Result<state::Applied, StoreFault>;
 
@@ -90,24 +97,24 @@ pub struct StateMachine<S: Store> {
     events: UnboundedSender<Event>,
     applied: Option<RaftLogId>,
     membership: RaftMembership,
-    due: Arc<Mutex<Option<Due<S>>>>,
+    due: Arc<Mutex<Option<DueSnapshot<S>>>>,
     generation: Arc<Generation>,
-    /// The highest state version by whose rules this program can apply.
-    known: u32,
+    /// The highest state version that this program supports.
+    max_version: u32,
     apply: Apply<S>,
 }
 
 impl<S: Store> StateMachine<S> {
-    /// Opens the tables; writes those of genesis into a new store.
+    /// Opens the tables, and writes the genesis state into a new store.
     ///
     /// # Errors
-    /// When the store fails or holds damaged records, and when its rules are not known here: the message says what to install.
+    /// The store fails, is damaged, or has an unsupported state version.
     pub fn open(
         store: S,
         genesis: Arc<Genesis>,
         events: UnboundedSender<Event>,
         generation: Arc<Generation>,
-        (known, apply): (u32, Apply<S>),
+        (max_version, apply): (u32, Apply<S>),
     ) -> io::Result<Self> {
         let (applied, membership) = match store.get(Column::Raft, APPLIED).map_err(io_fault)? {
             Some(bytes) => unpack(&bytes)?,
@@ -123,20 +130,15 @@ impl<S: Store> StateMachine<S> {
             }
         };
         let (cluster, due) = (genesis.cluster_id(), Arc::new(Mutex::new(None)));
-        check_rules(&StateTables(store.clone()), known)?;
-        Ok(Self { store, genesis, cluster, events, applied, membership, due, generation, known, apply })
+        check_version(&StateTables(store.clone()), max_version)?;
+        Ok(Self { store, genesis, cluster, events, applied, membership, due, generation, max_version, apply })
     }
 
-    /// What the tables hold so far.
     pub(crate) fn applied_index(&self) -> Option<u64> {
         self.applied.map(|id| id.index)
     }
 
-    fn position(&self) -> io::Result<Change> {
-        Ok(Change::Put(Column::Raft, APPLIED.to_vec(), pack(&(self.applied, self.membership.clone()))?))
-    }
-
-    /// Applies one entry: tables and position in one batch.
+    /// Applies one entry, writing the tables and the applied position atomically.
     pub(crate) fn apply_entry(&mut self, entry: &RaftEntry) -> io::Result<Outcome> {
         let index = entry.log_id.index;
         let (stored, voters);
@@ -151,7 +153,7 @@ impl<S: Store> StateMachine<S> {
             }
         };
         let tables = StateTables(self.store.clone());
-        check_rules(&tables, self.known)?;
+        check_version(&tables, self.max_version)?;
         let mut overlay = Overlay::new(&tables);
         let applied = (self.apply)(&mut overlay, &self.genesis, index, log_entry).map_err(io_fault)?;
         self.applied = Some(entry.log_id);
@@ -169,72 +171,82 @@ impl<S: Store> StateMachine<S> {
         batch.state(writes);
         batch.0.push(self.position()?);
         self.generation.change(&touched, || self.store.write(batch)).map_err(io_fault)?;
-        self.tell(Event::Applied { index, outcome: applied.outcome.clone(), root: applied.root, placed, recorded });
+        self.emit(Event::Applied { index, outcome: applied.outcome.clone(), root: applied.root, placed, recorded });
         if snapshot::is_due(index, self.genesis.checkpoint_entries) {
-            let due = Due {
-                view: self.store.view(),
-                last_log_id: entry.log_id,
-                membership: self.membership.clone(),
-                root: applied.root,
-            };
-            *self.due.lock().map_err(|_| io::Error::other("a thread failed while it held a lock"))? = Some(due);
-            self.tell(Event::CheckpointDue);
+            let (view, membership) = (self.store.view(), self.membership.clone());
+            *lock(&self.due) = Some(DueSnapshot { view, last_log_id: entry.log_id, membership, root: applied.root });
+            self.emit(Event::CheckpointDue);
         }
         Ok(applied.outcome)
     }
 
-    fn tell(&self, event: Event) {
-        // Nobody listens while the node stops.
+    /// Removes the tables and the applied position, so that the next [`Self::open`] starts from genesis.
+    pub(super) fn clear(batch: &mut Batch) {
+        batch.remove_range(Column::State, Vec::new(), vec![0xff; 80]);
+        batch.remove(Column::Raft, APPLIED.to_vec());
+    }
+
+    pub(super) fn build_due_snapshot(&self) -> io::Result<()> {
+        let Some(due) = self.builder().take_due() else { return Ok(()) };
+        let (snapshot, _) = due.write(self.store.clone()).map_err(io_fault)?;
+        SnapshotStore::new(self.store.clone()).set_current(&snapshot)
+    }
+
+    fn position(&self) -> io::Result<Change> {
+        Ok(Change::Put(Column::Raft, APPLIED.to_vec(), pack(&(self.applied, self.membership.clone()))?))
+    }
+
+    fn builder(&self) -> Builder<S> {
+        Builder { store: self.store.clone(), due: Arc::clone(&self.due), events: self.events.clone() }
+    }
+
+    fn emit(&self, event: Event) {
+        // The receiver is gone during shutdown.
         let _ = self.events.send(event);
     }
 }
 
-/// By rules that this program does not know nothing is applied: it would have another state than its peers.
-fn check_rules(tables: &impl Tables, known: u32) -> io::Result<()> {
+/// Refuses a state version that this program does not support: applying entries would diverge from the peers.
+fn check_version(tables: &impl Tables, max_version: u32) -> io::Result<()> {
     let version = records::cluster(tables).map_err(io_fault)?.state_version;
-    if version <= known {
+    if version <= max_version {
         return Ok(());
     }
     let message = format!(
-        "the cluster is at state version {version}, and this release knows {known} at most: install a newer release"
+        "the cluster is at state version {version}, and this release knows {max_version} at most: install a newer release"
     );
     Err(io::Error::new(io::ErrorKind::Unsupported, message))
 }
 
-/// The request whose outcome is among the writes of an entry: one at most.
+/// The request whose outcome an entry recorded; there is at most one.
 fn recorded(writes: &OrderedWrites) -> Option<RequestName> {
     let (key, _) = writes.iter().find(|(key, value)| value.is_some() && key.starts_with(schema::REQUESTS))?;
     let mut fields = Reader::new(key.get(schema::REQUESTS.len()..)?);
     Some((PublicKey::take(&mut fields).ok()?, RequestId::take(&mut fields).ok()?))
 }
 
-/// What the tables of a store hold so far.
 pub(crate) fn applied_in<S: Store>(store: &S) -> Result<Option<u64>, StoreFault> {
-    Ok(position_in(store)?.0.map(|id| id.index))
+    Ok(applied_state(store)?.0.map(|id| id.index))
 }
 
-/// The last entry that the tables of a store hold, and Raft's membership after it.
-pub(crate) fn position_in<S: Store>(store: &S) -> Result<(Option<RaftLogId>, RaftMembership), StoreFault> {
+/// The last applied entry of a store, and Raft's membership after it.
+pub(super) fn applied_state<S: Store>(store: &S) -> Result<(Option<RaftLogId>, RaftMembership), StoreFault> {
     match store.get(Column::Raft, APPLIED)? {
         Some(bytes) => unpack(&bytes).map_err(|e| StoreFault(e.to_string())),
         None => Ok((None, StoredMembership::default())),
     }
 }
 
-/// The sets of voters of a membership of Raft: two in a joint configuration. None where one is no node's number.
-pub(crate) fn configuration(
-    membership: &openraft::Membership<u64, openraft::EmptyNode>,
-) -> Option<Vec<BTreeSet<NodeId>>> {
-    let ids = |set: &BTreeSet<u64>| set.iter().map(|id| u16::try_from(*id).ok().and_then(NodeId::new)).collect();
+/// The voter sets of a Raft membership, two if it is joint; `None` if an id is not a valid node id.
+pub(super) fn configuration(membership: &Membership<u64, EmptyNode>) -> Option<Vec<BTreeSet<NodeId>>> {
+    let ids = |set: &BTreeSet<u64>| set.iter().copied().map(node_id).collect();
     membership.get_joint_config().iter().map(ids).collect()
 }
 
-/// Who votes by a membership of Raft that is no joint configuration.
-pub(crate) fn uniform(membership: &openraft::Membership<u64, openraft::EmptyNode>) -> Option<BTreeSet<NodeId>> {
-    match configuration(membership)?.as_slice() {
-        [one] => Some(one.clone()),
-        _ => None,
-    }
+/// The voters of a Raft membership, unless it is joint.
+pub(crate) fn uniform(membership: &Membership<u64, EmptyNode>) -> Option<BTreeSet<NodeId>> {
+    let [voters]: [_; 1] = configuration(membership)?.try_into().ok()?;
+    Some(voters)
 }
 
 impl<C: NodeTypes, S: Store> RaftStateMachine<C> for StateMachine<S> {
@@ -254,15 +266,14 @@ impl<C: NodeTypes, S: Store> RaftStateMachine<C> for StateMachine<S> {
             if let Some(responder) = responder {
                 responder.send(OutcomeBytes(encode(&outcome)));
             }
-            // Many entries may come at once, and each takes a while: signatures come in between.
+            // Yield, so that a long batch does not delay signing.
             tokio::task::yield_now().await;
         }
         Ok(())
     }
 
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder<S>> {
-        let waiting = self.due.lock().is_ok_and(|due| due.is_some());
-        (waiting || force).then(|| self.builder())
+        (force || lock(&self.due).is_some()).then(|| self.builder())
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder<S> {
@@ -270,65 +281,43 @@ impl<C: NodeTypes, S: Store> RaftStateMachine<C> for StateMachine<S> {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMetaOf<C>, snapshot: SnapshotHandle) -> io::Result<()> {
-        let SnapshotHandle { shelf, checkpoint } = snapshot;
-        let index = checkpoint.last_log_id.index;
-        let checkpoints = SnapshotStore::new(self.store.clone());
-        check_rules(&checkpoints.cluster_row(shelf, index, checkpoint.chunks).map_err(io_fault)?, self.known)?;
+        let SnapshotHandle { slot, snapshot } = snapshot;
+        let index = snapshot.last_log_id.index;
+        let snapshots = SnapshotStore::new(self.store.clone());
+        check_version(&snapshots.cluster_row(slot, index, snapshot.chunks).map_err(io_fault)?, self.max_version)?;
         let before = std::mem::replace(&mut self.applied, meta.last_log_id);
         self.membership = meta.last_membership.clone();
-        if shelf == SnapshotSlot::Incoming {
-            for number in 0..checkpoint.chunks {
-                let chunk = checkpoints.chunk(shelf, index, number).map_err(io_fault)?;
-                checkpoints.put_chunk(SnapshotSlot::Current, index, number, &chunk).map_err(io_fault)?;
+        if slot == SnapshotSlot::Incoming {
+            for number in 0..snapshot.chunks {
+                let chunk = snapshots.chunk(slot, index, number).map_err(io_fault)?;
+                snapshots.put_chunk(SnapshotSlot::Current, index, number, &chunk).map_err(io_fault)?;
             }
         }
-        // What is skipped here has no records; they are asked for later.
+        // The skipped entries have no audit records yet; those are fetched later.
         let mut extra = Batch(vec![self.position()?]);
-        Records::<S>::lack(&mut extra, before.map_or(0, |id| id.index.saturating_add(1)), index.saturating_add(1));
-        self.generation.replace(|| checkpoints.install(&checkpoint, extra))?;
-        checkpoints.clear_incoming().map_err(io_fault)?;
+        Records::<S>::add_gap(&mut extra, before.map_or(0, |id| id.index.saturating_add(1)), index.saturating_add(1));
+        self.generation.replace(|| snapshots.install(&snapshot, extra))?;
+        snapshots.clear_incoming().map_err(io_fault)?;
         self.store.sync().await.map_err(io_fault)?;
-        self.tell(Event::Installed { index });
+        self.emit(Event::Installed { index });
         Ok(())
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<C, SnapshotHandle>>> {
         let current = SnapshotStore::new(self.store.clone()).current()?;
-        Ok(current.map(|checkpoint| SnapshotOf::<C, SnapshotHandle> {
-            meta: checkpoint.meta::<C>(),
-            snapshot: SnapshotHandle { shelf: SnapshotSlot::Current, checkpoint },
-        }))
+        Ok(current.map(|snapshot| SnapshotHandle { slot: SnapshotSlot::Current, snapshot }.into_raft::<C>()))
     }
 }
 
-impl<S: Store> StateMachine<S> {
-    /// Removes the tables, and what says how far they are: who opens them next begins with those of genesis.
-    pub(crate) fn clear(batch: &mut Batch) {
-        batch.0.push(Change::RemoveRange(Column::State, Vec::new(), vec![0xff; 80]));
-        batch.remove(Column::Raft, APPLIED.to_vec());
-    }
-
-    /// Makes the checkpoint that is due, if one is.
-    pub(crate) fn make_checkpoint(&self) -> io::Result<()> {
-        let Some(due) = self.builder().take_due()? else { return Ok(()) };
-        let (checkpoint, _) = due.write(self.store.clone()).map_err(io_fault)?;
-        SnapshotStore::new(self.store.clone()).set_current(&checkpoint)
-    }
-
-    fn builder(&self) -> Builder<S> {
-        Builder { store: self.store.clone(), due: Arc::clone(&self.due), events: self.events.clone() }
-    }
-}
-
-/// Makes the checkpoint that is due.
+/// Builds the snapshot that is due.
 pub struct Builder<S: Store> {
     store: S,
-    due: Arc<Mutex<Option<Due<S>>>>,
+    due: Arc<Mutex<Option<DueSnapshot<S>>>>,
     events: UnboundedSender<Event>,
 }
 
-impl<S: Store> Due<S> {
-    /// Copies the state as it was, and does not say yet that there is a checkpoint.
+impl<S: Store> DueSnapshot<S> {
+    /// Writes the chunks, without making the snapshot current.
     fn write(&self, store: S) -> Result<(Snapshot, Head), StoreFault> {
         let index = self.last_log_id.index;
         let (digest, chunks) = SnapshotStore::new(store).write(&self.view, index)?;
@@ -339,8 +328,8 @@ impl<S: Store> Due<S> {
 }
 
 impl<S: Store> Builder<S> {
-    fn take_due(&self) -> io::Result<Option<Due<S>>> {
-        Ok(self.due.lock().map_err(|_| io::Error::other("a thread failed while it held a lock"))?.take())
+    fn take_due(&self) -> Option<DueSnapshot<S>> {
+        lock(&self.due).take()
     }
 }
 
@@ -348,24 +337,21 @@ impl<C: NodeTypes, S: Store> RaftSnapshotBuilder<C> for Builder<S> {
     type SnapshotData = SnapshotHandle;
 
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<C, SnapshotHandle>> {
-        let checkpoints = SnapshotStore::new(self.store.clone());
-        // Another one may be due when the first is written.
-        while let Some(due) = self.take_due()? {
-            // With many keys that takes seconds, and a node that is silent for one loses its leadership and its lease.
+        let snapshots = SnapshotStore::new(self.store.clone());
+        // Another snapshot may fall due while one is written.
+        while let Some(due) = self.take_due() {
+            // With many keys this takes seconds, and a node that blocks for one loses its leadership and its lease.
             let store = self.store.clone();
-            let (checkpoint, head) = C::spawn_blocking(move || due.write(store)).await?.map_err(io_fault)?;
-            // One that came in meanwhile is newer.
-            if checkpoints.current()?.is_none_or(|current| current.last_log_id.index < head.index) {
-                checkpoints.set_current(&checkpoint)?;
+            let (snapshot, head) = C::spawn_blocking(move || due.write(store)).await?.map_err(io_fault)?;
+            // A newer snapshot may have been installed meanwhile.
+            if snapshots.current()?.is_none_or(|current| current.last_log_id.index < head.index) {
+                snapshots.set_current(&snapshot)?;
                 self.store.sync().await.map_err(io_fault)?;
                 let _ = self.events.send(Event::CheckpointMade(head));
             }
         }
-        // Where none was due, the last one is still the newest that can be.
-        let checkpoint = checkpoints.current()?.ok_or_else(|| io::Error::other("no checkpoint has been made yet"))?;
-        Ok(SnapshotOf::<C, SnapshotHandle> {
-            meta: checkpoint.meta::<C>(),
-            snapshot: SnapshotHandle { shelf: SnapshotSlot::Current, checkpoint },
-        })
+        // If none was due, the current snapshot is still the newest.
+        let snapshot = snapshots.current()?.ok_or_else(|| io::Error::other("no checkpoint has been made yet"))?;
+        Ok(SnapshotHandle { slot: SnapshotSlot::Current, snapshot }.into_raft::<C>())
     }
 }

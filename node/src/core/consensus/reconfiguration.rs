@@ -24,17 +24,18 @@ use super::members::{Members, Membership};
 use super::monitor::PeerMonitor;
 use super::peers::Peers;
 use super::replica::Replica;
+use super::{misbehaved, raft_id};
 use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::lock;
 use crate::core::types::Platform;
 use crate::store::Store;
 
-/// How long one step of Raft towards another membership may take before it is looked at again.
-const STEP: Duration = Duration::from_secs(3);
-/// How long a request waits for the proof of the change that it made.
-const PROOF: Duration = Duration::from_secs(10);
-/// Between two questions of a node without a leader whether the members changed, milliseconds.
-const ASK_MS: u64 = 5_000;
+/// How long one reconfiguration step may take before it is reconsidered.
+const STEP_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a request waits for the proof of its membership change.
+const PROOF_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often a leaderless node polls for membership changes.
+const POLL_INTERVAL_MS: u64 = 5_000;
 
 /// Brings the transport and Raft in line with the signed membership.
 pub(crate) struct Reconfiguration<P: Platform> {
@@ -45,9 +46,9 @@ pub(crate) struct Reconfiguration<P: Platform> {
     monitor: Arc<PeerMonitor<P>>,
     elections: Arc<Elections>,
     /// The membership version that this leader is changing to, and since when, boot time in milliseconds.
-    moving: Mutex<(u64, u64)>,
-    /// When peers were last polled for a newer membership, milliseconds since 1970.
-    asked_for_members: AtomicU64,
+    pending: Mutex<(u64, u64)>,
+    /// When peers were last polled for a newer membership, Unix milliseconds.
+    last_poll_ms: AtomicU64,
 }
 
 impl<P: Platform> Reconfiguration<P> {
@@ -63,13 +64,12 @@ impl<P: Platform> Reconfiguration<P> {
             replica: Arc::clone(replica),
             monitor: Arc::clone(monitor),
             elections: Arc::clone(elections),
-            moving: Mutex::default(),
-            asked_for_members: AtomicU64::default(),
+            pending: Mutex::default(),
+            last_poll_ms: AtomicU64::default(),
         })
     }
 
-    /// Signs changes of the membership, as a voter from before them or as a member. From then on it must know of them: they are
-    /// durable first.
+    /// Signs membership changes as a previous voter or a member. They are synced first: a signer must not forget them.
     pub(crate) async fn endorse_changes(&self) -> Result<(), Refusal> {
         let owed = links::owed_endorsements(&self.cx.tables(), self.cx.me).or_stop(&self.cx)?;
         if owed.is_empty() {
@@ -79,19 +79,20 @@ impl<P: Platform> Reconfiguration<P> {
         for (version, head) in owed {
             let signature = self.cx.identity.sign(Domain::Head, &self.cx.cluster, &encode(&head));
             let endorsement = Endorsement { version, node: self.cx.me, signature };
-            // Not ordered now means ordered in a later round.
-            let _ = self.replica.propose(&Payload::Endorse(endorsement), STEP).await;
+            // A failed proposal is retried in a later round.
+            let _ = self.replica.propose(&Payload::Endorse(endorsement), STEP_TIMEOUT).await;
         }
         Ok(())
     }
 
-    /// Brings Raft, as the leader, to the members that administrators want. The door of every node allows exactly these steps.
+    /// As the leader, moves Raft towards the signed membership. Validation on every node allows exactly these steps.
     pub(crate) async fn reconfigure_raft(&self) -> Result<(), Refusal> {
         let tables = self.cx.tables();
         let wanted = Membership::read(&tables).or_stop(&self.cx)?;
         let known: BTreeSet<u64> = self.replica.metrics(|m| m.membership_config.nodes().map(|(id, _)| *id).collect());
-        for id in wanted.members.keys().map(|id| u64::from(id.get())).filter(|id| !known.contains(id)) {
-            let added = P::timeout(STEP, self.replica.raft().add_learner(id, EmptyNode {}, false)).await;
+        let members: BTreeSet<u64> = wanted.members.keys().copied().map(raft_id).collect();
+        for &id in members.difference(&known) {
+            let added = P::timeout(STEP_TIMEOUT, self.replica.raft().add_learner(id, EmptyNode {}, false)).await;
             tracing::info!(node = id, done = matches!(added, Ok(Ok(_))), "adding member as a Raft learner");
         }
         if !self.is_barrier_passed(wanted.version).or_stop(&self.cx)? {
@@ -100,68 +101,16 @@ impl<P: Platform> Reconfiguration<P> {
         if !wanted.sets.is_settled() {
             return self.change_voters(&wanted).await;
         }
-        let gone: BTreeSet<u64> = known
-            .into_iter()
-            .filter(|id| !wanted.members.keys().any(|member| u64::from(member.get()) == *id))
-            .collect();
+        let gone = &known - &members;
         if !gone.is_empty() {
             let removed = self.replica.raft().change_membership(ChangeMembers::RemoveNodes(gone.clone()), false);
-            let removed = P::timeout(STEP, removed).await;
+            let removed = P::timeout(STEP_TIMEOUT, removed).await;
             tracing::info!(nodes = ?gone, done = matches!(removed, Ok(Ok(_))), "removing former members from Raft");
         }
         Ok(())
     }
 
-    /// The barrier before Raft moves: a majority of the voters from before has signed the change, and as many as end every lease
-    /// that rests on them, if these can be had in time. Who leaves cannot be asked any more once Raft has moved.
-    fn is_barrier_passed(&self, version: u64) -> Result<bool, StoreFault> {
-        let tables = self.cx.tables();
-        if !links::is_proved(&tables, version)? {
-            return Ok(false);
-        }
-        let now = self.cx.boot_ms();
-        let begun = {
-            let mut moving = lock(&self.moving);
-            match *moving {
-                (of, at) if of == version => at,
-                _ => {
-                    *moving = (version, now);
-                    now
-                }
-            }
-        };
-        let may_come = |node| node == self.cx.me || self.peers.is_reachable(node);
-        let all = links::electorates(&tables, u64::MAX)?;
-        let former = all.split_last().map_or(&[][..], |(_, former)| former);
-        let waits = former.iter().any(|electorate| electorate.level(may_come) == Enforced::Byzantine);
-        Ok(!waits || now.saturating_sub(begun) >= limits::BARRIER_MS)
-    }
-
-    /// Changes the voters of Raft through a joint configuration, once the new ones are close to the end of the log. Goes on where an
-    /// earlier step ended; also when nothing is left to change, since the entry that says so is what everybody waits for.
-    async fn change_voters(&self, wanted: &Membership) -> Result<(), Refusal> {
-        let Some(target) = wanted.sets.sets.last() else { return Ok(()) };
-        let target: BTreeSet<u64> = target.keys().map(|id| u64::from(id.get())).collect();
-        let votes: BTreeSet<u64> = self.replica.metrics(|m| m.membership_config.membership().voter_ids().collect());
-        let behind: Vec<u64> = target.difference(&votes).copied().filter(|id| !self.has_caught_up(*id)).collect();
-        if !behind.is_empty() {
-            tracing::debug!(nodes = ?behind, "waiting for new voters to catch up");
-            return Ok(());
-        }
-        let changed = P::timeout(STEP, self.replica.raft().change_membership(target.clone(), false)).await;
-        tracing::info!(voters = ?target, done = matches!(changed, Ok(Ok(_))), "changing Raft voters");
-        Ok(())
-    }
-
-    fn has_caught_up(&self, id: u64) -> bool {
-        self.replica.metrics(|m| {
-            let matched = m.replication.as_ref().and_then(|all| all.get(&id)).and_then(|id| id.as_ref());
-            let last = m.last_log_index.unwrap_or(0);
-            matched.is_some_and(|id| id.index.saturating_add(limits::VOTER_LAG_ENTRIES) >= last)
-        })
-    }
-
-    /// Learns from a peer how the membership came to a version. Nothing that it says counts but links that hold.
+    /// Fetches and verifies a peer's membership links up to a version.
     pub(super) async fn learn(&self, from: NodeId, version: u64) -> Result<(), Refusal> {
         while self.members.current().version < version {
             let mut followed = self.members.verified_chain().or_stop(&self.cx)?;
@@ -170,7 +119,7 @@ impl<P: Platform> Reconfiguration<P> {
             let Ok(WorkAnswer::Chain(links)) = answer else { break };
             let taken = followed.take_all(links).map_err(|error| {
                 tracing::error!(peer = %from, %error, "peer sent an invalid membership change");
-                Refusal::new(ErrorCode::PeerMisbehaved, format!("the links of node {from} do not hold: {error}"))
+                misbehaved(format!("the links of node {from} do not hold: {error}"))
             })?;
             if taken == 0 {
                 break;
@@ -181,16 +130,17 @@ impl<P: Platform> Reconfiguration<P> {
         Ok(())
     }
 
-    /// A node that nobody leads may have been away for so long that it does not know who is left: it asks those whom it knows.
+    /// Asks known peers for a newer membership while there is no leader: after a long absence, the voters may have
+    /// changed.
     pub(crate) async fn poll_members(&self) -> Result<(), Refusal> {
         let now = self.cx.now_ms();
-        let last = self.asked_for_members.load(Ordering::Relaxed);
-        if self.replica.leader().is_some() || now.abs_diff(last) < ASK_MS {
+        let last = self.last_poll_ms.load(Ordering::Relaxed);
+        if self.replica.leader().is_some() || now.abs_diff(last) < POLL_INTERVAL_MS {
             return Ok(());
         }
-        self.asked_for_members.store(now, Ordering::Relaxed);
+        self.last_poll_ms.store(now, Ordering::Relaxed);
         for node in self.members.others().into_iter().filter(|node| self.peers.is_connected(*node)) {
-            // What one peer says wrong does not keep the others from being asked.
+            // One peer's invalid reply must not keep the others from being asked.
             if let Err(refusal) = self.learn(node, u64::MAX).await {
                 tracing::warn!(peer = %node, %refusal, "rejected membership information from peer");
             }
@@ -198,19 +148,17 @@ impl<P: Platform> Reconfiguration<P> {
         Ok(())
     }
 
-    /// Waits until a change of the membership is proved to everybody: only then may the next one come.
+    /// Waits until a membership change is proved, which the next change requires.
     pub(crate) async fn await_proof(&self, outcome: &Outcome) -> Result<(), Refusal> {
         let Outcome::MembershipChanged { version, .. } = outcome else { return Ok(()) };
         let wait = async {
             let mut applied = self.replica.watch_applied();
             while !links::is_proved(&self.cx.tables(), *version).or_stop(&self.cx)? {
-                if applied.changed().await.is_err() {
-                    return Err(Refusal::new(ErrorCode::Unreachable, "the node stops"));
-                }
+                applied.changed().await.map_err(|_| Refusal::new(ErrorCode::Unreachable, "the node stops"))?;
             }
             Ok(())
         };
-        P::timeout(PROOF, wait).await.unwrap_or_else(|_| {
+        P::timeout(PROOF_TIMEOUT, wait).await.unwrap_or_else(|_| {
             let message = "the membership is changed, but a majority of the voters has not signed that yet";
             Err(Refusal::new(ErrorCode::DeadlineExceeded, message))
         })
@@ -233,5 +181,52 @@ impl<P: Platform> Reconfiguration<P> {
         self.monitor.watch_only(peers.into_keys().collect());
         self.cx.wake.notify_one();
         Ok(())
+    }
+
+    /// The barrier before Raft is reconfigured, after which departing voters cannot be asked any more. A majority of
+    /// the previous voters must have signed the change and, if they can in time, enough to end every lease that rests
+    /// on them.
+    fn is_barrier_passed(&self, version: u64) -> Result<bool, StoreFault> {
+        let tables = self.cx.tables();
+        if !links::is_proved(&tables, version)? {
+            return Ok(false);
+        }
+        let now = self.cx.boot_ms();
+        let since = {
+            let mut pending = lock(&self.pending);
+            if pending.0 != version {
+                *pending = (version, now);
+            }
+            pending.1
+        };
+        let is_reachable = |node| node == self.cx.me || self.peers.is_reachable(node);
+        let all = links::electorates(&tables, u64::MAX)?;
+        let former = all.split_last().map_or(&[][..], |(_, former)| former);
+        let waits = former.iter().any(|electorate| electorate.level(is_reachable) == Enforced::Byzantine);
+        Ok(!waits || now.saturating_sub(since) >= limits::BARRIER_MS)
+    }
+
+    /// Changes Raft's voters through a joint configuration, once the new ones have nearly caught up. Resumes an
+    /// interrupted change, and runs even if the set is unchanged, because all nodes wait for the resulting entry.
+    async fn change_voters(&self, wanted: &Membership) -> Result<(), Refusal> {
+        let Some(target) = wanted.sets.sets.last() else { return Ok(()) };
+        let target: BTreeSet<u64> = target.keys().copied().map(raft_id).collect();
+        let votes: BTreeSet<u64> = self.replica.metrics(|m| m.membership_config.membership().voter_ids().collect());
+        let behind: Vec<u64> = target.difference(&votes).copied().filter(|id| !self.has_caught_up(*id)).collect();
+        if !behind.is_empty() {
+            tracing::debug!(nodes = ?behind, "waiting for new voters to catch up");
+            return Ok(());
+        }
+        let changed = P::timeout(STEP_TIMEOUT, self.replica.raft().change_membership(target.clone(), false)).await;
+        tracing::info!(voters = ?target, done = matches!(changed, Ok(Ok(_))), "changing Raft voters");
+        Ok(())
+    }
+
+    fn has_caught_up(&self, id: u64) -> bool {
+        self.replica.metrics(|m| {
+            let matched = m.replication.as_ref().and_then(|all| all.get(&id)).and_then(|id| id.as_ref());
+            let last = m.last_log_index.unwrap_or(0);
+            matched.is_some_and(|id| id.index.saturating_add(limits::VOTER_LAG_ENTRIES) >= last)
+        })
     }
 }

@@ -5,11 +5,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver as _;
-use openraft::errors::{ClientWriteError, LinearizableReadError, RaftError};
-use openraft::{Raft, RaftMetrics, ReadPolicy};
+use openraft::errors::{ClientWriteError, RaftError};
+use openraft::{Raft, RaftMetrics, ReadPolicy, ServerState};
 use symbolon_protocol::contribute::Clocks;
 use symbolon_protocol::entry::{Entry, Payload};
-use symbolon_protocol::error::{ErrorCode, Refusal};
+use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::peer::{PeerStatus, WorkAnswer, WorkCall};
@@ -21,31 +21,29 @@ use tokio::sync::watch;
 use super::members::Members;
 use super::peers::Peers;
 use super::raft_state::StateMachine;
+use super::{OrRefuse as _, node_id};
 use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::lock;
 use crate::core::types::{EntryBytes, Platform};
 
-/// How long a leader may take to order one entry.
-const ORDER: Duration = Duration::from_secs(3);
-/// Between two tries to find a leader.
-const AGAIN: Duration = Duration::from_millis(50);
-/// Between two questions to the leader on behalf of clients that this node does not know, milliseconds.
-const STRANGER_MS: u64 = 100;
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// The minimum interval between catch-ups triggered by unknown clients.
+const UNKNOWN_CLIENT_INTERVAL_MS: u64 = 100;
 
-/// The Raft instance, and how far its state machine has got.
+/// The Raft instance and the progress of its state machine.
 pub(crate) struct Replica<P: Platform> {
     pub(super) cx: Arc<NodeContext<P>>,
     pub(super) members: Arc<Members<P>>,
     pub(super) peers: Arc<Peers<P>>,
     raft: Raft<P::Raft, StateMachine<P::Store>>,
-    /// The last applied index.
     applied: watch::Sender<Option<u64>>,
-    /// An applied index, and the state time at it.
+    /// The cached state time, with the applied index at which it was read.
     state_time: Mutex<(Option<u64>, u64)>,
     /// Set while too few voters are reachable or agree with this clock for this node to lead.
     ineligible: AtomicBool,
-    /// When an unknown client last made this node ask the leader, milliseconds since 1970.
-    asked_for_stranger: AtomicU64,
+    /// When an unknown client last triggered a catch-up, Unix milliseconds.
+    last_unknown_client_ms: AtomicU64,
 }
 
 impl<P: Platform> Replica<P> {
@@ -64,25 +62,32 @@ impl<P: Platform> Replica<P> {
             applied: watch::Sender::new(applied),
             state_time: Mutex::default(),
             ineligible: AtomicBool::default(),
-            asked_for_stranger: AtomicU64::default(),
+            last_unknown_client_ms: AtomicU64::default(),
         })
     }
 
-    /// What was applied so far.
     pub(crate) fn applied_index(&self) -> Option<u64> {
         *self.applied.borrow()
+    }
+
+    pub(crate) fn watch_applied(&self) -> watch::Receiver<Option<u64>> {
+        self.applied.subscribe()
+    }
+
+    pub(crate) fn set_applied(&self, index: u64) {
+        self.applied.send_replace(Some(index));
     }
 
     pub(crate) fn history_size(&self) -> u64 {
         self.applied_index().map_or(0, |index| index.saturating_add(1))
     }
 
-    /// State time is read once for each applied entry.
+    /// The wall clock and the state time, which is read once per applied entry.
     pub(crate) fn clocks(&self) -> Result<Clocks, Refusal> {
         let applied = self.applied_index();
-        let (of, known_ms) = *lock(&self.state_time);
-        let state_ms = if of == applied && known_ms > 0 {
-            known_ms
+        let (cached_index, cached_ms) = *lock(&self.state_time);
+        let state_ms = if cached_index == applied && cached_ms > 0 {
+            cached_ms
         } else {
             let time_ms = records::cluster(&self.cx.tables()).or_stop(&self.cx)?.time_ms;
             *lock(&self.state_time) = (applied, time_ms);
@@ -103,9 +108,7 @@ impl<P: Platform> Replica<P> {
     }
 
     pub(crate) fn role(&self) -> String {
-        use openraft::ServerState;
-        let state = self.metrics(|m| m.state);
-        match state {
+        match self.metrics(|m| m.state) {
             ServerState::Leader => "leader",
             ServerState::Follower => "follower",
             ServerState::Candidate => "candidate",
@@ -116,91 +119,53 @@ impl<P: Platform> Replica<P> {
         .to_owned()
     }
 
-    /// Something of Raft's metrics; never held across an await.
+    /// Reads Raft's metrics. The closure keeps their lock from being held across an await.
     pub(crate) fn metrics<R>(&self, read: impl FnOnce(&RaftMetrics<P::Raft>) -> R) -> R {
         read(&self.raft.metrics().borrow_watched())
     }
 
-    /// The leader, where one is known.
     pub(crate) fn leader(&self) -> Option<NodeId> {
-        let leader = self.metrics(|m| m.current_leader);
-        leader.and_then(|id| u16::try_from(id).ok()).and_then(NodeId::new)
+        self.metrics(|m| m.current_leader).and_then(node_id)
     }
 
-    /// The leader, as long as it can be one: it is reachable, and so is a majority of the voters.
+    /// The leader, if it and a majority of the voters are reachable.
     pub(crate) fn live_leader(&self) -> Option<NodeId> {
         let voters = self.members.voters();
         let reachable = voters.iter().filter(|node| self.peers.is_reachable(**node)).count();
         self.leader().filter(|leader| reachable > voters.len() / 2 && self.peers.is_reachable(*leader))
     }
 
-    /// Whether this node leads.
     pub(crate) fn is_leader(&self) -> bool {
         self.leader() == Some(self.cx.me)
     }
 
-    /// Has a payload ordered, by whoever leads, and waits until this node has applied it too.
+    /// Commits a payload through the current leader and waits until this node has applied it; `no_quorum` on timeout.
     ///
-    /// A payload may be ordered more than once when a leader is lost: requests and votes are idempotent.
-    ///
-    /// # Errors
-    /// `no_quorum` when no leader orders it in time; a refusal in the outcome is not an error here.
+    /// A leader change may commit the payload twice: requests and votes are idempotent. A refusal by the state machine
+    /// is an outcome, not an error.
     pub(crate) async fn propose(&self, payload: &Payload, timeout: Duration) -> Result<(u64, Outcome), Refusal> {
         let proposed = P::timeout(timeout, self.propose_until_done(payload)).await;
         let (index, outcome) = proposed.map_err(|_| self.no_quorum())??;
-        // A node that lags answers all the same; the outcome is certain.
+        // The outcome is final, so a lagging node replies even if this times out.
         let _ = self.wait_applied(index, Duration::from_secs(2)).await;
         Ok((index, outcome))
     }
 
-    async fn propose_until_done(&self, payload: &Payload) -> Result<(u64, Outcome), Refusal> {
-        let call = encode(&WorkCall::Propose(payload.clone()));
-        loop {
-            let result = match self.leader() {
-                Some(leader) if leader == self.cx.me => self.propose_as_leader(payload).await,
-                Some(leader) => self.forward(leader, &call).await,
-                None => Err(self.no_quorum()),
-            };
-            match result {
-                Err(refusal) if refusal.code == ErrorCode::NoQuorum => P::sleep(AGAIN).await,
-                Err(refusal) => return Err(refusal),
-                Ok(done) => return Ok(done),
-            }
-        }
-    }
-
-    async fn forward(&self, leader: NodeId, call: &[u8]) -> Result<(u64, Outcome), Refusal> {
-        match self.peers.call_encoded(leader, call.to_vec(), ORDER).await {
-            Ok(WorkAnswer::Proposed { index, outcome }) => Ok((index, outcome)),
-            Ok(WorkAnswer::Refused(refusal)) => Err(refusal),
-            Ok(_) | Err(_) => Err(self.no_quorum()),
-        }
-    }
-
-    /// Orders a payload as the leader.
-    ///
-    /// # Errors
-    /// `no_quorum` when this node does not lead or no majority answers; `too_large`.
+    /// Commits a payload; `no_quorum` unless this node leads a reachable majority.
     pub(crate) async fn propose_as_leader(&self, payload: &Payload) -> Result<(u64, Outcome), Refusal> {
         let entry = encode(&Entry { time_ms: self.cx.now_ms(), payload: payload.clone() });
         if entry.len() > limits::ENTRY_BYTES {
-            return Err(Refusal::new(
-                ErrorCode::TooLarge,
-                format!("an entry has at most {} bytes", limits::ENTRY_BYTES),
-            ));
+            let message = format!("an entry has at most {} bytes", limits::ENTRY_BYTES);
+            return Err(Refusal::new(ErrorCode::TooLarge, message));
         }
-        let written = P::timeout(ORDER, self.raft.client_write(EntryBytes(entry))).await;
-        let written = written.map_err(|_| self.no_quorum())?;
-        match written {
-            Ok(response) => {
-                let outcome = decode(&response.data.0).map_err(|e| Refusal::new(ErrorCode::Internal, e.to_string()))?;
-                Ok((response.log_id.index, outcome))
+        let written = P::timeout(COMMIT_TIMEOUT, self.raft.client_write(EntryBytes(entry))).await;
+        match written.map_err(|_| self.no_quorum())? {
+            Ok(response) => Ok((response.log_id.index, decode(&response.data.0).or_refuse(ErrorCode::Internal)?)),
+            Err(RaftError::Fatal(fatal)) => {
+                let message = format!("{} stopped: {fatal}", self.members.name_of(self.cx.me));
+                Err(Refusal::new(ErrorCode::StorageFailed, message))
             }
-            Err(RaftError::Fatal(fatal)) => Err(Refusal::new(
-                ErrorCode::StorageFailed,
-                format!("{} stopped: {fatal}", self.members.name_of(self.cx.me)),
-            )),
-            // Not ordered, or not known whether: whoever asked tries again, which is safe.
+            // Not committed, or unknown. The caller retries, which is safe.
             Err(RaftError::APIError(
                 ClientWriteError::ForwardToLeader(_)
                 | ClientWriteError::LogEntryDiscarded(_)
@@ -210,7 +175,7 @@ impl<P: Platform> Replica<P> {
         }
     }
 
-    /// Why nothing can be ordered, with who is missing.
+    /// The `no_quorum` refusal, naming the unreachable voters.
     pub(crate) fn no_quorum(&self) -> Refusal {
         let voters = self.members.voters();
         let down: Vec<String> =
@@ -218,101 +183,74 @@ impl<P: Platform> Replica<P> {
         let needed = voters.len() / 2 + 1;
         let reachable = voters.len() - down.len();
         let message = format!("no majority of the voters answers: {reachable} reachable of {needed} needed");
-        use symbolon_protocol::error::Detail;
         Refusal::new(ErrorCode::NoQuorum, message)
             .with("reachable", Detail::Number(reachable as u64))
             .with("needed", Detail::Number(needed as u64))
             .with("unreachable", Detail::List(down))
     }
 
-    /// Waits until an index is applied here. False when it takes too long.
+    /// Waits until an index is applied locally; false on timeout.
     pub(super) async fn wait_applied(&self, index: u64, timeout: Duration) -> bool {
         let mut applied = self.watch_applied();
         let wait = async move { applied.wait_for(|at| at.is_some_and(|at| at >= index)).await.is_ok() };
         P::timeout(timeout, wait).await.unwrap_or(false)
     }
 
-    /// An index that was certainly committed when this was called, as the leader.
-    ///
-    /// # Errors
-    /// `no_quorum` when this node does not lead or no majority confirms it.
+    /// Raft's read index; `no_quorum` unless a majority confirms that this node leads.
     pub(crate) async fn read_index(&self) -> Result<u64, Refusal> {
-        // To ask the others is a sign of life: clients that read would keep a leader in office that fell silent to be replaced.
+        // Confirming leadership sends heartbeats, so reads would keep an ineligible leader from being replaced.
         if self.ineligible.load(Ordering::Relaxed) {
             return Err(self.no_quorum());
         }
-        match self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await {
-            Ok(read) => Ok(read.log_id().index),
-            Err(RaftError::APIError(
-                LinearizableReadError::ForwardToLeader(_) | LinearizableReadError::QuorumNotEnough(_),
-            ))
-            | Err(RaftError::Fatal(_)) => Err(self.no_quorum()),
-        }
+        let read = self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await.map_err(|_| self.no_quorum())?;
+        Ok(read.log_id().index)
     }
 
-    /// Brings this node's state to what was committed when this was called. False when that cannot be told in time.
+    /// Waits until everything committed before the call is applied locally; false on failure or timeout.
     pub(crate) async fn catch_up(&self, timeout: Duration) -> bool {
         let reached = async {
-            let index = match self.leader() {
-                Some(leader) if leader == self.cx.me => self.read_index().await.ok(),
-                Some(leader) => match self.peers.call(leader, &WorkCall::ReadIndex, timeout).await {
-                    Ok(WorkAnswer::ReadIndex(index)) => Some(index),
-                    _ => None,
+            let index = match self.leader()? {
+                leader if leader == self.cx.me => self.read_index().await.ok()?,
+                leader => match self.peers.call(leader, &WorkCall::ReadIndex, timeout).await {
+                    Ok(WorkAnswer::ReadIndex(index)) => index,
+                    _ => return None,
                 },
-                None => None,
             };
-            match index {
-                Some(index) => self.wait_applied(index, timeout).await,
-                None => false,
-            }
+            Some(self.wait_applied(index, timeout).await)
         };
-        P::timeout(timeout, reached).await.unwrap_or(false)
+        matches!(P::timeout(timeout, reached).await, Ok(Some(true)))
     }
 
-    /// A refusal by a state that may be behind is no refusal by the cluster's.
+    /// Downgrades a refusal to `not_fresh`, because the state that it was based on may be stale.
     pub(crate) fn stale_refusal(&self, refusal: &Refusal) -> Refusal {
-        let message = format!(
-            "{} is catching up; by what it knows so far: {}",
-            self.members.name_of(self.cx.me),
-            refusal.message
-        );
+        let me = self.members.name_of(self.cx.me);
+        let message = format!("{me} is catching up; by what it knows so far: {}", refusal.message);
         Refusal::new(ErrorCode::NotFresh, message)
     }
 
-    /// Applies a payload to nothing: what would be refused, or change nothing, gets no place in the log, where it would stay for ever.
+    /// Applies a payload without writing, to keep refused and redundant entries out of the permanent log.
     pub(crate) fn dry_run(&self, payload: &Payload) -> Result<(), Refusal> {
         let entry = Entry { time_ms: self.cx.now_ms(), payload: payload.clone() };
-        let index = self.applied_index().map_or(0, |index| index.saturating_add(1));
-        match state::rehearse(&self.cx.tables(), &self.cx.genesis, index, entry) {
+        match state::rehearse(&self.cx.tables(), &self.cx.genesis, self.history_size(), entry) {
             Ok(Err(refusal)) => Err(refusal),
             Ok(Ok(false)) => Err(Refusal::new(ErrorCode::WrongState, "this says nothing that the log does not have")),
-            // While this node applies an entry, a rehearsal may see half of it: the log decides.
+            // A dry run may see a half-applied entry, so a fault is inconclusive: let the log decide.
             Ok(Ok(true)) | Err(_) => Ok(()),
         }
     }
 
-    /// Whether a stranger may make this node ask the leader: seldom.
+    /// Rate-limits the catch-ups that unknown clients can trigger.
     pub(crate) fn may_catch_up_for_unknown_client(&self) -> bool {
         let now = self.cx.now_ms();
-        let last = self.asked_for_stranger.load(Ordering::Relaxed);
-        if now.abs_diff(last) < STRANGER_MS {
+        let last = self.last_unknown_client_ms.load(Ordering::Relaxed);
+        if now.abs_diff(last) < UNKNOWN_CLIENT_INTERVAL_MS {
             return false;
         }
-        self.asked_for_stranger.store(now, Ordering::Relaxed);
+        self.last_unknown_client_ms.store(now, Ordering::Relaxed);
         true
     }
 
-    /// Follows the applied index.
-    pub(crate) fn watch_applied(&self) -> watch::Receiver<Option<u64>> {
-        self.applied.subscribe()
-    }
-
-    /// Publishes the applied index to everything that waits for it.
-    pub(crate) fn set_applied(&self, index: u64) {
-        self.applied.send_replace(Some(index));
-    }
-
-    /// Allows or stops heartbeats and candidacies. Returns whether that is a change.
+    /// Enables or disables heartbeats and candidacy. Returns whether the setting changed.
     pub(super) fn set_eligible(&self, eligible: bool) -> bool {
         let changed = self.ineligible.swap(!eligible, Ordering::Relaxed) == eligible;
         if changed {
@@ -322,7 +260,7 @@ impl<P: Platform> Replica<P> {
         changed
     }
 
-    /// Raft itself, which nothing outside `consensus` may use.
+    /// The Raft handle, private to `consensus`.
     pub(super) fn raft(&self) -> &Raft<P::Raft, StateMachine<P::Store>> {
         &self.raft
     }
@@ -342,5 +280,28 @@ impl<P: Platform> Replica<P> {
 
     pub(crate) async fn shutdown(&self) {
         let _ = self.raft.shutdown().await;
+    }
+
+    async fn propose_until_done(&self, payload: &Payload) -> Result<(u64, Outcome), Refusal> {
+        let call = encode(&WorkCall::Propose(payload.clone()));
+        loop {
+            let result = match self.leader() {
+                Some(leader) if leader == self.cx.me => self.propose_as_leader(payload).await,
+                Some(leader) => self.forward(leader, &call).await,
+                None => Err(self.no_quorum()),
+            };
+            match result {
+                Err(refusal) if refusal.code == ErrorCode::NoQuorum => P::sleep(RETRY_DELAY).await,
+                done => return done,
+            }
+        }
+    }
+
+    async fn forward(&self, leader: NodeId, call: &[u8]) -> Result<(u64, Outcome), Refusal> {
+        match self.peers.call_encoded(leader, call.to_vec(), COMMIT_TIMEOUT).await {
+            Ok(WorkAnswer::Proposed { index, outcome }) => Ok((index, outcome)),
+            Ok(WorkAnswer::Refused(refusal)) => Err(refusal),
+            Ok(_) | Err(_) => Err(self.no_quorum()),
+        }
     }
 }

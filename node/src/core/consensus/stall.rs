@@ -1,8 +1,8 @@
-//! Leaving a leader, or a candidate, of which nothing comes.
+//! Replacing stalled leaders and disruptive candidates.
 //!
-//! A leader orders a tick every minute. One that orders nothing, or dates back what it orders, holds state time back until nobody gives
-//! shares any more. So who sees state time fall behind for too long follows it no longer, and does not elect it either, until another had
-//! the chance. A candidate that asks for votes again and again would keep all others from being elected: it gets few.
+//! A leader commits a tick every minute. One that commits nothing, or backdates its entries, holds back state time
+//! until no node releases shares. A node that sees state time lag for too long therefore neither follows nor elects
+//! that leader until another has had a chance. Votes for one candidate are throttled too, or it could block all others.
 
 use std::collections::BTreeMap;
 
@@ -11,71 +11,68 @@ use symbolon_protocol::limits::{HEARSAY_MS, IDLE_LEADER_MS, LEFT_LEADER_MS, VOTE
 
 use crate::core::types::RaftVote;
 
-/// A leader that was silent for so long is waited for anew, milliseconds: another was elected meanwhile, or this machine slept.
+/// Silence for this long restarts a leader's timeout: another node led meanwhile, or this machine was suspended.
 const SILENCE_MS: u64 = 5_000;
 
-/// How long this node waits for its leader. Times are boot time, milliseconds.
+/// Tracks the progress of leaders and candidates. Times are boot time in milliseconds.
 #[derive(Debug, Default)]
-pub(crate) struct StallDetector {
-    waits: Option<Wait>,
-    /// Who was left, and until when.
-    left: Option<(u64, u64)>,
-    /// State time at the last look, milliseconds since 1970.
+pub(super) struct StallDetector {
+    following: Option<Following>,
+    /// The stalled leader, and until when it is shunned.
+    shunned: Option<(u64, u64)>,
+    /// The last observed state time, Unix milliseconds.
     state_ms: u64,
-    /// How many votes each candidate got since state time went on, and when the last one.
+    /// For each candidate, the votes granted since state time last advanced, and the time of the last one.
     votes: BTreeMap<u64, (u32, u64)>,
 }
 
 #[derive(Debug)]
-struct Wait {
+struct Following {
     leader: RaftVote,
-    /// When it began, and later by as much as state time went on since.
+    /// The start of the timeout, which moves forward with state time.
     since: u64,
-    /// When the leader called last.
-    called: u64,
+    last_call: u64,
 }
 
 impl StallDetector {
-    /// Gives the leader as much more time as state time went on. It is never blamed for more than state time is behind.
-    pub(super) fn look(&mut self, now: u64, Clocks { now_ms, state_ms }: Clocks) {
-        let went_on = state_ms.saturating_sub(std::mem::replace(&mut self.state_ms, state_ms));
-        if went_on > 0 {
+    /// Credits the leader with the advance of state time. It is never charged more than state time lags.
+    pub(super) fn observe(&mut self, now: u64, Clocks { now_ms, state_ms }: Clocks) {
+        let advance = state_ms.saturating_sub(std::mem::replace(&mut self.state_ms, state_ms));
+        if advance > 0 {
             self.votes.clear();
         }
-        if let Some(wait) = &mut self.waits {
+        if let Some(following) = &mut self.following {
             let current = now.saturating_sub(now_ms.saturating_sub(state_ms));
-            wait.since = wait.since.saturating_add(went_on).clamp(current, now);
+            following.since = following.since.saturating_add(advance).clamp(current, now);
         }
     }
 
-    /// Whether this node, which a leader just called, goes on to follow it. `has_begun`: whether ticks are ordered at all.
-    pub(super) fn follows(&mut self, leader: &RaftVote, now: u64, has_begun: impl FnOnce() -> bool) -> bool {
-        let same = |wait: &Wait| wait.leader == *leader && now.saturating_sub(wait.called) < SILENCE_MS;
-        let since = self.waits.take().filter(same).map_or(now, |wait| wait.since);
-        let too_long = now.saturating_sub(since) >= IDLE_LEADER_MS;
-        if too_long && has_begun() {
+    /// Whether to keep following a leader that just called. No ticks are due before the cluster has started.
+    pub(super) fn follows(&mut self, leader: &RaftVote, now: u64, has_started: impl FnOnce() -> bool) -> bool {
+        let same = |last: &Following| last.leader == *leader && now.saturating_sub(last.last_call) < SILENCE_MS;
+        let since = self.following.take().filter(same).map_or(now, |following| following.since);
+        let stalled = now.saturating_sub(since) >= IDLE_LEADER_MS;
+        if stalled && has_started() {
             let node = leader.leader_id.voted_for;
             tracing::warn!(node, "no longer following stalled leader");
-            self.left = Some((node, now.saturating_add(LEFT_LEADER_MS)));
+            self.shunned = Some((node, now.saturating_add(LEFT_LEADER_MS)));
             return false;
         }
-        self.waits = Some(Wait { leader: *leader, since: if too_long { now } else { since }, called: now });
+        self.following = Some(Following { leader: *leader, since: if stalled { now } else { since }, last_call: now });
         true
     }
 
-    /// Whether a node was left lately.
-    pub(super) fn has_left(&self, node: u64, now: u64) -> bool {
-        self.left.is_some_and(|(left, until)| left == node && now < until)
+    pub(super) fn is_shunned(&self, node: u64, now: u64) -> bool {
+        self.shunned.is_some_and(|(shunned, until)| shunned == node && now < until)
     }
 
-    /// This node voted for a candidate.
-    pub(crate) fn voted(&mut self, node: u64, now: u64) {
+    pub(super) fn voted(&mut self, node: u64, now: u64) {
         let (count, at) = self.votes.entry(node).or_default();
         (*count, *at) = (count.saturating_add(1), now);
     }
 
-    /// Whether a candidate has had enough votes for now.
-    pub(super) fn is_in_vain(&self, node: u64, now: u64) -> bool {
+    /// Whether a candidate has used up its votes for now.
+    pub(super) fn is_throttled(&self, node: u64, now: u64) -> bool {
         self.votes.get(&node).is_some_and(|(count, at)| *count >= VOTES_IN_VAIN && now.saturating_sub(*at) < HEARSAY_MS)
     }
 }
@@ -84,87 +81,86 @@ impl StallDetector {
 mod tests {
     use super::*;
 
-    pub(super) fn leader(term: u64, node: u64) -> RaftVote {
+    fn leader(term: u64, node: u64) -> RaftVote {
         RaftVote::new_committed(term, node)
     }
 
-    /// When a leader that calls every second is left, by whoever applies something at these times.
-    pub(super) fn left_at(patience: &mut StallDetector, leader: RaftVote, from: u64, applied: &[u64]) -> u64 {
+    /// When a leader that calls every second is shunned, if entries are applied at the given times.
+    fn shunned_at(detector: &mut StallDetector, leader: RaftVote, from: u64, applied: &[u64]) -> u64 {
         let mut now = from;
-        while patience.follows(&leader, now, || true) {
+        while detector.follows(&leader, now, || true) {
             now += 1_000;
             if applied.contains(&now) {
-                patience.look(now, Clocks { now_ms: now, state_ms: now });
+                detector.observe(now, Clocks { now_ms: now, state_ms: now });
             }
         }
         now
     }
 
     #[test]
-    pub(super) fn a_leader_of_which_nothing_comes_is_left_for_a_while() {
-        let mut patience = StallDetector::default();
-        let left = left_at(&mut patience, leader(1, 2), 500, &[]);
-        assert_eq!(left, 500 + IDLE_LEADER_MS);
-        let until = left + LEFT_LEADER_MS;
-        assert!(patience.has_left(2, until - 1) && !patience.has_left(2, until) && !patience.has_left(3, left));
-        assert_eq!(
-            left_at(&mut patience, leader(1, 2), until, &[]),
-            until + IDLE_LEADER_MS,
-            "it has all its time again"
+    fn a_stalled_leader_is_shunned_temporarily() {
+        let mut detector = StallDetector::default();
+        let shunned = shunned_at(&mut detector, leader(1, 2), 500, &[]);
+        assert_eq!(shunned, 500 + IDLE_LEADER_MS);
+        let until = shunned + LEFT_LEADER_MS;
+        assert!(
+            detector.is_shunned(2, until - 1) && !detector.is_shunned(2, until) && !detector.is_shunned(3, shunned)
         );
+        let again = shunned_at(&mut detector, leader(1, 2), until, &[]);
+        assert_eq!(again, until + IDLE_LEADER_MS, "it gets the full timeout again");
     }
 
     #[test]
-    pub(super) fn whatever_is_applied_counts() {
-        let mut patience = StallDetector::default();
-        assert_eq!(left_at(&mut patience, leader(1, 2), 0, &[60_000, 120_000]), 120_000 + IDLE_LEADER_MS);
+    fn applied_entries_restart_the_timeout() {
+        let mut detector = StallDetector::default();
+        assert_eq!(shunned_at(&mut detector, leader(1, 2), 0, &[60_000, 120_000]), 120_000 + IDLE_LEADER_MS);
     }
 
-    /// Far behind the clock is also who catches up, and who has a wrong clock: there state time goes on at least as fast.
+    /// State time also lags on a node that is catching up or has a wrong clock, but there it advances at least in real
+    /// time.
     #[test]
-    pub(super) fn what_is_dated_back_counts_for_as_much_as_it_moves_time() {
-        let left_after = |step_ms: u64, behind_ms: u64| {
-            let mut patience = StallDetector::default();
+    fn backdated_entries_count_only_as_far_as_they_advance_state_time() {
+        let shunned_after = |step_ms: u64, behind_ms: u64| {
+            let mut detector = StallDetector::default();
             (0..1_000).find(|second| {
                 let now = second * 1_000;
-                patience.look(now, Clocks { now_ms: now + behind_ms, state_ms: second * step_ms });
-                !patience.follows(&leader(1, 2), now, || true)
+                detector.observe(now, Clocks { now_ms: now + behind_ms, state_ms: second * step_ms });
+                !detector.follows(&leader(1, 2), now, || true)
             })
         };
-        assert_eq!([0, 1, 500].map(|step_ms| left_after(step_ms, 0)), [Some(75), Some(76), Some(150)]);
-        assert_eq!([1_000, 60_000].map(|step_ms| left_after(step_ms, 86_400_000)), [None, None]);
+        assert_eq!([0, 1, 500].map(|step_ms| shunned_after(step_ms, 0)), [Some(75), Some(76), Some(150)]);
+        assert_eq!([1_000, 60_000].map(|step_ms| shunned_after(step_ms, 86_400_000)), [None, None]);
     }
 
     #[test]
-    pub(super) fn a_candidate_of_which_nothing_comes_gets_few_votes() {
-        let mut patience = StallDetector::default();
+    fn a_candidate_without_progress_is_throttled() {
+        let mut detector = StallDetector::default();
         for _ in 0..VOTES_IN_VAIN {
-            assert!(!patience.is_in_vain(2, 0));
-            patience.voted(2, 0);
+            assert!(!detector.is_throttled(2, 0));
+            detector.voted(2, 0);
         }
-        assert!(
-            patience.is_in_vain(2, HEARSAY_MS - 1) && !patience.is_in_vain(2, HEARSAY_MS) && !patience.is_in_vain(3, 0)
-        );
-        patience.look(0, Clocks { now_ms: 1, state_ms: 1 });
-        assert!(!patience.is_in_vain(2, 0), "something was ordered");
+        assert!(detector.is_throttled(2, HEARSAY_MS - 1));
+        assert!(!detector.is_throttled(2, HEARSAY_MS) && !detector.is_throttled(3, 0));
+        detector.observe(0, Clocks { now_ms: 1, state_ms: 1 });
+        assert!(!detector.is_throttled(2, 0), "an entry was committed");
     }
 
     #[test]
-    pub(super) fn who_was_silent_or_is_new_is_waited_for_anew() {
-        let mut patience = StallDetector::default();
+    fn silence_or_a_new_term_restarts_the_timeout() {
+        let mut detector = StallDetector::default();
         let long = IDLE_LEADER_MS;
-        assert!(patience.follows(&leader(1, 2), 0, || true));
-        assert!(patience.follows(&leader(1, 2), long, || true), "this machine slept");
-        assert!(patience.follows(&leader(1, 2), long + SILENCE_MS - 1, || true));
-        assert!(patience.follows(&leader(2, 2), long + SILENCE_MS, || true), "another term");
-        assert_eq!(left_at(&mut patience, leader(2, 2), long + SILENCE_MS, &[]), 2 * long + SILENCE_MS);
+        assert!(detector.follows(&leader(1, 2), 0, || true));
+        assert!(detector.follows(&leader(1, 2), long, || true), "this machine slept");
+        assert!(detector.follows(&leader(1, 2), long + SILENCE_MS - 1, || true));
+        assert!(detector.follows(&leader(2, 2), long + SILENCE_MS, || true), "another term");
+        assert_eq!(shunned_at(&mut detector, leader(2, 2), long + SILENCE_MS, &[]), 2 * long + SILENCE_MS);
     }
 
     #[test]
-    pub(super) fn before_the_start_nothing_is_due() {
-        let mut patience = StallDetector::default();
+    fn no_leader_stalls_before_the_cluster_starts() {
+        let mut detector = StallDetector::default();
         for second in 0..200 {
-            assert!(patience.follows(&leader(1, 2), second * 1_000, || false));
+            assert!(detector.follows(&leader(1, 2), second * 1_000, || false));
         }
     }
 }

@@ -1,134 +1,106 @@
 //! The identity of a store: its format, owner and boot counter.
 
-use symbolon_protocol::id::{BootId, NodeId, StoreId};
+use symbolon_protocol::id::{BootId, ClusterId, NodeId, StoreId};
 use symbolon_protocol::schema::private as schema;
 use symbolon_protocol::wire::{decode, encode};
 
-use super::adopt::{Adoption, adoption_in};
+use super::adopt::{Adoption, read_adoption, text};
 use super::snapshot::SnapshotStore;
 use crate::store::{Batch, Column, Store};
 
-/// Layout of stores that this release writes.
+/// The store format that this release writes.
 pub const STORE_FORMAT: u32 = 3;
 
-/// Identity of a store, its first record.
+/// A store's first record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FormatRecord {
-    /// Layout of the store; a later release migrates older ones and refuses newer ones.
+    /// The format. A later release migrates older formats and refuses newer ones.
     pub format: u32,
     /// The cluster.
-    pub cluster: symbolon_protocol::id::ClusterId,
+    pub cluster: ClusterId,
     /// The node.
     pub node: NodeId,
     /// The store.
     pub store: StoreId,
 }
-
 symbolon_protocol::wire_struct!(FormatRecord { format, cluster, node, store });
 
-/// Opens a store for a node: makes its identity when it is new, else checks it, and counts the boot, durable before it returns.
+/// Opens a node's store: creates or checks its identity, and durably increments the boot counter.
 ///
 /// # Errors
-/// What the operator should know: another node's or cluster's store, or a layout that is too new.
+/// A message for the operator: the store belongs to another node or cluster, or has another format.
 pub async fn open_store<S: Store>(
     store: &S,
-    cluster: symbolon_protocol::id::ClusterId,
+    cluster: ClusterId,
     node: NodeId,
     random: [u8; 16],
 ) -> Result<BootId, String> {
-    let read = |key: Vec<u8>| store.get(Column::Private, &key).map_err(|e| e.to_string());
     let mut batch = Batch::default();
-    match read(schema::format())? {
+    match store.get(Column::Private, &schema::format()).map_err(text)? {
         Some(bytes) => check_format(&bytes, cluster, node)?,
         None => {
             let record = FormatRecord { format: STORE_FORMAT, cluster, node, store: StoreId::from_bytes(random) };
             batch.put(Column::Private, schema::format(), encode(&record));
         }
     }
-    let lacks = match adoption_in(store).map_err(|e| e.to_string())? {
+    let cannot_start = |why: &str| Err(format!("this node {why} with `symbolond history adopt`"));
+    match read_adoption(store).map_err(text)? {
         Some(Adoption { unfinished: Some(_), .. }) => {
-            Some("was interrupted while adopting a history: supply the same file")
+            return cannot_start("was interrupted while adopting a history: supply the same file");
         }
-        Some(Adoption { lies: true, .. }) => Some("adopted a forged history: supply another node's history"),
-        _ => None,
-    };
-    if let Some(why) = lacks {
-        return Err(format!("this node {why} with `symbolond history adopt`"));
+        Some(Adoption { forged: true, .. }) => {
+            return cannot_start("adopted a forged history: supply another node's history");
+        }
+        _ => {}
     }
-    SnapshotStore::new(store.clone()).finish_install().map_err(|e| e.to_string())?;
-    let before: Option<BootId> =
-        read(schema::boot())?.map(|bytes| decode(&bytes)).transpose().map_err(|e| e.to_string())?;
-    let boot = BootId { counter: before.map_or(1, |b| b.counter.saturating_add(1)), random };
+    SnapshotStore::new(store.clone()).finish_install().map_err(text)?;
+    let boot = BootId { counter: last_boot(store)?.saturating_add(1), random };
     batch.put(Column::Private, schema::boot(), encode(&boot));
-    store.write(batch).map_err(|e| e.to_string())?;
-    store.sync().await.map_err(|e| e.to_string())?;
+    store.write(batch).map_err(text)?;
+    store.sync().await.map_err(text)?;
     Ok(boot)
 }
 
-/// Gives a new store the id that was enrolled for it, durable before it returns. A store that has one keeps it.
-///
-/// # Errors
-/// What the operator should know: the store fails.
-pub async fn name_store<S: Store>(
-    store: &S,
-    cluster: symbolon_protocol::id::ClusterId,
-    node: NodeId,
-    id: StoreId,
-) -> Result<(), String> {
-    if store.get(Column::Private, &schema::format()).map_err(|e| e.to_string())?.is_some() {
+/// Durably gives a new store the id that was enrolled for it. An existing store keeps its id.
+pub async fn name_store<S: Store>(store: &S, cluster: ClusterId, node: NodeId, id: StoreId) -> Result<(), String> {
+    if store.get(Column::Private, &schema::format()).map_err(text)?.is_some() {
         return Ok(());
     }
-    let mut batch = Batch::default();
     let record = FormatRecord { format: STORE_FORMAT, cluster, node, store: id };
-    batch.put(Column::Private, schema::format(), encode(&record));
-    store.write(batch).map_err(|e| e.to_string())?;
-    store.sync().await.map_err(|e| e.to_string())
+    store.put(Column::Private, &schema::format(), &record).map_err(text)?;
+    store.sync().await.map_err(text)
 }
 
-/// Counter of the last boot of a store; 0 for a new one.
-///
-/// # Errors
-/// What the operator should know: the store cannot be read, or its boot record is damaged.
+/// The counter of a store's last boot; 0 for a new store.
 pub fn last_boot<S: Store>(store: &S) -> Result<u64, String> {
-    match store.get(Column::Private, &schema::boot()).map_err(|e| e.to_string())? {
-        Some(bytes) => Ok(decode::<BootId>(&bytes).map_err(|e| e.to_string())?.counter),
+    match store.get(Column::Private, &schema::boot()).map_err(text)? {
+        Some(bytes) => Ok(decode::<BootId>(&bytes).map_err(text)?.counter),
         None => Ok(0),
     }
 }
 
-/// Whether a store is that of a node of a cluster.
-///
-/// # Errors
-/// What the operator should know.
-pub(crate) fn check_owner<S: Store>(
-    store: &S,
-    cluster: symbolon_protocol::id::ClusterId,
-    node: NodeId,
-) -> Result<(), String> {
-    let record = store.get(Column::Private, &schema::format()).map_err(|e| e.to_string())?;
+/// Checks that a store belongs to this node and cluster.
+pub(super) fn check_owner<S: Store>(store: &S, cluster: ClusterId, node: NodeId) -> Result<(), String> {
+    let record = store.get(Column::Private, &schema::format()).map_err(text)?;
     check_format(&record.ok_or("the store is new and has no history")?, cluster, node)
 }
 
-fn check_format(bytes: &[u8], cluster: symbolon_protocol::id::ClusterId, node: NodeId) -> Result<(), String> {
+fn check_format(bytes: &[u8], cluster: ClusterId, node: NodeId) -> Result<(), String> {
     let record: FormatRecord = decode(bytes).map_err(|e| format!("the store's first record is damaged: {e}"))?;
-    if record.format < STORE_FORMAT {
+    let FormatRecord { format, cluster: owner, .. } = record;
+    if format < STORE_FORMAT {
         return Err(format!(
-            "the store has format {}, written before the first release; this release reads format {STORE_FORMAT} \
-             only. The store is left untouched; set up the node again",
-            record.format
+            "the store has format {format}, written before the first release; this release reads format {STORE_FORMAT} \
+             only. The store is left untouched; set up the node again"
         ));
     }
-    if record.format > STORE_FORMAT {
+    if format > STORE_FORMAT {
         return Err(format!(
-            "the store has format {}, this release knows {STORE_FORMAT}: install the release that wrote it",
-            record.format
+            "the store has format {format}, this release knows {STORE_FORMAT}: install the release that wrote it"
         ));
     }
-    if record.cluster != cluster {
-        return Err(format!(
-            "the store belongs to cluster {}, this is {cluster}: check the genesis file",
-            record.cluster
-        ));
+    if owner != cluster {
+        return Err(format!("the store belongs to cluster {owner}, this is {cluster}: check the genesis file"));
     }
     if record.node != node {
         return Err(format!("the store belongs to node {}, this is node {node}: check the identity file", record.node));
@@ -140,10 +112,9 @@ fn check_format(bytes: &[u8], cluster: symbolon_protocol::id::ClusterId, node: N
 #[expect(clippy::expect_used, reason = "tests")]
 mod tests {
     use super::*;
-    use symbolon_protocol::id::ClusterId;
 
     #[test]
-    fn a_store_of_another_format_is_not_read() {
+    fn another_format_is_refused() {
         let (cluster, Some(node)) = (ClusterId::from_bytes([1; 32]), NodeId::new(1)) else { return };
         let record = |format| encode(&FormatRecord { format, cluster, node, store: StoreId::from_bytes([2; 16]) });
         assert_eq!(check_format(&record(STORE_FORMAT), cluster, node), Ok(()));

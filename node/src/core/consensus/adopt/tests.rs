@@ -1,4 +1,4 @@
-//! Two nodes with two histories, and one again.
+//! Recovery of two nodes with forked histories.
 
 use std::collections::BTreeMap;
 use std::io::Cursor;
@@ -16,9 +16,9 @@ use super::*;
 use crate::core::consensus::store_identity::open_store;
 use crate::core::testing::{MemoryStore, NOW_MS, Types, genesis, identity, node};
 
-/// Entries of each history: one checkpoint, and some more.
+/// The length of each history: one snapshot and some more entries.
 const ENTRIES: u64 = 30;
-/// The entry that is two.
+/// The index at which the histories fork.
 const SPLIT: u64 = 20;
 
 fn request(genesis: &Genesis, number: u64) -> Payload {
@@ -67,12 +67,12 @@ fn founded() -> Arc<Genesis> {
     Arc::new(genesis)
 }
 
-/// The store of a node that has applied so many entries, all but the last of which are in its log, with one more.
-async fn ran(genesis: &Arc<Genesis>, me: u16, entries: u64, other: bool) -> MemoryStore {
-    ran_with(genesis, me, entries, |index| entry(genesis, index, other)).await
+/// The store of a node that has applied `entries` entries, with one more in its log.
+async fn store_after(genesis: &Arc<Genesis>, me: u16, entries: u64, other: bool) -> MemoryStore {
+    store_with(genesis, me, entries, |index| entry(genesis, index, other)).await
 }
 
-async fn ran_with(genesis: &Arc<Genesis>, me: u16, entries: u64, entry: impl Fn(u64) -> RaftEntry) -> MemoryStore {
+async fn store_with(genesis: &Arc<Genesis>, me: u16, entries: u64, entry: impl Fn(u64) -> RaftEntry) -> MemoryStore {
     let store = MemoryStore::default();
     open_store(&store, genesis.cluster_id(), node(me), [1; 16]).await.unwrap();
     let (events, _) = mpsc::unbounded_channel();
@@ -85,11 +85,11 @@ async fn ran_with(genesis: &Arc<Genesis>, me: u16, entries: u64, entry: impl Fn(
             machine.apply_entry(&entry).unwrap();
         }
     }
-    machine.make_checkpoint().unwrap();
+    machine.build_due_snapshot().unwrap();
     store
 }
 
-async fn cut(store: &MemoryStore, index: u64) {
+async fn purge(store: &MemoryStore, index: u64) {
     let mut log = RaftLog::new(store.clone());
     let last = log.log_id_at(index).unwrap().unwrap();
     RaftLogStorage::<Types>::purge(&mut log, last).await.unwrap();
@@ -101,11 +101,11 @@ fn exported(store: &MemoryStore, genesis: &Genesis, me: u16) -> Vec<u8> {
     file
 }
 
-async fn take(store: &MemoryStore, genesis: &Arc<Genesis>, file: &[u8]) -> Result<Option<Difference>, String> {
+async fn adopt_file(store: &MemoryStore, genesis: &Arc<Genesis>, file: &[u8]) -> Result<Option<Difference>, String> {
     adopt(store, genesis, (node(2), (STATE_VERSION, apply as _)), &mut Cursor::new(file)).await
 }
 
-fn everything(store: &MemoryStore, column: Column) -> Vec<(Vec<u8>, Vec<u8>)> {
+fn rows_of(store: &MemoryStore, column: Column) -> Vec<(Vec<u8>, Vec<u8>)> {
     let mut rows = store.scan(column, b"", b"", usize::MAX).unwrap();
     // Each node has a vote of its own.
     rows.retain(|(key, _)| column != Column::Raft || key != b"v");
@@ -113,79 +113,82 @@ fn everything(store: &MemoryStore, column: Column) -> Vec<(Vec<u8>, Vec<u8>)> {
 }
 
 #[tokio::test]
-async fn whoever_takes_over_a_history_has_what_the_other_has_and_is_told_what_goes() {
+async fn adoption_reproduces_the_other_state_and_reports_what_is_dropped() {
     let genesis = founded();
-    for is_cut in [false, true] {
-        let (kept, given_up) = (ran(&genesis, 1, ENTRIES, true).await, ran(&genesis, 2, ENTRIES, false).await);
-        if is_cut {
-            cut(&kept, 12).await;
+    for is_purged in [false, true] {
+        let (source, adopter) =
+            (store_after(&genesis, 1, ENTRIES, true).await, store_after(&genesis, 2, ENTRIES, false).await);
+        if is_purged {
+            purge(&source, 12).await;
         }
-        let file = exported(&kept, &genesis, 1);
-        let difference = compare(&given_up, &genesis, node(2), &mut Cursor::new(&file)).unwrap();
+        let file = exported(&source, &genesis, 1);
+        let difference = compare(&adopter, &genesis, node(2), &mut Cursor::new(&file)).unwrap();
         let dropped = vec![format!("entry {SPLIT}: add client `c{SPLIT}` (signer on release)")];
         assert_eq!(difference, Difference { node: node(1), index: SPLIT, dropped });
-        assert!(everything(&given_up, Column::State) != everything(&kept, Column::State), "nothing was done yet");
+        assert!(rows_of(&adopter, Column::State) != rows_of(&source, Column::State), "nothing was done yet");
 
-        assert_eq!(take(&given_up, &genesis, &file).await, Ok(Some(difference)));
+        assert_eq!(adopt_file(&adopter, &genesis, &file).await, Ok(Some(difference)));
         for column in [Column::State, Column::Audit, Column::Snapshot, Column::Raft] {
-            assert!(everything(&given_up, column) == everything(&kept, column), "{column:?}, {is_cut}");
+            assert!(rows_of(&adopter, column) == rows_of(&source, column), "{column:?}, {is_purged}");
         }
-        let adoption = adoption_in(&given_up).unwrap().unwrap();
-        assert_eq!((adoption.said, adoption.unfinished), (ENTRIES, None));
-        open_store(&given_up, genesis.cluster_id(), node(2), [2; 16]).await.unwrap();
-        let again = take(&given_up, &genesis, &file).await.unwrap_err();
+        let adoption = read_adoption(&adopter).unwrap().unwrap();
+        assert_eq!((adoption.signed_entries, adoption.unfinished), (ENTRIES, None));
+        open_store(&adopter, genesis.cluster_id(), node(2), [2; 16]).await.unwrap();
+        let again = adopt_file(&adopter, &genesis, &file).await.unwrap_err();
         assert!(again.contains("nothing to take over"), "{again}");
     }
 }
 
 #[tokio::test]
-async fn who_would_forget_what_it_voted_for_takes_over_nothing() {
+async fn adoption_is_refused_if_it_would_lose_acknowledged_entries() {
     let genesis = founded();
-    let given_up = ran(&genesis, 2, ENTRIES, false).await;
-    let before = everything(&given_up, Column::State);
+    let adopter = store_after(&genesis, 2, ENTRIES, false).await;
+    let before = rows_of(&adopter, Column::State);
     for (entries, extra) in [(ENTRIES - 1, 0), (ENTRIES, 1)] {
-        let kept = ran(&genesis, 1, entries, true).await;
-        RaftLog::new(given_up.clone()).restore(&entry(&genesis, ENTRIES + extra, false), false).unwrap();
+        let source = store_after(&genesis, 1, entries, true).await;
+        RaftLog::new(adopter.clone()).restore(&entry(&genesis, ENTRIES + extra, false), false).unwrap();
         let mut file = Vec::new();
-        export(&kept, &genesis, node(1), &mut file).unwrap();
-        let refused = take(&given_up, &genesis, &file).await.unwrap_err();
+        export(&source, &genesis, node(1), &mut file).unwrap();
+        let refused = adopt_file(&adopter, &genesis, &file).await.unwrap_err();
         assert!(refused.contains("run together"), "{refused}");
     }
-    assert!(everything(&given_up, Column::State) == before);
+    assert!(rows_of(&adopter, Column::State) == before);
 }
 
 #[tokio::test]
-async fn a_takeover_that_was_interrupted_ends_with_the_same_file_and_no_other() {
+async fn an_interrupted_adoption_resumes_only_with_the_same_file() {
     let genesis = founded();
-    let (kept, given_up) = (ran(&genesis, 1, ENTRIES, true).await, ran(&genesis, 2, ENTRIES, false).await);
-    let file = exported(&kept, &genesis, 1);
+    let (source, adopter) =
+        (store_after(&genesis, 1, ENTRIES, true).await, store_after(&genesis, 2, ENTRIES, false).await);
+    let file = exported(&source, &genesis, 1);
     let digest = Digest::from_bytes(*file.last_chunk().unwrap());
     let mut batch = Batch::default();
-    let begun = Adoption { said: 7, unfinished: Some(digest), lies: false };
+    let begun = Adoption { signed_entries: 7, unfinished: Some(digest), forged: false };
     batch.put(Column::Private, private::adoption(), encode(&begun));
     StateMachine::<MemoryStore>::clear(&mut batch);
-    given_up.write(batch).unwrap();
+    adopter.write(batch).unwrap();
 
-    let refused = open_store(&given_up, genesis.cluster_id(), node(2), [2; 16]).await.unwrap_err();
+    let refused = open_store(&adopter, genesis.cluster_id(), node(2), [2; 16]).await.unwrap_err();
     assert!(refused.contains("history adopt"), "{refused}");
-    let other = exported(&ran(&genesis, 3, ENTRIES, true).await, &genesis, 3);
-    assert!(take(&given_up, &genesis, &other).await.unwrap_err().contains("the same file"));
-    assert_eq!(take(&given_up, &genesis, &file).await, Ok(None));
-    assert!(everything(&given_up, Column::State) == everything(&kept, Column::State));
-    assert_eq!(adoption_in(&given_up).unwrap().unwrap().said, 7);
-    open_store(&given_up, genesis.cluster_id(), node(2), [2; 16]).await.unwrap();
+    let other = exported(&store_after(&genesis, 3, ENTRIES, true).await, &genesis, 3);
+    assert!(adopt_file(&adopter, &genesis, &other).await.unwrap_err().contains("the same file"));
+    assert_eq!(adopt_file(&adopter, &genesis, &file).await, Ok(None));
+    assert!(rows_of(&adopter, Column::State) == rows_of(&source, Column::State));
+    assert_eq!(read_adoption(&adopter).unwrap().unwrap().signed_entries, 7);
+    open_store(&adopter, genesis.cluster_id(), node(2), [2; 16]).await.unwrap();
 }
 
 #[tokio::test]
 async fn a_file_that_is_damaged_or_of_another_cluster_is_refused() {
     let genesis = founded();
-    let (kept, given_up) = (ran(&genesis, 1, ENTRIES, true).await, ran(&genesis, 2, ENTRIES, false).await);
-    let file = exported(&kept, &genesis, 1);
-    let compared = |file: &[u8]| compare(&given_up, &genesis, node(2), &mut Cursor::new(file));
+    let (source, adopter) =
+        (store_after(&genesis, 1, ENTRIES, true).await, store_after(&genesis, 2, ENTRIES, false).await);
+    let file = exported(&source, &genesis, 1);
+    let compared = |file: &[u8]| compare(&adopter, &genesis, node(2), &mut Cursor::new(file));
     for byte in (0..file.len()).step_by(61).chain([file.len() - 1]) {
-        let mut hurt = file.clone();
-        hurt[byte] ^= 1 << (byte % 8);
-        assert!(compared(&hurt).is_err(), "byte {byte}");
+        let mut damaged = file.clone();
+        damaged[byte] ^= 1 << (byte % 8);
+        assert!(compared(&damaged).is_err(), "byte {byte}");
         assert!(compared(&file[..byte]).is_err(), "cut at {byte}");
     }
     let (mut other, store) = ((*founded()).clone(), MemoryStore::default());
@@ -193,53 +196,61 @@ async fn a_file_that_is_damaged_or_of_another_cluster_is_refused() {
     open_store(&store, other.cluster_id(), node(2), [1; 16]).await.unwrap();
     let refused = compare(&store, &other, node(2), &mut Cursor::new(&file)).unwrap_err();
     assert!(refused.contains("history of cluster"), "{refused}");
-    let not_own = compare(&given_up, &genesis, node(3), &mut Cursor::new(&file)).unwrap_err();
+    let not_own = compare(&adopter, &genesis, node(3), &mut Cursor::new(&file)).unwrap_err();
     assert!(not_own.contains("belongs to node 2"), "{not_own}");
 }
 
-/// Raft needs no signature for them. The liar has more entries than anybody else, and may have forged none but its last ones.
+/// Raft memberships are unsigned. The forger has the longest history, and may have forged only its last entries.
 #[tokio::test]
-async fn with_voters_that_nobody_signed_for_a_node_does_not_start_before_it_has_another_history() {
+async fn unauthorised_voters_block_the_start_until_another_adoption() {
     let genesis = founded();
     let alone = Membership::new_with_defaults(vec![[1].into()], [1]);
-    for (lie, differs) in [(SPLIT, SPLIT), (ENTRIES + 2, ENTRIES + 1)] {
+    for (forged_at, differs) in [(SPLIT, SPLIT), (ENTRIES + 2, ENTRIES + 1)] {
         let forged = |index| {
-            let true_one = entry(&genesis, index, true);
-            let payload = match true_one.payload {
-                _ if index == lie => EntryPayload::Membership(alone.clone()),
+            let genuine = entry(&genesis, index, true);
+            let payload = match genuine.payload {
+                _ if index == forged_at => EntryPayload::Membership(alone.clone()),
                 _ if index > ENTRIES => EntryPayload::Blank,
                 payload => payload,
             };
-            RaftEntry { payload, ..true_one }
+            RaftEntry { payload, ..genuine }
         };
-        let liar = ran_with(&genesis, 1, ENTRIES + 10, forged).await;
-        let (kept, given_up) = (ran(&genesis, 3, ENTRIES, true).await, ran(&genesis, 2, ENTRIES, false).await);
+        let forger = store_with(&genesis, 1, ENTRIES + 10, forged).await;
+        let (source, adopter) =
+            (store_after(&genesis, 3, ENTRIES, true).await, store_after(&genesis, 2, ENTRIES, false).await);
         let mut file = Vec::new();
-        export(&liar, &genesis, node(1), &mut file).unwrap();
-        let refused = take(&given_up, &genesis, &file).await.unwrap_err();
-        assert!(refused.contains(&format!("entry {lie} ")) && refused.contains("no administrator signed"), "{refused}");
-        let refused = open_store(&given_up, genesis.cluster_id(), node(2), [2; 16]).await.unwrap_err();
+        export(&forger, &genesis, node(1), &mut file).unwrap();
+        let refused = adopt_file(&adopter, &genesis, &file).await.unwrap_err();
+        assert!(
+            refused.contains(&format!("entry {forged_at} ")) && refused.contains("no administrator signed"),
+            "{refused}"
+        );
+        let refused = open_store(&adopter, genesis.cluster_id(), node(2), [2; 16]).await.unwrap_err();
         assert!(refused.contains("forged history") && refused.contains("history adopt"), "{refused}");
 
-        let difference = take(&given_up, &genesis, &exported(&kept, &genesis, 3)).await.unwrap().unwrap();
+        let difference = adopt_file(&adopter, &genesis, &exported(&source, &genesis, 3)).await.unwrap().unwrap();
         assert_eq!(difference.index, differs);
-        assert!(everything(&given_up, Column::State) == everything(&kept, Column::State));
-        assert_eq!(adoption_in(&given_up).unwrap().unwrap().said, ENTRIES, "it signed nothing of the lie");
-        open_store(&given_up, genesis.cluster_id(), node(2), [2; 16]).await.unwrap();
+        assert!(rows_of(&adopter, Column::State) == rows_of(&source, Column::State));
+        assert_eq!(
+            read_adoption(&adopter).unwrap().unwrap().signed_entries,
+            ENTRIES,
+            "it signed nothing of the forgery"
+        );
+        open_store(&adopter, genesis.cluster_id(), node(2), [2; 16]).await.unwrap();
     }
 }
 
 #[test]
-fn what_raft_would_not_survive_is_not_taken() {
+fn entries_that_would_crash_raft_are_refused() {
     let check_at = |applied, term, payload| {
         let entry = RaftEntry { log_id: LogId::new(Committed { term }, 7), payload };
         check_entry(&entry, applied, &mut 5, 10).is_ok()
     };
     let check = |term, payload| check_at(8, term, payload);
     let blank = || EntryPayload::Blank;
-    assert!(check(5, blank()) && check(10, blank()) && check(0, blank()), "0 is one that was cut off");
+    assert!(check(5, blank()) && check(10, blank()) && check(0, blank()), "0 marks a purged entry");
     assert!(!check(4, blank()), "terms do not fall");
-    assert!(!check(11, blank()), "nobody was elected so often");
+    assert!(!check(11, blank()), "an unreachable term");
     let nodes: BTreeMap<u64, EmptyNode> = [(1, EmptyNode::default())].into();
     let whole = Membership::new(vec![[1].into()], nodes).unwrap();
     assert!(check(5, EntryPayload::Membership(whole.clone())));

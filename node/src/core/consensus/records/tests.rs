@@ -21,10 +21,9 @@ fn records(indices: impl IntoIterator<Item = u64>) -> Vec<Record> {
 }
 
 #[test]
-fn a_gap_closes_where_records_came() {
-    let store = MemoryStore::default();
-    let kept = Records::open(store, Some(9)).unwrap();
-    assert_eq!(kept.gaps().unwrap(), [(0, 10)], "who never kept records lacks them all");
+fn filling_shrinks_a_gap() {
+    let kept = Records::open(MemoryStore::default(), Some(9)).unwrap();
+    assert_eq!(kept.gaps().unwrap(), [(0, 10)], "entries applied without records form one gap");
     kept.fill((0, 10), &records([0, 1, 5])).unwrap();
     assert_eq!(kept.gaps().unwrap(), [(2, 5), (6, 10)]);
     kept.fill((2, 5), &records(2..5)).unwrap();
@@ -35,18 +34,17 @@ fn a_gap_closes_where_records_came() {
 }
 
 #[test]
-fn old_records_go_from_the_front() {
-    let store = MemoryStore::default();
-    let kept = Records::open(store, Some(9)).unwrap();
+fn old_records_are_pruned_from_the_front() {
+    let kept = Records::open(MemoryStore::default(), Some(9)).unwrap();
     kept.fill((0, 10), &records(3..10)).unwrap();
     assert_eq!(kept.prune(6, |_| true).unwrap(), 6);
     assert_eq!((kept.kept_from().unwrap(), kept.gaps().unwrap()), (6, vec![]));
     assert_eq!((kept.get(5).unwrap(), kept.get(6).unwrap()), (None, Some(record(6))));
-    assert_eq!(kept.prune(6, |_| true).unwrap(), 0, "those since the last checkpoint stay");
+    assert_eq!(kept.prune(6, |_| true).unwrap(), 0, "those since the last snapshot stay");
 }
 
 #[test]
-fn a_holder_signs_only_what_continues_what_it_signed() {
+fn a_holder_signs_only_extensions_of_what_it_signed() {
     let kept = Records::of(MemoryStore::default());
     let history = |first: u8| move |size: u64| Ok(Some(Digest::from_bytes([first + u8::try_from(size).unwrap(); 32])));
     let sign = |size: u64, first: u8| {
@@ -87,7 +85,7 @@ fn a_proof_in_a_log_of_a_million() {
     let (kept, root) = (Records::of(store), root_of(&tables, SIZE).unwrap().unwrap());
     let (mut longest, begun) = (std::time::Duration::ZERO, Instant::now());
     for number in 0..PROOFS {
-        // Spread over the log, as those who ask are.
+        // Spread the queries over the log.
         let (index, one) = ((u64::from(number) * 7_919_777) % SIZE, Instant::now());
         let (record, path) = (kept.get(index).unwrap().unwrap(), path(&tables, index, SIZE).unwrap().unwrap());
         longest = longest.max(one.elapsed());
@@ -106,8 +104,8 @@ fn a_proof_in_a_log_of_a_million() {
 }
 
 #[test]
-fn entries_without_a_time_go_with_the_next_one_however_many_they_are() {
-    let (kept, dated) = (Records::of(MemoryStore::default()), 2 * PAGE as u64);
+fn undated_entries_are_pruned_with_the_next_dated_one() {
+    let (kept, dated) = (Records::of(MemoryStore::default()), 2 * PRUNE_PAGE as u64);
     let blank = |index| Record::new(index, LogEntry::Blank, &Outcome::Noted, Digest::from_bytes([1; 32]));
     let all: Vec<_> = (0..dated).map(blank).chain([record(dated), blank(dated + 1)]).collect();
     kept.fill((0, dated + 2), &all).unwrap();

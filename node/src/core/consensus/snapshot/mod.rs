@@ -1,7 +1,7 @@
-//! Checkpoints: the replicated tables at a fixed index, cut into chunks, under a head that a majority of the voters signed.
+//! Snapshots: the replicated tables at a fixed index, in chunks, under a head signed by a majority of the voters.
 //!
-//! Every node makes the checkpoint of an index by itself and signs its head. A node that fell behind takes one from the leader
-//! only under such signatures, so that nobody, the leader included, can hand it a state that the cluster does not have.
+//! Every node builds the snapshot of an index itself and signs its head. A lagging node installs one only with these
+//! signatures, so not even the leader can give it a state that the cluster does not have.
 
 mod incoming;
 pub(crate) mod transfer;
@@ -22,7 +22,7 @@ use symbolon_protocol::wire::{Bytes, decode, encode};
 
 use super::raft_log::{io_fault, pack, unpack};
 use crate::core::types::{NodeTypes, RaftLogId, RaftMembership};
-use crate::store::{Batch, Change, Column, StateTables, Store};
+use crate::store::{Batch, Change, Column, StateTables, Store, paged};
 
 const CURRENT: &[u8] = b"m";
 const INCOMING: &[u8] = b"i";
@@ -30,23 +30,25 @@ const INSTALLING: &[u8] = b"t";
 const CHUNK: &[u8] = b"c";
 const SIGNATURES: &[u8] = b"h";
 
-/// At most so many times the distance of genesis lies between two checkpoints.
-const WIDEST: u64 = 4;
+/// The largest snapshot interval, as a multiple of the genesis interval.
+const MAX_SPACING: u64 = 4;
 
-/// Whether every node makes a checkpoint after an entry; `distance` is that of genesis. Each copies the whole state, and that grows with the
-/// history: so the distance doubles whenever the history has doubled, up to [`WIDEST`]: a node that takes one applies what came since.
-pub(crate) fn is_due(index: u64, distance: u64) -> bool {
+/// Whether every node takes a snapshot after an entry; `distance` is the genesis interval.
+///
+/// A snapshot copies the whole state, which grows with the history, so the interval doubles whenever the history has
+/// doubled. It is capped because a node that installs a snapshot must apply all later entries.
+pub(super) fn is_due(index: u64, distance: u64) -> bool {
     let number = index / distance.max(1);
-    let wide = (number / 16).checked_ilog2().map_or(1, |doubled| 1 << doubled);
-    number > 0 && index.is_multiple_of(distance) && number.is_multiple_of(wide.min(WIDEST))
+    let spacing = (number / 16).checked_ilog2().map_or(1, |doubled| 1 << doubled);
+    number > 0 && index.is_multiple_of(distance) && number.is_multiple_of(spacing.min(MAX_SPACING))
 }
 
-/// A checkpoint as it is stored: chunks lie beside it.
+/// A snapshot's stored metadata. Its chunks are separate rows.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Snapshot {
     pub(crate) last_log_id: RaftLogId,
     pub(crate) membership: RaftMembership,
-    /// Canonical head.
+    /// The canonically encoded head.
     head: Vec<u8>,
     pub(crate) chunks: u64,
 }
@@ -58,27 +60,30 @@ impl Snapshot {
     pub(crate) fn head(&self) -> Result<Head, StoreFault> {
         Ok(decode(&self.head)?)
     }
-    pub(crate) fn meta<C: NodeTypes>(&self) -> SnapshotMetaOf<C> {
+    pub(super) fn meta<C: NodeTypes>(&self) -> SnapshotMetaOf<C> {
         SnapshotMetaOf::<C> { last_log_id: Some(self.last_log_id), last_membership: self.membership.clone() }
     }
 }
 
-/// Which of two checkpoints a chunk belongs to: the node's own last one, or one that is coming in.
+/// Where chunks are stored: with the node's own snapshots, or with the one being received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SnapshotSlot {
     Current,
     Incoming,
 }
 
-fn chunk_key(shelf: SnapshotSlot, index: u64, number: u64) -> Vec<u8> {
-    let shelf: &[u8] = match shelf {
+fn chunk_key(slot: SnapshotSlot, index: u64, number: u64) -> Vec<u8> {
+    let slot: &[u8] = match slot {
         SnapshotSlot::Current => b"a",
         SnapshotSlot::Incoming => b"b",
     };
-    [CHUNK, shelf, &index.to_be_bytes(), &number.to_be_bytes()].concat()
+    [CHUNK, slot, &index.to_be_bytes(), &number.to_be_bytes()].concat()
 }
 
-/// The checkpoints of a store.
+fn signatures_key(index: u64) -> Vec<u8> {
+    [SIGNATURES, &index.to_be_bytes()].concat()
+}
+
 #[derive(Clone)]
 pub(crate) struct SnapshotStore<S> {
     store: S,
@@ -86,7 +91,6 @@ pub(crate) struct SnapshotStore<S> {
 
 type Chunk = Vec<(Bytes, Bytes)>;
 
-/// Rows of the tables.
 pub(crate) type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 
 impl<S: Store> SnapshotStore<S> {
@@ -94,28 +98,23 @@ impl<S: Store> SnapshotStore<S> {
         Self { store }
     }
 
-    /// The node's last checkpoint.
     pub(crate) fn current(&self) -> io::Result<Option<Snapshot>> {
         self.store.get(Column::Snapshot, CURRENT).map_err(io_fault)?.map(|bytes| unpack(&bytes)).transpose()
     }
 
-    /// Cuts a view into chunks and makes it the current checkpoint. Gives the digest of the stream.
+    /// Writes a view as chunks into the current slot. Returns the state digest and the number of chunks.
     pub(crate) fn write(&self, view: &impl Tables, index: u64) -> Result<(Digest, u64), StoreFault> {
         let mut digest = StreamDigest::default();
         let mut chunk: Chunk = Vec::new();
-        let (mut bytes, mut number, mut after) = (0, 0, Vec::new());
-        loop {
-            let page = view.scan(b"", &after, 512)?;
-            let Some((last, _)) = page.last() else { break };
-            after.clone_from(last);
-            for (key, value) in page {
-                digest.add(&key, &value);
-                bytes += key.len() + value.len() + 8;
-                chunk.push((Bytes(key), Bytes(value)));
-                if bytes >= limits::SNAPSHOT_CHUNK_BYTES / 2 {
-                    self.put_chunk(SnapshotSlot::Current, index, number, &std::mem::take(&mut chunk))?;
-                    (bytes, number) = (0, number + 1);
-                }
+        let (mut bytes, mut number) = (0, 0);
+        for row in paged(|after| view.scan(b"", after, 512)) {
+            let (key, value) = row?;
+            digest.add(&key, &value);
+            bytes += key.len() + value.len() + 8;
+            chunk.push((Bytes(key), Bytes(value)));
+            if bytes >= limits::SNAPSHOT_CHUNK_BYTES / 2 {
+                self.put_chunk(SnapshotSlot::Current, index, number, &std::mem::take(&mut chunk))?;
+                (bytes, number) = (0, number + 1);
             }
         }
         if !chunk.is_empty() {
@@ -125,69 +124,49 @@ impl<S: Store> SnapshotStore<S> {
         Ok((digest.finish(), number))
     }
 
-    /// Makes a checkpoint the current one. The one before stays, as a peer may be in the middle of taking it; what is older is removed.
-    pub(crate) fn set_current(&self, checkpoint: &Snapshot) -> io::Result<()> {
+    /// Makes a snapshot current. The previous one is kept, since a peer may be receiving it; older ones are removed.
+    pub(super) fn set_current(&self, snapshot: &Snapshot) -> io::Result<()> {
         let mut batch = Batch::default();
-        self.make_current(checkpoint, &mut batch)?;
+        self.make_current(snapshot, &mut batch)?;
         self.store.write(batch).map_err(io_fault)
     }
 
-    fn make_current(&self, checkpoint: &Snapshot, batch: &mut Batch) -> io::Result<()> {
-        let before = self.current()?;
-        batch.put(Column::Snapshot, CURRENT.to_vec(), pack(checkpoint)?);
-        if let Some(before) = before {
-            let oldest = before.last_log_id.index.min(checkpoint.last_log_id.index);
-            let chunks = (chunk_key(SnapshotSlot::Current, 0, 0), chunk_key(SnapshotSlot::Current, oldest, 0));
-            batch.0.push(Change::RemoveRange(Column::Snapshot, chunks.0, chunks.1));
-            batch.0.push(Change::RemoveRange(Column::Snapshot, signatures_key(0), signatures_key(oldest)));
-        }
-        Ok(())
-    }
-
-    pub(crate) fn put_chunk(
+    pub(super) fn put_chunk(
         &self,
-        shelf: SnapshotSlot,
+        slot: SnapshotSlot,
         index: u64,
         number: u64,
         chunk: &Chunk,
     ) -> Result<(), StoreFault> {
-        let mut batch = Batch::default();
-        batch.put(Column::Snapshot, chunk_key(shelf, index, number), encode(chunk));
-        self.store.write(batch)
+        self.store.put(Column::Snapshot, &chunk_key(slot, index, number), chunk)
     }
 
-    pub(crate) fn chunk(&self, shelf: SnapshotSlot, index: u64, number: u64) -> Result<Chunk, StoreFault> {
-        let bytes = self.store.get(Column::Snapshot, &chunk_key(shelf, index, number))?;
-        let bytes = bytes.ok_or_else(|| StoreFault(format!("chunk {number} of checkpoint {index} is missing")))?;
-        Ok(decode(&bytes)?)
+    pub(crate) fn chunk(&self, slot: SnapshotSlot, index: u64, number: u64) -> Result<Chunk, StoreFault> {
+        let chunk = self.store.read(Column::Snapshot, &chunk_key(slot, index, number))?;
+        chunk.ok_or_else(|| StoreFault(format!("chunk {number} of checkpoint {index} is missing")))
     }
 
-    /// The cluster's record in a checkpoint, as a table of its own.
-    pub(crate) fn cluster_row(&self, shelf: SnapshotSlot, index: u64, chunks: u64) -> Result<Rows, StoreFault> {
-        let mut rows = Rows::new();
+    /// A table that holds only the snapshot's cluster record.
+    pub(super) fn cluster_row(&self, slot: SnapshotSlot, index: u64, chunks: u64) -> Result<Rows, StoreFault> {
         for number in 0..chunks {
-            let found = self.chunk(shelf, index, number)?.into_iter().find(|(key, _)| key.0 == schema::cluster());
+            let found = self.chunk(slot, index, number)?.into_iter().find(|(key, _)| key.0 == schema::cluster());
             if let Some((key, value)) = found {
-                rows.insert(key.0, value.0);
-                break;
+                return Ok(Rows::from([(key.0, value.0)]));
             }
         }
-        Ok(rows)
+        Ok(Rows::new())
     }
 
-    /// Forgets everything that was coming in.
-    pub(crate) fn clear_incoming(&self) -> Result<(), StoreFault> {
-        let from = [CHUNK, b"b"].concat();
-        let to = [CHUNK, b"c"].concat();
+    pub(super) fn clear_incoming(&self) -> Result<(), StoreFault> {
         self.store.write(Batch(vec![
-            Change::RemoveRange(Column::Snapshot, from, to),
+            Change::RemoveRange(Column::Snapshot, [CHUNK, b"b"].concat(), [CHUNK, b"c"].concat()),
             Change::Remove(Column::Snapshot, INCOMING.to_vec()),
         ]))
     }
 
-    /// Reads an incoming checkpoint whole and checks that it is what the head says: ascending keys, the right digest. Gives the
-    /// rows of the membership in it; none when it is something else.
-    pub(crate) fn check_incoming(&self, head: &Head, chunks: u64) -> Result<Option<Rows>, StoreFault> {
+    /// Returns the membership rows of the incoming snapshot, or `None` unless its keys ascend and its digest matches
+    /// the head.
+    fn check_incoming(&self, head: &Head, chunks: u64) -> Result<Option<Rows>, StoreFault> {
         let mut digest = StreamDigest::default();
         let mut rows = Rows::new();
         let mut last: Option<Vec<u8>> = None;
@@ -207,67 +186,67 @@ impl<S: Store> SnapshotStore<S> {
         Ok((head.state == Some(digest.finish())).then_some(rows))
     }
 
-    /// Signatures over the head of a checkpoint.
+    /// The verified signatures over a snapshot's head.
     pub(crate) fn signatures(&self, index: u64) -> Result<BTreeMap<NodeId, Signature>, StoreFault> {
-        match self.store.get(Column::Snapshot, &signatures_key(index))? {
-            Some(bytes) => Ok(decode(&bytes)?),
-            None => Ok(BTreeMap::new()),
-        }
+        Ok(self.store.read(Column::Snapshot, &signatures_key(index))?.unwrap_or_default())
     }
 
-    /// Whether there are signatures over the head of any checkpoint.
     pub(crate) fn has_signatures(&self) -> Result<bool, StoreFault> {
         Ok(!self.store.scan(Column::Snapshot, SIGNATURES, b"", 1)?.is_empty())
     }
 
-    /// How many voters there were at a version of the membership.
     pub(crate) fn voters_at(&self, version: u64) -> Result<Option<usize>, StoreFault> {
         let voters = members::voters_at(&StateTables(self.store.clone()), version)?;
         Ok(voters.map(|voters| voters.len()))
     }
 
-    /// Adds a signature that was checked.
     pub(crate) fn add_signature(&self, index: u64, node: NodeId, signature: Signature) -> Result<(), StoreFault> {
         let mut all = self.signatures(index)?;
         all.insert(node, signature);
-        let mut batch = Batch::default();
-        batch.put(Column::Snapshot, signatures_key(index), encode(&all));
-        self.store.write(batch)
+        self.store.put(Column::Snapshot, &signatures_key(index), &all)
     }
 
-    /// Makes a checkpoint on the current shelf the current one and replaces the replicated tables by it. With `batch` that is decided; the
-    /// rows follow chunk by chunk, since all of them may not fit into memory.
-    pub(crate) fn install(&self, checkpoint: &Snapshot, mut batch: Batch) -> io::Result<()> {
-        self.make_current(checkpoint, &mut batch)?;
-        batch.0.push(Change::RemoveRange(Column::State, Vec::new(), vec![0xff; 80]));
+    /// Makes a snapshot in the current slot current, and replaces the tables with it. Writing `batch` is the commit
+    /// point; the rows follow chunk by chunk, since they may not fit in memory.
+    pub(super) fn install(&self, snapshot: &Snapshot, mut batch: Batch) -> io::Result<()> {
+        self.make_current(snapshot, &mut batch)?;
+        batch.remove_range(Column::State, Vec::new(), vec![0xff; 80]);
         batch.put(Column::Snapshot, INSTALLING.to_vec(), Vec::new());
         self.store.write(batch).map_err(io_fault)?;
         self.finish_install()
     }
 
-    /// Whether the tables are only a part of the current checkpoint.
+    /// Whether the tables hold only part of the current snapshot.
     pub(crate) fn is_installing(&self) -> Result<bool, StoreFault> {
         Ok(self.store.get(Column::Snapshot, INSTALLING)?.is_some())
     }
 
-    /// Copies the rows where that is so. After a crash this comes before anything reads the tables.
-    pub(crate) fn finish_install(&self) -> io::Result<()> {
+    /// Copies the rows of an unfinished installation. After a crash, this must run before anything reads the tables.
+    pub(super) fn finish_install(&self) -> io::Result<()> {
         if !self.is_installing().map_err(io_fault)? {
             return Ok(());
         }
-        let checkpoint =
+        let snapshot =
             self.current()?.ok_or_else(|| io::Error::other("the checkpoint that was being taken is gone"))?;
-        for number in 0..checkpoint.chunks {
-            let rows = self.chunk(SnapshotSlot::Current, checkpoint.last_log_id.index, number).map_err(io_fault)?;
+        for number in 0..snapshot.chunks {
+            let rows = self.chunk(SnapshotSlot::Current, snapshot.last_log_id.index, number).map_err(io_fault)?;
             let rows = rows.into_iter().map(|(key, value)| Change::Put(Column::State, key.0, value.0));
             self.store.write(Batch(rows.collect())).map_err(io_fault)?;
         }
         self.store.write(Batch(vec![Change::Remove(Column::Snapshot, INSTALLING.to_vec())])).map_err(io_fault)
     }
-}
 
-fn signatures_key(index: u64) -> Vec<u8> {
-    [SIGNATURES, &index.to_be_bytes()].concat()
+    fn make_current(&self, snapshot: &Snapshot, batch: &mut Batch) -> io::Result<()> {
+        let before = self.current()?;
+        batch.put(Column::Snapshot, CURRENT.to_vec(), pack(snapshot)?);
+        if let Some(before) = before {
+            let oldest = before.last_log_id.index.min(snapshot.last_log_id.index);
+            let first_chunk = |index| chunk_key(SnapshotSlot::Current, index, 0);
+            batch.remove_range(Column::Snapshot, first_chunk(0), first_chunk(oldest));
+            batch.remove_range(Column::Snapshot, signatures_key(0), signatures_key(oldest));
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]
@@ -275,32 +254,31 @@ fn signatures_key(index: u64) -> Vec<u8> {
 mod tests {
     use super::*;
     use crate::core::consensus::store_identity::open_store;
+    use crate::core::consensus::testing::id;
     use crate::core::testing::{MemoryStore, genesis, node};
-    use crate::core::types::Committed;
 
     #[tokio::test]
-    async fn a_start_finishes_taking_a_checkpoint() {
+    async fn a_restart_finishes_an_interrupted_installation() {
         let store = MemoryStore::default();
         let start = || open_store(&store, genesis().cluster_id(), node(1), [9; 16]);
         start().await.unwrap();
         store.write(Batch(vec![Change::Put(Column::State, vec![9], b"from before".to_vec())])).unwrap();
         let rows: Rows = (0..3).map(|key| (vec![key], vec![key; limits::SNAPSHOT_CHUNK_BYTES / 2])).collect();
-        let checkpoints = SnapshotStore::new(store.clone());
-        let (root, chunks) = checkpoints.write(&rows, 16).unwrap();
+        let snapshots = SnapshotStore::new(store.clone());
+        let (root, chunks) = snapshots.write(&rows, 16).unwrap();
         let head = Head { index: 16, root, membership: 0, state: Some(root) };
-        let checkpoint =
-            Snapshot::new(RaftLogId::new(Committed { term: 1 }, 16), RaftMembership::default(), &head, chunks);
+        let snapshot = Snapshot::new(id(1, 16), RaftMembership::default(), &head, chunks);
 
-        // It ends at the second chunk, as a crash would end it.
+        // Installation stops at the second chunk, as if the node had crashed.
         let second = Change::Remove(Column::Snapshot, chunk_key(SnapshotSlot::Current, 16, 1));
-        assert!(checkpoints.install(&checkpoint, Batch(vec![second])).is_err() && store.view().len() == 1);
-        checkpoints.write(&rows, 16).unwrap();
+        assert!(snapshots.install(&snapshot, Batch(vec![second])).is_err() && store.view().len() == 1);
+        snapshots.write(&rows, 16).unwrap();
         start().await.unwrap();
-        assert!(store.view() == rows && !checkpoints.is_installing().unwrap());
+        assert!(store.view() == rows && !snapshots.is_installing().unwrap());
     }
 
     #[test]
-    fn checkpoints_come_more_seldom_in_a_long_history() {
+    fn snapshots_become_rarer_as_the_history_grows() {
         let due = |from: u64, to: u64| (from..to).filter(|index| is_due(*index, 100)).collect::<Vec<_>>();
         assert_eq!(due(0, 401), [100, 200, 300, 400]);
         assert_eq!(due(3_000, 3_601), [3_000, 3_100, 3_200, 3_400, 3_600]);

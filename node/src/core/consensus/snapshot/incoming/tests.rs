@@ -1,27 +1,20 @@
-//! What is not taken of a checkpoint: by whom it is signed, what it says of itself, how it is cut.
+//! Snapshots that are refused for their signers, their metadata or their chunks.
 
 use std::collections::BTreeSet;
 
-use openraft::{LogId, StoredMembership, Vote};
+use openraft::{StoredMembership, Vote};
 use proptest::prelude::*;
 use symbolon_protocol::id::Digest;
-use symbolon_protocol::identity::{Domain, Identity};
+use symbolon_protocol::identity::Domain;
 use symbolon_protocol::peer::RaftCall;
 use symbolon_protocol::wire::{decode, encode};
 
 use super::*;
-use crate::core::types::Committed;
+use crate::core::consensus::testing::id;
+use crate::core::testing::{identity, node};
 
 const CLUSTER: ClusterId = ClusterId::from_bytes([7; 32]);
 const INDEX: u64 = 4_096;
-
-fn node(number: u16) -> NodeId {
-    NodeId::new(number).unwrap()
-}
-
-fn identity(number: u16) -> Identity {
-    Identity::from_seed(&[u8::try_from(number).unwrap(); 32])
-}
 
 fn voters(numbers: &[u16]) -> BTreeMap<NodeId, PublicKey> {
     numbers.iter().map(|number| (node(*number), identity(*number).public())).collect()
@@ -36,12 +29,12 @@ fn signed(head: &Head, by: &[u16]) -> Vec<(NodeId, Signature)> {
     by.iter().map(|number| (node(*number), identity(*number).sign(Domain::Head, &CLUSTER, &encode(head)))).collect()
 }
 
-fn checkpoint(head: &Head, chunks: u64) -> Snapshot {
-    Snapshot::new(LogId::new(Committed { term: 1 }, head.index), StoredMembership::default(), head, chunks)
+fn snapshot(head: &Head, chunks: u64) -> Snapshot {
+    Snapshot::new(id(1, head.index), StoredMembership::default(), head, chunks)
 }
 
 fn begin(voters: &[u16], head: Head, by: &[u16], chunks: u64) -> Result<Incoming, Refusal> {
-    let offer = (node(1), Vote::new_committed(1, 1), checkpoint(&head, chunks));
+    let offer = (node(1), Vote::new_committed(1, 1), snapshot(&head, chunks));
     Incoming::begin((&CLUSTER, &self::voters(voters)), offer, head, &signed(&head, by), 0)
 }
 
@@ -50,37 +43,37 @@ fn pair(key: &[u8]) -> (Bytes, Bytes) {
 }
 
 #[test]
-fn voters_that_left_vouch_for_nothing() {
-    // The head is of a time when 1 to 5 voted; the node knows that 6 and 7 have taken the places of 4 and 5.
+fn former_voters_cannot_certify_a_snapshot() {
+    // The head dates from when 1 to 5 voted; the node knows that 6 and 7 have replaced 4 and 5.
     let now = [1, 2, 3, 6, 7];
-    assert!(begin(&now, head(), &[1, 2, 3], 1).is_ok(), "who voted then and votes now");
-    assert!(begin(&now, head(), &[1, 2, 4, 5], 1).is_err(), "four of five of then");
-    assert!(begin(&now, head(), &[1, 2, 6], 1).is_ok(), "who took it over and vouches for it");
+    assert!(begin(&now, head(), &[1, 2, 3], 1).is_ok(), "voters then and now");
+    assert!(begin(&now, head(), &[1, 2, 4, 5], 1).is_err(), "four of the five former voters");
+    assert!(begin(&now, head(), &[1, 2, 6], 1).is_ok(), "a new voter that installed it");
     assert!(begin(&now, head(), &[1, 2], 1).is_err());
 }
 
 #[test]
-fn an_offer_says_one_thing() {
+fn an_offer_must_be_consistent() {
     let (three, good) = (voters(&[1, 2, 3]), head());
-    let offer = |checkpoint: Snapshot, signatures: &[(NodeId, Signature)]| {
-        let offer = (node(1), Vote::new_committed(1, 1), checkpoint);
+    let offer = |snapshot: Snapshot, signatures: &[(NodeId, Signature)]| {
+        let offer = (node(1), Vote::new_committed(1, 1), snapshot);
         Incoming::begin((&CLUSTER, &three), offer, good, signatures, 0).map(drop).map_err(|refusal| refusal.code)
     };
     let both = signed(&good, &[1, 2]);
-    assert_eq!(offer(checkpoint(&good, 1), &both), Ok(()));
+    assert_eq!(offer(snapshot(&good, 1), &both), Ok(()));
     let misbehaved = Err(ErrorCode::PeerMisbehaved);
     for other in [Head { index: 8_192, ..good }, Head { membership: 1, ..good }, Head { state: None, ..good }] {
-        assert_eq!(offer(checkpoint(&other, 1), &both), misbehaved, "another checkpoint than the signed one");
+        assert_eq!(offer(snapshot(&other, 1), &both), misbehaved, "another snapshot than the signed one");
     }
     let stateless = begin(&[1, 2, 3], Head { state: None, ..good }, &[1, 2, 3], 1);
     assert_eq!(stateless.unwrap_err().code, ErrorCode::PeerMisbehaved);
     let first = *both.first().unwrap();
-    assert_eq!(offer(checkpoint(&good, 1), &[first, first]), misbehaved, "one voter twice");
+    assert_eq!(offer(snapshot(&good, 1), &[first, first]), misbehaved, "one voter twice");
     let swapped = [(node(2), first.1), (node(3), first.1)];
-    assert_eq!(offer(checkpoint(&good, 1), &swapped), misbehaved);
+    assert_eq!(offer(snapshot(&good, 1), &swapped), misbehaved);
     let many: Vec<_> = (1..=256).map(|number| (node(number), first.1)).collect();
-    assert_eq!(offer(checkpoint(&good, 1), &many), Err(ErrorCode::TooLarge));
-    assert_eq!(offer(checkpoint(&good, CHUNKS + 1), &both), Err(ErrorCode::TooLarge));
+    assert_eq!(offer(snapshot(&good, 1), &many), Err(ErrorCode::TooLarge));
+    assert_eq!(offer(snapshot(&good, MAX_CHUNKS + 1), &both), Err(ErrorCode::TooLarge));
 }
 
 #[test]
@@ -92,7 +85,7 @@ fn chunks_come_in_order_whole_and_from_one_node() {
     };
     let misbehaved = Err(ErrorCode::PeerMisbehaved);
     assert_eq!(take(2, INDEX, 0, &[b"a"]), misbehaved, "of another node");
-    assert_eq!(take(1, INDEX + 1, 0, &[b"a"]), misbehaved, "of another checkpoint");
+    assert_eq!(take(1, INDEX + 1, 0, &[b"a"]), misbehaved, "of another snapshot");
     assert_eq!(take(1, INDEX, 1, &[b"a"]), misbehaved, "the second first");
     assert_eq!(take(1, INDEX, 0, &[b"b", b"a"]), misbehaved);
     assert_eq!(take(1, INDEX, 0, &[b"a", b"a"]), misbehaved);
@@ -101,9 +94,9 @@ fn chunks_come_in_order_whole_and_from_one_node() {
     assert_eq!(take(1, INDEX, 1, &[b"a"]), misbehaved, "not above the chunk before");
     assert_eq!(take(1, INDEX, 1, &[b"b"]), Ok(()));
     assert_eq!(take(1, INDEX, 2, &[b"c"]), misbehaved, "more than were announced");
-    assert!(incoming.is_whole(node(1), INDEX, 2));
-    assert!(!incoming.is_whole(node(1), INDEX, 1) && !incoming.is_whole(node(2), INDEX, 2));
-    assert!(!incoming.is_whole(node(1), INDEX + 1, 2));
+    assert!(incoming.is_complete(node(1), INDEX, 2));
+    assert!(!incoming.is_complete(node(1), INDEX, 1) && !incoming.is_complete(node(2), INDEX, 2));
+    assert!(!incoming.is_complete(node(1), INDEX + 1, 2));
 }
 
 #[test]
@@ -116,9 +109,9 @@ fn the_size_is_limited_over_all_chunks() {
 }
 
 proptest! {
-    /// Whatever a peer sends: nothing but the call, or an error.
+    /// Any input yields a call or an error.
     #[test]
-    fn no_bytes_are_too_odd_for_the_decoder(
+    fn the_decoder_never_panics(
         tag in 0u8..10,
         bytes in prop::collection::vec(any::<u8>(), 0..200),
         cut in 0usize..400,
@@ -139,9 +132,9 @@ proptest! {
         }
     }
 
-    /// In whatever order chunks come, what is taken is a strictly ascending list in the order of its numbers.
+    /// In whatever order chunks arrive, the accepted ones are consecutive and their keys ascend strictly.
     #[test]
-    fn what_is_taken_is_in_order(
+    fn accepted_chunks_are_in_order(
         calls in prop::collection::vec((1u16..3, 0u64..2, 0u64..5, prop::collection::vec(0u8..40, 0..4)), 0..40),
     ) {
         let mut incoming = begin(&[1], head(), &[1], 4).unwrap();
@@ -157,6 +150,6 @@ proptest! {
         prop_assert!(numbers.len() <= 4 && numbers.iter().copied().eq(0..numbers.len() as u64));
         prop_assert!(taken.iter().zip(taken.iter().skip(1)).all(|(a, b)| a < b));
         prop_assert_eq!(taken.iter().collect::<BTreeSet<_>>().len(), taken.len());
-        prop_assert_eq!(incoming.is_whole(node(1), INDEX, 4), numbers.len() == 4);
+        prop_assert_eq!(incoming.is_complete(node(1), INDEX, 4), numbers.len() == 4);
     }
 }
