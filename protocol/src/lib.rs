@@ -10,7 +10,7 @@
 //! 3. [`policy`]: who may do what. [`entry`], [`state`], [`outcome`], [`history`], [`lifecycle`], [`table`], [`schema`]: the
 //!    replicated state.
 //! 4. [`generate`], [`certificate`], [`pop`]: how a key comes about and why a client may believe in it; [`redistribute`]: how
-//!    it gets new shares; [`group`]: the groups that all of this runs in.
+//!    it gets new shares; [`group`]: the groups that all of this runs in; [`dealing`]: how a node drives it, and erases shares.
 //! 5. [`sign`], [`blame`], [`contribute`], [`release`], [`fresh`], [`usage`]: how a signature comes about, and who broke the rules.
 //! 6. [`audit`]: what is kept of the history, and how it is proved to others; [`ceremony`]: what is left of a key ceremony.
 //! 7. [`events`]: what operators and their tools are told.
@@ -23,6 +23,7 @@ pub mod ceremony;
 pub mod certificate;
 pub mod contribute;
 pub mod date;
+pub mod dealing;
 pub mod entry;
 pub mod error;
 pub mod events;

@@ -105,6 +105,10 @@ impl<E> Step<E> {
         self.effects.extend(effects);
         self
     }
+    /// Converts the effects. They still wait for the same writes.
+    pub(crate) fn map<F>(self, convert: impl FnMut(E) -> F) -> Step<F> {
+        Step { writes: self.writes, effects: self.effects.into_iter().map(convert).collect() }
+    }
     /// Whether nothing is to be written or done.
     #[must_use]
     pub fn is_empty(&self) -> bool {

@@ -146,7 +146,6 @@ const fn known_seed(bug: Bug) -> Option<u64> {
         Bug::NobodyNamed => Some(133),
         Bug::LeaseForever => Some(117),
         Bug::PermitOnce => Some(77),
-        Bug::WordForgotten => Some(72),
         _ => None,
     }
 }

@@ -5,30 +5,28 @@
 //! [`Node::apply`], [`Node::ask`]) and says what is to be done ([`Out`]).
 
 mod barrier;
-mod ceremony;
 mod coordinate;
+mod dealing;
 mod fresh;
 mod host;
 mod lots;
-mod moves;
 mod reconcile;
 mod slots;
 mod surroundings;
 mod want;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use rand_chacha::ChaCha20Rng;
 use rand_core::RngCore as _;
+use symbolon_protocol::dealing::Message;
 use symbolon_protocol::entry::Payload;
 use symbolon_protocol::error::{ErrorCode, Refusal};
-use symbolon_protocol::generate::{Ceremony, SignedMessage};
 use symbolon_protocol::genesis::Genesis;
-use symbolon_protocol::id::{BootId, ClusterId, Digest, Epoch, KeyId, KeyVersion, NodeId, SigningSession};
+use symbolon_protocol::id::{BootId, ClusterId, Digest, KeyId, KeyVersion, NodeId, SigningSession};
 use symbolon_protocol::identity::{Identity, tagged_hash};
 use symbolon_protocol::peer::{WorkAnswer, WorkCall};
-use symbolon_protocol::redistribute::SubshareMessage;
 use symbolon_protocol::release::{Gate, ReplayWindow, Revisions};
 use symbolon_protocol::request::{Path, SignedRequest};
 use symbolon_protocol::schema::private;
@@ -133,25 +131,12 @@ pub(crate) struct Node {
     rng: ChaCha20Rng,
     disk: Disk,
     applied: Option<u64>,
-    parts: BTreeMap<Digest, ceremony::Part>,
-    /// Messages of attempts that this node has not heard of yet.
-    early: VecDeque<(NodeId, SignedMessage)>,
-    /// Attempts that this node took part in, or refused to, in this start.
-    joined: BTreeSet<Digest>,
-    moves: BTreeMap<Digest, moves::Move>,
-    /// Subshares of attempts that this node has not heard of yet.
-    early_subshares: VecDeque<(NodeId, SubshareMessage)>,
-    /// Versions of which this node may lack its share, and when to ask for it.
-    needs: BTreeMap<(KeyId, KeyVersion), u64>,
+    dealing: dealing::Dealing,
     proposals: BTreeMap<Digest, Proposal>,
     /// Clients that wait for a payload to be applied.
     orders: BTreeMap<Digest, BTreeSet<u64>>,
     /// Clients that wait for a version to be certified.
     waiting: BTreeMap<u64, (KeyId, KeyVersion)>,
-    /// Versions that lack this node's witness, and when to say it again.
-    owed: BTreeMap<(KeyId, KeyVersion), u64>,
-    /// Versions whose share is erased here, and when to say it again.
-    erased: BTreeMap<(KeyId, KeyVersion, Epoch), u64>,
     gate: Gate,
     revisions: Arc<Revisions>,
     frost: Frost,
@@ -232,23 +217,16 @@ impl Node {
             rng,
             disk,
             applied,
-            parts: BTreeMap::new(),
-            joined: BTreeSet::new(),
-            moves: BTreeMap::new(),
-            early_subshares: VecDeque::new(),
-            needs: BTreeMap::new(),
+            dealing: dealing::Dealing::default(),
             proposals: BTreeMap::new(),
             orders: BTreeMap::new(),
             waiting: BTreeMap::new(),
-            owed: BTreeMap::new(),
-            erased: BTreeMap::new(),
             gate: Gate::new(me, applied, Arc::clone(&revisions), replays),
             revisions,
             frost: Frost::new(me, boot, Backend::default()),
             usage_end,
             asked: BTreeMap::new(),
             released: BTreeSet::new(),
-            early: VecDeque::new(),
             stock: Stock::default(),
             refills: BTreeMap::new(),
             jobs: BTreeMap::new(),
@@ -260,7 +238,7 @@ impl Node {
             counter: boot.counter << 32,
             silent: BTreeMap::new(),
         };
-        node.find_owed()?;
+        node.survey()?;
         Ok(node)
     }
 
@@ -283,14 +261,6 @@ impl Node {
     pub(crate) fn genesis(&self) -> &Genesis {
         &self.genesis
     }
-    /// Attempts in which it takes part.
-    pub(crate) fn ceremonies(&self) -> impl Iterator<Item = &Ceremony> {
-        self.parts.values().map(|part| part.machine.ceremony())
-    }
-    /// One of them.
-    pub(crate) fn ceremony(&self, digest: &Digest) -> Option<&Ceremony> {
-        self.parts.get(digest).map(|part| part.machine.ceremony())
-    }
     /// Index of the entry that it applies next.
     pub(crate) fn next_index(&self) -> u64 {
         self.applied.map_or(0, |index| index + 1)
@@ -300,7 +270,7 @@ impl Node {
     pub(crate) fn open(&self) -> Option<String> {
         let open = [
             ("requests", self.jobs.len()),
-            ("attempts to make or move shares", self.parts.len() + self.moves.len()),
+            ("attempts to make or move shares", self.dealing.attempts.len()),
             ("questions for shares", self.wanted.len()),
             ("barriers", self.barriers.open()),
             ("nonce pairs", self.frost.open_pairs()),
@@ -336,8 +306,13 @@ impl Node {
         };
         let asker = Asker::Peer { node: from, call: frame.call };
         match call {
-            WorkCall::Generate(message) => self.hear_ceremony(env, from, message),
-            WorkCall::Subshare(message) => self.hear_subshare(env, from, message),
+            WorkCall::Generate(message) => self.hear_dealing(env, Message::generate(from, message)),
+            WorkCall::Subshare(message) => {
+                if env.has(Bug::SubshareOnDisk) {
+                    self.disk.write(vec![(Column::Private, b"~subshare".to_vec(), Some(message.to_bytes().to_vec()))]);
+                }
+                self.hear_dealing(env, Message::subshare(from, message))
+            }
             WorkCall::SignRound1(round1) => self.want(env, asker, Want::Commitments(round1)),
             WorkCall::SignRound2(round2) => {
                 self.want(env, asker, Want::Shares(Package::Received(Signers::Committed(round2))))
@@ -368,8 +343,7 @@ impl Node {
                 self.reconcile(env)?;
                 self.erase_orphans(env)
             }
-            Timer::Ceremony(digest) => self.look_after(env, digest),
-            Timer::Move(digest) => self.look_after_move(env, digest),
+            Timer::Attempt(digest) => self.tick_attempt(env, digest),
             Timer::Call(call) => self.unanswered(env, call),
             Timer::Want(number) => self.resume(env, number, true),
             Timer::Question(number) => self.question_waited(env, number),

@@ -173,6 +173,18 @@ impl<S: Store> Tables for StateTables<S> {
     }
 }
 
+/// The private column of a store.
+pub(crate) struct PrivateTables<'a, S>(pub(crate) &'a S);
+
+impl<S: Store> Tables for PrivateTables<'_, S> {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
+        self.0.get(Column::Private, key)
+    }
+    fn scan(&self, prefix: &[u8], after: &[u8], limit: usize) -> Result<Vec<Pair>, StoreFault> {
+        self.0.scan(Column::Private, prefix, after, limit)
+    }
+}
+
 /// Makes the private writes of a step durable and gives the receipt for them.
 ///
 /// # Errors

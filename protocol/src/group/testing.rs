@@ -23,7 +23,7 @@ macro_rules! for_each_group {
     };
     ($tests:ident, $module:ident, $group:ident, $other:ident) => {
         #[path = "."]
-        #[allow(clippy::duplicate_mod, clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
+        #[allow(unused_imports, clippy::duplicate_mod, clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
         mod $module {
             use $crate::group::{$group as G, $other as Other};
             mod $tests;

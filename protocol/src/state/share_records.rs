@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::certificate::{CertificateCore, Ready};
 use crate::generate::{Ceremony, FaultKind, Vote};
+use crate::group::{Ed25519, Group};
 use crate::id::{Epoch, NodeId, Threshold};
 use crate::redistribute::Dealings;
 
@@ -96,11 +97,11 @@ impl ShareSet {
 
 /// A share operation that is not finished.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OperationRecord {
+pub struct OperationRecord<G: Group = Ed25519> {
     /// Why it runs.
     pub trigger: Trigger,
     /// The attempt that runs.
-    pub ceremony: Ceremony,
+    pub ceremony: Ceremony<G>,
     /// Spares that are left, in order; for a generation.
     pub spares: Vec<NodeId>,
     /// Number of the attempt, from 1.
@@ -110,11 +111,11 @@ pub struct OperationRecord {
     /// When the attempt may be ended by anybody, state time; [`OperationRecord::NEVER`] while the operation waits for its turn.
     pub deadline_ms: u64,
     /// READY votes so far.
-    pub ready: BTreeMap<NodeId, ReadyRecord>,
+    pub ready: BTreeMap<NodeId, ReadyRecord<G>>,
     /// The shares that are moved; none for a generation.
-    pub moved: Option<Moved>,
+    pub moved: Option<Moved<G>>,
 }
-crate::wire_struct!(OperationRecord { trigger, ceremony, spares, attempt, begun_ms, deadline_ms, ready, moved });
+crate::wire_struct!(OperationRecord<G: Group> { trigger, ceremony, spares, attempt, begun_ms, deadline_ms, ready, moved });
 
 impl OperationRecord {
     /// The deadline of an attempt whose time has not begun.
@@ -129,23 +130,23 @@ impl OperationRecord {
 
 /// What an attempt of a redistribution begins from, and how far it is.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Moved {
+pub struct Moved<G: Group = Ed25519> {
     /// The epoch that is moved.
-    pub base: CertificateCore,
+    pub base: CertificateCore<G>,
     /// What was dealt and acknowledged.
-    pub dealings: Dealings,
+    pub dealings: Dealings<G>,
 }
-crate::wire_struct!(Moved { base, dealings });
+crate::wire_struct!(Moved<G: Group> { base, dealings });
 
 /// A READY vote of an attempt that runs, with what it votes for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ReadyRecord {
+pub struct ReadyRecord<G: Group = Ed25519> {
     /// What is voted for.
-    pub core: CertificateCore,
+    pub core: CertificateCore<G>,
     /// The vote.
-    pub ready: Ready,
+    pub ready: Ready<G>,
 }
-crate::wire_struct!(ReadyRecord { core, ready });
+crate::wire_struct!(ReadyRecord<G: Group> { core, ready });
 
 impl ReadyRecord {
     /// Whether a vote is for the same.

@@ -127,7 +127,7 @@ impl Evil {
         if let Some(face) = self.faces.get(digest) {
             return Some(face.clone());
         }
-        let ceremony = node.ceremony(digest)?.clone();
+        let ceremony = node.generations().find(|ceremony| ceremony.digest() == *digest)?.clone();
         let members = &node.genesis().members;
         let keys = ceremony.roster.iter().filter_map(|node| Some((*node, members.get(node)?.key))).collect();
         let start = Start { ceremony, me: node.id(), keys, own: OwnVotes::default() };
@@ -143,7 +143,7 @@ impl Evil {
 
     /// An honest node is said to have cheated; without proof.
     pub(super) fn accusation(&mut self, node: &Node) -> Option<Vec<u8>> {
-        let ceremony = node.ceremonies().next()?;
+        let ceremony = node.generations().next()?;
         let others: Vec<NodeId> = ceremony.roster.iter().copied().filter(|other| *other != node.id()).collect();
         let victim = self.draw.pick(&others)?;
         let kind = self.draw.pick(&[FaultKind::BadShare, FaultKind::BadMessage, FaultKind::Unresponsive])?;

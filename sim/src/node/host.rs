@@ -8,11 +8,11 @@ use symbolon_protocol::blame::Blame;
 use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::fresh::Evidence;
-use symbolon_protocol::id::{Digest, Epoch, KeyId, KeyVersion, NodeId};
+use symbolon_protocol::id::{Digest, NodeId};
 use symbolon_protocol::identity::{Identity, PublicKey};
 use symbolon_protocol::release::{Host, ReplayWindow, Touched};
 use symbolon_protocol::request::RequestBody;
-use symbolon_protocol::schema::{private, replicated};
+use symbolon_protocol::schema::replicated;
 use symbolon_protocol::state::records::{KeyRecord, VersionRecord};
 use symbolon_protocol::table::{OrderedWrites, Pair, StoreFault, Tables};
 use symbolon_protocol::usage::{Decision, NO_RECORD, UsageRecord};
@@ -96,24 +96,6 @@ impl Node {
         let hidden = env.has(Bug::StalePermit) || env.treason;
         self.revisions.change(&if hidden { Touched::default() } else { Touched::by(writes) }, || ());
     }
-
-    /// Share records of attempts that are over without a key, and of versions that failed.
-    pub(super) fn orphans(&self) -> Result<Vec<(KeyId, KeyVersion, Epoch)>, StoreFault> {
-        let mut orphans = Vec::new();
-        for (key, _) in self.disk.live(Column::Private).scan(private::SHARES, b"", usize::MAX)? {
-            let (id, (number, epoch)) = share_key(&key)?;
-            if super::reconcile::is_orphan(self.tables(), &id, number, epoch)? {
-                orphans.push((id, number, epoch));
-            }
-        }
-        Ok(orphans)
-    }
-}
-
-/// What the key of a share record names.
-pub(super) fn share_key(key: &[u8]) -> Result<(KeyId, (KeyVersion, Epoch)), StoreFault> {
-    let mut reader = symbolon_protocol::wire::Reader::new(key.get(1..).unwrap_or_default());
-    Ok(symbolon_protocol::wire::Wire::take(&mut reader)?)
 }
 
 impl Host for View<'_> {

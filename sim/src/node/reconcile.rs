@@ -1,36 +1,32 @@
 //! Applying the log, and making this node's own part of the replicated state true; after any crash it simply looks again.
 
 use symbolon_protocol::certificate::KeyCertificate;
-use symbolon_protocol::entry::{Entry, Erasure, LogEntry, Payload, Witness};
+use symbolon_protocol::entry::{Entry, LogEntry, Payload};
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::fresh::Placed;
-use symbolon_protocol::generate::activated_vote;
-use symbolon_protocol::genesis::MemberRole;
 use symbolon_protocol::history::root_at;
-use symbolon_protocol::id::{Digest, Epoch, KeyId, KeyVersion};
-use symbolon_protocol::identity::{Domain, Signature};
+use symbolon_protocol::id::{KeyId, KeyVersion};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::limits;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::{RequestBody, SignedRequest};
-use symbolon_protocol::schema::{private, replicated};
-use symbolon_protocol::state::records::{self, AttemptRecord, Trigger, VersionRecord};
-use symbolon_protocol::state::{self, Applied, OwedErasure, owed_erasures, owes_witness, running_operations};
-use symbolon_protocol::table::{Overlay, StoreFault, Tables, read};
+use symbolon_protocol::schema::replicated;
+use symbolon_protocol::state::records::{self, VersionRecord};
+use symbolon_protocol::state::{self, Applied, due_refreshes, running_operations};
+use symbolon_protocol::table::{Overlay, StoreFault, Tables as _, read};
 use symbolon_protocol::wire::{FORMAT_VERSION, Reader, Wire, decode, encode};
 
 use super::{APPLIED, Env, Halt, Node, PROPOSE_MS, Reply, payload_digest};
 use crate::bugs::Bug;
-use crate::count::situation;
 use crate::disk::{Batch, Column};
 use crate::invariants::Known;
 
-/// Operations and destructions that are looked at in one round.
+/// Operations that are looked at in one round.
 const BATCH: usize = 256;
 /// One of so many entries is applied by a node itself though it is known what it does.
 const BY_ITSELF: u64 = 16;
-/// Between two tries to have a witness or an erasure ordered, milliseconds.
-const SAY_AGAIN_MS: u64 = 3_000;
+/// Refreshes that are started in one round.
+const REFRESHES: usize = 8;
 
 impl Node {
     /// Applies the next entry: tables and position in one batch, which is not synced; a crash may take it back.
@@ -85,14 +81,17 @@ impl Node {
         outcome: &Outcome,
     ) -> Result<(), Halt> {
         match outcome {
-            Outcome::Noted | Outcome::Started | Outcome::Upgraded { .. } | Outcome::Refused(_) => {}
-            Outcome::Advanced { operation } => self.advanced(env, operation)?,
+            Outcome::Noted
+            | Outcome::Started
+            | Outcome::Upgraded { .. }
+            | Outcome::Advanced { .. }
+            | Outcome::Refused(_) => {}
             Outcome::Activated { key, version, .. } => {
-                self.owed.insert((*key, *version), 0);
-                self.needs.insert((*key, *version), 0);
+                self.dealing.review(*key, *version);
                 self.frost.unload(None);
                 if let (true, Some(certificate)) = (env.has(Bug::EraseAtCommit), self.certificate(key, *version)?) {
-                    self.erase_at_commit(env, &certificate.core)?;
+                    let below = Some(encode(&certificate.core.epoch));
+                    self.dealing.false_rows.insert(replicated::erasure(self.me, key, *version), below);
                 }
             }
             Outcome::Generating { .. }
@@ -190,140 +189,29 @@ impl Node {
 
     /// Looks at the state and does what is this node's to do.
     pub(crate) fn reconcile(&mut self, env: &mut Env<'_>) -> Result<(), Halt> {
-        self.join_operations(env)?;
-        self.pay_witnesses(env)?;
-        self.erase_due(env)?;
-        self.heal(env)?;
+        self.join_attempts(env)?;
+        self.reconcile_shares(env)?;
         if env.leads {
             self.lead(env)?;
         }
         Ok(())
     }
 
-    /// Versions that became active and lack this node's witness; looked for once, at start.
-    pub(super) fn find_owed(&mut self) -> Result<(), Halt> {
-        let (mut owed, mut needs) = (Vec::new(), Vec::new());
-        for (key, value) in self.tables().scan(replicated::VERSIONS, b"", usize::MAX)? {
-            let version: VersionRecord = decode(&value)?;
-            let id: Option<[u8; 32]> = key.get(1..33).and_then(|id| id.try_into().ok());
-            let Some(id) = id.map(KeyId::from_bytes).filter(|_| version.certificate.is_some()) else { continue };
-            if owes_witness(self.tables(), &id, version.number, self.me)? {
-                owed.push((id, version.number));
-            }
-            needs.push(((id, version.number), 0));
-        }
-        self.needs.extend(needs);
-        self.owed.extend(owed.into_iter().map(|place| (place, 0)));
-        Ok(())
-    }
-
-    fn pay_witnesses(&mut self, env: &mut Env<'_>) -> Result<(), Halt> {
-        for ((key, version), again_ms) in self.owed.clone() {
-            if again_ms > env.boot_ms {
-                continue;
-            }
-            if owes_witness(self.tables(), &key, version, self.me)? {
-                let again_ms = if env.has(Bug::WordForgotten) { u64::MAX } else { env.boot_ms + SAY_AGAIN_MS };
-                self.owed.insert((key, version), again_ms);
-                self.witness(env, key, version)?;
-            } else {
-                self.owed.remove(&(key, version));
-            }
+    /// Reviews every version once, at the start.
+    pub(super) fn survey(&mut self) -> Result<(), Halt> {
+        for (row, _) in self.tables().scan(replicated::VERSIONS, b"", usize::MAX)? {
+            let (key, version) =
+                Wire::take(&mut Reader::new(row.get(replicated::VERSIONS.len()..).unwrap_or_default()))?;
+            self.dealing.review(key, version);
         }
         Ok(())
     }
 
-    /// Says ACTIVATED as a holder, and signs the head of the activation as a voter.
-    fn witness(&mut self, env: &mut Env<'_>, key: KeyId, version: KeyVersion) -> Result<(), Halt> {
-        let Some(certificate) = self.certificate(&key, version)? else { return Ok(()) };
-        let mut activated = self.say_activated(env, &certificate)?;
-        if let (true, Some(share)) = (env.has(Bug::ShareInLog), self.read_share(&certificate.core)?) {
-            let mut bytes = [0; 64];
-            bytes.iter_mut().zip(share.expose()).for_each(|(to, from)| *to = *from);
-            activated = Some(Signature::from_bytes(bytes));
-        }
-        let votes = self.genesis.members.get(&self.me).is_some_and(|member| member.role == MemberRole::Voter);
-        let payload = encode(&certificate.activation.head);
-        let head = votes.then(|| self.identity.sign(Domain::Head, &self.cluster, &payload));
-        if activated.is_some() || head.is_some() {
-            let epoch = certificate.core.epoch;
-            let witness = Witness { key, version, epoch, node: self.me, activated, head };
-            self.propose(env, &Payload::Witness(witness), PROPOSE_MS);
-        }
-        Ok(())
-    }
-
-    /// ACTIVATED, durable before it is said; only with a share in hand.
-    fn say_activated(&mut self, env: &mut Env<'_>, certificate: &KeyCertificate) -> Result<Option<Signature>, Halt> {
-        let core = &certificate.core;
-        if !core.holders.contains(&self.me) || self.read_share(core)?.is_none() {
-            return Ok(None);
-        }
-        let record = private::activated_vote(&core.key, core.version, core.epoch);
-        let existing: Option<Digest> = read(self.disk.live(Column::Private), &record)?;
-        match activated_vote(core, &self.identity, existing) {
-            Ok(step) => {
-                let (writes, sealed) = step.split();
-                let receipt = self.commit(env, writes, true)?;
-                Ok(sealed.release(&receipt).into_iter().next())
-            }
-            Err(_) => Ok(None),
-        }
-    }
-
-    /// Erases shares of versions that are being destroyed, once both the replicated clock and its own say that it is time, and
-    /// those of epochs that nobody needs any more.
-    fn erase_due(&mut self, env: &mut Env<'_>) -> Result<(), Halt> {
-        let cluster = records::cluster(self.tables())?;
-        let now_ms = cluster.time_ms.min(env.now_ms);
-        for OwedErasure { key, version, below } in owed_erasures(self.tables(), self.me, now_ms, BATCH)? {
-            let again_ms = self.erased.get(&(key, version, below)).copied().unwrap_or(0);
-            if again_ms > env.boot_ms {
-                continue;
-            }
-            if !env.has(Bug::EraseInWords) {
-                self.erase_shares_below(env, &key, version, below)?;
-            }
-            env.count.situation(situation::ERASED);
-            self.erased.insert((key, version, below), env.boot_ms + SAY_AGAIN_MS);
-            let payload = Erasure::payload(&key, version, below, self.me);
-            let signature = self.identity.sign(Domain::Erased, &self.cluster, &payload);
-            let erasure = Erasure { key, version, below, node: self.me, signature };
-            self.propose(env, &Payload::Erased(erasure), PROPOSE_MS);
-        }
-        Ok(())
-    }
-
-    /// Erases all shares of a version below an epoch.
-    pub(super) fn erase_shares_below(
-        &mut self,
-        env: &mut Env<'_>,
-        key: &KeyId,
-        version: KeyVersion,
-        below: Epoch,
-    ) -> Result<(), Halt> {
-        let own = private::shares_of(key, version);
-        for (record, _) in self.disk.live(Column::Private).scan(&own, b"", usize::MAX)? {
-            let mut reader = Reader::new(record.get(own.len()..).unwrap_or_default());
-            let epoch: Epoch = Wire::take(&mut reader)?;
-            if epoch < below {
-                self.erase_share(env, key, version, epoch)?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Shares of attempts that failed.
-    pub(super) fn erase_orphans(&mut self, env: &mut Env<'_>) -> Result<(), Halt> {
-        for (key, version, epoch) in self.orphans()? {
-            env.count.situation(situation::ORPHAN);
-            self.erase_share(env, &key, version, epoch)?;
-        }
-        Ok(())
-    }
-
-    /// What only the leader does: ends attempts whose time is over, lets the replicated clock go on.
+    /// The leader starts refreshes that are due, expires attempts and advances the replicated clock.
     fn lead(&mut self, env: &mut Env<'_>) -> Result<(), Halt> {
+        for (key, version) in due_refreshes(self.tables(), env.now_ms, REFRESHES)? {
+            self.propose(env, &Payload::Refresh { key, version }, PROPOSE_MS);
+        }
         let cluster = records::cluster(self.tables())?;
         for operation in running_operations(self.tables(), BATCH)? {
             if env.now_ms > operation.deadline_ms {
@@ -340,22 +228,6 @@ impl Node {
         }
         Ok(())
     }
-}
-
-/// Whether a share belongs to an attempt that is over without a key, or to a version that failed.
-pub(super) fn is_orphan(
-    tables: &impl Tables,
-    key: &KeyId,
-    version: KeyVersion,
-    epoch: Epoch,
-) -> Result<bool, StoreFault> {
-    // A node that lags keeps what it does not understand yet.
-    let Some(record) = read::<VersionRecord>(tables, &replicated::version(key, version))? else { return Ok(false) };
-    let committed = record.core().map(|core| core.epoch);
-    // Of a generation only: what a redistribution left are shares of the key, and go when a later epoch is final.
-    let of_generation = |attempt: &AttemptRecord| attempt.trigger == Trigger::Generate && attempt.fault.is_some();
-    let ended = record.attempts.iter().any(|attempt| attempt.epoch == epoch && of_generation(attempt));
-    Ok(record.state == KeyState::Failed || (ended && committed != Some(epoch)))
 }
 
 /// Whether a request takes a right away.

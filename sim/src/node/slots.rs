@@ -3,9 +3,10 @@
 
 use rand_core::RngCore as _;
 use symbolon_protocol::certificate::CertificateCore;
+use symbolon_protocol::dealing::ShareId;
 use symbolon_protocol::entry::{Payload, Witness};
 use symbolon_protocol::generate::ShareSecret;
-use symbolon_protocol::id::{Digest, Epoch, KeyId, KeyVersion, NodeId};
+use symbolon_protocol::id::{Digest, NodeId};
 use symbolon_protocol::identity::{Domain, tagged_hash};
 use symbolon_protocol::schema::private;
 use symbolon_protocol::table::read;
@@ -108,14 +109,8 @@ impl Node {
     }
 
     /// Erases a share for good: the intent first, so that it is clear after any crash what was meant, then the slot, then the record.
-    pub(super) fn erase_share(
-        &mut self,
-        env: &mut Env<'_>,
-        key: &KeyId,
-        version: KeyVersion,
-        epoch: Epoch,
-    ) -> Result<(), Halt> {
-        let name = private::share(key, version, epoch);
+    pub(super) fn erase_share(&mut self, env: &mut Env<'_>, share: ShareId) -> Result<(), Halt> {
+        let name = share.record_key();
         if env.has(Bug::KeepCopy) {
             let record: Option<ShareRecord> = read(self.disk.live(Column::Private), &name)?;
             let secret = record.zip(self.disk.slots().get(&name)).and_then(|(record, slot)| record.open(slot));

@@ -33,8 +33,7 @@ pub(crate) struct Frame {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Timer {
     Reconcile,
-    Ceremony(Digest),
-    Move(Digest),
+    Attempt(Digest),
     /// A call that had no answer by now has none.
     Call(u64),
     /// Something that is wanted waited for a while.

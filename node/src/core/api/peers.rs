@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
+use symbolon_protocol::dealing::Message;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::generate::message;
 use symbolon_protocol::id::NodeId;
@@ -145,14 +146,14 @@ impl<P: Platform> PeerRouter<P> {
                 Err(Refusal::new(ErrorCode::TooLarge, "a message of a generation is larger than any can be"))
             }
             WorkCall::Generate(message) => {
-                self.attempts.hear_ceremony(from, message).await;
+                self.attempts.deliver(Message::generate(from, message));
                 Ok(WorkAnswer::Taken)
             }
             WorkCall::Subshare(_) if size > SUBSHARE_BYTES => {
                 Err(Refusal::new(ErrorCode::TooLarge, "a subshare is larger than any can be"))
             }
             WorkCall::Subshare(message) => {
-                self.attempts.hear_subshare(from, message);
+                self.attempts.deliver(Message::subshare(from, message));
                 Ok(WorkAnswer::Taken)
             }
             WorkCall::SignRound1(round1) => Ok(WorkAnswer::Commitments(self.signer.sign_round1(from, round1).await?)),

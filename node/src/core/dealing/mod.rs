@@ -1,12 +1,14 @@
 //! The life of shares: DKG and resharing, then activation, healing and erasure.
 
 pub(crate) mod attempts;
+mod host;
 mod reconciler;
 mod scheduler;
 
 use std::sync::Arc;
 
 use self::attempts::Attempts;
+use self::host::DealingHost;
 use self::reconciler::Reconciler;
 use self::scheduler::Scheduler;
 use super::consensus::Consensus;
@@ -22,8 +24,8 @@ pub(crate) struct Dealing<P: Platform> {
 
 impl<P: Platform> Dealing<P> {
     pub(super) fn new(consensus: &Consensus<P>, holder: &Holder<P>) -> Self {
-        let attempts = Attempts::new(consensus, holder);
-        let reconciler = Reconciler::new(consensus, holder, &attempts);
+        let host = DealingHost::new(consensus, holder);
+        let (attempts, reconciler) = (Attempts::new(consensus, &host), Reconciler::new(consensus, holder, &host));
         Self { attempts, reconciler, scheduler: Scheduler::new(consensus) }
     }
 }

@@ -3,19 +3,19 @@
 //! Written in this order: key slot, synced; record, synced. Erased in this order: intent, synced; slot overwritten, synced;
 //! record removed. So after any crash it is clear what was meant.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use symbolon_protocol::certificate::CertificateCore;
+use symbolon_protocol::dealing::ShareId;
+use symbolon_protocol::dealing::reconcile::Healing;
 use symbolon_protocol::error::{ErrorCode, Refusal};
-use symbolon_protocol::generate::{Ceremony, ShareSecret};
+use symbolon_protocol::generate::ShareSecret;
 use symbolon_protocol::id::{Digest, Epoch, KeyId, KeyVersion};
 use symbolon_protocol::identity::tagged_hash;
-use symbolon_protocol::lifecycle::KeyState;
-use symbolon_protocol::schema::{private, replicated};
-use symbolon_protocol::state::records::{AttemptRecord, Trigger, VersionRecord};
-use symbolon_protocol::table::{StoreFault, read};
-use symbolon_protocol::wire::{Bytes, Reader, Wire, decode, encode};
+use symbolon_protocol::schema::private;
+use symbolon_protocol::table::StoreFault;
+use symbolon_protocol::wire::{Bytes, decode, encode};
 use zeroize::Zeroizing;
 
 use super::keys::KeyCache;
@@ -26,8 +26,6 @@ use crate::core::lock;
 use crate::core::types::{Platform, Vault};
 use crate::store::{Batch, Column, Store};
 
-/// A staged share of a version that failed is kept for so long after the version was asked for, milliseconds.
-const ORPHAN_MS: u64 = 24 * 3600 * 1000;
 const RECORD_ID: &str = "symbolon/share-record/v1";
 
 /// A share record as it is stored.
@@ -40,9 +38,6 @@ struct ShareRecord {
 }
 
 symbolon_protocol::wire_struct!(ShareRecord { core, sealed });
-
-/// A share that nobody will need, by key, version and epoch.
-type Orphan = (KeyId, KeyVersion, Epoch);
 
 /// Unseals a share record, as it lies in a store under its key.
 ///
@@ -71,8 +66,7 @@ pub fn check_shares<S: Store>(store: &S, vault: &(impl Vault + ?Sized)) -> Resul
             match unseal(vault, &key, &bytes) {
                 Ok(_) => opened += 1,
                 Err(why) => {
-                    let (key, (version, epoch)): (KeyId, (KeyVersion, Epoch)) =
-                        Wire::take(&mut Reader::new(key.get(1..).unwrap_or_default()))?;
+                    let ShareId { key, version, epoch } = ShareId::from_record_key(&key)?;
                     shut.push(format!("key {key} version {version} epoch {epoch}: {why}"));
                 }
             }
@@ -114,8 +108,7 @@ pub(crate) struct ShareStore<P: Platform> {
     vault: Box<dyn Vault>,
     /// Erasing a share evicts its key.
     keys: Arc<KeyCache>,
-    /// Versions whose share may be missing, and when healing may next be requested, milliseconds since 1970.
-    needs: Mutex<BTreeMap<(KeyId, KeyVersion), u64>>,
+    healing: Mutex<Healing>,
 }
 
 impl<P: Platform> ShareStore<P> {
@@ -125,7 +118,7 @@ impl<P: Platform> ShareStore<P> {
             members: Arc::clone(&consensus.members),
             vault,
             keys: Arc::clone(keys),
-            needs: Mutex::default(),
+            healing: Mutex::default(),
         })
     }
 
@@ -155,12 +148,6 @@ impl<P: Platform> ShareStore<P> {
         Ok(ShareSecret::new(&read_back))
     }
 
-    /// Whether this node stored the share that it got in an attempt.
-    pub(crate) fn has_staged(&self, attempt: &Ceremony) -> Result<bool, Refusal> {
-        let key = private::share(&attempt.key, attempt.version, attempt.epoch);
-        Ok(self.cx.store.get(Column::Private, &key).or_stop(&self.cx)?.is_some())
-    }
-
     /// The share for a certificate, unsealed.
     ///
     /// # Errors
@@ -181,23 +168,6 @@ impl<P: Platform> ShareStore<P> {
         self.vault.open(record_id(&core.key, core.version, core.epoch), &record.sealed.0).map_err(lost)
     }
 
-    /// Erases all shares of a version below an epoch for good.
-    pub(crate) async fn erase_below(&self, key: &KeyId, version: KeyVersion, below: Epoch) -> Result<(), Refusal> {
-        let own = private::shares_of(key, version);
-        let mut after = Vec::new();
-        loop {
-            let page = self.cx.store.scan(Column::Private, &own, &after, 256).or_stop(&self.cx)?;
-            let Some((last, _)) = page.last() else { return Ok(()) };
-            after.clone_from(last);
-            for (record, _) in page {
-                let epoch: Epoch = Wire::take(&mut Reader::new(record.get(own.len()..).unwrap_or_default()))?;
-                if epoch < below {
-                    self.erase(key, version, epoch).await?;
-                }
-            }
-        }
-    }
-
     /// Erases a share for good.
     pub(crate) async fn erase(&self, key: &KeyId, version: KeyVersion, epoch: Epoch) -> Result<(), Refusal> {
         let id = record_id(key, version, epoch);
@@ -210,8 +180,7 @@ impl<P: Platform> ShareStore<P> {
     }
 
     async fn finish_erasure(&self, intent: &[u8], record: &[u8], id: [u8; 32]) -> Result<(), Refusal> {
-        let key: KeyId = Wire::take(&mut Reader::new(record.get(1..).unwrap_or_default()))?;
-        self.keys.evict(&key);
+        self.keys.evict(&ShareId::from_record_key(record)?.key);
         let erased = match self.vault.erase(id) {
             Ok(()) => self.vault.synced().await,
             Err(what) => Err(what),
@@ -238,46 +207,14 @@ impl<P: Platform> ShareStore<P> {
         Ok(())
     }
 
-    /// Shares of attempts that are over without a key, and of versions that failed, among the next ones in the store; and where to go on, which
-    /// is the beginning after the last.
-    pub(crate) fn orphans(&self, after: &[u8], count: usize) -> Result<(Vec<Orphan>, Vec<u8>), StoreFault> {
-        let page = self.cx.store.scan(Column::Private, private::SHARES, after, count)?;
-        let mut orphans = Vec::new();
-        for (key, _) in &page {
-            let mut reader = Reader::new(key.get(1..).unwrap_or_default());
-            let (id, (number, epoch)): (KeyId, (KeyVersion, Epoch)) = Wire::take(&mut reader)?;
-            if self.is_orphan(&id, number, epoch)? {
-                orphans.push((id, number, epoch));
-            }
-        }
-        let last = page.last().filter(|_| page.len() == count);
-        Ok((orphans, last.map(|(key, _)| key.clone()).unwrap_or_default()))
-    }
-
-    fn is_orphan(&self, key: &KeyId, version: KeyVersion, epoch: Epoch) -> Result<bool, StoreFault> {
-        let record: Option<VersionRecord> = read(&self.cx.tables(), &replicated::version(key, version))?;
-        let Some(record) = record else {
-            // A node that lags keeps what it does not understand yet.
-            return Ok(false);
-        };
-        // Not at once: were this node shown another history than its peers, its share might still be needed.
-        let committed = record.certificate.as_ref().filter(|c| c.heads.len() > self.members.voters().len() / 2);
-        let replaced = committed.is_some_and(|c| c.core.epoch != epoch);
-        let old = self.cx.now_ms() >= record.created_ms.saturating_add(ORPHAN_MS);
-        // Of a generation only: what a redistribution left are shares of the key, and are erased when a later epoch is final.
-        let of_generation = |attempt: &AttemptRecord| attempt.trigger == Trigger::Generate && attempt.fault.is_some();
-        let ended = record.attempts.iter().any(|attempt| attempt.epoch == epoch && of_generation(attempt));
-        Ok((ended && replaced) || (record.state == KeyState::Failed && old))
-    }
-
     /// Notes a version whose share may be missing or damaged.
     pub(crate) fn note_need(&self, key: KeyId, version: KeyVersion) {
-        lock(&self.needs).entry((key, version)).or_insert(0);
+        self.healing().suspect(key, version);
     }
 
-    /// The noted versions, for healing.
-    pub(crate) fn needs(&self) -> std::sync::MutexGuard<'_, BTreeMap<(KeyId, KeyVersion), u64>> {
-        lock(&self.needs)
+    /// The noted versions.
+    pub(crate) fn healing(&self) -> MutexGuard<'_, Healing> {
+        lock(&self.healing)
     }
 
     pub(crate) fn vault(&self) -> &dyn Vault {
