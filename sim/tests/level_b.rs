@@ -28,7 +28,7 @@ fn play(seed: u64) -> Played {
 }
 
 impl Played {
-    /// The hash of the trace, or what went wrong.
+    /// The hash of the trace and the counts of checked shares, or what went wrong.
     fn end(self) -> Result<String, String> {
         let output = self.child.wait_with_output().unwrap();
         let said = String::from_utf8_lossy(&output.stdout).trim().to_owned();
@@ -186,14 +186,35 @@ fn a_failing_seed_says_how_it_is_replayed() {
     assert!(said.contains(&replay(Scenario::SlowClocks.seed(0))), "{said}");
 }
 
+/// Each seed must fail, and for the reason that its scenario names.
+#[track_caller]
+fn is_caught(scenario: Scenario, seeds: u64) {
+    for played in (0..seeds).map(|number| play(scenario.seed(number))).collect::<Vec<_>>() {
+        let seed = played.seed;
+        match played.end() {
+            Err(why) => assert!(why.contains(scenario.fails_with().unwrap()), "{why}"),
+            Ok(_) => panic!("{scenario} went unnoticed\n{}", replay(seed)),
+        }
+    }
+}
+
 /// A barrier waits for as long as clocks may differ, and no longer: with slower ones the simulation must see a signature.
 #[test]
 fn clocks_that_are_too_slow_are_found() {
-    for played in [0, 1, 2].map(|number| play(Scenario::SlowClocks.seed(number))) {
-        let seed = played.seed;
-        match played.end() {
-            Err(why) => assert!(why.contains("after the revocation was answered"), "{why}"),
-            Ok(_) => panic!("a minority with slow clocks signed nothing\n{}", replay(seed)),
-        }
+    is_caught(Scenario::SlowClocks, 3);
+}
+
+/// One seed signs in one round, the other in two.
+#[test]
+fn faulty_hardware_breaks_the_share_invariants() {
+    for scenario in [Scenario::EarlySync, Scenario::EarlyOwnSync, Scenario::StuckEntropy] {
+        is_caught(scenario, 2);
     }
+}
+
+#[test]
+fn shares_are_checked_on_every_way_out() {
+    let report = play(Scenario::SlowDisks.seed(0)).hash();
+    let counts: Vec<u64> = report.split_whitespace().filter_map(|word| word.split_once('=')?.1.parse().ok()).collect();
+    assert!(counts.len() == 3 && !counts.contains(&0), "{report}");
 }

@@ -13,7 +13,7 @@ mod key_usable;
 mod liar_silent;
 mod no_false_blame;
 mod no_secret_in_log;
-mod nonce_once;
+pub(crate) mod nonce_once;
 mod permit_current;
 mod position_durable;
 pub(crate) mod promises;

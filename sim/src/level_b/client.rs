@@ -380,9 +380,11 @@ impl Client {
         (request, message): (SignedRequest, &[u8]),
     ) -> Result<Result<Vec<NodeId>, Refusal>, String> {
         let message_bytes = vec![Bytes(message.to_vec())];
-        let asked = |core: SimCore| async move { core.coordinate(request, message_bytes).await };
+        let (disk, sent) = (cluster.store(on)?, request.clone());
+        let asked = |core: SimCore| async move { core.coordinate(sent, message_bytes).await };
         match cluster.served(on, "a signature", asked).await? {
             Ok(signed) => {
+                cluster.ledger().signed(on, &disk, &request, &signed.holders);
                 check_signature(&signed, key, message).map_err(|why| format!("through node {on}: {why}"))?;
                 cluster.trace().note("signed", &signed.signatures.concat());
                 Ok(Ok(signed.holders))

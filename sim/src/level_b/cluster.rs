@@ -24,6 +24,7 @@ use symbolon_protocol::sign::arithmetic::Backend;
 use symbolon_protocol::state::{self, records};
 
 use super::attic::Attic;
+use super::ledger::Ledger;
 use super::network::{Seat, SimNetwork, SimTransport};
 use super::next::{self, NEXT};
 use super::pause::Gate;
@@ -87,6 +88,7 @@ struct Node {
     core: SimCore,
     store: SimStore,
     vault: SimVault,
+    entropy: SharedRng,
     life: Life,
     gate: Gate,
     transport: SimTransport,
@@ -107,6 +109,7 @@ pub struct Cluster {
     chance: SharedRng,
     /// What backups of the disks keep.
     attic: Attic,
+    ledger: Ledger,
     /// Whether every start is shown as the newest one, with everything applied: the planted bug.
     forgets_starts: AtomicBool,
 }
@@ -142,7 +145,7 @@ impl Cluster {
     /// # Errors
     /// When genesis would not be valid.
     pub fn found(seed: u64, administrator: &Identity, shape: Shape) -> Result<Self, String> {
-        let trace = Trace::begin();
+        let (trace, ledger) = (Trace::begin(), Ledger::default());
         let (mut members, mut machines) = (BTreeMap::new(), BTreeMap::new());
         for number in 1..=shape.voters.saturating_add(shape.learners) {
             let Some(id) = NodeId::new(number) else { continue };
@@ -162,7 +165,7 @@ impl Cluster {
         genesis.check().map_err(|e| e.to_string())?;
         Ok(Self {
             seed,
-            network: SimNetwork::new(SharedRng::new(derive(seed, "network", &[])), trace.clone()),
+            network: SimNetwork::new(SharedRng::new(derive(seed, "network", &[])), trace.clone(), ledger.clone()),
             chance: SharedRng::new(derive(seed, "crash", &[])),
             trace,
             genesis: Arc::new(genesis),
@@ -170,6 +173,7 @@ impl Cluster {
             boots: Mutex::default(),
             nodes: Mutex::default(),
             attic: Attic::default(),
+            ledger,
             forgets_starts: AtomicBool::new(false),
         })
     }
@@ -189,6 +193,12 @@ impl Cluster {
     #[must_use]
     pub fn trace(&self) -> &Trace {
         &self.trace
+    }
+
+    /// The checks of signature shares.
+    #[must_use]
+    pub fn ledger(&self) -> &Ledger {
+        &self.ledger
     }
 
     /// The network.
@@ -295,6 +305,14 @@ impl Cluster {
         Ok(self.node(me)?.store)
     }
 
+    /// The random number generator of a node that runs.
+    ///
+    /// # Errors
+    /// When it does not.
+    pub fn entropy(&self, me: NodeId) -> Result<SharedRng, String> {
+        Ok(self.node(me)?.entropy)
+    }
+
     /// Sets the time of day of a machine, so many milliseconds off.
     pub fn set_day(&self, me: NodeId, off_ms: i64) {
         self.trace.note("the time of day is set", &[&me.get().to_be_bytes()[..], &off_ms.to_be_bytes()].concat());
@@ -377,6 +395,7 @@ impl Cluster {
             arrival = Arrival { boot: BootId { counter: boots << 32, ..boot }, entries: u64::MAX };
         }
         let transport = self.network.attach(me, arrival, life.clone(), store.clone());
+        let entropy = rng("node");
         let parts = Parts {
             me,
             identity: Identity::from_seed(&machine.secret),
@@ -384,7 +403,7 @@ impl Cluster {
             boot,
             store: store.clone(),
             transport: transport.clone(),
-            surroundings: SimSurroundings::new(self.trace.origin(), machine.clock, machine.day, rng("node")),
+            surroundings: SimSurroundings::new(self.trace.origin(), machine.clock, machine.day, entropy.clone()),
             vault: Box::new(vault.clone()),
             timing: Timing::default(),
             usage_bytes: USAGE_BYTES,
@@ -397,9 +416,15 @@ impl Cluster {
         if let Some(ticket) = machine.ticket {
             core.join(ticket).map_err(|e| e.to_string())?;
         }
-        let seat = Seat { node: Arc::new(core.clone()), arrival, life: life.clone(), gate: gate.clone() };
+        let seat = Seat {
+            node: Arc::new(core.clone()),
+            arrival,
+            life: life.clone(),
+            gate: gate.clone(),
+            store: store.clone(),
+        };
         self.network.join(me, seat);
-        Ok(Node { core, store, vault, life, gate, transport })
+        Ok(Node { core, store, vault, entropy, life, gate, transport })
     }
 
     /// Ends boots at one instant: nothing that still runs for them can write, send or be asked any more.

@@ -10,7 +10,7 @@
 //! - [`next`]: what the next release does differently.
 //! - [`network`]: delays, losses, cut links, lies. [`pause`]: nodes that stand still.
 //! - [`cluster`]: nodes that join, start, crash and start again from bytes.
-//! - [`heard`]: what they write to their logs.
+//! - [`heard`]: what they write to their logs. [`ledger`]: checks of every signature share that leaves them.
 //! - [`client`]: who asks, and checks. [`crowd`]: many who ask, whatever happens. [`log_order`]: what they may have been answered.
 //! - [`scenario`]: what is done; the seed says which one. [`many`]: many seeds.
 
@@ -20,6 +20,7 @@ pub mod cluster;
 pub mod crowd;
 pub mod evil;
 pub mod heard;
+pub mod ledger;
 pub mod log_order;
 pub mod many;
 pub mod network;
@@ -37,7 +38,7 @@ use tokio::runtime::{Builder, RngSeed};
 use scenario::Scenario;
 use types::{SimRuntime, derive, derive_number};
 
-/// Plays the scenario of a seed and gives the hash of its trace, in hexadecimal.
+/// Plays the scenario of a seed and returns the hash of its trace and the number of shares checked.
 ///
 /// # Errors
 /// What went wrong, or what was waited for in vain, and how it is played again.

@@ -16,6 +16,7 @@ use symbolon_protocol::error::Refusal;
 use symbolon_protocol::id::{BootId, NodeId};
 use tokio::sync::oneshot;
 
+use super::ledger::Ledger;
 use super::pause::Gate;
 use super::store::SimStore;
 use super::surroundings::SharedRng;
@@ -74,6 +75,8 @@ pub struct Seat {
     pub life: Life,
     /// Whether it stands still.
     pub gate: Gate,
+    /// Its disk.
+    pub store: SimStore,
 }
 
 struct Wires {
@@ -96,6 +99,7 @@ pub struct SimNetwork {
     wires: Arc<Mutex<Wires>>,
     rng: SharedRng,
     trace: Trace,
+    ledger: Ledger,
 }
 
 /// What will happen to one call, drawn when it leaves.
@@ -109,7 +113,7 @@ struct Fate {
 impl SimNetwork {
     /// A network without nodes.
     #[must_use]
-    pub fn new(rng: SharedRng, trace: Trace) -> Self {
+    pub fn new(rng: SharedRng, trace: Trace, ledger: Ledger) -> Self {
         let wires = Wires {
             seats: BTreeMap::new(),
             greeted: BTreeMap::new(),
@@ -118,7 +122,7 @@ impl SimNetwork {
             lost_per_mille: LOST_PER_MILLE,
             deceits: BTreeMap::new(),
         };
-        Self { wires: Arc::new(Mutex::new(wires)), rng, trace }
+        Self { wires: Arc::new(Mutex::new(wires)), rng, trace, ledger }
     }
 
     /// The way out for a boot of a node.
@@ -255,6 +259,9 @@ impl SimTransport {
         };
         self.hop(Kind::Arrived, to, lane, &call);
         let answered = seat.gate.within(seat.node.answer(self.me, lane, call.clone())).await;
+        if lane == Lane::Work && seat.life.lasts() {
+            self.network.ledger.answered(self.me, to, &seat.store, &call, &answered);
+        }
         let answer = match self.network.deceit(to) {
             Some(deceit) => deceit.answers(self.me, lane, &call, answered),
             None => answered,

@@ -4,6 +4,7 @@ mod barrier;
 mod churn;
 mod clocks;
 mod forks;
+mod hardware;
 mod liars;
 mod mixed;
 mod partitions;
@@ -28,6 +29,7 @@ use symbolon_protocol::table::{Tables as _, read};
 
 use super::cluster::Cluster;
 use super::surroundings::SharedRng;
+use crate::invariants::{NONCE_ONCE, USAGE_FIRST};
 
 /// Seeds of each scenario.
 pub const SEEDS: u64 = 1_000;
@@ -76,10 +78,16 @@ pub enum Scenario {
     NoMemory = 18,
     /// Disks take seconds, first the leader's, then that of another.
     SlowDisks = 19,
+    /// Injected fault: the holders' disks acknowledge a sync before they flush.
+    EarlySync = 20,
+    /// Injected fault: the coordinator's disk does.
+    EarlyOwnSync = 21,
+    /// Injected fault: the holders' entropy repeats.
+    StuckEntropy = 22,
 }
 
 /// Every scenario.
-pub const SCENARIOS: [Scenario; 20] = [
+pub const SCENARIOS: [Scenario; 23] = [
     Scenario::Story,
     Scenario::Upgrade,
     Scenario::Shares,
@@ -100,6 +108,9 @@ pub const SCENARIOS: [Scenario; 20] = [
     Scenario::AnyHead,
     Scenario::NoMemory,
     Scenario::SlowDisks,
+    Scenario::EarlySync,
+    Scenario::EarlyOwnSync,
+    Scenario::StuckEntropy,
 ];
 
 impl Scenario {
@@ -140,6 +151,9 @@ impl Scenario {
             Self::AnyHead => "any-head",
             Self::NoMemory => "no-memory",
             Self::SlowDisks => "slow-disks",
+            Self::EarlySync => "early-sync",
+            Self::EarlyOwnSync => "early-own-sync",
+            Self::StuckEntropy => "stuck-entropy",
         }
     }
 
@@ -158,6 +172,9 @@ impl Scenario {
             Self::ForgedHeads => Some("for a forged checkpoint to be refused"),
             Self::AnyHead => Some("for those who are too few for their history to stop"),
             Self::NoMemory => Some("for the others to quarantine an image"),
+            Self::EarlySync => Some(USAGE_FIRST),
+            Self::EarlyOwnSync => Some("the coordinator's own share"),
+            Self::StuckEntropy => Some(NONCE_ONCE),
             _ => None,
         }
     }
@@ -195,6 +212,9 @@ pub async fn play(seed: u64) -> Result<String, String> {
         Scenario::AnyHead => forks::play(seed, true).await,
         Scenario::Retired => retired::play(seed).await,
         Scenario::Restart => restart::play(seed).await,
+        Scenario::EarlySync => hardware::play(seed, hardware::Fault::EarlySync).await,
+        Scenario::EarlyOwnSync => hardware::play(seed, hardware::Fault::EarlyOwnSync).await,
+        Scenario::StuckEntropy => hardware::play(seed, hardware::Fault::StuckEntropy).await,
     }
 }
 

@@ -6,7 +6,6 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -78,6 +77,7 @@ impl Image {
 }
 
 /// What is on a disk and what is on its way there.
+#[derive(Default)]
 struct Disk {
     current: Image,
     durable: Image,
@@ -85,6 +85,10 @@ struct Disk {
     pending: VecDeque<Batch>,
     /// Batches that were ever written.
     written: u64,
+    /// Extra time that a flush takes.
+    drag: Duration,
+    /// Injected fault: a sync is acknowledged before the flush.
+    acknowledges_early: bool,
 }
 
 impl Disk {
@@ -111,8 +115,6 @@ pub struct SimStore {
     life: Life,
     disk: Arc<Mutex<Disk>>,
     flusher: mpsc::UnboundedSender<Waiter>,
-    /// What a flush takes beside the usual time, milliseconds.
-    drag_ms: Arc<AtomicU64>,
 }
 
 fn crashed() -> StoreFault {
@@ -123,14 +125,12 @@ impl SimStore {
     /// Opens a disk as an earlier boot left it; an empty one for a new node. What is written to it is kept in the attic.
     #[must_use]
     pub fn open(node: NodeId, image: Image, life: Life, rng: SharedRng, (trace, attic): (Trace, Attic)) -> Self {
-        let disk = Disk { current: image.clone(), durable: image, pending: VecDeque::new(), written: 0 };
+        let disk = Disk { current: image.clone(), durable: image, ..Disk::default() };
         let disk = Arc::new(Mutex::new(disk));
         let (flusher, waiters) = mpsc::unbounded_channel();
-        let drag_ms = Arc::new(AtomicU64::new(0));
-        let flushing =
-            Flushing { node, life: life.clone(), disk: Arc::clone(&disk), rng, trace, drag_ms: Arc::clone(&drag_ms) };
+        let flushing = Flushing { node, life: life.clone(), disk: Arc::clone(&disk), rng, trace };
         spawn(flushing.run(waiters));
-        Self { node, attic, life, disk, flusher, drag_ms }
+        Self { node, attic, life, disk, flusher }
     }
 
     /// The power fails. What remains is what was durable and a random number of the batches after it.
@@ -148,7 +148,19 @@ impl SimStore {
 
     /// From now on a flush takes so much longer, milliseconds.
     pub fn drag(&self, ms: u64) {
-        self.drag_ms.store(ms, Ordering::Relaxed);
+        lock(&self.disk).drag = Duration::from_millis(ms);
+    }
+
+    /// From now on a sync is acknowledged at once, and the flush follows so many milliseconds later.
+    pub fn acknowledge_early(&self, ms: u64) {
+        self.drag(ms);
+        lock(&self.disk).acknowledges_early = true;
+    }
+
+    /// What is durable of one column now.
+    #[must_use]
+    pub fn durable(&self, column: Column) -> Arc<Table> {
+        lock(&self.disk).durable.table(column)
     }
 
     /// What is durable now.
@@ -174,7 +186,6 @@ struct Flushing {
     disk: Arc<Mutex<Disk>>,
     rng: SharedRng,
     trace: Trace,
-    drag_ms: Arc<AtomicU64>,
 }
 
 impl Flushing {
@@ -186,7 +197,7 @@ impl Flushing {
                 group.push(more);
             }
             let (low, high) = FLUSH_US;
-            let drag = Duration::from_millis(self.drag_ms.load(Ordering::Relaxed));
+            let drag = lock(&self.disk).drag;
             tokio::time::sleep(Duration::from_micros(self.rng.between(low, high)) + drag).await;
             if !self.life.lasts() {
                 // Those who wait are told by the closed channel.
@@ -234,9 +245,10 @@ impl Store for SimStore {
         let (done, flushed) = oneshot::channel();
         let upto = lock(&self.disk).written;
         let asked = self.alive().and_then(|()| self.flusher.send(Waiter { upto, done }).map_err(|_| crashed()));
+        let acknowledges_early = lock(&self.disk).acknowledges_early;
         async move {
             asked?;
-            flushed.await.map_err(|_| crashed())
+            if acknowledges_early { Ok(()) } else { flushed.await.map_err(|_| crashed()) }
         }
     }
 

@@ -1,7 +1,7 @@
 //! Clock and entropy of a simulated node.
 
-use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use rand_chacha::ChaCha20Rng;
 use rand_core::{CryptoRng, Error, RngCore, SeedableRng as _};
@@ -15,18 +15,32 @@ pub const EPOCH_MS: u64 = 1_800_000_000_000;
 
 /// A seeded source of random bytes; clones draw from the same one.
 #[derive(Clone)]
-pub struct SharedRng(Arc<Mutex<ChaCha20Rng>>);
+pub struct SharedRng {
+    stream: Arc<Mutex<ChaCha20Rng>>,
+    stuck: Arc<AtomicBool>,
+}
 
 impl SharedRng {
     /// From a seed.
     #[must_use]
     pub fn new(seed: [u8; 32]) -> Self {
-        Self(Arc::new(Mutex::new(ChaCha20Rng::from_seed(seed))))
+        Self { stream: Arc::new(Mutex::new(ChaCha20Rng::from_seed(seed))), stuck: Arc::default() }
+    }
+    /// Injected fault: from now on every draw returns the same bytes.
+    pub fn stick(&self) {
+        self.stuck.store(true, Ordering::Relaxed);
+    }
+    fn stream(&self) -> MutexGuard<'_, ChaCha20Rng> {
+        let mut stream = lock(&self.stream);
+        if self.stuck.load(Ordering::Relaxed) {
+            stream.set_word_pos(0);
+        }
+        stream
     }
     /// A number between two others, both included.
     #[must_use]
     pub fn between(&self, low: u64, high: u64) -> u64 {
-        let drawn = lock(&self.0).next_u64();
+        let drawn = self.stream().next_u64();
         match high.saturating_sub(low).checked_add(1) {
             Some(width) => low + drawn % width,
             None => drawn,
@@ -36,23 +50,23 @@ impl SharedRng {
     #[must_use]
     pub fn bytes<const N: usize>(&self) -> [u8; N] {
         let mut bytes = [0; N];
-        lock(&self.0).fill_bytes(&mut bytes);
+        self.stream().fill_bytes(&mut bytes);
         bytes
     }
 }
 
 impl RngCore for SharedRng {
     fn next_u32(&mut self) -> u32 {
-        lock(&self.0).next_u32()
+        self.stream().next_u32()
     }
     fn next_u64(&mut self) -> u64 {
-        lock(&self.0).next_u64()
+        self.stream().next_u64()
     }
     fn fill_bytes(&mut self, dest: &mut [u8]) {
-        lock(&self.0).fill_bytes(dest);
+        self.stream().fill_bytes(dest);
     }
     fn try_fill_bytes(&mut self, dest: &mut [u8]) -> Result<(), Error> {
-        lock(&self.0).try_fill_bytes(dest)
+        self.stream().try_fill_bytes(dest)
     }
 }
 

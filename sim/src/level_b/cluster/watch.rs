@@ -34,7 +34,7 @@ impl Cluster {
     pub async fn until(&self, what: &str, so: impl Fn(&Self) -> Result<bool, String>) -> Result<(), String> {
         let begun = Instant::now();
         loop {
-            self.check_running()?;
+            self.check_safety()?;
             if so(self)? {
                 self.trace.note(what, b"");
                 return self.check_erased();
@@ -52,7 +52,7 @@ impl Cluster {
     /// What was waited for in vain, or which node stopped meanwhile.
     pub async fn within<F: Future>(&self, what: &str, answer: F) -> Result<F::Output, String> {
         let answered = timeout(PATIENCE, answer).await;
-        self.check_running()?;
+        self.check_safety()?;
         answered.map_err(|_| format!("waited {PATIENCE:?} for {what} ({})", self.describe()))
     }
 
@@ -94,8 +94,18 @@ impl Cluster {
         timeout(PATIENCE, core.failed()).await.map_err(|_| format!("node {me} goes on where it must stop"))
     }
 
-    /// No node that runs may stop by itself.
-    fn check_running(&self) -> Result<(), String> {
+    /// The result of a run: the hash of its trace, and how many shares were checked.
+    ///
+    /// # Errors
+    /// The first violation among those shares.
+    pub fn report(&self) -> Result<String, String> {
+        self.ledger.check()?;
+        Ok(format!("{}\n{}", self.trace.hash(), self.ledger.summary()))
+    }
+
+    /// No share may violate an invariant, and no node may stop by itself.
+    fn check_safety(&self) -> Result<(), String> {
+        self.ledger.check()?;
         let stopped = self.cores().into_iter().find_map(|(id, core)| Some((id, core.failed().now_or_never()?)));
         match stopped {
             Some((id, why)) => Err(format!("node {id} stopped by itself: {why}")),

@@ -97,7 +97,7 @@ pub(super) async fn play(seed: u64, clocks: Clocks) -> Result<String, String> {
     cluster.until("the cluster to be well again", Cluster::is_well).await?;
     cluster.settle().await?;
     cluster.compare_histories()?;
-    Ok(cluster.trace().hash())
+    cluster.report()
 }
 
 /// Who is cut off, and what can be enforced then: against one voter that is missing everything, against two what crashes allow.

@@ -88,7 +88,7 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
     let crowd = Crowd::new(seed, &client, &cluster, PAUSE_MS, None);
     let happening = async { try_join(run.steps(), run.keep_signing()).await.map(drop) };
     crowd.during(happening).await?;
-    Ok(cluster.trace().hash())
+    cluster.report()
 }
 
 impl<'a> Run<'a> {

@@ -53,7 +53,7 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
     run.frozen().await?;
     run.until_right().await?;
     cluster.compare_histories()?;
-    Ok(cluster.trace().hash())
+    cluster.report()
 }
 
 impl Run<'_> {

@@ -81,7 +81,7 @@ pub(super) async fn play(seed: u64, any_head: bool) -> Result<String, String> {
         run.mend(&chance, halves).await.map_err(|why| format!("afterwards: {why}"))
     };
     played.await.map_err(|why| format!("{face:?}, {halves}: {why}"))?;
-    Ok(cluster.trace().hash())
+    cluster.report()
 }
 
 impl Run<'_> {

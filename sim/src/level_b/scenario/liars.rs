@@ -101,13 +101,13 @@ async fn play_lies(seed: u64, forged: Option<Lie>) -> Result<String, String> {
     let run = Run { client: &client, cluster: &cluster, chance: &chance, key, forges: forged.is_some() };
     if let Some(lie) = forged {
         run.tell(lie).await?;
-        return Ok(cluster.trace().hash());
+        return cluster.report();
     }
     crowd.during(run.lies()).await?;
     // For longer than anybody waits for a change.
     run.idle().await?;
     run.freeze_time().await?;
-    Ok(cluster.trace().hash())
+    cluster.report()
 }
 
 impl Run<'_> {

@@ -77,7 +77,7 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
     if answered < CLIENTS * FAULTS.len() || refused == 0 {
         return Err(format!("{answered} changes, {refused} refused: too few for a test"));
     }
-    Ok(cluster.trace().hash())
+    cluster.report()
 }
 
 impl Run<'_> {

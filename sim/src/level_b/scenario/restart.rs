@@ -45,7 +45,7 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
         cluster.settle().await?;
         cluster.compare_histories().map_err(|why| format!("round {round}: {why}"))?;
     }
-    Ok(cluster.trace().hash())
+    cluster.report()
 }
 
 /// A request to register somebody.

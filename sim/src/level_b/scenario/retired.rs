@@ -85,7 +85,7 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
     run.to_a_new_member().await.map_err(|why| format!("to a new member: {why}"))?;
     run.to_a_holder(stays, &key).await.map_err(|why| format!("to a holder: {why}"))?;
     run.to_a_client(&key).await.map_err(|why| format!("to a client: {why}"))?;
-    Ok(cluster.trace().hash())
+    cluster.report()
 }
 
 impl Run<'_> {

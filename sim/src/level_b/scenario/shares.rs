@@ -61,7 +61,7 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
     }
     cluster.settle().await?;
     cluster.compare_histories()?;
-    Ok(cluster.trace().hash())
+    cluster.report()
 }
 
 impl Run<'_> {

@@ -45,7 +45,7 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
     let follower = one_of(&without(&cluster.members(), &[cluster.leader().ok_or("nobody leads")?]), &chance)?;
     run.beside(follower, "follower").await?;
     cluster.compare_histories()?;
-    Ok(cluster.trace().hash())
+    cluster.report()
 }
 
 impl Run<'_> {

@@ -53,7 +53,7 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
         run.round(round).await.map_err(|why| format!("round {round}: {why}"))?;
     }
     cluster.compare_histories()?;
-    Ok(cluster.trace().hash())
+    cluster.report()
 }
 
 impl Run<'_> {

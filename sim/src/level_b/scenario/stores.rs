@@ -71,12 +71,12 @@ async fn play_stores(seed: u64, forgotten: bool) -> Result<String, String> {
     if forgotten {
         cluster.forget_starts();
         run.restore_image().await?;
-        return Ok(cluster.trace().hash());
+        return cluster.report();
     }
     let crowd = Crowd::new(seed, &client, &cluster, PAUSE_MS, None);
     crowd.during(run.stores()).await?;
     run.no_vote_of_an_empty_store().await?;
-    Ok(cluster.trace().hash())
+    cluster.report()
 }
 
 impl Run<'_> {

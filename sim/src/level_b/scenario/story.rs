@@ -63,5 +63,5 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
 
     cluster.settle().await?;
     cluster.compare_histories()?;
-    Ok(cluster.trace().hash())
+    cluster.report()
 }

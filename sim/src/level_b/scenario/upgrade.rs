@@ -82,7 +82,7 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
     mixed.ask(LAST).await?;
     cluster.settle().await?;
     cluster.compare_histories()?;
-    Ok(cluster.trace().hash())
+    cluster.report()
 }
 
 /// Puts another release on a node that runs.

@@ -35,7 +35,7 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
     run.damaged_share().await?;
     cluster.settle().await?;
     cluster.compare_histories()?;
-    Ok(cluster.trace().hash())
+    cluster.report()
 }
 
 impl Run<'_> {
