@@ -168,7 +168,7 @@ impl Client {
     }
 
     async fn speak(&self, proposal: &Proposal, action: Action) -> Result<(RequestId, Said), Error> {
-        let prepared = self.prepare(action, None, VersionSelector::All, Vec::new())?;
+        let prepared = self.prepare(action)?;
         let request_id = prepared.id;
         let ordered = self.order(prepared, proposal.key(), None).await?;
         let said = match ordered.outcome {
@@ -177,7 +177,7 @@ impl Client {
             outcome => Said::Done { outcome, enforcement: ordered.enforcement },
         };
         if let Some(name) = &proposal.view.key {
-            self.forget(name);
+            self.key_cache().remove(name);
         }
         Ok((request_id, said))
     }

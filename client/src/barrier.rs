@@ -8,7 +8,7 @@ use symbolon_protocol::id::NodeId;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::{Action, SignedRequest};
 
-use crate::call::read;
+use crate::trust::read;
 use crate::trust::{Trust, VerifiedKey, bad, newer};
 
 /// How far a right is gone that a request took away.

@@ -3,13 +3,13 @@
 use symbolon_protocol::blame::Proofs;
 use symbolon_protocol::error::Refusal;
 use symbolon_protocol::id::NodeId;
-use symbolon_protocol::request::{Action, VersionSelector};
+use symbolon_protocol::request::Action;
 
-use crate::call::{ShowBlame, read};
 use crate::client::Client;
 use crate::error::Error;
 use crate::link::Link;
-use crate::trust::bad;
+use crate::rpc::ShowBlame;
+use crate::trust::{bad, read};
 
 /// What one node can prove against another.
 #[derive(Debug)]
@@ -28,7 +28,7 @@ impl Client {
     /// `invalid_argument` when the question cannot be signed for; what a node answers is in the list.
     pub async fn show_blame(&self, accused: NodeId, number: Option<u64>) -> Result<Vec<Accusation>, Error> {
         let action = Action::ShowBlame { accused, number };
-        let prepared = self.prepare(action, None, VersionSelector::All, Vec::new())?;
+        let prepared = self.prepare(action)?;
         let rpc = ShowBlame(prepared.call);
         let links = self.links();
         let asked = links.iter().map(|link| async {

@@ -19,7 +19,7 @@ impl Client {
     /// `not_fresh` when no two nodes say the same, and what the table has for reads.
     pub async fn classes(&self) -> Result<BTreeMap<KeyClass, ClassRules>, Error> {
         let mut told: BTreeMap<String, BTreeMap<KeyClass, ClassRules>> = BTreeMap::new();
-        for node in self.turns() {
+        for node in self.link_order() {
             let asked = self.starting_at(node);
             let classes = asked.read_policies("list of classes", Action::ListClasses).await?;
             // Where a node does not answer, the next one does in its place, which may have answered already.

@@ -1,53 +1,40 @@
-//! The client: what it knows, the requests it signs, the nodes it may ask.
+//! The client's configuration and state: credentials, links to the nodes, and what its handles share.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rand_core::{OsRng, RngCore as _};
 use symbolon_files::input::read_lines;
 use symbolon_protocol::error::{ErrorCode, Refusal};
-use symbolon_protocol::genesis::Genesis;
-use symbolon_protocol::id::{KeyId, Name, NodeId, RequestId};
+use symbolon_protocol::genesis::{Genesis, Member};
+use symbolon_protocol::id::NodeId;
 use symbolon_protocol::identity::{Identity, PublicKey};
-use symbolon_protocol::request::{
-    Action, MessageDigest, Path as Way, Purpose, RequestBody, SignedRequest, VersionSelector,
-};
-use symbolon_protocol::state::log_key::LOG_KEY;
-use symbolon_protocol::{limits, payload};
+use symbolon_protocol::limits;
+use symbolon_rpc::convert;
 use symbolon_rpc::serve::STREAMED;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use crate::barrier::Withdrawal;
-use crate::call::{Prepared, Proposed, to_call};
 use crate::error::Error;
 use crate::factor::SecondFactor;
-use crate::link::{Link, default_endpoints};
-use crate::trust::{Certified, Trust, VerifiedKey};
-use crate::{keyfile, lock, now_ms};
+use crate::key_cache::KeyCache;
+use crate::link::Link;
+use crate::rpc::Rpc;
+use crate::trust::Trust;
+use crate::{keyfile, lock};
 
 /// Called for each node that answered with something that does not verify, when the client goes on elsewhere.
 pub type Report = Arc<dyn Fn(&Refusal) + Send + Sync>;
 
 /// Deadline of a call, unless another is set.
 const DEADLINE: Duration = Duration::from_secs(10);
-/// A request is valid this long before it is made: the node's clock may be behind.
-const BACKDATE_MS: u64 = 30_000;
-/// A request is valid at least this long; the node's clock may be ahead.
-const VALID_MS: u64 = 60_000;
-/// A request is valid this much longer than it is tried.
-const AFTER_DEADLINE_MS: u64 = 30_000;
-/// How long a key that was looked up by name is not looked up again.
-const VIEW_TTL: Duration = Duration::from_secs(10);
-/// Keys that are remembered by name; then any gives way to the next.
-const VIEWS: usize = 16_384;
 
 /// Requests for signatures that are under way at once, or as many as all endpoints work on.
 const SIGNING: usize = 256;
-/// Another one waits for a place for its deadline divided by this.
+/// Another one waits for a permit for its deadline divided by this.
 const QUEUED: u32 = 10;
 
 /// What a client is made from.
@@ -108,6 +95,10 @@ pub fn load_genesis(path: &Path) -> Result<Genesis, Error> {
     })
 }
 
+fn default_endpoints(members: &BTreeMap<NodeId, Member>) -> Vec<String> {
+    members.values().map(|member| member.client_address.clone()).collect()
+}
+
 /// What all handles of one client share.
 struct Shared {
     trust: Trust,
@@ -116,9 +107,8 @@ struct Shared {
     /// Endpoints that were given, then those of members that came later.
     links: Mutex<Arc<Vec<Arc<Link>>>>,
     report: Option<Report>,
-    /// Keys by name, with the time of the reading.
-    views: Mutex<HashMap<Name, (Instant, Arc<VerifiedKey>)>>,
-    /// Places for requests for signatures.
+    keys: KeyCache,
+    /// Limits concurrent signing requests.
     signing: Semaphore,
 }
 
@@ -160,7 +150,7 @@ impl Client {
         let links = endpoints.into_iter().map(|address| Link::new(address, &trust).map(Arc::new));
         let links = Mutex::new(Arc::new(links.collect::<Result<Vec<_>, Error>>()?));
         let Config { identity, second_factor, report, .. } = config;
-        let shared = Shared { trust, identity, second_factor, links, report, views: Mutex::default(), signing };
+        let shared = Shared { trust, identity, second_factor, links, report, keys: KeyCache::default(), signing };
         let (shared, preferred) = (Arc::new(shared), Arc::new(AtomicUsize::new(first)));
         let client = Self { shared, preferred, deadline: config.deadline, context: Arc::new(config.context) };
         client.add_links();
@@ -234,6 +224,12 @@ impl Client {
     pub fn node_name(&self, node: NodeId) -> String {
         self.trust().node_name(node)
     }
+    pub(crate) fn credentials(&self) -> (&Identity, Option<&SecondFactor>) {
+        (&self.shared.identity, self.shared.second_factor.as_ref())
+    }
+    pub(crate) fn key_cache(&self) -> &KeyCache {
+        &self.shared.keys
+    }
     pub(crate) fn links(&self) -> Arc<Vec<Arc<Link>>> {
         Arc::clone(&lock(&self.shared.links))
     }
@@ -243,8 +239,8 @@ impl Client {
         }
     }
 
-    /// The places of all nodes, the preferred one first.
-    pub(crate) fn turns(&self) -> Vec<usize> {
+    /// The indexes of all links, starting with the preferred one.
+    pub(crate) fn link_order(&self) -> Vec<usize> {
         let (count, first) = (self.links().len(), self.preferred.load(Ordering::Relaxed));
         (first..count).chain(0..first.min(count)).collect()
     }
@@ -257,112 +253,39 @@ impl Client {
         links.get(preferred).map(|link| link.name(self.trust())).unwrap_or_default()
     }
 
-    /// A place for a request for signatures, or "try later" before any work is done for it. With no end to the queue, each request would
-    /// leave it when its time is nearly over, and none would be answered.
-    pub(crate) async fn place_to_sign(&self) -> Result<SemaphorePermit<'_>, Error> {
-        let place = tokio::time::timeout(self.deadline / QUEUED, self.shared.signing.acquire()).await;
+    /// Admits a signing request, or sheds it before any work is done. In an unbounded queue every request would reach the
+    /// front just before its deadline, and none would succeed.
+    pub(crate) async fn signing_permit(&self) -> Result<SemaphorePermit<'_>, Error> {
+        let permit = tokio::time::timeout(self.deadline / QUEUED, self.shared.signing.acquire()).await;
         let message = "this client asks for signatures faster than the cluster makes them";
-        place.ok().and_then(Result::ok).ok_or_else(|| Error::new(ErrorCode::Overloaded, message))
+        permit.ok().and_then(Result::ok).ok_or_else(|| Error::new(ErrorCode::Overloaded, message))
     }
 
-    /// Signs a request.
-    pub(crate) fn prepare(
-        &self,
-        action: Action,
-        key: Option<KeyId>,
-        version: VersionSelector,
-        messages: Vec<MessageDigest>,
-    ) -> Result<Prepared, Error> {
-        self.prepare_as(payload::RAW, action, key, version, messages)
-    }
-
-    /// Signs a request whose messages are payloads of a type.
-    pub(crate) fn prepare_as(
-        &self,
-        payload_type: &str,
-        action: Action,
-        key: Option<KeyId>,
-        version: VersionSelector,
-        messages: Vec<MessageDigest>,
-    ) -> Result<Prepared, Error> {
-        let mut id = [0; 16];
-        OsRng.fill_bytes(&mut id);
-        let id = RequestId::from_bytes(id);
-        let is_sign = matches!(action, Action::Sign);
-        // Name and purpose of the key that signs the history belong together.
-        let purpose = match &action {
-            Action::CreateKey { name, .. } if name.as_str() == LOG_KEY => Purpose::Checkpoint,
-            _ => Purpose::Sign,
+    /// Sends a call to one node, once.
+    pub(crate) async fn attempt<R: Rpc>(&self, link: &Link, rpc: &R, budget: Duration) -> Result<R::Reply, Refusal> {
+        let exchange = async {
+            link.handshake(&self.trust().cluster()).await?;
+            rpc.send(link, budget).await.map_err(|status| convert::from_status(&status))
         };
-        let now = now_ms();
-        let deadline_ms = u64::try_from(self.deadline.as_millis()).unwrap_or(u64::MAX);
-        let factor = self.shared.second_factor.as_ref().filter(|_| action.path() != Way::Read);
-        let valid_ms = match factor {
-            // Nobody knows how long it takes.
-            Some(factor) if factor.takes_a_person() => limits::REQUEST_LIFETIME_MS,
-            _ => deadline_ms.saturating_add(AFTER_DEADLINE_MS).max(VALID_MS),
-        };
-        let body = RequestBody {
-            cluster: self.trust().cluster(),
-            client: self.identity(),
-            request_id: id,
-            not_before_ms: now.saturating_sub(BACKDATE_MS),
-            expires_ms: now.saturating_add(valid_ms.min(limits::REQUEST_LIFETIME_MS - BACKDATE_MS)),
-            action,
-            key,
-            version,
-            purpose,
-            payload_type: payload_type.to_owned(),
-            context: BTreeMap::clone(&self.context),
-            messages,
-        };
-        let mut signed = SignedRequest::sign(&body, &self.shared.identity);
-        if let Some(factor) = factor {
-            let signature = factor.sign(&body.cluster, &signed)?;
-            signed = signed.with_factor(signature);
+        let result = tokio::time::timeout(budget, exchange).await.unwrap_or_else(|_| {
+            let message = format!("no answer within {:.1} s", budget.as_secs_f64());
+            Err(Refusal::new(ErrorCode::DeadlineExceeded, message))
+        });
+        if result.as_ref().is_err_and(|refusal| refusal.code == ErrorCode::Unreachable) {
+            link.reset();
         }
-        if is_sign {
-            return Ok(Prepared { call: to_call(signed), id, new_key: None, proposal: None, withdrawal: None });
-        }
-        // What every node would refuse is refused here. Signing is spared the work: its caller has checked the sizes.
-        let verified = signed.verify(&body.cluster)?;
-        let new_key = matches!(body.action, Action::CreateKey { .. }).then(|| verified.key_id());
-        let withdrawal = Withdrawal::of(&body.action, &signed, self.trust());
-        let proposal = body.action.proposal().map_or_else(|| Proposed::Itself(verified.digest()), Proposed::Other);
-        Ok(Prepared { call: to_call(signed), id, new_key, proposal: Some(proposal), withdrawal })
-    }
-
-    /// A key that was looked up a moment ago.
-    pub(crate) fn remembered(&self, name: &Name) -> Option<Arc<VerifiedKey>> {
-        let views = lock(&self.shared.views);
-        views.get(name).filter(|(at, _)| at.elapsed() < VIEW_TTL).map(|(_, key)| Arc::clone(key))
-    }
-    pub(crate) fn remember(&self, name: &Name, key: &Arc<VerifiedKey>) {
-        let mut views = lock(&self.shared.views);
-        if views.len() >= VIEWS {
-            views.extract_if(|_, _| true).next();
-        }
-        views.insert(name.clone(), (Instant::now(), Arc::clone(key)));
-    }
-    /// Puts a newer certificate in the place of the one that is remembered for its version.
-    pub(crate) fn renew(&self, certified: Certified) {
-        let core = &certified.core;
-        let mut views = lock(&self.shared.views);
-        let Some((_, known)) = views.get_mut(&core.name) else { return };
-        let is_older = |own: &Certified| own.core.key == core.key && own.core.epoch < core.epoch;
-        if known.certified(core.version).is_some_and(is_older) {
-            *known = Arc::new(known.with(certified));
-        }
-    }
-    pub(crate) fn forget(&self, name: &Name) {
-        lock(&self.shared.views).remove(name);
+        result
     }
 }
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 mod tests {
+    use symbolon_protocol::id::Name;
+    use symbolon_protocol::request::Action;
+
     use super::*;
+    use crate::call::Failover;
     use crate::trust::tests::genesis;
 
     async fn client(endpoints: &[&str]) -> Result<Client, Error> {
@@ -374,7 +297,7 @@ mod tests {
     #[tokio::test]
     async fn a_request_that_finds_no_place_is_told_to_come_later() {
         let client = client(&["127.0.0.1:1"]).await.unwrap().with_deadline(Duration::from_millis(100));
-        let mut taken = futures::future::try_join_all((0..SIGNING).map(|_| client.place_to_sign())).await.unwrap();
+        let mut taken = futures::future::try_join_all((0..SIGNING).map(|_| client.signing_permit())).await.unwrap();
         let (other, key) = (client.starting_at(0), Name::new("release").unwrap());
         assert_eq!(other.sign(&key, b"").await.unwrap_err().code(), ErrorCode::Overloaded);
         taken.pop();
@@ -388,11 +311,11 @@ mod tests {
     #[tokio::test]
     async fn nodes_are_asked_in_turn_from_the_preferred_one_on() {
         let client = client(&["a:1", "b:2", "c:3"]).await.unwrap();
-        assert_eq!(client.turns(), [0, 1, 2]);
+        assert_eq!(client.link_order(), [0, 1, 2]);
         client.prefer(2);
-        assert_eq!(client.turns(), [2, 0, 1]);
-        assert_eq!(client.with_deadline(Duration::from_secs(1)).turns(), [2, 0, 1]);
-        assert_eq!(client.starting_at(4).turns(), [1, 2, 0]);
+        assert_eq!(client.link_order(), [2, 0, 1]);
+        assert_eq!(client.with_deadline(Duration::from_secs(1)).link_order(), [2, 0, 1]);
+        assert_eq!(client.starting_at(4).link_order(), [1, 2, 0]);
         let names: Vec<String> = client.links().iter().map(|link| link.label(client.trust())).collect();
         assert_eq!(names, ["a:1", "b:2", "c:3"]);
     }
@@ -404,7 +327,7 @@ mod tests {
         let node = |at: &usize| links[*at].node(client.trust()).unwrap().get();
         let asked = |start: usize, holders: &[u16]| -> Vec<u16> {
             let holders: Vec<_> = holders.iter().copied().filter_map(NodeId::new).collect();
-            client.starting_at(start).asking_first(&holders).turns.iter().map(node).collect()
+            Failover::preferring(&client.starting_at(start), &holders).order.iter().map(node).collect()
         };
         for start in 0..3 {
             assert_eq!(asked(start, &[2])[0], 2);
@@ -417,7 +340,7 @@ mod tests {
     #[tokio::test]
     async fn endpoints_of_genesis_are_the_default() {
         let client = client(&[]).await.unwrap();
-        let mut order = client.turns();
+        let mut order = client.link_order();
         order.sort_unstable();
         assert_eq!(order, [0, 1, 2]);
         let first = client.links().first().cloned().unwrap();
@@ -434,7 +357,7 @@ mod tests {
         let client = client(&["a:1"]).await.unwrap();
         for seconds in [1, 10, 60, 3600] {
             let client = client.with_deadline(Duration::from_secs(seconds));
-            let prepared = client.prepare(Action::Status, None, VersionSelector::All, Vec::new());
+            let prepared = client.prepare(Action::Status);
             assert!(prepared.is_ok(), "{seconds}");
         }
     }

@@ -10,12 +10,12 @@ use symbolon_protocol::events::{Event, Place};
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::identity::Signature;
 use symbolon_protocol::limits;
-use symbolon_protocol::request::{Action, VersionSelector};
+use symbolon_protocol::request::Action;
 
-use crate::call::{ReadEvents, read};
 use crate::client::Client;
 use crate::error::Error;
-use crate::trust::bad;
+use crate::rpc::ReadEvents;
+use crate::trust::{bad, read};
 
 /// Between two questions for new events.
 const LOOK: Duration = Duration::from_secs(1);
@@ -38,11 +38,9 @@ impl Client {
     /// `not_found` when records after the place were removed because of their age, and what the table has for reads.
     pub async fn events(&self, after: Option<Place>, limit: u32, filter: &Filter) -> Result<EventPage, Error> {
         let action = Action::ReadEvents { after, limit, filter: filter.clone() };
-        let prepared = self.prepare(action, None, VersionSelector::All, Vec::new())?;
+        let prepared = self.prepare(action)?;
         let checked = |reply: symbolon_rpc::v1::EventsReply| read("page of events", &reply.page);
-        self.ask(ReadEvents(prepared.call), checked)
-            .await
-            .map_err(|refusal| Error::from(refusal).of_request(prepared.id))
+        self.query(ReadEvents, prepared, checked).await
     }
 
     /// The cluster's own word for an event of the history: the signature of the log key over its document, which was checked.

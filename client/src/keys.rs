@@ -7,17 +7,19 @@ use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::id::{KeyId, KeyVersion, Name, NodeId, RequestId};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::outcome::Outcome;
+use symbolon_protocol::payload;
 use symbolon_protocol::request::{Action, KeyCeremony, KeyPolicy, RosterPlan, Suite, VersionSelector};
 use symbolon_protocol::state::view::{KeyView, VersionView};
 use symbolon_rpc::{convert, v1};
 
 use crate::barrier::{Enforcement, Withdrawal};
-use crate::call::{ListKeys, Order, Prepared, Proposed, ShowKey, read};
 use crate::client::Client;
 use crate::error::{Error, waits};
+use crate::request::{Prepared, Proposed};
 use crate::roster::{self, PlanOptions};
+use crate::rpc::{ListKeys, Order, ShowKey};
 use crate::shares::faults;
-use crate::trust::{Trust, VerifiedKey, bad};
+use crate::trust::{Trust, VerifiedKey, bad, read};
 
 /// So long a node waits for the end of what happens to the shares of a key, milliseconds: less than anybody waits for a node.
 const PATIENCE_MS: u32 = 500;
@@ -148,13 +150,13 @@ impl Client {
         demand: impl Fn(&VerifiedKey) -> Result<(), Refusal> + Send + Sync,
     ) -> Result<VerifiedKey, Error> {
         let action = Action::ShowKey { name: name.clone() };
-        let mut prepared = self.prepare(action, None, VersionSelector::All, Vec::new())?;
+        let mut prepared = self.prepare(action)?;
         prepared.call.patience_ms = patience_ms;
         let check = |reply| {
             let key = check_reply(self.trust(), name, reply)?;
             demand(&key).map(|()| key)
         };
-        self.ask(ShowKey(prepared.call), check).await.map_err(|refusal| Error::from(refusal).of_request(prepared.id))
+        self.query(ShowKey, prepared, check).await
     }
 
     /// A page of the keys that this client may see and that have all of these tags.
@@ -175,7 +177,7 @@ impl Client {
     }
 
     async fn key_page(&self, action: Action, after: &str, signing_only: bool) -> Result<KeyPage, Error> {
-        let mut prepared = self.prepare(action, None, VersionSelector::All, Vec::new())?;
+        let mut prepared = self.prepare(action)?;
         prepared.call.signing_only = signing_only;
         let check = |reply: v1::ListKeysReply| {
             let mut keys = Vec::new();
@@ -186,7 +188,7 @@ impl Client {
             let next = page_end(after, reply.next)?;
             Ok(KeyPage { keys, next, index: reply.index })
         };
-        self.ask(ListKeys(prepared.call), check).await.map_err(|refusal| Error::from(refusal).of_request(prepared.id))
+        self.query(ListKeys, prepared, check).await
     }
 
     /// Who would hold the shares of a new key: what the options say, else the default by what the cluster's status says of
@@ -237,10 +239,10 @@ impl Client {
         let NewKey { plan, tags, expires_ms, policy, ceremony } = key;
         let (name_of, suite) = (name.clone(), Suite::Ed25519);
         let action = Action::CreateKey { name: name_of, suite, plan, tags, expires_ms, policy, ceremony };
-        let prepared = self.prepare(action, None, VersionSelector::Active, Vec::new())?;
+        let prepared = self.prepare_as(payload::RAW, action, None, VersionSelector::Active, Vec::new())?;
         let (id, new_key) = (prepared.id, prepared.new_key);
         let ordered = self.order(prepared, new_key, Some(name)).await?;
-        self.forget(name);
+        self.key_cache().remove(name);
         let created = self.generated(name, ordered, started).await.map_err(|error| error.of_request(id));
         created.map(|(key, version)| Created { key, version, request_id: id, enforcement: None })
     }
@@ -253,10 +255,10 @@ impl Client {
         let started = Instant::now();
         let key = Trust::certified_id(&self.show_key(name).await?)?;
         let action = Action::RotateKey { plan, expires_ms };
-        let prepared = self.prepare(action, Some(key), VersionSelector::Active, Vec::new())?;
+        let prepared = self.prepare_for(action, key, VersionSelector::Active)?;
         let id = prepared.id;
         let mut ordered = self.order(prepared, Some(key), Some(name)).await?;
-        self.forget(name);
+        self.key_cache().remove(name);
         let enforcement = ordered.enforcement.take();
         let created = self.generated(name, ordered, started).await.map_err(|error| error.of_request(id));
         created.map(|(key, version)| Created { key, version, request_id: id, enforcement })
@@ -314,10 +316,10 @@ impl Client {
 
     async fn change(&self, name: &Name, action: Action, version: VersionSelector) -> Result<KeyChange, Error> {
         let key_id = Trust::certified_id(&self.show_key(name).await?)?;
-        let prepared = self.prepare(action, Some(key_id), version, Vec::new())?;
+        let prepared = self.prepare_for(action, key_id, version)?;
         let request_id = prepared.id;
         let ordered = self.order(prepared, Some(key_id), None).await?;
-        self.forget(name);
+        self.key_cache().remove(name);
         let versions = match ordered.outcome {
             Outcome::KeyChanged { versions, .. } => versions,
             _ => Vec::new(),
@@ -351,7 +353,7 @@ impl Client {
             let enforcement = withdrawal.map(check).transpose()?;
             Ok(Ordered { index: reply.index, outcome, key, enforcement })
         };
-        let first = self.ask(Order(prepared.call.clone()), check).await;
+        let first = self.call(Order(prepared.call.clone()), check).await;
         let mut ordered = first.map_err(|refusal| uncertain(refusal, prepared.id))?;
         while ordered.enforcement.as_ref().is_some_and(Enforcement::is_open) {
             let left = self.deadline().saturating_sub(started.elapsed() + ENFORCE_AGAIN);
@@ -359,7 +361,7 @@ impl Client {
                 break;
             }
             tokio::time::sleep(ENFORCE_AGAIN).await;
-            match self.with_deadline(left).ask(Order(prepared.call.clone()), check).await {
+            match self.with_deadline(left).call(Order(prepared.call.clone()), check).await {
                 Ok(again) => ordered = again,
                 // That it is ordered is not hidden by what goes wrong afterwards.
                 Err(_) => break,

@@ -42,12 +42,16 @@ pub mod roster;
 pub mod trust;
 pub mod verify;
 
+// Each of these uses only those before it: `stub`, `pipeline`, `link`, `rpc`, `key_cache`, `client`, `request`, `discovery`,
+// `retry`, `call`. The others add one area of the API each to `Client`.
 mod approvals;
 mod blame;
 mod call;
 mod classes;
 mod client;
+mod discovery;
 mod events;
+mod key_cache;
 mod keys;
 mod link;
 mod many;
@@ -55,10 +59,13 @@ mod members;
 mod pipeline;
 mod policies;
 mod registry;
+mod request;
 mod retry;
+mod rpc;
 mod schedules;
 mod shares;
 mod signing;
+mod stub;
 
 pub use approvals::{Proposal, Said};
 pub use barrier::Enforcement;

@@ -1,6 +1,5 @@
-//! One endpoint: its connection, who answers there, and what was said first.
+//! One endpoint: its connection, the identity behind it, and the version handshake.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -9,30 +8,18 @@ use symbolon_protocol::genesis::{Member, valid_address};
 use symbolon_protocol::id::{ClusterId, NodeId};
 use symbolon_protocol::identity::PublicKey;
 use symbolon_rpc::v1::HelloRequest;
-use symbolon_rpc::v1::symbolon_client::SymbolonClient;
 use symbolon_rpc::{PROTOCOL_VERSION_NEWEST, PROTOCOL_VERSION_OLDEST, convert, negotiate, serve, tls};
-use tonic::transport::Channel;
 
-use crate::call::contained;
 use crate::error::Error;
 use crate::pipeline::Pipeline;
+use crate::stub::{Stub, catch_panic};
 use crate::trust::Trust;
 use crate::{lock, now_ms};
-
-/// The generated stub.
-pub(crate) type Stub = SymbolonClient<Channel>;
 
 /// Name resolution, TCP and TLS together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longest reply, bytes: a page of keys with many versions, each with its certificate.
 const REPLY_BYTES: usize = 32 << 20;
-
-/// What a node said before anything else.
-#[derive(Debug, Clone, Copy)]
-struct Greeting {
-    /// By how much this machine's clock is ahead of the node's, milliseconds.
-    ahead_ms: i64,
-}
 
 /// An endpoint of the cluster.
 #[derive(Debug)]
@@ -42,7 +29,8 @@ pub(crate) struct Link {
     pipeline: Mutex<Option<Arc<Pipeline>>>,
     /// The identity that was shown in the last handshake.
     identity: Arc<Mutex<Option<PublicKey>>>,
-    greeting: Mutex<Option<Greeting>>,
+    /// How far this machine's clock is ahead of the node's, milliseconds. None until the handshake is done.
+    ahead_ms: Mutex<Option<i64>>,
 }
 
 impl Link {
@@ -82,8 +70,8 @@ impl Link {
         });
         let config = tls::client_config(allowed).map_err(|error| Error::new(ErrorCode::Internal, error.to_string()))?;
         let channel = serve::channel(address.clone(), config, CONNECT_TIMEOUT);
-        let stub = SymbolonClient::new(channel).max_decoding_message_size(REPLY_BYTES);
-        Ok(Self { address, stub, pipeline: Mutex::new(None), identity, greeting: Mutex::new(None) })
+        let stub = Stub::new(channel).max_decoding_message_size(REPLY_BYTES);
+        Ok(Self { address, stub, pipeline: Mutex::new(None), identity, ahead_ms: Mutex::new(None) })
     }
 
     /// Where it leads.
@@ -132,14 +120,14 @@ impl Link {
     }
 
     /// Exchanges versions before the first use. Again after the connection broke: the node may be another release by then.
-    pub(crate) async fn greet(&self, cluster: &ClusterId) -> Result<(), Refusal> {
-        if lock(&self.greeting).is_some() {
+    pub(crate) async fn handshake(&self, cluster: &ClusterId) -> Result<(), Refusal> {
+        if lock(&self.ahead_ms).is_some() {
             return Ok(());
         }
         let hello = HelloRequest { oldest: PROTOCOL_VERSION_OLDEST, newest: PROTOCOL_VERSION_NEWEST };
         let before = now_ms();
         let reply =
-            contained(self.stub().hello(hello)).await.map_err(|status| convert::from_status(&status))?.into_inner();
+            catch_panic(self.stub().hello(hello)).await.map_err(|status| convert::from_status(&status))?.into_inner();
         let here = before.midpoint(now_ms());
         if negotiate(reply.oldest, reply.newest).is_none() {
             let theirs =
@@ -155,22 +143,17 @@ impl Link {
             ));
         }
         let ahead_ms = i64::try_from(here).unwrap_or(i64::MAX).saturating_sub_unsigned(reply.time_ms);
-        *lock(&self.greeting) = Some(Greeting { ahead_ms });
+        *lock(&self.ahead_ms) = Some(ahead_ms);
         Ok(())
     }
 
-    /// Forgets what was said: the connection broke.
-    pub(crate) fn forget_greeting(&self) {
-        *lock(&self.greeting) = None;
+    /// Requires a new handshake, after the connection broke.
+    pub(crate) fn reset(&self) {
+        *lock(&self.ahead_ms) = None;
     }
 
     /// By how much this machine's clock is ahead of the node's, milliseconds.
     pub(crate) fn ahead_ms(&self) -> Option<i64> {
-        lock(&self.greeting).map(|greeting| greeting.ahead_ms)
+        *lock(&self.ahead_ms)
     }
-}
-
-/// The endpoints where clients reach the members.
-pub(crate) fn default_endpoints<K>(members: &BTreeMap<K, Member>) -> Vec<String> {
-    members.values().map(|member| member.client_address.clone()).collect()
 }

@@ -1,28 +1,21 @@
-//! The members: following how they changed, showing them, changing them.
-//!
-//! Links prove themselves ([`symbolon_protocol::membership`]), so they are taken from whoever shows them. What is followed is
-//! kept and never goes back.
+//! Listing and changing the members.
 
 use std::time::Duration;
 
-use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
+use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::genesis::{Enrolment, Member, MemberRole};
 use symbolon_protocol::id::{NodeId, RequestId};
 use symbolon_protocol::limits;
 use symbolon_protocol::membership::{JoinTicket, Membership};
 use symbolon_protocol::outcome::Outcome;
-use symbolon_protocol::request::{Action, VersionSelector};
+use symbolon_protocol::request::Action;
 use symbolon_protocol::state::view::MembersView;
 use symbolon_rpc::v1;
 
 use crate::barrier::Enforcement;
-use crate::call::{ListMembers, read};
 use crate::client::Client;
 use crate::error::Error;
-use crate::link::Link;
-
-/// Longest time for one node that may not be a member.
-const STRANGER: Duration = Duration::from_secs(2);
+use crate::rpc::ListMembers;
 
 /// A change of the membership that was made.
 #[derive(Debug, Clone)]
@@ -46,12 +39,9 @@ impl Client {
     pub async fn list_members(&self) -> Result<MembersView, Error> {
         loop {
             let known = self.trust().membership().version;
-            let prepared = self.question(known)?;
+            let prepared = self.prepare(Action::ListMembers { after_version: known })?;
             let check = |reply: v1::ListMembersReply| self.take_members(&reply);
-            let (view, taken) = self
-                .ask(ListMembers(prepared.call), check)
-                .await
-                .map_err(|refusal| Error::from(refusal).of_request(prepared.id))?;
+            let (view, taken) = self.query(ListMembers, prepared, check).await?;
             // A page that is full has another one behind it.
             if taken < limits::LINKS {
                 return Ok(view);
@@ -109,7 +99,7 @@ impl Client {
     }
 
     async fn change_membership(&self, action: Action) -> Result<MembershipChange, Error> {
-        let prepared = self.prepare(action, None, VersionSelector::All, Vec::new())?;
+        let prepared = self.prepare(action)?;
         let request_id = prepared.id;
         let ordered = self.order(prepared, None, None).await?;
         let Outcome::MembershipChanged { version, .. } = ordered.outcome else {
@@ -145,57 +135,5 @@ impl Client {
     #[must_use]
     pub fn members(&self) -> std::sync::Arc<Membership> {
         self.trust().membership()
-    }
-
-    fn question(&self, after_version: u64) -> Result<crate::call::Prepared, Error> {
-        self.prepare(Action::ListMembers { after_version }, None, VersionSelector::All, Vec::new())
-    }
-
-    /// Takes the links in a reply. Gives how many were new.
-    fn take_members(&self, reply: &v1::ListMembersReply) -> Result<(MembersView, usize), Refusal> {
-        let view: MembersView = read("list of members", &reply.view)?;
-        let taken = self.trust().follow(view.links.clone())?;
-        if taken > 0 {
-            self.add_links();
-        }
-        Ok((view, taken))
-    }
-
-    /// Asks one node how the members changed, and follows. Gives how many changes were new.
-    pub(crate) async fn follow_at(&self, link: &Link, budget: Duration) -> Result<usize, Refusal> {
-        let mut all = 0;
-        loop {
-            let prepared = self.question(self.trust().membership().version);
-            let prepared = prepared.map_err(|error| Refusal::new(error.code(), error.message()))?;
-            let reply = self.attempt(link, &ListMembers(prepared.call), budget).await?;
-            let (_, taken) = self.take_members(&reply)?;
-            all += taken;
-            if taken < limits::LINKS {
-                return Ok(all);
-            }
-        }
-    }
-
-    /// Comes to where this machine was before, when the links to there were lost.
-    pub(crate) async fn catch_up(&self) -> Result<(), Refusal> {
-        for link in self.links().iter() {
-            if self.trust().behind().is_none() {
-                return Ok(());
-            }
-            let _ = self.follow_at(link, STRANGER).await;
-        }
-        let Some(seen) = self.trust().behind() else { return Ok(()) };
-        let message = format!("this machine saw membership {seen} of the cluster, and no node shows how it came about");
-        Err(Refusal::new(ErrorCode::VersionUnknown, message).with("membership", Detail::Number(seen)))
-    }
-
-    /// Asks whoever answers at the endpoints how the members changed. True when that led further.
-    pub(crate) async fn ask_anybody_for_members(&self) -> bool {
-        let mut learned = false;
-        for link in self.links().iter() {
-            let Ok(anybody) = Link::to_anybody(link.address().to_owned()) else { continue };
-            learned |= self.follow_at(&anybody, STRANGER).await.is_ok_and(|taken| taken > 0);
-        }
-        learned
     }
 }

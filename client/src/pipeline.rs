@@ -13,13 +13,12 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::task::AbortHandle;
 use tonic::Status;
 
-use crate::call::contained;
-use crate::link::Stub;
 use crate::lock;
+use crate::stub::{Stub, catch_panic};
 
-/// Who waits for a reply. The request has its place until that comes, as at the node, whatever the caller does meanwhile.
+/// A pending request. It holds its permit until the reply arrives, as it does on the node, even if the caller gives up.
 type Waiter = (oneshot::Sender<Result<SignReply, Status>>, OwnedSemaphorePermit);
-/// By number; or why no reply will come any more.
+/// Pending requests by number, or why the stream ended.
 type Waiting = Mutex<Result<BTreeMap<u64, Waiter>, Status>>;
 
 /// A stream. It ends when this is dropped.
@@ -27,8 +26,8 @@ type Waiting = Mutex<Result<BTreeMap<u64, Waiter>, Status>>;
 pub(crate) struct Pipeline {
     calls: mpsc::Sender<NumberedCall>,
     next: AtomicU64,
-    /// More requests than the node works on wait here, where those that are given up cost nobody anything.
-    places: Arc<Semaphore>,
+    /// Limits requests in flight to what the node accepts. The rest wait here, where cancelling them costs the node nothing.
+    permits: Arc<Semaphore>,
     waiting: Arc<Waiting>,
     reader: AbortHandle,
 }
@@ -40,13 +39,13 @@ impl Pipeline {
         let waiting = Arc::new(Mutex::new(Ok(BTreeMap::new())));
         let told = Arc::clone(&waiting);
         let reader = tokio::spawn(async move {
-            let Err(why) = contained(read_replies(stub, queue, &told)).await;
+            let Err(why) = catch_panic(read_replies(stub, queue, &told)).await;
             *lock(&told) = Err(why);
         });
         Self {
             calls,
             next: AtomicU64::new(0),
-            places: Arc::new(Semaphore::new(STREAMED)),
+            permits: Arc::new(Semaphore::new(STREAMED)),
             waiting,
             reader: reader.abort_handle(),
         }
@@ -60,11 +59,11 @@ impl Pipeline {
     /// Sends a request and waits for its reply. The node works on it until the budget is used up.
     pub(crate) async fn sign(&self, call: SignCall, budget: Duration) -> Result<SignReply, Status> {
         let begun = Instant::now();
-        let place = Arc::clone(&self.places).acquire_owned().await.map_err(|_| ended())?;
+        let permit = Arc::clone(&self.permits).acquire_owned().await.map_err(|_| ended())?;
         let (number, (tell, told)) = (self.next.fetch_add(1, Ordering::Relaxed), oneshot::channel());
-        lock(&self.waiting).as_mut().map_err(|why| why.clone())?.insert(number, (tell, place));
+        lock(&self.waiting).as_mut().map_err(|why| why.clone())?.insert(number, (tell, permit));
         let timeout_ms = budget.saturating_sub(begun.elapsed()).as_millis().try_into().unwrap_or(u32::MAX).max(1);
-        // There is room for each that has a place. Where the stream has ended, the reader knows why.
+        // The queue has room for every permit. Where the stream has ended, the reader knows why.
         let _ = self.calls.try_send(NumberedCall { number, call: Some(call), timeout_ms });
         told.await.unwrap_or_else(|_| Err(self.broken().unwrap_or_else(ended)))
     }

@@ -7,16 +7,16 @@ use symbolon_protocol::id::{Name, RequestId};
 use symbolon_protocol::limits;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::policy::Decision;
-use symbolon_protocol::request::{Action, VersionSelector};
+use symbolon_protocol::request::Action;
 use symbolon_protocol::state::policies::PolicyRecord;
 use symbolon_protocol::wire::Wire;
 use symbolon_rpc::v1;
 
 use crate::barrier::Enforcement;
-use crate::call::{ReadPolicies, read};
 use crate::client::Client;
 use crate::error::Error;
-use crate::trust::bad;
+use crate::rpc::ReadPolicies;
+use crate::trust::{bad, read};
 
 /// A change of who may do what.
 #[derive(Debug, Clone)]
@@ -77,7 +77,7 @@ impl Client {
     }
 
     pub(crate) async fn change_access(&self, name: &Name, action: Action) -> Result<AccessChange, Error> {
-        let prepared = self.prepare(action, None, VersionSelector::All, Vec::new())?;
+        let prepared = self.prepare(action)?;
         let request_id = prepared.id;
         let ordered = self.order(prepared, None, None).await?;
         match ordered.outcome {
@@ -135,9 +135,8 @@ impl Client {
     }
 
     pub(crate) async fn read_policies<A: Wire>(&self, what: &str, action: Action) -> Result<A, Error> {
-        let prepared = self.prepare(action, None, VersionSelector::All, Vec::new())?;
+        let prepared = self.prepare(action)?;
         let check = |reply: v1::PoliciesReply| -> Result<A, Refusal> { read(what, &reply.answer) };
-        let answer = self.ask(ReadPolicies(prepared.call), check).await;
-        answer.map_err(|refusal| Error::from(refusal).of_request(prepared.id))
+        self.query(ReadPolicies, prepared, check).await
     }
 }

@@ -5,19 +5,19 @@ use symbolon_protocol::fresh::LeaseView;
 use symbolon_protocol::id::{Name, RequestId};
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::outcome::Outcome;
-use symbolon_protocol::request::{Action, CredentialKind, Grant, VersionSelector};
+use symbolon_protocol::request::{Action, CredentialKind, Grant};
 use symbolon_protocol::state::records::ClientRecord;
 use symbolon_protocol::state::view::{DoctorView, ExplainView, StatusView};
 use symbolon_rpc::convert::bounded;
 use symbolon_rpc::v1;
 
 use crate::barrier::Enforcement;
-use crate::call::{Doctor, Explain, ListClients, ShowStatus, read};
 use crate::client::Client;
 use crate::error::Error;
 use crate::keys::page_end;
 use crate::link::Link;
-use crate::trust::bad;
+use crate::rpc::{Doctor, Explain, ListClients, ShowStatus};
+use crate::trust::{bad, read};
 
 /// A page of clients.
 #[derive(Debug, Clone)]
@@ -67,7 +67,7 @@ impl Client {
     /// `version_unknown` whose detail `lacking` names the members that do not know it, `wrong_state` for any other version than
     /// the next, and what the table has for ordered requests.
     pub async fn upgrade_cluster(&self, to: u32) -> Result<Upgrade, Error> {
-        let prepared = self.prepare(Action::UpgradeCluster { to }, None, VersionSelector::All, Vec::new())?;
+        let prepared = self.prepare(Action::UpgradeCluster { to })?;
         let request_id = prepared.id;
         match self.order(prepared, None, None).await?.outcome {
             Outcome::Upgraded { to } => Ok(Upgrade { state_version: to, changed: true, request_id }),
@@ -105,7 +105,7 @@ impl Client {
     }
 
     async fn ask_status(&self, without_keys: bool) -> Result<(StatusView, LeaseView), Error> {
-        let mut prepared = self.prepare(Action::Status, None, VersionSelector::All, Vec::new())?;
+        let mut prepared = self.prepare(Action::Status)?;
         prepared.call.without_keys = without_keys;
         let check = |reply: v1::StatusReply| {
             let status: StatusView = read("status", &reply.status)?;
@@ -114,7 +114,7 @@ impl Client {
             }
             Err(bad(format!("shows the status of cluster {}", status.cluster)))
         };
-        self.ask(ShowStatus(prepared.call), check).await.map_err(|refusal| Error::from(refusal).of_request(prepared.id))
+        self.query(ShowStatus, prepared, check).await
     }
 
     /// Registers a client under a name, or adds a grant to it. Returns the request.
@@ -160,7 +160,7 @@ impl Client {
     }
 
     async fn order_client(&self, action: Action) -> Result<(RequestId, Option<Enforcement>), Error> {
-        let prepared = self.prepare(action, None, VersionSelector::All, Vec::new())?;
+        let prepared = self.prepare(action)?;
         let id = prepared.id;
         self.order(prepared, None, None).await.map(|ordered| (id, ordered.enforcement))
     }
@@ -171,15 +171,13 @@ impl Client {
     /// What the table has for reads.
     pub async fn list_clients(&self, after: &str, limit: u32) -> Result<ClientPage, Error> {
         let action = Action::ListClients { after: after.to_owned(), limit };
-        let prepared = self.prepare(action, None, VersionSelector::All, Vec::new())?;
+        let prepared = self.prepare(action)?;
         let check = |reply: v1::ListClientsReply| {
             let clients =
                 reply.clients.iter().map(|bytes| read::<ClientRecord>("client", bytes)).collect::<Result<_, _>>()?;
             Ok(ClientPage { clients, next: page_end(after, reply.next)?, index: reply.index })
         };
-        self.ask(ListClients(prepared.call), check)
-            .await
-            .map_err(|refusal| Error::from(refusal).of_request(prepared.id))
+        self.query(ListClients, prepared, check).await
     }
 
     /// What each node did for a request and why, from the usage logs of all endpoints, asked at the same time.
@@ -187,7 +185,7 @@ impl Client {
     /// # Errors
     /// `invalid_argument` when the question cannot be signed for; what a node answers is in the list.
     pub async fn explain(&self, request: RequestId) -> Result<Vec<NodeExplanation>, Error> {
-        let prepared = self.prepare(Action::Explain { request }, None, VersionSelector::All, Vec::new())?;
+        let prepared = self.prepare(Action::Explain { request })?;
         let rpc = Explain(prepared.call);
         let links = self.links();
         let asked = links.iter().map(|link| self.explain_at(link, &rpc, request, prepared.id));
@@ -203,7 +201,7 @@ impl Client {
         let mut examined = Vec::new();
         for link in self.links().iter() {
             // Signed anew for each: a long list of silent nodes would outlive one request.
-            let prepared = self.prepare(Action::Doctor, None, VersionSelector::All, Vec::new())?;
+            let prepared = self.prepare(Action::Doctor)?;
             let rpc = Doctor(prepared.call);
             let result = self.attempt(link, &rpc, self.deadline()).await.and_then(|reply| self.own_view(link, &reply));
             let result = result.map_err(|refusal| Error::from(bounded(refusal)).of_request(prepared.id));

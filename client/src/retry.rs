@@ -15,7 +15,7 @@ use symbolon_protocol::state::LACKING;
 use crate::trust::is_incomplete;
 
 /// How long unreachable nodes and missing votes are waited for.
-const PATIENCE: Duration = Duration::from_secs(3);
+const SHORT_WAIT: Duration = Duration::from_secs(3);
 /// How long after the start a second opinion is asked for. A refusal is to arrive within five seconds.
 const SECOND_OPINION: Duration = Duration::from_secs(2);
 /// Shortest time for one attempt, while there is any left.
@@ -30,7 +30,7 @@ enum Class {
     /// This node is of no use; others may be.
     Elsewhere,
     /// May pass within moments.
-    Patience,
+    Brief,
     /// May pass until the deadline.
     Wait,
     /// A decision, which counts when a second node agrees.
@@ -39,8 +39,8 @@ enum Class {
 
 fn class(refusal: &Refusal) -> Class {
     match refusal.code {
-        ErrorCode::BadCertificate if is_incomplete(refusal) => Class::Patience,
-        ErrorCode::Unreachable => Class::Patience,
+        ErrorCode::BadCertificate if is_incomplete(refusal) => Class::Brief,
+        ErrorCode::Unreachable => Class::Brief,
         // The cluster's answer to an upgrade, not a node's to this program.
         ErrorCode::VersionUnknown if refusal.details.contains_key(LACKING) => Class::Opinion,
         ErrorCode::NoQuorum
@@ -58,8 +58,8 @@ fn class(refusal: &Refusal) -> Class {
     }
 }
 
-/// Which failure is told when there are several: the first of these.
-const TOLD: [ErrorCode; 11] = [
+/// Of several failures, the one that comes first here is reported.
+const PRECEDENCE: [ErrorCode; 11] = [
     ErrorCode::BadCertificate,
     ErrorCode::NoQuorum,
     ErrorCode::NotFresh,
@@ -73,9 +73,9 @@ const TOLD: [ErrorCode; 11] = [
     ErrorCode::WrongCluster,
 ];
 
-/// The failure that is told of several; none where nothing but silence is among them.
-fn told_first(failures: &[(String, Refusal)]) -> Option<&(String, Refusal)> {
-    TOLD.iter().find_map(|code| failures.iter().find(|(_, refusal)| refusal.code == *code))
+/// The failure to report; none if all nodes were unreachable.
+fn most_relevant(failures: &[(String, Refusal)]) -> Option<&(String, Refusal)> {
+    PRECEDENCE.iter().find_map(|code| failures.iter().find(|(_, refusal)| refusal.code == *code))
 }
 
 fn is_late((_, refusal): &(String, Refusal)) -> bool {
@@ -140,7 +140,7 @@ impl Attempts {
         }
         if std::mem::take(&mut self.stale) {
             let earlier = self.failures.drain(..).chain(self.before.take()).filter(|failure| !is_late(failure));
-            self.before = told_first(&earlier.collect::<Vec<_>>()).cloned();
+            self.before = most_relevant(&earlier.collect::<Vec<_>>()).cloned();
         }
         self.failures.push((label.to_owned(), refusal));
         None
@@ -149,13 +149,13 @@ impl Attempts {
     /// All nodes were asked.
     pub(crate) fn round_over(&mut self, now: Instant) -> Round {
         let passed = now.saturating_duration_since(self.started);
-        let patience = match self.failures.iter().map(|(_, refusal)| class(refusal)).max() {
+        let timeout = match self.failures.iter().map(|(_, refusal)| class(refusal)).max() {
             Some(Class::Wait) => self.deadline,
-            Some(Class::Patience) => self.deadline.min(PATIENCE),
+            Some(Class::Brief) => self.deadline.min(SHORT_WAIT),
             _ => Duration::ZERO,
         };
         let pause = LONGEST_PAUSE.min(PAUSE * 2u32.saturating_pow(self.rounds));
-        if self.opinion.is_some() || passed + pause >= patience {
+        if self.opinion.is_some() || passed + pause >= timeout {
             return Round::Over(self.give_up());
         }
         self.rounds = self.rounds.saturating_add(1);
@@ -173,7 +173,7 @@ impl Attempts {
         {
             self.failures.insert(0, before);
         }
-        let told = told_first(&self.failures);
+        let told = most_relevant(&self.failures);
         let all: Vec<String> =
             self.failures.iter().map(|(label, refusal)| format!("{label}: {}", refusal.message)).collect();
         let text = all.join("; ");

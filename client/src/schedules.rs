@@ -29,7 +29,7 @@ impl Client {
             Planned::Rotate | Planned::Refresh | Planned::Suspend => VersionSelector::Active,
         };
         let action = Action::ScheduleKey { at_ms, planned };
-        let prepared = self.prepare(action, Some(key), selector(version, meant), Vec::new())?;
+        let prepared = self.prepare_for(action, key, selector(version, meant))?;
         let id = prepared.id;
         match self.order(prepared, Some(key), None).await?.outcome {
             Outcome::Scheduled { number, .. } => Ok((number, id)),
@@ -46,7 +46,7 @@ impl Client {
     /// `not_found` when there is none, or it has happened, and what the table has for ordered requests.
     pub async fn cancel_schedule(&self, name: &Name, number: u32) -> Result<RequestId, Error> {
         let key = Trust::certified_id(&self.show_key(name).await?)?;
-        let prepared = self.prepare(Action::CancelSchedule { number }, Some(key), VersionSelector::All, Vec::new())?;
+        let prepared = self.prepare_for(Action::CancelSchedule { number }, key, VersionSelector::All)?;
         let id = prepared.id;
         self.order(prepared, Some(key), None).await.map(|_| id)
     }

@@ -20,12 +20,12 @@ use symbolon_protocol::state::view::{OperationView, VersionView};
 use symbolon_rpc::{convert, v1};
 
 use crate::barrier::Enforcement;
-use crate::call::{ListOperations, read};
 use crate::client::Client;
 use crate::error::Error;
 use crate::keys::selector;
 use crate::roster::{self, Holders, PlanOptions};
-use crate::trust::{Certified, Trust, VerifiedKey, bad};
+use crate::rpc::ListOperations;
+use crate::trust::{Certified, Trust, VerifiedKey, bad, read};
 
 /// Pause between two looks at shares that are being moved; it doubles up to the longest.
 const LOOK: Duration = Duration::from_millis(10);
@@ -175,7 +175,7 @@ impl Client {
             let shown = self.with_deadline(left).peek_settled(&begun.key).await;
             match shown.and_then(|key| look(&key, begun, self.trust())) {
                 Ok(Look::Done(shares)) => {
-                    self.forget(&begun.key);
+                    self.key_cache().remove(&begun.key);
                     return Ok(shares);
                 }
                 Ok(Look::Runs(operation)) => told(Some(&operation)),
@@ -196,10 +196,10 @@ impl Client {
     pub async fn set_key_policy(&self, name: &Name, policy: KeyPolicy) -> Result<PolicyChange, Error> {
         policy.check()?;
         let key = Trust::certified_id(&self.show_key(name).await?)?;
-        let prepared = self.prepare(Action::SetKeyPolicy { policy }, Some(key), VersionSelector::All, Vec::new())?;
+        let prepared = self.prepare_for(Action::SetKeyPolicy { policy }, key, VersionSelector::All)?;
         let request_id = prepared.id;
         let ordered = self.order(prepared, Some(key), None).await?;
-        self.forget(name);
+        self.key_cache().remove(name);
         Ok(PolicyChange { request_id, enforcement: ordered.enforcement })
     }
 
@@ -210,14 +210,13 @@ impl Client {
     /// What the table has for reads.
     pub async fn list_operations(&self, after: &[u8], limit: u32) -> Result<OperationPage, Error> {
         let action = Action::ListOperations { after: after.to_vec(), limit };
-        let prepared = self.prepare(action, None, VersionSelector::All, Vec::new())?;
+        let prepared = self.prepare(action)?;
         let check = |reply: v1::ListOperationsReply| {
             let operations: Result<Vec<OperationView>, Refusal> =
                 reply.operations.iter().map(|bytes| read("operation", bytes)).collect();
             Ok(OperationPage { operations: operations?, next: page_end(after, &reply.next)?, index: reply.index })
         };
-        let page = self.ask(ListOperations(prepared.call), check).await;
-        page.map_err(|refusal| Error::from(refusal).of_request(prepared.id))
+        self.query(ListOperations, prepared, check).await
     }
 
     /// The key with the version that is meant.
@@ -307,7 +306,7 @@ impl Client {
         let started = Instant::now();
         let (request_id, ordered) = loop {
             let left = self.deadline().saturating_sub(started.elapsed());
-            let prepared = self.prepare(action.clone(), Some(key_id), meant, Vec::new())?;
+            let prepared = self.prepare_for(action.clone(), key_id, meant)?;
             let request_id = prepared.id;
             match self.with_deadline(left).order(prepared, Some(key_id), None).await {
                 Ok(ordered) => break (request_id, ordered),

@@ -11,10 +11,11 @@ use symbolon_protocol::limits;
 use symbolon_protocol::request::{Action, MessageDigest, VersionSelector};
 use symbolon_rpc::v1;
 
-use crate::call::{Sign, read};
+use crate::call::Failover;
 use crate::client::Client;
 use crate::error::Error;
-use crate::trust::{Certified, Trust, VerifiedKey, bad};
+use crate::rpc::Sign;
+use crate::trust::{Certified, Trust, VerifiedKey, bad, read};
 
 /// Signatures that verify under a certified key.
 #[derive(Debug, Clone)]
@@ -57,14 +58,14 @@ impl Client {
     /// As [`Client::sign`].
     pub async fn sign_batch(&self, key: &Name, messages: Vec<Vec<u8>>) -> Result<SignOutcome, Error> {
         check_sizes(&messages)?;
-        let _place = self.place_to_sign().await?;
+        let _permit = self.signing_permit().await?;
         let messages: Vec<Bytes> = messages.into_iter().map(Bytes::from).collect();
         let view = self.look_up(key).await?;
         match self.sign_with(&view, &messages).await {
             Err(error)
                 if matches!(error.code(), ErrorCode::NotFound | ErrorCode::WrongState | ErrorCode::PayloadRefused) =>
             {
-                self.forget(key);
+                self.key_cache().remove(key);
                 let now = self.look_up(key).await?;
                 // Only another key of the same name (the first one was never made) gives another answer, or one that signs
                 // payloads of another type since.
@@ -80,11 +81,11 @@ impl Client {
 
     /// The key with a name, from a moment ago or anew.
     pub(crate) async fn look_up(&self, name: &Name) -> Result<Arc<VerifiedKey>, Error> {
-        if let Some(key) = self.remembered(name) {
+        if let Some(key) = self.key_cache().get(name) {
             return Ok(key);
         }
         let key = Arc::new(self.show_key(name).await?);
-        self.remember(name, &key);
+        self.key_cache().insert(name, &key);
         Ok(key)
     }
 
@@ -94,7 +95,8 @@ impl Client {
         // If the node lied about it, the holders refuse.
         let signs = key.view.policy.content.name();
         let known_certificate = known.map(|k| Bytes::copy_from_slice(k.digest.as_bytes())).unwrap_or_default();
-        let mut asking = self.asking_first(known.map(|known| known.core.holders.as_slice()).unwrap_or_default());
+        let mut failover =
+            Failover::preferring(self, known.map(|known| known.core.holders.as_slice()).unwrap_or_default());
         let (outcome, certified) = loop {
             // A node may need every session that holders give it for one request. So it gets each request once: when
             // everybody is asked again, it is with another one.
@@ -106,7 +108,7 @@ impl Client {
             });
             let request = prepared.id;
             let check = |reply| self.check_signatures(key, messages, request, reply);
-            if let Some(result) = self.ask_everybody(&mut asking, &rpc, check).await {
+            if let Some(result) = failover.round(&rpc, check).await {
                 break result.map_err(|refusal| Error::from(refusal).of_request(request))?;
             }
         };
@@ -114,10 +116,10 @@ impl Client {
             // Other shares sign now, and their certificate came along: the next call is to know it.
             Some(known) if known.core.version == outcome.version => {
                 if known.core.epoch < certified.core.epoch {
-                    self.renew(certified);
+                    self.key_cache().renew(certified);
                 }
             }
-            _ => self.forget(&key.view.name),
+            _ => self.key_cache().remove(&key.view.name),
         }
         Ok(outcome)
     }

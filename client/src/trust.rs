@@ -25,6 +25,7 @@ use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::limits::TICKET_BYTES;
 use symbolon_protocol::membership::{Followed, JoinTicket, Link as SignedLink, Membership};
 use symbolon_protocol::state::view::{KeyView, VersionView};
+use symbolon_protocol::wire::{Wire, decode};
 
 use crate::lock;
 
@@ -132,6 +133,11 @@ pub(crate) fn is_incomplete(refusal: &Refusal) -> bool {
 /// A reply that does not verify or does not even decode.
 pub(crate) fn bad(message: impl Into<String>) -> Refusal {
     Refusal::new(ErrorCode::BadCertificate, message)
+}
+
+/// Reads a canonical value in a reply.
+pub(crate) fn read<T: Wire>(what: &str, bytes: &[u8]) -> Result<T, Refusal> {
+    decode(bytes).map_err(|error| bad(format!("answers with something that is no {what}: {error}")))
 }
 
 /// Something that was made under a membership that is not known here yet.

@@ -19,18 +19,18 @@ use symbolon_protocol::audit::question::{
 use symbolon_protocol::certificate::KeyCertificate;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{Name, Threshold};
-use symbolon_protocol::request::{Action, VersionSelector};
+use symbolon_protocol::request::Action;
 use symbolon_protocol::state::log_key::{LOG_KEY, least_threshold};
 use symbolon_protocol::wire::Wire;
 use symbolon_rpc::v1;
 
-use crate::call::{Audit, read};
 use crate::client::Client;
 use crate::error::Error;
 use crate::keys::{Created, NewKey};
 use crate::link::Link;
 use crate::roster::PlanOptions;
-use crate::trust::{Trust, bad};
+use crate::rpc::Audit;
+use crate::trust::{Trust, bad, read};
 
 /// A checkpoint whose signature was checked.
 #[derive(Debug, Clone)]
@@ -101,14 +101,14 @@ impl Client {
         question: Question,
         check: impl Fn(A) -> Result<T, Refusal> + Send + Sync,
     ) -> Result<T, Error> {
-        let prepared = self.prepare(Action::Audit(question), None, VersionSelector::All, Vec::new())?;
+        let prepared = self.prepare(Action::Audit(question))?;
         let checked = |reply: v1::AuditReply| check(read("answer about the audit log", &reply.answer)?);
-        self.ask(Audit(prepared.call), checked).await.map_err(|refusal| Error::from(refusal).of_request(prepared.id))
+        self.query(Audit, prepared, checked).await
     }
 
     /// Asks one node about its own part of the audit log.
     pub(crate) async fn ask_audit_at<A: Wire>(&self, link: &Link, question: Question) -> Result<A, Error> {
-        let prepared = self.prepare(Action::Audit(question), None, VersionSelector::All, Vec::new())?;
+        let prepared = self.prepare(Action::Audit(question))?;
         let reply = self.attempt(link, &Audit(prepared.call), self.deadline()).await;
         let answer = reply.and_then(|reply| read("answer about the audit log", &reply.answer));
         answer.map_err(|refusal| Error::from(refusal).of_request(prepared.id))

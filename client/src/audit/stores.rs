@@ -59,7 +59,7 @@ impl Client {
         let (links, trust) = (self.links(), self.trust());
         let cluster = trust.cluster();
         // Who answers at an endpoint is known once it did.
-        futures::future::join_all(links.iter().map(|link| timeout(self.deadline(), link.greet(&cluster)))).await;
+        futures::future::join_all(links.iter().map(|link| timeout(self.deadline(), link.handshake(&cluster)))).await;
         let link_to = |(node, member): (&NodeId, &Member)| {
             let endpoint = links.iter().find(|link| link.node(trust) == Some(*node));
             Link::to_only(endpoint.map_or(member.client_address.as_str(), |link| link.address()).to_owned(), member.key)

@@ -4,12 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
+use prost::bytes::Bytes;
+use symbolon_protocol::id::{KeyId, RequestId};
 use symbolon_protocol::identity::{Identity, Signature};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::{ClassRules, KeyClass, RequestBody};
 use symbolon_protocol::state::view::KeyView;
-use symbolon_protocol::wire::encode;
+use symbolon_protocol::wire::{decode, encode};
 use symbolon_rpc::convert::STATUS_MESSAGE_BYTES;
 use symbolon_rpc::serve::{self, AcceptLimits};
 use symbolon_rpc::stream::{self, Replies};
@@ -23,6 +25,7 @@ use symbolon_rpc::v1::{
 use tokio::net::TcpListener;
 use tonic::codegen::http::{HeaderMap, HeaderValue};
 use tonic::metadata::MetadataMap;
+use tonic::{Code, Request, Response, Status};
 
 use super::*;
 use crate::client::Config;

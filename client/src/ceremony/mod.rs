@@ -22,12 +22,12 @@ use symbolon_protocol::wire::decode;
 
 pub use self::document::CeremonyFile;
 use crate::approvals::{Proposal, Said};
-use crate::call::{ReadPolicies, ShowStatus, read};
 use crate::client::Client;
 use crate::error::Error;
 use crate::keys::{Created, NewKey};
 use crate::link::Link;
-use crate::trust::bad;
+use crate::rpc::{ReadPolicies, ShowStatus};
+use crate::trust::{bad, read};
 
 /// Digits of a check value that people compare, and how many stand together.
 const DIGITS: (usize, usize) = (32, 4);
@@ -126,8 +126,7 @@ impl Client {
         // Whoever certified it may be a member that is not known here yet.
         self.list_members().await?;
         let link = self.link_to(node)?;
-        let request =
-            self.prepare(Action::ShowCeremony { name: key.clone() }, None, VersionSelector::All, Vec::new())?;
+        let request = self.prepare(Action::ShowCeremony { name: key.clone() })?;
         let reply = self.attempt(&link, &ReadPolicies(request.call), self.deadline()).await?;
         let (record, certificate): Answer = read("ceremony", &reply.answer)?;
         let id = KeyId::from_bytes(*record.plan.request.digest().as_bytes());
@@ -135,7 +134,7 @@ impl Client {
             return Err(Error::new(ErrorCode::WrongState, format!("{node} shows no certificate of key `{key}` yet")));
         };
         let certified = self.trust().check_certificate(&certificate, &id, key, KeyVersion::FIRST)?;
-        let request = self.prepare(Action::Status, None, VersionSelector::All, Vec::new())?;
+        let request = self.prepare(Action::Status)?;
         let reply = self.attempt(&link, &ShowStatus(request.call), self.deadline()).await?;
         let status: StatusView = read("status", &reply.status)?;
         let own =
@@ -164,7 +163,7 @@ impl Client {
     pub async fn attest(&self, shown: &Shown) -> Result<RequestId, Error> {
         let Shown { key, node, check, release } = shown.clone();
         let action = Action::AttestCeremony { node, check, release };
-        let prepared = self.prepare(action, Some(key), VersionSelector::All, Vec::new())?;
+        let prepared = self.prepare_for(action, key, VersionSelector::All)?;
         let request = prepared.id;
         self.order(prepared, Some(key), None).await.map(|_| request)
     }
@@ -199,8 +198,7 @@ impl Client {
     /// for ordered requests.
     pub async fn close_ceremony(&self, file: &mut CeremonyFile) -> Result<(), Error> {
         let (key, digest) = (file.record.certificate.core.key, file.record.digest());
-        let prepared =
-            self.prepare(Action::CloseCeremony { record: digest }, Some(key), VersionSelector::All, Vec::new())?;
+        let prepared = self.prepare_for(Action::CloseCeremony { record: digest }, key, VersionSelector::All)?;
         let id = prepared.id;
         let signed = prepared.withdrawal.as_ref().map(|withdrawal| withdrawal.request().clone());
         let ordered = self.order(prepared, Some(key), None).await?;

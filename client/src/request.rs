@@ -1,0 +1,125 @@
+//! Building and signing requests.
+
+use prost::bytes::Bytes;
+use rand_core::{OsRng, RngCore as _};
+use symbolon_protocol::id::{Digest, KeyId, RequestId};
+use symbolon_protocol::request::{Action, MessageDigest, Path, Purpose, RequestBody, SignedRequest, VersionSelector};
+use symbolon_protocol::state::log_key::LOG_KEY;
+use symbolon_protocol::{limits, payload};
+use symbolon_rpc::v1;
+
+use crate::barrier::Withdrawal;
+use crate::client::Client;
+use crate::error::Error;
+use crate::now_ms;
+
+/// A request is valid this long before it is made: the node's clock may be behind.
+const BACKDATE_MS: u64 = 30_000;
+/// A request is valid at least this long; the node's clock may be ahead.
+const VALID_MS: u64 = 60_000;
+/// A request is valid this much longer than it is tried.
+const AFTER_DEADLINE_MS: u64 = 30_000;
+
+/// Which proposal a reply may name as waiting for approval.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Proposed {
+    /// The request itself.
+    Itself(Digest),
+    /// The proposal that the request approves or rejects.
+    Other(Digest),
+}
+
+/// A request that is ready to be sent.
+pub(crate) struct Prepared {
+    pub(crate) call: v1::Call,
+    pub(crate) id: RequestId,
+    /// The id that the key gets when this is a create request.
+    pub(crate) new_key: Option<KeyId>,
+    /// The only proposal that the reply may name.
+    pub(crate) proposal: Option<Proposed>,
+    /// Verifies the barrier report, if the request withdraws a permission.
+    pub(crate) withdrawal: Option<Withdrawal>,
+}
+
+/// The wire form of a signed request.
+fn to_call(request: SignedRequest) -> v1::Call {
+    let signatures = request.signatures.iter().map(|signature| {
+        let (role, touch) = signature.role.to_parts();
+        v1::RoleSignature {
+            role: role.into(),
+            signer: Bytes::copy_from_slice(signature.signer.as_bytes()),
+            signature: Bytes::copy_from_slice(signature.signature.as_bytes()),
+            touch: touch.into(),
+        }
+    });
+    v1::Call { signatures: signatures.collect(), body: request.body.0.into(), ..v1::Call::default() }
+}
+
+impl Client {
+    /// Signs a request that names no key by its id.
+    pub(crate) fn prepare(&self, action: Action) -> Result<Prepared, Error> {
+        self.prepare_as(payload::RAW, action, None, VersionSelector::All, Vec::new())
+    }
+
+    /// Signs a request about a key.
+    pub(crate) fn prepare_for(&self, action: Action, key: KeyId, version: VersionSelector) -> Result<Prepared, Error> {
+        self.prepare_as(payload::RAW, action, Some(key), version, Vec::new())
+    }
+
+    /// Signs a request whose messages are payloads of a type.
+    pub(crate) fn prepare_as(
+        &self,
+        payload_type: &str,
+        action: Action,
+        key: Option<KeyId>,
+        version: VersionSelector,
+        messages: Vec<MessageDigest>,
+    ) -> Result<Prepared, Error> {
+        let (identity, second_factor) = self.credentials();
+        let mut id = [0; 16];
+        OsRng.fill_bytes(&mut id);
+        let id = RequestId::from_bytes(id);
+        let is_sign = matches!(action, Action::Sign);
+        // Name and purpose of the key that signs the history belong together.
+        let purpose = match &action {
+            Action::CreateKey { name, .. } if name.as_str() == LOG_KEY => Purpose::Checkpoint,
+            _ => Purpose::Sign,
+        };
+        let now = now_ms();
+        let deadline_ms = u64::try_from(self.deadline().as_millis()).unwrap_or(u64::MAX);
+        let factor = second_factor.filter(|_| action.path() != Path::Read);
+        let valid_ms = match factor {
+            // Nobody knows how long it takes.
+            Some(factor) if factor.takes_a_person() => limits::REQUEST_LIFETIME_MS,
+            _ => deadline_ms.saturating_add(AFTER_DEADLINE_MS).max(VALID_MS),
+        };
+        let body = RequestBody {
+            cluster: self.trust().cluster(),
+            client: self.identity(),
+            request_id: id,
+            not_before_ms: now.saturating_sub(BACKDATE_MS),
+            expires_ms: now.saturating_add(valid_ms.min(limits::REQUEST_LIFETIME_MS - BACKDATE_MS)),
+            action,
+            key,
+            version,
+            purpose,
+            payload_type: payload_type.to_owned(),
+            context: self.context().clone(),
+            messages,
+        };
+        let mut signed = SignedRequest::sign(&body, identity);
+        if let Some(factor) = factor {
+            let signature = factor.sign(&body.cluster, &signed)?;
+            signed = signed.with_factor(signature);
+        }
+        if is_sign {
+            return Ok(Prepared { call: to_call(signed), id, new_key: None, proposal: None, withdrawal: None });
+        }
+        // What every node would refuse is refused here. Signing is spared the work: its caller has checked the sizes.
+        let verified = signed.verify(&body.cluster)?;
+        let new_key = matches!(body.action, Action::CreateKey { .. }).then(|| verified.key_id());
+        let withdrawal = Withdrawal::of(&body.action, &signed, self.trust());
+        let proposal = body.action.proposal().map_or_else(|| Proposed::Itself(verified.digest()), Proposed::Other);
+        Ok(Prepared { call: to_call(signed), id, new_key, proposal: Some(proposal), withdrawal })
+    }
+}
