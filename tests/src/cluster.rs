@@ -12,10 +12,10 @@ use nix::unistd::Pid;
 use rand_core::OsRng;
 use serde_json::Value;
 use symbolon_protocol::genesis::{Genesis, Member};
-use symbolon_protocol::identity::Identity;
+use symbolon_protocol::identity::{Identity, PublicKey};
 use tempfile::TempDir;
 
-use crate::cli::{Cli, run};
+use crate::cli::{Cli, public_key, run};
 use crate::network::Network;
 use crate::{PATIENCE, Slot, binary, eventually, say, wait_until, workspace};
 
@@ -119,6 +119,12 @@ impl Cluster {
     #[must_use]
     pub fn cli_at(&self, node: usize) -> Cli {
         self.cli.endpoints(&[self.endpoint(node)])
+    }
+    /// Creates the key `release`. Returns the administrator's command line and the public key.
+    #[track_caller]
+    pub fn release_key(&self, threshold: usize) -> (Cli, PublicKey) {
+        self.cli().ok(&["key", "create", "release", "--threshold", &threshold.to_string()]);
+        (self.cli().clone(), public_key(self.cli(), "release", None))
     }
     /// The founding document.
     #[must_use]

@@ -26,6 +26,15 @@ pub struct Answered {
     pub had: Instant,
 }
 
+/// Sets a flag when dropped, so that a test's signing threads also end if the test fails.
+pub struct Done<'a>(pub &'a AtomicBool);
+
+impl Drop for Done<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
 /// What happened to those who sign.
 #[derive(Debug, Default)]
 struct Seen {

@@ -57,11 +57,7 @@ impl Raw {
     /// When it does not answer.
     pub fn order(&mut self, request: &SignedRequest) -> Result<v1::OrderReply, Refusal> {
         let Self { runtime, client } = self;
-        let answer = runtime.block_on(async { timeout(ANSWER, client.order(call(request))).await });
-        answer
-            .expect("an answer in time")
-            .map(tonic::Response::into_inner)
-            .map_err(|status| convert::from_status(&status))
+        wait(runtime, client.order(call(request)))
     }
 
     /// Sends a request for signatures with its messages.
@@ -74,11 +70,7 @@ impl Raw {
     pub fn sign(&mut self, request: &SignedRequest, messages: &[&[u8]]) -> Result<v1::SignReply, Refusal> {
         let sign = sign_call(request, messages);
         let Self { runtime, client } = self;
-        let answer = runtime.block_on(async { timeout(ANSWER, client.sign(sign)).await });
-        answer
-            .expect("an answer in time")
-            .map(tonic::Response::into_inner)
-            .map_err(|status| convert::from_status(&status))
+        wait(runtime, client.sign(sign))
     }
 
     /// Sends requests for signatures in one stream, all at once; their answers in their order.
@@ -109,12 +101,16 @@ impl Raw {
     /// When it does not answer.
     pub fn show_key(&mut self, request: &SignedRequest) -> Result<v1::KeyReply, Refusal> {
         let Self { runtime, client } = self;
-        let answer = runtime.block_on(async { timeout(ANSWER, client.show_key(call(request))).await });
-        answer
-            .expect("an answer in time")
-            .map(tonic::Response::into_inner)
-            .map_err(|status| convert::from_status(&status))
+        wait(runtime, client.show_key(call(request)))
     }
+}
+
+fn wait<T>(
+    runtime: &Runtime,
+    call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
+) -> Result<T, Refusal> {
+    let answer = runtime.block_on(async { timeout(ANSWER, call).await }).expect("an answer in time");
+    answer.map(tonic::Response::into_inner).map_err(|status| convert::from_status(&status))
 }
 
 fn sign_call(request: &SignedRequest, messages: &[&[u8]]) -> v1::SignCall {

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use rand_core::OsRng;
 use symbolon_protocol::identity::Identity;
+use symbolon_tests::load::Done;
 use symbolon_tests::{Cluster, PATIENCE, Random, assert_signs, public_key, say, signature_of, wait_until};
 
 #[test]
@@ -95,9 +96,7 @@ fn assert_no_majority(cluster: &Cluster, round: &str, duration: Duration) {
 #[test]
 fn a_node_with_an_empty_store_cannot_vote() {
     let mut cluster = Cluster::start(3);
-    let cli = cluster.cli().clone();
-    cli.ok(&["key", "create", "release", "--threshold", "2"]);
-    let public = public_key(&cli, "release", None);
+    let (cli, public) = cluster.release_key(2);
     cluster.stop(3);
     cluster.kill(2);
 
@@ -127,23 +126,12 @@ fn a_node_with_an_empty_store_cannot_vote() {
     assert_eq!(cli.state("release", 1), "suspended");
 }
 
-/// Ends the clients, also when what kills the nodes fails.
-struct Done<'a>(&'a AtomicBool);
-
-impl Drop for Done<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
 #[test]
 fn deaths_under_load_give_no_wrong_signature() {
     const CLIENTS: usize = 3;
     const DEATHS: usize = 6;
     let mut cluster = Cluster::start(5);
-    let cli = cluster.cli().clone();
-    cli.ok(&["key", "create", "release", "--threshold", "3"]);
-    let public = public_key(&cli, "release", None);
+    let (cli, public) = cluster.release_key(3);
     let mut random = Random::from_environment("deaths under load");
 
     let (done, signed, refused) = (AtomicBool::new(false), AtomicUsize::new(0), AtomicUsize::new(0));
@@ -192,9 +180,7 @@ fn deaths_under_load_give_no_wrong_signature() {
 #[test]
 fn a_node_that_was_down_for_long_catches_up_from_a_checkpoint() {
     let mut cluster = Cluster::start_with(3, &["--checkpoint-entries", "16"]);
-    let cli = cluster.cli().clone();
-    cli.ok(&["key", "create", "release", "--threshold", "2"]);
-    let public = public_key(&cli, "release", None);
+    let (cli, public) = cluster.release_key(2);
     cluster.kill(3);
     // Changes that nobody waits for: they take nothing away.
     for number in 0..80 {

@@ -8,6 +8,7 @@ use serde_json::Value;
 use symbolon_client::{Client, Config, Name};
 use symbolon_protocol::error::Refusal;
 use symbolon_protocol::identity::PublicKey;
+use symbolon_tests::load::Done;
 use symbolon_tests::{Cli, Cluster, PATIENCE, assert_signs, public_key, say, signature_of, wait_until};
 use tokio::runtime::Builder;
 
@@ -41,15 +42,6 @@ fn erasure(cli: &Cli, key: &str, epoch: u64) -> Option<(usize, Vec<String>)> {
     let set = shares["epochs"].as_array()?.iter().find(|set| set["epoch"] == epoch)?;
     let owing = set["owing"].as_array()?.iter().map(|node| node.as_str().unwrap().to_owned());
     Some((set["erased"].as_array()?.len(), owing.collect()))
-}
-
-/// Ends the clients, also when what happens meanwhile fails.
-struct Done<'a>(&'a AtomicBool);
-
-impl Drop for Done<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
 }
 
 /// Signs until it is done, as a service does that runs for long: no error, and no node is accused.

@@ -12,7 +12,7 @@ use symbolon_protocol::request::{Action, RequestBody, SignedRequest};
 use symbolon_protocol::state::view::KeyView;
 use symbolon_protocol::wire::decode;
 use symbolon_tests::hostile::Hostile;
-use symbolon_tests::{Cluster, PATIENCE, Raw, assert_signs, body, eventually, public_key, wait_until};
+use symbolon_tests::{Cluster, PATIENCE, Raw, assert_signs, body, eventually, wait_until};
 
 use super::{identity_of, node};
 
@@ -68,9 +68,7 @@ fn old_words(cluster: &Cluster, hostile: &Hostile, key: &KeyView) {
 #[test]
 fn whoever_accuses_everybody_is_blamed_alone() {
     let mut cluster = Cluster::start(4);
-    let cli = cluster.cli().clone();
-    cli.ok(&["key", "create", "release", "--threshold", "2"]);
-    let public = public_key(&cli, "release", None);
+    let (cli, public) = cluster.release_key(2);
     let mut raw = Raw::connect(cluster.genesis(), &cluster.endpoint(1));
     wait_until("every holder to have activated its share", PATIENCE, || {
         let key = shown(&cluster, &mut raw);

@@ -1,11 +1,10 @@
 //! A node whose disk was put back to an older state: it may have forgotten votes, entries and what it signed.
 
 use std::fs;
-use std::path::Path;
-use std::process::Command;
 
 use symbolon_protocol::identity::{Identity, PublicKey};
-use symbolon_tests::{Cluster, PATIENCE, assert_signs, eventually, public_key, run, wait_until};
+use symbolon_tests::hurt::copy;
+use symbolon_tests::{Cluster, PATIENCE, assert_signs, eventually, wait_until};
 
 /// What a node says of each stream, once, that its peer does not let it open.
 const REFUSED: &str = "peer connection rejected";
@@ -13,12 +12,6 @@ const REFUSED: &str = "peer connection rejected";
 const STREAMS: usize = 4;
 /// Signatures after which every holder that can be asked was asked.
 const SIGNATURES: usize = 12;
-
-fn copy(from: &Path, to: &Path) {
-    let mut command = Command::new("cp");
-    command.arg("-a").arg(from).arg(to);
-    run(&mut command, b"", PATIENCE).exits(0);
-}
 
 /// The third node is reached by nobody, and no signature has a share of it.
 #[track_caller]
@@ -43,9 +36,7 @@ fn assert_left_out(cluster: &Cluster, public: &PublicKey) {
 #[test]
 fn a_node_that_went_back_in_time_takes_no_part() {
     let mut cluster = Cluster::start(3);
-    let cli = cluster.cli().clone();
-    cli.ok(&["key", "create", "release", "--threshold", "2"]);
-    let public = public_key(&cli, "release", None);
+    let (cli, public) = cluster.release_key(2);
     let (directory, old, new) = (cluster.node_directory(3), cluster.scratch("old"), cluster.scratch("new"));
     cluster.stop(3);
     copy(&directory, &old);
@@ -93,9 +84,7 @@ fn a_node_that_went_back_in_time_takes_no_part() {
 #[test]
 fn a_store_that_lost_its_tail_does_not_start() {
     let mut cluster = Cluster::start(3);
-    let cli = cluster.cli().clone();
-    cli.ok(&["key", "create", "release", "--threshold", "2"]);
-    let public = public_key(&cli, "release", None);
+    let (cli, public) = cluster.release_key(2);
     let (store, old) = (cluster.node_directory(3).join("store"), cluster.scratch("old"));
     cluster.stop(3);
     copy(&store, &old);
