@@ -11,18 +11,18 @@ use symbolon_protocol::wire::{Reader, Wire as _};
 use super::types::lock;
 
 /// Of which share a record is.
-pub type Share = (KeyId, (KeyVersion, Epoch));
+pub(crate) type Share = (KeyId, (KeyVersion, Epoch));
 
 /// Records by their keys; several of one key where it was written again.
 type Records = BTreeMap<Vec<u8>, BTreeSet<Vec<u8>>>;
 
 /// What was kept of the disks of all nodes; clones are handles to the same.
 #[derive(Clone, Default)]
-pub struct Attic(Arc<Mutex<BTreeMap<NodeId, Records>>>);
+pub(crate) struct Attic(Arc<Mutex<BTreeMap<NodeId, Records>>>);
 
 impl Attic {
     /// Keeps what a node writes.
-    pub fn keep(&self, node: NodeId, batch: &Batch) {
+    pub(crate) fn keep(&self, node: NodeId, batch: &Batch) {
         for change in &batch.0 {
             if let Change::Put(Column::Private, key, record) = change
                 && key.starts_with(private::SHARES)
@@ -33,10 +33,7 @@ impl Attic {
     }
 
     /// Tries the records of shares that a node says it erased, each once. Gives how many there were.
-    ///
-    /// # Errors
-    /// Which share is still there, or what `is_erased` says.
-    pub fn try_erased(
+    pub(crate) fn try_erased(
         &self,
         node: NodeId,
         is_erased: impl Fn(&Share) -> Result<bool, String>,

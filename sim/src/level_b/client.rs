@@ -1,6 +1,7 @@
 //! Who asks: a client that signs its requests, asks again where that may help, and believes nothing that it has not checked.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use symbolon_node::core::signing::Signed;
 use symbolon_protocol::certificate::KeyCertificate;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::fresh::{Checked, Claim, Enforced, Expected, Report};
-use symbolon_protocol::id::{KeyId, KeyVersion, Name, NodeId, RequestId, Threshold};
+use symbolon_protocol::id::{KeyId, KeyVersion, NodeId, RequestId, Threshold};
 use symbolon_protocol::identity::{Identity, PublicKey, Signature};
 use symbolon_protocol::membership::Followed;
 use symbolon_protocol::outcome::Outcome;
@@ -21,12 +22,12 @@ use symbolon_protocol::state::view::{KeyView, MembersView};
 use symbolon_protocol::wire::Bytes;
 use tokio::time::{Instant, sleep};
 
-use super::cluster::{Cluster, PATIENCE};
+use super::cluster::{Cluster, PATIENCE, administrator, name};
 use super::surroundings::SharedRng;
 use super::types::{SimCore, derive, lock};
 
 /// Between two tries.
-pub const AGAIN: Duration = Duration::from_millis(250);
+pub(crate) const AGAIN: Duration = Duration::from_millis(250);
 /// How long a request is valid.
 const LIFETIME_MS: u64 = 180_000;
 /// How often a key is asked for anew when its generation failed.
@@ -35,47 +36,43 @@ const GENERATIONS: u32 = 3;
 const BUSY_TRIES: u32 = 40;
 
 /// The administrator of the simulated cluster.
-pub struct Client {
+pub(crate) struct Client {
+    pub(super) cluster: Rc<Cluster>,
     identity: Identity,
     rng: SharedRng,
     /// Who belongs to the cluster, as far as links led; none before the first question.
     followed: Mutex<Option<Followed>>,
 }
 
-/// A name.
-///
-/// # Errors
-/// When it is none.
-pub fn name(text: &str) -> Result<Name, String> {
-    Name::new(text).map_err(|e| e.to_string())
+/// All of `roster` hold shares, and `threshold` of them sign.
+pub(crate) fn plan(roster: Vec<NodeId>, threshold: usize) -> Result<RosterPlan, String> {
+    let threshold = Threshold::new(threshold, roster.len()).ok_or("the threshold does not fit the roster")?;
+    Ok(RosterPlan { roster, spares: Vec::new(), threshold })
+}
+
+/// Registers a client that may only read.
+pub(crate) fn add_guest(guest: &str, secret: &[u8; 32]) -> Result<Action, String> {
+    let grant = Grant { role: Role::Auditor, keys: "*".to_owned() };
+    Ok(Action::AddClient { name: name(guest)?, key: Identity::from_seed(secret).public(), grant })
 }
 
 impl Client {
-    /// The one of a seed.
-    #[must_use]
-    pub fn new(seed: u64) -> Self {
-        let identity = Identity::from_seed(&derive(seed, "administrator", &[]));
-        Self { identity, rng: SharedRng::new(derive(seed, "client", &[])), followed: Mutex::default() }
-    }
-
-    /// Its identity.
-    #[must_use]
-    pub fn identity(&self) -> &Identity {
-        &self.identity
+    pub(crate) fn new(seed: u64, cluster: Rc<Cluster>) -> Self {
+        let rng = SharedRng::new(derive(seed, "client", &[]));
+        Self { cluster, identity: administrator(seed), rng, followed: Mutex::default() }
     }
 
     /// A signed request that is valid from now on.
-    #[must_use]
-    pub fn request(&self, cluster: &Cluster, action: Action, key: Option<KeyId>, messages: &[&[u8]]) -> SignedRequest {
+    pub(crate) fn request(&self, action: Action, key: Option<KeyId>, messages: &[&[u8]]) -> SignedRequest {
         let version = match action {
             Action::Sign | Action::CreateKey { .. } | Action::RefreshKey { .. } | Action::ReshareKey { .. } => {
                 VersionSelector::Active
             }
             _ => VersionSelector::All,
         };
-        let now = cluster.now_ms();
+        let now = self.cluster.now_ms();
         let body = RequestBody {
-            cluster: cluster.genesis().cluster_id(),
+            cluster: self.cluster.genesis().cluster_id(),
             client: self.identity.public(),
             request_id: RequestId::from_bytes(self.rng.bytes()),
             not_before_ms: now,
@@ -92,21 +89,13 @@ impl Client {
     }
 
     /// Has a request ordered through a node. A repeated request is idempotent. The refusal inside is the cluster's.
-    ///
-    /// # Errors
-    /// What was waited for in vain.
-    pub async fn order(
-        &self,
-        cluster: &Cluster,
-        on: NodeId,
-        request: &SignedRequest,
-    ) -> Result<Result<Ordered, Refusal>, String> {
+    pub(crate) async fn order(&self, on: NodeId, request: &SignedRequest) -> Result<Result<Ordered, Refusal>, String> {
         let begun = Instant::now();
         loop {
-            let core = cluster.core(on)?;
-            match cluster.within("an ordered request", core.order_request(request.clone())).await? {
+            let core = self.cluster.core(on)?;
+            match self.cluster.within("an ordered request", core.order_request(request.clone())).await? {
                 Err(refusal) if refusal.code.row().retryable && begun.elapsed() < PATIENCE => {
-                    cluster.trace().note("asked again", refusal.message.as_bytes());
+                    self.cluster.trace().note("asked again", refusal.message.as_bytes());
                     sleep(AGAIN).await;
                 }
                 answer => return Ok(answer),
@@ -115,22 +104,13 @@ impl Client {
     }
 
     /// Has something ordered that must not be refused.
-    ///
-    /// # Errors
-    /// Why it was refused, or what was waited for in vain.
-    pub async fn change(
-        &self,
-        cluster: &Cluster,
-        on: NodeId,
-        action: Action,
-        key: Option<KeyId>,
-    ) -> Result<Ordered, String> {
+    pub(crate) async fn change(&self, on: NodeId, action: Action, key: Option<KeyId>) -> Result<Ordered, String> {
         let what = action.name();
         for _ in 0..BUSY_TRIES {
-            let request = self.request(cluster, action.clone(), key, &[]);
-            match self.order(cluster, on, &request).await? {
+            let request = self.request(action.clone(), key, &[]);
+            match self.order(on, &request).await? {
                 Ok(ordered) => {
-                    cluster.trace().note(what, &ordered.index.to_be_bytes());
+                    self.cluster.trace().note(what, &ordered.index.to_be_bytes());
                     return Ok(ordered);
                 }
                 // The change before it is not finished everywhere; a client waits for that.
@@ -144,37 +124,30 @@ impl Client {
     }
 
     /// Creates a key whose shares all members hold, and checks its certificate against genesis.
-    ///
-    /// # Errors
-    /// Why there is no key, or what is wrong with its certificate.
-    pub async fn create_key(
+    pub(crate) async fn create_key(
         &self,
-        cluster: &Cluster,
         on: NodeId,
         key: &str,
         threshold: usize,
         policy: KeyPolicy,
     ) -> Result<KeyCertificate, String> {
-        self.create_key_on(cluster, on, key, (cluster.members(), threshold), policy).await
+        self.create_key_on(on, key, (self.cluster.members(), threshold), policy).await
     }
 
     /// Creates a key whose shares these members hold, so many of whom sign, and checks its certificate.
-    ///
-    /// # Errors
-    /// Why there is no key, or what is wrong with its certificate.
-    pub async fn create_key_on(
+    pub(crate) async fn create_key_on(
         &self,
-        cluster: &Cluster,
         on: NodeId,
         key: &str,
         (roster, threshold): (Vec<NodeId>, usize),
         policy: KeyPolicy,
     ) -> Result<KeyCertificate, String> {
-        let threshold = Threshold::new(threshold, roster.len()).ok_or("the threshold does not fit the roster")?;
+        let plan = plan(roster, threshold)?;
+        let threshold = plan.threshold;
         let action = Action::CreateKey {
             name: name(key)?,
             suite: Suite::Ed25519,
-            plan: RosterPlan { roster, spares: Vec::new(), threshold },
+            plan,
             tags: BTreeMap::new(),
             expires_ms: None,
             policy,
@@ -183,42 +156,38 @@ impl Client {
         let mut tried = 0;
         let ordered = loop {
             tried += 1;
-            let request = self.request(cluster, action.clone(), None, &[]);
-            match self.order(cluster, on, &request).await? {
+            let request = self.request(action.clone(), None, &[]);
+            match self.order(on, &request).await? {
                 Ok(ordered) => break ordered,
                 // Lost calls may be too many for one generation; the name is free again.
                 Err(refusal) if refusal.code == ErrorCode::GenerationFailed && tried < GENERATIONS => {
-                    cluster.trace().note("generation failed", refusal.message.as_bytes());
+                    self.cluster.trace().note("generation failed", refusal.message.as_bytes());
                 }
                 Err(refusal) => return Err(format!("key `{key}` was not made through node {on}: {refusal}")),
             }
         };
         let view = ordered.key.ok_or("a create request was answered without a key")?;
-        let certificate = self.certified(cluster, on, &view).await?;
+        let certificate = self.certified(on, &view).await?;
         if certificate.core.name.as_str() != key || certificate.core.threshold != threshold {
             return Err(format!("the certificate of key `{key}` is for something else"));
         }
-        cluster.trace().note("key created", &certificate.core.public_key);
+        self.cluster.trace().note("key created", &certificate.core.public_key);
         Ok(certificate)
     }
 
     /// Who belongs to the cluster, as far as this client was led.
-    #[must_use]
-    pub fn followed(&self, cluster: &Cluster) -> Followed {
-        lock(&self.followed).get_or_insert_with(|| Followed::genesis(cluster.genesis())).clone()
+    pub(crate) fn followed(&self) -> Followed {
+        lock(&self.followed).get_or_insert_with(|| Followed::genesis(self.cluster.genesis())).clone()
     }
 
     /// Follows the members through a node until they are known at a version, and gives how the node shows them.
-    ///
-    /// # Errors
-    /// That the node's links do not hold, or do not lead there.
-    pub async fn follow(&self, cluster: &Cluster, on: NodeId, version: u64) -> Result<MembersView, String> {
+    pub(crate) async fn follow(&self, on: NodeId, version: u64) -> Result<MembersView, String> {
         let begun = Instant::now();
         loop {
-            let mut followed = self.followed(cluster);
+            let mut followed = self.followed();
             let action = Action::ListMembers { after_version: followed.version() };
-            let request = self.request(cluster, action, None, &[]);
-            let shown = cluster.served(on, "the members", |core| async move { core.list_members(&request).await });
+            let request = self.request(action, None, &[]);
+            let shown = self.cluster.served(on, "the members", |core| async move { core.list_members(&request).await });
             if let Ok(view) = shown.await? {
                 let links = view.links.clone();
                 followed.take_all(links).map_err(|why| format!("node {on} shows links that do not hold: {why}"))?;
@@ -240,30 +209,27 @@ impl Client {
     }
 
     /// Changes the members, and follows that.
-    ///
-    /// # Errors
-    /// Why it was refused, or what was waited for in vain.
-    pub async fn change_members(&self, cluster: &Cluster, on: NodeId, action: Action) -> Result<Followed, String> {
-        let ordered = self.change(cluster, on, action, None).await?;
+    pub(crate) async fn change_members(&self, on: NodeId, action: Action) -> Result<Followed, String> {
+        let ordered = self.change(on, action, None).await?;
         let Outcome::MembershipChanged { version, .. } = ordered.outcome else {
             return Err(format!("a change of the members came out as {:?}", ordered.outcome));
         };
-        self.follow(cluster, on, version).await?;
-        Ok(self.followed(cluster))
+        self.follow(on, version).await?;
+        Ok(self.followed())
     }
 
     /// The certificate of the first version of a key, checked against the members at its versions.
-    async fn certified(&self, cluster: &Cluster, on: NodeId, view: &KeyView) -> Result<KeyCertificate, String> {
+    async fn certified(&self, on: NodeId, view: &KeyView) -> Result<KeyCertificate, String> {
         let key = &view.name;
         let version = view.version(KeyVersion::FIRST).ok_or_else(|| format!("key `{key}` has no first version"))?;
         let certificate = version.certificate.clone().ok_or_else(|| format!("key `{key}` has no certificate"))?;
         let newest = certificate.activation.head.membership;
-        if newest > self.followed(cluster).version() {
-            self.follow(cluster, on, newest).await?;
+        if newest > self.followed().version() {
+            self.follow(on, newest).await?;
         }
-        let followed = self.followed(cluster);
+        let followed = self.followed();
         let members = |version| followed.at(version).map(|membership| &membership.members);
-        let checked = certificate.verify_under(&cluster.genesis().cluster_id(), members);
+        let checked = certificate.verify_under(&self.cluster.genesis().cluster_id(), members);
         checked.map_err(|error| format!("the certificate of key `{key}`: {error}"))?;
         if certificate.core.key != view.id || certificate.core.name != *key {
             return Err(format!("the certificate of key `{key}` is for something else"));
@@ -272,15 +238,12 @@ impl Client {
     }
 
     /// Reads a key through a node, and checks that its public key is the one that was certified before.
-    ///
-    /// # Errors
-    /// Why it was not shown, or what is wrong with what was shown.
-    pub async fn show_key(&self, cluster: &Cluster, on: NodeId, key: &KeyCertificate) -> Result<KeyView, String> {
-        let request = self.request(cluster, Action::ShowKey { name: key.core.name.clone() }, None, &[]);
-        let core = cluster.core(on)?;
-        let shown = cluster.within("a key to be shown", core.show_key(&request, Duration::ZERO)).await?;
+    pub(crate) async fn show_key(&self, on: NodeId, key: &KeyCertificate) -> Result<KeyView, String> {
+        let request = self.request(Action::ShowKey { name: key.core.name.clone() }, None, &[]);
+        let core = self.cluster.core(on)?;
+        let shown = self.cluster.within("a key to be shown", core.show_key(&request, Duration::ZERO)).await?;
         let (_, view) = shown.map_err(|refusal| format!("node {on} does not show a key: {refusal}"))?;
-        let now = self.certified(cluster, on, &view).await?.core;
+        let now = self.certified(on, &view).await?.core;
         if now.key != key.core.key || now.public_key != key.core.public_key {
             return Err(format!("node {on} shows another public key than before for `{}`", key.core.name));
         }
@@ -288,60 +251,37 @@ impl Client {
     }
 
     /// What the status of a node warns of.
-    ///
-    /// # Errors
-    /// Why it says nothing.
-    pub async fn warnings(&self, cluster: &Cluster, on: NodeId) -> Result<Vec<String>, String> {
-        let request = self.request(cluster, Action::Status, None, &[]);
+    pub(crate) async fn warnings(&self, on: NodeId) -> Result<Vec<String>, String> {
+        let request = self.request(Action::Status, None, &[]);
         let asked = |core: SimCore| async move { core.status(&request, true).await };
-        let status = cluster.served(on, "a status", asked).await?;
+        let status = self.cluster.served(on, "a status", asked).await?;
         status.map(|status| status.warnings).map_err(|refusal| format!("node {on} shows no status: {refusal}"))
     }
 
     /// Registers another client that may do nothing but read: one more entry in the log.
-    ///
-    /// # Errors
-    /// Why it was not registered.
-    pub async fn register(&self, cluster: &Cluster, on: NodeId, client: &str) -> Result<(), String> {
-        let action = Action::AddClient {
-            name: name(client)?,
-            key: Identity::from_seed(&self.rng.bytes()).public(),
-            grant: Grant { role: Role::Auditor, keys: "*".to_owned() },
-        };
-        self.change(cluster, on, action, None).await.map(drop)
+    pub(crate) async fn register(&self, on: NodeId, client: &str) -> Result<(), String> {
+        self.change(on, add_guest(client, &self.rng.bytes())?, None).await.map(drop)
     }
 
     /// Takes a right away through a node, until that is enforced as far as it can be, and checks the report: nothing in it but
     /// the wait is the node's word.
-    ///
-    /// # Errors
-    /// Why it was refused, what is wrong with the report, or that nothing was enforced.
-    pub async fn withdraw(
-        &self,
-        cluster: &Cluster,
-        on: NodeId,
-        action: Action,
-        key: Option<KeyId>,
-    ) -> Result<Checked, String> {
-        let request = self.request(cluster, action, key, &[]);
-        self.withdraw_by(cluster, on, &request).await
+    pub(crate) async fn withdraw(&self, on: NodeId, action: Action, key: Option<KeyId>) -> Result<Checked, String> {
+        let request = self.request(action, key, &[]);
+        self.withdraw_by(on, &request).await
     }
 
     /// The same with a request that is there already.
-    ///
-    /// # Errors
-    /// As [`Client::withdraw`].
-    pub async fn withdraw_by(&self, cluster: &Cluster, on: NodeId, request: &SignedRequest) -> Result<Checked, String> {
+    pub(crate) async fn withdraw_by(&self, on: NodeId, request: &SignedRequest) -> Result<Checked, String> {
         let what = "taking a right away";
-        let followed = self.followed(cluster);
+        let followed = self.followed();
         let begun = Instant::now();
         loop {
-            let answer = self.order(cluster, on, request).await?;
+            let answer = self.order(on, request).await?;
             let ordered = answer.map_err(|refusal| format!("`{what}` was refused through node {on}: {refusal}"))?;
             let report = ordered.barrier.ok_or_else(|| format!("`{what}` was answered without a report"))?;
             let checked = check_report(&followed, (request, &ordered.outcome, ordered.index), &report);
             let checked = checked.map_err(|why| format!("node {on} gave a report of a barrier {why}"))?;
-            cluster.trace().note(what, checked.enforced.name().as_bytes());
+            self.cluster.trace().note(what, checked.enforced.name().as_bytes());
             if checked.enforced != Enforced::No {
                 return Ok(checked);
             }
@@ -352,41 +292,41 @@ impl Client {
         }
     }
 
+    pub(crate) fn revocation(&self, key: &KeyCertificate) -> SignedRequest {
+        self.request(Action::RevokeKey { reason: "the simulation says so".to_owned() }, Some(key.core.key), &[])
+    }
+
+    pub(crate) async fn revoke(&self, on: NodeId, key: &KeyCertificate) -> Result<Checked, String> {
+        self.withdraw_by(on, &self.revocation(key)).await
+    }
+
     /// Asks for a signature through a node, once, and checks it under the certified key. Gives the holders that made it; the
     /// refusal inside is the node's.
-    ///
-    /// # Errors
-    /// That the signature does not verify, or what was waited for in vain.
-    pub async fn try_sign(
+    pub(crate) async fn try_sign(
         &self,
-        cluster: &Cluster,
         on: NodeId,
         key: &KeyCertificate,
         message: &[u8],
     ) -> Result<Result<Vec<NodeId>, Refusal>, String> {
-        let request = self.request(cluster, Action::Sign, Some(key.core.key), &[message]);
-        self.try_sign_by(cluster, on, key, (request, message)).await
+        let request = self.request(Action::Sign, Some(key.core.key), &[message]);
+        self.try_sign_by(on, key, (request, message)).await
     }
 
     /// The same with a request that is there already, and the message that it is about.
-    ///
-    /// # Errors
-    /// As [`Client::try_sign`].
-    pub async fn try_sign_by(
+    pub(crate) async fn try_sign_by(
         &self,
-        cluster: &Cluster,
         on: NodeId,
         key: &KeyCertificate,
         (request, message): (SignedRequest, &[u8]),
     ) -> Result<Result<Vec<NodeId>, Refusal>, String> {
         let message_bytes = vec![Bytes(message.to_vec())];
-        let (disk, sent) = (cluster.store(on)?, request.clone());
+        let (disk, sent) = (self.cluster.store(on)?, request.clone());
         let asked = |core: SimCore| async move { core.coordinate(sent, message_bytes).await };
-        match cluster.served(on, "a signature", asked).await? {
+        match self.cluster.served(on, "a signature", asked).await? {
             Ok(signed) => {
-                cluster.ledger().signed(on, &disk, &request, &signed.holders);
+                self.cluster.ledger().signed(on, &disk, &request, &signed.holders);
                 check_signature(&signed, key, message).map_err(|why| format!("through node {on}: {why}"))?;
-                cluster.trace().note("signed", &signed.signatures.concat());
+                self.cluster.trace().note("signed", &signed.signatures.concat());
                 Ok(Ok(signed.holders))
             }
             Err(refusal) => Ok(Err(refusal)),
@@ -394,22 +334,13 @@ impl Client {
     }
 
     /// Has a message signed through a node, and gives the holders that signed it.
-    ///
-    /// # Errors
-    /// Why there is no signature, or that it does not verify.
-    pub async fn sign(
-        &self,
-        cluster: &Cluster,
-        on: NodeId,
-        key: &KeyCertificate,
-        message: &[u8],
-    ) -> Result<Vec<NodeId>, String> {
+    pub(crate) async fn sign(&self, on: NodeId, key: &KeyCertificate, message: &[u8]) -> Result<Vec<NodeId>, String> {
         let begun = Instant::now();
         loop {
-            match self.try_sign(cluster, on, key, message).await? {
+            match self.try_sign(on, key, message).await? {
                 Ok(holders) => return Ok(holders),
                 Err(refusal) if refusal.code.row().retryable && begun.elapsed() < PATIENCE => {
-                    cluster.trace().note("asked again", refusal.message.as_bytes());
+                    self.cluster.trace().note("asked again", refusal.message.as_bytes());
                     sleep(AGAIN).await;
                 }
                 Err(refusal) => return Err(format!("nothing was signed through node {on}: {refusal}")),
@@ -420,10 +351,7 @@ impl Client {
 
 /// Checks what is reported of a barrier, by the members that were known when the request was made: what came of it comes after
 /// them. So nobody who left since can make up that it came before.
-///
-/// # Errors
-/// What is wrong, in words that go on after "a report of a barrier".
-pub fn check_report(
+pub(crate) fn check_report(
     followed: &Followed,
     (request, outcome, index): (&SignedRequest, &Outcome, u64),
     report: &Report,

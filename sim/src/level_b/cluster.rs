@@ -31,36 +31,35 @@ use super::pause::Gate;
 use super::store::{Image, SimStore};
 use super::surroundings::{Clock, Day, SharedRng, SimSurroundings, clock_ms};
 use super::trace::Trace;
-use super::types::{Life, SimCore, SimRuntime, derive, derive_number, lock};
+use super::types::{Life, SimCore, SimRuntime, derive, derive_number, lock, without};
 use super::vault::SimVault;
 
 /// Longest wait for one thing, virtual time.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 /// Largest usage log, bytes.
 const USAGE_BYTES: u64 = 64 << 20;
 
 /// What a cluster is made of.
 #[derive(Clone, Copy, Debug)]
-pub struct Shape {
+pub(crate) struct Shape {
     /// Members that vote; they have the lowest numbers.
-    pub voters: u16,
+    pub(crate) voters: u16,
     /// Members that follow the log.
-    pub learners: u16,
+    pub(crate) learners: u16,
     /// Entries between two checkpoints.
-    pub checkpoint_entries: u64,
+    pub(crate) checkpoint_entries: u64,
 }
 
 impl Shape {
     /// So many voters, and as few entries between two checkpoints as genesis allows: then a short run makes some.
-    #[must_use]
-    pub const fn of(voters: u16) -> Self {
+    pub(crate) const fn of(voters: u16) -> Self {
         Self { voters, learners: 0, checkpoint_entries: 16 }
     }
 }
 
 /// What a boot of a node leaves behind; nothing for a new node.
 #[derive(Clone, Default)]
-pub struct Remains {
+pub(crate) struct Remains {
     disk: Image,
     slots: Vec<u8>,
 }
@@ -95,7 +94,7 @@ struct Node {
 }
 
 /// The cluster.
-pub struct Cluster {
+pub(crate) struct Cluster {
     seed: u64,
     trace: Trace,
     network: SimNetwork,
@@ -128,9 +127,18 @@ impl Machine {
     }
 }
 
+/// The only administrator in genesis.
+pub(crate) fn administrator(seed: u64) -> Identity {
+    Identity::from_seed(&derive(seed, "administrator", &[]))
+}
+
+pub(crate) fn name(text: &str) -> Result<Name, String> {
+    Name::new(text).map_err(|e| e.to_string())
+}
+
 fn member(id: NodeId, identity: &Identity, role: MemberRole) -> Result<Member, String> {
     Ok(Member {
-        name: Name::new(&format!("node{id}")).map_err(|e| e.to_string())?,
+        name: name(&format!("node{id}"))?,
         key: identity.public(),
         peer_address: format!("node{id}:7000"),
         client_address: format!("node{id}:7001"),
@@ -141,10 +149,7 @@ fn member(id: NodeId, identity: &Identity, role: MemberRole) -> Result<Member, S
 
 impl Cluster {
     /// Writes genesis, with one administrator. Nothing runs yet.
-    ///
-    /// # Errors
-    /// When genesis would not be valid.
-    pub fn found(seed: u64, administrator: &Identity, shape: Shape) -> Result<Self, String> {
+    pub(crate) fn found(seed: u64, shape: Shape) -> Result<Self, String> {
         let (trace, ledger) = (Trace::begin(), Ledger::default());
         let (mut members, mut machines) = (BTreeMap::new(), BTreeMap::new());
         for number in 1..=shape.voters.saturating_add(shape.learners) {
@@ -154,11 +159,10 @@ impl Cluster {
             members.insert(id, member(id, &Identity::from_seed(&machine.secret), role)?);
             machines.insert(id, Machine { is_member: true, ..machine });
         }
-        let name = |text: &str| Name::new(text).map_err(|e| e.to_string());
         let genesis = Genesis {
             name: name("simulated")?,
             members,
-            administrators: BTreeMap::from([(name("administrator")?, administrator.public())]),
+            administrators: BTreeMap::from([(name("administrator")?, administrator(seed).public())]),
             checkpoint_entries: shape.checkpoint_entries,
             salt: SharedRng::new(derive(seed, "salt", &[])).bytes(),
         };
@@ -179,49 +183,51 @@ impl Cluster {
     }
 
     /// From now on nobody can tell an old store from a new one.
-    pub fn forget_starts(&self) {
+    pub(crate) fn forget_starts(&self) {
         self.forgets_starts.store(true, Ordering::Relaxed);
     }
 
     /// The founding document.
-    #[must_use]
-    pub fn genesis(&self) -> &Genesis {
+    pub(crate) fn genesis(&self) -> &Genesis {
         &self.genesis
     }
 
     /// The trace.
-    #[must_use]
-    pub fn trace(&self) -> &Trace {
+    pub(crate) fn trace(&self) -> &Trace {
         &self.trace
     }
 
     /// The checks of signature shares.
-    #[must_use]
-    pub fn ledger(&self) -> &Ledger {
+    pub(crate) fn ledger(&self) -> &Ledger {
         &self.ledger
     }
 
     /// The network.
-    #[must_use]
-    pub fn network(&self) -> &SimNetwork {
+    pub(crate) fn network(&self) -> &SimNetwork {
         &self.network
     }
 
     /// Virtual time, milliseconds since 1970.
-    #[must_use]
-    pub fn now_ms(&self) -> u64 {
+    pub(crate) fn now_ms(&self) -> u64 {
         clock_ms(self.trace.origin())
     }
 
     /// All members, running or not.
-    #[must_use]
-    pub fn members(&self) -> Vec<NodeId> {
+    pub(crate) fn members(&self) -> Vec<NodeId> {
         lock(&self.machines).iter().filter(|(_, machine)| machine.is_member).map(|(id, _)| *id).collect()
     }
 
+    /// All members but these.
+    pub(crate) fn others(&self, these: &[NodeId]) -> Vec<NodeId> {
+        without(&self.members(), these)
+    }
+
+    pub(crate) fn running(&self) -> Vec<NodeId> {
+        self.cores().into_iter().map(|(id, _)| id).collect()
+    }
+
     /// The members that run.
-    #[must_use]
-    pub fn cores(&self) -> Vec<(NodeId, SimCore)> {
+    pub(crate) fn cores(&self) -> Vec<(NodeId, SimCore)> {
         let members = self.members();
         let nodes = lock(&self.nodes);
         nodes.iter().filter(|(id, _)| members.contains(id)).map(|(id, node)| (*id, node.core.clone())).collect()
@@ -232,23 +238,17 @@ impl Cluster {
     }
 
     /// A node that runs.
-    ///
-    /// # Errors
-    /// When it does not.
-    pub fn core(&self, id: NodeId) -> Result<SimCore, String> {
+    pub(crate) fn core(&self, id: NodeId) -> Result<SimCore, String> {
         Ok(self.node(id)?.core)
     }
 
     /// Puts a program on a machine that knows a state version, this release or the next one; it runs from the next boot on.
-    pub fn install(&self, me: NodeId, state_version: u32) {
+    pub(crate) fn install(&self, me: NodeId, state_version: u32) {
         lock(&self.machines).entry(me).and_modify(|machine| machine.state_version = state_version);
     }
 
     /// Sets up a machine for a new member: its number, what it says of itself, and the id of its store.
-    ///
-    /// # Errors
-    /// When there are no more numbers.
-    pub fn enrol(&self, role: MemberRole) -> Result<(NodeId, Member, StoreId), String> {
+    pub(crate) fn enrol(&self, role: MemberRole) -> Result<(NodeId, Member, StoreId), String> {
         let mut machines = lock(&self.machines);
         let number = machines.last_key_value().map_or(1, |(last, _)| last.get().saturating_add(1));
         let id = NodeId::new(number).ok_or("there are no more numbers")?;
@@ -259,62 +259,48 @@ impl Cluster {
         Ok((id, member, store))
     }
 
-    /// A node belongs to the cluster; it is started with the links that say so.
-    pub fn admit(&self, me: NodeId, ticket: Followed) {
+    /// Starts an enrolled node as a member, with the links that say so.
+    pub(crate) async fn admit(&self, me: NodeId, ticket: Followed) -> Result<(), String> {
         lock(&self.machines).entry(me).and_modify(|machine| {
             machine.is_member = true;
             machine.ticket = Some(ticket);
         });
+        self.boot(me, Remains::default()).await
     }
 
     /// A node does not belong to the cluster any more. It may run on.
-    pub fn dismiss(&self, me: NodeId) {
+    pub(crate) fn dismiss(&self, me: NodeId) {
         lock(&self.machines).entry(me).and_modify(|machine| machine.is_member = false);
     }
 
     /// The identity of a node: also who is evil has it.
-    ///
-    /// # Errors
-    /// When there is no such machine.
-    pub fn identity(&self, me: NodeId) -> Result<Identity, String> {
+    pub(crate) fn identity(&self, me: NodeId) -> Result<Identity, String> {
         let machine = lock(&self.machines).get(&me).cloned().ok_or_else(|| format!("there is no machine {me}"))?;
         Ok(Identity::from_seed(&machine.secret))
     }
 
     /// The way out of a node that runs.
-    ///
-    /// # Errors
-    /// When it does not.
-    pub fn transport(&self, me: NodeId) -> Result<SimTransport, String> {
+    pub(crate) fn transport(&self, me: NodeId) -> Result<SimTransport, String> {
         Ok(self.node(me)?.transport)
     }
 
     /// The key slots of a node that runs.
-    ///
-    /// # Errors
-    /// When it does not.
-    pub fn vault(&self, me: NodeId) -> Result<SimVault, String> {
+    pub(crate) fn vault(&self, me: NodeId) -> Result<SimVault, String> {
         Ok(self.node(me)?.vault)
     }
 
     /// The disk of a node that runs.
-    ///
-    /// # Errors
-    /// When it does not.
-    pub fn store(&self, me: NodeId) -> Result<SimStore, String> {
+    pub(crate) fn store(&self, me: NodeId) -> Result<SimStore, String> {
         Ok(self.node(me)?.store)
     }
 
     /// The random number generator of a node that runs.
-    ///
-    /// # Errors
-    /// When it does not.
-    pub fn entropy(&self, me: NodeId) -> Result<SharedRng, String> {
+    pub(crate) fn entropy(&self, me: NodeId) -> Result<SharedRng, String> {
         Ok(self.node(me)?.entropy)
     }
 
     /// Sets the time of day of a machine, so many milliseconds off.
-    pub fn set_day(&self, me: NodeId, off_ms: i64) {
+    pub(crate) fn set_day(&self, me: NodeId, off_ms: i64) {
         self.trace.note("the time of day is set", &[&me.get().to_be_bytes()[..], &off_ms.to_be_bytes()].concat());
         if let Some(machine) = lock(&self.machines).get(&me) {
             machine.day.set(off_ms);
@@ -322,35 +308,26 @@ impl Cluster {
     }
 
     /// A node stands still.
-    ///
-    /// # Errors
-    /// When it does not run.
-    pub fn pause(&self, me: NodeId) -> Result<(), String> {
+    pub(crate) fn pause(&self, me: NodeId) -> Result<(), String> {
         self.trace.note("a node stands still", &me.get().to_be_bytes());
         self.node(me)?.gate.close();
         Ok(())
     }
 
     /// It goes on.
-    ///
-    /// # Errors
-    /// When it does not run.
-    pub fn resume(&self, me: NodeId) -> Result<(), String> {
+    pub(crate) fn resume(&self, me: NodeId) -> Result<(), String> {
         self.trace.note("a node goes on", &me.get().to_be_bytes());
         self.node(me)?.gate.open();
         Ok(())
     }
 
     /// Gives a machine a clock, from the next boot on.
-    pub fn set_clock(&self, me: NodeId, clock: Clock) {
+    pub(crate) fn set_clock(&self, me: NodeId, clock: Clock) {
         lock(&self.machines).entry(me).and_modify(|machine| machine.clock = clock);
     }
 
     /// Starts a node from what an earlier boot left behind, and from nothing else.
-    ///
-    /// # Errors
-    /// Why it does not start.
-    pub async fn boot(&self, me: NodeId, remains: Remains) -> Result<(), String> {
+    pub(crate) async fn boot(&self, me: NodeId, remains: Remains) -> Result<(), String> {
         let number = {
             let mut boots = lock(&self.boots);
             let boots = boots.entry(me).or_insert(0);
@@ -367,10 +344,7 @@ impl Cluster {
     }
 
     /// Starts all members as new nodes, in this order, and waits until they are a cluster.
-    ///
-    /// # Errors
-    /// Why one does not start, or what was waited for in vain.
-    pub async fn start(&self, order: &[NodeId]) -> Result<(), String> {
+    pub(crate) async fn start(&self, order: &[NodeId]) -> Result<(), String> {
         for me in order {
             self.boot(*me, Remains::default()).await?;
         }
@@ -428,10 +402,7 @@ impl Cluster {
     }
 
     /// Ends boots at one instant: nothing that still runs for them can write, send or be asked any more.
-    ///
-    /// # Errors
-    /// When a node did not run, or its Raft does not end.
-    pub async fn crash_all(&self, victims: &[NodeId]) -> Result<BTreeMap<NodeId, Remains>, String> {
+    pub(crate) async fn crash_all(&self, victims: &[NodeId]) -> Result<BTreeMap<NodeId, Remains>, String> {
         let (mut left, mut ended) = (BTreeMap::new(), Vec::new());
         for me in victims {
             let node = self.node(*me)?;
@@ -451,28 +422,26 @@ impl Cluster {
     }
 
     /// Ends one boot.
-    ///
-    /// # Errors
-    /// As [`Cluster::crash_all`].
-    pub async fn crash(&self, me: NodeId) -> Result<Remains, String> {
+    pub(crate) async fn crash(&self, me: NodeId) -> Result<Remains, String> {
         let left = self.crash_all(&[me]).await?.remove(&me);
         left.ok_or_else(|| format!("node {me} left nothing behind"))
     }
 
+    /// Crashes a node, and waits until the others agree on a leader.
+    pub(crate) async fn take_down(&self, me: NodeId) -> Result<Remains, String> {
+        let remains = self.crash(me).await?;
+        self.until("the others to agree on a leader", Self::is_well).await?;
+        Ok(remains)
+    }
+
     /// What a copy of the machine has that is taken while the node runs.
-    ///
-    /// # Errors
-    /// When it does not run.
-    pub fn image(&self, me: NodeId) -> Result<Remains, String> {
+    pub(crate) fn image(&self, me: NodeId) -> Result<Remains, String> {
         let node = self.node(me)?;
         Ok(Remains { disk: node.store.image(), slots: node.vault.to_bytes() })
     }
 
     /// Starts a crashed node again.
-    ///
-    /// # Errors
-    /// Why it does not start.
-    pub async fn restart(&self, me: NodeId, remains: Remains) -> Result<(), String> {
+    pub(crate) async fn restart(&self, me: NodeId, remains: Remains) -> Result<(), String> {
         self.network.light(me);
         self.boot(me, remains).await
     }

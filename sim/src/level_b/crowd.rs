@@ -10,20 +10,19 @@ use futures::future::{try_join_all, try_join3};
 use symbolon_protocol::certificate::KeyCertificate;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{KeyVersion, NodeId};
-use symbolon_protocol::identity::Identity;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::limits;
-use symbolon_protocol::request::{Action, Grant, Role};
+use symbolon_protocol::request::Action;
 use tokio::time::{Instant, sleep};
 
-use super::client::{AGAIN, Client, name};
-use super::cluster::{Cluster, LOOK, PATIENCE};
+use super::client::{AGAIN, Client, add_guest};
+use super::cluster::{Cluster, LOOK, PATIENCE, name};
 use super::log_order::{Glimpse, LogOrder, Step};
 use super::surroundings::SharedRng;
 use super::types::derive;
 
 /// Clients that ask at the same time.
-pub const CLIENTS: usize = 3;
+pub(crate) const CLIENTS: usize = 3;
 /// Changes that each of them asks for at most.
 const CHANGES: usize = 60;
 /// Guests that they register and remove: so few that they meet.
@@ -32,7 +31,7 @@ const GUESTS: u64 = 3;
 const GUEST: &str = "guest-of-many-";
 
 /// The clients.
-pub struct Crowd<'a> {
+pub(crate) struct Crowd<'a> {
     seed: u64,
     client: &'a Client,
     cluster: &'a Cluster,
@@ -50,25 +49,18 @@ pub struct Crowd<'a> {
 
 impl<'a> Crowd<'a> {
     /// Clients with a pause between two changes of each, milliseconds, and a key to suspend and resume, if any.
-    #[must_use]
-    pub fn new(
-        seed: u64,
-        client: &'a Client,
-        cluster: &'a Cluster,
-        pause_ms: (u64, u64),
-        key: Option<KeyCertificate>,
-    ) -> Self {
+    pub(crate) fn new(seed: u64, client: &'a Client, pause_ms: (u64, u64), key: Option<KeyCertificate>) -> Self {
         let chance = SharedRng::new(derive(seed, "crowd", &[]));
         let (order, log, over) = (LogOrder::default(), RefCell::default(), Cell::new(false));
-        Self { seed, client, cluster, chance, key, pause_ms, order, log, over }
+        Self { seed, client, cluster: &client.cluster, chance, key, pause_ms, order, log, over }
     }
 
     /// The clients ask while something happens; then everything must be well again, and their answers follow from the log. Gives
     /// what the happening gave, and how many changes were answered.
-    ///
-    /// # Errors
-    /// What went wrong.
-    pub async fn during<T>(&self, happening: impl Future<Output = Result<T, String>>) -> Result<(T, usize), String> {
+    pub(crate) async fn during<T>(
+        &self,
+        happening: impl Future<Output = Result<T, String>>,
+    ) -> Result<(T, usize), String> {
         let happening = async {
             let done = happening.await?;
             self.over.set(true);
@@ -77,8 +69,7 @@ impl<'a> Crowd<'a> {
         let clients = try_join_all((0..CLIENTS).map(|_| self.change_things()));
         let (done, _, ()) = try_join3(happening, clients, self.keep_log()).await?;
         let cluster = self.cluster;
-        cluster.until("the cluster to be well again", Cluster::is_well).await?;
-        cluster.settle().await?;
+        cluster.recover().await?;
         for (on, _) in cluster.cores() {
             self.look(on, true).await?;
         }
@@ -92,8 +83,7 @@ impl<'a> Crowd<'a> {
     }
 
     /// Refusals that clients were given by the cluster.
-    #[must_use]
-    pub fn refused(&self) -> usize {
+    pub(crate) fn refused(&self) -> usize {
         self.order.count().1
     }
 
@@ -120,13 +110,8 @@ impl<'a> Crowd<'a> {
         Ok(())
     }
 
-    fn below(&self, count: usize) -> usize {
-        usize::try_from(self.chance.between(0, count.saturating_sub(1) as u64)).unwrap_or(0)
-    }
-
     fn member(&self) -> Result<NodeId, String> {
-        let nodes = self.cluster.members();
-        nodes.get(self.below(nodes.len())).copied().ok_or_else(|| "there is no node".to_owned())
+        self.chance.pick(&self.cluster.members())
     }
 
     /// One client: changes something and looks at something, again and again.
@@ -137,21 +122,19 @@ impl<'a> Crowd<'a> {
             }
             self.change().await?;
             self.look(self.member()?, false).await?;
-            let (low, high) = self.pause_ms;
-            sleep(Duration::from_millis(self.chance.between(low, high))).await;
+            sleep(self.chance.time(self.pause_ms)).await;
         }
         Ok(())
     }
 
     fn draw(&self) -> Result<(Step, Action, Option<&KeyCertificate>), String> {
         let guest = self.chance.between(0, GUESTS - 1);
-        let (called, key) = (format!("{GUEST}{guest}"), Identity::from_seed(&derive(self.seed, "guest", &[guest])));
-        let grant = Grant { role: Role::Auditor, keys: "*".to_owned() };
+        let called = format!("{GUEST}{guest}");
         Ok(match (self.chance.between(0, 5), &self.key) {
             (4, Some(key)) => (Step::Suspend, Action::SuspendKey, Some(key)),
             (5, Some(key)) => (Step::Resume, Action::ResumeKey, Some(key)),
             (drawn, _) if drawn % 2 == 0 => {
-                let action = Action::AddClient { name: name(&called)?, key: key.public(), grant };
+                let action = add_guest(&called, &derive(self.seed, "guest", &[guest]))?;
                 (Step::Admit(called), action, None)
             }
             _ => {
@@ -164,7 +147,7 @@ impl<'a> Crowd<'a> {
     /// Asks for one change through one node after the other, with the same request, until the cluster has answered.
     async fn change(&self) -> Result<(), String> {
         let (step, action, of_key) = self.draw()?;
-        let request = self.client.request(self.cluster, action, of_key.map(|key| key.core.key), &[]);
+        let request = self.client.request(action, of_key.map(|key| key.core.key), &[]);
         let change = self.order.asks(step, &request);
         let begun = Instant::now();
         while begun.elapsed() < PATIENCE {
@@ -202,7 +185,7 @@ impl<'a> Crowd<'a> {
 
     async fn guests(&self, on: NodeId) -> Result<Option<(u64, Glimpse)>, String> {
         let action = Action::ListClients { after: String::new(), limit: limits::PAGE_ITEMS };
-        let request = self.client.request(self.cluster, action, None, &[]);
+        let request = self.client.request(action, None, &[]);
         let shown = self.cluster.ask(on, |core| async move { core.list_clients(&request).await }).await?;
         let Some(Ok((index, clients, _))) = shown else { return Ok(None) };
         let names = clients.iter().map(|client| client.name.as_str().to_owned());
@@ -211,7 +194,7 @@ impl<'a> Crowd<'a> {
 
     async fn state(&self, on: NodeId, key: &KeyCertificate) -> Result<Option<(u64, Glimpse)>, String> {
         let action = Action::ShowKey { name: key.core.name.clone() };
-        let request = self.client.request(self.cluster, action, None, &[]);
+        let request = self.client.request(action, None, &[]);
         let shown = self.cluster.ask(on, |core| async move { core.show_key(&request, Duration::ZERO).await }).await?;
         let Some(Ok((index, view))) = shown else { return Ok(None) };
         let version =

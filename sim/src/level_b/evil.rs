@@ -22,9 +22,9 @@ use symbolon_protocol::identity::Identity;
 use symbolon_protocol::peer::{RaftAnswer, RaftCall, WorkAnswer, WorkCall};
 use symbolon_protocol::wire::{Bytes, decode, encode};
 
-pub use checkpoints::{Corrupts, Forgery, HandsOut, Offer};
-pub use forks::{Agrees, Face, Forks};
-pub use retired::{OldState, Vouches};
+pub(crate) use checkpoints::{Corrupts, Forgery, HandsOut, Offer};
+pub(crate) use forks::{Agrees, Face, Forks};
+pub(crate) use retired::{OldState, Vouches};
 
 use super::network::Deceit;
 use super::types::{SimCore, SimTypes, lock};
@@ -62,7 +62,7 @@ fn place_of(
 }
 
 /// A node that does not send everything: a call goes out where this says yes.
-pub struct Keeps<F>(pub F);
+pub(crate) struct Keeps<F>(pub(crate) F);
 
 impl<F: Fn(NodeId, Lane, &[u8]) -> bool + Send + Sync> Deceit for Keeps<F> {
     fn calls(&self, to: NodeId, lane: Lane, call: Vec<u8>) -> Option<Vec<u8>> {
@@ -71,8 +71,7 @@ impl<F: Fn(NodeId, Lane, &[u8]) -> bool + Send + Sync> Deceit for Keeps<F> {
 }
 
 /// Whether a call says that a node activated a share: to the leader, or as the leader.
-#[must_use]
-pub fn says_activated(node: NodeId, call: &[u8]) -> bool {
+pub(crate) fn says_activated(node: NodeId, call: &[u8]) -> bool {
     let says = |payload: &Payload| matches!(payload, Payload::Witness(w) if w.node == node && w.activated.is_some());
     let carries = |entry: &RaftEntry| match &entry.payload {
         EntryPayload::Normal(bytes) => decode::<Entry>(&bytes.0).is_ok_and(|entry| says(&entry.payload)),
@@ -83,17 +82,17 @@ pub fn says_activated(node: NodeId, call: &[u8]) -> bool {
 }
 
 /// A leader that keeps one entry and all after it from some, and tells them that there is nothing newer.
-pub struct Withholds {
+pub(crate) struct Withholds {
     /// Its node.
-    pub core: SimCore,
+    pub(crate) core: SimCore,
     /// Its identity.
-    pub identity: Identity,
+    pub(crate) identity: Identity,
     /// From whom.
-    pub from: Vec<NodeId>,
+    pub(crate) from: Vec<NodeId>,
     /// What the first entry that is kept from them carries.
-    pub body: Vec<u8>,
+    pub(crate) body: Vec<u8>,
     /// The last entry that they are given.
-    pub last: Mutex<Option<RaftLogId>>,
+    pub(crate) last: Mutex<Option<RaftLogId>>,
 }
 
 impl Withholds {
@@ -148,13 +147,13 @@ impl Deceit for Withholds {
 }
 
 /// A voter that signs another history for some.
-pub struct TwoHistories {
+pub(crate) struct TwoHistories {
     /// Its identity.
-    pub identity: Identity,
+    pub(crate) identity: Identity,
     /// The cluster.
-    pub cluster: ClusterId,
+    pub(crate) cluster: ClusterId,
     /// Who is told the other one.
-    pub told: Vec<NodeId>,
+    pub(crate) told: Vec<NodeId>,
 }
 
 impl Deceit for TwoHistories {
@@ -177,13 +176,13 @@ fn refused(lane: Lane, answer: &[u8]) -> usize {
 
 /// A leader that makes itself the only voter, without an administrator; then it is silent.
 #[derive(Default)]
-pub struct Usurps {
+pub(crate) struct Usurps {
     /// The voter that is to be left.
-    pub only: BTreeSet<u64>,
+    pub(crate) only: BTreeSet<u64>,
     /// Who was told so.
-    pub told: Mutex<BTreeSet<NodeId>>,
+    pub(crate) told: Mutex<BTreeSet<NodeId>>,
     /// How often that was refused.
-    pub refused: AtomicUsize,
+    pub(crate) refused: AtomicUsize,
 }
 
 impl Deceit for Usurps {

@@ -22,15 +22,14 @@ impl io::Write for Pen {
 }
 
 /// The logs of all nodes of this thread, from the beginning of this value on.
-pub struct Heard {
+pub(crate) struct Heard {
     written: Pen,
     _listens: DefaultGuard,
 }
 
 impl Heard {
     /// Begins to listen.
-    #[must_use]
-    pub fn begin() -> Self {
+    pub(crate) fn begin() -> Self {
         let written = Pen::default();
         let pen = written.clone();
         let subscriber = tracing_subscriber::fmt()
@@ -42,10 +41,7 @@ impl Heard {
     }
 
     /// Whether a secret was written.
-    ///
-    /// # Errors
-    /// When nothing at all was: then nobody listened.
-    pub fn has(&self, secret: &[u8; 32]) -> Result<bool, String> {
+    pub(crate) fn has(&self, secret: &[u8; 32]) -> Result<bool, String> {
         let written = lock(&self.written.0);
         if written.is_empty() {
             Err("no node wrote anything to its log".to_owned())
@@ -56,8 +52,7 @@ impl Heard {
 }
 
 /// Whether a secret stands in bytes as careless code would write it: as it is, in digits, or as a list of numbers.
-#[must_use]
-pub fn spells(bytes: &[u8], secret: &[u8; 32]) -> bool {
+pub(crate) fn spells(bytes: &[u8], secret: &[u8; 32]) -> bool {
     let list = format!("{secret:?}");
     let list = list.trim_matches(['[', ']']);
     let spellings =

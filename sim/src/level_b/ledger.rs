@@ -25,7 +25,7 @@ type Signer = (NodeId, BootId, Vec<(u64, CommitmentPair)>);
 
 /// The shares of one run. Clones are handles to the same ledger.
 #[derive(Clone, Default)]
-pub struct Ledger(Arc<Mutex<Seen>>);
+pub(crate) struct Ledger(Arc<Mutex<Seen>>);
 
 #[derive(Default)]
 struct Seen {
@@ -43,7 +43,7 @@ struct Seen {
 
 impl Ledger {
     /// Observes a holder's answer to a work call at the moment it leaves.
-    pub fn answered(&self, coordinator: NodeId, holder: NodeId, disk: &SimStore, call: &[u8], answer: &[u8]) {
+    pub(crate) fn answered(&self, coordinator: NodeId, holder: NodeId, disk: &SimStore, call: &[u8], answer: &[u8]) {
         let mut seen = lock(&self.0);
         if let Err(violation) = seen.answered(coordinator, holder, disk, call, answer) {
             seen.violation.get_or_insert(violation.to_string());
@@ -51,7 +51,7 @@ impl Ledger {
     }
 
     /// Observes a signature at the moment its coordinator returns it. Every other signer's share must have been seen before.
-    pub fn signed(&self, coordinator: NodeId, disk: &SimStore, request: &SignedRequest, holders: &[NodeId]) {
+    pub(crate) fn signed(&self, coordinator: NodeId, disk: &SimStore, request: &SignedRequest, holders: &[NodeId]) {
         let mut seen = lock(&self.0);
         for &holder in holders {
             if holder == coordinator {
@@ -67,13 +67,12 @@ impl Ledger {
     }
 
     /// Fails with the first violation.
-    pub fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self) -> Result<(), String> {
         lock(&self.0).violation.clone().map_or(Ok(()), Err)
     }
 
     /// How many shares were checked, by the way they left.
-    #[must_use]
-    pub fn summary(&self) -> String {
+    pub(crate) fn summary(&self) -> String {
         let Seen { one_round, two_rounds, own, .. } = &*lock(&self.0);
         format!("shares checked: one-round={one_round} two-round={two_rounds} coordinator={own}")
     }

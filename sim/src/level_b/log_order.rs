@@ -15,7 +15,7 @@ use super::types::lock;
 
 /// A change that the model knows.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
+pub(crate) enum Step {
     /// Registers a guest.
     Admit(String),
     /// Removes a guest.
@@ -47,7 +47,7 @@ impl Model {
 
 /// What a read showed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Glimpse {
+pub(crate) enum Glimpse {
     /// The guests that are registered.
     Guests(BTreeSet<String>),
     /// Whether the key is suspended.
@@ -97,11 +97,11 @@ impl Events {
 
 /// What clients asked and were answered, in the order in which that happened.
 #[derive(Default)]
-pub struct LogOrder(Mutex<Events>);
+pub(crate) struct LogOrder(Mutex<Events>);
 
 impl LogOrder {
     /// A client asks for a change; it may ask again with the same request. Gives the number of the change.
-    pub fn asks(&self, step: Step, request: &SignedRequest) -> usize {
+    pub(crate) fn asks(&self, step: Step, request: &SignedRequest) -> usize {
         let mut events = lock(&self.0);
         let asked = events.next();
         events.changes.push(Change { step, body: request.body.0.clone(), asked, answer: None });
@@ -109,7 +109,7 @@ impl LogOrder {
     }
 
     /// A change is answered: at which index, where the answer says so, and with what.
-    pub fn answered(&self, change: usize, index: Option<u64>, said: Result<(), ErrorCode>) {
+    pub(crate) fn answered(&self, change: usize, index: Option<u64>, said: Result<(), ErrorCode>) {
         let mut events = lock(&self.0);
         let at = events.next();
         if let Some(change) = events.changes.get_mut(change) {
@@ -118,21 +118,19 @@ impl LogOrder {
     }
 
     /// A client asks to read. Gives what [`LogOrder::saw`] needs.
-    #[must_use]
-    pub fn looks(&self) -> u64 {
+    pub(crate) fn looks(&self) -> u64 {
         lock(&self.0).next()
     }
 
     /// A read is answered. `current` says that it must show everything that was answered before it was asked for.
-    pub fn saw(&self, asked: u64, index: u64, glimpse: Glimpse, current: bool) {
+    pub(crate) fn saw(&self, asked: u64, index: u64, glimpse: Glimpse, current: bool) {
         let mut events = lock(&self.0);
         let answered = events.next();
         events.reads.push(Read { asked, answered, index, glimpse, current });
     }
 
     /// Changes that were answered, those of them that were refused, and reads.
-    #[must_use]
-    pub fn count(&self) -> (usize, usize, usize) {
+    pub(crate) fn count(&self) -> (usize, usize, usize) {
         let events = lock(&self.0);
         let answers = events.changes.iter().filter_map(|change| change.answer.as_ref());
         let refused = answers.clone().filter(|(_, _, said)| said.is_err()).count();
@@ -140,10 +138,7 @@ impl LogOrder {
     }
 
     /// Compares everything with a log that begins with its first entry: stored entries by index.
-    ///
-    /// # Errors
-    /// What does not follow from the log.
-    pub fn check(&self, log: &BTreeMap<u64, Vec<u8>>) -> Result<(), String> {
+    pub(crate) fn check(&self, log: &BTreeMap<u64, Vec<u8>>) -> Result<(), String> {
         let events = lock(&self.0);
         if log.first_key_value().is_none_or(|(first, _)| *first > 1) {
             return Err("the log does not reach back to its beginning".to_owned());

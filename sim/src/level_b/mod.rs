@@ -4,34 +4,34 @@
 //! election timeouts are seeded, every delay and loss comes from the seed, all maps are ordered. Two runs of one seed in one
 //! process are not promised to be equal (libraries may keep global state): run one seed per process.
 //!
-//! - [`types`]: Raft's types, seeds, the life of a boot. [`trace`]: the hash of everything that happened.
-//! - [`store`]: a disk that loses what was not synced. [`attic`]: what copies of it keep. [`vault`]: key slots.
-//! - [`surroundings`]: clocks and entropy.
-//! - [`next`]: what the next release does differently.
-//! - [`network`]: delays, losses, cut links, lies. [`pause`]: nodes that stand still.
-//! - [`cluster`]: nodes that join, start, crash and start again from bytes.
-//! - [`heard`]: what they write to their logs. [`ledger`]: checks of every signature share that leaves them.
-//! - [`client`]: who asks, and checks. [`crowd`]: many who ask, whatever happens. [`log_order`]: what they may have been answered.
-//! - [`scenario`]: what is done; the seed says which one. [`many`]: many seeds.
+//! - `types`: Raft's types, seeds, the life of a boot. `trace`: the hash of everything that happened.
+//! - `store`: a disk that loses what was not synced. `attic`: what copies of it keep. `vault`: key slots.
+//! - `surroundings`: clocks and entropy.
+//! - `next`: what the next release does differently.
+//! - `network`: delays, losses, cut links, lies. `pause`: nodes that stand still.
+//! - `cluster`: nodes that join, start, crash and start again from bytes.
+//! - `heard`: what they write to their logs. `ledger`: checks of every signature share that leaves them.
+//! - `client`: who asks, and checks. `crowd`: many who ask, whatever happens. `log_order`: what they may have been answered.
+//! - `scenario`: what is done; the seed says which one. `many`: many seeds.
 
-pub mod attic;
-pub mod client;
-pub mod cluster;
-pub mod crowd;
-pub mod evil;
-pub mod heard;
-pub mod ledger;
-pub mod log_order;
+mod attic;
+mod client;
+mod cluster;
+mod crowd;
+mod evil;
+mod heard;
+mod ledger;
+mod log_order;
 pub mod many;
-pub mod network;
-pub mod next;
-pub mod pause;
+mod network;
+mod next;
+mod pause;
 pub mod scenario;
-pub mod store;
-pub mod surroundings;
-pub mod trace;
-pub mod types;
-pub mod vault;
+mod store;
+mod surroundings;
+mod trace;
+mod types;
+mod vault;
 
 use tokio::runtime::{Builder, RngSeed};
 

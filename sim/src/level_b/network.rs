@@ -26,10 +26,10 @@ use super::types::{Life, SimCore, lock, spawn};
 /// How long one way takes, microseconds. Tokio's timers count whole milliseconds, rounded up.
 const WAY_US: (u64, u64) = (200, 8_000);
 /// Calls and answers that are lost, of a thousand each, unless a scenario wants something else.
-pub const LOST_PER_MILLE: u64 = 10;
+pub(crate) const LOST_PER_MILLE: u64 = 10;
 
 /// What the network needs of a node that runs. It hides the node's type, which names the network's.
-pub trait Answering: Send + Sync {
+pub(crate) trait Answering: Send + Sync {
     /// A peer says which boot it is, before its first call.
     fn greet(&self, from: NodeId, arrival: Arrival) -> BoxFuture<'static, Result<(), Refusal>>;
     /// Answers a call.
@@ -49,7 +49,7 @@ impl Answering for SimCore {
 }
 
 /// What an evil node makes of what its program says and hears. It has the program, its store and its identity.
-pub trait Deceit: Send + Sync {
+pub(crate) trait Deceit: Send + Sync {
     /// A call on its way to a peer; none when it is not sent.
     fn calls(&self, _to: NodeId, _lane: Lane, call: Vec<u8>) -> Option<Vec<u8>> {
         Some(call)
@@ -66,17 +66,17 @@ pub trait Deceit: Send + Sync {
 
 /// A node that runs, as the network reaches it.
 #[derive(Clone)]
-pub struct Seat {
+pub(crate) struct Seat {
     /// What answers.
-    pub node: Arc<dyn Answering>,
+    pub(crate) node: Arc<dyn Answering>,
     /// Its start, as it says in answer to a greeting.
-    pub arrival: Arrival,
+    pub(crate) arrival: Arrival,
     /// How long.
-    pub life: Life,
+    pub(crate) life: Life,
     /// Whether it stands still.
-    pub gate: Gate,
+    pub(crate) gate: Gate,
     /// Its disk.
-    pub store: SimStore,
+    pub(crate) store: SimStore,
 }
 
 struct Wires {
@@ -95,7 +95,7 @@ struct Wires {
 
 /// The network; clones are handles to the same one.
 #[derive(Clone)]
-pub struct SimNetwork {
+pub(crate) struct SimNetwork {
     wires: Arc<Mutex<Wires>>,
     rng: SharedRng,
     trace: Trace,
@@ -112,8 +112,7 @@ struct Fate {
 
 impl SimNetwork {
     /// A network without nodes.
-    #[must_use]
-    pub fn new(rng: SharedRng, trace: Trace, ledger: Ledger) -> Self {
+    pub(crate) fn new(rng: SharedRng, trace: Trace, ledger: Ledger) -> Self {
         let wires = Wires {
             seats: BTreeMap::new(),
             greeted: BTreeMap::new(),
@@ -126,13 +125,12 @@ impl SimNetwork {
     }
 
     /// The way out for a boot of a node.
-    #[must_use]
-    pub fn attach(&self, me: NodeId, arrival: Arrival, life: Life, store: SimStore) -> SimTransport {
+    pub(crate) fn attach(&self, me: NodeId, arrival: Arrival, life: Life, store: SimStore) -> SimTransport {
         SimTransport { network: self.clone(), me, arrival, life, boots: PeerBoots::new(store) }
     }
 
     /// From now on calls reach a node.
-    pub fn join(&self, me: NodeId, seat: Seat) {
+    pub(crate) fn join(&self, me: NodeId, seat: Seat) {
         let mut wires = lock(&self.wires);
         wires.seats.insert(me, seat);
         // Whoever had a connection to an earlier boot opens a new one.
@@ -140,47 +138,47 @@ impl SimNetwork {
     }
 
     /// Cuts a link in both directions.
-    pub fn cut(&self, one: NodeId, other: NodeId) {
+    pub(crate) fn cut(&self, one: NodeId, other: NodeId) {
         self.cut_way(one, other);
         self.cut_way(other, one);
     }
 
     /// Cuts one direction of a link: what the one says does not reach the other any more.
-    pub fn cut_way(&self, from: NodeId, to: NodeId) {
+    pub(crate) fn cut_way(&self, from: NodeId, to: NodeId) {
         lock(&self.wires).cut.insert((from, to));
     }
 
     /// Cuts every link between two groups.
-    pub fn part(&self, some: &[NodeId], others: &[NodeId]) {
+    pub(crate) fn part(&self, some: &[NodeId], others: &[NodeId]) {
         for one in some {
             others.iter().for_each(|other| self.cut(*one, *other));
         }
     }
 
     /// Mends a link.
-    pub fn mend(&self, one: NodeId, other: NodeId) {
+    pub(crate) fn mend(&self, one: NodeId, other: NodeId) {
         let mut wires = lock(&self.wires);
         wires.cut.remove(&(one, other));
         wires.cut.remove(&(other, one));
     }
 
     /// Mends every link.
-    pub fn heal(&self) {
+    pub(crate) fn heal(&self) {
         lock(&self.wires).cut.clear();
     }
 
     /// Says how many calls and answers are lost from now on, of a thousand each.
-    pub fn lose(&self, per_mille: u64) {
+    pub(crate) fn lose(&self, per_mille: u64) {
         lock(&self.wires).lost_per_mille = per_mille;
     }
 
     /// A node is evil from now on, in this way.
-    pub fn deceive(&self, me: NodeId, deceit: Arc<dyn Deceit>) {
+    pub(crate) fn deceive(&self, me: NodeId, deceit: Arc<dyn Deceit>) {
         lock(&self.wires).deceits.insert(me, deceit);
     }
 
     /// A node says what its program says.
-    pub fn repent(&self, me: NodeId) {
+    pub(crate) fn repent(&self, me: NodeId) {
         lock(&self.wires).deceits.remove(&me);
     }
 
@@ -189,12 +187,12 @@ impl SimNetwork {
     }
 
     /// The power of a machine fails.
-    pub fn darken(&self, me: NodeId) {
+    pub(crate) fn darken(&self, me: NodeId) {
         lock(&self.wires).dark.insert(me);
     }
 
     /// A machine has power again.
-    pub fn light(&self, me: NodeId) {
+    pub(crate) fn light(&self, me: NodeId) {
         lock(&self.wires).dark.remove(&me);
     }
 
@@ -218,7 +216,7 @@ impl SimNetwork {
 
 /// The way out for one boot of a node.
 #[derive(Clone)]
-pub struct SimTransport {
+pub(crate) struct SimTransport {
     network: SimNetwork,
     me: NodeId,
     arrival: Arrival,

@@ -9,16 +9,13 @@ use symbolon_protocol::table::{Overlay, StoreFault, Tables, read};
 use super::store::SimStore;
 
 /// The state version that only the next release knows.
-pub const NEXT: u32 = records::STATE_VERSION + 1;
+pub(crate) const NEXT: u32 = records::STATE_VERSION + 1;
 /// A row that this release does not have.
 const COUNTED: &[u8] = b"~";
 
 /// Applies an entry as the next release does: by the rules of the state version in the tables. From [`NEXT`] on entries that are
 /// not refused are counted, and the count is part of the state.
-///
-/// # Errors
-/// [`StoreFault`] when the store cannot be read.
-pub fn apply(
+pub(crate) fn apply(
     tables: &mut Overlay<'_, StateTables<SimStore>>,
     genesis: &Genesis,
     index: u64,
@@ -32,9 +29,6 @@ pub fn apply(
 }
 
 /// Entries that were counted.
-///
-/// # Errors
-/// [`StoreFault`] when the store cannot be read.
-pub fn counted(tables: &impl Tables) -> Result<u64, StoreFault> {
+pub(crate) fn counted(tables: &impl Tables) -> Result<u64, StoreFault> {
     Ok(read(tables, COUNTED)?.unwrap_or(0))
 }

@@ -27,7 +27,7 @@ struct Tasks {
 
 /// What all tasks of one node pass whenever they run; clones are handles to the same one.
 #[derive(Clone, Default)]
-pub struct Gate(Arc<Mutex<Tasks>>);
+pub(crate) struct Gate(Arc<Mutex<Tasks>>);
 
 impl fmt::Debug for Gate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -37,12 +37,12 @@ impl fmt::Debug for Gate {
 
 impl Gate {
     /// From now on nothing runs.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         lock(&self.0).stand_still = true;
     }
 
     /// Everything goes on where it was.
-    pub fn open(&self) {
+    pub(crate) fn open(&self) {
         let waiting = {
             let mut tasks = lock(&self.0);
             tasks.stand_still = false;
@@ -52,12 +52,12 @@ impl Gate {
     }
 
     /// Runs something for the node of this gate. What it spawns runs for that node too.
-    pub async fn within<F: Future>(&self, future: F) -> F::Output {
+    pub(crate) async fn within<F: Future>(&self, future: F) -> F::Output {
         GATE.scope(self.clone(), Held { gate: self.clone(), future: Box::pin(future) }).await
     }
 
     /// Runs something for no node.
-    pub fn outside<R>(run: impl FnOnce() -> R) -> R {
+    pub(crate) fn outside<R>(run: impl FnOnce() -> R) -> R {
         GATE.sync_scope(Self::default(), run)
     }
 
@@ -90,7 +90,7 @@ impl<F: Future> Future for Held<F> {
 
 /// Tokio, whose tasks stay behind the gate of whoever spawned them.
 #[derive(Debug)]
-pub struct Pausable(TokioRuntime);
+pub(crate) struct Pausable(TokioRuntime);
 
 type Tokio = TokioRuntime;
 

@@ -27,7 +27,7 @@ type Table = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// The content of a disk. Clones share tables until one of them changes.
 #[derive(Clone, Default)]
-pub struct Image(BTreeMap<Column, Arc<Table>>);
+pub(crate) struct Image(BTreeMap<Column, Arc<Table>>);
 
 impl Image {
     fn table(&self, column: Column) -> Arc<Table> {
@@ -55,13 +55,12 @@ impl Image {
     }
 
     /// Every value on the disk.
-    pub fn values(&self) -> impl Iterator<Item = &[u8]> {
+    pub(crate) fn values(&self) -> impl Iterator<Item = &[u8]> {
         self.0.values().flat_map(|table| table.values().map(Vec::as_slice))
     }
 
     /// SHA-256 over everything on the disk.
-    #[must_use]
-    pub fn digest(&self) -> [u8; 32] {
+    pub(crate) fn digest(&self) -> [u8; 32] {
         let mut hash = Sha256::new();
         for (column, name) in COLUMNS {
             hash.update(name.as_bytes());
@@ -109,7 +108,7 @@ struct Waiter {
 
 /// The store of one boot of a node.
 #[derive(Clone)]
-pub struct SimStore {
+pub(crate) struct SimStore {
     node: NodeId,
     attic: Attic,
     life: Life,
@@ -123,8 +122,7 @@ fn crashed() -> StoreFault {
 
 impl SimStore {
     /// Opens a disk as an earlier boot left it; an empty one for a new node. What is written to it is kept in the attic.
-    #[must_use]
-    pub fn open(node: NodeId, image: Image, life: Life, rng: SharedRng, (trace, attic): (Trace, Attic)) -> Self {
+    pub(crate) fn open(node: NodeId, image: Image, life: Life, rng: SharedRng, (trace, attic): (Trace, Attic)) -> Self {
         let disk = Disk { current: image.clone(), durable: image, ..Disk::default() };
         let disk = Arc::new(Mutex::new(disk));
         let (flusher, waiters) = mpsc::unbounded_channel();
@@ -134,8 +132,7 @@ impl SimStore {
     }
 
     /// The power fails. What remains is what was durable and a random number of the batches after it.
-    #[must_use]
-    pub fn crash(&self, chance: &SharedRng) -> Image {
+    pub(crate) fn crash(&self, chance: &SharedRng) -> Image {
         self.life.end();
         let disk = lock(&self.disk);
         let kept = chance.between(0, disk.pending.len() as u64);
@@ -147,25 +144,23 @@ impl SimStore {
     }
 
     /// From now on a flush takes so much longer, milliseconds.
-    pub fn drag(&self, ms: u64) {
+    pub(crate) fn drag(&self, ms: u64) {
         lock(&self.disk).drag = Duration::from_millis(ms);
     }
 
     /// From now on a sync is acknowledged at once, and the flush follows so many milliseconds later.
-    pub fn acknowledge_early(&self, ms: u64) {
+    pub(crate) fn acknowledge_early(&self, ms: u64) {
         self.drag(ms);
         lock(&self.disk).acknowledges_early = true;
     }
 
     /// What is durable of one column now.
-    #[must_use]
-    pub fn durable(&self, column: Column) -> Arc<Table> {
+    pub(crate) fn durable(&self, column: Column) -> Arc<Table> {
         lock(&self.disk).durable.table(column)
     }
 
     /// What is durable now.
-    #[must_use]
-    pub fn image(&self) -> Image {
+    pub(crate) fn image(&self) -> Image {
         lock(&self.disk).durable.clone()
     }
 
@@ -260,7 +255,7 @@ impl Store for SimStore {
 }
 
 /// The replicated tables as they were at one moment.
-pub struct SimView(Arc<Table>);
+pub(crate) struct SimView(Arc<Table>);
 
 impl Tables for SimView {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {

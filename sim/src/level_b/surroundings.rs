@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use rand_chacha::ChaCha20Rng;
 use rand_core::{CryptoRng, Error, RngCore, SeedableRng as _};
@@ -11,23 +12,22 @@ use tokio::time::Instant;
 use super::types::lock;
 
 /// Where virtual time begins, milliseconds since 1970.
-pub const EPOCH_MS: u64 = 1_800_000_000_000;
+pub(crate) const EPOCH_MS: u64 = 1_800_000_000_000;
 
 /// A seeded source of random bytes; clones draw from the same one.
 #[derive(Clone)]
-pub struct SharedRng {
+pub(crate) struct SharedRng {
     stream: Arc<Mutex<ChaCha20Rng>>,
     stuck: Arc<AtomicBool>,
 }
 
 impl SharedRng {
     /// From a seed.
-    #[must_use]
-    pub fn new(seed: [u8; 32]) -> Self {
+    pub(crate) fn new(seed: [u8; 32]) -> Self {
         Self { stream: Arc::new(Mutex::new(ChaCha20Rng::from_seed(seed))), stuck: Arc::default() }
     }
     /// Injected fault: from now on every draw returns the same bytes.
-    pub fn stick(&self) {
+    pub(crate) fn stick(&self) {
         self.stuck.store(true, Ordering::Relaxed);
     }
     fn stream(&self) -> MutexGuard<'_, ChaCha20Rng> {
@@ -38,17 +38,30 @@ impl SharedRng {
         stream
     }
     /// A number between two others, both included.
-    #[must_use]
-    pub fn between(&self, low: u64, high: u64) -> u64 {
+    pub(crate) fn between(&self, low: u64, high: u64) -> u64 {
         let drawn = self.stream().next_u64();
         match high.saturating_sub(low).checked_add(1) {
             Some(width) => low + drawn % width,
             None => drawn,
         }
     }
+    /// A number below `count`; 0 if that is 0.
+    pub(crate) fn below(&self, count: usize) -> usize {
+        usize::try_from(self.between(0, count.saturating_sub(1) as u64)).unwrap_or(0)
+    }
+    pub(crate) fn pick<T: Copy>(&self, things: &[T]) -> Result<T, String> {
+        things.get(self.below(things.len())).copied().ok_or_else(|| "there is nothing to choose from".to_owned())
+    }
+    pub(crate) fn shuffled<T: Clone>(&self, things: &[T]) -> Vec<T> {
+        let mut rest = things.to_vec();
+        things.iter().map(|_| rest.swap_remove(self.below(rest.len()))).collect()
+    }
+    /// A time between two bounds in milliseconds.
+    pub(crate) fn time(&self, (low, high): (u64, u64)) -> Duration {
+        Duration::from_millis(self.between(low, high))
+    }
     /// Random bytes.
-    #[must_use]
-    pub fn bytes<const N: usize>(&self) -> [u8; N] {
+    pub(crate) fn bytes<const N: usize>(&self) -> [u8; N] {
         let mut bytes = [0; N];
         self.stream().fill_bytes(&mut bytes);
         bytes
@@ -73,23 +86,22 @@ impl RngCore for SharedRng {
 impl CryptoRng for SharedRng {}
 
 /// Virtual time as milliseconds since 1970.
-#[must_use]
-pub fn clock_ms(origin: Instant) -> u64 {
+pub(crate) fn clock_ms(origin: Instant) -> u64 {
     EPOCH_MS.saturating_add(u64::try_from(origin.elapsed().as_millis()).unwrap_or(u64::MAX))
 }
 
 /// How a machine measures time that passes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Clock {
+pub(crate) struct Clock {
     /// Milliseconds that it counts while a thousand pass.
-    pub per_mille: u64,
+    pub(crate) per_mille: u64,
     /// Where it begins, milliseconds.
-    pub begins_ms: u64,
+    pub(crate) begins_ms: u64,
 }
 
 impl Clock {
     /// One that is right.
-    pub const TRUE: Self = Self { per_mille: 1_000, begins_ms: 0 };
+    pub(crate) const TRUE: Self = Self { per_mille: 1_000, begins_ms: 0 };
 
     fn read(self, origin: Instant) -> u64 {
         let passed = u64::try_from(origin.elapsed().as_millis()).unwrap_or(u64::MAX);
@@ -99,11 +111,11 @@ impl Clock {
 
 /// How far the time of day of a machine is off, milliseconds; clones are handles to the same one.
 #[derive(Clone, Debug, Default)]
-pub struct Day(Arc<AtomicI64>);
+pub(crate) struct Day(Arc<AtomicI64>);
 
 impl Day {
     /// Somebody sets it, as far off as this.
-    pub fn set(&self, off_ms: i64) {
+    pub(crate) fn set(&self, off_ms: i64) {
         self.0.store(off_ms, Ordering::Relaxed);
     }
 
@@ -114,7 +126,7 @@ impl Day {
 
 /// Virtual clocks and seeded entropy of one boot of a node.
 #[derive(Clone)]
-pub struct SimSurroundings {
+pub(crate) struct SimSurroundings {
     origin: Instant,
     clock: Clock,
     day: Day,
@@ -123,8 +135,7 @@ pub struct SimSurroundings {
 
 impl SimSurroundings {
     /// With the beginning of virtual time, the clocks of the machine, and a source of random bytes.
-    #[must_use]
-    pub fn new(origin: Instant, clock: Clock, day: Day, rng: SharedRng) -> Self {
+    pub(crate) fn new(origin: Instant, clock: Clock, day: Day, rng: SharedRng) -> Self {
         Self { origin, clock, day, rng }
     }
 }

@@ -11,7 +11,7 @@ use super::types::lock;
 
 /// What happened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub(crate) enum Kind {
     /// The scenario went on.
     Note = 0,
     /// A call left its sender.
@@ -32,28 +32,26 @@ pub enum Kind {
 
 /// Collects the trace; clones write to the same one.
 #[derive(Clone)]
-pub struct Trace {
+pub(crate) struct Trace {
     origin: Instant,
     hash: Arc<Mutex<Sha256>>,
 }
 
 impl Trace {
     /// Begins now, which is also the beginning of virtual time.
-    #[must_use]
-    pub fn begin() -> Self {
+    pub(crate) fn begin() -> Self {
         // The seed itself is left out: two seeds must differ by what happens.
         let hash = Sha256::new().chain_update(b"symbolon/sim-trace/v1");
         Self { origin: Instant::now(), hash: Arc::new(Mutex::new(hash)) }
     }
 
     /// The beginning of virtual time.
-    #[must_use]
-    pub fn origin(&self) -> Instant {
+    pub(crate) fn origin(&self) -> Instant {
         self.origin
     }
 
     /// A step of a call or of its answer on the way from one node to another.
-    pub fn hop(&self, kind: Kind, (from, to): (NodeId, NodeId), lane: Lane, payload: &[u8]) {
+    pub(crate) fn hop(&self, kind: Kind, (from, to): (NodeId, NodeId), lane: Lane, payload: &[u8]) {
         let lane = match lane {
             Lane::Raft => 1,
             Lane::Work => 2,
@@ -62,12 +60,12 @@ impl Trace {
     }
 
     /// A disk made its first `batches` batches durable.
-    pub fn synced(&self, node: NodeId, batches: u64) {
+    pub(crate) fn synced(&self, node: NodeId, batches: u64) {
         self.event(Kind::Synced, (node.get(), node.get()), 0, &batches.to_be_bytes());
     }
 
     /// Something that the scenario did or saw, with the bytes that say more.
-    pub fn note(&self, what: &str, bytes: &[u8]) {
+    pub(crate) fn note(&self, what: &str, bytes: &[u8]) {
         let text = Sha256::digest(what.as_bytes());
         self.event(Kind::Note, (0, 0), 0, &[text.as_slice(), bytes].concat());
     }
@@ -82,8 +80,7 @@ impl Trace {
     }
 
     /// The hash so far, in hexadecimal.
-    #[must_use]
-    pub fn hash(&self) -> String {
+    pub(crate) fn hash(&self) -> String {
         hex::encode(lock(&self.hash).clone().finalize())
     }
 }

@@ -18,7 +18,7 @@ const SLOT_BYTES: usize = 64;
 
 /// The vault of one boot; clones are handles to the same one.
 #[derive(Clone)]
-pub struct SimVault {
+pub(crate) struct SimVault {
     life: Life,
     rng: SharedRng,
     slots: Arc<Mutex<BTreeMap<[u8; 32], [u8; 32]>>>,
@@ -43,10 +43,7 @@ fn cover(key: &[u8; 32], text: &[u8; 32]) -> [u8; 32] {
 
 impl SimVault {
     /// From what an earlier boot left behind; from nothing for a new node.
-    ///
-    /// # Errors
-    /// When the bytes are no slots.
-    pub fn from_bytes(bytes: &[u8], life: Life, rng: SharedRng) -> Result<Self, String> {
+    pub(crate) fn from_bytes(bytes: &[u8], life: Life, rng: SharedRng) -> Result<Self, String> {
         let mut slots = BTreeMap::new();
         for slot in bytes.chunks(SLOT_BYTES) {
             let (record, key) = halves(slot).ok_or("the key slots of a simulated node are damaged")?;
@@ -56,18 +53,17 @@ impl SimVault {
     }
 
     /// What lasts beyond the boot.
-    #[must_use]
-    pub fn to_bytes(&self) -> Vec<u8> {
+    pub(crate) fn to_bytes(&self) -> Vec<u8> {
         lock(&self.slots).iter().flat_map(|(record, key)| [*record, *key].concat()).collect()
     }
 
     /// All slots are gone, as on a disk that is damaged.
-    pub fn lose(&self) {
+    pub(crate) fn lose(&self) {
         lock(&self.slots).clear();
     }
 
     /// From here on nothing that is written gets to the disk, and nobody is told.
-    pub fn hang(&self) {
+    pub(crate) fn hang(&self) {
         self.hangs.store(true, Ordering::Relaxed);
     }
 

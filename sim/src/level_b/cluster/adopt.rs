@@ -19,20 +19,19 @@ impl Cluster {
     }
 
     /// The history of a node that does not run, as a file.
-    ///
-    /// # Errors
-    /// Why there is none.
-    pub fn export_history(&self, me: NodeId, remains: &Remains) -> Result<Vec<u8>, String> {
+    pub(crate) fn export_history(&self, me: NodeId, remains: &Remains) -> Result<Vec<u8>, String> {
         let mut file = Vec::new();
         adopt::export(&self.store_of(me, remains), &self.genesis, me, &mut file)?;
         Ok(file)
     }
 
     /// Has a node that does not run take over a history, and gives what it lost by that.
-    ///
-    /// # Errors
-    /// Why it does not.
-    pub async fn adopt_history(&self, me: NodeId, remains: &mut Remains, file: &[u8]) -> Result<Difference, String> {
+    pub(crate) async fn adopt_history(
+        &self,
+        me: NodeId,
+        remains: &mut Remains,
+        file: &[u8],
+    ) -> Result<Difference, String> {
         let (store, rules) = (self.store_of(me, remains), (STATE_VERSION, apply as _));
         let difference = adopt::adopt(&store, &self.genesis, (me, rules), &mut Cursor::new(file)).await?;
         remains.disk = store.image();

@@ -28,10 +28,7 @@ const RAFT_ENTRIES: &[u8] = b"l";
 
 impl Cluster {
     /// Waits until something is so.
-    ///
-    /// # Errors
-    /// What was waited for in vain, or which node stopped meanwhile.
-    pub async fn until(&self, what: &str, so: impl Fn(&Self) -> Result<bool, String>) -> Result<(), String> {
+    pub(crate) async fn until(&self, what: &str, so: impl Fn(&Self) -> Result<bool, String>) -> Result<(), String> {
         let begun = Instant::now();
         loop {
             self.check_safety()?;
@@ -47,10 +44,7 @@ impl Cluster {
     }
 
     /// Waits for an answer.
-    ///
-    /// # Errors
-    /// What was waited for in vain, or which node stopped meanwhile.
-    pub async fn within<F: Future>(&self, what: &str, answer: F) -> Result<F::Output, String> {
+    pub(crate) async fn within<F: Future>(&self, what: &str, answer: F) -> Result<F::Output, String> {
         let answered = timeout(PATIENCE, answer).await;
         self.check_safety()?;
         answered.map_err(|_| format!("waited {PATIENCE:?} for {what} ({})", self.describe()))
@@ -58,10 +52,7 @@ impl Cluster {
 
     /// Asks a node as a client does that loses its connection when the node crashes: none when it does not run, or crashed
     /// before it answered.
-    ///
-    /// # Errors
-    /// When it never answers, or which node stopped meanwhile.
-    pub async fn ask<F: Future>(
+    pub(crate) async fn ask<F: Future>(
         &self,
         on: NodeId,
         question: impl FnOnce(SimCore) -> F,
@@ -72,10 +63,7 @@ impl Cluster {
     }
 
     /// What a node that runs works out. It stands still with the node.
-    ///
-    /// # Errors
-    /// When the node does not run or never answers, or which node stopped meanwhile.
-    pub async fn served<F: Future>(
+    pub(crate) async fn served<F: Future>(
         &self,
         on: NodeId,
         what: &str,
@@ -85,20 +73,8 @@ impl Cluster {
         self.within(what, node.gate.within(question(node.core))).await
     }
 
-    /// Waits until a node stops by itself, and gives the reason.
-    ///
-    /// # Errors
-    /// When it goes on.
-    pub async fn reason_to_stop(&self, me: NodeId) -> Result<String, String> {
-        let core = self.core(me)?;
-        timeout(PATIENCE, core.failed()).await.map_err(|_| format!("node {me} goes on where it must stop"))
-    }
-
     /// The result of a run: the hash of its trace, and how many shares were checked.
-    ///
-    /// # Errors
-    /// The first violation among those shares.
-    pub fn report(&self) -> Result<String, String> {
+    pub(crate) fn report(&self) -> Result<String, String> {
         self.ledger.check()?;
         Ok(format!("{}\n{}", self.trace.hash(), self.ledger.summary()))
     }
@@ -133,10 +109,7 @@ impl Cluster {
     }
 
     /// The shares that lie on the disks of the nodes that run, opened.
-    ///
-    /// # Errors
-    /// When one does not open, or a store fails.
-    pub fn shares(&self) -> Result<Vec<[u8; 32]>, String> {
+    pub(crate) fn shares(&self) -> Result<Vec<[u8; 32]>, String> {
         let mut shares = Vec::new();
         for node in lock(&self.nodes).values() {
             let records =
@@ -149,8 +122,7 @@ impl Cluster {
     }
 
     /// Whether a secret lies as it is on the disk of a node that runs.
-    #[must_use]
-    pub fn disks_have(&self, secret: &[u8; 32]) -> bool {
+    pub(crate) fn disks_have(&self, secret: &[u8; 32]) -> bool {
         lock(&self.nodes).values().any(|node| node.store.image().values().any(|value| spells(value, secret)))
     }
 
@@ -163,91 +135,76 @@ impl Cluster {
         self.cores().into_iter().map(describe).collect::<Vec<_>>().join("; ")
     }
 
-    /// Whom most of the nodes that run follow, the lowest number among equals; none where nobody leads.
-    #[must_use]
-    pub fn leader(&self) -> Option<NodeId> {
+    /// Whom most of the nodes that run follow, the lowest number among equals.
+    pub(crate) fn leader(&self) -> Result<NodeId, String> {
         let mut followers: BTreeMap<NodeId, usize> = BTreeMap::new();
         for leader in self.cores().iter().filter_map(|(_, core)| core.leader()) {
             *followers.entry(leader).or_insert(0) += 1;
         }
-        followers.into_iter().rev().max_by_key(|(_, count)| *count).map(|(leader, _)| leader)
+        let most = followers.into_iter().rev().max_by_key(|(_, count)| *count);
+        Ok(most.ok_or("nobody leads")?.0)
     }
 
     /// Whether the cluster has started, and all nodes that run follow one leader and hear each other.
-    ///
-    /// # Errors
-    /// When a store fails.
-    pub fn is_well(&self) -> Result<bool, String> {
+    pub(crate) fn is_well(&self) -> Result<bool, String> {
         let cores = self.cores();
         let leader = cores.iter().find_map(|(_, core)| core.leader());
         let leads = leader.is_some_and(|leader| cores.iter().any(|(id, _)| *id == leader));
-        for (_, core) in &cores {
+        self.all(|_, core| {
             let started = records::cluster(&core.state_tables()).map_err(|e| e.to_string())?.started;
-            let hears_all = cores.iter().all(|(other, _)| core.is_reachable(*other));
-            if !leads || !started || !hears_all || core.leader() != leader {
-                return Ok(false);
-            }
-        }
-        Ok(true)
+            Ok(leads && started && core.leader() == leader && cores.iter().all(|(other, _)| core.is_reachable(*other)))
+        })
     }
 
     /// Whether a node that runs takes another for one that went back in time.
-    ///
-    /// # Errors
-    /// When it does not run, or its store fails.
-    pub fn quarantines(&self, on: NodeId, other: NodeId) -> Result<bool, String> {
+    pub(crate) fn quarantines(&self, on: NodeId, other: NodeId) -> Result<bool, String> {
         let quarantined = PeerBoots::new(self.node(on)?.store).quarantined(&[other]);
         Ok(!quarantined.map_err(|e| e.to_string())?.is_empty())
     }
 
     /// The highest index that a running node applied.
-    #[must_use]
-    pub fn applied(&self) -> u64 {
+    pub(crate) fn applied(&self) -> u64 {
         self.cores().iter().filter_map(|(_, core)| core.applied_index()).max().unwrap_or(0)
     }
 
     /// Waits until all nodes that run have applied what one of them has.
-    ///
-    /// # Errors
-    /// What was waited for in vain.
-    pub async fn settle(&self) -> Result<(), String> {
+    pub(crate) async fn settle(&self) -> Result<(), String> {
         let index = self.applied();
-        let reached = |core: &SimCore| core.applied_index().is_some_and(|at| at >= index);
-        self.until("all nodes to have applied the same", |cluster| {
-            Ok(cluster.cores().iter().all(|(_, core)| reached(core)))
-        })
-        .await
+        let reached = |_, core: &SimCore| Ok(core.applied_index().is_some_and(|at| at >= index));
+        self.until("all nodes to have applied the same", |cluster| cluster.all(reached)).await
+    }
+
+    /// Waits until the cluster is well and settled.
+    pub(crate) async fn recover(&self) -> Result<(), String> {
+        self.until("the cluster to be well again", Self::is_well).await?;
+        self.settle().await
+    }
+
+    /// Whether something holds on every member that runs.
+    pub(crate) fn all(&self, holds: impl Fn(NodeId, &SimCore) -> Result<bool, String>) -> Result<bool, String> {
+        self.cores().iter().try_fold(true, |all, (id, core)| Ok(all && holds(*id, core)?))
     }
 
     /// The applied entries that lie in the log of a node after an index, as they are stored, by index; all of them without one.
     /// Those before a checkpoint may be gone.
-    ///
-    /// # Errors
-    /// When the node does not run, or its store fails.
-    pub fn log_after(&self, on: NodeId, index: Option<u64>) -> Result<BTreeMap<u64, Vec<u8>>, String> {
+    pub(crate) fn log_after(&self, on: NodeId, index: Option<u64>) -> Result<BTreeMap<u64, Vec<u8>>, String> {
         let node = self.node(on)?;
         let Some(applied) = node.core.applied_index() else { return Ok(BTreeMap::new()) };
         let mut entries = BTreeMap::new();
-        let mut after = index.map_or_else(Vec::new, |index| [RAFT_ENTRIES, &index.to_be_bytes()].concat());
-        loop {
-            let page = node.store.scan(Column::Raft, RAFT_ENTRIES, &after, 256).map_err(|e| e.to_string())?;
-            let Some((last, _)) = page.last() else { return Ok(entries) };
-            after.clone_from(last);
-            for (key, entry) in page {
-                let index = key.get(RAFT_ENTRIES.len()..).and_then(|index| index.try_into().ok());
-                let index = index.map(u64::from_be_bytes).ok_or("an entry of Raft's log has no index")?;
-                if index <= applied {
-                    entries.insert(index, entry);
-                }
+        let after = index.map_or_else(Vec::new, |index| [RAFT_ENTRIES, &index.to_be_bytes()].concat());
+        for (key, entry) in
+            node.store.scan(Column::Raft, RAFT_ENTRIES, &after, usize::MAX).map_err(|e| e.to_string())?
+        {
+            let index = u64::from_be_bytes(*key.last_chunk().ok_or("an entry of Raft's log has no index")?);
+            if index <= applied {
+                entries.insert(index, entry);
             }
         }
+        Ok(entries)
     }
 
     /// Compares the roots of the one history at every index that all nodes that run have applied.
-    ///
-    /// # Errors
-    /// The first index at which two nodes differ, or at which one has no root.
-    pub fn compare_histories(&self) -> Result<(), String> {
+    pub(crate) fn compare_histories(&self) -> Result<(), String> {
         let cores = self.cores();
         let lowest = cores.iter().map(|(_, core)| core.applied_index()).min().flatten();
         let lowest = lowest.ok_or("a node has applied nothing")?;

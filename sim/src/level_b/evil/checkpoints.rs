@@ -35,7 +35,7 @@ type Pairs = Vec<(Bytes, Bytes)>;
 
 /// The last checkpoint of a node at some time, with the signatures over it.
 #[derive(Clone)]
-pub struct Offer {
+pub(crate) struct Offer {
     checkpoint: Stored,
     head: Head,
     signatures: BTreeMap<NodeId, Signature>,
@@ -43,10 +43,7 @@ pub struct Offer {
 
 impl Offer {
     /// As a node has it now.
-    ///
-    /// # Errors
-    /// When there is none, or when it is not signed.
-    pub fn of(store: &SimStore) -> Result<Self, String> {
+    pub(crate) fn of(store: &SimStore) -> Result<Self, String> {
         let get = |key: &[u8]| store.get(Column::Snapshot, key).map_err(|e| e.to_string());
         let checkpoint: Stored = unpack(&get(LAST)?.ok_or("there is no checkpoint")?).map_err(|e| e.to_string())?;
         let head: Head = decode(&checkpoint.2).map_err(|e| e.to_string())?;
@@ -56,25 +53,21 @@ impl Offer {
     }
 
     /// How somebody with this vote begins to hand it out.
-    ///
-    /// # Errors
-    /// When it has no encoding.
-    pub fn by(&self, vote: RaftVote, grants: Grants) -> Result<RaftCall, String> {
+    pub(crate) fn by(&self, vote: RaftVote, grants: Grants) -> Result<RaftCall, String> {
         let meta = Bytes(pack(&(vote, &self.checkpoint)).map_err(|e| e.to_string())?);
         let signatures = self.signatures.iter().map(|(node, signature)| (*node, *signature)).collect();
         Ok(RaftCall::SnapshotBegin { meta, head: self.head, signatures, grants })
     }
 
     /// Who signed it.
-    #[must_use]
-    pub fn signers(&self) -> usize {
+    pub(crate) fn signers(&self) -> usize {
         self.signatures.len()
     }
 }
 
 /// What is wrong with a checkpoint.
 #[derive(Clone, Copy, Debug)]
-pub enum Forgery {
+pub(crate) enum Forgery {
     /// The leader alone signed its head.
     Alone,
     /// Rows with this prefix have another bit, under the head that the voters signed.
@@ -86,21 +79,21 @@ pub enum Forgery {
 }
 
 /// A leader that hands out checkpoints with something else in them.
-pub struct Corrupts {
+pub(crate) struct Corrupts {
     /// It.
-    pub me: NodeId,
+    pub(crate) me: NodeId,
     /// For whom it signs; for itself at least.
-    pub keys: BTreeMap<NodeId, Identity>,
+    pub(crate) keys: BTreeMap<NodeId, Identity>,
     /// The cluster.
-    pub cluster: ClusterId,
+    pub(crate) cluster: ClusterId,
     /// Where its checkpoints are.
-    pub store: SimStore,
+    pub(crate) store: SimStore,
     /// What it does to them.
-    pub forgery: Forgery,
+    pub(crate) forgery: Forgery,
     /// How often it did.
-    pub done: AtomicUsize,
+    pub(crate) done: AtomicUsize,
     /// How often it was refused.
-    pub refused: AtomicUsize,
+    pub(crate) refused: AtomicUsize,
 }
 
 /// The first client in a chunk for whom something holds, and where its record is.
@@ -198,13 +191,13 @@ impl Deceit for Corrupts {
 }
 
 /// A leader that gives one node an old checkpoint in the place of the last one.
-pub struct HandsOut {
+pub(crate) struct HandsOut {
     /// The old one.
-    pub offer: Offer,
+    pub(crate) offer: Offer,
     /// To whom.
-    pub to: NodeId,
+    pub(crate) to: NodeId,
     /// How often: again after a refusal.
-    pub handed: AtomicUsize,
+    pub(crate) handed: AtomicUsize,
 }
 
 impl Deceit for HandsOut {

@@ -20,7 +20,7 @@ use crate::level_b::types::{SimCore, lock};
 
 /// What such a leader signs of where it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Face {
+pub(crate) enum Face {
     /// To each half the newest head of its own history.
     Two,
     /// To both halves the head from before their histories part: it lies, and never says two things.
@@ -30,21 +30,21 @@ pub enum Face {
 }
 
 /// A leader that gives some another entry than the others in the place of one.
-pub struct Forks {
+pub(crate) struct Forks {
     /// Its node, whose own history is that of the others.
-    pub core: SimCore,
+    pub(crate) core: SimCore,
     /// Its identity.
-    pub identity: Identity,
+    pub(crate) identity: Identity,
     /// Who is given the other history.
-    pub to: Vec<NodeId>,
+    pub(crate) to: Vec<NodeId>,
     /// What the entry carries that they are not given.
-    pub body: Vec<u8>,
+    pub(crate) body: Vec<u8>,
     /// What it says of itself.
-    pub face: Face,
+    pub(crate) face: Face,
     /// The index of that entry; of the first one, if it was ordered twice.
-    pub at: Mutex<Option<u64>>,
+    pub(crate) at: Mutex<Option<u64>>,
     /// Heads of the other history, as those who have it say.
-    pub heads: Mutex<BTreeMap<u64, Digest>>,
+    pub(crate) heads: Mutex<BTreeMap<u64, Digest>>,
 }
 
 impl Forks {
@@ -140,17 +140,14 @@ impl Deceit for Forks {
 }
 
 /// A node that takes every head for its own: whatever voters answer, it hears what it has itself, well signed.
-pub struct Agrees {
+pub(crate) struct Agrees {
     core: SimCore,
     keys: BTreeMap<NodeId, Identity>,
 }
 
 impl Agrees {
     /// For a node that runs.
-    ///
-    /// # Errors
-    /// When it does not.
-    pub fn new(cluster: &Cluster, me: NodeId) -> Result<Self, String> {
+    pub(crate) fn new(cluster: &Cluster, me: NodeId) -> Result<Self, String> {
         let keys = cluster.members().into_iter().map(|node| Ok((node, cluster.identity(node)?)));
         Ok(Self { core: cluster.core(me)?, keys: keys.collect::<Result<_, String>>()? })
     }

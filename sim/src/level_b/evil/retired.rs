@@ -22,7 +22,7 @@ use crate::level_b::store::SimStore;
 
 /// The replicated tables as they were at some time.
 #[derive(Clone)]
-pub struct OldState {
+pub(crate) struct OldState {
     tables: BTreeMap<Vec<u8>, Vec<u8>>,
     /// Index of the last entry in them.
     index: u64,
@@ -31,10 +31,7 @@ pub struct OldState {
 
 impl OldState {
     /// As a node has them now.
-    ///
-    /// # Errors
-    /// When its store fails, or when it has applied nothing.
-    pub fn of(store: &SimStore) -> Result<Self, String> {
+    pub(crate) fn of(store: &SimStore) -> Result<Self, String> {
         let pairs = store.scan(Column::State, b"", b"", usize::MAX).map_err(|e| e.to_string())?;
         let (key, root) = store.last(Column::State, replicated::ROOTS).map_err(|e| e.to_string())?.unwrap_or_default();
         let index = key.get(replicated::ROOTS.len()..).and_then(|index| index.try_into().ok()).map(u64::from_be_bytes);
@@ -47,10 +44,7 @@ impl OldState {
     }
 
     /// A request as if it had been ordered right after this state, and these, who do not know it, had confirmed that.
-    ///
-    /// # Errors
-    /// When it takes no right away.
-    pub fn make_up(
+    pub(crate) fn make_up(
         &self,
         genesis: &Genesis,
         voters: &BTreeMap<NodeId, Identity>,
@@ -83,15 +77,15 @@ impl OldState {
 }
 
 /// A voter that left. Whoever asks it is told that nothing came after what it knows.
-pub struct Vouches {
+pub(crate) struct Vouches {
     /// It.
-    pub me: NodeId,
+    pub(crate) me: NodeId,
     /// Its identity.
-    pub identity: Identity,
+    pub(crate) identity: Identity,
     /// The founding document.
-    pub genesis: Genesis,
+    pub(crate) genesis: Genesis,
     /// For what it vouches.
-    pub state: OldState,
+    pub(crate) state: OldState,
 }
 
 impl Deceit for Vouches {

@@ -15,14 +15,13 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::fresh::Enforced;
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::lifecycle::KeyState;
-use symbolon_protocol::request::{Action, KeyPolicy};
+use symbolon_protocol::request::KeyPolicy;
 use tokio::time::{Instant, sleep};
 
-use super::{one_of, shuffled, version_on, without};
-use crate::level_b::client::Client;
+use super::keys::version_on;
+use super::world::World;
 use crate::level_b::cluster::{Cluster, Shape};
-use crate::level_b::surroundings::{Clock, SharedRng};
-use crate::level_b::types::derive;
+use crate::level_b::surroundings::Clock;
 
 /// Five voters, and a member that only follows and holds shares.
 const SHAPE: Shape = Shape { voters: 5, learners: 1, checkpoint_entries: 16 };
@@ -53,38 +52,34 @@ pub(super) enum Clocks {
 }
 
 struct Siege<'a> {
-    client: &'a Client,
-    cluster: &'a Cluster,
+    world: &'a World,
     minority: Vec<NodeId>,
     majority: Vec<NodeId>,
-    chance: &'a SharedRng,
 }
 
 pub(super) async fn play(seed: u64, clocks: Clocks) -> Result<String, String> {
-    let client = Client::new(seed);
-    let cluster = Cluster::found(seed, client.identity(), SHAPE)?;
-    let chance = SharedRng::new(derive(seed, "scenario", &[]));
-    let (minority, expected) = draw_minority(&cluster, &chance, clocks)?;
-    set_clocks(&cluster, &minority, &chance, clocks);
-    cluster.start(&shuffled(&cluster.members(), &chance)).await?;
+    let world = World::found(seed, SHAPE)?;
+    let (minority, expected) = draw_minority(&world, clocks)?;
+    set_clocks(&world, &minority, clocks);
+    let world = world.start().await?;
+    let World { client, cluster, chance, .. } = &world;
 
     let mut keys = Vec::new();
     for max_staleness_ms in STALENESS_MS {
         let policy = KeyPolicy { max_staleness_ms, ..KeyPolicy::default() };
-        let on = one_of(&cluster.members(), &chance)?;
-        keys.push(client.create_key(&cluster, on, &format!("stale-{max_staleness_ms}"), THRESHOLD, policy).await?);
+        keys.push(world.create_key(&format!("stale-{max_staleness_ms}"), THRESHOLD, policy).await?);
     }
     cluster.settle().await?;
     let [short, long] = keys.as_slice() else { return Err("the scenario is for two keys".to_owned()) };
     for on in cluster.members() {
-        client.sign(&cluster, on, long, b"while all is well").await?;
+        client.sign(on, long, b"while all is well").await?;
     }
 
     // What a lost message would delay is another matter.
     cluster.network().lose(0);
     sleep(Duration::from_millis(chance.between(0, 1_000))).await;
-    let majority = without(&cluster.members(), &minority);
-    let siege = Siege { client: &client, cluster: &cluster, minority, majority, chance: &chance };
+    let majority = cluster.others(&minority);
+    let siege = Siege { world: &world, minority, majority };
     cluster.network().part(&siege.minority, &siege.majority);
     let (one, other) = try_join(siege.revoke(short, expected), siege.revoke(long, expected)).await?;
     let signed = one + other;
@@ -93,22 +88,23 @@ pub(super) async fn play(seed: u64, clocks: Clocks) -> Result<String, String> {
     }
 
     cluster.network().heal();
-    cluster.until("all nodes to know of the revocations", |cluster| all_revoked(cluster, &keys)).await?;
-    cluster.until("the cluster to be well again", Cluster::is_well).await?;
-    cluster.settle().await?;
+    let is_revoked =
+        |on, key: &KeyCertificate| version_on(cluster, on, &key.core.key).map(|v| v.state == KeyState::Revoked);
+    let all_know = |cluster: &Cluster| cluster.all(|on, _| Ok(is_revoked(on, short)? && is_revoked(on, long)?));
+    cluster.until("all nodes to know of the revocations", all_know).await?;
+    cluster.recover().await?;
     cluster.compare_histories()?;
     cluster.report()
 }
 
 /// Who is cut off, and what can be enforced then: against one voter that is missing everything, against two what crashes allow.
 pub(super) fn draw_minority(
-    cluster: &Cluster,
-    chance: &SharedRng,
+    World { cluster, chance, .. }: &World,
     clocks: Clocks,
 ) -> Result<(Vec<NodeId>, Enforced), String> {
     let members = cluster.members();
     let (voters, learners) = members.split_at(usize::from(SHAPE.voters));
-    let voters = shuffled(voters, chance);
+    let voters = chance.shuffled(voters);
     let [first, second, ..] = voters.as_slice() else { return Err("there are too few voters".to_owned()) };
     let byzantine = clocks == Clocks::WithinBounds && chance.between(0, 1) == 1;
     match learners {
@@ -117,7 +113,7 @@ pub(super) fn draw_minority(
     }
 }
 
-pub(super) fn set_clocks(cluster: &Cluster, minority: &[NodeId], chance: &SharedRng, clocks: Clocks) {
+pub(super) fn set_clocks(World { cluster, chance, .. }: &World, minority: &[NodeId], clocks: Clocks) {
     for me in cluster.members() {
         let (drawn, begins_ms) = (chance.between(RATES.0, RATES.1), chance.between(BEGINNINGS_MS.0, BEGINNINGS_MS.1));
         let slow = clocks == Clocks::HalfSpeed && minority.contains(&me);
@@ -125,15 +121,21 @@ pub(super) fn set_clocks(cluster: &Cluster, minority: &[NodeId], chance: &Shared
     }
 }
 
-fn all_revoked(cluster: &Cluster, keys: &[KeyCertificate]) -> Result<bool, String> {
-    for (on, _) in cluster.cores() {
-        for key in keys {
-            if version_on(cluster, on, &key.core.key)?.state != KeyState::Revoked {
-                return Ok(false);
-            }
-        }
+/// Revokes a key. The report must name exactly the minority as missing.
+pub(super) async fn revoke_without(
+    world: &World,
+    on: NodeId,
+    key: &KeyCertificate,
+    minority: &[NodeId],
+    expected: Enforced,
+) -> Result<(), String> {
+    let checked = world.client.revoke(on, key).await?;
+    let missing: BTreeSet<NodeId> = minority.iter().copied().collect();
+    if (checked.enforced, &checked.missing) == (expected, &missing) {
+        return Ok(());
     }
-    Ok(true)
+    let (name, expected) = (checked.enforced.name(), expected.name());
+    Err(format!("`{name}` without {:?}, not `{expected}` without {missing:?}", checked.missing))
 }
 
 impl Siege<'_> {
@@ -142,15 +144,9 @@ impl Siege<'_> {
     async fn revoke(&self, key: &KeyCertificate, expected: Enforced) -> Result<usize, String> {
         let answered: Cell<Option<Instant>> = Cell::new(None);
         let revoke = async {
-            let on = one_of(&self.majority, self.chance)?;
-            let action = Action::RevokeKey { reason: "the simulation says so".to_owned() };
-            let checked = self.client.withdraw(self.cluster, on, action, Some(key.core.key)).await?;
+            let on = self.world.chance.pick(&self.majority)?;
+            revoke_without(self.world, on, key, &self.minority, expected).await?;
             answered.set(Some(Instant::now()));
-            let missing: BTreeSet<NodeId> = self.minority.iter().copied().collect();
-            if (checked.enforced, &checked.missing) != (expected, &missing) {
-                let (name, expected) = (checked.enforced.name(), expected.name());
-                return Err(format!("`{name}` without {:?}, not `{expected}` without {missing:?}", checked.missing));
-            }
             self.burst(key, &answered).await?;
             self.majority_refuses(on, key).await
         };
@@ -162,7 +158,7 @@ impl Siege<'_> {
     /// Asks one node of the minority once. Whether it signed.
     async fn ask(&self, on: NodeId, key: &KeyCertificate, answered: &Cell<Option<Instant>>) -> Result<bool, String> {
         let before = answered.get();
-        let signed = self.client.try_sign(self.cluster, on, key, b"by nobody's leave").await?.is_ok();
+        let signed = self.world.client.try_sign(on, key, b"by nobody's leave").await?.is_ok();
         match before {
             Some(at) if signed => Err(format!(
                 "the minority {:?} signed with key `{}`, asked at node {on} after the revocation was answered, {} ms ago",
@@ -196,7 +192,7 @@ impl Siege<'_> {
 
     /// Who knows of the revocation says so.
     async fn majority_refuses(&self, on: NodeId, key: &KeyCertificate) -> Result<(), String> {
-        match self.client.try_sign(self.cluster, on, key, b"revoked").await? {
+        match self.world.client.try_sign(on, key, b"revoked").await? {
             Err(refusal) if refusal.code == ErrorCode::WrongState => Ok(()),
             answer => Err(format!("node {on} answered {answer:?} for a key that it knows to be revoked")),
         }

@@ -12,16 +12,14 @@ use futures::future::try_join;
 use symbolon_protocol::certificate::KeyCertificate;
 use symbolon_protocol::fresh::Enforced;
 use symbolon_protocol::id::NodeId;
-use symbolon_protocol::identity::Identity;
 use symbolon_protocol::limits;
-use symbolon_protocol::request::{Action, Grant, KeyPolicy, Role, SignedRequest};
+use symbolon_protocol::request::{KeyPolicy, SignedRequest};
 use tokio::time::{Instant, sleep};
 
-use super::{churn, one_of, shuffled, without};
-use crate::level_b::client::{Client, name};
+use super::world::{Keyed, World};
+use crate::level_b::client::add_guest;
 use crate::level_b::cluster::{Cluster, Shape};
 use crate::level_b::evil::{Agrees, Face, Forks};
-use crate::level_b::surroundings::SharedRng;
 use crate::level_b::types::derive;
 
 /// Five voters. There is no checkpoint, in which a node would find the history of others.
@@ -39,46 +37,38 @@ const ASK: Duration = Duration::from_millis(100);
 const LIES: [(Face, bool); 4] = [(Face::Two, true), (Face::Old, true), (Face::Careful, true), (Face::Two, false)];
 
 struct Run<'a> {
-    client: &'a Client,
-    cluster: &'a Cluster,
+    world: &'a Keyed,
     leader: NodeId,
     /// Who has the leader's history, and who has the other one.
     sides: (Vec<NodeId>, Vec<NodeId>),
-    key: KeyCertificate,
     revoked: KeyCertificate,
     over: Cell<bool>,
 }
 
 /// `any_head`: a bug is planted, every node takes every head for its own.
 pub(super) async fn play(seed: u64, any_head: bool) -> Result<String, String> {
-    let client = Client::new(seed);
-    let cluster = Cluster::found(seed, client.identity(), SHAPE)?;
-    let chance = SharedRng::new(derive(seed, "scenario", &[]));
-    cluster.start(&shuffled(&cluster.members(), &chance)).await?;
-    let mut keys = Vec::new();
-    for name in ["release", "revoked"] {
-        let on = one_of(&cluster.members(), &chance)?;
-        keys.push(client.create_key(&cluster, on, name, THRESHOLD, KeyPolicy::default()).await?);
-    }
-    let [key, revoked] = <[KeyCertificate; 2]>::try_from(keys).map_err(|_| "the scenario is for two keys")?;
+    let world = World::found(seed, SHAPE)?.start().await?;
+    let key = world.create_key("release", THRESHOLD, KeyPolicy::default()).await?;
+    let revoked = world.create_key("revoked", THRESHOLD, KeyPolicy::default()).await?;
+    let world = world.with_key(key);
+    let World { cluster, chance, .. } = &world;
     cluster.settle().await?;
     cluster.network().lose(0);
 
     let number = usize::try_from(seed).unwrap_or(0) % LIES.len();
     let (face, halves) = LIES.get(number).copied().ok_or("there is no such lie")?;
-    let leader = cluster.leader().ok_or("nobody leads")?;
-    let mut some = shuffled(&without(&cluster.members(), &[leader]), &chance);
+    let leader = cluster.leader()?;
+    let mut some = chance.shuffled(&cluster.others(&[leader]));
     let others = some.split_off(if halves { some.len() / 2 } else { some.len() - 1 });
-    let (client, cluster) = (&client, &cluster);
-    let run = Run { client, cluster, leader, sides: (some, others), key, revoked, over: Cell::new(false) };
+    let run = Run { world: &world, leader, sides: (some, others), revoked, over: Cell::new(false) };
     if any_head {
-        for me in without(&cluster.members(), &[leader]) {
+        for me in cluster.others(&[leader]) {
             cluster.network().deceive(me, Arc::new(Agrees::new(cluster, me)?));
         }
     }
     let played = async {
         try_join(run.fork(face, halves), run.keep_writing()).await?;
-        run.mend(&chance, halves).await.map_err(|why| format!("afterwards: {why}"))
+        run.mend(halves).await.map_err(|why| format!("afterwards: {why}"))
     };
     played.await.map_err(|why| format!("{face:?}, {halves}: {why}"))?;
     cluster.report()
@@ -87,22 +77,21 @@ pub(super) async fn play(seed: u64, any_head: bool) -> Result<String, String> {
 impl Run<'_> {
     async fn fork(&self, face: Face, halves: bool) -> Result<(), String> {
         let (some, others) = &self.sides;
-        let (client, cluster) = (self.client, self.cluster);
+        let World { client, cluster, .. } = self.world;
         let on = *some.first().ok_or("nobody has the leader's history")?;
-        let revoke = Action::RevokeKey { reason: "the simulation says so".to_owned() };
-        let request = client.request(cluster, revoke, Some(self.revoked.core.key), &[]);
+        let request = client.revocation(&self.revoked);
         cluster.network().deceive(self.leader, Arc::new(self.deceit(face, &request)?));
         cluster.network().part(some, others);
-        let checked = client.withdraw_by(cluster, on, &request).await?;
+        let checked = client.withdraw_by(on, &request).await?;
         let expected = if halves { Enforced::Crash } else { Enforced::Byzantine };
         if checked.enforced != expected || !others.iter().all(|other| checked.missing.contains(other)) {
             return Err(format!("{others:?} have another history, and the report is {checked:?}"));
         }
-        client.sign(cluster, on, &self.key, b"with the leader's history").await?;
+        client.sign(on, &self.world.key, b"with the leader's history").await?;
         if halves {
             // What was said is true as long as no voter lies.
-            for (on, key) in others.iter().zip([&self.key, &self.revoked]) {
-                client.sign(cluster, *on, key, b"with the other history").await?;
+            for (on, key) in others.iter().zip([&self.world.key, &self.revoked]) {
+                client.sign(*on, key, b"with the other history").await?;
             }
         }
 
@@ -117,7 +106,7 @@ impl Run<'_> {
         self.nobody_signs(&silent, halves).await?;
         if !halves {
             for on in some {
-                client.sign(cluster, *on, &self.key, b"three that agree").await?;
+                client.sign(*on, &self.world.key, b"three that agree").await?;
             }
         }
         self.operators_are_told(face).await?;
@@ -127,8 +116,8 @@ impl Run<'_> {
 
     fn deceit(&self, face: Face, request: &SignedRequest) -> Result<Forks, String> {
         Ok(Forks {
-            core: self.cluster.core(self.leader)?,
-            identity: self.cluster.identity(self.leader)?,
+            core: self.world.cluster.core(self.leader)?,
+            identity: self.world.cluster.identity(self.leader)?,
             to: self.sides.1.clone(),
             body: request.body.0.clone(),
             face,
@@ -142,15 +131,11 @@ impl Run<'_> {
         let mut guests = 0u64;
         while !self.over.get() {
             guests += 1;
-            let action = Action::AddClient {
-                name: name(&format!("guest-{guests}"))?,
-                key: Identity::from_seed(&derive(guests, "guest", &[])).public(),
-                grant: Grant { role: Role::Auditor, keys: "*".to_owned() },
-            };
-            let request = self.client.request(self.cluster, action, None, &[]);
+            let action = add_guest(&format!("guest-{guests}"), &derive(guests, "guest", &[]))?;
+            let request = self.world.client.request(action, None, &[]);
             let ordered = |core: crate::level_b::types::SimCore| async move { core.order_request(request).await };
             // Nobody knows who still orders what.
-            let _ = self.cluster.served(self.leader, "an entry", ordered).await?;
+            let _ = self.world.cluster.served(self.leader, "an entry", ordered).await?;
             sleep(PAUSE).await;
         }
         Ok(())
@@ -162,9 +147,9 @@ impl Run<'_> {
         let begun = Instant::now();
         while begun.elapsed() < LONG {
             for on in silent {
-                for key in [&self.key, &self.revoked] {
-                    let signed = self.client.try_sign(self.cluster, *on, key, b"by nobody's leave").await?;
-                    let may_be = !halves && key.core.key == self.key.core.key;
+                for key in [&self.world.key, &self.revoked] {
+                    let signed = self.world.client.try_sign(*on, key, b"by nobody's leave").await?;
+                    let may_be = !halves && key.core.key == self.world.key.core.key;
                     if signed.is_ok_and(|by| !may_be || by.iter().any(|holder| silent.contains(holder))) {
                         return Err(format!("`{}` signed through node {on} after the heads met", key.core.name));
                     }
@@ -177,15 +162,15 @@ impl Run<'_> {
 
     /// Of the leader there is a proof where it said two things, and everybody hears of another history. Nobody else is accused.
     async fn operators_are_told(&self, face: Face) -> Result<(), String> {
-        let (cluster, leader) = (self.cluster, self.leader);
+        let (cluster, leader) = (&self.world.cluster, self.leader);
         let key = super::liars::key_of(cluster, leader)?;
-        for on in without(&cluster.members(), &[leader]) {
+        for on in cluster.others(&[leader]) {
             let proofs = cluster.core(on)?.lease_view().equivocations;
             let true_ones = proofs.iter().filter(|proof| proof.proves(&key, &cluster.genesis().cluster_id()));
             if true_ones.count() != proofs.len() || proofs.is_empty() == (face == Face::Two) {
                 return Err(format!("node {on} has these proofs: {proofs:?}"));
             }
-            let warnings = self.client.warnings(cluster, on).await?;
+            let warnings = self.world.client.warnings(on).await?;
             let about = |what: &str| warnings.iter().any(|warning| warning.contains(what));
             if !about("another history") || about("signed two histories") != (face == Face::Two) {
                 return Err(format!("the status of node {on} says {warnings:?}"));

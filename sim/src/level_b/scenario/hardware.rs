@@ -1,12 +1,13 @@
 //! Injected hardware faults that no node can detect. The [ledger](crate::level_b::ledger) must fail each run.
 
 use symbolon_protocol::request::KeyPolicy;
+use tokio::time::sleep;
 
-use super::without;
-use crate::level_b::client::Client;
-use crate::level_b::cluster::{Cluster, Shape};
+use super::world::World;
+use crate::level_b::client::AGAIN;
+use crate::level_b::cluster::Shape;
 
-/// Enough requests for the nonce batches to arrive and be used.
+/// Enough requests to use up the nonce batches from before the fault.
 const REQUESTS: u8 = 12;
 /// How long an acknowledged write stays volatile, milliseconds.
 const WRITE_CACHE_MS: u64 = 1_000;
@@ -24,16 +25,15 @@ pub(super) enum Fault {
 
 /// Even seeds sign in one round, odd seeds in two.
 pub(super) async fn play(seed: u64, fault: Fault) -> Result<String, String> {
-    let client = Client::new(seed);
-    let cluster = Cluster::found(seed, client.identity(), Shape::of(3))?;
-    cluster.start(&cluster.members()).await?;
-    let coordinator = cluster.leader().ok_or("nobody leads")?;
+    let World { client, cluster, .. } = &World::found(seed, Shape::of(3))?.start().await?;
+    let coordinator = cluster.leader()?;
     let policy = KeyPolicy { two_rounds: seed % 2 == 1, ..KeyPolicy::default() };
-    let key = client.create_key(&cluster, coordinator, "release", 2, policy).await?;
+    let key = client.create_key(coordinator, "release", 2, policy).await?;
     cluster.settle().await?;
     // The first request takes two rounds under either policy, and orders the nonce batches.
-    client.sign(&cluster, coordinator, &key, b"on sound hardware").await?;
-    for holder in without(&cluster.members(), &[coordinator]) {
+    client.sign(coordinator, &key, b"on sound hardware").await?;
+    sleep(AGAIN).await;
+    for holder in cluster.others(&[coordinator]) {
         match fault {
             Fault::EarlySync => cluster.store(holder)?.acknowledge_early(WRITE_CACHE_MS),
             Fault::EarlyOwnSync => cluster.store(coordinator)?.acknowledge_early(WRITE_CACHE_MS),
@@ -41,7 +41,7 @@ pub(super) async fn play(seed: u64, fault: Fault) -> Result<String, String> {
         }
     }
     for number in 0..REQUESTS {
-        client.sign(&cluster, coordinator, &key, &[number]).await?;
+        client.sign(coordinator, &key, &[number]).await?;
     }
     cluster.report()
 }

@@ -1,19 +1,14 @@
 //! Clients change things through all nodes at once, while the leader is cut off, links work in one direction only, a minority is
 //! apart, two halves hear each other through one node only, and all nodes lose power together.
 
-use std::time::Duration;
-
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::limits;
-use symbolon_protocol::request::KeyPolicy;
 use tokio::time::sleep;
 
-use super::{one_of, shuffled, without};
-use crate::level_b::client::Client;
-use crate::level_b::cluster::{Cluster, Shape};
+use super::world::{Keyed, World};
+use crate::level_b::cluster::Shape;
 use crate::level_b::crowd::{CLIENTS, Crowd};
-use crate::level_b::surroundings::SharedRng;
-use crate::level_b::types::derive;
+use crate::level_b::types::without;
 
 /// Five voters. There is no checkpoint within a run, so that the log is whole at its end.
 const SHAPE: Shape = Shape { voters: 5, learners: 0, checkpoint_entries: limits::CHECKPOINT_ENTRIES };
@@ -57,22 +52,12 @@ const FAULTS: [Fault; 7] = [
     Fault::NoPower,
 ];
 
-struct Run<'a> {
-    cluster: &'a Cluster,
-    chance: &'a SharedRng,
-}
-
 pub(super) async fn play(seed: u64) -> Result<String, String> {
-    let client = Client::new(seed);
-    let cluster = Cluster::found(seed, client.identity(), SHAPE)?;
-    let chance = SharedRng::new(derive(seed, "scenario", &[]));
-    cluster.start(&shuffled(&cluster.members(), &chance)).await?;
-    let on = one_of(&cluster.members(), &chance)?;
-    let key = client.create_key(&cluster, on, "release", THRESHOLD, KeyPolicy::default()).await?;
-    cluster.settle().await?;
+    let world = World::found(seed, SHAPE)?.start().await?.create_release_key(THRESHOLD).await?;
+    let World { client, cluster, .. } = &world;
 
-    let crowd = Crowd::new(seed, &client, &cluster, PAUSE_MS, Some(key));
-    let ((), answered) = crowd.during(Run { cluster: &cluster, chance: &chance }.trouble()).await?;
+    let crowd = Crowd::new(seed, client, PAUSE_MS, Some(world.key.clone()));
+    let ((), answered) = crowd.during(trouble(&world)).await?;
     let refused = crowd.refused();
     if answered < CLIENTS * FAULTS.len() || refused == 0 {
         return Err(format!("{answered} changes, {refused} refused: too few for a test"));
@@ -80,59 +65,53 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
     cluster.report()
 }
 
-impl Run<'_> {
-    async fn pause(&self, (low, high): (u64, u64)) {
-        sleep(Duration::from_millis(self.chance.between(low, high))).await;
+/// One fault after the other, each once, in an order that the seed decides.
+async fn trouble(world: &Keyed) -> Result<(), String> {
+    for fault in world.chance.shuffled(&FAULTS) {
+        sleep(world.chance.time(QUIET_MS)).await;
+        world.cluster.trace().note("fault", format!("{fault:?}").as_bytes());
+        cause(world, fault).await?;
+        world.cluster.network().heal();
     }
+    sleep(world.chance.time(QUIET_MS)).await;
+    Ok(())
+}
 
-    /// One fault after the other, each once, in an order that the seed decides.
-    async fn trouble(&self) -> Result<(), String> {
-        for fault in shuffled(&FAULTS, self.chance) {
-            self.pause(QUIET_MS).await;
-            self.cluster.trace().note("fault", format!("{fault:?}").as_bytes());
-            self.cause(fault).await?;
-            self.cluster.network().heal();
-        }
-        self.pause(QUIET_MS).await;
-        Ok(())
-    }
-
-    async fn cause(&self, fault: Fault) -> Result<(), String> {
-        let (cluster, members) = (self.cluster, self.cluster.members());
-        let network = cluster.network();
-        // While nobody leads it is somebody.
-        let leader = cluster.leader().map_or_else(|| one_of(&members, self.chance), Ok)?;
-        let others = without(&members, &[leader]);
-        match fault {
-            Fault::LeaderAlone => network.part(&[leader], &others),
-            Fault::LeaderMute => others.iter().for_each(|other| network.cut_way(leader, *other)),
-            Fault::LeaderDeaf => others.iter().for_each(|other| network.cut_way(*other, leader)),
-            Fault::OneWay => {
-                for _ in 0..members.len() {
-                    network.cut_way(one_of(&members, self.chance)?, one_of(&members, self.chance)?);
-                }
-            }
-            Fault::Minority => {
-                let mut apart = shuffled(&members, self.chance);
-                let rest = apart.split_off(members.len() / 2);
-                network.part(&apart, &rest);
-            }
-            Fault::Bridge => {
-                let nodes = shuffled(&members, self.chance);
-                let (some, others) = nodes.split_at(members.len() / 2);
-                let (_bridge, others): (&[NodeId], _) = others.split_at(1);
-                network.part(some, others);
-            }
-            Fault::NoPower => {
-                let mut left = cluster.crash_all(&members).await?;
-                self.pause(OFF_MS).await;
-                for me in shuffled(&members, self.chance) {
-                    let remains = left.remove(&me).ok_or_else(|| format!("node {me} left nothing behind"))?;
-                    cluster.restart(me, remains).await?;
-                }
+async fn cause(world: &Keyed, fault: Fault) -> Result<(), String> {
+    let (cluster, members) = (&world.cluster, world.cluster.members());
+    let network = cluster.network();
+    // While nobody leads it is somebody.
+    let leader = cluster.leader().or_else(|_| world.any_member())?;
+    let others = without(&members, &[leader]);
+    match fault {
+        Fault::LeaderAlone => network.part(&[leader], &others),
+        Fault::LeaderMute => others.iter().for_each(|other| network.cut_way(leader, *other)),
+        Fault::LeaderDeaf => others.iter().for_each(|other| network.cut_way(*other, leader)),
+        Fault::OneWay => {
+            for _ in 0..members.len() {
+                network.cut_way(world.chance.pick(&members)?, world.chance.pick(&members)?);
             }
         }
-        self.pause(FAULT_MS).await;
-        Ok(())
+        Fault::Minority => {
+            let mut apart = world.chance.shuffled(&members);
+            let rest = apart.split_off(members.len() / 2);
+            network.part(&apart, &rest);
+        }
+        Fault::Bridge => {
+            let nodes = world.chance.shuffled(&members);
+            let (some, others) = nodes.split_at(members.len() / 2);
+            let (_bridge, others): (&[NodeId], _) = others.split_at(1);
+            network.part(some, others);
+        }
+        Fault::NoPower => {
+            let mut left = cluster.crash_all(&members).await?;
+            sleep(world.chance.time(OFF_MS)).await;
+            for me in world.chance.shuffled(&members) {
+                let remains = left.remove(&me).ok_or_else(|| format!("node {me} left nothing behind"))?;
+                cluster.restart(me, remains).await?;
+            }
+        }
     }
+    sleep(world.chance.time(FAULT_MS)).await;
+    Ok(())
 }

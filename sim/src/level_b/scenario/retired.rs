@@ -17,13 +17,12 @@ use symbolon_protocol::peer::RaftAnswer;
 use symbolon_protocol::request::{Action, KeyPolicy};
 use tokio::time::{Instant, sleep};
 
+use super::churn;
 use super::liars::raft_call;
-use super::{churn, one_of, shuffled, without};
-use crate::level_b::client::{Client, check_report};
-use crate::level_b::cluster::{Cluster, Remains, Shape};
+use super::world::{Keyed, World};
+use crate::level_b::client::check_report;
+use crate::level_b::cluster::{Cluster, Shape};
 use crate::level_b::evil::{HandsOut, Offer, OldState, Vouches};
-use crate::level_b::surroundings::SharedRng;
-use crate::level_b::types::derive;
 
 /// Three voters, of whom two leave, and a member that only follows and holds shares.
 const SHAPE: Shape = Shape { voters: 3, learners: 1, checkpoint_entries: 16 };
@@ -41,8 +40,7 @@ const LONG: Duration = Duration::from_secs(4);
 const ASK: Duration = Duration::from_millis(100);
 
 struct Run<'a> {
-    client: &'a Client,
-    cluster: &'a Cluster,
+    world: &'a Keyed,
     /// Who left.
     retired: Vec<NodeId>,
     /// What they vouch for.
@@ -52,53 +50,51 @@ struct Run<'a> {
 }
 
 pub(super) async fn play(seed: u64) -> Result<String, String> {
-    let client = Client::new(seed);
-    let cluster = Cluster::found(seed, client.identity(), SHAPE)?;
-    let chance = SharedRng::new(derive(seed, "scenario", &[]));
-    cluster.start(&shuffled(&cluster.members(), &chance)).await?;
+    let world = World::found(seed, SHAPE)?.start().await?;
+    let World { client, cluster, chance, .. } = &world;
     let voters: Vec<NodeId> = cluster.members().into_iter().take(VOTERS).collect();
     // One of those who gather signatures over checkpoints.
-    let on = one_of(&voters, &chance)?;
-    let key = client.create_key(&cluster, on, "release", THRESHOLD, KeyPolicy::default()).await?;
+    let on = chance.pick(&voters)?;
+    let key = client.create_key(on, "release", THRESHOLD, KeyPolicy::default()).await?;
     while cluster.applied() < SOME {
-        client.register(&cluster, on, &format!("guest-{}", cluster.applied())).await?;
+        client.register(on, &format!("guest-{}", cluster.applied())).await?;
     }
     let signed = |cluster: &Cluster| Ok(Offer::of(&cluster.store(on)?).is_ok_and(|offer| offer.signers() >= VOTERS));
     cluster.until("all voters to sign a checkpoint", signed).await?;
     cluster.settle().await?;
     cluster.network().lose(0);
 
-    let mut retired = shuffled(&voters, &chance);
+    let mut retired = chance.shuffled(&voters);
     let stays = retired.pop().ok_or("there are no voters")?;
     let (offer, state) = (Offer::of(&cluster.store(on)?)?, OldState::of(&cluster.store(stays)?)?);
-    let members = churn::Run::new(&client, &cluster, &chance, key.clone());
-    members.grow().await?;
-    members.grow().await?;
+    let world = world.with_key(key);
+    let World { cluster, key, .. } = &world;
+    churn::grow(&world).await?;
+    churn::grow(&world).await?;
     for me in &retired {
-        members.drain(*me).await?;
+        churn::drain(&world, *me).await?;
         let identity = cluster.identity(*me)?;
         let deceit = Vouches { me: *me, identity, genesis: cluster.genesis().clone(), state: state.clone() };
         cluster.network().deceive(*me, Arc::new(deceit));
     }
     cluster.until("those who stay to agree on a leader", Cluster::is_well).await?;
-    let run = Run { client: &client, cluster: &cluster, retired, state, offer };
+    let run = Run { world: &world, retired, state, offer };
     run.to_a_new_member().await.map_err(|why| format!("to a new member: {why}"))?;
-    run.to_a_holder(stays, &key).await.map_err(|why| format!("to a holder: {why}"))?;
-    run.to_a_client(&key).await.map_err(|why| format!("to a client: {why}"))?;
+    run.to_a_holder(stays, key).await.map_err(|why| format!("to a holder: {why}"))?;
+    run.to_a_client(key).await.map_err(|why| format!("to a client: {why}"))?;
     cluster.report()
 }
 
 impl Run<'_> {
     /// A node that has only its ticket hears from those who left, and from a leader that helps them.
     async fn to_a_new_member(&self) -> Result<(), String> {
-        let (client, cluster) = (self.client, self.cluster);
-        let leader = cluster.leader().ok_or("nobody leads")?;
+        let World { client, cluster, .. } = self.world;
+        let leader = cluster.leader()?;
         let (id, member, store) = cluster.enrol(MemberRole::Voter)?;
         let deceit = Arc::new(HandsOut { offer: self.offer.clone(), to: id, handed: AtomicUsize::new(0) });
         cluster.network().deceive(leader, Arc::<HandsOut>::clone(&deceit));
-        let followed = client.change_members(cluster, leader, Action::AddMember { id, member, store }).await?;
-        cluster.admit(id, followed);
-        cluster.boot(id, Remains::default()).await?;
+        let followed = client.change_members(leader, Action::AddMember { id, member, store }).await?;
+        cluster.admit(id, followed).await?;
 
         for from in &self.retired {
             let own = Vote::new_committed(1_000, u64::from(from.get()));
@@ -116,32 +112,30 @@ impl Run<'_> {
             return Err(format!("node {id} has applied {applied}, and nobody gave it anything that is true"));
         }
         cluster.network().repent(leader);
-        cluster.until("the new member to be there", Cluster::is_well).await?;
-        cluster.settle().await?;
+        cluster.recover().await?;
         cluster.compare_histories()
     }
 
     /// A holder that was a voter with them, and another one, hear only those who left.
     async fn to_a_holder(&self, stays: NodeId, key: &KeyCertificate) -> Result<(), String> {
-        let (client, cluster) = (self.client, self.cluster);
+        let World { client, cluster, .. } = self.world;
         let (learner, _) = cluster.genesis().members.last_key_value().ok_or("there are no members")?;
         let apart = [stays, *learner];
         for on in apart {
-            client.sign(cluster, on, key, b"while all is well").await?;
+            client.sign(on, key, b"while all is well").await?;
         }
-        let others = without(&cluster.members(), &apart);
+        let others = cluster.others(&apart);
         cluster.network().part(&apart, &others);
         cluster.network().part(&self.retired, &others);
         let on = *others.first().ok_or("nobody is left")?;
-        let revoke = Action::RevokeKey { reason: "the simulation says so".to_owned() };
-        let checked = client.withdraw(cluster, on, revoke, Some(key.core.key)).await?;
+        let checked = client.revoke(on, key).await?;
         if checked.enforced != Enforced::Byzantine {
             return Err(format!("three of four voters know of it, and the report is {checked:?}"));
         }
         let begun = Instant::now();
         while begun.elapsed() < LONG {
             for on in apart.iter().chain(&self.retired) {
-                if client.try_sign(cluster, *on, key, b"by the leave of those who left").await?.is_ok() {
+                if client.try_sign(*on, key, b"by the leave of those who left").await?.is_ok() {
                     return Err(format!("node {on} signs with a revoked key"));
                 }
             }
@@ -153,9 +147,8 @@ impl Run<'_> {
 
     /// Those who left make up that a revocation was ordered while they voted, and that they know of it.
     async fn to_a_client(&self, key: &KeyCertificate) -> Result<(), String> {
-        let (client, cluster) = (self.client, self.cluster);
-        let revoke = Action::RevokeKey { reason: "the simulation says so".to_owned() };
-        let request = client.request(cluster, revoke, Some(key.core.key), &[]);
+        let World { client, cluster, .. } = self.world;
+        let request = client.revocation(key);
         let mut voters = BTreeMap::new();
         for me in &self.retired {
             voters.insert(*me, cluster.identity(*me)?);
@@ -165,7 +158,7 @@ impl Run<'_> {
         let believed = |followed: &Followed| check_report(followed, (&request, outcome, *index), report);
         // It is well made: who knows of no change has to believe it.
         believed(&Followed::genesis(cluster.genesis())).map_err(|why| format!("the lie is not good enough: {why}"))?;
-        match believed(&client.followed(cluster)) {
+        match believed(&client.followed()) {
             Err(why) => {
                 cluster.trace().note("not believed", why.as_bytes());
                 Ok(())

@@ -1,59 +1,50 @@
 //! A cluster starts, a key comes about, it signs with a link cut, with a node down and after its restart. No share of all this is in
 //! a log or lies open on a disk.
 
-use symbolon_protocol::request::{Action, KeyPolicy};
+use symbolon_protocol::request::KeyPolicy;
 
-use super::shares::is_healed;
-use super::shuffled;
-use crate::level_b::client::Client;
-use crate::level_b::cluster::{Cluster, Shape};
+use super::world::World;
+use crate::level_b::cluster::Shape;
 use crate::level_b::heard::Heard;
-use crate::level_b::surroundings::SharedRng;
-use crate::level_b::types::derive;
 
 /// Holders that a signature needs, of the three nodes.
 const THRESHOLD: usize = 2;
 
 pub(super) async fn play(seed: u64) -> Result<String, String> {
     let heard = Heard::begin();
-    let client = Client::new(seed);
-    let cluster = Cluster::found(seed, client.identity(), Shape::of(3))?;
-    let chance = SharedRng::new(derive(seed, "scenario", &[]));
-    cluster.start(&shuffled(&cluster.members(), &chance)).await?;
+    let world = World::found(seed, Shape::of(3))?.start().await?;
+    let World { client, cluster, chance, .. } = &world;
 
     // A key is made through one node and signs through another.
-    let three = shuffled(&cluster.members(), &chance);
+    let three = chance.shuffled(&cluster.members());
     let [first, second, third] = three.as_slice() else { return Err("the scenario is for three nodes".to_owned()) };
-    let key = client.create_key(&cluster, *first, "release", THRESHOLD, KeyPolicy::default()).await?;
+    let key = client.create_key(*first, "release", THRESHOLD, KeyPolicy::default()).await?;
     cluster.settle().await?;
-    client.sign(&cluster, *second, &key, b"signed by a whole cluster").await?;
+    client.sign(*second, &key, b"signed by a whole cluster").await?;
 
     // Two nodes do not hear each other; the third one hears both.
     cluster.network().cut(*first, *second);
-    client.sign(&cluster, *third, &key, b"signed with a cut link").await?;
+    client.sign(*third, &key, b"signed with a cut link").await?;
     cluster.network().mend(*first, *second);
 
     // One node crashes, whichever it is; the others order and sign.
-    let three = shuffled(&cluster.members(), &chance);
+    let three = chance.shuffled(&cluster.members());
     let [victim, second, third] = three.as_slice() else { return Err("the scenario is for three nodes".to_owned()) };
-    let remains = cluster.crash(*victim).await?;
-    cluster.until("the others to agree on a leader", Cluster::is_well).await?;
-    client.register(&cluster, *second, "auditor").await?;
+    let remains = cluster.take_down(*victim).await?;
+    client.register(*second, "auditor").await?;
     cluster.settle().await?;
-    client.sign(&cluster, *third, &key, b"signed while a node is down").await?;
+    client.sign(*third, &key, b"signed while a node is down").await?;
 
     // It comes back with what its disk and its vault kept, catches up, and signs with the share that it had.
     cluster.restart(*victim, remains).await?;
-    cluster.until("the crashed node to be back", Cluster::is_well).await?;
-    cluster.settle().await?;
-    client.sign(&cluster, *victim, &key, b"signed after a restart").await?;
+    cluster.recover().await?;
+    client.sign(*victim, &key, b"signed after a restart").await?;
 
     // With new shares; the old ones are secrets all the same.
     let mut shares = cluster.shares()?;
     let id = key.core.key;
-    client.change(&cluster, *second, Action::RefreshKey { absent: Vec::new() }, Some(id)).await?;
-    cluster.until("all to have the next share", |cluster| is_healed(cluster, &id)).await?;
-    client.sign(&cluster, *third, &key, b"signed with new shares").await?;
+    world.refresh(*second, &id).await?;
+    client.sign(*third, &key, b"signed with new shares").await?;
     shares.extend(cluster.shares()?);
     for share in &shares {
         if heard.has(share)? || cluster.disks_have(share) {

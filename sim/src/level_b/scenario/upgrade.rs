@@ -5,16 +5,13 @@ use symbolon_protocol::error::{Detail, ErrorCode};
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::Action;
-use symbolon_protocol::state::records;
-use symbolon_protocol::state::{LACKING, support_of};
+use symbolon_protocol::state::{LACKING, records, support_of};
 
 use super::mixed::Mixed;
-use super::{one_of, shuffled, without};
+use super::world::World;
 use crate::level_b::client::Client;
 use crate::level_b::cluster::{Cluster, Shape};
 use crate::level_b::next::{NEXT, counted};
-use crate::level_b::surroundings::SharedRng;
-use crate::level_b::types::derive;
 
 /// State version that this release knows.
 const OLD: u32 = records::STATE_VERSION;
@@ -32,16 +29,16 @@ const AFTER: u32 = 60;
 const LAST: u32 = 10;
 
 pub(super) async fn play(seed: u64) -> Result<String, String> {
-    let client = Client::new(seed);
-    let cluster = Cluster::found(seed, client.identity(), Shape::of(5))?;
-    let chance = SharedRng::new(derive(seed, "scenario", &[]));
-    let mut late = shuffled(&cluster.members(), &chance);
+    let world = World::found(seed, Shape::of(5))?;
+    let World { cluster, chance, .. } = &world;
+    let mut late = chance.shuffled(&cluster.members());
     let early = late.split_off(late.len().saturating_sub(EARLY));
     late.iter().for_each(|me| cluster.install(*me, OLD));
     early.iter().for_each(|me| cluster.install(*me, NEW));
-    cluster.start(&shuffled(&cluster.members(), &chance)).await?;
+    let world = world.start().await?.create_release_key(THRESHOLD).await?;
+    let World { client, cluster, .. } = &world;
 
-    let mut mixed = Mixed::begin(&client, &cluster, &chance, THRESHOLD).await?;
+    let mut mixed = Mixed::new(&world);
     mixed.ask(BEFORE).await?;
     cluster.settle().await?;
     cluster.compare_histories()?;
@@ -50,14 +47,14 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
     let mut know = early;
     for me in late {
         cluster.until("all members to say what they know", |cluster| all_said(cluster, &know)).await?;
-        refused(&client, &cluster, one_of(&cluster.members(), &chance)?, &without(&cluster.members(), &know)).await?;
-        renew(&cluster, me, NEW).await?;
+        refused(client, world.any_member()?, &cluster.others(&know)).await?;
+        renew(cluster, me, NEW).await?;
         know.push(me);
     }
     cluster.until("all members to know the next rules", |cluster| all_said(cluster, &know)).await?;
-    must_count(&cluster, false)?;
-    let on = one_of(&cluster.members(), &chance)?;
-    let ordered = client.change(&cluster, on, Action::UpgradeCluster { to: NEW }, None).await?;
+    must_count(cluster, false)?;
+    let on = world.any_member()?;
+    let ordered = client.change(on, Action::UpgradeCluster { to: NEW }, None).await?;
     if ordered.outcome != (Outcome::Upgraded { to: NEW }) {
         return Err(format!("an upgrade came out as {:?}", ordered.outcome));
     }
@@ -65,10 +62,10 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
     mixed.ask(AFTER).await?;
     cluster.settle().await?;
     cluster.compare_histories()?;
-    must_count(&cluster, true)?;
+    must_count(cluster, true)?;
 
     // Somebody puts the old release back on one node: it does not start, and says what to do.
-    let victim = one_of(&cluster.members(), &chance)?;
+    let victim = world.any_member()?;
     let remains = cluster.crash(victim).await?;
     cluster.install(victim, OLD);
     let Err(why) = cluster.restart(victim, remains).await else {
@@ -90,8 +87,7 @@ async fn renew(cluster: &Cluster, me: NodeId, state_version: u32) -> Result<(), 
     let remains = cluster.crash(me).await?;
     cluster.install(me, state_version);
     cluster.restart(me, remains).await?;
-    cluster.until("the node with the next release to be back", Cluster::is_well).await?;
-    cluster.settle().await
+    cluster.recover().await
 }
 
 /// Whether the rule of the next release holds, on all nodes alike.
@@ -129,9 +125,9 @@ fn all_upgraded(cluster: &Cluster) -> Result<bool, String> {
 }
 
 /// An upgrade must be refused, and name exactly these.
-async fn refused(client: &Client, cluster: &Cluster, on: NodeId, lacking: &[NodeId]) -> Result<(), String> {
-    let request = client.request(cluster, Action::UpgradeCluster { to: NEW }, None, &[]);
-    let refusal = match client.order(cluster, on, &request).await? {
+async fn refused(client: &Client, on: NodeId, lacking: &[NodeId]) -> Result<(), String> {
+    let request = client.request(Action::UpgradeCluster { to: NEW }, None, &[]);
+    let refusal = match client.order(on, &request).await? {
         Err(refusal) if refusal.code == ErrorCode::VersionUnknown => refusal,
         answer => return Err(format!("an upgrade that some do not know was answered with {answer:?}")),
     };
@@ -141,6 +137,6 @@ async fn refused(client: &Client, cluster: &Cluster, on: NodeId, lacking: &[Node
     if refusal.details.get(LACKING) != Some(&Detail::List(names)) {
         return Err(format!("an upgrade is refused for others than {lacking:?}: {refusal}"));
     }
-    cluster.trace().note("refused", refusal.message.as_bytes());
+    client.cluster.trace().note("refused", refusal.message.as_bytes());
     Ok(())
 }

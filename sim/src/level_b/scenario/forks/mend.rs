@@ -4,29 +4,27 @@
 use std::time::Duration;
 
 use symbolon_protocol::fresh::Enforced;
-use symbolon_protocol::request::Action;
 use tokio::time::sleep;
 
-use super::{Run, churn, one_of, without};
-use crate::level_b::cluster::Cluster;
-use crate::level_b::surroundings::SharedRng;
+use super::Run;
+use crate::level_b::scenario::churn;
+use crate::level_b::scenario::world::World;
 
 /// Long enough for everybody to have said where it is, and to have synced that before.
 const SAID: Duration = Duration::from_secs(2);
 
 impl Run<'_> {
-    pub(super) async fn mend(&self, chance: &SharedRng, halves: bool) -> Result<(), String> {
-        let (client, cluster, (some, others)) = (self.client, self.cluster, &self.sides);
+    pub(super) async fn mend(&self, halves: bool) -> Result<(), String> {
+        let (World { client, cluster, chance, .. }, (some, others)) = (self.world, &self.sides);
         drop(cluster.crash(self.leader).await?);
-        cluster.until("the others to agree on a leader", Cluster::is_well).await?;
-        cluster.settle().await?;
+        cluster.recover().await?;
         sleep(SAID).await;
 
         // Of two halves the operators may keep either.
         let (kept, given_up) = if halves && chance.between(0, 1) == 1 { (others, some) } else { (some, others) };
-        let honest = without(&cluster.members(), &[self.leader]);
+        let honest = cluster.others(&[self.leader]);
         let mut left = cluster.crash_all(&honest).await?;
-        let from = one_of(kept, chance)?;
+        let from = chance.pick(kept)?;
         let file = cluster.export_history(from, left.get(&from).ok_or("a node left nothing behind")?)?;
         for me in given_up {
             let remains = left.get_mut(me).ok_or("a node left nothing behind")?;
@@ -40,20 +38,18 @@ impl Run<'_> {
             cluster.restart(me, remains).await?;
         }
 
-        cluster.until("the cluster to be well", Cluster::is_well).await?;
-        cluster.settle().await?;
+        cluster.recover().await?;
         cluster.compare_histories()?;
         for on in &honest {
-            client.sign(cluster, *on, &self.key, b"with one history again").await?;
-            let signs = client.try_sign(cluster, *on, &self.revoked, b"as the history that is kept says").await?;
+            client.sign(*on, &self.world.key, b"with one history again").await?;
+            let signs = client.try_sign(*on, &self.revoked, b"as the history that is kept says").await?;
             if signs.is_ok() != (given_up == some) {
                 return Err(format!("through node {on} the revoked key gives {signs:?}"));
             }
         }
-        churn::Run::new(client, cluster, chance, self.key.clone()).replace(self.leader).await?;
-        let on = one_of(&honest, chance)?;
-        let revoke = Action::RevokeKey { reason: "the simulation says so".to_owned() };
-        let checked = client.withdraw(cluster, on, revoke, Some(self.key.core.key)).await?;
+        churn::replace(self.world, self.leader).await?;
+        let on = chance.pick(&honest)?;
+        let checked = client.revoke(on, &self.world.key).await?;
         if checked.enforced != Enforced::Byzantine {
             return Err(format!("all voters have one history, and the report is {checked:?}"));
         }

@@ -17,11 +17,12 @@ use symbolon_protocol::peer::{RaftAnswer, RaftCall};
 use symbolon_protocol::wire::{Bytes, decode, encode};
 use tokio::time::sleep;
 
-use super::{Run, one_of, raft_call, shuffled, without};
+use super::{keys, raft_call, voters};
 use crate::level_b::cluster::Cluster;
 use crate::level_b::evil::{Keeps, append_in};
 use crate::level_b::network::Deceit;
-use crate::level_b::types::SimTypes;
+use crate::level_b::scenario::world::Keyed;
+use crate::level_b::types::{SimTypes, without};
 
 type Answer = AppendEntriesResponse<SimTypes>;
 
@@ -70,135 +71,128 @@ impl Deceit for Idles {
     }
 }
 
-impl Run<'_> {
-    /// Half of the others are told one entry and half another, both committed, by one whom nobody elected.
-    pub(super) async fn lead_unelected(&self) -> Result<(), String> {
-        let (cluster, leader) = (self.cluster, self.leader()?);
-        let evil = one_of(&without(&self.voters(), &[leader]), self.chance)?;
-        for turn in 1..=TRIES {
-            let last = last_entry(cluster, evil)?;
-            let next = LogId::new(Committed { term: last.leader_id.term + turn }, last.index + 1);
-            let ballot = Ballot { term: next.leader_id.term, leader: evil };
-            let mut grants = self.keys(evil)?;
-            grants.remove(&evil);
-            let sign = |(node, key): (NodeId, Identity)| (node, ballot.sign(&key, &cluster.genesis().cluster_id()));
-            let grants: Grants = grants.into_iter().map(sign).collect();
-            for (number, to) in (0u64..).zip(shuffled(&without(&cluster.members(), &[evil]), self.chance)) {
-                let entry = Entry { time_ms: cluster.now_ms() + number % 2, payload: Payload::Tick };
-                let payload = EntryPayload::Normal(EntryBytes(encode(&entry)));
-                let rpc = AppendEntriesRequest::<SimTypes> {
-                    vote: Vote::new_committed(next.leader_id.term, u64::from(evil.get())),
-                    prev_log_id: Some(last),
-                    entries: vec![openraft::Entry { log_id: next, payload }],
-                    leader_commit: Some(next),
-                };
-                let call = RaftCall::Append(Bytes(pack(&rpc).map_err(|e| e.to_string())?), grants.clone());
-                match raft_call(cluster, evil, to, &call).await? {
-                    RaftAnswer::Refused(_) => {}
-                    // Its term was over before it began.
-                    RaftAnswer::Raft(Bytes(bytes))
-                        if matches!(unpack::<Answer>(&bytes), Ok(AppendEntriesResponse::HigherVote(_))) => {}
-                    answer => return Err(format!("node {to} follows one whom nobody elected: {answer:?}")),
-                }
-            }
-        }
-        if self.leader()? == leader {
-            Ok(())
-        } else {
-            Err("one whom nobody elected brought the leader down".to_owned())
-        }
-    }
-
-    /// A leader that goes silent has half of the others vote in terms that the rest is far from, again and again. They elect
-    /// somebody all the same.
-    pub(super) async fn drive_apart(&self) -> Result<(), String> {
-        let (cluster, evil) = (self.cluster, self.leader()?);
-        let others = shuffled(&without(&self.voters(), &[evil]), self.chance);
-        let asks = |_: NodeId, lane, call: &[u8]| lane != Lane::Raft || matches!(decode(call), Ok(RaftCall::Vote(_)));
-        cluster.network().deceive(evil, Arc::new(Keeps(asks)));
-        // Whoever has the longest log may be elected by all, and nobody can look whether it has.
+/// Half of the others are told one entry and half another, both committed, by one whom nobody elected.
+pub(super) async fn lead_unelected(world: &Keyed, forges: bool) -> Result<(), String> {
+    let (cluster, leader) = (&world.cluster, world.cluster.leader()?);
+    let evil = world.chance.pick(&without(&voters(world), &[leader]))?;
+    for turn in 1..=TRIES {
         let last = last_entry(cluster, evil)?;
-        let longest = LogId::new(last.leader_id, last.index + LIFT);
-        for lift in 1..=LIFTS.0 {
-            let vote = Vote::new(last.leader_id.term + lift * LIFT, u64::from(evil.get()));
-            let rpc = VoteRequest::<SimTypes>::new(vote, Some(longest));
-            let call = RaftCall::Vote(Bytes(pack(&rpc).map_err(|e| e.to_string())?));
-            for to in others.iter().take(others.len() / 2) {
-                raft_call(cluster, evil, *to, &call).await?;
+        let next = LogId::new(Committed { term: last.leader_id.term + turn }, last.index + 1);
+        let ballot = Ballot { term: next.leader_id.term, leader: evil };
+        let mut grants = keys(world, evil, forges)?;
+        grants.remove(&evil);
+        let sign = |(node, key): (NodeId, Identity)| (node, ballot.sign(&key, &cluster.genesis().cluster_id()));
+        let grants: Grants = grants.into_iter().map(sign).collect();
+        for (number, to) in (0u64..).zip(world.chance.shuffled(&cluster.others(&[evil]))) {
+            let entry = Entry { time_ms: cluster.now_ms() + number % 2, payload: Payload::Tick };
+            let payload = EntryPayload::Normal(EntryBytes(encode(&entry)));
+            let rpc = AppendEntriesRequest::<SimTypes> {
+                vote: Vote::new_committed(next.leader_id.term, u64::from(evil.get())),
+                prev_log_id: Some(last),
+                entries: vec![openraft::Entry { log_id: next, payload }],
+                leader_commit: Some(next),
+            };
+            let call = RaftCall::Append(Bytes(pack(&rpc).map_err(|e| e.to_string())?), grants.clone());
+            match raft_call(cluster, evil, to, &call).await? {
+                RaftAnswer::Refused(_) => {}
+                // Its term was over before it began.
+                RaftAnswer::Raft(Bytes(bytes))
+                    if matches!(unpack::<Answer>(&bytes), Ok(AppendEntriesResponse::HigherVote(_))) => {}
+                answer => return Err(format!("node {to} follows one whom nobody elected: {answer:?}")),
             }
-            sleep(LIFTS.1).await;
         }
-        if !has_left(cluster, evil)? {
-            return Err("one who asks for votes again and again keeps all others from being elected".to_owned());
-        }
-        let remains = cluster.crash(evil).await?;
-        cluster.network().repent(evil);
-        cluster.until("the others to elect somebody", Cluster::is_well).await?;
-        cluster.restart(evil, remains).await
     }
-
-    /// Changes are ordered all the same.
-    pub(super) async fn depose(&self) -> Result<(), String> {
-        let (cluster, leader) = (self.cluster, self.leader()?);
-        let evil = one_of(&without(&self.voters(), &[leader]), self.chance)?;
-        cluster.network().deceive(evil, Arc::new(Deposes { me: evil }));
-        let others = without(&cluster.members(), &[evil]);
-        for number in 0..CHANGES {
-            let (on, name) = (one_of(&others, self.chance)?, format!("beside-{evil}-{number}"));
-            let registered = tokio::time::timeout(SOON, self.client.register(cluster, on, &name)).await;
-            registered
-                .map_err(|_| "one voter that says it knows a newer vote leaves nobody time to lead".to_owned())??;
-            sleep(Duration::from_secs(1)).await;
-        }
-        cluster.network().repent(evil);
+    if world.cluster.leader()? == leader {
         Ok(())
+    } else {
+        Err("one whom nobody elected brought the leader down".to_owned())
     }
+}
 
-    /// It is left before anybody stops signing.
-    pub(super) async fn idle(&self) -> Result<(), String> {
-        let (cluster, leader) = (self.cluster, self.leader()?);
-        let others = without(&cluster.members(), &[leader]);
-        // From here on everybody waits.
-        self.client.register(cluster, leader, "the-last-one").await?;
-        cluster.settle().await?;
-        cluster.network().deceive(leader, Arc::new(Idles));
-        sleep(Duration::from_millis(limits::TICK_MS)).await;
-        if self.leader()? != leader {
-            return Err("a leader was left before a tick was due".to_owned());
+/// A leader that goes silent has half of the others vote in terms that the rest is far from, again and again. They elect
+/// somebody all the same.
+pub(super) async fn drive_apart(world: &Keyed) -> Result<(), String> {
+    let (cluster, evil) = (&world.cluster, world.cluster.leader()?);
+    let others = world.chance.shuffled(&without(&voters(world), &[evil]));
+    let asks = |_: NodeId, lane, call: &[u8]| lane != Lane::Raft || matches!(decode(call), Ok(RaftCall::Vote(_)));
+    cluster.network().deceive(evil, Arc::new(Keeps(asks)));
+    // Whoever has the longest log may be elected by all, and nobody can look whether it has.
+    let last = last_entry(cluster, evil)?;
+    let longest = LogId::new(last.leader_id, last.index + LIFT);
+    for lift in 1..=LIFTS.0 {
+        let vote = Vote::new(last.leader_id.term + lift * LIFT, u64::from(evil.get()));
+        let rpc = VoteRequest::<SimTypes>::new(vote, Some(longest));
+        let call = RaftCall::Vote(Bytes(pack(&rpc).map_err(|e| e.to_string())?));
+        for to in others.iter().take(others.len() / 2) {
+            raft_call(cluster, evil, *to, &call).await?;
         }
-        cluster.until("the others to leave one who orders nothing", |cluster| has_left(cluster, leader)).await?;
-        for on in &others {
-            self.client.sign(cluster, *on, &self.key, b"after a leader that ordered nothing").await?;
-        }
-        cluster.network().repent(leader);
-        cluster.until("the cluster to be well again", Cluster::is_well).await?;
-        cluster.settle().await?;
-        cluster.compare_histories()
+        sleep(LIFTS.1).await;
     }
+    if !has_left(cluster, evil)? {
+        return Err("one who asks for votes again and again keeps all others from being elected".to_owned());
+    }
+    let remains = cluster.crash(evil).await?;
+    cluster.network().repent(evil);
+    cluster.until("the others to elect somebody", Cluster::is_well).await?;
+    cluster.restart(evil, remains).await
+}
 
-    /// So is one that orders much, and dates all of it to one moment.
-    pub(super) async fn freeze_time(&self) -> Result<(), String> {
-        let (cluster, leader) = (self.cluster, self.leader()?);
-        let frozen_ms = cluster.now_ms();
-        while !has_left(cluster, leader)? {
-            let behind_ms = cluster.now_ms() - frozen_ms;
-            if behind_ms >= limits::STATE_BEHIND_MS {
-                return Err("a leader holds state time back until nobody signs".to_owned());
-            }
-            cluster.set_day(leader, -behind_ms.cast_signed());
-            // Refused once it is left.
-            let _ = cluster.core(leader)?.propose(&Payload::Tick, Duration::from_secs(1)).await;
-            sleep(Duration::from_secs(2)).await;
-        }
-        cluster.set_day(leader, 0);
-        cluster.until("the cluster to be well again", Cluster::is_well).await?;
-        cluster.settle().await
+/// Changes are ordered all the same.
+pub(super) async fn depose(world: &Keyed) -> Result<(), String> {
+    let (cluster, leader) = (&world.cluster, world.cluster.leader()?);
+    let evil = world.chance.pick(&without(&voters(world), &[leader]))?;
+    cluster.network().deceive(evil, Arc::new(Deposes { me: evil }));
+    let others = cluster.others(&[evil]);
+    for number in 0..CHANGES {
+        let (on, name) = (world.chance.pick(&others)?, format!("beside-{evil}-{number}"));
+        let registered = tokio::time::timeout(SOON, world.client.register(on, &name)).await;
+        registered.map_err(|_| "one voter that says it knows a newer vote leaves nobody time to lead".to_owned())??;
+        sleep(Duration::from_secs(1)).await;
     }
+    cluster.network().repent(evil);
+    Ok(())
+}
+
+/// It is left before anybody stops signing.
+pub(super) async fn idle(world: &Keyed) -> Result<(), String> {
+    let (cluster, leader) = (&world.cluster, world.cluster.leader()?);
+    let others = cluster.others(&[leader]);
+    // From here on everybody waits.
+    world.client.register(leader, "the-last-one").await?;
+    cluster.settle().await?;
+    cluster.network().deceive(leader, Arc::new(Idles));
+    sleep(Duration::from_millis(limits::TICK_MS)).await;
+    if world.cluster.leader()? != leader {
+        return Err("a leader was left before a tick was due".to_owned());
+    }
+    cluster.until("the others to leave one who orders nothing", |cluster| has_left(cluster, leader)).await?;
+    world.sign_through(&others, b"after a leader that ordered nothing").await?;
+    cluster.network().repent(leader);
+    cluster.recover().await?;
+    cluster.compare_histories()
+}
+
+/// So is one that orders much, and dates all of it to one moment.
+pub(super) async fn freeze_time(world: &Keyed) -> Result<(), String> {
+    let (cluster, leader) = (&world.cluster, world.cluster.leader()?);
+    let frozen_ms = cluster.now_ms();
+    while !has_left(cluster, leader)? {
+        let behind_ms = cluster.now_ms() - frozen_ms;
+        if behind_ms >= limits::STATE_BEHIND_MS {
+            return Err("a leader holds state time back until nobody signs".to_owned());
+        }
+        cluster.set_day(leader, -behind_ms.cast_signed());
+        // Refused once it is left.
+        let _ = cluster.core(leader)?.propose(&Payload::Tick, Duration::from_secs(1)).await;
+        sleep(Duration::from_secs(2)).await;
+    }
+    cluster.set_day(leader, 0);
+    cluster.recover().await
 }
 
 /// Whether all others follow somebody else.
 fn has_left(cluster: &Cluster, leader: NodeId) -> Result<bool, String> {
-    let mut others = without(&cluster.members(), &[leader]).into_iter();
+    let mut others = cluster.others(&[leader]).into_iter();
     others.try_fold(true, |all, on| Ok(all && cluster.core(on)?.leader().is_some_and(|other| other != leader)))
 }
 

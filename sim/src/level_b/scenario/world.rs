@@ -1,0 +1,86 @@
+//! What every scenario starts from, and the steps that many share.
+
+use std::rc::Rc;
+
+use symbolon_protocol::certificate::KeyCertificate;
+use symbolon_protocol::id::{KeyId, NodeId};
+use symbolon_protocol::request::{Action, KeyPolicy};
+
+use super::keys::until_healed;
+use crate::level_b::client::Client;
+use crate::level_b::cluster::{Cluster, Shape};
+use crate::level_b::surroundings::SharedRng;
+use crate::level_b::types::derive;
+
+/// A cluster, its administrator, and the scenario's random choices.
+pub(super) struct World<K = ()> {
+    pub(super) cluster: Rc<Cluster>,
+    pub(super) client: Client,
+    pub(super) chance: SharedRng,
+    pub(super) key: K,
+}
+
+/// A world with the key that the scenario is about.
+pub(super) type Keyed = World<KeyCertificate>;
+
+impl World {
+    /// Writes genesis. No node runs yet.
+    pub(super) fn found(seed: u64, shape: Shape) -> Result<Self, String> {
+        let cluster = Rc::new(Cluster::found(seed, shape)?);
+        let client = Client::new(seed, Rc::clone(&cluster));
+        Ok(Self { cluster, client, chance: SharedRng::new(derive(seed, "scenario", &[])), key: () })
+    }
+
+    /// Boots the members in a random order.
+    pub(super) async fn start(self) -> Result<Self, String> {
+        self.cluster.start(&self.chance.shuffled(&self.cluster.members())).await?;
+        Ok(self)
+    }
+
+    /// Creates a key that all members hold, and waits until all know it.
+    pub(super) async fn create_release_key(self, threshold: usize) -> Result<Keyed, String> {
+        let key = self.create_key("release", threshold, KeyPolicy::default()).await?;
+        self.cluster.settle().await?;
+        Ok(self.with_key(key))
+    }
+
+    pub(super) fn with_key(self, key: KeyCertificate) -> Keyed {
+        World { cluster: self.cluster, client: self.client, chance: self.chance, key }
+    }
+}
+
+impl<K> World<K> {
+    pub(super) fn any_member(&self) -> Result<NodeId, String> {
+        self.any_except(&[])
+    }
+
+    pub(super) fn any_except(&self, these: &[NodeId]) -> Result<NodeId, String> {
+        self.chance.pick(&self.cluster.others(these))
+    }
+
+    /// Creates a key that all members hold, through any of them.
+    pub(super) async fn create_key(
+        &self,
+        name: &str,
+        threshold: usize,
+        policy: KeyPolicy,
+    ) -> Result<KeyCertificate, String> {
+        self.client.create_key(self.any_member()?, name, threshold, policy).await
+    }
+
+    /// Refreshes a key, and waits until the whole roster has its new share.
+    pub(super) async fn refresh(&self, on: NodeId, key: &KeyId) -> Result<(), String> {
+        self.client.change(on, Action::RefreshKey { absent: Vec::new() }, Some(*key)).await?;
+        until_healed(&self.cluster, key).await
+    }
+}
+
+impl Keyed {
+    /// Signs through each of these nodes in turn.
+    pub(super) async fn sign_through(&self, nodes: &[NodeId], message: &[u8]) -> Result<(), String> {
+        for on in nodes {
+            self.client.sign(*on, &self.key, message).await?;
+        }
+        Ok(())
+    }
+}
