@@ -71,6 +71,26 @@ impl Tables for BTreeMap<Vec<u8>, Vec<u8>> {
     }
 }
 
+/// Iterates over a paged scan until a page is empty or fails. `scan` returns the page after a key.
+pub fn paged(
+    mut scan: impl FnMut(&[u8]) -> Result<Vec<Pair>, StoreFault>,
+) -> impl Iterator<Item = Result<Pair, StoreFault>> {
+    let mut cursor = Some(Vec::new());
+    let pages = std::iter::from_fn(move || match scan(&cursor.take()?) {
+        Ok(page) => {
+            cursor = page.last().map(|(key, _)| key.clone());
+            Some(page.into_iter().map(Ok).collect())
+        }
+        Err(fault) => Some(vec![Err(fault)]),
+    });
+    pages.flatten()
+}
+
+/// All rows with a prefix, in key order, read a page at a time.
+pub(crate) fn rows(tables: &impl Tables, prefix: &[u8]) -> impl Iterator<Item = Result<Pair, StoreFault>> {
+    paged(move |after| tables.scan(prefix, after, 256))
+}
+
 /// A decoded record.
 ///
 /// # Errors

@@ -7,6 +7,7 @@
 use std::future::Future;
 
 use symbolon_protocol::step::{Receipt, Writes};
+pub use symbolon_protocol::table::paged;
 use symbolon_protocol::table::{OrderedWrites, Pair, StoreFault, Tables};
 use symbolon_protocol::wire::{Wire, decode, encode};
 
@@ -143,21 +144,6 @@ pub trait Store: Clone + Send + Sync + 'static {
     fn put<V: Wire>(&self, column: Column, key: &[u8], value: &V) -> Result<(), StoreFault> {
         self.write(Batch(vec![Change::Put(column, key.to_vec(), encode(value))]))
     }
-}
-
-/// Iterates over a paged scan until a page is empty or fails. `scan` returns the page after a key.
-pub(crate) fn paged(
-    mut scan: impl FnMut(&[u8]) -> Result<Vec<Pair>, StoreFault>,
-) -> impl Iterator<Item = Result<Pair, StoreFault>> {
-    let mut cursor = Some(Vec::new());
-    let pages = std::iter::from_fn(move || match scan(&cursor.take()?) {
-        Ok(page) => {
-            cursor = page.last().map(|(key, _)| key.clone());
-            Some(page.into_iter().map(Ok).collect())
-        }
-        Err(fault) => Some(vec![Err(fault)]),
-    });
-    pages.flatten()
 }
 
 /// The replicated tables of a store.

@@ -11,7 +11,7 @@ use crate::outcome::Outcome;
 use crate::schema::replicated as schema;
 use crate::state::members::departed;
 use crate::state::records::{self, KeyRecord, VersionRecord};
-use crate::table::{StoreFault, Tables, read};
+use crate::table::{StoreFault, Tables, read, rows};
 use crate::wire::decode;
 
 /// Holders, each with the longest staleness that it may go by, milliseconds.
@@ -81,16 +81,12 @@ fn holders_of_any_key(
     let nodes = members.into_iter().chain(left);
     let mut holders: Holders = nodes.map(|node| (node, limits::STALENESS_MS.into())).collect();
     let applied: Vec<u64> = holders.keys().copied().map(known).collect();
-    let mut after = Vec::new();
-    loop {
-        let page = tables.scan(schema::KEYS, &after, 256)?;
-        let Some((last, _)) = page.last() else { return Ok(holders) };
-        after.clone_from(last);
-        for (_, value) in page {
-            let key: KeyRecord = decode(&value)?;
-            for (longest, applied) in holders.values_mut().zip(&applied) {
-                *longest = (*longest).max(key.staleness_of(*applied).into());
-            }
+    for pair in rows(tables, schema::KEYS) {
+        let (_, value) = pair?;
+        let key: KeyRecord = decode(&value)?;
+        for (longest, applied) in holders.values_mut().zip(&applied) {
+            *longest = (*longest).max(key.staleness_of(*applied).into());
         }
     }
+    Ok(holders)
 }

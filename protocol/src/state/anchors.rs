@@ -9,7 +9,7 @@ use crate::id::{Digest, NodeId};
 use crate::limits;
 use crate::outcome::Outcome;
 use crate::schema::replicated as schema;
-use crate::table::{Overlay, StoreFault, Tables, read};
+use crate::table::{Overlay, StoreFault, Tables, read, rows};
 use crate::wire::decode;
 
 use super::records::ClusterRecord;
@@ -66,14 +66,11 @@ pub fn anchor_of(tables: &impl Tables, node: NodeId) -> Result<Option<AnchorReco
 /// # Errors
 /// [`StoreFault`] when they cannot be read.
 pub fn anchors(tables: &impl Tables) -> Result<BTreeMap<NodeId, AnchorRecord>, StoreFault> {
-    let (mut all, mut after) = (BTreeMap::new(), Vec::new());
-    loop {
-        let page = tables.scan(schema::ANCHORS, &after, 256)?;
-        let Some((last, _)) = page.last() else { return Ok(all) };
-        after.clone_from(last);
-        for (key, value) in page {
-            let node = key.get(1..).and_then(|id| id.try_into().ok()).map(u16::from_be_bytes).and_then(NodeId::new);
-            all.insert(node.ok_or_else(|| StoreFault("the key of an anchor is damaged".to_owned()))?, decode(&value)?);
-        }
+    let mut all = BTreeMap::new();
+    for pair in rows(tables, schema::ANCHORS) {
+        let (key, value) = pair?;
+        let node = key.get(1..).and_then(|id| id.try_into().ok()).map(u16::from_be_bytes).and_then(NodeId::new);
+        all.insert(node.ok_or_else(|| StoreFault("the key of an anchor is damaged".to_owned()))?, decode(&value)?);
     }
+    Ok(all)
 }

@@ -9,7 +9,7 @@ use crate::lifecycle::{Event, KeyState, Verdict, decide};
 use crate::outcome::Outcome;
 use crate::request::{Action, KeyPolicy, RequestBody, RosterPlan, VerifiedRequest, VersionSelector};
 use crate::schema::replicated as schema;
-use crate::table::{Overlay, StoreFault, Tables, read};
+use crate::table::{Overlay, StoreFault, Tables, read, rows};
 
 use super::records::{self, ClientRecord, ClusterRecord, DestructionRecord, KeyRecord, Schedules, VersionRecord};
 use super::shares::OwedErasure;
@@ -389,25 +389,21 @@ pub(crate) fn owed_destructions(
     limit: usize,
 ) -> Result<Vec<OwedErasure>, StoreFault> {
     let mut owed = Vec::new();
-    let mut after = Vec::new();
-    loop {
-        let page = tables.scan(schema::DESTRUCTIONS, &after, 256)?;
-        let Some((last, _)) = page.last() else { return Ok(owed) };
-        after.clone_from(last);
-        for (row, _) in page {
-            let (at_ms, key, version) = timed(&row)?;
-            if at_ms > now_ms || owed.len() >= limit {
-                return Ok(owed);
-            }
-            let Some(record) = read::<VersionRecord>(tables, &schema::version(&key, version))? else { continue };
-            let Some(below) = record.epoch.next() else { continue };
-            // Who proved it says so again when somebody left since and nobody else is owing.
-            let proved = || record.shares.iter().any(|set| set.erased.contains(&node));
-            if record.owes_erasure(node, below) || (proved() && shares::is_erased(tables, &record)?) {
-                owed.push(OwedErasure { key, version, below });
-            }
+    for pair in rows(tables, schema::DESTRUCTIONS) {
+        let (row, _) = pair?;
+        let (at_ms, key, version) = timed(&row)?;
+        if at_ms > now_ms || owed.len() >= limit {
+            return Ok(owed);
+        }
+        let Some(record) = read::<VersionRecord>(tables, &schema::version(&key, version))? else { continue };
+        let Some(below) = record.epoch.next() else { continue };
+        // Who proved it says so again when somebody left since and nobody else is owing.
+        let proved = || record.shares.iter().any(|set| set.erased.contains(&node));
+        if record.owes_erasure(node, below) || (proved() && shares::is_erased(tables, &record)?) {
+            owed.push(OwedErasure { key, version, below });
         }
     }
+    Ok(owed)
 }
 
 /// When the next destruction begins that state time has not reached yet.

@@ -41,7 +41,7 @@ use crate::limits;
 use crate::outcome::Outcome;
 use crate::request::{Action, SignedRequest, VerifiedRequest};
 use crate::schema::replicated as schema;
-use crate::table::{Overlay, StoreFault, Tables, read};
+use crate::table::{Overlay, StoreFault, Tables, read, rows};
 use crate::wire::{decode, encode};
 
 pub use keys::next_destruction;
@@ -414,15 +414,11 @@ fn forget_expired<T: Tables>(tables: &mut Overlay<'_, T>, now_ms: u64) -> Result
 /// [`StoreFault`] when the store cannot be read.
 pub fn stream_digest(tables: &impl Tables) -> Result<Digest, StoreFault> {
     let mut stream = StreamDigest::default();
-    let mut after = Vec::new();
-    loop {
-        let page = tables.scan(b"", &after, 1024)?;
-        let Some((last, _)) = page.last() else { return Ok(stream.finish()) };
-        after.clone_from(last);
-        for (key, value) in &page {
-            stream.add(key, value);
-        }
+    for pair in rows(tables, b"") {
+        let (key, value) = pair?;
+        stream.add(&key, &value);
     }
+    Ok(stream.finish())
 }
 
 /// The stream digest, pair by pair.

@@ -12,7 +12,7 @@ use crate::lifecycle::KeyState;
 use crate::outcome::Outcome;
 use crate::request::{Credentials, Grant, KeyPolicy, Purpose, Suite};
 use crate::schema::replicated as schema;
-use crate::table::{StoreFault, Tables, read};
+use crate::table::{StoreFault, Tables, read, rows};
 use crate::wire::encode;
 
 /// The cluster.
@@ -369,17 +369,7 @@ pub fn key_named(tables: &impl Tables, name: &Name) -> Result<Option<KeyRecord>,
 /// # Errors
 /// [`StoreFault`] when they cannot be read.
 pub fn versions(tables: &impl Tables, key: &KeyId) -> Result<Vec<VersionRecord>, StoreFault> {
-    let prefix = schema::versions_of(key);
-    let mut list = Vec::new();
-    let mut after = Vec::new();
-    loop {
-        let page = tables.scan(&prefix, &after, 256)?;
-        let Some((last, _)) = page.last() else { return Ok(list) };
-        after.clone_from(last);
-        for (_, value) in page {
-            list.push(crate::wire::decode(&value)?);
-        }
-    }
+    rows(tables, &schema::versions_of(key)).map(|pair| Ok(crate::wire::decode(&pair?.1)?)).collect()
 }
 
 /// The certificate of the epoch of a version that signs, with its place in the history.

@@ -6,7 +6,7 @@ use crate::id::{KeyId, KeyVersion, Name};
 use crate::outcome::Outcome;
 use crate::request::{Action, RequestBody};
 use crate::schema::replicated as schema;
-use crate::table::{Overlay, StoreFault, Tables, read};
+use crate::table::{Overlay, StoreFault, Tables, read, rows};
 use crate::wire::decode;
 
 use super::Stop;
@@ -60,15 +60,7 @@ pub(super) fn note<T: Tables>(
 
 /// All of them, by key and version.
 fn all(tables: &impl Tables) -> Result<Vec<Revocation>, StoreFault> {
-    let (mut all, mut after) = (Vec::new(), Vec::new());
-    loop {
-        let page = tables.scan(schema::REVOCATIONS, &after, 256)?;
-        let Some((last, _)) = page.last() else { return Ok(all) };
-        after.clone_from(last);
-        for (_, value) in page {
-            all.push(decode(&value)?);
-        }
-    }
+    rows(tables, schema::REVOCATIONS).map(|pair| Ok(decode(&pair?.1)?)).collect()
 }
 
 /// The lines of the list after the first `size` entries of the history, by key and version.
