@@ -340,24 +340,27 @@ pub(super) async fn all(
     tags: &BTreeMap<String, String>,
     class: Option<KeyClass>,
 ) -> Done<Vec<VerifiedKey>> {
-    some(client, tags, class, (None, None)).await
+    some(client, tags, of_class(class), (None, None)).await
 }
 
 /// After which name a list begins, and how long it is at most.
 type Part = (Option<Name>, Option<usize>);
 
-async fn some(
+fn of_class(class: Option<KeyClass>) -> impl Fn(&VerifiedKey) -> bool {
+    move |key| class.is_none() || key.view.policy.class == class
+}
+
+pub(super) async fn some(
     client: &Client,
     tags: &BTreeMap<String, String>,
-    class: Option<KeyClass>,
+    is_wanted: impl Fn(&VerifiedKey) -> bool,
     (after, limit): Part,
 ) -> Done<Vec<VerifiedKey>> {
     let (mut keys, limit) = (Vec::new(), limit.unwrap_or(usize::MAX));
     let mut after = after.map(|name| name.to_string()).unwrap_or_default();
     loop {
         let page = client.list_keys(&after, PAGE, tags).await?;
-        let wanted = |key: &VerifiedKey| class.is_none() || key.view.policy.class == class;
-        keys.extend(page.keys.into_iter().filter(wanted).take(limit - keys.len()));
+        keys.extend(page.keys.into_iter().filter(&is_wanted).take(limit - keys.len()));
         match page.next.filter(|_| keys.len() < limit) {
             Some(next) => after = next,
             None => return Ok(keys),
@@ -368,7 +371,7 @@ async fn some(
 async fn list(context: &Context, tags: Vec<(String, String)>, class: Option<KeyClass>, part: Part) -> Done {
     let tags = tag_map(tags)?;
     let client = context.client(DEADLINE).await?;
-    let keys = some(&client, &tags, class, part).await?;
+    let keys = some(&client, &tags, of_class(class), part).await?;
     if context.out.is_json() {
         return context.out.json(&json::Keys { keys: keys.iter().map(|key| json::Key::new(&client, key)).collect() });
     }

@@ -13,6 +13,7 @@ use super::super::context::{Context, KEY_DEADLINE};
 use super::super::out::Done;
 use super::figures::{Times, rounded};
 use super::load::{Limit, measured};
+use super::tally::Tally;
 use super::{Keygen, limit};
 
 /// Name of the way to measure the limit: generations in a loop with the frost crate, all holders' work counted.
@@ -32,7 +33,7 @@ struct Report {
     max_ms: f64,
     /// Keys by the upper bound of their time, microseconds.
     histogram: BTreeMap<u64, usize>,
-    errors: u32,
+    errors: u64,
     /// What the frost crate reaches, without signed messages, votes and certificates.
     #[serde(flatten)]
     limit: Limit,
@@ -52,8 +53,7 @@ pub(crate) async fn run(context: &Context, args: Keygen) -> Done {
     let client = context.client(KEY_DEADLINE).await?;
     let options = PlanOptions::from(args.holders);
     let prefix = format!("bench-{:08x}", OsRng.next_u32());
-    let (mut times, mut made) = (Vec::new(), Vec::new());
-    let (mut errors, mut last_error, mut shape) = (0, None, (0, 0));
+    let (mut tally, mut made, mut shape) = (Tally::default(), Vec::new(), (0, 0));
     context.out.note(&format!("creating {} keys", args.keys));
     let started = Instant::now();
     let names: Vec<String> = (1..=args.keys).map(|number| format!("{prefix}-{number}")).collect();
@@ -63,31 +63,23 @@ pub(crate) async fn run(context: &Context, args: Keygen) -> Done {
         async move { make(&client, &name, &options).await }
     });
     for result in results.await {
-        match result {
-            Ok((name, time, plan)) => {
-                times.push(time);
-                made.push(name);
-                shape = plan;
-            }
-            Err(error) => {
-                context.out.note(&format!("cannot create a key: {error}"));
-                errors += 1;
-                last_error = Some(error);
-            }
-        }
+        let result = result.inspect_err(|error| context.out.note(&format!("cannot create a key: {error}")));
+        tally.note(result.map(|(name, time, plan)| {
+            made.push(name);
+            shape = plan;
+            time
+        }));
     }
     let seconds = started.elapsed().as_secs_f64();
     if !args.keep {
         clean_up(context, &client, &made).await;
     }
-    if let (true, Some(error)) = (made.is_empty(), last_error) {
-        return Err(error.into());
-    }
+    let tally = tally.any_succeeded()?;
     let [t, n] = [shape.0, shape.1].map(|count| u16::try_from(count).unwrap_or(0));
     let limit =
         measured(move || limit::on_all_cores(|_| limit::generate(t, n)).map_err(|error| error.to_string())).await?;
     let rate = made.len() as f64 / seconds;
-    let sorted = Times::new(times);
+    let sorted = Times::new(tally.times);
     let report = Report {
         count: made.len(),
         parallel: args.parallel,
@@ -96,7 +88,7 @@ pub(crate) async fn run(context: &Context, args: Keygen) -> Done {
         p99_ms: sorted.percentile_ms(99),
         max_ms: sorted.max_ms(),
         histogram: sorted.histogram(),
-        errors,
+        errors: tally.errors.values().sum(),
         limit: Limit::new(METHOD, limit, rate),
         threshold: shape.0,
         holders: shape.1,

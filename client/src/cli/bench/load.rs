@@ -7,18 +7,17 @@ use std::time::{Duration, Instant};
 
 use rand_core::{OsRng, RngCore as _};
 use serde::Serialize;
-use symbolon_client::{Client, Error, Name};
+use symbolon_client::{Client, Name};
 use symbolon_protocol::error::ErrorCode;
 
 use super::super::context::{Context, DEADLINE, node_names};
 use super::super::out::{Done, fail};
 use super::figures::{Times, rounded};
+use super::tally::Tally;
 use super::{Sign, arithmetic, cores, limit};
 
 /// Bytes of each message.
 const MESSAGE_BYTES: usize = 32;
-/// Pause of a client after an error, so that a cluster that refuses is not asked in a tight loop.
-pub(super) const AFTER_ERROR: Duration = Duration::from_millis(50);
 
 /// What was measured.
 #[derive(Debug, Serialize)]
@@ -77,15 +76,6 @@ impl Limit {
     }
 }
 
-/// What one client did.
-#[derive(Default)]
-struct Tally {
-    times: Vec<Duration>,
-    signatures: u64,
-    errors: BTreeMap<&'static str, u64>,
-    last_error: Option<Error>,
-}
-
 pub(crate) async fn run(context: &Context, args: Sign) -> Done {
     let client = context.client(DEADLINE).await?;
     let key = client.show_key(&args.key).await?;
@@ -103,8 +93,9 @@ pub(crate) async fn run(context: &Context, args: Sign) -> Done {
     let arithmetic = measured(move || arithmetic::per_second(t, n).map_err(|error| error.to_string())).await?;
     context.out.note(&format!("signing with {} clients for {} s", args.clients, args.seconds));
     let (tally, seconds) = load(&client, &args).await?;
+    let signatures = signatures_in(&tally, &args);
     let times = Times::new(tally.times);
-    let rate = tally.signatures as f64 / seconds;
+    let rate = signatures as f64 / seconds;
     let report = Report {
         signatures_per_second: rounded(rate),
         p50_ms: times.percentile_ms(50),
@@ -122,7 +113,7 @@ pub(crate) async fn run(context: &Context, args: Sign) -> Done {
         holders: node_names(&client, &core.roster),
         messages_per_request: args.messages,
         rate: args.rate,
-        signatures: tally.signatures,
+        signatures,
         cores: cores(),
         release: env!("CARGO_PKG_VERSION"),
     };
@@ -152,7 +143,7 @@ pub(super) struct Cost {
 pub(super) async fn cost(client: &Client, args: &Sign) -> Done<Cost> {
     let before = spent(client).await?;
     let (tally, seconds) = load(client, args).await?;
-    let (after, signatures) = (spent(client).await?, tally.signatures as f64);
+    let (after, signatures) = (spent(client).await?, signatures_in(&tally, args) as f64);
     let (all_us, records_us) = (after.0 - before.0, after.1 - before.1);
     Ok(Cost {
         signatures_per_second: rounded(signatures / seconds),
@@ -169,6 +160,10 @@ async fn spent(client: &Client) -> Done<(f64, f64)> {
         sum = (sum.0 + spent.all_us as f64, sum.1 + spent.records_us as f64);
     }
     Ok(sum)
+}
+
+fn signatures_in(tally: &Tally, args: &Sign) -> u64 {
+    tally.times.len() as u64 * u64::from(args.messages)
 }
 
 /// Runs all clients; each begins at another node, over the same connections.
@@ -192,19 +187,7 @@ async fn load(client: &Client, args: &Sign) -> Done<(Tally, f64)> {
         let client = client.starting_at(usize::try_from(number).unwrap_or(0));
         tasks.spawn(one_client(client, key.clone(), args.messages, Arc::clone(&schedule)));
     }
-    let mut all = Tally::default();
-    while let Some(done) = tasks.join_next().await {
-        let Ok(tally) = done else { return fail(ErrorCode::Internal, "a client of the benchmark stopped") };
-        all.times.extend(tally.times);
-        all.signatures += tally.signatures;
-        all.last_error = tally.last_error.or(all.last_error);
-        for (code, count) in tally.errors {
-            *all.errors.entry(code).or_default() += count;
-        }
-    }
-    if let (0, Some(error)) = (all.signatures, all.last_error.take()) {
-        return Err(error.into());
-    }
+    let all = Tally::sum(tasks).await?.any_succeeded()?;
     // At a low rate the last request ends before its part of the time does.
     Ok((all, started.elapsed().as_secs_f64().max(args.seconds.into())))
 }
@@ -243,17 +226,7 @@ async fn one_client(client: Client, key: Name, messages: u32, schedule: Arc<Sche
     let mut tally = Tally::default();
     while let Some(asked) = schedule.next().await {
         let batch = (0..messages).map(|_| random_message()).collect();
-        match client.sign_batch(&key, batch).await {
-            Ok(signed) => {
-                tally.times.push(asked.elapsed());
-                tally.signatures += u64::try_from(signed.signatures.len()).unwrap_or(0);
-            }
-            Err(error) => {
-                *tally.errors.entry(error.code().row().name).or_default() += 1;
-                tally.last_error = Some(error);
-                tokio::time::sleep(AFTER_ERROR).await;
-            }
-        }
+        tally.note_and_back_off(asked, client.sign_batch(&key, batch).await).await;
     }
     tally
 }

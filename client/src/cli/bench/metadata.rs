@@ -5,14 +5,13 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 use symbolon_client::{Client, Error, KeyPolicy, Name};
-use symbolon_protocol::error::ErrorCode;
 use tokio::task::JoinSet;
 
 use super::super::context::{Context, DEADLINE};
-use super::super::out::{Done, fail};
+use super::super::out::Done;
 use super::Metadata;
 use super::figures::{Times, rounded};
-use super::load::AFTER_ERROR;
+use super::tally::Tally;
 
 /// What was measured.
 #[derive(Debug, Serialize)]
@@ -79,27 +78,16 @@ async fn measure(client: &Client, args: &Metadata, what: What) -> Done<Calls> {
         let (client, key) = (client.starting_at(usize::try_from(number).unwrap_or(0)), args.key.clone());
         let what = what.clone();
         tasks.spawn(async move {
-            let (mut times, mut errors) = (Vec::new(), 0u64);
+            let mut tally = Tally::default();
             while Instant::now() < end {
-                let asked = Instant::now();
-                if one(&client, &key, &what).await.is_ok() {
-                    times.push(asked.elapsed());
-                } else {
-                    errors += 1;
-                    tokio::time::sleep(AFTER_ERROR).await;
-                }
+                tally.note_and_back_off(Instant::now(), one(&client, &key, &what).await).await;
             }
-            (times, errors)
+            tally
         });
     }
-    let (mut times, mut errors) = (Vec::new(), 0);
-    while let Some(done) = tasks.join_next().await {
-        let Ok((some, failed)) = done else { return fail(ErrorCode::Internal, "a client of the benchmark stopped") };
-        times.extend(some);
-        errors += failed;
-    }
+    let Tally { times, errors, .. } = Tally::sum(tasks).await?;
     let per_second = rounded(times.len() as f64 / started.elapsed().as_secs_f64());
     let times = Times::new(times);
     let (p50_ms, p99_ms, max_ms) = (times.percentile_ms(50), times.percentile_ms(99), times.max_ms());
-    Ok(Calls { per_second, p50_ms, p99_ms, max_ms, histogram: times.histogram(), errors })
+    Ok(Calls { per_second, p50_ms, p99_ms, max_ms, histogram: times.histogram(), errors: errors.values().sum() })
 }

@@ -9,6 +9,7 @@ mod load;
 mod metadata;
 mod refresh;
 mod rules;
+mod tally;
 
 use std::num::NonZeroUsize;
 

@@ -7,20 +7,19 @@ use std::time::{Duration, Instant};
 
 use rand_core::{OsRng, RngCore as _};
 use serde::Serialize;
-use symbolon_client::{Client, Error, Name, PlanOptions};
+use symbolon_client::{Client, Error, Name, PlanOptions, VerifiedKey};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::lifecycle::KeyState;
 use tokio::task::JoinSet;
 
 use super::super::context::{Context, DEADLINE, KEY_DEADLINE};
+use super::super::keys;
 use super::super::out::{Done, fail};
 use super::Refresh;
 use super::figures::{Times, rounded};
 use super::keygen::{clean_up, for_each, make};
-use super::load::{AFTER_ERROR, random_message};
-
-/// Keys on one page of a list.
-const PAGE: u32 = 100;
+use super::load::random_message;
+use super::tally::Tally;
 
 /// What was measured.
 #[derive(Debug, Serialize)]
@@ -65,33 +64,6 @@ struct Signing {
     seconds: f64,
 }
 
-/// Times of calls that succeeded, and how often the others failed.
-#[derive(Default)]
-struct Tally {
-    times: Vec<Duration>,
-    errors: BTreeMap<&'static str, u64>,
-    last_error: Option<Error>,
-}
-
-impl Tally {
-    fn note(&mut self, asked: Instant, result: Result<(), Error>) {
-        match result {
-            Ok(()) => self.times.push(asked.elapsed()),
-            Err(error) => {
-                *self.errors.entry(error.code().row().name).or_default() += 1;
-                self.last_error = Some(error);
-            }
-        }
-    }
-    fn add(&mut self, other: Self) {
-        self.times.extend(other.times);
-        for (code, count) in other.errors {
-            *self.errors.entry(code).or_default() += count;
-        }
-        self.last_error = other.last_error.or(self.last_error.take());
-    }
-}
-
 pub(crate) async fn run(context: &Context, args: Refresh) -> Done {
     let client = context.client(KEY_DEADLINE).await?;
     let wanted = usize::try_from(args.keys).unwrap_or(usize::MAX);
@@ -125,12 +97,10 @@ async fn measure(context: &Context, client: &Client, args: &Refresh, made: Vec<N
     context.out.note(&format!("the same, with {} refreshes at a time", args.parallel));
     let started = Signers::start(client, &keys, args.clients);
     let begin = Instant::now();
-    let mut refreshed = refresh_all(client, &keys, args.parallel).await?;
+    let refreshed = refresh_all(client, &keys, args.parallel).await?;
     let seconds = begin.elapsed().as_secs_f64();
     let with = started.stop().await?;
-    if let (true, Some(error)) = (refreshed.times.is_empty(), refreshed.last_error.take()) {
-        return Err(error.into());
-    }
+    let refreshed = refreshed.any_succeeded()?;
     let refreshes = refreshed.times.len();
     let times = Times::new(refreshed.times);
     Ok(Report {
@@ -155,24 +125,15 @@ async fn measure(context: &Context, client: &Client, args: &Refresh, made: Vec<N
 
 /// Active keys whose names begin with a prefix, by name.
 async fn existing(client: &Client, prefix: &str, most: usize) -> Done<Vec<Name>> {
-    let (mut found, mut after) = (Vec::new(), String::new());
-    loop {
-        let page = client.list_keys(&after, PAGE, &BTreeMap::new()).await?;
-        for key in page.keys {
-            let state = key.view.current.and_then(|current| key.view.version(current)).map(|version| version.state);
-            if key.view.name.as_str().starts_with(prefix) && state == Some(KeyState::Active) && found.len() < most {
-                found.push(key.view.name);
-            }
-        }
-        match page.next {
-            Some(next) if found.len() < most => after = next,
-            _ => break,
-        }
-    }
+    let is_wanted = |key: &VerifiedKey| {
+        let state = key.view.current.and_then(|current| key.view.version(current)).map(|version| version.state);
+        key.view.name.as_str().starts_with(prefix) && state == Some(KeyState::Active)
+    };
+    let found = keys::some(client, &BTreeMap::new(), is_wanted, (None, Some(most))).await?;
     if found.is_empty() {
         return fail(ErrorCode::NotFound, format!("there is no active key whose name begins with `{prefix}`"));
     }
-    Ok(found)
+    Ok(found.into_iter().map(|key| key.view.name).collect())
 }
 
 async fn new_keys(client: &Client, prefix: &str, args: &Refresh, count: usize) -> Done<Vec<Name>> {
@@ -211,13 +172,7 @@ impl Signers {
                     if stop.load(Ordering::Relaxed) {
                         break;
                     }
-                    let asked = Instant::now();
-                    let signed = client.sign(key, &random_message()).await.map(drop);
-                    let failed = signed.is_err();
-                    tally.note(asked, signed);
-                    if failed {
-                        tokio::time::sleep(AFTER_ERROR).await;
-                    }
+                    tally.note_and_back_off(Instant::now(), client.sign(key, &random_message()).await).await;
                 }
                 tally
             });
@@ -225,17 +180,10 @@ impl Signers {
         Self { tasks, stop, started: Instant::now() }
     }
 
-    async fn stop(mut self) -> Done<Signing> {
+    async fn stop(self) -> Done<Signing> {
         let seconds = self.started.elapsed().as_secs_f64();
         self.stop.store(true, Ordering::Relaxed);
-        let mut tally = Tally::default();
-        while let Some(done) = self.tasks.join_next().await {
-            let Ok(one) = done else { return fail(ErrorCode::Internal, "a client of the benchmark stopped") };
-            tally.add(one);
-        }
-        if let (true, Some(error)) = (tally.times.is_empty(), tally.last_error) {
-            return Err(error.into());
-        }
+        let tally = Tally::sum(self.tasks).await?.any_succeeded()?;
         let signatures = tally.times.len();
         let times = Times::new(tally.times);
         Ok(Signing {
@@ -259,18 +207,12 @@ async fn refresh_all(client: &Client, keys: &Arc<Vec<Name>>, parallel: u32) -> D
             let mut tally = Tally::default();
             while let Some(key) = keys.get(next.fetch_add(1, Ordering::Relaxed)) {
                 let asked = Instant::now();
-                let refreshed = refresh(&client, key).await;
-                tally.note(asked, refreshed);
+                tally.note(refresh(&client, key).await.map(|()| asked.elapsed()));
             }
             tally
         });
     }
-    let mut all = Tally::default();
-    while let Some(done) = tasks.join_next().await {
-        let Ok(one) = done else { return fail(ErrorCode::Internal, "a client of the benchmark stopped") };
-        all.add(one);
-    }
-    Ok(all)
+    Tally::sum(tasks).await
 }
 
 /// Everybody takes part: a member that is down ends up in the errors, not in the figures.
