@@ -72,7 +72,7 @@ impl Client {
         };
         let now = self.cluster.now_ms();
         let body = RequestBody {
-            cluster: self.cluster.genesis().cluster_id(),
+            cluster: self.cluster.genesis.cluster_id(),
             client: self.identity.public(),
             request_id: RequestId::from_bytes(self.rng.bytes()),
             not_before_ms: now,
@@ -95,7 +95,7 @@ impl Client {
             let core = self.cluster.core(on)?;
             match self.cluster.within("an ordered request", core.order_request(request.clone())).await? {
                 Err(refusal) if refusal.code.row().retryable && begun.elapsed() < PATIENCE => {
-                    self.cluster.trace().note("asked again", refusal.message.as_bytes());
+                    self.cluster.trace.note("asked again", refusal.message.as_bytes());
                     sleep(AGAIN).await;
                 }
                 answer => return Ok(answer),
@@ -110,7 +110,7 @@ impl Client {
             let request = self.request(action.clone(), key, &[]);
             match self.order(on, &request).await? {
                 Ok(ordered) => {
-                    self.cluster.trace().note(what, &ordered.index.to_be_bytes());
+                    self.cluster.trace.note(what, &ordered.index.to_be_bytes());
                     return Ok(ordered);
                 }
                 // The change before it is not finished everywhere; a client waits for that.
@@ -161,7 +161,7 @@ impl Client {
                 Ok(ordered) => break ordered,
                 // Lost calls may be too many for one generation; the name is free again.
                 Err(refusal) if refusal.code == ErrorCode::GenerationFailed && tried < GENERATIONS => {
-                    self.cluster.trace().note("generation failed", refusal.message.as_bytes());
+                    self.cluster.trace.note("generation failed", refusal.message.as_bytes());
                 }
                 Err(refusal) => return Err(format!("key `{key}` was not made through node {on}: {refusal}")),
             }
@@ -171,13 +171,13 @@ impl Client {
         if certificate.core.name.as_str() != key || certificate.core.threshold != threshold {
             return Err(format!("the certificate of key `{key}` is for something else"));
         }
-        self.cluster.trace().note("key created", &certificate.core.public_key);
+        self.cluster.trace.note("key created", &certificate.core.public_key);
         Ok(certificate)
     }
 
     /// Who belongs to the cluster, as far as this client was led.
     pub(crate) fn followed(&self) -> Followed {
-        lock(&self.followed).get_or_insert_with(|| Followed::genesis(self.cluster.genesis())).clone()
+        lock(&self.followed).get_or_insert_with(|| Followed::genesis(&self.cluster.genesis)).clone()
     }
 
     /// Follows the members through a node until they are known at a version, and gives how the node shows them.
@@ -229,7 +229,7 @@ impl Client {
         }
         let followed = self.followed();
         let members = |version| followed.at(version).map(|membership| &membership.members);
-        let checked = certificate.verify_under(&self.cluster.genesis().cluster_id(), members);
+        let checked = certificate.verify_under(&self.cluster.genesis.cluster_id(), members);
         checked.map_err(|error| format!("the certificate of key `{key}`: {error}"))?;
         if certificate.core.key != view.id || certificate.core.name != *key {
             return Err(format!("the certificate of key `{key}` is for something else"));
@@ -281,7 +281,7 @@ impl Client {
             let report = ordered.barrier.ok_or_else(|| format!("`{what}` was answered without a report"))?;
             let checked = check_report(&followed, (request, &ordered.outcome, ordered.index), &report);
             let checked = checked.map_err(|why| format!("node {on} gave a report of a barrier {why}"))?;
-            self.cluster.trace().note(what, checked.enforced.name().as_bytes());
+            self.cluster.trace.note(what, checked.enforced.name().as_bytes());
             if checked.enforced != Enforced::No {
                 return Ok(checked);
             }
@@ -320,13 +320,13 @@ impl Client {
         (request, message): (SignedRequest, &[u8]),
     ) -> Result<Result<Vec<NodeId>, Refusal>, String> {
         let message_bytes = vec![Bytes(message.to_vec())];
-        let (disk, sent) = (self.cluster.store(on)?, request.clone());
+        let (disk, sent) = (self.cluster.node(on)?.store, request.clone());
         let asked = |core: SimCore| async move { core.coordinate(sent, message_bytes).await };
         match self.cluster.served(on, "a signature", asked).await? {
             Ok(signed) => {
-                self.cluster.ledger().signed(on, &disk, &request, &signed.holders);
+                self.cluster.ledger.signed(on, &disk, &request, &signed.holders);
                 check_signature(&signed, key, message).map_err(|why| format!("through node {on}: {why}"))?;
-                self.cluster.trace().note("signed", &signed.signatures.concat());
+                self.cluster.trace.note("signed", &signed.signatures.concat());
                 Ok(Ok(signed.holders))
             }
             Err(refusal) => Ok(Err(refusal)),
@@ -340,7 +340,7 @@ impl Client {
             match self.try_sign(on, key, message).await? {
                 Ok(holders) => return Ok(holders),
                 Err(refusal) if refusal.code.row().retryable && begun.elapsed() < PATIENCE => {
-                    self.cluster.trace().note("asked again", refusal.message.as_bytes());
+                    self.cluster.trace.note("asked again", refusal.message.as_bytes());
                     sleep(AGAIN).await;
                 }
                 Err(refusal) => return Err(format!("nothing was signed through node {on}: {refusal}")),

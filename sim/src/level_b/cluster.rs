@@ -51,6 +51,9 @@ pub(crate) struct Shape {
 }
 
 impl Shape {
+    /// Five voters, and a member that only follows the log and holds shares.
+    pub(crate) const WITH_LEARNER: Self = Self { learners: 1, ..Self::of(5) };
+
     /// So many voters, and as few entries between two checkpoints as genesis allows: then a short run makes some.
     pub(crate) const fn of(voters: u16) -> Self {
         Self { voters, learners: 0, checkpoint_entries: 16 }
@@ -83,22 +86,22 @@ struct Machine {
 
 /// A node that runs; clones are handles to the same one.
 #[derive(Clone)]
-struct Node {
+pub(crate) struct Node {
     core: SimCore,
-    store: SimStore,
-    vault: SimVault,
-    entropy: SharedRng,
+    pub(crate) store: SimStore,
+    pub(crate) vault: SimVault,
+    pub(crate) entropy: SharedRng,
     life: Life,
     gate: Gate,
-    transport: SimTransport,
+    pub(crate) transport: SimTransport,
 }
 
 /// The cluster.
 pub(crate) struct Cluster {
     seed: u64,
-    trace: Trace,
-    network: SimNetwork,
-    genesis: Arc<Genesis>,
+    pub(crate) trace: Trace,
+    pub(crate) network: SimNetwork,
+    pub(crate) genesis: Arc<Genesis>,
     machines: Mutex<BTreeMap<NodeId, Machine>>,
     /// Boots of each node so far.
     boots: Mutex<BTreeMap<NodeId, u64>>,
@@ -108,7 +111,7 @@ pub(crate) struct Cluster {
     chance: SharedRng,
     /// What backups of the disks keep.
     attic: Attic,
-    ledger: Ledger,
+    pub(crate) ledger: Ledger,
     /// Whether every start is shown as the newest one, with everything applied: the planted bug.
     forgets_starts: AtomicBool,
 }
@@ -187,26 +190,6 @@ impl Cluster {
         self.forgets_starts.store(true, Ordering::Relaxed);
     }
 
-    /// The founding document.
-    pub(crate) fn genesis(&self) -> &Genesis {
-        &self.genesis
-    }
-
-    /// The trace.
-    pub(crate) fn trace(&self) -> &Trace {
-        &self.trace
-    }
-
-    /// The checks of signature shares.
-    pub(crate) fn ledger(&self) -> &Ledger {
-        &self.ledger
-    }
-
-    /// The network.
-    pub(crate) fn network(&self) -> &SimNetwork {
-        &self.network
-    }
-
     /// Virtual time, milliseconds since 1970.
     pub(crate) fn now_ms(&self) -> u64 {
         clock_ms(self.trace.origin())
@@ -233,11 +216,11 @@ impl Cluster {
         nodes.iter().filter(|(id, _)| members.contains(id)).map(|(id, node)| (*id, node.core.clone())).collect()
     }
 
-    fn node(&self, id: NodeId) -> Result<Node, String> {
+    /// A node that runs.
+    pub(crate) fn node(&self, id: NodeId) -> Result<Node, String> {
         lock(&self.nodes).get(&id).cloned().ok_or_else(|| format!("node {id} does not run"))
     }
 
-    /// A node that runs.
     pub(crate) fn core(&self, id: NodeId) -> Result<SimCore, String> {
         Ok(self.node(id)?.core)
     }
@@ -277,26 +260,6 @@ impl Cluster {
     pub(crate) fn identity(&self, me: NodeId) -> Result<Identity, String> {
         let machine = lock(&self.machines).get(&me).cloned().ok_or_else(|| format!("there is no machine {me}"))?;
         Ok(Identity::from_seed(&machine.secret))
-    }
-
-    /// The way out of a node that runs.
-    pub(crate) fn transport(&self, me: NodeId) -> Result<SimTransport, String> {
-        Ok(self.node(me)?.transport)
-    }
-
-    /// The key slots of a node that runs.
-    pub(crate) fn vault(&self, me: NodeId) -> Result<SimVault, String> {
-        Ok(self.node(me)?.vault)
-    }
-
-    /// The disk of a node that runs.
-    pub(crate) fn store(&self, me: NodeId) -> Result<SimStore, String> {
-        Ok(self.node(me)?.store)
-    }
-
-    /// The random number generator of a node that runs.
-    pub(crate) fn entropy(&self, me: NodeId) -> Result<SharedRng, String> {
-        Ok(self.node(me)?.entropy)
     }
 
     /// Sets the time of day of a machine, so many milliseconds off.

@@ -78,7 +78,7 @@ impl<'a> Crowd<'a> {
         self.gather()?;
         self.order.check(&self.log.borrow())?;
         let (answered, refused, reads) = self.order.count();
-        cluster.trace().note("changes and reads", format!("{answered} {refused} {reads}").as_bytes());
+        cluster.trace.note("changes and reads", format!("{answered} {refused} {reads}").as_bytes());
         Ok((done, answered))
     }
 

@@ -79,6 +79,7 @@ pub(crate) struct Seat {
     pub(crate) store: SimStore,
 }
 
+#[derive(Default)]
 struct Wires {
     seats: BTreeMap<NodeId, Seat>,
     /// Boots that greeted a node since it started: (node, peer).
@@ -113,14 +114,7 @@ struct Fate {
 impl SimNetwork {
     /// A network without nodes.
     pub(crate) fn new(rng: SharedRng, trace: Trace, ledger: Ledger) -> Self {
-        let wires = Wires {
-            seats: BTreeMap::new(),
-            greeted: BTreeMap::new(),
-            cut: BTreeSet::new(),
-            dark: BTreeSet::new(),
-            lost_per_mille: LOST_PER_MILLE,
-            deceits: BTreeMap::new(),
-        };
+        let wires = Wires { lost_per_mille: LOST_PER_MILLE, ..Wires::default() };
         Self { wires: Arc::new(Mutex::new(wires)), rng, trace, ledger }
     }
 

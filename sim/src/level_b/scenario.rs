@@ -61,7 +61,7 @@ macro_rules! scenarios {
             }
         }
 
-        /// Plays the scenario of a seed and returns its [report](super::cluster::Cluster::report).
+        /// Plays the scenario of a seed and returns its report.
         pub(super) async fn play(seed: u64) -> Result<String, String> {
             match Scenario::of(seed) {
                 $(Scenario::$variant => $module::play(seed $(, $argument)?).await,)*

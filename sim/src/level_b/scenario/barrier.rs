@@ -23,8 +23,6 @@ use super::world::World;
 use crate::level_b::cluster::{Cluster, Shape};
 use crate::level_b::surroundings::Clock;
 
-/// Five voters, and a member that only follows and holds shares.
-const SHAPE: Shape = Shape { voters: 5, learners: 1, checkpoint_entries: 16 };
 /// Holders that a signature needs: the minority is enough.
 const THRESHOLD: usize = 2;
 /// How long holders of the two keys go on without hearing of a majority, milliseconds.
@@ -58,7 +56,7 @@ struct Siege<'a> {
 }
 
 pub(super) async fn play(seed: u64, clocks: Clocks) -> Result<String, String> {
-    let world = World::found(seed, SHAPE)?;
+    let world = World::found(seed, Shape::WITH_LEARNER)?;
     let (minority, expected) = draw_minority(&world, clocks)?;
     set_clocks(&world, &minority, clocks);
     let world = world.start().await?;
@@ -76,18 +74,18 @@ pub(super) async fn play(seed: u64, clocks: Clocks) -> Result<String, String> {
     }
 
     // What a lost message would delay is another matter.
-    cluster.network().lose(0);
+    cluster.network.lose(0);
     sleep(Duration::from_millis(chance.between(0, 1_000))).await;
     let majority = cluster.others(&minority);
     let siege = Siege { world: &world, minority, majority };
-    cluster.network().part(&siege.minority, &siege.majority);
+    cluster.network.part(&siege.minority, &siege.majority);
     let (one, other) = try_join(siege.revoke(short, expected), siege.revoke(long, expected)).await?;
     let signed = one + other;
     if signed == 0 {
         return Err("the minority signed nothing before the answer: nothing was put to the test".to_owned());
     }
 
-    cluster.network().heal();
+    cluster.network.heal();
     let is_revoked =
         |on, key: &KeyCertificate| version_on(cluster, on, &key.core.key).map(|v| v.state == KeyState::Revoked);
     let all_know = |cluster: &Cluster| cluster.all(|on, _| Ok(is_revoked(on, short)? && is_revoked(on, long)?));
@@ -103,7 +101,7 @@ pub(super) fn draw_minority(
     clocks: Clocks,
 ) -> Result<(Vec<NodeId>, Enforced), String> {
     let members = cluster.members();
-    let (voters, learners) = members.split_at(usize::from(SHAPE.voters));
+    let (voters, learners) = members.split_at(usize::from(Shape::WITH_LEARNER.voters));
     let voters = chance.shuffled(voters);
     let [first, second, ..] = voters.as_slice() else { return Err("there are too few voters".to_owned()) };
     let byzantine = clocks == Clocks::WithinBounds && chance.between(0, 1) == 1;

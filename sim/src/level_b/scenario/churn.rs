@@ -66,7 +66,7 @@ enum Beside {
 pub(super) async fn play(seed: u64) -> Result<String, String> {
     let world = World::found(seed, Shape::of(VOTERS))?.start().await?.create_release_key(THRESHOLD).await?;
     let World { client, cluster, .. } = &world;
-    cluster.network().lose(1);
+    cluster.network.lose(1);
     let crowd = Crowd::new(seed, client, PAUSE_MS, None);
     let (signed, over) = (Cell::new(0), Cell::new(false));
     let happening = try_join(steps(&world, &signed, &over), keep_signing(&world, &signed, &over));
@@ -76,7 +76,7 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
 
 async fn steps(world: &Keyed, signed: &Cell<usize>, over: &Cell<bool>) -> Result<(), String> {
     for step in world.chance.shuffled(&STEPS) {
-        world.cluster.trace().note("step", format!("{step:?}").as_bytes());
+        world.cluster.trace.note("step", format!("{step:?}").as_bytes());
         let before = signed.get();
         take(world, step).await.map_err(|why| format!("{step:?}: {why}"))?;
         peace(world).await.map_err(|why| format!("after {step:?}: {why}"))?;
@@ -231,12 +231,12 @@ async fn die_in_between(world: &Keyed, victim: NodeId) -> Result<(), String> {
     let on = world.chance.pick(&others)?;
     let before = epoch_on(cluster, on, &key)?;
     let silent = move |_: NodeId, _: Lane, call: &[u8]| !says_activated(victim, call);
-    cluster.network().deceive(victim, Arc::new(Keeps(silent)));
+    cluster.network.deceive(victim, Arc::new(Keeps(silent)));
     begin(world, on, Action::RefreshKey { absent: Vec::new() }).await?;
     let committed = |cluster: &Cluster| Ok(epoch_on(cluster, on, &key)? > before);
     cluster.until("the refresh to be committed", committed).await?;
     drop(cluster.crash(victim).await?);
-    cluster.network().repent(victim);
+    cluster.network.repent(victim);
     cluster.settle().await?;
     for (on, _) in cluster.cores() {
         let activated = version_on(cluster, on, &key)?.certificate.map(|votes| votes.activated);

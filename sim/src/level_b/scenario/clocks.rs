@@ -28,7 +28,7 @@ const FAR: u64 = 64;
 pub(super) async fn play(seed: u64) -> Result<String, String> {
     let world = World::found(seed, Shape::of(5))?.start().await?.create_release_key(THRESHOLD).await?;
     let World { client, cluster, .. } = &world;
-    cluster.network().lose(0);
+    cluster.network.lose(0);
     let crowd = Crowd::new(seed, client, PAUSE_MS, None);
     crowd.during(wrong_clocks(&world)).await?;
     // The clients of the crowd would wait for a leader that orders nothing of the present.

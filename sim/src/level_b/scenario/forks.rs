@@ -53,7 +53,7 @@ pub(super) async fn play(seed: u64, any_head: bool) -> Result<String, String> {
     let world = world.with_key(key);
     let World { cluster, chance, .. } = &world;
     cluster.settle().await?;
-    cluster.network().lose(0);
+    cluster.network.lose(0);
 
     let number = usize::try_from(seed).unwrap_or(0) % LIES.len();
     let (face, halves) = LIES.get(number).copied().ok_or("there is no such lie")?;
@@ -63,7 +63,7 @@ pub(super) async fn play(seed: u64, any_head: bool) -> Result<String, String> {
     let run = Run { world: &world, leader, sides: (some, others), revoked, over: Cell::new(false) };
     if any_head {
         for me in cluster.others(&[leader]) {
-            cluster.network().deceive(me, Arc::new(Agrees::new(cluster, me)?));
+            cluster.network.deceive(me, Arc::new(Agrees::new(cluster, me)?));
         }
     }
     let played = async {
@@ -80,8 +80,8 @@ impl Run<'_> {
         let World { client, cluster, .. } = self.world;
         let on = *some.first().ok_or("nobody has the leader's history")?;
         let request = client.revocation(&self.revoked);
-        cluster.network().deceive(self.leader, Arc::new(self.deceit(face, &request)?));
-        cluster.network().part(some, others);
+        cluster.network.deceive(self.leader, Arc::new(self.deceit(face, &request)?));
+        cluster.network.part(some, others);
         let checked = client.withdraw_by(on, &request).await?;
         let expected = if halves { Enforced::Crash } else { Enforced::Byzantine };
         if checked.enforced != expected || !others.iter().all(|other| checked.missing.contains(other)) {
@@ -95,7 +95,7 @@ impl Run<'_> {
             }
         }
 
-        cluster.network().heal();
+        cluster.network.heal();
         let silent = if halves { [some.as_slice(), others].concat() } else { others.clone() };
         let is_fresh = |cluster: &Cluster, on: &NodeId| Ok::<_, String>(cluster.core(*on)?.lease_view().fresh);
         let stopped = |cluster: &Cluster| {
@@ -166,7 +166,7 @@ impl Run<'_> {
         let key = super::liars::key_of(cluster, leader)?;
         for on in cluster.others(&[leader]) {
             let proofs = cluster.core(on)?.lease_view().equivocations;
-            let true_ones = proofs.iter().filter(|proof| proof.proves(&key, &cluster.genesis().cluster_id()));
+            let true_ones = proofs.iter().filter(|proof| proof.proves(&key, &cluster.genesis.cluster_id()));
             if true_ones.count() != proofs.len() || proofs.is_empty() == (face == Face::Two) {
                 return Err(format!("node {on} has these proofs: {proofs:?}"));
             }

@@ -1,14 +1,14 @@
 //! Injected hardware faults that no node can detect. The [ledger](crate::level_b::ledger) must fail each run.
 
 use symbolon_protocol::request::KeyPolicy;
-use tokio::time::sleep;
 
 use super::world::World;
-use crate::level_b::client::AGAIN;
 use crate::level_b::cluster::Shape;
 
+/// Enough requests for the coordinator to have nonce batches in stock.
+const WARM_UP: u8 = 8;
 /// Enough requests to use up the nonce batches from before the fault.
-const REQUESTS: u8 = 12;
+const REQUESTS: u8 = 64;
 /// How long an acknowledged write stays volatile, milliseconds.
 const WRITE_CACHE_MS: u64 = 1_000;
 
@@ -23,21 +23,21 @@ pub(super) enum Fault {
     StuckEntropy,
 }
 
-/// Even seeds sign in one round, odd seeds in two.
+/// Even seeds use nonce batches and sign in one round. Odd seeds sign in two.
 pub(super) async fn play(seed: u64, fault: Fault) -> Result<String, String> {
     let World { client, cluster, .. } = &World::found(seed, Shape::of(3))?.start().await?;
     let coordinator = cluster.leader()?;
     let policy = KeyPolicy { two_rounds: seed % 2 == 1, ..KeyPolicy::default() };
     let key = client.create_key(coordinator, "release", 2, policy).await?;
     cluster.settle().await?;
-    // The first request takes two rounds under either policy, and orders the nonce batches.
-    client.sign(coordinator, &key, b"on sound hardware").await?;
-    sleep(AGAIN).await;
+    for number in 0..WARM_UP {
+        client.sign(coordinator, &key, &[number]).await?;
+    }
     for holder in cluster.others(&[coordinator]) {
         match fault {
-            Fault::EarlySync => cluster.store(holder)?.acknowledge_early(WRITE_CACHE_MS),
-            Fault::EarlyOwnSync => cluster.store(coordinator)?.acknowledge_early(WRITE_CACHE_MS),
-            Fault::StuckEntropy => cluster.entropy(holder)?.stick(),
+            Fault::EarlySync => cluster.node(holder)?.store.acknowledge_early(WRITE_CACHE_MS),
+            Fault::EarlyOwnSync => cluster.node(coordinator)?.store.acknowledge_early(WRITE_CACHE_MS),
+            Fault::StuckEntropy => cluster.node(holder)?.entropy.stick(),
         }
     }
     for number in 0..REQUESTS {

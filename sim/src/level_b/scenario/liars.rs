@@ -29,8 +29,6 @@ use crate::level_b::crowd::Crowd;
 use crate::level_b::evil::{Corrupts, Forgery, TwoHistories, Usurps, Withholds};
 use crate::level_b::types::{SimTypes, without};
 
-/// Five voters, and a member that only follows and holds shares.
-const SHAPE: Shape = Shape { voters: 5, learners: 1, checkpoint_entries: 16 };
 /// Holders that a signature needs.
 const THRESHOLD: usize = 2;
 /// Between two changes of one client beside all this, milliseconds.
@@ -69,10 +67,10 @@ pub(super) enum Lie {
 
 /// `forged`: only this lie is told, by a liar that has every voter's key.
 pub(super) async fn play(seed: u64, forged: Option<Lie>) -> Result<String, String> {
-    let world = World::found(seed, SHAPE)?.start().await?.create_release_key(THRESHOLD).await?;
+    let world = World::found(seed, Shape::WITH_LEARNER)?.start().await?.create_release_key(THRESHOLD).await?;
     let World { client, cluster, .. } = &world;
     // What a lost message would delay is another matter.
-    cluster.network().lose(0);
+    cluster.network.lose(0);
     let crowd = Crowd::new(seed, client, PAUSE_MS, None);
     if let Some(lie) = forged {
         tell(&world, lie, true).await?;
@@ -97,7 +95,7 @@ async fn lies(world: &Keyed) -> Result<(), String> {
 }
 
 async fn tell(world: &Keyed, lie: Lie, forges: bool) -> Result<(), String> {
-    world.cluster.trace().note("lie", format!("{lie:?}").as_bytes());
+    world.cluster.trace.note("lie", format!("{lie:?}").as_bytes());
     world.cluster.until("the cluster to be well", Cluster::is_well).await?;
     match lie {
         Lie::Withholds => {
@@ -122,7 +120,7 @@ fn keys(world: &Keyed, me: NodeId, forges: bool) -> Result<BTreeMap<NodeId, Iden
 }
 
 fn voters(world: &Keyed) -> Vec<NodeId> {
-    world.cluster.members().into_iter().take(usize::from(SHAPE.voters)).collect()
+    world.cluster.members().into_iter().take(usize::from(Shape::WITH_LEARNER.voters)).collect()
 }
 
 /// Of a voter and a learner nobody signs after the answer, which says byzantine. With two voters the leader makes a majority
@@ -150,7 +148,7 @@ async fn withhold(world: &Keyed, expected: Enforced) -> Result<(), String> {
         body: request.body.0.clone(),
         last: std::sync::Mutex::default(),
     };
-    cluster.network().deceive(leader, Arc::new(deceit));
+    cluster.network.deceive(leader, Arc::new(deceit));
     let checked = client.withdraw_by(leader, &request).await?;
     if checked.enforced != expected || !victims.iter().all(|victim| checked.missing.contains(victim)) {
         return Err(format!("{victims:?} did not hear of it, and the report is {checked:?}"));
@@ -162,7 +160,7 @@ async fn withhold(world: &Keyed, expected: Enforced) -> Result<(), String> {
     }
     // Its own program believes by now what it told the others.
     let remains = cluster.crash(leader).await?;
-    cluster.network().repent(leader);
+    cluster.network.repent(leader);
     cluster.until("the others to agree on a leader", Cluster::is_well).await?;
     cluster.restart(leader, remains).await
 }
@@ -170,14 +168,14 @@ async fn withhold(world: &Keyed, expected: Enforced) -> Result<(), String> {
 async fn usurp(world: &Keyed) -> Result<(), String> {
     let (cluster, leader) = (&world.cluster, world.cluster.leader()?);
     let deceit = Arc::new(Usurps { only: [u64::from(leader.get())].into(), ..Usurps::default() });
-    cluster.network().deceive(leader, Arc::<Usurps>::clone(&deceit));
+    cluster.network.deceive(leader, Arc::<Usurps>::clone(&deceit));
     let other = world.chance.pick(&without(&voters(world), &[leader]))?;
     let deposed = |cluster: &Cluster| {
         let follows = cluster.core(other)?.leader();
         Ok(follows.is_some_and(|other| other != leader))
     };
     cluster.until("the others to have another leader", deposed).await?;
-    cluster.network().repent(leader);
+    cluster.network.repent(leader);
     if deceit.refused.load(Ordering::Relaxed) == 0 {
         return Err("voters that no administrator signed for were not refused".to_owned());
     }
@@ -227,7 +225,7 @@ async fn impersonate(world: &Keyed) -> Result<(), String> {
             *first %= 24;
         }
         let to = world.any_except(&[evil])?;
-        let asked = cluster.transport(evil)?.call(to, lane, noise);
+        let asked = cluster.node(evil)?.transport.call(to, lane, noise);
         cluster.within("an answer to noise", asked).await?.map_err(|e| e.to_string())?;
     }
     Ok(())
@@ -253,7 +251,7 @@ async fn corrupt(world: &Keyed, forges: bool) -> Result<(), String> {
     let mut remains = Some(remains);
     for forgery in [Forgery::Role, Forgery::Key, other] {
         let deceit = Arc::new(forger(world, leader, forgery, forges)?);
-        cluster.network().deceive(leader, Arc::<Corrupts>::clone(&deceit));
+        cluster.network.deceive(leader, Arc::<Corrupts>::clone(&deceit));
         if let Some(remains) = remains.take() {
             cluster.restart(victim, remains).await?;
         }
@@ -266,7 +264,7 @@ async fn corrupt(world: &Keyed, forges: bool) -> Result<(), String> {
     if world.cluster.leader()? == leader && cluster.core(victim)?.applied_index().unwrap_or(0) >= before + FAR {
         return Err("a node took a forged checkpoint".to_owned());
     }
-    cluster.network().repent(leader);
+    cluster.network.repent(leader);
     Ok(())
 }
 
@@ -274,8 +272,8 @@ fn forger(world: &Keyed, leader: NodeId, forgery: Forgery, forges: bool) -> Resu
     Ok(Corrupts {
         me: leader,
         keys: keys(world, leader, forges)?,
-        cluster: world.cluster.genesis().cluster_id(),
-        store: world.cluster.store(leader)?,
+        cluster: world.cluster.genesis.cluster_id(),
+        store: world.cluster.node(leader)?.store,
         forgery,
         done: AtomicUsize::new(0),
         refused: AtomicUsize::new(0),
@@ -289,13 +287,13 @@ async fn tell_two_histories(world: &Keyed) -> Result<(), String> {
     let mut told = world.chance.shuffled(&others);
     told.truncate(1 + world.chance.below(others.len() - 1));
     let identity = cluster.identity(evil)?;
-    let deceit = TwoHistories { identity, cluster: cluster.genesis().cluster_id(), told };
-    cluster.network().deceive(evil, Arc::new(deceit));
+    let deceit = TwoHistories { identity, cluster: cluster.genesis.cluster_id(), told };
+    cluster.network.deceive(evil, Arc::new(deceit));
     let key = key_of(cluster, evil)?;
     // Voters hear from each other what a voter signed. Whoever only asks has what it was told itself.
     let voters = voters(world);
     let proved = |cluster: &Cluster| {
-        let proves = |proof: &Equivocation| proof.node() == evil && proof.proves(&key, &cluster.genesis().cluster_id());
+        let proves = |proof: &Equivocation| proof.node() == evil && proof.proves(&key, &cluster.genesis.cluster_id());
         cluster.all(|on, core| {
             Ok(on == evil || !voters.contains(&on) || core.lease_view().equivocations.iter().any(proves))
         })
@@ -307,13 +305,13 @@ async fn tell_two_histories(world: &Keyed) -> Result<(), String> {
             return Err(format!("node {on} counts one who signed two histories"));
         }
     }
-    cluster.network().repent(evil);
+    cluster.network.repent(evil);
     Ok(())
 }
 
 /// The key of a member of genesis.
 pub(super) fn key_of(cluster: &Cluster, node: NodeId) -> Result<symbolon_protocol::identity::PublicKey, String> {
-    let member = cluster.genesis().members.get(&node).ok_or("it is no member")?;
+    let member = cluster.genesis.members.get(&node).ok_or("it is no member")?;
     Ok(member.key)
 }
 
@@ -324,7 +322,7 @@ pub(super) async fn raft_call(
     to: NodeId,
     call: &RaftCall,
 ) -> Result<RaftAnswer, String> {
-    let asked = cluster.transport(from)?.call(to, Lane::Raft, encode(call));
+    let asked = cluster.node(from)?.transport.call(to, Lane::Raft, encode(call));
     let answer = cluster.within("an answer", asked).await?.map_err(|e| e.to_string())?;
     decode(&answer).map_err(|e| e.to_string())
 }

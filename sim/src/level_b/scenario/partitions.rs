@@ -69,9 +69,9 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
 async fn trouble(world: &Keyed) -> Result<(), String> {
     for fault in world.chance.shuffled(&FAULTS) {
         sleep(world.chance.time(QUIET_MS)).await;
-        world.cluster.trace().note("fault", format!("{fault:?}").as_bytes());
+        world.cluster.trace.note("fault", format!("{fault:?}").as_bytes());
         cause(world, fault).await?;
-        world.cluster.network().heal();
+        world.cluster.network.heal();
     }
     sleep(world.chance.time(QUIET_MS)).await;
     Ok(())
@@ -79,7 +79,7 @@ async fn trouble(world: &Keyed) -> Result<(), String> {
 
 async fn cause(world: &Keyed, fault: Fault) -> Result<(), String> {
     let (cluster, members) = (&world.cluster, world.cluster.members());
-    let network = cluster.network();
+    let network = &cluster.network;
     // While nobody leads it is somebody.
     let leader = cluster.leader().or_else(|_| world.any_member())?;
     let others = without(&members, &[leader]);

@@ -10,7 +10,7 @@ use openraft::Vote;
 use symbolon_protocol::ballot::Grants;
 use symbolon_protocol::certificate::KeyCertificate;
 use symbolon_protocol::fresh::Enforced;
-use symbolon_protocol::genesis::MemberRole;
+use symbolon_protocol::genesis::{Genesis, MemberRole};
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::membership::Followed;
 use symbolon_protocol::peer::RaftAnswer;
@@ -59,14 +59,15 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
     while cluster.applied() < SOME {
         client.register(on, &format!("guest-{}", cluster.applied())).await?;
     }
-    let signed = |cluster: &Cluster| Ok(Offer::of(&cluster.store(on)?).is_ok_and(|offer| offer.signers() >= VOTERS));
+    let signed =
+        |cluster: &Cluster| Ok(Offer::of(&cluster.node(on)?.store).is_ok_and(|offer| offer.signers() >= VOTERS));
     cluster.until("all voters to sign a checkpoint", signed).await?;
     cluster.settle().await?;
-    cluster.network().lose(0);
+    cluster.network.lose(0);
 
     let mut retired = chance.shuffled(&voters);
     let stays = retired.pop().ok_or("there are no voters")?;
-    let (offer, state) = (Offer::of(&cluster.store(on)?)?, OldState::of(&cluster.store(stays)?)?);
+    let (offer, state) = (Offer::of(&cluster.node(on)?.store)?, OldState::of(&cluster.node(stays)?.store)?);
     let world = world.with_key(key);
     let World { cluster, key, .. } = &world;
     churn::grow(&world).await?;
@@ -74,8 +75,8 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
     for me in &retired {
         churn::drain(&world, *me).await?;
         let identity = cluster.identity(*me)?;
-        let deceit = Vouches { me: *me, identity, genesis: cluster.genesis().clone(), state: state.clone() };
-        cluster.network().deceive(*me, Arc::new(deceit));
+        let deceit = Vouches { me: *me, identity, genesis: Genesis::clone(&cluster.genesis), state: state.clone() };
+        cluster.network.deceive(*me, Arc::new(deceit));
     }
     cluster.until("those who stay to agree on a leader", Cluster::is_well).await?;
     let run = Run { world: &world, retired, state, offer };
@@ -92,7 +93,7 @@ impl Run<'_> {
         let leader = cluster.leader()?;
         let (id, member, store) = cluster.enrol(MemberRole::Voter)?;
         let deceit = Arc::new(HandsOut { offer: self.offer.clone(), to: id, handed: AtomicUsize::new(0) });
-        cluster.network().deceive(leader, Arc::<HandsOut>::clone(&deceit));
+        cluster.network.deceive(leader, Arc::<HandsOut>::clone(&deceit));
         let followed = client.change_members(leader, Action::AddMember { id, member, store }).await?;
         cluster.admit(id, followed).await?;
 
@@ -111,7 +112,7 @@ impl Run<'_> {
         if let Some(applied) = cluster.core(id)?.applied_index() {
             return Err(format!("node {id} has applied {applied}, and nobody gave it anything that is true"));
         }
-        cluster.network().repent(leader);
+        cluster.network.repent(leader);
         cluster.recover().await?;
         cluster.compare_histories()
     }
@@ -119,14 +120,14 @@ impl Run<'_> {
     /// A holder that was a voter with them, and another one, hear only those who left.
     async fn to_a_holder(&self, stays: NodeId, key: &KeyCertificate) -> Result<(), String> {
         let World { client, cluster, .. } = self.world;
-        let (learner, _) = cluster.genesis().members.last_key_value().ok_or("there are no members")?;
+        let (learner, _) = cluster.genesis.members.last_key_value().ok_or("there are no members")?;
         let apart = [stays, *learner];
         for on in apart {
             client.sign(on, key, b"while all is well").await?;
         }
         let others = cluster.others(&apart);
-        cluster.network().part(&apart, &others);
-        cluster.network().part(&self.retired, &others);
+        cluster.network.part(&apart, &others);
+        cluster.network.part(&self.retired, &others);
         let on = *others.first().ok_or("nobody is left")?;
         let checked = client.revoke(on, key).await?;
         if checked.enforced != Enforced::Byzantine {
@@ -141,7 +142,7 @@ impl Run<'_> {
             }
             sleep(ASK).await;
         }
-        cluster.network().heal();
+        cluster.network.heal();
         cluster.until("the cluster to be well again", Cluster::is_well).await
     }
 
@@ -153,14 +154,14 @@ impl Run<'_> {
         for me in &self.retired {
             voters.insert(*me, cluster.identity(*me)?);
         }
-        let made_up = self.state.make_up(cluster.genesis(), &voters, (&request, cluster.now_ms()))?;
+        let made_up = self.state.make_up(&cluster.genesis, &voters, (&request, cluster.now_ms()))?;
         let (index, outcome, report) = &made_up;
         let believed = |followed: &Followed| check_report(followed, (&request, outcome, *index), report);
         // It is well made: who knows of no change has to believe it.
-        believed(&Followed::genesis(cluster.genesis())).map_err(|why| format!("the lie is not good enough: {why}"))?;
+        believed(&Followed::genesis(&cluster.genesis)).map_err(|why| format!("the lie is not good enough: {why}"))?;
         match believed(&client.followed()) {
             Err(why) => {
-                cluster.trace().note("not believed", why.as_bytes());
+                cluster.trace.note("not believed", why.as_bytes());
                 Ok(())
             }
             Ok(checked) => Err(format!("a client believes those who left: {checked:?}")),

@@ -45,7 +45,7 @@ enum Trouble {
 pub(super) async fn play(seed: u64) -> Result<String, String> {
     let world = World::found(seed, Shape::of(5))?.start().await?;
     let World { cluster, chance, .. } = &world;
-    cluster.network().lose(LOST.0);
+    cluster.network.lose(LOST.0);
     let troubles = [Trouble::Loss, Trouble::Isolation, Trouble::Crash, Trouble::Absence];
     for trouble in chance.shuffled(&troubles) {
         meet(&world, trouble).await.map_err(|why| format!("{trouble:?}: {why}"))?;
@@ -58,7 +58,7 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
 /// Each trouble has a key of its own: a node is healed once in an hour and key.
 async fn meet(world: &World, trouble: Trouble) -> Result<(), String> {
     let World { cluster, chance, .. } = world;
-    cluster.trace().note("trouble", format!("{trouble:?}").as_bytes());
+    cluster.trace.note("trouble", format!("{trouble:?}").as_bytes());
     let on = world.any_member()?;
     let name = format!("{trouble:?}");
     let key = world.client.create_key(on, &name, THRESHOLD, KeyPolicy::default()).await?;
@@ -77,10 +77,10 @@ async fn meet(world: &World, trouble: Trouble) -> Result<(), String> {
         (Trouble::Isolation, Some(leader)) => {
             begin(world, witness, &id, &[]).await?;
             sleep(chance.time((0, MIDDLE_MS))).await;
-            cluster.network().part(&[leader], &others);
+            cluster.network.part(&[leader], &others);
             sleep(CUT_OFF).await;
             until_reshared(cluster, witness, &id).await?;
-            cluster.network().heal();
+            cluster.network.heal();
         }
         (Trouble::Crash, Some(victim)) => {
             begin(world, witness, &id, &[]).await?;
@@ -99,10 +99,10 @@ async fn meet(world: &World, trouble: Trouble) -> Result<(), String> {
             cluster.restart(victim, remains).await?;
         }
         _ => {
-            cluster.network().lose(LOST.1);
+            cluster.network.lose(LOST.1);
             begin(world, witness, &id, &[]).await?;
             until_reshared(cluster, witness, &id).await?;
-            cluster.network().lose(LOST.0);
+            cluster.network.lose(LOST.0);
         }
     }
     moved_or_ended(&before, &version_on(cluster, witness, &id)?)?;
@@ -138,9 +138,9 @@ async fn sign_with(world: &World, node: NodeId, key: &KeyCertificate) -> Result<
     let mut cut_off = world.chance.shuffled(&holders);
     cut_off.truncate(spared.min(world.cluster.members().len() / 2));
     let rest = world.cluster.others(&cut_off);
-    world.cluster.network().part(&cut_off, &rest);
+    world.cluster.network.part(&cut_off, &rest);
     let signed = world.client.sign(node, key, b"with the share of one who was away").await;
-    world.cluster.network().heal();
+    world.cluster.network.heal();
     let (signed, holds) = (signed?, core.holders.contains(&node));
     if holds && cut_off.len() == spared && !signed.contains(&node) {
         return Err(format!("{signed:?} signed where node {node} was needed"));
@@ -153,9 +153,9 @@ async fn renew_in_peace(world: &World, key: &KeyCertificate) -> Result<(), Strin
     let id = key.core.key;
     let on = world.any_member()?;
     let before = version_on(&world.cluster, on, &id)?;
-    world.cluster.network().lose(0);
+    world.cluster.network.lose(0);
     world.refresh(on, &id).await?;
-    world.cluster.network().lose(LOST.0);
+    world.cluster.network.lose(LOST.0);
     must_have_moved(&before, &version_on(&world.cluster, on, &id)?)?;
     world.client.show_key(on, key).await?;
     let nodes = world.chance.shuffled(&world.cluster.members());

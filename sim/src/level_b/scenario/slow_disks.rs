@@ -21,7 +21,7 @@ const BOUND: Duration = Duration::from_secs(8);
 pub(super) async fn play(seed: u64) -> Result<String, String> {
     let world = World::found(seed, Shape::of(5))?.start().await?.create_release_key(THRESHOLD).await?;
     let World { cluster, .. } = &world;
-    cluster.network().lose(0);
+    cluster.network.lose(0);
     let leader = cluster.leader()?;
     beside(&world, leader, "leader").await?;
     let follower = world.any_except(&[cluster.leader()?])?;
@@ -34,7 +34,7 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
 async fn beside(world: &Keyed, slow: NodeId, what: &str) -> Result<(), String> {
     let World { client, cluster, .. } = world;
     let drag_ms = world.chance.between(DRAG_MS.0, DRAG_MS.1);
-    cluster.store(slow)?.drag(drag_ms);
+    cluster.node(slow)?.store.drag(drag_ms);
     for round in 0..ROUNDS {
         let on = world.any_except(&[slow])?;
         let begun = Instant::now();
@@ -47,7 +47,7 @@ async fn beside(world: &Keyed, slow: NodeId, what: &str) -> Result<(), String> {
             return Err(format!("{took} beside a {what} whose disk takes {drag_ms} ms, in round {round}"));
         }
     }
-    cluster.store(slow)?.drag(0);
+    cluster.node(slow)?.store.drag(0);
     cluster.recover().await?;
     client.sign(slow, &world.key, b"with a fast disk").await.map(drop)
 }

@@ -12,8 +12,6 @@ use super::barrier::{Clocks, draw_minority, revoke_without, set_clocks};
 use super::world::World;
 use crate::level_b::cluster::Shape;
 
-/// Five voters, and a member that only follows and holds shares.
-const SHAPE: Shape = Shape { voters: 5, learners: 1, checkpoint_entries: 16 };
 /// Holders that a signature needs: the minority is enough.
 const THRESHOLD: usize = 2;
 /// Revocations.
@@ -28,12 +26,12 @@ const BEFORE_MS: (u64, u64) = (0, 500);
 const MESSAGE: &[u8] = b"by nobody's leave";
 
 pub(super) async fn play(seed: u64) -> Result<String, String> {
-    let world = World::found(seed, SHAPE)?;
+    let world = World::found(seed, Shape::WITH_LEARNER)?;
     set_clocks(&world, &[], Clocks::WithinBounds);
     let world = world.start().await?;
     let World { cluster, .. } = &world;
     // What a lost message would delay is another matter.
-    cluster.network().lose(0);
+    cluster.network.lose(0);
     for round in 1..=ROUNDS {
         play_round(&world, round).await.map_err(|why| format!("round {round}: {why}"))?;
     }
@@ -57,14 +55,14 @@ async fn play_round(world: &World, round: usize) -> Result<(), String> {
     minority.iter().try_for_each(|me| cluster.pause(*me))?;
     let parted = chance.between(0, 1) == 1;
     if parted {
-        cluster.network().part(&minority, &majority);
+        cluster.network.part(&minority, &majority);
     }
     sleep(chance.time(BEFORE_MS)).await;
     revoke_without(world, chance.pick(&majority)?, &key, &minority, expected).await?;
     minority.iter().try_for_each(|me| cluster.resume(*me))?;
     nobody_signs(world, &key, &minority, waiting).await?;
 
-    cluster.network().heal();
+    cluster.network.heal();
     cluster.recover().await
 }
 

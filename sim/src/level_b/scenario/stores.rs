@@ -41,7 +41,7 @@ enum Store {
 pub(super) async fn play(seed: u64, forgotten: bool) -> Result<String, String> {
     let world = World::found(seed, Shape::of(VOTERS))?.start().await?.create_release_key(THRESHOLD).await?;
     let World { client, cluster, .. } = &world;
-    cluster.network().lose(0);
+    cluster.network.lose(0);
     if forgotten {
         cluster.forget_starts();
         restore_image(&world).await?;
@@ -55,7 +55,7 @@ pub(super) async fn play(seed: u64, forgotten: bool) -> Result<String, String> {
 
 async fn stores(world: &Keyed) -> Result<(), String> {
     for store in world.chance.shuffled(&[Store::Empty, Store::RolledBack, Store::Cloned]) {
-        world.cluster.trace().note("store", format!("{store:?}").as_bytes());
+        world.cluster.trace.note("store", format!("{store:?}").as_bytes());
         meet(world, store).await.map_err(|why| format!("{store:?}: {why}"))?;
     }
     restore_image(world).await.map_err(|why| format!("an image: {why}"))

@@ -23,9 +23,9 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
     client.sign(*second, &key, b"signed by a whole cluster").await?;
 
     // Two nodes do not hear each other; the third one hears both.
-    cluster.network().cut(*first, *second);
+    cluster.network.cut(*first, *second);
     client.sign(*third, &key, b"signed with a cut link").await?;
-    cluster.network().mend(*first, *second);
+    cluster.network.mend(*first, *second);
 
     // One node crashes, whichever it is; the others order and sign.
     let three = chance.shuffled(&cluster.members());

@@ -74,7 +74,7 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
     if !why.contains(&format!("state version {NEW}")) || !why.contains("install a newer release") {
         return Err(format!("node {victim} stopped, and does not say what to install: {why}"));
     }
-    cluster.trace().note("stopped on purpose", why.as_bytes());
+    cluster.trace.note("stopped on purpose", why.as_bytes());
     cluster.until("the others to agree on a leader", Cluster::is_well).await?;
     mixed.ask(LAST).await?;
     cluster.settle().await?;
@@ -137,6 +137,6 @@ async fn refused(client: &Client, on: NodeId, lacking: &[NodeId]) -> Result<(), 
     if refusal.details.get(LACKING) != Some(&Detail::List(names)) {
         return Err(format!("an upgrade is refused for others than {lacking:?}: {refusal}"));
     }
-    client.cluster.trace().note("refused", refusal.message.as_bytes());
+    client.cluster.trace.note("refused", refusal.message.as_bytes());
     Ok(())
 }

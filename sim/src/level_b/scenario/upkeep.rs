@@ -51,7 +51,7 @@ async fn leader_that_hangs(world: &World) -> Result<(), String> {
     let ending = client.create_key(on, "ending", HELD.1, KeyPolicy::default()).await?;
     client.revoke(on, &ending).await?;
     let kept = make(world, "kept", &others, Some(EVERY_MS)).await?.core;
-    cluster.vault(leader)?.hang();
+    cluster.node(leader)?.vault.hang();
     let destroy = Action::DestroyKey { confirm: ending.core.name.clone(), wait_ms: 0 };
     client.withdraw(on, destroy, Some(ending.core.key)).await?;
 
@@ -73,7 +73,7 @@ async fn damaged_share(world: &World) -> Result<(), String> {
     let key = make(world, "worn", &cluster.members(), None).await?;
     let (id, holders) = (key.core.key, world.chance.shuffled(&key.core.holders));
     let [victim, other, witness] = holders.as_slice() else { return Err("the key has other holders".to_owned()) };
-    cluster.vault(*victim)?.lose();
+    cluster.node(*victim)?.vault.lose();
     client.withdraw(*witness, Action::SuspendKey, Some(id)).await?;
     // Who hears of both at once does not drop its share in between, and goes on with what it has read.
     cluster.settle().await?;

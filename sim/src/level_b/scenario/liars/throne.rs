@@ -81,7 +81,7 @@ pub(super) async fn lead_unelected(world: &Keyed, forges: bool) -> Result<(), St
         let ballot = Ballot { term: next.leader_id.term, leader: evil };
         let mut grants = keys(world, evil, forges)?;
         grants.remove(&evil);
-        let sign = |(node, key): (NodeId, Identity)| (node, ballot.sign(&key, &cluster.genesis().cluster_id()));
+        let sign = |(node, key): (NodeId, Identity)| (node, ballot.sign(&key, &cluster.genesis.cluster_id()));
         let grants: Grants = grants.into_iter().map(sign).collect();
         for (number, to) in (0u64..).zip(world.chance.shuffled(&cluster.others(&[evil]))) {
             let entry = Entry { time_ms: cluster.now_ms() + number % 2, payload: Payload::Tick };
@@ -115,7 +115,7 @@ pub(super) async fn drive_apart(world: &Keyed) -> Result<(), String> {
     let (cluster, evil) = (&world.cluster, world.cluster.leader()?);
     let others = world.chance.shuffled(&without(&voters(world), &[evil]));
     let asks = |_: NodeId, lane, call: &[u8]| lane != Lane::Raft || matches!(decode(call), Ok(RaftCall::Vote(_)));
-    cluster.network().deceive(evil, Arc::new(Keeps(asks)));
+    cluster.network.deceive(evil, Arc::new(Keeps(asks)));
     // Whoever has the longest log may be elected by all, and nobody can look whether it has.
     let last = last_entry(cluster, evil)?;
     let longest = LogId::new(last.leader_id, last.index + LIFT);
@@ -132,7 +132,7 @@ pub(super) async fn drive_apart(world: &Keyed) -> Result<(), String> {
         return Err("one who asks for votes again and again keeps all others from being elected".to_owned());
     }
     let remains = cluster.crash(evil).await?;
-    cluster.network().repent(evil);
+    cluster.network.repent(evil);
     cluster.until("the others to elect somebody", Cluster::is_well).await?;
     cluster.restart(evil, remains).await
 }
@@ -141,7 +141,7 @@ pub(super) async fn drive_apart(world: &Keyed) -> Result<(), String> {
 pub(super) async fn depose(world: &Keyed) -> Result<(), String> {
     let (cluster, leader) = (&world.cluster, world.cluster.leader()?);
     let evil = world.chance.pick(&without(&voters(world), &[leader]))?;
-    cluster.network().deceive(evil, Arc::new(Deposes { me: evil }));
+    cluster.network.deceive(evil, Arc::new(Deposes { me: evil }));
     let others = cluster.others(&[evil]);
     for number in 0..CHANGES {
         let (on, name) = (world.chance.pick(&others)?, format!("beside-{evil}-{number}"));
@@ -149,7 +149,7 @@ pub(super) async fn depose(world: &Keyed) -> Result<(), String> {
         registered.map_err(|_| "one voter that says it knows a newer vote leaves nobody time to lead".to_owned())??;
         sleep(Duration::from_secs(1)).await;
     }
-    cluster.network().repent(evil);
+    cluster.network.repent(evil);
     Ok(())
 }
 
@@ -160,14 +160,14 @@ pub(super) async fn idle(world: &Keyed) -> Result<(), String> {
     // From here on everybody waits.
     world.client.register(leader, "the-last-one").await?;
     cluster.settle().await?;
-    cluster.network().deceive(leader, Arc::new(Idles));
+    cluster.network.deceive(leader, Arc::new(Idles));
     sleep(Duration::from_millis(limits::TICK_MS)).await;
     if world.cluster.leader()? != leader {
         return Err("a leader was left before a tick was due".to_owned());
     }
     cluster.until("the others to leave one who orders nothing", |cluster| has_left(cluster, leader)).await?;
     world.sign_through(&others, b"after a leader that ordered nothing").await?;
-    cluster.network().repent(leader);
+    cluster.network.repent(leader);
     cluster.recover().await?;
     cluster.compare_histories()
 }
