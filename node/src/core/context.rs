@@ -5,12 +5,11 @@ use std::sync::Arc;
 use rand_core::RngCore as _;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::genesis::Genesis;
-use symbolon_protocol::id::{BootId, ClusterId, KeyId, NodeId};
+use symbolon_protocol::id::{BootId, ClusterId, KeyId, KeyVersion, NodeId};
 use symbolon_protocol::identity::Identity;
 use symbolon_protocol::request::VerifiedRequest;
 use symbolon_protocol::schema::replicated;
-use symbolon_protocol::state::records;
-use symbolon_protocol::state::records::{ClientRecord, KeyRecord};
+use symbolon_protocol::state::records::{self, ClientRecord, ClusterRecord, KeyRecord, VersionRecord};
 use symbolon_protocol::table::{StoreFault, read};
 use tokio::sync::{Notify, watch};
 
@@ -75,16 +74,41 @@ impl<P: Platform> NodeContext<P> {
         nonce
     }
 
-    /// The key record with an id.
+    pub(crate) fn cluster_record(&self) -> Result<ClusterRecord, Refusal> {
+        records::cluster(&self.tables()).or_stop(self)
+    }
+
     pub(crate) fn key_record(&self, id: &KeyId) -> Result<Option<KeyRecord>, StoreFault> {
         read(&self.tables(), &replicated::key_record(id))
     }
 
-    pub(crate) fn client(&self, request: &VerifiedRequest) -> Result<Option<ClientRecord>, Refusal> {
-        records::client_of(&self.tables(), &request.body().client).map_err(|e| self.fail(&e))
+    pub(crate) fn version_record(&self, key: &KeyId, version: KeyVersion) -> Result<Option<VersionRecord>, StoreFault> {
+        read(&self.tables(), &replicated::version(key, version))
     }
 
-    /// The store failed: nothing that this node would say from now on can be trusted, so it stops.
+    pub(crate) fn client(&self, request: &VerifiedRequest) -> Result<Option<ClientRecord>, Refusal> {
+        records::client_of(&self.tables(), &request.body().client).or_stop(self)
+    }
+
+    /// Calls `probe` now and after every applied entry that touches `key`, until it returns a value.
+    pub(crate) async fn watch_key<R>(
+        &self,
+        key: KeyId,
+        mut applied: watch::Receiver<Option<u64>>,
+        probe: impl Fn() -> Result<Option<R>, Refusal> + Send,
+    ) -> Result<R, Refusal> {
+        loop {
+            let seen = self.generation.of(Some(key));
+            if let Some(value) = probe()? {
+                return Ok(value);
+            }
+            while self.generation.of(Some(key)) == seen {
+                applied.changed().await.map_err(|_| Refusal::new(ErrorCode::Unreachable, "the node stops"))?;
+            }
+        }
+    }
+
+    /// Stops the node, since none of its answers can be trusted after a store fault.
     pub(crate) fn fail(&self, fault: &StoreFault) -> Refusal {
         self.stop(format!("node {} stops: {fault}", self.me));
         Refusal::new(ErrorCode::StorageFailed, format!("node {} cannot use its store and stops", self.me))
@@ -94,9 +118,7 @@ impl<P: Platform> NodeContext<P> {
         tracing::error!(%reason, "stopping after a fatal error");
         self.fatal.send_if_modified(|fatal| {
             let first = fatal.is_none();
-            if first {
-                *fatal = Some(reason);
-            }
+            fatal.get_or_insert(reason);
             first
         });
     }

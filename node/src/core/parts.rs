@@ -1,4 +1,4 @@
-//! What the core of a node is made of.
+//! The inputs for starting a node.
 
 use std::sync::Arc;
 
@@ -12,40 +12,39 @@ use super::audit::Auditing;
 use super::consensus::raft_state::Apply;
 use super::types::{Timing, Vault};
 
-/// What a node is made of.
+/// The configuration and dependencies of a node.
 pub struct Parts<T, S, E> {
-    /// Its number.
+    /// The node's id.
     pub me: NodeId,
-    /// Its identity.
+    /// The node's identity key.
     pub identity: Identity,
-    /// The founding document.
+    /// The cluster's genesis document.
     pub genesis: Arc<Genesis>,
-    /// This start.
+    /// The id of this boot.
     pub boot: BootId,
-    /// Where it keeps things.
+    /// Durable storage.
     pub store: S,
-    /// The way to its peers.
+    /// The connections to peers.
     pub transport: T,
-    /// Clock, entropy, and the machine.
+    /// Clocks, randomness and host information.
     pub surroundings: E,
-    /// Where its shares rest.
+    /// Seals and erases shares.
     pub vault: Box<dyn Vault>,
-    /// Time limits.
+    /// Timeouts and intervals.
     pub timing: Timing,
-    /// Largest usage log, bytes.
+    /// The maximum size of the usage log, in bytes.
     pub usage_bytes: u64,
-    /// What computes signature shares and signatures.
+    /// The implementation of the signing arithmetic.
     pub backend: Backend,
-    /// The highest state version by whose rules this program can apply.
+    /// The newest state version that this program supports.
     pub state_version: u32,
-    /// How the audit log is kept.
+    /// Audit log settings.
     pub auditing: Auditing,
-    /// How it applies an entry: [`symbolon_protocol::state::apply`]; something else only where a later release is tried out.
+    /// The state transition function: [`symbolon_protocol::state::apply`], except when simulating a later release.
     pub apply: Apply<S>,
 }
 
 impl<T, S, E> Parts<T, S, E> {
-    /// Raft's configuration.
     pub(super) fn raft_config(&self) -> Result<Config, String> {
         let ms = |d: std::time::Duration| u64::try_from(d.as_millis()).unwrap_or(u64::MAX);
         let config = Config {
@@ -54,11 +53,12 @@ impl<T, S, E> Parts<T, S, E> {
             election_timeout_min: ms(self.timing.election),
             election_timeout_max: ms(self.timing.election) * 2,
             install_snapshot_timeout: 10_000,
-            // Checkpoints lie at fixed indices, so that all nodes sign the same ones.
+            // Snapshots are taken at fixed indices instead, so that all nodes sign the same ones.
             snapshot_policy: SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: self.genesis.checkpoint_entries,
             enable_pre_vote: Some(true),
-            // Others may have entries of this term that a crash took from this node: it would put different ones in their places.
+            // A restarted leader may have lost entries of its term that followers have, and would write different ones
+            // at the same indices.
             enable_leader_restore: Some(false),
             ..Config::default()
         };

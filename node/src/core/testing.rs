@@ -1,4 +1,4 @@
-//! A whole voter without disk and network, for tests of what a node answers.
+//! Test fixtures: a complete voter without disk or network.
 
 use std::collections::BTreeMap;
 use std::future::{Future, ready};
@@ -7,9 +7,10 @@ use std::sync::{Arc, Mutex};
 use openraft::EmptyNode;
 use rand_core::OsRng;
 use symbolon_protocol::genesis::{Genesis, Member, MemberRole};
-use symbolon_protocol::id::{Name, NodeId};
+use symbolon_protocol::id::{ClusterId, Name, NodeId, RequestId};
 use symbolon_protocol::identity::Identity;
 use symbolon_protocol::limits;
+use symbolon_protocol::request::{Action, Purpose, RequestBody, VersionSelector};
 use symbolon_protocol::sign::arithmetic::Backend;
 use symbolon_protocol::table::{Pair, StoreFault, Tables};
 use zeroize::Zeroizing;
@@ -21,25 +22,19 @@ use super::{Core, Parts, lock};
 use crate::store::{Batch, Change, Column, Store};
 
 openraft::declare_raft_types!(
-    /// Types of these tests.
+    /// The Raft types of tests.
     pub(crate) Types: D = EntryBytes, R = OutcomeBytes, NodeId = u64, Node = EmptyNode,
     LeaderId = LeaderId, AsyncRuntime = openraft_rt_tokio::TokioRuntime,
 );
 
-/// The clock stands still here.
+/// The fixed time of all tests.
 pub(crate) const NOW_MS: u64 = 1_800_000_000_000;
 
 type Table = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// A store in memory: what is written is there.
+/// An in-memory store whose writes are durable at once.
 #[derive(Clone, Default)]
 pub(crate) struct MemoryStore(Arc<Mutex<BTreeMap<Column, Table>>>);
-
-impl MemoryStore {
-    fn table(&self, column: Column) -> Table {
-        lock(&self.0).get(&column).cloned().unwrap_or_default()
-    }
-}
 
 impl Store for MemoryStore {
     fn get(&self, column: Column, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
@@ -57,16 +52,11 @@ impl Store for MemoryStore {
     fn write(&self, batch: Batch) -> Result<(), StoreFault> {
         let mut tables = lock(&self.0);
         for change in batch.0 {
+            let table = tables.entry(change.column()).or_default();
             match change {
-                Change::Put(column, key, value) => {
-                    tables.entry(column).or_default().insert(key, value);
-                }
-                Change::Remove(column, key) => {
-                    tables.entry(column).or_default().remove(&key);
-                }
-                Change::RemoveRange(column, from, to) => {
-                    tables.entry(column).or_default().retain(|key, _| *key < from || *key >= to);
-                }
+                Change::Put(_, key, value) => drop(table.insert(key, value)),
+                Change::Remove(_, key) => drop(table.remove(&key)),
+                Change::RemoveRange(_, from, to) => table.retain(|key, _| *key < from || *key >= to),
             }
         }
         Ok(())
@@ -79,7 +69,7 @@ impl Store for MemoryStore {
     type View = Table;
 
     fn view(&self) -> Table {
-        self.table(Column::State)
+        lock(&self.0).get(&Column::State).cloned().unwrap_or_default()
     }
 }
 
@@ -88,12 +78,7 @@ impl Store for MemoryStore {
 pub(crate) struct Alone;
 
 impl Transport for Alone {
-    fn call(
-        &self,
-        to: NodeId,
-        _lane: Lane,
-        _call: Vec<u8>,
-    ) -> impl Future<Output = Result<Vec<u8>, LinkError>> + Send + 'static {
+    fn call(&self, to: NodeId, _: Lane, _: Vec<u8>) -> impl Future<Output = Result<Vec<u8>, LinkError>> + 'static {
         ready(Err(LinkError(format!("node {to} does not run"))))
     }
 
@@ -102,7 +87,7 @@ impl Transport for Alone {
     }
 }
 
-/// A clock that stands still.
+/// A clock fixed at [`NOW_MS`].
 #[derive(Clone)]
 pub(crate) struct Still;
 
@@ -122,7 +107,7 @@ impl Surroundings for Still {
     }
 }
 
-/// Holds nothing: no key is made here.
+/// A vault for tests that create no keys.
 pub(crate) struct NoVault;
 
 impl Vault for NoVault {
@@ -143,7 +128,7 @@ impl Vault for NoVault {
     }
 }
 
-/// A voter that runs. Of its peers, nodes 1 to 3, it hears only what the test hands to it.
+/// A running voter among nodes 1 to 3. It receives only the calls that the test passes to it.
 pub(crate) type Voter = Core<Types, Alone, MemoryStore, Still>;
 
 pub(crate) fn node(number: u16) -> NodeId {
@@ -172,12 +157,29 @@ pub(crate) fn genesis() -> Genesis {
     }
 }
 
-/// Starts a voter that takes Raft messages, with an empty log and the tables of genesis.
+/// The body of a request from `identity(client)`, valid at [`NOW_MS`].
+pub(crate) fn request_body(cluster: ClusterId, client: u16, id: u8, action: Action) -> RequestBody {
+    RequestBody {
+        cluster,
+        client: identity(client).public(),
+        request_id: RequestId::from_bytes([id; 16]),
+        not_before_ms: NOW_MS,
+        expires_ms: NOW_MS + 60_000,
+        action,
+        key: None,
+        version: VersionSelector::Active,
+        purpose: Purpose::Sign,
+        payload_type: "raw".to_owned(),
+        context: BTreeMap::new(),
+        messages: Vec::new(),
+    }
+}
+
+/// Starts an admitted voter with an empty log and the genesis state.
 pub(crate) async fn voter(number: u16) -> Voter {
     voter_with(number, MemoryStore::default(), Box::new(NoVault)).await
 }
 
-/// The same, on a store and a vault that may hold something.
 pub(crate) async fn voter_with(number: u16, store: MemoryStore, vault: Box<dyn Vault>) -> Voter {
     let (genesis, me) = (Arc::new(genesis()), node(number));
     let boot = open_store(&store, genesis.cluster_id(), me, [9; 16]).await.unwrap();

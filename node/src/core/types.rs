@@ -1,4 +1,4 @@
-//! The types that Raft is instantiated with, and what the core needs of its surroundings.
+//! Raft's type configuration, and the traits through which the core reaches the outside world.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -27,7 +27,7 @@ pub struct EntryBytes(pub Vec<u8>);
 
 impl fmt::Debug for EntryBytes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} bytes", self.0.len())
+        fmt::Display::fmt(self, f)
     }
 }
 
@@ -43,7 +43,7 @@ pub struct OutcomeBytes(pub Vec<u8>);
 
 /// Leader id: standard Raft, one leader per term.
 pub type LeaderId = leader_id_std::LeaderId<u64, u64>;
-/// What a log id names of its leader: the term.
+/// The part of a leader id that a log id carries: the term.
 pub type Committed = <LeaderId as RaftLeaderId>::Committed;
 /// Payload of a Raft entry.
 pub type RaftPayload = EntryPayload<EntryBytes, u64, EmptyNode>;
@@ -53,10 +53,10 @@ pub type RaftEntry = Entry<Committed, RaftPayload>;
 pub type RaftLogId = LogId<Committed>;
 /// A vote.
 pub type RaftVote = Vote<LeaderId>;
-/// A membership with its log id. Addresses are not in it: they come from the admin-signed membership.
+/// A membership with its log id. Addresses come from the admin-signed membership instead.
 pub type RaftMembership = StoredMembership<Committed, u64, EmptyNode>;
 
-/// Raft types of this node over some runtime.
+/// The Raft types of a node, on any runtime.
 pub trait NodeTypes:
     RaftTypeConfig<
         D = EntryBytes,
@@ -87,16 +87,16 @@ impl<C> NodeTypes for C where
 {
 }
 
-/// Which stream a call goes on: neither starves the other.
+/// The stream that carries a call. Each lane has its own, so neither starves the other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lane {
-    /// Raft.
+    /// Raft messages.
     Raft,
-    /// Share operations, signing, everything else.
+    /// Share operations, signing and everything else.
     Work,
 }
 
-/// Why a call to a peer has no answer.
+/// Why a call to a peer got no answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LinkError(pub String);
 
@@ -108,7 +108,7 @@ impl fmt::Display for LinkError {
 
 impl std::error::Error for LinkError {}
 
-/// The way to the peers. Clones are handles to the same one.
+/// The connections to peers. Clones share them.
 pub trait Transport: Clone + Send + Sync + 'static {
     /// Calls a peer and waits for its answer; the caller sets the deadline.
     fn call(
@@ -118,84 +118,68 @@ pub trait Transport: Clone + Send + Sync + 'static {
         call: Vec<u8>,
     ) -> impl Future<Output = Result<Vec<u8>, LinkError>> + Send + 'static;
 
-    /// Whether a peer can be reached, as far as is known.
+    /// Whether a peer is believed to be reachable.
     fn reachable(&self, node: NodeId) -> bool;
 
-    /// Who the peers are from now on: nobody else is called, and nobody else may call. A transport on which everybody is known
-    /// has nothing to do.
+    /// Restricts calls, in both directions, to these peers. The default suits a transport that knows every node.
     fn follow(&self, _peers: &BTreeMap<NodeId, Member>) {}
 }
 
-/// With less free disk space a holder gives no shares, bytes. What is left is for what is ordered, so that a right can still be
-/// taken away; `doctor` calls the disk a failure well before.
+/// A holder stops releasing shares below this much free disk space. The reserve is for the Raft log, so that
+/// permissions can still be revoked; `doctor` reports a failure well before.
 pub const DISK_RESERVE_BYTES: u64 = limits::DISK_FAIL_BYTES / 2;
 
-/// Between two steps of long work that is in no hurry. What is, only lets others go first.
+/// The pause between steps of long background work. Urgent work only yields.
 pub(crate) const REST: Duration = Duration::from_millis(1);
 
-/// Clock, entropy, and the machine.
+/// Clocks, randomness and host information.
 pub trait Surroundings: Clone + Send + Sync + 'static {
-    /// Where random bytes come from.
+    /// The random number generator.
     type Rng: RngCore + CryptoRng + Send;
 
-    /// Milliseconds since 1970.
+    /// Milliseconds since the Unix epoch.
     fn now_ms(&self) -> u64;
 
-    /// Milliseconds of a clock that begins anywhere, never goes back, goes on while the machine sleeps, and that nobody sets.
+    /// Milliseconds on a monotonic clock that keeps running while the machine is suspended.
     fn boot_ms(&self) -> u64;
 
     /// A source of random bytes.
     fn rng(&self) -> Self::Rng;
 
-    /// What the machine says of itself, for `doctor`, and whether a node can be reached on it as the membership says; nothing
-    /// where there is none.
+    /// Host checks for `doctor`, including whether the node is reachable at its membership addresses.
     fn examine(&self, _me: Option<&Member>) -> impl Future<Output = Vec<Check>> + Send {
         std::future::ready(Vec::new())
     }
 
-    /// Processor time of the calling thread; none where it is not known.
+    /// CPU time of the calling thread; zero if unknown.
     fn thread_time(&self) -> Duration {
         Duration::ZERO
     }
 
-    /// The same of the whole process.
+    /// CPU time of the process; zero if unknown.
     fn process_time(&self) -> Duration {
         Duration::ZERO
     }
 
-    /// Free space where the store lies, bytes; no bound where there is none.
+    /// Free bytes on the store's file system; unbounded if there is no disk.
     fn disk_free(&self) -> u64 {
         u64::MAX
     }
 }
 
-/// Where shares rest. A record without its key slot is noise.
+/// Seals each share under its own key slot; erasing the slot destroys the share. Errors are messages for the operator.
 pub trait Vault: Send + Sync + 'static {
-    /// Makes a key slot for a record and seals a share under it. The slot is durable once [`Vault::synced`], asked for
-    /// afterwards, completes.
-    ///
-    /// # Errors
-    /// What the operator should know.
+    /// Creates a key slot for a record and seals a share under it. Durable after the next [`Vault::synced`].
     fn seal(&self, record: [u8; 32], secret: &[u8; 32]) -> Result<Vec<u8>, String>;
 
-    /// Opens a sealed share.
-    ///
-    /// # Errors
-    /// What the operator should know: no slot, or a damaged record.
+    /// Opens a sealed share. Fails if the slot is missing or the record is damaged.
     fn open(&self, record: [u8; 32], sealed: &[u8]) -> Result<Zeroizing<[u8; 32]>, String>;
 
-    /// Erases the key slot of a record. It is overwritten on disk once [`Vault::synced`], asked for afterwards, completes. A
-    /// record without a slot is erased already.
-    ///
-    /// # Errors
-    /// What the operator should know.
+    /// Erases a record's key slot, if it has one. The slot is overwritten on disk by the next [`Vault::synced`].
     fn erase(&self, record: [u8; 32]) -> Result<(), String>;
 
-    /// Completes when every slot that was made or erased before is so on disk. Those who wait at the same time share one sync.
-    /// At once, where slots need no sync.
-    ///
-    /// # Errors (of the future)
-    /// What the operator should know; no change is durable any more then.
+    /// Completes when all earlier slot changes are durable. Concurrent callers share one sync. After an error, no
+    /// further change becomes durable.
     fn synced(&self) -> BoxFuture<'static, Result<(), String>> {
         Box::pin(std::future::ready(Ok(())))
     }
@@ -242,16 +226,16 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Platform for (C, T, 
     type Surroundings = E;
 }
 
-/// Time limits of the core.
+/// Timeouts and intervals of the core.
 #[derive(Debug, Clone, Copy)]
 pub struct Timing {
     /// Raft heartbeat.
     pub heartbeat: Duration,
     /// Shortest election timeout; the longest is twice as long.
     pub election: Duration,
-    /// Answer of a peer to a work call.
+    /// Timeout of a call on the work lane.
     pub call: Duration,
-    /// How often the reconciler looks without being woken.
+    /// Interval of the maintenance loop when nothing wakes it.
     pub reconcile: Duration,
 }
 

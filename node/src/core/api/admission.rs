@@ -9,31 +9,40 @@ use symbolon_protocol::id::NodeId;
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::limits;
 use symbolon_protocol::outcome::Outcome;
-use symbolon_protocol::request::{Action, Path, RequestBody, SignedRequest, VerifiedRequest};
+use symbolon_protocol::request::{Action, Path, SignedRequest, VerifiedRequest};
 use symbolon_protocol::schema::replicated as schema;
 use symbolon_protocol::state::records::{ClientRecord, RequestRecord};
-use symbolon_protocol::state::{Viewer, decide_right, unknown_client};
+use symbolon_protocol::state::{decide_right, unknown_client};
 use symbolon_protocol::table::read;
 
 use super::rate_limit::RateLimiter;
-use crate::core::consensus::Consensus;
-use crate::core::consensus::replica::Replica;
+use crate::core::consensus::{Consensus, Replica};
 use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::holder::Holder;
 use crate::core::holder::recorder::UsageRecorder;
 use crate::core::lock;
 use crate::core::types::Platform;
 
-/// How long a read waits for a state that is certainly current.
-const CURRENT: Duration = Duration::from_millis(500);
+/// How long admission waits for this node to catch up with the leader.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Authenticates, authorises and rate-limits requests.
+/// A verified request from a registered client.
+pub(super) struct Admitted {
+    pub(super) request: VerifiedRequest,
+    pub(super) client: ClientRecord,
+}
+
+impl Admitted {
+    pub(super) fn action(&self) -> &Action {
+        &self.request.body().action
+    }
+}
+
 pub(crate) struct Admission<P: Platform> {
     cx: Arc<NodeContext<P>>,
     replica: Arc<Replica<P>>,
     usage: Arc<UsageRecorder<P>>,
-    /// The rate of ordered requests, by client.
-    orders: Mutex<RateLimiter<PublicKey>>,
+    proposal_rate: Mutex<RateLimiter<PublicKey>>,
 }
 
 impl<P: Platform> Admission<P> {
@@ -42,101 +51,86 @@ impl<P: Platform> Admission<P> {
             cx: Arc::clone(&consensus.cx),
             replica: Arc::clone(&consensus.replica),
             usage: Arc::clone(&holder.usage),
-            orders: Mutex::default(),
+            proposal_rate: Mutex::default(),
         })
     }
 
-    /// The door for clients: encoding, signature, time, path, registered identity, and for reads the right to them.
-    pub(super) async fn admit(
-        &self,
-        request: &SignedRequest,
-        path: Path,
-    ) -> Result<(VerifiedRequest, ClientRecord), Refusal> {
+    /// Checks a request's encoding, signature, path, validity period and client. Reads are also authorised here; other
+    /// requests are authorised when they are applied.
+    pub(super) async fn admit(&self, request: &SignedRequest, path: Path) -> Result<Admitted, Refusal> {
         let verified = request.verify(&self.cx.cluster)?;
         if verified.body().action.path() != path {
             let message = format!("`{}` does not go this way", verified.body().action.name());
             return Err(Refusal::new(ErrorCode::InvalidArgument, message));
         }
         verified.check_time(self.cx.now_ms())?;
-        // A stranger was registered a moment ago, perhaps, and this node lags. But strangers make the leader work only seldom.
+        // An unknown client may just have been registered, but must not make this node query the leader often.
         let known = self.cx.client(&verified)?.is_some();
-        let behind = if known { path == Path::Read } else { self.replica.may_catch_up_for_unknown_client() };
-        let lags = behind && !self.replica.catch_up(CURRENT).await;
-        match self.cx.client(&verified)? {
-            Some(client) => {
-                // What is ordered is decided where it is applied. A refusal by an old state may be wrong, and is not written down.
-                if path == Path::Read
-                    && let Err(refusal) = self.check_right(&client, &verified)
-                {
-                    if !lags {
-                        self.usage.log_usage(self.cx.me, request, &verified, Some(&refusal), None)?;
-                    }
-                    return Err(refusal);
-                }
-                Ok((verified, client))
+        let catch_up = if known { path == Path::Read } else { self.replica.may_catch_up_for_unknown_client() };
+        let stale = catch_up && !self.replica.catch_up(CATCH_UP_TIMEOUT).await;
+        let Some(client) = self.cx.client(&verified)? else {
+            let refusal = unknown_client(&verified);
+            return Err(if stale { self.replica.stale_refusal(&refusal) } else { refusal });
+        };
+        if path == Path::Read
+            && let Err(refusal) = self.authorise(&client, &verified)
+        {
+            // A refusal based on stale state may be wrong, so it is not logged.
+            if !stale {
+                self.usage.log_usage(self.cx.me, request, &verified, Some(&refusal), None)?;
             }
-            None if lags => Err(self.replica.stale_refusal(&unknown_client(&verified))),
-            None => Err(unknown_client(&verified)),
+            return Err(refusal);
         }
+        Ok(Admitted { request: verified, client })
     }
 
-    /// The same for reads.
-    pub(super) async fn admit_read(&self, request: &SignedRequest) -> Result<(VerifiedRequest, ClientRecord), Refusal> {
-        self.admit(request, Path::Read).await
-    }
-
-    pub(super) fn check_right(&self, client: &ClientRecord, request: &VerifiedRequest) -> Result<(), Refusal> {
-        decide_right(&self.cx.tables(), client, request).or_stop(&self.cx)?
-    }
-
-    pub(super) fn viewer<'a>(&self, client: &ClientRecord, body: &'a RequestBody) -> Result<Viewer<'a>, Refusal> {
-        Viewer::of(&self.cx.tables(), client, body).or_stop(&self.cx)
-    }
-
-    /// Who has no right to something gets no place in the log, where it would stay for ever; the usage log of this node has the refusal. A
-    /// right may have been given a moment ago, so only a state that is certainly current refuses; and whoever has the right is told by the log
-    /// alone what else is wrong. `from` is the node that was asked.
+    /// Keeps unauthorised requests out of the permanent log, and records their refusal in the usage log instead. `from`
+    /// is the node that the client asked.
     ///
-    /// # Errors
-    /// `permission_denied`, `not_found`, `unknown_client`, or `not_fresh` when this node cannot tell; `overloaded` for who has much ordered.
-    pub(super) async fn check_orderable(
+    /// A permission may just have been granted, so only current state refuses; a node that cannot catch up returns
+    /// `not_fresh`. Anything else that is wrong with an authorised request is left for `apply` to report.
+    pub(super) async fn admit_proposal(
         &self,
         from: NodeId,
         request: &SignedRequest,
         verified: &VerifiedRequest,
     ) -> Result<(), Refusal> {
-        let decide = || match self.cx.client(verified)? {
-            Some(client) => {
-                self.check_right(&client, verified)?;
-                // Whoever signs may ask for this, without a right to change anything: only what can be approved gets a place.
-                let signs = matches!(verified.body().action, Action::AllowSignatures);
-                // One that was ordered has its answer, and changes nothing more.
-                let is_new = signs && self.recorded(verified)?.is_none();
-                if is_new { self.replica.dry_run(&Payload::Request(request.clone())) } else { Ok(()) }
-            }
-            None => Err(unknown_client(verified)),
-        };
-        if decide().is_err() {
-            let is_current = self.replica.catch_up(CURRENT).await;
-            if let Err(refusal) = decide() {
-                if !is_current {
-                    return Err(self.replica.stale_refusal(&refusal));
-                }
-                // Strangers leave no record: there are too many.
-                if refusal.code != ErrorCode::UnknownClient {
+        if self.check_proposal(request, verified).is_err() {
+            let is_current = self.replica.catch_up(CATCH_UP_TIMEOUT).await;
+            match self.check_proposal(request, verified) {
+                Ok(()) => {}
+                Err(refusal) if !is_current => return Err(self.replica.stale_refusal(&refusal)),
+                // Unknown clients are not logged: anyone can create them.
+                Err(refusal) if refusal.code == ErrorCode::UnknownClient => return Err(refusal),
+                Err(refusal) => {
                     self.usage.log_usage(from, request, verified, Some(&refusal), None)?;
+                    return Err(refusal);
                 }
-                return Err(refusal);
             }
         }
-        // Only now: a peer that repeats what was refused must not use up what the client may have.
-        lock(&self.orders).charge(verified.body().client, self.cx.boot_ms(), limits::CLIENT_ORDERS)
+        // Charged last, so that a peer replaying refused requests cannot use up the client's quota.
+        lock(&self.proposal_rate).charge(verified.body().client, self.cx.boot_ms(), limits::CLIENT_ORDERS)
     }
 
-    /// What became of a request, if it was ordered before.
-    pub(super) fn recorded(&self, request: &VerifiedRequest) -> Result<Option<Outcome>, Refusal> {
+    pub(super) fn authorise(&self, client: &ClientRecord, request: &VerifiedRequest) -> Result<(), Refusal> {
+        decide_right(&self.cx.tables(), client, request).or_stop(&self.cx)?
+    }
+
+    /// The recorded outcome of exactly this request, if it was applied before.
+    pub(super) fn recorded_outcome(&self, request: &VerifiedRequest) -> Result<Option<Outcome>, Refusal> {
         let row = schema::request(&request.body().client, &request.body().request_id);
         let record: Option<RequestRecord> = read(&self.cx.tables(), &row).or_stop(&self.cx)?;
         Ok(record.filter(|record| record.digest == request.digest()).map(|record| record.outcome))
+    }
+
+    fn check_proposal(&self, request: &SignedRequest, verified: &VerifiedRequest) -> Result<(), Refusal> {
+        let client = self.cx.client(verified)?.ok_or_else(|| unknown_client(verified))?;
+        self.authorise(&client, verified)?;
+        // Any signer may request approvals without a permission to change anything, so only what can be approved is
+        // proposed. A request that was applied before already has its outcome and changes nothing.
+        if matches!(verified.body().action, Action::AllowSignatures) && self.recorded_outcome(verified)?.is_none() {
+            self.replica.dry_run(&Payload::Request(request.clone()))?;
+        }
+        Ok(())
     }
 }

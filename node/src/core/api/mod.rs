@@ -7,13 +7,13 @@ mod proposals;
 mod rate_limit;
 pub(crate) mod reads;
 mod refusals;
-
-use std::sync::Arc;
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests;
 
 use self::admission::Admission;
 use self::orders::Orders;
 use self::peers::PeerRouter;
-use self::proposals::Proposals;
 use self::reads::Reads;
 use super::audit::Audit;
 use super::consensus::Consensus;
@@ -22,11 +22,10 @@ use super::health::Health;
 use super::holder::Holder;
 use super::types::Platform;
 
-/// The API components.
 pub(crate) struct Api<P: Platform> {
-    pub(crate) orders: Arc<Orders<P>>,
-    pub(crate) reads: Arc<Reads<P>>,
-    pub(crate) router: Arc<PeerRouter<P>>,
+    pub(crate) orders: Orders<P>,
+    pub(crate) reads: Reads<P>,
+    pub(crate) router: PeerRouter<P>,
 }
 
 impl<P: Platform> Api<P> {
@@ -37,10 +36,11 @@ impl<P: Platform> Api<P> {
         audit: &Audit<P>,
         health: &Health<P>,
     ) -> Self {
-        let (admission, limiter) = (Admission::new(consensus, holder), Arc::default());
-        let orders = Orders::new(consensus, holder, &admission);
-        let reads = Reads::new(consensus, holder, dealing, audit, health, &admission, &orders);
-        let proposals = Proposals::new(consensus, &admission, &limiter);
-        Self { orders, reads, router: PeerRouter::new(consensus, holder, dealing, audit, &proposals, limiter) }
+        let admission = Admission::new(consensus, holder);
+        Self {
+            orders: Orders::new(consensus, holder, &admission),
+            reads: Reads::new(consensus, dealing, audit, health, &admission),
+            router: PeerRouter::new(consensus, holder, dealing, audit, &admission),
+        }
     }
 }

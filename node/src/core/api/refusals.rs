@@ -1,5 +1,7 @@
-//! What refused requests are told in words. Outcomes in the tables have none, so that releases may word things differently; a
-//! node says what it found itself when it applied the entry, as long as it remembers.
+//! Error messages of recently refused requests.
+//!
+//! Stored outcomes carry no message, so that releases may word them differently. Each node remembers the messages that
+//! it produced when it applied the entries.
 
 use std::collections::VecDeque;
 
@@ -7,29 +9,28 @@ use symbolon_protocol::error::Refusal;
 
 use crate::core::consensus::raft_state::RequestName;
 
-/// So many refusals are remembered: those whose clients may still be waiting.
-const REMEMBERED: usize = 256;
+/// Enough for the clients that may still be waiting.
+const CAPACITY: usize = 256;
 
-/// The last refusals, by request.
 #[derive(Default)]
 pub(crate) struct RefusalMessages(VecDeque<(RequestName, Refusal)>);
 
 impl RefusalMessages {
-    /// A request was refused. The outcome of one that comes again has no words.
-    pub(crate) fn note(&mut self, request: RequestName, refusal: &Refusal) {
+    /// Remembers a refusal's message. The outcome of a repeated request has none.
+    pub(crate) fn remember(&mut self, request: RequestName, refusal: &Refusal) {
         if refusal.message.is_empty() {
             return;
         }
         self.0.push_back((request, refusal.clone()));
-        if self.0.len() > REMEMBERED {
+        if self.0.len() > CAPACITY {
             self.0.pop_front();
         }
     }
 
-    /// A refusal as its client is told: code and details are given, the words are this node's own.
-    pub(crate) fn of(&self, request: &RequestName, refusal: &Refusal) -> Refusal {
+    /// Adds this node's message to a stored refusal, or a generic one if it has none with the same code and details.
+    pub(crate) fn restore(&self, request: &RequestName, refusal: &Refusal) -> Refusal {
         let same = |known: &Refusal| known.code == refusal.code && known.details == refusal.details;
-        let own = self.0.iter().rev().find(|(of, known)| of == request && same(known)).map(|(_, known)| known);
+        let own = self.0.iter().rev().find(|(name, known)| name == request && same(known)).map(|(_, known)| known);
         own.unwrap_or(refusal).clone().in_words()
     }
 }
@@ -42,24 +43,24 @@ mod tests {
     use symbolon_protocol::identity::Identity;
 
     #[test]
-    fn words_are_those_of_the_same_request_and_refusal() {
+    fn message_is_restored_only_for_the_same_request_and_refusal() {
         let client = Identity::from_seed(&[1; 32]).public();
-        let (mut words, request) = (RefusalMessages::default(), |n: u8| (client, RequestId::from_bytes([n; 16])));
-        let said = Refusal::new(ErrorCode::WrongState, "this and that").with("keys", Detail::Number(1));
-        let bare = Refusal { message: String::new(), ..said.clone() };
-        words.note(request(1), &said);
-        words.note(request(1), &bare);
-        assert_eq!(words.of(&request(1), &bare), said);
-        let generic = words.of(&request(2), &bare).message;
+        let (mut messages, request) = (RefusalMessages::default(), |n: u8| (client, RequestId::from_bytes([n; 16])));
+        let worded = Refusal::new(ErrorCode::WrongState, "this and that").with("keys", Detail::Number(1));
+        let bare = Refusal { message: String::new(), ..worded.clone() };
+        messages.remember(request(1), &worded);
+        messages.remember(request(1), &bare);
+        assert_eq!(messages.restore(&request(1), &bare), worded);
+        let generic = messages.restore(&request(2), &bare).message;
         assert!(generic.contains("keys: 1") && !generic.contains("this and that"), "{generic}");
         let other = Refusal { code: ErrorCode::NotFound, ..bare.clone() };
-        assert_eq!(words.of(&request(1), &other).code, ErrorCode::NotFound);
+        assert_eq!(messages.restore(&request(1), &other).code, ErrorCode::NotFound);
         let other = Refusal { details: Default::default(), ..bare.clone() };
-        assert!(words.of(&request(1), &other).details.is_empty());
-        for n in 0..REMEMBERED {
-            words.note(request(u8::try_from(2 + n % 200).unwrap_or(2)), &said);
+        assert!(messages.restore(&request(1), &other).details.is_empty());
+        for n in 0..CAPACITY {
+            messages.remember(request(u8::try_from(2 + n % 200).unwrap_or(2)), &worded);
         }
-        assert_eq!(words.0.len(), REMEMBERED);
-        assert_eq!(words.of(&request(1), &bare).message, generic, "forgotten in time");
+        assert_eq!(messages.0.len(), CAPACITY);
+        assert_eq!(messages.restore(&request(1), &bare).message, generic, "forgotten in time");
     }
 }

@@ -12,30 +12,21 @@ use symbolon_protocol::limits;
 use symbolon_protocol::peer::{WorkAnswer, WorkCall};
 use symbolon_protocol::schema::replicated as schema;
 use symbolon_protocol::state::anchors::anchor_of;
-use symbolon_protocol::state::records;
 use symbolon_protocol::table::read;
 use symbolon_protocol::wire::decode;
 
-use super::Auditing;
-use super::history::History;
-use super::notary::Notary;
-use crate::core::consensus::Consensus;
-use crate::core::consensus::members::Members;
-use crate::core::consensus::peers::Peers;
-use crate::core::consensus::replica::Replica;
+use super::{Auditing, History, Notary};
 use crate::core::consensus::snapshot::SnapshotStore;
+use crate::core::consensus::{Consensus, Members, Peers, Replica};
 use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::holder::Holder;
 use crate::core::holder::recorder::UsageRecorder;
 use crate::core::types::{Platform, REST};
 use crate::store::Store;
 
-/// Records in one answer to a peer.
-const RECORDS: usize = 512;
-/// How long an anchor may take to be ordered.
-const ORDER: Duration = Duration::from_secs(3);
+const RECORDS_PER_ANSWER: usize = 512;
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Keeps the audit log complete and within its retention period.
 pub(crate) struct AuditMaintenance<P: Platform> {
     cx: Arc<NodeContext<P>>,
     members: Arc<Members<P>>,
@@ -73,55 +64,63 @@ impl<P: Platform> AuditMaintenance<P> {
             if !self.members.is_admitted() {
                 continue;
             }
-            for result in
-                [self.anchor_usage().await, self.fill_gaps().await, self.prune().await, self.sign_history().await]
-            {
-                // What could not be done now is done in a later round.
-                if let Err(refusal) = result {
-                    tracing::warn!(%refusal, "audit log maintenance failed");
-                }
+            let round = [self.anchor_usage().await, self.fill_gaps().await, self.prune().await, self.sign().await];
+            // The next round retries whatever failed.
+            for refusal in round.into_iter().filter_map(Result::err) {
+                tracing::warn!(%refusal, "audit log maintenance failed");
             }
         }
     }
 
-    /// Has the end of this node's usage log ordered, if the log has grown.
+    /// Records for a peer that lacks them.
+    pub(crate) fn records_for(&self, from: u64, to: u64) -> Result<Vec<Record>, Refusal> {
+        let (mut records, mut bytes) = (Vec::new(), 0);
+        let limit = usize::try_from(to.saturating_sub(from)).unwrap_or(usize::MAX).min(RECORDS_PER_ANSWER);
+        for (index, record) in self.history.records().page(from, limit).or_stop(&self.cx)? {
+            bytes += record.len();
+            if index >= to || bytes > limits::SNAPSHOT_CHUNK_BYTES {
+                break;
+            }
+            records.push(decode(&record)?);
+        }
+        Ok(records)
+    }
+
+    /// Commits an anchor of the usage log's last record, if the log has grown.
     async fn anchor_usage(&self) -> Result<(), Refusal> {
-        let tables = self.cx.tables();
-        let cluster = records::cluster(&tables).or_stop(&self.cx)?;
-        let last = anchor_of(&tables, self.cx.me).or_stop(&self.cx)?;
+        let cluster = self.cx.cluster_record()?;
+        let last = anchor_of(&self.cx.tables(), self.cx.me).or_stop(&self.cx)?;
         let end = self.usage.log().end();
         let early = last.is_some_and(|last| self.cx.now_ms() < last.time_ms.saturating_add(limits::ANCHOR_MS));
         if !cluster.started || early || end.0 <= last.map_or(0, |last| last.sequence) {
             return Ok(());
         }
-        // What is vouched for is on the disk.
+        // Only durable records may be anchored.
         self.cx.store.sync().await.or_stop(&self.cx)?;
         let anchor = Anchor::sign(&self.cx.identity, &self.cx.cluster, self.cx.me, end);
-        self.replica.propose(&Payload::Anchor(anchor), ORDER).await.map(drop)
+        self.replica.propose(&Payload::Anchor(anchor), COMMIT_TIMEOUT).await.map(drop)
     }
 
-    /// Signs the history as the leader, if it has grown.
-    async fn sign_history(&self) -> Result<(), Refusal> {
-        let size = self.replica.applied_index().map_or(0, |index| index.saturating_add(1));
+    /// On the leader, signs a checkpoint if the history has grown.
+    async fn sign(&self) -> Result<(), Refusal> {
         if !self.replica.is_leader() || !self.history.has_log_key() {
             return Ok(());
         }
-        self.notary.checkpoint_of(size).await.map(drop)
+        self.notary.checkpoint_of(self.replica.history_size()).await.map(drop)
     }
 
-    /// Removes what is older than it is to be kept, a little at a time.
+    /// Removes expired records in small steps.
     async fn prune(&self) -> Result<(), Refusal> {
-        let Some(oldest_ms) = self.auditing.removable_ms(self.cx.now_ms()) else { return Ok(()) };
-        self.prune_records(oldest_ms).await?;
-        let anchor = anchor_of(&self.cx.tables(), self.cx.me).or_stop(&self.cx)?;
-        let Some(anchor) = anchor else { return Ok(()) };
+        let Some(cutoff_ms) = self.auditing.removable_ms(self.cx.now_ms()) else { return Ok(()) };
+        self.prune_history(cutoff_ms).await?;
+        let Some(anchor) = anchor_of(&self.cx.tables(), self.cx.me).or_stop(&self.cx)? else { return Ok(()) };
         let mut removed = 0;
-        // No longer in one round: anchors and checkpoints have their time too.
-        let begun = P::now();
-        while begun.elapsed() < self.auditing.every / 2 {
-            match self.usage.log().prune(anchor.sequence, oldest_ms).or_stop(&self.cx)? {
+        // Leave half of the interval for anchors and checkpoints.
+        let started = P::now();
+        while started.elapsed() < self.auditing.every / 2 {
+            match self.usage.log().prune(anchor.sequence, cutoff_ms).or_stop(&self.cx)? {
                 0 => break,
-                some => removed += some,
+                count => removed += count,
             }
             P::sleep(REST).await;
         }
@@ -131,18 +130,15 @@ impl<P: Platform> AuditMaintenance<P> {
         Ok(())
     }
 
-    /// Of the history, all but those since the last checkpoint of the tables.
-    async fn prune_records(&self, oldest_ms: u64) -> Result<(), Refusal> {
-        let checkpoint = SnapshotStore::new(self.cx.store.clone()).current();
-        let checkpoint = checkpoint.map_err(|e| Refusal::new(ErrorCode::StorageFailed, e.to_string()))?;
-        let Some(checkpoint) = checkpoint else { return Ok(()) };
-        let prune = || self.history.records().prune(checkpoint.last_log_id.index, |time_ms| time_ms < oldest_ms);
+    /// Prunes the history, but not beyond the last snapshot.
+    async fn prune_history(&self, cutoff_ms: u64) -> Result<(), Refusal> {
+        let snapshot = SnapshotStore::new(self.cx.store.clone()).current();
+        let snapshot = snapshot.map_err(|e| Refusal::new(ErrorCode::StorageFailed, e.to_string()))?;
+        let Some(before) = snapshot.map(|snapshot| snapshot.last_log_id.index) else { return Ok(()) };
+        let prune = || self.history.records().prune(before, |time_ms| time_ms < cutoff_ms).or_stop(&self.cx);
         let mut removed = 0;
-        loop {
-            match prune().or_stop(&self.cx)? {
-                0 => break,
-                some => removed += some,
-            }
+        while let count @ 1.. = prune()? {
+            removed += count;
             P::sleep(REST).await;
         }
         if removed > 0 {
@@ -160,11 +156,11 @@ impl<P: Platform> AuditMaintenance<P> {
                 while gap.0 < gap.1 && self.peers.is_reachable(node) {
                     let call = WorkCall::Records(gap.0, gap.1);
                     let answer = self.peers.call(node, &call, self.cx.timing.call).await;
-                    let Ok(WorkAnswer::Records(found)) = answer else { break };
-                    let good = self.verified_records(gap, found)?;
-                    let Some(last) = good.last().map(|record| record.index) else { break };
-                    records.fill(gap, &good).or_stop(&self.cx)?;
-                    tracing::info!(peer = %node, from = gap.0, records = good.len(), "fetched missing history records");
+                    let Ok(WorkAnswer::Records(fetched)) = answer else { break };
+                    let verified = self.verified_records(gap, fetched)?;
+                    let Some(last) = verified.last().map(|record| record.index) else { break };
+                    records.fill(gap, &verified).or_stop(&self.cx)?;
+                    tracing::info!(peer = %node, from = gap.0, records = verified.len(), "fetched missing history records");
                     gap.0 = last.saturating_add(1);
                 }
                 if records.gaps().or_stop(&self.cx)?.is_empty() {
@@ -175,31 +171,17 @@ impl<P: Platform> AuditMaintenance<P> {
         Ok(())
     }
 
-    /// The records of an answer, up to the first that is not what stands in this node's own tree or does not lie in the gap.
-    fn verified_records(&self, (from, to): (u64, u64), found: Vec<Record>) -> Result<Vec<Record>, Refusal> {
-        let (mut good, mut next, tables) = (Vec::new(), from, self.cx.tables());
-        for record in found {
+    /// The longest prefix of `records` that ascends within the gap and matches the local tree.
+    fn verified_records(&self, (from, to): (u64, u64), records: Vec<Record>) -> Result<Vec<Record>, Refusal> {
+        let (mut verified, mut next, tables) = (Vec::new(), from, self.cx.tables());
+        for record in records {
             let leaf: Option<Digest> = read(&tables, &schema::tree(0, record.index)).or_stop(&self.cx)?;
             if !(next..to).contains(&record.index) || leaf != Some(record.leaf().hash()) {
                 break;
             }
             next = record.index.saturating_add(1);
-            good.push(record);
+            verified.push(record);
         }
-        Ok(good)
-    }
-
-    /// Records for a peer that lacks them.
-    pub(crate) fn records_for(&self, from: u64, to: u64) -> Result<Vec<Record>, Refusal> {
-        let (mut found, mut bytes) = (Vec::new(), 0);
-        let limit = usize::try_from(to.saturating_sub(from)).map_or(RECORDS, |wanted| wanted.min(RECORDS));
-        for (index, record) in self.history.records().page(from, limit).or_stop(&self.cx)? {
-            bytes += record.len();
-            if index >= to || bytes > limits::SNAPSHOT_CHUNK_BYTES {
-                break;
-            }
-            found.push(decode(&record)?);
-        }
-        Ok(found)
+        Ok(verified)
     }
 }

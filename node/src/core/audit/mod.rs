@@ -1,32 +1,32 @@
-//! The audit log: signed checkpoints of the history, its upkeep, and auditors' queries (`docs/spec/audit.md`).
+//! The audit log: signed checkpoints of the history, its maintenance, and auditors' queries (`docs/spec/audit.md`).
 //!
-//! `examine`, `rows` and `replay` check that a store is unchanged; they also run on the store of a stopped node.
+//! `examine`, `rows` and `replay` check the integrity of a store; they also run on the store of a stopped node.
 
 pub(crate) mod examine;
 pub(crate) mod history;
-pub(crate) mod maintenance;
-pub(crate) mod notary;
-pub(crate) mod queries;
+mod maintenance;
+mod notary;
+mod queries;
 mod replay;
 mod rows;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use self::history::History;
-use self::maintenance::AuditMaintenance;
-use self::notary::Notary;
-use self::queries::AuditQueries;
+pub(crate) use self::history::History;
+pub(crate) use self::maintenance::AuditMaintenance;
+pub(crate) use self::notary::Notary;
+pub(crate) use self::queries::AuditQueries;
 use super::consensus::Consensus;
 use super::holder::Holder;
 use super::types::Platform;
 
-/// How the audit log is kept.
+/// Audit log settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Auditing {
-    /// How often the history is signed and the usage log anchored.
+    /// Interval at which the history is signed and the usage log anchored.
     pub every: Duration,
-    /// How long records are kept; none for ever.
+    /// How long records are kept; `None` keeps them forever.
     pub retention: Option<Duration>,
 }
 
@@ -37,7 +37,7 @@ impl Default for Auditing {
 }
 
 impl Auditing {
-    /// Records from before this time are not kept, milliseconds since 1970; none where all are.
+    /// The time, in milliseconds since the Unix epoch, before which records may be pruned.
     pub(crate) fn removable_ms(&self, now_ms: u64) -> Option<u64> {
         let retention_ms = |retention: Duration| u64::try_from(retention.as_millis()).unwrap_or(u64::MAX);
         self.retention.map(|retention| now_ms.saturating_sub(retention_ms(retention)))

@@ -1,4 +1,4 @@
-//! The history in a store: records against leaves, leaves against the tree above them, Raft's log against the records.
+//! Integrity of the history: records against leaves, leaves against the Merkle tree, and the Raft log against records.
 
 use openraft::EntryPayload;
 use symbolon_protocol::audit::Record;
@@ -6,21 +6,22 @@ use symbolon_protocol::audit::question::Finding;
 use symbolon_protocol::entry::LogEntry;
 use symbolon_protocol::history::{node_hash, root_of};
 use symbolon_protocol::id::Digest;
+use symbolon_protocol::limits::HEADS_KEPT;
 use symbolon_protocol::schema::replicated as schema;
 use symbolon_protocol::table::{StoreFault, Tables as _, read};
 use symbolon_protocol::wire::decode;
 
-use super::examine::{Examiner, LEAF, LOG, PART, Part, RECORD, TOO_EARLY, short};
+use super::examine::{Examiner, LEAF, LOG, PART_RECORDS, Part, RECORD, TOO_EARLY};
 use crate::core::consensus::raft_log::{RaftLog, pack};
 use crate::core::consensus::records::request_row;
 use crate::core::consensus::snapshot::SnapshotStore;
 use crate::core::types::Vault;
 use crate::store::{Column, Store};
 
-/// Roots of which each takes a whole path to calculate.
-const ROOTS: u64 = 2_000;
+/// The most roots checked in one part; each takes a whole path to compute.
+const PART_ROOTS: u64 = 2_000;
 
-/// Numbers in a row that lack the same.
+/// Merges consecutive entries with the same defect into one finding.
 struct Run<'a> {
     kind: &'a str,
     what: &'a str,
@@ -28,7 +29,7 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    fn note(&mut self, findings: &mut Vec<Finding>, number: u64) {
+    fn add(&mut self, findings: &mut Vec<Finding>, number: u64) {
         match &mut self.open {
             Some((_, last)) if *last + 1 == number => *last = number,
             _ => {
@@ -37,6 +38,7 @@ impl Run<'_> {
             }
         }
     }
+
     fn end(&mut self, findings: &mut Vec<Finding>) {
         if let Some((first, last)) = self.open.take() {
             let which = if first == last { format!("{first}") } else { format!("{first} to {last}") };
@@ -46,25 +48,25 @@ impl Run<'_> {
 }
 
 impl<S: Store, V: Vault + ?Sized> Examiner<'_, S, V> {
-    /// Every record against its leaf.
-    pub(super) fn records(&self, size: u64, from: u64) -> Part {
-        let (tables, kept) = (self.tables(), self.kept());
-        let (kept_from, gaps) = (kept.kept_from()?, kept.gaps()?);
-        let end = size.min(from.saturating_add(PART as u64));
-        let mut findings = Vec::from_iter(self.removed()?.filter(|_| from == 0));
+    /// Checks every record against its leaf.
+    pub(super) fn history(&self, size: u64, from: u64) -> Part {
+        let (tables, records) = (self.tables(), self.records());
+        let (kept_from, gaps) = (records.kept_from()?, records.gaps()?);
+        let end = size.min(from.saturating_add(PART_RECORDS as u64));
+        let mut findings = Vec::from_iter(self.check_pruned()?.filter(|_| from == 0));
         let mut no_leaf = Run { kind: LEAF, what: "the tree lacks the leaf: it was cut off or taken out", open: None };
         let mut no_record = Run { kind: RECORD, what: "the record is missing", open: None };
-        let mut records = kept.page(from, PART)?.into_iter().peekable();
+        let mut page = records.page(from, PART_RECORDS)?.into_iter().peekable();
         for index in from..end {
             let leaf: Option<Digest> = read(&tables, &schema::tree(0, index))?;
-            let record = records.next_if(|(at, _)| *at == index);
+            let record = page.next_if(|(at, _)| *at == index);
             let Some(leaf) = leaf else {
-                no_leaf.note(&mut findings, index);
+                no_leaf.add(&mut findings, index);
                 continue;
             };
             let Some((_, bytes)) = record else {
                 if index >= kept_from && !gaps.iter().any(|(from, to)| (*from..*to).contains(&index)) {
-                    no_record.note(&mut findings, index);
+                    no_record.add(&mut findings, index);
                 }
                 continue;
             };
@@ -77,11 +79,11 @@ impl<S: Store, V: Vault + ?Sized> Examiner<'_, S, V> {
                         findings.push(Finding::new(RECORD, name, "is not found by its request any more"));
                     }
                 }
-                // The tree above says which of the two it was.
-                Ok(_) | Err(_) if self.is_leaf_sound(index, &leaf)? => {
+                // The parent node tells whether the record or the leaf was changed.
+                _ if self.is_leaf_sound(index, &leaf)? => {
                     findings.push(Finding::new(RECORD, name, "was changed: it does not have the hash in the tree"));
                 }
-                Ok(_) | Err(_) => findings.push(Finding::new(LEAF, name, "was changed: the record has another hash")),
+                _ => findings.push(Finding::new(LEAF, name, "was changed: the record has another hash")),
             }
         }
         no_leaf.end(&mut findings);
@@ -89,90 +91,63 @@ impl<S: Store, V: Vault + ?Sized> Examiner<'_, S, V> {
         Ok((findings, end.saturating_sub(from), (end < size).then_some((end, 0))))
     }
 
-    /// Whether what is said to be gone because of its age was that old.
-    fn removed(&self) -> Result<Option<Finding>, StoreFault> {
-        let Some(last) = self.kept().last_removed()? else { return Ok(None) };
-        let is_true = read(&self.tables(), &schema::tree(0, last.index))? == Some(last.leaf().hash());
-        let is_old = last.entry().zip(self.removable_ms).is_some_and(|(entry, ms)| entry.time_ms < ms);
-        Ok((!is_true || !is_old).then(|| Finding::new(RECORD, format!("entry {}", last.index), TOO_EARLY)))
-    }
-
-    /// Whether a leaf is the one that the tree above it was made of.
-    fn is_leaf_sound(&self, index: u64, leaf: &Digest) -> Result<bool, StoreFault> {
-        let tables = self.tables();
-        let sibling: Option<Digest> = read(&tables, &schema::tree(0, index ^ 1))?;
-        let parent: Option<Digest> = read(&tables, &schema::tree(1, index >> 1))?;
-        Ok(match (sibling, parent) {
-            (Some(sibling), Some(parent)) if index & 1 == 0 => node_hash(leaf, &sibling) == parent,
-            (Some(sibling), Some(parent)) => node_hash(&sibling, leaf) == parent,
-            // The last one, without a partner: the root right after it is made of it.
-            _ => read(&tables, &schema::root(index))? == root_of(&tables, index + 1)?,
-        })
-    }
-
-    /// Every node of the tree against the two below it; `level` is the one that is looked at, from `position` on.
+    /// Checks the inner nodes of one level against their children, from `position` on.
     pub(super) fn tree(&self, size: u64, position: u64, level: u64) -> Part {
         let (tables, mut findings) = (self.tables(), Vec::new());
         let level = u8::try_from(level.max(1)).unwrap_or(u8::MAX);
         let count = size.checked_shr(u32::from(level)).unwrap_or(0);
-        let end = count.min(position.saturating_add(PART as u64));
-        let below = |position| read::<Digest>(&tables, &schema::tree(level - 1, position));
+        let end = count.min(position.saturating_add(PART_RECORDS as u64));
+        let child = |position| read::<Digest>(&tables, &schema::tree(level - 1, position));
         for position in position..end {
             let node: Option<Digest> = read(&tables, &schema::tree(level, position))?;
-            let (left, right) = (below(2 * position)?, below(2 * position + 1)?);
-            let made = left.zip(right).map(|(left, right)| node_hash(&left, &right));
-            if node.is_none() || made.is_some_and(|made| Some(made) != node) {
+            let (left, right) = (child(2 * position)?, child(2 * position + 1)?);
+            let computed = left.zip(right).map(|(left, right)| node_hash(&left, &right));
+            if node.is_none() || computed.is_some_and(|computed| Some(computed) != node) {
                 let (first, span) = (position << level, 1u64 << level);
-                let what = match node {
-                    Some(node) => format!("{} is not the hash of what is below", short(&node)),
-                    None => "is missing".to_owned(),
-                };
+                let changed = |node: Digest| format!("{:.8} is not the hash of what is below", node.to_string());
+                let what = node.map_or_else(|| "is missing".to_owned(), changed);
                 findings.push(Finding::new(LEAF, format!("node over entries {first} to {}", first + span - 1), what));
             }
         }
-        let next = match (end < count, count > 1) {
-            (true, _) => Some((end, u64::from(level))),
-            (false, true) => Some((0, u64::from(level) + 1)),
-            (false, false) => None,
-        };
+        let level = u64::from(level);
+        let next = if end < count { Some((end, level)) } else { (count > 1).then_some((0, level + 1)) };
         Ok((findings, end.saturating_sub(position), next))
     }
 
-    /// The roots that are kept, against the tree.
+    /// Checks the stored roots against the tree.
     pub(super) fn roots(&self, size: u64, from: u64) -> Part {
         let (tables, mut findings) = (self.tables(), Vec::new());
-        let first = from.max(size.saturating_sub(symbolon_protocol::limits::HEADS_KEPT));
-        let end = size.min(first.saturating_add(ROOTS));
+        let first = from.max(size.saturating_sub(HEADS_KEPT));
+        let end = size.min(first.saturating_add(PART_ROOTS));
         for index in first..end {
-            // Removed meanwhile by an entry that was applied.
+            // An entry applied since may have pushed the root out.
             let Some(root) = read::<Digest>(&tables, &schema::root(index))? else {
-                if tables.get(&schema::tree(0, index.saturating_add(symbolon_protocol::limits::HEADS_KEPT)))?.is_none()
-                {
+                if tables.get(&schema::tree(0, index.saturating_add(HEADS_KEPT)))?.is_none() {
                     findings.push(Finding::new(LEAF, format!("root after entry {index}"), "is missing"));
                 }
                 continue;
             };
-            if root_of(&tables, index + 1).ok().flatten().is_some_and(|made| made != root) {
+            if root_of(&tables, index + 1).ok().flatten().is_some_and(|computed| computed != root) {
                 findings.push(Finding::new(LEAF, format!("root after entry {index}"), "is not that of the tree"));
             }
         }
         Ok((findings, end.saturating_sub(first), (end < size).then_some((end, 0))))
     }
 
-    /// Raft's log, as far as it was applied, against the records.
+    /// Checks the applied part of the Raft log against the records.
     pub(super) fn log(&self, size: u64, from: u64) -> Part {
         let (mut findings, mut at, mut read) = (Vec::new(), from, 0);
         let fault = |error: std::io::Error| StoreFault(error.to_string());
         let log = RaftLog::new(self.store.clone());
-        let entries = log.page(from, size, PART).map_err(fault)?;
-        // Read after them: Raft removes what a checkpoint has.
-        let checkpoint = SnapshotStore::new(self.store.clone()).current().map_err(fault)?.map(|last| last.last_log_id);
-        let first = checkpoint.max(log.purged().map_err(fault)?).map_or(0, |last| last.index + 1);
-        let mut gone = Run { kind: LOG, what: "is missing", open: None };
+        let entries = log.page(from, size, PART_RECORDS).map_err(fault)?;
+        // Read after the entries, because Raft may purge up to the snapshot at any time.
+        let snapshot = SnapshotStore::new(self.store.clone()).current().map_err(fault)?.map(|last| last.last_log_id);
+        let first = snapshot.max(log.purged().map_err(fault)?).map_or(0, |last| last.index + 1);
+        let mut missing = Run { kind: LOG, what: "is missing", open: None };
         for (index, entry) in entries {
-            (at.max(first)..index).for_each(|index| gone.note(&mut findings, index));
+            (at.max(first)..index).for_each(|index| missing.add(&mut findings, index));
             (at, read) = (index + 1, read + 1);
-            let Some(record) = self.kept().get(index).ok().flatten() else { continue };
+            let Some(record) = self.records().get(index).ok().flatten() else { continue };
             let digest = match entry.as_ref().map(|entry| &entry.payload) {
                 Some(EntryPayload::Blank) => Some(LogEntry::Blank.digest()),
                 Some(EntryPayload::Normal(bytes)) => Some(LogEntry::Normal(&bytes.0).digest()),
@@ -186,12 +161,32 @@ impl<S: Store, V: Vault + ?Sized> Examiner<'_, S, V> {
                 findings.push(Finding::new(LOG, format!("entry {index}"), "is not the one that was applied"));
             }
         }
-        if read >= PART as u64 && at < size {
-            gone.end(&mut findings);
-            return Ok((findings, read, Some((at, 0))));
+        let more = read >= PART_RECORDS as u64 && at < size;
+        if !more {
+            (at.max(first)..size).for_each(|index| missing.add(&mut findings, index));
         }
-        (at.max(first)..size).for_each(|index| gone.note(&mut findings, index));
-        gone.end(&mut findings);
-        Ok((findings, read, None))
+        missing.end(&mut findings);
+        Ok((findings, read, more.then_some((at, 0))))
+    }
+
+    /// Checks that the last pruned record is genuine and had expired.
+    fn check_pruned(&self) -> Result<Option<Finding>, StoreFault> {
+        let Some(last) = self.records().last_removed()? else { return Ok(None) };
+        let genuine = read(&self.tables(), &schema::tree(0, last.index))? == Some(last.leaf().hash());
+        let expired = last.entry().zip(self.removable_ms).is_some_and(|(entry, ms)| entry.time_ms < ms);
+        Ok((!genuine || !expired).then(|| Finding::new(RECORD, format!("entry {}", last.index), TOO_EARLY)))
+    }
+
+    /// Whether a leaf matches the tree above it.
+    fn is_leaf_sound(&self, index: u64, leaf: &Digest) -> Result<bool, StoreFault> {
+        let tables = self.tables();
+        let sibling: Option<Digest> = read(&tables, &schema::tree(0, index ^ 1))?;
+        let parent: Option<Digest> = read(&tables, &schema::tree(1, index >> 1))?;
+        Ok(match (sibling, parent) {
+            (Some(sibling), Some(parent)) if index & 1 == 0 => node_hash(leaf, &sibling) == parent,
+            (Some(sibling), Some(parent)) => node_hash(&sibling, leaf) == parent,
+            // The last leaf has no sibling, but the root stored after it depends on it.
+            _ => read(&tables, &schema::root(index))? == root_of(&tables, index + 1)?,
+        })
     }
 }

@@ -7,35 +7,27 @@ use std::time::Duration;
 use openraft::async_runtime::Instant as _;
 use symbolon_protocol::error::Refusal;
 use symbolon_protocol::limits;
-use symbolon_protocol::schema::{private, replicated};
-use symbolon_protocol::state::records::VersionRecord;
+use symbolon_protocol::schema::private;
 use symbolon_protocol::state::view::{Check, DoctorView, Level, Spent};
-use symbolon_protocol::table::read;
 
 use super::inventory::{KeyInventory, KeySummary};
 use super::vitals::{Freshness, Peer, Vitals, VitalsReader};
-use crate::core::consensus::Consensus;
-use crate::core::consensus::members::Members;
+use crate::core::consensus::{Consensus, Members};
 use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::holder::Holder;
 use crate::core::holder::shares::ShareStore;
 use crate::core::types::{Platform, REST, Surroundings};
 use crate::store::{Batch, Column, Store};
 
-/// Synced writes of which the median counts.
-const SYNCS: usize = 5;
-/// Shares that are opened before others may work again.
-const SHARES_AT_ONCE: usize = 64;
-/// A fuller usage log is warned of, percent.
+const SYNC_SAMPLES: usize = 5;
+const SHARES_PER_PAUSE: usize = 64;
 const USAGE_WARN_PERCENT: u64 = 75;
-/// A fuller usage log is a failure, percent: a full one stops the node from signing.
+/// A full usage log stops the node from signing.
 const USAGE_FAIL_PERCENT: u64 = 95;
-/// A lease that lapsed is a failure after so many times what it lasts.
-const LAPSES: u64 = 10;
-/// Names in one list; how many more there are is said.
-const NAMES: usize = 8;
+/// An expired lease becomes a failure at this multiple of its staleness bound.
+const LEASE_FAIL_FACTOR: u64 = 10;
+const MAX_LISTED: usize = 8;
 
-/// Runs the checks.
 pub(crate) struct Doctor<P: Platform> {
     cx: Arc<NodeContext<P>>,
     members: Arc<Members<P>>,
@@ -61,7 +53,7 @@ impl<P: Platform> Doctor<P> {
     }
 
     pub(crate) async fn examine(&self) -> Result<DoctorView, Refusal> {
-        let mut checks = judge(&self.vitals.read().await?);
+        let mut checks = check_vitals(&self.vitals.read().await?);
         checks.push(disk_sync(self.sync_latency().await?));
         checks.push(self.own_shares().await?);
         checks.extend(self.cx.surroundings.examine(self.members.current().members.get(&self.cx.me)).await);
@@ -69,7 +61,7 @@ impl<P: Platform> Doctor<P> {
         Ok(DoctorView { node: self.cx.me, checks, spent: self.spent() })
     }
 
-    /// The core runs on one thread: the others are those of the disk.
+    /// CPU time. The core runs on one thread, so the time of all others counts as storage.
     fn spent(&self) -> Spent {
         let (own, all) = (self.cx.surroundings.thread_time(), self.cx.surroundings.process_time());
         let records = all.saturating_sub(own) + Duration::from_nanos(self.cx.counters.usage_ns.load(Ordering::Relaxed));
@@ -77,94 +69,65 @@ impl<P: Platform> Doctor<P> {
         Spent { all_us: us(all), records_us: us(records) }
     }
 
-    /// How long a synced write takes, the median of a few.
+    /// The median latency of a synced write.
     async fn sync_latency(&self) -> Result<Duration, Refusal> {
-        let mut times = Vec::with_capacity(SYNCS);
-        for _ in 0..SYNCS {
+        let mut times = Vec::with_capacity(SYNC_SAMPLES);
+        for _ in 0..SYNC_SAMPLES {
             let mut batch = Batch::default();
             batch.put(Column::Private, private::probe(), self.cx.now_ms().to_be_bytes().to_vec());
-            let begun = P::now();
+            let started = P::now();
             self.cx.store.write(batch).or_stop(&self.cx)?;
             self.cx.store.sync().await.or_stop(&self.cx)?;
-            times.push(begun.elapsed());
+            times.push(started.elapsed());
         }
         times.sort_unstable();
-        Ok(times.get(SYNCS / 2).copied().unwrap_or_default())
+        Ok(times.get(SYNC_SAMPLES / 2).copied().unwrap_or_default())
     }
 
-    /// Whether the shares that this node should have are there and can be unsealed.
+    /// Checks that this node's shares are present and can be unsealed.
     async fn own_shares(&self) -> Result<Check, Refusal> {
         let me = self.cx.me;
-        let (kept, now_ms) = (self.inventory.keys().await?, self.cx.now_ms());
+        let (summaries, now_ms) = (self.inventory.keys().await?, self.cx.now_ms());
         let named = |key: &&KeySummary| key.name.to_string();
-        // New shares are made of old ones: where too few are left, this node waits for its own in vain.
-        let missed = kept.signing(now_ms).filter(|key| key.stale.contains(&me));
+        // Healing needs a threshold of holders; with fewer, a missing share is lost.
+        let missed = summaries.signing(now_ms).filter(|key| key.stale.contains(&me));
         let (stale, lost): (Vec<_>, Vec<_>) = missed.partition(|key| key.holders.len() >= key.threshold);
         let stale: Vec<String> = stale.iter().map(named).collect();
-        let (mut opened, mut shut) = (0, lost.iter().map(named).collect::<Vec<_>>());
-        for key in kept.signing(now_ms).filter(|key| key.holders.contains(&me)).take(limits::DOCTOR_SHARES) {
+        let (mut opened, mut failed) = (0, lost.iter().map(named).collect::<Vec<_>>());
+        for key in summaries.signing(now_ms).filter(|key| key.holders.contains(&me)).take(limits::DOCTOR_SHARES) {
             if self.share_opens(key)? {
                 opened += 1;
             } else {
-                shut.push(named(&key));
+                failed.push(named(&key));
             }
-            if (opened + shut.len()).is_multiple_of(SHARES_AT_ONCE) {
+            if (opened + failed.len()).is_multiple_of(SHARES_PER_PAUSE) {
                 P::sleep(REST).await;
             }
         }
-        Ok(shares(opened, &shut, &stale))
+        Ok(shares(opened, &failed, &stale))
     }
 
     fn share_opens(&self, key: &KeySummary) -> Result<bool, Refusal> {
-        let version = replicated::version(&key.id, key.version);
-        let record: Option<VersionRecord> = read(&self.cx.tables(), &version).or_stop(&self.cx)?;
-        // The share is wiped at once.
-        Ok(record.as_ref().and_then(VersionRecord::core).is_none_or(|core| self.shares.read(core).is_ok()))
+        let record = self.cx.version_record(&key.id, key.version).or_stop(&self.cx)?;
+        // The opened share is zeroised at once.
+        Ok(record.as_ref().and_then(|record| record.core()).is_none_or(|core| self.shares.read(core).is_ok()))
     }
 }
 
-/// Everything that follows from the vitals alone.
-fn judge(vitals: &Vitals) -> Vec<Check> {
+/// The checks that need only the vitals.
+fn check_vitals(vitals: &Vitals) -> Vec<Check> {
     [clock, peers, releases, members, leader, applied, state_time, keys, usage_log, freshness]
         .map(|check| check(vitals))
         .into()
 }
 
-/// How bad a number is that should be small.
-fn level(value: u64, warn_above: u64, fail_above: u64) -> Level {
-    if value > fail_above {
-        Level::Failure
-    } else if value > warn_above {
-        Level::Warning
-    } else {
-        Level::Ok
-    }
-}
-
-/// With advice only where something is to be done.
-fn graded(name: &str, level: Level, detail: String, advice: &str) -> Check {
-    Check::new(name, level, detail, if level == Level::Ok { "" } else { advice })
-}
-
-/// A list for people, bounded.
-fn listed(names: &[String]) -> String {
-    let shown = names.get(..names.len().min(NAMES)).unwrap_or_default().join(", ");
-    match names.len().saturating_sub(NAMES) {
-        0 => shown,
-        more => format!("{shown} and {more} more"),
-    }
-}
-
 fn clock(vitals: &Vitals) -> Check {
-    let heard = vitals.peers.iter().filter(|peer| peer.reachable);
-    let differences: Vec<(u64, String)> = heard
-        .filter_map(|peer| {
-            let (_, ahead_ms) = peer.said.as_ref()?;
-            let seconds = ahead_ms.unsigned_abs() as f64 / 1000.0;
-            let side = if *ahead_ms < 0 { "behind" } else { "ahead" };
-            Some((ahead_ms.unsigned_abs(), format!("{} is {seconds:.1} s {side}", peer.name)))
-        })
-        .collect();
+    let describe = |peer: &Peer| {
+        let ahead_ms = peer.ahead_ms.filter(|_| peer.reachable)?;
+        let (ms, side) = (ahead_ms.unsigned_abs(), if ahead_ms < 0 { "behind" } else { "ahead" });
+        Some((ms, format!("{} is {:.1} s {side}", peer.name, ms as f64 / 1000.0)))
+    };
+    let differences: Vec<(u64, String)> = vitals.peers.iter().filter_map(describe).collect();
     if differences.is_empty() && !vitals.peers.is_empty() {
         return Check::new("clock", Level::Warning, "no peer clock to compare with", "");
     }
@@ -204,20 +167,16 @@ fn peers(vitals: &Vitals) -> Check {
 
 fn releases(vitals: &Vitals) -> Check {
     let own = env!("CARGO_PKG_VERSION");
-    let said = || vitals.peers.iter().filter_map(|peer| Some((peer, &peer.said.as_ref()?.0)));
-    let old: Vec<String> = said()
-        .filter(|(_, status)| status.state_version < vitals.state_version)
-        .map(|(peer, status)| format!("{} ({})", peer.name, status.release))
-        .collect();
+    let reports = || vitals.peers.iter().filter_map(|peer| Some((&peer.name, peer.status.as_ref()?)));
+    let old = reports().filter(|(_, status)| status.state_version < vitals.state_version);
+    let old: Vec<String> = old.map(|(name, status)| format!("{name} ({})", status.release)).collect();
     let state_version = vitals.state_version;
     if !old.is_empty() {
         let detail = format!("too old for state version {state_version}: {}", listed(&old));
         return Check::new("releases", Level::Failure, detail, "upgrade them");
     }
-    let other: Vec<String> = said()
-        .filter(|(_, status)| status.release != own)
-        .map(|(peer, status)| format!("{} {}", peer.name, status.release))
-        .collect();
+    let other = reports().filter(|(_, status)| status.release != own);
+    let other: Vec<String> = other.map(|(name, status)| format!("{name} {}", status.release)).collect();
     if other.is_empty() {
         return Check::ok("releases", format!("{own} everywhere, state version {state_version}"));
     }
@@ -226,41 +185,28 @@ fn releases(vitals: &Vitals) -> Check {
 }
 
 fn members(vitals: &Vitals) -> Check {
-    let part = if vitals.is_voter { "voter" } else { "learner" };
-    let detail = format!("{part}; {} voters, membership version {}", vitals.voters, vitals.membership);
+    let role = if vitals.is_voter { "voter" } else { "learner" };
+    let detail = format!("{role}; {} voters, membership version {}", vitals.voters, vitals.membership);
     if !vitals.admitted && vitals.started {
         let detail = "this store has no start certificate: the node cannot participate";
-        return Check::new(
-            "members",
-            Level::Failure,
-            detail,
-            "the disk was lost or replaced: see docs/operating/recovery.md",
-        );
+        let advice = "the disk was lost or replaced: see docs/operating/recovery.md";
+        return Check::new("members", Level::Failure, detail, advice);
     }
     if !vitals.started {
         let advice = "start every voter listed in the genesis file";
         return Check::new("members", Level::Failure, "the cluster has not started", advice);
     }
-    if vitals.voters < 3 || vitals.voters.is_multiple_of(2) {
-        return Check::new(
-            "members",
-            Level::Warning,
-            detail,
-            "use three, five or seven voters for the best fault tolerance",
-        );
-    }
-    Check::ok("members", detail)
+    let level = if vitals.voters < 3 || vitals.voters.is_multiple_of(2) { Level::Warning } else { Level::Ok };
+    graded("members", level, detail, "use three, five or seven voters for the best fault tolerance")
 }
 
 fn leader(vitals: &Vitals) -> Check {
-    match &vitals.leader {
-        Some(leader) => Check::ok("leader", format!("{leader} in term {}; this node is {}", vitals.term, vitals.role)),
-        None => {
-            let Vitals { voters, voters_reachable, role, .. } = vitals;
-            let detail = format!("none; {voters_reachable} of {voters} voters can be reached, this node is {role}");
-            Check::new("leader", Level::Failure, detail, "bring back a majority of the voters")
-        }
+    let Vitals { leader, term, role, voters, voters_reachable, .. } = vitals;
+    if let Some(leader) = leader {
+        return Check::ok("leader", format!("{leader} in term {term}; this node is {role}"));
     }
+    let detail = format!("none; {voters_reachable} of {voters} voters can be reached, this node is {role}");
+    Check::new("leader", Level::Failure, detail, "bring back a majority of the voters")
 }
 
 fn applied(vitals: &Vitals) -> Check {
@@ -297,17 +243,13 @@ fn keys(vitals: &Vitals) -> Check {
             detail = format!("{detail}; {} {what}: {}", names.len(), listed(names));
         }
     }
-    let level = match (below.is_empty(), at.is_empty()) {
-        (false, _) => Level::Failure,
-        (true, false) => Level::Warning,
-        (true, true) => Level::Ok,
+    let level = match vitals.margins.iter().map(|key| key.margin).min() {
+        Some(..0) => Level::Failure,
+        Some(0) => Level::Warning,
+        _ => Level::Ok,
     };
-    graded(
-        "keys",
-        level,
-        detail,
-        "restore the holders listed by `symbolon status`, or add holders with `symbolon key reshare`",
-    )
+    let advice = "restore the holders listed by `symbolon status`, or add holders with `symbolon key reshare`";
+    graded("keys", level, detail, advice)
 }
 
 fn usage_log(vitals: &Vitals) -> Check {
@@ -318,9 +260,9 @@ fn usage_log(vitals: &Vitals) -> Check {
 }
 
 fn freshness(vitals: &Vitals) -> Check {
-    let Freshness { age_ms, staleness_ms, fresh, liars } = &vitals.lease;
-    if !liars.is_empty() {
-        let detail = format!("equivocating voters: {}", listed(liars));
+    let Freshness { age_ms, staleness_ms, fresh, equivocators } = &vitals.lease;
+    if !equivocators.is_empty() {
+        let detail = format!("equivocating voters: {}", listed(equivocators));
         return Check::new("freshness", Level::Failure, detail, "replace them; `symbolon status` shows the proof");
     }
     let Some(allowed) = staleness_ms else {
@@ -330,9 +272,9 @@ fn freshness(vitals: &Vitals) -> Check {
         Some(age) => format!("confirmed by a majority {age} ms ago; {allowed} ms are allowed"),
         None => "not confirmed by a majority since start-up".to_owned(),
     };
-    // A lease that lapsed a moment ago is renewed when a request needs it.
-    let lapsed = age_ms.is_some_and(|age| age < allowed.saturating_mul(LAPSES));
-    let level = match (*fresh, lapsed) {
+    // A recently expired lease is renewed on demand.
+    let recent = age_ms.is_some_and(|age| age < allowed.saturating_mul(LEASE_FAIL_FACTOR));
+    let level = match (*fresh, recent) {
         (true, _) => Level::Ok,
         (false, true) => Level::Warning,
         (false, false) => Level::Failure,
@@ -347,10 +289,10 @@ fn disk_sync(took: Duration) -> Check {
     graded("disk_sync", level, detail, "move the store to a faster or less busy disk")
 }
 
-fn shares(opened: usize, shut: &[String], stale: &[String]) -> Check {
+fn shares(opened: usize, failed: &[String], stale: &[String]) -> Check {
     let detail = format!("{opened} can be opened");
-    if !shut.is_empty() {
-        let detail = format!("{detail}; {} cannot: {}", shut.len(), listed(shut));
+    if !failed.is_empty() {
+        let detail = format!("{detail}; {} cannot: {}", failed.len(), listed(failed));
         let advice = "check the disk and the slot file; each affected key has one holder fewer";
         return Check::new("shares", Level::Failure, detail, advice);
     }
@@ -359,6 +301,30 @@ fn shares(opened: usize, shut: &[String], stale: &[String]) -> Check {
         return Check::new("shares", Level::Warning, detail, "the node requests new shares automatically");
     }
     Check::ok("shares", detail)
+}
+
+fn level(value: u64, warn_above: u64, fail_above: u64) -> Level {
+    if value > fail_above {
+        Level::Failure
+    } else if value > warn_above {
+        Level::Warning
+    } else {
+        Level::Ok
+    }
+}
+
+/// A check that carries its advice only if it did not pass.
+fn graded(name: &str, level: Level, detail: String, advice: &str) -> Check {
+    Check::new(name, level, detail, if level == Level::Ok { "" } else { advice })
+}
+
+/// Joins the first few names, and counts the rest.
+fn listed(names: &[String]) -> String {
+    let shown = names.get(..names.len().min(MAX_LISTED)).unwrap_or_default().join(", ");
+    match names.len().saturating_sub(MAX_LISTED) {
+        0 => shown,
+        more => format!("{shown} and {more} more"),
+    }
 }
 
 #[cfg(test)]

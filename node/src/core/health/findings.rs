@@ -11,20 +11,22 @@ use symbolon_protocol::table::StoreFault;
 use symbolon_protocol::wire::{decode, encode};
 
 use crate::core::lock;
-use crate::store::{Batch, Column, Store};
+use crate::store::{Batch, Column, Store, paged};
 
-/// The findings of a node, in its store.
+/// The alarm state shares a table with webhook cursors, under a name that no webhook has.
+const ALARMS: &str = "";
+const PAGE: usize = 1_000;
+
 pub(crate) struct Findings<S> {
     store: S,
-    told: Mutex<Told>,
+    watermark: Mutex<Watermark>,
 }
 
-/// How far the order of events is settled.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Told {
-    /// Number of the last finding that is durable.
+/// How far the order of events is final.
+struct Watermark {
+    /// The number of the last durable finding.
     last: u64,
-    /// While findings are written: the index behind which they stand. Nothing later is told before them.
+    /// While findings are being written, the index that they follow. No later event is published before them.
     until: Option<u64>,
 }
 
@@ -32,29 +34,28 @@ impl<S: Store> Findings<S> {
     pub(crate) fn open(store: S) -> Result<Self, StoreFault> {
         let last = store.last(Column::Private, schema::FINDINGS)?;
         let last = last.map_or(Ok(0), |(_, event)| decode::<Event>(&event).map(|event| event.place.number))?;
-        Ok(Self { store, told: Mutex::new(Told { last, until: None }) })
+        Ok(Self { store, watermark: Mutex::new(Watermark { last, until: None }) })
     }
 
-    /// The alarms that were told before this start.
+    /// The alarms that were raised before this boot.
     pub(super) fn alarms(&self) -> Result<Alarms, StoreFault> {
-        let bytes = self.store.get(Column::Private, &schema::told(ALARMS))?;
-        Ok(bytes.map(|bytes| decode::<Alarms>(&bytes)).transpose()?.unwrap_or_default().restarted())
+        Ok(self.store.read::<Alarms>(Column::Private, &schema::told(ALARMS))?.unwrap_or_default().restarted())
     }
 
-    /// The place of the next finding, behind everything that `applied` gives. Until [`Findings::settle`] nothing later is told.
+    /// Reserves the place after the applied index for the next finding. Later events are held back until
+    /// [`Self::commit`].
     pub(super) fn begin(&self, me: NodeId, applied: impl Fn() -> u64) -> Place {
-        let mut told = lock(&self.told);
+        let mut watermark = lock(&self.watermark);
         let index = applied();
-        told.until = Some(index);
-        Place { index, node: Some(me), number: told.last.saturating_add(1) }
+        watermark.until = Some(index);
+        Place { index, node: Some(me), number: watermark.last.saturating_add(1) }
     }
 
-    /// Makes findings durable, with the alarms that they are about, and lets them be told.
-    pub(super) async fn settle(&self, found: &[Event], alarms: &Alarms) -> Result<(), StoreFault> {
-        let last = found.last().map(|event| event.place.number);
-        if last.is_some() {
+    /// Makes findings and the alarm state durable, then publishes the findings.
+    pub(super) async fn commit(&self, findings: &[Event], alarms: &Alarms) -> Result<(), StoreFault> {
+        if !findings.is_empty() {
             let mut batch = Batch::default();
-            for event in found {
+            for event in findings {
                 let number = event.place.number;
                 batch.put(Column::Private, schema::finding(number), encode(event));
                 if let Some(old) = number.checked_sub(limits::FINDINGS) {
@@ -65,52 +66,34 @@ impl<S: Store> Findings<S> {
             self.store.write(batch)?;
             self.store.sync().await?;
         }
-        let mut told = lock(&self.told);
-        *told = Told { last: last.unwrap_or(told.last), until: None };
+        let mut watermark = lock(&self.watermark);
+        *watermark =
+            Watermark { last: findings.last().map_or(watermark.last, |event| event.place.number), until: None };
         Ok(())
     }
 
-    /// Up to which index and which finding events may be told: what comes later will stand behind both.
-    pub(super) fn settled(&self, applied: impl Fn() -> u64) -> (u64, u64) {
-        let told = lock(&self.told);
-        (told.until.unwrap_or_else(applied), told.last)
+    /// The last index and finding number that may be published. All future events come after both.
+    pub(super) fn published(&self, applied: impl Fn() -> u64) -> (u64, u64) {
+        let watermark = lock(&self.watermark);
+        (watermark.until.unwrap_or_else(applied), watermark.last)
     }
 
-    /// Findings behind a number, at most so many.
+    /// At most `limit` findings after a number.
     pub(super) fn after(&self, number: u64, limit: usize) -> Result<Vec<Event>, StoreFault> {
         let rows = self.store.scan(Column::Private, schema::FINDINGS, &schema::finding(number), limit)?;
         rows.into_iter().map(|(_, event)| Ok(decode(&event)?)).collect()
     }
 
-    /// The last finding that was made before an index was applied.
+    /// The number of the last finding made before `index` was applied.
     pub(super) fn last_before(&self, index: u64) -> Result<u64, StoreFault> {
         let mut number = 0;
-        loop {
-            let page = self.after(number, PAGE)?;
-            let (all, early) = (page.len(), page.partition_point(|event| event.place.index < index));
-            let last = early.checked_sub(1).and_then(|at| page.get(at));
-            number = last.map_or(number, |event| event.place.number);
-            if early < all || all < PAGE {
-                return Ok(number);
+        for row in paged(|after| self.store.scan(Column::Private, schema::FINDINGS, after, PAGE)) {
+            let Event { place, .. } = decode(&row?.1)?;
+            if place.index >= index {
+                break;
             }
+            number = place.number;
         }
-    }
-
-    /// How far a webhook is; none for a new one.
-    pub(crate) fn webhook(&self, name: &str) -> Result<Option<Place>, StoreFault> {
-        let bytes = self.store.get(Column::Private, &schema::told(name))?;
-        Ok(bytes.map(|bytes| decode(&bytes)).transpose()?)
-    }
-
-    /// Notes how far a webhook is. After a crash that may be forgotten, and the last events are sent again.
-    pub(crate) fn set_webhook(&self, name: &str, place: Place) -> Result<(), StoreFault> {
-        let mut batch = Batch::default();
-        batch.put(Column::Private, schema::told(name), encode(&place));
-        self.store.write(batch)
+        Ok(number)
     }
 }
-
-/// The name under which the alarms are kept; no webhook has it.
-const ALARMS: &str = "";
-/// Findings that are read at once.
-const PAGE: usize = 1_000;

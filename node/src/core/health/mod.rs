@@ -1,12 +1,12 @@
-//! What operators are told: status, `doctor`, metrics, alarms and events. Nothing here affects the cluster.
+//! Observability: status, `doctor`, metrics, alarms and events. Nothing here affects the cluster.
 
 mod alarms;
-pub(crate) mod doctor;
+mod doctor;
 pub(crate) mod events;
 mod findings;
 mod inventory;
 pub(crate) mod series;
-pub(crate) mod status;
+mod status;
 mod vitals;
 
 use std::sync::Arc;
@@ -14,11 +14,11 @@ use std::sync::Arc;
 use symbolon_protocol::table::StoreFault;
 
 use self::alarms::AlarmMonitor;
-use self::doctor::Doctor;
-use self::events::EventFeed;
+pub(crate) use self::doctor::Doctor;
+pub(crate) use self::events::EventFeed;
 use self::findings::Findings;
 use self::inventory::KeyInventory;
-use self::status::StatusReporter;
+pub(crate) use self::status::StatusReporter;
 use self::vitals::VitalsReader;
 use super::audit::Audit;
 use super::consensus::Consensus;

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use super::vitals::Vitals;
 use crate::metrics::{ATTEMPT_ENDS, Counters, Exposition, code_name};
 
-/// Roles in Raft, as [`Vitals::role`] has them.
+/// The values of [`Vitals::role`].
 const ROLES: [&str; 6] = ["leader", "follower", "candidate", "learner", "waiting", "stopped"];
 
 pub(crate) fn text(counters: &Counters, vitals: &Vitals, key_series: usize) -> String {
@@ -33,17 +33,12 @@ fn process(out: &mut Exposition, counters: &Counters) {
         let labels = |call: &str, code| vec![call.to_owned(), code_name(code).to_owned()];
         requests.iter().map(move |((call, code), times)| (labels(call, *code), &**times))
     };
-    out.many(
-        ("symbolon_requests_total", "counter", "Client requests answered, by call and outcome."),
-        &["call", "code"],
-        ended().map(|(labels, times)| (labels, times.count())),
-    );
-    let help = "Request latency, by call and outcome.";
-    out.histograms(("symbolon_request_seconds", help), &["call", "code"], ended());
+    let family = ("symbolon_requests_total", "counter", "Client requests answered, by call and outcome.");
+    out.many(family, &["call", "code"], ended().map(|(labels, times)| (labels, times.count())));
+    out.histograms(("symbolon_request_seconds", "Request latency, by call and outcome."), &["call", "code"], ended());
     let help = "Client requests rejected because too many were in flight.";
     out.one("symbolon_requests_turned_away_total", "counter", help, counters.turned_away.load(Ordering::Relaxed));
-    let help = "Client requests in flight.";
-    out.one("symbolon_requests_in_flight", "gauge", help, counters.requests_open.get());
+    out.one("symbolon_requests_in_flight", "gauge", "Client requests in flight.", counters.requests_open.get());
     let help = "Outgoing peer calls in flight on the work lane.";
     out.one("symbolon_work_calls_in_flight", "gauge", help, counters.calls_open.get());
     let help = "Incoming peer calls in flight on the work lane.";
@@ -58,11 +53,8 @@ fn signing(out: &mut Exposition, counters: &Counters, vitals: &Vitals) {
     let help = "Holder sets tried per successful signature coordinated by this node.";
     out.histograms(("symbolon_sign_sessions", help), &[], [(Vec::new(), &counters.sign_sessions)]);
     let counts = counters.shares.counts([None]).into_iter();
-    out.many(
-        ("symbolon_share_answers_total", "counter", "Signature share requests to this node, by outcome."),
-        &["code"],
-        counts.map(|(code, count)| (vec![code_name(code).to_owned()], count)),
-    );
+    let family = ("symbolon_share_answers_total", "counter", "Signature share requests to this node, by outcome.");
+    out.many(family, &["code"], counts.map(|(code, count)| (vec![code_name(code).to_owned()], count)));
     out.one("symbolon_usage_log_bytes", "gauge", "Size of the usage log.", vitals.usage_bytes);
     let help = "Usage log size at which this node stops signing.";
     out.one("symbolon_usage_log_max_bytes", "gauge", help, vitals.usage_max_bytes);
@@ -87,12 +79,8 @@ fn raft(out: &mut Exposition, vitals: &Vitals) {
     out.one("symbolon_raft_term", "gauge", "Current Raft term.", vitals.term);
     let help = "Whether this node knows of a leader with a quorum.";
     out.one("symbolon_raft_leader_known", "gauge", help, u8::from(vitals.leader.is_some()));
-    out.one(
-        "symbolon_state_version",
-        "gauge",
-        "Version of the replicated state machine's rules.",
-        vitals.state_version,
-    );
+    let help = "Version of the replicated state machine's rules.";
+    out.one("symbolon_state_version", "gauge", help, vitals.state_version);
     let help = "State time in seconds since the Unix epoch.";
     out.one("symbolon_state_time_seconds", "gauge", help, seconds(vitals.state_ms));
 }
@@ -102,8 +90,8 @@ fn peers(out: &mut Exposition, counters: &Counters, vitals: &Vitals) {
     let reachable = vitals.peers.iter().map(|peer| (named(&peer.name), u8::from(peer.reachable)));
     let family = ("symbolon_peer_reachable", "gauge", "Whether the peer is reachable from this node.");
     out.many(family, &["node"], reachable);
-    let heard = vitals.peers.iter().filter(|peer| peer.reachable);
-    let ahead = heard.filter_map(|peer| Some((named(&peer.name), peer.said.as_ref()?.1 as f64 / 1000.0)));
+    let reachable = vitals.peers.iter().filter(|peer| peer.reachable);
+    let ahead = reachable.filter_map(|peer| Some((named(&peer.name), peer.ahead_ms? as f64 / 1000.0)));
     let family = ("symbolon_peer_clock_ahead_seconds", "gauge", "Lower bound on how far the peer's clock is ahead.");
     out.many(family, &["node"], ahead);
     let blamed = counters.blame.counts(vitals.peers.iter().map(|peer| peer.id)).into_iter().map(|(node, count)| {
@@ -116,8 +104,7 @@ fn peers(out: &mut Exposition, counters: &Counters, vitals: &Vitals) {
 
 fn keys(out: &mut Exposition, vitals: &Vitals, key_series: usize) {
     let count = |wanted: &dyn Fn(i64) -> bool| vitals.margins.iter().filter(|key| wanted(key.margin)).count();
-    let help = "Active or suspended keys, up to the scan limit.";
-    out.one("symbolon_keys", "gauge", help, vitals.margins.len());
+    out.one("symbolon_keys", "gauge", "Active or suspended keys, up to the scan limit.", vitals.margins.len());
     let help = "Active or suspended keys with fewer usable holders than their threshold.";
     out.one("symbolon_keys_below_threshold", "gauge", help, count(&|margin| margin < 0));
     let help = "Active or suspended keys with exactly as many usable holders as their threshold.";
@@ -144,9 +131,9 @@ mod tests {
     use symbolon_protocol::error::{ErrorCode, Refusal};
 
     use super::*;
-    use crate::core::health::vitals::tests::{margin, well};
+    use crate::core::health::vitals::tests::{healthy, margin};
 
-    /// Reads the text as strictly as its format allows, and gives the value of each series.
+    /// Parses the exposition strictly, and returns the value of each series.
     fn parse(text: &str) -> BTreeMap<String, f64> {
         let mut series = BTreeMap::new();
         let mut families = BTreeSet::new();
@@ -175,13 +162,13 @@ mod tests {
     }
 
     #[test]
-    fn what_was_counted_is_shown_once_and_in_form() {
+    fn exposition_is_well_formed_and_shows_the_counts() {
         let counters = Counters::new(1_500);
         counters.request::<()>("sign", &Ok(()), Duration::from_millis(20));
         counters.request::<()>("sign", &Err(Refusal::new(ErrorCode::NoQuorum, "x")), Duration::from_secs(4));
         counters.share::<()>(&Err(Refusal::new(ErrorCode::PermissionDenied, "x")));
         counters.signed(2);
-        let vitals = well();
+        let vitals = healthy();
         counters.blame.count(vitals.peers.first().unwrap().id);
         let series = parse(&text(&counters, &vitals, 100));
         for (name, value) in [
@@ -208,8 +195,8 @@ mod tests {
     }
 
     #[test]
-    fn keys_in_danger_have_a_series_and_all_are_counted() {
-        let mut vitals = well();
+    fn smallest_margins_get_a_series_and_all_keys_are_counted() {
+        let mut vitals = healthy();
         let mut margins: Vec<_> = (0..500).map(|at| margin(&format!("key{at}"), 2)).collect();
         margins.extend([margin("zero", 0), margin("below", -2)]);
         margins.sort_unstable();
@@ -231,8 +218,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_worked_on_counts_until_it_is_done() {
-        let (counters, mut vitals) = (Counters::new(0), well());
+    fn work_in_flight_counts_until_it_ends() {
+        let (counters, mut vitals) = (Counters::new(0), healthy());
         vitals.behind = Some(7);
         let shown = || {
             let series = parse(&text(&counters, &vitals, 100));
@@ -250,8 +237,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_is_not_shown() {
-        let mut vitals = well();
+    fn unknown_values_are_omitted() {
+        let mut vitals = healthy();
         (vitals.behind, vitals.leader) = (None, None);
         (vitals.lease.age_ms, vitals.lease.staleness_ms) = (None, None);
         let series = parse(&text(&Counters::new(0), &vitals, 100));

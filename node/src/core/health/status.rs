@@ -2,50 +2,32 @@
 
 use std::sync::Arc;
 
-use symbolon_protocol::error::Refusal;
+use symbolon_protocol::blame::Proofs;
+use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::limits;
-use symbolon_protocol::state::view::{KeyStatus, KeyView, NodeView, StatusView};
+use symbolon_protocol::peer::PeerStatus;
+use symbolon_protocol::state::view::{KeyStatus, KeyView, MembersView, NodeView, StatusView};
 use symbolon_protocol::state::{Viewer, records, view};
 use symbolon_protocol::table::StoreFault;
 
 use super::alarms::AlarmMonitor;
-use super::inventory::{KEYS_AT_ONCE, KeyInventory, KeySummary, Margin, has_shares};
-use crate::core::consensus::Consensus;
-use crate::core::consensus::members::Members;
-use crate::core::consensus::peers::Peers;
-use crate::core::consensus::replica::Replica;
+use super::inventory::{KEYS_PER_YIELD, KeyInventory, KeySummary, Margin, has_shares};
+use crate::core::consensus::{Consensus, LeaseKeeper, Members, Peers, Replica};
 use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::holder::blames::Blames;
 use crate::core::types::Platform;
 
-/// Dates of keys that the status names.
-const DATES: usize = 20;
+const MAX_DUE_WARNINGS: usize = 20;
 
-/// What is about to happen to keys by itself, the next first.
-pub(crate) fn due_warnings(keys: &[&KeySummary], now_ms: u64) -> Vec<String> {
-    let named = |key: &&KeySummary| {
-        let name = key.name.clone();
-        key.warnings(now_ms).into_iter().map(move |(at, what)| (at, format!("key `{name}` {what}")))
-    };
-    let mut dates: Vec<(u64, String)> = keys.iter().flat_map(named).collect();
-    dates.sort_unstable();
-    let more = dates.len().saturating_sub(DATES);
-    let mut warnings: Vec<String> = dates.into_iter().take(DATES).map(|(_, what)| what).collect();
-    if more > 0 {
-        warnings
-            .push(format!("{more} more warnings about keys: `symbolon key show` says what is about to happen to one"));
-    }
-    warnings
-}
-
-/// Builds the reply to `symbolon status`.
+/// Builds the replies to `symbolon status`, `member list` and `blame show`.
 pub(crate) struct StatusReporter<P: Platform> {
     cx: Arc<NodeContext<P>>,
     members: Arc<Members<P>>,
     peers: Arc<Peers<P>>,
     replica: Arc<Replica<P>>,
+    lease: Arc<LeaseKeeper<P>>,
     inventory: Arc<KeyInventory<P>>,
     alarms: Arc<AlarmMonitor<P>>,
     blames: Arc<Blames<P::Store>>,
@@ -63,27 +45,27 @@ impl<P: Platform> StatusReporter<P> {
             members: Arc::clone(&consensus.members),
             peers: Arc::clone(&consensus.peers),
             replica: Arc::clone(&consensus.replica),
+            lease: Arc::clone(&consensus.lease),
             inventory: Arc::clone(inventory),
             alarms: Arc::clone(alarms),
             blames: Arc::clone(blames),
         })
     }
 
-    /// The status, with the keys that `viewer` may see if `with_keys`.
     pub(crate) async fn report(&self, viewer: &Viewer<'_>, with_keys: bool) -> Result<StatusView, Refusal> {
-        let cluster = records::cluster(&self.cx.tables()).or_stop(&self.cx)?;
-        let kept = if with_keys { self.inventory.keys().await? } else { Arc::default() };
-        let mut shown = Vec::new();
-        for some in kept.keys.chunks(KEYS_AT_ONCE) {
-            for key in some {
+        let cluster = self.cx.cluster_record()?;
+        let summaries = if with_keys { self.inventory.keys().await? } else { Arc::default() };
+        let mut visible = Vec::new();
+        for chunk in summaries.keys.chunks(KEYS_PER_YIELD) {
+            for key in chunk {
                 if viewer.sees(key.facts.clone()).or_stop(&self.cx)? {
-                    shown.push(&**key);
+                    visible.push(&**key);
                 }
             }
             tokio::task::yield_now().await;
         }
-        let dates = due_warnings(&shown, self.cx.now_ms());
-        let mut margins = self.inventory.margins(shown);
+        let dates = due_warnings(&visible, self.cx.now_ms());
+        let mut margins = self.inventory.margins(visible);
         let key_count = u64::try_from(margins.len()).unwrap_or(u64::MAX);
         margins.truncate(limits::STATUS_KEYS);
         let mut warnings: Vec<String> = self.alarms.cluster_alarms()?.into_iter().map(|alarm| alarm.says).collect();
@@ -103,19 +85,45 @@ impl<P: Platform> StatusReporter<P> {
             nodes: self.members.current().members.keys().map(|id| self.node_view(*id)).collect::<Result<_, _>>()?,
             keys: self.key_statuses(&margins).or_stop(&self.cx)?,
             key_count,
-            all_counted: kept.all,
+            all_counted: summaries.complete,
             warnings,
         })
     }
 
+    /// The members with their live status, and the complete links after a membership version.
+    pub(crate) fn members(&self, after_version: u64) -> Result<MembersView, Refusal> {
+        let mut view = view::members_view(&self.cx.tables(), after_version).or_stop(&self.cx)?;
+        for member in &mut view.members {
+            member.reachable = self.peers.is_reachable(member.id);
+            if let Some(PeerStatus { role, release, applied_index, .. }) = self.status_of(member.id)
+                && member.reachable
+            {
+                (member.raft, member.release, member.applied) = (role, release, Some(applied_index));
+            }
+        }
+        Ok(view)
+    }
+
+    /// This node's evidence against another.
+    pub(crate) fn proofs(&self, accused: NodeId, number: Option<u64>) -> Result<Proofs, Refusal> {
+        let (count, blame) = self.blames.show(accused, number).or_stop(&self.cx)?;
+        let equivocation = self.lease.view().equivocations.into_iter().find(|proof| proof.node() == accused);
+        if blame.is_none() && equivocation.is_none() {
+            let (me, other) = (self.members.name_of(self.cx.me), self.members.name_of(accused));
+            let message = format!("{me} can prove nothing of this kind against {other}");
+            return Err(Refusal::new(ErrorCode::NotFound, message));
+        }
+        Ok(Proofs { accused, count, blame, equivocation })
+    }
+
+    /// This node's own status, or a peer's last report.
+    fn status_of(&self, node: NodeId) -> Option<PeerStatus> {
+        if node == self.cx.me { Some(self.replica.status()) } else { Some(self.peers.last_report(node)?.status) }
+    }
+
     fn node_view(&self, id: NodeId) -> Result<NodeView, Refusal> {
-        let heard = self.peers.last_report(id).map(|heard| heard.status);
-        let status = if id == self.cx.me { Some(self.replica.status()) } else { heard };
-        let reachable = self.peers.is_reachable(id);
-        let role = match (&status, reachable) {
-            (Some(status), true) => status.role.clone(),
-            _ => "unknown".to_owned(),
-        };
+        let (status, reachable) = (self.status_of(id), self.peers.is_reachable(id));
+        let role = status.as_ref().filter(|_| reachable).map_or("unknown", |status| &status.role).to_owned();
         let name = self.members.current().members.get(&id).map(|member| member.name.clone());
         Ok(NodeView {
             id,
@@ -140,7 +148,7 @@ impl<P: Platform> StatusReporter<P> {
 
     fn key_status(&self, key: &KeyView) -> Option<KeyStatus> {
         let version = key.current.and_then(|number| key.version(number)).or_else(|| key.latest())?;
-        // What has no shares has no margin to watch; `key list` still shows it.
+        // A version without shares has no margin to watch; `key list` still shows it.
         if matches!(version.state, KeyState::Destroyed | KeyState::Failed) {
             return None;
         }
@@ -160,4 +168,21 @@ impl<P: Platform> StatusReporter<P> {
             running: version.running.clone(),
         })
     }
+}
+
+/// The upcoming transitions of keys, soonest first.
+fn due_warnings(keys: &[&KeySummary], now_ms: u64) -> Vec<String> {
+    let named = |key: &&KeySummary| {
+        let name = key.name.clone();
+        key.warnings(now_ms).into_iter().map(move |(at, what)| (at, format!("key `{name}` {what}")))
+    };
+    let mut dates: Vec<(u64, String)> = keys.iter().flat_map(named).collect();
+    dates.sort_unstable();
+    let more = dates.len().saturating_sub(MAX_DUE_WARNINGS);
+    let mut warnings: Vec<String> = dates.into_iter().take(MAX_DUE_WARNINGS).map(|(_, what)| what).collect();
+    if more > 0 {
+        warnings
+            .push(format!("{more} more warnings about keys: `symbolon key show` says what is about to happen to one"));
+    }
+    warnings
 }

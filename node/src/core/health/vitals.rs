@@ -6,22 +6,17 @@ use symbolon_protocol::error::Refusal;
 use symbolon_protocol::fresh::LeaseView;
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::peer::PeerStatus;
-use symbolon_protocol::state::{records, running_operations};
+use symbolon_protocol::state::running_operations;
 
 use super::inventory::{KeyInventory, Margin};
-use crate::core::consensus::Consensus;
 use crate::core::consensus::boots::PeerBoots;
-use crate::core::consensus::lease::LeaseKeeper;
-use crate::core::consensus::members::Members;
-use crate::core::consensus::peers::Peers;
-use crate::core::consensus::replica::Replica;
+use crate::core::consensus::{Consensus, LeaseKeeper, Members, Peers, Replica};
 use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::holder::Holder;
 use crate::core::holder::recorder::UsageRecorder;
 use crate::core::types::Platform;
 
-/// Share operations that are counted.
-const OPERATIONS: usize = 1_000;
+const MAX_OPERATIONS: usize = 1_000;
 
 /// Another member as this node sees it.
 #[derive(Debug)]
@@ -30,36 +25,35 @@ pub(crate) struct Peer {
     pub(crate) name: String,
     pub(crate) reachable: bool,
     pub(crate) quarantined: bool,
-    /// What it said last, and by how much its clock is ahead.
-    pub(crate) said: Option<(PeerStatus, i64)>,
+    pub(crate) status: Option<PeerStatus>,
+    /// How far its clock was ahead at its last status report.
+    pub(crate) ahead_ms: Option<i64>,
 }
 
-/// How this node is.
 #[derive(Debug)]
 pub(crate) struct Vitals {
     pub(crate) now_ms: u64,
-    /// Whether the store is the certified one.
+    /// Whether the store has a start certificate.
     pub(crate) admitted: bool,
-    /// Whether the cluster has started.
     pub(crate) started: bool,
     pub(crate) role: String,
     pub(crate) term: u64,
-    /// Name of the leader, as long as it can be one.
+    /// The leader's name, if it and a majority of the voters are reachable.
     pub(crate) leader: Option<String>,
     pub(crate) applied: u64,
-    /// Entries that the leader applied and this node did not; none while no leader is known.
+    /// How many entries this node lags behind the leader, if one is known.
     pub(crate) behind: Option<u64>,
     pub(crate) state_version: u32,
     pub(crate) state_ms: u64,
     pub(crate) membership: u64,
     pub(crate) voters: usize,
-    /// Voters that can be reached, this node included if it is one.
+    /// Includes this node if it is a voter.
     pub(crate) voters_reachable: usize,
     pub(crate) is_voter: bool,
     pub(crate) peers: Vec<Peer>,
-    /// Of the keys that sign or are suspended; the smallest first.
+    /// The margins of active and suspended keys, smallest first.
     pub(crate) margins: Vec<Margin>,
-    /// Whether all keys were looked at.
+    /// Whether the scan reached every key.
     pub(crate) all_keys: bool,
     pub(crate) usage_bytes: u64,
     pub(crate) usage_max_bytes: u64,
@@ -67,19 +61,16 @@ pub(crate) struct Vitals {
     pub(crate) lease: Freshness,
 }
 
-/// Whether the state of this node is proved to be current.
 #[derive(Debug)]
 pub(crate) struct Freshness {
-    /// Age of the proof, milliseconds; none where there is none.
+    /// Time since a majority confirmed this node's state, if one has.
     pub(crate) age_ms: Option<u64>,
-    /// How old it may be for the most demanding key of which this node holds a share, milliseconds; none where it holds none.
+    /// The strictest staleness bound among the keys that this node holds shares of, if any.
     pub(crate) staleness_ms: Option<u64>,
     pub(crate) fresh: bool,
-    /// Voters that signed two histories.
-    pub(crate) liars: Vec<String>,
+    pub(crate) equivocators: Vec<String>,
 }
 
-/// Collects [`Vitals`] from the other components.
 pub(crate) struct VitalsReader<P: Platform> {
     cx: Arc<NodeContext<P>>,
     members: Arc<Members<P>>,
@@ -103,11 +94,10 @@ impl<P: Platform> VitalsReader<P> {
         })
     }
 
-    /// Reads everything.
     pub(crate) async fn read(&self) -> Result<Vitals, Refusal> {
-        let kept = self.inventory.keys().await?;
-        let cluster = records::cluster(&self.cx.tables()).or_stop(&self.cx)?;
-        let operations = running_operations(&self.cx.tables(), OPERATIONS).or_stop(&self.cx)?;
+        let summaries = self.inventory.keys().await?;
+        let cluster = self.cx.cluster_record()?;
+        let operations = running_operations(&self.cx.tables(), MAX_OPERATIONS).or_stop(&self.cx)?;
         let voters = self.members.voters();
         let (usage_bytes, usage_max_bytes) = self.usage.log().fill();
         Ok(Vitals {
@@ -126,8 +116,8 @@ impl<P: Platform> VitalsReader<P> {
             voters_reachable: voters.iter().filter(|node| self.peers.is_reachable(**node)).count(),
             is_voter: self.members.is_voter(self.cx.me),
             peers: self.other_members()?,
-            margins: self.inventory.margins(kept.signing(self.cx.now_ms())),
-            all_keys: kept.all,
+            margins: self.inventory.margins(summaries.signing(self.cx.now_ms())),
+            all_keys: summaries.complete,
             usage_bytes,
             usage_max_bytes,
             operations: operations.len(),
@@ -137,8 +127,8 @@ impl<P: Platform> VitalsReader<P> {
 
     fn freshness(&self) -> Freshness {
         let LeaseView { age_ms, fresh, staleness_ms, equivocations, .. } = self.lease.view();
-        let liars = equivocations.iter().map(|proof| self.members.name_of(proof.node())).collect();
-        Freshness { age_ms, staleness_ms, fresh, liars }
+        let equivocators = equivocations.iter().map(|proof| self.members.name_of(proof.node())).collect();
+        Freshness { age_ms, staleness_ms, fresh, equivocators }
     }
 
     fn behind_leader(&self) -> Option<u64> {
@@ -153,13 +143,10 @@ impl<P: Platform> VitalsReader<P> {
     fn other_members(&self) -> Result<Vec<Peer>, Refusal> {
         let others = self.members.others();
         let quarantined = PeerBoots::new(self.cx.store.clone()).quarantined(&others).or_stop(&self.cx)?;
-        let said = |id: &NodeId| self.peers.last_report(*id).map(|heard| (heard.status, heard.ahead_ms));
-        let peer = |id: NodeId| Peer {
-            id,
-            name: self.members.name_of(id),
-            reachable: self.peers.is_reachable(id),
-            quarantined: quarantined.contains(&id),
-            said: said(&id),
+        let peer = |id: NodeId| {
+            let (status, ahead_ms) = self.peers.last_report(id).map(|report| (report.status, report.ahead_ms)).unzip();
+            let (name, reachable) = (self.members.name_of(id), self.peers.is_reachable(id));
+            Peer { id, name, reachable, quarantined: quarantined.contains(&id), status, ahead_ms }
         };
         Ok(others.into_iter().map(peer).collect())
     }
@@ -170,25 +157,24 @@ impl<P: Platform> VitalsReader<P> {
 pub(crate) mod tests {
     use super::*;
     use symbolon_protocol::id::{BootId, Name};
+    use symbolon_protocol::state::records::STATE_VERSION;
 
-    /// A follower of three, with everything as it should be.
-    pub(crate) fn well() -> Vitals {
+    /// A healthy follower in a cluster of three.
+    pub(crate) fn healthy() -> Vitals {
         let peer = |number: u16, role: &str| Peer {
             id: NodeId::new(number).unwrap(),
             name: format!("node{number}"),
             reachable: true,
             quarantined: false,
-            said: Some((
-                PeerStatus {
-                    role: role.to_owned(),
-                    applied_index: 40,
-                    release: env!("CARGO_PKG_VERSION").to_owned(),
-                    boot: BootId { counter: 1, random: [0; 16] },
-                    state_version: records::STATE_VERSION,
-                    time_ms: 1_000_000,
-                },
-                0,
-            )),
+            status: Some(PeerStatus {
+                role: role.to_owned(),
+                applied_index: 40,
+                release: env!("CARGO_PKG_VERSION").to_owned(),
+                boot: BootId { counter: 1, random: [0; 16] },
+                state_version: STATE_VERSION,
+                time_ms: 1_000_000,
+            }),
+            ahead_ms: Some(0),
         };
         Vitals {
             now_ms: 1_000_000,
@@ -199,7 +185,7 @@ pub(crate) mod tests {
             leader: Some("node2".to_owned()),
             applied: 40,
             behind: Some(0),
-            state_version: records::STATE_VERSION,
+            state_version: STATE_VERSION,
             state_ms: 990_000,
             membership: 0,
             voters: 3,
@@ -211,7 +197,7 @@ pub(crate) mod tests {
             usage_bytes: 1 << 20,
             usage_max_bytes: 1 << 30,
             operations: 0,
-            lease: Freshness { age_ms: Some(250), staleness_ms: Some(1_000), fresh: true, liars: Vec::new() },
+            lease: Freshness { age_ms: Some(250), staleness_ms: Some(1_000), fresh: true, equivocators: Vec::new() },
         }
     }
 
@@ -220,7 +206,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn the_smallest_margin_comes_first() {
+    fn margins_sort_smallest_first() {
         let mut margins = vec![margin("a", 2), margin("z", -1), margin("b", 0), margin("c", 0)];
         margins.sort_unstable();
         assert_eq!(margins, [margin("z", -1), margin("b", 0), margin("c", 0), margin("a", 2)]);

@@ -1,17 +1,17 @@
-//! A store with everything that a node writes for its history: whatever is changed in it is found, and named.
+//! Any change to a store with every kind of row is found and named.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, LogId, Membership};
-use symbolon_protocol::audit::Anchor;
+use symbolon_protocol::audit::{Anchor, Record};
 use symbolon_protocol::entry::{Entry, Payload};
 use symbolon_protocol::genesis::{NewStore, StartCertificate};
-use symbolon_protocol::id::{KeyId, Name, RequestId, StoreId, Threshold};
+use symbolon_protocol::id::{Digest, KeyId, Name, StoreId, Threshold};
 use symbolon_protocol::identity::Domain;
 use symbolon_protocol::request::{
-    Action, ClassRules, CredentialKind, Grant, KeyClass, KeyPolicy, Planned, Purpose, RequestBody, Role, RosterPlan,
+    Action, ClassRules, CredentialKind, Grant, KeyClass, KeyPolicy, Planned, RequestBody, Role, RosterPlan,
     SignedRequest, Suite, VersionSelector,
 };
 use symbolon_protocol::schema::replicated as schema;
@@ -24,52 +24,35 @@ use crate::core::consensus::raft_log::pack;
 use crate::core::consensus::raft_state::StateMachine;
 use crate::core::consensus::snapshot::SnapshotStore;
 use crate::core::holder::usage::{Decision, UsageLog};
-use crate::core::testing::{MemoryStore, NOW_MS, NoVault, Types, genesis, identity, node};
+use crate::core::testing::{MemoryStore, NOW_MS, NoVault, Types, genesis, identity, node, request_body};
 use crate::core::types::{Committed, EntryBytes, RaftEntry};
-use crate::store::Batch;
+use crate::store::{Batch, Change};
 
-/// Entries of the history: one checkpoint, and some more.
+/// Enough entries for one snapshot and some more.
 const ENTRIES: u64 = 40;
-/// The last entry that the checkpoint has.
-const CHECKPOINT_AT: u64 = 16;
+const SNAPSHOT_AT: u64 = 16;
 
-struct Bench {
+struct Fixture {
     store: MemoryStore,
     genesis: Genesis,
 }
 
-fn request(genesis: &Genesis, number: u64, action: Action) -> SignedRequest {
-    request_on(genesis, number, action, None)
+fn name(text: &str) -> Name {
+    Name::new(text).unwrap()
 }
 
-fn request_on(genesis: &Genesis, number: u64, action: Action, key: Option<KeyId>) -> SignedRequest {
-    let body = RequestBody {
-        cluster: genesis.cluster_id(),
-        client: identity(100).public(),
-        request_id: RequestId::from_bytes([u8::try_from(number).unwrap(); 16]),
-        not_before_ms: NOW_MS,
-        expires_ms: NOW_MS + 60_000,
-        action,
-        key,
-        version: VersionSelector::All,
-        purpose: Purpose::Sign,
-        payload_type: "raw".to_owned(),
-        context: BTreeMap::new(),
-        messages: Vec::new(),
-    };
+fn request(genesis: &Genesis, number: u64, action: Action, key: Option<KeyId>) -> SignedRequest {
+    let body = request_body(genesis.cluster_id(), 100, u8::try_from(number).unwrap(), action);
+    let body = RequestBody { key, version: VersionSelector::All, ..body };
     SignedRequest::sign(&body, &identity(100))
 }
 
-/// Requests that leave rows of other kinds: a policy, a group, a class, a credential, a key that is being made, an action for it, and a change
-/// that waits for approvals.
+/// Requests that write the remaining kinds of row: group, policy, class, credential, pending key, schedule and
+/// proposal.
 fn other_request(genesis: &Genesis, index: u64) -> Option<SignedRequest> {
-    let name = |text: &str| Name::new(text).unwrap();
     let create = || {
-        let plan = RosterPlan {
-            roster: (1..=3).map(node).collect(),
-            spares: Vec::new(),
-            threshold: Threshold::new(2, 3).unwrap(),
-        };
+        let (roster, threshold) = ((1..=3).map(node).collect(), Threshold::new(2, 3).unwrap());
+        let plan = RosterPlan { roster, spares: Vec::new(), threshold };
         let (name, suite, policy) = (name("release"), Suite::Ed25519, KeyPolicy::default());
         Action::CreateKey { name, suite, plan, tags: BTreeMap::new(), expires_ms: None, policy, ceremony: None }
     };
@@ -84,14 +67,14 @@ fn other_request(genesis: &Genesis, index: u64) -> Option<SignedRequest> {
         23 => Action::AddCredential { client: name("c10"), key: identity(99).public(), kind: CredentialKind::File },
         26 => create(),
         27 => {
-            let key = request(genesis, 26, create()).verify(&genesis.cluster_id()).unwrap().key_id();
+            let key = request(genesis, 26, create(), None).verify(&genesis.cluster_id()).unwrap().key_id();
             let action = Action::ScheduleKey { at_ms: NOW_MS + 90_000, planned: Planned::Rotate };
-            return Some(request_on(genesis, index, action, Some(key)));
+            return Some(request(genesis, index, action, Some(key)));
         }
         30 => Action::RemoveClient { name: name("c11") },
         _ => return None,
     };
-    Some(request(genesis, index, action))
+    Some(request(genesis, index, action, None))
 }
 
 fn payload(genesis: &Genesis, index: u64, usage: (u64, Digest)) -> Payload {
@@ -104,40 +87,33 @@ fn payload(genesis: &Genesis, index: u64, usage: (u64, Digest)) -> Payload {
         let signature = identity(number).sign(Domain::Start, &cluster, &NewStore::payload(node, store));
         NewStore { node, store, signature }
     };
-    let name = |text: String| Name::new(&text).unwrap();
-    match index {
-        1 => Payload::Start(StartCertificate { answers: (1..=3).map(answer).collect() }),
-        5 => Payload::Anchor(Anchor::sign(&identity(1), &cluster, node(1), usage)),
-        index if index % 4 == 0 => Payload::Tick,
-        index if index % 4 == 1 => {
-            Payload::Request(request(genesis, index, Action::RemoveClient { name: name("x".into()) }))
-        }
+    let action = match index {
+        1 => return Payload::Start(StartCertificate { answers: (1..=3).map(answer).collect() }),
+        5 => return Payload::Anchor(Anchor::sign(&identity(1), &cluster, node(1), usage)),
+        index if index % 4 == 0 => return Payload::Tick,
+        index if index % 4 == 1 => Action::RemoveClient { name: name("x") },
         _ => {
             let grant = Grant { role: Role::Signer, keys: "release".to_owned() };
             let key = identity(100 + u16::try_from(index).unwrap()).public();
-            Payload::Request(request(genesis, index, Action::AddClient { name: name(format!("c{index}")), key, grant }))
+            Action::AddClient { name: name(&format!("c{index}")), key, grant }
         }
-    }
+    };
+    Payload::Request(request(genesis, index, action, None))
 }
 
-impl Bench {
+impl Fixture {
     async fn new() -> Self {
         let (store, mut genesis) = (MemoryStore::default(), genesis());
         genesis.checkpoint_entries = 16;
         let usage = UsageLog::open(store.clone(), 1 << 20).unwrap();
         for number in 1..=3 {
-            let request = request(&genesis, number, Action::Status);
+            let request = request(&genesis, number, Action::Status, None);
             let body = decode(&request.body.0).unwrap();
-            let decision = Decision {
-                now_ms: NOW_MS + number,
-                request: &request,
-                coordinator: node(2),
-                refused: None,
-                used: None,
-            };
+            let now_ms = NOW_MS + number;
+            let decision = Decision { now_ms, request: &request, coordinator: node(2), refused: None, used: None };
             usage.append(&body, &decision).unwrap().unwrap();
         }
-        let (events, _happened) = mpsc::unbounded_channel();
+        let (events, _receiver) = mpsc::unbounded_channel();
         let shared = Arc::new(genesis.clone());
         let mut machine =
             StateMachine::open(store.clone(), shared, events, Arc::default(), (STATE_VERSION, apply)).unwrap();
@@ -156,56 +132,47 @@ impl Bench {
             let mut batch = Batch::default();
             batch.put(Column::Raft, [b"l", &index.to_be_bytes()[..]].concat(), pack(&entry).unwrap());
             store.write(batch).unwrap();
-            if index == CHECKPOINT_AT {
+            if index == SNAPSHOT_AT {
                 let mut builder = RaftStateMachine::<Types>::get_snapshot_builder(&mut machine).await;
                 RaftSnapshotBuilder::<Types>::build_snapshot(&mut builder).await.unwrap();
             }
         }
-        let checkpoints = SnapshotStore::new(store.clone());
-        let head = checkpoints.current().unwrap().unwrap().head().unwrap();
+        let snapshots = SnapshotStore::new(store.clone());
+        let head = snapshots.current().unwrap().unwrap().head().unwrap();
         for number in 1..=3 {
             let signature = identity(number).sign(Domain::Head, &genesis.cluster_id(), &encode(&head));
-            checkpoints.add_signature(head.index, node(number), signature).unwrap();
+            snapshots.add_signature(head.index, node(number), signature).unwrap();
         }
         Self { store, genesis }
     }
 
-    fn examined(&self) -> Vec<Finding> {
-        self.examined_by(None)
-    }
-
-    /// The same on a node that keeps usage records from this time on.
-    fn examined_by(&self, removable_ms: Option<u64>) -> Vec<Finding> {
+    fn examine(&self, removable_ms: Option<u64>) -> Vec<Finding> {
         let Self { store, genesis } = self;
         examine_whole(&Examiner { store, genesis, vault: &NoVault, me: node(1), removable_ms }).unwrap().0
     }
 
-    /// What is found while a row has another value, or none.
-    fn without(&self, column: Column, key: &[u8], value: Option<Vec<u8>>) -> Vec<Finding> {
+    /// The findings while one row is replaced or removed.
+    fn examine_with(&self, column: Column, key: &[u8], value: Option<Vec<u8>>) -> Vec<Finding> {
         let write = |value: Option<Vec<u8>>| {
-            let mut batch = Batch::default();
-            match value {
-                Some(value) => batch.put(column, key.to_vec(), value),
-                None => batch.remove(column, key.to_vec()),
-            }
-            self.store.write(batch).unwrap();
+            let change = value.map_or(Change::Remove(column, key.to_vec()), |v| Change::Put(column, key.to_vec(), v));
+            self.store.write(Batch(vec![change])).unwrap();
         };
         let before = self.store.get(column, key).unwrap();
         write(value);
-        let found = self.examined();
+        let found = self.examine(None);
         write(before);
         found
     }
 }
 
-/// What kind of finding a row of a column leads to; none for what nobody but the node knows.
+/// The kinds of finding that damage to a row may cause; none for rows that nothing commits to.
 fn kinds(column: Column, key: &[u8]) -> &'static [&'static str] {
     match (column, key[0]) {
         (Column::Audit, _) => &[RECORD, STATE],
         (Column::State, b'T' | b't') => &[LEAF],
         (Column::State, _) => &[STATE],
         (Column::Usage, _) => &[USAGE],
-        (Column::Snapshot, _) => &[CHECKPOINT, STATE],
+        (Column::Snapshot, _) => &[SNAPSHOT, STATE],
         (Column::Raft, b'l') => &[LOG],
         (Column::Raft | Column::Private, _) => &[],
     }
@@ -213,11 +180,11 @@ fn kinds(column: Column, key: &[u8]) -> &'static [&'static str] {
 
 #[tokio::test]
 async fn every_row_that_is_changed_or_removed_is_found() {
-    let bench = Bench::new().await;
-    assert_eq!(bench.examined(), []);
+    let fixture = Fixture::new().await;
+    assert_eq!(fixture.examine(None), []);
     let mut tried = BTreeMap::new();
     for column in [Column::Audit, Column::State, Column::Usage, Column::Snapshot, Column::Raft] {
-        for (key, value) in bench.store.scan(column, b"", b"", usize::MAX).unwrap() {
+        for (key, value) in fixture.store.scan(column, b"", b"", usize::MAX).unwrap() {
             let kinds = kinds(column, &key);
             if kinds.is_empty() {
                 continue;
@@ -228,14 +195,14 @@ async fn every_row_that_is_changed_or_removed_is_found() {
             if let Some(last) = value.len().checked_sub(1) {
                 let mut changed = value;
                 changed[last] ^= 1;
-                let found = bench.without(column, &key, Some(changed));
+                let found = fixture.examine_with(column, &key, Some(changed));
                 assert!(is_named(&found), "changed {name}: {found:?}");
             }
-            // Raft removes what a checkpoint has, and signatures that are missing may still come.
-            let is_cut = column == Column::Raft && key <= [b"l", &CHECKPOINT_AT.to_be_bytes()[..]].concat();
-            let may_go = is_cut || matches!((column, key[0]), (Column::Snapshot, b'h'));
-            if !may_go {
-                let found = bench.without(column, &key, None);
+            // Raft may purge up to the snapshot, and missing signatures may still arrive.
+            let purgeable = column == Column::Raft && key <= [b"l", &SNAPSHOT_AT.to_be_bytes()[..]].concat();
+            let removable = purgeable || matches!((column, key[0]), (Column::Snapshot, b'h'));
+            if !removable {
+                let found = fixture.examine_with(column, &key, None);
                 assert!(is_named(&found), "removed {name}: {found:?}");
             }
         }
@@ -254,19 +221,19 @@ async fn every_row_that_is_changed_or_removed_is_found() {
 
 #[tokio::test]
 async fn findings_name_what_was_changed() {
-    let bench = Bench::new().await;
+    let fixture = Fixture::new().await;
     let record = |found: Vec<Finding>, kind: &str| {
         let names: Vec<String> = found.into_iter().filter(|finding| finding.kind == kind).map(|f| f.record).collect();
         names.join(", ")
     };
-    let client = schema::client(&Name::new("c10").unwrap());
-    assert_eq!(record(bench.without(Column::State, &client, None), STATE), "client c10");
-    assert_eq!(record(bench.without(Column::State, &schema::tree(0, 7), None), LEAF), "entry 7");
+    let client = schema::client(&name("c10"));
+    assert_eq!(record(fixture.examine_with(Column::State, &client, None), STATE), "client c10");
+    assert_eq!(record(fixture.examine_with(Column::State, &schema::tree(0, 7), None), LEAF), "entry 7");
     let row = [b"r", &20u64.to_be_bytes()[..]].concat();
-    assert_eq!(record(bench.without(Column::Audit, &row, None), RECORD), "entry 20");
-    assert_eq!(record(bench.without(Column::Usage, &record_key(2), None), USAGE), "record 2");
-    assert_eq!(record(bench.without(Column::Usage, SIZE, None), USAGE), "size");
-    assert_eq!(record(bench.without(Column::Snapshot, b"m", None), CHECKPOINT), "last checkpoint");
+    assert_eq!(record(fixture.examine_with(Column::Audit, &row, None), RECORD), "entry 20");
+    assert_eq!(record(fixture.examine_with(Column::Usage, &record_key(2), None), USAGE), "record 2");
+    assert_eq!(record(fixture.examine_with(Column::Usage, SIZE, None), USAGE), "size");
+    assert_eq!(record(fixture.examine_with(Column::Snapshot, b"m", None), SNAPSHOT), "last checkpoint");
 
     // The end of the tree cut off, roots and all.
     let mut batch = Batch::default();
@@ -274,18 +241,18 @@ async fn findings_name_what_was_changed() {
         batch.remove(Column::State, schema::tree(0, index));
         batch.remove(Column::State, schema::root(index));
     }
-    bench.store.write(batch).unwrap();
-    let named = record(bench.examined(), LEAF);
+    fixture.store.write(batch).unwrap();
+    let named = record(fixture.examine(None), LEAF);
     assert!(named.contains("entry 37 to 39"), "{named}");
 }
 
-/// Else whoever has the disk for an hour takes out what he did, and says that it was old.
+/// Otherwise an intruder could delete the records of their actions and pass them off as expired.
 #[tokio::test]
-async fn usage_records_may_be_gone_as_far_as_the_rules_say_and_no_further() {
-    let bench = Bench::new().await;
-    let log = UsageLog::open(bench.store.clone(), 1 << 20).unwrap();
+async fn usage_records_may_be_pruned_only_when_expired_and_anchored() {
+    let fixture = Fixture::new().await;
+    let log = UsageLog::open(fixture.store.clone(), 1 << 20).unwrap();
     let found = |removable_ms| -> Vec<(String, String)> {
-        bench.examined_by(removable_ms).into_iter().map(|finding| (finding.kind, finding.record)).collect()
+        fixture.examine(removable_ms).into_iter().map(|finding| (finding.kind, finding.record)).collect()
     };
     assert_eq!(log.prune(3, u64::MAX).unwrap(), 2, "the third is anchored");
     assert_eq!(found(Some(NOW_MS + 3)), []);
@@ -294,23 +261,21 @@ async fn usage_records_may_be_gone_as_far_as_the_rules_say_and_no_further() {
     assert_eq!(found(Some(NOW_MS + 2)), second, "it is too young");
     assert_eq!(log.prune(4, u64::MAX).unwrap(), 1);
     assert_eq!(found(Some(u64::MAX)), [(USAGE.to_owned(), "record 3".to_owned())], "the anchored one stays");
-    assert_eq!(UsageLog::open(bench.store.clone(), 1 << 20).unwrap().end(), log.end(), "the numbers go on");
+    assert_eq!(UsageLog::open(fixture.store.clone(), 1 << 20).unwrap().end(), log.end(), "the numbers go on");
 }
 
 #[tokio::test]
-async fn so_may_records_of_the_history() {
-    let bench = Bench::new().await;
-    let records = Records::of(bench.store.clone());
+async fn history_records_may_be_pruned_only_when_expired() {
+    let fixture = Fixture::new().await;
+    let records = Records::of(fixture.store.clone());
     assert_eq!(records.prune(8, |_| true).unwrap(), 8);
     let last = records.last_removed().unwrap().unwrap();
     let time_ms = last.entry().unwrap().time_ms;
     let too_early = |index: u64| [Finding::new(RECORD, format!("entry {index}"), TOO_EARLY)];
-    assert_eq!(bench.examined_by(Some(time_ms + 1)), []);
-    assert_eq!(bench.examined_by(Some(time_ms)), too_early(7));
-    assert_eq!(bench.examined(), too_early(7));
+    assert_eq!(fixture.examine(Some(time_ms + 1)), []);
+    assert_eq!(fixture.examine(Some(time_ms)), too_early(7));
+    assert_eq!(fixture.examine(None), too_early(7));
     // An old record under a later number.
-    let mut batch = Batch::default();
-    batch.put(Column::Audit, b"k".to_vec(), encode(&symbolon_protocol::audit::Record { index: 9, ..last }));
-    bench.store.write(batch).unwrap();
-    assert_eq!(bench.examined_by(Some(time_ms + 1)), too_early(9));
+    fixture.store.put(Column::Audit, b"k", &Record { index: 9, ..last }).unwrap();
+    assert_eq!(fixture.examine(Some(time_ms + 1)), too_early(9));
 }

@@ -1,23 +1,23 @@
-//! Each finding at its limits.
+//! Each check at its limits.
 
 use super::*;
 use crate::core::health::vitals::Freshness;
-use crate::core::health::vitals::tests::{margin, well};
+use crate::core::health::vitals::tests::{healthy, margin};
 
-/// A node that is well but for one thing.
+/// Healthy vitals with one change.
 fn with(change: impl FnOnce(&mut Vitals)) -> Vitals {
-    let mut vitals = well();
+    let mut vitals = healthy();
     change(&mut vitals);
     vitals
 }
 
 fn ahead(ms: i64) -> Vitals {
-    with(|vitals| vitals.peers.first_mut().unwrap().said.as_mut().unwrap().1 = ms)
+    with(|vitals| vitals.peers.first_mut().unwrap().ahead_ms = Some(ms))
 }
 
 #[test]
-fn nothing_is_found_where_nothing_is_wrong() {
-    let checks = judge(&well());
+fn healthy_node_passes_every_check() {
+    let checks = check_vitals(&healthy());
     let bad: Vec<&Check> = checks.iter().filter(|check| check.level != Level::Ok).collect();
     assert!(bad.is_empty(), "{bad:?}");
     assert!(checks.iter().all(|check| check.advice.is_empty()), "advice where nothing is to be done: {checks:?}");
@@ -26,7 +26,7 @@ fn nothing_is_found_where_nothing_is_wrong() {
 }
 
 #[test]
-fn clocks_are_judged_by_the_worst() {
+fn worst_clock_sets_the_level() {
     for (ms, level) in [
         (1_000, Level::Ok),
         (-1_000, Level::Ok),
@@ -38,18 +38,18 @@ fn clocks_are_judged_by_the_worst() {
         assert_eq!(clock(&ahead(ms)).level, level, "{ms}");
     }
     assert!(clock(&ahead(-2_500)).detail.contains("node2 is 2.5 s behind"), "{:?}", clock(&ahead(-2_500)));
-    // What a peer said before it was lost says nothing about its clock now.
+    // An unreachable peer's last report says nothing about its clock now.
     let lost = with(|vitals| {
         let peer = vitals.peers.first_mut().unwrap();
         peer.reachable = false;
-        peer.said.as_mut().unwrap().1 = 60_000;
+        peer.ahead_ms = Some(60_000);
     });
     assert_eq!(clock(&lost).level, Level::Ok);
-    assert_eq!(clock(&with(|vitals| vitals.peers.iter_mut().for_each(|p| p.said = None))).level, Level::Warning);
+    assert_eq!(clock(&with(|vitals| vitals.peers.iter_mut().for_each(|p| p.ahead_ms = None))).level, Level::Warning);
 }
 
 #[test]
-fn a_peer_that_is_lost_is_named() {
+fn unreachable_and_quarantined_peers_are_named() {
     let check = peers(&with(|vitals| vitals.peers.last_mut().unwrap().reachable = false));
     assert_eq!(check.level, Level::Failure);
     assert!(check.detail.contains("1 of 2") && check.detail.contains("unreachable: node3"), "{check:?}");
@@ -59,23 +59,23 @@ fn a_peer_that_is_lost_is_named() {
 
 #[test]
 fn releases_may_differ_and_state_versions_must_be_known() {
-    let says = |release: &str, state_version| {
+    let reporting = |release: &str, state_version| {
         with(|vitals| {
-            let said = vitals.peers.first_mut().unwrap().said.as_mut().unwrap();
-            (said.0.release, said.0.state_version) = (release.to_owned(), state_version);
+            let status = vitals.peers.first_mut().unwrap().status.as_mut().unwrap();
+            (status.release, status.state_version) = (release.to_owned(), state_version);
         })
     };
-    let known = well().state_version;
-    assert_eq!(releases(&says("99.0.0", known + 1)).level, Level::Warning);
-    let check = releases(&says("0.0.1", known - 1));
+    let known = healthy().state_version;
+    assert_eq!(releases(&reporting("99.0.0", known + 1)).level, Level::Warning);
+    let check = releases(&reporting("0.0.1", known - 1));
     assert!(check.level == Level::Failure && check.detail.contains("node2 (0.0.1)"), "{check:?}");
-    // A peer may say what it likes: the text stays within the limit.
-    let check = releases(&says(&"x".repeat(1 << 16), known));
+    // The text stays bounded whatever a peer reports.
+    let check = releases(&reporting(&"x".repeat(1 << 16), known));
     assert!(check.detail.len() <= limits::CHECK_TEXT_BYTES, "{} bytes", check.detail.len());
 }
 
 #[test]
-fn a_node_without_a_part_says_so() {
+fn membership_and_leader_problems_are_reported() {
     assert_eq!(members(&with(|vitals| vitals.admitted = false)).level, Level::Failure);
     assert_eq!(members(&with(|vitals| vitals.started = false)).level, Level::Failure);
     for (voters, level) in
@@ -102,16 +102,17 @@ fn lag_is_counted_in_entries_and_time() {
 }
 
 #[test]
-fn freshness_lapses_before_it_fails() {
+fn expired_lease_warns_before_it_fails() {
     let lease = |age_ms, staleness_ms, fresh| {
-        freshness(&with(|vitals| vitals.lease = Freshness { age_ms, staleness_ms, fresh, liars: Vec::new() })).level
+        freshness(&with(|vitals| vitals.lease = Freshness { age_ms, staleness_ms, fresh, equivocators: Vec::new() }))
+            .level
     };
     assert_eq!(lease(Some(900), Some(1_000), true), Level::Ok);
     assert_eq!(lease(Some(1_000), Some(1_000), false), Level::Warning);
     assert_eq!(lease(Some(10_000), Some(1_000), false), Level::Failure);
     assert_eq!(lease(None, Some(1_000), false), Level::Failure);
     assert_eq!(lease(None, None, false), Level::Ok);
-    let check = freshness(&with(|vitals| vitals.lease.liars = vec!["node3".to_owned()]));
+    let check = freshness(&with(|vitals| vitals.lease.equivocators = vec!["node3".to_owned()]));
     assert!(check.level == Level::Failure && check.detail.contains("node3"), "{check:?}");
 }
 

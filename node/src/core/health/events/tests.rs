@@ -1,4 +1,4 @@
-//! Events of a node come in one order, from whatever place one goes on.
+//! A node's events have one order, whatever cursor a reader resumes from.
 
 use symbolon_protocol::audit::Record;
 use symbolon_protocol::entry::{Entry, LogEntry, Payload};
@@ -12,12 +12,12 @@ use symbolon_protocol::wire::encode;
 
 use super::*;
 use crate::core::consensus::records::Records;
-use crate::core::health::alarms::of_margins;
+use crate::core::health::alarms::margin_alarms;
 use crate::core::health::vitals::tests::margin;
 use crate::core::testing::{MemoryStore, Voter, node, voter};
-use crate::store::{Batch, Column, Store as _};
+use crate::store::Batch;
 
-/// Applies entries up to an index; every fifth makes an event.
+/// Applies the entries `from..=to`; every fifth yields an event.
 fn apply(voter: &Voter, from: u64, to: u64) {
     let mut batch = Batch::default();
     for index in from..=to {
@@ -30,22 +30,22 @@ fn apply(voter: &Voter, from: u64, to: u64) {
     voter.0.consensus.replica.set_applied(to);
 }
 
-async fn find(voter: &Voter, alarms: &mut Alarms, about: &[&str]) {
+async fn raise(voter: &Voter, alarms: &mut Alarms, about: &[&str]) {
     let now: Vec<Alarm> = about.iter().map(|about| Alarm::new(Kind::MemberBlamed, *about, "x")).collect();
     let next = voter.0.health.events.findings.begin(voter.me(), || voter.applied_index().unwrap());
-    let news = alarms.look(0, next, &now);
-    voter.0.health.events.findings.settle(&news, alarms).await.unwrap();
+    let findings = alarms.look(0, next, &now);
+    voter.0.health.events.findings.commit(&findings, alarms).await.unwrap();
 }
 
-/// A node with events at 5, 10, 15 ... 40, and findings behind 12 (two), 15 and 40.
-async fn told() -> Voter {
+/// A node with events at 5, 10, …, 40, and findings after 12 (two), 15 and 40.
+async fn voter_with_events() -> Voter {
     let (voter, mut alarms) = (voter(2).await, Alarms::default());
     apply(&voter, 1, 12);
-    find(&voter, &mut alarms, &["a", "b"]).await;
+    raise(&voter, &mut alarms, &["a", "b"]).await;
     apply(&voter, 13, 15);
-    find(&voter, &mut alarms, &["a", "b", "c"]).await;
+    raise(&voter, &mut alarms, &["a", "b", "c"]).await;
     apply(&voter, 16, 40);
-    find(&voter, &mut alarms, &["a", "b", "c", "d"]).await;
+    raise(&voter, &mut alarms, &["a", "b", "c", "d"]).await;
     voter
 }
 
@@ -53,7 +53,7 @@ fn places(events: &[Event]) -> Vec<(u64, u64)> {
     events.iter().map(|event| (event.place.index, event.place.number)).collect()
 }
 
-async fn all(voter: &Voter, mut after: Place, limit: usize) -> Vec<(u64, u64)> {
+async fn read_all(voter: &Voter, mut after: Place, limit: usize) -> Vec<(u64, u64)> {
     let mut found = Vec::new();
     loop {
         let page = voter.own_events(Some(after), limit, &Filter::default()).await.unwrap();
@@ -70,45 +70,44 @@ const ORDER: [(u64, u64); 12] =
     [(5, 0), (10, 0), (12, 1), (12, 2), (15, 0), (15, 3), (20, 0), (25, 0), (30, 0), (35, 0), (40, 0), (40, 4)];
 
 #[tokio::test]
-async fn whoever_goes_on_after_an_event_misses_none_and_is_told_none_twice() {
-    let voter = told().await;
+async fn resuming_from_any_cursor_neither_skips_nor_repeats() {
+    let voter = voter_with_events().await;
     for limit in 1..=13 {
-        assert_eq!(all(&voter, Place::of_entry(0), limit).await, ORDER, "pages of {limit}");
+        assert_eq!(read_all(&voter, Place::of_entry(0), limit).await, ORDER, "pages of {limit}");
     }
     for (at, (index, number)) in ORDER.into_iter().enumerate() {
         let after = Place { index, node: (number > 0).then_some(voter.me()), number };
-        assert_eq!(all(&voter, after, 2).await, ORDER[at + 1..], "after {index}, {number}");
+        assert_eq!(read_all(&voter, after, 2).await, ORDER[at + 1..], "after {index}, {number}");
     }
-    // Numbers of another node mean nothing here: what this one found since is told.
+    // Another node's finding numbers are ignored: the cursor resumes by index.
     let other = Place { index: 15, node: Some(node(9)), number: 77 };
-    assert_eq!(all(&voter, other, 100).await, ORDER[5..]);
+    assert_eq!(read_all(&voter, other, 100).await, ORDER[5..]);
     let newest = voter.own_events(None, 3, &Filter::default()).await.unwrap();
     assert_eq!(places(&newest.events), ORDER[9..]);
-    assert!(all(&voter, newest.next, 5).await.is_empty());
+    assert!(read_all(&voter, newest.next, 5).await.is_empty());
     let filter = Filter { severity: Severity::Critical, ..Filter::default() };
     let page = voter.own_events(Some(Place::of_entry(0)), 100, &filter).await.unwrap();
     assert_eq!(places(&page.events), [(12, 1), (12, 2), (15, 3), (40, 4)]);
 }
 
 #[tokio::test]
-async fn nothing_later_is_told_before_a_finding_that_is_being_written() {
-    let voter = told().await;
+async fn later_events_wait_for_a_finding_being_written() {
+    let voter = voter_with_events().await;
     let next = voter.0.health.events.findings.begin(voter.me(), || voter.applied_index().unwrap());
     apply(&voter, 41, 45);
     let before = voter.own_events(Some(Place::of_entry(40)), 100, &Filter::default()).await.unwrap();
     assert_eq!((places(&before.events), before.next.index), (vec![(40, 4)], 40));
     let mut alarms = Alarms::default();
-    let news = alarms.look(0, next, &[Alarm::new(Kind::MemberBlamed, "e", "x")]);
-    voter.0.health.events.findings.settle(&news, &alarms).await.unwrap();
-    assert_eq!(all(&voter, before.next, 100).await, [(40, 5), (45, 0)]);
+    let findings = alarms.look(0, next, &[Alarm::new(Kind::MemberBlamed, "e", "x")]);
+    voter.0.health.events.findings.commit(&findings, &alarms).await.unwrap();
+    assert_eq!(read_all(&voter, before.next, 100).await, [(40, 5), (45, 0)]);
 }
 
 #[tokio::test]
-async fn missing_records_are_no_silence() {
-    let voter = told().await;
+async fn missing_records_are_reported() {
+    let voter = voter_with_events().await;
     let mut batch = Batch::default();
-    let record = [&[b'r'][..], &20u64.to_be_bytes()].concat();
-    batch.remove(Column::Audit, record);
+    batch.remove(Column::Audit, [b"r", &20u64.to_be_bytes()[..]].concat());
     voter.0.cx.store.write(batch).unwrap();
     let filter = Filter::default();
     let ask = |after| voter.own_events(Some(Place::of_entry(after)), 100, &filter);
@@ -121,8 +120,8 @@ async fn missing_records_are_no_silence() {
 }
 
 #[tokio::test]
-async fn findings_are_numbered_on_after_a_restart() {
-    let voter = told().await;
+async fn finding_numbers_continue_after_a_restart() {
+    let voter = voter_with_events().await;
     let again = Findings::open(voter.0.cx.store.clone()).unwrap();
     assert_eq!(again.begin(node(2), || 40), Place { index: 40, node: Some(node(2)), number: 5 });
     let mut alarms = again.alarms().unwrap();
@@ -132,8 +131,8 @@ async fn findings_are_numbered_on_after_a_restart() {
 
 #[test]
 fn keys_at_the_margin_are_one_alarm() {
-    let alarms = of_margins(&[margin("a", -1), margin("b", 0), margin("c", 0), margin("d", 2)]);
-    let told: Vec<(Kind, usize)> = alarms.iter().map(|alarm| (alarm.kind, alarm.keys.len())).collect();
-    assert_eq!(told, [(Kind::KeyAtMargin, 2), (Kind::KeyBelowThreshold, 1)]);
-    assert!(of_margins(&[margin("d", 2)]).is_empty());
+    let alarms = margin_alarms(&[margin("a", -1), margin("b", 0), margin("c", 0), margin("d", 2)]);
+    let raised: Vec<(Kind, usize)> = alarms.iter().map(|alarm| (alarm.kind, alarm.keys.len())).collect();
+    assert_eq!(raised, [(Kind::KeyAtMargin, 2), (Kind::KeyBelowThreshold, 1)]);
+    assert!(margin_alarms(&[margin("d", 2)]).is_empty());
 }
