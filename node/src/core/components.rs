@@ -48,21 +48,22 @@ impl<P: Platform> Components<P> {
             counters: Counters::new(parts.surroundings.now_ms()),
             surroundings: parts.surroundings,
             timing: parts.timing,
-            generation: Arc::default(),
+            revisions: Arc::default(),
             wake: Notify::new(),
             fatal: watch::Sender::new(None),
         });
         let (store, rules) = (parts.store, (parts.state_version, parts.apply));
         let (sender, events) = mpsc::unbounded_channel();
-        let machine = StateMachine::open(store.clone(), cx.genesis.clone(), sender, cx.generation.clone(), rules)?;
+        let machine = StateMachine::open(store.clone(), cx.genesis.clone(), sender, cx.revisions.clone(), rules)?;
         let records = Records::open(store.clone(), machine.applied_index())?;
         // Before any task runs, so that no share is being staged and no erasure reported.
         shares::erase_lone_slots(&store, parts.vault.as_ref()).await?;
         let usage = UsageLog::open(store, parts.usage_bytes)?;
+        let replays = usage.replay_window()?;
 
         let consensus = Consensus::start(Arc::clone(&cx), parts.transport, machine, config).await?;
         let history = History::new(&consensus, records);
-        let holder = Holder::new(&consensus, parts.vault, usage, history.clone(), parts.backend);
+        let holder = Holder::new(&consensus, parts.vault, (usage, replays), history.clone(), parts.backend);
         let dealing = Dealing::new(&consensus, &holder);
         let audit = Audit::new(&consensus, &holder, history, parts.auditing);
         let health = Health::open(&consensus, &holder, &audit)?;
@@ -108,7 +109,7 @@ impl<P: Platform> Components<P> {
             }
             Event::Installed { index } => {
                 tracing::info!(index, "installed a snapshot in place of purged log entries");
-                self.holder.keys.clear();
+                self.holder.frost.unload(None);
                 replica.set_applied(index);
                 lease.on_applied(index, None);
                 reconfiguration.follow_membership()?;
@@ -134,16 +135,16 @@ impl<P: Platform> Components<P> {
             }
             Outcome::Activated { key, version, .. } => {
                 reconciler.on_activated(*key, *version);
-                self.holder.keys.evict(key);
+                self.holder.frost.unload(Some(key));
                 attempts.leave_operation(&operation_id(key, *version))?;
             }
             // A new attempt may replace one that was running for the same version.
             Outcome::AttemptEnded { key, version, .. } | Outcome::Redistributing { key, version, .. } => {
                 attempts.leave_operation(&operation_id(key, *version))?;
             }
-            Outcome::KeyChanged { key, .. } => self.holder.keys.evict(key),
+            Outcome::KeyChanged { key, .. } => self.holder.frost.unload(Some(key)),
             Outcome::MembershipChanged { .. } | Outcome::VotersMoved { .. } => {
-                self.holder.keys.clear();
+                self.holder.frost.unload(None);
                 self.consensus.reconfiguration.follow_membership()?;
             }
             Outcome::Generating { .. }

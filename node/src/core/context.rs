@@ -7,13 +7,13 @@ use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::id::{BootId, ClusterId, KeyId, KeyVersion, NodeId};
 use symbolon_protocol::identity::Identity;
+use symbolon_protocol::release::Revisions;
 use symbolon_protocol::request::VerifiedRequest;
 use symbolon_protocol::schema::replicated;
 use symbolon_protocol::state::records::{self, ClientRecord, ClusterRecord, KeyRecord, VersionRecord};
 use symbolon_protocol::table::{StoreFault, read};
 use tokio::sync::{Notify, watch};
 
-use super::invalidation::Generation;
 use super::types::{Platform, Surroundings, Timing};
 use crate::metrics::Counters;
 use crate::store::StateTables;
@@ -32,7 +32,7 @@ pub(crate) struct NodeContext<P: Platform> {
     pub(crate) timing: Timing,
     pub(crate) counters: Counters,
     /// Tells caches when the tables have changed.
-    pub(crate) generation: Arc<Generation>,
+    pub(crate) revisions: Arc<Revisions>,
     /// Wakes the maintenance loop.
     pub(crate) wake: Notify,
     /// The first fatal error.
@@ -98,11 +98,11 @@ impl<P: Platform> NodeContext<P> {
         probe: impl Fn() -> Result<Option<R>, Refusal> + Send,
     ) -> Result<R, Refusal> {
         loop {
-            let seen = self.generation.of(Some(key));
+            let seen = self.revisions.of(Some(key));
             if let Some(value) = probe()? {
                 return Ok(value);
             }
-            while self.generation.of(Some(key)) == seen {
+            while self.revisions.of(Some(key)) == seen {
                 applied.changed().await.map_err(|_| Refusal::new(ErrorCode::Unreachable, "the node stops"))?;
             }
         }

@@ -23,7 +23,6 @@ mod context;
 mod dealing;
 pub(crate) mod health;
 pub(crate) mod holder;
-mod invalidation;
 mod parts;
 mod paths;
 #[cfg(test)]

@@ -5,7 +5,7 @@ pub use super::holder::{blames, shares, usage};
 
 /// Cache invalidation.
 pub mod generation {
-    pub use crate::core::invalidation::Generation;
+    pub use symbolon_protocol::release::Revisions as Generation;
 }
 
 /// Share operations.

@@ -65,6 +65,12 @@ impl ReplayWindow {
         Ok(window)
     }
 
+    /// How many requests it holds.
+    #[must_use]
+    pub fn granted(&self) -> usize {
+        self.bodies.len()
+    }
+
     /// Refuses an id that was granted with another body.
     pub(super) fn check(&self, used: Use) -> Result<Use, Refusal> {
         match self.bodies.get(&used.name) {
@@ -142,6 +148,6 @@ mod tests {
         window.grant(used(3, "raw"), EXPIRES + 1, EXPIRES);
         assert!(window.check(used(1, "other")).is_ok() && window.check(used(3, "other")).is_err());
         let later = ReplayWindow::restore([record(3, EXPIRES, None)].into_iter().chain(log)).unwrap();
-        assert!(later.bodies.is_empty(), "expired requests take no memory");
+        assert_eq!(later.granted(), 0, "expired requests take no memory");
     }
 }

@@ -77,7 +77,7 @@ impl<P: Platform> Admission<P> {
         {
             // A refusal based on stale state may be wrong, so it is not logged.
             if !stale {
-                self.usage.log_usage(self.cx.me, request, &verified, Some(&refusal), None)?;
+                self.usage.log_refusal(self.cx.me, request, &verified, &refusal)?;
             }
             return Err(refusal);
         }
@@ -103,7 +103,7 @@ impl<P: Platform> Admission<P> {
                 // Unknown clients are not logged: anyone can create them.
                 Err(refusal) if refusal.code == ErrorCode::UnknownClient => return Err(refusal),
                 Err(refusal) => {
-                    self.usage.log_usage(from, request, verified, Some(&refusal), None)?;
+                    self.usage.log_refusal(from, request, verified, &refusal)?;
                     return Err(refusal);
                 }
             }

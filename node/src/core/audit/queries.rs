@@ -232,8 +232,8 @@ impl<P: Platform> AuditQueries<P> {
                 Examiner { store, genesis, vault, me: this.cx.me, removable_ms }.part(&after)
             })
         };
-        let (before, mut examined) = (self.cx.generation.of(None), part().await);
-        if self.cx.generation.of(None) != before {
+        let (before, mut examined) = (self.cx.revisions.of(None), part().await);
+        if self.cx.revisions.of(None) != before {
             examined = part().await;
         }
         let examined = examined.map_err(|e| Refusal::new(ErrorCode::Internal, e.to_string()))?;

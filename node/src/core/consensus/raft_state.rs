@@ -17,6 +17,7 @@ use symbolon_protocol::history::Head;
 use symbolon_protocol::id::{ClusterId, Digest, NodeId, RequestId};
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::outcome::Outcome;
+use symbolon_protocol::release::{Revisions, Touched};
 use symbolon_protocol::schema::replicated as schema;
 use symbolon_protocol::state::{self, records};
 use symbolon_protocol::table::{OrderedWrites, Overlay, StoreFault, Tables};
@@ -27,7 +28,6 @@ use super::node_id;
 use super::raft_log::{io_fault, pack, unpack};
 use super::records::Records;
 use super::snapshot::{self, Snapshot, SnapshotSlot, SnapshotStore};
-use crate::core::invalidation::{Generation, Touched};
 use crate::core::lock;
 use crate::core::types::{NodeTypes, OutcomeBytes, RaftEntry, RaftLogId, RaftMembership};
 use crate::store::{Batch, Change, Column, StateTables, Store};
@@ -98,7 +98,7 @@ pub struct StateMachine<S: Store> {
     applied: Option<RaftLogId>,
     membership: RaftMembership,
     due: Arc<Mutex<Option<DueSnapshot<S>>>>,
-    generation: Arc<Generation>,
+    revisions: Arc<Revisions>,
     /// The highest state version that this program supports.
     max_version: u32,
     apply: Apply<S>,
@@ -113,7 +113,7 @@ impl<S: Store> StateMachine<S> {
         store: S,
         genesis: Arc<Genesis>,
         events: UnboundedSender<Event>,
-        generation: Arc<Generation>,
+        revisions: Arc<Revisions>,
         (max_version, apply): (u32, Apply<S>),
     ) -> io::Result<Self> {
         let (applied, membership) = match store.get(Column::Raft, APPLIED).map_err(io_fault)? {
@@ -131,7 +131,7 @@ impl<S: Store> StateMachine<S> {
         };
         let (cluster, due) = (genesis.cluster_id(), Arc::new(Mutex::new(None)));
         check_version(&StateTables(store.clone()), max_version)?;
-        Ok(Self { store, genesis, cluster, events, applied, membership, due, generation, max_version, apply })
+        Ok(Self { store, genesis, cluster, events, applied, membership, due, revisions, max_version, apply })
     }
 
     pub(crate) fn applied_index(&self) -> Option<u64> {
@@ -170,7 +170,7 @@ impl<S: Store> StateMachine<S> {
         Records::<S>::add(&mut batch, &Record::new(index, log_entry, &applied.outcome, applied.writes));
         batch.state(writes);
         batch.0.push(self.position()?);
-        self.generation.change(&touched, || self.store.write(batch)).map_err(io_fault)?;
+        self.revisions.change(&touched, || self.store.write(batch)).map_err(io_fault)?;
         self.emit(Event::Applied { index, outcome: applied.outcome.clone(), root: applied.root, placed, recorded });
         if snapshot::is_due(index, self.genesis.checkpoint_entries) {
             let (view, membership) = (self.store.view(), self.membership.clone());
@@ -296,7 +296,7 @@ impl<C: NodeTypes, S: Store> RaftStateMachine<C> for StateMachine<S> {
         // The skipped entries have no audit records yet; those are fetched later.
         let mut extra = Batch(vec![self.position()?]);
         Records::<S>::add_gap(&mut extra, before.map_or(0, |id| id.index.saturating_add(1)), index.saturating_add(1));
-        self.generation.replace(|| snapshots.install(&snapshot, extra))?;
+        self.revisions.replace(|| snapshots.install(&snapshot, extra))?;
         snapshots.clear_incoming().map_err(io_fault)?;
         self.store.sync().await.map_err(io_fault)?;
         self.emit(Event::Installed { index });

@@ -52,8 +52,8 @@ impl KeySummary {
 /// All keys, up to the scan limit.
 #[derive(Debug, Default)]
 pub(crate) struct KeySummaries {
-    /// The cache generation at which they were read, if they were.
-    generation: Option<u64>,
+    /// The cache revision at which they were read, if they were.
+    revision: Option<u64>,
     /// The keys by the first byte of their id, so that only the shards that an entry touched are read again.
     shards: Vec<Arc<Shard>>,
     pub(crate) keys: Vec<Arc<KeySummary>>,
@@ -63,7 +63,7 @@ pub(crate) struct KeySummaries {
 
 #[derive(Debug)]
 struct Shard {
-    generation: u64,
+    revision: u64,
     keys: Vec<Arc<KeySummary>>,
     /// Includes keys without shares.
     count: usize,
@@ -107,22 +107,22 @@ impl<P: Platform> KeyInventory<P> {
 
     /// The summaries, refreshed if an entry changed any key.
     pub(super) async fn keys(&self) -> Result<Arc<KeySummaries>, Refusal> {
-        let generation = self.cx.generation.of_all();
+        let revision = self.cx.revisions.of_all();
         let cached = Arc::clone(&lock(&self.cache));
-        if cached.generation == Some(generation) {
+        if cached.revision == Some(revision) {
             return Ok(cached);
         }
-        let mut summaries = KeySummaries { generation: Some(generation), complete: true, ..KeySummaries::default() };
+        let mut summaries = KeySummaries { revision: Some(revision), complete: true, ..KeySummaries::default() };
         let mut count = 0;
         for first in 0..=u8::MAX {
             if count >= limits::MARGIN_KEYS {
                 summaries.complete = false;
                 break;
             }
-            let generation = self.cx.generation.of_keys(first);
-            let shard = match cached.shards.get(usize::from(first)).filter(|shard| shard.generation == generation) {
+            let revision = self.cx.revisions.of_keys(first);
+            let shard = match cached.shards.get(usize::from(first)).filter(|shard| shard.revision == revision) {
                 Some(shard) => Arc::clone(shard),
-                None => Arc::new(self.read_shard(first, generation).await?),
+                None => Arc::new(self.read_shard(first, revision).await?),
             };
             count += shard.count;
             summaries.keys.extend(shard.keys.iter().cloned());
@@ -148,9 +148,9 @@ impl<P: Platform> KeyInventory<P> {
         margins
     }
 
-    async fn read_shard(&self, first: u8, generation: u64) -> Result<Shard, Refusal> {
+    async fn read_shard(&self, first: u8, revision: u64) -> Result<Shard, Refusal> {
         let prefix = [schema::KEYS, &[first]].concat();
-        let (mut shard, mut after) = (Shard { generation, keys: Vec::new(), count: 0 }, Vec::new());
+        let (mut shard, mut after) = (Shard { revision, keys: Vec::new(), count: 0 }, Vec::new());
         loop {
             let page = self.cx.tables().scan(&prefix, &after, KEYS_PER_YIELD).or_stop(&self.cx)?;
             let Some((last, _)) = page.last() else { return Ok(shard) };

@@ -15,18 +15,18 @@ use symbolon_protocol::error::{Detail, ErrorCode, Fault, Refusal};
 use symbolon_protocol::id::{Epoch, KeyVersion, NodeId, SigningSession};
 use symbolon_protocol::limits;
 use symbolon_protocol::peer::{WorkAnswer, WorkCall};
+use symbolon_protocol::release::{self, Caller};
 use symbolon_protocol::request::{SignedRequest, VerifiedRequest};
 use symbolon_protocol::sign::coordinator::{Answer, Coordinator, Effect, Input, Plan};
-use symbolon_protocol::sign::{CheckedSigners, Round1, Signers, sessions_allowed};
+use symbolon_protocol::sign::frost::{LoadedKey, Package};
+use symbolon_protocol::sign::{CheckedSigners, Round1, sessions_allowed};
 use symbolon_protocol::wire::Bytes;
 
-use super::keys::LoadedKey;
 use super::pool::CommitmentPool;
 use super::recorder::UsageRecorder;
 use super::serials::{SerialPool, Taken};
 use super::signer::Signer;
 use crate::core::consensus::Consensus;
-use crate::core::consensus::lease::LeaseKeeper;
 use crate::core::consensus::members::Members;
 use crate::core::consensus::peers::Peers;
 use crate::core::consensus::replica::Replica;
@@ -67,7 +67,7 @@ pub struct Signed {
 /// A client's request while it is coordinated here.
 struct Job {
     request: SignedRequest,
-    verified: Arc<VerifiedRequest>,
+    caller: Caller,
     messages: Arc<Vec<Bytes>>,
     /// Who broke the protocol for it.
     excluded: BTreeSet<NodeId>,
@@ -87,7 +87,6 @@ pub(crate) struct SigningCoordinator<P: Platform> {
     members: Arc<Members<P>>,
     peers: Arc<Peers<P>>,
     replica: Arc<Replica<P>>,
-    lease: Arc<LeaseKeeper<P>>,
     usage: Arc<UsageRecorder<P>>,
     signer: Arc<Signer<P>>,
     pool: Arc<CommitmentPool<P>>,
@@ -109,7 +108,6 @@ impl<P: Platform> SigningCoordinator<P> {
             members: Arc::clone(&consensus.members),
             peers: Arc::clone(&consensus.peers),
             replica: Arc::clone(&consensus.replica),
-            lease: Arc::clone(&consensus.lease),
             usage: Arc::clone(usage),
             signer: Arc::clone(signer),
             pool: Arc::clone(pool),
@@ -136,7 +134,7 @@ impl<P: Platform> SigningCoordinator<P> {
         if request.signatures.iter().any(|signature| signature.signer == self.cx.identity.public()) {
             return Err(Refusal::new(ErrorCode::PermissionDenied, "a request of this node is not taken from others"));
         }
-        self.signer.verify(request).await
+        self.signer.arrivals.verify(request).await
     }
 
     /// Coordinates a request of this node.
@@ -156,11 +154,10 @@ impl<P: Platform> SigningCoordinator<P> {
         verified: VerifiedRequest,
         messages: Vec<Bytes>,
     ) -> Result<Signed, Refusal> {
-        let verified = Arc::new(verified);
         verified.check_messages(&messages)?;
         let mut job = Job {
             request,
-            verified,
+            caller: Caller { coordinator: self.cx.me, request: Arc::new(verified) },
             messages: Arc::new(messages),
             excluded: BTreeSet::new(),
             left: None,
@@ -174,19 +171,19 @@ impl<P: Platform> SigningCoordinator<P> {
                 Err(refusal) => {
                     // No holder hears of it, so nobody else would write it down.
                     if refusal.code.row().fault == Fault::Caller {
-                        self.usage.log_refusal(self.cx.me, &job.request, &job.verified, &refusal)?;
+                        release::log_refusal(&self.signer.host, &job.caller, &job.request, &refusal)?;
                     }
                     return Err(refusal);
                 }
             };
-            let key = self.signer.loaded(standing.core())?;
+            let key = self.signer.frost.key(&self.signer.host, standing.core())?;
             match self.run(&mut job, &key, standing.two_rounds()).await {
                 // A holder that started since does not know which were used.
                 Err(refusal) if refusal.code == ErrorCode::SerialsRefused && epochs < EPOCHS => {
                     epochs += 1;
-                    tracing::info!(request = %job.verified.body().request_id, key = %key.core.name, %refusal, "retrying with new serials");
+                    tracing::info!(request = %job.caller.request.body().request_id, key = %key.core().name, %refusal, "retrying with new serials");
                     if let Some(refused) = job.serials.take() {
-                        self.serials.drop_serials(&key.core, &refused);
+                        self.serials.drop_serials(key.core(), &refused);
                     }
                     job.left = None;
                     self.replica.catch_up(CATCH_UP).await;
@@ -197,14 +194,14 @@ impl<P: Platform> SigningCoordinator<P> {
                         && epochs < EPOCHS =>
                 {
                     epochs += 1;
-                    tracing::info!(request = %job.verified.body().request_id, key = %key.core.name, %refusal, "retrying with updated state");
+                    tracing::info!(request = %job.caller.request.body().request_id, key = %key.core().name, %refusal, "retrying with updated state");
                     self.replica.catch_up(CATCH_UP).await;
                     P::sleep(EPOCH_PAUSE * (epochs - 1)).await;
                 }
                 Err(refusal) => return Err(self.with_names(refusal)),
                 Ok(signed) => {
                     let Signed { holders, attempts, .. } = &signed;
-                    tracing::debug!(request = %job.verified.body().request_id, key = %key.core.name, ?holders, attempts, "signed");
+                    tracing::debug!(request = %job.caller.request.body().request_id, key = %key.core().name, ?holders, attempts, "signed");
                     return Ok(signed);
                 }
             }
@@ -225,7 +222,7 @@ impl<P: Platform> SigningCoordinator<P> {
         job.serials.take_if(|taken| limits.uses.is_none() || taken.of != (core.version, core.epoch));
         if limits.uses.is_some() && job.serials.is_none() {
             if let Some(rate) = limits.rate.filter(|_| !job.is_counted) {
-                self.serials.count_asked(core.key, &job.verified, rate)?;
+                self.serials.count_asked(core.key, &job.caller.request, rate)?;
                 job.is_counted = true;
             }
             job.serials = Some(self.serials.take_serials(core, job.messages.len()).await?);
@@ -235,10 +232,10 @@ impl<P: Platform> SigningCoordinator<P> {
 
     /// Whether this node, by its own state, would coordinate a request. A state that lags is brought up before it refuses.
     async fn may_coordinate(&self, job: &Job) -> Result<Arc<Standing>, Refusal> {
-        let Job { verified, messages, .. } = job;
+        let (Signer { gate, host, .. }, verified) = (&*self.signer, &job.caller.request);
         let decide = || {
-            let standing = self.signer.standing(verified)?;
-            standing.allows_messages(self.replica.clocks()?, verified, messages)?;
+            let standing = gate.standing(host, verified)?;
+            standing.allows_messages(gate.clocks(host)?, verified, &job.messages)?;
             Ok(standing)
         };
         match decide() {
@@ -278,7 +275,7 @@ impl<P: Platform> SigningCoordinator<P> {
 
     /// This node comes first, where it holds a share.
     fn plan(&self, job: &Job, key: &Arc<LoadedKey>, two_rounds: bool) -> Plan {
-        let core = &key.core;
+        let core = key.core();
         let mut random = vec![[0; 16]; sessions_allowed(core) + 1];
         self.cx.surroundings.rng().fill_bytes(random.as_flattened_mut());
         let others = self.other_holders(core, random.first().map_or(0, |[first, ..]| *first));
@@ -301,7 +298,7 @@ impl<P: Platform> SigningCoordinator<P> {
             group: Arc::clone(&key.group),
             members: Arc::clone(&key.members),
             request: job.request.clone(),
-            digest: job.verified.digest(),
+            digest: job.caller.request.digest(),
             messages: Arc::clone(&job.messages),
             sessions,
             drawn,
@@ -319,10 +316,10 @@ impl<P: Platform> SigningCoordinator<P> {
             for effect in effects {
                 match effect {
                     Effect::Ask(node, round1) => {
-                        inputs.push(Box::pin(Arc::clone(self).ask(node, round1, Arc::clone(&job.verified))));
+                        inputs.push(Box::pin(Arc::clone(self).ask(node, round1, job.caller.clone())));
                     }
                     Effect::Finish(node, signers) => {
-                        inputs.push(Box::pin(Arc::clone(self).finish(node, signers, Arc::clone(&job.verified))));
+                        inputs.push(Box::pin(Arc::clone(self).finish(node, signers, job.caller.clone())));
                     }
                     Effect::Wait(patience) => {
                         let time = (self.usual_answer() * PATIENCE_TIMES).clamp(PATIENCE, LONGEST_PATIENCE);
@@ -335,15 +332,17 @@ impl<P: Platform> SigningCoordinator<P> {
                         tracing::error!(peer = %node, %refusal, proved = blame.is_some(), "holder violated the signing protocol");
                         self.cx.counters.blame.count(node);
                         job.excluded.insert(node);
-                        self.signer.keep_blames(key, blame.map(|blame| *blame));
+                        if let Some(blame) = blame.filter(|blame| blame.verifies(key.core(), &key.members)) {
+                            self.signer.host.keep_blame(key.core(), *blame);
+                        }
                     }
                     Effect::Done { signatures, holders, sessions } => {
                         let attempts = u32::try_from(sessions).unwrap_or(u32::MAX);
-                        return Ok(Signed { signatures, core: key.core.clone(), holders, attempts });
+                        return Ok(Signed { signatures, core: key.core().clone(), holders, attempts });
                     }
                     Effect::Failed(refusal) => {
                         let left = coordinator.unused_sessions().to_vec();
-                        job.left = Some(((key.core.version, key.core.epoch), left));
+                        job.left = Some(((key.core().version, key.core().epoch), left));
                         return Err(refusal);
                     }
                 }
@@ -355,10 +354,9 @@ impl<P: Platform> SigningCoordinator<P> {
         }
     }
 
-    async fn ask(self: Arc<Self>, node: NodeId, round1: Arc<Round1>, verified: Arc<VerifiedRequest>) -> Input {
+    async fn ask(self: Arc<Self>, node: NodeId, round1: Arc<Round1>, caller: Caller) -> Input {
         let answer = if node == self.cx.me {
-            self.lease.await_fresh(&verified).await;
-            self.signer.commit_here(&round1, &verified)
+            self.signer.own_round1(&caller, &round1).await
         } else {
             let call = WorkCall::SignRound1(Arc::clone(&round1));
             match self.peers.call(node, &call, ROUND).await {
@@ -369,34 +367,15 @@ impl<P: Platform> SigningCoordinator<P> {
         Input::Answer { from: node, session: round1.session, answer }
     }
 
-    async fn finish(
-        self: Arc<Self>,
-        node: NodeId,
-        signers: Arc<CheckedSigners>,
-        verified: Arc<VerifiedRequest>,
-    ) -> Input {
+    async fn finish(self: Arc<Self>, node: NodeId, signers: Arc<CheckedSigners>, caller: Caller) -> Input {
         let (session, key) = (signers.session(), signers.key());
         let answer = if node == self.cx.me {
             // What is for the others leaves before this node does its own part.
             tokio::task::yield_now().await;
-            let shares = match signers.signers() {
-                Signers::Committed(round2) => {
-                    let round2 = Arc::clone(round2);
-                    self.signer.finish_signing(node, round2, Some(signers)).await
-                }
-                Signers::Drawn(one) => {
-                    let one = one.clone();
-                    self.signer.share_at_once(node, &one, &verified, Some(signers)).await
-                }
-            };
-            shares.map_or_else(Answer::Refused, Answer::Shares)
+            self.signer.sign(&caller, Package::Checked(signers)).await.map_or_else(Answer::Refused, Answer::Shares)
         } else {
-            let call = match signers.signers() {
-                Signers::Committed(round2) => WorkCall::SignRound2(Arc::clone(round2)),
-                Signers::Drawn(one) => WorkCall::SignOneRound(one.clone()),
-            };
             let asked = P::now();
-            match self.peers.call(node, &call, ROUND).await {
+            match self.peers.call(node, &signers.signers().call(), ROUND).await {
                 Ok(WorkAnswer::Shares(shares)) => {
                     self.note_answer(node, asked.elapsed());
                     Answer::Shares(shares)

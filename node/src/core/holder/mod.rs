@@ -3,7 +3,7 @@
 mod arrivals;
 pub mod blames;
 pub(crate) mod coordinator;
-pub(crate) mod keys;
+mod host;
 pub(crate) mod pool;
 pub(crate) mod recorder;
 mod serials;
@@ -14,12 +14,14 @@ pub mod usage;
 use std::sync::Arc;
 
 use symbolon_protocol::error::Refusal;
+use symbolon_protocol::release::{Gate, ReplayWindow};
 use symbolon_protocol::request::RequestBody;
 use symbolon_protocol::sign::arithmetic::Backend;
+use symbolon_protocol::sign::frost::Frost;
 
 use self::blames::Blames;
 use self::coordinator::SigningCoordinator;
-use self::keys::KeyCache;
+use self::host::NodeHost;
 use self::pool::CommitmentPool;
 use self::recorder::UsageRecorder;
 use self::serials::SerialPool;
@@ -37,7 +39,7 @@ pub(crate) trait StatementCheck: Send + Sync {
 
 /// The holder components. Each uses only those above it in this list.
 pub(crate) struct Holder<P: Platform> {
-    pub(crate) keys: Arc<KeyCache>,
+    pub(crate) frost: Arc<Frost>,
     pub(crate) blames: Arc<Blames<P::Store>>,
     pub(crate) usage: Arc<UsageRecorder<P>>,
     pub(crate) shares: Arc<ShareStore<P>>,
@@ -50,16 +52,28 @@ impl<P: Platform> Holder<P> {
     pub(super) fn new(
         consensus: &Consensus<P>,
         vault: Box<dyn Vault>,
-        log: UsageLog<P::Store>,
+        (log, replays): (UsageLog<P::Store>, ReplayWindow),
         statements: Arc<dyn StatementCheck>,
         backend: Backend,
     ) -> Self {
-        let (keys, blames) = (Arc::default(), Arc::new(Blames::new(consensus.cx.store.clone())));
+        let cx = &consensus.cx;
+        let (frost, blames) = (Arc::new(Frost::new(cx.me, cx.boot, backend)), Arc::new(Blames::new(cx.store.clone())));
         let usage = UsageRecorder::new(consensus, log);
-        let shares = ShareStore::new(consensus, vault, &keys);
-        let signer = Signer::new(consensus, &usage, &shares, &keys, &blames, statements, backend);
+        let shares = ShareStore::new(consensus, vault, &frost);
+        let host = NodeHost {
+            cx: Arc::clone(cx),
+            tables: cx.tables(),
+            members: Arc::clone(&consensus.members),
+            lease: Arc::clone(&consensus.lease),
+            usage: Arc::clone(&usage),
+            shares: Arc::clone(&shares),
+            blames: Arc::clone(&blames),
+            statements,
+        };
+        let gate = Gate::new(cx.me, consensus.replica.applied_index(), Arc::clone(&cx.revisions), replays);
+        let signer = Signer::new(consensus, host, gate, &frost);
         let pool = CommitmentPool::new(consensus, &signer);
         let coordinator = SigningCoordinator::new(consensus, &usage, &signer, &pool, &SerialPool::new(consensus));
-        Self { keys, blames, usage, shares, signer, pool, coordinator }
+        Self { frost, blames, usage, shares, signer, pool, coordinator }
     }
 }

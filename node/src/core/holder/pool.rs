@@ -7,16 +7,16 @@ use symbolon_protocol::error::Refusal;
 use symbolon_protocol::id::{KeyId, NodeId};
 use symbolon_protocol::peer::{WorkAnswer, WorkCall};
 use symbolon_protocol::sign::arithmetic::Commitment;
+use symbolon_protocol::sign::frost::LoadedKey;
 use symbolon_protocol::sign::lot::{Drawn, Lot};
 use symbolon_protocol::sign::stock::Stock;
 
-use super::keys::LoadedKey;
 use super::signer::Signer;
 use crate::core::consensus::Consensus;
 use crate::core::consensus::peers::Peers;
 use crate::core::context::NodeContext;
 use crate::core::lock;
-use crate::core::types::{Platform, REST};
+use crate::core::types::{Platform, REST, Surroundings as _};
 
 /// Between two sweeps of nonces that nobody came back for.
 const SWEEP: Duration = Duration::from_secs(5);
@@ -48,9 +48,9 @@ impl<P: Platform> CommitmentPool<P> {
         others: &[NodeId],
         messages: usize,
     ) -> Option<Vec<Drawn>> {
-        let needed = key.core.threshold.get() - usize::from(key.share.is_ok());
+        let needed = key.core().threshold.get() - usize::from(key.share.is_ok());
         let from_stock = |holders: &[NodeId], needed| {
-            let (drawn, refills) = lock(&self.stock).draw(&key.core, holders, needed, messages, self.cx.now_ms());
+            let (drawn, refills) = lock(&self.stock).draw(key.core(), holders, needed, messages, self.cx.now_ms());
             for (node, pairs) in refills {
                 P::spawn(Arc::clone(self).refill(node, Arc::clone(key), pairs));
             }
@@ -60,7 +60,10 @@ impl<P: Platform> CommitmentPool<P> {
         if let Ok(share) = &key.share {
             match from_stock(&[self.cx.me], 1) {
                 Some(own) => drawn.extend(own),
-                None => drawn.push(self.signer.draw_own(key, share, messages).ok()?),
+                None => {
+                    let mut rng = self.cx.surroundings.rng();
+                    drawn.push(self.signer.frost.draw_own(share, messages, self.cx.now_ms(), &mut rng).ok()?);
+                }
             }
         }
         Some(drawn)
@@ -75,12 +78,12 @@ impl<P: Platform> CommitmentPool<P> {
         };
         match got {
             Some((lot, commitments)) => lock(&self.stock).put(&lot, commitments, self.cx.now_ms()),
-            None => lock(&self.stock).refused(key.core.key, node),
+            None => lock(&self.stock).refused(key.core().key, node),
         }
     }
 
     async fn fetch_batch(&self, node: NodeId, key: &LoadedKey, pairs: usize) -> Option<(Lot, Vec<Commitment>)> {
-        let core = &key.core;
+        let core = key.core();
         let call =
             WorkCall::Lot { key: core.key, version: core.version, epoch: core.epoch, pairs: pairs.try_into().ok()? };
         let Ok(WorkAnswer::Lot(lot)) = self.peers.call(node, &call, REFILL).await else { return None };
@@ -102,7 +105,7 @@ impl<P: Platform> CommitmentPool<P> {
     pub(crate) async fn sweep_nonces(self: Arc<Self>) {
         loop {
             P::sleep(SWEEP).await;
-            self.signer.expire_nonces();
+            self.signer.frost.expire(self.cx.now_ms());
             lock(&self.stock).expire(self.cx.now_ms());
         }
     }

@@ -7,15 +7,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures::FutureExt as _;
 use futures::future::{BoxFuture, Either, Shared};
-use symbolon_protocol::certificate::CertificateCore;
+use futures::{FutureExt as _, TryFutureExt as _};
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::NodeId;
-use symbolon_protocol::request::{SignedRequest, VerifiedRequest};
+use symbolon_protocol::release::Unsynced;
+use symbolon_protocol::request::{RequestBody, SignedRequest, VerifiedRequest};
+use symbolon_protocol::step::Receipt;
 use symbolon_protocol::table::StoreFault;
+use symbolon_protocol::usage::Decision;
 
-use super::usage::{Decision, UsageLog};
+use super::usage::UsageLog;
 use crate::core::consensus::Consensus;
 use crate::core::consensus::members::Members;
 use crate::core::context::{NodeContext, OrStop as _};
@@ -78,8 +80,7 @@ impl<P: Platform> UsageRecorder<P> {
         })
     }
 
-    /// Refusals are logged too; they wait for nobody. A stranger's are not worth a place, whatever they are refused for. Nor is an old
-    /// request: whoever saw it can send it again in its client's name.
+    /// Records the refusal of a registered client's request.
     pub(crate) fn log_refusal(
         &self,
         coordinator: NodeId,
@@ -87,37 +88,22 @@ impl<P: Platform> UsageRecorder<P> {
         verified: &VerifiedRequest,
         refusal: &Refusal,
     ) -> Result<(), Refusal> {
-        if refusal.code == ErrorCode::RequestExpired || self.cx.client(verified)?.is_none() {
-            return Ok(());
-        }
-        self.log_usage(coordinator, request, verified, Some(refusal), None)
+        let decision = Decision { now_ms: self.cx.now_ms(), request, coordinator, refused: Some(refusal), used: None };
+        self.append(verified.body(), &decision)
     }
 
-    /// A refusal is written at once, what was granted by [`Core::synced`].
-    pub(crate) fn log_usage(
-        &self,
-        coordinator: NodeId,
-        request: &SignedRequest,
-        verified: &VerifiedRequest,
-        refused: Option<&Refusal>,
-        core: Option<&CertificateCore>,
-    ) -> Result<(), Refusal> {
-        if self.cx.surroundings.disk_free() < DISK_RESERVE_BYTES {
-            // A share needs its record; a refusal can do without.
-            let full = || {
-                format!(
-                    "the disk of {} is nearly full: it gives no shares until there is room",
-                    self.members.name_of(self.cx.me)
-                )
-            };
-            return refused.map(|_| ()).ok_or_else(|| Refusal::new(ErrorCode::StorageFailed, full()));
+    /// Appends a record. A refusal goes to the store at once, and a grant with the next [`UsageRecorder::sync`].
+    pub(super) fn append(&self, body: &RequestBody, decision: &Decision<'_>) -> Result<(), Refusal> {
+        match (decision.refused, self.cx.surroundings.disk_free() >= DISK_RESERVE_BYTES) {
+            (None, true) => self.timed(|| self.log.add(body, decision)),
+            (Some(_), true) => self.log.append(body, decision).or_stop(&self.cx)?,
+            (Some(_), false) => Ok(()),
+            (None, false) => {
+                let me = self.members.name_of(self.cx.me);
+                let message = format!("the disk of {me} is nearly full: it gives no shares until there is room");
+                Err(Refusal::new(ErrorCode::StorageFailed, message))
+            }
         }
-        let used = core.map(|core| (core.key, (core.version, core.epoch)));
-        let decision = Decision { now_ms: self.cx.now_ms(), request, coordinator, refused, used };
-        if refused.is_some() {
-            return self.log.append(verified.body(), &decision).or_stop(&self.cx)?;
-        }
-        self.timed(|| self.log.add(verified.body(), &decision))
     }
 
     /// Does something for the usage log, and counts the processor time.
@@ -137,8 +123,13 @@ impl<P: Platform> UsageRecorder<P> {
         self.cx.counters.signing_open.get() >= MANY
     }
 
+    /// Starts to sync a record, and yields its receipt once it is durable.
+    pub(super) fn sync(self: &Arc<Self>, record: Unsynced) -> impl Future<Output = Result<Receipt, StoreFault>> + Send {
+        self.synced().map_ok(|()| record.durable())
+    }
+
     /// Completes once every usage record from before the call is durable.
-    pub(super) fn synced(self: &Arc<Self>) -> impl Future<Output = Result<(), StoreFault>> + Send {
+    fn synced(self: &Arc<Self>) -> impl Future<Output = Result<(), StoreFault>> + Send {
         if !self.is_busy() {
             return Either::Left(self.flush());
         }

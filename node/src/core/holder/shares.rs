@@ -14,11 +14,11 @@ use symbolon_protocol::generate::ShareSecret;
 use symbolon_protocol::id::{Digest, Epoch, KeyId, KeyVersion};
 use symbolon_protocol::identity::tagged_hash;
 use symbolon_protocol::schema::private;
+use symbolon_protocol::sign::frost::Frost;
 use symbolon_protocol::table::StoreFault;
 use symbolon_protocol::wire::{Bytes, decode, encode};
 use zeroize::Zeroizing;
 
-use super::keys::KeyCache;
 use crate::core::consensus::Consensus;
 use crate::core::consensus::members::Members;
 use crate::core::context::{NodeContext, OrStop as _};
@@ -107,17 +107,17 @@ pub(crate) struct ShareStore<P: Platform> {
     members: Arc<Members<P>>,
     vault: Box<dyn Vault>,
     /// Erasing a share evicts its key.
-    keys: Arc<KeyCache>,
+    frost: Arc<Frost>,
     healing: Mutex<Healing>,
 }
 
 impl<P: Platform> ShareStore<P> {
-    pub(super) fn new(consensus: &Consensus<P>, vault: Box<dyn Vault>, keys: &Arc<KeyCache>) -> Arc<Self> {
+    pub(super) fn new(consensus: &Consensus<P>, vault: Box<dyn Vault>, frost: &Arc<Frost>) -> Arc<Self> {
         Arc::new(Self {
             cx: Arc::clone(&consensus.cx),
             members: Arc::clone(&consensus.members),
             vault,
-            keys: Arc::clone(keys),
+            frost: Arc::clone(frost),
             healing: Mutex::default(),
         })
     }
@@ -180,7 +180,7 @@ impl<P: Platform> ShareStore<P> {
     }
 
     async fn finish_erasure(&self, intent: &[u8], record: &[u8], id: [u8; 32]) -> Result<(), Refusal> {
-        self.keys.evict(&ShareId::from_record_key(record)?.key);
+        self.frost.unload(Some(&ShareId::from_record_key(record)?.key));
         let erased = match self.vault.erase(id) {
             Ok(()) => self.vault.synced().await,
             Err(what) => Err(what),

@@ -1,20 +1,19 @@
 //! The usage log in the store: what this holder decided for each request, durable before a share leaves.
 
 use std::collections::BTreeSet;
-use std::collections::btree_map::{BTreeMap, Entry};
 use std::sync::Mutex;
 
 use symbolon_protocol::error::{ErrorCode, Refusal};
-use symbolon_protocol::id::{Digest, Epoch, KeyId, KeyVersion, NodeId, RequestId};
+use symbolon_protocol::id::{Digest, RequestId};
 use symbolon_protocol::identity::tagged_hash;
-use symbolon_protocol::limits;
-use symbolon_protocol::request::{RequestBody, SignedRequest};
+use symbolon_protocol::release::ReplayWindow;
+use symbolon_protocol::request::RequestBody;
 use symbolon_protocol::table::StoreFault;
-use symbolon_protocol::usage::{NO_RECORD, UsageRecord};
+use symbolon_protocol::usage::{Decision, NO_RECORD, UsageRecord};
 use symbolon_protocol::wire::{decode, encode};
 
 use crate::core::lock;
-use crate::store::{Batch, Column, Store};
+use crate::store::{Batch, Column, Store, paged};
 
 pub(crate) const RECORD: u8 = b'u';
 const BY_REQUEST: u8 = b'q';
@@ -61,21 +60,8 @@ struct Tail {
     unwritten: [Batch; 2],
     /// The last record that it has.
     written: End,
-    seen: Seen,
     /// Refusals that were written down, by when their requests expire: whoever saw a request can repeat it until then.
     refused: BTreeSet<(u64, Digest)>,
-}
-
-/// A request: half of a hash of its client and its id. There are hundreds of thousands, and nobody finds the name of another's.
-type Name = [u64; 2];
-
-/// Granted requests, as long as they may come again.
-#[derive(Default)]
-struct Seen {
-    /// Digests of their bodies.
-    digests: BTreeMap<Name, Digest>,
-    /// When each expires, milliseconds since 1970.
-    ends: BTreeSet<(u64, Name)>,
 }
 
 /// The log.
@@ -85,26 +71,16 @@ pub struct UsageLog<S> {
     bytes_max: u64,
 }
 
-/// What goes into a record.
-pub(crate) struct Decision<'a> {
-    pub(crate) now_ms: u64,
-    pub(crate) request: &'a SignedRequest,
-    pub(crate) coordinator: NodeId,
-    pub(crate) refused: Option<&'a Refusal>,
-    pub(crate) used: Option<(KeyId, (KeyVersion, Epoch))>,
-}
-
 impl<S: Store> UsageLog<S> {
-    /// Opens the log and rebuilds the set of seen requests from its last records.
+    /// Opens the log.
     ///
     /// # Errors
     /// [`StoreFault`] when it cannot be read or a record is damaged.
     pub fn open(store: S, bytes_max: u64) -> Result<Self, StoreFault> {
-        let (mut end, mut seen, mut bytes) = (removed_in(&store)?.end(), Seen::default(), 0);
+        let (mut end, mut bytes) = (removed_in(&store)?.end(), 0);
         if let Some((_, value)) = store.last(Column::Usage, &[RECORD])? {
             let last: UsageRecord = decode(&value)?;
             end = (last.sequence, last.digest());
-            seen = Seen::of(&store, &last)?;
             let size = store.get(Column::Usage, SIZE)?.and_then(|bytes| bytes.try_into().ok()).map(u64::from_be_bytes);
             bytes = match size {
                 Some(size) => size,
@@ -112,8 +88,7 @@ impl<S: Store> UsageLog<S> {
                 None => size_of(&store)?,
             };
         }
-        let tail =
-            Tail { added: end, bytes, unwritten: Default::default(), written: end, seen, refused: BTreeSet::new() };
+        let tail = Tail { added: end, bytes, unwritten: Default::default(), written: end, refused: BTreeSet::new() };
         Ok(Self { store, tail: Mutex::new(tail), bytes_max })
     }
 
@@ -135,17 +110,16 @@ impl<S: Store> UsageLog<S> {
         Ok(self.store.get(Column::Usage, &record_key(sequence))?.map(|bytes| decode(&bytes)).transpose()?)
     }
 
-    /// Whether a client used a request id for another body that was granted.
-    ///
-    /// # Errors
-    /// `request_replayed`.
-    pub(crate) fn check_replay(&self, body: &RequestBody, signed: &SignedRequest) -> Result<(), Refusal> {
-        match lock(&self.tail).seen.digests.get(&name_of(body)) {
-            Some(digest) if *digest != digest_of(signed) => {
-                Err(Refusal::new(ErrorCode::RequestReplayed, "this request id was used for another request"))
+    /// Rebuilds the replay window from the newest records.
+    pub(crate) fn replay_window(&self) -> Result<ReplayWindow, StoreFault> {
+        let (first, last, size) = (self.removed()?.end().0, self.end().0, PAGE as u64);
+        let pages = (0..last.saturating_sub(first).div_ceil(size)).rev();
+        ReplayWindow::restore(pages.flat_map(|page| {
+            match self.store.scan(Column::Usage, &[RECORD], &record_key(first + page * size), PAGE) {
+                Ok(rows) => rows.iter().rev().map(|(_, bytes)| Ok(decode(bytes)?)).collect(),
+                Err(fault) => vec![Err(fault)],
             }
-            _ => Ok(()),
-        }
+        }))
     }
 
     /// Appends a record: visible at once, durable after the store's next sync.
@@ -169,7 +143,7 @@ impl<S: Store> UsageLog<S> {
         lock(&self.tail).write(&self.store)
     }
 
-    /// Adds a record, which counts against replays at once. It is lost in a crash until [`UsageLog::write`] and a sync have followed.
+    /// Adds a record. It is lost in a crash until [`UsageLog::write`] and a sync have followed.
     ///
     /// # Errors
     /// `storage_failed` when the log is full.
@@ -185,28 +159,13 @@ impl<S: Store> UsageLog<S> {
             let message = "the usage log of a holder is full: set audit.retention_days, or raise usage_log_max_mib";
             return Err(Refusal::new(ErrorCode::StorageFailed, message));
         }
-        let record = UsageRecord {
-            sequence: tail.added.0 + 1,
-            time_ms: decision.now_ms,
-            request: decision.request.clone(),
-            coordinator: decision.coordinator,
-            refused: decision.refused.map(|refusal| refusal.code),
-            reason: decision.refused.map(|refusal| refusal.message.clone()).unwrap_or_default(),
-            used: decision.used,
-            previous: tail.added.1,
-        };
+        let record = decision.record(tail.added);
         let bytes = encode(&record);
         tail.bytes += bytes.len() as u64;
         tail.added = (record.sequence, UsageRecord::digest_of(&bytes));
         let [records, index] = &mut tail.unwritten;
         records.put(Column::Usage, record_key(record.sequence), bytes);
         index.put(Column::Usage, request_key(&body.request_id, record.sequence), Vec::new());
-        // A refused request leaves no trace here: anybody can have one refused.
-        if decision.refused.is_none() {
-            tail.seen.forget(decision.now_ms);
-            let expires_ms = body.expires_ms.min(decision.now_ms.saturating_add(limits::REQUEST_LIFETIME_MS));
-            tail.seen.remember(body, digest_of(decision.request), expires_ms);
-        }
         Ok(())
     }
 
@@ -279,20 +238,16 @@ pub(crate) fn removed_in<S: Store>(store: &S) -> Result<Removed, StoreFault> {
 /// [`StoreFault`]: it cannot be read, or a record is damaged, missing or exchanged.
 pub fn check_chain<S: Store>(store: &S) -> Result<u64, StoreFault> {
     let (first, mut digest) = removed_in(store)?.end();
-    let (mut last, mut after) = (first, Vec::new());
-    loop {
-        let page = store.scan(Column::Usage, &[RECORD], &after, PAGE)?;
-        let Some((end, _)) = page.last() else { return Ok(last - first) };
-        after.clone_from(end);
-        for (_, bytes) in page {
-            let record: UsageRecord = decode(&bytes)?;
-            last = last.saturating_add(1);
-            if record.sequence != last || record.previous != digest {
-                return Err(StoreFault(format!("the usage log is broken at record {last}")));
-            }
-            digest = record.digest();
+    let mut last = first;
+    for row in paged(|after| store.scan(Column::Usage, &[RECORD], after, PAGE)) {
+        let record: UsageRecord = decode(&row?.1)?;
+        last = last.saturating_add(1);
+        if record.sequence != last || record.previous != digest {
+            return Err(StoreFault(format!("the usage log is broken at record {last}")));
         }
+        digest = record.digest();
     }
+    Ok(last - first)
 }
 
 impl Tail {
@@ -322,73 +277,9 @@ impl Tail {
     }
 }
 
-impl Seen {
-    /// Those that had not expired when the last record of a log was written. A request lives five minutes at most.
-    fn of<S: Store>(store: &S, last: &UsageRecord) -> Result<Self, StoreFault> {
-        let horizon = last.time_ms.saturating_sub(limits::REQUEST_LIFETIME_MS);
-        let (mut seen, mut end) = (Self::default(), last.sequence);
-        while end > 0 {
-            let before = end.saturating_sub(PAGE as u64);
-            let page = store.scan(Column::Usage, &[RECORD], &record_key(before), PAGE)?;
-            let (mut is_old, mut found) = (page.is_empty(), false);
-            for (_, bytes) in page.into_iter().rev() {
-                let record: UsageRecord = decode(&bytes)?;
-                if record.sequence > end {
-                    continue;
-                }
-                found = true;
-                is_old |= record.time_ms < horizon;
-                if let (false, None, Ok(body)) = (is_old, record.refused, decode::<RequestBody>(&record.request.body.0))
-                    && body.expires_ms > last.time_ms
-                {
-                    seen.remember(&body, digest_of(&record.request), body.expires_ms);
-                }
-            }
-            if is_old || !found {
-                break;
-            }
-            end = before;
-        }
-        Ok(seen)
-    }
-
-    /// The first body wins; another one is refused before it comes here.
-    fn remember(&mut self, body: &RequestBody, digest: Digest, expires_ms: u64) {
-        let name = name_of(body);
-        if let Entry::Vacant(free) = self.digests.entry(name) {
-            free.insert(digest);
-            self.ends.insert((expires_ms, name));
-        }
-    }
-
-    /// Forgets what has expired.
-    fn forget(&mut self, now_ms: u64) {
-        while let Some((_, name)) = self.ends.first().copied().filter(|(expires_ms, _)| *expires_ms <= now_ms) {
-            self.ends.pop_first();
-            self.digests.remove(&name);
-        }
-    }
-}
-
-fn name_of(body: &RequestBody) -> Name {
-    let hash = tagged_hash("symbolon/seen-name/v1", &encode(&(body.client, body.request_id)));
-    [hash.as_bytes().first_chunk(), hash.as_bytes().last_chunk()]
-        .map(|part| part.copied().map_or(0, u64::from_be_bytes))
-}
-
 /// Size of all records, bytes.
 fn size_of<S: Store>(store: &S) -> Result<u64, StoreFault> {
-    let (mut size, mut after) = (0, Vec::new());
-    loop {
-        let page = store.scan(Column::Usage, &[RECORD], &after, PAGE)?;
-        let Some((last, _)) = page.last() else { return Ok(size) };
-        after.clone_from(last);
-        size += page.iter().map(|(_, record)| record.len() as u64).sum::<u64>();
-    }
-}
-
-fn digest_of(request: &SignedRequest) -> Digest {
-    tagged_hash("symbolon/seen/v1", &request.body.0)
+    paged(|after| store.scan(Column::Usage, &[RECORD], after, PAGE)).map(|row| Ok(row?.1.len() as u64)).sum()
 }
 
 #[cfg(test)]

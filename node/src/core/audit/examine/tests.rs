@@ -17,13 +17,14 @@ use symbolon_protocol::request::{
 use symbolon_protocol::schema::replicated as schema;
 use symbolon_protocol::state::apply;
 use symbolon_protocol::state::records::STATE_VERSION;
+use symbolon_protocol::usage::Decision;
 use tokio::sync::mpsc;
 
 use super::*;
 use crate::core::consensus::raft_log::pack;
 use crate::core::consensus::raft_state::StateMachine;
 use crate::core::consensus::snapshot::SnapshotStore;
-use crate::core::holder::usage::{Decision, UsageLog};
+use crate::core::holder::usage::UsageLog;
 use crate::core::testing::{MemoryStore, NOW_MS, NoVault, Types, genesis, identity, node, request_body};
 use crate::core::types::{Committed, EntryBytes, RaftEntry};
 use crate::store::{Batch, Change};

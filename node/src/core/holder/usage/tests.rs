@@ -1,7 +1,8 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use symbolon_protocol::request::{Action, MessageDigest, Purpose, VersionSelector};
+use symbolon_protocol::id::{Epoch, KeyId, KeyVersion};
+use symbolon_protocol::request::{Action, MessageDigest, Purpose, SignedRequest, VersionSelector};
 
 use super::*;
 use crate::core::testing::{MemoryStore, NOW_MS, genesis, identity, node};
@@ -73,38 +74,25 @@ fn old_records_go_and_the_anchored_one_stays() {
 }
 
 #[test]
-fn a_request_is_remembered_until_it_expires() {
+fn the_replay_window_is_rebuilt_from_every_page_of_a_pruned_log() {
     let store = MemoryStore::default();
-    let before = UsageLog::open(store.clone(), u64::MAX).unwrap();
+    let log = UsageLog::open(store.clone(), u64::MAX).unwrap();
     for (body, signed) in (1..=300).map(request) {
         let decision = Decision { now_ms: NOW_MS, request: &signed, coordinator: node(1), refused: None, used: None };
-        before.append(&body, &decision).unwrap().unwrap();
+        log.append(&body, &decision).unwrap().unwrap();
     }
-    let again = UsageLog::open(store.clone(), u64::MAX).unwrap();
-    let replay = |number: u32| {
-        let (body, _) = request(number);
-        let other = RequestBody { messages: vec![MessageDigest::of(b"another")], ..body.clone() };
-        again.check_replay(&body, &SignedRequest::sign(&other, &identity(100))).is_err()
-    };
-    assert!((1..=300).all(replay), "after a start too");
-    let (body, signed) = request(301);
-    let now_ms = request(0).0.expires_ms;
-    let decision = Decision { now_ms, request: &signed, coordinator: node(1), refused: None, used: None };
-    again.append(&body, &decision).unwrap().unwrap();
-    assert!(!(1..=300).any(replay), "they cannot come again");
-    let later = UsageLog::open(store, u64::MAX).unwrap();
-    assert!(lock(&later.tail).seen.digests.is_empty(), "and take no memory after a start");
+    assert_eq!(log.prune(11, u64::MAX), Ok(10));
+    assert_eq!(UsageLog::open(store, u64::MAX).unwrap().replay_window().unwrap().granted(), 290);
 }
 
 /// What is anchored or shown to auditors must be in the store.
 #[test]
-fn a_record_counts_against_replays_at_once_and_ends_the_log_once_it_is_written() {
+fn a_record_ends_the_log_once_it_is_written() {
     let store = MemoryStore::default();
     let log = log(&store, 2);
     for (body, signed) in [3, 4].map(request) {
         let decision = Decision { now_ms: NOW_MS, request: &signed, coordinator: node(1), refused: None, used: None };
         log.add(&body, &decision).unwrap();
-        assert!(log.check_replay(&body, &request(9).1).is_err());
     }
     assert_eq!((log.end().0, check_chain(&store)), (2, Ok(2)));
     assert_eq!(log.prune(2, u64::MAX), Ok(1));

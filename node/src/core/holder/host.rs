@@ -1,0 +1,103 @@
+//! What the release path needs from this node: clocks, tables, the lease, sealed shares and the usage log.
+
+use std::sync::Arc;
+
+use symbolon_protocol::blame::{Blame, BlameRecord};
+use symbolon_protocol::certificate::{CertificateCore, Ready};
+use symbolon_protocol::error::Refusal;
+use symbolon_protocol::fresh::Evidence;
+use symbolon_protocol::id::NodeId;
+use symbolon_protocol::identity::{Identity, PublicKey};
+use symbolon_protocol::release::Host;
+use symbolon_protocol::request::RequestBody;
+use symbolon_protocol::schema::replicated;
+use symbolon_protocol::state::records::{self, VersionRecord};
+use symbolon_protocol::table::{StoreFault, Tables, read};
+use symbolon_protocol::usage::Decision;
+use zeroize::Zeroizing;
+
+use super::StatementCheck;
+use super::blames::Blames;
+use super::recorder::UsageRecorder;
+use super::shares::ShareStore;
+use crate::core::consensus::lease::LeaseKeeper;
+use crate::core::consensus::members::Members;
+use crate::core::context::NodeContext;
+use crate::core::types::Platform;
+use crate::store::StateTables;
+
+/// The node's implementation of [`Host`].
+pub(super) struct NodeHost<P: Platform> {
+    pub(super) cx: Arc<NodeContext<P>>,
+    pub(super) tables: StateTables<P::Store>,
+    pub(super) members: Arc<Members<P>>,
+    pub(super) lease: Arc<LeaseKeeper<P>>,
+    pub(super) usage: Arc<UsageRecorder<P>>,
+    pub(super) shares: Arc<ShareStore<P>>,
+    pub(super) blames: Arc<Blames<P::Store>>,
+    pub(super) statements: Arc<dyn StatementCheck>,
+}
+
+impl<P: Platform> NodeHost<P> {
+    /// Stores a blame that has been verified against `core`.
+    pub(super) fn keep_blame(&self, core: &CertificateCore, blame: Blame) {
+        tracing::error!(peer = %blame.accused, kind = %blame.kind(), "obtained proof of a protocol violation");
+        let ready = self.ready_of(core, blame.accused);
+        if let Err(fault) = self.blames.keep(&BlameRecord { time_ms: self.now_ms(), core: core.clone(), blame, ready })
+        {
+            self.fail(&fault);
+        }
+    }
+
+    /// The vote in which a holder endorsed `core`.
+    fn ready_of(&self, core: &CertificateCore, holder: NodeId) -> Option<Ready> {
+        let version: VersionRecord = read(&self.tables, &replicated::version(&core.key, core.version)).ok()??;
+        let certificate = records::certificate(&self.tables, &core.key, &version).ok()??;
+        if certificate.core == *core { certificate.ready.get(&holder).cloned() } else { None }
+    }
+}
+
+impl<P: Platform> Host for NodeHost<P> {
+    fn now_ms(&self) -> u64 {
+        self.cx.now_ms()
+    }
+    fn boot_ms(&self) -> u64 {
+        self.cx.boot_ms()
+    }
+    fn tables(&self) -> &dyn Tables {
+        &self.tables
+    }
+    fn evidence(&self) -> Option<Evidence> {
+        self.lease.evidence()
+    }
+    fn not_fresh(&self, staleness_ms: u64) -> Refusal {
+        self.lease.not_fresh(staleness_ms)
+    }
+    fn veto(&self, body: &RequestBody) -> Result<(), Refusal> {
+        self.lease.check_withdrawn(body)?;
+        self.statements.check(body)
+    }
+    fn identity(&self) -> &Identity {
+        &self.cx.identity
+    }
+    fn member_key(&self, node: NodeId) -> Option<PublicKey> {
+        self.members.key_of(node)
+    }
+    fn share(&self, core: &CertificateCore) -> Result<Zeroizing<[u8; 32]>, Refusal> {
+        self.shares.read(core).inspect_err(|refusal| {
+            tracing::error!(key = %core.name, %refusal, "this node cannot sign");
+            self.shares.note_need(core.key, core.version);
+            self.cx.wake.notify_one();
+        })
+    }
+    fn append(&self, body: &RequestBody, decision: &Decision<'_>) -> Result<(), Refusal> {
+        self.usage.append(body, decision)
+    }
+    fn alarm(&self, coordinator: NodeId, refusal: &Refusal, core: &CertificateCore, blames: Vec<Blame>) {
+        tracing::error!(peer = %coordinator, %refusal, "peer attempted nonce reuse");
+        blames.into_iter().for_each(|blame| self.keep_blame(core, blame));
+    }
+    fn fail(&self, fault: &StoreFault) -> Refusal {
+        self.cx.fail(fault)
+    }
+}
