@@ -112,11 +112,11 @@ impl fmt::Display for Sweep {
         let faults = self.count.all_faults();
         let (hours, tenths) = (self.virtual_ms / 3_600_000, self.virtual_ms / 360_000 % 10);
         writeln!(f, "{} runs, {hours}.{tenths} virtual hours, {faults} faults by class:", self.seeds)?;
-        for class in fault::ALL {
+        for &class in fault::ALL {
             writeln!(f, "  {:>9}  {class}", self.count.faults_of(class))?;
         }
         writeln!(f, "situations that were met:")?;
-        for what in situation::ALL {
+        for &what in situation::ALL {
             writeln!(f, "  {:>9}  {what}", self.count.times(what))?;
         }
         writeln!(f, "{} key versions, {} signatures, {} events", self.count.keys, self.count.signatures, self.steps)?;

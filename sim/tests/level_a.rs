@@ -41,7 +41,7 @@ fn honest_code_is_clean_and_the_faults_are_real() {
     let written = writeln!(io::stdout(), "{sweep}");
     assert!(written.is_ok(), "the figures could not be printed");
     assert_clean(&sweep);
-    for class in fault::ALL {
+    for &class in fault::ALL {
         assert!(sweep.count.faults_of(class) > 0, "no seed met a fault of the class `{class}`\n{sweep}");
     }
     let met = [
