@@ -35,13 +35,16 @@ const GENERATIONS: u32 = 3;
 /// How often a change is asked for while another one of the same key is not finished.
 const BUSY_TRIES: u32 = 40;
 
+/// The outer error fails the run; the inner one is the node's refusal.
+type Answer<T> = Result<Result<T, Refusal>, String>;
+
 /// The administrator of the simulated cluster.
 pub(crate) struct Client {
     pub(super) cluster: Rc<Cluster>,
     identity: Identity,
     rng: SharedRng,
-    /// Who belongs to the cluster, as far as links led; none before the first question.
-    followed: Mutex<Option<Followed>>,
+    /// Who belongs to the cluster, as far as links led.
+    followed: Mutex<Followed>,
 }
 
 /// All of `roster` hold shares, and `threshold` of them sign.
@@ -59,7 +62,8 @@ pub(crate) fn add_guest(guest: &str, secret: &[u8; 32]) -> Result<Action, String
 impl Client {
     pub(crate) fn new(seed: u64, cluster: Rc<Cluster>) -> Self {
         let rng = SharedRng::new(derive(seed, "client", &[]));
-        Self { cluster, identity: administrator(seed), rng, followed: Mutex::default() }
+        let followed = Mutex::new(Followed::genesis(&cluster.genesis));
+        Self { cluster, identity: administrator(seed), rng, followed }
     }
 
     /// A signed request that is valid from now on.
@@ -88,12 +92,19 @@ impl Client {
         SignedRequest::sign(&body, &self.identity)
     }
 
-    /// Has a request ordered through a node. A repeated request is idempotent. The refusal inside is the cluster's.
-    pub(crate) async fn order(&self, on: NodeId, request: &SignedRequest) -> Result<Result<Ordered, Refusal>, String> {
+    /// Has a request ordered through a node. A repeated request is idempotent.
+    pub(crate) async fn order(&self, on: NodeId, request: &SignedRequest) -> Answer<Ordered> {
+        let attempt = async || {
+            self.cluster.within("an ordered request", self.cluster.core(on)?.order_request(request.clone())).await
+        };
+        self.retry(attempt).await
+    }
+
+    /// Repeats an attempt while it ends in a retryable refusal, until the timeout.
+    async fn retry<T>(&self, attempt: impl AsyncFn() -> Answer<T>) -> Answer<T> {
         let begun = Instant::now();
         loop {
-            let core = self.cluster.core(on)?;
-            match self.cluster.within("an ordered request", core.order_request(request.clone())).await? {
+            match attempt().await? {
                 Err(refusal) if refusal.code.row().retryable && begun.elapsed() < PATIENCE => {
                     self.cluster.trace.note("asked again", refusal.message.as_bytes());
                     sleep(AGAIN).await;
@@ -177,7 +188,7 @@ impl Client {
 
     /// Who belongs to the cluster, as far as this client was led.
     pub(crate) fn followed(&self) -> Followed {
-        lock(&self.followed).get_or_insert_with(|| Followed::genesis(&self.cluster.genesis)).clone()
+        lock(&self.followed).clone()
     }
 
     /// Follows the members through a node until they are known at a version, and gives how the node shows them.
@@ -192,11 +203,9 @@ impl Client {
                 let links = view.links.clone();
                 followed.take_all(links).map_err(|why| format!("node {on} shows links that do not hold: {why}"))?;
                 let led = followed.version();
-                let mut known = lock(&self.followed);
-                if known.as_ref().is_none_or(|known| known.version() < led) {
-                    *known = Some(followed);
+                if lock(&self.followed).version() < led {
+                    *lock(&self.followed) = followed;
                 }
-                drop(known);
                 if led >= version {
                     return Ok(view);
                 }
@@ -266,8 +275,7 @@ impl Client {
     /// Takes a right away through a node, until that is enforced as far as it can be, and checks the report: nothing in it but
     /// the wait is the node's word.
     pub(crate) async fn withdraw(&self, on: NodeId, action: Action, key: Option<KeyId>) -> Result<Checked, String> {
-        let request = self.request(action, key, &[]);
-        self.withdraw_by(on, &request).await
+        self.withdraw_by(on, &self.request(action, key, &[])).await
     }
 
     /// The same with a request that is there already.
@@ -300,14 +308,8 @@ impl Client {
         self.withdraw_by(on, &self.revocation(key)).await
     }
 
-    /// Asks for a signature through a node, once, and checks it under the certified key. Gives the holders that made it; the
-    /// refusal inside is the node's.
-    pub(crate) async fn try_sign(
-        &self,
-        on: NodeId,
-        key: &KeyCertificate,
-        message: &[u8],
-    ) -> Result<Result<Vec<NodeId>, Refusal>, String> {
+    /// Asks for a signature through a node, once, and checks it under the certified key. Returns the signers.
+    pub(crate) async fn try_sign(&self, on: NodeId, key: &KeyCertificate, message: &[u8]) -> Answer<Vec<NodeId>> {
         let request = self.request(Action::Sign, Some(key.core.key), &[message]);
         self.try_sign_by(on, key, (request, message)).await
     }
@@ -318,7 +320,7 @@ impl Client {
         on: NodeId,
         key: &KeyCertificate,
         (request, message): (SignedRequest, &[u8]),
-    ) -> Result<Result<Vec<NodeId>, Refusal>, String> {
+    ) -> Answer<Vec<NodeId>> {
         let message_bytes = vec![Bytes(message.to_vec())];
         let (disk, sent) = (self.cluster.node(on)?.store, request.clone());
         let asked = |core: SimCore| async move { core.coordinate(sent, message_bytes).await };
@@ -335,17 +337,8 @@ impl Client {
 
     /// Has a message signed through a node, and gives the holders that signed it.
     pub(crate) async fn sign(&self, on: NodeId, key: &KeyCertificate, message: &[u8]) -> Result<Vec<NodeId>, String> {
-        let begun = Instant::now();
-        loop {
-            match self.try_sign(on, key, message).await? {
-                Ok(holders) => return Ok(holders),
-                Err(refusal) if refusal.code.row().retryable && begun.elapsed() < PATIENCE => {
-                    self.cluster.trace.note("asked again", refusal.message.as_bytes());
-                    sleep(AGAIN).await;
-                }
-                Err(refusal) => return Err(format!("nothing was signed through node {on}: {refusal}")),
-            }
-        }
+        let signed = self.retry(async || self.try_sign(on, key, message).await).await?;
+        signed.map_err(|refusal| format!("nothing was signed through node {on}: {refusal}"))
     }
 }
 

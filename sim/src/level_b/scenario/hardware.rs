@@ -23,7 +23,7 @@ pub(super) enum Fault {
     StuckEntropy,
 }
 
-/// Even seeds use nonce batches and sign in one round. Odd seeds sign in two.
+/// Even seeds sign in one round while nonce batches last. Odd seeds always sign in two.
 pub(super) async fn play(seed: u64, fault: Fault) -> Result<String, String> {
     let World { client, cluster, .. } = &World::found(seed, Shape::of(3))?.start().await?;
     let coordinator = cluster.leader()?;
