@@ -145,7 +145,7 @@ fn a_key_is_generated_and_reshared_across_restarts() {
     let second = run(&mut cluster, operation(&[2, 3, 4], 3, Some(&first)), 3);
     assert_eq!(second.public_key, first.public_key);
 
-    // Node 4 finishes staging only after the operation has left the log.
+    // A node that finishes staging only after the operation has left the log erases the share, and does not vote.
     let node = cluster.values_mut().last().unwrap();
     let ceremony = operation(&[2, 3, 4], 3, Some(&first)).ceremony;
     node.state.remove(&replicated::operation(&ceremony.operation));

@@ -94,23 +94,7 @@ impl Node {
                     self.dealing.false_rows.insert(replicated::erasure(self.me, key, *version), below);
                 }
             }
-            Outcome::Generating { .. }
-            | Outcome::Redistributing { .. }
-            | Outcome::PolicyChanged { .. }
-            | Outcome::MembershipChanged { .. }
-            | Outcome::VotersMoved { .. }
-            | Outcome::AttemptEnded { .. }
-            | Outcome::KeyChanged { .. }
-            | Outcome::ClientChanged { .. }
-            | Outcome::AccessChanged { .. }
-            | Outcome::Attested { .. }
-            | Outcome::CeremonyClosed { .. }
-            | Outcome::Waiting { .. }
-            | Outcome::Allowed { .. }
-            | Outcome::Scheduled { .. }
-            | Outcome::Missed { .. }
-            | Outcome::Granted { .. }
-            | Outcome::Dropped { .. } => self.frost.unload(None),
+            _ => self.frost.unload(None),
         }
         if let Some(payload) = payload_of(entry) {
             let digest = payload_digest(&payload);
