@@ -6,7 +6,6 @@
 //! there is nothing that it signed, or that can be made of what it signed, from which a blame against it follows.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use crate::certificate::{CertificateCore, Ready};
 use crate::fresh::Equivocation;
@@ -28,24 +27,7 @@ pub enum BlameKind {
     BadCommitment,
 }
 crate::wire_enum!(BlameKind { 1 => BadShare, 2 => SplitView, 3 => BadCommitment });
-
-impl BlameKind {
-    /// Its name in the status and in logs.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::BadShare => "bad_share",
-            Self::SplitView => "split_view",
-            Self::BadCommitment => "bad_commitment",
-        }
-    }
-}
-
-impl fmt::Display for BlameKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
+impl_names!(BlameKind { BadShare => "bad_share", SplitView => "split_view", BadCommitment => "bad_commitment" });
 
 /// Who signs with which commitments, as a signer was told.
 #[derive(Debug, Clone, PartialEq, Eq)]

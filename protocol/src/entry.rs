@@ -10,7 +10,7 @@ use crate::identity::{Signature, tagged_hash};
 use crate::membership::Endorsement;
 use crate::redistribute::DealingVote;
 use crate::request::SignedRequest;
-use crate::wire::{Wire, Writer};
+use crate::wire::{Wire, joined};
 
 /// A log entry of ours: when its proposer ordered it, and what.
 #[derive(Debug, Clone)]
@@ -117,13 +117,7 @@ impl SerialsWanted {
     /// What the coordinator signs. `end` is where the block ends that it has, 0 without one: so each question counts once.
     #[must_use]
     pub fn payload(key: &KeyId, version: KeyVersion, node: NodeId, end: u64, least: u32) -> Vec<u8> {
-        let mut w = Writer::default();
-        key.put(&mut w);
-        version.put(&mut w);
-        node.put(&mut w);
-        end.put(&mut w);
-        least.put(&mut w);
-        w.finish()
+        joined!(key, version, node, end, least)
     }
 }
 
@@ -165,12 +159,7 @@ impl Erasure {
     /// What is signed.
     #[must_use]
     pub fn payload(key: &KeyId, version: KeyVersion, below: Epoch, node: NodeId) -> Vec<u8> {
-        let mut w = Writer::default();
-        key.put(&mut w);
-        version.put(&mut w);
-        below.put(&mut w);
-        node.put(&mut w);
-        w.finish()
+        joined!(key, version, below, node)
     }
 }
 
@@ -194,12 +183,7 @@ impl Need {
     /// What is signed.
     #[must_use]
     pub fn payload(key: &KeyId, version: KeyVersion, epoch: Epoch, node: NodeId) -> Vec<u8> {
-        let mut w = Writer::default();
-        key.put(&mut w);
-        version.put(&mut w);
-        epoch.put(&mut w);
-        node.put(&mut w);
-        w.finish()
+        joined!(key, version, epoch, node)
     }
 }
 
@@ -221,11 +205,7 @@ impl Support {
     /// What is signed.
     #[must_use]
     pub fn payload(node: NodeId, boot: BootId, highest: u32) -> Vec<u8> {
-        let mut w = Writer::default();
-        node.put(&mut w);
-        boot.put(&mut w);
-        highest.put(&mut w);
-        w.finish()
+        joined!(node, boot, highest)
     }
 }
 

@@ -160,11 +160,7 @@ error_table! {
     WrongCheckValue = 45, "wrong_check_value", Caller, 9, 6, false, "read the value from the node again; if it still differs, the node is Byzantine or the connection is being intercepted";
 }
 
-impl fmt::Display for ErrorCode {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.row().name)
-    }
-}
+impl_fmt!(Display for ErrorCode, |this| "{}", this.row().name);
 
 impl ErrorCode {
     /// The code with this name.
@@ -232,11 +228,7 @@ impl Refusal {
     }
 }
 
-impl fmt::Display for Refusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.code, self.message)
-    }
-}
+impl_fmt!(Display for Refusal, |this| "{}: {}", this.code, this.message);
 
 impl std::error::Error for Refusal {}
 

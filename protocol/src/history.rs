@@ -227,14 +227,14 @@ mod tests {
     use super::*;
     use crate::table::write_to;
 
-    type Map = BTreeMap<Vec<u8>, Vec<u8>>;
+    pub(super) type Map = BTreeMap<Vec<u8>, Vec<u8>>;
 
     fn hashes(size: u64) -> Vec<Digest> {
         (0..size).map(|n| leaf_hash(&n.to_be_bytes())).collect()
     }
 
     /// Appends one by one, each in a batch of its own.
-    fn grow(leaves: &[Digest]) -> (Map, Vec<Appended>) {
+    pub(super) fn grow(leaves: &[Digest]) -> (Map, Vec<Appended>) {
         let mut map = Map::new();
         let mut all = Vec::new();
         for (index, leaf) in (0u64..).zip(leaves) {

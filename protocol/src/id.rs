@@ -1,6 +1,5 @@
 //! Identifiers: newtypes whose private fields hold only values that were checked at the door.
 
-use std::fmt;
 use std::num::NonZeroU16;
 use std::str::FromStr;
 
@@ -26,16 +25,8 @@ macro_rules! id_bytes {
                 &self.0
             }
         }
-        impl fmt::Display for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str(&hex::encode(self.0))
-            }
-        }
-        impl fmt::Debug for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                write!(f, concat!(stringify!($name), "({})"), hex::encode(self.0))
-            }
-        }
+        impl_fmt!(Display for $name, |this| "{}", hex::encode(this.0));
+        impl_fmt!(Debug for $name, |this| concat!(stringify!($name), "({})"), hex::encode(this.0));
         impl FromStr for $name {
             type Err = WireError;
             fn from_str(text: &str) -> Result<Self, WireError> {
@@ -45,14 +36,7 @@ macro_rules! id_bytes {
                 Ok(Self(bytes))
             }
         }
-        impl Wire for $name {
-            fn put(&self, w: &mut Writer) {
-                self.0.put(w);
-            }
-            fn take(r: &mut Reader<'_>) -> Result<Self, WireError> {
-                Ok(Self(Wire::take(r)?))
-            }
-        }
+        wire_newtype!($name, |bytes: [u8; $size]| Ok(Self(bytes)));
     };
 }
 
@@ -126,17 +110,8 @@ impl NodeId {
     }
 }
 
-impl fmt::Display for NodeId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.0)
-    }
-}
-
-impl fmt::Debug for NodeId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "NodeId({})", self.0)
-    }
-}
+impl_fmt!(Display for NodeId, |this| "{}", this.0);
+impl_fmt!(Debug for NodeId, |this| "NodeId({})", this.0);
 
 impl Wire for NodeId {
     fn put(&self, w: &mut Writer) {
@@ -175,24 +150,9 @@ macro_rules! id_number {
                 }
             }
         }
-        impl fmt::Display for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                write!(f, "{}", self.0)
-            }
-        }
-        impl fmt::Debug for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                write!(f, concat!(stringify!($name), "({})"), self.0)
-            }
-        }
-        impl Wire for $name {
-            fn put(&self, w: &mut Writer) {
-                self.0.put(w);
-            }
-            fn take(r: &mut Reader<'_>) -> Result<Self, WireError> {
-                Self::new(u32::take(r)?).ok_or(WireError::Invalid(stringify!($name)))
-            }
-        }
+        impl_fmt!(Display for $name, |this| "{}", this.0);
+        impl_fmt!(Debug for $name, |this| concat!(stringify!($name), "({})"), this.0);
+        wire_newtype!($name, |number: u32| Self::new(number).ok_or(WireError::Invalid(stringify!($name))));
     };
 }
 
@@ -227,23 +187,8 @@ impl Threshold {
     }
 }
 
-impl fmt::Display for Threshold {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.0)
-    }
-}
-
-impl Wire for Threshold {
-    fn put(&self, w: &mut Writer) {
-        self.0.put(w);
-    }
-    fn take(r: &mut Reader<'_>) -> Result<Self, WireError> {
-        match u8::take(r)? {
-            t @ 2.. => Ok(Self(t)),
-            _ => Err(WireError::Invalid("a threshold")),
-        }
-    }
-}
+impl_fmt!(Display for Threshold, |this| "{}", this.0);
+wire_newtype!(Threshold, |t: u8| (t >= 2).then_some(Self(t)).ok_or(WireError::Invalid("a threshold")));
 
 /// Name of a key, client, node or cluster: 1 to 64 of `a-z A-Z 0-9 . _ - /`, starting with a letter or digit.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -275,17 +220,8 @@ impl Name {
     }
 }
 
-impl fmt::Display for Name {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl fmt::Debug for Name {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?}", self.0)
-    }
-}
+impl_fmt!(Display for Name, |this| "{}", this.0);
+impl_fmt!(Debug for Name, |this| "{:?}", this.0);
 
 impl FromStr for Name {
     type Err = WireError;
@@ -294,14 +230,7 @@ impl FromStr for Name {
     }
 }
 
-impl Wire for Name {
-    fn put(&self, w: &mut Writer) {
-        self.0.put(w);
-    }
-    fn take(r: &mut Reader<'_>) -> Result<Self, WireError> {
-        Self::new(&String::take(r)?)
-    }
-}
+wire_newtype!(Name, |text: String| Self::new(&text));
 
 /// One start of a node's process: the counter is raised and synced before the first packet, the random part tells clones apart.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

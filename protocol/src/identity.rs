@@ -1,7 +1,5 @@
 //! Identities of nodes and clients: Ed25519 keys, `verify_strict` everywhere, every signature bound to a domain and a cluster.
 
-use std::fmt;
-
 use curve25519_dalek_5::EdwardsPoint;
 use ed25519_dalek::{Signer as _, SigningKey, VerifyingKey};
 use rand_core::{CryptoRng, RngCore};
@@ -10,7 +8,7 @@ use sha2::{Digest as _, Sha256};
 use crate::id::{ClusterId, Digest};
 use crate::memo::Memo;
 use crate::regulars;
-use crate::wire::{Reader, Wire, WireError, Writer};
+use crate::wire::{Wire, WireError, Writer};
 
 /// What a signature or hash is for; two domains never share a preimage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -131,20 +129,8 @@ impl Signature {
     }
 }
 
-impl fmt::Debug for Signature {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Signature({}…)", hex::encode(self.0.get(..4).unwrap_or_default()))
-    }
-}
-
-impl Wire for Signature {
-    fn put(&self, w: &mut Writer) {
-        self.0.put(w);
-    }
-    fn take(r: &mut Reader<'_>) -> Result<Self, WireError> {
-        Ok(Self(Wire::take(r)?))
-    }
-}
+impl_fmt!(Debug for Signature, |this| "Signature({}…)", hex::encode(this.0.get(..4).unwrap_or_default()));
+wire_newtype!(Signature, |bytes: [u8; 64]| Ok(Self(bytes)));
 
 /// Keys that were decoded lately: each comes again and again, with every request and every record of a member.
 static DECODED: Memo<VerifyingKey, 1_024> = Memo::new();
@@ -237,16 +223,8 @@ pub fn verify_batch<'a, M: AsRef<[u8]>>(
     verdicts.into_iter().map(end).collect()
 }
 
-impl fmt::Display for PublicKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&hex::encode(self.as_bytes()))
-    }
-}
-impl fmt::Debug for PublicKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "PublicKey({self})")
-    }
-}
+impl_fmt!(Display for PublicKey, |this| "{}", hex::encode(this.as_bytes()));
+impl_fmt!(Debug for PublicKey, |this| "PublicKey({this})");
 impl std::str::FromStr for PublicKey {
     type Err = WireError;
     fn from_str(text: &str) -> Result<Self, WireError> {
@@ -256,14 +234,7 @@ impl std::str::FromStr for PublicKey {
         Self::from_bytes(&bytes)
     }
 }
-impl Wire for PublicKey {
-    fn put(&self, w: &mut Writer) {
-        self.as_bytes().put(w);
-    }
-    fn take(r: &mut Reader<'_>) -> Result<Self, WireError> {
-        Self::from_bytes(&Wire::take(r)?)
-    }
-}
+wire_newtype!(PublicKey, |bytes: [u8; 32]| Self::from_bytes(&bytes));
 
 /// The secret half of an identity of a node or a client. Wiped when dropped; never shown, cloned or compared.
 pub struct Identity(SigningKey);
@@ -306,11 +277,7 @@ impl Identity {
     }
 }
 
-impl fmt::Debug for Identity {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Identity({}, secret not shown)", self.public())
-    }
-}
+impl_fmt!(Debug for Identity, |this| "Identity({}, secret not shown)", this.public());
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "tests")]

@@ -16,6 +16,9 @@
 //! 7. [`events`]: what operators and their tools are told.
 //! 8. [`peer`]: what nodes say to each other; [`ballot`]: who leads them.
 
+#[macro_use]
+mod macros;
+
 pub mod audit;
 pub mod ballot;
 pub mod blame;

@@ -1,7 +1,5 @@
 //! States of a key version and what each allows: one table (`docs/spec/lifecycle.md`), one function.
 
-use std::fmt;
-
 /// State of a key version (NIST SP 800-57 part 1, section 7, in brackets).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum KeyState {
@@ -27,6 +25,17 @@ pub enum KeyState {
 crate::wire_enum!(KeyState {
     1 => Pending, 2 => Active, 3 => Suspended, 4 => Rotated, 5 => Expired, 6 => Revoked, 7 => Destroying, 8 => Destroyed, 9 => Failed,
 });
+impl_names!(KeyState {
+    Pending => "pending",
+    Active => "active",
+    Suspended => "suspended",
+    Rotated => "rotated",
+    Expired => "expired",
+    Revoked => "revoked",
+    Destroying => "destroying",
+    Destroyed => "destroyed",
+    Failed => "failed",
+});
 
 /// Every state, in the order of the table.
 pub const STATES: [KeyState; 9] = [
@@ -40,30 +49,6 @@ pub const STATES: [KeyState; 9] = [
     KeyState::Destroyed,
     KeyState::Failed,
 ];
-
-impl KeyState {
-    /// Its name.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Pending => "pending",
-            Self::Active => "active",
-            Self::Suspended => "suspended",
-            Self::Rotated => "rotated",
-            Self::Expired => "expired",
-            Self::Revoked => "revoked",
-            Self::Destroying => "destroying",
-            Self::Destroyed => "destroyed",
-            Self::Failed => "failed",
-        }
-    }
-}
-
-impl fmt::Display for KeyState {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
 
 /// What may happen to a version or be done with it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

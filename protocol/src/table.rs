@@ -4,7 +4,6 @@
 //! node stops: there is no answer that would be right.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use crate::id::Digest;
 use crate::wire::{Bytes, Wire, WireError, decode, encode};
@@ -14,11 +13,7 @@ use sha2::{Digest as _, Sha256};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreFault(pub String);
 
-impl fmt::Display for StoreFault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the store failed: {}", self.0)
-    }
-}
+impl_fmt!(Display for StoreFault, |this| "the store failed: {}", this.0);
 
 impl std::error::Error for StoreFault {}
 

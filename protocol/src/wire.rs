@@ -200,11 +200,7 @@ impl<const N: usize> Wire for [u8; N] {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Default, Hash)]
 pub struct Bytes(pub Vec<u8>);
 
-impl fmt::Debug for Bytes {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} bytes", self.0.len())
-    }
-}
+impl_fmt!(Debug for Bytes, |this| "{} bytes", this.0.len());
 
 impl From<Vec<u8>> for Bytes {
     fn from(bytes: Vec<u8>) -> Self {

@@ -170,50 +170,6 @@ const REPLACE_NODE: &str = "the shares sealed under it are lost here, not in the
 impl fmt::Display for SealError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::KeyFileLength { .. }
-            | Self::Missing { .. }
-            | Self::NotAFile { .. }
-            | Self::ParamsDamaged { .. }
-            | Self::PassphrasesDiffer
-            | Self::PassphraseUnusable { .. }
-            | Self::Permissions { .. }
-            | Self::Terminal { .. }
-            | Self::WrongPassphrase { .. }
-            | Self::WrongSealKey { .. } => self.fmt_root(f),
-            Self::SequenceBackwards { .. }
-            | Self::SequenceUnreadable { .. }
-            | Self::SlotContradiction { .. }
-            | Self::SlotFileDamaged { .. }
-            | Self::SlotFileForeign { .. }
-            | Self::SlotFileFull { .. }
-            | Self::SlotFileStopped { .. }
-            | Self::SlotUnreadable { .. } => self.fmt_slots(f),
-            Self::AlreadyExists { .. }
-            | Self::Bug { .. }
-            | Self::FileInUse { .. }
-            | Self::Io { .. }
-            | Self::RandomUnavailable
-            | Self::RecordFormat { .. }
-            | Self::RecordPresent { .. }
-            | Self::RecordUnreadable
-            | Self::UnsupportedFormat { .. } => self.fmt_common(f),
-        }
-    }
-}
-
-impl std::error::Error for SealError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Self::Io { source, .. } | Self::Terminal { source } => Some(source),
-            _ => None,
-        }
-    }
-}
-
-impl SealError {
-    /// Messages about the root: key file, passphrase, terminal.
-    fn fmt_root(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
             Self::KeyFileLength { path } => write!(
                 f,
                 "the key file {} does not hold exactly 32 bytes: put the right key file there; \
@@ -264,13 +220,6 @@ impl SealError {
                  node was created with (if it is surely that one, the header is damaged); nothing was changed",
                 path.display()
             ),
-            _ => fmt::Debug::fmt(self, f),
-        }
-    }
-
-    /// Messages about the slot file.
-    fn fmt_slots(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
             Self::SequenceBackwards { path, stored, asked } => write!(
                 f,
                 "{} holds sequence number {stored}, and {asked} is lower: the store has lost its last writes; keep \
@@ -306,13 +255,6 @@ impl SealError {
             Self::SlotUnreadable { path, slot } => {
                 write!(f, "both copies of slot {slot} in {} are damaged: {REPLACE_NODE}", path.display())
             }
-            _ => fmt::Debug::fmt(self, f),
-        }
-    }
-
-    /// Messages that belong to no single file.
-    fn fmt_common(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
             Self::AlreadyExists { path } => {
                 write!(f, "{} exists already and is never overwritten: use it, or move it away first", path.display())
             }
@@ -346,7 +288,15 @@ impl SealError {
                 "{} has format {found}, which this release does not know: run the release that wrote it; nothing was changed",
                 path.display()
             ),
-            _ => fmt::Debug::fmt(self, f),
+        }
+    }
+}
+
+impl std::error::Error for SealError {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        match self {
+            Self::Io { source, .. } | Self::Terminal { source } => Some(source),
+            _ => None,
         }
     }
 }

@@ -40,7 +40,7 @@ pub(crate) fn read_private(
     what: &'static str,
     max: usize,
 ) -> Result<Option<Zeroizing<Vec<u8>>>, SealError> {
-    let file = open_existing(path, what)?;
+    let file = File::open(path).map_err(open_error(path, what))?;
     // Asked of the open file, so that the answer is about the bytes that are read.
     let metadata = file.metadata().map_err(io_error("examine", path))?;
     if !metadata.is_file() {
@@ -62,7 +62,7 @@ pub(super) fn read_public(
     what: &'static str,
     max: usize,
 ) -> Result<Option<Zeroizing<Vec<u8>>>, SealError> {
-    read_bounded(open_existing(path, what)?, path, max)
+    read_bounded(File::open(path).map_err(open_error(path, what))?, path, max)
 }
 
 /// Writes a new file with mode 0600, and syncs it and its directory.
@@ -88,14 +88,12 @@ pub(super) fn sync_parent(path: &Path) -> Result<(), SealError> {
     File::open(&parent).and_then(|directory| directory.sync_all()).map_err(io_error("sync the directory", &parent))
 }
 
-fn open_existing(path: &Path, what: &'static str) -> Result<File, SealError> {
-    File::open(path).map_err(|error| {
-        if error.kind() == io::ErrorKind::NotFound {
-            SealError::Missing { path: path.to_owned(), what }
-        } else {
-            io_error("open", path)(error)
-        }
-    })
+/// As [`io_error`] for opening a file that must exist; `what` names it when it is missing.
+pub(super) fn open_error(path: &Path, what: &'static str) -> impl FnOnce(io::Error) -> SealError {
+    move |error| match error.kind() {
+        io::ErrorKind::NotFound => SealError::Missing { path: path.to_owned(), what },
+        _ => io_error("open", path)(error),
+    }
 }
 
 fn read_bounded(file: File, path: &Path, max: usize) -> Result<Option<Zeroizing<Vec<u8>>>, SealError> {

@@ -22,7 +22,7 @@ use self::layout::{
     Side, Slot,
 };
 use super::error::SealError;
-use super::files::{PRIVATE_MODE, io_error, sync_parent};
+use super::files::{PRIVATE_MODE, io_error, open_error, sync_parent};
 use super::record::WrappingKey;
 use super::root::SealKey;
 
@@ -112,13 +112,7 @@ impl SlotFile {
     /// bad, [`SealError::SlotFileDamaged`], [`SealError::SequenceUnreadable`] or
     /// [`SealError::SlotUnreadable`]; [`SealError::SlotContradiction`]; [`SealError::Io`].
     pub fn open(path: &Path, seal: &SealKey, cluster: [u8; 32], node: u16) -> Result<Self, SealError> {
-        let file = OpenOptions::new().read(true).write(true).open(path).map_err(|error| {
-            if error.kind() == io::ErrorKind::NotFound {
-                SealError::Missing { path: path.to_owned(), what: "key-slot file" }
-            } else {
-                io_error("open", path)(error)
-            }
-        })?;
+        let file = OpenOptions::new().read(true).write(true).open(path).map_err(open_error(path, "key-slot file"))?;
         let mut slots = Self::locked(path, file, FileKeys::new(seal, cluster, node)?)?;
         slots.load_header()?;
         slots.load_sequence()?;

@@ -2,7 +2,7 @@
 
 use crate::id::{ClusterId, Digest, NodeId};
 use crate::identity::{Domain, Identity, PublicKey, Signature};
-use crate::wire::{Wire as _, Writer};
+use crate::wire::{Wire as _, joined};
 
 /// A node's word on the last record of its usage log. Each record names the hash of the one before, so this one fixes them all.
 #[derive(Debug, Clone)]
@@ -33,9 +33,5 @@ impl Anchor {
 }
 
 fn payload(node: NodeId, sequence: u64, digest: &Digest) -> Vec<u8> {
-    let mut w = Writer::default();
-    node.put(&mut w);
-    sequence.put(&mut w);
-    digest.put(&mut w);
-    w.finish()
+    joined!(node, sequence, digest)
 }

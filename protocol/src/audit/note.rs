@@ -209,11 +209,7 @@ pub struct Checkpoint {
     pub root: Digest,
 }
 
-impl fmt::Display for Checkpoint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}\n{}\n{}\n", self.origin, self.size, STANDARD.encode(self.root.as_bytes()))
-    }
-}
+impl_fmt!(Display for Checkpoint, |this| "{}\n{}\n{}\n", this.origin, this.size, STANDARD.encode(this.root.as_bytes()));
 
 impl FromStr for Checkpoint {
     type Err = WireError;

@@ -1,6 +1,5 @@
 //! What there is to tell.
 
-use std::fmt;
 use std::str::FromStr;
 
 use crate::wire::{Reader, Wire, WireError, Writer};
@@ -17,24 +16,7 @@ pub enum Severity {
     Critical,
 }
 crate::wire_enum!(Severity { 1 => Info, 2 => Warning, 3 => Critical });
-
-impl Severity {
-    /// Its name.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Info => "info",
-            Self::Warning => "warning",
-            Self::Critical => "critical",
-        }
-    }
-}
-
-impl fmt::Display for Severity {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
+impl_names!(Severity { Info => "info", Warning => "warning", Critical => "critical" });
 
 impl FromStr for Severity {
     type Err = WireError;
@@ -180,8 +162,4 @@ impl Kind {
     }
 }
 
-impl fmt::Display for Kind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
+impl_fmt!(Display for Kind, |this| "{}", this.name());

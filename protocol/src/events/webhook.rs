@@ -1,7 +1,5 @@
 //! What a webhook is signed with: [Standard Webhooks](https://www.standardwebhooks.com), by shared secrets and by the node.
 
-use std::fmt;
-
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hmac::{Hmac, Mac as _};
@@ -47,11 +45,7 @@ impl Secret {
     }
 }
 
-impl fmt::Debug for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Secret(not shown)")
-    }
-}
+impl_fmt!(Debug for Secret, |_| "Secret(not shown)");
 
 /// What is signed of a webhook.
 #[derive(Debug, Clone, Copy)]

@@ -95,25 +95,14 @@ pub fn is_continued(from: (u64, &Digest), to: (u64, &Digest), proof: &[Digest]) 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 mod tests {
-    use std::collections::BTreeMap;
-
     use proptest::prelude::*;
 
     use super::*;
-    use crate::history::{append_hash, includes, leaf_hash, path};
-    use crate::table::{Overlay, write_to};
-
-    type Map = BTreeMap<Vec<u8>, Vec<u8>>;
+    use crate::history::tests::{Map, grow};
+    use crate::history::{includes, leaf_hash, path};
 
     fn tree(leaves: impl IntoIterator<Item = Digest>) -> Map {
-        let mut map = Map::new();
-        for (index, leaf) in (0u64..).zip(leaves) {
-            let mut overlay = Overlay::new(&map);
-            append_hash(&mut overlay, index, leaf).unwrap();
-            let writes = overlay.into_writes();
-            write_to(&mut map, writes);
-        }
-        map
+        grow(&Vec::from_iter(leaves)).0
     }
 
     fn root(map: &Map, size: u64) -> Digest {

@@ -19,8 +19,6 @@ mod sshsig;
 mod tests;
 mod x509;
 
-use std::fmt;
-
 pub use self::checkpoint::Checkpoint;
 pub use self::dsse::Dsse;
 pub use self::jws::Jws;
@@ -192,11 +190,7 @@ impl From<WireError> for Wrong {
     }
 }
 
-impl fmt::Display for Wrong {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
+impl_fmt!(Display for Wrong, |this| "{}", this.0);
 
 /// Longest piece of a payload that an error repeats, characters.
 const QUOTED: usize = 64;

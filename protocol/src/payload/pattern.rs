@@ -1,11 +1,10 @@
 //! Names that a rule allows.
 
 use std::collections::BTreeSet;
-use std::fmt;
 
 use super::{Checked, Wrong, quoted};
 use crate::limits;
-use crate::wire::{Reader, Wire, WireError, Writer};
+use crate::wire::WireError;
 
 /// Whether a pattern covers a text: `*` stands for any run of characters, also for none.
 pub(crate) fn covers(pattern: &str, text: &str) -> bool {
@@ -53,26 +52,9 @@ impl Pattern {
     }
 }
 
-impl fmt::Display for Pattern {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl fmt::Debug for Pattern {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?}", self.0)
-    }
-}
-
-impl Wire for Pattern {
-    fn put(&self, w: &mut Writer) {
-        self.0.put(w);
-    }
-    fn take(r: &mut Reader<'_>) -> Result<Self, WireError> {
-        Self::new(&String::take(r)?)
-    }
-}
+impl_fmt!(Display for Pattern, |this| "{}", this.0);
+impl_fmt!(Debug for Pattern, |this| "{:?}", this.0);
+wire_newtype!(Pattern, |text: String| Self::new(&text));
 
 /// Patterns that an error names.
 const TOLD: usize = 8;

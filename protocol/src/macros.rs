@@ -1,0 +1,42 @@
+//! Trait implementations that many small types share.
+
+/// Implements `Display` or `Debug` with one format string; the closure's parameter is the value.
+macro_rules! impl_fmt {
+    ($trait:ident for $name:ty, |$this:pat_param| $($format:tt)+) => {
+        impl std::fmt::$trait for $name {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                let $this = self;
+                write!(f, $($format)+)
+            }
+        }
+    };
+}
+
+/// Gives an enum without fields a `name` method, and a `Display` that writes the name.
+macro_rules! impl_names {
+    ($name:ident { $($variant:ident => $text:literal),+ $(,)? }) => {
+        impl $name {
+            /// Its name on the command line, in JSON and in logs.
+            #[must_use]
+            pub const fn name(self) -> &'static str {
+                match self { $(Self::$variant => $text,)+ }
+            }
+        }
+        impl_fmt!(Display for $name, |this| "{}", this.name());
+    };
+}
+
+/// Implements `Wire` for a newtype that is encoded as its field; the closure validates the decoded field.
+macro_rules! wire_newtype {
+    ($name:ident, |$field:ident: $type:ty| $validated:expr) => {
+        impl $crate::wire::Wire for $name {
+            fn put(&self, w: &mut $crate::wire::Writer) {
+                <$type as $crate::wire::Wire>::put(&self.0, w);
+            }
+            fn take(r: &mut $crate::wire::Reader<'_>) -> Result<Self, $crate::wire::WireError> {
+                let $field = <$type as $crate::wire::Wire>::take(r)?;
+                $validated
+            }
+        }
+    };
+}
