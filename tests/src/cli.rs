@@ -237,6 +237,12 @@ impl Cli {
         assert!(output.error_code() == code, "error code {} where {code} is expected\n{output}", output.error_code());
         output
     }
+    /// Creates a key with further arguments of `key create`, and returns its public key.
+    #[track_caller]
+    pub fn create_key(&self, key: &str, arguments: &[&str]) -> PublicKey {
+        self.ok(&[&["key", "create", key], arguments].concat());
+        public_key(self, key, None)
+    }
     /// Asks for a signature over a message.
     #[track_caller]
     pub fn sign(&self, key: &str, message: &[u8]) -> Output {

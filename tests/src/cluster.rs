@@ -151,6 +151,12 @@ impl Cluster {
     pub fn scratch(&self, file: &str) -> PathBuf {
         self.directory.path().join(file)
     }
+    /// Writes a file of the test and returns its path, ready to be an argument.
+    pub fn write(&self, file: &str, content: impl AsRef<[u8]>) -> String {
+        let path = self.scratch(file);
+        fs::write(&path, content).expect("a file of the test");
+        path.to_str().expect("a path in UTF-8").to_owned()
+    }
     /// A loopback address that no other test uses.
     #[must_use]
     pub fn free_address(&self) -> String {

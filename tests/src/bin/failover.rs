@@ -20,7 +20,7 @@ use symbolon_client::{Client, Config, Name};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::request::{Grant, Role};
 use symbolon_tests::load::{Answered, Load};
-use symbolon_tests::{Cluster, PATIENCE, public_key, say, wait_until};
+use symbolon_tests::{Cluster, PATIENCE, say, wait_until};
 use tokio::runtime::Builder;
 
 const NODES: usize = 5;
@@ -62,8 +62,7 @@ fn main() {
     let rounds: usize = std::env::args().nth(1).map_or(20, |text| text.parse().unwrap());
     let mut cluster = Cluster::start(NODES);
     let cli = cluster.cli().clone();
-    cli.ok(&["key", "create", "release", "--threshold", "3"]);
-    let public = public_key(&cli, "release", None);
+    let public = cli.create_key("release", &["--threshold", "3"]);
     let load = Load::start(&cli, "release", &public, CLIENTS);
     let config = Config::load(&cli.path("SYMBOLON_GENESIS"), &cli.path("SYMBOLON_IDENTITY")).unwrap();
     let runtime = Builder::new_current_thread().enable_all().build().unwrap();

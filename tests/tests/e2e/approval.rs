@@ -3,7 +3,7 @@
 use std::fs;
 
 use serde_json::json;
-use symbolon_tests::{Cluster, PATIENCE, assert_signs, public_key, signature_of, wait_until};
+use symbolon_tests::{Cluster, PATIENCE, assert_signs, signature_of, wait_until};
 
 const TWO: &str = r#"@approval("2 of custodians")
 forbid (principal, action == Action::"revoke key", resource);
@@ -13,8 +13,7 @@ forbid (principal, action == Action::"revoke key", resource);
 fn a_key_is_revoked_when_two_custodians_agree() {
     let cluster = Cluster::start(3);
     let cli = cluster.cli();
-    cli.ok(&["key", "create", "release"]);
-    let public = public_key(cli, "release", None);
+    let public = cli.create_key("release", &[]);
     let [alice, bob, carl] = ["alice", "bob", "carl"].map(|client| cluster.new_client(client, "auditor", "*").0);
     cli.ok(&["group", "add", "custodians", "alice"]);
     let policy = cluster.scratch("approvals.cedar");
@@ -64,9 +63,8 @@ fn a_change_is_called_off_by_who_approves_and_by_who_asked() {
     cli.ok(&["key", "create", "release"]);
     let (alice, _) = cluster.new_client("alice", "auditor", "*");
     cli.ok(&["group", "add", "custodians", "alice"]);
-    let policy = cluster.scratch("approvals.cedar");
-    fs::write(&policy, TWO.replace("2 of", "1 of")).unwrap();
-    cli.ok(&["policy", "put", "approvals", policy.to_str().unwrap()]);
+    let policy = cluster.write("approvals.cedar", TWO.replace("2 of", "1 of"));
+    cli.ok(&["policy", "put", "approvals", &policy]);
     for (who, word, state) in [(&alice, "reject", "rejected"), (cli, "withdraw", "withdrawn")] {
         let asked = cli.refused(5, "approval_needed", &["key", "revoke", "release", "--reason", word]).error();
         let digest = asked["details"]["proposal"].as_str().unwrap();
@@ -117,14 +115,9 @@ fn nobody_weakens_or_destroys_a_master_key_alone() {
 fn a_master_key_signs_the_file_that_a_custodian_approved() {
     let cluster = Cluster::start(3);
     let cli = cluster.cli();
-    cli.ok(&["key", "create", "root-ca", "--class", "master"]);
-    let public = public_key(cli, "root-ca", None);
+    let public = cli.create_key("root-ca", &["--class", "master"]);
     let (alice, _) = cluster.new_client("alice", "auditor", "none");
-    let [file, other] = ["an intermediate", "something else"].map(|text| {
-        let path = cluster.scratch(text);
-        fs::write(&path, text).unwrap();
-        path.to_str().unwrap().to_owned()
-    });
+    let [file, other] = ["an intermediate", "something else"].map(|text| cluster.write(text, text));
     let sign = ["sign", "--class", "master", file.as_str()];
 
     let refused = cli.refused(3, "permission_denied", &sign).error();

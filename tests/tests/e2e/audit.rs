@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::io::Write as _;
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use serde_json::Value;
 use symbolon_protocol::state::records::ClientRecord;
@@ -28,12 +28,6 @@ fn cluster(arguments: &[&str]) -> (Cluster, Cli, String) {
     let again = cli.refused(5, "already_exists", &["audit", "init"]).error();
     assert!(again["hint"].as_str().unwrap().contains("symbolon audit key"), "{again}");
     (cluster, cli, key)
-}
-
-fn write(cluster: &Cluster, name: &str, text: &[u8]) -> PathBuf {
-    let path = cluster.scratch(name);
-    fs::write(&path, text).unwrap();
-    path
 }
 
 /// Size in the checkpoint at the end of a text.
@@ -120,17 +114,17 @@ fn what_was_done_is_proved_without_the_cluster() {
 
     for (path, from, to) in [(&by_index, "index ", "index 1"), (&list, "ticket 17", "ticket 18")] {
         let changed = fs::read_to_string(path).unwrap().replacen(from, to, 1);
-        let changed = write(&cluster, "changed", changed.as_bytes());
+        let changed = cluster.write("changed", changed);
         let command: &[&str] = if path == &list { &["revocations", "--verify"] } else { &["audit", "verify"] };
-        cli.refused(6, "verification_failed", &[command, &[text(&changed), "--log-key", &key]].concat());
+        cli.refused(6, "verification_failed", &[command, &[&changed, "--log-key", &key]].concat());
     }
     // An export that lacks an entry, or its end, or says something else than the records.
     let lines: Vec<String> = fs::read_to_string(&export).unwrap().lines().map(str::to_owned).collect();
     let without = |at: usize| [&lines[..at], &lines[at + 1..]].concat().join("\n");
     let retold = lines.join("\n").replacen("\"create key\"", "\"tick\"", 1);
     for changed in [without(3), without(lines.len() - 1), retold] {
-        let changed = write(&cluster, "changed", changed.as_bytes());
-        cli.refused(6, "verification_failed", &["audit", "verify", text(&changed), "--log-key", &key]);
+        let changed = cluster.write("changed", changed);
+        cli.refused(6, "verification_failed", &["audit", "verify", &changed, "--log-key", &key]);
     }
     let other = key.replace("symbolon/", "symbolon/x");
     cli.refused(2, "invalid_argument", &["audit", "verify", text(&first), "--log-key", &other]);

@@ -86,9 +86,8 @@ fn shapes(cluster: &Cluster) {
     assert!(table.contains("release") && table.contains("active") && !table.contains('{'), "{table}");
 
     // By default: the signature on standard output, the receipt on standard error, nothing else.
-    let file = cluster.scratch("message");
-    fs::write(&file, "a message").unwrap();
-    let plain = cli.ok(&["sign", "release", path(&file)]);
+    let file = cluster.write("message", "a message");
+    let plain = cli.ok(&["sign", "release", &file]);
     assert_eq!(plain.stdout.iter().filter(|byte| **byte == b'\n').count(), 1, "{plain}");
     assert_eq!(plain.text().len(), 88, "{plain}");
     assert!(!plain.stderr.is_empty(), "{plain}");

@@ -11,7 +11,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
-use symbolon_tests::{Cli, Output, Slot, assert_signs, programs, public_key, run, say, skip, wait_until, workspace};
+use symbolon_tests::{Cli, Output, Slot, assert_signs, programs, run, say, skip, wait_until, workspace};
 use tempfile::TempDir;
 
 const NODES: usize = 5;
@@ -155,8 +155,7 @@ fn five_containers_sign_and_one_is_cut_off() {
         let output = cli.call(&["status", "-o", "json"]);
         output.code == 0 && output.json()["nodes"].as_array().unwrap().iter().all(|node| node["reachable"] == true)
     });
-    cli.ok(&["key", "create", "release", "--threshold", "3"]);
-    let public = public_key(&cli, "release", None);
+    let public = cli.create_key("release", &["--threshold", "3"]);
     assert_signs(&cli, "release", &public, b"from the host");
 
     // Cut off from its peers, still there for clients: it can sign nothing, the others go on.

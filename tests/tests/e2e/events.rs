@@ -234,15 +234,14 @@ fn signed_by_both(cluster: &Cluster, cli: &Cli, post: &Post, secret: &[u8]) {
     let signature = Signature::from_slice(&post.signature("v1a")).unwrap();
     key.verify_strict(&post.content(), &signature).unwrap();
     let verify = |body: &[u8], name: &str| {
-        let path = cluster.scratch(name);
-        fs::write(&path, body).unwrap();
+        let path = cluster.write(name, body);
         let (time, header) = (&post.headers["webhook-timestamp"], &post.headers["webhook-signature"]);
         let secrets = cluster.node_directory(1).join("hook.secret");
         let secrets = secrets.to_str().unwrap();
         cli.call(&[
             "events",
             "verify",
-            path.to_str().unwrap(),
+            &path,
             "--timestamp",
             time,
             "--signature",

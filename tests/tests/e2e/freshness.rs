@@ -11,7 +11,7 @@ use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::id::KeyId;
 use symbolon_protocol::identity::Identity;
 use symbolon_protocol::request::SignedRequest;
-use symbolon_tests::{Cluster, PATIENCE, Random, Raw, assert_signs, public_key, say, sign_body, wait_until};
+use symbolon_tests::{Cluster, PATIENCE, Random, Raw, assert_signs, say, sign_body, wait_until};
 
 const NODES: usize = 5;
 
@@ -140,8 +140,7 @@ fn whoever_slept_through_a_revocation_does_not_sign() {
 #[test]
 fn a_minority_does_not_sign_and_does_again_when_it_hears_of_the_others() {
     let mut cluster = Cluster::start(NODES);
-    cluster.cli().ok(&["key", "create", "release", "--threshold", "2"]);
-    let public = public_key(cluster.cli(), "release", None);
+    let public = cluster.cli().create_key("release", &["--threshold", "2"]);
     let lonely = cluster.cli().endpoints(&[cluster.endpoint(1), cluster.endpoint(2)]);
     assert_signs(&lonely, "release", &public, b"with everybody");
     for node in 3..=NODES {

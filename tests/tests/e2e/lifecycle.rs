@@ -41,8 +41,7 @@ fn a_key_lives_and_ends() {
 
 fn rotation(cluster: &Cluster) {
     let cli = cluster.cli();
-    cli.ok(&["key", "create", "turning"]);
-    let first = public_key(cli, "turning", None);
+    let first = cli.create_key("turning", &[]);
     let old = Signed::new(cluster, "turning", "signed by version 1");
     cli.ok(&["key", "rotate", "turning"]);
     assert_eq!((cli.state("turning", 1).as_str(), cli.state("turning", 2).as_str()), ("rotated", "active"));
@@ -64,9 +63,7 @@ fn rotation_of_many(cluster: &Cluster) {
     for (key, part) in [("shop-a", "part=a"), ("shop-b", "part=b")] {
         cli.ok(&["key", "create", key, "--tag", "app=shop", "--tag", part]);
     }
-    let file = cluster.scratch("order");
-    fs::write(&file, "an order").unwrap();
-    let file = file.to_str().unwrap();
+    let file = &cluster.write("order", "an order");
     let many = cli.refused(2, "invalid_argument", &["sign", "--tag", "app=shop", file]).error();
     assert_eq!(many["details"]["keys"], serde_json::json!(["shop-a (active)", "shop-b (active)"]), "{many}");
     assert_eq!(cli.json(&["sign", "--tag", "app=shop", "--tag", "part=b", file])["key"], "shop-b");

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use symbolon_client::{Client, Config, Name};
 use symbolon_protocol::limits::MESSAGES_PER_REQUEST;
 use symbolon_tests::metrics::{ask, serve_metrics};
-use symbolon_tests::{Cluster, assert_signs, public_key};
+use symbolon_tests::{Cluster, assert_signs};
 use tokio::runtime::Builder;
 use tokio_stream::StreamExt as _;
 
@@ -16,8 +16,7 @@ fn a_stream_takes_messages_as_fast_as_somebody_takes_signatures() {
     const MESSAGES: usize = 4_000;
     let cluster = Cluster::start(3);
     let cli = cluster.cli();
-    cli.ok(&["key", "create", "release", "--threshold", "2"]);
-    let public = public_key(cli, "release", None);
+    let public = cli.create_key("release", &["--threshold", "2"]);
     let config = Config::load(&cli.path("SYMBOLON_GENESIS"), &cli.path("SYMBOLON_IDENTITY")).unwrap();
     let message = |number: usize| format!("message {number}").into_bytes();
     let taken = AtomicUsize::new(0);
@@ -75,8 +74,7 @@ fn whoever_finds_no_room_is_told_so_and_comes_again() {
     }
     cluster.wait_ready();
     let cli = cluster.cli();
-    cli.ok(&["key", "create", "release", "--threshold", "2"]);
-    let public = public_key(cli, "release", None);
+    let public = cli.create_key("release", &["--threshold", "2"]);
     let report = cli.json(&["bench", "sign", "--key", "release", "--clients", "200", "--seconds", "3"]);
     assert!(report["signatures"].as_u64().unwrap() > 200, "{report}");
     let codes: Vec<&String> = report["error_codes"].as_object().unwrap().keys().collect();

@@ -130,8 +130,7 @@ fn stranger(cluster: &Cluster, home: &str) -> Cli {
 fn a_cluster_grows_loses_a_node_for_good_and_has_it_replaced() {
     let mut cluster = Cluster::start(3);
     let cli = cluster.cli().clone();
-    cli.ok(&["key", "create", "release"]);
-    let public = public_key(&cli, "release", None);
+    let public = cli.create_key("release", &[]);
 
     let mut fourth = Newcomer::init(&cluster, "node4");
     join(&cluster, &mut fourth, "4");
@@ -248,8 +247,7 @@ fn a_node_that_moved_is_found_again() {
     let mut cluster = Cluster::start(3);
     let cli = cluster.cli().clone();
     // Every holder is needed, so that a signature shows that the peers reach it.
-    cli.ok(&["key", "create", "release", "--threshold", "3"]);
-    let public = public_key(&cli, "release", None);
+    let public = cli.create_key("release", &["--threshold", "3"]);
     cluster.stop(3);
     let (config, addresses) = (cluster.config(3), [cluster.free_address(), cluster.free_address()]);
     let text = fs::read_to_string(&config).unwrap();

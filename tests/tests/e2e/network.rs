@@ -9,7 +9,7 @@ use symbolon_protocol::identity::PublicKey;
 use symbolon_tests::load::Load;
 use symbolon_tests::network::Network;
 use symbolon_tests::proxy::{Flow, Line};
-use symbolon_tests::{Cli, Cluster, PATIENCE, Random, assert_signs, eventually, public_key, say, wait_until};
+use symbolon_tests::{Cli, Cluster, PATIENCE, Random, assert_signs, eventually, say, wait_until};
 
 const NODES: usize = 5;
 /// What a connection that says nothing is given: 10 s until it is asked, 5 s to answer.
@@ -26,8 +26,7 @@ fn without(cluster: &Cluster, node: usize) -> Cli {
 }
 
 fn new_key(cluster: &Cluster, name: &str, threshold: &str) -> PublicKey {
-    cluster.cli().ok(&["key", "create", name, "--threshold", threshold]);
-    public_key(cluster.cli(), name, None)
+    cluster.cli().create_key(name, &["--threshold", threshold])
 }
 
 /// Everybody has the same history, and nobody accuses anybody.

@@ -6,13 +6,6 @@ use std::fs;
 use serde_json::{Value, json};
 use symbolon_tests::{Cli, Cluster, PATIENCE, public_key, signature_of, wait_until, workspace};
 
-/// A file with a text; its name.
-fn written(cluster: &Cluster, file: &str, text: &str) -> String {
-    let path = cluster.scratch(file);
-    fs::write(&path, text).unwrap();
-    path.to_str().unwrap().to_owned()
-}
-
 const CI: &str = r#"permit (principal in Group::"ci", action in Action::"signer", resource) when { resource.name like "release-*" };
 forbid (principal in Group::"ci", action == Action::"sign", resource)
 unless { context.request.hasTag("build") && context.request.getTag("build") like "v*" };
@@ -28,13 +21,13 @@ fn a_group_signs_by_a_policy_and_by_nothing_else() {
     let public = public_key(cli, "release-app", None);
     // A role on a key that there is not is none.
     let (ci, _) = cluster.new_client("build-1", "signer", "nothing");
-    let message = written(&cluster, "message", "a message");
+    let message = cluster.write("message", "a message");
     wait_until("every node to know the client", PATIENCE, || {
         let output = ci.call(&["sign", "release-app", &message, "-o", "json"]);
         output.code == 3 && output.error_code() == "permission_denied"
     });
 
-    let policy = written(&cluster, "ci.cedar", CI);
+    let policy = cluster.write("ci.cedar", CI);
     let put = cli.json(&["policy", "put", "ci", &policy]);
     assert_eq!((&put["name"], &put["enforced"]), (&json!("ci"), &json!("byzantine")), "{put}");
     let added = cli.json(&["group", "add", "ci", "build-1"]);
@@ -62,12 +55,10 @@ fn a_group_signs_by_a_policy_and_by_nothing_else() {
 fn a_change_that_cannot_be_is_refused_and_says_why() {
     let cluster = Cluster::start(3);
     let cli = cluster.cli();
-    let broken =
-        written(&cluster, "broken.cedar", "permit (principal, action, resource)\n  when { principal.size == 1 };");
+    let broken = cluster.write("broken.cedar", "permit (principal, action, resource)\n  when { principal.size == 1 };");
     let refused = cli.refused(2, "invalid_argument", &["policy", "put", "broken", &broken]).error();
     assert_eq!((&refused["details"]["line"], &refused["details"]["column"]), (&json!(2), &json!(10)), "{refused}");
-    let closed =
-        written(&cluster, "closed.cedar", r#"forbid (principal, action == Action::"remove policy", resource);"#);
+    let closed = cluster.write("closed.cedar", r#"forbid (principal, action == Action::"remove policy", resource);"#);
     let refused = cli.refused(5, "last_administrator", &["policy", "put", "closed", &closed]).error();
     assert!(refused["hint"].as_str().unwrap().contains("narrow the rule"), "{refused}");
     cli.refused(5, "not_found", &["policy", "remove", "closed"]);
@@ -120,9 +111,9 @@ fn a_policy_about_nobody_is_warned_of() {
     let rule = |who: &str| {
         format!("forbid (principal == Client::\"{who}\", action == Action::\"sign\", resource == Key::\"relese\");")
     };
-    let warned = cli.ok(&["policy", "put", "nobody", &written(&cluster, "nobody.cedar", &rule("admn"))]).stderr;
+    let warned = cli.ok(&["policy", "put", "nobody", &cluster.write("nobody.cedar", rule("admn"))]).stderr;
     assert!(warned.contains("client `admn`") && warned.contains("key `relese`"), "{warned}");
-    let warned = cli.ok(&["policy", "put", "nobody", &written(&cluster, "nobody.cedar", &rule("admin"))]).stderr;
+    let warned = cli.ok(&["policy", "put", "nobody", &cluster.write("nobody.cedar", rule("admin"))]).stderr;
     assert!(!warned.contains("client `"), "{warned}");
 }
 
@@ -131,7 +122,7 @@ fn the_cluster_says_what_it_would_decide() {
     let cluster = Cluster::start(3);
     let cli = cluster.cli();
     let rule = r#"forbid (principal, action in Action::"members", resource) unless { principal in Role::"operator" };"#;
-    let policy = written(&cluster, "members.cedar", rule);
+    let policy = cluster.write("members.cedar", rule);
     cli.ok(&["policy", "put", "members", &policy]);
     let shown = cli.json(&["policy", "show", "members"]);
     assert_eq!((&shown["text"], &shown["put_by"]), (&json!(rule), &json!("admin")), "{shown}");
@@ -146,11 +137,11 @@ fn the_cluster_says_what_it_would_decide() {
     assert_eq!(who, ["olga"], "everybody who may");
     let expected = expectation("olga", "remove-member", true, "role:operator")
         + &expectation("admin", "remove-member", false, "members");
-    let file = written(&cluster, "expected.toml", &expected);
+    let file = cluster.write("expected.toml", &expected);
     assert_eq!(cli.json(&["policy", "test", &file]), json!({ "passed": 2, "failed": [] }));
-    let wrong = written(&cluster, "wrong.toml", &expectation("olga", "create-key", true, "role:operator"));
+    let wrong = cluster.write("wrong.toml", expectation("olga", "create-key", true, "role:operator"));
     cli.refused(2, "invalid_argument", &["policy", "test", &wrong]);
-    let wrong = written(&cluster, "wrong.toml", &expectation("olga", "upgrade-cluster", true, "role:operator"));
+    let wrong = cluster.write("wrong.toml", expectation("olga", "upgrade-cluster", true, "role:operator"));
     assert_eq!(cli.call(&["policy", "test", &wrong]).exits(1).text().lines().count(), 2);
     wait_until("every node to know the operator", PATIENCE, || olga.call(&["doctor"]).code == 0);
 }

@@ -104,9 +104,7 @@ fn strangers_and_the_unauthorised(scene: &mut Scene) {
     assert!(!refused.contains("list keys"), "{refused}");
 
     // A signer makes no keys, an auditor signs nothing, and nobody reaches beyond the pattern.
-    let file = cluster.scratch("file");
-    fs::write(&file, "x").unwrap();
-    let file = file.to_str().unwrap();
+    let file = &cluster.write("file", "x");
     cluster.cli().ok(&["key", "create", "other"]);
     let (auditor, _) = cluster.new_client("auditor", "auditor", "*");
     let (keeper, _) = cluster.new_client("keeper", "key-admin", "team/*");
@@ -323,11 +321,10 @@ fn oversized(scene: &mut Scene) {
     let message = Random::new(1).bytes(limit);
     assert_signs(&scene.signer, "release", &scene.public, &message);
     let longer = [message.as_slice(), b"x"].concat();
-    let file = scene.cluster.scratch("longer");
-    fs::write(&file, &longer).unwrap();
-    let refused = scene.signer.refused(2, "too_large", &["sign", "release", file.to_str().unwrap()]);
+    let file = scene.cluster.write("longer", &longer);
+    let refused = scene.signer.refused(2, "too_large", &["sign", "release", &file]);
     assert!(refused.error()["hint"].as_str().unwrap().contains("sshsig"), "{refused}");
-    scene.signer.ok(&["sign", "release", file.to_str().unwrap(), "--format", "sshsig", "--namespace", "file"]);
+    scene.signer.ok(&["sign", "release", &file, "--format", "sshsig", "--namespace", "file"]);
 
     // A client that does not look at the limit itself.
     let body = sign_body(scene.cluster.genesis(), &scene.identity, scene.key, &longer);

@@ -14,8 +14,7 @@ use symbolon_tests::{Cluster, PATIENCE, Random, assert_signs, public_key, say, s
 fn a_node_comes_back_and_has_everything() {
     let mut cluster = Cluster::start(3);
     let cli = cluster.cli().clone();
-    cli.ok(&["key", "create", "before"]);
-    let before = public_key(&cli, "before", None);
+    let before = cli.create_key("before", &[]);
 
     // Killed; what happens while it is away it learns when it is back.
     cluster.kill(2);
@@ -32,8 +31,7 @@ fn a_node_comes_back_and_has_everything() {
     cluster.wait_ready();
 
     // It carries shares again: the other two make one holder less than the threshold without it.
-    cli.ok(&["key", "create", "all-three", "--threshold", "3"]);
-    let all_three = public_key(&cli, "all-three", None);
+    let all_three = cli.create_key("all-three", &["--threshold", "3"]);
     cluster.kill(2);
     cluster.start_node(2);
     cluster.wait_ready();

@@ -1,10 +1,9 @@
 //! Rules of keys over the command line: classes, ages, schedules, and limits on use.
 
-use std::fs;
 use std::time::Duration;
 
 use serde_json::json;
-use symbolon_tests::{Cluster, PATIENCE, assert_signs, date_in, public_key, wait_until};
+use symbolon_tests::{Cluster, PATIENCE, assert_signs, date_in, wait_until};
 
 #[test]
 fn keys_keep_their_rules() {
@@ -45,9 +44,7 @@ fn classes(cluster: &Cluster) {
     assert_eq!((&policy["max_age_ms"], &policy["rotate_every_ms"]), (&json!(120 * day), &json!(90 * day)));
     cli.ok(&["key", "create", "release", "--class", "signing", "--tag", "app=shop"]);
 
-    let file = cluster.scratch("artifact");
-    fs::write(&file, "an artifact").unwrap();
-    let file = file.to_str().unwrap();
+    let file = &cluster.write("artifact", "an artifact");
     assert_eq!(cli.json(&["sign", "--class", "signing", "--tag", "app=shop", file])["key"], "release");
     cli.ok(&["key", "create", "release-2", "--class", "signing"]);
     let many = cli.refused(2, "invalid_argument", &["sign", "--class", "signing", file]).error();
@@ -100,9 +97,7 @@ fn ages(cluster: &Cluster) {
 fn grace(cluster: &Cluster) {
     let cli = cluster.cli();
     cli.ok(&["key", "create", "replaced", "--grace", "8s"]);
-    let file = cluster.scratch("signed before");
-    fs::write(&file, "signed before").unwrap();
-    let file = file.to_str().unwrap();
+    let file = &cluster.write("signed before", "signed before");
     let signature = cli.ok(&["sign", "replaced", file]).text().trim().to_owned();
     cli.ok(&["key", "rotate", "replaced"]);
     cli.ok(&["verify", "replaced", file, &signature]);
@@ -149,9 +144,8 @@ fn rates(cluster: &Cluster) {
     cli.ok(&["key", "create", "seldom", "--rate", "2"]);
     let codes = [1, 2, 3, 4].map(|number| cli.sign("seldom", &[number]).code);
     assert_eq!((codes[0], codes[1], codes[3]), (0, 0, 4), "{codes:?}");
-    let file = cluster.scratch("one more");
-    fs::write(&file, "one more").unwrap();
-    let refused = cli.refused(4, "rate_limited", &["sign", "seldom", file.to_str().unwrap()]).error();
+    let file = cluster.write("one more", "one more");
+    let refused = cli.refused(4, "rate_limited", &["sign", "seldom", &file]).error();
     assert!(refused["details"]["seconds"].as_u64().is_some_and(|seconds| (1..=60).contains(&seconds)), "{refused}");
     let (other, _) = cluster.new_client("other", "signer", "seldom");
     assert_eq!(other.sign("seldom", b"each client by itself").code, 0);
@@ -159,14 +153,11 @@ fn rates(cluster: &Cluster) {
 
 fn uses(cluster: &mut Cluster) {
     let cli = cluster.cli().clone();
-    cli.ok(&["key", "create", "thrice", "--uses", "3"]);
-    let public = public_key(&cli, "thrice", None);
+    let public = cli.create_key("thrice", &["--uses", "3"]);
     for number in 1..=3 {
         assert_signs(&cli, "thrice", &public, &[number]);
     }
-    let file = cluster.scratch("the fourth");
-    fs::write(&file, "the fourth").unwrap();
-    let file = file.to_str().unwrap();
+    let file = &cluster.write("the fourth", "the fourth");
     for node in 1..=3 {
         cli.endpoints(&[cluster.endpoint(node)]).refused(5, "uses_spent", &["sign", "thrice", file]);
     }
@@ -174,8 +165,7 @@ fn uses(cluster: &mut Cluster) {
     cli.ok(&["sign", "thrice", file]);
 
     // A holder that starts again does not know what was used, and takes what is given from then on.
-    cli.ok(&["key", "create", "counted", "--uses", "1000", "--threshold", "3"]);
-    let public = public_key(&cli, "counted", None);
+    let public = cli.create_key("counted", &["--uses", "1000", "--threshold", "3"]);
     assert_signs(&cli, "counted", &public, b"before");
     cluster.kill(3);
     cluster.start_node(3);

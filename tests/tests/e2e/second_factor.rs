@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use symbolon_tests::agent::SecurityKey;
-use symbolon_tests::{Cluster, assert_signs, public_key, run};
+use symbolon_tests::{Cluster, assert_signs, run};
 
 const RULE: &str = r#"@second_factor("required")
 forbid (principal, action in [Action::"sign", Action::"revoke key"], resource == Key::"root");
@@ -16,11 +16,9 @@ forbid (principal, action in [Action::"sign", Action::"revoke key"], resource ==
 fn a_key_signs_and_is_revoked_only_with_a_second_factor() {
     let cluster = Cluster::start(3);
     let cli = cluster.cli();
-    cli.ok(&["key", "create", "root"]);
-    let public = public_key(cli, "root", None);
-    let policy = cluster.scratch("factor.cedar");
-    fs::write(&policy, RULE).unwrap();
-    cli.ok(&["policy", "put", "factor", policy.to_str().unwrap()]);
+    let public = cli.create_key("root", &[]);
+    let policy = cluster.write("factor.cedar", RULE);
+    cli.ok(&["policy", "put", "factor", &policy]);
     let refused = cli.feed(b"x", &["sign", "root", "-", "-o", "json"]).exits(3);
     assert_eq!(
         (refused.error_code().as_str(), &refused.error()["details"]["policies"]),

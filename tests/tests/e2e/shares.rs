@@ -72,8 +72,7 @@ fn a_key_signs_on_while_its_shares_are_renewed() {
     let cluster = Cluster::start(3);
     let cli = cluster.cli();
     cli.ok(&["key", "create", "scheduled", "--refresh-every", "10s", "--max-staleness", "2s"]);
-    cli.ok(&["key", "create", "release", "--threshold", "2"]);
-    let public = public_key(cli, "release", None);
+    let public = cli.create_key("release", &["--threshold", "2"]);
 
     let (done, signed) = (AtomicBool::new(false), AtomicUsize::new(0));
     scope(|threads| {
@@ -168,8 +167,7 @@ fn policy(cli: &Cli) {
 fn shares_move_to_other_holders_and_back() {
     let mut cluster = Cluster::start(5);
     let cli = cluster.cli().clone();
-    cli.ok(&["key", "create", "moving", "--roster", "node1,node2,node3", "--threshold", "2"]);
-    let public = public_key(&cli, "moving", None);
+    let public = cli.create_key("moving", &["--roster", "node1,node2,node3", "--threshold", "2"]);
     let id = cli.json(&["key", "show", "moving"])["id"].clone();
 
     // What cannot be is refused here, without a request.

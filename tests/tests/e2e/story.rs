@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use symbolon_tests::{Cluster, PATIENCE, assert_signs, binary, public_key, run, wait_until, workspace};
+use symbolon_tests::{Cluster, PATIENCE, assert_signs, binary, run, wait_until, workspace};
 
 fn path(path: &Path) -> &str {
     path.to_str().unwrap()
@@ -34,8 +34,7 @@ fn five_nodes_sign_real_files_and_survive_two_deaths() {
     assert_eq!(status["nodes"].as_array().unwrap().len(), 5, "{status}");
     assert_eq!(status["cluster_id"], cluster.genesis().cluster_id().to_string(), "{status}");
 
-    cli.ok(&["key", "create", "release", "--threshold", "3"]);
-    let public = public_key(&cli, "release", None);
+    let public = cli.create_key("release", &["--threshold", "3"]);
 
     // Cargo.lock as a raw signature, which OpenSSL verifies.
     let lock = workspace().join("Cargo.lock");

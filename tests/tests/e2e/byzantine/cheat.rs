@@ -11,7 +11,7 @@ use symbolon_protocol::identity::{Identity, Signature, tagged_hash};
 use symbolon_protocol::peer::{PeerStatus, WorkAnswer, WorkCall};
 use symbolon_protocol::sign::{CommitmentPair, Commitments, Round1, Shares};
 use symbolon_tests::impostor::Impostor;
-use symbolon_tests::{Cluster, PATIENCE, assert_signs, now_ms, public_key, wait_until};
+use symbolon_tests::{Cluster, PATIENCE, assert_signs, now_ms, wait_until};
 
 use super::node;
 
@@ -70,8 +70,7 @@ impl Cheat {
 fn who_signs_its_lies_is_named_with_the_proof_and_signing_goes_on() {
     let mut cluster = Cluster::start(3);
     let cli = cluster.cli_at(1);
-    cli.ok(&["key", "create", "release", "--threshold", "2", "--rounds", "2"]);
-    let public = public_key(&cli, "release", None);
+    let public = cli.create_key("release", &["--threshold", "2", "--rounds", "2"]);
     cluster.stop(3);
     let cheat = Cheat { me: cluster.identity(3), cluster: cluster.genesis().cluster_id(), requests: Mutex::default() };
     let impostor = Impostor::start(cluster.genesis(), &cluster.identity(3), move |boot, call| cheat.answer(boot, call));

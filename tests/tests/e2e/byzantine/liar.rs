@@ -210,9 +210,8 @@ fn a_lying_node_may_withhold_a_key_and_never_puts_another_in_its_place() {
 
 /// `verify` takes no signature of the liar's own key, whoever is asked.
 fn a_signature_under_the_liars_key_is_none(scene: &Lied) {
-    let forged = scene.cluster.scratch("forged.sig");
-    fs::write(&forged, STANDARD.encode(sign_raw(&scene.own, &scene.message))).unwrap();
-    let arguments = ["verify", "alpha", scene.file.to_str().unwrap(), forged.to_str().unwrap()];
+    let forged = scene.cluster.write("forged.sig", STANDARD.encode(sign_raw(&scene.own, &scene.message)));
+    let arguments = ["verify", "alpha", scene.file.to_str().unwrap(), &forged];
     scene.liar.tell(Lies { key: Some(shown_with(scene.own_certificate())), sign: None });
     scene.both.refused(6, "verification_failed", &arguments);
     scene.only.refused(6, "bad_certificate", &arguments);

@@ -298,9 +298,8 @@ fn statements_of_others(scene: &Attacked) {
 
 /// Each holder goes by the policies of its own state, whatever the coordinator thinks of them.
 fn denied_by_a_policy(scene: &Attacked) {
-    let file = scene.cluster.scratch("closed.cedar");
-    std::fs::write(&file, r#"forbid (principal, action == Action::"sign", resource);"#).unwrap();
-    scene.cluster.cli().ok(&["policy", "put", "closed", file.to_str().unwrap()]);
+    let file = scene.cluster.write("closed.cedar", r#"forbid (principal, action == Action::"sign", resource);"#);
+    scene.cluster.cli().ok(&["policy", "put", "closed", &file]);
     let round1 = || scene.round1(scene.request(b"closed"), b"closed");
     scene.no_commitments("denied by a policy", &round1(), ErrorCode::PermissionDenied);
     let refusal = scene.commit(1, &round1()).expect_err("denied by a policy");

@@ -6,9 +6,7 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use symbolon_protocol::identity::PublicKey;
-use symbolon_tests::{
-    Cluster, PATIENCE, assert_signs, clock, clock_in, date_in, eventually, public_key, skip, wait_until,
-};
+use symbolon_tests::{Cluster, PATIENCE, assert_signs, clock, clock_in, date_in, eventually, skip, wait_until};
 
 use super::{cluster, doctor};
 
@@ -18,8 +16,7 @@ const ELECTIONS: usize = 2;
 /// A key that signs for another month.
 fn dated(cluster: &Cluster) -> PublicKey {
     let in_a_month = date_in(Duration::from_secs(30 * 86_400));
-    cluster.cli().ok(&["key", "create", "dated", "--threshold", "2", "--expires", &in_a_month]);
-    public_key(cluster.cli(), "dated", None)
+    cluster.cli().create_key("dated", &["--threshold", "2", "--expires", &in_a_month])
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use symbolon_tests::hurt::{check_store, copy, cut, files, flip_bit, log_records};
-use symbolon_tests::{Cluster, PATIENCE, Random, assert_signs, eventually, public_key, wait_until};
+use symbolon_tests::{Cluster, PATIENCE, Random, assert_signs, eventually, wait_until};
 
 use super::{assert_others_sign, cluster, doctor};
 
@@ -129,8 +129,7 @@ fn a_slot_file_that_is_not_the_one_is_refused_or_healed() {
     cluster.start_node(3);
     cluster.wait_ready();
     cluster.cli().ok(&["key", "create", "later", "--threshold", "3"]);
-    cluster.cli().ok(&["key", "create", "mended", "--threshold", "2"]);
-    let mended = public_key(cluster.cli(), "mended", None);
+    let mended = cluster.cli().create_key("mended", &["--threshold", "2"]);
     cluster.stop(3);
     fs::copy(&slots, &today).unwrap();
 

@@ -126,8 +126,7 @@ fn a_client_that_fills_the_usage_log_stops_signatures_and_nothing_else() {
     }
     cluster.wait_ready();
     let cli = cluster.cli().clone();
-    cli.ok(&["key", "create", "three", "--threshold", "3"]);
-    let public = public_key(&cli, "three", None);
+    let public = cli.create_key("three", &["--threshold", "3"]);
     let (greedy, _) = cluster.new_client("greedy", "signer", "*");
 
     let full = |message: &[u8]| {
