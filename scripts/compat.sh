@@ -59,6 +59,10 @@ rolling_upgrade() (
     wait_for "all nodes to sign" 60 all_nodes_sign
     exercise
   done
+  printf '\n== raising the state version\n'
+  [[ $(status_json) == *'"state_version":1'* ]] || fail "the state version rose without an upgrade"
+  symbolon cluster upgrade --to 2 --wait 1m
+  exercise
 )
 
 released_client() {

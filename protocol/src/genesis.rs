@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::id::{ClusterId, Name, NodeId, StoreId};
 use crate::identity::{Domain, PublicKey, Signature, tagged_hash};
 use crate::limits;
+use crate::state::rules;
 use crate::wire::{Wire, WireError, Writer, decode, encode};
 
 /// What a node is in Raft.
@@ -136,15 +137,7 @@ impl Genesis {
         for (name, key) in &self.administrators {
             text += &format!("# administrator {name} {key}\n");
         }
-        let digits = hex::encode(encode(self));
-        let mut rest = digits.as_str();
-        while !rest.is_empty() {
-            let (line, tail) = rest.split_at(rest.len().min(96));
-            text += line;
-            text.push('\n');
-            rest = tail;
-        }
-        text
+        text + &hex_lines(self)
     }
 
     /// Checks what the codec cannot: counts, unique names, keys and addresses.
@@ -192,6 +185,11 @@ impl Genesis {
     }
 }
 
+/// The encoding of a value in hexadecimal, 96 digits to a line.
+pub(crate) fn hex_lines(value: &impl Wire) -> String {
+    encode(value).chunks(48).map(|line| hex::encode(line) + "\n").collect()
+}
+
 /// `host:port` with a port that is not zero and a host without spaces.
 #[must_use]
 pub fn valid_address(address: &str) -> bool {
@@ -208,18 +206,26 @@ pub struct NewStore {
     pub node: NodeId,
     /// Its store.
     pub store: StoreId,
-    /// By the voter's identity, over node and store.
+    /// By the voter's identity, over [`NewStore::payload_for`].
     pub signature: Signature,
 }
 crate::wire_struct!(NewStore { node, store, signature });
 
 impl NewStore {
-    /// What is signed.
+    /// What is signed to start a cluster at state version 1.
     #[must_use]
     pub fn payload(node: NodeId, store: StoreId) -> Vec<u8> {
+        Self::payload_for(node, store, rules::FIRST.version)
+    }
+    /// What is signed to start a cluster at a state version. Version 1 is implicit.
+    #[must_use]
+    pub fn payload_for(node: NodeId, store: StoreId, state_version: u32) -> Vec<u8> {
         let mut w = Writer::default();
         node.put(&mut w);
         store.put(&mut w);
+        if state_version != rules::FIRST.version {
+            state_version.put(&mut w);
+        }
         w.finish()
     }
 }
@@ -238,19 +244,24 @@ impl StartCertificate {
     /// # Errors
     /// [`WireError::Invalid`] otherwise.
     pub fn check(&self, genesis: &Genesis) -> Result<(), WireError> {
+        self.state_version(genesis).map(drop)
+    }
+    /// The state version at which the cluster starts: the one that all voters signed for. Only the signatures carry it, so that
+    /// genesis and the certificate keep the layouts that every release and client can read.
+    pub(crate) fn state_version(&self, genesis: &Genesis) -> Result<u32, WireError> {
         let cluster = genesis.cluster_id();
         let signed: BTreeSet<NodeId> = self.answers.iter().map(|answer| answer.node).collect();
         if signed != genesis.voters() || self.answers.len() != signed.len() {
             return Err(WireError::Invalid("a start certificate: it must hold exactly the voters of genesis"));
         }
-        for answer in &self.answers {
-            let payload = NewStore::payload(answer.node, answer.store);
-            let member = genesis.members.get(&answer.node).ok_or(WireError::Invalid("a start certificate"))?;
-            if !member.key.verifies(Domain::Start, &cluster, &payload, &answer.signature) {
-                return Err(WireError::Invalid("a signature in a start certificate"));
-            }
-        }
-        Ok(())
+        let is_signed = |answer: &NewStore, version| {
+            let (member, payload) =
+                (genesis.members.get(&answer.node), NewStore::payload_for(answer.node, answer.store, version));
+            member.is_some_and(|member| member.key.verifies(Domain::Start, &cluster, &payload, &answer.signature))
+        };
+        let mut versions = rules::NEWEST.lineage().map(|rules| rules.version);
+        let agreed = versions.find(|version| self.answers.iter().all(|answer| is_signed(answer, *version)));
+        agreed.ok_or(WireError::Invalid("a signature in a start certificate"))
     }
     /// The store id that was certified for a node.
     #[must_use]

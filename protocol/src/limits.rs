@@ -1,6 +1,9 @@
 //! Every limit: a name, a unit, a place.
 //!
-//! Limits that `apply` uses are part of the rules of a `state_version`: changing one here means a new version there.
+//! Limits that `apply` uses belong to the state version. It reads quotas from the rules of the cluster's version. All versions share
+//! the others, and a test pins them: to change one, move it into the rules first.
+
+use crate::state::rules::NEWEST;
 
 /// Canonical request body, bytes.
 pub const REQUEST_BODY_BYTES: usize = 4096;
@@ -25,7 +28,7 @@ pub const TAG_BYTES: usize = 64;
 /// Attributes of one request.
 pub const CONTEXT: usize = 8;
 /// Policies of a cluster.
-pub const POLICIES: usize = 256;
+pub const POLICIES: usize = NEWEST.quotas.policies;
 /// Text of one policy, bytes: it fits into a request.
 pub const POLICY_BYTES: usize = 3_584;
 /// Clients whose approval one rule may ask for.
@@ -37,19 +40,19 @@ pub const PROPOSAL_MIN_MS: u64 = 10 * 60 * 1000;
 /// The longest time that a rule can say, milliseconds.
 pub const PROPOSAL_MAX_MS: u64 = 90 * 24 * 3600 * 1000;
 /// Proposals that are kept, those that ended too.
-pub const PROPOSALS: usize = 128;
+pub const PROPOSALS: usize = NEWEST.quotas.proposals;
 /// Proposals of one client that wait at once.
-pub const PROPOSALS_OF_CLIENT: usize = 16;
+pub const PROPOSALS_OF_CLIENT: usize = NEWEST.quotas.proposals_of_client;
 /// Proposals of signatures that wait at once, of all clients.
-pub const PROPOSALS_TO_SIGN: usize = 64;
+pub const PROPOSALS_TO_SIGN: usize = NEWEST.quotas.proposals_to_sign;
 /// How long a client may have signed what others approved, milliseconds.
 pub const CONSENT_MS: u64 = 24 * 3600 * 1000;
 /// Approved requests for signatures that are kept until that time is over.
-pub const CONSENTS: usize = 1_024;
+pub const CONSENTS: usize = NEWEST.quotas.consents;
 /// Of these so many for one client.
-pub const CONSENTS_OF_CLIENT: usize = 128;
+pub const CONSENTS_OF_CLIENT: usize = NEWEST.quotas.consents_of_client;
 /// Groups of one client.
-pub const GROUPS: usize = 32;
+pub const GROUPS: usize = NEWEST.quotas.groups;
 /// A pattern in what a key may sign, bytes.
 pub const PATTERN_BYTES: usize = 255;
 /// What a key certifies may last so much longer than its rule allows, milliseconds: clocks differ, and `ssh-keygen` dates
@@ -58,9 +61,9 @@ pub const VALIDITY_SLACK_MS: u64 = 300_000;
 /// Participants of a key ceremony.
 pub const PARTICIPANTS: usize = 16;
 /// Second credentials of one client.
-pub const CREDENTIALS: usize = 8;
+pub const CREDENTIALS: usize = NEWEST.quotas.credentials;
 /// Grants of one client.
-pub const GRANTS: usize = 32;
+pub const GRANTS: usize = NEWEST.quotas.grants;
 /// Members of a roster.
 pub const ROSTER_NODES: usize = 15;
 /// Spares behind a roster.
@@ -115,7 +118,7 @@ pub const WARN_MAX_MS: u64 = 365 * 24 * 3_600_000;
 /// Highest rate limit, signatures a minute.
 pub const RATE: u32 = 1_000_000;
 /// Scheduled actions of one key.
-pub const SCHEDULES: usize = 16;
+pub const SCHEDULES: usize = NEWEST.quotas.schedules;
 /// How far ahead an action is scheduled at most, milliseconds.
 pub const SCHEDULE_AHEAD_MS: u64 = 10 * 365 * 24 * 3_600_000;
 /// A question about a key waits at most so long for the end of what happens to its shares, milliseconds.

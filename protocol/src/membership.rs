@@ -17,13 +17,14 @@ use std::sync::Arc;
 
 use crate::certificate::Activation;
 use crate::error::{ErrorCode, Refusal};
-use crate::genesis::{Genesis, Member, MemberRole};
+use crate::genesis::{Genesis, Member, MemberRole, hex_lines};
 use crate::history::{Head, Leaf, includes_last};
 use crate::id::{ClusterId, Digest, Name, NodeId, StoreId};
 use crate::identity::{Domain, PublicKey, Signature, tagged_hash};
 use crate::limits;
 use crate::outcome::Outcome;
 use crate::request::{Action, SignedRequest, VerifiedRequest};
+use crate::state::rules::{self, Rules};
 use crate::wire::{WireError, decode, encode};
 
 /// Members and administrators at one version.
@@ -75,19 +76,25 @@ impl Membership {
         self.members.iter().filter(|(_, member)| member.role == MemberRole::Voter)
     }
 
-    /// The membership after an action; none when it is not an action that changes the membership.
+    /// The membership after an action; none when it is not an action that changes the membership. A link does not name its state
+    /// version, so this follows version 1. Later versions only refuse more.
     ///
     /// # Errors
     /// The rule that is broken: `already_exists`, `not_found`, `invalid_argument`, `wrong_state`, `last_administrator`.
     pub fn after(&self, action: &Action) -> Result<Option<Self>, Refusal> {
+        self.after_under(rules::FIRST, action)
+    }
+
+    /// [`Self::after`] under the rules of any state version.
+    pub(crate) fn after_under(&self, rules: &Rules, action: &Action) -> Result<Option<Self>, Refusal> {
         let mut next = self.clone();
         next.version = self.version.saturating_add(1);
         match action {
-            Action::AddMember { id, member, .. } => next.add(*id, member)?,
+            Action::AddMember { id, member, .. } => next.add(rules, *id, member)?,
             Action::RemoveMember { id, .. } => next.remove(*id)?,
             Action::ReplaceMember { old, id, member, .. } => {
                 next.remove(*old)?;
-                next.add(*id, member)?;
+                next.add(rules, *id, member)?;
             }
             Action::MoveMember { id, peer_address, client_address } => {
                 next.relocate(*id, peer_address, client_address)?
@@ -104,14 +111,14 @@ impl Membership {
         Ok(Some(next))
     }
 
-    fn add(&mut self, id: NodeId, member: &Member) -> Result<(), Refusal> {
+    fn add(&mut self, rules: &Rules, id: NodeId, member: &Member) -> Result<(), Refusal> {
         if self.members.contains_key(&id) || self.departed.contains_key(&id) {
             let message = format!("number {id} belongs or belonged to a node; no number is used twice");
             return refuse(ErrorCode::AlreadyExists, message);
         }
-        let known = self.members.values().map(|other| other.key);
-        let mut known = known.chain(self.departed.values().copied()).chain(self.administrators.values().copied());
-        if known.any(|key| key == member.key) {
+        let nodes = self.members.values().map(|other| &other.key).chain(self.departed.values());
+        let operators = self.operators.values().filter(|_| rules.reserves_operator_identities);
+        if nodes.chain(self.administrators.values()).chain(operators).any(|key| *key == member.key) {
             let message =
                 format!("identity {} belongs or belonged to somebody; a new node makes a new one", member.key);
             return refuse(ErrorCode::AlreadyExists, message);
@@ -401,8 +408,6 @@ pub struct JoinTicket {
 crate::wire_struct!(JoinTicket { cluster, version, links });
 
 const TICKET_HEAD: &str = "symbolon-ticket-v1";
-/// Hexadecimal digits on one line of a file.
-const LINE: usize = 96;
 
 impl JoinTicket {
     /// Of what was followed.
@@ -428,16 +433,7 @@ impl JoinTicket {
     /// The file.
     #[must_use]
     pub fn to_file(&self) -> String {
-        let mut text = format!("{TICKET_HEAD}\n# cluster {} membership {}\n", self.cluster, self.version);
-        let digits = hex::encode(encode(self));
-        let mut rest = digits.as_str();
-        while !rest.is_empty() {
-            let (line, tail) = rest.split_at(rest.len().min(LINE));
-            text += line;
-            text.push('\n');
-            rest = tail;
-        }
-        text
+        format!("{TICKET_HEAD}\n# cluster {} membership {}\n{}", self.cluster, self.version, hex_lines(self))
     }
 
     /// Walks its links from genesis.

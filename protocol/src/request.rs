@@ -20,7 +20,7 @@ use std::fmt;
 
 use sha2::{Digest as _, Sha256};
 
-pub(crate) use self::action::ROTATE;
+pub(crate) use self::action::properties::{self, ROTATE};
 pub use self::action::{Action, Path};
 pub use self::ceremony::{KeyCeremony, Participant, check_value};
 pub use self::class::{ClassRules, KeyClass, Quorum};
@@ -345,6 +345,27 @@ pub struct VerifiedRequest {
     factor: Option<RequestSignature>,
 }
 
+#[cfg(test)]
+impl RequestBody {
+    /// A request without key or messages that is valid for a minute.
+    pub(crate) fn for_test(cluster: ClusterId, client: PublicKey, not_before_ms: u64, action: Action) -> Self {
+        Self {
+            cluster,
+            client,
+            request_id: RequestId::from_bytes([1; 16]),
+            not_before_ms,
+            expires_ms: not_before_ms + 60_000,
+            action,
+            key: None,
+            version: VersionSelector::All,
+            purpose: Purpose::Sign,
+            payload_type: "raw".to_owned(),
+            context: BTreeMap::new(),
+            messages: Vec::new(),
+        }
+    }
+}
+
 impl VerifiedRequest {
     /// A request for tests of what is decided behind this door.
     #[cfg(test)]
@@ -427,12 +448,6 @@ impl SignedRequest {
             body: Bytes(bytes),
             signatures: vec![RequestSignature { role: SignatureRole::Requester, signer: identity.public(), signature }],
         }
-    }
-
-    /// The tag of the action in the body, whether or not this release knows it.
-    pub(crate) fn action_tag(&self) -> Option<u8> {
-        // Format version, cluster, client, request id, not before, expiry.
-        self.body.0.get(1 + 32 + 32 + 16 + 8 + 8).copied()
     }
 
     /// SHA-256 over the canonical body, with its tag; nothing has been checked.

@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 /// First byte of every value that stands alone.
@@ -71,16 +72,21 @@ impl Writer {
     }
 }
 
+/// Tags of enums, by the name of the type.
+pub(crate) type Tags = &'static [(&'static str, &'static [RangeInclusive<u8>])];
+
 /// Reads an encoding from its start.
 pub struct Reader<'a> {
     rest: &'a [u8],
+    /// The only enum tags that are accepted, if they are restricted.
+    tags: Option<&'a [Tags]>,
 }
 
 impl<'a> Reader<'a> {
     /// Starts at the first byte.
     #[must_use]
     pub fn new(bytes: &'a [u8]) -> Self {
-        Self { rest: bytes }
+        Self { rest: bytes, tags: None }
     }
 
     /// Takes `count` bytes.
@@ -100,6 +106,17 @@ impl<'a> Reader<'a> {
     pub fn bytes(&mut self, what: &'static str) -> Result<&'a [u8], WireError> {
         let length = u32::take(self)?;
         self.raw(usize::try_from(length).map_err(|_| WireError::Invalid(what))?, what)
+    }
+
+    /// Takes the tag of the enum called `name`. Every enum in an entry or a request must read its tag this way.
+    ///
+    /// # Errors
+    /// [`WireError`] when nothing remains, or the state version that is being decoded lacks the tag.
+    pub fn tag(&mut self, name: &str) -> Result<u8, WireError> {
+        let tag = u8::take(self)?;
+        let Some(lists) = self.tags else { return Ok(tag) };
+        let mut ranges = lists.iter().copied().flatten().filter(|(of, _)| *of == name).flat_map(|(_, tags)| *tags);
+        if ranges.any(|range| range.contains(&tag)) { Ok(tag) } else { Err(WireError::Invalid("a tag")) }
     }
 
     /// Whether nothing remains.
@@ -146,7 +163,15 @@ pub fn encode<T: Wire>(value: &T) -> Vec<u8> {
 /// # Errors
 /// [`WireError`] for every input that [`encode`] does not produce.
 pub fn decode<T: Wire>(bytes: &[u8]) -> Result<T, WireError> {
-    let mut r = Reader::new(bytes);
+    decode_all(Reader::new(bytes))
+}
+
+/// Like [`decode`], but refuses every enum tag that is not listed, however deeply it is nested.
+pub(crate) fn decode_within<T: Wire>(bytes: &[u8], tags: &[Tags]) -> Result<T, WireError> {
+    decode_all(Reader { rest: bytes, tags: Some(tags) })
+}
+
+fn decode_all<T: Wire>(mut r: Reader<'_>) -> Result<T, WireError> {
     match u8::take(&mut r)? {
         FORMAT_VERSION => {}
         other => return Err(WireError::Version(other)),
@@ -368,7 +393,7 @@ macro_rules! wire_enum {
                 }
             }
             fn take(r: &mut $crate::wire::Reader<'_>) -> Result<Self, $crate::wire::WireError> {
-                match <u8 as $crate::wire::Wire>::take(r)? {
+                match r.tag(stringify!($name))? {
                     $($tag => {
                         $($(let $field = $crate::wire::Wire::take(r)?;)*)?
                         $($(let $item = $crate::wire::Wire::take(r)?;)*)?

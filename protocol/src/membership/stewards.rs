@@ -7,6 +7,7 @@ use crate::error::{ErrorCode, Refusal};
 use crate::id::Name;
 use crate::identity::PublicKey;
 use crate::limits;
+use crate::request::properties::About;
 use crate::request::{Action, Role};
 
 impl Membership {
@@ -14,13 +15,7 @@ impl Membership {
     #[must_use]
     pub fn accepts(&self, signer: &PublicKey, action: &Action) -> bool {
         let is_among = |list: &BTreeMap<Name, PublicKey>| list.values().any(|key| key == signer);
-        let of_members = matches!(
-            action,
-            Action::AddMember { .. }
-                | Action::RemoveMember { .. }
-                | Action::ReplaceMember { .. }
-                | Action::MoveMember { .. }
-        );
+        let of_members = action.properties().about == About::Members;
         is_among(&self.administrators) || (of_members && is_among(&self.operators))
     }
 

@@ -1,19 +1,18 @@
-//! The one file that touches the Cedar crates: reads policies, and asks them.
+//! The one module that touches the Cedar crates: reads policies, and asks them.
 //!
 //! Pinned exactly, and part of the state version: another release may decide something else.
 
-use std::cmp::Reverse;
-use std::collections::BTreeSet;
-use std::str::FromStr as _;
-use std::sync::LazyLock;
+mod dialect;
 
-use cedar_policy::ffi::DetailedError;
+use std::collections::BTreeSet;
+
 use cedar_policy::{
     ActionConstraint, Authorizer, Context, Decision, Effect, Entities, Entity, EntityId, EntityTypeName, EntityUid,
     Policy, PolicyId, PolicySet, PrincipalConstraint, Request, ResourceConstraint, Response, RestrictedExpression,
-    Schema, ValidationMode, Validator,
 };
 
+pub(crate) use self::dialect::Dialect;
+use self::dialect::Language;
 use super::facts::{Asker, Circumstances, KeyFacts, Subject, calendar};
 use super::{Approval, Fault, Findings};
 use crate::table::StoreFault;
@@ -34,47 +33,6 @@ pub(super) const ANNOTATIONS: [&str; 3] = [ID, APPROVAL, SECOND_FACTOR];
 const CHANGES: &str = "changes";
 /// The one other action that can.
 const SIGN: &str = "sign";
-/// The one entity of its type: the request at hand.
-const THIS: &str = "this";
-
-/// The schema, and what is made of it once.
-struct Language {
-    validator: Validator,
-    actions: Entities,
-    client: EntityTypeName,
-    group: EntityTypeName,
-    role: EntityTypeName,
-    key: EntityTypeName,
-    cluster: EntityTypeName,
-    action: EntityTypeName,
-    request: EntityUid,
-}
-
-static LANGUAGE: LazyLock<Result<Language, String>> = LazyLock::new(Language::read);
-
-fn language() -> Result<&'static Language, StoreFault> {
-    // A constant, which tests read: in no release that was built does it fail.
-    LANGUAGE.as_ref().map_err(|error| StoreFault(format!("the schema of policies: {error}")))
-}
-
-impl Language {
-    fn read() -> Result<Self, String> {
-        let schema = Schema::from_cedarschema_str(include_str!("schema.cedarschema"));
-        let (schema, _) = schema.map_err(|error| error.to_string())?;
-        let named = |name: &str| EntityTypeName::from_str(name).map_err(|error| error.to_string());
-        Ok(Self {
-            actions: schema.action_entities().map_err(|error| error.to_string())?,
-            validator: Validator::new(schema),
-            client: named("Client")?,
-            group: named("Group")?,
-            role: named("Role")?,
-            key: named("Key")?,
-            cluster: named("Cluster")?,
-            action: named("Action")?,
-            request: uid(&named("Request")?, THIS),
-        })
-    }
-}
 
 /// What lifts what a statement forbids: all of it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -142,6 +100,8 @@ fn uid(kind: &EntityTypeName, id: &str) -> EntityUid {
 /// One statement of a policy, with the scope in its head.
 #[derive(Debug, Clone)]
 pub(super) struct Statement {
+    /// The schema that it was validated against.
+    language: &'static Language,
     policy: Policy,
     principal: PrincipalConstraint,
     action: ActionConstraint,
@@ -153,7 +113,7 @@ pub(super) struct Statement {
 }
 
 impl Statement {
-    fn new(language: &Language, policy: &Policy, id: &str) -> Result<Self, String> {
+    fn new(language: &'static Language, policy: &Policy, id: &str) -> Result<Self, String> {
         let policy = policy.new_id(PolicyId::new(id));
         let tree = policy.to_json().map_err(|error| error.to_string())?.to_string();
         Ok(Self {
@@ -163,6 +123,7 @@ impl Statement {
             // Inside of a text the quotes would be escaped.
             reads_context: tree.contains(r#"{"Var":"context"}"#),
             lift: language.lift(&policy),
+            language,
             policy,
         })
     }
@@ -179,8 +140,9 @@ impl Statement {
 
     /// Whether its head lets it say anything about a scene.
     fn concerns(&self, scene: &Scene) -> bool {
-        if self.policy.effect() == Effect::Permit && self.lift.is_some() {
-            // Whoever wrote it wanted less than a permit: [`super::check`] refuses it, and nothing is permitted by it.
+        // A permit grants only actions of its own schema, and nothing if it claims to be lifted, which `check` refuses.
+        let is_later_action = self.language.actions.get(&scene.action).is_none();
+        if self.policy.effect() == Effect::Permit && (is_later_action || self.lift.is_some()) {
             return false;
         }
         let within = |one: &EntityUid, of: &EntityUid| one == of || scene.entities.is_ancestor_of(of, one);
@@ -207,50 +169,10 @@ impl Statement {
     }
 }
 
-/// Reads the statements of a policy, and checks them against the schema, strictly. `owner` is the name of the policy.
-///
-/// # Errors
-/// Inside: the first fault, with its place in the text.
-pub(super) fn statements(owner: &str, text: &str) -> Result<Result<Vec<Statement>, Fault>, StoreFault> {
-    let language = language()?;
-    let fault = |error: DetailedError| {
-        let at = error.source_locations.first().map_or(0, |label| label.loc.start);
-        Ok(Err(Fault::at(text, at, error.message)))
-    };
-    let set = match PolicySet::from_str(text) {
-        Ok(set) => set,
-        Err(errors) => return fault(errors.iter().next().map_or_else(|| (&errors).into(), Into::into)),
-    };
-    if set.num_of_templates() > 0 {
-        return Ok(Err(Fault::at(text, 0, "a policy has no `?principal` and no `?resource`")));
-    }
-    if set.is_empty() {
-        return Ok(Err(Fault::at(text, 0, "a policy has at least one statement")));
-    }
-    let validated = language.validator.validate(&set, ValidationMode::Strict);
-    // Warnings are of policies that never apply, and of letters that look like others. The roles are read with every release.
-    let warnings = validated.validation_warnings().filter(|_| !owner.is_empty()).map(DetailedError::from);
-    if let Some(error) = validated.validation_errors().map(DetailedError::from).chain(warnings).min_by_key(innermost) {
-        return fault(error);
-    }
-    let mut list = Vec::new();
-    for (number, policy) in set.policies().enumerate() {
-        let owner = policy.annotation(ID).filter(|_| owner.is_empty()).unwrap_or(owner);
-        let statement = Statement::new(language, policy, &format!("{owner}{NUMBER}{number}"));
-        list.push(statement.map_err(|error| StoreFault(format!("policy `{owner}`: {error}")))?);
-    }
-    Ok(Ok(list))
-}
-
-/// Orders errors by place. Of two, one of which lies in the other, the inner one is first: the other follows from it.
-fn innermost(error: &DetailedError) -> (usize, Reverse<usize>) {
-    let place = error.source_locations.first().map(|label| (label.loc.end, Reverse(label.loc.start)));
-    place.unwrap_or((usize::MAX, Reverse(0)))
-}
-
 /// Who asks for what, as Cedar takes it.
 #[derive(Debug, Clone)]
 pub(super) struct Scene {
+    language: &'static Language,
     principal: EntityUid,
     action: EntityUid,
     resource: EntityUid,
@@ -259,8 +181,13 @@ pub(super) struct Scene {
 
 impl Scene {
     /// None where the schema knows no such action for what it is about.
-    pub(super) fn new(asker: &Asker, verb: &str, subject: &Subject) -> Result<Option<Self>, StoreFault> {
-        let language = language()?;
+    pub(super) fn new(
+        dialect: &'static Dialect,
+        asker: &Asker,
+        verb: &str,
+        subject: &Subject,
+    ) -> Result<Option<Self>, StoreFault> {
+        let language = dialect.language()?;
         let action = uid(&language.action, verb);
         let Some(known) = language.actions.get(&action) else { return Ok(None) };
         let groups = asker.groups.iter().map(|group| uid(&language.group, group.as_str()));
@@ -279,7 +206,7 @@ impl Scene {
         };
         let entities = [client.map_err(|e| impossible(&e))?, about, known.clone()];
         let entities = Entities::from_entities(entities, None).map_err(|e| impossible(&e))?;
-        Ok(Some(Self { principal, action, resource, entities }))
+        Ok(Some(Self { language, principal, action, resource, entities }))
     }
 }
 
@@ -397,7 +324,7 @@ impl Hearing {
     }
 
     fn with(&self, circumstances: &Circumstances<'_>) -> Result<(Entities, Context), StoreFault> {
-        let this = &language()?.request;
+        let this = &self.scene.language.request;
         let (date, clock, weekday) = calendar(circumstances.time_ms);
         let pairs = [
             ("date", RestrictedExpression::new_long(date)),
@@ -442,26 +369,6 @@ fn findings(response: &Response) -> Findings {
 fn owner(id: &PolicyId) -> String {
     let id = id.to_string();
     id.split_once(NUMBER).map_or(id.as_str(), |(owner, _)| owner).to_owned()
-}
-
-/// The roles that permit an action.
-pub(super) fn roles_for(verb: &str) -> Vec<String> {
-    let Ok(language) = language() else { return Vec::new() };
-    let groups = language.actions.ancestors(&uid(&language.action, verb));
-    let names: BTreeSet<String> = groups.into_iter().flatten().map(|group| group.id().unescaped().to_owned()).collect();
-    crate::request::Role::ALL
-        .iter()
-        .map(|role| role.name())
-        .filter(|role| names.contains(*role))
-        .map(str::to_owned)
-        .collect()
-}
-
-/// Whether an action is about a key; none for one that the schema does not know.
-pub(super) fn is_about_key(verb: &str) -> Option<bool> {
-    let language = language().ok()?;
-    let mut about = language.validator.schema().resources_for_action(&uid(&language.action, verb))?;
-    about.next().map(|kind| *kind == language.key)
 }
 
 /// Types and names of everything that the text of a policy names.

@@ -176,33 +176,19 @@ impl<'a> Circumstances<'a> {
     }
 }
 
-/// The name under which policies know what is asked. That of the action, but for clients whose signatures change the membership.
+/// The name of an action in policies.
 ///
 /// # Errors
 /// [`StoreFault`] when the client that is to be removed cannot be read.
 pub fn verb(tables: &impl Tables, action: &Action) -> Result<&'static str, StoreFault> {
-    match action {
-        Action::AddClient { grant, .. } if grant.role.is_steward() => Ok(APPOINT),
-        Action::RemoveClient { name } => {
-            let client: Option<ClientRecord> = read(tables, &schema::client(name))?;
-            Ok(if client.is_some_and(|client| client.is_steward()) { DISMISS } else { action.name() })
-        }
-        Action::ShowCeremony { .. } => Ok(SHOW_KEY),
-        Action::AllowSignatures => Ok(Action::Sign.name()),
-        Action::Audit(question) if question.is_public() => Ok(READ_PROOFS),
-        // Whoever has something done later needs the right to it; whoever calls it off, that to say how the key is kept.
-        Action::ScheduleKey { planned, .. } => Ok(planned.verb()),
-        Action::CancelSchedule { .. } => Ok(SET_POLICY),
-        _ => Ok(action.name()),
+    // The one name that depends on the state: removing an administrator or operator changes the membership.
+    if let Action::RemoveClient { name } = action
+        && read::<ClientRecord>(tables, &schema::client(name))?.is_some_and(|client| client.is_steward())
+    {
+        return Ok("dismiss");
     }
+    Ok(action.properties().verb)
 }
-
-const SET_POLICY: &str = "set key policy";
-const APPOINT: &str = "appoint";
-const DISMISS: &str = "dismiss";
-const SHOW_KEY: &str = "show key";
-/// Signed checkpoints and revocations: what anybody may believe without believing a node.
-const READ_PROOFS: &str = "read proofs";
 
 /// Day, hours and minutes, and weekday of a time, as policies read them: 20270131, 1759, 1 on a Monday.
 pub(super) fn calendar(time_ms: u64) -> (i64, i64, i64) {

@@ -11,15 +11,17 @@ mod facts;
 mod text;
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::error::{Detail, ErrorCode, Refusal};
 use crate::id::{Digest, Name};
 use crate::schema::replicated as schema;
 use crate::state::policies::{self, PolicyRecord};
+use crate::state::rules::{NEWEST, Rules};
 use crate::table::{StoreFault, Tables, read};
 
 pub use self::approval::Approval;
+pub(crate) use self::cedar::Dialect;
 pub use self::facts::{Asker, Circumstances, KeyFacts, Subject, verb};
 pub use self::text::Fault;
 
@@ -28,8 +30,6 @@ pub const EXPLAIN_ANY: &str = "explain any request";
 
 /// Before the names of the policies that every cluster has. No name has a colon.
 const BUILT_IN: &str = "role:";
-/// Them.
-const ROLES_TEXT: &str = include_str!("roles.cedar");
 
 /// What policies said: names of policies, each in one list at most.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -97,46 +97,58 @@ impl Decision {
 
 /// The policies of a cluster, ready to be asked.
 #[derive(Debug)]
-pub struct Policies(Vec<cedar::Statement>);
+pub struct Policies {
+    dialect: &'static Dialect,
+    statements: Vec<cedar::Statement>,
+}
 
-/// Sets of policies that are remembered: a cluster has one, a simulation some at a time.
+/// Compiled policy sets that are cached: a cluster has one, a simulation several at a time.
 const SETS: usize = 8;
 
-/// What was read before, by its digest. Reading is a pure function: this only spares doing it again.
-static READ: Mutex<VecDeque<(Digest, Arc<Policies>)>> = Mutex::new(VecDeque::new());
+/// A state version, and the digest of the stored policies if there are any.
+type CacheKey = (u32, Option<Digest>);
 
-static ROLES: LazyLock<Result<Arc<Policies>, StoreFault>> = LazyLock::new(|| Policies::read(&[]).map(Arc::new));
+/// Compiling is a pure function of the key, so the cache never changes a decision.
+static COMPILED: Mutex<VecDeque<(CacheKey, Arc<Policies>)>> = Mutex::new(VecDeque::new());
 
 impl Policies {
-    /// Those in the tables, with the roles.
+    /// Those in the tables, with the roles of the cluster's state version.
     ///
     /// # Errors
-    /// [`StoreFault`] when they cannot be read, or are none: what is stored was checked before.
+    /// [`StoreFault`] when they cannot be read or are invalid: they were checked before they were stored.
     pub fn of(tables: &impl Tables) -> Result<Arc<Self>, StoreFault> {
-        let Some(digest) = read::<Digest>(tables, &schema::policy_set())? else { return ROLES.clone() };
-        let sets = || READ.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, known)) = sets().iter().find(|(of, _)| *of == digest) {
+        let rules = Rules::in_force(tables)?;
+        let key = (rules.version, read::<Digest>(tables, &schema::policy_set())?);
+        let sets = || COMPILED.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, known)) = sets().iter().find(|(of, _)| *of == key) {
             return Ok(Arc::clone(known));
         }
-        let policies = Arc::new(Self::read(&policies::all(tables)?)?);
+        // The tables may change meanwhile. The roles alone must never be cached together with a stored policy.
+        let records = if key.1.is_some() { policies::all(tables)? } else { Vec::new() };
+        let policies = Arc::new(Self::compile(rules, &records)?);
         let mut sets = sets();
-        sets.push_front((digest, Arc::clone(&policies)));
+        sets.push_front((key, Arc::clone(&policies)));
         sets.truncate(SETS);
         Ok(policies)
     }
 
-    /// These, with the roles.
+    /// These, with the roles of the newest state version.
     ///
     /// # Errors
-    /// [`StoreFault`] when one of them is none: [`check`] says why.
+    /// [`StoreFault`] when one of them is invalid: [`check`] says why.
     pub fn read(records: &[PolicyRecord]) -> Result<Self, StoreFault> {
-        let stored = records.iter().map(|record| (record.name.as_str(), record.text.as_str()));
-        let mut list = Vec::new();
-        for (owner, text) in std::iter::once(("", ROLES_TEXT)).chain(stored) {
-            let read = cedar::statements(owner, text)?;
-            list.extend(read.map_err(|fault| StoreFault(format!("policy `{owner}` is damaged: {fault}")))?);
+        Self::compile(NEWEST, records)
+    }
+
+    fn compile(rules: &'static Rules, records: &[PolicyRecord]) -> Result<Self, StoreFault> {
+        let damaged = |owner: &str, fault| StoreFault(format!("policy `{owner}` is damaged: {fault}"));
+        let dialect = rules.policies;
+        let mut statements = dialect.statements("", dialect.roles)?.map_err(|fault| damaged(BUILT_IN, fault))?;
+        for PolicyRecord { name, text, .. } in records {
+            statements
+                .extend(compile_stored(rules, name.as_str(), text)?.map_err(|fault| damaged(name.as_str(), fault))?);
         }
-        Ok(Self(list))
+        Ok(Self { dialect, statements })
     }
 
     /// What they say of a client that wants to do something.
@@ -144,19 +156,33 @@ impl Policies {
     /// # Errors
     /// [`StoreFault`] when it cannot be asked.
     pub fn case(&self, asker: &Asker, verb: &str, subject: &Subject) -> Result<Case, StoreFault> {
-        let scene = cedar::Scene::new(asker, verb, subject)?;
-        let hearing = scene.map(|scene| cedar::Hearing::new(scene, &self.0)).transpose()?;
+        let scene = cedar::Scene::new(self.dialect, asker, verb, subject)?;
+        let hearing = scene.map(|scene| cedar::Hearing::new(scene, &self.statements)).transpose()?;
         let key = match subject {
             Subject::Key(key) => Some(key.name.clone()),
             Subject::Cluster(_) => None,
         };
-        Ok(Case { client: asker.name.clone(), verb: verb.to_owned(), key, hearing })
+        Ok(Case { dialect: self.dialect, client: asker.name.clone(), verb: verb.to_owned(), key, hearing })
+    }
+}
+
+/// Compiles a stored policy under the oldest schema that accepts it. So a later schema cannot invalidate it, and its `permit`s do not
+/// extend to later actions unless its text needs the later schema.
+fn compile_stored(
+    rules: &'static Rules,
+    owner: &str,
+    text: &str,
+) -> Result<Result<Vec<cedar::Statement>, Fault>, StoreFault> {
+    match rules.previous.map(|previous| compile_stored(previous, owner, text)).transpose()? {
+        Some(Ok(statements)) => Ok(Ok(statements)),
+        Some(Err(_)) | None => rules.policies.statements(owner, text),
     }
 }
 
 /// A client, an action and what it is about.
 #[derive(Debug, Clone)]
 pub struct Case {
+    dialect: &'static Dialect,
     client: Name,
     verb: String,
     key: Option<Name>,
@@ -231,7 +257,7 @@ impl Case {
             let on = key.as_ref().map(|name| format!(" with key `{name}`")).unwrap_or_default();
             return format!("client `{client}` may not {verb}{on}: policy {} forbids it", own.join(", "));
         }
-        let roles = match cedar::roles_for(verb).as_slice() {
+        let roles = match self.dialect.roles_for(verb).as_slice() {
             [] => "`admin`".to_owned(),
             roles => roles.iter().map(|role| format!("`{role}`")).collect::<Vec<_>>().join(" or "),
         };
@@ -240,16 +266,21 @@ impl Case {
     }
 }
 
-/// Checks the text of a policy: whether it parses, fits the schema, keeps the limits, and asks for approvals that can be
-/// given. Gives these.
+/// Checks the text of a policy: whether it parses, fits the newest schema, keeps the limits, and asks for approvals that
+/// can be given. Gives these.
 ///
 /// # Errors
 /// Inside: what is wrong, and where.
 pub fn check(text: &str) -> Result<Result<BTreeSet<Approval>, Fault>, StoreFault> {
+    check_under(NEWEST, text)
+}
+
+/// [`check`] against the schema of any state version.
+pub(crate) fn check_under(rules: &Rules, text: &str) -> Result<Result<BTreeSet<Approval>, Fault>, StoreFault> {
     if let Err(fault) = text::check_shape(text) {
         return Ok(Err(fault));
     }
-    Ok(cedar::statements("policy", text)?.and_then(|statements| {
+    Ok(rules.policies.statements("policy", text)?.and_then(|statements| {
         match statements.iter().find_map(cedar::Statement::fault) {
             Some(reason) => Err(Fault::at(text, cedar::place_of_lift(text), reason)),
             None => Ok(statements.iter().filter_map(cedar::Statement::approval).cloned().collect()),
@@ -264,7 +295,7 @@ pub fn built_in() -> Vec<(&'static str, &'static str)> {
         let (_, rest) = text.split_once("@id(\"")?;
         Some((rest.split_once('"')?.0, text.trim()))
     };
-    ROLES_TEXT.split("\n\n").filter_map(named).collect()
+    NEWEST.policies.roles.split("\n\n").filter_map(named).collect()
 }
 
 /// What the text of a policy names, each by its type (`Client`, `Group`, `Role`, `Key`) and its name. Nothing where it does not parse. What there
@@ -277,7 +308,7 @@ pub fn named(text: &str) -> BTreeSet<(String, String)> {
 /// Whether an action is about a key, by its name in policies; none where there is no such action.
 #[must_use]
 pub fn is_about_key(verb: &str) -> Option<bool> {
-    cedar::is_about_key(verb)
+    NEWEST.policies.is_about_key(verb)
 }
 
 #[cfg(test)]

@@ -341,49 +341,6 @@ fn an_annotation_that_nobody_reads_is_refused() {
     }
 }
 
-/// What is ordered can wait, and so can signatures; nothing else.
-#[test]
-fn signatures_and_every_change_can_wait_for_approvals() {
-    let may_wait = |verb: &str| {
-        let text = format!(r#"@approval("1 of x") forbid (principal, action == Action::"{verb}", resource);"#);
-        check(&text).unwrap().is_ok()
-    };
-    for verb in [
-        "sign",
-        "create key",
-        "rotate key",
-        "suspend key",
-        "resume key",
-        "revoke key",
-        "destroy key",
-        "cancel destruction",
-        "set key policy",
-        "refresh key",
-        "reshare key",
-        "add member",
-        "remove member",
-        "replace member",
-        "move member",
-        "put policy",
-        "remove policy",
-        "add to group",
-        "remove from group",
-        "set class",
-        "add client",
-        "remove client",
-        "appoint",
-        "dismiss",
-        "upgrade cluster",
-        "add credential",
-        "remove credential",
-    ] {
-        assert!(may_wait(verb), "{verb}");
-    }
-    for verb in ["show key", "list keys", "status", "audit", "list policies", "list classes", "read proofs"] {
-        assert!(!may_wait(verb), "{verb}");
-    }
-}
-
 #[test]
 fn policies_see_what_a_key_signs() {
     let rules = policies(&[(

@@ -102,7 +102,7 @@ impl Revisions {
 
     /// Runs a write that replaces the tables.
     pub fn replace<R>(&self, write: impl FnOnce() -> R) -> R {
-        self.change(&Touched((0..=RIGHTS).collect()), write)
+        self.change(&Touched::all(), write)
     }
 
     /// Runs a write that changes the `touched` rows.
@@ -124,6 +124,12 @@ impl Revisions {
 pub struct Touched(BTreeSet<usize>);
 
 impl Touched {
+    /// Everything that a permission can depend on.
+    #[must_use]
+    pub fn all() -> Self {
+        Self((0..=RIGHTS).collect())
+    }
+
     /// Classifies writes by their rows.
     #[must_use]
     pub fn by(writes: &OrderedWrites) -> Self {

@@ -1,6 +1,6 @@
-//! What can be asked. [`way`] says what follows from that.
+//! What can be asked. [`properties`] classifies each action.
 
-mod way;
+pub(crate) mod properties;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,8 +11,7 @@ use crate::genesis::Member;
 use crate::id::{Digest, Name, NodeId, RequestId, StoreId};
 use crate::identity::PublicKey;
 
-pub use way::Path;
-pub(crate) use way::ROTATE;
+pub use properties::Path;
 
 /// What is asked, with its arguments.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -48,7 +48,7 @@ impl Planned {
     #[must_use]
     pub const fn verb(&self) -> &'static str {
         match self {
-            Self::Rotate => super::action::ROTATE,
+            Self::Rotate => super::ROTATE,
             Self::Refresh => "refresh key",
             Self::Suspend => "suspend key",
             Self::Revoke { .. } => "revoke key",

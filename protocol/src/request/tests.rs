@@ -30,18 +30,10 @@ fn patterns() {
 
 fn body(identity: &Identity) -> RequestBody {
     RequestBody {
-        cluster: ClusterId::from_bytes([7; 32]),
-        client: identity.public(),
-        request_id: RequestId::from_bytes([1; 16]),
-        not_before_ms: 1_000,
-        expires_ms: 61_000,
-        action: Action::Sign,
         key: Some(KeyId::from_bytes([2; 32])),
         version: VersionSelector::Active,
-        purpose: Purpose::Sign,
-        payload_type: "raw".to_owned(),
-        context: BTreeMap::new(),
         messages: vec![MessageDigest::of(b"hello")],
+        ..RequestBody::for_test(ClusterId::from_bytes([7; 32]), identity.public(), 1_000, Action::Sign)
     }
 }
 

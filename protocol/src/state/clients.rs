@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use crate::error::ErrorCode;
 use crate::id::Name;
 use crate::identity::PublicKey;
-use crate::limits;
 use crate::outcome::Outcome;
 use crate::request::{CredentialKind, Credentials, Grant, VerifiedRequest};
 use crate::schema::replicated as schema;
 use crate::table::{Overlay, Tables, read};
 
 use super::records::{ClientRecord, ClusterRecord};
+use super::rules::Rules;
 use super::{Stop, consents, members, refuse};
 
 /// Registers a client, or adds a grant to one that has the same name and identity.
@@ -44,8 +44,9 @@ pub(crate) fn add<T: Tables>(
         let message = format!("client `{name}` has role `{}` on `{}` already", grant.role, grant.keys);
         return refuse(ErrorCode::AlreadyExists, message);
     }
-    if client.grants.len() > limits::GRANTS {
-        return refuse(ErrorCode::InvalidArgument, format!("a client has at most {} grants", limits::GRANTS));
+    let quota = Rules::in_force(tables)?.quotas.grants;
+    if client.grants.len() > quota {
+        return refuse(ErrorCode::InvalidArgument, format!("a client has at most {quota} grants"));
     }
     tables.put(schema::client(name), &client);
     tables.put(schema::client_name(key), name);
@@ -92,9 +93,9 @@ pub(crate) fn add_credential<T: Tables>(
     if client.credentials.insert(*key, kind.clone()).is_some() {
         return refuse(ErrorCode::AlreadyExists, format!("client `{name}` has this credential already"));
     }
-    if client.credentials.len() > limits::CREDENTIALS {
-        let message = format!("a client has at most {} second credentials", limits::CREDENTIALS);
-        return refuse(ErrorCode::InvalidArgument, message);
+    let quota = Rules::in_force(tables)?.quotas.credentials;
+    if client.credentials.len() > quota {
+        return refuse(ErrorCode::InvalidArgument, format!("a client has at most {quota} second credentials"));
     }
     tables.put(schema::client(name), &client);
     Ok(Outcome::ClientChanged { name: name.clone() })

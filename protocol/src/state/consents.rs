@@ -16,6 +16,7 @@ use crate::wire::{Wire as _, Writer, decode};
 
 use super::policies::can_be_approved;
 use super::records::{ClientRecord, ClusterRecord};
+use super::rules::Rules;
 use super::{Stop, refuse};
 
 /// That a client may have the messages of one request signed with a key.
@@ -120,7 +121,8 @@ fn make_room<T: Tables>(tables: &mut Overlay<'_, T>, time_ms: u64, client: &Publ
             tables.remove(row);
         }
     }
-    let whose = match (own < limits::CONSENTS_OF_CLIENT, left < limits::CONSENTS) {
+    let quotas = &Rules::in_force(tables)?.quotas;
+    let whose = match (own < quotas.consents_of_client, left < quotas.consents) {
         (true, true) => return Ok(()),
         (false, _) => format!("{own} approved requests of this client"),
         (true, false) => format!("{left} approved requests of all clients"),

@@ -19,6 +19,7 @@ use crate::table::{Overlay, StoreFault, Tables, read};
 use crate::wire::{Reader, Wire, decode, encode};
 
 use super::records::{self, ClusterRecord, KeyRecord, OperationRecord, VersionRecord};
+use super::rules::Rules;
 use super::{Stop, links, operation_id, refuse};
 
 /// The voters that Raft may have: those that it was seen to have, then each set that came after.
@@ -173,7 +174,7 @@ pub(crate) fn change<T: Tables>(
 ) -> Result<Outcome, Stop> {
     let action = &request.body().action;
     let before = membership(tables)?;
-    let Some(after) = before.after(action)? else {
+    let Some(after) = before.after_under(Rules::of(cluster.state_version)?, action)? else {
         return refuse(ErrorCode::Internal, "not a request that changes the membership");
     };
     if !links::is_proved(tables, before.version)? {

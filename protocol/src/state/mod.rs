@@ -21,7 +21,7 @@ mod redistributions;
 pub mod revocations;
 mod rights;
 mod rotations;
-mod rules;
+pub(crate) mod rules;
 mod schedules;
 mod serials;
 mod share_records;
@@ -39,10 +39,10 @@ use crate::history::{self, Head, Leaf};
 use crate::id::{Digest, KeyId, KeyVersion};
 use crate::limits;
 use crate::outcome::Outcome;
-use crate::request::{Action, SignedRequest, VerifiedRequest};
+use crate::request::{Action, RequestBody, SignedRequest, VerifiedRequest};
 use crate::schema::replicated as schema;
 use crate::table::{Overlay, StoreFault, Tables, read, rows};
-use crate::wire::{decode, encode};
+use crate::wire::encode;
 
 pub use keys::next_destruction;
 use records::{ClientRecord, ClusterRecord, RequestRecord, VersionRecord};
@@ -50,6 +50,7 @@ pub use redistributions::ACTIVATED;
 pub use rights::{Viewer, decide_right, foresee};
 pub(crate) use rights::{case_of, check_right, judge_right, key_of};
 pub use rotations::due_rotations;
+use rules::Rules;
 pub use schedules::due_schedules;
 pub use serials::{Serials, serials_of};
 pub use shares::{OwedErasure, owed_erasures, owes_witness};
@@ -129,11 +130,11 @@ pub fn rehearse(
     entry: Entry,
 ) -> Result<Result<bool, Refusal>, StoreFault> {
     let (mut overlay, mut cluster) = (Overlay::new(tables), records::cluster(tables)?);
-    if !rules::knows_entry(cluster.state_version, &encode(&entry)) {
-        return Ok(Err(rules::unknown()));
+    if let Err(refusal) = Rules::of(cluster.state_version)?.decode::<Entry>(&encode(&entry)) {
+        return Ok(Err(refusal));
     }
     cluster.time_ms = cluster.time_ms.max(entry.time_ms);
-    match apply_payload(&mut overlay, genesis, &cluster, index, entry.payload) {
+    match apply_payload(&mut overlay, genesis, &mut cluster, index, entry.payload) {
         Ok(Outcome::Refused(refusal)) | Err(Stop::Refused(refusal)) => return Ok(Err(refusal)),
         Err(Stop::Fault(fault)) => return Err(fault),
         Ok(_) => {}
@@ -168,25 +169,14 @@ fn apply_normal<T: Tables>(
     index: u64,
     bytes: &[u8],
 ) -> Result<Outcome, StoreFault> {
-    let entry: Entry = match decode(bytes) {
-        Ok(entry) => entry,
-        Err(error) => return Ok(Outcome::Refused(error.into())),
-    };
     let mut cluster = records::cluster(tables)?;
-    if !rules::knows_entry(cluster.state_version, bytes) {
-        return Ok(Outcome::Refused(rules::unknown()));
-    }
-    cluster.time_ms = cluster.time_ms.max(entry.time_ms);
-    let result = apply_payload(tables, genesis, &cluster, index, entry.payload);
-    let outcome = match result {
-        Ok(outcome) => outcome,
-        Err(Stop::Refused(refusal)) => {
-            tables.discard_entry();
-            Outcome::Refused(refusal)
-        }
-        Err(Stop::Fault(fault)) => return Err(fault),
+    let entry: Entry = match Rules::of(cluster.state_version)?.decode(bytes) {
+        Ok(entry) => entry,
+        Err(refusal) => return Ok(Outcome::Refused(refusal)),
     };
-    cluster.started |= outcome == Outcome::Started;
+    cluster.time_ms = cluster.time_ms.max(entry.time_ms);
+    let result = apply_payload(tables, genesis, &mut cluster, index, entry.payload);
+    let outcome = settle(tables, result)?;
     // A request that comes again has its outcome of then: nothing goes back.
     match outcome {
         Outcome::Upgraded { to } => cluster.state_version = cluster.state_version.max(to),
@@ -199,10 +189,22 @@ fn apply_normal<T: Tables>(
     Ok(outcome)
 }
 
+/// Turns a refusal into an outcome, and discards what was written before it.
+fn settle<T: Tables>(tables: &mut Overlay<'_, T>, result: Result<Outcome, Stop>) -> Result<Outcome, StoreFault> {
+    match result {
+        Ok(outcome) => Ok(outcome),
+        Err(Stop::Refused(refusal)) => {
+            tables.discard_entry();
+            Ok(Outcome::Refused(refusal))
+        }
+        Err(Stop::Fault(fault)) => Err(fault),
+    }
+}
+
 fn apply_payload<T: Tables>(
     tables: &mut Overlay<'_, T>,
     genesis: &Genesis,
-    cluster: &ClusterRecord,
+    cluster: &mut ClusterRecord,
     index: u64,
     payload: Payload,
 ) -> Result<Outcome, Stop> {
@@ -234,19 +236,16 @@ fn apply_payload<T: Tables>(
 fn start<T: Tables>(
     tables: &mut Overlay<'_, T>,
     genesis: &Genesis,
-    cluster: &ClusterRecord,
+    cluster: &mut ClusterRecord,
     certificate: &StartCertificate,
 ) -> Result<Outcome, Stop> {
     if cluster.started {
         return refuse(ErrorCode::WrongState, "the cluster has started already");
     }
-    match certificate.check(genesis) {
-        Ok(()) => {
-            members::started(tables, certificate);
-            Ok(Outcome::Started)
-        }
-        Err(error) => Err(Stop::Refused(error.into())),
-    }
+    cluster.state_version = certificate.state_version(genesis).map_err(Refusal::from)?;
+    cluster.started = true;
+    members::started(tables, certificate);
+    Ok(Outcome::Started)
 }
 
 /// A request that was ordered: verified, idempotent until it expires, decided by the roles as they are now.
@@ -256,8 +255,11 @@ fn apply_request<T: Tables>(
     index: u64,
     request: &SignedRequest,
 ) -> Result<Outcome, StoreFault> {
-    if !rules::knows_request(cluster.state_version, request) {
-        return Ok(Outcome::Refused(rules::unknown()));
+    // Every release refuses an oversized body as too large, before it decodes it.
+    if request.body.0.len() <= limits::REQUEST_BODY_BYTES
+        && let Err(refusal) = Rules::of(cluster.state_version)?.decode::<RequestBody>(&request.body.0)
+    {
+        return Ok(Outcome::Refused(refusal));
     }
     let verified = match request.verify(&cluster.cluster) {
         Ok(verified) => verified,
@@ -277,14 +279,8 @@ fn apply_request<T: Tables>(
     let Some(client) = records::client_of(tables, &body.client)? else {
         return Ok(Outcome::Refused(unknown_client(&verified)));
     };
-    let outcome = match decide(tables, cluster, index, &client, (request, &verified)) {
-        Ok(outcome) => outcome,
-        Err(Stop::Refused(refusal)) => {
-            tables.discard_entry();
-            Outcome::Refused(refusal)
-        }
-        Err(Stop::Fault(fault)) => return Err(fault),
-    };
+    let result = decide(tables, cluster, index, &client, (request, &verified));
+    let outcome = settle(tables, result)?;
     // Whoever strips the second signature from a request must not have decided it.
     if matches!(&outcome, Outcome::Refused(refusal) if refusal.code == ErrorCode::SecondFactorNeeded) {
         return Ok(outcome);

@@ -2,17 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use crate::error::{ErrorCode, Refusal};
+use crate::error::ErrorCode;
 use crate::id::Name;
 use crate::identity::{PublicKey, tagged_hash};
 use crate::limits;
 use crate::outcome::Outcome;
-use crate::policy::{Approval, Asker, Policies, Subject};
+use crate::policy::{self, Approval, Asker, Policies, Subject};
 use crate::schema::replicated as schema;
 use crate::table::{Overlay, StoreFault, Tables, read};
 use crate::wire::{decode, encode};
 
 use super::records::{ClientRecord, ClusterRecord, name_behind};
+use super::rules::Rules;
 use super::{Stop, consents, refuse};
 
 /// A policy.
@@ -74,7 +75,11 @@ pub(crate) fn put<T: Tables>(
     name: &Name,
     text: &str,
 ) -> Result<Outcome, Stop> {
-    crate::policy::check(text)?.map_err(Refusal::from)?;
+    let rules = Rules::of(cluster.state_version)?;
+    if let Err(fault) = policy::check_under(rules, text)? {
+        let is_valid_later = policy::check(text)?.is_ok();
+        return Err(Stop::Refused(if is_valid_later { rules.needs_upgrade() } else { fault.into() }));
+    }
     let record = PolicyRecord {
         name: name.clone(),
         text: text.to_owned(),
@@ -82,8 +87,9 @@ pub(crate) fn put<T: Tables>(
         put_ms: cluster.time_ms,
     };
     tables.put(schema::policy(name), &record);
-    if tables.scan(schema::POLICIES, b"", limits::POLICIES + 1)?.len() > limits::POLICIES {
-        return refuse(ErrorCode::InvalidArgument, format!("a cluster has at most {} policies", limits::POLICIES));
+    let quota = rules.quotas.policies;
+    if tables.scan(schema::POLICIES, b"", quota + 1)?.len() > quota {
+        return refuse(ErrorCode::InvalidArgument, format!("a cluster has at most {quota} policies"));
     }
     changed(tables, name)
 }
@@ -115,6 +121,7 @@ pub(crate) fn regroup<T: Tables>(
     clients: &BTreeSet<Name>,
     joins: bool,
 ) -> Result<Outcome, Stop> {
+    let quota = Rules::in_force(tables)?.quotas.groups;
     for client in clients {
         if joins && tables.get(&schema::client(client))?.is_none() {
             return refuse(ErrorCode::NotFound, format!("there is no client `{client}`"));
@@ -125,8 +132,8 @@ pub(crate) fn regroup<T: Tables>(
             let (code, is) = if joins { (ErrorCode::AlreadyExists, "is") } else { (ErrorCode::NotFound, "is not") };
             return refuse(code, format!("client `{client}` {is} in group `{group}`"));
         }
-        if groups.len() > limits::GROUPS {
-            return refuse(ErrorCode::InvalidArgument, format!("a client is in at most {} groups", limits::GROUPS));
+        if groups.len() > quota {
+            return refuse(ErrorCode::InvalidArgument, format!("a client is in at most {quota} groups"));
         }
         if groups.is_empty() {
             tables.remove(schema::groups(client));

@@ -18,6 +18,7 @@ use crate::wire::decode;
 use super::ceremonies::{self, Spoken};
 use super::records::{self, ClientRecord, ClusterRecord};
 use super::rights::approvals_of;
+use super::rules::Rules;
 use super::{Stop, check_right, execute, log_key, refuse, unknown_client};
 
 pub use self::view::{ProposalView, expired, list};
@@ -152,21 +153,22 @@ fn make_room<T: Tables>(
             _ => ended.push((!signs, record.proposed_ms, row)),
         }
     }
+    let quotas = &Rules::in_force(tables)?.quotas;
     let own = waiting.iter().filter(|(by, _)| *by == client.key).count();
-    if own >= limits::PROPOSALS_OF_CLIENT {
+    if own >= quotas.proposals_of_client {
         let message = format!("client `{}` has {own} changes waiting for approvals: withdraw one", client.name);
         return refuse(ErrorCode::InvalidArgument, message);
     }
     let signing = waiting.iter().filter(|(_, signs)| *signs).count();
-    if *action == Action::AllowSignatures && signing >= limits::PROPOSALS_TO_SIGN {
+    if *action == Action::AllowSignatures && signing >= quotas.proposals_to_sign {
         let message = format!("{signing} requests for signatures wait for approvals already: ask again later");
         return refuse(ErrorCode::InvalidArgument, message);
     }
-    if waiting.len() + ended.len() < limits::PROPOSALS {
+    if waiting.len() + ended.len() < quotas.proposals {
         return Ok(());
     }
     let Some((_, _, row)) = ended.into_iter().min() else {
-        return refuse(ErrorCode::InvalidArgument, format!("{} changes wait for approvals already", limits::PROPOSALS));
+        return refuse(ErrorCode::InvalidArgument, format!("{} changes wait for approvals already", quotas.proposals));
     };
     tables.remove(row);
     Ok(())

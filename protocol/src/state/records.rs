@@ -263,8 +263,8 @@ pub struct RequestRecord {
 crate::wire_struct!(RequestRecord { digest, expires_ms, outcome });
 
 /// The highest version of the rules that this release knows.
-pub const STATE_VERSION: u32 = 1;
-/// The version of the rules that every cluster begins with.
+pub const STATE_VERSION: u32 = super::rules::NEWEST.version;
+/// The version of the tables before the start certificate, which may raise it.
 pub const FIRST_STATE_VERSION: u32 = 1;
 
 /// The tables before the first entry.

@@ -5,15 +5,16 @@ use std::sync::Arc;
 
 use crate::error::{ErrorCode, Refusal};
 use crate::id::{KeyId, Name};
-use crate::policy::{
-    Approval, Asker, Case, Circumstances, Decision, EXPLAIN_ANY, KeyFacts, Policies, Subject, is_about_key, verb,
-};
+use crate::policy::{Approval, Asker, Case, Circumstances, Decision, EXPLAIN_ANY, KeyFacts, Policies, Subject, verb};
+use crate::request::properties::{About, Access};
 use crate::request::{Action, KeyPolicy, ROTATE, RequestBody, VerifiedRequest};
 use crate::schema::replicated as schema;
 use crate::table::{StoreFault, Tables, read};
+use crate::wire::encode;
 
 use super::log_key::LOG_KEY;
 use super::records::{self, ClientRecord, KeyRecord};
+use super::rules::Rules;
 use super::view::KeyView;
 use super::{Stop, ceremonies, proposals, refuse};
 
@@ -33,14 +34,16 @@ pub(crate) fn key_of(tables: &impl Tables, id: Option<KeyId>) -> Result<KeyRecor
 }
 
 fn subject_of(tables: &impl Tables, body: &RequestBody) -> Result<Subject, Stop> {
-    match &body.action {
-        Action::CreateKey { name, suite, plan, tags, policy, .. } => {
-            Ok(Subject::Key(KeyFacts::planned(name, *suite, plan, tags, policy)))
+    let key = match (body.action.properties().about, &body.action) {
+        (About::Cluster | About::Members, _) => return Ok(Subject::Cluster(records::cluster(tables)?.name)),
+        (About::KeyId, _) => KeyFacts::of(tables, key_of(tables, body.key)?)?,
+        (About::KeyName, Action::CreateKey { name, suite, plan, tags, policy, .. }) => {
+            KeyFacts::planned(name, *suite, plan, tags, policy)
         }
-        Action::ShowKey { name } | Action::ShowCeremony { name } => Ok(Subject::Key(KeyFacts::named(tables, name)?)),
-        action if action.names_key() => Ok(Subject::Key(KeyFacts::of(tables, key_of(tables, body.key)?)?)),
-        _ => Ok(Subject::Cluster(records::cluster(tables)?.name)),
-    }
+        (About::KeyName, Action::ShowKey { name } | Action::ShowCeremony { name }) => KeyFacts::named(tables, name)?,
+        (About::KeyName, action) => return refuse(ErrorCode::Internal, format!("`{}` names no key", action.name())),
+    };
+    Ok(Subject::Key(key))
 }
 
 fn find_case(tables: &impl Tables, client: &ClientRecord, body: &RequestBody, verb: &str) -> Result<Case, Stop> {
@@ -80,24 +83,18 @@ pub(crate) fn check_right(
     request: &VerifiedRequest,
 ) -> Result<BTreeSet<Approval>, Stop> {
     let body = request.body();
-    match &body.action {
-        // Whoever is to believe the members' signatures must know them: policies have no say in that. Of proposals and events
-        // everybody is shown what concerns it.
-        Action::ListMembers { .. } | Action::ListProposals | Action::ReadEvents { .. } => Ok(BTreeSet::new()),
-        // Who may speak about a proposal the rule says that it waits for.
-        action if action.proposal().is_some() => {
+    match (body.action.properties().access, &body.action) {
+        (Access::Always, _) => Ok(BTreeSet::new()),
+        (Access::Proposal, _) => {
             // A request that comes again finds its outcome, whatever has happened since.
             if tables.get(&schema::request(&body.client, &body.request_id))?.is_none() {
                 proposals::admit(tables, time_ms, client, request)?;
             }
             Ok(BTreeSet::new())
         }
-        // Who has which part in a ceremony stands in its plan.
-        Action::AttestCeremony { .. } | Action::CloseCeremony { .. } => {
-            ceremonies::admit(tables, client, body).map(|()| BTreeSet::new())
-        }
-        Action::ShowCeremony { name } if ceremonies::concerns(tables, client, name)? => Ok(BTreeSet::new()),
-        _ => {
+        (Access::Ceremony, _) => ceremonies::admit(tables, client, body).map(|()| BTreeSet::new()),
+        (_, Action::ShowCeremony { name }) if ceremonies::concerns(tables, client, name)? => Ok(BTreeSet::new()),
+        (Access::Roles(_) | Access::Anybody, _) => {
             let circumstances = Circumstances::of_request(request, &client.credentials, time_ms);
             judge(tables, client, body, &circumstances)
         }
@@ -151,6 +148,13 @@ fn told<T>(result: Result<T, Stop>) -> Result<Result<T, Refusal>, StoreFault> {
     }
 }
 
+/// Refuses a request that needs a later state version. Outside of `apply` this comes before the policies, which would deny it
+/// without naming the reason.
+fn check_version(tables: &impl Tables, body: &RequestBody) -> Result<(), Stop> {
+    Rules::in_force(tables)?.decode::<RequestBody>(&encode(body))?;
+    Ok(())
+}
+
 /// What policies say of a client and requests like this one.
 ///
 /// # Errors
@@ -161,7 +165,7 @@ pub(crate) fn case_of(
     body: &RequestBody,
 ) -> Result<Result<Case, Refusal>, StoreFault> {
     let verb = verb(tables, &body.action)?;
-    told(find_case(tables, client, body, verb))
+    told(check_version(tables, body).and_then(|()| find_case(tables, client, body, verb)))
 }
 
 /// Whether a client may do what a request asks, perhaps only once it is approved, at the time that the state has.
@@ -186,7 +190,7 @@ pub(crate) fn judge_right(
     request: &VerifiedRequest,
 ) -> Result<Result<BTreeSet<Approval>, Refusal>, StoreFault> {
     let time_ms = records::cluster(tables)?.time_ms;
-    told(check_right(tables, time_ms, client, request))
+    told(check_version(tables, request.body()).and_then(|()| check_right(tables, time_ms, client, request)))
 }
 
 /// Answers what would be decided: for any client, action and key, at any time, for a request with the attributes of this one.
@@ -205,7 +209,7 @@ fn find_decision(tables: &impl Tables, body: &RequestBody) -> Result<Decision, S
         return refuse(ErrorCode::NotFound, format!("there is no client `{client}`"));
     };
     let cluster = records::cluster(tables)?;
-    let subject = match (is_about_key(action), key) {
+    let subject = match (Rules::of(cluster.state_version)?.policies.is_about_key(action), key) {
         (None, _) => return refuse(ErrorCode::InvalidArgument, format!("policies know no action `{action}`")),
         (Some(true), None) => return refuse(ErrorCode::InvalidArgument, format!("to {action}, a key is named")),
         (Some(false), Some(_)) => return refuse(ErrorCode::InvalidArgument, format!("`{action}` is about no key")),

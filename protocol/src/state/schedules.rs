@@ -16,6 +16,7 @@ use crate::table::{Overlay, StoreFault, Tables, read};
 
 use super::records::{self, ClientRecord, ClusterRecord, KeyRecord, VersionRecord};
 use super::rights::{approvals_of, check_again};
+use super::rules::Rules;
 use super::{Stop, key_of, keys, log_key, redistributions, refuse, revocations, rotations, upkeep};
 
 /// An action that is to happen to a key.
@@ -102,8 +103,9 @@ pub(super) fn schedule<T: Tables>(
     if let VersionSelector::Number(_) = body.version {
         keys::select(tables, &key, body.version)?;
     }
-    if key.schedules.list.len() >= limits::SCHEDULES {
-        let message = format!("{} actions are scheduled for key `{}`: cancel one", limits::SCHEDULES, key.name);
+    let quota = Rules::of(cluster.state_version)?.quotas.schedules;
+    if key.schedules.list.len() >= quota {
+        let message = format!("{quota} actions are scheduled for key `{}`: cancel one", key.name);
         return refuse(ErrorCode::InvalidArgument, message);
     }
     let Some(number) = key.schedules.last.checked_add(1) else {

@@ -26,7 +26,6 @@ use symbolon_protocol::state::{self, records};
 use super::attic::Attic;
 use super::ledger::Ledger;
 use super::network::{Seat, SimNetwork, SimTransport};
-use super::next::{self, NEXT};
 use super::pause::Gate;
 use super::store::{Image, SimStore};
 use super::surroundings::{Clock, Day, SharedRng, SimSurroundings, clock_ms};
@@ -225,7 +224,7 @@ impl Cluster {
         Ok(self.node(id)?.core)
     }
 
-    /// Puts a program on a machine that knows a state version, this release or the next one; it runs from the next boot on.
+    /// Puts a program on a machine that supports no state version above this one; it runs from the next boot on.
     pub(crate) fn install(&self, me: NodeId, state_version: u32) {
         lock(&self.machines).entry(me).and_modify(|machine| machine.state_version = state_version);
     }
@@ -347,7 +346,7 @@ impl Cluster {
             backend: Backend::default(),
             state_version: machine.state_version,
             auditing: Auditing::default(),
-            apply: if machine.state_version < NEXT { state::apply } else { next::apply },
+            apply: state::apply,
         };
         let core = SimCore::start(parts).await?;
         if let Some(ticket) = machine.ticket {

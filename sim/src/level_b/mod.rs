@@ -7,7 +7,6 @@
 //! - `types`: Raft's types, seeds, the life of a boot. `trace`: the hash of everything that happened.
 //! - `store`: a disk that loses what was not synced. `attic`: what copies of it keep. `vault`: key slots.
 //! - `surroundings`: clocks and entropy.
-//! - `next`: what the next release does differently.
 //! - `network`: delays, losses, cut links, lies. `pause`: nodes that stand still.
 //! - `cluster`: nodes that join, start, crash and start again from bytes.
 //! - `heard`: what they write to their logs. `ledger`: checks of every signature share that leaves them.
@@ -24,7 +23,6 @@ mod ledger;
 mod log_order;
 pub mod many;
 mod network;
-mod next;
 mod pause;
 pub mod scenario;
 mod store;

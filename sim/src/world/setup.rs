@@ -7,6 +7,7 @@ use symbolon_protocol::genesis::{Genesis, Member, MemberRole, NewStore, StartCer
 use symbolon_protocol::id::{Name, NodeId, StoreId};
 use symbolon_protocol::identity::{Domain, Identity};
 use symbolon_protocol::limits;
+use symbolon_protocol::state::records::STATE_VERSION;
 use symbolon_protocol::wire::encode;
 
 use super::{START_MS, Slot, World};
@@ -56,7 +57,7 @@ fn start_entry(options: &Options, genesis: &Genesis) -> Logged {
     for node in genesis.voters() {
         let store = StoreId::from_bytes(Draw::new(options.seed, &format!("store {node}")).bytes());
         let identity = Identity::from_seed(&identity_seed(options.seed, node));
-        let signature = identity.sign(Domain::Start, &cluster, &NewStore::payload(node, store));
+        let signature = identity.sign(Domain::Start, &cluster, &NewStore::payload_for(node, store, STATE_VERSION));
         answers.push(NewStore { node, store, signature });
     }
     let payload = Payload::Start(StartCertificate { answers });

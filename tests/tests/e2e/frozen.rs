@@ -191,9 +191,11 @@ fn it_signs(thawed: &Thawed, expected: &Value) {
     }
 }
 
-/// New entries follow the old ones, and every node has the same history behind it.
+/// New entries follow the old ones, also after an upgrade, and every node has the same history behind it.
 fn it_goes_on(thawed: &Thawed) {
     thawed.cli.ok(&["key", "resume", "suspended"]);
+    assert_eq!(thawed.cli.json(&["status"])["state_version"], 1, "only an administrator raises it");
+    assert_eq!(thawed.cli.json(&["cluster", "upgrade", "--to", "2", "--wait", "20s"])["changed"], true);
     thawed.cli.ok(&["key", "create", "failed"]);
     thawed.cli.ok(&["key", "rotate", "active"]);
     let name = Name::new("active").unwrap();

@@ -42,13 +42,20 @@ impl<P: Platform> Bootstrap<P> {
         })
     }
 
-    /// This node's signed statement that its store is new; `wrong_state` once it has a certificate.
+    /// This node's statement that its store is new, signed for the newest state version that all voters support; `wrong_state`
+    /// once it has a certificate.
     pub(crate) fn new_store(&self) -> Result<NewStore, Refusal> {
         if self.members.start_certificate().or_stop(&self.cx)?.is_some() {
             return Err(Refusal::new(ErrorCode::WrongState, "this store is not new"));
         }
         let store = self.members.store_id().or_stop(&self.cx)?;
-        let signature = self.cx.identity.sign(Domain::Start, &self.cx.cluster, &NewStore::payload(self.cx.me, store));
+        let mut version = self.cx.state_version;
+        for voter in self.cx.genesis.voters().into_iter().filter(|voter| *voter != self.cx.me) {
+            let silent = || Refusal::new(ErrorCode::NoQuorum, format!("node {voter} has not reported its version"));
+            version = version.min(self.peers.last_report(voter).ok_or_else(silent)?.status.state_version);
+        }
+        let payload = NewStore::payload_for(self.cx.me, store, version);
+        let signature = self.cx.identity.sign(Domain::Start, &self.cx.cluster, &payload);
         Ok(NewStore { node: self.cx.me, store, signature })
     }
 

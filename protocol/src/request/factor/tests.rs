@@ -1,12 +1,10 @@
 //! Second factors that are good, and such that are none.
 
-use std::collections::BTreeMap;
-
 use ed25519_dalek::{Signer as _, SigningKey};
 
 use super::*;
-use crate::id::{Name, RequestId};
-use crate::request::{Action, Purpose, RequestBody, VerifiedRequest, VersionSelector};
+use crate::id::Name;
+use crate::request::{Action, RequestBody, VerifiedRequest};
 
 const CLUSTER: ClusterId = ClusterId::from_bytes([7; 32]);
 
@@ -16,20 +14,8 @@ fn identity(seed: u8) -> Identity {
 
 /// A request of the identity 1.
 fn request() -> SignedRequest {
-    let body = RequestBody {
-        cluster: CLUSTER,
-        client: identity(1).public(),
-        request_id: RequestId::from_bytes([1; 16]),
-        not_before_ms: 1_000,
-        expires_ms: 61_000,
-        action: Action::RemoveClient { name: Name::new("bob").unwrap() },
-        key: None,
-        version: VersionSelector::All,
-        purpose: Purpose::Sign,
-        payload_type: "raw".to_owned(),
-        context: BTreeMap::new(),
-        messages: Vec::new(),
-    };
+    let action = Action::RemoveClient { name: Name::new("bob").unwrap() };
+    let body = RequestBody::for_test(CLUSTER, identity(1).public(), 1_000, action);
     SignedRequest::sign(&body, &identity(1))
 }
 

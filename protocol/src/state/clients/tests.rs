@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::entry::Payload;
+use crate::limits;
 use crate::request::{Action, RequestSignature, SignedRequest};
 use crate::state::members::tests::{World, dismiss, identity, name};
 

@@ -11,7 +11,7 @@ use crate::id::RequestId;
 use crate::identity::{Domain, Identity};
 use crate::membership::{Endorsement, Followed, Link};
 use crate::request::SignedRequest;
-use crate::request::{Grant, Purpose, RequestBody, Role, VersionSelector};
+use crate::request::{Grant, RequestBody, Role};
 use crate::state::apply;
 use crate::state::links::{is_proved, links_after, owed_endorsements, version_at};
 use crate::table::write_to;
@@ -42,6 +42,12 @@ pub(crate) fn member(number: u16, role: MemberRole) -> Member {
 
 pub(super) fn store(number: u16) -> StoreId {
     StoreId::from_bytes([u8::try_from(number).unwrap(); 16])
+}
+
+pub(crate) fn new_store(genesis: &Genesis, number: u16, state_version: u32) -> NewStore {
+    let payload = NewStore::payload_for(node(number), store(number), state_version);
+    let signature = identity(number).sign(Domain::Start, &genesis.cluster_id(), &payload);
+    NewStore { node: node(number), store: store(number), signature }
 }
 
 pub(crate) fn add(number: u16, role: MemberRole) -> Action {
@@ -76,6 +82,10 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn new(voters: u16) -> Self {
+        Self::at(records::STATE_VERSION, voters)
+    }
+
+    pub(crate) fn at(state_version: u32, voters: u16) -> Self {
         let genesis = Genesis {
             name: name("test"),
             members: (1..=voters).map(|number| (node(number), member(number, MemberRole::Voter))).collect(),
@@ -87,11 +97,7 @@ impl World {
         };
         let tables = records::initial(&genesis);
         let mut world = Self { genesis, tables, index: 0, requests: 0 };
-        let answers = (1..=voters).map(|number| {
-            let payload = NewStore::payload(node(number), store(number));
-            let signature = identity(number).sign(Domain::Start, &world.genesis.cluster_id(), &payload);
-            NewStore { node: node(number), store: store(number), signature }
-        });
+        let answers = (1..=voters).map(|number| new_store(&world.genesis, number, state_version));
         let certificate = StartCertificate { answers: answers.collect() };
         assert_eq!(world.order(Payload::Start(certificate)), Outcome::Started);
         world
@@ -146,18 +152,9 @@ impl World {
     fn signed_for(&mut self, time_ms: u64, by: u16, key: Option<KeyId>, action: Action) -> SignedRequest {
         self.requests += 1;
         let body = RequestBody {
-            cluster: self.genesis.cluster_id(),
-            client: identity(by).public(),
             request_id: RequestId::from_bytes([self.requests; 16]),
-            not_before_ms: time_ms,
-            expires_ms: time_ms + 60_000,
-            action,
             key,
-            version: VersionSelector::All,
-            purpose: Purpose::Sign,
-            payload_type: "raw".to_owned(),
-            context: BTreeMap::new(),
-            messages: Vec::new(),
+            ..RequestBody::for_test(self.genesis.cluster_id(), identity(by).public(), time_ms, action)
         };
         SignedRequest::sign(&body, &identity(by))
     }

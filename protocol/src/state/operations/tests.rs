@@ -18,16 +18,17 @@ use crate::certificate::{CertificateCore, Ready};
 use crate::entry::{Entry, LogEntry, Payload};
 use crate::error::{Detail, ErrorCode};
 use crate::generate::{Ceremony, FaultKind, FaultReport, ShareSecret, Vote};
-use crate::genesis::{Genesis, Member, MemberRole};
-use crate::id::{Digest, Epoch, KeyId, KeyVersion, Name, NodeId, OperationId, RequestId, Threshold};
-use crate::identity::{Domain, Identity};
+use crate::genesis::{Genesis, MemberRole};
+use crate::id::{Digest, Epoch, KeyId, KeyVersion, NodeId, OperationId, RequestId, Threshold};
+use crate::identity::Domain;
 use crate::lifecycle::KeyState;
 use crate::limits;
 use crate::outcome::Outcome;
 use crate::pop::Pop;
 use crate::redistribute::Chosen;
-use crate::request::{Action, KeyPolicy, Purpose, RequestBody, RosterPlan, SignedRequest, Suite, VersionSelector};
+use crate::request::{Action, KeyPolicy, RequestBody, RosterPlan, SignedRequest, Suite, VersionSelector};
 use crate::schema::replicated as schema;
+use crate::state::members::tests::{identity, member, name, node};
 use crate::state::records::{self, ClusterRecord, KeyRecord, OperationRecord, VersionRecord};
 use crate::state::{ACTIVATED, apply, due_rotations, next_operations, operation_id};
 use crate::table::{Overlay, read, write_to};
@@ -38,20 +39,8 @@ const A: u8 = 1;
 const B: u8 = 2;
 const C: u8 = 3;
 
-fn node(number: u16) -> NodeId {
-    NodeId::new(number).unwrap()
-}
-
 fn nodes(numbers: impl IntoIterator<Item = u16>) -> Vec<NodeId> {
     numbers.into_iter().map(node).collect()
-}
-
-fn name(text: &str) -> Name {
-    Name::new(text).unwrap()
-}
-
-fn identity(number: u16) -> Identity {
-    Identity::from_seed(&[u8::try_from(number).unwrap(); 32])
 }
 
 fn secret(node: NodeId) -> [u8; 32] {
@@ -93,17 +82,9 @@ fn ready_for(core: CertificateCore, by: u16) -> Vote {
 }
 
 fn genesis(members: u16) -> Genesis {
-    let member = |number: u16| Member {
-        name: name(&format!("node{number}")),
-        key: identity(number).public(),
-        peer_address: format!("node{number}:1"),
-        client_address: format!("node{number}:2"),
-        zone: String::new(),
-        role: MemberRole::Voter,
-    };
     Genesis {
         name: name("test"),
-        members: (1..=members).map(|number| (node(number), member(number))).collect(),
+        members: (1..=members).map(|number| (node(number), member(number, MemberRole::Voter))).collect(),
         administrators: BTreeMap::from([(name("admin"), identity(100).public())]),
         checkpoint_entries: limits::CHECKPOINT_ENTRIES,
         salt: [7; 16],
@@ -127,28 +108,16 @@ impl Bench {
         tables.insert(schema::cluster(), encode(&started));
         let threshold = Threshold::new(t, usize::from(n)).unwrap();
         let plan = RosterPlan { roster: nodes(1..=n), spares: nodes(n + 1..=n + spares), threshold };
-        let body = RequestBody {
-            cluster: genesis.cluster_id(),
-            client: identity(100).public(),
-            request_id: RequestId::from_bytes([1; 16]),
-            not_before_ms: 1_000,
-            expires_ms: 61_000,
-            action: Action::CreateKey {
-                name: name("release"),
-                suite: Suite::Ed25519,
-                plan,
-                tags: BTreeMap::new(),
-                expires_ms: None,
-                policy: KeyPolicy::default(),
-                ceremony: None,
-            },
-            key: None,
-            version: VersionSelector::Active,
-            purpose: Purpose::Sign,
-            payload_type: "raw".to_owned(),
-            context: BTreeMap::new(),
-            messages: Vec::new(),
+        let action = Action::CreateKey {
+            name: name("release"),
+            suite: Suite::Ed25519,
+            plan,
+            tags: BTreeMap::new(),
+            expires_ms: None,
+            policy: KeyPolicy::default(),
+            ceremony: None,
         };
+        let body = RequestBody::for_test(genesis.cluster_id(), identity(100).public(), 1_000, action);
         let create = SignedRequest::sign(&body, &identity(100));
         let key = create.verify(&genesis.cluster_id()).unwrap().key_id();
         let mut bench = Self { genesis, tables, index: 0, time_ms: 1_000, key };
@@ -423,18 +392,10 @@ impl Bench {
         let mut id = [9; 16];
         id[..8].copy_from_slice(&self.index.to_be_bytes());
         let body = RequestBody {
-            cluster: self.genesis.cluster_id(),
-            client: identity(100).public(),
             request_id: RequestId::from_bytes(id),
-            not_before_ms: self.time_ms,
-            expires_ms: self.time_ms + 60_000,
-            action,
             key,
             version: VersionSelector::Number(KeyVersion::FIRST),
-            purpose: Purpose::Sign,
-            payload_type: "raw".to_owned(),
-            context: BTreeMap::new(),
-            messages: Vec::new(),
+            ..RequestBody::for_test(self.genesis.cluster_id(), identity(100).public(), self.time_ms, action)
         };
         SignedRequest::sign(&body, &identity(100))
     }

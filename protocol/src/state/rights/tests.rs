@@ -1,4 +1,4 @@
-//! Every role against every action: what each grants, and nothing else.
+//! The table of action properties against the Cedar schema and roles.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,98 +6,15 @@ use super::*;
 use crate::audit::question::Question;
 use crate::events::question::Filter;
 use crate::genesis::MemberRole;
-use crate::id::{NodeId, OperationId, RequestId, Threshold};
-use crate::request::{
-    CredentialKind, Grant, KeyClass, KeyPolicy, Planned, Purpose, Role, RosterPlan, Suite, VersionSelector,
-};
-use crate::state::members::tests::{World, add, identity, name, node, remove, replace};
+use crate::id::{Digest, NodeId, OperationId, RequestId, Threshold};
+use crate::policy::{check, is_about_key};
+use crate::request::properties::{Effect, Properties};
+use crate::request::{CredentialKind, Grant, KeyClass, KeyPolicy, Path, Planned, Role, RosterPlan, Suite};
+use crate::state::members::tests::{World, add, appoint, identity, name, node, remove, replace};
+use crate::wire::{WireError, decode};
 
 /// The key that exists.
 const KEY: &str = "team/one";
-
-/// Whom an action is open to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Right {
-    /// Every registered client.
-    Anybody,
-    /// `key-admin` on the key.
-    Manages,
-    /// `signer` on the key.
-    Uses,
-    /// `key-admin`, `signer` or `auditor` on the key.
-    Reads,
-    /// `auditor` on all keys.
-    Watches,
-    /// Administrators alone.
-    Rules,
-}
-
-fn right(action: &Action) -> Right {
-    match action {
-        Action::CreateKey { .. }
-        | Action::RotateKey { .. }
-        | Action::SuspendKey
-        | Action::ResumeKey
-        | Action::RevokeKey { .. }
-        | Action::DestroyKey { .. }
-        | Action::CancelDestroyKey
-        | Action::RefreshKey { .. }
-        | Action::ReshareKey { .. }
-        | Action::ScheduleKey { .. }
-        | Action::CancelSchedule { .. }
-        | Action::SetKeyPolicy { .. } => Right::Manages,
-        Action::Sign | Action::AllowSignatures => Right::Uses,
-        Action::ShowKey { .. } | Action::ShowCeremony { .. } => Right::Reads,
-        Action::ListKeys { .. }
-        | Action::ListOperations { .. }
-        | Action::ListMembers { .. }
-        | Action::ListProposals
-        | Action::ListClasses
-        | Action::ReadEvents { .. }
-        | Action::Approve { .. }
-        | Action::Reject { .. }
-        | Action::Withdraw { .. }
-        | Action::AttestCeremony { .. }
-        | Action::CloseCeremony { .. }
-        | Action::Status
-        | Action::Explain { .. } => Right::Anybody,
-        Action::Audit(question) if question.is_public() => Right::Anybody,
-        Action::Audit(_)
-        | Action::ShowBlame { .. }
-        | Action::ListClients { .. }
-        | Action::ListPolicies
-        | Action::ListGroups { .. }
-        | Action::CheckPolicy { .. }
-        | Action::Doctor => Right::Watches,
-        Action::AddClient { .. }
-        | Action::RemoveClient { .. }
-        | Action::AddMember { .. }
-        | Action::RemoveMember { .. }
-        | Action::ReplaceMember { .. }
-        | Action::MoveMember { .. }
-        | Action::UpgradeCluster { .. }
-        | Action::PutPolicy { .. }
-        | Action::RemovePolicy { .. }
-        | Action::AddToGroup { .. }
-        | Action::RemoveFromGroup { .. }
-        | Action::SetClass { .. }
-        | Action::AddCredential { .. }
-        | Action::RemoveCredential { .. } => Right::Rules,
-    }
-}
-
-/// What a grant gives, as it was before there was a language for it.
-fn gives(grant: &Grant, right: Right) -> bool {
-    let covers = grant.covers(&name(KEY));
-    match (grant.role, right) {
-        (Role::Admin, _) | (_, Right::Anybody) => true,
-        (Role::KeyAdmin, Right::Manages | Right::Reads)
-        | (Role::Signer, Right::Uses | Right::Reads)
-        | (Role::Auditor, Right::Reads) => covers,
-        (Role::Auditor, Right::Watches) => grant.keys == "*",
-        _ => false,
-    }
-}
 
 fn plan() -> RosterPlan {
     let roster: Vec<NodeId> = (1..=3).map(node).collect();
@@ -116,10 +33,11 @@ fn create(key: &str) -> Action {
     }
 }
 
-/// One of each.
+/// At least one for each row of the table.
 fn actions() -> Vec<Action> {
     let (after, limit) = (String::new(), 10);
     let grant = Grant { role: Role::Auditor, keys: "*".to_owned() };
+    let digest = Digest::from_bytes([3; 32]);
     vec![
         create(KEY),
         Action::RotateKey { plan: plan(), expires_ms: None },
@@ -168,6 +86,14 @@ fn actions() -> Vec<Action> {
         Action::CheckPolicy { client: name("client"), action: "sign".to_owned(), key: None, at_ms: None },
         Action::SetClass { class: KeyClass::Api, rules: None },
         Action::ListClasses,
+        Action::ScheduleKey { at_ms: 1, planned: Planned::Refresh },
+        appoint("new", 120),
+        Action::RemoveClient { name: name("nobody") },
+        Action::Approve { proposal: digest },
+        Action::Reject { proposal: digest },
+        Action::Withdraw { proposal: digest },
+        Action::AttestCeremony { node: node(1), check: digest, release: String::new() },
+        Action::CloseCeremony { record: digest },
     ]
 }
 
@@ -176,20 +102,7 @@ fn decided(world: &World, id: KeyId, grants: &[Grant], action: Action) -> Result
     let grants: BTreeSet<Grant> = grants.iter().cloned().collect();
     let (name, key, credentials) = (name("client"), identity(110).public(), [].into());
     let client = ClientRecord { name, key, grants, added_ms: 0, credentials };
-    let body = RequestBody {
-        cluster: world.genesis.cluster_id(),
-        client: client.key,
-        request_id: RequestId::from_bytes([2; 16]),
-        not_before_ms: 0,
-        expires_ms: 60_000,
-        action,
-        key: Some(id),
-        version: VersionSelector::All,
-        purpose: Purpose::Sign,
-        payload_type: "raw".to_owned(),
-        context: BTreeMap::new(),
-        messages: Vec::new(),
-    };
+    let body = RequestBody { key: Some(id), ..RequestBody::for_test(world.genesis.cluster_id(), key, 0, action) };
     decide_right(&world.tables, &client, &VerifiedRequest::for_test(body)).unwrap().map_err(|refusal| refusal.code)
 }
 
@@ -203,49 +116,78 @@ fn with_key() -> (World, KeyId) {
 }
 
 #[test]
-fn operators_look_after_nodes_and_shares_and_no_keys() {
-    let (world, key) = with_key();
-    let operator = Grant { role: Role::Operator, keys: "*".to_owned() };
-    let may = |action: &Action| decided(&world, key, std::slice::from_ref(&operator), action.clone()).is_ok();
-    let given: Vec<&str> = actions().iter().filter(|action| may(action)).map(Action::name).collect();
-    let nodes = ["add member", "remove member", "replace member", "move member", "list members", "examine nodes"];
-    let anybody = [
-        "show key",
-        "show ceremony",
-        "list keys",
-        "status",
-        "explain request",
-        "refresh key",
-        "reshare key",
-        "list operations",
-    ];
-    assert_eq!(
-        given,
-        [&anybody[..], &nodes[..], &["audit", "list approvals", "read events", "list classes"]].concat(),
-        "of the audit log and of events what everybody may ask"
-    );
+fn every_action_is_tested() {
+    let tested: BTreeSet<u8> = actions().iter().filter_map(|action| encode(action).get(1).copied()).collect();
+    let all = (0..=u8::MAX).filter(|tag| !matches!(decode::<Action>(&[1, *tag]), Err(WireError::Invalid(_))));
+    assert_eq!(tested, all.collect());
 }
 
 #[test]
-fn every_role_gives_what_it_always_gave() {
+fn the_roles_grant_exactly_what_the_table_says() {
     let (world, key) = with_key();
-    let patterns = ["*", "team/*", KEY, "other", "team"];
-    let grants = |role: Role| patterns.map(|keys| Grant { role, keys: keys.to_owned() });
-    let all: Vec<Grant> =
-        [Role::Admin, Role::KeyAdmin, Role::Signer, Role::Auditor].into_iter().flat_map(grants).collect();
+    let grants = |role: Role| ["*", "team/*", KEY, "other", "team"].map(|keys| Grant { role, keys: keys.to_owned() });
+    let all: Vec<Grant> = Role::ALL.into_iter().flat_map(grants).collect();
+    let pairs = all.iter().flat_map(|one| {
+        all.iter().filter(move |other| one <= *other).map(move |other| vec![one.clone(), other.clone()])
+    });
+    let sets: Vec<Vec<Grant>> = pairs.chain([Vec::new()]).collect();
     for action in actions() {
-        let right = right(&action);
-        let expected = |given: bool| if given { Ok(()) } else { Err(ErrorCode::PermissionDenied) };
-        let nothing = decided(&world, key, &[], action.clone());
-        assert_eq!(nothing, expected(right == Right::Anybody), "{} without a role", action.name());
-        for one in &all {
-            let alone = decided(&world, key, std::slice::from_ref(one), action.clone());
-            assert_eq!(alone, expected(gives(one, right)), "{} with {one:?}", action.name());
-            for other in &all {
-                let both = decided(&world, key, &[one.clone(), other.clone()], action.clone());
-                let given = gives(one, right) || gives(other, right);
-                assert_eq!(both, expected(given), "{} with {one:?} and {other:?}", action.name());
-            }
+        let Properties { name: action_name, about, access, .. } = action.properties();
+        let covers = |grant: &Grant| match about {
+            About::KeyId | About::KeyName => grant.covers(&name(KEY)),
+            About::Members | About::Cluster => grant.keys == "*",
+        };
+        for grants in &sets {
+            let gives = |roles: &[Role], grant: &Grant| {
+                grant.role == Role::Admin || (roles.contains(&grant.role) && covers(grant))
+            };
+            let expected = match access {
+                Access::Roles(roles) if !grants.iter().any(|grant| gives(roles, grant)) => {
+                    Err(ErrorCode::PermissionDenied)
+                }
+                Access::Roles(_) | Access::Anybody | Access::Always => Ok(()),
+                Access::Proposal | Access::Ceremony => Err(ErrorCode::NotFound),
+            };
+            assert_eq!(decided(&world, key, grants, action.clone()), expected, "{action_name} with {grants:?}");
+        }
+    }
+}
+
+#[test]
+fn the_schema_agrees_with_the_table() {
+    let (world, _) = with_key();
+    for action in actions() {
+        let (Properties { path, about, access, .. }, verb) =
+            (action.properties(), verb(&world.tables, &action).unwrap());
+        let has_policies = matches!(access, Access::Roles(_) | Access::Anybody);
+        assert_eq!(
+            is_about_key(verb),
+            has_policies.then_some(matches!(about, About::KeyId | About::KeyName)),
+            "{verb}"
+        );
+        let waits = format!(r#"@approval("1 of x") forbid (principal, action == Action::"{verb}", resource);"#);
+        assert_eq!(
+            check(&waits).unwrap().is_ok(),
+            has_policies && path != Path::Read,
+            "only reads cannot wait: {verb}"
+        );
+    }
+}
+
+#[test]
+fn every_use_of_a_master_key_needs_a_custodian() {
+    let admin = Asker {
+        name: name("root"),
+        groups: [].into(),
+        grants: [Grant { role: Role::Admin, keys: "*".to_owned() }].into(),
+    };
+    let master = Subject::Key(KeyFacts { class: Some(KeyClass::Master), ..KeyFacts::missing(name(KEY)) });
+    let policies = Policies::read(&[]).unwrap();
+    for Properties { verb, path, effect, .. } in actions().iter().map(Action::properties) {
+        assert!(path != Path::Direct || effect == Effect::Uses, "holders contribute only to a use: {verb}");
+        if matches!(effect, Effect::Uses | Effect::PlansUse) {
+            let decision = policies.case(&admin, verb, &master).unwrap().always(true).unwrap();
+            assert_eq!(decision.approvals, [Approval::parse("1 of custodians").unwrap()].into(), "{verb}");
         }
     }
 }

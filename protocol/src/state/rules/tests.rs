@@ -1,172 +1,250 @@
-//! What every release that knows a state version knows of it, no more and no less.
+//! Version 1 is frozen, and what a later version adds stays out of reach until the upgrade.
 
-use std::collections::BTreeMap;
+use sha2::{Digest as _, Sha256};
 
 use super::*;
+use crate::audit::question::{Question, Target};
 use crate::entry::{Entry, LogEntry, Payload};
-use crate::error::{Detail, ErrorCode};
-use crate::generate::{FaultKind, Vote};
-use crate::genesis::{Genesis, MemberRole};
-use crate::id::{Name, RequestId};
-use crate::identity::Identity;
+use crate::error::Detail;
+use crate::events::Severity;
+use crate::generate::{FaultKind, Vote, message::Kind};
+use crate::genesis::{MemberRole, StartCertificate};
 use crate::lifecycle::KeyState;
 use crate::outcome::Outcome;
-use crate::payload::{CertificateKind, ContentRule};
+use crate::payload::{self, CertificateKind, ContentRule};
+use crate::policy::{Asker, KeyFacts, Policies, Subject};
 use crate::redistribute::DealingVote;
 use crate::request::{
-    Action, CredentialKind, KeyClass, Planned, Purpose, Quorum, RequestBody, Role, SignatureRole, Suite,
-    VersionSelector,
+    Action, CredentialKind, Grant, KeyClass, Planned, Purpose, Quorum, Role, SignatureRole, Suite, VersionSelector,
 };
 use crate::schema::replicated as schema;
+use crate::state::members::tests::{World, add, identity, name, new_store, replace};
 use crate::state::proposals::Voice;
-use crate::state::records::{self, ClusterRecord, RequestRecord, Trigger};
-use crate::state::{apply, apply_request};
-use crate::table::{Overlay, read};
-use crate::wire::{Bytes, Reader, Wire, decode, encode};
+use crate::state::records::{ClusterRecord, RequestRecord, Trigger};
+use crate::state::{apply, case_of, decide_right, rehearse};
+use crate::table::{OrderedWrites, Overlay, read};
+use crate::wire::{Reader, WireError, encode};
 
-/// The tags that this release can read of a type.
-fn tags<T: Wire>() -> Vec<u8> {
-    // Behind a tag that is known, something is missing or all is well.
-    (0..=u8::MAX).filter(|tag| !matches!(T::take(&mut Reader::new(&[*tag])), Err(WireError::Invalid(_)))).collect()
+/// A made-up version that lacks most of what this release can decode.
+pub(super) const EARLIER: Rules = {
+    static POLICIES: Dialect = Dialect::new(
+        r#"entity Client, Group, Role, Key, Cluster, Request;
+           action "set class", "put policy" appliesTo { principal: Client, resource: Cluster };"#,
+        r#"@id("role:anybody") permit (principal, action, resource);"#,
+    );
+    const ENTRY: Tags = &[("Payload", &[3..=3]), ("SignatureRole", &[1..=1])];
+    const BODY: Tags = &[("Action", &[70..=70, 92..=92]), ("VersionSelector", &[2..=2]), ("Purpose", &[1..=1])];
+    Rules { version: 0, tags: &[ENTRY, BODY, &[("KeyClass", &[1..=1])]], policies: &POLICIES, ..v1::RULES }
+};
+
+/// A made-up version that gives signers a new action, on keys and on a new type of resource.
+pub(super) const LATER: Rules = {
+    const SCHEMA: &str = concat!(
+        include_str!("v1.cedarschema"),
+        r#"entity Secret; action "decrypt" in ["signer"] appliesTo { principal: Client, resource: [Key, Secret] };"#
+    );
+    static POLICIES: Dialect =
+        Dialect::new(SCHEMA, r#"@id("role:admin") permit (principal in Role::"admin", action, resource);"#);
+    Rules { version: NEWEST.version + 1, previous: Some(NEWEST), policies: &POLICIES, ..*NEWEST }
+};
+
+/// The tags of a type that a decoder accepts. After one of these, the input is complete or truncated.
+fn tags(accepts: impl Fn(&[u8]) -> Option<WireError>) -> Vec<u8> {
+    (0..=u8::MAX).filter(|tag| !matches!(accepts(&[*tag]), Some(WireError::Invalid(_)))).collect()
+}
+
+fn readable<T: Wire>() -> Vec<u8> {
+    tags(|tag| T::take(&mut Reader::new(tag)).err())
 }
 
 fn upto(last: u8) -> Vec<u8> {
     (1..=last).collect()
 }
 
-/// Everything that can be part of an entry, an outcome or a table, at state version 1. Who adds to one of these makes the next
-/// state version: old releases refuse what new ones take, and the histories of the two would differ. The new tag then goes into
-/// the rules of that version (for what is nested in payloads and actions, a check of its own), and into a list of its own here.
-/// An error code that no outcome has only has to be added here.
 #[test]
-fn nothing_is_added_to_a_state_version() {
-    assert_eq!(records::STATE_VERSION, 1, "list what the next state version adds");
-    assert_eq!(tags::<Payload>(), RULES.iter().flat_map(|rules| rules.payloads).copied().collect::<Vec<_>>());
-    assert_eq!(tags::<Action>(), RULES.iter().flat_map(|rules| rules.actions).copied().collect::<Vec<_>>());
-    assert_eq!(tags::<Payload>(), [upto(11), vec![20, 40, 45, 50, 51]].concat());
+fn version_1_is_frozen() {
+    let digest = |text: &str| hex::encode(Sha256::digest(text));
     assert_eq!(
-        tags::<Action>(),
-        [
-            upto(25),
-            vec![30, 31, 60],
-            (70..=76).collect(),
-            (80..=84).collect(),
-            (90..=93).collect(),
-            vec![100],
-            (110..=114).collect()
-        ]
-        .concat()
+        digest(&format!("{:?}", FIRST.tags)),
+        "729929b4b2a77488bcc2e9090ed0d8d8ed15df5370610251f4307bd64c939f8f"
     );
-    assert_eq!(tags::<Outcome>(), [upto(12), vec![21, 22, 70, 80, 81, 82, 90, 91, 92, 110, 111]].concat());
-    assert_eq!(tags::<ErrorCode>(), [upto(38), vec![44, 45]].concat());
-    assert_eq!(tags::<Detail>(), upto(3));
-    assert_eq!(tags::<KeyState>(), upto(9));
-    assert_eq!(tags::<Trigger>(), upto(5));
-    assert_eq!(tags::<Suite>(), upto(1));
-    assert_eq!(tags::<Role>(), upto(5));
-    assert_eq!(tags::<Purpose>(), [1, 40]);
-    assert_eq!(tags::<ContentRule>(), upto(8));
-    assert_eq!(tags::<CertificateKind>(), upto(2));
-    assert_eq!(tags::<SignatureRole>(), upto(4));
-    assert_eq!(tags::<CredentialKind>(), upto(2));
-    assert_eq!(tags::<Voice>(), upto(3));
-    assert_eq!(tags::<VersionSelector>(), upto(3));
-    assert_eq!(tags::<MemberRole>(), upto(2));
-    assert_eq!(tags::<FaultKind>(), upto(8));
-    assert_eq!(tags::<KeyClass>(), upto(6));
-    assert_eq!(tags::<Quorum>(), upto(3));
-    assert_eq!(tags::<Planned>(), upto(5));
-    assert_eq!(tags::<Vote>(), upto(2));
-    assert_eq!(tags::<DealingVote>(), upto(2));
+    assert_eq!(digest(FIRST.policies.schema), "53bf677ae6aa608e86aaa02d6cd59c983795eb7ef45487c5e7e3ab8a7d2b8b97");
+    assert_eq!(digest(FIRST.policies.roles), "6b82347b9a49eaad94109027f804a0813881b48142cb7e20c915bf19616208bd");
+    let Quotas { grants, credentials, groups, policies, schedules, consents, consents_of_client, .. } = FIRST.quotas;
+    assert_eq!([grants, credentials, groups, policies, schedules], [32, 8, 32, 256, 16]);
+    assert_eq!([consents, consents_of_client], [1_024, 128]);
+    let Quotas { proposals, proposals_of_client, proposals_to_sign, .. } = FIRST.quotas;
+    assert_eq!([proposals, proposals_of_client, proposals_to_sign], [128, 16, 64]);
 }
 
-fn administrator() -> Identity {
-    Identity::from_seed(&[100; 32])
-}
-
-fn genesis() -> Genesis {
-    let administrators = Name::new("admin").map(|name| (name, administrator().public())).into_iter().collect();
-    let name = Name::new("test").unwrap();
-    Genesis { name, members: BTreeMap::new(), administrators, checkpoint_entries: 1_000, salt: [7; 16] }
-}
-
-/// Tables of a cluster that has started, at a state version.
-fn tables(state_version: u32) -> BTreeMap<Vec<u8>, Vec<u8>> {
-    let mut tables = records::initial(&genesis());
-    let cluster = ClusterRecord { started: true, state_version, ..records::cluster(&tables).unwrap() };
-    tables.insert(schema::cluster(), encode(&cluster));
-    tables
-}
-
-fn request() -> SignedRequest {
-    let body = RequestBody {
-        cluster: genesis().cluster_id(),
-        client: administrator().public(),
-        request_id: RequestId::from_bytes([1; 16]),
-        not_before_ms: 0,
-        expires_ms: 60_000,
-        action: Action::RemoveClient { name: Name::new("nobody").unwrap() },
-        key: None,
-        version: VersionSelector::All,
-        purpose: Purpose::Sign,
-        payload_type: "raw".to_owned(),
-        context: BTreeMap::new(),
-        messages: Vec::new(),
-    };
-    SignedRequest::sign(&body, &administrator())
-}
-
-/// What an older release does with an entry whose tag it cannot read is what every release does with a tag that the state version
-/// does not know yet.
+/// `apply` uses these under every version. To change one, make it a field of [`Rules`].
 #[test]
-fn a_payload_of_a_later_version_is_refused_as_nonsense_is() {
-    let refused = |bytes: &[u8], version| {
-        let tables = tables(version);
-        let mut overlay = Overlay::new(&tables);
-        let outcome = apply(&mut overlay, &genesis(), 0, LogEntry::Normal(bytes)).unwrap().outcome;
-        let mut writes = overlay.into_writes();
-        // Every entry has a leaf of its own.
-        writes.retain(|key, _| ![schema::TREE, schema::ROOTS].iter().any(|prefix| key.starts_with(prefix)));
-        (outcome, writes)
-    };
-    let tick = encode(&Entry { time_ms: 70_000, payload: Payload::Tick });
-    let mut strange = tick.clone();
-    *strange.get_mut(PAYLOAD_TAG).unwrap() = 250;
-    assert!(decode::<Entry>(&strange).is_err());
-    let (taken, _) = refused(&tick, 1);
-    assert_eq!(taken, Outcome::Noted, "version 1 knows it");
-    let ((early, early_writes), (nonsense, nonsense_writes)) = (refused(&tick, 0), refused(&strange, 1));
-    assert!(matches!(&early, Outcome::Refused(refusal) if refusal.code == ErrorCode::InvalidArgument), "{early:?}");
-    assert_eq!((early.digest(), early_writes), (nonsense.digest(), nonsense_writes));
+fn what_all_versions_share_is_frozen() {
+    macro_rules! pin {
+        ($($name:ident = $value:literal,)*) => { $(assert_eq!(crate::limits::$name, $value, stringify!($name));)* };
+    }
+    pin! {
+        ADMINISTRATORS = 64, ANCHOR_MS = 10_000, APPROVALS = 16, ATTEMPTS_KEPT = 32, CONSENT_MS = 86_400_000,
+        CONTEXT = 8, DESTROY_WAIT_MS = 31_536_000_000, FORGET_PER_ENTRY = 4, GENERATE_ATTEMPTS = 3,
+        GENERATE_ATTEMPT_MS = 10_000, HEADS_KEPT = 100_000, HEAL_MS = 3_600_000, MEMBERS = 255,
+        MESSAGES_PER_REQUEST = 64, NAME_BYTES = 64, OWED_EPOCHS = 64, PAGE_ITEMS = 500, PARTICIPANTS = 16,
+        PATTERN_BYTES = 255, POLICY_BYTES = 3_584, PROPOSAL_MAX_MS = 7_776_000_000, PROPOSAL_MIN_MS = 600_000,
+        PROPOSAL_MS = 604_800_000, RATE = 1_000_000, REASON_BYTES = 512, REDISTRIBUTE_ATTEMPTS = 4,
+        REDISTRIBUTE_ATTEMPT_MS = 6_000, REDISTRIBUTIONS_AT_ONCE = 32, REFRESH_EVERY_MS = 10_000,
+        REFRESH_REFUSED_MS = 600_000, REFRESH_RETRY_MAX_MS = 14_400_000, REFRESH_RETRY_MS = 60_000,
+        REQUEST_BODY_BYTES = 4_096, REQUEST_LIFETIME_MS = 300_000, ROSTER_NODES = 15, ROTATE_EVERY_MS = 10_000,
+        ROTATIONS_AT_ONCE = 8, SCHEDULED_AT_ONCE = 16, SCHEDULED_VERSIONS = 1_024, SCHEDULE_AHEAD_MS = 315_360_000_000,
+        SCHEDULE_PATIENCE_MS = 86_400_000, SCHEDULE_RETRY_MS = 60_000, SERIALS = 1_024, SERIALS_PART = 64, SPARES = 15,
+        STALENESS_MAX_MS = 300_000, STALENESS_MIN_MS = 300, STALENESS_MS = 1_000, TAGS = 16, TAG_BYTES = 64, VOTERS = 7,
+        WARN_MAX_MS = 31_536_000_000, WARN_MS = 604_800_000,
+    }
+    assert_eq!(payload::TYPES.join(" "), "raw ssh-userauth ssh-certificate sshsig x509 jws dsse checkpoint");
+}
+
+/// The decoder cannot gate what `apply` writes. A new tag here may be written only under a new version.
+#[test]
+fn the_tags_of_outcomes_and_tables_are_frozen() {
+    assert_eq!(readable::<Outcome>(), [upto(12), vec![21, 22, 70, 80, 81, 82, 90, 91, 92, 110, 111]].concat());
+    assert_eq!(readable::<ErrorCode>(), [upto(38), vec![44, 45]].concat());
+    assert_eq!([readable::<Detail>(), readable::<Voice>()], [upto(3), upto(3)]);
+    assert_eq!([readable::<KeyState>(), readable::<Trigger>()], [upto(9), upto(5)]);
 }
 
 #[test]
-fn an_action_of_a_later_version_is_refused_as_nonsense_is() {
-    let order = |request: &SignedRequest, version| {
-        let tables = tables(version);
-        let cluster = records::cluster(&tables).unwrap();
-        let mut overlay = Overlay::new(&tables);
-        let outcome = apply_request(&mut overlay, &cluster, 5, request).unwrap();
-        (outcome.without_words(), overlay.into_writes())
+fn the_newest_version_lists_exactly_the_tags_that_this_release_reads() {
+    macro_rules! check {
+        ($($type:ty,)*) => {$(
+            let listed = tags(|tag| decode_within::<$type>(&[&[1], tag].concat(), NEWEST.tags).err());
+            assert_eq!(listed, readable::<$type>(), stringify!($type));
+        )*};
+    }
+    check! {
+        Payload, SignatureRole, Vote, FaultKind, Kind, DealingVote, Suite, Action, VersionSelector, Purpose, ContentRule,
+        CertificateKind, KeyClass, Quorum, Planned, Role, CredentialKind, MemberRole, Question, Target, Severity,
+    }
+}
+
+fn set_version(world: &mut World, state_version: u32) {
+    let cluster = ClusterRecord { state_version, ..records::cluster(&world.tables).unwrap() };
+    world.tables.insert(schema::cluster(), encode(&cluster));
+}
+
+/// The outcome of an entry and its writes, except for the history, where every entry has a leaf of its own.
+fn applied(world: &World, entry: &[u8]) -> (Outcome, OrderedWrites) {
+    let mut overlay = Overlay::new(&world.tables);
+    let outcome = apply(&mut overlay, &world.genesis, 1, LogEntry::Normal(entry)).unwrap().outcome;
+    let mut writes = overlay.into_writes();
+    writes.retain(|row, _| ![schema::TREE, schema::ROOTS].iter().any(|prefix| row.starts_with(prefix)));
+    (outcome, writes)
+}
+
+fn hints_at_upgrade(refusal: &Refusal) -> bool {
+    refusal.message.contains("symbolon cluster upgrade --to 1")
+}
+
+#[test]
+fn a_later_tag_at_any_depth_is_refused_exactly_as_an_unreadable_one() {
+    let mut world = World::new(1);
+    set_version(&mut world, EARLIER.version);
+    let entry = |payload| encode(&Entry { time_ms: 2_000, payload });
+    let mut request = |action| world.signed(100, action);
+    let known = request(Action::SetClass { class: KeyClass::Master, rules: None });
+    let (action, class) = (request(Action::Status), request(Action::SetClass { class: KeyClass::Api, rules: None }));
+    let mut role = known.clone();
+    role.signatures.iter_mut().for_each(|signature| signature.role = SignatureRole::SecondFactor);
+    assert!(!matches!(applied(&world, &entry(Payload::Request(known.clone()))).0, Outcome::Refused(_)));
+
+    // Each entry with the offset of its later tag, and the rows written: a readable entry still advances the state time.
+    let (body, action_tag) = (14, 97);
+    for (later, offset, rows) in [
+        (entry(Payload::Tick), 9, vec![]),
+        (entry(Payload::Request(role)), body + known.body.0.len() + 4, vec![]),
+        (entry(Payload::Request(action)), body + action_tag, vec![schema::cluster()]),
+        (entry(Payload::Request(class)), body + action_tag + 1, vec![schema::cluster()]),
+    ] {
+        let mut unreadable = later.clone();
+        *unreadable.get_mut(offset).unwrap() = 250;
+        let ((outcome, writes), (expected, expected_writes)) = (applied(&world, &later), applied(&world, &unreadable));
+        assert_eq!((outcome.digest(), &writes), (expected.digest(), &expected_writes));
+        assert_eq!(outcome.without_words(), Outcome::Refused(Refusal::new(ErrorCode::InvalidArgument, "")));
+        assert_eq!(writes.into_keys().collect::<Vec<_>>(), rows);
+        assert!(matches!(outcome, Outcome::Refused(refusal) if hints_at_upgrade(&refusal)));
+        assert!(matches!(expected, Outcome::Refused(refusal) if !hints_at_upgrade(&refusal)));
+    }
+    let mut large = known;
+    large.body.0.resize(crate::limits::REQUEST_BODY_BYTES + 1, 0);
+    let outcome = world.order(Payload::Request(large));
+    assert!(matches!(outcome, Outcome::Refused(refusal) if refusal.code == ErrorCode::TooLarge));
+}
+
+#[test]
+fn every_way_to_ask_for_a_later_feature_names_the_upgrade() {
+    let mut world = World::new(1);
+    set_version(&mut world, EARLIER.version);
+    let request = world.signed(100, Action::Status).verify(&world.genesis.cluster_id()).unwrap();
+    let client = records::client_of(&world.tables, &identity(100).public()).unwrap().unwrap();
+    let text = r#"permit (principal, action == Action::"sign", resource);"#.to_owned();
+    for refusal in [
+        decide_right(&world.tables, &client, &request).unwrap().unwrap_err(),
+        case_of(&world.tables, &client, request.body()).unwrap().unwrap_err(),
+        rehearse(&world.tables, &world.genesis, 1, Entry { time_ms: 0, payload: Payload::Tick }).unwrap().unwrap_err(),
+        world.refusal(Action::PutPolicy { name: name("rule"), text }),
+    ] {
+        assert!(hints_at_upgrade(&refusal), "{refusal}");
+    }
+}
+
+#[test]
+fn a_stored_policy_survives_an_upgrade_and_permits_nothing_new() {
+    let mut world = World::at(FIRST.version, 1);
+    let put = |world: &mut World, text: &str| {
+        let outcome = world.ask(Action::PutPolicy { name: name(&format!("p{}", text.len())), text: text.to_owned() });
+        assert!(matches!(outcome, Outcome::AccessChanged { .. }), "{outcome:?}");
     };
-    let known = request();
-    assert_eq!(
-        known.action_tag(),
-        encode(&Action::RemoveClient { name: Name::new("nobody").unwrap() }).get(1).copied()
-    );
-    let mut strange = known.clone();
-    let Bytes(body) = &mut strange.body;
-    *body.get_mut(97).unwrap() = 250;
-    assert_eq!(strange.action_tag(), Some(250));
-    let nonsense = order(&strange, 1);
-    assert_eq!(order(&known, 0), nonsense);
-    assert_ne!(order(&known, 1), nonsense);
-    // Whatever else is wrong with it: an older release does not come to that.
-    let mut forged = known.clone();
-    forged.signatures.clear();
-    assert_eq!(order(&forged, 0), nonsense);
-    let large = SignedRequest { body: Bytes(vec![1; limits::REQUEST_BODY_BYTES + 1]), signatures: Vec::new() };
-    assert!(matches!(order(&large, 0).0, Outcome::Refused(refusal) if refusal.code == ErrorCode::TooLarge));
+    let permitted = |world: &World, role| {
+        let asker =
+            Asker { name: name("app"), groups: [].into(), grants: [Grant { role, keys: "*".to_owned() }].into() };
+        let (policies, key) = (Policies::of(&world.tables).unwrap(), Subject::Key(KeyFacts::missing(name("key"))));
+        let decide = |verb| policies.case(&asker, verb, &key).unwrap().always(false);
+        ["sign", "decrypt"].map(|verb| decide(verb).is_some_and(|decision| decision.permitted))
+    };
+    // The later schema would reject the first of them, because a `Secret` has no name.
+    put(&mut world, r#"permit (principal, action, resource) when { resource.name == "key" };"#);
+    put(&mut world, r#"permit (principal, action in Action::"signer", resource);"#);
+    for version in [FIRST.version, NEWEST.version, LATER.version] {
+        set_version(&mut world, version);
+        assert_eq!(permitted(&world, Role::Auditor), [true, false], "version {version}");
+        assert_eq!(permitted(&world, Role::Admin), [true, version == LATER.version], "the roles follow the version");
+    }
+    put(&mut world, r#"permit (principal, action == Action::"decrypt", resource);"#);
+    assert_eq!(permitted(&world, Role::Auditor), [true, true]);
+    put(&mut world, r#"forbid (principal == Client::"app", action, resource);"#);
+    assert_eq!(permitted(&world, Role::Auditor), [false, false], "a `forbid` covers later actions");
+}
+
+#[test]
+fn a_cluster_starts_at_the_version_that_all_voters_signed() {
+    let genesis = World::new(2).genesis;
+    let start = |one, other| {
+        let answers = vec![new_store(&genesis, 1, one), new_store(&genesis, 2, other)];
+        StartCertificate { answers }.state_version(&genesis).ok()
+    };
+    assert_eq!([start(1, 1), start(2, 2), start(1, 2), start(99, 99)], [Some(1), Some(2), None, None]);
+    assert_eq!([1, 2].map(|version| Rules::in_force(&World::at(version, 2).tables).unwrap().version), [1, 2]);
+}
+
+#[test]
+fn version_2_refuses_a_node_with_the_identity_of_an_operator() {
+    for action in [add(4, MemberRole::Learner), replace(3, 4)] {
+        let [one, two] = [1, 2].map(|version| {
+            let mut world = World::at(version, 3);
+            let grant = Grant { role: Role::Operator, keys: "*".to_owned() };
+            world.change(Action::AddClient { name: name("olga"), key: identity(4).public(), grant });
+            world.ask(action.clone())
+        });
+        assert!(matches!(one, Outcome::MembershipChanged { .. }), "{one:?}");
+        assert!(matches!(&two, Outcome::Refused(refusal) if refusal.code == ErrorCode::AlreadyExists), "{two:?}");
+    }
 }
 
 #[test]
@@ -179,13 +257,11 @@ fn words_are_no_part_of_what_is_stored_or_hashed() {
     let code = Outcome::Refused(Refusal::new(ErrorCode::WrongState, "no client").with("n", Detail::Number(1)));
     assert_ne!(said("no client").digest(), code.digest(), "codes are");
 
-    let tables = tables(1);
-    let mut overlay = Overlay::new(&tables);
-    let cluster = records::cluster(&tables).unwrap();
-    let outcome = apply_request(&mut overlay, &cluster, 5, &request()).unwrap();
-    let Outcome::Refused(refusal) = &outcome else { panic!("not refused: {outcome:?}") };
-    assert!(refusal.message.contains("nobody"), "{refusal}");
-    let key = schema::request(&administrator().public(), &RequestId::from_bytes([1; 16]));
-    let record: Option<RequestRecord> = read(&overlay, &key).unwrap();
+    let mut world = World::new(1);
+    let request = world.signed(100, Action::RemoveClient { name: name("nobody") });
+    let body = request.verify(&world.genesis.cluster_id()).unwrap().body().clone();
+    let outcome = world.order(Payload::Request(request));
+    assert!(matches!(&outcome, Outcome::Refused(refusal) if refusal.message.contains("nobody")), "{outcome:?}");
+    let record: Option<RequestRecord> = read(&world.tables, &schema::request(&body.client, &body.request_id)).unwrap();
     assert_eq!(record.map(|record| record.outcome), Some(outcome.without_words()));
 }

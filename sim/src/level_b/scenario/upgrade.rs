@@ -2,21 +2,21 @@
 //! them and not while one does not, and a node that does not know them does not start.
 
 use symbolon_protocol::error::{Detail, ErrorCode};
+use symbolon_protocol::genesis::MemberRole;
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::outcome::Outcome;
-use symbolon_protocol::request::Action;
+use symbolon_protocol::request::{Action, Grant, Role};
 use symbolon_protocol::state::{LACKING, records, support_of};
 
 use super::mixed::Mixed;
 use super::world::World;
 use crate::level_b::client::Client;
 use crate::level_b::cluster::{Cluster, Shape};
-use crate::level_b::next::{NEXT, counted};
 
-/// State version that this release knows.
-const OLD: u32 = records::STATE_VERSION;
-/// The one that the next release knows too.
-const NEW: u32 = NEXT;
+/// The highest state version of the previous release.
+const OLD: u32 = NEW - 1;
+/// That of the next one.
+const NEW: u32 = records::STATE_VERSION;
 /// Nodes that have the next release from the beginning.
 const EARLY: usize = 2;
 /// Holders that a signature needs, of the five nodes.
@@ -40,6 +40,9 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
 
     let mut mixed = Mixed::new(&world);
     mixed.ask(BEFORE).await?;
+    if !admits_operator(client, cluster, world.any_member()?).await? {
+        return Err("a rule of the new version holds before the upgrade".to_owned());
+    }
     cluster.settle().await?;
     cluster.compare_histories()?;
 
@@ -52,17 +55,21 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
         know.push(me);
     }
     cluster.until("all members to know the next rules", |cluster| all_said(cluster, &know)).await?;
-    must_count(cluster, false)?;
+    if !all_at(cluster, OLD)? {
+        return Err("the cluster left the old rules without an upgrade".to_owned());
+    }
     let on = world.any_member()?;
     let ordered = client.change(on, Action::UpgradeCluster { to: NEW }, None).await?;
     if ordered.outcome != (Outcome::Upgraded { to: NEW }) {
         return Err(format!("an upgrade came out as {:?}", ordered.outcome));
     }
-    cluster.until("all nodes to go by the next rules", all_upgraded).await?;
+    cluster.until("all nodes to go by the next rules", |cluster| all_at(cluster, NEW)).await?;
+    if admits_operator(client, cluster, on).await? {
+        return Err("a rule of the new version does not hold after the upgrade".to_owned());
+    }
     mixed.ask(AFTER).await?;
     cluster.settle().await?;
     cluster.compare_histories()?;
-    must_count(cluster, true)?;
 
     // Somebody puts the old release back on one node: it does not start, and says what to do.
     let victim = world.any_member()?;
@@ -90,15 +97,17 @@ async fn renew(cluster: &Cluster, me: NodeId, state_version: u32) -> Result<(), 
     cluster.recover().await
 }
 
-/// Whether the rule of the next release holds, on all nodes alike.
-fn must_count(cluster: &Cluster, counts: bool) -> Result<(), String> {
-    for (on, core) in cluster.cores() {
-        let entries = counted(&core.state_tables()).map_err(|e| e.to_string())?;
-        if (entries > 0) != counts {
-            return Err(format!("node {on} applied {entries} entries by the next rules"));
-        }
+/// Whether an operator's identity is accepted for a node, which version 2 refuses. The node is removed again.
+async fn admits_operator(client: &Client, cluster: &Cluster, on: NodeId) -> Result<bool, String> {
+    let (id, member, store) = cluster.enrol(MemberRole::Learner)?;
+    let grant = Grant { role: Role::Operator, keys: "*".to_owned() };
+    client.change_members(on, Action::AddClient { name: member.name.clone(), key: member.key, grant }).await?;
+    let request = client.request(Action::AddMember { id, member, store }, None, &[]);
+    match client.order(on, &request).await? {
+        Ok(_) => client.change_members(on, Action::RemoveMember { id, lost: false }).await.map(|_| true),
+        Err(refusal) if refusal.code == ErrorCode::AlreadyExists => Ok(false),
+        Err(refusal) => Err(format!("a node with an operator's identity was refused for another reason: {refusal}")),
     }
-    Ok(())
 }
 
 /// Whether all nodes have heard from everybody what it knows, and exactly these know the next rules.
@@ -115,9 +124,9 @@ fn all_said(cluster: &Cluster, know: &[NodeId]) -> Result<bool, String> {
     Ok(true)
 }
 
-fn all_upgraded(cluster: &Cluster) -> Result<bool, String> {
+fn all_at(cluster: &Cluster, state_version: u32) -> Result<bool, String> {
     for (_, core) in cluster.cores() {
-        if records::cluster(&core.state_tables()).map_err(|e| e.to_string())?.state_version != NEW {
+        if records::cluster(&core.state_tables()).map_err(|e| e.to_string())?.state_version != state_version {
             return Ok(false);
         }
     }

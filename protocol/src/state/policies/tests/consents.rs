@@ -4,6 +4,7 @@ use super::holders::{body, with_key};
 use super::*;
 use crate::contribute::may_contribute;
 use crate::error::Detail;
+use crate::error::Refusal;
 use crate::fresh::Fresh;
 use crate::id::{Digest, KeyId, RequestId};
 use crate::request::{

@@ -79,18 +79,11 @@ fn signed(world: &World, key: &KeyRecord, from_ms: u64) -> SignedRequest {
 /// What it asks for.
 pub(super) fn body(world: &World, key: &KeyRecord, from_ms: u64) -> RequestBody {
     RequestBody {
-        cluster: world.genesis.cluster_id(),
-        client: identity(110).public(),
         request_id: RequestId::from_bytes([5; 16]),
-        not_before_ms: from_ms,
-        expires_ms: from_ms + 60_000,
-        action: Action::Sign,
         key: Some(key.id),
         version: VersionSelector::Active,
-        purpose: Purpose::Sign,
-        payload_type: "raw".to_owned(),
-        context: BTreeMap::new(),
         messages: vec![MessageDigest::of(b"message")],
+        ..RequestBody::for_test(world.genesis.cluster_id(), identity(110).public(), from_ms, Action::Sign)
     }
 }
 

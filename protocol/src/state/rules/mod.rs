@@ -1,0 +1,93 @@
+//! The rules of each state version (`docs/spec/state.md`).
+//!
+//! `apply` follows the version in the tables, never the release that runs it, so all releases compute the same history. The rules
+//! of a released version are frozen. Anything that changes an outcome or a write belongs to the next version.
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests;
+mod v1;
+mod v2;
+
+use super::records;
+use crate::error::{ErrorCode, Refusal};
+use crate::policy::Dialect;
+use crate::table::{StoreFault, Tables};
+use crate::wire::{Tags, Wire, decode, decode_within};
+
+/// The rules of the newest version that this release supports.
+pub(crate) const NEWEST: &Rules = &v2::RULES;
+/// The rules of version 1.
+pub(crate) const FIRST: &Rules = &v1::RULES;
+
+const ALL: &[&Rules] = &[
+    FIRST,
+    NEWEST,
+    #[cfg(test)]
+    &tests::EARLIER,
+    #[cfg(test)]
+    &tests::LATER,
+];
+
+/// Everything that a state version decides.
+pub(crate) struct Rules {
+    pub(crate) version: u32,
+    pub(crate) previous: Option<&'static Self>,
+    /// The tags that entries and requests may contain at any depth: one list for each version that added some.
+    tags: &'static [Tags],
+    pub(crate) quotas: Quotas,
+    /// The Cedar schema and the roles.
+    pub(crate) policies: &'static Dialect,
+    /// Whether a new node is refused if it has the identity of an operator.
+    pub(crate) reserves_operator_identities: bool,
+}
+
+/// How many records `apply` lets the state hold. [`crate::limits`] describes each quota and has its newest value. Table scans are
+/// bounded by that value, so a quota never shrinks.
+#[derive(Clone, Copy)]
+pub(crate) struct Quotas {
+    pub(crate) grants: usize,
+    pub(crate) credentials: usize,
+    pub(crate) groups: usize,
+    pub(crate) policies: usize,
+    pub(crate) proposals: usize,
+    pub(crate) proposals_of_client: usize,
+    pub(crate) proposals_to_sign: usize,
+    pub(crate) consents: usize,
+    pub(crate) consents_of_client: usize,
+    pub(crate) schedules: usize,
+}
+
+impl Rules {
+    /// The rules of a version. A node that lacks them must stop.
+    pub(crate) fn of(version: u32) -> Result<&'static Self, StoreFault> {
+        let rules = ALL.iter().copied().find(|rules| rules.version == version);
+        rules.ok_or_else(|| StoreFault(format!("state version {version} is not supported: install a newer release")))
+    }
+
+    /// The rules of the version in the tables.
+    pub(crate) fn in_force(tables: &impl Tables) -> Result<&'static Self, StoreFault> {
+        Self::of(records::cluster(tables)?.state_version)
+    }
+
+    /// This version and all before it, newest first.
+    pub(crate) fn lineage(&'static self) -> impl Iterator<Item = &'static Self> {
+        std::iter::successors(Some(self), |rules| rules.previous)
+    }
+
+    /// Decodes as a release does that supports nothing after this version: a later tag makes the input malformed.
+    pub(crate) fn decode<T: Wire>(&self, bytes: &[u8]) -> Result<T, Refusal> {
+        decode_within(bytes, self.tags)
+            .map_err(|error| if decode::<T>(bytes).is_ok() { self.needs_upgrade() } else { error.into() })
+    }
+
+    /// The refusal of a later version's feature. Only its message, which is not hashed, differs from that of malformed input.
+    pub(crate) fn needs_upgrade(&self) -> Refusal {
+        let message = format!(
+            "the cluster is at state version {}, which lacks this feature: run `symbolon cluster upgrade --to {}`",
+            self.version,
+            self.version + 1
+        );
+        Refusal::new(ErrorCode::InvalidArgument, message)
+    }
+}
