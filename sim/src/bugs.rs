@@ -93,7 +93,7 @@ bugs! {
     /// A holder takes every lease for young, however old it is.
     LeaseForever "lease-forever" within 300 by [REVOCATION_FINAL];
     /// A holder asks once whether a request is allowed, and not again before its share leaves.
-    PermitOnce "permit-once" within 300 by [PERMIT_CURRENT, REVOCATION_FINAL];
+    PermitOnce "permit-once" within 100 by [PERMIT_CURRENT, REVOCATION_FINAL];
     /// A stranger signs with the key of a client: nothing that nodes look at tells them apart.
     StolenKey "stolen-key" within 300 by [SHARE_AUTHORISED];
     /// Evil nodes sign with the key of an administrator: nothing tells what they order from what the administrator does.
@@ -119,11 +119,11 @@ bugs! {
     /// A holder takes every version for one without a date.
     NoDates "no-dates" within 300 by [EXPIRED_SILENT, WITHDRAWN_SILENT];
     /// A holder reads every key as having no rate limit.
-    NoRate "no-rate" within 300 by [WITHIN_RATE];
+    NoRate "no-rate" within 100 by [WITHIN_RATE];
     /// A holder reads every key as having no usage limit.
-    NoUseLimit "no-use-limit" within 300 by [WITHIN_USES];
-    /// A holder keeps losing its replay window. The meters are lost with it.
-    ForgetsRequests "forgets-requests" within 300 by [REQUEST_ONCE, WITHIN_RATE, WITHIN_USES];
+    NoUseLimit "no-use-limit" within 100 by [WITHIN_USES];
+    /// A holder keeps losing its replay window.
+    ForgetsRequests "forgets-requests" within 100 by [REQUEST_ONCE];
 }
 
 impl Bug {

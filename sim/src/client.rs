@@ -188,7 +188,8 @@ impl Clients {
             believed: BTreeMap::new(),
             bug,
             dates: None,
-            limited: options.limited,
+            // That bug also resets the meters, whose invariants would find it first.
+            limited: if bug == Some(Bug::ForgetsRequests) { 0 } else { options.limited },
             policies: BTreeMap::new(),
             reused: None,
         }

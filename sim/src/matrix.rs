@@ -148,7 +148,6 @@ const fn known_seed(bug: Bug) -> Option<u64> {
     match bug {
         Bug::NobodyNamed => Some(133),
         Bug::LeaseForever => Some(117),
-        Bug::PermitOnce => Some(77),
         _ => None,
     }
 }

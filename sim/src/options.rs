@@ -8,93 +8,128 @@ use symbolon_protocol::id::NodeId;
 use crate::byzantine::Part;
 use crate::draw::Draw;
 
-/// Options of one run. What is 0 does not happen.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Options {
+/// Declares [`Options`], and prints and parses each field by its name.
+macro_rules! options {
+    ($($(#[$doc:meta])* $field:ident: $type:ty,)*) => {
+        /// Options of one run. What is 0 does not happen.
+        #[derive(Debug, Clone, Default, PartialEq, Eq)]
+        pub struct Options {
+            /// Nodes that lie, or that are lost, rolled back or run twice.
+            pub evil: BTreeSet<NodeId>,
+            $($(#[$doc])* pub $field: $type,)*
+        }
+
+        impl Options {
+            /// All options in one line, which [`Options::parse`] reads.
+            #[must_use]
+            pub fn line(&self) -> String {
+                let mut parts = Vec::new();
+                $(parts.push(format!("{}={}", stringify!($field), self.$field));)*
+                let evil: Vec<String> = self.evil.iter().map(NodeId::to_string).collect();
+                parts.push(format!("evil={}", evil.join("+")));
+                parts.join(",")
+            }
+
+            fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
+                let wrong = || format!("`{value}` is no value of the option `{name}`");
+                match name {
+                    $(stringify!($field) => self.$field = value.parse().map_err(|_| wrong())?,)*
+                    "evil" => {
+                        let nodes = value.split('+').filter(|node| !node.is_empty());
+                        let nodes: Option<_> = nodes.map(|node| NodeId::new(node.parse().ok()?)).collect();
+                        self.evil = nodes.ok_or_else(wrong)?;
+                    }
+                    _ => return Err(format!("there is no option `{name}`; `sim --seed N --shrink` prints a line of all")),
+                }
+                Ok(())
+            }
+        }
+    };
+}
+
+options! {
     /// The seed that everything is drawn from.
-    pub seed: u64,
+    seed: u64,
     /// Nodes of the cluster, numbered from 1.
-    pub nodes: u16,
-    /// Nodes that are not what they should be: that lie, or to which one of the last three things here happens.
-    pub evil: BTreeSet<NodeId>,
+    nodes: u16,
     /// Lies of a thousand things that evil nodes say while a key is made.
-    pub lie_maker: u32,
+    lie_maker: u32,
     /// The same of a holder that is asked for signature shares.
-    pub lie_holder: u32,
+    lie_holder: u32,
     /// The same of a coordinator of signatures.
-    pub lie_coordinator: u32,
+    lie_coordinator: u32,
     /// The same of one that gives or takes shares when they move.
-    pub lie_dealer: u32,
+    lie_dealer: u32,
     /// The same of a voter that says where it is, and what it has.
-    pub lie_voter: u32,
+    lie_voter: u32,
     /// The same of a leader that orders the log.
-    pub lie_leader: u32,
+    lie_leader: u32,
     /// How long faults go on, virtual milliseconds.
-    pub chaos_ms: u64,
+    chaos_ms: u64,
     /// Operations of clients in that time.
-    pub operations: u32,
+    operations: u32,
     /// Signatures of a thousand after which the client asks the same node for another one at once.
-    pub burst: u32,
+    burst: u32,
     /// Of those further requests, how many per thousand reuse the request id.
-    pub replay: u32,
+    replay: u32,
     /// Keys per thousand that have a rate limit or a usage limit.
-    pub limited: u32,
+    limited: u32,
     /// Lost messages of a thousand.
-    pub drop: u32,
+    drop: u32,
     /// Doubled messages of a thousand.
-    pub duplicate: u32,
+    duplicate: u32,
     /// Messages of a thousand of which a copy comes up to a minute later, in another epoch and after restarts.
-    pub echo: u32,
+    echo: u32,
     /// Ordinary delay of a message, at most, milliseconds.
-    pub delay_ms: u64,
+    delay_ms: u64,
     /// Messages of a thousand that are held back for up to four seconds.
-    pub spike: u32,
+    spike: u32,
     /// Crashes of a thousand persist points.
-    pub crash_persist: u32,
+    crash_persist: u32,
     /// Between two crashes at any time, on average, milliseconds.
-    pub crash_ms: u64,
+    crash_ms: u64,
     /// How long a crashed node stays away, at most, milliseconds.
-    pub down_ms: u64,
+    down_ms: u64,
     /// Crashes of a thousand after which a node stays away for 5 to 15 seconds.
-    pub long: u32,
+    long: u32,
     /// Crashes at any time, of a thousand, that hit all nodes at once.
-    pub blackout: u32,
+    blackout: u32,
     /// Syncs of a thousand that fail.
-    pub sync_fails: u32,
+    sync_fails: u32,
     /// Between two times at which a disk is full for a while, on average, milliseconds.
-    pub full_ms: u64,
+    full_ms: u64,
     /// How far appliers lag behind, at most, milliseconds.
-    pub lag_ms: u64,
+    lag_ms: u64,
     /// Between two changes of the leader, on average, milliseconds. Between two leaders there is none for a while.
-    pub leader_ms: u64,
+    leader_ms: u64,
     /// Between two cuts of a node from the others, on average, milliseconds.
-    pub isolate_ms: u64,
+    isolate_ms: u64,
     /// Between two times at which links are cut in one direction, around a bridge, a ring, the leader, or one by one, on average, milliseconds.
-    pub links_ms: u64,
+    links_ms: u64,
     /// Between two times at which a node stands still for a while, on average, milliseconds.
-    pub pause_ms: u64,
+    pause_ms: u64,
     /// How far clocks differ from the true time, at most, milliseconds.
-    pub skew_ms: u64,
+    skew_ms: u64,
     /// Between two times at which one clock is set wrong for a while, by seconds up to a year, on average, milliseconds.
-    pub jump_ms: u64,
+    jump_ms: u64,
     /// How far the rates of the clocks that nobody sets differ from the true one, at most, per mille.
-    pub drift: u64,
+    drift: u64,
     /// How long a slow disk takes for a usage record, at most, milliseconds.
-    pub slow_ms: u64,
+    slow_ms: u64,
     /// Withdrawals of a thousand of which some nodes are kept from hearing, while clients ask them.
-    pub siege: u32,
+    siege: u32,
     /// When an evil node is gone for ever, disk and all, on average, milliseconds.
-    pub gone_ms: u64,
+    gone_ms: u64,
     /// When an evil node is put back to an earlier image of its disk, on average, milliseconds.
-    pub back_ms: u64,
+    back_ms: u64,
     /// When an evil node begins to run twice, on average, milliseconds.
-    pub twice_ms: u64,
+    twice_ms: u64,
     /// Every share operation once, one after the other, in the place of random requests.
-    pub scripted: bool,
+    scripted: bool,
     /// The first attempt to move shares gets one READY into the log and no more: it is called off, and the next one may commit.
-    pub one_ready: bool,
+    one_ready: bool,
     /// The one persist point of the run at which its node loses power, from 1.
-    pub crash_at: u64,
+    crash_at: u64,
 }
 
 impl Options {
@@ -208,83 +243,7 @@ impl Options {
     pub fn honest(&self) -> Vec<NodeId> {
         self.ids().into_iter().filter(|node| !self.evil.contains(node)).collect()
     }
-}
 
-/// Every number of [`Options`] by its name on the command line.
-macro_rules! numbers {
-    ($($field:ident),* $(,)?) => {
-        impl Options {
-            /// All options in one line, which [`Options::parse`] reads.
-            #[must_use]
-            pub fn line(&self) -> String {
-                let mut parts = Vec::new();
-                $(parts.push(format!("{}={}", stringify!($field), self.$field));)*
-                let evil: Vec<String> = self.evil.iter().map(NodeId::to_string).collect();
-                parts.push(format!("evil={}", evil.join("+")));
-                parts.join(",")
-            }
-
-            fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
-                let wrong = || format!("`{value}` is no value of the option `{name}`");
-                match name {
-                    $(stringify!($field) => self.$field = value.parse().map_err(|_| wrong())?,)*
-                    "evil" => {
-                        let nodes = value.split('+').filter(|node| !node.is_empty());
-                        let nodes: Option<_> = nodes.map(|node| NodeId::new(node.parse().ok()?)).collect();
-                        self.evil = nodes.ok_or_else(wrong)?;
-                    }
-                    _ => return Err(format!("there is no option `{name}`; `sim --seed N --shrink` prints a line of all")),
-                }
-                Ok(())
-            }
-        }
-    };
-}
-numbers!(
-    seed,
-    nodes,
-    lie_maker,
-    lie_holder,
-    lie_coordinator,
-    lie_dealer,
-    lie_voter,
-    lie_leader,
-    chaos_ms,
-    operations,
-    burst,
-    replay,
-    limited,
-    drop,
-    duplicate,
-    echo,
-    delay_ms,
-    spike,
-    crash_persist,
-    crash_ms,
-    down_ms,
-    long,
-    blackout,
-    sync_fails,
-    full_ms,
-    lag_ms,
-    leader_ms,
-    isolate_ms,
-    links_ms,
-    pause_ms,
-    skew_ms,
-    jump_ms,
-    drift,
-    slow_ms,
-    siege,
-    gone_ms,
-    back_ms,
-    twice_ms,
-    scripted,
-    one_ready,
-    crash_at,
-);
-
-impl Options {
     /// Options from a line of [`Options::line`]; what is left out is drawn from the seed, which must be named.
     ///
     /// # Errors

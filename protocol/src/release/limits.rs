@@ -28,7 +28,12 @@ impl Limits {
     }
 
     /// Checks that the limits leave room for a call.
-    pub(super) fn check(&self, context: &Context<'_>, session: SigningSession, is_repeat: bool) -> Result<(), Refusal> {
+    pub(super) fn check(
+        &self,
+        context: &Context<'_>,
+        session: SigningSession,
+        is_repeat: impl FnOnce() -> bool,
+    ) -> Result<(), Refusal> {
         let body = context.caller.request.body();
         if let Some((key, rate)) = rate(context, is_repeat)? {
             lock(&self.meter).admits((body.client, key), body.messages.len(), rate, context.host.now_ms())?;
@@ -40,7 +45,12 @@ impl Limits {
     }
 
     /// Checks the limits and counts the call against them.
-    pub(super) fn count(&self, context: &Context<'_>, session: SigningSession, is_repeat: bool) -> Result<(), Refusal> {
+    pub(super) fn count(
+        &self,
+        context: &Context<'_>,
+        session: SigningSession,
+        is_repeat: impl FnOnce() -> bool,
+    ) -> Result<(), Refusal> {
         let body = context.caller.request.body();
         if let Some((used, given)) = serials(context, session)? {
             lock(&self.meter).spend(&used, given.as_ref(), self.since, context.host.now_ms())?;
@@ -54,11 +64,11 @@ impl Limits {
 
 /// The bucket and rate that apply. Replaying a request cannot drain its sender's bucket: a client's request counts only once, and a
 /// member's is accepted only from that member.
-fn rate(context: &Context<'_>, is_repeat: bool) -> Result<Option<(KeyId, u32)>, Refusal> {
+fn rate(context: &Context<'_>, is_repeat: impl FnOnce() -> bool) -> Result<Option<(KeyId, u32)>, Refusal> {
     let Context { host, caller: Caller { coordinator, request }, permit } = context;
     let body = request.body();
     if body.purpose != Purpose::Checkpoint {
-        return Ok(permit.limits().rate.filter(|_| !is_repeat).map(|rate| (permit.key(), rate)));
+        return Ok(permit.limits().rate.filter(|_| !is_repeat()).map(|rate| (permit.key(), rate)));
     }
     if host.member_key(*coordinator) != Some(body.client) {
         return Err(Refusal::new(ErrorCode::PermissionDenied, "a member coordinates its statements itself"));

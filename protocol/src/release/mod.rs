@@ -91,7 +91,8 @@ impl Gate {
 
     /// The checks that open every round.
     fn admit<'a>(&self, host: &'a dyn Host, caller: &'a Caller) -> Result<(Context<'a>, Use), Refusal> {
-        let used = lock(&self.replays).check(Use::of(&caller.request))?;
+        let used = Use::of(&caller.request);
+        lock(&self.replays).check(used)?;
         Ok((Context { host, caller, permit: self.permit(host, &caller.request)? }, used))
     }
 
@@ -107,7 +108,7 @@ impl Gate {
         round: impl FnOnce(&Context<'_>) -> Result<R, Refusal>,
     ) -> Result<R, Refusal> {
         let prepared = self.admit(host, caller).and_then(|(context, used)| {
-            self.limits.check(&context, session, used.is_repeat)?;
+            self.limits.check(&context, session, || lock(&self.replays).is_repeat(used))?;
             round(&context)
         });
         prepared.or_else(|refusal| log_refusal(host, caller, request, &refusal).and(Err(refusal)))
@@ -134,7 +135,7 @@ impl Gate {
             Validated::New(job) => job,
         };
         let (request, session) = S::subject(&job);
-        self.limits.count(&context, session, used.is_repeat).map_err(refuse)?;
+        self.limits.count(&context, session, || lock(&self.replays).is_repeat(used)).map_err(refuse)?;
         let nonces = scheme.take_nonces(&context, &job).map_err(refuse)?;
         self.record(&context, request, used)?;
         let ticket = Ticket::default();

@@ -20,8 +20,6 @@ type Name = [u64; 2];
 pub(super) struct Use {
     name: Name,
     body: Digest,
-    /// Whether the same request was granted before. Set by [`ReplayWindow::check`].
-    pub(super) is_repeat: bool,
 }
 
 impl Use {
@@ -32,7 +30,7 @@ impl Use {
     fn new(body: &RequestBody, digest: Digest) -> Self {
         let hash = tagged_hash("symbolon/seen-name/v1", &encode(&(body.client, body.request_id)));
         let parts = [hash.as_bytes().first_chunk(), hash.as_bytes().last_chunk()];
-        Self { name: parts.map(|part| part.copied().map_or(0, u64::from_be_bytes)), body: digest, is_repeat: false }
+        Self { name: parts.map(|part| part.copied().map_or(0, u64::from_be_bytes)), body: digest }
     }
 }
 
@@ -72,13 +70,16 @@ impl ReplayWindow {
     }
 
     /// Refuses an id that was granted with another body.
-    pub(super) fn check(&self, used: Use) -> Result<Use, Refusal> {
-        match self.bodies.get(&used.name) {
-            Some(body) if *body != used.body => {
-                Err(Refusal::new(ErrorCode::RequestReplayed, "this request id was used for another request"))
-            }
-            granted => Ok(Use { is_repeat: granted.is_some(), ..used }),
+    pub(super) fn check(&self, used: Use) -> Result<(), Refusal> {
+        if self.bodies.get(&used.name).is_some_and(|body| *body != used.body) {
+            return Err(Refusal::new(ErrorCode::RequestReplayed, "this request id was used for another request"));
         }
+        Ok(())
+    }
+
+    /// Whether this very request was granted before.
+    pub(super) fn is_repeat(&self, used: Use) -> bool {
+        self.bodies.get(&used.name) == Some(&used.body)
     }
 
     /// Remembers a grant, and forgets those that have expired.
@@ -142,9 +143,9 @@ mod tests {
         let refusal = Refusal::new(ErrorCode::PermissionDenied, "no");
         let log = [record(2, EXPIRES - 1, Some(&refusal)), record(1, EXPIRES - 2, None)];
         let mut window = ReplayWindow::restore(log.clone()).unwrap();
-        assert!(window.check(used(1, "raw")).unwrap().is_repeat);
+        assert!(window.check(used(1, "raw")).is_ok() && window.is_repeat(used(1, "raw")));
         assert_eq!(window.check(used(1, "other")).err().map(|e| e.code), Some(ErrorCode::RequestReplayed));
-        assert!(!window.check(used(2, "other")).unwrap().is_repeat, "a refusal claims no id");
+        assert!(window.check(used(2, "other")).is_ok() && !window.is_repeat(used(2, "raw")), "a refusal claims no id");
         window.grant(used(3, "raw"), EXPIRES + 1, EXPIRES);
         assert!(window.check(used(1, "other")).is_ok() && window.check(used(3, "other")).is_err());
         let later = ReplayWindow::restore([record(3, EXPIRES, None)].into_iter().chain(log)).unwrap();
