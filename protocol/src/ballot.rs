@@ -44,19 +44,9 @@ impl Ballot {
 }
 
 #[cfg(test)]
-#[expect(clippy::unwrap_used, reason = "tests")]
 mod tests {
     use super::*;
-
-    const CLUSTER: ClusterId = ClusterId::from_bytes([7; 32]);
-
-    fn node(number: u16) -> NodeId {
-        NodeId::new(number).unwrap()
-    }
-
-    fn identity(number: u16) -> Identity {
-        Identity::from_seed(&[u8::try_from(number).unwrap(); 32])
-    }
+    use crate::testing::{CLUSTER, identity, node};
 
     fn voters(numbers: &[u16]) -> BTreeMap<NodeId, PublicKey> {
         numbers.iter().map(|number| (node(*number), identity(*number).public())).collect()

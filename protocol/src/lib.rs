@@ -55,5 +55,8 @@ pub mod sign;
 pub mod state;
 pub mod step;
 pub mod table;
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod testing;
 pub mod usage;
 pub mod wire;

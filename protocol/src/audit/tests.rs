@@ -24,8 +24,9 @@ use crate::outcome::Outcome;
 use crate::request::{Action, Grant, Role};
 use crate::schema::replicated as schema;
 use crate::state::apply;
-use crate::state::members::tests::{World, identity, name};
+use crate::state::members::tests::World;
 use crate::table::{Overlay, read, write_to};
+use crate::testing::{identity, name};
 use crate::wire::{decode, encode};
 
 /// A cluster with a history, and the records of it.

@@ -18,9 +18,10 @@ use crate::outcome::Outcome;
 use crate::request::{Action, Grant, KeyClass, RequestBody, Role, SignedRequest};
 use crate::schema::replicated as schema;
 use crate::state::apply;
-use crate::state::members::tests::{World, add, identity, name};
+use crate::state::members::tests::{World, add};
 use crate::state::records;
 use crate::table::{Overlay, read, write_to};
+use crate::testing::{identity, name};
 use crate::wire::{decode, encode};
 
 fn cluster() -> ClusterId {

@@ -1,7 +1,8 @@
 //! Walking the chain: good links lead on, everything else ends the walk.
 
 use super::*;
-use crate::state::members::tests::{World, add, appoint, dismiss, identity, node, remove};
+use crate::state::members::tests::{World, add, appoint, dismiss, remove};
+use crate::testing::{identity, node};
 
 /// Version 1 adds an administrator, 2 removes one of genesis, 3 adds a voter, 4 removes a voter of genesis.
 fn world() -> World {

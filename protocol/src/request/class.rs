@@ -2,8 +2,6 @@
 
 mod rules;
 
-use std::fmt;
-
 pub use self::rules::{ClassRules, Quorum};
 use super::KeyPolicy;
 
@@ -27,23 +25,18 @@ pub enum KeyClass {
     Tls,
 }
 crate::wire_enum!(KeyClass { 1 => Master, 2 => Kek, 3 => Dek, 4 => Api, 5 => Signing, 6 => Tls });
+impl_names!(KeyClass {
+    Master => "master",
+    Kek => "kek",
+    Dek => "dek",
+    Api => "api",
+    Signing => "signing",
+    Tls => "tls",
+});
 
 impl KeyClass {
     /// All of them.
     pub const ALL: [Self; 6] = [Self::Master, Self::Kek, Self::Dek, Self::Api, Self::Signing, Self::Tls];
-
-    /// Its name.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Master => "master",
-            Self::Kek => "kek",
-            Self::Dek => "dek",
-            Self::Api => "api",
-            Self::Signing => "signing",
-            Self::Tls => "tls",
-        }
-    }
 
     /// The built-in rules that a key of it begins with, unless the cluster or the client says otherwise.
     #[must_use]
@@ -75,12 +68,6 @@ impl KeyClass {
     #[must_use]
     pub const fn quorum(self) -> Quorum {
         if matches!(self, Self::Master) { Quorum::TwoThirds } else { Quorum::Majority }
-    }
-}
-
-impl fmt::Display for KeyClass {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
     }
 }
 

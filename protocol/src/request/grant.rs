@@ -1,7 +1,5 @@
 //! Roles, and the keys on which a client has them.
 
-use std::fmt;
-
 use crate::error::{ErrorCode, Refusal};
 use crate::id::Name;
 use crate::{limits, payload};
@@ -21,33 +19,22 @@ pub enum Role {
     Operator,
 }
 crate::wire_enum!(Role { 1 => Admin, 2 => KeyAdmin, 3 => Signer, 4 => Auditor, 5 => Operator });
+impl_names!(Role {
+    Admin => "admin",
+    KeyAdmin => "key-admin",
+    Signer => "signer",
+    Auditor => "auditor",
+    Operator => "operator",
+});
 
 impl Role {
     /// All of them.
     pub const ALL: [Self; 5] = [Self::Admin, Self::KeyAdmin, Self::Signer, Self::Auditor, Self::Operator];
-    /// Its name on the command line.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Admin => "admin",
-            Self::KeyAdmin => "key-admin",
-            Self::Signer => "signer",
-            Self::Auditor => "auditor",
-            Self::Operator => "operator",
-        }
-    }
-
     /// Whether it lets somebody change the members of the cluster. Such a role is given on all keys, and part of the membership:
     /// who follows that must know whose signatures count.
     #[must_use]
     pub const fn is_steward(self) -> bool {
         matches!(self, Self::Admin | Self::Operator)
-    }
-}
-
-impl fmt::Display for Role {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
     }
 }
 

@@ -12,7 +12,7 @@ use crate::policy::Approval;
 use crate::request::{RequestBody, VerifiedRequest};
 use crate::schema::replicated as schema;
 use crate::table::{Overlay, StoreFault, Tables};
-use crate::wire::{Wire as _, Writer, decode};
+use crate::wire::{Wire as _, decode, joined};
 
 use super::policies::can_be_approved;
 use super::records::{ClientRecord, ClusterRecord};
@@ -55,11 +55,7 @@ impl Consents {
 
 /// Where the consent to what a request names is stored: under key, client, and the digest of all else that says what is signed.
 fn row_of(body: &RequestBody) -> Option<Vec<u8>> {
-    let mut w = Writer::default();
-    body.payload_type.put(&mut w);
-    body.context.put(&mut w);
-    body.messages.put(&mut w);
-    let wanted = tagged_hash("symbolon/consent/v1", &w.finish());
+    let wanted = tagged_hash("symbolon/consent/v1", &joined!(body.payload_type, body.context, body.messages));
     body.key.map(|key| schema::consent(&key, &body.client, &wanted))
 }
 

@@ -1,10 +1,10 @@
 //! Ordered requests about keys.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::error::{ErrorCode, Refusal};
 use crate::genesis::Member;
-use crate::id::{Epoch, KeyId, KeyVersion, Name, NodeId};
+use crate::id::{KeyId, KeyVersion, Name, NodeId};
 use crate::lifecycle::{Event, KeyState, Verdict, decide};
 use crate::outcome::Outcome;
 use crate::request::{Action, KeyPolicy, RequestBody, RosterPlan, VerifiedRequest, VersionSelector};
@@ -142,30 +142,7 @@ fn begin<T: Tables>(
     plan: &RosterPlan,
     expires_ms: Option<u64>,
 ) -> Result<Outcome, Stop> {
-    let version = VersionRecord {
-        number: key.latest,
-        state: KeyState::Pending,
-        created_ms: cluster.time_ms,
-        expires_ms,
-        reason: None,
-        roster: plan.roster.clone(),
-        threshold: plan.threshold,
-        attempts: Vec::new(),
-        epoch: Epoch::FIRST,
-        certificate: None,
-        retiring: None,
-        shares: Vec::new(),
-        stale: BTreeSet::new(),
-        committed_ms: cluster.time_ms,
-        refresh_ms: None,
-        healed: BTreeMap::new(),
-        found: BTreeMap::new(),
-        destruction: None,
-        rotate_ms: None,
-        ends_ms: key.policy.max_age_ms.map(|age| cluster.time_ms.saturating_add(age)),
-        grace_ends_ms: None,
-        uses: 0,
-    };
+    let version = VersionRecord::pending(key, plan, cluster.time_ms, expires_ms);
     tables.put(schema::key_record(&key.id), key);
     tables.put(schema::version(&key.id, key.latest), &version);
     turns::begin(tables, operations::first(cluster, key, plan))?;

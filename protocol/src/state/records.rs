@@ -10,7 +10,7 @@ use crate::id::{ClusterId, Digest, Epoch, KeyId, KeyVersion, Name, NodeId, Thres
 use crate::identity::{PublicKey, Signature};
 use crate::lifecycle::KeyState;
 use crate::outcome::Outcome;
-use crate::request::{Credentials, Grant, KeyPolicy, Purpose, Suite};
+use crate::request::{Credentials, Grant, KeyPolicy, Purpose, RosterPlan, Suite};
 use crate::schema::replicated as schema;
 use crate::table::{StoreFault, Tables, read, rows};
 use crate::wire::encode;
@@ -207,6 +207,33 @@ crate::wire_struct!(VersionRecord {
 });
 
 impl VersionRecord {
+    /// The newest version of a key, when its generation begins.
+    pub(crate) fn pending(key: &KeyRecord, plan: &RosterPlan, time_ms: u64, expires_ms: Option<u64>) -> Self {
+        Self {
+            number: key.latest,
+            state: KeyState::Pending,
+            created_ms: time_ms,
+            expires_ms,
+            reason: None,
+            roster: plan.roster.clone(),
+            threshold: plan.threshold,
+            attempts: Vec::new(),
+            epoch: Epoch::FIRST,
+            certificate: None,
+            retiring: None,
+            shares: Vec::new(),
+            stale: BTreeSet::new(),
+            committed_ms: time_ms,
+            refresh_ms: None,
+            healed: BTreeMap::new(),
+            found: BTreeMap::new(),
+            destruction: None,
+            rotate_ms: None,
+            ends_ms: key.policy.max_age_ms.map(|age| time_ms.saturating_add(age)),
+            grace_ends_ms: None,
+            uses: 0,
+        }
+    }
     /// What the epoch that signs was certified as.
     #[must_use]
     pub fn core(&self) -> Option<&CertificateCore> {

@@ -6,29 +6,17 @@ use super::*;
 use crate::audit::Anchor;
 use crate::contribute::Standing;
 use crate::error::ErrorCode;
-use crate::id::{KeyId, KeyVersion, Threshold};
+use crate::id::{KeyId, KeyVersion};
 use crate::lifecycle::KeyState;
 use crate::limits;
 use crate::outcome::Outcome;
-use crate::request::{
-    KeyPolicy, MessageDigest, Purpose, RequestBody, RosterPlan, SignedRequest, Suite, VersionSelector,
-};
+use crate::request::{MessageDigest, Purpose, RequestBody, SignedRequest, VersionSelector};
 use crate::sign::arithmetic::testing::core_of;
 use crate::state::anchors::anchor_of;
 use crate::state::log_key::{LOG_KEY, log_key};
-use crate::state::members::tests::node;
 use crate::state::records::{StoredCertificate, VersionRecord};
 use crate::state::{operation_id, revocations};
-
-fn plan(threshold: usize, holders: u16) -> RosterPlan {
-    let threshold = Threshold::new(threshold, usize::from(holders)).unwrap();
-    RosterPlan { roster: (1..=holders).map(node).collect(), spares: Vec::new(), threshold }
-}
-
-fn create(text: &str, plan: RosterPlan) -> Action {
-    let (tags, policy) = (BTreeMap::new(), KeyPolicy::default());
-    Action::CreateKey { name: name(text), suite: Suite::Ed25519, plan, tags, expires_ms: None, policy, ceremony: None }
-}
+use crate::testing::{create_key, node, plan};
 
 /// A request with another purpose or key than the world's requests have.
 fn request(world: &mut World, by: u16, action: Action, change: impl FnOnce(&mut RequestBody)) -> SignedRequest {
@@ -75,13 +63,13 @@ fn activate(world: &mut World, key: KeyId, version: KeyVersion) {
 fn name_and_purpose_of_the_log_key_belong_together() {
     let mut world = World::new(5);
     let invalid = Err(ErrorCode::InvalidArgument);
-    assert_eq!(order(&mut world, 100, create(LOG_KEY, plan(4, 5)), |_| {}), invalid);
-    assert_eq!(order(&mut world, 100, create("other", plan(4, 5)), for_log), invalid);
-    assert_eq!(order(&mut world, 100, create(LOG_KEY, plan(3, 5)), for_log), invalid, "too few");
+    assert_eq!(order(&mut world, 100, create_key(LOG_KEY, plan(4, 5)), |_| {}), invalid);
+    assert_eq!(order(&mut world, 100, create_key("other", plan(4, 5)), for_log), invalid);
+    assert_eq!(order(&mut world, 100, create_key(LOG_KEY, plan(3, 5)), for_log), invalid, "too few");
     assert!(log_key(&world.tables).unwrap().is_none());
-    assert!(matches!(order(&mut world, 100, create(LOG_KEY, plan(4, 5)), for_log), Ok(Outcome::Generating { .. })));
+    assert!(matches!(order(&mut world, 100, create_key(LOG_KEY, plan(4, 5)), for_log), Ok(Outcome::Generating { .. })));
     assert_eq!(log_key(&world.tables).unwrap().map(|key| key.purpose), Some(Purpose::Checkpoint));
-    assert_eq!(order(&mut world, 100, create(LOG_KEY, plan(4, 5)), for_log), Err(ErrorCode::AlreadyExists));
+    assert_eq!(order(&mut world, 100, create_key(LOG_KEY, plan(4, 5)), for_log), Err(ErrorCode::AlreadyExists));
 }
 
 #[test]
@@ -89,8 +77,8 @@ fn the_log_key_is_kept_by_administrators_and_not_taken_away() {
     let mut world = World::new(3);
     let grant = Grant { role: Role::KeyAdmin, keys: "*".to_owned() };
     world.ask(Action::AddClient { name: name("keeper"), key: identity(110).public(), grant });
-    assert_eq!(order(&mut world, 110, create(LOG_KEY, plan(2, 3)), for_log), Err(ErrorCode::PermissionDenied));
-    let made = order(&mut world, 100, create(LOG_KEY, plan(2, 3)), for_log);
+    assert_eq!(order(&mut world, 110, create_key(LOG_KEY, plan(2, 3)), for_log), Err(ErrorCode::PermissionDenied));
+    let made = order(&mut world, 100, create_key(LOG_KEY, plan(2, 3)), for_log);
     let Ok(Outcome::Generating { key, version }) = made else { unreachable!("{made:?}") };
     activate(&mut world, key, version);
     let of_key = |body: &mut RequestBody| (body.key, body.version) = (Some(key), VersionSelector::Active);
@@ -109,7 +97,7 @@ fn the_log_key_is_kept_by_administrators_and_not_taken_away() {
 #[test]
 fn only_members_ask_for_its_signature_and_only_for_statements() {
     let mut world = World::new(3);
-    let made = order(&mut world, 100, create(LOG_KEY, plan(2, 3)), for_log);
+    let made = order(&mut world, 100, create_key(LOG_KEY, plan(2, 3)), for_log);
     let Ok(Outcome::Generating { key, version }) = made else { unreachable!("{made:?}") };
     activate(&mut world, key, version);
     let cluster = world.genesis.cluster_id();
@@ -137,7 +125,7 @@ fn only_members_ask_for_its_signature_and_only_for_statements() {
 #[test]
 fn a_request_for_the_history_says_nothing_of_other_keys() {
     let mut world = World::new(3);
-    let made = order(&mut world, 100, create("release", plan(2, 3)), |_| ());
+    let made = order(&mut world, 100, create_key("release", plan(2, 3)), |_| ());
     let Ok(Outcome::Generating { key, version }) = made else { unreachable!("{made:?}") };
     activate(&mut world, key, version);
     let request = request(&mut world, 1, Action::Sign, |body| {
@@ -175,7 +163,7 @@ fn an_anchor_goes_on_from_the_last_one() {
 #[test]
 fn what_was_revoked_stands_in_the_list_from_its_entry_on() {
     let mut world = World::new(3);
-    let made = order(&mut world, 100, create("release", plan(2, 3)), |_| {});
+    let made = order(&mut world, 100, create_key("release", plan(2, 3)), |_| {});
     let Ok(Outcome::Generating { key, version }) = made else { unreachable!("{made:?}") };
     activate(&mut world, key, version);
     let of_key = |body: &mut RequestBody| (body.key, body.version) = (Some(key), VersionSelector::All);

@@ -14,20 +14,11 @@ use super::{Lease, Notice, Position, Quorums, SignedPosition};
 use crate::contribute::Clocks;
 use crate::error::ErrorCode;
 use crate::id::{BootId, ClusterId, Digest, NodeId};
-use crate::identity::{Identity, tagged_hash};
+use crate::identity::tagged_hash;
 use crate::limits;
 use crate::schema::replicated as schema;
+use crate::testing::{CLUSTER, identity, node};
 use crate::wire::encode;
-
-const CLUSTER: ClusterId = ClusterId::from_bytes([7; 32]);
-
-fn node(number: u16) -> NodeId {
-    NodeId::new(number).unwrap()
-}
-
-fn identity(number: u16) -> Identity {
-    Identity::from_seed(&[u8::try_from(number).unwrap(); 32])
-}
 
 /// The root at an index of a history; histories with another number differ everywhere.
 fn root(history: u8, index: u64) -> Digest {

@@ -1,18 +1,15 @@
 //! Whether a change of a key that comes again shows the right gone.
 
-use std::collections::BTreeSet;
-
 use super::*;
 use crate::entry::{Entry, LogEntry, Payload};
 use crate::fresh::Placed;
-use crate::id::{Epoch, KeyId, KeyVersion, RequestId, Threshold};
-use crate::lifecycle::KeyState;
+use crate::id::{KeyId, RequestId};
 use crate::outcome::Outcome;
-use crate::request::{Action, KeyPolicy, Purpose, RequestBody, SignedRequest, Suite, VersionSelector};
+use crate::request::{Action, RequestBody, SignedRequest, VersionSelector};
 use crate::state::apply;
-use crate::state::members::tests::{World, name};
-use crate::state::records::{KeyRecord, Schedules, VersionRecord};
+use crate::state::members::tests::World;
 use crate::table::{Overlay, write_to};
+use crate::testing::{active_key, plan};
 
 const NOW: u64 = 1_800_000_000_000;
 const EXPIRES: u64 = NOW + 60_000;
@@ -27,66 +24,19 @@ struct Scene {
 impl Scene {
     fn new() -> Self {
         let mut world = World::new(3);
-        let (number, epoch) = (KeyVersion::FIRST, Epoch::FIRST);
-        let key = KeyRecord {
-            id: KEY,
-            name: name("release"),
-            purpose: Purpose::Sign,
-            suite: Suite::Ed25519,
-            tags: BTreeMap::new(),
-            parent: None,
-            created_by: name("alice"),
-            created_ms: NOW,
-            current: Some(number),
-            latest: number,
-            policy: KeyPolicy::default(),
-            lowered: None,
-            schedules: Schedules::default(),
-        };
-        let version = VersionRecord {
-            number,
-            state: KeyState::Active,
-            created_ms: NOW,
-            expires_ms: None,
-            reason: None,
-            roster: vec![node(1), node(2)],
-            threshold: Threshold::new(2, 2).unwrap(),
-            attempts: Vec::new(),
-            epoch,
-            certificate: None,
-            retiring: None,
-            shares: Vec::new(),
-            stale: BTreeSet::new(),
-            committed_ms: NOW,
-            refresh_ms: None,
-            healed: BTreeMap::new(),
-            found: BTreeMap::new(),
-            destruction: None,
-            rotate_ms: None,
-            ends_ms: None,
-            grace_ends_ms: None,
-            uses: 0,
-        };
+        let (key, version) = active_key(KEY, "release", "alice", &plan(2, 2), NOW);
         world.tables.insert(schema::key_record(&KEY), encode(&key));
-        world.tables.insert(schema::version(&KEY, number), encode(&version));
+        world.tables.insert(schema::version(&KEY, version.number), encode(&version));
         // Behind the start certificate.
         Self { world, index: 1 }
     }
 
     fn request(&self, id: u8, action: Action) -> SignedRequest {
         let body = RequestBody {
-            cluster: self.world.genesis.cluster_id(),
-            client: identity(100).public(),
             request_id: RequestId::from_bytes([id; 16]),
-            not_before_ms: NOW,
-            expires_ms: EXPIRES,
-            action,
             key: Some(KEY),
             version: VersionSelector::Active,
-            purpose: Purpose::Sign,
-            payload_type: "raw".to_owned(),
-            context: BTreeMap::new(),
-            messages: Vec::new(),
+            ..RequestBody::for_test(self.world.genesis.cluster_id(), identity(100).public(), NOW, action)
         };
         SignedRequest::sign(&body, &identity(100))
     }

@@ -3,27 +3,18 @@
 use super::*;
 use crate::entry::{Entry, LogEntry, Payload};
 use crate::fresh::Placed;
-use crate::id::{KeyId, Name, Threshold};
+use crate::id::KeyId;
 use crate::outcome::Outcome;
 use crate::payload::{ContentRule, Pattern, Sshsig};
-use crate::request::{Action, KeyPolicy, RequestBody, RosterPlan, SignedRequest, Suite};
+use crate::request::{Action, KeyPolicy, RequestBody, SignedRequest};
 use crate::state::apply;
 use crate::state::members::tests::World as Members;
 use crate::table::Overlay;
+use crate::testing::{create_key, plan};
 use crate::wire::decode;
 
 fn create(world: &mut Members) -> KeyId {
-    let plan =
-        RosterPlan { roster: [1, 2, 3].map(node).into(), spares: Vec::new(), threshold: Threshold::new(2, 3).unwrap() };
-    let outcome = world.ask(Action::CreateKey {
-        name: Name::new("git").unwrap(),
-        suite: Suite::Ed25519,
-        plan,
-        tags: BTreeMap::new(),
-        expires_ms: None,
-        policy: KeyPolicy::default(),
-        ceremony: None,
-    });
+    let outcome = world.ask(create_key("git", plan(2, 3)));
     let Outcome::Generating { key, .. } = outcome else { unreachable!("{outcome:?}") };
     key
 }

@@ -5,41 +5,24 @@ use std::collections::BTreeSet;
 use super::*;
 use crate::entry::{Entry, LogEntry, Payload};
 use crate::fresh::{Claim, Enforced, Expected, Place, Placed, Report};
-use crate::genesis::{Genesis, Member, MemberRole};
+use crate::genesis::{Genesis, MemberRole};
 use crate::history::{self, Leaf};
-use crate::id::{Name, RequestId};
 use crate::membership::Followed;
 use crate::outcome::Outcome;
-use crate::request::{Action, Grant, Purpose, RequestBody, Role, SignedRequest, VersionSelector};
+use crate::request::{Action, Grant, RequestBody, Role, SignedRequest};
 use crate::state::links::endorsements_beside;
 use crate::state::members::tests::{World as Members, add, replace};
 use crate::state::records::ClientRecord;
 use crate::state::{apply, records};
 use crate::table::{Overlay, write_to};
+use crate::testing::{self, member, name};
 
 const NOW: u64 = 1_800_000_000_000;
 
-fn name(text: &str) -> Name {
-    Name::new(text).unwrap()
-}
-
 fn genesis() -> Genesis {
-    let member = |number: u16| Member {
-        name: name(&format!("node{number}")),
-        key: identity(number).public(),
-        peer_address: format!("node{number}:1"),
-        client_address: format!("node{number}:2"),
-        zone: String::new(),
-        role: if number == 6 { MemberRole::Learner } else { MemberRole::Voter },
-    };
-    let administrators = BTreeMap::from([(name("alice"), identity(100).public())]);
-    Genesis {
-        name: name("test"),
-        members: (1..=6).map(|number| (node(number), member(number))).collect(),
-        administrators,
-        checkpoint_entries: 4096,
-        salt: [7; 16],
-    }
+    let mut genesis = testing::genesis(5, &["alice"]);
+    genesis.members.insert(node(6), member(6, MemberRole::Learner));
+    genesis
 }
 
 /// The history of a cluster in which alice removes bob at index 3.
@@ -54,20 +37,7 @@ struct Scene {
 const INDEX: u64 = 3;
 
 fn request(genesis: &Genesis, action: Action) -> SignedRequest {
-    let body = RequestBody {
-        cluster: genesis.cluster_id(),
-        client: identity(100).public(),
-        request_id: RequestId::from_bytes([3; 16]),
-        not_before_ms: NOW,
-        expires_ms: NOW + 60_000,
-        action,
-        key: None,
-        version: VersionSelector::All,
-        purpose: Purpose::Sign,
-        payload_type: "raw".to_owned(),
-        context: BTreeMap::new(),
-        messages: Vec::new(),
-    };
+    let body = RequestBody::for_test(genesis.cluster_id(), identity(100).public(), NOW, action);
     SignedRequest::sign(&body, &identity(100))
 }
 

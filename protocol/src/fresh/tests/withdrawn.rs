@@ -5,26 +5,19 @@ use crate::fresh::withdrawn::means_current;
 use crate::fresh::{Subject, Withdrawals};
 use crate::id::{KeyId, KeyVersion, RequestId};
 use crate::outcome::Outcome;
-use crate::request::{Action, Purpose, RequestBody, SignedRequest, VerifiedRequest, VersionSelector};
+use crate::request::{Action, RequestBody, SignedRequest, VerifiedRequest, VersionSelector};
 use crate::state::records::RequestRecord;
 
 const NOW: u64 = 1_800_000_000_000;
 const KEY: KeyId = KeyId::from_bytes([5; 32]);
 
 fn body(client: u16, action: Action, id: u8) -> RequestBody {
+    let body = RequestBody::for_test(CLUSTER, identity(client).public(), NOW, action);
     RequestBody {
-        cluster: CLUSTER,
-        client: identity(client).public(),
         request_id: RequestId::from_bytes([id; 16]),
-        not_before_ms: NOW,
-        expires_ms: NOW + 60_000,
-        action,
         key: Some(KEY),
         version: VersionSelector::Active,
-        purpose: Purpose::Sign,
-        payload_type: "raw".to_owned(),
-        context: BTreeMap::new(),
-        messages: Vec::new(),
+        ..body
     }
 }
 

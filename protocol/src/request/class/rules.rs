@@ -19,20 +19,11 @@ pub enum Quorum {
     All,
 }
 crate::wire_enum!(Quorum { 1 => Majority, 2 => TwoThirds, 3 => All });
+impl_names!(Quorum { Majority => "majority", TwoThirds => "two-thirds", All => "all" });
 
 impl Quorum {
     /// All of them.
     pub const ALL: [Self; 3] = [Self::Majority, Self::TwoThirds, Self::All];
-
-    /// Its name.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Majority => "majority",
-            Self::TwoThirds => "two-thirds",
-            Self::All => "all",
-        }
-    }
 
     /// The least threshold for so many holders.
     #[must_use]
@@ -43,12 +34,6 @@ impl Quorum {
             Self::Majority | Self::TwoThirds => half,
             Self::All => holders,
         }
-    }
-}
-
-impl fmt::Display for Quorum {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
     }
 }
 

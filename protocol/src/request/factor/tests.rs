@@ -5,12 +5,7 @@ use ed25519_dalek::{Signer as _, SigningKey};
 use super::*;
 use crate::id::Name;
 use crate::request::{Action, RequestBody, VerifiedRequest};
-
-const CLUSTER: ClusterId = ClusterId::from_bytes([7; 32]);
-
-fn identity(seed: u8) -> Identity {
-    Identity::from_seed(&[seed; 32])
-}
+use crate::testing::{CLUSTER, identity};
 
 /// A request of the identity 1.
 fn request() -> SignedRequest {

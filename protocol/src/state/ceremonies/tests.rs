@@ -2,12 +2,12 @@
 
 use super::*;
 use crate::entry::Payload;
-use crate::id::Threshold;
 use crate::limits;
-use crate::request::{Grant, KeyPolicy, Participant, Role, RosterPlan, Suite};
+use crate::request::{Grant, KeyPolicy, Participant, Role};
 use crate::sign::arithmetic::testing::core_of;
-use crate::state::members::tests::{World, identity, name, node};
+use crate::state::members::tests::World;
 use crate::state::records::{KeyRecord, StoredCertificate};
+use crate::testing::{create_key_with, identity, name, node, plan};
 use crate::wire::encode;
 
 /// Who answers for the nodes 1 and 2.
@@ -31,16 +31,7 @@ fn ceremony() -> KeyCeremony {
 }
 
 fn create(ceremony: KeyCeremony) -> Action {
-    let roster: Vec<NodeId> = (1..=3).map(node).collect();
-    Action::CreateKey {
-        name: name("ca"),
-        suite: Suite::Ed25519,
-        plan: RosterPlan { threshold: Threshold::new(2, roster.len()).unwrap(), roster, spares: Vec::new() },
-        tags: BTreeMap::new(),
-        expires_ms: None,
-        policy: KeyPolicy::default(),
-        ceremony: Some(ceremony),
-    }
+    create_key_with("ca", plan(2, 3), KeyPolicy::default(), Some(ceremony))
 }
 
 fn world() -> World {

@@ -4,7 +4,8 @@ use super::*;
 use crate::entry::Payload;
 use crate::limits;
 use crate::request::{Action, RequestSignature, SignedRequest};
-use crate::state::members::tests::{World, dismiss, identity, name};
+use crate::state::members::tests::{World, dismiss};
+use crate::testing::{identity, name};
 
 /// Second credentials of `root` (100) and `second` (101).
 const OF_ROOT: u16 = 200;

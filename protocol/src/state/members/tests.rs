@@ -8,37 +8,14 @@ use super::*;
 use crate::entry::{Entry, LogEntry, Payload};
 use crate::genesis::NewStore;
 use crate::id::RequestId;
-use crate::identity::{Domain, Identity};
+use crate::identity::Domain;
 use crate::membership::{Endorsement, Followed, Link};
 use crate::request::SignedRequest;
 use crate::request::{Grant, RequestBody, Role};
 use crate::state::apply;
 use crate::state::links::{is_proved, links_after, owed_endorsements, version_at};
 use crate::table::write_to;
-
-pub(crate) fn node(number: u16) -> NodeId {
-    NodeId::new(number).unwrap()
-}
-
-pub(crate) fn name(text: &str) -> Name {
-    Name::new(text).unwrap()
-}
-
-/// Of a node by its number; of administrators from 100 on.
-pub(crate) fn identity(number: u16) -> Identity {
-    Identity::from_seed(&[u8::try_from(number).unwrap(); 32])
-}
-
-pub(crate) fn member(number: u16, role: MemberRole) -> Member {
-    Member {
-        name: name(&format!("node{number}")),
-        key: identity(number).public(),
-        peer_address: format!("node{number}:1"),
-        client_address: format!("node{number}:2"),
-        zone: String::new(),
-        role,
-    }
-}
+use crate::testing::{genesis, identity, member, name, node};
 
 pub(super) fn store(number: u16) -> StoreId {
     StoreId::from_bytes([u8::try_from(number).unwrap(); 16])
@@ -86,15 +63,7 @@ impl World {
     }
 
     pub(crate) fn at(state_version: u32, voters: u16) -> Self {
-        let genesis = Genesis {
-            name: name("test"),
-            members: (1..=voters).map(|number| (node(number), member(number, MemberRole::Voter))).collect(),
-            administrators: [("root", 100), ("second", 101)]
-                .map(|(text, key)| (name(text), identity(key).public()))
-                .into(),
-            checkpoint_entries: limits::CHECKPOINT_ENTRIES,
-            salt: [7; 16],
-        };
+        let genesis = genesis(voters, &["root", "second"]);
         let tables = records::initial(&genesis);
         let mut world = Self { genesis, tables, index: 0, requests: 0 };
         let answers = (1..=voters).map(|number| new_store(&world.genesis, number, state_version));

@@ -18,7 +18,7 @@ use crate::certificate::{CertificateCore, Ready};
 use crate::entry::{Entry, LogEntry, Payload};
 use crate::error::{Detail, ErrorCode};
 use crate::generate::{Ceremony, FaultKind, FaultReport, ShareSecret, Vote};
-use crate::genesis::{Genesis, MemberRole};
+use crate::genesis::Genesis;
 use crate::id::{Digest, Epoch, KeyId, KeyVersion, NodeId, OperationId, RequestId, Threshold};
 use crate::identity::Domain;
 use crate::lifecycle::KeyState;
@@ -26,12 +26,12 @@ use crate::limits;
 use crate::outcome::Outcome;
 use crate::pop::Pop;
 use crate::redistribute::Chosen;
-use crate::request::{Action, KeyPolicy, RequestBody, RosterPlan, SignedRequest, Suite, VersionSelector};
+use crate::request::{Action, KeyPolicy, RequestBody, RosterPlan, SignedRequest, VersionSelector};
 use crate::schema::replicated as schema;
-use crate::state::members::tests::{identity, member, name, node};
 use crate::state::records::{self, ClusterRecord, KeyRecord, OperationRecord, VersionRecord};
 use crate::state::{ACTIVATED, apply, due_rotations, next_operations, operation_id};
 use crate::table::{Overlay, read, write_to};
+use crate::testing::{create_key, genesis, identity, name, node, plan};
 use crate::wire::encode;
 
 /// Results of an attempt, told apart by their transcripts.
@@ -81,16 +81,6 @@ fn ready_for(core: CertificateCore, by: u16) -> Vote {
     Vote::Ready { node, core, ready: Ready { possession, signature } }
 }
 
-fn genesis(members: u16) -> Genesis {
-    Genesis {
-        name: name("test"),
-        members: (1..=members).map(|number| (node(number), member(number, MemberRole::Voter))).collect(),
-        administrators: BTreeMap::from([(name("admin"), identity(100).public())]),
-        checkpoint_entries: limits::CHECKPOINT_ENTRIES,
-        salt: [7; 16],
-    }
-}
-
 /// A cluster in which nodes 1 to n generate the first version of a key; the spares come after them.
 struct Bench {
     genesis: Genesis,
@@ -102,21 +92,11 @@ struct Bench {
 
 impl Bench {
     fn new(n: u16, t: usize, spares: u16) -> Self {
-        let genesis = genesis(n + spares);
+        let genesis = genesis(n + spares, &["admin"]);
         let mut tables = records::initial(&genesis);
         let started = ClusterRecord { started: true, ..records::cluster(&tables).unwrap() };
         tables.insert(schema::cluster(), encode(&started));
-        let threshold = Threshold::new(t, usize::from(n)).unwrap();
-        let plan = RosterPlan { roster: nodes(1..=n), spares: nodes(n + 1..=n + spares), threshold };
-        let action = Action::CreateKey {
-            name: name("release"),
-            suite: Suite::Ed25519,
-            plan,
-            tags: BTreeMap::new(),
-            expires_ms: None,
-            policy: KeyPolicy::default(),
-            ceremony: None,
-        };
+        let action = create_key("release", RosterPlan { spares: nodes(n + 1..=n + spares), ..plan(t, n) });
         let body = RequestBody::for_test(genesis.cluster_id(), identity(100).public(), 1_000, action);
         let create = SignedRequest::sign(&body, &identity(100));
         let key = create.verify(&genesis.cluster_id()).unwrap().key_id();

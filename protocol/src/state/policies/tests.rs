@@ -10,7 +10,8 @@ use crate::entry::Payload;
 use crate::genesis::MemberRole;
 use crate::request::{Action, Grant, Role};
 use crate::state::decide_right;
-use crate::state::members::tests::{World, add, appoint, dismiss, identity, name, remove as remove_member};
+use crate::state::members::tests::{World, add, appoint, dismiss, remove as remove_member};
+use crate::testing::{identity, name};
 
 fn put(policy: &str, text: &str) -> Action {
     Action::PutPolicy { name: name(policy), text: text.to_owned() }

@@ -5,7 +5,8 @@ use crate::entry::Payload;
 use crate::fresh::Subject;
 use crate::genesis::MemberRole;
 use crate::request::{CredentialKind, Grant, RequestSignature, Role};
-use crate::state::members::tests::{World, add, dismiss, identity, name};
+use crate::state::members::tests::{World, add, dismiss};
+use crate::testing::{identity, name};
 
 const ALICE: u16 = 110;
 const BOB: u16 = 111;

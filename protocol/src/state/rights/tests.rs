@@ -6,32 +6,16 @@ use super::*;
 use crate::audit::question::Question;
 use crate::events::question::Filter;
 use crate::genesis::MemberRole;
-use crate::id::{Digest, NodeId, OperationId, RequestId, Threshold};
+use crate::id::{Digest, OperationId, RequestId};
 use crate::policy::{check, is_about_key};
 use crate::request::properties::{Effect, Properties};
-use crate::request::{CredentialKind, Grant, KeyClass, KeyPolicy, Path, Planned, Role, RosterPlan, Suite};
-use crate::state::members::tests::{World, add, appoint, identity, name, node, remove, replace};
+use crate::request::{CredentialKind, Grant, KeyClass, KeyPolicy, Path, Planned, Role};
+use crate::state::members::tests::{World, add, appoint, remove, replace};
+use crate::testing::{create_key, identity, name, node, plan};
 use crate::wire::{WireError, decode};
 
 /// The key that exists.
 const KEY: &str = "team/one";
-
-fn plan() -> RosterPlan {
-    let roster: Vec<NodeId> = (1..=3).map(node).collect();
-    RosterPlan { threshold: Threshold::new(2, roster.len()).unwrap(), roster, spares: Vec::new() }
-}
-
-fn create(key: &str) -> Action {
-    Action::CreateKey {
-        name: name(key),
-        suite: Suite::Ed25519,
-        plan: plan(),
-        tags: BTreeMap::new(),
-        expires_ms: None,
-        policy: KeyPolicy::default(),
-        ceremony: None,
-    }
-}
 
 /// At least one for each row of the table.
 fn actions() -> Vec<Action> {
@@ -39,8 +23,8 @@ fn actions() -> Vec<Action> {
     let grant = Grant { role: Role::Auditor, keys: "*".to_owned() };
     let digest = Digest::from_bytes([3; 32]);
     vec![
-        create(KEY),
-        Action::RotateKey { plan: plan(), expires_ms: None },
+        create_key(KEY, plan(2, 3)),
+        Action::RotateKey { plan: plan(2, 3), expires_ms: None },
         Action::SuspendKey,
         Action::ResumeKey,
         Action::RevokeKey { reason: "lost".to_owned() },
@@ -58,7 +42,7 @@ fn actions() -> Vec<Action> {
         Action::ListClients { after, limit },
         Action::UpgradeCluster { to: 2 },
         Action::RefreshKey { absent: Vec::new() },
-        Action::ReshareKey { plan: plan(), absent: Vec::new() },
+        Action::ReshareKey { plan: plan(2, 3), absent: Vec::new() },
         Action::SetKeyPolicy { policy: KeyPolicy::default() },
         Action::SetKeyPolicy { policy: KeyPolicy { rotate_every_ms: Some(90_000), ..KeyPolicy::default() } },
         Action::ScheduleKey { at_ms: 1, planned: Planned::Rotate },
@@ -109,7 +93,7 @@ fn decided(world: &World, id: KeyId, grants: &[Grant], action: Action) -> Result
 /// A cluster with that key.
 fn with_key() -> (World, KeyId) {
     let mut world = World::new(3);
-    let request = world.signed(100, create(KEY));
+    let request = world.signed(100, create_key(KEY, plan(2, 3)));
     let key = request.verify(&world.genesis.cluster_id()).unwrap().key_id();
     world.order(crate::entry::Payload::Request(request));
     (world, key)

@@ -18,11 +18,12 @@ use crate::request::{
     Action, CredentialKind, Grant, KeyClass, Planned, Purpose, Quorum, Role, SignatureRole, Suite, VersionSelector,
 };
 use crate::schema::replicated as schema;
-use crate::state::members::tests::{World, add, identity, name, new_store, replace};
+use crate::state::members::tests::{World, add, new_store, replace};
 use crate::state::proposals::Voice;
 use crate::state::records::{ClusterRecord, RequestRecord, Trigger};
 use crate::state::{apply, case_of, decide_right, rehearse};
 use crate::table::{OrderedWrites, Overlay, read};
+use crate::testing::{identity, name};
 use crate::wire::{Reader, WireError, encode};
 
 /// A made-up version that lacks most of what this release can decode.

@@ -3,8 +3,9 @@
 use super::*;
 use crate::id::Threshold;
 use crate::lifecycle::KeyState;
-use crate::request::{KeyPolicy, RosterPlan, Suite};
+use crate::request::RosterPlan;
 use crate::state::records::ShareSet;
+use crate::testing::{create_key, plan};
 
 /// Writes a version as an entry would, and lets the index follow.
 fn put_version(world: &mut World, key: KeyId, shares: Vec<ShareSet>) {
@@ -29,17 +30,7 @@ fn share_set(epoch: u32, holders: &[u16], erased: &[u16]) -> ShareSet {
 }
 
 fn create(world: &mut World, text: &str) -> KeyId {
-    let roster: Vec<NodeId> = [1, 2, 3].map(node).into();
-    let action = Action::CreateKey {
-        name: name(text),
-        suite: Suite::Ed25519,
-        plan: RosterPlan { roster, spares: vec![node(4)], threshold: Threshold::new(2, 3).unwrap() },
-        tags: BTreeMap::new(),
-        expires_ms: None,
-        policy: KeyPolicy::default(),
-        ceremony: None,
-    };
-    match world.ask(action) {
+    match world.ask(create_key(text, RosterPlan { spares: vec![node(4)], ..plan(2, 3) })) {
         Outcome::Generating { key, .. } => key,
         outcome => panic!("{outcome:?}"),
     }

@@ -4,24 +4,12 @@ use super::*;
 use crate::error::Refusal;
 use crate::request::{ClassRules, KeyClass, Quorum};
 use crate::state::classes;
+use crate::testing::create_key_with;
 
 const CLASS: KeyClass = KeyClass::Api;
 
-fn plan(threshold: usize, holders: u16) -> RosterPlan {
-    let threshold = Threshold::new(threshold, usize::from(holders)).unwrap();
-    RosterPlan { roster: nodes(1..=holders), spares: Vec::new(), threshold }
-}
-
 fn create(key: &str, policy: &KeyPolicy, plan: RosterPlan) -> Action {
-    Action::CreateKey {
-        name: name(key),
-        suite: Suite::Ed25519,
-        plan,
-        tags: BTreeMap::new(),
-        expires_ms: None,
-        policy: policy.clone(),
-        ceremony: None,
-    }
+    create_key_with(key, plan, policy.clone(), None)
 }
 
 fn reshare(threshold: usize, holders: u16) -> Action {

@@ -10,9 +10,9 @@ use crate::id::{Digest, KeyId, RequestId};
 use crate::request::{
     CredentialKind, KeyClass, KeyPolicy, MessageDigest, RequestBody, RequestSignature, SignedRequest,
 };
-use crate::state::members::tests::node;
 use crate::state::proposals::{ProposalRecord, ProposalState};
 use crate::state::records::{self, KeyRecord};
+use crate::testing::node;
 
 /// The client that asks for signatures, and its second credential.
 const CI: u16 = 110;

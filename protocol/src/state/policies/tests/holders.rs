@@ -5,14 +5,12 @@ use crate::contribute::{Clocks, Standing, may_contribute};
 use crate::fresh::Fresh;
 use crate::id::RequestId;
 use crate::identity::Identity;
-use crate::lifecycle::KeyState;
 use crate::request::{
-    CredentialKind, KeyPolicy, MessageDigest, Purpose, RequestBody, RequestSignature, SignedRequest, VerifiedRequest,
-    VersionSelector,
+    CredentialKind, MessageDigest, RequestBody, RequestSignature, SignedRequest, VerifiedRequest, VersionSelector,
 };
 use crate::sign::arithmetic::testing::core_of;
-use crate::state::members::tests::node;
-use crate::state::records::{KeyRecord, Schedules, StoredCertificate, VersionRecord};
+use crate::state::records::{KeyRecord, StoredCertificate};
+use crate::testing::{active_key, node, plan};
 
 /// Monday, 4 January 2027, 09:30 UTC.
 const MONDAY: u64 = 1_799_055_000_000;
@@ -22,46 +20,9 @@ const HOUR: u64 = 3_600_000;
 pub(super) fn with_key(world: &mut World) -> KeyRecord {
     world.ask(register("ci", 110, Role::Signer));
     let core = core_of([1; 32], 2, &[1, 2, 3].map(|number| (node(number), [2; 32])));
-    let key = KeyRecord {
-        id: core.key,
-        name: core.name.clone(),
-        purpose: Purpose::Sign,
-        suite: core.suite,
-        tags: BTreeMap::new(),
-        parent: None,
-        created_by: name("root"),
-        created_ms: 0,
-        current: Some(core.version),
-        latest: core.version,
-        policy: KeyPolicy::default(),
-        lowered: None,
-        schedules: Schedules::default(),
-    };
+    let (key, mut version) = active_key(core.key, core.name.as_str(), "root", &plan(2, 3), 0);
     let (ready, activated, heads) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-    let version = VersionRecord {
-        number: core.version,
-        state: KeyState::Active,
-        created_ms: 0,
-        expires_ms: None,
-        reason: None,
-        roster: core.roster.clone(),
-        threshold: core.threshold,
-        attempts: Vec::new(),
-        epoch: core.epoch,
-        certificate: Some(StoredCertificate { core, ready, activated, heads }),
-        retiring: None,
-        shares: Vec::new(),
-        stale: BTreeSet::new(),
-        committed_ms: 0,
-        refresh_ms: None,
-        healed: BTreeMap::new(),
-        found: BTreeMap::new(),
-        destruction: None,
-        rotate_ms: None,
-        ends_ms: None,
-        grace_ends_ms: None,
-        uses: 0,
-    };
+    version.certificate = Some(StoredCertificate { core, ready, activated, heads });
     world.tables.insert(schema::version(&key.id, version.number), encode(&version));
     world.tables.insert(schema::key_record(&key.id), encode(&key));
     key
