@@ -113,7 +113,7 @@ impl<G: Group> Attempt<G> {
         if let State::Generating(machine) = &self.state { Some(machine.waiting_for()) } else { None }
     }
 
-    /// Takes an input. Nothing is started, repeated or voted unless the attempt still runs in the host's own state.
+    /// Takes an input. Every input but a peer's message first checks that the attempt still runs in the host's own state.
     ///
     /// # Errors
     /// [`StoreFault`] when the host's stores cannot be read.

@@ -2,7 +2,6 @@
 //!
 //! Every decision follows from the node's stores, so after a crash it is simply made again. All functions fail only with a
 //! [`StoreFault`], when a store cannot be read.
-#![expect(clippy::missing_errors_doc, reason = "stated once for the module")]
 
 use std::collections::BTreeMap;
 
@@ -114,8 +113,14 @@ fn is_orphan(host: &impl Host, share: ShareId, now_ms: u64) -> Result<bool, Stor
 pub(super) fn is_abandoned(state: &impl Tables, me: NodeId, share: ShareId) -> Result<bool, StoreFault> {
     let below: Option<Epoch> = read(state, &replicated::erasure(me, &share.key, share.version))?;
     let record: Option<VersionRecord> = read(state, &replicated::version(&share.key, share.version))?;
+    let Some(record) = record else { return Ok(true) };
+    // Past this time a destruction cannot be cancelled. This node never voted for the share, so no other clock matters.
+    let is_destroyed = match &record.destruction {
+        Some(destruction) => destruction.at_ms <= records::cluster(state)?.time_ms,
+        None => false,
+    };
     let counts = |set: &ShareSet| set.epoch == share.epoch && !set.erased.contains(&me);
-    Ok(below.is_some_and(|below| share.epoch < below) || !record.is_some_and(|record| record.shares.iter().any(counts)))
+    Ok(is_destroyed || below.is_some_and(|below| share.epoch < below) || !record.shares.iter().any(counts))
 }
 
 /// The epoch of which this node lacks a usable share, although it is in the roster of a version that can sign.
@@ -170,5 +175,44 @@ impl Healing {
             return Ok(Some(Heal::Request(Need { key, version, epoch, node, signature })));
         }
         Ok(None)
+    }
+}
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests {
+    use super::*;
+    use crate::id::{ClusterId, Name, Threshold};
+    use crate::state::records::{ClusterRecord, DestructionRecord};
+
+    #[test]
+    fn a_late_share_is_kept_only_while_a_later_erasure_will_cover_it() {
+        let (me, epoch, threshold) = (NodeId::new(1).unwrap(), Epoch::new(2).unwrap(), Threshold::new(2, 2).unwrap());
+        let share = ShareId { key: KeyId::from_bytes([3; 32]), version: KeyVersion::FIRST, epoch };
+        let cluster = ClusterRecord {
+            cluster: ClusterId::from_bytes([1; 32]),
+            name: Name::new("test").unwrap(),
+            state_version: 1,
+            membership: 0,
+            time_ms: 100,
+            started: true,
+            checkpoint_entries: 16,
+        };
+        let abandoned = |erased: bool, below: Option<Epoch>, destroy_ms: Option<u64>| {
+            let erased = erased.then_some(me).into_iter().collect();
+            let record = VersionRecord {
+                shares: vec![ShareSet { epoch, holders: vec![me], threshold, erased }],
+                destruction: destroy_ms.map(|at_ms| DestructionRecord { at_ms, before: KeyState::Active }),
+                ..VersionRecord::pending(share.version, vec![me], threshold, 0)
+            };
+            let mut state = BTreeMap::from([(replicated::cluster(), encode(&cluster))]);
+            state.insert(replicated::version(&share.key, share.version), encode(&record));
+            state.extend(below.map(|below| (replicated::erasure(me, &share.key, share.version), encode(&below))));
+            is_abandoned(&state, me, share).unwrap()
+        };
+        assert!(!abandoned(false, None, None));
+        assert!(abandoned(true, None, None), "its erasure was reported already");
+        assert!(!abandoned(false, Some(epoch), None) && abandoned(false, epoch.next(), None));
+        assert!(!abandoned(false, None, Some(101)) && abandoned(false, None, Some(100)));
     }
 }

@@ -35,7 +35,7 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_secs(3);
 const ORPHANS_MS: u64 = 500;
 /// Shares examined in one search.
 const SHARES_AT_ONCE: usize = 128;
-/// Missing shares dealt with in one round.
+/// Missing shares requested in one round.
 const NEEDS_AT_ONCE: usize = 8;
 /// Versions surveyed before other tasks run: about a millisecond of work.
 const SURVEY_PAGE: usize = 16;
@@ -155,7 +155,8 @@ impl<P: Platform> Reconciler<P> {
     /// Asks for a few of the shares that this node lacks.
     pub(crate) async fn ask_for_shares(&self) -> Result<(), Refusal> {
         let now_ms = self.cx.now_ms();
-        for _ in 0..NEEDS_AT_ONCE {
+        let mut requests = 0;
+        while requests < NEEDS_AT_ONCE {
             let heal = self.shares.healing().poll(&*self.host, now_ms).or_stop(&self.cx)?;
             let need = match heal {
                 None => break,
@@ -165,6 +166,7 @@ impl<P: Platform> Reconciler<P> {
                     continue;
                 }
             };
+            requests += 1;
             let (key, version) = (need.key, need.version);
             match self.replica.propose(&Payload::Need(need), Duration::from_secs(1)).await {
                 Ok((_, Outcome::Redistributing { .. })) => {

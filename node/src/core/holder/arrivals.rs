@@ -1,5 +1,4 @@
-//! Requests for signatures that arrive together are verified together. Nobody waits for company: a request lets those go first that are
-//! ready to run, and one that comes alone is verified at once.
+//! Batch verification of signing requests. A request yields once to others that are ready to run, so batching adds no delay.
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
@@ -13,12 +12,12 @@ use tokio::sync::oneshot::error::TryRecvError;
 
 use crate::core::lock;
 
-/// Requests that are verified in one go, while nothing else runs.
+/// The largest batch. Nothing else runs while it is verified.
 const BATCH: usize = 32;
 
 type Verdict = Result<VerifiedRequest, Refusal>;
 
-/// Requests that are not verified yet, the oldest first.
+/// Unverified requests, oldest first.
 pub(crate) struct Arrivals {
     cluster: ClusterId,
     waiting: Mutex<VecDeque<(SignedRequest, oneshot::Sender<Verdict>)>>,
@@ -29,13 +28,13 @@ impl Arrivals {
         Self { cluster, waiting: Mutex::default() }
     }
 
-    /// What [`SignedRequest::verify`] says.
+    /// Equivalent to [`SignedRequest::verify`].
     pub(super) async fn verify(&self, request: &SignedRequest) -> Verdict {
-        let (tell, mut told) = oneshot::channel();
-        lock(&self.waiting).push_back((request.clone(), tell));
-        after_those_that_are_ready().await;
+        let (sender, mut receiver) = oneshot::channel();
+        lock(&self.waiting).push_back((request.clone(), sender));
+        requeue().await;
         loop {
-            match told.try_recv() {
+            match receiver.try_recv() {
                 Ok(verdict) => return verdict,
                 Err(TryRecvError::Empty) => self.verify_oldest(),
                 Err(TryRecvError::Closed) => return Err(Refusal::new(ErrorCode::Internal, "a request got no verdict")),
@@ -45,17 +44,17 @@ impl Arrivals {
 
     fn verify_oldest(&self) {
         let mut waiting = lock(&self.waiting);
-        let wanted = std::iter::from_fn(|| waiting.pop_front()).filter(|(_, tell)| !tell.is_closed());
-        let (requests, tell): (Vec<_>, Vec<_>) = wanted.take(BATCH).unzip();
-        for (verdict, tell) in SignedRequest::verify_batch(&requests, &self.cluster).into_iter().zip(tell) {
-            // Somebody who went away does not need to know.
-            let _ = tell.send(verdict);
+        let wanted = std::iter::from_fn(|| waiting.pop_front()).filter(|(_, sender)| !sender.is_closed());
+        let (requests, sender): (Vec<_>, Vec<_>) = wanted.take(BATCH).unzip();
+        for (verdict, sender) in SignedRequest::verify_batch(&requests, &self.cluster).into_iter().zip(sender) {
+            // The caller may have gone.
+            let _ = sender.send(verdict);
         }
     }
 }
 
-/// Goes to the end of the queue of tasks. The runtime's own `yield_now` would ask the kernel for news first.
-async fn after_those_that_are_ready() {
+/// Moves to the back of the run queue. The runtime's `yield_now` would also poll for I/O.
+async fn requeue() {
     let mut has_waited = false;
     std::future::poll_fn(|context| {
         if std::mem::replace(&mut has_waited, true) {
@@ -76,14 +75,14 @@ mod tests {
     use crate::core::testing::genesis;
 
     #[tokio::test]
-    async fn whoever_arrives_gets_its_own_verdict_from_whoever_goes_on_first() {
+    async fn each_request_gets_its_own_verdict_whichever_is_polled_first() {
         let arrivals = Arrivals::new(genesis().cluster_id());
         let forged = |number| SignedRequest { signatures: request(999).1.signatures, ..request(number).1 };
         let requests: Vec<_> =
             (0..50).map(|number| if number % 3 == 1 { forged(number) } else { request(number).1 }).collect();
         let mut all: Vec<_> = requests.iter().map(|request| (request, Box::pin(arrivals.verify(request)))).collect();
         assert!(all.iter_mut().all(|(_, verdict)| verdict.now_or_never().is_none()));
-        // The first one goes away, and the last one goes on first.
+        // The first caller goes away, and the last is polled first.
         drop(all.remove(0));
         for (request, verdict) in all.into_iter().rev() {
             let digest = |verdict: Verdict| verdict.map(|verified| verified.digest());

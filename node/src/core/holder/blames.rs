@@ -1,6 +1,4 @@
-//! What this node can prove against others: the newest blames of each node, with their evidence.
-//!
-//! Nobody else's word is kept, and nothing follows from it by itself: to take a node out is an operator's act.
+//! Evidence that this node holds against others. It is informational: only an operator removes a node.
 
 use std::sync::Mutex;
 
@@ -15,20 +13,20 @@ use symbolon_protocol::wire::{decode, encode};
 use crate::core::lock;
 use crate::store::{Batch, Column, Store};
 
-/// The blames in a node's store.
+/// The newest blames against each node.
 pub struct Blames<S> {
     store: S,
-    /// Numbers are given out one after the other.
-    turn: Mutex<()>,
+    /// Serialises numbering.
+    numbering: Mutex<()>,
 }
 
 impl<S: Store> Blames<S> {
-    /// In a node's store.
+    /// Opens those in a store.
     pub fn new(store: S) -> Self {
-        Self { store, turn: Mutex::new(()) }
+        Self { store, numbering: Mutex::new(()) }
     }
 
-    /// The last blame of a node, and its number, which counts all that there were.
+    /// The last blame against a node, and its number, which counts all blames so far.
     fn last(&self, accused: NodeId) -> Result<Option<(u64, BlameRecord)>, StoreFault> {
         let prefix = schema::blames_of(accused);
         let Some((key, value)) = self.store.last(Column::Private, &prefix)? else { return Ok(None) };
@@ -36,13 +34,9 @@ impl<S: Store> Blames<S> {
         Ok(Some((number, decode(&value)?)))
     }
 
-    /// Keeps a blame that was verified, and forgets the oldest of the same node when there are too many. Durable with what is
-    /// synced next.
-    ///
-    /// # Errors
-    /// [`StoreFault`].
+    /// Stores a verified blame, evicting the oldest against that node if there are too many. It is durable after the next sync.
     pub fn keep(&self, record: &BlameRecord) -> Result<(), StoreFault> {
-        let _turn = lock(&self.turn);
+        let _numbering = lock(&self.numbering);
         let accused = record.blame.accused;
         let number = self.last(accused)?.map_or(0, |(number, _)| number).saturating_add(1);
         let mut batch = Batch::default();
@@ -53,10 +47,7 @@ impl<S: Store> Blames<S> {
         self.store.write(batch)
     }
 
-    /// A blame of a node by its number, the newest without one; and how often it was blamed.
-    ///
-    /// # Errors
-    /// [`StoreFault`].
+    /// The number of blames against a node, and the one with `number`, by default the newest.
     pub fn show(&self, accused: NodeId, number: Option<u64>) -> Result<(u64, Option<(u64, BlameRecord)>), StoreFault> {
         let Some((count, last)) = self.last(accused)? else { return Ok((0, None)) };
         let Some(number) = number.filter(|number| *number != count) else { return Ok((count, Some((count, last)))) };
@@ -65,10 +56,7 @@ impl<S: Store> Blames<S> {
         Ok((count, record.map(|record| (number, record))))
     }
 
-    /// How often a node was blamed by this one, and for what the last time; none when it never was.
-    ///
-    /// # Errors
-    /// [`StoreFault`].
+    /// The number of blames against a node and the kind of the last, if there are any.
     pub fn of(&self, accused: NodeId) -> Result<Option<BlamedView>, StoreFault> {
         let view = |(count, record): (u64, BlameRecord)| BlamedView {
             count,

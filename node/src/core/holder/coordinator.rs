@@ -24,7 +24,7 @@ use symbolon_protocol::wire::Bytes;
 
 use super::pool::CommitmentPool;
 use super::recorder::UsageRecorder;
-use super::serials::{SerialPool, Taken};
+use super::serials::{SerialPool, Allocation};
 use super::signer::Signer;
 use crate::core::consensus::Consensus;
 use crate::core::consensus::members::Members;
@@ -34,24 +34,24 @@ use crate::core::context::NodeContext;
 use crate::core::lock;
 use crate::core::types::{Platform, Surroundings};
 
-const _: () = assert!(LONGEST_PATIENCE.as_millis() < ROUND.as_millis());
-/// How long a holder may take for one round.
+const _: () = assert!(HEDGE_MAX.as_millis() < ROUND.as_millis());
+/// The timeout of one round.
 const ROUND: Duration = Duration::from_millis(1_500);
-/// How long a holder may take until others are asked too, at least.
-const PATIENCE: Duration = Duration::from_millis(limits::SIGN_PATIENCE_MS);
-/// And at most. In between it is so many times what holders took lately: where all are slow, asking more of them makes them slower.
-const LONGEST_PATIENCE: Duration = Duration::from_millis(1_200);
-const PATIENCE_TIMES: u32 = 4;
-/// How long this node's state is brought up to date before a request is refused or begins anew.
+/// The shortest delay before a hedged session asks other holders.
+const HEDGE_MIN: Duration = Duration::from_millis(limits::SIGN_PATIENCE_MS);
+/// The longest. In between, the delay is a multiple of the typical response time: when all are slow, hedging only adds load.
+const HEDGE_MAX: Duration = Duration::from_millis(1_200);
+const HEDGE_FACTOR: u32 = 4;
+/// How long this node catches up with the log before it refuses or retries a request.
 const CATCH_UP: Duration = Duration::from_millis(800);
-/// How often a request begins anew when the shares change under it.
-const EPOCHS: u32 = 3;
-/// Pause before it does so a second time, and twice that a third, for holders that apply the change later than this node.
-const EPOCH_PAUSE: Duration = Duration::from_millis(100);
-/// For so long a busy node asks the same holders, milliseconds.
-const MOMENT_MS: u64 = 64;
+/// Retries of a request whose shares change under it.
+const RETRIES: u32 = 3;
+/// The backoff step between them, for holders that apply the change later than this node.
+const BACKOFF: Duration = Duration::from_millis(100);
+/// How long a busy node keeps to the same holders, in milliseconds.
+const AFFINITY_MS: u64 = 64;
 
-/// What a coordinated request led to.
+/// The result of a signing request.
 #[derive(Debug)]
 pub struct Signed {
     /// One signature per message.
@@ -60,22 +60,21 @@ pub struct Signed {
     pub core: CertificateCore,
     /// Who signed.
     pub holders: Vec<NodeId>,
-    /// Sets of holders that were tried.
+    /// The number of holder sets tried.
     pub attempts: u32,
 }
 
-/// A client's request while it is coordinated here.
 struct Job {
     request: SignedRequest,
     caller: Caller,
     messages: Arc<Vec<Bytes>>,
-    /// Who broke the protocol for it.
+    /// Holders that violated the protocol.
     excluded: BTreeSet<NodeId>,
-    /// Sessions that are left with these shares of the key.
+    /// After a failed run: the session ids still unused for that version and epoch.
     left: Option<((KeyVersion, Epoch), Vec<SigningSession>)>,
-    /// The serials of its signatures, where the key has any.
-    serials: Option<Taken>,
-    /// Whether it was counted for its client.
+    /// Its serials, if the key has a use limit.
+    serials: Option<Allocation>,
+    /// Whether it was counted against the client's rate.
     is_counted: bool,
 }
 
@@ -92,7 +91,7 @@ pub(crate) struct SigningCoordinator<P: Platform> {
     pool: Arc<CommitmentPool<P>>,
     serials: Arc<SerialPool<P>>,
     /// The average response time of each holder.
-    answers: Mutex<BTreeMap<NodeId, Duration>>,
+    latencies: Mutex<BTreeMap<NodeId, Duration>>,
 }
 
 impl<P: Platform> SigningCoordinator<P> {
@@ -112,14 +111,11 @@ impl<P: Platform> SigningCoordinator<P> {
             signer: Arc::clone(signer),
             pool: Arc::clone(pool),
             serials: Arc::clone(serials),
-            answers: Mutex::default(),
+            latencies: Mutex::default(),
         })
     }
 
-    /// Coordinates a request of a client.
-    ///
-    /// # Errors
-    /// Why there is no signature: the caller's fault by this node's state, too few holders, or holders that misbehave.
+    /// Verifies and coordinates a client's request.
     pub(crate) async fn coordinate(
         self: &Arc<Self>,
         request: SignedRequest,
@@ -129,7 +125,7 @@ impl<P: Platform> SigningCoordinator<P> {
         self.coordinate_verified(request, verified, messages).await
     }
 
-    /// The door for a client's request for signatures.
+    /// Verifies a request from the network. This node's own requests are refused there, as replays.
     pub(crate) async fn verify_arrival(&self, request: &SignedRequest) -> Result<VerifiedRequest, Refusal> {
         if request.signatures.iter().any(|signature| signature.signer == self.cx.identity.public()) {
             return Err(Refusal::new(ErrorCode::PermissionDenied, "a request of this node is not taken from others"));
@@ -137,7 +133,7 @@ impl<P: Platform> SigningCoordinator<P> {
         self.signer.arrivals.verify(request).await
     }
 
-    /// Coordinates a request of this node.
+    /// Coordinates a request that this node signed.
     pub(crate) async fn coordinate_own(
         self: &Arc<Self>,
         request: SignedRequest,
@@ -147,7 +143,7 @@ impl<P: Platform> SigningCoordinator<P> {
         self.coordinate_verified(request, verified, messages).await
     }
 
-    /// Goes on with what the door made of a request.
+    /// Coordinates a verified request.
     pub(crate) async fn coordinate_verified(
         self: &Arc<Self>,
         request: SignedRequest,
@@ -164,12 +160,12 @@ impl<P: Platform> SigningCoordinator<P> {
             serials: None,
             is_counted: false,
         };
-        let mut epochs = 0;
+        let mut retries = 0;
         loop {
             let standing = match self.admit_job(&mut job).await {
                 Ok(standing) => standing,
                 Err(refusal) => {
-                    // No holder hears of it, so nobody else would write it down.
+                    // No holder sees this request, so nobody else would record it.
                     if refusal.code.row().fault == Fault::Caller {
                         release::log_refusal(&self.signer.host, &job.caller, &job.request, &refusal)?;
                     }
@@ -178,25 +174,25 @@ impl<P: Platform> SigningCoordinator<P> {
             };
             let key = self.signer.frost.key(&self.signer.host, standing.core())?;
             match self.run(&mut job, &key, standing.two_rounds()).await {
-                // A holder that started since does not know which were used.
-                Err(refusal) if refusal.code == ErrorCode::SerialsRefused && epochs < EPOCHS => {
-                    epochs += 1;
+                // A holder that restarted does not know which serials were used.
+                Err(refusal) if refusal.code == ErrorCode::SerialsRefused && retries < RETRIES => {
+                    retries += 1;
                     tracing::info!(request = %job.caller.request.body().request_id, key = %key.core().name, %refusal, "retrying with new serials");
                     if let Some(refused) = job.serials.take() {
-                        self.serials.drop_serials(key.core(), &refused);
+                        self.serials.discard(key.core(), &refused);
                     }
                     job.left = None;
                     self.replica.catch_up(CATCH_UP).await;
                 }
-                // Some nodes know of other shares, or of an approval, than the rest: with the state of now it begins anew.
+                // The holders disagree about the epoch or an approval.
                 Err(refusal)
                     if matches!(refusal.code, ErrorCode::EpochChanged | ErrorCode::ApprovalNeeded)
-                        && epochs < EPOCHS =>
+                        && retries < RETRIES =>
                 {
-                    epochs += 1;
+                    retries += 1;
                     tracing::info!(request = %job.caller.request.body().request_id, key = %key.core().name, %refusal, "retrying with updated state");
                     self.replica.catch_up(CATCH_UP).await;
-                    P::sleep(EPOCH_PAUSE * (epochs - 1)).await;
+                    P::sleep(BACKOFF * (retries - 1)).await;
                 }
                 Err(refusal) => return Err(self.with_names(refusal)),
                 Ok(signed) => {
@@ -208,29 +204,29 @@ impl<P: Platform> SigningCoordinator<P> {
         }
     }
 
-    /// Whether it may be signed, with its serials.
+    /// Authorises a request and assigns its serials.
     async fn admit_job(&self, job: &mut Job) -> Result<Arc<Standing>, Refusal> {
         let standing = self.may_coordinate(job).await?;
-        self.number(job, &standing).await?;
+        self.assign_serials(job, &standing).await?;
         Ok(standing)
     }
 
-    /// Gives a request the serials of its signatures, where the key has any.
-    async fn number(&self, job: &mut Job, standing: &Standing) -> Result<(), Refusal> {
+    /// Assigns serials if the key has a use limit.
+    async fn assign_serials(&self, job: &mut Job, standing: &Standing) -> Result<(), Refusal> {
         let (core, limits) = (standing.core(), standing.limits());
-        // Whoever waits for others must not be waited for.
+        // Release stale serials first: a new block is fetched only when none are held.
         job.serials.take_if(|taken| limits.uses.is_none() || taken.of != (core.version, core.epoch));
         if limits.uses.is_some() && job.serials.is_none() {
             if let Some(rate) = limits.rate.filter(|_| !job.is_counted) {
-                self.serials.count_asked(core.key, &job.caller.request, rate)?;
+                self.serials.count_rate(core.key, &job.caller.request, rate)?;
                 job.is_counted = true;
             }
-            job.serials = Some(self.serials.take_serials(core, job.messages.len()).await?);
+            job.serials = Some(self.serials.allocate(core, job.messages.len()).await?);
         }
         Ok(())
     }
 
-    /// Whether this node, by its own state, would coordinate a request. A state that lags is brought up before it refuses.
+    /// Authorises a request by this node's state, catching up before it refuses.
     async fn may_coordinate(&self, job: &Job) -> Result<Arc<Standing>, Refusal> {
         let (Signer { gate, host, .. }, verified) = (&*self.signer, &job.caller.request);
         let decide = || {
@@ -250,7 +246,7 @@ impl<P: Platform> SigningCoordinator<P> {
                     | ErrorCode::PayloadRefused,
                 ..
             }) => {
-                // Strangers make the leader work only seldom, and wait for it as seldom; else they are refused by what this node has.
+                // Unknown clients are rate-limited in making the leader work; otherwise they are refused by the local state.
                 let asks = self.cx.client(verified)?.is_some() || self.replica.may_catch_up_for_unknown_client();
                 let current = !asks || self.replica.catch_up(CATCH_UP).await;
                 decide().map_err(|refusal| if current { refusal } else { self.replica.stale_refusal(&refusal) })
@@ -259,21 +255,21 @@ impl<P: Platform> SigningCoordinator<P> {
         }
     }
 
-    /// The other holders that can be reached, from a place that differs per request, so that the work spreads. A busy node stays at one for a
-    /// moment, so that its questions share packets; and as all nodes go equally far from their own places, they ask different ones.
+    /// The other reachable holders, rotated at random to spread the load. A busy node rotates by time instead, so that its calls
+    /// share packets; as each node counts from its own position, they pick different holders.
     fn other_holders(&self, core: &CertificateCore, chance: u8) -> Vec<NodeId> {
         let (before, after) =
             core.holders.split_at(core.holders.iter().position(|node| *node == self.cx.me).unwrap_or(0));
         let others =
             after.iter().chain(before).copied().filter(|node| *node != self.cx.me && self.peers.is_reachable(*node));
         let mut others: Vec<NodeId> = others.collect();
-        let [moment, ..] = (self.cx.now_ms() / MOMENT_MS).to_le_bytes();
+        let [moment, ..] = (self.cx.now_ms() / AFFINITY_MS).to_le_bytes();
         let place = usize::from(if self.usage.is_busy() { moment } else { chance }) % others.len().max(1);
         others.rotate_left(place);
         others
     }
 
-    /// This node comes first, where it holds a share.
+    /// Plans the sessions. This node is preferred if it holds a share.
     fn plan(&self, job: &Job, key: &Arc<LoadedKey>, two_rounds: bool) -> Plan {
         let core = key.core();
         let mut random = vec![[0; 16]; sessions_allowed(core) + 1];
@@ -289,7 +285,7 @@ impl<P: Platform> SigningCoordinator<P> {
             Some((shares, left)) if *shares == (core.version, core.epoch) => left.clone(),
             _ => random.into_iter().map(session).collect(),
         };
-        // A request that begins anew takes two rounds.
+        // A retry takes two rounds.
         let ahead = !two_rounds && job.left.is_none() && job.excluded.is_empty();
         let drawn = if ahead { self.pool.draw(key, &others, job.messages.len()) } else { None };
         let own = core.holders.contains(&self.cx.me).then_some(self.cx.me);
@@ -307,8 +303,7 @@ impl<P: Platform> SigningCoordinator<P> {
         }
     }
 
-    /// Carries out what the coordinating machine says, with the shares of one epoch. What is still under way at the end is
-    /// dropped: nonces that nobody comes back for are wiped after their time.
+    /// Drives the state machine for one epoch. Calls still open at the end are dropped, and their nonces expire.
     async fn run(self: &Arc<Self>, job: &mut Job, key: &Arc<LoadedKey>, two_rounds: bool) -> Result<Signed, Refusal> {
         let (mut coordinator, mut effects) = Coordinator::new(self.plan(job, key, two_rounds));
         let mut inputs = Inputs::new();
@@ -322,7 +317,7 @@ impl<P: Platform> SigningCoordinator<P> {
                         inputs.push(Box::pin(Arc::clone(self).finish(node, signers, job.caller.clone())));
                     }
                     Effect::Wait(patience) => {
-                        let time = (self.usual_answer() * PATIENCE_TIMES).clamp(PATIENCE, LONGEST_PATIENCE);
+                        let time = (self.median_latency() * HEDGE_FACTOR).clamp(HEDGE_MIN, HEDGE_MAX);
                         inputs.push(Box::pin(async move {
                             P::sleep(time).await;
                             Input::Patience(patience)
@@ -370,41 +365,41 @@ impl<P: Platform> SigningCoordinator<P> {
     async fn finish(self: Arc<Self>, node: NodeId, signers: Arc<CheckedSigners>, caller: Caller) -> Input {
         let (session, key) = (signers.session(), signers.key());
         let answer = if node == self.cx.me {
-            // What is for the others leaves before this node does its own part.
+            // Let the calls to peers leave before computing.
             tokio::task::yield_now().await;
             self.signer.sign(&caller, Package::Checked(signers)).await.map_or_else(Answer::Refused, Answer::Shares)
         } else {
             let asked = P::now();
             match self.peers.call(node, &signers.signers().call(), ROUND).await {
                 Ok(WorkAnswer::Shares(shares)) => {
-                    self.note_answer(node, asked.elapsed());
+                    self.record_latency(node, asked.elapsed());
                     Answer::Shares(shares)
                 }
                 other => no_answer(other),
             }
         };
         if matches!(&answer, Answer::Refused(refusal) if refusal.code == ErrorCode::DeadlineExceeded) {
-            // Its nonces are gone: what is in stock of it may be of an earlier start.
+            // The holder has lost its nonces, probably in a restart.
             self.pool.forget(key, node);
         }
         Input::Answer { from: node, session, answer }
     }
 
-    /// Keeps how long a holder takes, on average over the last few times.
-    fn note_answer(&self, node: NodeId, took: Duration) {
-        let mut answers = lock(&self.answers);
-        let usual = answers.entry(node).or_insert(took);
+    /// Updates a holder's moving average.
+    fn record_latency(&self, node: NodeId, took: Duration) {
+        let mut latencies = lock(&self.latencies);
+        let usual = latencies.entry(node).or_insert(took);
         *usual = *usual * 7 / 8 + took / 8;
     }
 
-    /// How long half of the holders take at most: one that is slow on purpose does not make this node wait longer for others.
-    fn usual_answer(&self) -> Duration {
-        let mut all: Vec<Duration> = lock(&self.answers).values().copied().collect();
+    /// The median response time, which one deliberately slow holder cannot raise.
+    fn median_latency(&self) -> Duration {
+        let mut all: Vec<Duration> = lock(&self.latencies).values().copied().collect();
         all.sort_unstable();
         all.get(all.len().saturating_sub(1) / 2).copied().unwrap_or_default()
     }
 
-    /// Puts names where floor 0 knows only numbers.
+    /// Replaces node numbers with names.
     fn with_names(&self, mut refusal: Refusal) -> Refusal {
         if refusal.code == ErrorCode::BelowThreshold {
             for list in ["unreachable", "excluded"] {
@@ -431,7 +426,6 @@ impl<P: Platform> SigningCoordinator<P> {
     }
 }
 
-/// A refusal, or nothing that could be used.
 fn no_answer(answer: Result<WorkAnswer, String>) -> Answer {
     match answer {
         Ok(WorkAnswer::Refused(refusal)) => Answer::Refused(refusal),

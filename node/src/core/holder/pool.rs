@@ -18,9 +18,9 @@ use crate::core::context::NodeContext;
 use crate::core::lock;
 use crate::core::types::{Platform, REST, Surroundings as _};
 
-/// Between two sweeps of nonces that nobody came back for.
+/// The interval at which expired nonces are wiped.
 const SWEEP: Duration = Duration::from_secs(5);
-/// How long a lot may take.
+/// The timeout for fetching a nonce batch.
 const REFILL: Duration = Duration::from_secs(1);
 
 /// Commitments of holders, by key.
@@ -41,7 +41,7 @@ impl<P: Platform> CommitmentPool<P> {
         })
     }
 
-    /// Takes commitments of t holders out of the stock for a request, this node first where it is one, and has the stock refilled.
+    /// Takes commitments of t holders, including this node if it is one, and starts refills.
     pub(super) fn draw(
         self: &Arc<Self>,
         key: &Arc<LoadedKey>,
@@ -69,7 +69,7 @@ impl<P: Platform> CommitmentPool<P> {
         Some(drawn)
     }
 
-    /// Gets a lot of a holder. What goes wrong is told by nobody: the next requests take two rounds.
+    /// Fetches a nonce batch. A failure is not reported: later requests just take two rounds.
     async fn refill(self: Arc<Self>, node: NodeId, key: Arc<LoadedKey>, pairs: usize) {
         let got = if node == self.cx.me {
             self.signer.own_batch(&key, pairs).await
@@ -93,7 +93,7 @@ impl<P: Platform> CommitmentPool<P> {
         };
         lot.check(node, self.cx.me, core, key.members.get(&node)?).map_err(thrown_away).ok()?;
         let mut commitments = Vec::with_capacity(lot.pairs.len());
-        // To check a pair takes a quarter of the time that it takes to make one.
+        // Checking a pair takes a quarter of the time of making one.
         for some in lot.pairs.chunks(self.signer.step(lot.pairs.len()).saturating_mul(4)) {
             commitments.extend(lot.decode(some).map_err(thrown_away).ok()?);
             P::sleep(REST).await;
@@ -101,7 +101,7 @@ impl<P: Platform> CommitmentPool<P> {
         Some((lot, commitments))
     }
 
-    /// Wipes nonces that nobody came back for, and forgets commitments that nobody wanted.
+    /// Wipes expired nonces and drops expired commitments.
     pub(crate) async fn sweep_nonces(self: Arc<Self>) {
         loop {
             P::sleep(SWEEP).await;

@@ -25,21 +25,21 @@ use crate::core::lock;
 use crate::core::types::{DISK_RESERVE_BYTES, Platform, Surroundings};
 use crate::store::Store;
 
-/// One of so many steps of the usage log is timed for all: the clock of a thread takes a system call.
+/// One step in this many is timed: reading the thread's clock is a system call.
 const TIMED: u32 = 31;
-/// So many signatures and shares under way are many: each waits for the others anyway, and longer than a record for company.
-const MANY: u64 = 8;
-/// A record waits for a millisecond for each time that many are under way, and for so many at most.
-const COMPANY_MS: u64 = 4;
+/// With this many signatures in flight, each queues for longer than a group commit delays it.
+const BUSY: u64 = 8;
+/// A group commit waits a millisecond per [`BUSY`] signatures in flight, up to this.
+const MAX_DELAY_MS: u64 = 4;
 
 type Flush = Shared<BoxFuture<'static, Result<(), StoreFault>>>;
 
-/// The flush that the next records share, and whether it has begun.
+/// The next flush, and whether it has begun.
 #[derive(Default)]
-pub(crate) struct Gathering(Mutex<Option<(Arc<AtomicBool>, Flush)>>);
+struct GroupCommit(Mutex<Option<(Arc<AtomicBool>, Flush)>>);
 
-impl Gathering {
-    /// The flush that others wait for already, or a new one, which `sync` begins after `wait`.
+impl GroupCommit {
+    /// Joins the pending flush, or schedules one that calls `sync` after `wait`.
     fn join<F>(&self, wait: impl Future + Send + 'static, sync: impl FnOnce() -> F + Send + 'static) -> Flush
     where
         F: Future<Output = Result<(), StoreFault>> + Send + 'static,
@@ -67,7 +67,7 @@ pub(crate) struct UsageRecorder<P: Platform> {
     cx: Arc<NodeContext<P>>,
     members: Arc<Members<P>>,
     log: UsageLog<P::Store>,
-    gathering: Gathering,
+    group: GroupCommit,
 }
 
 impl<P: Platform> UsageRecorder<P> {
@@ -76,7 +76,7 @@ impl<P: Platform> UsageRecorder<P> {
             cx: Arc::clone(&consensus.cx),
             members: Arc::clone(&consensus.members),
             log,
-            gathering: Gathering::default(),
+            group: GroupCommit::default(),
         })
     }
 
@@ -106,7 +106,7 @@ impl<P: Platform> UsageRecorder<P> {
         }
     }
 
-    /// Does something for the usage log, and counts the processor time.
+    /// Samples the CPU time spent on the usage log.
     fn timed<R>(&self, work: impl FnOnce() -> R) -> R {
         let (counters, clock) = (&self.cx.counters, || self.cx.surroundings.thread_time());
         let begun = counters.usage_steps.fetch_add(1, Ordering::Relaxed).is_multiple_of(TIMED.into()).then(clock);
@@ -118,9 +118,8 @@ impl<P: Platform> UsageRecorder<P> {
         done
     }
 
-    /// Whether many signatures and shares are under way.
     pub(super) fn is_busy(&self) -> bool {
-        self.cx.counters.signing_open.get() >= MANY
+        self.cx.counters.signing_open.get() >= BUSY
     }
 
     /// Starts to sync a record, and yields its receipt once it is durable.
@@ -133,17 +132,16 @@ impl<P: Platform> UsageRecorder<P> {
         if !self.is_busy() {
             return Either::Left(self.flush());
         }
-        let company = Duration::from_millis(COMPANY_MS.min(self.cx.counters.signing_open.get() / MANY));
-        // The node keeps the flush, which must not keep the node.
+        let delay = Duration::from_millis(MAX_DELAY_MS.min(self.cx.counters.signing_open.get() / BUSY));
+        // The recorder holds the flush, so a strong reference would be a cycle.
         let recorder = Arc::downgrade(self);
         let flush = move || async move {
             let flush = recorder.upgrade().ok_or_else(|| StoreFault("the node has stopped".to_owned()))?.flush();
             flush.await
         };
-        Either::Right(self.gathering.join(async move { P::sleep(company).await }, flush))
+        Either::Right(self.group.join(async move { P::sleep(delay).await }, flush))
     }
 
-    /// Begins at once.
     fn flush(&self) -> BoxFuture<'static, Result<(), StoreFault>> {
         match self.timed(|| self.log.write()) {
             Ok(()) => self.cx.store.sync().boxed(),
@@ -164,11 +162,11 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn who_comes_before_a_flush_begins_shares_it_and_nobody_else() {
-        let (gathering, flushes) = (Gathering::default(), Arc::new(AtomicU32::new(0)));
+    async fn a_flush_is_shared_only_until_it_begins() {
+        let (group, flushes) = (GroupCommit::default(), Arc::new(AtomicU32::new(0)));
         let join = || {
             let flushes = Arc::clone(&flushes);
-            gathering.join(tokio::task::yield_now(), move || {
+            group.join(tokio::task::yield_now(), move || {
                 flushes.fetch_add(1, Ordering::SeqCst);
                 // While it is under way.
                 tokio::task::yield_now().map(Ok)

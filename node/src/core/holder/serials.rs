@@ -21,36 +21,34 @@ use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::lock;
 use crate::core::types::Platform;
 
-/// How long it may take to get serials.
-const SERIALS: Duration = Duration::from_secs(3);
-/// Blocks that a request may wait for, while others use them up.
+/// The timeout for obtaining a block.
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// How many blocks a request waits for while others use them up.
 const BLOCKS: usize = 4;
 
-/// The block of serials for a key. Holders take those of the newest one only, so another is asked for when nobody uses this one.
+/// The block of serials for a key. Holders accept only the newest block, so it is replaced only while nobody uses it.
 #[derive(Default)]
-struct Stock {
-    left: Mutex<Option<Left>>,
+struct Block {
+    left: Mutex<Option<Remainder>>,
     using: Arc<RwLock<()>>,
 }
 
-/// What is left of a block.
-struct Left {
+struct Remainder {
     version: KeyVersion,
     next: u64,
     end: u64,
     epoch: Epoch,
 }
 
-/// Serials of a request that is under way.
-pub(super) struct Taken {
-    /// The shares that they are for.
+/// The serials of a request in flight.
+pub(super) struct Allocation {
+    /// The version and epoch that they are valid for.
     pub(super) of: (KeyVersion, Epoch),
-    /// The first of them.
     pub(super) first: u64,
     _using: OwnedRwLockReadGuard<()>,
 }
 
-impl Stock {
+impl Block {
     fn has(&self, core: &CertificateCore, count: usize) -> bool {
         let left = lock(&self.left);
         left.as_ref().is_some_and(|left| left.after(core, count).is_some())
@@ -64,8 +62,8 @@ impl Stock {
     }
 }
 
-impl Left {
-    /// The next serial when so many are taken; none when there are too few, or they are for other shares.
+impl Remainder {
+    /// The next serial after taking `count`; none if too few remain or the epoch differs.
     fn after(&self, core: &CertificateCore, count: usize) -> Option<u64> {
         let next = self.next.saturating_add(u64::try_from(count).ok()?);
         ((self.version, self.epoch) == (core.version, core.epoch) && next <= self.end).then_some(next)
@@ -77,8 +75,8 @@ pub(crate) struct SerialPool<P: Platform> {
     cx: Arc<NodeContext<P>>,
     replica: Arc<Replica<P>>,
     /// Client rates. Holders count too late to keep a client from using up serials.
-    asked: Mutex<Meter>,
-    stock: Mutex<BTreeMap<KeyId, Arc<Stock>>>,
+    rates: Mutex<Meter>,
+    blocks: Mutex<BTreeMap<KeyId, Arc<Block>>>,
 }
 
 impl<P: Platform> SerialPool<P> {
@@ -86,40 +84,39 @@ impl<P: Platform> SerialPool<P> {
         Arc::new(Self {
             cx: Arc::clone(&consensus.cx),
             replica: Arc::clone(&consensus.replica),
-            asked: Mutex::default(),
-            stock: Mutex::default(),
+            rates: Mutex::default(),
+            blocks: Mutex::default(),
         })
     }
 
-    /// Counts a request before it takes serials: who is over the rate must not use them up.
-    pub(super) fn count_asked(&self, key: KeyId, verified: &VerifiedRequest, rate: u32) -> Result<(), Refusal> {
+    /// Counts a request against its client's rate, before it takes serials.
+    pub(super) fn count_rate(&self, key: KeyId, verified: &VerifiedRequest, rate: u32) -> Result<(), Refusal> {
         let body = verified.body();
-        lock(&self.asked).count((body.client, key), body.messages.len(), rate, self.cx.now_ms())
+        lock(&self.rates).count((body.client, key), body.messages.len(), rate, self.cx.now_ms())
     }
 
     /// Serials for the signatures of a request that this node coordinates.
-    pub(super) async fn take_serials(&self, core: &CertificateCore, count: usize) -> Result<Taken, Refusal> {
-        let stock = Arc::clone(lock(&self.stock).entry(core.key).or_default());
+    pub(super) async fn allocate(&self, core: &CertificateCore, count: usize) -> Result<Allocation, Refusal> {
+        let block = Arc::clone(lock(&self.blocks).entry(core.key).or_default());
         for _ in 0..BLOCKS {
-            let using = Arc::clone(&stock.using).read_owned().await;
-            if let Some(first) = stock.take(core, count) {
-                return Ok(Taken { of: (core.version, core.epoch), first, _using: using });
+            let using = Arc::clone(&block.using).read_owned().await;
+            if let Some(first) = block.take(core, count) {
+                return Ok(Allocation { of: (core.version, core.epoch), first, _using: using });
             }
             drop(using);
-            let _alone = stock.using.write().await;
-            // Somebody else may have got some meanwhile.
-            if !stock.has(core, count) {
-                let given = self.get_serials(core, count).await?;
+            let _alone = block.using.write().await;
+            // Another request may have fetched a block meanwhile.
+            if !block.has(core, count) {
+                let given = self.next_block(core, count).await?;
                 let (version, next, end, epoch) = (core.version, given.first, given.end(), given.epoch);
-                *lock(&stock.left) = Some(Left { version, next, end, epoch });
+                *lock(&block.left) = Some(Remainder { version, next, end, epoch });
             }
         }
         let message = format!("serials of key `{}` are used faster than they are given", core.name);
         Err(Refusal::new(ErrorCode::Overloaded, message))
     }
 
-    /// Has the next block ordered.
-    async fn get_serials(&self, core: &CertificateCore, count: usize) -> Result<Serials, Refusal> {
+    async fn next_block(&self, core: &CertificateCore, count: usize) -> Result<Serials, Refusal> {
         let (key, version, node) = (core.key, core.version, self.cx.me);
         let given = || serials_of(&self.cx.tables(), &key, version, node).or_stop(&self.cx);
         let before = given()?;
@@ -127,10 +124,10 @@ impl<P: Platform> SerialPool<P> {
         let payload = SerialsWanted::payload(&key, version, node, end, least);
         let signature = self.cx.identity.sign(Domain::Serials, &self.cx.cluster, &payload);
         let wanted = Payload::Serials(SerialsWanted { key, version, node, least, signature });
-        // Whoever asks for signatures that there are no more of gets no place in the log.
+        // Keep requests for an exhausted key out of the log.
         self.replica.dry_run(&wanted)?;
-        let (_, outcome) = self.replica.propose(&wanted, SERIALS).await?;
-        // When a leader was lost it may have been ordered twice, of which the second was refused.
+        let (_, outcome) = self.replica.propose(&wanted, TIMEOUT).await?;
+        // After a leader change it may have been committed twice, and refused the second time.
         match (given()?.filter(|given| Some(given) != before.as_ref()), outcome) {
             (Some(given), _) => Ok(given),
             (None, Outcome::Refused(refusal)) => Err(refusal),
@@ -140,11 +137,11 @@ impl<P: Platform> SerialPool<P> {
         }
     }
 
-    /// Forgets what is left of serials that holders do not take.
-    pub(super) fn drop_serials(&self, core: &CertificateCore, refused: &Taken) {
-        let stock = lock(&self.stock).get(&core.key).cloned();
-        if let Some(stock) = stock {
-            lock(&stock.left).take_if(|left| (left.version, left.epoch) == refused.of);
+    /// Drops the rest of a block that holders refuse.
+    pub(super) fn discard(&self, core: &CertificateCore, refused: &Allocation) {
+        let block = lock(&self.blocks).get(&core.key).cloned();
+        if let Some(block) = block {
+            lock(&block.left).take_if(|left| (left.version, left.epoch) == refused.of);
         }
     }
 }

@@ -1,7 +1,7 @@
-//! This node's shares at rest: a sealed record in the private store, its key slot in the vault.
+//! Shares at rest: a sealed record in the private store, and its key slot in the vault.
 //!
-//! Written in this order: key slot, synced; record, synced. Erased in this order: intent, synced; slot overwritten, synced;
-//! record removed. So after any crash it is clear what was meant.
+//! Writing syncs the slot, then the record. Erasing syncs an intent, overwrites and syncs the slot, then removes the record.
+//! Either can therefore be finished or undone after a crash.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -28,7 +28,6 @@ use crate::store::{Batch, Column, Store};
 
 const RECORD_ID: &str = "symbolon/share-record/v1";
 
-/// A share record as it is stored.
 #[derive(Debug)]
 struct ShareRecord {
     /// Digest of the certificate core that it belongs to.
@@ -39,19 +38,13 @@ struct ShareRecord {
 
 symbolon_protocol::wire_struct!(ShareRecord { core, sealed });
 
-/// Unseals a share record, as it lies in a store under its key.
-///
-/// # Errors
-/// Why it cannot be opened.
+/// Unseals the share record stored under `key`, or says why it cannot.
 pub fn unseal(vault: &(impl Vault + ?Sized), key: &[u8], record: &[u8]) -> Result<Zeroizing<[u8; 32]>, String> {
     let record: ShareRecord = decode(record).map_err(|e| e.to_string())?;
     vault.open(*tagged_hash(RECORD_ID, key).as_bytes(), &record.sealed.0)
 }
 
-/// Unseals every share of a node that does not run: how many open, and which key versions and epochs do not.
-///
-/// # Errors
-/// [`StoreFault`].
+/// Unseals every share of a stopped node. Returns how many opened, and a description of each that did not.
 pub fn check_shares<S: Store>(store: &S, vault: &(impl Vault + ?Sized)) -> Result<(usize, Vec<String>), StoreFault> {
     let (mut opened, mut shut, mut after) = (0, Vec::new(), Vec::new());
     loop {
@@ -74,12 +67,8 @@ pub fn check_shares<S: Store>(store: &S, vault: &(impl Vault + ?Sized)) -> Resul
     }
 }
 
-/// Erases every key slot whose record is not in the store, on disk before it returns: a crash came between slot and record, or
-/// an older slot file was put back and brought the keys of erased shares with it. Only while nothing is staged, since a slot
-/// comes before its record.
-///
-/// # Errors
-/// What the operator should know: the store cannot be read, or a slot cannot be overwritten.
+/// Durably erases every key slot without a record. Such a slot is left by a crash between slot and record, or comes back with
+/// an old slot file. No share may be being staged, since its slot precedes its record.
 pub(crate) async fn erase_lone_slots<S: Store>(store: &S, vault: &dyn Vault) -> Result<(), String> {
     let mut lone: BTreeSet<[u8; 32]> = vault.records().into_iter().collect();
     let mut after = Vec::new();
@@ -122,19 +111,19 @@ impl<P: Platform> ShareStore<P> {
         })
     }
 
-    /// Seals a share and stores it, durable before this returns; gives it back as re-read from the store and unsealed.
+    /// Seals and durably stores a share. Returns it as read back from the store.
     pub(crate) async fn stage(&self, core: &CertificateCore, secret: &ShareSecret) -> Result<ShareSecret, Refusal> {
         let failed = |what: String| {
             tracing::error!(%what, "failed to store share");
             Refusal::new(ErrorCode::StorageFailed, "a share cannot be stored")
         };
         let id = record_id(&core.key, core.version, core.epoch);
-        // After a failed write nothing is known of the slots: the node stops.
+        // After a failed write the state of the slots is unknown, so the node stops.
         let broken = |what: String| {
             self.cx.stop(format!("the key slots cannot be written: {what}"));
             failed(what)
         };
-        // An earlier try may have left a slot. It is gone from the disk before another one may name this record.
+        // An earlier try may have left a slot, which must be gone from the disk before another names this record.
         self.vault.erase(id).map_err(failed)?;
         self.vault.synced().await.map_err(broken)?;
         let sealed = self.vault.seal(id, secret.expose()).map_err(failed)?;
@@ -148,10 +137,7 @@ impl<P: Platform> ShareStore<P> {
         Ok(ShareSecret::new(&read_back))
     }
 
-    /// The share for a certificate, unsealed.
-    ///
-    /// # Errors
-    /// `storage_failed` when it is not there or cannot be opened.
+    /// Unseals the share for a certificate; `storage_failed` if it is missing or damaged.
     pub(crate) fn read(&self, core: &CertificateCore) -> Result<Zeroizing<[u8; 32]>, Refusal> {
         let lost = |what: String| {
             let message =
@@ -168,7 +154,7 @@ impl<P: Platform> ShareStore<P> {
         self.vault.open(record_id(&core.key, core.version, core.epoch), &record.sealed.0).map_err(lost)
     }
 
-    /// Erases a share for good.
+    /// Erases a share irrecoverably.
     pub(crate) async fn erase(&self, key: &KeyId, version: KeyVersion, epoch: Epoch) -> Result<(), Refusal> {
         let id = record_id(key, version, epoch);
         let intent = private::erase_intent(&Digest::from_bytes(id));
@@ -222,7 +208,7 @@ impl<P: Platform> ShareStore<P> {
     }
 }
 
-/// Name of a record and of its slot.
+/// The id shared by a record and its slot.
 fn record_id(key: &KeyId, version: KeyVersion, epoch: Epoch) -> [u8; 32] {
     *tagged_hash(RECORD_ID, &private::share(key, version, epoch)).as_bytes()
 }
@@ -269,7 +255,7 @@ mod tests {
         assert!(lone.iter().all(|id| vault.records().contains(id)), "the slots without a record are there");
 
         let _voter = voter_with(NODE, store, Box::new(vault)).await;
-        // A copy says what is on disk; the file itself is locked.
+        // The file is locked, so read a copy.
         let copy = directory.path().join("copy");
         std::fs::copy(&path, &copy).unwrap();
         let left: BTreeSet<_> = SlotFile::open(&copy, &seal, CLUSTER, NODE).unwrap().records().collect();

@@ -1,4 +1,4 @@
-//! The usage log in the store: what this holder decided for each request, durable before a share leaves.
+//! The usage log: a hash chain of this holder's decisions.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -35,36 +35,35 @@ pub(crate) fn request_key(request: &RequestId, sequence: u64) -> Vec<u8> {
     [&[BY_REQUEST][..], request.as_bytes(), &sequence.to_be_bytes()].concat()
 }
 
-/// What is kept of the records that were removed because of their age.
+/// What remains of pruned records.
 #[derive(Debug, Default)]
 pub(crate) struct Removed {
-    /// The last of them, whole: the next one names its hash, so it is what it was, its time too.
+    /// The last one. The next record's hash link authenticates it, and with it its age.
     pub(crate) last: Option<UsageRecord>,
-    /// Size of all of them, bytes.
+    /// Their total size.
     pub(crate) bytes: u64,
 }
 symbolon_protocol::wire_struct!(Removed { last, bytes });
 
 impl Removed {
-    /// Number and hash of the last of them; number 0 and zeros where none was.
     pub(crate) fn end(&self) -> End {
         self.last.as_ref().map_or((0, NO_RECORD), |last| (last.sequence, last.digest()))
     }
 }
 
 struct Tail {
-    /// The last record, and the size of all, with those that are not written yet.
+    /// The last record, including those not yet written.
     added: End,
     bytes: u64,
-    /// Records that the store does not have yet, and their rows in the index.
+    /// Records and index rows not yet written.
     unwritten: [Batch; 2],
-    /// The last record that it has.
+    /// The last record in the store.
     written: End,
-    /// Refusals that were written down, by when their requests expire: whoever saw a request can repeat it until then.
+    /// Recorded refusals by expiry. Until then anyone who saw the request can repeat it.
     refused: BTreeSet<(u64, Digest)>,
 }
 
-/// The log.
+/// The usage log in a store.
 pub struct UsageLog<S> {
     store: S,
     tail: Mutex<Tail>,
@@ -72,10 +71,7 @@ pub struct UsageLog<S> {
 }
 
 impl<S: Store> UsageLog<S> {
-    /// Opens the log.
-    ///
-    /// # Errors
-    /// [`StoreFault`] when it cannot be read or a record is damaged.
+    /// Opens the log, which may grow to `bytes_max`.
     pub fn open(store: S, bytes_max: u64) -> Result<Self, StoreFault> {
         let (mut end, mut bytes) = (removed_in(&store)?.end(), 0);
         if let Some((_, value)) = store.last(Column::Usage, &[RECORD])? {
@@ -84,7 +80,7 @@ impl<S: Store> UsageLog<S> {
             let size = store.get(Column::Usage, SIZE)?.and_then(|bytes| bytes.try_into().ok()).map(u64::from_be_bytes);
             bytes = match size {
                 Some(size) => size,
-                // Somebody took it out: each record brings it along.
+                // The row is missing; the next record restores it.
                 None => size_of(&store)?,
             };
         }
@@ -92,7 +88,7 @@ impl<S: Store> UsageLog<S> {
         Ok(Self { store, tail: Mutex::new(tail), bytes_max })
     }
 
-    /// Size of the log, and at which size it stops this node, bytes.
+    /// The size of the log and its limit, in bytes.
     pub(crate) fn fill(&self) -> (u64, u64) {
         (lock(&self.tail).bytes, self.bytes_max)
     }
@@ -102,10 +98,6 @@ impl<S: Store> UsageLog<S> {
         lock(&self.tail).written
     }
 
-    /// A record by its number.
-    ///
-    /// # Errors
-    /// [`StoreFault`].
     pub(crate) fn record(&self, sequence: u64) -> Result<Option<UsageRecord>, StoreFault> {
         Ok(self.store.get(Column::Usage, &record_key(sequence))?.map(|bytes| decode(&bytes)).transpose()?)
     }
@@ -122,10 +114,7 @@ impl<S: Store> UsageLog<S> {
         }))
     }
 
-    /// Appends a record: visible at once, durable after the store's next sync.
-    ///
-    /// # Errors
-    /// Inside: `storage_failed` when the log is full. Outside: [`StoreFault`].
+    /// Adds and writes a record. It is durable after the next sync.
     pub(crate) fn append(
         &self,
         body: &RequestBody,
@@ -135,21 +124,15 @@ impl<S: Store> UsageLog<S> {
         self.write().map(|()| added)
     }
 
-    /// Gives the store the records that were added, in one write.
-    ///
-    /// # Errors
-    /// [`StoreFault`].
+    /// Writes the added records in one batch.
     pub(crate) fn write(&self) -> Result<(), StoreFault> {
         lock(&self.tail).write(&self.store)
     }
 
-    /// Adds a record. It is lost in a crash until [`UsageLog::write`] and a sync have followed.
-    ///
-    /// # Errors
-    /// `storage_failed` when the log is full.
+    /// Adds a record in memory, or refuses if the log is full.
     pub(crate) fn add(&self, body: &RequestBody, decision: &Decision<'_>) -> Result<(), Refusal> {
         let mut tail = lock(&self.tail);
-        // Anybody can have requests refused: refusals have half of the room, so that they cannot stop this node from signing.
+        // Anyone can provoke refusals. They may fill only half of the log, so that they cannot stop signing.
         if let Some(refusal) = decision.refused
             && (tail.bytes >= self.bytes_max / 2 || !tail.is_new(body, decision, refusal.code))
         {
@@ -169,11 +152,7 @@ impl<S: Store> UsageLog<S> {
         Ok(())
     }
 
-    /// Removes the next records that are older than they are to be kept; how many. The anchored one stays, and all after it: by its hash the
-    /// cluster knows the log.
-    ///
-    /// # Errors
-    /// [`StoreFault`].
+    /// Removes a page of records from before `oldest_ms` and returns their number. The anchored record and all after it stay.
     pub(crate) fn prune(&self, anchored: u64, oldest_ms: u64) -> Result<usize, StoreFault> {
         let mut tail = lock(&self.tail);
         tail.write(&self.store)?;
@@ -200,18 +179,11 @@ impl<S: Store> UsageLog<S> {
         Ok(count)
     }
 
-    /// What is kept of removed records.
-    ///
-    /// # Errors
-    /// [`StoreFault`].
     pub(crate) fn removed(&self) -> Result<Removed, StoreFault> {
         removed_in(&self.store)
     }
 
-    /// Records for a request, in order.
-    ///
-    /// # Errors
-    /// [`StoreFault`].
+    /// The records of a request, in order.
     pub(crate) fn explain(&self, request: &RequestId) -> Result<Vec<UsageRecord>, StoreFault> {
         let mut prefix = vec![BY_REQUEST];
         prefix.extend_from_slice(request.as_bytes());
@@ -227,15 +199,11 @@ impl<S: Store> UsageLog<S> {
     }
 }
 
-/// What is kept of records that were removed from a log.
 pub(crate) fn removed_in<S: Store>(store: &S) -> Result<Removed, StoreFault> {
     Ok(store.get(Column::Usage, REMOVED)?.map(|bytes| decode(&bytes)).transpose()?.unwrap_or_default())
 }
 
-/// Reads the whole log of a node that does not run, each record against the one before; how many there are.
-///
-/// # Errors
-/// [`StoreFault`]: it cannot be read, or a record is damaged, missing or exchanged.
+/// Verifies the hash chain of a stopped node's log, and returns the number of records.
 pub fn check_chain<S: Store>(store: &S) -> Result<u64, StoreFault> {
     let (first, mut digest) = removed_in(store)?.end();
     let mut last = first;
@@ -255,7 +223,7 @@ impl Tail {
         if self.written == self.added {
             return Ok(());
         }
-        // Rows that follow each other are the quickest to put in their places.
+        // Adjacent keys are the fastest to insert.
         let [mut batch, index] = std::mem::take(&mut self.unwritten);
         if batch.0.len() as u64 != self.added.0 - self.written.0 {
             return Err(StoreFault("records of the usage log were lost in a write that failed".to_owned()));
@@ -267,7 +235,7 @@ impl Tail {
         Ok(())
     }
 
-    /// Whether a request was not refused with this code before.
+    /// Whether this is the first refusal of a request with this code.
     fn is_new(&mut self, body: &RequestBody, decision: &Decision<'_>, code: ErrorCode) -> bool {
         while self.refused.first().is_some_and(|(expires_ms, _)| *expires_ms <= decision.now_ms) {
             self.refused.pop_first();
@@ -277,7 +245,6 @@ impl Tail {
     }
 }
 
-/// Size of all records, bytes.
 fn size_of<S: Store>(store: &S) -> Result<u64, StoreFault> {
     paged(|after| store.scan(Column::Usage, &[RECORD], after, PAGE)).map(|row| Ok(row?.1.len() as u64)).sum()
 }
