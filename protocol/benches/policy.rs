@@ -97,28 +97,10 @@ fn tables(core: &CertificateCore, rules: &[(String, String)]) -> Tables {
 fn version(core: &CertificateCore) -> VersionRecord {
     let (ready, activated, heads) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
     VersionRecord {
-        number: core.version,
         state: KeyState::Active,
-        created_ms: 0,
-        expires_ms: None,
-        reason: None,
-        roster: core.roster.clone(),
-        threshold: core.threshold,
-        attempts: Vec::new(),
         epoch: core.epoch,
         certificate: Some(StoredCertificate { core: core.clone(), ready, activated, heads }),
-        retiring: None,
-        shares: Vec::new(),
-        stale: BTreeSet::new(),
-        committed_ms: 0,
-        refresh_ms: None,
-        healed: BTreeMap::new(),
-        found: BTreeMap::new(),
-        destruction: None,
-        rotate_ms: None,
-        ends_ms: None,
-        grace_ends_ms: None,
-        uses: 0,
+        ..VersionRecord::pending(core.version, core.roster.clone(), core.threshold, 0)
     }
 }
 

@@ -94,6 +94,9 @@ pub(crate) fn active_key(
         lowered: None,
         schedules: Schedules::default(),
     };
-    let version = VersionRecord { state: KeyState::Active, ..VersionRecord::pending(&key, plan, created_ms, None) };
+    let version = VersionRecord {
+        state: KeyState::Active,
+        ..VersionRecord::pending(key.latest, plan.roster.clone(), plan.threshold, created_ms)
+    };
     (key, version)
 }

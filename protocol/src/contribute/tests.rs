@@ -22,28 +22,10 @@ fn node(number: u16) -> NodeId {
 fn standing(state: KeyState, expires_ms: Option<u64>) -> Standing {
     let core = core_of([1; 32], 2, &[1, 2, 3].map(|number| (node(number), [2; 32])));
     let version = VersionRecord {
-        number: core.version,
         state,
-        created_ms: NOW,
         expires_ms,
-        reason: None,
-        roster: core.roster.clone(),
-        threshold: core.threshold,
-        attempts: Vec::new(),
         epoch: core.epoch,
-        certificate: None,
-        retiring: None,
-        shares: Vec::new(),
-        stale: BTreeSet::new(),
-        committed_ms: NOW,
-        refresh_ms: None,
-        healed: BTreeMap::new(),
-        found: BTreeMap::new(),
-        destruction: None,
-        rotate_ms: None,
-        ends_ms: None,
-        grace_ends_ms: None,
-        uses: 0,
+        ..VersionRecord::pending(core.version, core.roster.clone(), core.threshold, NOW)
     };
     let (core, content) = (Arc::new(core), Arc::new(ContentRule::Raw));
     let (purpose, staleness_ms) = (Purpose::Sign, 1_000);

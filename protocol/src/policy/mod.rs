@@ -17,6 +17,7 @@ use crate::error::{Detail, ErrorCode, Refusal};
 use crate::id::{Digest, Name};
 use crate::schema::replicated as schema;
 use crate::state::policies::{self, PolicyRecord};
+use crate::state::records::{ClusterRecord, FIRST_STATE_VERSION};
 use crate::state::rules::{NEWEST, Rules};
 use crate::table::{StoreFault, Tables, read};
 
@@ -117,7 +118,9 @@ impl Policies {
     /// # Errors
     /// [`StoreFault`] when they cannot be read or are invalid: they were checked before they were stored.
     pub fn of(tables: &impl Tables) -> Result<Arc<Self>, StoreFault> {
-        let rules = Rules::in_force(tables)?;
+        // Callers outside a node may pass tables that hold only policies.
+        let cluster: Option<ClusterRecord> = read(tables, &schema::cluster())?;
+        let rules = Rules::of(cluster.map_or(FIRST_STATE_VERSION, |cluster| cluster.state_version))?;
         let key = (rules.version, read::<Digest>(tables, &schema::policy_set())?);
         let sets = || COMPILED.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((_, known)) = sets().iter().find(|(of, _)| *of == key) {

@@ -142,7 +142,11 @@ fn begin<T: Tables>(
     plan: &RosterPlan,
     expires_ms: Option<u64>,
 ) -> Result<Outcome, Stop> {
-    let version = VersionRecord::pending(key, plan, cluster.time_ms, expires_ms);
+    let version = VersionRecord {
+        expires_ms,
+        ends_ms: key.policy.max_age_ms.map(|age| cluster.time_ms.saturating_add(age)),
+        ..VersionRecord::pending(key.latest, plan.roster.clone(), plan.threshold, cluster.time_ms)
+    };
     tables.put(schema::key_record(&key.id), key);
     tables.put(schema::version(&key.id, key.latest), &version);
     turns::begin(tables, operations::first(cluster, key, plan))?;

@@ -10,7 +10,7 @@ use crate::id::{ClusterId, Digest, Epoch, KeyId, KeyVersion, Name, NodeId, Thres
 use crate::identity::{PublicKey, Signature};
 use crate::lifecycle::KeyState;
 use crate::outcome::Outcome;
-use crate::request::{Credentials, Grant, KeyPolicy, Purpose, RosterPlan, Suite};
+use crate::request::{Credentials, Grant, KeyPolicy, Purpose, Suite};
 use crate::schema::replicated as schema;
 use crate::table::{StoreFault, Tables, read, rows};
 use crate::wire::encode;
@@ -207,16 +207,17 @@ crate::wire_struct!(VersionRecord {
 });
 
 impl VersionRecord {
-    /// The newest version of a key, when its generation begins.
-    pub(crate) fn pending(key: &KeyRecord, plan: &RosterPlan, time_ms: u64, expires_ms: Option<u64>) -> Self {
+    /// A version whose key generation has not begun.
+    #[must_use]
+    pub fn pending(number: KeyVersion, roster: Vec<NodeId>, threshold: Threshold, time_ms: u64) -> Self {
         Self {
-            number: key.latest,
+            number,
             state: KeyState::Pending,
             created_ms: time_ms,
-            expires_ms,
+            expires_ms: None,
             reason: None,
-            roster: plan.roster.clone(),
-            threshold: plan.threshold,
+            roster,
+            threshold,
             attempts: Vec::new(),
             epoch: Epoch::FIRST,
             certificate: None,
@@ -229,7 +230,7 @@ impl VersionRecord {
             found: BTreeMap::new(),
             destruction: None,
             rotate_ms: None,
-            ends_ms: key.policy.max_age_ms.map(|age| time_ms.saturating_add(age)),
+            ends_ms: None,
             grace_ends_ms: None,
             uses: 0,
         }

@@ -50,10 +50,10 @@ pub(crate) fn supports<T: Tables>(
     Ok(Outcome::Noted)
 }
 
-/// Goes over to higher rules from the next entry on. Asked for what is so already, it changes nothing.
+/// Raises the state version from the next entry on. A version that the cluster has reached already changes nothing.
 pub(crate) fn upgrade(tables: &impl Tables, cluster: &ClusterRecord, to: u32) -> Result<Outcome, Stop> {
     let now = cluster.state_version;
-    if to == now {
+    if (records::FIRST_STATE_VERSION..=now).contains(&to) {
         return Ok(Outcome::Noted);
     }
     if to != now.saturating_add(1) {

@@ -139,7 +139,9 @@ fn an_upgrade_names_who_does_not_know_the_next_rules() {
 
     let there = cli.json(&["cluster", "upgrade", "--to", "2"]);
     assert_eq!((&there["state_version"], &there["changed"]), (&Value::from(2), &Value::from(false)), "{there}");
-    assert_eq!(cli.ok(&["cluster", "upgrade", "--to", "2"]).text(), "the cluster is at state version 2 already");
+    for to in ["1", "2"] {
+        assert_eq!(cli.ok(&["cluster", "upgrade", "--to", to]).text(), "the cluster is at state version 2 already");
+    }
     is_at(2);
 
     let (manager, _) = cluster.new_client("manager", "key-admin", "*");

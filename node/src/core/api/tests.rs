@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use symbolon_protocol::error::{ErrorCode, Refusal};
-use symbolon_protocol::id::{Epoch, KeyId, KeyVersion, Name, Threshold};
-use symbolon_protocol::lifecycle::KeyState;
+use symbolon_protocol::id::{KeyId, KeyVersion, Name, Threshold};
 use symbolon_protocol::limits;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::{
@@ -121,30 +120,12 @@ fn put_pending_key(voter: &Voter, number: u16, threshold: usize) -> KeyId {
         lowered: None,
         schedules: Schedules::default(),
     };
-    let version = VersionRecord {
-        number: key.latest,
-        state: KeyState::Pending,
-        created_ms: NOW_MS,
-        expires_ms: None,
-        reason: None,
-        roster: vec![node(1), node(2), node(3)],
-        threshold: Threshold::new(threshold, 3).unwrap(),
-        attempts: Vec::new(),
-        epoch: Epoch::FIRST,
-        certificate: None,
-        retiring: None,
-        shares: Vec::new(),
-        stale: BTreeSet::new(),
-        committed_ms: NOW_MS,
-        refresh_ms: None,
-        healed: BTreeMap::new(),
-        found: BTreeMap::new(),
-        destruction: None,
-        rotate_ms: None,
-        ends_ms: None,
-        grace_ends_ms: None,
-        uses: 0,
-    };
+    let version = VersionRecord::pending(
+        key.latest,
+        vec![node(1), node(2), node(3)],
+        Threshold::new(threshold, 3).unwrap(),
+        NOW_MS,
+    );
     put(voter, schema::key_name(&name), &key.id);
     put(voter, schema::key_record(&key.id), &key);
     put(voter, schema::version(&key.id, key.latest), &version);

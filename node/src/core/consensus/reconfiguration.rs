@@ -91,7 +91,14 @@ impl<P: Platform> Reconfiguration<P> {
         let wanted = Membership::read(&tables).or_stop(&self.cx)?;
         let known: BTreeSet<u64> = self.replica.metrics(|m| m.membership_config.nodes().map(|(id, _)| *id).collect());
         let members: BTreeSet<u64> = wanted.members.keys().copied().map(raft_id).collect();
-        for &id in members.difference(&known) {
+        // A release that lacks the cluster's state version gets no entries. It would reject a start certificate of that
+        // version and go on to compute another history, instead of stopping.
+        let cluster = self.cx.cluster_record()?;
+        let is_supported = |node: &NodeId| {
+            let report = self.peers.last_report(*node);
+            cluster.started && report.is_some_and(|report| report.status.state_version >= cluster.state_version)
+        };
+        for id in wanted.members.keys().copied().filter(is_supported).map(raft_id).filter(|id| !known.contains(id)) {
             let added = P::timeout(STEP_TIMEOUT, self.replica.raft().add_learner(id, EmptyNode {}, false)).await;
             tracing::info!(node = id, done = matches!(added, Ok(Ok(_))), "adding member as a Raft learner");
         }

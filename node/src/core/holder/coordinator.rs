@@ -24,7 +24,7 @@ use symbolon_protocol::wire::Bytes;
 
 use super::pool::CommitmentPool;
 use super::recorder::UsageRecorder;
-use super::serials::{SerialPool, Allocation};
+use super::serials::{Allocation, SerialPool};
 use super::signer::Signer;
 use crate::core::consensus::Consensus;
 use crate::core::consensus::members::Members;

@@ -67,6 +67,7 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
     if admits_operator(client, cluster, on).await? {
         return Err("a rule of the new version does not hold after the upgrade".to_owned());
     }
+    join_outdated(client, cluster, on).await?;
     mixed.ask(AFTER).await?;
     cluster.settle().await?;
     cluster.compare_histories()?;
@@ -95,6 +96,19 @@ async fn renew(cluster: &Cluster, me: NodeId, state_version: u32) -> Result<(), 
     cluster.install(me, state_version);
     cluster.restart(me, remains).await?;
     cluster.recover().await
+}
+
+/// A new member that runs the previous release receives no entries until it is upgraded.
+async fn join_outdated(client: &Client, cluster: &Cluster, on: NodeId) -> Result<(), String> {
+    let (id, member, store) = cluster.enrol(MemberRole::Learner)?;
+    cluster.install(id, OLD);
+    cluster.admit(id, client.change_members(on, Action::AddMember { id, member, store }).await?).await?;
+    let end_ms = cluster.now_ms() + 5_000;
+    cluster.until("several maintenance rounds", |cluster| Ok(cluster.now_ms() >= end_ms)).await?;
+    if cluster.core(id)?.applied_index().is_some() {
+        return Err(format!("node {id} was sent a log whose state version it does not support"));
+    }
+    renew(cluster, id, NEW).await
 }
 
 /// Whether an operator's identity is accepted for a node, which version 2 refuses. The node is removed again.
