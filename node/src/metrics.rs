@@ -4,7 +4,7 @@
 //! name of a client is in it. The number of series is bounded: by the calls there are, the table of errors, the members, and
 //! for keys by the configuration.
 //!
-//! [`Counters`] counts, `Exposition` writes; which series there are stands in [`crate::core::health::series`].
+//! [`Counters`] counts, `Exposition` writes; the series are defined in `core/health/series.rs`.
 
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write as _};
