@@ -12,16 +12,23 @@ macro_rules! impl_fmt {
     };
 }
 
-/// Gives an enum without fields a `name` method, and a `Display` that writes the name.
-macro_rules! impl_names {
+/// Gives an enum without fields a `name` method.
+macro_rules! impl_name {
     ($name:ident { $($variant:ident => $text:literal),+ $(,)? }) => {
         impl $name {
-            /// Its name on the command line, in JSON and in logs.
+            /// Its name on the command line, in policies, in JSON and in logs.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$variant => $text,)+ }
             }
         }
+    };
+}
+
+/// Like `impl_name!`, with a `Display` that writes the name.
+macro_rules! impl_names {
+    ($name:ident $names:tt) => {
+        impl_name!($name $names);
         impl_fmt!(Display for $name, |this| "{}", this.name());
     };
 }

@@ -56,16 +56,7 @@ pub enum Purpose {
 }
 crate::wire_enum!(Purpose { 1 => Sign, 40 => Checkpoint });
 
-impl Purpose {
-    /// Its name in policies.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Sign => "sign",
-            Self::Checkpoint => "checkpoint",
-        }
-    }
-}
+impl_name!(Purpose { Sign => "sign", Checkpoint => "checkpoint" });
 
 /// The algorithm of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

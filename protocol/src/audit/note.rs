@@ -84,11 +84,8 @@ fn cosigned(time_s: u64, text: &str) -> String {
     format!("{COSIGNATURE}time {time_s}\n{text}")
 }
 
-impl fmt::Display for VerifierKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}+{}+{}", self.name, hex::encode(self.id()), STANDARD.encode(self.material()))
-    }
-}
+impl_fmt!(Display for VerifierKey, |this|
+    "{}+{}+{}", this.name, hex::encode(this.id()), STANDARD.encode(this.material()));
 
 impl FromStr for VerifierKey {
     type Err = WireError;
@@ -126,11 +123,8 @@ pub struct NoteSignature {
     pub bytes: Vec<u8>,
 }
 
-impl fmt::Display for NoteSignature {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{DASH}{} {}", self.name, STANDARD.encode([&self.id[..], &self.bytes].concat()))
-    }
-}
+impl_fmt!(Display for NoteSignature, |this|
+    "{DASH}{} {}", this.name, STANDARD.encode([&this.id[..], &this.bytes].concat()));
 
 impl FromStr for NoteSignature {
     type Err = WireError;

@@ -1,32 +1,22 @@
 //! What a holder decides about a request, and when it is asked whether its state is current.
 
-use std::collections::BTreeMap;
-
 use super::*;
-use crate::id::{ClusterId, RequestId};
-use crate::identity::Identity;
+use crate::id::RequestId;
 use crate::lifecycle::KeyState;
 use crate::payload::{Pattern, Sshsig};
 use crate::request::{MessageDigest, SignedRequest, VersionSelector};
 use crate::sign::arithmetic::testing::core_of;
+use crate::testing::{CLUSTER, active_key, identity, node, plan};
 
 const NOW: u64 = 1_800_000_000_000;
 const EXPIRES: u64 = NOW + 60_000;
 const CLOCKS: Clocks = Clocks { now_ms: NOW, state_ms: NOW };
 
-fn node(number: u16) -> NodeId {
-    NodeId::new(number).unwrap()
-}
-
 /// Of a key in this state that expires at this time; nodes 1 to 3 are its holders.
 fn standing(state: KeyState, expires_ms: Option<u64>) -> Standing {
     let core = core_of([1; 32], 2, &[1, 2, 3].map(|number| (node(number), [2; 32])));
-    let version = VersionRecord {
-        state,
-        expires_ms,
-        epoch: core.epoch,
-        ..VersionRecord::pending(core.version, core.roster.clone(), core.threshold, NOW)
-    };
+    let (_, active) = active_key(core.key, "test", "root", &plan(2, 3), NOW);
+    let version = VersionRecord { state, expires_ms, ..active };
     let (core, content) = (Arc::new(core), Arc::new(ContentRule::Raw));
     let (purpose, staleness_ms) = (Purpose::Sign, 1_000);
     let limits = UseLimits::default();
@@ -40,22 +30,16 @@ fn request(key: KeyId) -> VerifiedRequest {
 }
 
 fn request_for(key: KeyId, payload_type: &str) -> VerifiedRequest {
-    let (client, cluster) = (Identity::from_seed(&[4; 32]), ClusterId::from_bytes([7; 32]));
+    let client = identity(4);
     let body = RequestBody {
-        cluster,
-        client: client.public(),
         request_id: RequestId::from_bytes([5; 16]),
-        not_before_ms: NOW,
-        expires_ms: EXPIRES,
-        action: Action::Sign,
         key: Some(key),
         version: VersionSelector::Active,
-        purpose: Purpose::Sign,
         payload_type: payload_type.to_owned(),
-        context: BTreeMap::new(),
         messages: vec![MessageDigest::of(b"message")],
+        ..RequestBody::for_test(CLUSTER, client.public(), NOW, Action::Sign)
     };
-    SignedRequest::sign(&body, &client).verify(&cluster).unwrap()
+    SignedRequest::sign(&body, &client).verify(&CLUSTER).unwrap()
 }
 
 #[test]

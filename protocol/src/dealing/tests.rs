@@ -11,7 +11,7 @@ use crate::dealing::*;
 use crate::error::ErrorCode;
 use crate::generate::{Base, Ceremony};
 use crate::genesis::{Member, MemberRole};
-use crate::group::testing::{identity, key_of, node, release};
+use crate::group::testing::{generation, identity, key_of, node, nodes, release};
 use crate::id::{ClusterId, Digest, Name, OperationId, Threshold};
 use crate::limits;
 use crate::peer::WorkCall;
@@ -20,10 +20,6 @@ use crate::schema::replicated;
 use crate::state::records::{Moved, OperationRecord, ReadyRecord, Trigger};
 use crate::table::{Overlay, write_to};
 use crate::wire::{decode, encode};
-
-fn nodes(numbers: &[u16]) -> Vec<NodeId> {
-    numbers.iter().copied().map(node).collect()
-}
 
 struct Node {
     me: NodeId,
@@ -64,18 +60,9 @@ fn cluster() -> BTreeMap<NodeId, Node> {
 
 fn operation(roster: &[u16], threshold: usize, base: Option<&CertificateCore<G>>) -> OperationRecord<G> {
     let ceremony = Ceremony {
-        cluster: ClusterId::from_bytes([1; 32]),
-        operation: OperationId::from_bytes([2; 32]),
-        key: KeyId::from_bytes([3; 32]),
-        name: Name::new("release").unwrap(),
-        version: KeyVersion::FIRST,
-        suite: G::SUITE,
-        roster: nodes(roster),
-        holders: nodes(roster),
-        threshold: Threshold::new(threshold, roster.len()).unwrap(),
-        membership: 0,
         epoch: base.map_or(Epoch::FIRST, |base| base.epoch.next().unwrap()),
         base: base.map(|base| Base { core: base.digest(), dealers: base.holders.clone() }),
+        ..generation(nodes(roster), threshold)
     };
     let moved = base.map(|base| Moved { base: base.clone(), dealings: Dealings::default() });
     let (trigger, spares, ready) = (Trigger::Generate, Vec::new(), BTreeMap::new());

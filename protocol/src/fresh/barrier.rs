@@ -21,17 +21,7 @@ pub enum Enforced {
 }
 crate::wire_enum!(Enforced { 1 => No, 2 => Crash, 3 => Byzantine });
 
-impl Enforced {
-    /// Its name.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::No => "no",
-            Self::Crash => "crash",
-            Self::Byzantine => "byzantine",
-        }
-    }
-}
+impl_name!(Enforced { No => "no", Crash => "crash", Byzantine => "byzantine" });
 
 /// How far a barrier is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

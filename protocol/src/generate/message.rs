@@ -3,7 +3,6 @@
 //! Sizes are those of the stand-alone encoding, with `t` the threshold and `n` the size of the roster.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use frost_core::keys::dkg::{round1, round2};
 use zeroize::Zeroizing;
@@ -36,11 +35,7 @@ impl SecretBytes {
     }
 }
 
-impl fmt::Debug for SecretBytes {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} secret bytes", self.0.len())
-    }
-}
+impl_fmt!(Debug for SecretBytes, |this| "{} secret bytes", this.0.len());
 
 impl Wire for SecretBytes {
     fn put(&self, w: &mut Writer) {
@@ -254,28 +249,16 @@ crate::wire_enum!(FaultKind {
     8 => CalledOff,
 });
 
-impl FaultKind {
-    /// Its name in outcomes and logs.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::BadMessage => "bad_message",
-            Self::BadProof => "bad_proof",
-            Self::BadShare => "bad_share",
-            Self::SplitView => "split_view",
-            Self::Unresponsive => "unresponsive",
-            Self::WrongResult => "wrong_result",
-            Self::Restarted => "restarted",
-            Self::CalledOff => "called_off",
-        }
-    }
-}
-
-impl fmt::Display for FaultKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
+impl_names!(FaultKind {
+    BadMessage => "bad_message",
+    BadProof => "bad_proof",
+    BadShare => "bad_share",
+    SplitView => "split_view",
+    Unresponsive => "unresponsive",
+    WrongResult => "wrong_result",
+    Restarted => "restarted",
+    CalledOff => "called_off",
+});
 
 /// What a node says of a fault. Without evidence it is the reporter's word and no more.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -149,7 +149,7 @@ impl<G: Group> Ceremony<G> {
         self.core(public_key, shares, transcript)
     }
 
-    fn core(
+    pub(crate) fn core(
         &self,
         public_key: G::Encoding,
         verifying_shares: Vec<G::Encoding>,
@@ -217,11 +217,7 @@ impl ShareSecret {
     }
 }
 
-impl fmt::Debug for ShareSecret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("ShareSecret(not shown)")
-    }
-}
+impl_fmt!(Debug for ShareSecret, |_| "ShareSecret(not shown)");
 
 /// This node's part in one attempt, durable under [`Ceremony::record_key`].
 ///

@@ -16,27 +16,14 @@ use crate::generate::message::{Body, Evidence, Kind, MESSAGE_BYTES, SecretBytes,
 use crate::generate::package::{identifier, parse_round1, parse_round2, put_round2};
 use crate::generate::transcript::round1_digest;
 use crate::generate::*;
-use crate::group::testing::{assert_vector, identity, key_of, node, release, secret};
+use crate::group::testing::{assert_vector, generation, identity, key_of, node, release, secret};
 use crate::step::Write;
 use crate::wire::{Bytes, decode};
 
 type Frost = <G as Group>::Frost;
 
 fn ceremony<H: Group>(n: u16, t: usize) -> Ceremony<H> {
-    Ceremony {
-        cluster: ClusterId::from_bytes([1; 32]),
-        operation: OperationId::from_bytes([2; 32]),
-        key: KeyId::from_bytes([3; 32]),
-        name: Name::new("release").unwrap(),
-        version: KeyVersion::FIRST,
-        suite: H::SUITE,
-        roster: (1..=n).rev().map(node).collect(),
-        holders: (1..=n).rev().map(node).collect(),
-        threshold: Threshold::new(t, usize::from(n)).unwrap(),
-        membership: 0,
-        epoch: Epoch::FIRST,
-        base: None,
-    }
+    generation((1..=n).rev().map(node).collect(), t)
 }
 
 fn start<H: Group>(ceremony: &Ceremony<H>, me: NodeId, own: OwnVotes) -> Start<H> {

@@ -10,10 +10,12 @@ use vsss_rs::elliptic_curve::ff::PrimeField;
 
 use super::{Ed25519, Group, Ristretto255};
 use crate::certificate::CertificateCore;
-use crate::generate::ShareSecret;
-use crate::id::NodeId;
+use crate::generate::{Ceremony, ShareSecret};
+use crate::id::{ClusterId, Epoch, KeyId, KeyVersion, NodeId, OperationId, Threshold};
 use crate::identity::{Identity, PublicKey, Signature};
 use crate::step::{Step, Write};
+use crate::testing::name;
+pub(crate) use crate::testing::node;
 
 /// Compiles a test module once per group. In it, `super::G` is the group and `super::Other` another with points of the same size.
 macro_rules! for_each_group {
@@ -76,12 +78,30 @@ pub(crate) fn assert_vector<G: Tested>(label: &str, value: &[u8]) {
     assert!(G::VECTORS.lines().any(|known| known == line), "not a vector: {line}");
 }
 
-pub(crate) fn node(number: u16) -> NodeId {
-    NodeId::new(number).unwrap()
+pub(crate) fn nodes(numbers: &[u16]) -> Vec<NodeId> {
+    numbers.iter().copied().map(node).collect()
+}
+
+/// The first attempt to generate a key, in which the whole roster takes part.
+pub(crate) fn generation<G: Group>(roster: Vec<NodeId>, threshold: usize) -> Ceremony<G> {
+    Ceremony {
+        cluster: ClusterId::from_bytes([1; 32]),
+        operation: OperationId::from_bytes([2; 32]),
+        key: KeyId::from_bytes([3; 32]),
+        name: name("release"),
+        version: KeyVersion::FIRST,
+        suite: G::SUITE,
+        threshold: Threshold::new(threshold, roster.len()).unwrap(),
+        holders: roster.clone(),
+        roster,
+        membership: 0,
+        epoch: Epoch::FIRST,
+        base: None,
+    }
 }
 
 pub(crate) fn identity(node: NodeId) -> Identity {
-    Identity::from_seed(&[u8::try_from(node.get()).unwrap(); 32])
+    crate::testing::identity(node.get())
 }
 
 pub(crate) fn key_of(node: NodeId) -> Option<PublicKey> {

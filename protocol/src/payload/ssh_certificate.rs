@@ -14,15 +14,9 @@ pub enum CertificateKind {
 }
 crate::wire_enum!(CertificateKind { 1 => User, 2 => Host });
 
+impl_name!(CertificateKind { User => "user", Host => "host" });
+
 impl CertificateKind {
-    /// Its name.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::User => "user",
-            Self::Host => "host",
-        }
-    }
     fn of(number: u32) -> Checked<Self> {
         match number {
             1 => Ok(Self::User),

@@ -7,10 +7,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::lifecycle::KeyState;
 use crate::request::{Grant, KeyClass, Purpose, Role, Suite};
-
-fn name(text: &str) -> Name {
-    Name::new(text).unwrap()
-}
+use crate::testing::name;
 
 fn policies(texts: &[(&str, &str)]) -> Policies {
     let record = |(owner, text): &(&str, &str)| {

@@ -3,8 +3,6 @@
 //! What reads and evaluates policies calls itself for what is nested. The limits here keep that far from the end of any stack, so
 //! that every node reads the same out of one text.
 
-use std::fmt;
-
 use super::cedar::ANNOTATIONS;
 use crate::error::{ErrorCode, Refusal};
 
@@ -38,11 +36,7 @@ impl Fault {
     }
 }
 
-impl fmt::Display for Fault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "line {}, column {}: {}", self.line, self.column, self.reason)
-    }
-}
+impl_fmt!(Display for Fault, |this| "line {}, column {}: {}", this.line, this.column, this.reason);
 
 impl From<Fault> for Refusal {
     fn from(fault: Fault) -> Self {

@@ -18,7 +18,9 @@ use vsss_rs::elliptic_curve::ff::Field;
 
 use super::{G, Other};
 use crate::generate::{Base, OwnVotes, Participation, ShareSecret, Vote};
-use crate::group::testing::{assert_vector, identity, key_of, node, random, release, secret, signs, vectors};
+use crate::group::testing::{
+    assert_vector, generation, identity, key_of, node, nodes, random, release, secret, signs, vectors,
+};
 use crate::group::{abscissa, commit, scalar};
 use crate::id::{ClusterId, Digest, Epoch, KeyId, KeyVersion, Name, OperationId, Threshold};
 use crate::redistribute::*;
@@ -27,10 +29,6 @@ use crate::wire::{decode, encode};
 
 type Scalar = <G as Group>::Scalar;
 type Encoding = <G as Group>::Encoding;
-
-fn nodes(numbers: &[u16]) -> Vec<NodeId> {
-    numbers.iter().copied().map(node).collect()
-}
 
 fn invert(scalar: Scalar) -> Scalar {
     Field::invert(&scalar).unwrap()
@@ -63,23 +61,9 @@ struct Key {
 impl Key {
     /// In its first epoch, with the shares on a polynomial.
     fn of(poly: &Poly, roster: &[u16]) -> Self {
-        let roster = nodes(roster);
-        let core = CertificateCore {
-            cluster: ClusterId::from_bytes([1; 32]),
-            key: KeyId::from_bytes([3; 32]),
-            name: Name::new("release").unwrap(),
-            version: KeyVersion::FIRST,
-            suite: G::SUITE,
-            public_key: commit::<G>(&poly.0[0]),
-            holders: roster.clone(),
-            threshold: Threshold::new(poly.0.len(), roster.len()).unwrap(),
-            membership: 0,
-            epoch: Epoch::FIRST,
-            verifying_shares: roster.iter().map(|i| commit::<G>(&poly.at(*i))).collect(),
-            transcript: Digest::from_bytes([4; 32]),
-            previous: None,
-            roster,
-        };
+        let ceremony = generation::<G>(nodes(roster), poly.0.len());
+        let verifying_shares = ceremony.roster.iter().map(|i| commit::<G>(&poly.at(*i))).collect();
+        let core = ceremony.core(commit::<G>(&poly.0[0]), verifying_shares, Digest::from_bytes([4; 32]));
         let shares = core.roster.iter().map(|i| (*i, secret(poly.at(*i)))).collect();
         Self { core, shares }
     }

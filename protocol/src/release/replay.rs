@@ -103,28 +103,21 @@ impl ReplayWindow {
 #[expect(clippy::unwrap_used, reason = "tests")]
 mod tests {
     use super::*;
-    use crate::id::{ClusterId, NodeId, RequestId};
-    use crate::identity::Identity;
-    use crate::request::{Action, Purpose, SignedRequest, VersionSelector};
+    use crate::id::{NodeId, RequestId};
+    use crate::request::{Action, SignedRequest, VersionSelector};
+    use crate::testing::{CLUSTER, identity};
     use crate::usage::{Decision, NO_RECORD};
 
     const EXPIRES: u64 = 1_800_000_000_000;
 
     fn request(id: u8, payload_type: &str) -> (RequestBody, SignedRequest) {
-        let client = Identity::from_seed(&[4; 32]);
+        let client = identity(4);
         let body = RequestBody {
-            cluster: ClusterId::from_bytes([7; 32]),
-            client: client.public(),
             request_id: RequestId::from_bytes([id; 16]),
-            not_before_ms: 0,
             expires_ms: EXPIRES,
-            action: Action::Sign,
-            key: None,
             version: VersionSelector::Active,
-            purpose: Purpose::Sign,
             payload_type: payload_type.to_owned(),
-            context: BTreeMap::new(),
-            messages: Vec::new(),
+            ..RequestBody::for_test(CLUSTER, client.public(), 0, Action::Sign)
         };
         let signed = SignedRequest::sign(&body, &client);
         (body, signed)

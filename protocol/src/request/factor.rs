@@ -9,7 +9,7 @@ use crate::error::{ErrorCode, Refusal};
 use crate::id::{ClusterId, Digest};
 use crate::identity::{Domain, Identity, PublicKey, Signature};
 use crate::limits;
-use crate::wire::{Reader, Wire as _, WireError, Writer};
+use crate::wire::{Reader, Wire as _, WireError, Writer, joined};
 
 /// What signatures of security keys are for, as OpenSSH has it (`ssh-keygen -Y sign -n`): requests, and nothing else.
 pub const NAMESPACE: &str = "symbolon-request";
@@ -97,10 +97,7 @@ impl SignatureRole {
     /// Its tag in the codec, and what follows it there.
     #[must_use]
     pub fn to_parts(self) -> (u8, Vec<u8>) {
-        let mut w = Writer::default();
-        self.put(&mut w);
-        let bytes = w.finish();
-        bytes.split_first().map_or((0, Vec::new()), |(tag, rest)| (*tag, rest.to_vec()))
+        joined!(self).split_first().map_or((0, Vec::new()), |(tag, rest)| (*tag, rest.to_vec()))
     }
 
     /// From these parts.

@@ -11,7 +11,7 @@ use crate::certificate::CertificateCore;
 use crate::error::Refusal;
 use crate::id::{BootId, Digest, NodeId, SigningSession};
 use crate::identity::tagged_hash;
-use crate::wire::{Bytes, Wire, Writer};
+use crate::wire::{Bytes, Wire, joined};
 
 /// A nonce pair of a lot: its number and the commitments to it, each point divided by eight; 72 bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -114,14 +114,7 @@ fn digest(
     signers: &Vec<DrawnSigner>,
     request: &Digest,
 ) -> Digest {
-    let mut w = Writer::default();
-    session.put(&mut w);
-    key.put(&mut w);
-    version.put(&mut w);
-    epoch.put(&mut w);
-    signers.put(&mut w);
-    request.put(&mut w);
-    tagged_hash("symbolon/drawn-package/v1", &w.finish())
+    tagged_hash("symbolon/drawn-package/v1", &joined!(session, key, version, epoch, signers, request))
 }
 
 /// A package of one round as evidence: the rest of it stands in the certified core and in the request.

@@ -7,7 +7,6 @@
 mod one_round;
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 
 use rand_core::{CryptoRng, RngCore};
@@ -98,11 +97,7 @@ impl From<Refusal> for SignRefusal {
     }
 }
 
-impl fmt::Display for SignRefusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.refusal)
-    }
-}
+impl_fmt!(Display for SignRefusal, |this| "{}", this.refusal);
 
 impl std::error::Error for SignRefusal {}
 
@@ -127,11 +122,7 @@ pub struct Pending {
     own: DecodedPairs,
 }
 
-impl fmt::Debug for Pending {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Pending(session {})", self.round1.session)
-    }
-}
+impl_fmt!(Debug for Pending, |this| "Pending(session {})", this.round1.session);
 
 impl Pending {
     /// Checks a package: its signers, their statements and signatures, and every point.

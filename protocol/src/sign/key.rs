@@ -1,7 +1,6 @@
 //! A key as signing needs it: the public side of a version and epoch, and a holder's share of it.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use curve25519_dalek_5::{EdwardsPoint, Scalar};
@@ -79,11 +78,8 @@ impl KeyGroup {
     }
 }
 
-impl fmt::Debug for KeyGroup {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "KeyGroup({:?} version {} epoch {})", self.core.name, self.core.version, self.core.epoch)
-    }
-}
+impl_fmt!(Debug for KeyGroup, |this|
+    "KeyGroup({:?} version {} epoch {})", this.core.name, this.core.version, this.core.epoch);
 
 /// A holder's secret share in usable form. Wiped when dropped; never shown, cloned or compared.
 pub struct HolderShare {
@@ -138,11 +134,7 @@ impl HolderShare {
     }
 }
 
-impl fmt::Debug for HolderShare {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "HolderShare(node {}, {:?}, secret not shown)", self.node, self.group)
-    }
-}
+impl_fmt!(Debug for HolderShare, |this| "HolderShare(node {}, {:?}, secret not shown)", this.node, this.group);
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "tests")]

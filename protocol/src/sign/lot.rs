@@ -5,7 +5,6 @@
 //! one coordinator and one epoch of a key, end after a while, and are taken out before anything is computed.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use rand_core::{CryptoRng, RngCore};
 
@@ -21,7 +20,7 @@ use crate::error::{ErrorCode, Refusal};
 use crate::id::{BootId, ClusterId, Epoch, KeyId, KeyVersion, NodeId};
 use crate::identity::{Domain, Identity, PublicKey, Signature};
 use crate::limits;
-use crate::wire::{Wire, Writer};
+use crate::wire::{Wire, joined};
 
 /// Commitments to nonce pairs with consecutive numbers; 144 bytes and 64 for each pair.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -50,16 +49,7 @@ crate::wire_struct!(Lot { coordinator, node, boot, key, version, epoch, first_se
 impl Lot {
     fn payload(&self) -> Vec<u8> {
         let Self { coordinator, node, boot, key, version, epoch, first_sequence, pairs, signature: _ } = self;
-        let mut w = Writer::default();
-        coordinator.put(&mut w);
-        node.put(&mut w);
-        boot.put(&mut w);
-        key.put(&mut w);
-        version.put(&mut w);
-        epoch.put(&mut w);
-        first_sequence.put(&mut w);
-        pairs.put(&mut w);
-        w.finish()
+        joined!(coordinator, node, boot, key, version, epoch, first_sequence, pairs)
     }
 
     /// Checks everything but the points: that the lot is the holder's own word, for this coordinator and these shares of the key.
@@ -159,11 +149,7 @@ impl Making {
     }
 }
 
-impl fmt::Debug for Making {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Making({} of {} pairs, not shown)", self.nonces.len(), self.count)
-    }
-}
+impl_fmt!(Debug for Making, |this| "Making({} of {} pairs, not shown)", this.nonces.len(), this.count);
 
 /// The commitments of one holder for one request, one pair for each message.
 pub struct Drawn {

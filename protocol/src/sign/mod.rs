@@ -34,7 +34,6 @@ pub mod stock;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 
 pub use self::drawn::OneRound;
@@ -45,7 +44,7 @@ use crate::id::{BootId, ClusterId, Digest, Epoch, KeyId, KeyVersion, NodeId, Sig
 use crate::identity::{Domain, Identity, PublicKey, Signature, tagged_hash};
 use crate::peer::WorkCall;
 use crate::request::SignedRequest;
-use crate::wire::{Bytes, Wire, Writer};
+use crate::wire::{Bytes, Wire, joined};
 
 /// The coordinator asks a holder for nonce commitments, one pair for each message.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -117,18 +116,7 @@ impl Commitments {
     #[must_use]
     pub fn payload(&self, request: &Digest) -> Vec<u8> {
         let Self { session, coordinator, node, boot, key, version, epoch, first_sequence, pairs, signature: _ } = self;
-        let mut w = Writer::default();
-        session.put(&mut w);
-        coordinator.put(&mut w);
-        node.put(&mut w);
-        boot.put(&mut w);
-        key.put(&mut w);
-        version.put(&mut w);
-        epoch.put(&mut w);
-        first_sequence.put(&mut w);
-        pairs.put(&mut w);
-        request.put(&mut w);
-        w.finish()
+        joined!(session, coordinator, node, boot, key, version, epoch, first_sequence, pairs, request)
     }
     /// Whether every pair is two canonical points of prime order, neither the identity, as the reference judges it.
     pub(crate) fn has_good_points(&self) -> bool {
@@ -182,10 +170,7 @@ impl Round2 {
     /// The package digest: fixes signers, commitments and, through the request, the messages.
     #[must_use]
     pub fn digest(&self, request: &Digest) -> Digest {
-        let mut w = Writer::default();
-        self.put(&mut w);
-        request.put(&mut w);
-        tagged_hash("symbolon/signing-package/v1", &w.finish())
+        tagged_hash("symbolon/signing-package/v1", &joined!(self, request))
     }
 }
 
@@ -225,12 +210,7 @@ impl Shares {
     #[must_use]
     pub fn payload(&self, request: &Digest) -> Vec<u8> {
         let Self { session, package, shares, signature: _ } = self;
-        let mut w = Writer::default();
-        session.put(&mut w);
-        package.put(&mut w);
-        request.put(&mut w);
-        shares.put(&mut w);
-        w.finish()
+        joined!(session, package, request, shares)
     }
     /// Puts the holder's signature on.
     #[must_use]
@@ -320,11 +300,7 @@ impl CheckedSigners {
     }
 }
 
-impl fmt::Debug for CheckedSigners {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "CheckedSigners(session {}, package {})", self.round1.session, self.package)
-    }
-}
+impl_fmt!(Debug for CheckedSigners, |this| "CheckedSigners(session {}, package {})", this.round1.session, this.package);
 
 /// n - t + 1, with n holders: so many sessions can be needed for one request and no more, since each one that does not end well
 /// is held up by a holder that is in no later one.

@@ -4,7 +4,6 @@
 //! gives it out by value and forgets it before anything is computed, and a restart forgets all of them.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::fmt;
 use std::sync::Arc;
 
 use rand_core::{CryptoRng, RngCore};
@@ -53,11 +52,7 @@ impl OneShotNonces {
     }
 }
 
-impl fmt::Debug for OneShotNonces {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "OneShotNonces({} pairs, not shown)", self.0.len())
-    }
-}
+impl_fmt!(Debug for OneShotNonces, |this| "OneShotNonces({} pairs, not shown)", this.0.len());
 
 /// A session that waits for its package.
 #[derive(Debug)]

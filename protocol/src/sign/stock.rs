@@ -6,7 +6,6 @@
 //! has none: what was made for it would only grow old.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::fmt;
 
 use super::arithmetic::{Commitment, SentPair};
 use super::batch::DecodedPairs;
@@ -191,8 +190,4 @@ impl Stock {
     }
 }
 
-impl fmt::Debug for Stock {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Stock({} shelves, {} pairs)", self.0.len(), self.pairs())
-    }
-}
+impl_fmt!(Debug for Stock, |this| "Stock({} shelves, {} pairs)", this.0.len(), this.pairs());

@@ -15,32 +15,25 @@ use rand_chacha::ChaCha20Rng;
 use rand_core::SeedableRng as _;
 
 use super::arithmetic::SentPair;
-use super::arithmetic::testing::deal;
+use super::arithmetic::testing::{core_of, deal};
 use super::coordinator::{Answer, Coordinator, Effect, Input, Plan};
 use super::holder::{Context, Holder, Lookup, SignRefusal};
 use super::*;
 use crate::blame::{Blame, BlameKind, Evidence};
 use crate::contribute::Permit;
-use crate::id::{Name, RequestId, Threshold};
+use crate::group::testing::identity as identity_of;
+use crate::id::RequestId;
 use crate::limits;
 use crate::payload::ContentRule;
-use crate::request::{Action, MessageDigest, Purpose, RequestBody, Suite, VerifiedRequest, VersionSelector};
+use crate::request::{Action, MessageDigest, RequestBody, VerifiedRequest, VersionSelector};
+use crate::testing::{CLUSTER, name, node as id};
 use crate::wire::{decode, encode};
 
-const CLUSTER: ClusterId = ClusterId::from_bytes([7; 32]);
 const KEY: KeyId = KeyId::from_bytes([1; 32]);
 const NOW: u64 = 1_700_000_000_000;
 
-fn id(number: u16) -> NodeId {
-    NodeId::new(number).unwrap()
-}
-
 fn session(number: u8) -> SigningSession {
     SigningSession::from_bytes([number; 16])
-}
-
-fn identity_of(node: NodeId) -> Identity {
-    Identity::from_seed(&[u8::try_from(node.get()).unwrap(); 32])
 }
 
 struct Node {
@@ -72,22 +65,9 @@ impl World {
         let mut rng = ChaCha20Rng::seed_from_u64(9);
         let ids: Vec<NodeId> = (1..=size).map(id).collect();
         let dealt = deal(&ids, threshold, &mut rng);
-        let core = CertificateCore {
-            cluster: CLUSTER,
-            key: KEY,
-            name: Name::new("release").unwrap(),
-            version: KeyVersion::FIRST,
-            suite: Suite::Ed25519,
-            public_key: dealt.public_key,
-            roster: ids.clone(),
-            holders: ids.clone(),
-            threshold: Threshold::new(usize::from(threshold), ids.len()).unwrap(),
-            membership: 1,
-            epoch: Epoch::new(4).unwrap(),
-            verifying_shares: dealt.shares.iter().map(|(_, _, verifying)| *verifying).collect(),
-            transcript: Digest::from_bytes([2; 32]),
-            previous: None,
-        };
+        let verifying: Vec<_> = dealt.shares.iter().map(|(node, _, verifying)| (*node, *verifying)).collect();
+        let core = core_of(dealt.public_key, usize::from(threshold), &verifying);
+        let core = CertificateCore { key: KEY, name: name("release"), epoch: Epoch::new(4).unwrap(), ..core };
         let mut nodes = BTreeMap::new();
         for (node, secret, _) in dealt.shares {
             let holder = Holder::new(BootId { counter: 1, random: [8; 16] });
@@ -262,18 +242,12 @@ impl Ended {
 fn client_request(messages: &[Bytes], number: u16) -> SignedRequest {
     let client = Identity::from_seed(&[0xc1; 32]);
     let body = RequestBody {
-        cluster: CLUSTER,
-        client: client.public(),
         request_id: RequestId::from_bytes([number.to_be_bytes(); 8].concat().try_into().unwrap()),
-        not_before_ms: NOW - 1_000,
         expires_ms: NOW + 60_000,
-        action: Action::Sign,
         key: Some(KEY),
         version: VersionSelector::Active,
-        purpose: Purpose::Sign,
-        payload_type: "raw".to_owned(),
-        context: BTreeMap::new(),
         messages: messages.iter().map(|message| MessageDigest::of(&message.0)).collect(),
+        ..RequestBody::for_test(CLUSTER, client.public(), NOW - 1_000, Action::Sign)
     };
     SignedRequest::sign(&body, &client)
 }

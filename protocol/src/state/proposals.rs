@@ -39,19 +39,13 @@ pub enum ProposalState {
 }
 crate::wire_enum!(ProposalState { 1 => Waiting, 2 => Executed, 3 => Rejected, 4 => Withdrawn, 5 => Expired });
 
-impl ProposalState {
-    /// Its name.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Waiting => "waiting",
-            Self::Executed => "executed",
-            Self::Rejected => "rejected",
-            Self::Withdrawn => "withdrawn",
-            Self::Expired => "expired",
-        }
-    }
-}
+impl_name!(ProposalState {
+    Waiting => "waiting",
+    Executed => "executed",
+    Rejected => "rejected",
+    Withdrawn => "withdrawn",
+    Expired => "expired",
+});
 
 /// What a client said about a proposal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use prost::Message as _;
 use symbolon_protocol::generate::message::{Body, MESSAGE_BYTES, SignedMessage};
-use symbolon_protocol::genesis::{Genesis, Member, MemberRole};
-use symbolon_protocol::id::{BootId, Digest, Name};
-use symbolon_protocol::identity::{Identity, Signature};
+use symbolon_protocol::genesis::Member;
+use symbolon_protocol::id::{BootId, Digest};
+use symbolon_protocol::identity::Signature;
 use symbolon_protocol::limits::PEER_ITEM_BYTES;
 use symbolon_protocol::peer::{WorkAnswer, WorkCall};
 use symbolon_protocol::wire::{Bytes, decode, encode};
@@ -21,7 +21,7 @@ use tokio_rustls::TlsAcceptor;
 use tonic::transport::Channel;
 
 use super::*;
-use crate::core::testing as bench;
+use crate::core::testing::{genesis, identity, node, voter};
 
 /// Long enough for whatever a busy machine does; reached only when something hangs.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -30,33 +30,6 @@ const MOMENT: Duration = Duration::from_millis(200);
 
 async fn soon<T>(future: impl Future<Output = T>) -> T {
     timeout(PATIENCE, future).await.unwrap()
-}
-
-fn node(number: u8) -> NodeId {
-    NodeId::new(number.into()).unwrap()
-}
-
-fn identity(number: u8) -> Identity {
-    Identity::from_seed(&[number; 32])
-}
-
-/// Nodes 1 to 3.
-fn genesis() -> Genesis {
-    let member = |number: u8| Member {
-        name: Name::new(&format!("node{number}")).unwrap(),
-        key: identity(number).public(),
-        peer_address: format!("node{number}:1"),
-        client_address: format!("node{number}:2"),
-        zone: String::new(),
-        role: MemberRole::Voter,
-    };
-    Genesis {
-        name: Name::new("test").unwrap(),
-        members: (1..=3).map(|number| (node(number), member(number))).collect(),
-        administrators: BTreeMap::from([(Name::new("admin").unwrap(), identity(99).public())]),
-        checkpoint_entries: 4096,
-        salt: [5; 16],
-    }
 }
 
 /// Calls that begin with this byte get a large answer.
@@ -127,7 +100,7 @@ impl Listening {
 
     /// Opens a stream as another member and exchanges hellos.
     async fn open(&self, number: u8, lane: Lane) -> PeerStream {
-        let config = tls::peer_client_config(&identity(number), identity(1).public()).unwrap();
+        let config = tls::peer_client_config(&identity(number.into()), identity(1).public()).unwrap();
         let mut client = PeerClient::new(rpc_serve::channel(self.address.to_string(), config, PATIENCE))
             .max_decoding_message_size(FRAME_BYTES);
         let (frames, outgoing) = mpsc::channel(16);
@@ -322,7 +295,7 @@ async fn answers_share_a_frame_up_to_its_size() {
 
 #[tokio::test]
 async fn a_message_of_a_generation_is_as_large_as_any_and_no_larger() {
-    let voter = bench::voter(1).await;
+    let voter = voter(1).await;
     let call = |package: usize| {
         let (ceremony, from, signature) = (Digest::from_bytes([1; 32]), node(2), Signature::from_bytes([0; 64]));
         let body = Body::Round1 { package: Bytes(vec![7; package]) };

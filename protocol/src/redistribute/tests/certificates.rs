@@ -2,11 +2,12 @@
 
 use super::*;
 use crate::certificate::{Activation, CertificateError, KeyCertificate, Ready};
-use crate::genesis::{Member, MemberRole};
+use crate::genesis::MemberRole;
 use crate::history::{Head, Leaf, made_up};
 use crate::identity::{Domain, Signature};
 use crate::outcome::Outcome;
 use crate::pop::Pop;
+use crate::testing::member;
 
 /// A 3-of-5 key whose node 4 missed the epoch: READY of the others, ACTIVATED of three, heads of three.
 fn certificate() -> (KeyCertificate<G>, Key) {
@@ -36,15 +37,7 @@ fn activated(core: &CertificateCore<G>, i: NodeId) -> Signature {
 }
 
 fn verify(certificate: &KeyCertificate<G>) -> Result<(), CertificateError> {
-    let member = |i: u16| Member {
-        name: Name::new(&format!("node-{i}")).unwrap(),
-        key: identity(node(i)).public(),
-        peer_address: String::new(),
-        client_address: String::new(),
-        zone: String::new(),
-        role: MemberRole::Voter,
-    };
-    let members = (1..=5).map(|i| (node(i), member(i))).collect();
+    let members = (1..=5).map(|i| (node(i), member(i, MemberRole::Voter))).collect();
     certificate.verify(&certificate.core.cluster, 0, &members)
 }
 

@@ -1,6 +1,5 @@
 //! Nonces, and commitments to them that were checked.
 
-use std::fmt;
 use std::sync::Arc;
 
 use curve25519_dalek_5::edwards::CompressedEdwardsY;
@@ -13,7 +12,6 @@ use zeroize::Zeroizing;
 use super::fast::CONTEXT;
 use crate::identity::is_reduced;
 use crate::sign::CommitmentPair;
-use crate::wire::{Reader, Wire, WireError, Writer};
 
 /// 1/8 modulo the order of the group, little-endian.
 const ONE_EIGHTH: [u8; 32] = [
@@ -95,25 +93,14 @@ fn pair_of([hiding, binding]: [CompressedEdwardsY; 2]) -> CommitmentPair {
     CommitmentPair { hiding: hiding.to_bytes(), binding: binding.to_bytes() }
 }
 
-impl fmt::Debug for Commitment {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Commitment({:?})", self.encoded())
-    }
-}
+impl_fmt!(Debug for Commitment, |this| "Commitment({:?})", this.encoded());
 
 /// A pair as it can be sent so that its receiver need not ask for its order: each point divided by eight. Eight forms of it
 /// mean the same commitments; `docs/spec/sign.md` says why nothing follows from that.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SentPair(pub CommitmentPair);
 
-impl Wire for SentPair {
-    fn put(&self, w: &mut Writer) {
-        self.0.put(w);
-    }
-    fn take(r: &mut Reader<'_>) -> Result<Self, WireError> {
-        CommitmentPair::take(r).map(Self)
-    }
-}
+wire_newtype!(SentPair, |pair: CommitmentPair| Ok(Self(pair)));
 
 /// A hiding and a binding nonce; boxed, so that a move leaves no copy.
 pub(super) type SecretPair = Box<Zeroizing<[Scalar; 2]>>;
@@ -177,11 +164,7 @@ impl Nonces {
     }
 }
 
-impl fmt::Debug for Nonces {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Nonces({:?}, not shown)", self.commitment)
-    }
-}
+impl_fmt!(Debug for Nonces, |this| "Nonces({:?}, not shown)", this.commitment);
 
 /// H3 over the randomness and the encoded share (RFC 9591 section 4.1).
 fn nonce_generate(share: &Scalar, randomness: &[u8; 32], nonce: &mut Scalar) {

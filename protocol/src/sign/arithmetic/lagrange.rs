@@ -1,7 +1,6 @@
 //! Lagrange coefficients at zero, remembered for each set of signers: an inversion is a fifth of a signature share.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use curve25519_dalek_5::Scalar;
@@ -32,11 +31,7 @@ impl LagrangeCache {
     }
 }
 
-impl fmt::Debug for LagrangeCache {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("LagrangeCache")
-    }
-}
+impl_fmt!(Debug for LagrangeCache, |_| "LagrangeCache");
 
 /// The FROST identifier of a node: its number as a scalar.
 pub(super) fn identifier(node: NodeId) -> Scalar {

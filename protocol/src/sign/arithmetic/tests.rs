@@ -13,12 +13,9 @@ use zeroize::Zeroizing;
 
 use super::testing::{core_of, deal};
 use super::*;
+use crate::testing::node as id;
 
 const BACKENDS: [Backend; 2] = [Backend::Fast, Backend::FrostCore];
-
-fn id(number: u16) -> NodeId {
-    NodeId::new(number).unwrap()
-}
 
 // ---- The vector of the RFC ----
 

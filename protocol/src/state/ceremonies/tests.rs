@@ -1,7 +1,6 @@
 //! Key ceremonies, through `apply`.
 
 use super::*;
-use crate::entry::Payload;
 use crate::limits;
 use crate::request::{Grant, KeyPolicy, Participant, Role};
 use crate::sign::arithmetic::testing::core_of;
@@ -43,22 +42,15 @@ fn world() -> World {
     world
 }
 
-fn order(world: &mut World, request: SignedRequest) -> Result<Outcome, Refusal> {
-    match world.order(Payload::Request(request)) {
-        Outcome::Refused(refusal) => Err(refusal),
-        outcome => Ok(outcome),
-    }
-}
-
 fn say(world: &mut World, number: u16, action: Action) -> Result<Outcome, ErrorCode> {
     let request = world.signed(number, action);
-    order(world, request).map_err(|refusal| refusal.code)
+    world.submit(request).map_err(|refusal| refusal.code)
 }
 
 fn planned(world: &mut World) -> Digest {
     let request = world.signed(100, create(ceremony()));
     let proposal = request.digest();
-    assert_eq!(order(world, request), Ok(Outcome::Waiting { proposal }));
+    assert_eq!(world.submit(request), Ok(Outcome::Waiting { proposal }));
     proposal
 }
 
@@ -71,7 +63,7 @@ fn a_key_is_made_when_everybody_has_confirmed_the_plan_and_it_is_run() {
     assert_eq!(say(&mut world, ALICE, approve.clone()), Ok(Outcome::Waiting { proposal }));
     assert_eq!(say(&mut world, ALICE, approve.clone()), Err(ErrorCode::AlreadyExists));
     let too_early = world.signed(100, approve.clone());
-    let refusal = order(&mut world, too_early).unwrap_err();
+    let refusal = world.submit(too_early).unwrap_err();
     assert_eq!(refusal.code, ErrorCode::ApprovalNeeded);
     assert_eq!(refusal.details.get("missing"), Some(&Detail::List(vec!["bob".to_owned()])));
     assert_eq!(say(&mut world, BOB, approve.clone()), Ok(Outcome::Waiting { proposal }), "nothing begins by itself");
@@ -160,7 +152,7 @@ fn certify(world: &mut World, id: &KeyId) {
 
 fn about(world: &mut World, id: &KeyId, number: u16, action: Action) -> Result<Outcome, ErrorCode> {
     let request = world.signed_about(number, *id, action);
-    order(world, request).map_err(|refusal| refusal.code)
+    world.submit(request).map_err(|refusal| refusal.code)
 }
 
 #[test]

@@ -1,7 +1,6 @@
 //! Second credentials, through `apply`.
 
 use super::*;
-use crate::entry::Payload;
 use crate::limits;
 use crate::request::{Action, RequestSignature, SignedRequest};
 use crate::state::members::tests::{World, dismiss};
@@ -27,10 +26,7 @@ fn confirmed(world: &World, request: &SignedRequest, number: u16) -> SignedReque
 }
 
 fn order(world: &mut World, request: SignedRequest) -> Result<(), ErrorCode> {
-    match world.order(Payload::Request(request)) {
-        Outcome::Refused(refusal) => Err(refusal.code),
-        _ => Ok(()),
-    }
+    world.submit(request).map(drop).map_err(|refusal| refusal.code)
 }
 
 #[test]

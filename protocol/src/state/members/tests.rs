@@ -85,6 +85,14 @@ impl World {
         self.order_at(1_000, payload)
     }
 
+    /// Orders a request; a refusal becomes the error.
+    pub(crate) fn submit(&mut self, request: SignedRequest) -> Result<Outcome, Refusal> {
+        match self.order(Payload::Request(request)) {
+            Outcome::Refused(refusal) => Err(refusal),
+            outcome => Ok(outcome),
+        }
+    }
+
     pub(crate) fn order_at(&mut self, time_ms: u64, payload: Payload) -> Outcome {
         let bytes = encode(&Entry { time_ms, payload });
         self.log(LogEntry::Normal(&bytes))
@@ -135,10 +143,8 @@ impl World {
     }
 
     pub(crate) fn refusal(&mut self, action: Action) -> Refusal {
-        match self.ask(action) {
-            Outcome::Refused(refusal) => refusal,
-            outcome => panic!("not refused: {outcome:?}"),
-        }
+        let request = self.signed(100, action);
+        self.submit(request).unwrap_err()
     }
 
     pub(crate) fn code(&mut self, action: Action) -> ErrorCode {

@@ -49,22 +49,8 @@ fn secret(node: NodeId) -> [u8; 32] {
 
 fn core(ceremony: &Ceremony, result: u8) -> CertificateCore {
     let share = |node: &NodeId| ShareSecret::new(&secret(*node)).verifying_share().unwrap();
-    CertificateCore {
-        cluster: ceremony.cluster,
-        key: ceremony.key,
-        name: ceremony.name.clone(),
-        version: ceremony.version,
-        suite: ceremony.suite,
-        public_key: [9; 32],
-        roster: ceremony.roster.clone(),
-        threshold: ceremony.threshold,
-        holders: ceremony.holders.clone(),
-        membership: ceremony.membership,
-        epoch: ceremony.epoch,
-        verifying_shares: ceremony.holders.iter().map(share).collect(),
-        transcript: Digest::from_bytes([result; 32]),
-        previous: None,
-    }
+    let shares = ceremony.holders.iter().map(share).collect();
+    CertificateCore { previous: None, ..ceremony.core([9; 32], shares, Digest::from_bytes([result; 32])) }
 }
 
 /// A genuine vote for a result of an attempt.

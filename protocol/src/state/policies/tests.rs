@@ -37,10 +37,7 @@ fn is_changed(outcome: &Outcome, changed: &str) -> bool {
 /// What a client is told that asks for something.
 fn by(world: &mut World, number: u16, action: Action) -> Result<(), ErrorCode> {
     let request = world.signed(number, action);
-    match world.order(Payload::Request(request)) {
-        Outcome::Refused(refusal) => Err(refusal.code),
-        _ => Ok(()),
-    }
+    world.submit(request).map(drop).map_err(|refusal| refusal.code)
 }
 
 /// Nobody may remove a client, not even an administrator, but for those in the group.

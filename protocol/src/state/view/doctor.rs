@@ -15,17 +15,7 @@ pub enum Level {
 }
 crate::wire_enum!(Level { 1 => Ok, 2 => Warning, 3 => Failure });
 
-impl Level {
-    /// Its name in tables and JSON.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Ok => "ok",
-            Self::Warning => "warning",
-            Self::Failure => "failure",
-        }
-    }
-}
+impl_name!(Level { Ok => "ok", Warning => "warning", Failure => "failure" });
 
 /// One thing that a node looked at when it examined itself. It holds no secret and no name of a client.
 #[derive(Debug, Clone, PartialEq, Eq)]

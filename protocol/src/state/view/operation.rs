@@ -81,21 +81,15 @@ crate::wire_enum!(OperationPhase {
     1 => Committing, 2 => Echoing, 3 => Sharing, 4 => Dealing, 5 => Acknowledging, 6 => Staging, 7 => Waiting,
 });
 
-impl OperationPhase {
-    /// Its name.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Committing => "committing",
-            Self::Echoing => "echoing",
-            Self::Sharing => "sharing",
-            Self::Dealing => "dealing",
-            Self::Acknowledging => "acknowledging",
-            Self::Staging => "staging",
-            Self::Waiting => "waiting",
-        }
-    }
-}
+impl_name!(OperationPhase {
+    Committing => "committing",
+    Echoing => "echoing",
+    Sharing => "sharing",
+    Dealing => "dealing",
+    Acknowledging => "acknowledging",
+    Staging => "staging",
+    Waiting => "waiting",
+});
 
 /// A share operation that runs.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -8,13 +8,13 @@ use symbolon_protocol::entry::{Entry, Payload};
 use symbolon_protocol::genesis::{NewStore, StartCertificate};
 use symbolon_protocol::id::{Name, StoreId};
 use symbolon_protocol::identity::Domain;
-use symbolon_protocol::request::{Action, Grant, Purpose, RequestBody, Role, SignedRequest, VersionSelector};
+use symbolon_protocol::request::{Action, Grant, RequestBody, Role, SignedRequest, VersionSelector};
 use symbolon_protocol::state::apply;
 use symbolon_protocol::state::records::STATE_VERSION;
 
 use super::*;
 use crate::core::consensus::store_identity::open_store;
-use crate::core::testing::{MemoryStore, NOW_MS, Types, genesis, identity, node};
+use crate::core::testing::{MemoryStore, NOW_MS, Types, genesis, identity, node, request_body};
 
 /// The length of each history: one snapshot and some more entries.
 const ENTRIES: u64 = 30;
@@ -24,20 +24,9 @@ const SPLIT: u64 = 20;
 fn request(genesis: &Genesis, number: u64) -> Payload {
     let name = Name::new(&format!("c{number}")).unwrap();
     let key = identity(100 + u16::try_from(number).unwrap()).public();
-    let body = RequestBody {
-        cluster: genesis.cluster_id(),
-        client: identity(100).public(),
-        request_id: RequestId::from_bytes([u8::try_from(number).unwrap(); 16]),
-        not_before_ms: NOW_MS,
-        expires_ms: NOW_MS + 60_000,
-        action: Action::AddClient { name, key, grant: Grant { role: Role::Signer, keys: "release".to_owned() } },
-        key: None,
-        version: VersionSelector::All,
-        purpose: Purpose::Sign,
-        payload_type: "raw".to_owned(),
-        context: BTreeMap::new(),
-        messages: Vec::new(),
-    };
+    let action = Action::AddClient { name, key, grant: Grant { role: Role::Signer, keys: "release".to_owned() } };
+    let body = request_body(genesis.cluster_id(), 100, u8::try_from(number).unwrap(), action);
+    let body = RequestBody { version: VersionSelector::All, ..body };
     Payload::Request(SignedRequest::sign(&body, &identity(100)))
 }
 

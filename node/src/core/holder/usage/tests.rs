@@ -1,11 +1,10 @@
-use std::collections::BTreeMap;
 use std::time::Instant;
 
 use symbolon_protocol::id::{Epoch, KeyId, KeyVersion};
-use symbolon_protocol::request::{Action, MessageDigest, Purpose, SignedRequest, VersionSelector};
+use symbolon_protocol::request::{Action, MessageDigest, SignedRequest};
 
 use super::*;
-use crate::core::testing::{MemoryStore, NOW_MS, genesis, identity, node};
+use crate::core::testing::{MemoryStore, NOW_MS, genesis, identity, node, request_body};
 use crate::store::Change;
 use crate::store::rocks::RocksStore;
 
@@ -18,24 +17,15 @@ fn processor_time() -> f64 {
 }
 
 pub(in crate::core) fn request(number: u32) -> (RequestBody, SignedRequest) {
-    let client = identity(100);
     let mut request_id = [0; 16];
     request_id[..4].copy_from_slice(&number.to_be_bytes());
     let body = RequestBody {
-        cluster: genesis().cluster_id(),
-        client: client.public(),
         request_id: RequestId::from_bytes(request_id),
-        not_before_ms: NOW_MS,
-        expires_ms: NOW_MS + 60_000,
-        action: Action::Sign,
         key: Some(KeyId::from_bytes([7; 32])),
-        version: VersionSelector::Active,
-        purpose: Purpose::Sign,
-        payload_type: "raw".to_owned(),
-        context: BTreeMap::new(),
         messages: vec![MessageDigest::of(&number.to_be_bytes())],
+        ..request_body(genesis().cluster_id(), 100, 0, Action::Sign)
     };
-    let signed = SignedRequest::sign(&body, &client);
+    let signed = SignedRequest::sign(&body, &identity(100));
     (body, signed)
 }
 

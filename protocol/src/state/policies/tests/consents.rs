@@ -66,18 +66,11 @@ impl Bench {
         request.with_factor(factor)
     }
 
-    fn order(&mut self, request: SignedRequest) -> Result<Outcome, Refusal> {
-        match self.world.order(Payload::Request(request)) {
-            Outcome::Refused(refusal) => Err(refusal),
-            outcome => Ok(outcome),
-        }
-    }
-
     /// Asks for approvals; the digest that is approved.
     fn propose(&mut self, change: impl Fn(&mut RequestBody)) -> Result<Digest, Refusal> {
         let request = self.request(CI, Action::AllowSignatures, change, false);
         let proposal = request.digest();
-        let outcome = self.order(request)?;
+        let outcome = self.world.submit(request)?;
         assert_eq!(outcome, Outcome::Waiting { proposal });
         Ok(proposal)
     }
@@ -85,7 +78,7 @@ impl Bench {
     fn approve(&mut self, by: u16, proposal: Digest) -> Result<Outcome, Refusal> {
         let time_ms = self.state_ms();
         let request = self.world.signed_at(time_ms, by, Action::Approve { proposal });
-        self.order(request)
+        self.world.submit(request)
     }
 
     /// Has the message of [`body`] approved by both.
@@ -211,7 +204,7 @@ fn what_could_not_be_signed_or_approved_does_not_wait() {
     let code = |proposed: Result<Digest, Refusal>| proposed.unwrap_err().code;
     assert_eq!(code(bench.propose(|body| body.payload_type = "sshsig".to_owned())), ErrorCode::PayloadRefused);
     let request = bench.request(ALICE, Action::AllowSignatures, |_| (), false);
-    assert_eq!(bench.order(request).unwrap_err().code, ErrorCode::PermissionDenied, "who may not sign");
+    assert_eq!(bench.world.submit(request).unwrap_err().code, ErrorCode::PermissionDenied, "who may not sign");
     bench.world.ask(Action::RemovePolicy { name: name("approvals") });
     assert_eq!(code(bench.propose(|_| ())), ErrorCode::WrongState, "nothing to approve");
 }
@@ -230,7 +223,7 @@ fn a_rule_may_ask_for_approvals_and_a_second_factor() {
     assert_eq!(sign(&mut bench), Err(ErrorCode::ApprovalNeeded));
     let request = bench.request(CI, Action::AllowSignatures, |_| (), true);
     let proposal = request.digest();
-    assert_eq!(bench.order(request), Ok(Outcome::Waiting { proposal }));
+    assert_eq!(bench.world.submit(request), Ok(Outcome::Waiting { proposal }));
     assert!(bench.approve(ALICE, proposal).is_ok() && bench.approve(BOB, proposal).is_ok());
     assert_eq!(sign(&mut bench), Ok(()));
     assert_eq!(bench.signs(|_| ()), Err(ErrorCode::SecondFactorNeeded), "the signing request has its own");
@@ -267,7 +260,7 @@ fn signatures_take_no_places_from_changes() {
     assert!(is_changed(&bench.world.ask(put("dismissals", rule)), "dismissals"));
     let (asked, dismissal) = (bench.propose(|_| ()).unwrap(), bench.world.signed(100, dismiss("other")));
     let proposal = dismissal.digest();
-    assert_eq!(bench.order(dismissal), Ok(Outcome::Waiting { proposal }));
+    assert_eq!(bench.world.submit(dismissal), Ok(Outcome::Waiting { proposal }));
     let record = |proposal: &Digest| -> ProposalRecord {
         read(&bench.world.tables, &schema::proposal(proposal)).unwrap().unwrap()
     };
@@ -310,7 +303,7 @@ fn a_master_key_takes_a_custodian() {
     let other = |body: &mut RequestBody| body.messages = vec![MessageDigest::of(b"another")];
     let request = bench.world.signed_about(100, bench.key.id, Action::SetKeyPolicy { policy: KeyPolicy::default() });
     let proposal = request.digest();
-    assert_eq!(bench.order(request), Ok(Outcome::Waiting { proposal }));
+    assert_eq!(bench.world.submit(request), Ok(Outcome::Waiting { proposal }));
     assert_eq!(bench.signs(other), Err(ErrorCode::ApprovalNeeded));
     assert_eq!(bench.approve(ALICE, proposal), Ok(Outcome::PolicyChanged { key: bench.key.id }));
     assert_eq!(bench.signs(other), Ok(()));
