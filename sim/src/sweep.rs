@@ -55,17 +55,26 @@ impl Sweep {
 
 /// Runs everything on all cores, each run on one thread; they know nothing of each other. Reports come as runs end. After the
 /// first that is not followed by another one (`take` says no), runs that began before it are still reported.
-pub fn each(runs: impl Iterator<Item = Options> + Send, bug: Option<Bug>, mut take: impl FnMut(Report) -> bool) {
+pub fn each(runs: impl Iterator<Item = Options> + Send, bug: Option<Bug>, take: impl FnMut(Report) -> bool) {
+    in_parallel(runs, |options| run_with(options, bug, false), take);
+}
+
+/// Maps inputs on all cores and passes results to `take` as they finish. Once it returns false, no further input is started.
+pub(crate) fn in_parallel<I, O: Send>(
+    runs: impl Iterator<Item = I> + Send,
+    run: impl Fn(I) -> O + Sync,
+    mut take: impl FnMut(O) -> bool,
+) {
     let (runs, over) = (Mutex::new(runs), AtomicBool::new(false));
     let (send, reports) = mpsc::channel();
     thread::scope(|scope| {
         for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
-            let (send, runs, over) = (send.clone(), &runs, &over);
+            let (send, runs, run, over) = (send.clone(), &runs, &run, &over);
             scope.spawn(move || {
                 while !over.load(Ordering::Relaxed) {
                     let next = runs.lock().ok().and_then(|mut runs| runs.next());
-                    let Some(options) = next else { return };
-                    if send.send(run_with(options, bug, false)).is_err() {
+                    let Some(input) = next else { return };
+                    if send.send(run(input)).is_err() {
                         return;
                     }
                 }

@@ -77,11 +77,31 @@ impl Cluster {
     }
 
     fn started(mut self) -> Self {
+        self.start_all();
+        self
+    }
+
+    /// Starts every node and waits until all are ready.
+    #[track_caller]
+    pub fn start_all(&mut self) {
         for node in 1..=self.count() {
             self.start_node(node);
         }
         self.wait_ready();
-        self
+    }
+
+    /// Starts a node and waits until the cluster is ready with it.
+    #[track_caller]
+    pub fn rejoin(&mut self, node: usize) {
+        self.start_node(node);
+        self.wait_ready();
+    }
+
+    /// Stops a node cleanly and has it rejoin.
+    #[track_caller]
+    pub fn restart(&mut self, node: usize) {
+        self.stop(node);
+        self.rejoin(node);
     }
 
     /// Makes a cluster with further arguments of `dev init`, and starts nothing.

@@ -332,6 +332,7 @@ impl Cluster {
         }
         let transport = self.network.attach(me, arrival, life.clone(), store.clone());
         let entropy = rng("node");
+        let (origin, clock, day) = (self.trace.origin(), machine.clock, machine.day);
         let parts = Parts {
             me,
             identity: Identity::from_seed(&machine.secret),
@@ -339,7 +340,7 @@ impl Cluster {
             boot,
             store: store.clone(),
             transport: transport.clone(),
-            surroundings: SimSurroundings::new(self.trace.origin(), machine.clock, machine.day, entropy.clone()),
+            surroundings: SimSurroundings { origin, clock, day, rng: entropy.clone() },
             vault: Box::new(vault.clone()),
             timing: Timing::default(),
             usage_bytes: USAGE_BYTES,

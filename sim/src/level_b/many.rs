@@ -2,9 +2,8 @@
 
 use std::io;
 use std::process::{Command, Stdio};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::mpsc;
-use std::thread;
+
+use crate::sweep::in_parallel;
 
 /// Plays seeds and tells of each what became of it as soon as that is known: the hash of its trace, or what went wrong.
 ///
@@ -12,25 +11,15 @@ use std::thread;
 /// When this program cannot be started again, or what `tell` says; then no further seed is begun.
 pub fn play(seeds: &[u64], mut tell: impl FnMut(u64, Result<String, String>) -> io::Result<()>) -> io::Result<()> {
     let program = std::env::current_exe()?;
-    let (next, over) = (AtomicUsize::new(0), AtomicBool::new(false));
-    let (send, played) = mpsc::channel();
-    thread::scope(|scope| {
-        for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
-            let (send, next, over, program) = (send.clone(), &next, &over, &program);
-            scope.spawn(move || {
-                while let Some(seed) = seeds.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    let gone = over.load(Ordering::Relaxed) || send.send((*seed, play_one(program, *seed))).is_err();
-                    if gone {
-                        return;
-                    }
-                }
-            });
+    let mut told = Ok(());
+    let play = |seed: &u64| (*seed, play_one(&program, *seed));
+    in_parallel(seeds.iter(), play, |(seed, played)| {
+        if told.is_ok() {
+            told = played.and_then(|played| tell(seed, played));
         }
-        drop(send);
-        let told = played.iter().try_for_each(|(seed, result)| tell(seed, result?));
-        over.store(true, Ordering::Relaxed);
-        told
-    })
+        told.is_ok()
+    });
+    told
 }
 
 fn play_one(program: &std::path::Path, seed: u64) -> io::Result<Result<String, String>> {

@@ -127,17 +127,11 @@ impl Day {
 /// Virtual clocks and seeded entropy of one boot of a node.
 #[derive(Clone)]
 pub(crate) struct SimSurroundings {
-    origin: Instant,
-    clock: Clock,
-    day: Day,
-    rng: SharedRng,
-}
-
-impl SimSurroundings {
-    /// With the beginning of virtual time, the clocks of the machine, and a source of random bytes.
-    pub(crate) fn new(origin: Instant, clock: Clock, day: Day, rng: SharedRng) -> Self {
-        Self { origin, clock, day, rng }
-    }
+    /// The beginning of virtual time.
+    pub(crate) origin: Instant,
+    pub(crate) clock: Clock,
+    pub(crate) day: Day,
+    pub(crate) rng: SharedRng,
 }
 
 impl Surroundings for SimSurroundings {

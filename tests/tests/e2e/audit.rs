@@ -219,8 +219,7 @@ fn what_is_done_to_a_store_is_found() {
     // The same is found by whoever has the store alone.
     let alone = check_store(&live).exits(1).stderr;
     assert!(alone.contains("state, client builder"), "{alone}");
-    cluster.start_node(3);
-    cluster.wait_ready();
+    cluster.rejoin(3);
     let answer = verify(&cli, 6);
     let (all, kinds) =
         (found(&answer, "node3"), BTreeSet::from(["record", "leaf", "state", "usage", "checkpoint", "log"]));
@@ -235,8 +234,7 @@ fn what_is_done_to_a_store_is_found() {
     // The newest records are cut off.
     cluster.stop(2);
     cut_records(&cluster.node_directory(2), 5);
-    cluster.start_node(2);
-    cluster.wait_ready();
+    cluster.rejoin(2);
     let answer = verify(&cli, 6);
     let missing = found(&answer, "node2");
     assert!(missing.iter().any(|(kind, record)| kind == "record" && record.contains(" to ")), "{answer}");
@@ -348,8 +346,7 @@ fn back_to_yesterday(mut cluster: Cluster, cli: &Cli) {
     cluster.stop(3);
     let (live, yesterday) = (cluster.node_directory(3), cluster.scratch("older"));
     copy(&live, &yesterday);
-    cluster.start_node(3);
-    cluster.wait_ready();
+    cluster.rejoin(3);
     cli.sign("release", b"since then").exits(0);
     let newest = || cli.ok(&["audit", "checkpoint"]).text();
     let before = size(&newest());

@@ -10,15 +10,8 @@ mod member;
 mod raft_door;
 mod rollback;
 
-use symbolon_client::keyfile;
 use symbolon_protocol::id::NodeId;
-use symbolon_protocol::identity::Identity;
-use symbolon_tests::Cluster;
 
 fn node(number: u16) -> NodeId {
     NodeId::new(number).unwrap()
-}
-
-fn identity_of(cluster: &Cluster, number: usize) -> Identity {
-    keyfile::load(&cluster.node_directory(number).join("identity")).unwrap()
 }

@@ -336,10 +336,7 @@ fn configuration_is_checked_before_it_is_used() {
 
     // Not running is not healthy; a running node's ports are taken.
     assert!(symbolond(&["health", "--config", path(&config)]).code != 0);
-    for node in 1..=3 {
-        cluster.start_node(node);
-    }
-    cluster.wait_ready();
+    cluster.start_all();
     symbolond(&["health", "--config", path(&config)]).exits(0);
     let busy = symbolond(&["check", "--config", path(&config)]);
     assert!(busy.code != 0, "{busy}");
@@ -396,32 +393,14 @@ fn a_cluster_can_be_made_by_hand() {
 
     // One administrator is one too few to lose: a warning, not a refusal.
     let alone = cluster.scratch("lonely-genesis");
-    let warned = symbolond(&[
-        "genesis",
-        "--name",
-        "lonely",
-        "--out",
-        path(&alone),
-        "--admin",
-        &ann,
-        "--enrolment",
-        &enrolments[0],
-    ])
-    .exits(0);
+    let found = |name: &str, out: &Path, enrolment: &str| {
+        symbolond(&["genesis", "--name", name, "--out", path(out), "--admin", &ann, "--enrolment", enrolment])
+    };
+    let warned = found("lonely", &alone, &enrolments[0]).exits(0);
     assert!(warned.stderr.contains("administrator"), "{warned}");
     // A line that was changed is refused.
     let forged = enrolments[0].replace("symbolon-node:0", "symbolon-node:1");
-    let output = symbolond(&[
-        "genesis",
-        "--name",
-        "forged",
-        "--out",
-        path(&cluster.scratch("x")),
-        "--admin",
-        &ann,
-        "--enrolment",
-        &forged,
-    ]);
+    let output = found("forged", &cluster.scratch("x"), &forged);
     assert!(output.code != 0, "{output}");
     // A file that is not there is named, and not taken for a damaged line.
     let mut other = arguments.clone();

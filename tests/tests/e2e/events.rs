@@ -130,8 +130,7 @@ fn what_happens_is_told_once_in_a_stream_and_at_least_once_to_a_webhook() {
          secret_file = \"hook.secret\"\nkinds = [\"key.*\"]\n"
     );
     File::options().append(true).open(cluster.config(1)).unwrap().write_all(hook.as_bytes()).unwrap();
-    (1..=3).for_each(|node| cluster.start_node(node));
-    cluster.wait_ready();
+    cluster.start_all();
     let cli = cluster.cli().clone();
     let stream = Followed::start(&cli, &cluster.scratch("stream"), &[]);
 

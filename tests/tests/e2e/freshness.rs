@@ -200,8 +200,7 @@ fn a_wait_that_is_longer_than_the_deadline_is_said() {
     assert_eq!((&suspended["enforced"], &suspended["missing"]), (&json!("no"), &json!(["node3"])), "{output}");
     assert_eq!(cli.state("patient", 1), "suspended", "ordered it is");
 
-    cluster.start_node(3);
-    cluster.wait_ready();
+    cluster.rejoin(3);
     cli.ok(&["key", "resume", "patient"]);
     let suspended = cli.json(&["key", "suspend", "patient"]);
     assert_eq!(suspended["enforced"], "byzantine", "{suspended}");

@@ -126,8 +126,7 @@ fn benchmarks_count_each_call_in_a_cluster_that_is_larger_than_its_rosters() {
     let mut cluster = Cluster::made(4);
     let text = fs::read_to_string(cluster.config(1)).unwrap();
     fs::write(cluster.config(1), format!("signing.backend = \"frost-core\"\n{text}")).unwrap();
-    (1..=4).for_each(|node| cluster.start_node(node));
-    cluster.wait_ready();
+    cluster.start_all();
     let cli = cluster.cli();
     let counted = |report: &serde_json::Value| {
         assert!(report["errors"] == 0, "{report}");

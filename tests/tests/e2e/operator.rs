@@ -106,8 +106,7 @@ fn doctor_names_what_is_wrong() {
     assert_eq!(check(&told, "node1", "keys")["level"], "failure", "{told}");
 
     cluster.start_node(2);
-    cluster.start_node(3);
-    cluster.wait_ready();
+    cluster.rejoin(3);
     wait_until("every node to find nothing wrong again", PATIENCE, || cli.call(&["doctor"]).code == 0);
 }
 
@@ -298,8 +297,7 @@ fn secrets_are_in_their_own_files_and_nowhere_else() {
     secrets.push(cluster.administrator().expose_seed().to_vec());
     assert!(secrets.iter().all(|secret| secret.len() == 32));
     let address = serve_metrics(&cluster, 1, 10);
-    (1..=3).for_each(|node| cluster.start_node(node));
-    cluster.wait_ready();
+    cluster.start_all();
     let cli = cluster.cli().clone();
     cli.ok(&["key", "create", "release", "--threshold", "2"]);
     assert_signs(&cli, "release", &public_key(&cli, "release", None), b"a message");
@@ -324,10 +322,7 @@ fn metrics_count_what_happens() {
     const SHOWN: usize = 2;
     let mut cluster = Cluster::made(3);
     let address = serve_metrics(&cluster, 1, SHOWN);
-    for node in 1..=3 {
-        cluster.start_node(node);
-    }
-    cluster.wait_ready();
+    cluster.start_all();
     let before = scrape(&address);
     assert_eq!(value(&before, "symbolon_keys"), 0.0);
 

@@ -109,24 +109,12 @@ fn strangers_and_the_unauthorised(scene: &mut Scene) {
     let (auditor, _) = cluster.new_client("auditor", "auditor", "*");
     let (keeper, _) = cluster.new_client("keeper", "key-admin", "team/*");
     auditor.ok(&["key", "show", "release"]);
+    let friend = stranger.public().to_string();
     for (who, arguments) in [
         (&scene.signer, &["key", "create", "release2"][..]),
         (&scene.signer, &["key", "revoke", "release", "--reason", "no right to"]),
         (&scene.signer, &["sign", "other", file]),
-        (
-            &scene.signer,
-            &[
-                "client",
-                "add",
-                "friend",
-                "--public-key",
-                &stranger.public().to_string(),
-                "--role",
-                "admin",
-                "--key",
-                "*",
-            ],
-        ),
+        (&scene.signer, &["client", "add", "friend", "--public-key", &friend, "--role", "admin", "--key", "*"]),
         (&auditor, &["sign", "release", file]),
         (&auditor, &["key", "rotate", "release"]),
         (&keeper, &["key", "create", "release3"]),

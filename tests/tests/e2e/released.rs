@@ -103,8 +103,7 @@ fn fields(path: &str, value: &Value, found: &mut Lines) {
 fn json_fields_and_metrics_only_grow() {
     let mut cluster = Cluster::made(3);
     let addresses = [1, 2, 3].map(|node| serve_metrics(&cluster, node, 100));
-    (1..=3).for_each(|node| cluster.start_node(node));
-    cluster.wait_ready();
+    cluster.start_all();
 
     // `make compat` runs this with the client of 0.1.0.
     let is_released_client = std::env::var_os("SYMBOLON_RELEASED_CLIENT").is_some();

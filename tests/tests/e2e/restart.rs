@@ -21,20 +21,16 @@ fn a_node_comes_back_and_has_everything() {
     let (client, _) = cluster.new_client("while-away", "signer", "before");
     cli.ok(&["key", "suspend", "before"]);
     cli.ok(&["key", "resume", "before"]);
-    cluster.start_node(2);
-    cluster.wait_ready();
+    cluster.rejoin(2);
     assert_signs(&client.endpoints(&[cluster.endpoint(2)]), "before", &before, b"asked at the node that was away");
 
     // Stopped as an operator stops it.
-    cluster.stop(3);
-    cluster.start_node(3);
-    cluster.wait_ready();
+    cluster.restart(3);
 
     // It carries shares again: the other two make one holder less than the threshold without it.
     let all_three = cli.create_key("all-three", &["--threshold", "3"]);
     cluster.kill(2);
-    cluster.start_node(2);
-    cluster.wait_ready();
+    cluster.rejoin(2);
     wait_until("the restarted node to sign", PATIENCE, || cli.sign("all-three", b"x").code == 0);
     assert_signs(&cli, "all-three", &all_three, b"with the share from its disk");
 }
@@ -54,10 +50,7 @@ fn all_five_at_once_keep_everything_that_was_acknowledged() {
         cli.ok(&["key", "suspend", &key]);
         sleep(Duration::from_millis(random.below(300)));
         cluster.kill_all();
-        for node in 1..=5 {
-            cluster.start_node(node);
-        }
-        cluster.wait_ready();
+        cluster.start_all();
 
         let clients = cli.json(&["client", "list"]).to_string();
         for (done, (key, public)) in keys.iter().enumerate() {
@@ -185,8 +178,7 @@ fn a_node_that_was_down_for_long_catches_up_from_a_checkpoint() {
         let (name, key) = (format!("client-{number}"), Identity::generate(&mut OsRng).public().to_string());
         cli.ok(&["client", "add", &name, "--public-key", &key, "--role", "signer", "--key", "*"]);
     }
-    cluster.start_node(3);
-    cluster.wait_ready();
+    cluster.rejoin(3);
     let applied = |at: usize| cluster.cli_at(at).json(&["status"])["applied_index"].as_u64().unwrap();
     wait_until("node 3 to have everything", PATIENCE, || applied(3) >= applied(1));
     let log = std::fs::read_to_string(cluster.node_directory(3).join("log")).unwrap();

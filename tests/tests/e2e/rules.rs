@@ -29,8 +29,7 @@ fn some_rotate(cluster: &mut Cluster) {
     assert_eq!((&first["done"], &first["failed"], &first["pending"]), (&json!(2), &json!(1), &json!(0)), "{first}");
     let failed = first["keys"].as_array().unwrap().iter().find(|key| key["state"] == "failed").unwrap();
     assert!(failed["key"] == "lone" && failed["reason"].as_str().is_some_and(|why| why.contains("node3")), "{first}");
-    cluster.start_node(3);
-    cluster.wait_ready();
+    cluster.rejoin(3);
     let rest = cli.json(&[&all[..7], &["--before", first["before"].as_str().unwrap()]].concat());
     assert_eq!((&rest["done"], &rest["failed"]), (&json!(3), &json!(0)), "{rest}");
 }
@@ -168,8 +167,7 @@ fn uses(cluster: &mut Cluster) {
     let public = cli.create_key("counted", &["--uses", "1000", "--threshold", "3"]);
     assert_signs(&cli, "counted", &public, b"before");
     cluster.kill(3);
-    cluster.start_node(3);
-    cluster.wait_ready();
+    cluster.rejoin(3);
     wait_until("the restarted node to sign", PATIENCE, || cli.sign("counted", b"x").code == 0);
     assert_signs(&cli, "counted", &public, b"after");
 }

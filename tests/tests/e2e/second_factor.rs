@@ -19,7 +19,7 @@ fn a_key_signs_and_is_revoked_only_with_a_second_factor() {
     let public = cli.create_key("root", &[]);
     let policy = cluster.write("factor.cedar", RULE);
     cli.ok(&["policy", "put", "factor", &policy]);
-    let refused = cli.feed(b"x", &["sign", "root", "-", "-o", "json"]).exits(3);
+    let refused = cli.sign("root", b"x").exits(3);
     assert_eq!(
         (refused.error_code().as_str(), &refused.error()["details"]["policies"]),
         ("second_factor_needed", &json!(["factor"]))
@@ -28,10 +28,7 @@ fn a_key_signs_and_is_revoked_only_with_a_second_factor() {
     // Another key file.
     let (file, identity) = cluster.new_identity("spare");
     let with_file = cli.with("SYMBOLON_SECOND_FACTOR", &file);
-    assert_eq!(
-        with_file.feed(b"x", &["sign", "root", "-", "-o", "json"]).exits(3).error_code(),
-        "second_factor_needed"
-    );
+    assert_eq!(with_file.sign("root", b"x").exits(3).error_code(), "second_factor_needed");
     let key = identity.public().to_string();
     cli.ok(&["client", "credential", "add", "admin", "--public-key", &key]);
     assert_signs(&with_file, "root", &public, b"with a second key file");
@@ -45,7 +42,7 @@ fn a_key_signs_and_is_revoked_only_with_a_second_factor() {
     assert_signs(&with_touch, "root", &public, b"touched");
     let untouched = SecurityKey::new(1, false).start(&cluster.scratch("untouched"));
     let without_touch = with_touch.with("SSH_AUTH_SOCK", &untouched.socket);
-    assert_eq!(without_touch.feed(b"x", &["sign", "root", "-", "-o", "json"]).exits(3).error_code(), "bad_signature");
+    assert_eq!(without_touch.sign("root", b"x").exits(3).error_code(), "bad_signature");
 
     let listed = cli.json(&["client", "credential", "list", "admin"]);
     let kinds = listed["credentials"].as_array().unwrap().iter().map(|one| one["kind"].as_str().unwrap());
@@ -53,10 +50,7 @@ fn a_key_signs_and_is_revoked_only_with_a_second_factor() {
 
     // Whoever loses one: it counts for nothing any more.
     cli.ok(&["client", "credential", "remove", "admin", "--public-key", &key]);
-    assert_eq!(
-        with_file.feed(b"x", &["sign", "root", "-", "-o", "json"]).exits(3).error_code(),
-        "second_factor_needed"
-    );
+    assert_eq!(with_file.sign("root", b"x").exits(3).error_code(), "second_factor_needed");
     let revoke = ["key", "revoke", "root", "--reason", "the end"];
     cli.refused(3, "second_factor_needed", &revoke);
     with_touch.ok(&revoke);

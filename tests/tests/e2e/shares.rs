@@ -202,8 +202,7 @@ fn shares_move_to_other_holders_and_back() {
         (&key["threshold"], &key["holders"], &key["usable"], &key["margin"]),
         (&3.into(), &4.into(), &4.into(), &1.into())
     );
-    cluster.start_node(1);
-    cluster.wait_ready();
+    cluster.rejoin(1);
 
     let back = cli.ok(&["key", "reshare", "moving", "--roster", "1,2,3", "--threshold", "3", "-o", "json"]);
     assert!(back.stderr.contains("all 3 of 3 holders are needed"), "{back}");
@@ -252,8 +251,7 @@ fn a_node_that_was_away_is_healed() {
     lose(&mut cluster, 4);
     let refused = cli.refused(4, "roster_unreachable", &["key", "refresh", "release"]).error();
     assert_eq!(refused["details"]["unreachable"], Value::from(vec!["node4", "node5"]), "{refused}");
-    cluster.start_node(4);
-    cluster.wait_ready();
+    cluster.rejoin(4);
     destruction(&mut cluster, &cli);
 
     let before = epoch(&shares(&cli, "release"));

@@ -14,7 +14,7 @@ use symbolon_protocol::wire::decode;
 use symbolon_tests::hostile::Hostile;
 use symbolon_tests::{Cluster, PATIENCE, Raw, assert_signs, body, eventually, wait_until};
 
-use super::{identity_of, node};
+use super::node;
 
 const ACCUSER: u16 = 4;
 
@@ -75,7 +75,7 @@ fn whoever_accuses_everybody_is_blamed_alone() {
         let shares = key.version(KeyVersion::FIRST).and_then(|version| version.shares.clone());
         shares.is_some_and(|shares| shares.activated.len() == 4)
     });
-    let me = identity_of(&cluster, usize::from(ACCUSER));
+    let me = cluster.identity(usize::from(ACCUSER));
     cluster.stop(usize::from(ACCUSER));
     cluster.wait_ready();
     let hostile = Hostile::new(cluster.genesis(), &me, 1_000_000);

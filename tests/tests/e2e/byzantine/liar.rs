@@ -15,8 +15,6 @@ use symbolon_rpc::v1::SignReply;
 use symbolon_tests::hostile::{KeyLie, Liar, Lies, SignLie, certify, sign_raw};
 use symbolon_tests::{Cli, Cluster, Output, Raw, assert_signs, body, public_key, sign_body};
 
-use super::identity_of;
-
 /// A cluster in whose third place a liar answers clients.
 struct Lied {
     cluster: Cluster,
@@ -44,7 +42,7 @@ impl Lied {
             (b"what was asked for".to_vec(), cluster.scratch("file"), cluster.scratch("sig"));
         fs::write(&file, &message).unwrap();
         cli.ok(&["sign", "alpha", file.to_str().unwrap(), "--out", signature.to_str().unwrap()]);
-        let (public, own) = (public_key(&cli, "alpha", None), identity_of(&cluster, 3));
+        let (public, own) = (public_key(&cli, "alpha", None), cluster.identity(3));
         cluster.stop(3);
         cluster.wait_ready();
         let liar = Liar::start(cluster.genesis(), &own, &cluster.endpoint(1));

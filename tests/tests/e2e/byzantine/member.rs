@@ -14,8 +14,8 @@ use symbolon_protocol::wire::{Bytes, decode, encode};
 use symbolon_tests::hostile::Hostile;
 use symbolon_tests::{Cli, Cluster, PATIENCE, Random, Raw, assert_signs, now_ms, public_key, sign_body, wait_until};
 
+use super::node;
 use super::raft_door::raft_door;
-use super::{identity_of, node};
 
 /// The nodes that run while a hostile program uses the identity of the third.
 pub(crate) const HONEST: [u16; 2] = [1, 2];
@@ -47,7 +47,7 @@ impl Attacked {
         let number = |name: &str| u32::try_from(answer[name].as_u64().unwrap()).unwrap();
         let (version, epoch) = (KeyVersion::new(number("version")).unwrap(), Epoch::new(number("epoch")).unwrap());
         let key = answer["key_id"].as_str().unwrap().parse().unwrap();
-        let me = identity_of(&cluster, usize::from(STOLEN));
+        let me = cluster.identity(usize::from(STOLEN));
         cluster.stop(usize::from(STOLEN));
         cluster.wait_ready();
         let hostile = Hostile::new(cluster.genesis(), &me, 1_000_000);
@@ -198,22 +198,11 @@ fn changed_requests(scene: &Attacked) {
         change(&mut body);
         round1(SignedRequest { body: Bytes(encode(&body)), ..good.clone() })
     };
-    scene.no_commitments("another expiry", &changed(|body| body.expires_ms += 60_000), ErrorCode::BadSignature);
-    scene.no_commitments(
-        "another key",
-        &changed(|body| body.key = Some(KeyId::from_bytes([7; 32]))),
-        ErrorCode::BadSignature,
-    );
-    scene.no_commitments(
-        "a message more",
-        &changed(|body| body.messages.push(MessageDigest::of(b"x"))),
-        ErrorCode::BadSignature,
-    );
-    scene.no_commitments(
-        "no signature",
-        &round1(SignedRequest { signatures: vec![], ..good.clone() }),
-        ErrorCode::BadSignature,
-    );
+    let not_signed = |what: &str, round1: &Round1| scene.no_commitments(what, round1, ErrorCode::BadSignature);
+    not_signed("another expiry", &changed(|body| body.expires_ms += 60_000));
+    not_signed("another key", &changed(|body| body.key = Some(KeyId::from_bytes([7; 32]))));
+    not_signed("a message more", &changed(|body| body.messages.push(MessageDigest::of(b"x"))));
+    not_signed("no signature", &round1(SignedRequest { signatures: vec![], ..good.clone() }));
     let mut random = Random::from_environment("changed bytes");
     for _ in 0..32 {
         let mut request = good.clone();

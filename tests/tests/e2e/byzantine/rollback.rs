@@ -40,8 +40,7 @@ fn a_node_that_went_back_in_time_takes_no_part() {
     let (directory, old, new) = (cluster.node_directory(3), cluster.scratch("old"), cluster.scratch("new"));
     cluster.stop(3);
     copy(&directory, &old);
-    cluster.start_node(3);
-    cluster.wait_ready();
+    cluster.rejoin(3);
     // What the copy does not know.
     cli.ok(&["key", "create", "later", "--threshold", "2"]);
     cluster.stop(3);
@@ -88,8 +87,7 @@ fn a_store_that_lost_its_tail_does_not_start() {
     let (store, old) = (cluster.node_directory(3).join("store"), cluster.scratch("old"));
     cluster.stop(3);
     copy(&store, &old);
-    cluster.start_node(3);
-    cluster.wait_ready();
+    cluster.rejoin(3);
     cluster.stop(3);
 
     for (what, is_there) in [("an older store", true), ("no store", false)] {

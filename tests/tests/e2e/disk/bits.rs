@@ -18,9 +18,7 @@ fn a_flipped_bit_is_noticed_or_changes_nothing() {
     let (mut cluster, _, three) = cluster();
     for _ in 0..2 {
         assert_signs(cluster.cli(), "three", &three, b"something for the usage log");
-        cluster.stop(3);
-        cluster.start_node(3);
-        cluster.wait_ready();
+        cluster.restart(3);
     }
     assert_signs(cluster.cli(), "three", &three, b"something for the write-ahead log");
     cluster.kill(3);

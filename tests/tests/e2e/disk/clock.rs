@@ -67,9 +67,7 @@ fn a_clock_that_is_a_year_off_stops_nobody_else() {
         let answer = first.sign("three", b"x");
         assert!(answer.code != 0, "{offset}: a node whose clock is wrong signed: {answer}");
     }
-    cluster.stop(3);
-    cluster.start_node(3);
-    cluster.wait_ready();
+    cluster.restart(3);
     wait_until("all three to sign again", PATIENCE, || cluster.cli().sign("three", b"x").code == 0);
     assert_signs(cluster.cli(), "three", &three, b"with three good clocks");
 }

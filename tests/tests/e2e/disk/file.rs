@@ -37,9 +37,7 @@ fn assert_refused(cluster: &mut Cluster, said: &str) {
 fn a_log_that_ends_too_early_is_noticed() {
     let (mut cluster, two, three) = cluster();
     // A second start: what was written before lies in tables, and the log is new.
-    cluster.stop(3);
-    cluster.start_node(3);
-    cluster.wait_ready();
+    cluster.restart(3);
     let mut last = String::new();
     for _ in 0..8 {
         let answer = assert_signs(cluster.cli(), "three", &three, b"with a record on every holder");
@@ -100,8 +98,7 @@ fn a_log_that_ends_in_a_torn_record_opens() {
     let log = newest_log(&cluster.node_directory(3));
     let whole = fs::read(&log).unwrap();
     fs::write(&log, [whole.as_slice(), &whole[..40]].concat()).unwrap();
-    cluster.start_node(3);
-    cluster.wait_ready();
+    cluster.rejoin(3);
     wait_until("all three to sign", PATIENCE, || cluster.cli().sign("three", b"x").code == 0);
     assert_signs(cluster.cli(), "three", &three, b"nothing was lost");
 }
@@ -126,8 +123,7 @@ fn a_slot_file_that_is_not_the_one_is_refused_or_healed() {
     let (slots, yesterday, today) = (directory.join("slots"), cluster.scratch("yesterday"), cluster.scratch("today"));
     cluster.stop(3);
     fs::copy(&slots, &yesterday).unwrap();
-    cluster.start_node(3);
-    cluster.wait_ready();
+    cluster.rejoin(3);
     cluster.cli().ok(&["key", "create", "later", "--threshold", "3"]);
     let mended = cluster.cli().create_key("mended", &["--threshold", "2"]);
     cluster.stop(3);
@@ -153,8 +149,7 @@ fn a_slot_file_that_is_not_the_one_is_refused_or_healed() {
     fs::copy(&yesterday, &slots).unwrap();
     let output = check_store(&directory).exits(1);
     assert!(output.stderr.contains("2 of 4 shares cannot be opened"), "{output}");
-    cluster.start_node(3);
-    cluster.wait_ready();
+    cluster.rejoin(3);
     wait_until("the two old keys to sign", PATIENCE, || cluster.cli().sign("three", b"x").code == 0);
     assert_signs(cluster.cli(), "three", &three, b"with a slot that yesterday's file has");
     assert!(cluster.cli().sign("later", b"x").code == 4, "a share without its slot signed");

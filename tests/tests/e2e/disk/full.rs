@@ -16,10 +16,7 @@ fn on_a_full_disk_nobody_signs_and_a_right_is_still_taken_away() {
     let disks: Option<Vec<Disk>> =
         (1..=3).map(|node| Disk::under(&cluster, node, DISK, &cluster.scratch("."))).collect();
     let Some(disks) = disks else { return skip("disk", "a full disk", "no file system can be mounted here") };
-    for node in 1..=3 {
-        cluster.start_node(node);
-    }
-    cluster.wait_ready();
+    cluster.start_all();
     let cli = cluster.cli().clone();
     for key in ["kept", "revoked"] {
         cli.ok(&["key", "create", key, "--threshold", "2"]);
@@ -54,8 +51,7 @@ fn on_a_full_disk_nobody_signs_and_a_right_is_still_taken_away() {
     }
     assert_others_sign_kept(&cluster);
     disks[2].free();
-    cluster.start_node(3);
-    cluster.wait_ready();
+    cluster.rejoin(3);
     cluster.kill(1);
     wait_until("the node whose disk was full to sign", PATIENCE, || cli.sign("kept", b"x").code == 0);
     assert_signs(&cluster.cli_at(3), "kept", &kept, b"nothing was lost");
@@ -78,10 +74,7 @@ fn a_disk_that_fails_to_sync_stops_the_node() {
     let Some(disk) = Disk::under(&cluster, 3, DISK, &cluster.scratch("memory")) else {
         return skip("disk", "a failing disk", "no loop device can be had here");
     };
-    for node in 1..=3 {
-        cluster.start_node(node);
-    }
-    cluster.wait_ready();
+    cluster.start_all();
     let cli = cluster.cli().clone();
     cli.ok(&["key", "create", "two", "--threshold", "2"]);
     cli.ok(&["key", "create", "three", "--threshold", "3"]);
@@ -102,8 +95,7 @@ fn a_disk_that_fails_to_sync_stops_the_node() {
 
     memory.free();
     disk.remount();
-    cluster.start_node(3);
-    cluster.wait_ready();
+    cluster.rejoin(3);
     wait_until("all three to sign", PATIENCE, || cli.sign("three", b"x").code == 0);
     assert_signs(&cli, "three", &three, b"nothing that was acknowledged is lost");
     cluster.kill_all();
@@ -121,10 +113,7 @@ fn a_client_that_fills_the_usage_log_stops_signatures_and_nothing_else() {
         }
     };
     set(&cluster, "usage_log_max_mib = 16384", "usage_log_max_mib = 1");
-    for node in 1..=3 {
-        cluster.start_node(node);
-    }
-    cluster.wait_ready();
+    cluster.start_all();
     let cli = cluster.cli().clone();
     let public = cli.create_key("three", &["--threshold", "3"]);
     let (greedy, _) = cluster.new_client("greedy", "signer", "*");
@@ -142,9 +131,7 @@ fn a_client_that_fills_the_usage_log_stops_signatures_and_nothing_else() {
     assert!(log["level"] == "failure", "{log}");
 
     // The size is remembered: a start does not make room, nor does it take any.
-    cluster.stop(3);
-    cluster.start_node(3);
-    cluster.wait_ready();
+    cluster.restart(3);
     let percent = |node| doctor(&cluster, node, "usage_log").unwrap()["detail"].as_str().unwrap().to_owned();
     assert_eq!(percent(3), percent(2));
     assert!(full(b"y"), "a restart makes room in a full log");

@@ -61,16 +61,6 @@ impl Deceit for Deposes {
     }
 }
 
-/// A leader that only says that it is there.
-struct Idles;
-
-impl Deceit for Idles {
-    fn calls(&self, _to: NodeId, lane: Lane, call: Vec<u8>) -> Option<Vec<u8>> {
-        let orders = lane == Lane::Raft && append_in(&call).is_some_and(|(rpc, _)| !rpc.entries.is_empty());
-        (!orders).then_some(call)
-    }
-}
-
 /// Half of the others are told one entry and half another, both committed, by one whom nobody elected.
 pub(super) async fn lead_unelected(world: &Keyed, forges: bool) -> Result<(), String> {
     let (cluster, leader) = (&world.cluster, world.cluster.leader()?);
@@ -160,7 +150,10 @@ pub(super) async fn idle(world: &Keyed) -> Result<(), String> {
     // From here on everybody waits.
     world.client.register(leader, "the-last-one").await?;
     cluster.settle().await?;
-    cluster.network.deceive(leader, Arc::new(Idles));
+    let orders_nothing = |_: NodeId, lane, call: &[u8]| {
+        lane != Lane::Raft || append_in(call).is_none_or(|(rpc, _)| rpc.entries.is_empty())
+    };
+    cluster.network.deceive(leader, Arc::new(Keeps(orders_nothing)));
     sleep(Duration::from_millis(limits::TICK_MS)).await;
     if world.cluster.leader()? != leader {
         return Err("a leader was left before a tick was due".to_owned());
