@@ -189,7 +189,7 @@ pub trait Vault: Send + Sync + 'static {
 }
 
 /// The four type parameters of a node as one, with the runtime's task and timer functions.
-pub(crate) trait Platform: Send + Sync + 'static {
+pub(crate) trait Platform: Clone + Send + Sync + 'static {
     type Raft: NodeTypes;
     type Transport: Transport;
     type Store: Store;

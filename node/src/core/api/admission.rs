@@ -47,12 +47,8 @@ pub(crate) struct Admission<P: Platform> {
 
 impl<P: Platform> Admission<P> {
     pub(super) fn new(consensus: &Consensus<P>, holder: &Holder<P>) -> Arc<Self> {
-        Arc::new(Self {
-            cx: Arc::clone(&consensus.cx),
-            replica: Arc::clone(&consensus.replica),
-            usage: Arc::clone(&holder.usage),
-            proposal_rate: Mutex::default(),
-        })
+        let Consensus { cx, replica, .. } = consensus.clone();
+        Arc::new(Self { cx, replica, usage: Arc::clone(&holder.usage), proposal_rate: Mutex::default() })
     }
 
     /// Checks a request's encoding, signature, path, validity period and client. Reads are also authorised here; other

@@ -69,7 +69,7 @@ impl<P: Platform> PeerRouter<P> {
             attempts: Arc::clone(&dealing.attempts),
             notary: Arc::clone(&audit.notary),
             maintenance: Arc::clone(&audit.maintenance),
-            proposals: Proposals::new(consensus, admission, &limiter),
+            proposals: Proposals::new(consensus, Arc::clone(admission), Arc::clone(&limiter)),
             limiter,
         }
     }

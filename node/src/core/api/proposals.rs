@@ -33,17 +33,11 @@ pub(crate) struct Proposals<P: Platform> {
 impl<P: Platform> Proposals<P> {
     pub(super) fn new(
         consensus: &Consensus<P>,
-        admission: &Arc<Admission<P>>,
-        limiter: &Arc<Mutex<RateLimiter>>,
+        admission: Arc<Admission<P>>,
+        limiter: Arc<Mutex<RateLimiter>>,
     ) -> Self {
-        Self {
-            cx: Arc::clone(&consensus.cx),
-            members: Arc::clone(&consensus.members),
-            replica: Arc::clone(&consensus.replica),
-            lease: Arc::clone(&consensus.lease),
-            admission: Arc::clone(admission),
-            limiter: Arc::clone(limiter),
-        }
+        let Consensus { cx, members, replica, lease, .. } = consensus.clone();
+        Self { cx, members, replica, lease, admission, limiter }
     }
 
     pub(super) async fn check(&self, from: NodeId, payload: &Payload) -> Result<(), Refusal> {

@@ -33,13 +33,8 @@ pub(crate) struct History<P: Platform> {
 
 impl<P: Platform> History<P> {
     pub(crate) fn new(consensus: &Consensus<P>, records: Records<P::Store>) -> Arc<Self> {
-        Arc::new(Self {
-            cx: Arc::clone(&consensus.cx),
-            members: Arc::clone(&consensus.members),
-            replica: Arc::clone(&consensus.replica),
-            records,
-            signing: Mutex::default(),
-        })
+        let Consensus { cx, members, replica, .. } = consensus.clone();
+        Arc::new(Self { cx, members, replica, records, signing: Mutex::default() })
     }
 
     pub(crate) fn records(&self) -> &Records<P::Store> {

@@ -42,20 +42,12 @@ impl<P: Platform> AuditMaintenance<P> {
     pub(super) fn new(
         consensus: &Consensus<P>,
         holder: &Holder<P>,
-        history: &Arc<History<P>>,
-        notary: &Arc<Notary<P>>,
+        history: Arc<History<P>>,
+        notary: Arc<Notary<P>>,
         auditing: Auditing,
     ) -> Arc<Self> {
-        Arc::new(Self {
-            cx: Arc::clone(&consensus.cx),
-            members: Arc::clone(&consensus.members),
-            peers: Arc::clone(&consensus.peers),
-            replica: Arc::clone(&consensus.replica),
-            usage: Arc::clone(&holder.usage),
-            history: Arc::clone(history),
-            notary: Arc::clone(notary),
-            auditing,
-        })
+        let Consensus { cx, members, peers, replica, .. } = consensus.clone();
+        Arc::new(Self { cx, members, peers, replica, usage: Arc::clone(&holder.usage), history, notary, auditing })
     }
 
     pub(crate) async fn run(self: Arc<Self>) {

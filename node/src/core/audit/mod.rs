@@ -60,7 +60,7 @@ impl<P: Platform> Audit<P> {
         auditing: Auditing,
     ) -> Self {
         let notary = Notary::new(consensus, holder, &history);
-        let maintenance = AuditMaintenance::new(consensus, holder, &history, &notary, auditing);
+        let maintenance = AuditMaintenance::new(consensus, holder, history.clone(), notary.clone(), auditing);
         let queries = AuditQueries::new(consensus, holder, &history, &notary, auditing);
         Self { history, notary, maintenance, queries }
     }

@@ -52,6 +52,7 @@ use super::context::NodeContext;
 use super::types::Platform;
 
 /// The consensus components. Each uses only those above it in this list.
+#[derive(Clone)]
 pub(crate) struct Consensus<P: Platform> {
     pub(crate) cx: Arc<NodeContext<P>>,
     pub(crate) members: Arc<Members<P>>,

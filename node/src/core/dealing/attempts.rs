@@ -60,14 +60,9 @@ struct Task {
 }
 
 impl<P: Platform> Attempts<P> {
-    pub(super) fn new(consensus: &Consensus<P>, host: &Arc<DealingHost<P>>) -> Arc<Self> {
-        Arc::new(Self {
-            cx: Arc::clone(&consensus.cx),
-            members: Arc::clone(&consensus.members),
-            host: Arc::clone(host),
-            began: Notify::default(),
-            joined: Mutex::default(),
-        })
+    pub(super) fn new(consensus: &Consensus<P>, host: Arc<DealingHost<P>>) -> Arc<Self> {
+        let Consensus { cx, members, .. } = consensus.clone();
+        Arc::new(Self { cx, members, host, began: Notify::default(), joined: Mutex::default() })
     }
 
     /// Joins attempts as soon as they begin. A full scan is expensive with many operations, so it runs only periodically.

@@ -25,7 +25,8 @@ pub(crate) struct Dealing<P: Platform> {
 impl<P: Platform> Dealing<P> {
     pub(super) fn new(consensus: &Consensus<P>, holder: &Holder<P>) -> Self {
         let host = DealingHost::new(consensus, holder);
-        let (attempts, reconciler) = (Attempts::new(consensus, &host), Reconciler::new(consensus, holder, &host));
+        let (attempts, reconciler) =
+            (Attempts::new(consensus, host.clone()), Reconciler::new(consensus, holder, &host));
         Self { attempts, reconciler, scheduler: Scheduler::new(consensus) }
     }
 }

@@ -35,11 +35,8 @@ pub(crate) struct Scheduler<P: Platform> {
 
 impl<P: Platform> Scheduler<P> {
     pub(super) fn new(consensus: &Consensus<P>) -> Arc<Self> {
-        Arc::new(Self {
-            cx: Arc::clone(&consensus.cx),
-            replica: Arc::clone(&consensus.replica),
-            expired: Mutex::default(),
-        })
+        let Consensus { cx, replica, .. } = consensus.clone();
+        Arc::new(Self { cx, replica, expired: Mutex::default() })
     }
 
     /// Starts what is due by schedule: the leader at once, the others when it does not.

@@ -48,21 +48,12 @@ pub(crate) struct AlarmMonitor<P: Platform> {
 impl<P: Platform> AlarmMonitor<P> {
     pub(super) fn new(
         consensus: &Consensus<P>,
-        inventory: &Arc<KeyInventory<P>>,
-        blames: &Arc<Blames<P::Store>>,
-        findings: &Arc<Findings<P::Store>>,
+        inventory: Arc<KeyInventory<P>>,
+        blames: Arc<Blames<P::Store>>,
+        findings: Arc<Findings<P::Store>>,
     ) -> Arc<Self> {
-        Arc::new(Self {
-            cx: Arc::clone(&consensus.cx),
-            members: Arc::clone(&consensus.members),
-            peers: Arc::clone(&consensus.peers),
-            replica: Arc::clone(&consensus.replica),
-            lease: Arc::clone(&consensus.lease),
-            inventory: Arc::clone(inventory),
-            blames: Arc::clone(blames),
-            findings: Arc::clone(findings),
-            logged: Mutex::default(),
-        })
+        let Consensus { cx, members, peers, replica, lease, .. } = consensus.clone();
+        Arc::new(Self { cx, members, peers, replica, lease, inventory, blames, findings, logged: Mutex::default() })
     }
 
     pub(crate) async fn run(self: Arc<Self>) {

@@ -40,16 +40,11 @@ impl<P: Platform> Doctor<P> {
     pub(super) fn new(
         consensus: &Consensus<P>,
         holder: &Holder<P>,
-        inventory: &Arc<KeyInventory<P>>,
-        vitals: &Arc<VitalsReader<P>>,
+        inventory: Arc<KeyInventory<P>>,
+        vitals: Arc<VitalsReader<P>>,
     ) -> Arc<Self> {
-        Arc::new(Self {
-            cx: Arc::clone(&consensus.cx),
-            members: Arc::clone(&consensus.members),
-            shares: Arc::clone(&holder.shares),
-            inventory: Arc::clone(inventory),
-            vitals: Arc::clone(vitals),
-        })
+        let Consensus { cx, members, .. } = consensus.clone();
+        Arc::new(Self { cx, members, shares: Arc::clone(&holder.shares), inventory, vitals })
     }
 
     pub(crate) async fn examine(&self) -> Result<DoctorView, Refusal> {

@@ -37,14 +37,9 @@ pub(crate) struct EventFeed<P: Platform> {
 }
 
 impl<P: Platform> EventFeed<P> {
-    pub(super) fn new(consensus: &Consensus<P>, audit: &Audit<P>, findings: &Arc<Findings<P::Store>>) -> Arc<Self> {
-        Arc::new(Self {
-            cx: Arc::clone(&consensus.cx),
-            members: Arc::clone(&consensus.members),
-            replica: Arc::clone(&consensus.replica),
-            history: Arc::clone(&audit.history),
-            findings: Arc::clone(findings),
-        })
+    pub(super) fn new(consensus: &Consensus<P>, audit: &Audit<P>, findings: Arc<Findings<P::Store>>) -> Arc<Self> {
+        let Consensus { cx, members, replica, .. } = consensus.clone();
+        Arc::new(Self { cx, members, replica, history: Arc::clone(&audit.history), findings })
     }
 
     /// The events after a cursor, or the newest ones without it.

@@ -97,12 +97,8 @@ pub(crate) struct KeyInventory<P: Platform> {
 
 impl<P: Platform> KeyInventory<P> {
     pub(super) fn new(consensus: &Consensus<P>) -> Arc<Self> {
-        Arc::new(Self {
-            cx: Arc::clone(&consensus.cx),
-            members: Arc::clone(&consensus.members),
-            peers: Arc::clone(&consensus.peers),
-            cache: Mutex::default(),
-        })
+        let Consensus { cx, members, peers, .. } = consensus.clone();
+        Arc::new(Self { cx, members, peers, cache: Mutex::default() })
     }
 
     /// The summaries, refreshed if an entry changed any key.

@@ -38,11 +38,11 @@ impl<P: Platform> Health<P> {
     pub(super) fn open(consensus: &Consensus<P>, holder: &Holder<P>, audit: &Audit<P>) -> Result<Self, StoreFault> {
         let findings = Arc::new(Findings::open(consensus.cx.store.clone())?);
         let inventory = KeyInventory::new(consensus);
-        let vitals = VitalsReader::new(consensus, holder, &inventory);
-        let doctor = Doctor::new(consensus, holder, &inventory, &vitals);
-        let alarms = AlarmMonitor::new(consensus, &inventory, &holder.blames, &findings);
-        let events = EventFeed::new(consensus, audit, &findings);
-        let status = StatusReporter::new(consensus, &inventory, &alarms, &holder.blames);
+        let vitals = VitalsReader::new(consensus, holder, inventory.clone());
+        let doctor = Doctor::new(consensus, holder, inventory.clone(), vitals.clone());
+        let alarms = AlarmMonitor::new(consensus, inventory.clone(), holder.blames.clone(), findings.clone());
+        let events = EventFeed::new(consensus, audit, findings.clone());
+        let status = StatusReporter::new(consensus, inventory.clone(), alarms.clone(), holder.blames.clone());
         Ok(Self { vitals, doctor, alarms, events, status })
     }
 }

@@ -36,20 +36,12 @@ pub(crate) struct StatusReporter<P: Platform> {
 impl<P: Platform> StatusReporter<P> {
     pub(super) fn new(
         consensus: &Consensus<P>,
-        inventory: &Arc<KeyInventory<P>>,
-        alarms: &Arc<AlarmMonitor<P>>,
-        blames: &Arc<Blames<P::Store>>,
+        inventory: Arc<KeyInventory<P>>,
+        alarms: Arc<AlarmMonitor<P>>,
+        blames: Arc<Blames<P::Store>>,
     ) -> Arc<Self> {
-        Arc::new(Self {
-            cx: Arc::clone(&consensus.cx),
-            members: Arc::clone(&consensus.members),
-            peers: Arc::clone(&consensus.peers),
-            replica: Arc::clone(&consensus.replica),
-            lease: Arc::clone(&consensus.lease),
-            inventory: Arc::clone(inventory),
-            alarms: Arc::clone(alarms),
-            blames: Arc::clone(blames),
-        })
+        let Consensus { cx, members, peers, replica, lease, .. } = consensus.clone();
+        Arc::new(Self { cx, members, peers, replica, lease, inventory, alarms, blames })
     }
 
     pub(crate) async fn report(&self, viewer: &Viewer<'_>, with_keys: bool) -> Result<StatusView, Refusal> {

@@ -82,16 +82,9 @@ pub(crate) struct VitalsReader<P: Platform> {
 }
 
 impl<P: Platform> VitalsReader<P> {
-    pub(super) fn new(consensus: &Consensus<P>, holder: &Holder<P>, inventory: &Arc<KeyInventory<P>>) -> Arc<Self> {
-        Arc::new(Self {
-            cx: Arc::clone(&consensus.cx),
-            members: Arc::clone(&consensus.members),
-            peers: Arc::clone(&consensus.peers),
-            replica: Arc::clone(&consensus.replica),
-            lease: Arc::clone(&consensus.lease),
-            usage: Arc::clone(&holder.usage),
-            inventory: Arc::clone(inventory),
-        })
+    pub(super) fn new(consensus: &Consensus<P>, holder: &Holder<P>, inventory: Arc<KeyInventory<P>>) -> Arc<Self> {
+        let Consensus { cx, members, peers, replica, lease, .. } = consensus.clone();
+        Arc::new(Self { cx, members, peers, replica, lease, usage: Arc::clone(&holder.usage), inventory })
     }
 
     pub(crate) async fn read(&self) -> Result<Vitals, Refusal> {

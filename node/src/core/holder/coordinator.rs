@@ -97,22 +97,13 @@ pub(crate) struct SigningCoordinator<P: Platform> {
 impl<P: Platform> SigningCoordinator<P> {
     pub(super) fn new(
         consensus: &Consensus<P>,
-        usage: &Arc<UsageRecorder<P>>,
-        signer: &Arc<Signer<P>>,
-        pool: &Arc<CommitmentPool<P>>,
-        serials: &Arc<SerialPool<P>>,
+        usage: Arc<UsageRecorder<P>>,
+        signer: Arc<Signer<P>>,
+        pool: Arc<CommitmentPool<P>>,
+        serials: Arc<SerialPool<P>>,
     ) -> Arc<Self> {
-        Arc::new(Self {
-            cx: Arc::clone(&consensus.cx),
-            members: Arc::clone(&consensus.members),
-            peers: Arc::clone(&consensus.peers),
-            replica: Arc::clone(&consensus.replica),
-            usage: Arc::clone(usage),
-            signer: Arc::clone(signer),
-            pool: Arc::clone(pool),
-            serials: Arc::clone(serials),
-            latencies: Mutex::default(),
-        })
+        let Consensus { cx, members, peers, replica, .. } = consensus.clone();
+        Arc::new(Self { cx, members, peers, replica, usage, signer, pool, serials, latencies: Mutex::default() })
     }
 
     /// Verifies and coordinates a client's request.

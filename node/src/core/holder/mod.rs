@@ -59,7 +59,7 @@ impl<P: Platform> Holder<P> {
         let cx = &consensus.cx;
         let (frost, blames) = (Arc::new(Frost::new(cx.me, cx.boot, backend)), Arc::new(Blames::new(cx.store.clone())));
         let usage = UsageRecorder::new(consensus, log);
-        let shares = ShareStore::new(consensus, vault, &frost);
+        let shares = ShareStore::new(consensus, vault, frost.clone());
         let host = NodeHost {
             cx: Arc::clone(cx),
             tables: cx.tables(),
@@ -72,8 +72,9 @@ impl<P: Platform> Holder<P> {
         };
         let gate = Gate::new(cx.me, consensus.replica.applied_index(), Arc::clone(&cx.revisions), replays);
         let signer = Signer::new(consensus, host, gate, &frost);
-        let pool = CommitmentPool::new(consensus, &signer);
-        let coordinator = SigningCoordinator::new(consensus, &usage, &signer, &pool, &SerialPool::new(consensus));
+        let pool = CommitmentPool::new(consensus, signer.clone());
+        let coordinator =
+            SigningCoordinator::new(consensus, usage.clone(), signer.clone(), pool.clone(), SerialPool::new(consensus));
         Self { frost, blames, usage, shares, signer, pool, coordinator }
     }
 }

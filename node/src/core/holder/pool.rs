@@ -32,13 +32,9 @@ pub(crate) struct CommitmentPool<P: Platform> {
 }
 
 impl<P: Platform> CommitmentPool<P> {
-    pub(super) fn new(consensus: &Consensus<P>, signer: &Arc<Signer<P>>) -> Arc<Self> {
-        Arc::new(Self {
-            cx: Arc::clone(&consensus.cx),
-            peers: Arc::clone(&consensus.peers),
-            signer: Arc::clone(signer),
-            stock: Mutex::default(),
-        })
+    pub(super) fn new(consensus: &Consensus<P>, signer: Arc<Signer<P>>) -> Arc<Self> {
+        let Consensus { cx, peers, .. } = consensus.clone();
+        Arc::new(Self { cx, peers, signer, stock: Mutex::default() })
     }
 
     /// Takes commitments of t holders, including this node if it is one, and starts refills.

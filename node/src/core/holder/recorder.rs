@@ -72,12 +72,8 @@ pub(crate) struct UsageRecorder<P: Platform> {
 
 impl<P: Platform> UsageRecorder<P> {
     pub(super) fn new(consensus: &Consensus<P>, log: UsageLog<P::Store>) -> Arc<Self> {
-        Arc::new(Self {
-            cx: Arc::clone(&consensus.cx),
-            members: Arc::clone(&consensus.members),
-            log,
-            group: GroupCommit::default(),
-        })
+        let Consensus { cx, members, .. } = consensus.clone();
+        Arc::new(Self { cx, members, log, group: GroupCommit::default() })
     }
 
     /// Records the refusal of a registered client's request.

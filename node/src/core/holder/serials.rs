@@ -81,12 +81,8 @@ pub(crate) struct SerialPool<P: Platform> {
 
 impl<P: Platform> SerialPool<P> {
     pub(super) fn new(consensus: &Consensus<P>) -> Arc<Self> {
-        Arc::new(Self {
-            cx: Arc::clone(&consensus.cx),
-            replica: Arc::clone(&consensus.replica),
-            rates: Mutex::default(),
-            blocks: Mutex::default(),
-        })
+        let Consensus { cx, replica, .. } = consensus.clone();
+        Arc::new(Self { cx, replica, rates: Mutex::default(), blocks: Mutex::default() })
     }
 
     /// Counts a request against its client's rate, before it takes serials.

@@ -101,14 +101,9 @@ pub(crate) struct ShareStore<P: Platform> {
 }
 
 impl<P: Platform> ShareStore<P> {
-    pub(super) fn new(consensus: &Consensus<P>, vault: Box<dyn Vault>, frost: &Arc<Frost>) -> Arc<Self> {
-        Arc::new(Self {
-            cx: Arc::clone(&consensus.cx),
-            members: Arc::clone(&consensus.members),
-            vault,
-            frost: Arc::clone(frost),
-            healing: Mutex::default(),
-        })
+    pub(super) fn new(consensus: &Consensus<P>, vault: Box<dyn Vault>, frost: Arc<Frost>) -> Arc<Self> {
+        let Consensus { cx, members, .. } = consensus.clone();
+        Arc::new(Self { cx, members, vault, frost, healing: Mutex::default() })
     }
 
     /// Seals and durably stores a share. Returns it as read back from the store.
