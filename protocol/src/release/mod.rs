@@ -33,7 +33,7 @@ use crate::usage::Decision;
 
 /// What a holder remembers between requests in order to decide on them: permissions, granted request ids and usage meters.
 ///
-/// It is shared between threads, and holds no lock while a scheme computes.
+/// It holds no lock while a scheme computes. Copies of one request that run on several threads at once may each count against the rate.
 pub struct Gate {
     me: NodeId,
     permissions: Permissions,

@@ -9,6 +9,7 @@ use crate::contribute::Standing;
 use crate::error::Refusal;
 use crate::id::{KeyId, KeyVersion};
 use crate::memo::lock;
+use crate::outcome::Outcome;
 use crate::request::{VerifiedRequest, VersionSelector};
 use crate::schema::replicated as schema;
 use crate::state::records;
@@ -125,14 +126,17 @@ pub struct Touched(BTreeSet<usize>);
 
 impl Touched {
     /// Everything that a permission can depend on.
-    #[must_use]
-    pub fn all() -> Self {
+    fn all() -> Self {
         Self((0..=RIGHTS).collect())
     }
 
-    /// Classifies writes by their rows.
+    /// Classifies an entry by the rows that it writes.
     #[must_use]
-    pub fn by(writes: &OrderedWrites) -> Self {
+    pub fn by(outcome: &Outcome, writes: &OrderedWrites) -> Self {
+        // A new state version may bring other roles.
+        if matches!(outcome, Outcome::Upgraded { .. }) {
+            return Self::all();
+        }
         let of_key = [schema::KEYS, schema::VERSIONS, schema::CONSENTS];
         let of_rights = [schema::CLIENTS, schema::CLIENT_NAMES, schema::MEMBERS, schema::GROUPS, schema::POLICIES];
         let is_one = |row: &[u8], prefixes: &[&[u8]]| prefixes.iter().any(|prefix| row.starts_with(prefix));
@@ -155,13 +159,15 @@ mod tests {
         let revisions = Revisions::default();
         let [one, other] = [1, 2].map(|first| KeyId::from_bytes([first; 32]));
         let now = || [Some(one), Some(other), None].map(|key| revisions.of(key));
-        let after = |row: Vec<u8>| {
+        let after_entry = |outcome: Outcome, row: Vec<u8>| {
             let before = now();
-            revisions.change(&Touched::by(&OrderedWrites::from([(row, None)])), || ());
+            revisions.change(&Touched::by(&outcome, &OrderedWrites::from([(row, None)])), || ());
             let after = now();
             [0, 1, 2].map(|at| before.get(at) != after.get(at))
         };
+        let after = |row| after_entry(Outcome::Noted, row);
         assert_eq!(after(schema::cluster()), [false; 3]);
+        assert_eq!(after_entry(Outcome::Upgraded { to: 2 }, schema::cluster()), [true; 3]);
         assert_eq!(after(schema::root(7)), [false; 3]);
         assert_eq!(after(schema::key_record(&one)), [true, false, false]);
         assert_eq!(after(schema::version(&other, KeyVersion::FIRST)), [false, true, false]);

@@ -10,6 +10,7 @@ use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::fresh::Evidence;
 use symbolon_protocol::id::{Digest, NodeId};
 use symbolon_protocol::identity::{Identity, PublicKey};
+use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::release::{Host, ReplayWindow, Touched};
 use symbolon_protocol::request::RequestBody;
 use symbolon_protocol::schema::replicated;
@@ -92,9 +93,9 @@ impl Node {
     }
 
     /// Tells the permission cache of writes to the tables. A traitor hides them, and so keeps using revoked permissions.
-    pub(super) fn invalidate(&self, env: &Env<'_>, writes: &OrderedWrites) {
+    pub(super) fn invalidate(&self, env: &Env<'_>, outcome: &Outcome, writes: &OrderedWrites) {
         let hidden = env.has(Bug::StalePermit) || env.treason;
-        self.revisions.change(&if hidden { Touched::default() } else { Touched::by(writes) }, || ());
+        self.revisions.change(&if hidden { Touched::default() } else { Touched::by(outcome, writes) }, || ());
     }
 }
 

@@ -52,7 +52,7 @@ impl Node {
         };
         let bytes = if let LogEntry::Normal(bytes) = applied_entry { bytes } else { &[] };
         let placed = Placed::of(&self.cluster, self.disk.live(Column::State), index, bytes, &applied.outcome, &writes)?;
-        self.invalidate(env, &writes);
+        self.invalidate(env, &applied.outcome, &writes);
         let mut batch: Batch = writes.into_iter().map(|(key, value)| (Column::State, key, value)).collect();
         let position = (Column::Position, APPLIED.to_vec(), Some(encode(&index)));
         if env.has(Bug::PositionFirst) {

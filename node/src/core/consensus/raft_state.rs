@@ -166,9 +166,7 @@ impl<S: Store> StateMachine<S> {
             EntryPayload::Blank | EntryPayload::Membership(_) => None,
         };
         let recorded = recorded(&writes);
-        // Another state version may have other roles.
-        let is_upgrade = matches!(applied.outcome, Outcome::Upgraded { .. });
-        let touched = if is_upgrade { Touched::all() } else { Touched::by(&writes) };
+        let touched = Touched::by(&applied.outcome, &writes);
         Records::<S>::add(&mut batch, &Record::new(index, log_entry, &applied.outcome, applied.writes));
         batch.state(writes);
         batch.0.push(self.position()?);
