@@ -53,7 +53,7 @@ struct Arguments {
     /// Prints every event of the run.
     #[arg(long, conflicts_with_all = ["minutes", "seeds", "matrix"])]
     trace: bool,
-    /// a: floor 0 alone; b: the node core with Raft. With b, --seeds and --from count in each scenario.
+    /// a: the protocol layer alone; b: the node core with Raft. With b, --seeds and --from count in each scenario.
     #[arg(long, value_enum, default_value = "a")]
     level: Level,
     /// Plays seeds of one scenario of level b only.

@@ -75,6 +75,9 @@ fn explained(error: Error) -> Error {
                 format!("install a release that supports it on {names}, one node at a time; then repeat the upgrade");
             error.with_hint(hint)
         }
+        None if error.code() == ErrorCode::WrongState => {
+            error.with_hint("raise the state version one step at a time; `symbolon status` shows the current one")
+        }
         None => error,
     }
 }

@@ -21,8 +21,8 @@ pub(crate) const NEWEST: &Rules = &v2::RULES;
 pub(crate) const FIRST: &Rules = &v1::RULES;
 
 const ALL: &[&Rules] = &[
-    FIRST,
-    NEWEST,
+    &v1::RULES,
+    &v2::RULES,
     #[cfg(test)]
     &tests::EARLIER,
     #[cfg(test)]
