@@ -3,23 +3,25 @@
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{Digest, KeyId, Name, RequestId};
 use symbolon_protocol::outcome::Outcome;
-use symbolon_protocol::request::{Action, MessageDigest, RequestBody, VersionSelector};
+use symbolon_protocol::request::{Action, AsCommand, Command, MessageDigest, RequestBody, VersionSelector};
 use symbolon_protocol::state::proposals::{ProposalState, ProposalView};
+use symbolon_rpc::v1;
 
 use crate::barrier::Enforcement;
 use crate::client::Client;
 use crate::error::{Error, waits};
+use crate::rpc::ReadPolicies;
 use crate::signing::SignOutcome;
-use crate::trust::{Trust, bad};
+use crate::trust::{Trust, bad, read};
 
 /// A change that waits for approvals, or did. Request and digest belong together, and its client signed it; the rest is the word of
 /// the asked node.
 #[derive(Debug, Clone)]
-pub struct Proposal {
+pub struct Proposal<A = Action> {
     /// What an approver signs: the digest of the request.
     pub digest: Digest,
     /// The request: exactly this will happen.
-    pub body: RequestBody,
+    pub body: RequestBody<A>,
     /// Who spoke, and how long it waits.
     pub view: ProposalView,
 }
@@ -40,16 +42,23 @@ pub enum Said {
     },
 }
 
-impl Proposal {
+impl Proposal<Command> {
     fn new(trust: &Trust, view: ProposalView) -> Result<Self, Refusal> {
-        let request = view.request.verify(&trust.cluster());
+        let request = view.request.verify_command(&trust.cluster());
         let request = request.map_err(|refusal| bad(format!("shows a proposal that nobody signed: {refusal}")))?;
         Ok(Self { digest: request.digest(), body: request.body().clone(), view })
     }
 
+    /// The same proposal, if it asks for an [`Action`].
+    fn narrow(self) -> Option<Proposal> {
+        Some(Proposal { digest: self.digest, body: self.body.narrow()?, view: self.view })
+    }
+}
+
+impl<A: AsCommand> Proposal<A> {
     /// The key that outcomes of it name.
     fn key(&self) -> Option<KeyId> {
-        let made = matches!(self.body.action, Action::CreateKey { .. });
+        let made = matches!(self.body.action.as_action(), Some(Action::CreateKey { .. }));
         if made { Some(KeyId::from_bytes(*self.digest.as_bytes())) } else { self.body.key }
     }
 }
@@ -68,12 +77,23 @@ fn only<T>(mut found: Vec<T>, digest: &str) -> Result<T, Error> {
 }
 
 impl Client {
-    /// What waits for approvals or did, as far as it concerns this client; auditors see all of it. The oldest first.
+    /// Those of [`Client::all_proposals`] that ask for an [`Action`].
     ///
     /// # Errors
     /// What the table has for reads.
     pub async fn proposals(&self) -> Result<Vec<Proposal>, Error> {
-        let views: Vec<ProposalView> = self.read_policies("list of proposals", Action::ListProposals).await?;
+        Ok(self.all_proposals().await?.into_iter().filter_map(Proposal::narrow).collect())
+    }
+
+    /// What waits for approvals or did, as far as it concerns this client; auditors see all of it. The oldest first.
+    ///
+    /// # Errors
+    /// What the table has for reads.
+    pub async fn all_proposals(&self) -> Result<Vec<Proposal<Command>>, Error> {
+        let mut prepared = self.prepare(Action::ListProposals)?;
+        prepared.call.all_commands = true;
+        let check = |reply: v1::PoliciesReply| read("list of proposals", &reply.answer);
+        let views: Vec<ProposalView> = self.query(ReadPolicies, prepared, check).await?;
         let proposals = views.into_iter().map(|view| Proposal::new(self.trust(), view));
         Ok(proposals.collect::<Result<_, _>>()?)
     }
@@ -84,7 +104,15 @@ impl Client {
     /// # Errors
     /// `not_found`, `invalid_argument` when several begin like this, and what the table has for reads.
     pub async fn proposal(&self, digest: &str) -> Result<Proposal, Error> {
-        let mut found = self.proposals().await?;
+        only(Vec::from_iter(self.any_proposal(digest).await?.narrow()), digest)
+    }
+
+    /// Like [`Client::proposal`], for any command.
+    ///
+    /// # Errors
+    /// As [`Client::proposal`].
+    pub async fn any_proposal(&self, digest: &str) -> Result<Proposal<Command>, Error> {
+        let mut found = self.all_proposals().await?;
         found.retain(|proposal| proposal.digest.to_string().starts_with(digest));
         only(found, digest)
     }
@@ -93,7 +121,7 @@ impl Client {
     ///
     /// # Errors
     /// `bad_certificate` when the node that told the name meant another key, and those of [`Client::show_key`].
-    pub async fn key_of(&self, proposal: &Proposal) -> Result<Option<Name>, Error> {
+    pub async fn key_of(&self, proposal: &Proposal<impl AsCommand>) -> Result<Option<Name>, Error> {
         let (Some(id), Some(name)) = (proposal.body.key, &proposal.view.key) else { return Ok(None) };
         if Trust::certified_id(&self.show_key(name).await?)? == id {
             return Ok(Some(name.clone()));
@@ -107,7 +135,7 @@ impl Client {
     /// # Errors
     /// `permission_denied` for who is in no group that is asked, `already_exists` for who approved it before, `wrong_state` when it
     /// is too late; what the change itself may be refused with; and what the table has for ordered requests.
-    pub async fn approve(&self, proposal: &Proposal) -> Result<(RequestId, Said), Error> {
+    pub async fn approve(&self, proposal: &Proposal<impl AsCommand>) -> Result<(RequestId, Said), Error> {
         self.speak(proposal, Action::Approve { proposal: proposal.digest }).await
     }
 
@@ -115,7 +143,7 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::approve`].
-    pub async fn reject(&self, proposal: &Proposal) -> Result<(RequestId, Said), Error> {
+    pub async fn reject(&self, proposal: &Proposal<impl AsCommand>) -> Result<(RequestId, Said), Error> {
         self.speak(proposal, Action::Reject { proposal: proposal.digest }).await
     }
 
@@ -123,7 +151,7 @@ impl Client {
     ///
     /// # Errors
     /// `permission_denied` when another client asked, `wrong_state` when it is too late, and what the table has for ordered requests.
-    pub async fn withdraw(&self, proposal: &Proposal) -> Result<(RequestId, Said), Error> {
+    pub async fn withdraw(&self, proposal: &Proposal<impl AsCommand>) -> Result<(RequestId, Said), Error> {
         self.speak(proposal, Action::Withdraw { proposal: proposal.digest }).await
     }
 
@@ -167,7 +195,7 @@ impl Client {
         }
     }
 
-    async fn speak(&self, proposal: &Proposal, action: Action) -> Result<(RequestId, Said), Error> {
+    async fn speak(&self, proposal: &Proposal<impl AsCommand>, action: Action) -> Result<(RequestId, Said), Error> {
         let prepared = self.prepare(action)?;
         let request_id = prepared.id;
         let ordered = self.order(prepared, proposal.key(), None).await?;

@@ -6,7 +6,7 @@ use symbolon_protocol::fresh::{Claim, Enforced, Expected, Report};
 use symbolon_protocol::history::Leaf;
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::outcome::Outcome;
-use symbolon_protocol::request::{Action, SignedRequest};
+use symbolon_protocol::request::{Action, AsCommand as _, Command, SignedRequest};
 
 use crate::trust::read;
 use crate::trust::{Trust, VerifiedKey, bad, newer};
@@ -39,14 +39,14 @@ impl Enforcement {
 #[derive(Debug)]
 pub(crate) struct Withdrawal {
     request: SignedRequest,
-    action: Action,
+    action: Command,
     /// Index of the last change of the membership that was known when it was signed: what comes of it comes later.
     after: Option<u64>,
 }
 
 impl Withdrawal {
     /// None for a request that takes nothing away.
-    pub(crate) fn of(action: &Action, request: &SignedRequest, trust: &Trust) -> Option<Self> {
+    pub(crate) fn of(action: &Command, request: &SignedRequest, trust: &Trust) -> Option<Self> {
         let after = || trust.followed().links().last().map(|link| link.place.head.index);
         action.takes_away().then(|| Self { request: request.clone(), action: action.clone(), after: after() })
     }
@@ -58,7 +58,7 @@ impl Withdrawal {
 
     /// Whether the answer comes with a report where this became of the request.
     pub(crate) fn is_due(&self, outcome: &Outcome) -> bool {
-        outcome.takes_away(&self.action)
+        outcome.needs_barrier(&self.action)
     }
 
     /// Checks the report beside an outcome; `key` is the key in the reply, its certificates checked.
@@ -74,7 +74,7 @@ impl Withdrawal {
         if self.after.is_some_and(|after| report.index <= after) {
             return Err(bad("answers with a report of a barrier for an entry that was there before the request"));
         }
-        let rotates = matches!(self.action, Action::RotateKey { .. });
+        let rotates = matches!(self.action.as_action(), Some(Action::RotateKey { .. }));
         let claim = if rotates {
             Claim::Leaf(activation(outcome, key)?)
         } else {
@@ -162,7 +162,7 @@ mod tests {
     fn no_request(rotates: bool) -> Withdrawal {
         let plan = RosterPlan { roster: Vec::new(), spares: Vec::new(), threshold: Threshold::new(2, 3).unwrap() };
         let rotate = Action::RotateKey { plan, expires_ms: None };
-        let action = if rotates { rotate } else { Action::SuspendKey };
+        let action = if rotates { rotate } else { Action::SuspendKey }.into();
         Withdrawal { request: SignedRequest { body: Vec::new().into(), signatures: Vec::new() }, action, after: None }
     }
 

@@ -58,6 +58,7 @@ mod many;
 mod members;
 mod pipeline;
 mod policies;
+mod query;
 mod registry;
 mod request;
 mod retry;

@@ -3,7 +3,9 @@
 use prost::bytes::Bytes;
 use rand_core::{OsRng, RngCore as _};
 use symbolon_protocol::id::{Digest, KeyId, RequestId};
-use symbolon_protocol::request::{Action, MessageDigest, Path, Purpose, RequestBody, SignedRequest, VersionSelector};
+use symbolon_protocol::request::{
+    Action, AsCommand as _, Command, MessageDigest, Path, Purpose, RequestBody, SignedRequest, VersionSelector,
+};
 use symbolon_protocol::state::log_key::LOG_KEY;
 use symbolon_protocol::{limits, payload};
 use symbolon_rpc::v1;
@@ -57,12 +59,17 @@ fn to_call(request: SignedRequest) -> v1::Call {
 
 impl Client {
     /// Signs a request that names no key by its id.
-    pub(crate) fn prepare(&self, action: Action) -> Result<Prepared, Error> {
+    pub(crate) fn prepare(&self, action: impl Into<Command>) -> Result<Prepared, Error> {
         self.prepare_as(payload::RAW, action, None, VersionSelector::All, Vec::new())
     }
 
     /// Signs a request about a key.
-    pub(crate) fn prepare_for(&self, action: Action, key: KeyId, version: VersionSelector) -> Result<Prepared, Error> {
+    pub(crate) fn prepare_for(
+        &self,
+        action: impl Into<Command>,
+        key: KeyId,
+        version: VersionSelector,
+    ) -> Result<Prepared, Error> {
         self.prepare_as(payload::RAW, action, Some(key), version, Vec::new())
     }
 
@@ -70,19 +77,20 @@ impl Client {
     pub(crate) fn prepare_as(
         &self,
         payload_type: &str,
-        action: Action,
+        action: impl Into<Command>,
         key: Option<KeyId>,
         version: VersionSelector,
         messages: Vec<MessageDigest>,
     ) -> Result<Prepared, Error> {
+        let action: Command = action.into();
         let (identity, second_factor) = self.credentials();
         let mut id = [0; 16];
         OsRng.fill_bytes(&mut id);
         let id = RequestId::from_bytes(id);
-        let is_sign = matches!(action, Action::Sign);
+        let is_sign = matches!(action.as_action(), Some(Action::Sign));
         // Name and purpose of the key that signs the history belong together.
-        let purpose = match &action {
-            Action::CreateKey { name, .. } if name.as_str() == LOG_KEY => Purpose::Checkpoint,
+        let purpose = match action.as_action() {
+            Some(Action::CreateKey { name, .. }) if name.as_str() == LOG_KEY => Purpose::Checkpoint,
             _ => Purpose::Sign,
         };
         let now = now_ms();
@@ -107,7 +115,7 @@ impl Client {
             context: self.context().clone(),
             messages,
         };
-        let mut signed = SignedRequest::sign(&body, identity);
+        let mut signed = SignedRequest::sign_command(&body, identity);
         if let Some(factor) = factor {
             let signature = factor.sign(&body.cluster, &signed)?;
             signed = signed.with_factor(signature);
@@ -116,8 +124,8 @@ impl Client {
             return Ok(Prepared { call: to_call(signed), id, new_key: None, proposal: None, withdrawal: None });
         }
         // What every node would refuse is refused here. Signing is spared the work: its caller has checked the sizes.
-        let verified = signed.verify(&body.cluster)?;
-        let new_key = matches!(body.action, Action::CreateKey { .. }).then(|| verified.key_id());
+        let verified = signed.verify_command(&body.cluster)?;
+        let new_key = matches!(body.action.as_action(), Some(Action::CreateKey { .. })).then(|| verified.key_id());
         let withdrawal = Withdrawal::of(&body.action, &signed, self.trust());
         let proposal = body.action.proposal().map_or_else(|| Proposed::Itself(verified.digest()), Proposed::Other);
         Ok(Prepared { call: to_call(signed), id, new_key, proposal: Some(proposal), withdrawal })

@@ -59,6 +59,8 @@ rpcs! {
     ShowBlame(Call) => show_blame -> BlameReply;
     /// Events.
     ReadEvents(Call) => read_events -> EventsReply;
+    /// A command that the asked node answers itself.
+    Query(QueryCall) => query -> QueryReply;
 }
 
 /// Threshold signatures.

@@ -6,7 +6,7 @@ use crate::group::Group;
 use crate::id::{Digest, Epoch, KeyId, KeyVersion, Name, NodeId, OperationId};
 use crate::identity::tagged_hash;
 use crate::lifecycle::KeyState;
-use crate::request::Action;
+use crate::request::{Action, AsCommand as _, Command};
 use crate::wire::encode;
 
 /// What became of an entry.
@@ -206,6 +206,12 @@ impl Outcome {
             }
             _ => action.takes_away(),
         }
+    }
+    /// Like [`Outcome::takes_away`], for any command.
+    #[must_use]
+    pub fn needs_barrier(&self, command: &Command) -> bool {
+        let is_deferred = matches!(self, Self::Waiting { .. } | Self::Dropped { .. });
+        command.as_action().map_or_else(|| command.takes_away() && !is_deferred, |action| self.takes_away(action))
     }
     /// The same without what a refusal says in words: what is stored and hashed. Two releases may say it differently and have
     /// one history all the same; code and details belong to the state version.

@@ -7,6 +7,7 @@ mod action;
 mod ceremony;
 mod check;
 mod class;
+mod command;
 mod door;
 mod factor;
 mod grant;
@@ -24,6 +25,8 @@ pub(crate) use self::action::properties::{self, ROTATE};
 pub use self::action::{Action, Path};
 pub use self::ceremony::{KeyCeremony, Participant, check_value};
 pub use self::class::{ClassRules, KeyClass, Quorum};
+pub(crate) use self::command::Area;
+pub use self::command::{AsCommand, Command};
 pub use self::factor::{CredentialKind, Credentials, NAMESPACE, Touch, application_digest};
 pub use self::grant::{Grant, Role};
 pub use self::planned::Planned;
@@ -32,7 +35,7 @@ use crate::id::{ClusterId, Digest, KeyId, KeyVersion, NodeId, RequestId, Thresho
 use crate::identity::{Domain, PublicKey, Signature, tagged_hash};
 use crate::limits;
 use crate::payload::ContentRule;
-use crate::wire::{Bytes, encode};
+use crate::wire::{Bytes, Wire, encode};
 
 /// Which version of a key a request means.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -248,9 +251,9 @@ impl MessageDigest {
     }
 }
 
-/// Everything that a client's signature covers.
+/// Everything that a client's signature covers. `RequestBody<Command>` can hold every operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RequestBody {
+pub struct RequestBody<A = Action> {
     /// The cluster that is asked.
     pub cluster: ClusterId,
     /// The client's identity.
@@ -262,7 +265,7 @@ pub struct RequestBody {
     /// Not valid from here on; at most five minutes after `not_before_ms`.
     pub expires_ms: u64,
     /// What is asked.
-    pub action: Action,
+    pub action: A,
     /// The key that is meant, where the action is about a key that exists.
     pub key: Option<KeyId>,
     /// The version that is meant.
@@ -276,7 +279,7 @@ pub struct RequestBody {
     /// The messages.
     pub messages: Vec<MessageDigest>,
 }
-crate::wire_struct!(RequestBody {
+crate::wire_struct!(RequestBody<A: Wire> {
     cluster,
     client,
     request_id,
@@ -290,6 +293,35 @@ crate::wire_struct!(RequestBody {
     context,
     messages,
 });
+
+impl<A: AsCommand> RequestBody<A> {
+    /// The same body, if it asks for an [`Action`].
+    #[must_use]
+    pub fn narrow(&self) -> Option<RequestBody> {
+        let action = self.action.as_action()?.clone();
+        let Self { cluster, client, request_id, not_before_ms, expires_ms, key, version, purpose, .. } = *self;
+        let (payload_type, context, messages) =
+            (self.payload_type.clone(), self.context.clone(), self.messages.clone());
+        Some(RequestBody {
+            cluster,
+            client,
+            request_id,
+            not_before_ms,
+            expires_ms,
+            action,
+            key,
+            version,
+            purpose,
+            payload_type,
+            context,
+            messages,
+        })
+    }
+
+    pub(crate) fn properties(&self) -> properties::Properties {
+        self.action.as_command().properties()
+    }
+}
 
 /// In what role somebody signed a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -329,17 +361,17 @@ crate::wire_struct!(SignedRequest { body, signatures });
 
 /// A request whose encoding, cluster and signature were checked; time, replay and rights were not.
 #[derive(Debug, Clone)]
-pub struct VerifiedRequest {
-    body: RequestBody,
+pub struct VerifiedRequest<A = Action> {
+    body: RequestBody<A>,
     digest: Digest,
     /// A good signature by another key than the client's.
     factor: Option<RequestSignature>,
 }
 
 #[cfg(test)]
-impl RequestBody {
+impl<A> RequestBody<A> {
     /// A request without key or messages that is valid for a minute.
-    pub(crate) fn for_test(cluster: ClusterId, client: PublicKey, not_before_ms: u64, action: Action) -> Self {
+    pub(crate) fn for_test(cluster: ClusterId, client: PublicKey, not_before_ms: u64, action: A) -> Self {
         Self {
             cluster,
             client,
@@ -357,16 +389,25 @@ impl RequestBody {
     }
 }
 
-impl VerifiedRequest {
+impl<A: AsCommand> VerifiedRequest<A> {
     /// A request for tests of what is decided behind this door.
     #[cfg(test)]
-    pub(crate) fn for_test(body: RequestBody) -> Self {
+    pub(crate) fn for_test(body: RequestBody<A>) -> Self {
         Self { body, digest: Digest::from_bytes([0; 32]), factor: None }
     }
     /// The body.
     #[must_use]
-    pub fn body(&self) -> &RequestBody {
+    pub fn body(&self) -> &RequestBody<A> {
         &self.body
+    }
+    /// The same request, for code that handles an [`Action`].
+    ///
+    /// # Errors
+    /// `invalid_argument` if it asks for another command.
+    pub fn narrow(&self) -> Result<VerifiedRequest, Refusal> {
+        let misrouted = || format!("`{}` does not go this way", self.body.properties().name);
+        let body = self.body.narrow().ok_or_else(|| Refusal::new(ErrorCode::InvalidArgument, misrouted()))?;
+        Ok(VerifiedRequest { body, digest: self.digest, factor: self.factor })
     }
     /// SHA-256 over the canonical body, with its tag; for a create request this is the key id.
     #[must_use]
@@ -433,6 +474,12 @@ impl SignedRequest {
     /// Signs a body as its requester.
     #[must_use]
     pub fn sign(body: &RequestBody, identity: &crate::identity::Identity) -> Self {
+        Self::sign_command(body, identity)
+    }
+
+    /// Like [`SignedRequest::sign`], for any command.
+    #[must_use]
+    pub fn sign_command(body: &RequestBody<impl AsCommand>, identity: &crate::identity::Identity) -> Self {
         let bytes = encode(body);
         let signature = identity.sign(Domain::Request, &body.cluster, &bytes);
         Self {

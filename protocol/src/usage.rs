@@ -3,7 +3,7 @@
 use crate::error::{ErrorCode, Refusal};
 use crate::id::{Digest, Epoch, KeyId, KeyVersion, NodeId};
 use crate::identity::tagged_hash;
-use crate::request::{RequestBody, SignedRequest};
+use crate::request::{Command, RequestBody, SignedRequest};
 use crate::wire::{decode, encode};
 
 /// One decision.
@@ -36,6 +36,11 @@ impl UsageRecord {
     #[must_use]
     pub fn body(&self) -> Option<RequestBody> {
         decode(&self.request.body.0).ok()
+    }
+    /// Like [`UsageRecord::body`], for any command.
+    #[must_use]
+    pub fn command(&self) -> Option<RequestBody<Command>> {
+        self.request.unverified_body().ok()
     }
     /// Its hash.
     #[must_use]

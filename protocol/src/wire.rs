@@ -119,6 +119,12 @@ impl<'a> Reader<'a> {
         if ranges.any(|range| range.contains(&tag)) { Ok(tag) } else { Err(WireError::Invalid("a tag")) }
     }
 
+    /// Whether this byte comes next.
+    #[must_use]
+    pub fn starts_with(&self, byte: u8) -> bool {
+        self.rest.first() == Some(&byte)
+    }
+
     /// Whether nothing remains.
     #[must_use]
     pub const fn is_empty(&self) -> bool {

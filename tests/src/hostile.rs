@@ -203,6 +203,9 @@ impl Symbolon for Proxy {
     async fn show_blame(&self, request: Request<Call>) -> Answer<BlameReply> {
         Ok(Response::new(self.honest().show_blame(request.into_inner()).await?.into_inner()))
     }
+    async fn query(&self, request: Request<symbolon_rpc::v1::QueryCall>) -> Answer<symbolon_rpc::v1::QueryReply> {
+        Ok(Response::new(self.honest().query(request.into_inner()).await?.into_inner()))
+    }
     async fn read_events(&self, request: Request<Call>) -> Answer<EventsReply> {
         Ok(Response::new(self.honest().read_events(request.into_inner()).await?.into_inner()))
     }

@@ -135,6 +135,7 @@ fn call(request: &SignedRequest) -> v1::Call {
         patience_ms: 0,
         without_keys: false,
         signing_only: false,
+        all_commands: false,
     }
 }
 

@@ -116,6 +116,9 @@ impl Symbolon for Node {
             release: String::new(),
         }))
     }
+    async fn query(&self, _: Request<symbolon_rpc::v1::QueryCall>) -> Answer<symbolon_rpc::v1::QueryReply> {
+        Err(Status::unimplemented(""))
+    }
     async fn order(&self, request: Request<Call>) -> Answer<OrderReply> {
         let outcome = self.script.outcome.as_ref().map(encode).unwrap_or_default();
         self.work(request.into_inner(), OrderReply { index: 7, outcome: outcome.into(), ..Default::default() })

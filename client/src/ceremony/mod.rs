@@ -7,7 +7,6 @@
 mod document;
 mod page;
 
-use std::sync::Arc;
 use std::time::Instant;
 
 use symbolon_protocol::ceremony::{Anchor, Record};
@@ -25,7 +24,6 @@ use crate::approvals::{Proposal, Said};
 use crate::client::Client;
 use crate::error::Error;
 use crate::keys::{Created, NewKey};
-use crate::link::Link;
 use crate::rpc::{ReadPolicies, ShowStatus};
 use crate::trust::{bad, read};
 
@@ -125,7 +123,7 @@ impl Client {
     pub async fn shown_by(&self, node: &Name, key: &Name) -> Result<Shown, Error> {
         // Whoever certified it may be a member that is not known here yet.
         self.list_members().await?;
-        let link = self.link_to(node)?;
+        let link = self.link_to(node).await?;
         let request = self.prepare(Action::ShowCeremony { name: key.clone() })?;
         let reply = self.attempt(&link, &ReadPolicies(request.call), self.deadline()).await?;
         let (record, certificate): Answer = read("ceremony", &reply.answer)?;
@@ -142,18 +140,6 @@ impl Client {
         let own = own.ok_or_else(|| bad(format!("answers in the place of {node}")))?;
         let check = check_value(certified.public_key.as_bytes(), &id);
         Ok(Shown { key: id, node: own.id, check, release: own.release.clone() })
-    }
-
-    /// A link to one member: by the endpoint where it has answered, else by the address in the membership.
-    fn link_to(&self, node: &Name) -> Result<Arc<Link>, Error> {
-        if let Some(link) = self.links().iter().find(|link| link.name(self.trust()) == node.as_str()) {
-            return Ok(Arc::clone(link));
-        }
-        let membership = self.trust().membership();
-        let Some(member) = membership.members.values().find(|member| member.name == *node) else {
-            return Err(Error::new(ErrorCode::NotFound, format!("there is no node `{node}`")));
-        };
-        Ok(Arc::new(Link::new(member.client_address.clone(), self.trust())?))
     }
 
     /// Signs what a node showed, as the participant who answers for it.

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use symbolon_client::{Client, Error, Proposal, Said};
+use symbolon_client::{Client, Error, Said};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::Name;
 use symbolon_protocol::outcome::Outcome;
@@ -18,6 +18,8 @@ use super::change::{BARRIER_DEADLINE, enforced};
 use super::context::{Context, DEADLINE};
 use super::out::{Done, usage};
 use super::{json, parse, sign};
+
+pub(super) type Proposal = symbolon_client::Proposal<symbolon_protocol::request::Command>;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -119,7 +121,7 @@ fn lacks(missing: &BTreeMap<Name, u8>) -> String {
 }
 
 async fn list(context: &Context, ended_too: bool) -> Done {
-    let mut proposals = context.client(DEADLINE).await?.proposals().await?;
+    let mut proposals = context.client(DEADLINE).await?.all_proposals().await?;
     proposals.retain(|proposal| ended_too || proposal.view.state == ProposalState::Waiting);
     if context.out.is_json() {
         let document = |proposal: &Proposal| json::Proposal::new(proposal, None);
@@ -181,7 +183,7 @@ async fn what(client: &Client, proposal: &Proposal) -> Done<String> {
 async fn show(context: &Context, args: Show) -> Done {
     let Show { target: Target { digest }, files, namespace } = args;
     let client = context.client(DEADLINE).await?;
-    let proposal = client.proposal(&digest).await?;
+    let proposal = client.any_proposal(&digest).await?;
     if !files.is_empty() {
         compare(&proposal.body.messages, &files, namespace.as_deref().unwrap_or(sign::NAMESPACE))?;
     }
@@ -236,7 +238,7 @@ async fn speak(context: &Context, digest: &str, word: Word) -> Done {
     }
     // The last approval may take a right away.
     let client = context.client(if word == Word::Approve { BARRIER_DEADLINE } else { DEADLINE }).await?;
-    let proposal = client.proposal(digest).await?;
+    let proposal = client.any_proposal(digest).await?;
     if word == Word::Approve && !context.out.is_json() {
         context.out.block(&what(&client, &proposal).await?)?;
     }
@@ -254,7 +256,7 @@ async fn speak(context: &Context, digest: &str, word: Word) -> Done {
     let digest = proposal.digest.to_string();
     let missing = match said {
         // It was said all the same when this fails.
-        Said::Waits => client.proposal(&digest).await.map(|proposal| proposal.view.missing).unwrap_or_default(),
+        Said::Waits => client.any_proposal(&digest).await.map(|proposal| proposal.view.missing).unwrap_or_default(),
         _ => BTreeMap::new(),
     };
     if context.out.is_json() {

@@ -8,7 +8,7 @@ use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::id::{BootId, ClusterId, KeyId, KeyVersion, NodeId};
 use symbolon_protocol::identity::Identity;
 use symbolon_protocol::release::Revisions;
-use symbolon_protocol::request::VerifiedRequest;
+use symbolon_protocol::request::{AsCommand, VerifiedRequest};
 use symbolon_protocol::schema::replicated;
 use symbolon_protocol::state::records::{self, ClientRecord, ClusterRecord, KeyRecord, VersionRecord};
 use symbolon_protocol::table::{StoreFault, read};
@@ -86,7 +86,7 @@ impl<P: Platform> NodeContext<P> {
         read(&self.tables(), &replicated::version(key, version))
     }
 
-    pub(crate) fn client(&self, request: &VerifiedRequest) -> Result<Option<ClientRecord>, Refusal> {
+    pub(crate) fn client(&self, request: &VerifiedRequest<impl AsCommand>) -> Result<Option<ClientRecord>, Refusal> {
         records::client_of(&self.tables(), &request.body().client).or_stop(self)
     }
 

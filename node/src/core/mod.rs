@@ -248,7 +248,17 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
 
     /// The applied index, and the encoded answer to a query about policies, groups, classes, approvals or ceremonies.
     pub async fn read_policies(&self, request: &SignedRequest) -> Result<(u64, Vec<u8>), Refusal> {
-        self.0.api.reads.read_policies(request).await
+        self.policies_answer(request, false).await
+    }
+
+    /// The same, optionally with proposals that a released client cannot decode.
+    pub(crate) async fn policies_answer(&self, request: &SignedRequest, all: bool) -> Result<(u64, Vec<u8>), Refusal> {
+        self.0.api.reads.read_policies(request, all).await
+    }
+
+    /// The encoded answer to a command that this node answers itself and that has no method of its own.
+    pub async fn query(&self, request: &SignedRequest, attachment: &[u8]) -> Result<Vec<u8>, Refusal> {
+        self.0.api.reads.query(request, attachment).await
     }
 
     /// This node's usage records for a request. Auditors see every client's, others their own.

@@ -7,17 +7,17 @@ use std::time::{Duration, Instant};
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::identity::{PublicKey, Signature};
 use symbolon_protocol::limits;
-use symbolon_protocol::request::{RequestBody, RequestSignature, SignatureRole, SignedRequest};
+use symbolon_protocol::request::{AsCommand, RequestBody, RequestSignature, SignatureRole, SignedRequest};
 use symbolon_protocol::state::records;
 use symbolon_protocol::state::view::KeyView;
-use symbolon_protocol::wire::{Bytes, Wire, decode, encode};
+use symbolon_protocol::wire::{Bytes, Wire, encode};
 use symbolon_rpc::convert::to_status;
 use symbolon_rpc::stream::{self, Replies};
 use symbolon_rpc::v1::symbolon_server::{Symbolon, SymbolonServer};
 use symbolon_rpc::v1::{
     AuditReply, BlameReply, Call, DoctorReply, EventsReply, ExplainReply, HelloReply, HelloRequest, KeyReply,
     ListClientsReply, ListKeysReply, ListMembersReply, ListOperationsReply, NumberedCall, OrderReply, PoliciesReply,
-    SignCall, SignReply, StatusReply,
+    QueryCall, QueryReply, SignCall, SignReply, StatusReply,
 };
 use symbolon_rpc::{PROTOCOL_VERSION_NEWEST, PROTOCOL_VERSION_OLDEST, negotiate};
 use tokio::sync::SemaphorePermit;
@@ -63,7 +63,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> ClientService<C, T, 
 
     /// What a client's request takes of the room; with many messages it is more: two more signatures take as long as another request.
     /// Nobody who is not registered gets more.
-    fn share(&self, body: &RequestBody, messages: usize) -> Result<Option<Share<'_>>, Status> {
+    fn share(&self, body: &RequestBody<impl AsCommand>, messages: usize) -> Result<Option<Share<'_>>, Status> {
         let more = messages.min(limits::MESSAGES_PER_REQUEST) / 2;
         if more > 0 && !matches!(records::client_of(&self.core.state_tables(), &body.client), Ok(Some(_))) {
             return Ok(None);
@@ -78,7 +78,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> ClientService<C, T, 
     /// anything is waited for.
     fn take(&self, call: Call) -> Result<(SignedRequest, Option<Share<'_>>), Status> {
         let request = take_request(call)?;
-        let share = decode(&request.body.0).map_or(Ok(None), |body| self.share(&body, 0))?;
+        let share = request.unverified_body().map_or(Ok(None), |body| self.share(&body, 0))?;
         Ok((request, share))
     }
 
@@ -127,7 +127,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> ClientService<C, T, 
     ) -> Result<R, Status> {
         self.core.counters().request(what, &result, place.begun.elapsed());
         let id = || {
-            let body = decode::<RequestBody>(&request.body.0);
+            let body = request.unverified_body();
             body.map_or_else(|_| "unreadable".to_owned(), |body| body.request_id.to_string())
         };
         match result {
@@ -254,6 +254,14 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Symbolon for ClientS
         Ok(Response::new(ListClientsReply { index, clients, next: next.unwrap_or_default() }))
     }
 
+    async fn query(&self, request: Request<QueryCall>) -> Result<Response<QueryReply>, Status> {
+        let place = self.enter()?;
+        let QueryCall { call, attachment } = request.into_inner();
+        let (request, _share) = self.take(call.unwrap_or_default())?;
+        let answer = self.note(&place, "query", &request, self.core.query(&request, &attachment).await)?;
+        Ok(Response::new(QueryReply { answer: answer.into() }))
+    }
+
     async fn list_operations(&self, request: Request<Call>) -> Result<Response<ListOperationsReply>, Status> {
         let place = self.enter()?;
         let (request, _share) = self.take(request.into_inner())?;
@@ -297,8 +305,11 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Symbolon for ClientS
 
     async fn read_policies(&self, request: Request<Call>) -> Result<Response<PoliciesReply>, Status> {
         let place = self.enter()?;
-        let (request, _share) = self.take(request.into_inner())?;
-        let (index, answer) = self.note(&place, "read policies", &request, self.core.read_policies(&request).await)?;
+        let call = request.into_inner();
+        let all_commands = call.all_commands;
+        let (request, _share) = self.take(call)?;
+        let (index, answer) =
+            self.note(&place, "read policies", &request, self.core.policies_answer(&request, all_commands).await)?;
         Ok(Response::new(PoliciesReply { index, answer: answer.into() }))
     }
     async fn audit(&self, request: Request<Call>) -> Result<Response<AuditReply>, Status> {

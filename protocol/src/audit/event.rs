@@ -8,11 +8,10 @@ use crate::id::{KeyId, Name, NodeId, RequestId};
 use crate::identity::PublicKey;
 use crate::limits;
 use crate::outcome::Outcome;
-use crate::request::{Action, Purpose, RequestBody};
+use crate::request::{Action, AsCommand as _, Command, Purpose, RequestBody};
 use crate::schema::replicated as schema;
 use crate::state::records;
 use crate::table::{StoreFault, Tables, read};
-use crate::wire::decode;
 
 /// What the cluster does when it is due, as it is called here.
 const SCHEDULED: &str = "scheduled action";
@@ -97,14 +96,14 @@ impl Event {
             Payload::Anchor(anchor) => node("anchor usage log", Some(anchor.node), None),
             Payload::Request(request) => {
                 self.action = "request";
-                if let Ok(body) = decode::<RequestBody>(&request.body.0) {
+                if let Ok(body) = request.unverified_body() {
                     self.request(body);
                 }
             }
         }
     }
 
-    fn request(&mut self, body: RequestBody) {
+    fn request(&mut self, body: RequestBody<Command>) {
         (self.client, self.request) = (Some(body.client), Some(body.request_id));
         self.action = body.action.name();
         self.key = body.key.or(self.key);
@@ -167,8 +166,12 @@ fn key_of_outcome(outcome: &Outcome) -> Option<KeyId> {
     }
 }
 
-/// The name in an action, and its other arguments in words.
-pub(crate) fn told(action: &Action, purpose: Purpose) -> (Option<Name>, String) {
+/// The name in a command, and its other arguments in words.
+pub(crate) fn told(command: &Command, purpose: Purpose) -> (Option<Name>, String) {
+    command.as_action().map_or_else(|| (None, command.arguments()), |action| told_of_action(action, purpose))
+}
+
+pub(crate) fn told_of_action(action: &Action, purpose: Purpose) -> (Option<Name>, String) {
     match action {
         Action::CreateKey { name, plan, .. } => {
             let what = if purpose == Purpose::Checkpoint { "signs checkpoints, " } else { "" };

@@ -4,7 +4,6 @@ use crate::entry::{Entry, LogEntry, Payload};
 use crate::history::Leaf;
 use crate::id::{Digest, RequestId};
 use crate::outcome::Outcome;
-use crate::request::RequestBody;
 use crate::wire::{Bytes, decode};
 
 /// An entry as it was ordered.
@@ -41,7 +40,7 @@ impl Content {
     #[must_use]
     pub fn request_id(&self) -> Option<RequestId> {
         match self.entry()?.payload {
-            Payload::Request(request) => Some(decode::<RequestBody>(&request.body.0).ok()?.request_id),
+            Payload::Request(request) => Some(request.unverified_body().ok()?.request_id),
             _ => None,
         }
     }

@@ -12,25 +12,24 @@ use crate::generate::Vote;
 use crate::id::{Digest, KeyId, KeyVersion, Name};
 use crate::lifecycle::KeyState;
 use crate::outcome::Outcome;
-use crate::request::{Action, Planned, RequestBody};
+use crate::request::{Action, AsCommand as _, Command, Planned, RequestBody};
 use crate::schema::replicated as schema;
 use crate::state::proposals::ProposalRecord;
 use crate::state::records::{self, Appointment, KeyRecord, VersionRecord};
 use crate::table::{StoreFault, Tables, read};
-use crate::wire::decode;
 
 /// A request whose entry did something.
 struct Asked {
     /// As it was ordered.
-    body: RequestBody,
+    body: RequestBody<Command>,
     /// What was done: the same, or what it approved.
-    done: RequestBody,
+    done: RequestBody<Command>,
 }
 
 impl Asked {
     fn of(tables: &impl Tables, entry: &Entry) -> Result<Option<Self>, StoreFault> {
         let Payload::Request(request) = &entry.payload else { return Ok(None) };
-        let Ok(body) = decode::<RequestBody>(&request.body.0) else { return Ok(None) };
+        let Ok(body) = request.unverified_body() else { return Ok(None) };
         let done = match body.action.proposal() {
             Some(proposal) => proposed(tables, &proposal)?.unwrap_or_else(|| body.clone()),
             None => body.clone(),
@@ -40,9 +39,9 @@ impl Asked {
 }
 
 /// What a proposal asks for, as long as it is remembered.
-fn proposed(tables: &impl Tables, proposal: &Digest) -> Result<Option<RequestBody>, StoreFault> {
+fn proposed(tables: &impl Tables, proposal: &Digest) -> Result<Option<RequestBody<Command>>, StoreFault> {
     let record: Option<ProposalRecord> = read(tables, &schema::proposal(proposal))?;
-    Ok(record.and_then(|record| decode(&record.request.body.0).ok()))
+    Ok(record.and_then(|record| record.request.unverified_body().ok()))
 }
 
 /// What a client scheduled and an entry is about, with its number: the entry does it, misses it, calls it off, or ends what it began.
@@ -52,7 +51,7 @@ fn appointed(
     payload: &Payload,
     asked: Option<&Asked>,
 ) -> Result<Option<(u32, Appointment)>, StoreFault> {
-    let action = asked.map(|asked| &asked.done.action);
+    let action = asked.and_then(|asked| asked.done.action.as_action());
     let (key, number) = match (&record.outcome, payload, action) {
         (Outcome::Scheduled { key, number } | Outcome::Missed { key, number, .. }, _, _) => (key, *number),
         (Outcome::KeyChanged { key, .. }, Payload::Scheduled { number, .. }, _) => (key, *number),
@@ -96,7 +95,7 @@ pub fn told_by(tables: &impl Tables, record: &Record) -> Result<Option<Event>, S
         text("client", client);
         text("request", body.request_id.to_string());
         text("action", done.action.name().to_owned());
-        if let Action::RevokeKey { reason } = &done.action {
+        if let Some(Action::RevokeKey { reason }) = done.action.as_action() {
             text("reason", reason.clone());
         }
         if let Some(named) = named {
@@ -146,9 +145,14 @@ fn told_of(
     asked: Option<&Asked>,
     planned: Option<&Planned>,
 ) -> Result<Option<(Kind, String)>, StoreFault> {
-    let action = asked.map(|asked| &asked.done.action);
+    let command = asked.map(|asked| &asked.done.action);
+    let action = command.and_then(Command::as_action);
+    let is_done = !matches!(record.outcome, Outcome::Refused(_) | Outcome::Waiting { .. } | Outcome::Dropped { .. });
+    if let Some((kind, command)) = command.and_then(Command::event).zip(command).filter(|_| is_done) {
+        return Ok(Some((kind, command.name().to_owned())));
+    }
     let planned_action = || planned.map_or("a scheduled action", Planned::verb);
-    let acted = |name: &str| format!("{} {name}", action.map_or("changed", Action::name)).trim_end().to_owned();
+    let acted = |name: &str| format!("{} {name}", command.map_or("changed", Command::name)).trim_end().to_owned();
     Ok(Some(match &record.outcome {
         Outcome::Started => (Kind::ClusterChanged, "the cluster started".to_owned()),
         Outcome::Upgraded { to } => {
@@ -181,12 +185,14 @@ fn told_of(
             (Kind::MemberChanged, acted(named.as_ref().map_or("", Name::as_str)))
         }
         // Who approves and is not the last says nothing new.
-        Outcome::Waiting { .. } if asked.is_some_and(|asked| asked.body.action.proposal().is_none()) => {
-            (Kind::ApprovalWaiting, format!("`{}` waits for approvals, asked", action.map_or("a change", Action::name)))
-        }
-        Outcome::Dropped { .. } => {
-            (Kind::ApprovalDropped, format!("`{}` will not be done: dropped", action.map_or("a change", Action::name)))
-        }
+        Outcome::Waiting { .. } if asked.is_some_and(|asked| asked.body.action.proposal().is_none()) => (
+            Kind::ApprovalWaiting,
+            format!("`{}` waits for approvals, asked", command.map_or("a change", Command::name)),
+        ),
+        Outcome::Dropped { .. } => (
+            Kind::ApprovalDropped,
+            format!("`{}` will not be done: dropped", command.map_or("a change", Command::name)),
+        ),
         _ => return Ok(None),
     }))
 }
@@ -232,10 +238,14 @@ fn name_of(tables: &impl Tables, key: &KeyId) -> Result<Option<Name>, StoreFault
 }
 
 /// The key that a request is about: one that there is, or one that it would make.
-fn key_named(tables: &impl Tables, body: &RequestBody, named: Option<&Name>) -> Result<Option<Name>, StoreFault> {
-    match (&body.action, &body.key) {
-        (Action::CreateKey { .. }, _) => Ok(named.cloned()),
-        (action, Some(key)) if action.names_key() => name_of(tables, key),
+fn key_named(
+    tables: &impl Tables,
+    body: &RequestBody<Command>,
+    named: Option<&Name>,
+) -> Result<Option<Name>, StoreFault> {
+    match (body.action.as_action(), &body.key) {
+        (Some(Action::CreateKey { .. }), _) => Ok(named.cloned()),
+        (_, Some(key)) if body.action.names_key() => name_of(tables, key),
         _ => Ok(None),
     }
 }

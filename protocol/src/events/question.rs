@@ -7,7 +7,7 @@ use super::{Event, Kind, Place, Severity};
 use crate::error::{Detail, ErrorCode, Refusal};
 use crate::id::{Digest, Name};
 use crate::policy::KeyFacts;
-use crate::request::RequestBody;
+use crate::request::{AsCommand, RequestBody};
 use crate::state::records::ClientRecord;
 use crate::state::{Viewer, proposals};
 use crate::table::{StoreFault, Tables};
@@ -81,11 +81,15 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// [`StoreFault`] when the store fails.
-    pub fn of(tables: &impl Tables, client: &ClientRecord, body: &'a RequestBody) -> Result<Self, StoreFault> {
+    pub fn of(
+        tables: &impl Tables,
+        client: &ClientRecord,
+        body: &'a RequestBody<impl AsCommand>,
+    ) -> Result<Self, StoreFault> {
         let viewer = Viewer::of(tables, client, body)?;
         let (sees_all, sees_nodes) = (viewer.audits()?, viewer.examines()?);
         let own = if sees_all { Vec::new() } else { proposals::list(tables, client, false)? };
-        let proposals = own.iter().filter_map(|view| view.request.verify(&body.cluster).ok()).map(|own| own.digest());
+        let proposals = own.iter().map(|view| view.request.digest());
         Ok(Self { viewer, sees_all, sees_nodes, proposals: proposals.collect() })
     }
 

@@ -11,7 +11,7 @@ use crate::id::{ClusterId, Digest, NodeId};
 use crate::lifecycle::{Event, Verdict, decide};
 use crate::membership::{Endorsement, Followed, endorsers};
 use crate::outcome::Outcome;
-use crate::request::{Action, SignedRequest, VerifiedRequest};
+use crate::request::{Action, AsCommand as _, Command, SignedRequest, VerifiedRequest};
 use crate::schema::replicated as schema;
 use crate::state::links::LinkRecord;
 use crate::state::records::{ClientRecord, KeyRecord, VersionRecord};
@@ -84,7 +84,7 @@ impl Placed {
         let body = request.body();
         // An entry may also forget that row: of a request that expired, which came again.
         let is_first = writes.get(&schema::request(&body.client, &body.request_id)).is_some_and(Option::is_some);
-        Ok((is_first || is_gone(tables, &body.action, outcome)?).then_some(placed))
+        Ok((is_first || is_gone(tables, body.action.as_action(), outcome)?).then_some(placed))
     }
 
     /// The place, and the request.
@@ -94,7 +94,7 @@ impl Placed {
         entry: &[u8],
         outcome: &Outcome,
         writes: &OrderedWrites,
-    ) -> Option<(Self, VerifiedRequest)> {
+    ) -> Option<(Self, VerifiedRequest<Command>)> {
         let hash = match outcome {
             Outcome::KeyChanged { .. }
             | Outcome::PolicyChanged { .. }
@@ -107,8 +107,8 @@ impl Placed {
             _ => return None,
         };
         let Entry { time_ms, payload: Payload::Request(request) } = decode(entry).ok()? else { return None };
-        let verified = request.verify(cluster).ok()?;
-        if !outcome.takes_away(&verified.body().action) {
+        let verified = request.verify_command(cluster).ok()?;
+        if !outcome.needs_barrier(&verified.body().action) {
             return None;
         }
         let placed = Self { request: verified.digest(), index, time_ms, writes: hash };
@@ -141,11 +141,11 @@ impl Placed {
 }
 
 /// Whether what a request took away, with this outcome, was not given back.
-fn is_gone(tables: &impl Tables, action: &Action, outcome: &Outcome) -> Result<bool, StoreFault> {
+fn is_gone(tables: &impl Tables, action: Option<&Action>, outcome: &Outcome) -> Result<bool, StoreFault> {
     match outcome {
         Outcome::PolicyChanged { key } => {
             let key: Option<KeyRecord> = read(tables, &schema::key_record(key))?;
-            let same = |key: KeyRecord| matches!(action, Action::SetKeyPolicy { policy } if policy.content == key.policy.content);
+            let same = |key: KeyRecord| matches!(action, Some(Action::SetKeyPolicy { policy }) if policy.content == key.policy.content);
             Ok(key.is_some_and(same))
         }
         Outcome::KeyChanged { key, versions } => {
@@ -159,7 +159,7 @@ fn is_gone(tables: &impl Tables, action: &Action, outcome: &Outcome) -> Result<b
         }
         Outcome::ClientChanged { name } => {
             let client: Option<ClientRecord> = read(tables, &schema::client(name))?;
-            let lacks = |client: ClientRecord| matches!(action, Action::RemoveCredential { key, .. } if !client.credentials.contains_key(key));
+            let lacks = |client: ClientRecord| matches!(action, Some(Action::RemoveCredential { key, .. }) if !client.credentials.contains_key(key));
             Ok(client.is_none_or(lacks))
         }
         // Any policy since then may have given it back.

@@ -6,7 +6,8 @@ use crate::id::{KeyId, Name};
 use crate::lifecycle::KeyState;
 use crate::payload;
 use crate::request::{
-    Action, Credentials, Grant, KeyClass, KeyPolicy, Purpose, RequestBody, Role, RosterPlan, Suite, VerifiedRequest,
+    Action, AsCommand, Credentials, Grant, KeyClass, KeyPolicy, Purpose, RequestBody, Role, RosterPlan, Suite,
+    VerifiedRequest,
 };
 use crate::schema::replicated as schema;
 use crate::state::records::{self, ClientRecord, KeyRecord, VersionRecord};
@@ -164,14 +165,14 @@ pub struct Circumstances<'a> {
 impl<'a> Circumstances<'a> {
     /// Those of a request at a state time, without a second factor.
     #[must_use]
-    pub fn of(body: &'a RequestBody, time_ms: u64) -> Self {
+    pub fn of(body: &'a RequestBody<impl AsCommand>, time_ms: u64) -> Self {
         let (payload, messages, attributes) = (&body.payload_type, body.messages.len(), &body.context);
         Self { time_ms, payload, messages, attributes, with_factor: false }
     }
 
     /// Those of a request of a client with these second credentials.
     #[must_use]
-    pub fn of_request(request: &'a VerifiedRequest, credentials: &Credentials, time_ms: u64) -> Self {
+    pub fn of_request(request: &'a VerifiedRequest<impl AsCommand>, credentials: &Credentials, time_ms: u64) -> Self {
         Self { with_factor: request.is_confirmed_by(credentials), ..Self::of(request.body(), time_ms) }
     }
 }
@@ -180,14 +181,14 @@ impl<'a> Circumstances<'a> {
 ///
 /// # Errors
 /// [`StoreFault`] when the client that is to be removed cannot be read.
-pub fn verb(tables: &impl Tables, action: &Action) -> Result<&'static str, StoreFault> {
+pub fn verb(tables: &impl Tables, action: &impl AsCommand) -> Result<&'static str, StoreFault> {
     // The one name that depends on the state: removing an administrator or operator changes the membership.
-    if let Action::RemoveClient { name } = action
+    if let Some(Action::RemoveClient { name }) = action.as_action()
         && read::<ClientRecord>(tables, &schema::client(name))?.is_some_and(|client| client.is_steward())
     {
         return Ok("dismiss");
     }
-    Ok(action.properties().verb)
+    Ok(action.as_command().properties().verb)
 }
 
 /// Day, hours and minutes, and weekday of a time, as policies read them: 20270131, 1759, 1 on a Monday.

@@ -4,9 +4,12 @@ pub(crate) mod properties;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{ClassRules, CredentialKind, Grant, KeyCeremony, KeyClass, KeyPolicy, Planned, RosterPlan, Suite};
+use super::{
+    Area, ClassRules, CredentialKind, Grant, KeyCeremony, KeyClass, KeyPolicy, Planned, Purpose, RosterPlan, Suite,
+};
 use crate::audit::question::Question;
-use crate::events::{Place, question::Filter};
+use crate::error::Refusal;
+use crate::events::{Kind, Place, question::Filter};
 use crate::genesis::Member;
 use crate::id::{Digest, Name, NodeId, RequestId, StoreId};
 use crate::identity::PublicKey;
@@ -368,3 +371,18 @@ crate::wire_enum!(Action {
     113 => CloseCeremony { record },
     114 => ShowCeremony { name },
 });
+
+impl Area for Action {
+    fn properties(&self) -> properties::Properties {
+        Self::properties(self)
+    }
+    fn check(&self) -> Result<(), Refusal> {
+        super::check::check_action(self)
+    }
+    fn arguments(&self) -> String {
+        crate::audit::event::told_of_action(self, Purpose::Sign).1
+    }
+    fn event(&self) -> Option<Kind> {
+        None
+    }
+}

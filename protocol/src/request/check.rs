@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Action, Grant, Planned, Purpose, RequestBody, VersionSelector};
+use super::{Action, AsCommand, Grant, Planned, Purpose, RequestBody, VersionSelector};
 use crate::audit::Statement;
 use crate::error::{ErrorCode, Refusal};
 use crate::genesis::valid_address;
@@ -10,14 +10,14 @@ use crate::id::NodeId;
 use crate::{limits, payload};
 
 /// Rules of the body that the codec cannot express.
-pub(super) fn check_body(body: &RequestBody) -> Result<(), Refusal> {
+pub(super) fn check_body(body: &RequestBody<impl AsCommand>) -> Result<(), Refusal> {
     let invalid = |message: &str| Err(Refusal::new(ErrorCode::InvalidArgument, message));
     match body.expires_ms.checked_sub(body.not_before_ms) {
         None | Some(0) => return invalid("the request expires before it becomes valid"),
         Some(ms) if ms > limits::REQUEST_LIFETIME_MS => return invalid("a request lives at most five minutes"),
         Some(_) => {}
     }
-    let is_sign = body.action.names_messages();
+    let is_sign = body.action.as_action().is_some_and(Action::names_messages);
     let types = if is_sign { &payload::TYPES[..] } else { &[payload::RAW] };
     if !types.contains(&body.payload_type.as_str()) {
         let (named, known) = (&body.payload_type, types.join(", "));
@@ -39,20 +39,15 @@ pub(super) fn check_body(body: &RequestBody) -> Result<(), Refusal> {
     if is_sign && body.version != VersionSelector::Active {
         return Err(Refusal::new(ErrorCode::Unsupported, "only the active version signs; leave the version out"));
     }
-    check_key_field(body)?;
-    check_action(&body.action)
-}
-
-fn check_key_field(body: &RequestBody) -> Result<(), Refusal> {
-    let needs_key = body.action.names_key();
-    if needs_key == body.key.is_some() {
-        return Ok(());
+    let command = body.action.as_command();
+    if command.names_key() != body.key.is_some() {
+        let verb = if command.names_key() { "needs" } else { "takes no" };
+        return invalid(&format!("`{}` {verb} key id", command.name()));
     }
-    let verb = if needs_key { "needs" } else { "takes no" };
-    Err(Refusal::new(ErrorCode::InvalidArgument, format!("`{}` {verb} key id", body.action.name())))
+    command.check()
 }
 
-fn check_action(action: &Action) -> Result<(), Refusal> {
+pub(super) fn check_action(action: &Action) -> Result<(), Refusal> {
     let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidArgument, message));
     match action {
         Action::CreateKey { plan, tags, policy, ceremony, .. } => {

@@ -1,16 +1,18 @@
 //! The one door for requests: encoding, limits, cluster, what this version supports, signatures.
 
-use super::{RequestBody, RequestSignature, SignatureRole, SignedRequest, VerifiedRequest, check};
+use super::{
+    Action, AsCommand, Command, RequestBody, RequestSignature, SignatureRole, SignedRequest, VerifiedRequest, check,
+};
 use crate::error::{ErrorCode, Refusal};
 use crate::id::ClusterId;
 use crate::identity::{Domain, Signature, preimage, verify_batch};
 use crate::limits;
-use crate::wire::decode;
+use crate::wire::{WireError, decode};
 
 /// A request that is well formed, before its signatures are verified.
-struct Read<'a> {
+struct Read<'a, A> {
     request: &'a SignedRequest,
-    body: RequestBody,
+    body: RequestBody<A>,
     /// Said to be by the client that the body names.
     signature: &'a Signature,
     factor: Option<RequestSignature>,
@@ -26,6 +28,26 @@ impl SignedRequest {
     /// # Errors
     /// [`Refusal`] with the first rule that is broken.
     pub fn verify(&self, cluster: &ClusterId) -> Result<VerifiedRequest, Refusal> {
+        self.verify_as(cluster)
+    }
+
+    /// Like [`SignedRequest::verify`], for any command.
+    ///
+    /// # Errors
+    /// [`Refusal`] with the first rule that is broken.
+    pub fn verify_command(&self, cluster: &ClusterId) -> Result<VerifiedRequest<Command>, Refusal> {
+        self.verify_as(cluster)
+    }
+
+    /// The body, without any check of its signatures.
+    ///
+    /// # Errors
+    /// [`WireError`] if it is malformed.
+    pub fn unverified_body(&self) -> Result<RequestBody<Command>, WireError> {
+        decode(&self.body.0)
+    }
+
+    fn verify_as<A: AsCommand>(&self, cluster: &ClusterId) -> Result<VerifiedRequest<A>, Refusal> {
         let read = self.read(cluster)?;
         let is_signed = read.body.client.verifies(Domain::Request, cluster, &self.body.0, read.signature);
         read.finish(is_signed)
@@ -35,18 +57,18 @@ impl SignedRequest {
     #[must_use]
     pub fn verify_batch(requests: &[Self], cluster: &ClusterId) -> Vec<Result<VerifiedRequest, Refusal>> {
         let read: Vec<_> = requests.iter().map(|request| request.read(cluster)).collect();
-        let signed = |read: &Read<'_>| preimage(Domain::Request, cluster, &read.request.body.0);
+        let signed = |read: &Read<'_, Action>| preimage(Domain::Request, cluster, &read.request.body.0);
         let batch = read.iter().flatten().map(|read| (&read.body.client, signed(read), read.signature));
         let mut verdicts = verify_batch(batch).into_iter();
         read.into_iter().map(|read| read.and_then(|read| read.finish(verdicts.next() == Some(true)))).collect()
     }
 
-    fn read(&self, cluster: &ClusterId) -> Result<Read<'_>, Refusal> {
+    fn read<A: AsCommand>(&self, cluster: &ClusterId) -> Result<Read<'_, A>, Refusal> {
         if self.body.0.len() > limits::REQUEST_BODY_BYTES {
             let message = format!("a request body has at most {} bytes", limits::REQUEST_BODY_BYTES);
             return Err(Refusal::new(ErrorCode::TooLarge, message));
         }
-        let body: RequestBody = decode(&self.body.0)?;
+        let body: RequestBody<A> = decode(&self.body.0)?;
         if body.cluster != *cluster {
             let message = format!("the request is for cluster {}, this is {cluster}", body.cluster);
             return Err(Refusal::new(ErrorCode::WrongCluster, message));
@@ -72,9 +94,9 @@ impl SignedRequest {
     }
 }
 
-impl Read<'_> {
+impl<A: AsCommand> Read<'_, A> {
     /// Goes on with the verdict on the signature of the requester.
-    fn finish(self, is_signed: bool) -> Result<VerifiedRequest, Refusal> {
+    fn finish(self, is_signed: bool) -> Result<VerifiedRequest<A>, Refusal> {
         let Self { request, body, factor, .. } = self;
         if !is_signed {
             return bad("the signature over the request does not verify");

@@ -7,7 +7,9 @@ use crate::error::{Detail, ErrorCode, Refusal};
 use crate::id::{Digest, KeyId, KeyVersion, Name, NodeId};
 use crate::identity::PublicKey;
 use crate::outcome::Outcome;
-use crate::request::{Action, KeyCeremony, RequestBody, SignedRequest, VerifiedRequest, check_value};
+use crate::request::{
+    Action, AsCommand as _, Command, KeyCeremony, RequestBody, SignedRequest, VerifiedRequest, check_value,
+};
 use crate::schema::replicated as schema;
 use crate::table::{Overlay, StoreFault, Tables, read};
 use crate::wire::decode;
@@ -42,9 +44,8 @@ crate::wire_struct!(CeremonyRecord { plan, confirmations, attestations, record }
 
 /// What a request says of the ceremony of the key that it asks for.
 pub(super) fn of_request(request: &SignedRequest) -> Result<Option<KeyCeremony>, StoreFault> {
-    let body: RequestBody = decode(&request.body.0)?;
-    Ok(match body.action {
-        Action::CreateKey { ceremony, .. } => ceremony,
+    Ok(match request.unverified_body()?.action.as_action() {
+        Some(Action::CreateKey { ceremony, .. }) => ceremony.clone(),
         _ => None,
     })
 }
@@ -53,7 +54,7 @@ pub(super) fn of_request(request: &SignedRequest) -> Result<Option<KeyCeremony>,
 pub(super) fn begin<T: Tables>(
     tables: &mut Overlay<'_, T>,
     proposal: &ProposalRecord,
-    request: &VerifiedRequest,
+    request: &VerifiedRequest<Command>,
 ) -> Result<(), StoreFault> {
     if of_request(&proposal.request)?.is_none() {
         return Ok(());

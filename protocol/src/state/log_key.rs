@@ -3,7 +3,7 @@
 use crate::error::{ErrorCode, Refusal};
 use crate::id::{KeyId, Name};
 use crate::payload::ContentRule;
-use crate::request::{Action, KeyPolicy, Planned, Purpose, RequestBody, Role, RosterPlan};
+use crate::request::{Action, AsCommand, KeyPolicy, Planned, Purpose, RequestBody, Role, RosterPlan};
 use crate::table::{StoreFault, Tables};
 
 use super::records::{self, ClientRecord, KeyRecord};
@@ -29,8 +29,13 @@ pub fn log_key(tables: &impl Tables) -> Result<Option<KeyRecord>, StoreFault> {
 }
 
 /// The rules for this key that others do not have; whoever may not do it with any key was refused before.
-pub(super) fn admit(tables: &impl Tables, client: &ClientRecord, body: &RequestBody) -> Result<(), Stop> {
-    let plan = match &body.action {
+pub(super) fn admit(
+    tables: &impl Tables,
+    client: &ClientRecord,
+    body: &RequestBody<impl AsCommand>,
+) -> Result<(), Stop> {
+    let Some(action) = body.action.as_action() else { return Ok(()) };
+    let plan = match action {
         Action::CreateKey { name, plan, policy, expires_ms, .. } => {
             let is_named = name.as_str() == LOG_KEY;
             if is_named != (body.purpose == Purpose::Checkpoint) {

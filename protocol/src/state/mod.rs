@@ -39,7 +39,7 @@ use crate::history::{self, Head, Leaf};
 use crate::id::{Digest, KeyId, KeyVersion};
 use crate::limits;
 use crate::outcome::Outcome;
-use crate::request::{Action, RequestBody, SignedRequest, VerifiedRequest};
+use crate::request::{Action, AsCommand, Command, RequestBody, SignedRequest, VerifiedRequest};
 use crate::schema::replicated as schema;
 use crate::table::{Overlay, StoreFault, Tables, read, rows};
 use crate::wire::encode;
@@ -257,11 +257,11 @@ fn apply_request<T: Tables>(
 ) -> Result<Outcome, StoreFault> {
     // Every release refuses an oversized body as too large, before it decodes it.
     if request.body.0.len() <= limits::REQUEST_BODY_BYTES
-        && let Err(refusal) = Rules::of(cluster.state_version)?.decode::<RequestBody>(&request.body.0)
+        && let Err(refusal) = Rules::of(cluster.state_version)?.decode::<RequestBody<Command>>(&request.body.0)
     {
         return Ok(Outcome::Refused(refusal));
     }
-    let verified = match request.verify(&cluster.cluster) {
+    let verified = match request.verify_command(&cluster.cluster) {
         Ok(verified) => verified,
         Err(refusal) => return Ok(Outcome::Refused(refusal)),
     };
@@ -296,7 +296,7 @@ fn apply_request<T: Tables>(
 
 /// The refusal of an identity that nobody registered.
 #[must_use]
-pub fn unknown_client(request: &VerifiedRequest) -> Refusal {
+pub fn unknown_client(request: &VerifiedRequest<impl AsCommand>) -> Refusal {
     let message = format!("client identity {} is not registered", request.body().client);
     Refusal::new(ErrorCode::UnknownClient, message)
 }
@@ -306,11 +306,11 @@ fn decide<T: Tables>(
     cluster: &ClusterRecord,
     index: u64,
     client: &ClientRecord,
-    (signed, request): (&SignedRequest, &VerifiedRequest),
+    (signed, request): (&SignedRequest, &VerifiedRequest<Command>),
 ) -> Result<Outcome, Stop> {
     let approvals = check_right(tables, cluster.time_ms, client, request)?;
     log_key::admit(tables, client, request.body())?;
-    let has_witnesses = matches!(&request.body().action, Action::CreateKey { ceremony: Some(_), .. });
+    let has_witnesses = matches!(request.body().action.as_action(), Some(Action::CreateKey { ceremony: Some(_), .. }));
     if approvals.is_empty() && !has_witnesses {
         return execute(tables, cluster, index, client, (signed, request));
     }
@@ -319,6 +319,18 @@ fn decide<T: Tables>(
 
 /// Does what a request asks for, which was decided before.
 fn execute<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    cluster: &ClusterRecord,
+    index: u64,
+    client: &ClientRecord,
+    (signed, request): (&SignedRequest, &VerifiedRequest<Command>),
+) -> Result<Outcome, Stop> {
+    match &request.body().action {
+        Command::Action(_) => execute_action(tables, cluster, index, client, (signed, &request.narrow()?)),
+    }
+}
+
+fn execute_action<T: Tables>(
     tables: &mut Overlay<'_, T>,
     cluster: &ClusterRecord,
     index: u64,

@@ -10,7 +10,7 @@ use crate::identity::PublicKey;
 use crate::limits;
 use crate::outcome::Outcome;
 use crate::policy::Approval;
-use crate::request::{Action, RequestBody, SignedRequest, VerifiedRequest};
+use crate::request::{Action, AsCommand as _, Command, SignedRequest, VerifiedRequest};
 use crate::schema::replicated as schema;
 use crate::table::{Overlay, StoreFault, Tables, read};
 use crate::wire::decode;
@@ -104,7 +104,7 @@ pub(super) fn propose<T: Tables>(
     cluster: &ClusterRecord,
     index: u64,
     client: &ClientRecord,
-    (signed, request): (&SignedRequest, &VerifiedRequest),
+    (signed, request): (&SignedRequest, &VerifiedRequest<Command>),
     approvals: BTreeSet<Approval>,
 ) -> Result<Outcome, Stop> {
     execute(tables, cluster, index, client, (signed, request))?;
@@ -136,12 +136,12 @@ fn make_room<T: Tables>(
     tables: &mut Overlay<'_, T>,
     time_ms: u64,
     client: &ClientRecord,
-    action: &Action,
+    command: &Command,
 ) -> Result<(), Stop> {
+    let asks_to_sign = |command: &Command| command.as_action() == Some(&Action::AllowSignatures);
     let (mut waiting, mut ended) = (Vec::new(), Vec::new());
     for (row, record) in all(tables)? {
-        let body: RequestBody = decode(&record.request.body.0).map_err(StoreFault::from)?;
-        let signs = body.action == Action::AllowSignatures;
+        let signs = asks_to_sign(&record.request.unverified_body().map_err(StoreFault::from)?.action);
         match record.state_at(time_ms) {
             ProposalState::Waiting => waiting.push((record.client, signs)),
             _ => ended.push((!signs, record.proposed_ms, row)),
@@ -154,7 +154,7 @@ fn make_room<T: Tables>(
         return refuse(ErrorCode::InvalidArgument, message);
     }
     let signing = waiting.iter().filter(|(_, signs)| *signs).count();
-    if *action == Action::AllowSignatures && signing >= quotas.proposals_to_sign {
+    if asks_to_sign(command) && signing >= quotas.proposals_to_sign {
         let message = format!("{signing} requests for signatures wait for approvals already: ask again later");
         return refuse(ErrorCode::InvalidArgument, message);
     }
@@ -247,8 +247,7 @@ fn approvals_now(
     record: &ProposalRecord,
 ) -> Result<BTreeSet<Approval>, StoreFault> {
     let Some(client) = records::client_of(tables, &record.client)? else { return Ok(record.approvals.clone()) };
-    let body: RequestBody = decode(&record.request.body.0)?;
-    let approvals = approvals_of(tables, time_ms, &client, &body)?;
+    let approvals = approvals_of(tables, time_ms, &client, &record.request.unverified_body()?)?;
     Ok(if approvals.is_empty() { record.approvals.clone() } else { approvals })
 }
 
@@ -369,14 +368,14 @@ fn carry_out<T: Tables>(
     index: u64,
     record: &ProposalRecord,
 ) -> Result<Outcome, Stop> {
-    let request = record.request.verify(&cluster.cluster)?;
+    let request = record.request.verify_command(&cluster.cluster)?;
     let Some(client) = records::client_of(tables, &record.client)? else {
         return Err(unknown_client(&request).into());
     };
     // Rights that are given to a name are meant for whoever had it then.
-    let named: Vec<&Name> = match &request.body().action {
-        Action::AddToGroup { clients, .. } => clients.iter().collect(),
-        Action::AddCredential { client, .. } => vec![client],
+    let named: Vec<&Name> = match request.body().action.as_action() {
+        Some(Action::AddToGroup { clients, .. }) => clients.iter().collect(),
+        Some(Action::AddCredential { client, .. }) => vec![client],
         _ => Vec::new(),
     };
     for name in named {

@@ -7,7 +7,7 @@ use crate::error::{ErrorCode, Refusal};
 use crate::id::{KeyId, Name};
 use crate::policy::{Approval, Asker, Case, Circumstances, Decision, EXPLAIN_ANY, KeyFacts, Policies, Subject, verb};
 use crate::request::properties::{About, Access};
-use crate::request::{Action, KeyPolicy, ROTATE, RequestBody, VerifiedRequest};
+use crate::request::{Action, AsCommand, Command, KeyPolicy, ROTATE, RequestBody, VerifiedRequest};
 use crate::schema::replicated as schema;
 use crate::table::{StoreFault, Tables, read};
 use crate::wire::encode;
@@ -33,27 +33,40 @@ pub(crate) fn key_of(tables: &impl Tables, id: Option<KeyId>) -> Result<KeyRecor
     record.ok_or_else(|| Refusal::new(ErrorCode::NotFound, format!("there is no key with id {id}")).into())
 }
 
-fn subject_of(tables: &impl Tables, body: &RequestBody) -> Result<Subject, Stop> {
-    let key = match (body.action.properties().about, &body.action) {
+fn subject_of(tables: &impl Tables, body: &RequestBody<impl AsCommand>) -> Result<Subject, Stop> {
+    let key = match (body.properties().about, body.action.as_action()) {
         (About::Cluster | About::Members, _) => return Ok(Subject::Cluster(records::cluster(tables)?.name)),
         (About::KeyId, _) => KeyFacts::of(tables, key_of(tables, body.key)?)?,
-        (About::KeyName, Action::CreateKey { name, suite, plan, tags, policy, .. }) => {
+        (About::KeyName, Some(Action::CreateKey { name, suite, plan, tags, policy, .. })) => {
             KeyFacts::planned(name, *suite, plan, tags, policy)
         }
-        (About::KeyName, Action::ShowKey { name } | Action::ShowCeremony { name }) => KeyFacts::named(tables, name)?,
-        (About::KeyName, action) => return refuse(ErrorCode::Internal, format!("`{}` names no key", action.name())),
+        (About::KeyName, Some(Action::ShowKey { name } | Action::ShowCeremony { name })) => {
+            KeyFacts::named(tables, name)?
+        }
+        (About::KeyName, _) => {
+            return refuse(ErrorCode::Internal, format!("`{}` names no key", body.properties().name));
+        }
     };
     Ok(Subject::Key(key))
 }
 
-fn find_case(tables: &impl Tables, client: &ClientRecord, body: &RequestBody, verb: &str) -> Result<Case, Stop> {
+fn find_case(
+    tables: &impl Tables,
+    client: &ClientRecord,
+    body: &RequestBody<impl AsCommand>,
+    verb: &str,
+) -> Result<Case, Stop> {
     let subject = subject_of(tables, body)?;
     let asker = Asker::of(tables, client)?;
     Ok(Policies::of(tables)?.case(&asker, verb, &subject)?)
 }
 
 /// All that policies are asked about a request: each has to permit it.
-fn find_cases(tables: &impl Tables, client: &ClientRecord, body: &RequestBody) -> Result<Vec<Case>, Stop> {
+fn find_cases(
+    tables: &impl Tables,
+    client: &ClientRecord,
+    body: &RequestBody<impl AsCommand>,
+) -> Result<Vec<Case>, Stop> {
     let mut cases = vec![find_case(tables, client, body, verb(tables, &body.action)?)?];
     if has_rotated(tables, body)? {
         cases.push(find_case(tables, client, body, ROTATE)?);
@@ -62,10 +75,10 @@ fn find_cases(tables: &impl Tables, client: &ClientRecord, body: &RequestBody) -
 }
 
 /// Whether a request has a key rotated by itself, as it was not before. That takes the right to rotate it.
-fn has_rotated(tables: &impl Tables, body: &RequestBody) -> Result<bool, Stop> {
-    let (policy, before) = match &body.action {
-        Action::CreateKey { policy, .. } => (policy, None),
-        Action::SetKeyPolicy { policy } => (policy, Some(key_of(tables, body.key)?.policy)),
+fn has_rotated(tables: &impl Tables, body: &RequestBody<impl AsCommand>) -> Result<bool, Stop> {
+    let (policy, before) = match body.action.as_action() {
+        Some(Action::CreateKey { policy, .. }) => (policy, None),
+        Some(Action::SetKeyPolicy { policy }) => (policy, Some(key_of(tables, body.key)?.policy)),
         _ => return Ok(false),
     };
     let same = |before: KeyPolicy| (before.rotate_every_ms, before.uses) == (policy.rotate_every_ms, policy.uses);
@@ -80,20 +93,20 @@ pub(crate) fn check_right(
     tables: &impl Tables,
     time_ms: u64,
     client: &ClientRecord,
-    request: &VerifiedRequest,
+    request: &VerifiedRequest<impl AsCommand>,
 ) -> Result<BTreeSet<Approval>, Stop> {
     let body = request.body();
-    match (body.action.properties().access, &body.action) {
+    match (body.properties().access, body.action.as_action()) {
         (Access::Always, _) => Ok(BTreeSet::new()),
         (Access::Proposal, _) => {
             // A request that comes again finds its outcome, whatever has happened since.
             if tables.get(&schema::request(&body.client, &body.request_id))?.is_none() {
-                proposals::admit(tables, time_ms, client, request)?;
+                proposals::admit(tables, time_ms, client, &request.narrow()?)?;
             }
             Ok(BTreeSet::new())
         }
-        (Access::Ceremony, _) => ceremonies::admit(tables, client, body).map(|()| BTreeSet::new()),
-        (_, Action::ShowCeremony { name }) if ceremonies::concerns(tables, client, name)? => Ok(BTreeSet::new()),
+        (Access::Ceremony, _) => ceremonies::admit(tables, client, request.narrow()?.body()).map(|()| BTreeSet::new()),
+        (_, Some(Action::ShowCeremony { name })) if ceremonies::concerns(tables, client, name)? => Ok(BTreeSet::new()),
         (Access::Roles(_) | Access::Anybody, _) => {
             let circumstances = Circumstances::of_request(request, &client.credentials, time_ms);
             judge(tables, client, body, &circumstances)
@@ -106,7 +119,7 @@ pub(super) fn check_again(
     tables: &impl Tables,
     time_ms: u64,
     client: &ClientRecord,
-    body: &RequestBody,
+    body: &RequestBody<impl AsCommand>,
     with_factor: bool,
 ) -> Result<BTreeSet<Approval>, Stop> {
     judge(tables, client, body, &Circumstances { with_factor, ..Circumstances::of(body, time_ms) })
@@ -115,7 +128,7 @@ pub(super) fn check_again(
 fn judge(
     tables: &impl Tables,
     client: &ClientRecord,
-    body: &RequestBody,
+    body: &RequestBody<impl AsCommand>,
     circumstances: &Circumstances<'_>,
 ) -> Result<BTreeSet<Approval>, Stop> {
     let mut approvals = BTreeSet::new();
@@ -130,7 +143,7 @@ pub(super) fn approvals_of(
     tables: &impl Tables,
     time_ms: u64,
     client: &ClientRecord,
-    body: &RequestBody,
+    body: &RequestBody<impl AsCommand>,
 ) -> Result<BTreeSet<Approval>, StoreFault> {
     match check_again(tables, time_ms, client, body, true) {
         Ok(approvals) => Ok(approvals),
@@ -150,8 +163,8 @@ fn told<T>(result: Result<T, Stop>) -> Result<Result<T, Refusal>, StoreFault> {
 
 /// Refuses a request that needs a later state version. Outside of `apply` this comes before the policies, which would deny it
 /// without naming the reason.
-fn check_version(tables: &impl Tables, body: &RequestBody) -> Result<(), Stop> {
-    Rules::in_force(tables)?.decode::<RequestBody>(&encode(body))?;
+fn check_version(tables: &impl Tables, body: &RequestBody<impl AsCommand>) -> Result<(), Stop> {
+    Rules::in_force(tables)?.decode::<RequestBody<Command>>(&encode(body))?;
     Ok(())
 }
 
@@ -162,7 +175,7 @@ fn check_version(tables: &impl Tables, body: &RequestBody) -> Result<(), Stop> {
 pub(crate) fn case_of(
     tables: &impl Tables,
     client: &ClientRecord,
-    body: &RequestBody,
+    body: &RequestBody<impl AsCommand>,
 ) -> Result<Result<Case, Refusal>, StoreFault> {
     let verb = verb(tables, &body.action)?;
     told(check_version(tables, body).and_then(|()| find_case(tables, client, body, verb)))
@@ -175,7 +188,7 @@ pub(crate) fn case_of(
 pub fn decide_right(
     tables: &impl Tables,
     client: &ClientRecord,
-    request: &VerifiedRequest,
+    request: &VerifiedRequest<impl AsCommand>,
 ) -> Result<Result<(), Refusal>, StoreFault> {
     Ok(judge_right(tables, client, request)?.map(drop))
 }
@@ -187,7 +200,7 @@ pub fn decide_right(
 pub(crate) fn judge_right(
     tables: &impl Tables,
     client: &ClientRecord,
-    request: &VerifiedRequest,
+    request: &VerifiedRequest<impl AsCommand>,
 ) -> Result<Result<BTreeSet<Approval>, Refusal>, StoreFault> {
     let time_ms = records::cluster(tables)?.time_ms;
     told(check_version(tables, request.body()).and_then(|()| check_right(tables, time_ms, client, request)))
@@ -197,12 +210,15 @@ pub(crate) fn judge_right(
 ///
 /// # Errors
 /// Inside: `not_found` and `invalid_argument` naming what there is not. Outside: [`StoreFault`] when the store fails.
-pub fn foresee(tables: &impl Tables, body: &RequestBody) -> Result<Result<Decision, Refusal>, StoreFault> {
+pub fn foresee(
+    tables: &impl Tables,
+    body: &RequestBody<impl AsCommand>,
+) -> Result<Result<Decision, Refusal>, StoreFault> {
     told(find_decision(tables, body))
 }
 
-fn find_decision(tables: &impl Tables, body: &RequestBody) -> Result<Decision, Stop> {
-    let Action::CheckPolicy { client, action, key, at_ms } = &body.action else {
+fn find_decision(tables: &impl Tables, body: &RequestBody<impl AsCommand>) -> Result<Decision, Stop> {
+    let Some(Action::CheckPolicy { client, action, key, at_ms }) = body.action.as_action() else {
         return refuse(ErrorCode::InvalidArgument, "the request asks for something else than the call");
     };
     let Some(client) = read::<ClientRecord>(tables, &schema::client(client))? else {
@@ -252,7 +268,11 @@ impl<'a> Viewer<'a> {
     ///
     /// # Errors
     /// [`StoreFault`] when the store fails.
-    pub fn of(tables: &impl Tables, client: &ClientRecord, body: &'a RequestBody) -> Result<Self, StoreFault> {
+    pub fn of(
+        tables: &impl Tables,
+        client: &ClientRecord,
+        body: &'a RequestBody<impl AsCommand>,
+    ) -> Result<Self, StoreFault> {
         let cluster = records::cluster(tables)?;
         let circumstances = Circumstances::of(body, cluster.time_ms);
         let (policies, asker) = (Policies::of(tables)?, Asker::of(tables, client)?);

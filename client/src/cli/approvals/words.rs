@@ -8,17 +8,23 @@ use symbolon_protocol::genesis::{Member, MemberRole};
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::limits;
 use symbolon_protocol::request::{
-    Action, KeyCeremony, KeyPolicy, Participant, Planned, RequestBody, RosterPlan, VersionSelector,
+    Action, AsCommand as _, Command, KeyCeremony, KeyPolicy, Participant, Planned, RequestBody, RosterPlan,
+    VersionSelector,
 };
 
 use super::super::context::node_names;
 use super::super::{credentials, parse, payload, shares};
 
 /// The whole request. `key` is what the key is called that it names.
-pub(super) fn told(client: &Client, body: &RequestBody, key: &str) -> String {
-    let mut text = action(&body.action, &format!("{} of {key}", version(body.version)), |nodes| {
-        node_names(client, nodes).join(", ")
-    });
+pub(super) fn told(client: &Client, body: &RequestBody<Command>, key: &str) -> String {
+    let what = format!("{} of {key}", version(body.version));
+    let mut text = match body.action.as_action() {
+        Some(known) => action(known, &what, |nodes| node_names(client, nodes).join(", ")),
+        None => {
+            let about = body.key.map(|_| format!(" ({what})")).unwrap_or_default();
+            format!("{}{about}: {}", body.action.name(), body.action.arguments())
+        }
+    };
     for message in &body.messages {
         text.push_str(&format!("\n    {}, {} bytes, digest {}", body.payload_type, message.length, message.digest));
     }

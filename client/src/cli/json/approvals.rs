@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use symbolon_protocol::id::Name;
-use symbolon_protocol::request::MessageDigest;
+use symbolon_protocol::request::{AsCommand, MessageDigest};
 
 use super::super::parse::rfc3339;
 use super::Enforcement;
@@ -50,13 +50,13 @@ struct Message {
 }
 
 impl Proposal {
-    pub(crate) fn new(proposal: &symbolon_client::Proposal, what: Option<String>) -> Self {
+    pub(crate) fn new(proposal: &symbolon_client::Proposal<impl AsCommand>, what: Option<String>) -> Self {
         let (body, view) = (&proposal.body, &proposal.view);
         let names = |names: &std::collections::BTreeSet<Name>| names.iter().map(ToString::to_string).collect();
         let message = |named: &MessageDigest| Message { bytes: named.length, digest: named.digest.to_string() };
         Self {
             digest: proposal.digest.to_string(),
-            action: body.action.name(),
+            action: body.action.as_command().name(),
             what,
             messages: body.messages.iter().map(message).collect(),
             key: view.key.as_ref().map(ToString::to_string),
@@ -80,7 +80,7 @@ pub(crate) fn still_needs(groups: &BTreeMap<Name, u8>) -> BTreeMap<String, u8> {
 }
 
 /// The client that asked: its name, or its public key after it was removed.
-pub(crate) fn requester(proposal: &symbolon_client::Proposal) -> String {
+pub(crate) fn requester(proposal: &symbolon_client::Proposal<impl AsCommand>) -> String {
     proposal.view.client.as_ref().map_or_else(|| proposal.body.client.to_string(), ToString::to_string)
 }
 

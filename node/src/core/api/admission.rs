@@ -9,7 +9,7 @@ use symbolon_protocol::id::NodeId;
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::limits;
 use symbolon_protocol::outcome::Outcome;
-use symbolon_protocol::request::{Action, Path, SignedRequest, VerifiedRequest};
+use symbolon_protocol::request::{Action, AsCommand as _, Command, Path, SignedRequest, VerifiedRequest};
 use symbolon_protocol::schema::replicated as schema;
 use symbolon_protocol::state::records::{ClientRecord, RequestRecord};
 use symbolon_protocol::state::{decide_right, unknown_client};
@@ -28,13 +28,13 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A verified request from a registered client.
 pub(super) struct Admitted {
-    pub(super) request: VerifiedRequest,
+    pub(super) request: VerifiedRequest<Command>,
     pub(super) client: ClientRecord,
 }
 
 impl Admitted {
-    pub(super) fn action(&self) -> &Action {
-        &self.request.body().action
+    pub(super) fn action(&self) -> Option<&Action> {
+        self.request.body().action.as_action()
     }
 }
 
@@ -54,7 +54,7 @@ impl<P: Platform> Admission<P> {
     /// Checks a request's encoding, signature, path, validity period and client. Reads are also authorised here; other
     /// requests are authorised when they are applied.
     pub(super) async fn admit(&self, request: &SignedRequest, path: Path) -> Result<Admitted, Refusal> {
-        let verified = request.verify(&self.cx.cluster)?;
+        let verified = request.verify_command(&self.cx.cluster)?;
         if verified.body().action.path() != path {
             let message = format!("`{}` does not go this way", verified.body().action.name());
             return Err(Refusal::new(ErrorCode::InvalidArgument, message));
@@ -89,7 +89,7 @@ impl<P: Platform> Admission<P> {
         &self,
         from: NodeId,
         request: &SignedRequest,
-        verified: &VerifiedRequest,
+        verified: &VerifiedRequest<Command>,
     ) -> Result<(), Refusal> {
         if self.check_proposal(request, verified).is_err() {
             let is_current = self.replica.catch_up(CATCH_UP_TIMEOUT).await;
@@ -108,23 +108,25 @@ impl<P: Platform> Admission<P> {
         lock(&self.proposal_rate).charge(verified.body().client, self.cx.boot_ms(), limits::CLIENT_ORDERS)
     }
 
-    pub(super) fn authorise(&self, client: &ClientRecord, request: &VerifiedRequest) -> Result<(), Refusal> {
+    pub(super) fn authorise(&self, client: &ClientRecord, request: &VerifiedRequest<Command>) -> Result<(), Refusal> {
         decide_right(&self.cx.tables(), client, request).or_stop(&self.cx)?
     }
 
     /// The recorded outcome of exactly this request, if it was applied before.
-    pub(super) fn recorded_outcome(&self, request: &VerifiedRequest) -> Result<Option<Outcome>, Refusal> {
+    pub(super) fn recorded_outcome(&self, request: &VerifiedRequest<Command>) -> Result<Option<Outcome>, Refusal> {
         let row = schema::request(&request.body().client, &request.body().request_id);
         let record: Option<RequestRecord> = read(&self.cx.tables(), &row).or_stop(&self.cx)?;
         Ok(record.filter(|record| record.digest == request.digest()).map(|record| record.outcome))
     }
 
-    fn check_proposal(&self, request: &SignedRequest, verified: &VerifiedRequest) -> Result<(), Refusal> {
+    fn check_proposal(&self, request: &SignedRequest, verified: &VerifiedRequest<Command>) -> Result<(), Refusal> {
         let client = self.cx.client(verified)?.ok_or_else(|| unknown_client(verified))?;
         self.authorise(&client, verified)?;
         // Any signer may request approvals without a permission to change anything, so only what can be approved is
         // proposed. A request that was applied before already has its outcome and changes nothing.
-        if matches!(verified.body().action, Action::AllowSignatures) && self.recorded_outcome(verified)?.is_none() {
+        if verified.body().action.as_action() == Some(&Action::AllowSignatures)
+            && self.recorded_outcome(verified)?.is_none()
+        {
             self.replica.dry_run(&Payload::Request(request.clone()))?;
         }
         Ok(())

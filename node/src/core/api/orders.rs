@@ -10,7 +10,7 @@ use symbolon_protocol::generate::FaultKind;
 use symbolon_protocol::id::{KeyId, KeyVersion, NodeId};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::outcome::Outcome;
-use symbolon_protocol::request::{Action, Path, SignedRequest, VerifiedRequest};
+use symbolon_protocol::request::{Action, AsCommand as _, Command, Path, SignedRequest, VerifiedRequest};
 use symbolon_protocol::state::view::{self, KeyView, VersionView};
 
 use super::admission::Admission;
@@ -81,7 +81,7 @@ impl<P: Platform> Orders<P> {
             _ => None,
         };
         self.reconfiguration.await_proof(&outcome).await?;
-        let takes_away = outcome.takes_away(&body.action);
+        let takes_away = outcome.needs_barrier(&body.action);
         let ordered = Ordered { index, outcome, key, barrier: None };
         if takes_away { self.barriers.enforce(&verified, ordered).await } else { Ok(ordered) }
     }
@@ -93,7 +93,11 @@ impl<P: Platform> Orders<P> {
 
     /// The outcome according to this node's own state, since the leader's report is not trusted. Only a refusal is
     /// passed on without a record: the leader can deny service anyway.
-    pub(super) async fn local_outcome(&self, request: &VerifiedRequest, reported: Outcome) -> Result<Outcome, Refusal> {
+    pub(super) async fn local_outcome(
+        &self,
+        request: &VerifiedRequest<Command>,
+        reported: Outcome,
+    ) -> Result<Outcome, Refusal> {
         let wait = async {
             let mut applied = self.replica.watch_applied();
             loop {
@@ -110,8 +114,10 @@ impl<P: Platform> Orders<P> {
     }
 
     /// A DKG needs its whole roster, so refuse now instead of timing out later.
-    fn check_roster_reachable(&self, action: &Action) -> Result<(), Refusal> {
-        let (Action::CreateKey { plan, .. } | Action::RotateKey { plan, .. }) = action else { return Ok(()) };
+    fn check_roster_reachable(&self, command: &Command) -> Result<(), Refusal> {
+        let Some(Action::CreateKey { plan, .. } | Action::RotateKey { plan, .. }) = command.as_action() else {
+            return Ok(());
+        };
         let is_down = |node: &NodeId| self.members.key_of(*node).is_some() && !self.peers.is_reachable(*node);
         let down: BTreeSet<NodeId> = plan.roster.iter().copied().filter(is_down).collect();
         if down.is_empty() {

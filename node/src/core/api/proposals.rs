@@ -43,7 +43,7 @@ impl<P: Platform> Proposals<P> {
     pub(super) async fn check(&self, from: NodeId, payload: &Payload) -> Result<(), Refusal> {
         match payload {
             Payload::Request(request) => {
-                let verified = request.verify(&self.cx.cluster)?;
+                let verified = request.verify_command(&self.cx.cluster)?;
                 verified.check_time(self.cx.now_ms())?;
                 // A repeated request still takes a log entry. A barrier needs one occasionally; nobody needs many.
                 if self.admission.recorded_outcome(&verified)?.is_some() {

@@ -8,13 +8,13 @@ use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::events::Event;
 use symbolon_protocol::events::question::{EventPage, Reader};
-use symbolon_protocol::request::{Action, Path, SignedRequest};
+use symbolon_protocol::request::{Action, Command, Path, RequestBody, SignedRequest};
 use symbolon_protocol::state::records::ClientRecord;
 use symbolon_protocol::state::view::{DoctorView, ExplainView, KeyView, MembersView, OperationView, StatusView};
 use symbolon_protocol::state::{
     Viewer, ceremonies, classes, foresee, policies, proposals, records, unknown_client, view,
 };
-use symbolon_protocol::wire::encode;
+use symbolon_protocol::wire::{decode, encode};
 
 use super::admission::{Admission, Admitted};
 use crate::core::audit::{Audit, AuditQueries};
@@ -65,7 +65,7 @@ impl<P: Platform> Reads<P> {
 
     pub(crate) async fn show_key(&self, request: &SignedRequest, timeout: Duration) -> Result<(u64, KeyView), Refusal> {
         let query = self.admit(request).await?;
-        let Action::ShowKey { name } = query.action() else { return Err(wrong_call()) };
+        let Some(Action::ShowKey { name }) = query.action() else { return Err(wrong_call()) };
         let unknown = || Refusal::new(ErrorCode::NotFound, format!("there is no key named `{name}`"));
         let view = || -> Result<KeyView, Refusal> {
             let record = records::key_named(&self.cx.tables(), name).or_stop(&self.cx)?;
@@ -85,7 +85,7 @@ impl<P: Platform> Reads<P> {
 
     pub(crate) async fn key_page(&self, request: &SignedRequest, signing_only: bool) -> Result<Page<KeyView>, Refusal> {
         let query = self.admit(request).await?;
-        let Action::ListKeys { after, limit, tags } = query.action() else { return Err(wrong_call()) };
+        let Some(Action::ListKeys { after, limit, tags }) = query.action() else { return Err(wrong_call()) };
         let (tables, viewer) = (self.cx.tables(), self.viewer(&query)?);
         let (visible, next) =
             view::key_page(&tables, &viewer, after, page_size(*limit), tags, self.cx.now_ms()).or_stop(&self.cx)?;
@@ -100,20 +100,20 @@ impl<P: Platform> Reads<P> {
 
     pub(crate) async fn list_clients(&self, request: &SignedRequest) -> Result<Page<ClientRecord>, Refusal> {
         let query = self.admit(request).await?;
-        let Action::ListClients { after, limit } = query.action() else { return Err(wrong_call()) };
+        let Some(Action::ListClients { after, limit }) = query.action() else { return Err(wrong_call()) };
         let (clients, next) = view::client_page(&self.cx.tables(), after, page_size(*limit)).or_stop(&self.cx)?;
         Ok((self.applied(), clients, next))
     }
 
     pub(crate) async fn list_members(&self, request: &SignedRequest) -> Result<MembersView, Refusal> {
         let query = self.admit(request).await?;
-        let Action::ListMembers { after_version } = query.action() else { return Err(wrong_call()) };
+        let Some(Action::ListMembers { after_version }) = query.action() else { return Err(wrong_call()) };
         self.status.members(*after_version)
     }
 
     pub(crate) async fn list_operations(&self, request: &SignedRequest) -> Result<OperationPage, Refusal> {
         let query = self.admit(request).await?;
-        let Action::ListOperations { after, limit } = query.action() else { return Err(wrong_call()) };
+        let Some(Action::ListOperations { after, limit }) = query.action() else { return Err(wrong_call()) };
         let (tables, viewer) = (self.cx.tables(), self.viewer(&query)?);
         let (mut page, next) = view::operation_page(&tables, &viewer, after, page_size(*limit)).or_stop(&self.cx)?;
         for operation in &mut page {
@@ -122,9 +122,13 @@ impl<P: Platform> Reads<P> {
         Ok((self.applied(), page, next))
     }
 
-    pub(crate) async fn read_policies(&self, request: &SignedRequest) -> Result<(u64, Vec<u8>), Refusal> {
+    pub(crate) async fn read_policies(
+        &self,
+        request: &SignedRequest,
+        all_commands: bool,
+    ) -> Result<(u64, Vec<u8>), Refusal> {
         let (query, tables) = (self.admit(request).await?, self.cx.tables());
-        let answer = match query.action() {
+        let answer = match query.action().ok_or_else(wrong_call)? {
             Action::ListPolicies => encode(&policies::shown(&tables).or_stop(&self.cx)?),
             Action::ListGroups { after, limit } => {
                 encode(&policies::group_page(&tables, after, page_size(*limit)).or_stop(&self.cx)?)
@@ -133,7 +137,9 @@ impl<P: Platform> Reads<P> {
             Action::CheckPolicy { .. } => encode(&foresee(&tables, query.request.body()).or_stop(&self.cx)??),
             Action::ListProposals => {
                 let is_auditor = self.viewer(&query)?.audits().or_stop(&self.cx)?;
-                encode(&proposals::list(&tables, &query.client, is_auditor).or_stop(&self.cx)?)
+                let mut views = proposals::list(&tables, &query.client, is_auditor).or_stop(&self.cx)?;
+                views.retain(|view| all_commands || decode::<RequestBody>(&view.request.body.0).is_ok());
+                encode(&views)
             }
             Action::ShowCeremony { name } => encode(&ceremonies::show(&tables, name).or_stop(&self.cx)??),
             _ => return Err(wrong_call()),
@@ -143,7 +149,7 @@ impl<P: Platform> Reads<P> {
 
     pub(crate) async fn explain(&self, request: &SignedRequest) -> Result<Vec<ExplainView>, Refusal> {
         let query = self.admit(request).await?;
-        let Action::Explain { request: id } = query.action() else { return Err(wrong_call()) };
+        let Some(Action::Explain { request: id }) = query.action() else { return Err(wrong_call()) };
         let mut views = self.queries.explain(id)?;
         if !self.viewer(&query)?.explains().or_stop(&self.cx)? {
             views.retain(|view| view.client == query.client.name.as_str());
@@ -154,13 +160,13 @@ impl<P: Platform> Reads<P> {
 
     pub(crate) async fn show_blame(&self, request: &SignedRequest) -> Result<Proofs, Refusal> {
         let query = self.admit(request).await?;
-        let Action::ShowBlame { accused, number } = *query.action() else { return Err(wrong_call()) };
+        let Some(&Action::ShowBlame { accused, number }) = query.action() else { return Err(wrong_call()) };
         self.status.proofs(accused, number)
     }
 
     pub(crate) async fn read_events(&self, request: &SignedRequest) -> Result<EventPage, Refusal> {
         let (query, tables) = (self.admit(request).await?, self.cx.tables());
-        let Action::ReadEvents { after, limit, filter } = query.action() else { return Err(wrong_call()) };
+        let Some(Action::ReadEvents { after, limit, filter }) = query.action() else { return Err(wrong_call()) };
         let reader = Reader::of(&tables, &query.client, query.request.body()).or_stop(&self.cx)?;
         // The filter runs again on the redacted event, or a match would reveal keys that the client may not see.
         let select = |event: Event| match filter.takes(&event) {
@@ -176,14 +182,22 @@ impl<P: Platform> Reads<P> {
     }
 
     pub(crate) async fn run_doctor(&self, request: &SignedRequest) -> Result<DoctorView, Refusal> {
-        let Action::Doctor = self.admit(request).await?.action() else { return Err(wrong_call()) };
+        let Some(Action::Doctor) = self.admit(request).await?.action() else { return Err(wrong_call()) };
         self.doctor.examine().await
     }
 
     pub(crate) async fn query_audit(&self, request: &SignedRequest) -> Result<Vec<u8>, Refusal> {
         let query = self.admit(request).await?;
-        let Action::Audit(question) = query.action() else { return Err(wrong_call()) };
+        let Some(Action::Audit(question)) = query.action() else { return Err(wrong_call()) };
         self.queries.answer(question).await
+    }
+
+    pub(crate) async fn query(&self, request: &SignedRequest, _attachment: &[u8]) -> Result<Vec<u8>, Refusal> {
+        let query = self.admit(request).await?;
+        match &query.request.body().action {
+            Command::Action(_) => Err(wrong_call()),
+            _ => Err(wrong_call()),
+        }
     }
 
     /// Certificates are public, so this needs no request.

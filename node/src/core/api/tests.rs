@@ -8,7 +8,7 @@ use symbolon_protocol::id::{KeyId, KeyVersion, Name, Threshold};
 use symbolon_protocol::limits;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::{
-    Action, Credentials, Grant, KeyPolicy, MessageDigest, Purpose, RequestBody, Role, SignedRequest, Suite,
+    Action, Command, Credentials, Grant, KeyPolicy, MessageDigest, Purpose, RequestBody, Role, SignedRequest, Suite,
     VerifiedRequest,
 };
 use symbolon_protocol::schema::replicated as schema;
@@ -27,16 +27,16 @@ const ADMIN: u16 = 100;
 const FORGED: Outcome = Outcome::Upgraded { to: 99 };
 
 /// `to` distinguishes bodies with the same client and id.
-fn request(voter: &Voter, client: u16, id: u8, to: u32) -> VerifiedRequest {
+fn request(voter: &Voter, client: u16, id: u8, to: u32) -> VerifiedRequest<Command> {
     let body = request_body(voter.cluster(), client, id, Action::UpgradeCluster { to });
-    SignedRequest::sign(&body, &identity(client)).verify(&voter.cluster()).unwrap()
+    SignedRequest::sign(&body, &identity(client)).verify_command(&voter.cluster()).unwrap()
 }
 
 fn put(voter: &Voter, key: Vec<u8>, value: &impl Wire) {
     voter.0.cx.store.put(Column::State, &key, value).unwrap();
 }
 
-fn record_outcome(voter: &Voter, request: &VerifiedRequest, outcome: &Outcome) {
+fn record_outcome(voter: &Voter, request: &VerifiedRequest<Command>, outcome: &Outcome) {
     let body = request.body();
     let record = RequestRecord { digest: request.digest(), expires_ms: body.expires_ms, outcome: outcome.clone() };
     put(voter, schema::request(&body.client, &body.request_id), &record);
@@ -169,7 +169,7 @@ async fn proposals_must_be_approvable_and_are_rate_limited() {
     let admit = async |action: Action, messages: Vec<MessageDigest>| {
         let body = RequestBody { key, messages, ..request_body(voter.cluster(), ADMIN, 1, action) };
         let signed = SignedRequest::sign(&body, &identity(ADMIN));
-        admission.admit_proposal(node(1), &signed, &signed.verify(&voter.cluster()).unwrap()).await
+        admission.admit_proposal(node(1), &signed, &signed.verify_command(&voter.cluster()).unwrap()).await
     };
     let refusal = admit(Action::AllowSignatures, vec![MessageDigest::of(b"message")]).await.unwrap_err();
     assert!(refusal.message.contains("no active version"), "{refusal}");

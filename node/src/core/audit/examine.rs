@@ -135,7 +135,7 @@ impl<S: Store, V: Vault + ?Sized> Examiner<'_, S, V> {
             if digest.is_some_and(|digest| record.previous != digest) || record.sequence != sequence {
                 report("does not continue the record before: one of the two was changed");
             }
-            if let Some(body) = record.body()
+            if let Some(body) = record.command()
                 && self.store.get(Column::Usage, &request_key(&body.request_id, sequence))?.is_none()
             {
                 report("is not found by its request any more");

@@ -12,14 +12,13 @@ use symbolon_protocol::audit::question::{
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::history::{consistency, path, root_of};
 use symbolon_protocol::id::{Digest, KeyId, Name, RequestId};
-use symbolon_protocol::request::RequestBody;
 use symbolon_protocol::schema::replicated as schema;
 use symbolon_protocol::state::anchors::anchors;
 use symbolon_protocol::state::view::ExplainView;
 use symbolon_protocol::state::{records, revocations};
 use symbolon_protocol::table::{StoreFault, read};
 use symbolon_protocol::usage::UsageRecord;
-use symbolon_protocol::wire::{Bytes, decode, encode};
+use symbolon_protocol::wire::{Bytes, encode};
 
 use super::examine::Examiner;
 use super::{Auditing, History, Notary};
@@ -127,7 +126,7 @@ impl<P: Platform> AuditQueries<P> {
                 return Ok(UsagePage { lines, next: Some(sequence), last });
             }
             let Some(record) = self.usage.log().record(sequence).or_stop(&self.cx)? else { continue };
-            let (time_ms, body) = (record.time_ms, record.body());
+            let (time_ms, body) = (record.time_ms, record.command());
             if page.down && wanted.is_after(time_ms) {
                 break;
             }
@@ -142,7 +141,7 @@ impl<P: Platform> AuditQueries<P> {
     }
 
     fn usage_view(&self, record: UsageRecord) -> Result<ExplainView, Refusal> {
-        let body: RequestBody = decode(&record.request.body.0)?;
+        let body = record.request.unverified_body()?;
         let client = records::client_of(&self.cx.tables(), &body.client).or_stop(&self.cx)?;
         let reason = match record.refused {
             Some(code) => format!("{code}: {}", record.reason),

@@ -16,7 +16,7 @@ use symbolon_protocol::id::{Digest, NodeId};
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::peer::{WorkAnswer, WorkCall};
-use symbolon_protocol::request::{Action, SignedRequest, VerifiedRequest};
+use symbolon_protocol::request::{Action, AsCommand as _, Command, SignedRequest, VerifiedRequest};
 use symbolon_protocol::schema::replicated;
 use symbolon_protocol::state::links;
 use symbolon_protocol::state::members::DepartedRecord;
@@ -121,7 +121,7 @@ impl<P: Platform> Barriers<P> {
     /// Waits until a committed withdrawal is enforced as far as possible, and adds the report.
     pub(crate) async fn enforce(
         self: &Arc<Self>,
-        request: &VerifiedRequest,
+        request: &VerifiedRequest<Command>,
         ordered: Ordered,
     ) -> Result<Ordered, Refusal> {
         let Some(scope) = self.scope(request, &ordered).await.or_stop(&self.cx)? else {
@@ -173,10 +173,10 @@ impl<P: Platform> Barriers<P> {
     /// What a request's barrier covers; `None` if this node cannot tell.
     async fn scope(
         self: &Arc<Self>,
-        request: &VerifiedRequest,
+        request: &VerifiedRequest<Command>,
         ordered: &Ordered,
     ) -> Result<Option<Scope>, StoreFault> {
-        if matches!(request.body().action, Action::RotateKey { .. }) {
+        if matches!(request.body().action.as_action(), Some(Action::RotateKey { .. })) {
             return self.scope_of_rotation(request.digest(), ordered).await;
         }
         let Some(entry) = self.placed(request.digest()).await else { return Ok(None) };

@@ -8,10 +8,8 @@ use symbolon_protocol::error::Refusal;
 use symbolon_protocol::events::alarm::{Alarm, Alarms};
 use symbolon_protocol::events::{Event, Kind, Severity};
 use symbolon_protocol::id::KeyId;
-use symbolon_protocol::request::RequestBody;
 use symbolon_protocol::state::{members, proposals};
 use symbolon_protocol::table::{StoreFault, Tables};
-use symbolon_protocol::wire::decode;
 
 use super::findings::Findings;
 use super::inventory::{KeyInventory, KeySummary, Margin};
@@ -214,7 +212,7 @@ fn date_alarms(key: &KeySummary, now_ms: u64) -> Vec<Alarm> {
 fn proposal_alarms(tables: &impl Tables) -> Result<Vec<Alarm>, StoreFault> {
     let mut alarms = Vec::new();
     for (digest, view) in proposals::expired(tables, DAY_MS)? {
-        let body: RequestBody = decode(&view.request.body.0)?;
+        let body = view.request.unverified_body()?;
         let by = view.client.map(|client| format!(" by {client}")).unwrap_or_default();
         let text = format!("`{}` was not approved in time, asked{by}", body.action.name());
         let keys = view.key.into_iter().collect();

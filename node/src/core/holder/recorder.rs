@@ -12,7 +12,7 @@ use futures::{FutureExt as _, TryFutureExt as _};
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::release::Unsynced;
-use symbolon_protocol::request::{RequestBody, SignedRequest, VerifiedRequest};
+use symbolon_protocol::request::{AsCommand, RequestBody, SignedRequest, VerifiedRequest};
 use symbolon_protocol::step::Receipt;
 use symbolon_protocol::table::StoreFault;
 use symbolon_protocol::usage::Decision;
@@ -81,7 +81,7 @@ impl<P: Platform> UsageRecorder<P> {
         &self,
         coordinator: NodeId,
         request: &SignedRequest,
-        verified: &VerifiedRequest,
+        verified: &VerifiedRequest<impl AsCommand>,
         refusal: &Refusal,
     ) -> Result<(), Refusal> {
         let decision = Decision { now_ms: self.cx.now_ms(), request, coordinator, refused: Some(refusal), used: None };
@@ -89,7 +89,7 @@ impl<P: Platform> UsageRecorder<P> {
     }
 
     /// Appends a record. A refusal goes to the store at once, and a grant with the next [`UsageRecorder::sync`].
-    pub(super) fn append(&self, body: &RequestBody, decision: &Decision<'_>) -> Result<(), Refusal> {
+    pub(super) fn append(&self, body: &RequestBody<impl AsCommand>, decision: &Decision<'_>) -> Result<(), Refusal> {
         match (decision.refused, self.cx.surroundings.disk_free() >= DISK_RESERVE_BYTES) {
             (None, true) => self.timed(|| self.log.add(body, decision)),
             (Some(_), true) => self.log.append(body, decision).or_stop(&self.cx)?,

@@ -7,7 +7,7 @@ use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{Digest, RequestId};
 use symbolon_protocol::identity::tagged_hash;
 use symbolon_protocol::release::ReplayWindow;
-use symbolon_protocol::request::RequestBody;
+use symbolon_protocol::request::{AsCommand, RequestBody};
 use symbolon_protocol::table::StoreFault;
 use symbolon_protocol::usage::{Decision, NO_RECORD, UsageRecord};
 use symbolon_protocol::wire::{decode, encode};
@@ -117,7 +117,7 @@ impl<S: Store> UsageLog<S> {
     /// Adds and writes a record. It is durable after the next sync.
     pub(crate) fn append(
         &self,
-        body: &RequestBody,
+        body: &RequestBody<impl AsCommand>,
         decision: &Decision<'_>,
     ) -> Result<Result<(), Refusal>, StoreFault> {
         let added = self.add(body, decision);
@@ -130,7 +130,7 @@ impl<S: Store> UsageLog<S> {
     }
 
     /// Adds a record in memory, or refuses if the log is full.
-    pub(crate) fn add(&self, body: &RequestBody, decision: &Decision<'_>) -> Result<(), Refusal> {
+    pub(crate) fn add(&self, body: &RequestBody<impl AsCommand>, decision: &Decision<'_>) -> Result<(), Refusal> {
         let mut tail = lock(&self.tail);
         // Anyone can provoke refusals. They may fill only half of the log, so that they cannot stop signing.
         if let Some(refusal) = decision.refused
@@ -164,7 +164,7 @@ impl<S: Store> UsageLog<S> {
                 break;
             }
             batch.remove(Column::Usage, key);
-            if let Some(body) = record.body() {
+            if let Some(body) = record.command() {
                 batch.remove(Column::Usage, request_key(&body.request_id, record.sequence));
             }
             tail.bytes = tail.bytes.saturating_sub(bytes.len() as u64);
@@ -236,7 +236,7 @@ impl Tail {
     }
 
     /// Whether this is the first refusal of a request with this code.
-    fn is_new(&mut self, body: &RequestBody, decision: &Decision<'_>, code: ErrorCode) -> bool {
+    fn is_new(&mut self, body: &RequestBody<impl AsCommand>, decision: &Decision<'_>, code: ErrorCode) -> bool {
         while self.refused.first().is_some_and(|(expires_ms, _)| *expires_ms <= decision.now_ms) {
             self.refused.pop_first();
         }

@@ -73,13 +73,13 @@ pub(crate) struct Properties {
     pub(crate) access: Access,
 }
 
-const fn row(name: &'static str, path: Path, about: About, effect: Effect, access: Access) -> Properties {
+pub(crate) const fn row(name: &'static str, path: Path, about: About, effect: Effect, access: Access) -> Properties {
     Properties { name, verb: name, path, about, effect, access }
 }
 
 impl Properties {
     /// For an action that policies know by another name.
-    const fn decided_as(self, verb: &'static str) -> Self {
+    pub(crate) const fn decided_as(self, verb: &'static str) -> Self {
         Self { verb, ..self }
     }
 }

@@ -5,12 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::id::{Digest, Name};
 use crate::identity::PublicKey;
 use crate::policy::Approval;
-use crate::request::{RequestBody, SignedRequest};
+use crate::request::SignedRequest;
 use crate::schema::replicated as schema;
 use crate::state::ceremonies;
 use crate::state::records::{self, ClientRecord, KeyRecord};
 use crate::table::{StoreFault, Tables, read};
-use crate::wire::decode;
 
 use super::{ProposalRecord, ProposalState, Voice, all, approvals_now, count, groups_of};
 
@@ -101,7 +100,7 @@ fn view(tables: &impl Tables, time_ms: u64, record: ProposalRecord) -> Result<Pr
             };
         }
     }
-    let body: RequestBody = decode(&record.request.body.0)?;
+    let body = record.request.unverified_body()?;
     let key: Option<KeyRecord> = body.key.map_or(Ok(None), |id| read(tables, &schema::key_record(&id)))?;
     let state = record.state_at(time_ms);
     Ok(ProposalView {

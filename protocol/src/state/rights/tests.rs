@@ -18,6 +18,12 @@ use crate::wire::{WireError, decode};
 const KEY: &str = "team/one";
 
 /// At least one for each row of the table.
+fn commands() -> Vec<Command> {
+    let mut commands: Vec<Command> = Vec::new();
+    commands.extend(actions().into_iter().map(Command::Action));
+    commands
+}
+
 fn actions() -> Vec<Action> {
     let (after, limit) = (String::new(), 10);
     let grant = Grant { role: Role::Auditor, keys: "*".to_owned() };
@@ -82,7 +88,7 @@ fn actions() -> Vec<Action> {
 }
 
 /// What is decided for a client with these grants.
-fn decided(world: &World, id: KeyId, grants: &[Grant], action: Action) -> Result<(), ErrorCode> {
+fn decided(world: &World, id: KeyId, grants: &[Grant], action: Command) -> Result<(), ErrorCode> {
     let grants: BTreeSet<Grant> = grants.iter().cloned().collect();
     let (name, key, credentials) = (name("client"), identity(110).public(), [].into());
     let client = ClientRecord { name, key, grants, added_ms: 0, credentials };
@@ -101,8 +107,8 @@ fn with_key() -> (World, KeyId) {
 
 #[test]
 fn every_action_is_tested() {
-    let tested: BTreeSet<u8> = actions().iter().filter_map(|action| encode(action).get(1).copied()).collect();
-    let all = (0..=u8::MAX).filter(|tag| !matches!(decode::<Action>(&[1, *tag]), Err(WireError::Invalid(_))));
+    let tested: BTreeSet<u8> = commands().iter().filter_map(|action| encode(action).get(1).copied()).collect();
+    let all = (0..=u8::MAX).filter(|tag| !matches!(decode::<Command>(&[1, *tag]), Err(WireError::Invalid(_))));
     assert_eq!(tested, all.collect());
 }
 
@@ -115,7 +121,7 @@ fn the_roles_grant_exactly_what_the_table_says() {
         all.iter().filter(move |other| one <= *other).map(move |other| vec![one.clone(), other.clone()])
     });
     let sets: Vec<Vec<Grant>> = pairs.chain([Vec::new()]).collect();
-    for action in actions() {
+    for action in commands() {
         let Properties { name: action_name, about, access, .. } = action.properties();
         let covers = |grant: &Grant| match about {
             About::KeyId | About::KeyName => grant.covers(&name(KEY)),
@@ -140,7 +146,7 @@ fn the_roles_grant_exactly_what_the_table_says() {
 #[test]
 fn the_schema_agrees_with_the_table() {
     let (world, _) = with_key();
-    for action in actions() {
+    for action in commands() {
         let (Properties { path, about, access, .. }, verb) =
             (action.properties(), verb(&world.tables, &action).unwrap());
         let has_policies = matches!(access, Access::Roles(_) | Access::Anybody);
@@ -167,7 +173,7 @@ fn every_use_of_a_master_key_needs_a_custodian() {
     };
     let master = Subject::Key(KeyFacts { class: Some(KeyClass::Master), ..KeyFacts::missing(name(KEY)) });
     let policies = Policies::read(&[]).unwrap();
-    for Properties { verb, path, effect, .. } in actions().iter().map(Action::properties) {
+    for Properties { verb, path, effect, .. } in commands().iter().map(Command::properties) {
         assert!(path != Path::Direct || effect == Effect::Uses, "holders contribute only to a use: {verb}");
         if matches!(effect, Effect::Uses | Effect::PlansUse) {
             let decision = policies.case(&admin, verb, &master).unwrap().always(true).unwrap();

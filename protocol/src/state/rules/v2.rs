@@ -1,6 +1,19 @@
 //! State version 2: what differs from version 1. It can still change, because no release has it yet.
 
 use super::{Rules, v1};
+use crate::policy::Dialect;
+use crate::wire::Tags;
 
-pub(super) const RULES: Rules =
-    Rules { version: 2, previous: Some(&v1::RULES), reserves_operator_identities: true, ..v1::RULES };
+pub(super) const RULES: Rules = Rules {
+    version: 2,
+    previous: Some(&v1::RULES),
+    tags: &[v1::TAGS, TAGS],
+    policies: &POLICIES,
+    reserves_operator_identities: true,
+    ..v1::RULES
+};
+
+static POLICIES: Dialect =
+    Dialect::new(concat!(include_str!("v1.cedarschema"), include_str!("v2.cedarschema")), include_str!("v1.cedar"));
+
+const TAGS: Tags = &[];

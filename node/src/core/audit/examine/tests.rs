@@ -109,7 +109,7 @@ impl Fixture {
         let usage = UsageLog::open(store.clone(), 1 << 20).unwrap();
         for number in 1..=3 {
             let request = request(&genesis, number, Action::Status, None);
-            let body = decode(&request.body.0).unwrap();
+            let body = request.unverified_body().unwrap();
             let now_ms = NOW_MS + number;
             let decision = Decision { now_ms, request: &request, coordinator: node(2), refused: None, used: None };
             usage.append(&body, &decision).unwrap().unwrap();

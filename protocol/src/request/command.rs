@@ -1,0 +1,156 @@
+//! Everything that a request can ask for. [`Action`] is released and gains no variant, so later operations join [`Command`].
+
+use std::borrow::Cow;
+
+use super::properties::{About, Effect, Properties};
+use super::{Action, Path};
+use crate::error::Refusal;
+use crate::events::Kind;
+use crate::id::Digest;
+use crate::wire::{Reader, Wire, WireError, Writer};
+
+/// What is asked, grouped by area. An [`Action`] has the same encoding here as on its own.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Command {
+    /// An operation of state version 1.
+    Action(Action),
+}
+
+/// The operations of one area.
+pub(crate) trait Area {
+    /// The operation's row in the table of properties.
+    fn properties(&self) -> Properties;
+    /// Checks the limits that the codec cannot express.
+    fn check(&self) -> Result<(), Refusal>;
+    /// Every argument in words, for approvers, the audit log and events. Text from the client must be quoted.
+    fn arguments(&self) -> String;
+    /// The event that its success raises; without one, the outcome decides.
+    fn event(&self) -> Option<Kind>;
+}
+
+/// Gives each area a tag that no action has. State versions list these tags under `Action`.
+macro_rules! areas {
+    ($($tag:literal => $area:ident,)*) => {
+        impl Command {
+            fn area(&self) -> &dyn Area {
+                match self {
+                    Self::Action(action) => action,
+                    $(Self::$area(command) => command,)*
+                }
+            }
+        }
+
+        impl Wire for Command {
+            fn put(&self, w: &mut Writer) {
+                match self {
+                    Self::Action(action) => action.put(w),
+                    $(Self::$area(command) => {
+                        w.raw(&[$tag]);
+                        command.put(w);
+                    })*
+                }
+            }
+            fn take(r: &mut Reader<'_>) -> Result<Self, WireError> {
+                $(if r.starts_with($tag) {
+                    r.tag("Action")?;
+                    return Wire::take(r).map(Self::$area);
+                })*
+                Action::take(r).map(Self::Action)
+            }
+        }
+    };
+}
+
+areas! {}
+
+impl Command {
+    pub(crate) fn properties(&self) -> Properties {
+        self.area().properties()
+    }
+
+    pub(crate) fn check(&self) -> Result<(), Refusal> {
+        self.area().check()
+    }
+
+    pub(crate) fn event(&self) -> Option<Kind> {
+        self.area().event()
+    }
+
+    /// Its name in logs and errors.
+    #[must_use]
+    pub fn name(&self) -> &'static str {
+        self.properties().name
+    }
+
+    /// Its arguments in words.
+    #[must_use]
+    pub fn arguments(&self) -> String {
+        self.area().arguments()
+    }
+
+    /// Where it is decided.
+    #[must_use]
+    pub fn path(&self) -> Path {
+        self.properties().path
+    }
+
+    /// Whether its request names an existing key by id.
+    #[must_use]
+    pub fn names_key(&self) -> bool {
+        self.properties().about == About::KeyId
+    }
+
+    /// Whether it may withdraw a permission. The reply then waits for a barrier.
+    #[must_use]
+    pub fn takes_away(&self) -> bool {
+        self.properties().effect == Effect::Withdraws
+    }
+
+    /// The proposal that it approves, rejects or withdraws.
+    #[must_use]
+    pub fn proposal(&self) -> Option<Digest> {
+        self.as_action().and_then(Action::proposal)
+    }
+}
+
+impl From<Action> for Command {
+    fn from(action: Action) -> Self {
+        Self::Action(action)
+    }
+}
+
+mod sealed {
+    /// Keeps [`super::AsCommand`] from being implemented elsewhere.
+    pub trait Sealed {}
+    impl Sealed for super::Action {}
+    impl Sealed for super::Command {}
+}
+
+/// What a request body can hold: an [`Action`], or any [`Command`].
+pub trait AsCommand: Wire + Clone + sealed::Sealed {
+    /// It as a command.
+    fn as_command(&self) -> Cow<'_, Command>;
+    /// The action that it is, if it is one.
+    fn as_action(&self) -> Option<&Action>;
+}
+
+impl AsCommand for Action {
+    fn as_command(&self) -> Cow<'_, Command> {
+        Cow::Owned(Command::Action(self.clone()))
+    }
+    fn as_action(&self) -> Option<&Action> {
+        Some(self)
+    }
+}
+
+impl AsCommand for Command {
+    fn as_command(&self) -> Cow<'_, Command> {
+        Cow::Borrowed(self)
+    }
+    fn as_action(&self) -> Option<&Action> {
+        match self {
+            Self::Action(action) => Some(action),
+        }
+    }
+}
