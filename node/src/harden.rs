@@ -75,7 +75,11 @@ fn lock_memory() -> Option<String> {
     {
         return Some(not_locked(&error.to_string()));
     }
-    mlockall(MlockAllFlags::MCL_CURRENT | MlockAllFlags::MCL_FUTURE).err().map(|error| not_locked(&error.to_string()))
+    let flags = MlockAllFlags::MCL_CURRENT | MlockAllFlags::MCL_FUTURE;
+    // Locks each page when it is first used. Otherwise whole thread stacks and allocator reserves become resident.
+    #[cfg(target_os = "linux")]
+    let flags = flags | MlockAllFlags::from_bits_retain(nix::libc::MCL_ONFAULT);
+    mlockall(flags).err().map(|error| not_locked(&error.to_string()))
 }
 
 /// Why memory is not locked under this hard limit (in bytes); `None` when there is no limit.
