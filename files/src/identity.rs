@@ -11,7 +11,7 @@ use ed25519_dalek::pkcs8::DecodePrivateKey as _;
 use ssh_key::Algorithm;
 use zeroize::Zeroizing;
 
-use crate::secret::{IDENTITY_HEADER, show_path};
+use crate::secret::{IDENTITY_HEADER, is_private, show_path};
 use crate::{escape, input, output, public_key, text};
 
 /// The private key of RFC 8032.
@@ -55,7 +55,7 @@ pub fn read(path: &Path) -> Result<Seed, Error> {
     })?;
     // After parsing: a file that is no private key needs no other mode.
     let mode = file.metadata().map_err(unreadable)?.mode() & 0o7777;
-    if mode & 0o077 != 0 {
+    if !is_private(path, mode) {
         let message = format!("others may read the identity {shown} (mode {mode:04o})");
         return Err(Error { message, hint: Some(format!("chmod 600 {}", escape::shell(path))) });
     }

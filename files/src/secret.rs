@@ -51,6 +51,19 @@ pub fn is_anchored(path: &Path) -> bool {
     path.ancestors().any(|part| part.file_name().is_some() && part.exists())
 }
 
+/// Whether a secret file's mode keeps other users from it.
+///
+/// systemd grants a service its credentials through an access control list, whose mask shows as read permission for the
+/// group. So that one bit is allowed under `$CREDENTIALS_DIRECTORY`.
+#[must_use]
+pub fn is_private(path: &Path, mode: u32) -> bool {
+    let is_credential = || {
+        let directory = Path::new(&std::env::var_os("CREDENTIALS_DIRECTORY")?).canonicalize().ok()?;
+        Some(path.canonicalize().ok()?.starts_with(directory))
+    };
+    mode & 0o077 == 0 || (mode & 0o077 == 0o040 && is_credential() == Some(true))
+}
+
 /// Refuses a command line that holds a secret, before an argument parser can echo it.
 ///
 /// # Errors

@@ -6,16 +6,13 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use rand_core::{CryptoRng, RngCore};
-use symbolon_files::{input, output};
+use symbolon_files::{input, output, secret};
 use zeroize::Zeroizing;
 
 use super::error::SealError;
 
 /// Permission bits of every file made here.
 pub(super) const PRIVATE_MODE: u32 = 0o600;
-
-/// Permission bits of group and others; none may be set on a file with a secret.
-const OTHERS_MASK: u32 = 0o077;
 
 /// Turns an I/O error into ours; for `map_err`.
 pub(super) fn io_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> SealError {
@@ -47,7 +44,7 @@ pub(crate) fn read_private(
         return Err(SealError::NotAFile { path: path.to_owned() });
     }
     let mode = metadata.permissions().mode() & 0o7777;
-    if mode & OTHERS_MASK != 0 {
+    if !secret::is_private(path, mode) {
         return Err(SealError::Permissions { path: path.to_owned(), mode });
     }
     read_bounded(file, path, max)
