@@ -1,14 +1,17 @@
 //! Node configuration in TOML. Every key is documented here and in `docs/operating/configuration.md`.
 //! An unknown key is rejected with an error that names it.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use symbolon_files::config::read_toml;
+use symbolon_files::config::{address, read_toml};
 use symbolon_files::escape::excerpt;
 use symbolon_files::secret::{contains_secret, show_path};
+use symbolon_protocol::id::Name;
+use symbolon_protocol::limits;
 use symbolon_protocol::sign::arithmetic::Backend;
 
 use crate::core::audit::Auditing;
@@ -159,6 +162,9 @@ pub struct Config {
     /// How the audit log is kept: a table of its own too.
     #[serde(default, skip_serializing_if = "is_default")]
     pub audit: AuditConfig,
+    /// Where to dial peers, `host:port` by node name, in place of the addresses in the membership.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub peer_addresses: BTreeMap<String, String>,
     /// Where events are sent.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub webhook: Vec<WebhookConfig>,
@@ -240,6 +246,7 @@ impl Config {
         if config.audit.every_seconds == 0 || config.audit.retention_days == Some(0) {
             return Err(fail("audit.every_seconds and audit.retention_days must be at least 1".to_owned()));
         }
+        config.check_peer_addresses().map_err(fail)?;
         match (&config.seal, &config.seal_key) {
             (SealMethod::KeyFile, None) => {
                 return Err(fail("seal = \"key-file\" needs seal_key = \"FILE\"".to_owned()));
@@ -253,6 +260,25 @@ impl Config {
         let base = absolute.parent().unwrap_or(Path::new("/"));
         config.paths().for_each(|path| *path = base.join(&path));
         Ok(config)
+    }
+
+    fn check_peer_addresses(&mut self) -> Result<(), String> {
+        if self.peer_addresses.len() > limits::MEMBERS {
+            return Err(format!("peer_addresses has more than {} entries", limits::MEMBERS));
+        }
+        let mut names = BTreeMap::new();
+        for (name, to) in &mut self.peer_addresses {
+            let wrong = |why: String| format!("peer_addresses.{}: {why}", excerpt(name));
+            Name::new(name).map_err(|e| wrong(e.to_string()))?;
+            if contains_secret(to) {
+                return Err(wrong("a private key or secret (not shown), but host:port is expected".to_owned()));
+            }
+            *to = address(to).map_err(wrong)?;
+            if let Some(other) = names.insert(to.clone(), name) {
+                return Err(wrong(format!("{other} has the same address, {to}")));
+            }
+        }
+        Ok(())
     }
 
     fn paths(&mut self) -> impl Iterator<Item = &mut PathBuf> {
@@ -347,6 +373,23 @@ mod tests {
         assert_eq!(load(&format!("{GOOD}[signing]\nbackend = \"fast\"\n")).unwrap().signing, SigningConfig::default());
         let error = load(&format!("{GOOD}[signing]\nbackend = \"quick\"\n")).unwrap_err().to_string();
         assert!(error.contains("quick") && error.contains("frost-core"), "{error}");
+    }
+
+    #[test]
+    fn peer_addresses_are_validated() {
+        let with = |lines: &str| load(&format!("{GOOD}[peer_addresses]\n{lines}\n"));
+        let config = with("node2 = \" kms2.test:7400\"\nnode3 = \"[::1]:7400\"").unwrap();
+        assert_eq!(config.peer_addresses.get("node2").unwrap(), "kms2.test:7400");
+        assert_eq!(toml::from_str::<Config>(&config.to_toml()).unwrap(), config);
+        for (wrong, named) in [
+            ("node2 = \"kms2.test\"", "peer_addresses.node2: `kms2.test` is not an address"),
+            ("node2 = \"https://kms2.test:7400\"", "is a URL"),
+            ("\"node 2\" = \"kms2.test:7400\"", "peer_addresses.node 2"),
+            ("node2 = \"a:1\"\nnode3 = \"a:1\"", "node2 has the same address"),
+        ] {
+            let error = with(wrong).unwrap_err().to_string();
+            assert!(error.contains(named), "{error}");
+        }
     }
 
     #[test]

@@ -1,6 +1,9 @@
 //! symbolond as a process: files, hardening, listeners, signals; and `dev`, which runs several of them.
 
+mod check;
+mod data;
 mod dev;
+mod overrides;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -21,15 +24,15 @@ use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_rustls::TlsAcceptor;
 
+pub use self::check::{check, repair};
+use self::data::DataDirectory;
 pub use self::dev::dev_run;
+use self::overrides::AddressOverrides;
 use crate::config::{Config, LogFormat, SealMethod};
-use crate::core::audit::Auditing;
-use crate::core::audit::examine::Examiner;
 use crate::core::consensus::boots::{Arrival, PeerBoots};
-use crate::core::consensus::store_identity::{last_boot, name_store, open_store};
+use crate::core::consensus::store_identity::{last_boot, open_store};
 use crate::core::types::{EntryBytes, Lane, LeaderId, OutcomeBytes, Surroundings, Timing};
 use crate::core::{Core, Parts};
-use crate::examine::examine;
 use crate::harden::harden_process;
 use crate::host::Host;
 use crate::link::Peers;
@@ -39,7 +42,6 @@ use crate::load::{Loaded, load};
 use crate::ports::ports;
 use crate::seal::{FileVault, KeyFile, PassphraseSource, SEAL_PARAMS_FILE, SealKey, SlotFile};
 use crate::serve::{client::ClientService, health, metrics};
-use crate::setup::{STORE_ID, read_store_id};
 use crate::store::rocks::{self, Closing, RocksStore};
 use crate::webhook::Sender;
 use crate::webhook::config::open_all;
@@ -65,6 +67,7 @@ pub type Daemon = Core<TokioTypes, Links, RocksStore, System>;
 #[derive(Debug, Clone)]
 pub struct System {
     host: Arc<Host>,
+    overrides: Arc<AddressOverrides>,
 }
 
 impl Surroundings for System {
@@ -89,7 +92,12 @@ impl Surroundings for System {
         if let Some(me) = me {
             checks.push(ports(me).await);
         }
+        checks.extend(self.overrides.check(me));
         checks
+    }
+
+    fn override_addresses(&self, peers: &mut BTreeMap<NodeId, Member>) {
+        self.overrides.apply(peers);
     }
 
     fn thread_time(&self) -> Duration {
@@ -150,64 +158,23 @@ fn open_slots(loaded: &Loaded) -> Result<SlotFile, String> {
     } else {
         SlotFile::open(&path, &key, cluster, loaded.me.get())
     };
-    slots.map_err(|e| e.to_string())
-}
-
-/// Says what would fail before anything is started; `whole` reads the whole store too.
-///
-/// # Errors
-/// The first thing that would fail.
-pub fn check(path: &Path, whole: bool) -> Result<String, String> {
-    let loaded = load(path, None)?;
-    for (key, bind) in loaded.config.listeners() {
-        std::net::TcpListener::bind(bind).map_err(|e| format!("{key} = \"{bind}\": {e}"))?;
+    let slots = slots.map_err(|e| e.to_string())?;
+    // Refused before RocksDB creates an empty store in its place.
+    let store = rocks::directory(&loaded.config.data);
+    if slots.sequence() > 0 && matches!(store.join("CURRENT").try_exists(), Ok(false)) {
+        return Err(format!(
+            "{}: the store is missing, although this node has run before. Is its file system mounted? If the store is \
+             lost, this node is quarantined: replace it (`symbolon member replace`)",
+            store.display()
+        ));
     }
-    open_all(&loaded.config.webhook)?;
-    let member = loaded.members().get(&loaded.me).ok_or("this node is not a member")?;
-    for (what, address) in [("peer", &member.peer_address), ("client", &member.client_address)] {
-        use std::net::ToSocketAddrs as _;
-        address
-            .to_socket_addrs()
-            .map_err(|e| format!("the advertised {what} address {address} does not resolve: {e}"))?;
-    }
-    if loaded.config.health_socket.as_os_str().len() > 100 {
-        return Err(format!("health_socket {} is too long for a Unix socket", loaded.config.health_socket.display()));
-    }
-    if !loaded.config.data.is_dir() {
-        return Err(format!("data: {} is not a directory", loaded.config.data.display()));
-    }
-    tracing_subscriber::EnvFilter::try_new(&loaded.config.log_filter).map_err(|e| format!("log_filter: {e}"))?;
-    let is_new = !slots_path(&loaded.config).exists() && !rocks::directory(&loaded.config.data).exists();
-    let found = match (is_new, whole) {
-        (true, _) => seal_key(&loaded.config).map(|_| String::new())?,
-        (false, false) => open_slots(&loaded).map(|_| String::new())?,
-        (false, true) => format!(". {}", check_store(&loaded)?),
-    };
-    Ok(format!(
-        "node {} ({}) of cluster {} {}: configuration, identity, genesis, seal and addresses are in order{found}",
-        loaded.me,
-        member.name,
-        loaded.genesis.name,
-        loaded.genesis.cluster_id()
-    ))
+    Ok(slots)
 }
 
 /// The clock of this machine, milliseconds since 1970.
 fn day_ms() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
-}
-
-fn check_store(loaded: &Loaded) -> Result<String, String> {
-    let slots = open_slots(loaded)?;
-    let directory = rocks::directory(&loaded.config.data);
-    let named = |what: String| format!("{}: {what}", directory.display());
-    let store = RocksStore::open_read_only(&directory).map_err(|e| named(e.to_string()))?;
-    check_boot(&slots, &store)?;
-    let vault = FileVault::new(slots).map_err(|e| e.to_string())?;
-    let removable_ms = Auditing::from(&loaded.config.audit).removable_ms(day_ms());
-    let examiner = Examiner { store: &store, genesis: &loaded.genesis, vault: &vault, me: loaded.me, removable_ms };
-    examine(&examiner).map_err(named)
 }
 
 /// The slot file remembers the boot that was counted last: a store that counts lower has lost what it had written.
@@ -239,6 +206,7 @@ fn start_logs(config: &Config) -> Result<(), String> {
 /// # Errors
 /// Why it did not start, or why it stopped on purpose.
 pub fn run(path: &Path, ticket: Option<&Path>) -> Result<(), String> {
+    let data = DataDirectory::inspect(path)?;
     let loaded = load(path, ticket)?;
     start_logs(&loaded.config)?;
     loaded.keep_ticket()?;
@@ -259,7 +227,7 @@ pub fn run(path: &Path, ticket: Option<&Path>) -> Result<(), String> {
     runtime.enable_all().event_interval(TURNS_TO_NETWORK).global_queue_interval(TURNS_TO_DISK);
     let runtime = runtime.build().map_err(|e| e.to_string())?;
     let mut closing = None;
-    let result = runtime.block_on(serve(loaded, host, &mut closing));
+    let result = runtime.block_on(serve(loaded, &data, host, &mut closing));
     // Every task goes, and with the last of them the store.
     drop(runtime);
     if let Some(closing) = closing {
@@ -268,30 +236,26 @@ pub fn run(path: &Path, ticket: Option<&Path>) -> Result<(), String> {
     result
 }
 
-async fn open_core(loaded: &Loaded) -> Result<(RocksStore, FileVault, Arrival), String> {
+async fn open_core(loaded: &Loaded, data: &DataDirectory) -> Result<(RocksStore, FileVault, Arrival), String> {
     let mut slots = open_slots(loaded)?;
     let store = RocksStore::open(&rocks::directory(&loaded.config.data))
-        .map_err(|e| format!("{}: {e}. The node stops", rocks::directory(&loaded.config.data).display()))?;
+        .map_err(|e| format!("{}: {e}", rocks::directory(&loaded.config.data).display()))?;
     let mut random = [0; 16];
     OsRng.fill_bytes(&mut random);
     // Before anything is counted, so that starting again and again does not wear the difference out.
     check_boot(&slots, &store)?;
-    let (cluster, enrolled) = (loaded.genesis.cluster_id(), loaded.config.data.join(STORE_ID));
-    if let Some(id) = read_store_id(&enrolled)? {
-        name_store(&store, cluster, loaded.me, id).await?;
-        // Only one store ever gets it: whoever loses that one is another node.
-        std::fs::remove_file(&enrolled).map_err(|e| format!("{}: {e}", enrolled.display()))?;
-    }
+    let cluster = loaded.genesis.cluster_id();
+    data.consume_store_id(&store, cluster, loaded.me).await?;
     let boot = open_store(&store, cluster, loaded.me, random).await?;
     slots.set_sequence(boot.counter).map_err(|e| e.to_string())?;
     let arrival = Arrival::new(&store, boot).map_err(|e| e.to_string())?;
     Ok((store, FileVault::new(slots).map_err(|e| e.to_string())?, arrival))
 }
 
-async fn serve(loaded: Loaded, host: Host, closing: &mut Option<Closing>) -> Result<(), String> {
+async fn serve(loaded: Loaded, data: &DataDirectory, host: Host, closing: &mut Option<Closing>) -> Result<(), String> {
     ClockId::CLOCK_BOOTTIME.now().map_err(|e| format!("this system has no CLOCK_BOOTTIME: {e}"))?;
     let hooks = open_all(&loaded.config.webhook)?;
-    let (store, vault, arrival) = open_core(&loaded).await?;
+    let (store, vault, arrival) = open_core(&loaded, data).await?;
     let boot = arrival.boot;
     *closing = Some(store.closing());
     let Loaded { config, genesis, identity, me, followed } = loaded;
@@ -314,6 +278,7 @@ async fn serve(loaded: Loaded, host: Host, closing: &mut Option<Closing>) -> Res
     let client_tls = tls::client_server_config(&identity).map_err(|e| e.to_string())?;
     let transport = Links::new(&identity, cluster, arrival, PeerBoots::new(store.clone()), known.clone());
     let transport = transport.map_err(|e| e.to_string())?;
+    let overrides = Arc::new(AddressOverrides::new(config.peer_addresses.clone()));
     let parts = Parts {
         me,
         identity,
@@ -321,7 +286,7 @@ async fn serve(loaded: Loaded, host: Host, closing: &mut Option<Closing>) -> Res
         boot,
         store,
         transport,
-        surroundings: System { host: Arc::new(host) },
+        surroundings: System { host: Arc::new(host), overrides },
         vault: Box::new(vault),
         timing: Timing::default(),
         usage_bytes: config.usage_log_max_mib << 20,

@@ -36,6 +36,8 @@ enum Command {
     Run(RunArgs),
     /// Check a node's configuration and files without starting it
     Check(CheckArgs),
+    /// Remove a write that a power cut tore from the end of the store's log (the node must be stopped)
+    Repair(ConfigArgs),
     /// Query a local node's health; exit 0 if it is healthy
     Health(ConfigArgs),
     /// Recover from a forked log (the nodes must be stopped)
@@ -217,8 +219,9 @@ fn work(command: Command) -> Result<String, String> {
             daemon::run(&args.config.config, args.ticket.as_deref()).map(|()| String::new())
         }
         Command::Check(args) => {
-            load_and_warn(&args.config.config).and_then(|_| daemon::check(&args.config.config, args.store))
+            load_and_warn(&args.config.config).and_then(|_| daemon::check(&args.config.config, args.store, warn))
         }
+        Command::Repair(args) => daemon::repair(&args.config),
         Command::Health(args) => daemon::ask_health(&args.config),
         Command::History(HistoryCommand::Export { config, out }) => split::export(&config.config, &out),
         Command::History(HistoryCommand::Adopt { config, file, confirm }) => {

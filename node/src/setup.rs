@@ -165,6 +165,7 @@ pub fn init(init: &Init<'_>) -> Result<String, String> {
         signing: SigningConfig::default(),
         audit: AuditConfig::default(),
         metrics: MetricsConfig::default(),
+        peer_addresses: BTreeMap::new(),
         webhook: Vec::new(),
     };
     let path = directory.join("symbolond.toml");

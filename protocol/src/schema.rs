@@ -181,6 +181,10 @@ pub mod private {
         PEER_BOOTS = b'p', peer_boot(node: NodeId => node.get().to_be_bytes());
         /// How far a peer was by its own signature, and in which boot.
         PEER_POSITIONS = b'P', peer_position(node: NodeId => node.get().to_be_bytes());
+        /// The store's latest finished boots: one.
+        LINEAGE = b'U', lineage();
+        /// The boot for which a peer is quarantined, if another store of that peer can end the quarantine.
+        REFUSED_BOOTS = b'u', refused_boot(node: NodeId => node.get().to_be_bytes());
         /// A sealed share record.
         SHARES = b's', share(key_id: &KeyId => key_id.as_bytes(), version: KeyVersion => version.get().to_be_bytes(), epoch: Epoch => epoch.get().to_be_bytes());
         /// This node's part in the attempt of an epoch: begun, or READY for a core.

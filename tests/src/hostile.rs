@@ -277,6 +277,7 @@ impl Hostile {
             state_version: STATE_VERSION,
             release: "hostile".to_owned(),
             entries: u64::MAX,
+            ..PeerHello::default()
         }
     }
 

@@ -151,6 +151,9 @@ pub trait Surroundings: Clone + Send + Sync + 'static {
         std::future::ready(Vec::new())
     }
 
+    /// Replaces peers' addresses with any that this node is configured to dial instead.
+    fn override_addresses(&self, _peers: &mut BTreeMap<NodeId, Member>) {}
+
     /// CPU time of the calling thread; zero if unknown.
     fn thread_time(&self) -> Duration {
         Duration::ZERO

@@ -39,6 +39,7 @@ pub fn hello(cluster: &ClusterId, arrival: Arrival) -> PeerHello {
         state_version: STATE_VERSION,
         release: env!("CARGO_PKG_VERSION").to_owned(),
         entries: arrival.entries,
+        lineage: encode(&arrival.lineage).into(),
     }
 }
 
@@ -57,7 +58,8 @@ pub fn check_hello(cluster: &ClusterId, theirs: &PeerHello) -> Result<Arrival, R
         );
         return Err(Refusal::new(ErrorCode::VersionUnknown, message));
     }
-    Ok(Arrival { boot: decode(&theirs.boot)?, entries: theirs.entries })
+    let lineage = if theirs.lineage.is_empty() { Default::default() } else { decode(&theirs.lineage)? };
+    Ok(Arrival { boot: decode(&theirs.boot)?, entries: theirs.entries, lineage })
 }
 
 /// The member with an identity.

@@ -21,6 +21,10 @@ mod queues;
 mod recent;
 #[cfg(feature = "rocksdb")]
 pub mod rocks;
+#[cfg(feature = "rocksdb")]
+pub mod torn;
+#[cfg(feature = "rocksdb")]
+mod wal;
 
 /// Key spaces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -3,7 +3,7 @@
 //! All columns share one write-ahead log. It is flushed and synced by one thread, so that callers who wait at the same time
 //! share one flush. A damaged log is refused: RocksDB's default would silently open with everything after the damage gone. A log
 //! that merely ends too early looks whole to RocksDB; the mark beside the store tells (`mark.rs`). So does a manifest
-//! (`manifest.rs`).
+//! (`manifest.rs`). A log whose last write is torn can be repaired (`torn.rs`).
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -22,6 +22,7 @@ use super::manifest::{self, Watch};
 use super::mark::{self, Mark};
 use super::queues::Queues;
 use super::recent::Recent;
+use super::torn::TornTail;
 use super::{Batch, COLUMNS, Change, Column, Store};
 use crate::sched::{DISK_SLICE, wish_slices};
 
@@ -72,14 +73,38 @@ impl Closing {
 fn fault(error: &rocksdb::Error) -> StoreFault {
     let advice = match error.kind() {
         ErrorKind::Corruption | ErrorKind::InvalidArgument => {
-            "; stored data is corrupt: the disk is failing, its files were changed, or a power loss tore the end \
-             of the log. Replace this node (`symbolon member replace`)"
+            "; stored data is corrupt: the disk is failing, or its files were changed. Replace this node (`symbolon member replace`)"
         }
         ErrorKind::IOError => "; check the disk: it may be full, mounted read-only or failing",
         _ => "",
     };
     StoreFault(format!("{error}{advice}"))
 }
+
+/// Why a store does not open, and whether it can be repaired.
+fn open_fault(directory: &Path, error: &rocksdb::Error) -> StoreFault {
+    if error.kind() != ErrorKind::Corruption {
+        return fault(error);
+    }
+    match TornTail::find(directory) {
+        Ok(None) => fault(error),
+        Ok(Some(tail)) => StoreFault(format!(
+            "{error}; there is {tail}, as a power cut leaves it, after the last write that is known to be synced. Remove \
+             it with `symbolond repair --config FILE`"
+        )),
+        Err(why) => StoreFault(format!("{}. It cannot be repaired: {why}", fault(error))),
+    }
+}
+
+/// The last write before any damage to the write-ahead log. Nothing on the disk changes.
+pub(super) fn last_intact_write(directory: &Path) -> Result<u64, rocksdb::Error> {
+    let mut options = options(false);
+    options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
+    Ok(DB::open_cf_descriptors_read_only(&options, directory, columns(), false)?.latest_sequence_number())
+}
+
+/// RocksDB's own diagnostic log, `LOG`, is rotated at this size.
+const INFO_LOG_BYTES: usize = 4 << 20;
 
 /// What was read lately is kept in memory up to so many bytes, for all columns together.
 const READ_BYTES: usize = 32 << 20;
@@ -157,6 +182,7 @@ fn options(is_new: bool) -> Options {
     // The flusher decides when the log reaches the disk; nothing is acknowledged before.
     options.set_manual_wal_flush(true);
     options.set_max_background_jobs(2);
+    options.set_max_log_file_size(INFO_LOG_BYTES);
     options.set_keep_log_file_num(2);
     options.set_db_write_buffer_size(WRITTEN_BYTES);
     // A start reads all of the log.
@@ -173,7 +199,8 @@ impl RocksStore {
         check_manifest(directory)?;
         let synced = mark::synced(directory).map_err(|e| StoreFault(e.to_string()))?;
         let is_new = synced == 0 || !directory.join("CURRENT").exists() || lacks_only_records(directory);
-        let db = DB::open_cf_descriptors(&options(is_new), directory, columns()).map_err(|e| fault(&e))?;
+        let db = DB::open_cf_descriptors(&options(is_new), directory, columns());
+        let db = db.map_err(|e| open_fault(directory, &e))?;
         check_tail(&db, synced)?;
         let notes = Notes::open(directory).map_err(|e| StoreFault(e.to_string()))?;
         let (queues, db) = (queues_of(&db)?, Arc::new(db));
@@ -200,7 +227,7 @@ impl RocksStore {
         check_manifest(directory)?;
         let synced = mark::synced(directory).map_err(|e| StoreFault(e.to_string()))?;
         let db = DB::open_cf_descriptors_read_only(&options(false), directory, columns(), false);
-        let db = db.map_err(|e| fault(&e))?;
+        let db = db.map_err(|e| open_fault(directory, &e))?;
         check_tail(&db, synced)?;
         // Nobody waits at the other end: what syncs is refused.
         let (flusher, _) = mpsc::channel();

@@ -328,7 +328,7 @@ impl Cluster {
         let boot = open_store(&store, self.genesis.cluster_id(), me, rng("boot").bytes()).await?;
         let mut arrival = Arrival::new(&store, boot).map_err(|e| e.to_string())?;
         if self.forgets_starts.load(Ordering::Relaxed) {
-            arrival = Arrival { boot: BootId { counter: boots << 32, ..boot }, entries: u64::MAX };
+            arrival = Arrival { boot: BootId { counter: boots << 32, ..boot }, entries: u64::MAX, ..arrival };
         }
         let transport = self.network.attach(me, arrival, life.clone(), store.clone());
         let entropy = rng("node");

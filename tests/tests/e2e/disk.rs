@@ -7,6 +7,7 @@ mod clock;
 mod erased;
 mod file;
 mod full;
+mod torn;
 
 use serde_json::Value;
 use symbolon_protocol::identity::PublicKey;

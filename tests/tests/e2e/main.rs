@@ -31,5 +31,6 @@ mod second_factor;
 mod shares;
 mod split;
 mod ssh;
+mod startup;
 mod story;
 mod tour;

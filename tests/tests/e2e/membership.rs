@@ -223,6 +223,7 @@ fn a_member_that_lost_its_disk_takes_no_part() {
     fs::remove_dir_all(fourth.directory.join("store")).unwrap();
     fs::remove_file(fourth.directory.join("store.synced")).unwrap();
     fs::remove_file(fourth.directory.join("slots")).unwrap();
+    fs::write(fourth.directory.join("store-id"), "07".repeat(16)).unwrap();
     fourth.start(None);
     wait_until("the node to say that its store is another", PATIENCE, || fourth.log().contains("another store"));
     let begin = Instant::now();

@@ -97,12 +97,15 @@ fn a_node_with_an_empty_store_cannot_vote() {
     cluster.start_node(3);
     assert_no_majority(&cluster, "store", Duration::from_secs(6));
 
-    // The same without the key slots, as after a disk that was replaced: nothing local tells that it was here before.
+    // The same without the key slots, and with a `store-id`: nothing local tells that it was here before.
     if cluster.runs(3) {
         cluster.kill(3);
     }
     let _ = fs::remove_dir_all(directory.join("store"));
-    let _ = fs::remove_file(directory.join("slots"));
+    for name in ["slots", "store.synced", "store.manifest"] {
+        let _ = fs::remove_file(directory.join(name));
+    }
+    fs::write(directory.join("store-id"), "07".repeat(16)).unwrap();
     cluster.start_node(3);
     assert_no_majority(&cluster, "disk", Duration::from_secs(15));
 

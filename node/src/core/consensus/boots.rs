@@ -3,6 +3,8 @@
 //! A boot counter that decreases, or repeats with other random bytes, means a restored store or a second process with
 //! the same identity. A later boot with fewer entries than the peer signed for means a store that was copied while
 //! running. Such a peer is quarantined durably, so restarting it until the counter is high enough does not help.
+//!
+//! The quarantine ends only when the peer returns with the store that this node last accepted, which its lineage shows.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -12,9 +14,11 @@ use symbolon_protocol::fresh::Position;
 use symbolon_protocol::id::{BootId, NodeId};
 use symbolon_protocol::schema::{private as schema, replicated};
 use symbolon_protocol::table::StoreFault;
+use symbolon_protocol::wire::encode;
 
+pub use super::lineage::Lineage;
 use crate::core::lock;
-use crate::store::{Column, Store};
+use crate::store::{Batch, Column, Store};
 
 /// The minimum interval between stored positions of a peer, unless one is urgent.
 const RECORD_INTERVAL_MS: u64 = 1_000;
@@ -26,6 +30,8 @@ pub struct Arrival {
     pub boot: BootId,
     /// The number of entries that it had applied at that boot.
     pub entries: u64,
+    /// The earlier boots of its store.
+    pub lineage: Lineage,
 }
 
 impl Arrival {
@@ -33,7 +39,8 @@ impl Arrival {
     pub fn new<S: Store>(store: &S, boot: BootId) -> Result<Self, StoreFault> {
         let last = store.last(Column::State, replicated::ROOTS)?;
         let index = last.and_then(|(key, _)| key.get(1..)?.try_into().ok()).map(u64::from_be_bytes);
-        Ok(Self { boot, entries: index.map_or(0, |index| index.saturating_add(1)) })
+        let lineage = store.read(Column::Private, &schema::lineage())?.unwrap_or_default();
+        Ok(Self { boot, entries: index.map_or(0, |index| index.saturating_add(1)), lineage })
     }
 }
 
@@ -152,11 +159,13 @@ impl<S: Store> PeerBoots<S> {
         self.check_boot(peer, arrival, before).await
     }
 
-    /// Quarantines a peer that lacks entries which it had acknowledged.
+    /// Quarantines a peer that lacks entries which it had acknowledged. This is permanent: its accepted store is at fault.
     pub(super) async fn quarantine(&self, peer: NodeId) -> Result<(), StoreFault> {
-        let Some(known) = self.known(peer)?.filter(|known| !known.quarantined) else { return Ok(()) };
-        tracing::error!(%peer, "peer quarantined: it lacks entries that it had acknowledged");
-        self.save(peer, PeerBoot { quarantined: true, ..known }).await
+        let Some(known) = self.known(peer)? else { return Ok(()) };
+        if !known.quarantined {
+            tracing::error!(%peer, "peer quarantined: it lacks entries that it had acknowledged");
+        }
+        self.save(peer, PeerBoot { quarantined: true, ..known }, None).await
     }
 
     fn known(&self, peer: NodeId) -> Result<Option<PeerBoot>, StoreFault> {
@@ -167,41 +176,61 @@ impl<S: Store> PeerBoots<S> {
         self.store.read(Column::Private, &schema::peer_position(peer))
     }
 
-    async fn save(&self, peer: NodeId, boot: PeerBoot) -> Result<(), StoreFault> {
-        self.store.put(Column::Private, &schema::peer_boot(peer), &boot)?;
+    /// `refused` is the boot that caused a quarantine which need not be permanent.
+    async fn save(&self, peer: NodeId, boot: PeerBoot, refused: Option<BootId>) -> Result<(), StoreFault> {
+        let mut batch = Batch::default();
+        batch.put(Column::Private, schema::peer_boot(peer), encode(&boot));
+        match refused {
+            Some(refused) => batch.put(Column::Private, schema::refused_boot(peer), encode(&refused)),
+            None => batch.remove(Column::Private, schema::refused_boot(peer)),
+        }
+        self.store.write(batch)?;
         self.store.sync().await
     }
 
+    /// Whether a quarantined peer has restarted with the store of its last accepted boot, and with all that it signed for.
+    /// An older copy lacks that boot, and an image taken during it left too few entries, whatever it has caught up since.
+    fn is_intact(&self, peer: NodeId, lineage: &Lineage, accepted: BootId) -> Result<bool, StoreFault> {
+        let Some(refused) = self.store.read(Column::Private, &schema::refused_boot(peer))? else { return Ok(false) };
+        let signed = self.position(peer)?.map_or(0, |position| position.entries);
+        // If the refused boot is one of this store's, the store was copied from a node that went on running.
+        Ok(lineage.entries_after(refused).is_none()
+            && lineage.entries_after(accepted).is_some_and(|entries| entries >= signed))
+    }
+
     async fn check_boot(&self, peer: NodeId, arrival: Arrival, before: Option<BootId>) -> Result<(), BootRefused> {
-        let (known, Arrival { boot, entries }) = (self.known(peer)?, arrival);
+        let (known, Arrival { boot, entries, lineage }) = (self.known(peer)?, arrival);
+        let highest = known.map_or(boot, |known| known.highest);
+        let is_rollback_of = |other: BootId| boot.counter <= other.counter && boot != other;
         let lost_entries =
             self.position(peer)?.is_some_and(|signed| signed.counter < boot.counter && entries < signed.entries);
-        let is_rollback_of = |other: BootId| boot.counter <= other.counter && boot != other;
-        let next = PeerBoot {
-            // A refused boot is not stored: with an equal counter it would replace the genuine one.
-            highest: known.map(|known| known.highest).filter(|highest| is_rollback_of(*highest)).unwrap_or(boot),
-            quarantined: known.is_some_and(|known| known.quarantined)
-                || before.is_some_and(is_rollback_of)
-                || lost_entries,
-        };
-        if known != Some(next) {
-            self.save(peer, next).await?;
-        }
-        if !next.quarantined && !known.is_some_and(|known| is_rollback_of(known.highest)) {
-            return Ok(());
-        }
-        if next.quarantined && !known.is_some_and(|known| known.quarantined) {
+        let is_rolled_back = before.is_some_and(is_rollback_of) || lost_entries || lineage.contradicts(highest);
+        let was_quarantined = known.is_some_and(|known| known.quarantined);
+
+        if is_rolled_back && !was_quarantined {
+            // A refused boot never becomes the highest: the genuine store is recognised by the last accepted one.
+            self.save(peer, PeerBoot { highest, quarantined: true }, Some(boot)).await?;
             tracing::error!(
-                peer = %peer, counter = boot.counter, highest = next.highest.counter,
+                peer = %peer, counter = boot.counter, highest = highest.counter,
                 "peer quarantined: it restarted with an older or empty store, or is running twice"
             );
         }
-        let message = format!(
-            "the store of node {peer} is older than one that it showed before (boot {} with {entries} entries after boot {}), \
-             or it runs twice",
-            boot.counter, next.highest.counter
-        );
-        Err(BootRefused::Refused(Refusal::new(ErrorCode::Quarantined, message)))
+        if is_rolled_back || is_rollback_of(highest) || (was_quarantined && !self.is_intact(peer, &lineage, highest)?) {
+            let message = format!(
+                "the store of node {peer} is older than one that it showed before (boot {} with {entries} entries after \
+                 boot {}), or it runs twice",
+                boot.counter, highest.counter
+            );
+            return Err(BootRefused::Refused(Refusal::new(ErrorCode::Quarantined, message)));
+        }
+        let accepted = PeerBoot { highest: boot, quarantined: false };
+        if known != Some(accepted) {
+            self.save(peer, accepted, None).await?;
+        }
+        if was_quarantined {
+            tracing::info!(%peer, counter = boot.counter, "peer readmitted: it restarted with its intact store");
+        }
+        Ok(())
     }
 }
 
@@ -214,7 +243,7 @@ mod tests {
     use crate::core::testing::{MemoryStore, node};
 
     fn arrival(counter: u64, entries: u64) -> Arrival {
-        Arrival { boot: BootId { counter, random: [1; 16] }, entries }
+        Arrival { boot: BootId { counter, random: [1; 16] }, entries, lineage: Lineage::default() }
     }
 
     fn position(counter: u64, applied: u64) -> Position {
@@ -233,6 +262,64 @@ mod tests {
         assert!(!greet(5, 99).await, "an image from before");
         assert!(!greet(6, 200).await, "for good");
         assert_eq!(boots.quarantined(&[node(2), node(3)]).unwrap(), [node(2)]);
+    }
+
+    /// The next boot of a store that its last boot left with so many entries.
+    fn restart(last: Arrival, entries: u64, random: u8) -> Arrival {
+        let boot = BootId { counter: last.boot.counter + 1, random: [random; 16] };
+        Arrival { boot, entries, lineage: last.lineage.after(last.boot, entries) }
+    }
+
+    async fn dial(boots: &PeerBoots<MemoryStore>, arrival: Arrival) -> bool {
+        boots.was_dialled(node(2), arrival, boots.highest(node(2)).unwrap()).await.is_ok()
+    }
+
+    /// A node that has accepted two boots of a peer, which signed for 100 entries in the second.
+    async fn after_two_boots() -> (PeerBoots<MemoryStore>, Arrival, Arrival) {
+        let (boots, first) = (PeerBoots::new(MemoryStore::default()), arrival(1, 0));
+        let second = restart(first, 10, 1);
+        assert!(dial(&boots, first).await && dial(&boots, second).await);
+        boots.note(&position(2, 99), &PositionThrottle::default(), (0, true)).unwrap();
+        (boots, first, second)
+    }
+
+    #[tokio::test]
+    async fn only_the_intact_store_ends_a_quarantine() {
+        for copy in ["empty", "older", "image"] {
+            let (boots, first, second) = after_two_boots().await;
+            let mut bad = match copy {
+                "empty" => Arrival { boot: BootId { counter: 1, random: [7; 16] }, ..arrival(1, 0) },
+                "older" => restart(first, 10, 7),
+                _ => restart(second, 99, 7),
+            };
+            for _ in 0..20 {
+                assert!(!dial(&boots, bad).await, "{copy}: {bad:?}");
+                bad = restart(bad, 500, 7);
+            }
+            assert_eq!(boots.quarantined(&[node(2)]).unwrap(), [node(2)], "{copy}");
+            assert!(dial(&boots, restart(restart(second, 100, 1), 100, 1)).await, "{copy}");
+            assert_eq!(boots.quarantined(&[node(2)]).unwrap(), [], "{copy}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_quarantine_is_permanent_once_a_copy_was_accepted() {
+        let (boots, _, original) = after_two_boots().await;
+        let clone = restart(original, 100, 7);
+        assert!(dial(&boots, clone).await && !dial(&boots, original).await);
+        for next in [clone, restart(clone, 200, 7), restart(restart(original, 200, 1), 200, 1)] {
+            assert!(!dial(&boots, next).await, "{next:?}");
+        }
+
+        let (boots, _, second) = after_two_boots().await;
+        boots.quarantine(node(2)).await.unwrap();
+        assert!(!dial(&boots, restart(second, 100, 1)).await, "it lost acknowledged entries");
+    }
+
+    #[tokio::test]
+    async fn restarts_in_isolation_do_not_hide_a_rollback() {
+        let (boots, first, _) = after_two_boots().await;
+        assert!(!dial(&boots, restart(restart(first, 100, 7), 100, 7)).await);
     }
 
     #[test]

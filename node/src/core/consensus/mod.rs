@@ -10,6 +10,7 @@ pub(crate) mod bootstrap;
 mod election;
 pub(crate) mod inbound;
 pub(crate) mod lease;
+mod lineage;
 pub(crate) mod members;
 mod monitor;
 pub(crate) mod peers;

@@ -5,6 +5,7 @@ use symbolon_protocol::schema::private as schema;
 use symbolon_protocol::wire::{decode, encode};
 
 use super::adopt::{Adoption, read_adoption, text};
+use super::boots::Arrival;
 use super::snapshot::SnapshotStore;
 use crate::store::{Batch, Column, Store};
 
@@ -54,6 +55,10 @@ pub async fn open_store<S: Store>(
         _ => {}
     }
     SnapshotStore::new(store.clone()).finish_install().map_err(text)?;
+    if let Some(previous) = store.read(Column::Private, &schema::boot()).map_err(text)? {
+        let Arrival { entries, lineage, .. } = Arrival::new(store, previous).map_err(text)?;
+        batch.put(Column::Private, schema::lineage(), encode(&lineage.after(previous, entries)));
+    }
     let boot = BootId { counter: last_boot(store)?.saturating_add(1), random };
     batch.put(Column::Private, schema::boot(), encode(&boot));
     store.write(batch).map_err(text)?;

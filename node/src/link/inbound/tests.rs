@@ -92,7 +92,7 @@ impl Listening {
         let limits = AcceptLimits { max_connections: 64, max_per_ip: 64, handshake_timeout: PATIENCE };
         let connections = rpc_serve::incoming(listener, acceptor, limits);
         let desk = Desk::new(answers);
-        let arrival = Arrival { boot: BootId { counter: 1, random: [1; 16] }, entries: 0 };
+        let arrival = Arrival { boot: BootId { counter: 1, random: [1; 16] }, entries: 0, lineage: Default::default() };
         let service = PeerService::server(peers.clone(), genesis.cluster_id(), arrival, desk.clone());
         tokio::spawn(rpc_serve::server().add_service(service).serve_with_incoming(connections));
         Self { address, desk, peers }
@@ -104,7 +104,8 @@ impl Listening {
         let mut client = PeerClient::new(rpc_serve::channel(self.address.to_string(), config, PATIENCE))
             .max_decoding_message_size(FRAME_BYTES);
         let (frames, outgoing) = mpsc::channel(16);
-        let arrival = Arrival { boot: BootId { counter: 1, random: [number; 16] }, entries: 0 };
+        let arrival =
+            Arrival { boot: BootId { counter: 1, random: [number; 16] }, entries: 0, lineage: Default::default() };
         let greeting = Frame { hello: Some(hello(&genesis().cluster_id(), arrival)), items: Vec::new() };
         frames.send(greeting).await.unwrap();
         let outgoing = ReceiverStream::new(outgoing);

@@ -58,7 +58,29 @@ async fn stores(world: &Keyed) -> Result<(), String> {
         world.cluster.trace.note("store", format!("{store:?}").as_bytes());
         meet(world, store).await.map_err(|why| format!("{store:?}: {why}"))?;
     }
+    mount_late(world).await.map_err(|why| format!("a late mount: {why}"))?;
     restore_image(world).await.map_err(|why| format!("an image: {why}"))
+}
+
+/// A node starts once without its disk, and then with it.
+async fn mount_late(world: &Keyed) -> Result<(), String> {
+    let (cluster, victim) = (&world.cluster, world.any_member()?);
+    let intact = cluster.crash(victim).await?;
+    cluster.restart(victim, Remains::default()).await?;
+    until_quarantined(cluster, victim, "the others to quarantine an empty store").await?;
+    drop(cluster.crash(victim).await?);
+    cluster.restart(victim, intact).await?;
+    cluster.until("the intact store to be readmitted", Cluster::is_well).await?;
+    world.sign_through(&[victim], b"with the intact store").await
+}
+
+async fn until_quarantined(cluster: &Cluster, victim: NodeId, what: &'static str) -> Result<(), String> {
+    let others = cluster.others(&[victim]);
+    let found = |cluster: &Cluster| {
+        let mut quarantined = others.iter().map(|on| cluster.quarantines(*on, victim));
+        quarantined.try_fold(true, |all, one| Ok(all && one?))
+    };
+    cluster.until(what, found).await
 }
 
 async fn meet(world: &Keyed, store: Store) -> Result<(), String> {
@@ -133,11 +155,7 @@ async fn restore_image(world: &Keyed) -> Result<(), String> {
     drop(cluster.crash(victim).await?);
     cluster.dismiss(victim);
     cluster.restart(victim, image).await?;
-    let found = |cluster: &Cluster| {
-        let mut quarantined = others.iter().map(|on| cluster.quarantines(*on, victim));
-        quarantined.try_fold(true, |all, one| Ok(all && one?))
-    };
-    cluster.until("the others to quarantine an image of a node that ran", found).await?;
+    until_quarantined(cluster, victim, "the others to quarantine an image of a node that ran").await?;
     cluster.until("the others to be well", Cluster::is_well).await?;
     replace(world, victim, on).await
 }

@@ -237,7 +237,7 @@ async fn a_malformed_reply_counts_as_unreachable() {
 async fn a_peer_that_lost_acknowledged_entries_is_quarantined() {
     let mut peer_2 = peer(&Answer::Success);
     let boots = peer_2.network.boots.clone();
-    let arrival = Arrival { boot: BootId { counter: 1, random: [1; 16] }, entries: 0 };
+    let arrival = Arrival { boot: BootId { counter: 1, random: [1; 16] }, entries: 0, lineage: Default::default() };
     boots.dialled_us(node(2), arrival).await.unwrap();
     send(&mut peer_2, append(Some(id(5, 3)), 4..=6)).await.unwrap();
     peer_2.network.transport = peer(&Answer::Conflict).network.transport;

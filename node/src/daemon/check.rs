@@ -1,0 +1,113 @@
+//! `symbolond check` and `symbolond repair`, for a node that is not running.
+
+use std::collections::BTreeSet;
+use std::net::ToSocketAddrs as _;
+use std::path::Path;
+
+use symbolon_protocol::state::{members, records};
+
+use super::data::DataDirectory;
+use super::{check_boot, day_ms, open_slots, seal_key};
+use crate::core::audit::Auditing;
+use crate::core::audit::examine::Examiner;
+use crate::examine::examine;
+use crate::load::{Loaded, load};
+use crate::seal::FileVault;
+use crate::store::StateTables;
+use crate::store::rocks::{self, RocksStore};
+use crate::store::torn::TornTail;
+use crate::webhook::config::open_all;
+
+/// Reports what would keep a node from starting; `whole` also reads the whole store. Lesser problems go to `warn`.
+///
+/// # Errors
+/// The first thing that would fail.
+pub fn check(path: &Path, whole: bool, warn: impl Fn(&str)) -> Result<String, String> {
+    let data = DataDirectory::inspect(path)?;
+    let loaded = load(path, None)?;
+    for (key, bind) in loaded.config.listeners() {
+        std::net::TcpListener::bind(bind).map_err(|e| format!("{key} = \"{bind}\": {e}"))?;
+    }
+    open_all(&loaded.config.webhook)?;
+    let member = loaded.members().get(&loaded.me).ok_or("this node is not a member")?;
+    let own = [("peer", &member.peer_address), ("client", &member.client_address)];
+    let own = own.map(|(what, address)| (format!("the advertised {what} address"), address));
+    let overrides = loaded.config.peer_addresses.iter().map(|(name, to)| (format!("peer_addresses.{name}:"), to));
+    // A node starts without DNS, which may be down while the host boots.
+    for (what, address) in own.into_iter().chain(overrides) {
+        if let Err(error) = address.to_socket_addrs() {
+            warn(&format!("{what} {address} does not resolve: {error}"));
+        }
+    }
+    if loaded.config.health_socket.as_os_str().len() > 100 {
+        return Err(format!("health_socket {} is too long for a Unix socket", loaded.config.health_socket.display()));
+    }
+    tracing_subscriber::EnvFilter::try_new(&loaded.config.log_filter).map_err(|e| format!("log_filter: {e}"))?;
+    let found = match (data.is_new, whole) {
+        (true, _) => seal_key(&loaded.config).map(|_| String::new())?,
+        (false, false) => open_slots(&loaded).map(|_| String::new())?,
+        (false, true) => format!(". {}", check_store(&loaded)?),
+    };
+    check_override_names(&loaded)?;
+    Ok(format!(
+        "node {} ({}) of cluster {} {}: configuration, identity, genesis, seal and addresses are in order{found}",
+        loaded.me,
+        member.name,
+        loaded.genesis.name,
+        loaded.genesis.cluster_id()
+    ))
+}
+
+/// Former members pass, so that a forgotten override does not keep the node from starting.
+fn check_override_names(loaded: &Loaded) -> Result<(), String> {
+    let mut unknown: BTreeSet<&str> = loaded.config.peer_addresses.keys().map(String::as_str).collect();
+    for member in loaded.genesis.members.values().chain(loaded.members().values()) {
+        unknown.remove(member.name.as_str());
+    }
+    // Only the store knows the members that joined later.
+    if !unknown.is_empty() && rocks::directory(&loaded.config.data).exists() {
+        let tables = StateTables(read_store(loaded)?);
+        let current = records::members(&tables).map_err(|e| e.to_string())?.into_values().map(|member| member.name);
+        let former = members::departed(&tables).map_err(|e| e.to_string())?.into_values().map(|member| member.name);
+        for name in current.chain(former) {
+            unknown.remove(name.as_str());
+        }
+    }
+    unknown.first().map_or(Ok(()), |name| Err(format!("peer_addresses.{name}: no member of the cluster has this name")))
+}
+
+fn read_store(loaded: &Loaded) -> Result<RocksStore, String> {
+    let directory = rocks::directory(&loaded.config.data);
+    RocksStore::open_read_only(&directory).map_err(|e| format!("{}: {e}", directory.display()))
+}
+
+fn check_store(loaded: &Loaded) -> Result<String, String> {
+    let slots = open_slots(loaded)?;
+    let store = read_store(loaded)?;
+    check_boot(&slots, &store)?;
+    let vault = FileVault::new(slots).map_err(|e| e.to_string())?;
+    let removable_ms = Auditing::from(&loaded.config.audit).removable_ms(day_ms());
+    let examiner = Examiner { store: &store, genesis: &loaded.genesis, vault: &vault, me: loaded.me, removable_ms };
+    examine(&examiner).map_err(|what| format!("{}: {what}", rocks::directory(&loaded.config.data).display()))
+}
+
+/// Cuts a torn write off the end of the store's write-ahead log, and keeps a copy of it.
+///
+/// # Errors
+/// When the store has other damage, or acknowledged writes would be lost. The store is then unchanged.
+pub fn repair(path: &Path) -> Result<String, String> {
+    if DataDirectory::inspect(path)?.is_new {
+        return Ok("nothing to repair: this node has no store yet".to_owned());
+    }
+    let loaded = load(path, None)?;
+    // Its lock keeps the node from running meanwhile.
+    let slots = open_slots(&loaded)?;
+    let opens = || check_boot(&slots, &read_store(&loaded)?);
+    let Err(fault) = opens() else { return Ok("nothing to repair: the store opens".to_owned()) };
+    let Ok(Some(tail)) = TornTail::find(&rocks::directory(&loaded.config.data)) else {
+        return Err(format!("nothing was changed: {fault}"));
+    };
+    let kept = tail.cut(opens)?;
+    let kept: Vec<String> = kept.iter().map(|path| path.display().to_string()).collect();
+    Ok(format!("removed {tail}, and kept a copy in {}. Start the node", kept.join(", ")))
+}
