@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use rand_core::{OsRng, RngCore as _};
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::id::NodeId;
+use symbolon_protocol::readiness::CAUSE;
 use symbolon_rpc::{convert, v1};
 
 use crate::client::Client;
@@ -154,6 +155,8 @@ impl<'a> Failover<'a> {
         match refusal.code {
             ErrorCode::BadCertificate => refusal.with("node", Detail::Text(link.name(self.client.trust()))),
             ErrorCode::RequestExpired | ErrorCode::RequestNotYetValid => match link.ahead_ms() {
+                // The node has named another cause, and the clocks agree.
+                Some(-999..=999) if refusal.details.contains_key(CAUSE) => refusal,
                 Some(ahead_ms) => with_clocks(refusal, &link.label(self.client.trust()), ahead_ms),
                 None => refusal,
             },

@@ -59,6 +59,7 @@ mod members;
 mod pipeline;
 mod policies;
 mod query;
+mod readiness;
 mod registry;
 mod request;
 mod retry;

@@ -15,6 +15,7 @@ use symbolon_protocol::limits;
 use symbolon_protocol::sign::arithmetic::Backend;
 
 use crate::core::audit::Auditing;
+use crate::core::types::Timing;
 use crate::webhook::config::WebhookConfig;
 
 /// How shares are sealed.
@@ -147,6 +148,9 @@ pub struct Config {
     /// Size at which the usage log stops this node from signing, MiB.
     #[serde(default = "default_usage_mib")]
     pub usage_log_max_mib: u64,
+    /// The longest expected round trip between two nodes, milliseconds. Raft's timeouts follow from it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_round_trip_ms: Option<u64>,
     /// Form of the logs.
     #[serde(default = "default_log_format")]
     pub log_format: LogFormat,
@@ -243,6 +247,10 @@ impl Config {
                 return Err(fail(format!("{key} = 0 is invalid: it must be at least 1")));
             }
         }
+        if let Some(ms) = config.max_round_trip_ms.filter(|ms| !Timing::ROUND_TRIP_MS.contains(ms)) {
+            let (least, most) = Timing::ROUND_TRIP_MS.into_inner();
+            return Err(fail(format!("max_round_trip_ms = {ms} is invalid: it must be from {least} to {most}")));
+        }
         if config.audit.every_seconds == 0 || config.audit.retention_days == Some(0) {
             return Err(fail("audit.every_seconds and audit.retention_days must be at least 1".to_owned()));
         }
@@ -285,6 +293,12 @@ impl Config {
         let required = [&mut self.genesis, &mut self.identity, &mut self.data, &mut self.health_socket];
         let optional = [&mut self.seal_key, &mut self.passphrase_file, &mut self.ticket].into_iter().flatten();
         required.into_iter().chain(optional).chain(self.webhook.iter_mut().flat_map(WebhookConfig::paths))
+    }
+
+    /// The timeouts for the configured round trip.
+    #[must_use]
+    pub fn timing(&self) -> Timing {
+        self.max_round_trip_ms.map(Duration::from_millis).map_or_else(Timing::default, Timing::for_round_trip)
     }
 
     /// Settings that are valid but probably not meant.
@@ -344,6 +358,16 @@ mod tests {
     fn unknown_keys_are_refused_by_name() {
         let error = load(&format!("{GOOD}speed = 3\n")).unwrap_err().to_string();
         assert!(error.contains("speed"), "{error}");
+    }
+
+    #[test]
+    fn the_round_trip_sets_the_election_timeout_within_limits() {
+        let election = |line: &str| load(&format!("{GOOD}{line}\n")).map(|config| config.timing().election.as_millis());
+        assert_eq!((election("").unwrap(), election("max_round_trip_ms = 600").unwrap()), (600, 900));
+        for wrong in ["199", "601", "-1", "\"1s\""] {
+            let error = election(&format!("max_round_trip_ms = {wrong}")).unwrap_err().to_string();
+            assert!(error.contains("max_round_trip_ms") || error.contains("line 7"), "{error}");
+        }
     }
 
     #[test]

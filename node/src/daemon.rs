@@ -6,10 +6,12 @@ mod dev;
 mod overrides;
 
 use std::collections::BTreeMap;
+use std::future::{Ready, ready};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use futures::future::BoxFuture;
 use nix::sys::time::TimeValLike as _;
 use nix::time::ClockId;
 use rand_core::{OsRng, RngCore as _};
@@ -31,7 +33,7 @@ use self::overrides::AddressOverrides;
 use crate::config::{Config, LogFormat, SealMethod};
 use crate::core::consensus::boots::{Arrival, PeerBoots};
 use crate::core::consensus::store_identity::{last_boot, open_store};
-use crate::core::types::{EntryBytes, Lane, LeaderId, OutcomeBytes, Surroundings, Timing};
+use crate::core::types::{EntryBytes, Lane, LeaderId, OutcomeBytes, Surroundings};
 use crate::core::{Core, Parts};
 use crate::harden::harden_process;
 use crate::host::Host;
@@ -41,6 +43,7 @@ use crate::link::outbound::Links;
 use crate::load::{Loaded, load};
 use crate::ports::ports;
 use crate::seal::{FileVault, KeyFile, PassphraseSource, SEAL_PARAMS_FILE, SealKey, SlotFile};
+use crate::serve::metrics::Page;
 use crate::serve::{client::ClientService, health, metrics};
 use crate::store::rocks::{self, Closing, RocksStore};
 use crate::webhook::Sender;
@@ -288,7 +291,7 @@ async fn serve(loaded: Loaded, data: &DataDirectory, host: Host, closing: &mut O
         transport,
         surroundings: System { host: Arc::new(host), overrides },
         vault: Box::new(vault),
-        timing: Timing::default(),
+        timing: config.timing(),
         usage_bytes: config.usage_log_max_mib << 20,
         backend: config.signing.backend.into(),
         state_version: STATE_VERSION,
@@ -317,6 +320,9 @@ async fn serve(loaded: Loaded, data: &DataDirectory, host: Host, closing: &mut O
         .serve_with_incoming(incoming(clients, TlsAcceptor::from(client_tls), limits));
     health::serve(config.health_socket.clone(), health_of(core.clone()))
         .map_err(|e| format!("{}: {e}", config.health_socket.display()))?;
+    let ready_socket = health::ready_socket(&config.health_socket);
+    health::serve(ready_socket.clone(), readiness_of(core.clone()))
+        .map_err(|e| format!("{}: {e}", ready_socket.display()))?;
     if let Some(listener) = asked {
         serve_metrics(listener, core.clone(), config.metrics.key_series)?;
     }
@@ -335,6 +341,7 @@ async fn serve(loaded: Loaded, data: &DataDirectory, host: Host, closing: &mut O
     };
     core.shutdown().await;
     let _ = std::fs::remove_file(&config.health_socket);
+    let _ = std::fs::remove_file(&ready_socket);
     let _ = std::fs::remove_file(config.data.join("pid"));
     tracing::info!(node = %me, "symbolond stopping");
     result
@@ -347,9 +354,14 @@ fn serve_metrics(listener: TcpListener, core: Daemon, key_series: usize) -> Resu
     if !address.ip().is_loopback() {
         tracing::warn!(%address, "serving metrics unencrypted on a non-loopback address; they include key and node names");
     }
-    tokio::spawn(metrics::serve(listener, move || {
+    tokio::spawn(metrics::serve(listener, move |page| {
         let core = core.clone();
-        async move { core.series(key_series).await.ok() }
+        async move {
+            match page {
+                Page::Metrics => core.series(key_series).await.map_err(|_| "the node stops\n".to_owned()),
+                Page::Ready => readiness(core).await.map(|text| text + "\n").map_err(|text| text + "\n"),
+            }
+        }
     }));
     Ok(())
 }
@@ -358,7 +370,7 @@ async fn bind(address: &str) -> Result<TcpListener, String> {
     TcpListener::bind(address).await.map_err(|e| format!("{address}: {e}"))
 }
 
-fn health_of(core: Daemon) -> impl Fn() -> Result<String, String> + Send + 'static {
+fn health_of(core: Daemon) -> impl Fn() -> Ready<health::Answer> + Send + 'static {
     move || {
         let text = format!(
             "node {} applied {} leader {}",
@@ -366,8 +378,19 @@ fn health_of(core: Daemon) -> impl Fn() -> Result<String, String> + Send + 'stat
             core.applied_index().map_or_else(|| "nothing".to_owned(), |index| index.to_string()),
             core.believable_leader().map_or_else(|| "unknown".to_owned(), |leader| leader.to_string())
         );
-        if core.believable_leader().is_some() && core.applied_index().is_some() { Ok(text) } else { Err(text) }
+        ready(if core.believable_leader().is_some() && core.applied_index().is_some() { Ok(text) } else { Err(text) })
     }
+}
+
+fn readiness_of(core: Daemon) -> impl Fn() -> BoxFuture<'static, health::Answer> + Send + 'static {
+    move || Box::pin(readiness(core.clone()))
+}
+
+/// `ready`, or one line for each cause.
+async fn readiness(core: Daemon) -> health::Answer {
+    let causes = core.readiness().await.map_err(|refusal| refusal.message)?;
+    let lines: Vec<String> = causes.iter().map(|cause| cause.to_warning()).collect();
+    if lines.is_empty() { Ok("ready".to_owned()) } else { Err(lines.join("\n")) }
 }
 
 /// Asks a node on this machine how it is.
@@ -376,6 +399,18 @@ fn health_of(core: Daemon) -> impl Fn() -> Result<String, String> + Send + 'stat
 /// What is wrong.
 pub fn ask_health(path: &Path) -> Result<String, String> {
     let config = Config::load(path).map_err(|e| e.to_string())?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|e| e.to_string())?;
-    runtime.block_on(health::ask(&config.health_socket))
+    block_on(health::ask(&config.health_socket))
+}
+
+/// Asks a node on this machine whether it can serve requests.
+///
+/// # Errors
+/// The causes for which it cannot.
+pub fn ask_ready(path: &Path) -> Result<String, String> {
+    let config = Config::load(path).map_err(|e| e.to_string())?;
+    block_on(health::ask_ready(&config.health_socket))
+}
+
+fn block_on(asking: impl Future<Output = health::Answer>) -> health::Answer {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|e| e.to_string())?.block_on(asking)
 }

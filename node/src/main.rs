@@ -40,6 +40,8 @@ enum Command {
     Repair(ConfigArgs),
     /// Query a local node's health; exit 0 if it is healthy
     Health(ConfigArgs),
+    /// Ask a local node whether it can serve requests; exit 0 if it can, and name the causes if not
+    Ready(ConfigArgs),
     /// Recover from a forked log (the nodes must be stopped)
     #[command(subcommand)]
     History(HistoryCommand),
@@ -223,6 +225,7 @@ fn work(command: Command) -> Result<String, String> {
         }
         Command::Repair(args) => daemon::repair(&args.config),
         Command::Health(args) => daemon::ask_health(&args.config),
+        Command::Ready(args) => daemon::ask_ready(&args.config),
         Command::History(HistoryCommand::Export { config, out }) => split::export(&config.config, &out),
         Command::History(HistoryCommand::Adopt { config, file, confirm }) => {
             split::adopt(&config.config, &file, confirm)

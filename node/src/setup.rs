@@ -156,6 +156,7 @@ pub fn init(init: &Init<'_>) -> Result<String, String> {
         passphrase_file: init.passphrase_file.as_deref().map(|f| std::path::absolute(f).unwrap_or_else(|_| f.into())),
         ticket: None,
         health_socket: "health.sock".into(),
+        max_round_trip_ms: None,
         max_connections: 4096,
         max_connections_per_address: 1024,
         max_requests: 1024,

@@ -13,7 +13,7 @@
 //!    it gets new shares; [`group`]: the groups that all of this runs in; [`dealing`]: how a node drives it, and erases shares.
 //! 5. [`sign`], [`blame`], [`contribute`], [`release`], [`fresh`], [`usage`]: how a signature comes about, and who broke the rules.
 //! 6. [`audit`]: what is kept of the history, and how it is proved to others; [`ceremony`]: what is left of a key ceremony.
-//! 7. [`events`]: what operators and their tools are told.
+//! 7. [`events`], [`readiness`]: what operators and their tools are told.
 //! 8. [`peer`]: what nodes say to each other; [`ballot`]: who leads them.
 
 #[macro_use]
@@ -46,6 +46,7 @@ pub mod payload;
 pub mod peer;
 pub mod policy;
 pub mod pop;
+pub mod readiness;
 pub mod redistribute;
 mod regulars;
 pub mod release;

@@ -193,6 +193,14 @@ pub const CLIENT_ORDERS: u32 = 100;
 pub const PEER_FAULTS: u32 = 100;
 /// A node whose state time is further behind its own clock than this is not fresh, milliseconds.
 pub const STATE_BEHIND_MS: u64 = 90_000;
+/// A node whose state time is further ahead of its own clock than this is not ready, milliseconds.
+pub const STATE_AHEAD_MS: u64 = 30_000;
+/// The longest forward step of a clock that is not a jump, milliseconds.
+pub const CLOCK_STEP_MS: u64 = 600_000;
+/// The longest jump that a node follows unconfirmed, because its machine may have been paused, milliseconds.
+pub const CLOCK_PAUSE_MS: u64 = 24 * 3_600_000;
+/// How long such a jump must last first, milliseconds.
+pub const CLOCK_SETTLE_MS: u64 = 300_000;
 /// A node raises an alarm about the positions of one voter at most once in this time, milliseconds.
 pub const ALARM_MS: u64 = 60_000;
 /// Withdrawals that a node remembers until its state holds what became of them.

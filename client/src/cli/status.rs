@@ -1,18 +1,40 @@
 //! `symbolon status`.
 
+use std::time::{Duration, Instant};
+
+use symbolon_client::Client;
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::fresh::LeaseView;
+use symbolon_protocol::state::view::StatusView;
+
 use super::context::{Context, DEADLINE, node_names};
 use super::operation::told;
-use super::out::Done;
+use super::out::{Done, Out, Stop};
 use super::{json, parse};
 
 const KEY_HEADINGS: [&str; 11] =
     ["KEY", "VERSION", "STATE", "NEEDED", "HOLDERS", "USABLE", "MARGIN", "EPOCH", "AGE", "STALE", "OPEN EPOCHS"];
 
+/// How long the cluster may be unready before `status` fails: long enough for an election.
+const GRACE: Duration = Duration::from_secs(3);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
+
+/// Shows one node's view, and fails only if no endpoint is ready: a degraded cluster still works.
 pub(crate) async fn run(context: &Context) -> Done {
-    let client = context.client(DEADLINE).await?;
-    let (status, lease) = client.status_and_lease().await?;
-    let document = json::Status::new(&client, &status, &lease);
-    let out = &context.out;
+    let (client, started) = (context.client(DEADLINE).await?, Instant::now());
+    loop {
+        let (status, lease) = client.status_and_lease().await?;
+        let works = status.causes().is_empty() || client.ready_node().await?.is_some_and(|node| node != status.asked);
+        if works || started.elapsed() >= GRACE.min(client.deadline()) {
+            show(&context.out, &client, &status, &lease)?;
+            return if works { Ok(()) } else { Err(Stop::Told(ErrorCode::Unreachable.row().exit)) };
+        }
+        tokio::time::sleep(RETRY_DELAY).await;
+    }
+}
+
+fn show(out: &Out, client: &Client, status: &StatusView, lease: &LeaseView) -> Done {
+    let document = json::Status::new(client, status, lease);
     if out.is_json() {
         return out.json(&document);
     }
@@ -26,7 +48,7 @@ pub(crate) async fn run(context: &Context) -> Done {
     ))?;
     if lease.staleness_ms.is_some() {
         let age = lease.age_ms.map_or_else(|| "none".to_owned(), |age| format!("{age} ms old"));
-        let counted = node_names(&client, &lease.counted.iter().copied().collect::<Vec<_>>()).join(", ");
+        let counted = node_names(client, &lease.counted.iter().copied().collect::<Vec<_>>()).join(", ");
         let fresh = if lease.fresh { "fresh" } else { "not fresh" };
         out.line(&format!("{asked} is {fresh}: evidence {age}, counting {counted}; {} needed", lease.needed))?;
     }
@@ -73,8 +95,8 @@ pub(crate) async fn run(context: &Context) -> Done {
         if number == 0 {
             out.line("")?;
         }
-        let why = json::Cause::new(&client, running.trigger).words();
-        out.line(&format!("key {} version {}, {why}: {}", running.key, running.version, told(&client, running)))?;
+        let why = json::Cause::new(client, running.trigger).words();
+        out.line(&format!("key {} version {}, {why}: {}", running.key, running.version, told(client, running)))?;
     }
     for warning in &status.warnings {
         out.warn(warning);

@@ -11,14 +11,16 @@ use tokio::sync::{Notify, mpsc, watch};
 use super::api::Api;
 use super::audit::Audit;
 use super::audit::history::History;
-use super::consensus::Consensus;
+use super::clock::Clock;
 use super::consensus::raft_state::{Event, StateMachine};
 use super::consensus::records::Records;
+use super::consensus::{Consensus, clock_watch};
 use super::context::NodeContext;
 use super::dealing::Dealing;
 use super::health::Health;
 use super::holder::usage::UsageLog;
 use super::holder::{Holder, shares};
+use super::timing::RoundTrips;
 use super::types::{Platform, Surroundings as _};
 use super::{Parts, StartError};
 use crate::metrics::Counters;
@@ -46,8 +48,10 @@ impl<P: Platform> Components<P> {
             state_version: parts.state_version,
             store: parts.store.clone(),
             counters: Counters::new(parts.surroundings.now_ms()),
+            clock: Arc::new(Clock::new(parts.surroundings.clone())),
             surroundings: parts.surroundings,
             timing: parts.timing,
+            round_trips: Arc::new(RoundTrips::new(&parts.timing)),
             revisions: Arc::default(),
             wake: Notify::new(),
             fatal: watch::Sender::new(None),
@@ -72,6 +76,8 @@ impl<P: Platform> Components<P> {
 
         node.consensus.reconfiguration.follow_membership()?;
         P::spawn(Arc::clone(&node).dispatch(events));
+        P::spawn(Arc::clone(&node.consensus.replica).send_heartbeats());
+        P::spawn(clock_watch::run(Arc::clone(&node.consensus.replica)));
         P::spawn(Arc::clone(&node.consensus.lease).run());
         P::spawn(Arc::clone(&node.dealing.reconciler).survey());
         P::spawn(Arc::clone(&node.dealing.attempts).run());

@@ -14,6 +14,8 @@ use symbolon_protocol::state::records::{self, ClientRecord, ClusterRecord, KeyRe
 use symbolon_protocol::table::{StoreFault, read};
 use tokio::sync::{Notify, watch};
 
+use super::clock::Clock;
+use super::timing::RoundTrips;
 use super::types::{Platform, Surroundings, Timing};
 use crate::metrics::Counters;
 use crate::store::StateTables;
@@ -29,7 +31,9 @@ pub(crate) struct NodeContext<P: Platform> {
     pub(crate) state_version: u32,
     pub(crate) store: P::Store,
     pub(crate) surroundings: P::Surroundings,
+    pub(crate) clock: Arc<Clock<P::Surroundings>>,
     pub(crate) timing: Timing,
+    pub(crate) round_trips: Arc<RoundTrips>,
     pub(crate) counters: Counters,
     /// Tells caches when the tables have changed.
     pub(crate) revisions: Arc<Revisions>,
@@ -57,7 +61,7 @@ impl<P: Platform> NodeContext<P> {
     }
 
     pub(crate) fn now_ms(&self) -> u64 {
-        self.surroundings.now_ms()
+        self.clock.now_ms()
     }
 
     pub(crate) fn boot_ms(&self) -> u64 {

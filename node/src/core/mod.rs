@@ -17,6 +17,7 @@
 
 mod api;
 pub mod audit;
+mod clock;
 mod components;
 pub(crate) mod consensus;
 mod context;
@@ -28,6 +29,7 @@ mod paths;
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "tests")]
 pub(crate) mod testing;
+mod timing;
 pub mod types;
 
 use std::pin::pin;
@@ -47,6 +49,7 @@ use symbolon_protocol::id::{ClusterId, NodeId};
 use symbolon_protocol::identity::Signature;
 use symbolon_protocol::membership::Followed;
 use symbolon_protocol::outcome::Outcome;
+use symbolon_protocol::readiness::Cause;
 use symbolon_protocol::request::SignedRequest;
 use symbolon_protocol::state::records::ClientRecord;
 use symbolon_protocol::state::view::{DoctorView, ExplainView, KeyView, MembersView, StatusView};
@@ -198,7 +201,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
 
     /// Commits a client's request, and waits for the key or the barrier that it brings about.
     pub async fn order_request(&self, request: SignedRequest) -> Result<Ordered, Refusal> {
-        self.0.api.orders.submit(request).await
+        self.0.api.orders.submit(request).await.map_err(|refusal| self.0.consensus.replica.explain(refusal))
     }
 
     /// Coordinates a client's signing request.
@@ -279,6 +282,11 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
     /// The cluster as this node sees it; answered even without a quorum.
     pub async fn status(&self, request: &SignedRequest, with_keys: bool) -> Result<StatusView, Refusal> {
         self.0.api.reads.cluster_status(request, with_keys).await
+    }
+
+    /// Why this node cannot serve requests; empty if it is ready.
+    pub async fn readiness(&self) -> Result<Vec<Cause>, Refusal> {
+        self.0.health.readiness.causes().await
     }
 
     /// The results of this node's self-examination.

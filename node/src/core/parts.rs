@@ -49,7 +49,9 @@ impl<T, S, E> Parts<T, S, E> {
         let ms = |d: std::time::Duration| u64::try_from(d.as_millis()).unwrap_or(u64::MAX);
         let config = Config {
             cluster_name: self.genesis.name.to_string(),
-            heartbeat_interval: ms(self.timing.heartbeat),
+            // Raft also uses this interval as the timeout of a heartbeat, so it must exceed a round trip.
+            // `Replica::send_heartbeats` sends more in between.
+            heartbeat_interval: ms(self.timing.heartbeat_timeout()),
             election_timeout_min: ms(self.timing.election),
             election_timeout_max: ms(self.timing.election) * 2,
             install_snapshot_timeout: 10_000,

@@ -19,6 +19,7 @@ use symbolon_protocol::limits;
 use symbolon_protocol::state::view::Check;
 use zeroize::Zeroizing;
 
+pub use super::timing::Timing;
 use crate::store::Store;
 
 /// A canonical [`symbolon_protocol::entry::Entry`], as Raft carries it.
@@ -120,6 +121,11 @@ pub trait Transport: Clone + Send + Sync + 'static {
 
     /// Whether a peer is believed to be reachable.
     fn reachable(&self, node: NodeId) -> bool;
+
+    /// Whether the last attempt to connect to a peer failed because one side has quarantined the other.
+    fn is_quarantined(&self, _node: NodeId) -> bool {
+        false
+    }
 
     /// Restricts calls, in both directions, to these peers. The default suits a transport that knows every node.
     fn follow(&self, _peers: &BTreeMap<NodeId, Member>) {}
@@ -227,28 +233,4 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Platform for (C, T, 
     type Transport = T;
     type Store = S;
     type Surroundings = E;
-}
-
-/// Timeouts and intervals of the core.
-#[derive(Debug, Clone, Copy)]
-pub struct Timing {
-    /// Raft heartbeat.
-    pub heartbeat: Duration,
-    /// Shortest election timeout; the longest is twice as long.
-    pub election: Duration,
-    /// Timeout of a call on the work lane.
-    pub call: Duration,
-    /// Interval of the maintenance loop when nothing wakes it.
-    pub reconcile: Duration,
-}
-
-impl Default for Timing {
-    fn default() -> Self {
-        Self {
-            heartbeat: Duration::from_millis(150),
-            election: Duration::from_millis(600),
-            call: Duration::from_secs(2),
-            reconcile: Duration::from_millis(500),
-        }
-    }
 }

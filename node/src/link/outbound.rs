@@ -37,6 +37,7 @@ struct Wire {
     address: String,
     calls: mpsc::Sender<Call>,
     up: Arc<AtomicBool>,
+    quarantined: Arc<AtomicBool>,
     task: AbortHandle,
 }
 
@@ -65,6 +66,8 @@ struct Dialler<S> {
     lane: Lane,
     channel: Channel,
     up: Arc<AtomicBool>,
+    /// Whether the last attempt failed because of a quarantine.
+    quarantined: Arc<AtomicBool>,
 }
 
 impl Links {
@@ -83,11 +86,20 @@ impl Links {
         let dial = move |peer: NodeId, member: &Member, lane: Lane| -> Result<Wire, tls::TlsError> {
             let address = member.peer_address.clone();
             let channel = serve::channel(address.clone(), credentials.to(member.key)?, Duration::from_secs(2));
-            let up = Arc::new(AtomicBool::new(false));
+            let (up, quarantined) = (Arc::default(), Arc::default());
             let (calls, queue) = mpsc::channel(CALLS_OPEN);
-            let dialler = Dialler { boots: boots.clone(), cluster, arrival, peer, lane, channel, up: Arc::clone(&up) };
+            let dialler = Dialler {
+                boots: boots.clone(),
+                cluster,
+                arrival,
+                peer,
+                lane,
+                channel,
+                up: Arc::clone(&up),
+                quarantined: Arc::clone(&quarantined),
+            };
             let task = tokio::spawn(dialler.run(queue)).abort_handle();
-            Ok(Wire { address, calls, up, task })
+            Ok(Wire { address, calls, up, quarantined, task })
         };
         Ok(Self { peers, wires: Arc::default(), dial: Arc::new(dial) })
     }
@@ -118,6 +130,10 @@ impl Transport for Links {
         lock(&self.wires).get(&(node, Lane::Work)).is_some_and(|wire| wire.up.load(Ordering::Relaxed))
     }
 
+    fn is_quarantined(&self, node: NodeId) -> bool {
+        lock(&self.wires).get(&(node, Lane::Work)).is_some_and(|wire| wire.quarantined.load(Ordering::Relaxed))
+    }
+
     fn follow(&self, peers: &BTreeMap<NodeId, Member>) {
         self.peers.set(peers.clone());
         let mut wires = lock(&self.wires);
@@ -146,6 +162,8 @@ impl<S: Store> Dialler<S> {
             let opening = AssertUnwindSafe(self.open()).catch_unwind();
             let opened = tokio::time::timeout(Duration::from_secs(3), opening).await;
             let opened = opened.map(|opened| opened.unwrap_or_else(|_| Err("the answer cannot be read".to_owned())));
+            let quarantined = matches!(&opened, Ok(Err(error)) if error.starts_with("quarantined"));
+            self.quarantined.store(quarantined, Ordering::Relaxed);
             match opened {
                 Ok(Ok((frames, answers))) => {
                     tracing::info!(peer = %self.peer, lane = ?self.lane, "peer stream opened");
@@ -158,7 +176,7 @@ impl<S: Store> Dialler<S> {
                     tracing::info!(peer = %self.peer, lane = ?self.lane, %why, "peer stream closed");
                 }
                 // A peer that refuses this node as stale says what its operator must know.
-                Ok(Err(error)) if error.starts_with("quarantined") && !std::mem::replace(&mut told, true) => {
+                Ok(Err(error)) if quarantined && !std::mem::replace(&mut told, true) => {
                     tracing::error!(peer = %self.peer, %error, "peer connection rejected: one side has put the other in quarantine");
                 }
                 Ok(Err(error)) => {

@@ -1,4 +1,4 @@
-//! "Are you well?", over a Unix socket that only local users reach: no identity is needed, nothing but the answer is told.
+//! `symbolond health` and `symbolond ready`, each over a Unix socket that only local users reach. No identity is needed.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -7,11 +7,29 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{UnixListener, UnixStream};
 
-/// Answers every connection with one line until the program ends.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
+/// Readiness may wait for a probe of the leader.
+const READY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The text of a passed or a failed check.
+pub type Answer = Result<String, String>;
+
+/// The readiness socket, which lies beside the health socket.
+#[must_use]
+pub fn ready_socket(health_socket: &Path) -> PathBuf {
+    let mut path = health_socket.as_os_str().to_owned();
+    path.push(".ready");
+    path.into()
+}
+
+/// Answers every connection with the result of `check` until the program ends.
 ///
 /// # Errors
 /// When the socket cannot be made.
-pub fn serve(path: PathBuf, state: impl Fn() -> Result<String, String> + Send + 'static) -> io::Result<()> {
+pub fn serve<F>(path: PathBuf, check: impl Fn() -> F + Send + 'static) -> io::Result<()>
+where
+    F: Future<Output = Answer> + Send + 'static,
+{
     // Left over from a process that was killed.
     match std::fs::remove_file(&path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -22,12 +40,12 @@ pub fn serve(path: PathBuf, state: impl Fn() -> Result<String, String> + Send + 
         loop {
             match listener.accept().await {
                 Ok((mut stream, _)) => {
-                    let line = match state() {
+                    let text = match check().await {
                         Ok(text) => format!("ok {text}\n"),
                         Err(text) => format!("unwell {text}\n"),
                     };
-                    // Whoever asked and left does not need the answer.
-                    let _ = stream.write_all(line.as_bytes()).await;
+                    // The caller may have left.
+                    let _ = stream.write_all(text.as_bytes()).await;
                 }
                 Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
             }
@@ -36,23 +54,33 @@ pub fn serve(path: PathBuf, state: impl Fn() -> Result<String, String> + Send + 
     Ok(())
 }
 
-/// Asks a node on this machine.
+/// Asks a node on this machine for its health.
 ///
 /// # Errors
-/// What is wrong: the node does not run, does not answer, or is not well.
-pub async fn ask(path: &Path) -> Result<String, String> {
+/// The node does not run, does not answer, or is not healthy.
+pub async fn ask(path: &Path) -> Answer {
+    read(path, HEALTH_TIMEOUT).await
+}
+
+/// Asks a node on this machine whether it is ready.
+///
+/// # Errors
+/// The node does not run or does not answer, or the causes for which it is not ready.
+pub async fn ask_ready(health_socket: &Path) -> Answer {
+    let answer = read(&ready_socket(health_socket), READY_TIMEOUT).await;
+    answer.map_err(|text| text.trim_start_matches("unwell ").to_owned())
+}
+
+async fn read(path: &Path, timeout: Duration) -> Answer {
     let asked = async {
         let connected = UnixStream::connect(path).await;
         let mut stream = connected.map_err(|e| format!("the node is not running ({}: {e})", path.display()))?;
-        let mut line = String::new();
-        stream.read_to_string(&mut line).await.map_err(|e| e.to_string())?;
-        match line.trim().split_once(' ') {
+        let mut text = String::new();
+        stream.read_to_string(&mut text).await.map_err(|e| e.to_string())?;
+        match text.trim().split_once(' ') {
             Some(("ok", text)) => Ok(text.to_owned()),
-            _ => Err(line.trim().to_owned()),
+            _ => Err(text.trim().to_owned()),
         }
     };
-    match tokio::time::timeout(Duration::from_secs(2), asked).await {
-        Ok(result) => result,
-        Err(_) => Err(format!("{}: no answer", path.display())),
-    }
+    tokio::time::timeout(timeout, asked).await.unwrap_or_else(|_| Err(format!("{}: no answer", path.display())))
 }

@@ -1,4 +1,4 @@
-//! What Prometheus asks: `GET /metrics` over HTTP/1.1, in the clear, on a listener of its own that is off by default.
+//! `GET /metrics` for Prometheus and `GET /readyz` for probes, over HTTP/1.1, in the clear, on a listener of its own that is off by default.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -29,11 +29,21 @@ const EXPOSITION: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// That of everything else.
 const PLAIN: &str = "text/plain; charset=utf-8";
 
-/// Serves what `text` gives until the program ends; none means that it cannot be had now.
+/// What a request asks for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Page {
+    /// `/metrics`.
+    Metrics,
+    /// `/readyz`.
+    Ready,
+}
+
+/// Serves what `text` gives until the program ends; an error is the body of a 503.
 pub async fn serve<F, G>(listener: TcpListener, text: F)
 where
-    F: Fn() -> G + Clone + Send + Sync + 'static,
-    G: Future<Output = Option<String>> + Send + 'static,
+    F: Fn(Page) -> G + Clone + Send + Sync + 'static,
+    G: Future<Output = Result<String, String>> + Send + 'static,
 {
     let room = Arc::new(Semaphore::new(CONNECTIONS));
     loop {
@@ -55,8 +65,8 @@ where
 
 async fn answer<F, G>(stream: TcpStream, text: F, read: Duration) -> hyper::Result<()>
 where
-    F: Fn() -> G,
-    G: Future<Output = Option<String>>,
+    F: Fn(Page) -> G,
+    G: Future<Output = Result<String, String>>,
 {
     let text = &text;
     let service = service_fn(|request: Request<hyper::body::Incoming>| async move {
@@ -69,20 +79,22 @@ where
 
 async fn respond<F, G>(method: &Method, path: &str, text: &F) -> Response<String>
 where
-    F: Fn() -> G,
-    G: Future<Output = Option<String>>,
+    F: Fn(Page) -> G,
+    G: Future<Output = Result<String, String>>,
 {
-    if path != "/metrics" {
-        return reply(StatusCode::NOT_FOUND, PLAIN, "there is /metrics and nothing else\n".to_owned());
-    }
+    let (page, kind) = match path {
+        "/metrics" => (Page::Metrics, EXPOSITION),
+        "/readyz" => (Page::Ready, PLAIN),
+        _ => return reply(StatusCode::NOT_FOUND, PLAIN, "only /metrics and /readyz exist\n".to_owned()),
+    };
     if method != Method::GET {
         let mut response = reply(StatusCode::METHOD_NOT_ALLOWED, PLAIN, "only GET\n".to_owned());
         response.headers_mut().insert(header::ALLOW, HeaderValue::from_static("GET"));
         return response;
     }
-    match text().await {
-        Some(body) => reply(StatusCode::OK, EXPOSITION, body),
-        None => reply(StatusCode::SERVICE_UNAVAILABLE, PLAIN, "the node stops\n".to_owned()),
+    match text(page).await {
+        Ok(body) => reply(StatusCode::OK, kind, body),
+        Err(body) => reply(StatusCode::SERVICE_UNAVAILABLE, PLAIN, body),
     }
 }
 
@@ -101,8 +113,8 @@ mod tests {
 
     use super::*;
 
-    fn up() -> std::future::Ready<Option<String>> {
-        std::future::ready(Some("up 1\n".to_owned()))
+    fn up(_: Page) -> std::future::Ready<Result<String, String>> {
+        std::future::ready(Ok("up 1\n".to_owned()))
     }
 
     /// What a listener answers to bytes, until it closes the connection.

@@ -146,13 +146,16 @@ impl Gate {
     /// Appends the usage record and claims the request id under one lock: of two racing requests with one id, only one is granted.
     fn record(&self, context: &Context<'_>, request: &SignedRequest, used: Use) -> Result<(), Refusal> {
         let Context { host, caller, permit } = context;
-        let (now_ms, body) = (host.now_ms(), caller.request.body());
+        let (clocks, body) = (self.clocks(*host)?, caller.request.body());
+        // The replay window relies on the time of a grant, and the clock may have jumped since the permit.
+        clocks.check_behind()?;
+        let now_ms = clocks.now_ms;
         let key = Some((permit.key(), (permit.version(), permit.epoch())));
         let decision = Decision { now_ms, request, coordinator: caller.coordinator, refused: None, used: key };
         let mut replays = lock(&self.replays);
         replays.check(used)?;
         host.append(body, &decision)?;
-        replays.grant(used, body.expires_ms, now_ms);
+        replays.grant(used, body.expires_ms, clocks);
         Ok(())
     }
 }

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::collections::btree_map::{BTreeMap, Entry};
 
+use crate::contribute::Clocks;
 use crate::error::{ErrorCode, Refusal};
 use crate::id::Digest;
 use crate::identity::tagged_hash;
-use crate::limits::REQUEST_LIFETIME_MS;
+use crate::limits::{REQUEST_LIFETIME_MS, SEEN_REQUESTS, STATE_BEHIND_MS};
 use crate::request::{RequestBody, VerifiedRequest};
 use crate::table::StoreFault;
 use crate::usage::UsageRecord;
@@ -42,21 +43,34 @@ pub struct ReplayWindow {
 }
 
 impl ReplayWindow {
-    /// Rebuilds the window from the usage log, as of its last record. It reads back no further than a request can live.
+    /// Rebuilds the window from the usage log, as of its last grant.
+    ///
+    /// Only grants date the log. A holder grants only while its clock is near state time, which never admits a request
+    /// again once it has expired, whereas a refusal may have been logged under any clock.
     ///
     /// # Errors
     /// The first fault among the records read.
     pub fn restore(
         newest_first: impl IntoIterator<Item = Result<UsageRecord, StoreFault>>,
     ) -> Result<Self, StoreFault> {
-        let (mut window, mut last_ms) = (Self::default(), None);
+        let (mut window, mut state_ms, mut refusals) = (Self::default(), None, 0);
         for record in newest_first {
             let record = record?;
-            let last_ms = *last_ms.get_or_insert(record.time_ms);
-            if record.time_ms < last_ms.saturating_sub(REQUEST_LIFETIME_MS) {
+            let Some(body) = record.refused.is_none().then(|| record.body()).flatten() else {
+                refusals += 1;
+                if refusals > SEEN_REQUESTS {
+                    break;
+                }
+                continue;
+            };
+            // State time had come at least this far at the last grant.
+            let state_ms = *state_ms.get_or_insert(record.time_ms.saturating_sub(STATE_BEHIND_MS));
+            // No earlier grant expires much later than this one.
+            if body.expires_ms.saturating_add(REQUEST_LIFETIME_MS + STATE_BEHIND_MS) <= state_ms {
                 break;
             }
-            if let Some(body) = record.body().filter(|body| record.refused.is_none() && body.expires_ms > last_ms) {
+            // Grants from before state time was set back would stay until their date.
+            if body.expires_ms > state_ms && body.expires_ms - state_ms <= 3 * REQUEST_LIFETIME_MS {
                 window.insert(Use::new(&body, record.request.digest()), body.expires_ms);
             }
         }
@@ -82,13 +96,14 @@ impl ReplayWindow {
         self.bodies.get(&used.name) == Some(&used.body)
     }
 
-    /// Remembers a grant, and forgets those that have expired.
-    pub(super) fn grant(&mut self, used: Use, expires_ms: u64, now_ms: u64) {
-        while let Some((_, name)) = self.expiries.first().copied().filter(|(expires_ms, _)| *expires_ms <= now_ms) {
+    /// Remembers a grant, and forgets those that have expired by both clocks: the node's own may yet be set back.
+    pub(super) fn grant(&mut self, used: Use, expires_ms: u64, clocks: Clocks) {
+        let past_ms = clocks.now_ms.min(clocks.state_ms);
+        while let Some((_, name)) = self.expiries.first().copied().filter(|(expires_ms, _)| *expires_ms <= past_ms) {
             self.expiries.pop_first();
             self.bodies.remove(&name);
         }
-        self.insert(used, expires_ms.min(now_ms.saturating_add(REQUEST_LIFETIME_MS)));
+        self.insert(used, expires_ms);
     }
 
     fn insert(&mut self, used: Use, expires_ms: u64) {
@@ -139,9 +154,15 @@ mod tests {
         assert!(window.check(used(1, "raw")).is_ok() && window.is_repeat(used(1, "raw")));
         assert_eq!(window.check(used(1, "other")).err().map(|e| e.code), Some(ErrorCode::RequestReplayed));
         assert!(window.check(used(2, "other")).is_ok() && !window.is_repeat(used(2, "raw")), "a refusal claims no id");
-        window.grant(used(3, "raw"), EXPIRES + 1, EXPIRES);
+        window.grant(used(4, "raw"), EXPIRES + 1, Clocks { now_ms: EXPIRES, state_ms: EXPIRES - 1 });
+        assert!(window.is_repeat(used(1, "raw")), "the node's clock alone frees no id");
+        window.grant(used(3, "raw"), EXPIRES + 1, Clocks { now_ms: EXPIRES, state_ms: EXPIRES });
         assert!(window.check(used(1, "other")).is_ok() && window.check(used(3, "other")).is_err());
-        let later = ReplayWindow::restore([record(3, EXPIRES, None)].into_iter().chain(log)).unwrap();
+        for wrong_ms in [0, 2 * EXPIRES] {
+            let window = ReplayWindow::restore([record(5, wrong_ms, Some(&refusal))].into_iter().chain(log.clone()));
+            assert!(window.unwrap().is_repeat(used(1, "raw")), "after a refusal logged at {wrong_ms}");
+        }
+        let later = ReplayWindow::restore([record(3, EXPIRES + STATE_BEHIND_MS, None)].into_iter().chain(log)).unwrap();
         assert_eq!(later.granted(), 0, "expired requests take no memory");
     }
 }

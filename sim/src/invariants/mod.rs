@@ -299,7 +299,13 @@ impl Oracle {
                 }
                 permit_current::check(node, &released.permitted, disk.live(Column::State))?;
                 let policy = self.reference.policy(&released.permitted.key)?;
-                self.uses.entry(node).or_default().check(node, released, &policy, disk.live(Column::Usage))?;
+                let state = symbolon_protocol::state::records::cluster(disk.live(Column::State));
+                self.uses.entry(node).or_default().check(
+                    node,
+                    released,
+                    &policy,
+                    state.map_or(0, |state| state.time_ms),
+                )?;
                 self.nonces.check(node, released)
             }
             Seen::Blamed { culprits, what } => no_false_blame::coordinator(&self.evil, node, culprits, what),

@@ -4,13 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use symbolon_protocol::id::{BootId, Digest, KeyId, KeyVersion, NodeId, RequestId};
 use symbolon_protocol::identity::PublicKey;
-use symbolon_protocol::limits::REQUEST_LIFETIME_MS;
 use symbolon_protocol::request::KeyPolicy;
-use symbolon_protocol::usage::UsageRecord;
-use symbolon_protocol::wire::decode;
 
 use super::{REQUEST_ONCE, Violation, WITHIN_RATE, WITHIN_USES, safety};
-use crate::disk::Map;
 use crate::node::{Permitted, Released};
 
 /// What one holder has released, over all its starts.
@@ -25,13 +21,13 @@ pub(super) struct Uses {
 }
 
 impl Uses {
-    /// `log` is the holder's usage log. The clients never change a key's limits, so any `policy` of the key will do.
+    /// `state_ms` is the holder's state time. The clients never change a key's limits, so any `policy` of the key will do.
     pub(super) fn check(
         &mut self,
         node: NodeId,
         released: &Released,
         policy: &KeyPolicy,
-        log: &Map,
+        state_ms: u64,
     ) -> Result<(), Violation> {
         let Permitted { key, version, client } = released.permitted;
         let (request, body, now_ms) = (released.verified.digest(), released.verified.body(), released.now_ms);
@@ -48,13 +44,10 @@ impl Uses {
         if !self.requests.insert(request) {
             return Ok(());
         }
-        if let Some(expires_ms) = self.ids.insert((client, body.request_id), body.expires_ms) {
-            // A holder may forget an id once its clock has shown a time at which the request is invalid, even by mistake.
-            let valid = expires_ms.saturating_sub(REQUEST_LIFETIME_MS)..expires_ms;
-            if log.values().all(|row| decode(row).is_ok_and(|record: UsageRecord| valid.contains(&record.time_ms))) {
-                let what = format!("node {node} released shares for two requests with the id {}", body.request_id);
-                return Err(safety(REQUEST_ONCE, what));
-            }
+        // An id is free again once state time has passed the expiry of its request.
+        if self.ids.insert((client, body.request_id), body.expires_ms).is_some_and(|expires_ms| state_ms < expires_ms) {
+            let what = format!("node {node} released shares for two requests with the id {}", body.request_id);
+            return Err(safety(REQUEST_ONCE, what));
         }
         if let Some(rate) = policy.rate.map(u64::from) {
             let (since_ms, total) = self.rates.entry((released.boot, client, key)).or_insert((u64::MAX, 0));

@@ -152,7 +152,7 @@ fn a_minority_does_not_sign_and_does_again_when_it_hears_of_the_others() {
     for _ in 0..3 {
         sign().exits(4);
     }
-    let lease = |node| cluster.cli_at(node).json(&["status"])["lease"].clone();
+    let lease = |node| cluster.cli_at(node).call(&["status", "-o", "json"]).exits(4).json()["lease"].clone();
     assert_eq!(lease(1)["fresh"], false, "{}", lease(1));
     for node in 3..=NODES {
         cluster.signal(node, Signal::SIGCONT);

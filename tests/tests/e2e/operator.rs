@@ -12,7 +12,7 @@ use symbolon_tests::metrics::{ask, serve_metrics};
 use symbolon_tests::{Cluster, PATIENCE, assert_signs, eventually, public_key, wait_until};
 
 /// What every node looks at; scripts rely on the names.
-const CHECKS: [&str; 19] = [
+const CHECKS: [&str; 21] = [
     "applied",
     "clock",
     "core_files",
@@ -27,7 +27,9 @@ const CHECKS: [&str; 19] = [
     "open_files",
     "peers",
     "ports",
+    "ready",
     "releases",
+    "round_trip",
     "shares",
     "slot_file",
     "state_time",

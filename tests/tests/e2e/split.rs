@@ -88,7 +88,7 @@ fn nobody_signs(cluster: &Cluster, nodes: &[usize]) {
     for node in nodes {
         let cli = cluster.cli_at(*node);
         wait_until("a node to hear of another history", PATIENCE, || {
-            cli.json(&["status"])["warnings"].to_string().contains("another history")
+            cli.call(&["status", "-o", "json"]).json()["warnings"].to_string().contains("another history")
         });
         let refused = cli.feed(b"by nobody's leave", &["sign", "release", "-", "-o", "json", "--timeout", "4"]);
         assert!(refused.code == 4 && refused.stdout.is_empty(), "{refused}");

@@ -33,6 +33,8 @@ pub(crate) struct Status {
     all_counted: bool,
     lease: Lease,
     warnings: Vec<String>,
+    /// The codes of the causes for which the asked node is not ready; `warnings` describes them.
+    not_ready: Vec<String>,
 }
 
 /// Whether the asked node knows its state to be current, by its word.
@@ -151,6 +153,7 @@ impl Status {
             all_counted: status.all_counted,
             lease: Lease::new(client, lease),
             warnings: status.warnings.clone(),
+            not_ready: status.causes().into_iter().map(|cause| cause.code).collect(),
         }
     }
     pub(crate) fn nodes(&self) -> &[NodeStatus] {

@@ -59,7 +59,7 @@ impl<P: Platform> Admission<P> {
             let message = format!("`{}` does not go this way", verified.body().action.name());
             return Err(Refusal::new(ErrorCode::InvalidArgument, message));
         }
-        verified.check_time(self.cx.now_ms())?;
+        verified.check_time(self.cx.now_ms()).map_err(|refusal| self.replica.explain(refusal))?;
         // An unknown client may just have been registered, but must not make this node query the leader often.
         let known = self.cx.client(&verified)?.is_some();
         let catch_up = if known { path == Path::Read } else { self.replica.may_catch_up_for_unknown_client() };

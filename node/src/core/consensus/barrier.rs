@@ -227,7 +227,9 @@ impl<P: Platform> Barriers<P> {
 
     /// Collects positions until the barrier is passed or has failed.
     async fn collect(self: &Arc<Self>, barrier: &Mutex<Barrier>) -> Result<Enforced, StoreFault> {
-        let started = self.cx.boot_ms();
+        // The barrier's timeouts begin when the replies can be back: the entry must reach a node before it answers.
+        let in_flight_ms = u64::try_from(self.cx.round_trips.longest().as_millis() * 2).unwrap_or(0);
+        let started = self.cx.boot_ms().saturating_add(in_flight_ms);
         let (index, missing) = {
             let barrier = lock(barrier);
             (barrier.index(), barrier.missing())

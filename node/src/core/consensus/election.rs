@@ -4,7 +4,7 @@
 //! its vote, a leader presents these grants until the follower has accepted it, and claims of newer votes are rate-limited.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
 use symbolon_protocol::ballot::{Ballot, Grants};
 use symbolon_protocol::error::{ErrorCode, Refusal};
@@ -13,19 +13,22 @@ use symbolon_protocol::identity::{PublicKey, Signature};
 use symbolon_protocol::limits;
 
 use super::validation::max_term;
+use crate::core::clock::Clock;
 use crate::core::lock;
 use crate::core::types::Surroundings;
 
 /// Voters with their public keys.
 pub(super) type Voters = BTreeMap<NodeId, PublicKey>;
 
-type Clock = Box<dyn Fn() -> u64 + Send + Sync>;
+type Reading = Box<dyn Fn() -> u64 + Send + Sync>;
 
 pub(super) struct Elections {
     me: NodeId,
     cluster: ClusterId,
-    boot_ms: Clock,
-    now_ms: Clock,
+    boot_ms: Reading,
+    now_ms: Reading,
+    /// The last result of [`Self::term_floor`], and its boot time.
+    term_floor: Mutex<(u64, u64)>,
     electorates: Mutex<Vec<Voters>>,
     /// The latest term in which this node received grants, and those grants.
     grants: Mutex<(u64, Grants)>,
@@ -58,14 +61,15 @@ impl Elections {
         me: NodeId,
         cluster: ClusterId,
         electorates: Vec<Voters>,
-        surroundings: &impl Surroundings,
+        clock: &Arc<Clock<impl Surroundings>>,
     ) -> Self {
-        let (boot, wall) = (surroundings.clone(), surroundings.clone());
+        let (boot, wall) = (Arc::clone(clock), Arc::clone(clock));
         Self {
             me,
             cluster,
             boot_ms: Box::new(move || boot.boot_ms()),
             now_ms: Box::new(move || wall.now_ms()),
+            term_floor: Mutex::new((0, clock.boot_ms())),
             electorates: Mutex::new(electorates),
             grants: Mutex::default(),
             newer_votes: ClaimLimiter::default(),
@@ -126,7 +130,15 @@ impl Elections {
 
     /// Whether a term can have been reached by now, given this node's own.
     pub(super) fn is_plausible_term(&self, term: u64, own: u64) -> bool {
-        term <= max_term(own, (self.now_ms)())
+        term <= max_term(self.term_floor(own), (self.now_ms)())
+    }
+
+    /// The highest term that is plausible whatever the time: this node's own, plus one per millisecond since it had that
+    /// term. Elections thus continue after terms were raised under clocks that have since been set back.
+    pub(super) fn term_floor(&self, own: u64) -> u64 {
+        let (now, mut floor) = ((self.boot_ms)(), lock(&self.term_floor));
+        *floor = (floor.0.saturating_add(now.saturating_sub(floor.1)).max(own), now);
+        floor.0
     }
 
     /// Whether to ask a peer that names unknown voters for a newer membership, which is expensive.

@@ -140,8 +140,9 @@ impl<P: Platform> RaftInbound<P> {
             // Includes former members: Raft may list them for a while, and a learner can do no harm.
             members: membership.peers().keys().chain(&membership.ever).copied().map(raft_id).collect(),
             sets: voter_ids(&membership.sets),
-            term: self.replica.metrics(|m| m.current_term),
+            term: self.elections.term_floor(self.replica.metrics(|m| m.current_term)),
             now_ms: self.cx.now_ms(),
+            applied_by_majority: self.replica.peers.applied_by_majority(),
             // Raft's own value: the published applied index may lag behind it.
             applied: self.replica.metrics(|m| m.last_applied),
         };

@@ -220,7 +220,7 @@ impl<P: Platform> LeaseKeeper<P> {
                 }
             }
         };
-        let _ = P::timeout(RENEWAL_TIMEOUT, wait).await;
+        let _ = P::timeout(self.cx.round_trips.extend(RENEWAL_TIMEOUT, 1), wait).await;
     }
 
     /// Refuses with `not_fresh` a request that relies on a permission whose withdrawal is pending.

@@ -7,6 +7,8 @@ pub mod adopt;
 pub(crate) mod barrier;
 pub mod boots;
 pub(crate) mod bootstrap;
+pub(crate) mod clock_watch;
+pub(crate) mod diagnosis;
 mod election;
 pub(crate) mod inbound;
 pub(crate) mod lease;
@@ -78,12 +80,12 @@ impl<P: Platform> Consensus<P> {
         let (log, applied) = (RaftLog::new(cx.store.clone()), machine.applied_index());
         let log_end = log.last()?.map(|id| id.index);
         let membership = Membership::read(&cx.tables())?;
-        let elections = Arc::new(Elections::new(cx.me, cx.cluster, membership.electorates.clone(), &cx.surroundings));
+        let elections = Arc::new(Elections::new(cx.me, cx.cluster, membership.electorates.clone(), &cx.clock));
         let members = Members::new(&cx, membership);
         let peers = Peers::new(&cx, &members, transport.clone(), &elections);
 
-        let (voters, append_timeout) = (cx.genesis.voters().len(), cx.timing.heartbeat * 4);
-        let network = RaftNetwork::new(cx.me, transport, cx.store.clone(), voters, append_timeout, elections.clone());
+        let (voters, append) = (cx.genesis.voters().len(), (cx.timing.election, Arc::clone(&cx.round_trips)));
+        let network = RaftNetwork::new(cx.me, transport, cx.store.clone(), voters, append, elections.clone());
         let raft = Raft::new(raft_id(cx.me), Arc::new(config), network, log, machine).await?;
         let replica = Replica::new(&cx, &members, &peers, raft, applied);
 

@@ -1,9 +1,12 @@
 //! Polls the status of each peer, and keeps this node from leading while it could not do so usefully.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use openraft::async_runtime::Instant as _;
+use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::limits;
 use symbolon_protocol::peer::{WorkAnswer, WorkCall};
@@ -33,6 +36,8 @@ pub(super) struct PeerMonitor<P: Platform> {
     peers: Arc<Peers<P>>,
     replica: Arc<Replica<P>>,
     watched: Mutex<BTreeSet<NodeId>>,
+    /// Whether this node could lead at some time since it started.
+    was_eligible: AtomicBool,
 }
 
 impl<P: Platform> PeerMonitor<P> {
@@ -43,6 +48,7 @@ impl<P: Platform> PeerMonitor<P> {
             peers: Arc::clone(&replica.peers),
             replica: Arc::clone(replica),
             watched: Mutex::default(),
+            was_eligible: AtomicBool::default(),
         })
     }
 
@@ -57,9 +63,13 @@ impl<P: Platform> PeerMonitor<P> {
     /// Polls a peer until it is no longer watched.
     async fn poll(self: Arc<Self>, node: NodeId) {
         while lock(&self.watched).contains(&node) {
-            let asked_ms = self.cx.now_ms();
+            let (asked, asked_ms) = (P::now(), self.cx.now_ms());
             let answer = self.peers.call(node, &WorkCall::Status, Duration::from_millis(1_500)).await;
+            let rejected =
+                matches!(&answer, Ok(WorkAnswer::Refused(refusal)) if refusal.code == ErrorCode::Quarantined);
+            self.peers.set_rejected_by(node, rejected);
             if let Ok(WorkAnswer::Status(mut status)) = answer {
+                self.cx.round_trips.record(node, asked.elapsed());
                 // These are stored and displayed, so bound their size.
                 for text in [&mut status.role, &mut status.release] {
                     if text.len() > limits::NAME_BYTES {
@@ -90,8 +100,10 @@ impl<P: Platform> PeerMonitor<P> {
         }
         let majority = voters.len() / 2 + 1;
         let eligible = accepting >= majority && ahead < majority;
+        let was_eligible = self.was_eligible.fetch_or(eligible, Ordering::Relaxed);
         match (self.replica.set_eligible(eligible), eligible) {
             (true, true) => tracing::info!("leadership enabled: a majority of voters is reachable and clocks agree"),
+            (true, false) if !was_eligible => tracing::info!("waiting for a majority of the voters"),
             (true, false) => {
                 tracing::warn!("leadership disabled: too few voters are reachable or agree with this node's clock");
             }

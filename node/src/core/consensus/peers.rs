@@ -1,6 +1,6 @@
 //! Calls to peers on the work lane, and what is known of their health.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -37,6 +37,8 @@ pub(crate) struct Peers<P: Platform> {
     transport: P::Transport,
     elections: Arc<Elections>,
     reports: Mutex<BTreeMap<NodeId, StatusReport<P::Raft>>>,
+    /// The peers that refused the last status poll because they have quarantined this node.
+    rejecting: Mutex<BTreeSet<NodeId>>,
 }
 
 impl<P: Platform> Peers<P> {
@@ -52,10 +54,13 @@ impl<P: Platform> Peers<P> {
             transport,
             elections: Arc::clone(elections),
             reports: Mutex::default(),
+            rejecting: Mutex::default(),
         })
     }
 
     /// Calls a peer on the work lane. The error is a message for people.
+    ///
+    /// The timeout is extended by two round trips: one for the call, and one that the peer may need to answer it.
     pub(crate) async fn call(&self, to: NodeId, call: &WorkCall, timeout: Duration) -> Result<WorkAnswer, String> {
         self.call_encoded(to, encode(call), timeout).await
     }
@@ -68,6 +73,7 @@ impl<P: Platform> Peers<P> {
     ) -> Result<WorkAnswer, String> {
         self.elections.check_not_quarantined(to).map_err(|refusal| refusal.to_string())?;
         let _open = self.cx.counters.calls_open.enter();
+        let timeout = self.cx.round_trips.extend(timeout, 2);
         let called = P::timeout(timeout, self.transport.call(to, Lane::Work, call)).await;
         let timed_out = |_| format!("{} did not answer within {timeout:?}", self.members.name_of(to));
         let bytes = called.map_err(timed_out)?.map_err(|error| error.to_string())?;
@@ -96,6 +102,29 @@ impl<P: Platform> Peers<P> {
         self.transport.reachable(node)
     }
 
+    /// Whether a peer claims to have quarantined this node, or the transport refuses it as quarantined.
+    pub(super) fn is_rejected_by(&self, node: NodeId) -> bool {
+        lock(&self.rejecting).contains(&node) || self.transport.is_quarantined(node)
+    }
+
+    pub(super) fn set_rejected_by(&self, node: NodeId, rejected: bool) {
+        let mut rejecting = lock(&self.rejecting);
+        if rejected {
+            rejecting.insert(node)
+        } else {
+            rejecting.remove(&node)
+        };
+    }
+
+    /// The highest index that a majority of the voters, not counting this node, have reported as applied.
+    pub(super) fn applied_by_majority(&self) -> Option<u64> {
+        let (voters, reports) = (self.members.voters(), lock(&self.reports));
+        let mut applied =
+            Vec::from_iter(voters.iter().filter_map(|node| Some(reports.get(node)?.status.applied_index)));
+        applied.sort_unstable();
+        applied.into_iter().nth_back(voters.len() / 2)
+    }
+
     pub(crate) fn last_report(&self, node: NodeId) -> Option<StatusReport<P::Raft>> {
         lock(&self.reports).get(&node).cloned()
     }
@@ -107,6 +136,7 @@ impl<P: Platform> Peers<P> {
     /// Restricts calls, in both directions, to these peers.
     pub(super) fn restrict_to(&self, peers: &BTreeMap<NodeId, Member>) {
         self.transport.follow(peers);
+        self.cx.round_trips.retain(|node| peers.contains_key(node));
         lock(&self.reports).retain(|node, _| peers.contains_key(node));
     }
 }

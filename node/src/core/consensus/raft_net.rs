@@ -27,6 +27,7 @@ use super::raft_state::SnapshotHandle;
 use super::snapshot::SnapshotStore;
 use super::{node_id, raft_id};
 use crate::core::lock;
+use crate::core::timing::RoundTrips;
 use crate::core::types::{Lane, NodeTypes, RaftLogId, RaftVote, Transport};
 use crate::store::Store;
 
@@ -38,8 +39,8 @@ pub struct RaftNetwork<T, S> {
     snapshots: SnapshotStore<S>,
     /// The number of genesis voters.
     voters: usize,
-    /// The timeout of an append. Raft's own is one heartbeat, too short for a batch on a busy machine.
-    append: Duration,
+    /// The timeout of an append, and what extends it. Raft's own is too short for a batch on a busy machine.
+    append: (Duration, Arc<RoundTrips>),
     elections: Arc<Elections>,
     /// For each peer, the latest term in which it acknowledged entries, and the highest index among them.
     acknowledged: Arc<Mutex<BTreeMap<NodeId, (u64, u64)>>>,
@@ -52,7 +53,7 @@ impl<T: Transport, S: Store> RaftNetwork<T, S> {
         transport: T,
         store: S,
         voters: usize,
-        append: Duration,
+        append: (Duration, Arc<RoundTrips>),
         elections: Arc<Elections>,
     ) -> Self {
         let (snapshots, boots) = (SnapshotStore::new(store.clone()), PeerBoots::new(store));
@@ -206,7 +207,10 @@ impl<C: NodeTypes, T: Transport, S: Store> RaftNetworkV2<C> for RaftPeer<T, S> {
     ) -> Result<AppendEntriesResponse<C>, RPCError<C>> {
         let term = rpc.vote.leader_id.term;
         let grants = self.network.elections.grants(term);
-        let (call, timeout) = (|bytes| RaftCall::Append(bytes, grants), self.network.append.max(option.hard_ttl()));
+        let (base, round_trips) = &self.network.append;
+        // A large batch takes several round trips while TCP's window grows.
+        let timeout = round_trips.extend(*base, 4).max(option.hard_ttl());
+        let call = |bytes| RaftCall::Append(bytes, grants);
         // Read before the call: an acknowledgement of a concurrent append may be later than this reply.
         let prev_acknowledged = rpc.prev_log_id.is_some_and(|id| self.has_acknowledged(term, id));
         let (mut answer, _) = self.request::<C, _, _>(call, &rpc, term, timeout).await?;

@@ -28,6 +28,9 @@ use crate::core::types::{EntryBytes, Platform};
 
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// Round trips of a commit or a read through the leader: forwarding, the append or heartbeat that is in flight, the next
+/// one, and the commit index.
+const LEADER_ROUND_TRIPS: u32 = 4;
 /// The minimum interval between catch-ups triggered by unknown clients.
 const UNKNOWN_CLIENT_INTERVAL_MS: u64 = 100;
 
@@ -42,6 +45,8 @@ pub(crate) struct Replica<P: Platform> {
     state_time: Mutex<(Option<u64>, u64)>,
     /// Set while too few voters are reachable or agree with this clock for this node to lead.
     ineligible: AtomicBool,
+    /// The boot time at which a majority last confirmed the leader for this node.
+    leader_confirmed_ms: Mutex<Option<u64>>,
     /// When an unknown client last triggered a catch-up, Unix milliseconds.
     last_unknown_client_ms: AtomicU64,
 }
@@ -62,6 +67,7 @@ impl<P: Platform> Replica<P> {
             applied: watch::Sender::new(applied),
             state_time: Mutex::default(),
             ineligible: AtomicBool::default(),
+            leader_confirmed_ms: Mutex::default(),
             last_unknown_client_ms: AtomicU64::default(),
         })
     }
@@ -144,7 +150,7 @@ impl<P: Platform> Replica<P> {
     /// A leader change may commit the payload twice: requests and votes are idempotent. A refusal by the state machine
     /// is an outcome, not an error.
     pub(crate) async fn propose(&self, payload: &Payload, timeout: Duration) -> Result<(u64, Outcome), Refusal> {
-        let proposed = P::timeout(timeout, self.propose_until_done(payload)).await;
+        let proposed = P::timeout(self.via_leader(timeout), self.propose_until_done(payload)).await;
         let (index, outcome) = proposed.map_err(|_| self.no_quorum())??;
         // The outcome is final, so a lagging node replies even if this times out.
         let _ = self.wait_applied(index, Duration::from_secs(2)).await;
@@ -182,7 +188,10 @@ impl<P: Platform> Replica<P> {
             voters.iter().filter(|id| !self.peers.is_reachable(**id)).map(|id| self.members.name_of(*id)).collect();
         let needed = voters.len() / 2 + 1;
         let reachable = voters.len() - down.len();
-        let message = format!("no majority of the voters answers: {reachable} reachable of {needed} needed");
+        let message = match self.live_leader() {
+            Some(_) => self.cannot_commit().to_string(),
+            None => format!("no majority of the voters answers: {reachable} reachable of {needed} needed"),
+        };
         Refusal::new(ErrorCode::NoQuorum, message)
             .with("reachable", Detail::Number(reachable as u64))
             .with("needed", Detail::Number(needed as u64))
@@ -206,19 +215,45 @@ impl<P: Platform> Replica<P> {
         Ok(read.log_id().index)
     }
 
+    /// The leader's read index; `None` on failure or timeout.
+    pub(crate) async fn leader_index(&self, timeout: Duration) -> Option<u64> {
+        let timeout = self.via_leader(timeout);
+        let index = match self.leader()? {
+            leader if leader == self.cx.me => P::timeout(timeout, self.read_index()).await.ok()?.ok()?,
+            leader => match self.peers.call(leader, &WorkCall::ReadIndex, timeout).await {
+                Ok(WorkAnswer::ReadIndex(index)) => index,
+                _ => return None,
+            },
+        };
+        *lock(&self.leader_confirmed_ms) = Some(self.cx.boot_ms());
+        Some(index)
+    }
+
+    /// The boot time at which [`Self::leader_index`] last succeeded.
+    pub(crate) fn leader_confirmed_ms(&self) -> Option<u64> {
+        *lock(&self.leader_confirmed_ms)
+    }
+
     /// Waits until everything committed before the call is applied locally; false on failure or timeout.
     pub(crate) async fn catch_up(&self, timeout: Duration) -> bool {
-        let reached = async {
-            let index = match self.leader()? {
-                leader if leader == self.cx.me => self.read_index().await.ok()?,
-                leader => match self.peers.call(leader, &WorkCall::ReadIndex, timeout).await {
-                    Ok(WorkAnswer::ReadIndex(index)) => index,
-                    _ => return None,
-                },
-            };
-            Some(self.wait_applied(index, timeout).await)
-        };
-        matches!(P::timeout(timeout, reached).await, Ok(Some(true)))
+        let limit = self.via_leader(timeout);
+        let reached = async { Some(self.wait_applied(self.leader_index(timeout).await?, limit).await) };
+        matches!(P::timeout(limit, reached).await, Ok(Some(true)))
+    }
+
+    /// Keeps heartbeats frequent on a fast network, although Raft's own interval must allow for a slow one. A read sends
+    /// one round of them; Raft's explicit trigger would log a line each time.
+    pub(crate) async fn send_heartbeats(self: Arc<Self>) {
+        loop {
+            P::sleep(self.cx.timing.heartbeat).await;
+            if self.is_leader() {
+                self.leader_index(self.cx.timing.heartbeat).await;
+            }
+        }
+    }
+
+    fn via_leader(&self, timeout: Duration) -> Duration {
+        self.cx.round_trips.extend(timeout, LEADER_ROUND_TRIPS)
     }
 
     /// Downgrades a refusal to `not_fresh`, because the state that it was based on may be stale.

@@ -27,8 +27,11 @@ pub(super) struct Validator {
     pub(super) members: BTreeSet<u64>,
     /// The voter sets that Raft may use: those before and after the applied changes.
     pub(super) sets: Vec<BTreeSet<u64>>,
+    /// Terms up to this one are plausible whatever the time.
     pub(super) term: u64,
     pub(super) now_ms: u64,
+    /// Entries up to this index may be dated ahead: they were committed under clocks that have since been corrected.
+    pub(super) applied_by_majority: Option<u64>,
     pub(super) applied: Option<RaftLogId>,
 }
 
@@ -183,7 +186,8 @@ impl Validator {
             EntryPayload::Blank => true,
             EntryPayload::Normal(bytes) => {
                 let ahead = decode::<Entry>(&bytes.0).map(|e| e.time_ms.saturating_sub(self.now_ms));
-                bytes.0.len() <= limits::ENTRY_BYTES && ahead.is_ok_and(|ms| ms <= limits::ENTRY_AHEAD_MS)
+                let is_history = Some(entry.log_id.index) <= self.applied_by_majority;
+                bytes.0.len() <= limits::ENTRY_BYTES && ahead.is_ok_and(|ms| is_history || ms <= limits::ENTRY_AHEAD_MS)
             }
             EntryPayload::Membership(membership) => is_authorised(membership, &self.sets, &self.members),
         }
@@ -268,6 +272,7 @@ mod tests {
             sets: vec![BTreeSet::from([1, 2, 3])],
             term: 5,
             now_ms: 1_000_000,
+            applied_by_majority: None,
             applied: Some(id(5, 3)),
         }
     }
@@ -347,6 +352,9 @@ mod tests {
         let ahead = 1_000_000 + limits::ENTRY_AHEAD_MS;
         assert!(validator().accepts(1, vec![entry(4, tick(ahead))]));
         assert!(!validator().accepts(1, vec![entry(4, tick(ahead + 1))]));
+        let vouched = |index| Validator { applied_by_majority: Some(index), ..validator() };
+        assert!(vouched(4).accepts(1, vec![entry(4, tick(u64::MAX))]), "unless a majority has applied it");
+        assert!(!vouched(3).accepts(1, vec![entry(4, tick(ahead + 1))]));
     }
 
     #[test]

@@ -8,11 +8,13 @@ use symbolon_protocol::error::Refusal;
 use symbolon_protocol::events::alarm::{Alarm, Alarms};
 use symbolon_protocol::events::{Event, Kind, Severity};
 use symbolon_protocol::id::KeyId;
+use symbolon_protocol::readiness::Cause;
 use symbolon_protocol::state::{members, proposals};
 use symbolon_protocol::table::{StoreFault, Tables};
 
 use super::findings::Findings;
 use super::inventory::{KeyInventory, KeySummary, Margin};
+use super::readiness::Readiness;
 use crate::core::consensus::boots::PeerBoots;
 use crate::core::consensus::{Consensus, LeaseKeeper, Members, Peers, Replica};
 use crate::core::context::{NodeContext, OrStop as _};
@@ -37,6 +39,7 @@ pub(crate) struct AlarmMonitor<P: Platform> {
     peers: Arc<Peers<P>>,
     replica: Arc<Replica<P>>,
     lease: Arc<LeaseKeeper<P>>,
+    readiness: Arc<Readiness<P>>,
     inventory: Arc<KeyInventory<P>>,
     blames: Arc<Blames<P::Store>>,
     findings: Arc<Findings<P::Store>>,
@@ -46,12 +49,24 @@ pub(crate) struct AlarmMonitor<P: Platform> {
 impl<P: Platform> AlarmMonitor<P> {
     pub(super) fn new(
         consensus: &Consensus<P>,
+        readiness: Arc<Readiness<P>>,
         inventory: Arc<KeyInventory<P>>,
         blames: Arc<Blames<P::Store>>,
         findings: Arc<Findings<P::Store>>,
     ) -> Arc<Self> {
         let Consensus { cx, members, peers, replica, lease, .. } = consensus.clone();
-        Arc::new(Self { cx, members, peers, replica, lease, inventory, blames, findings, logged: Mutex::default() })
+        Arc::new(Self {
+            cx,
+            members,
+            peers,
+            replica,
+            lease,
+            readiness,
+            inventory,
+            blames,
+            findings,
+            logged: Mutex::default(),
+        })
     }
 
     pub(crate) async fn run(self: Arc<Self>) {
@@ -94,8 +109,11 @@ impl<P: Platform> AlarmMonitor<P> {
     }
 
     /// The alarms that `status` shows: those that concern no single key.
-    pub(super) fn cluster_alarms(&self) -> Result<Vec<Alarm>, Refusal> {
-        let mut alarms = self.lease_alarms();
+    pub(super) async fn cluster_alarms(&self) -> Result<Vec<Alarm>, Refusal> {
+        let not_ready =
+            |cause: Cause| Alarm::new(Kind::ClusterWarning, format!("not-ready/{}", cause.code), cause.to_warning());
+        let mut alarms: Vec<Alarm> = self.readiness.causes().await?.into_iter().map(not_ready).collect();
+        alarms.extend(self.lease_alarms());
         let boots = PeerBoots::new(self.cx.store.clone());
         for node in boots.quarantined(&self.members.others()).or_stop(&self.cx)? {
             let node = self.members.name_of(node);
@@ -116,7 +134,7 @@ impl<P: Platform> AlarmMonitor<P> {
     }
 
     async fn evaluate(&self) -> Result<Vec<Alarm>, Refusal> {
-        let mut alarms = self.cluster_alarms()?;
+        let mut alarms = self.cluster_alarms().await?;
         for node in self.members.others() {
             let name = self.members.name_of(node);
             if !self.peers.is_reachable(node) {

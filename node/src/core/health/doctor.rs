@@ -1,4 +1,4 @@
-//! The self-examination behind `symbolon doctor`: vitals against their limits, disk latency, shares and the host. No peer is asked.
+//! The self-examination behind `symbolon doctor`: vitals against their limits, disk latency, shares and the host.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -7,10 +7,12 @@ use std::time::Duration;
 use openraft::async_runtime::Instant as _;
 use symbolon_protocol::error::Refusal;
 use symbolon_protocol::limits;
+use symbolon_protocol::readiness::span;
 use symbolon_protocol::schema::private;
 use symbolon_protocol::state::view::{Check, DoctorView, Level, Spent};
 
 use super::inventory::{KeyInventory, KeySummary};
+use super::round_trip;
 use super::vitals::{Freshness, Peer, Vitals, VitalsReader};
 use crate::core::consensus::{Consensus, Members};
 use crate::core::context::{NodeContext, OrStop as _};
@@ -111,9 +113,19 @@ impl<P: Platform> Doctor<P> {
 
 /// The checks that need only the vitals.
 fn check_vitals(vitals: &Vitals) -> Vec<Check> {
-    [clock, peers, releases, members, leader, applied, state_time, keys, usage_log, freshness]
+    [ready, clock, peers, round_trip::check, releases, members, leader, applied, state_time, keys, usage_log, freshness]
         .map(|check| check(vitals))
         .into()
+}
+
+fn ready(vitals: &Vitals) -> Check {
+    if vitals.causes.is_empty() {
+        return Check::ok("ready", "this node can serve requests");
+    }
+    let details = Vec::from_iter(vitals.causes.iter().map(|cause| format!("{}: {}", cause.code, cause.detail)));
+    let mut advice = Vec::from_iter(vitals.causes.iter().map(|cause| cause.advice.as_str()));
+    advice.dedup();
+    Check::new("ready", Level::Failure, details.join("; "), advice.join("; "))
 }
 
 fn clock(vitals: &Vitals) -> Check {
@@ -220,6 +232,16 @@ fn state_time(vitals: &Vitals) -> Check {
         let detail = format!("{} s behind the clock of this node", behind / 1000);
         let advice = "the leader should commit an entry every minute: check the leader and the clocks";
         return Check::new("state_time", Level::Failure, detail, advice);
+    }
+    let ahead = vitals.state_ms.saturating_sub(vitals.now_ms);
+    if ahead > limits::STATE_AHEAD_MS {
+        let detail = format!("{} ahead of the clock of this node", span(ahead));
+        return Check::new(
+            "state_time",
+            Level::Failure,
+            detail,
+            "check the clocks, then run `symbolon cluster set-time`",
+        );
     }
     Check::ok("state_time", "state time is advancing")
 }

@@ -1,10 +1,12 @@
-//! Observability: status, `doctor`, metrics, alarms and events. Nothing here affects the cluster.
+//! Observability: readiness, status, `doctor`, metrics, alarms and events. Nothing here affects the cluster.
 
 mod alarms;
 mod doctor;
 pub(crate) mod events;
 mod findings;
 mod inventory;
+mod readiness;
+mod round_trip;
 pub(crate) mod series;
 mod status;
 mod vitals;
@@ -18,6 +20,7 @@ pub(crate) use self::doctor::Doctor;
 pub(crate) use self::events::EventFeed;
 use self::findings::Findings;
 use self::inventory::KeyInventory;
+use self::readiness::Readiness;
 pub(crate) use self::status::StatusReporter;
 use self::vitals::VitalsReader;
 use super::audit::Audit;
@@ -27,6 +30,7 @@ use super::types::Platform;
 
 /// The health components. Each uses only those above it in this list.
 pub(crate) struct Health<P: Platform> {
+    pub(crate) readiness: Arc<Readiness<P>>,
     pub(crate) vitals: Arc<VitalsReader<P>>,
     pub(crate) doctor: Arc<Doctor<P>>,
     pub(crate) alarms: Arc<AlarmMonitor<P>>,
@@ -38,11 +42,13 @@ impl<P: Platform> Health<P> {
     pub(super) fn open(consensus: &Consensus<P>, holder: &Holder<P>, audit: &Audit<P>) -> Result<Self, StoreFault> {
         let findings = Arc::new(Findings::open(consensus.cx.store.clone())?);
         let inventory = KeyInventory::new(consensus);
-        let vitals = VitalsReader::new(consensus, holder, inventory.clone());
+        let readiness = Readiness::new(consensus);
+        let vitals = VitalsReader::new(consensus, holder, inventory.clone(), readiness.clone());
         let doctor = Doctor::new(consensus, holder, inventory.clone(), vitals.clone());
-        let alarms = AlarmMonitor::new(consensus, inventory.clone(), holder.blames.clone(), findings.clone());
+        let alarms =
+            AlarmMonitor::new(consensus, readiness.clone(), inventory.clone(), holder.blames.clone(), findings.clone());
         let events = EventFeed::new(consensus, audit, findings.clone());
         let status = StatusReporter::new(consensus, inventory.clone(), alarms.clone(), holder.blames.clone());
-        Ok(Self { vitals, doctor, alarms, events, status })
+        Ok(Self { readiness, vitals, doctor, alarms, events, status })
     }
 }

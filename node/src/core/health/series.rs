@@ -12,6 +12,7 @@ pub(crate) fn text(counters: &Counters, vitals: &Vitals, key_series: usize) -> S
     let mut out = Exposition::default();
     process(&mut out, counters);
     signing(&mut out, counters, vitals);
+    readiness(&mut out, vitals);
     raft(&mut out, vitals);
     peers(&mut out, counters, vitals);
     keys(&mut out, vitals, key_series);
@@ -68,6 +69,16 @@ fn signing(out: &mut Exposition, counters: &Counters, vitals: &Vitals) {
     }
 }
 
+fn readiness(out: &mut Exposition, vitals: &Vitals) {
+    out.one("symbolon_ready", "gauge", "Whether this node can serve requests.", u8::from(vitals.causes.is_empty()));
+    let causes = vitals.causes.iter().map(|cause| (vec![cause.code.clone()], 1));
+    out.many(
+        ("symbolon_not_ready", "gauge", "The current causes for which this node is not ready."),
+        &["cause"],
+        causes,
+    );
+}
+
 fn raft(out: &mut Exposition, vitals: &Vitals) {
     out.one("symbolon_applied_index", "gauge", "Index of the last applied entry.", vitals.applied);
     if let Some(behind) = vitals.behind {
@@ -94,6 +105,9 @@ fn peers(out: &mut Exposition, counters: &Counters, vitals: &Vitals) {
     let ahead = reachable.filter_map(|peer| Some((named(&peer.name), peer.ahead_ms? as f64 / 1000.0)));
     let family = ("symbolon_peer_clock_ahead_seconds", "gauge", "Lower bound on how far the peer's clock is ahead.");
     out.many(family, &["node"], ahead);
+    let measured = vitals.peers.iter().filter(|peer| peer.reachable);
+    let measured = measured.filter_map(|peer| Some((named(&peer.name), seconds(peer.round_trip_ms?))));
+    out.many(("symbolon_peer_round_trip_seconds", "gauge", "Recent round-trip time to the peer."), &["node"], measured);
     let blamed = counters.blame.counts(vitals.peers.iter().map(|peer| peer.id)).into_iter().map(|(node, count)| {
         let peer = vitals.peers.iter().find(|peer| peer.id == node);
         (vec![peer.map_or_else(|| node.to_string(), |peer| peer.name.clone())], count)

@@ -45,6 +45,8 @@ impl<P: Platform> StatusReporter<P> {
     }
 
     pub(crate) async fn report(&self, viewer: &Viewer<'_>, with_keys: bool) -> Result<StatusView, Refusal> {
+        let mut warnings: Vec<String> =
+            self.alarms.cluster_alarms().await?.into_iter().map(|alarm| alarm.says).collect();
         let cluster = self.cx.cluster_record()?;
         let summaries = if with_keys { self.inventory.keys().await? } else { Arc::default() };
         let mut visible = Vec::new();
@@ -60,10 +62,6 @@ impl<P: Platform> StatusReporter<P> {
         let mut margins = self.inventory.margins(visible);
         let key_count = u64::try_from(margins.len()).unwrap_or(u64::MAX);
         margins.truncate(limits::STATUS_KEYS);
-        let mut warnings: Vec<String> = self.alarms.cluster_alarms()?.into_iter().map(|alarm| alarm.says).collect();
-        if !cluster.started {
-            warnings.push("the cluster has not started: every voter of genesis must be up once".to_owned());
-        }
         warnings.extend(dates);
         Ok(StatusView {
             cluster: cluster.cluster,

@@ -1,14 +1,17 @@
 //! The health of this node at one moment. [`super::doctor`] judges it, and [`super::series`] exports it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use symbolon_protocol::error::Refusal;
 use symbolon_protocol::fresh::LeaseView;
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::peer::PeerStatus;
+use symbolon_protocol::readiness::Cause;
 use symbolon_protocol::state::running_operations;
 
 use super::inventory::{KeyInventory, Margin};
+use super::readiness::Readiness;
 use crate::core::consensus::boots::PeerBoots;
 use crate::core::consensus::{Consensus, LeaseKeeper, Members, Peers, Replica};
 use crate::core::context::{NodeContext, OrStop as _};
@@ -28,11 +31,16 @@ pub(crate) struct Peer {
     pub(crate) status: Option<PeerStatus>,
     /// How far its clock was ahead at its last status report.
     pub(crate) ahead_ms: Option<i64>,
+    pub(crate) round_trip_ms: Option<u64>,
+    pub(crate) is_voter: bool,
 }
 
 #[derive(Debug)]
 pub(crate) struct Vitals {
+    /// Why the node is not ready.
+    pub(crate) causes: Vec<Cause>,
     pub(crate) now_ms: u64,
+    pub(crate) max_round_trip_ms: u64,
     /// Whether the store has a start certificate.
     pub(crate) admitted: bool,
     pub(crate) started: bool,
@@ -79,22 +87,31 @@ pub(crate) struct VitalsReader<P: Platform> {
     lease: Arc<LeaseKeeper<P>>,
     usage: Arc<UsageRecorder<P>>,
     inventory: Arc<KeyInventory<P>>,
+    readiness: Arc<Readiness<P>>,
 }
 
 impl<P: Platform> VitalsReader<P> {
-    pub(super) fn new(consensus: &Consensus<P>, holder: &Holder<P>, inventory: Arc<KeyInventory<P>>) -> Arc<Self> {
+    pub(super) fn new(
+        consensus: &Consensus<P>,
+        holder: &Holder<P>,
+        inventory: Arc<KeyInventory<P>>,
+        readiness: Arc<Readiness<P>>,
+    ) -> Arc<Self> {
         let Consensus { cx, members, peers, replica, lease, .. } = consensus.clone();
-        Arc::new(Self { cx, members, peers, replica, lease, usage: Arc::clone(&holder.usage), inventory })
+        Arc::new(Self { cx, members, peers, replica, lease, usage: Arc::clone(&holder.usage), inventory, readiness })
     }
 
     pub(crate) async fn read(&self) -> Result<Vitals, Refusal> {
+        let causes = self.readiness.causes().await?;
         let summaries = self.inventory.keys().await?;
         let cluster = self.cx.cluster_record()?;
         let operations = running_operations(&self.cx.tables(), MAX_OPERATIONS).or_stop(&self.cx)?;
         let voters = self.members.voters();
         let (usage_bytes, usage_max_bytes) = self.usage.log().fill();
         Ok(Vitals {
+            causes,
             now_ms: self.cx.now_ms(),
+            max_round_trip_ms: millis(self.cx.timing.max_round_trip()),
             admitted: self.members.is_admitted(),
             started: cluster.started,
             role: self.replica.role(),
@@ -139,10 +156,24 @@ impl<P: Platform> VitalsReader<P> {
         let peer = |id: NodeId| {
             let (status, ahead_ms) = self.peers.last_report(id).map(|report| (report.status, report.ahead_ms)).unzip();
             let (name, reachable) = (self.members.name_of(id), self.peers.is_reachable(id));
-            Peer { id, name, reachable, quarantined: quarantined.contains(&id), status, ahead_ms }
+            let (round_trip_ms, is_voter) = (self.cx.round_trips.of(id).map(millis), self.members.is_voter(id));
+            Peer {
+                id,
+                name,
+                reachable,
+                quarantined: quarantined.contains(&id),
+                status,
+                ahead_ms,
+                round_trip_ms,
+                is_voter,
+            }
         };
         Ok(others.into_iter().map(peer).collect())
     }
+}
+
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]
@@ -168,9 +199,13 @@ pub(crate) mod tests {
                 time_ms: 1_000_000,
             }),
             ahead_ms: Some(0),
+            round_trip_ms: Some(1),
+            is_voter: true,
         };
         Vitals {
+            causes: Vec::new(),
             now_ms: 1_000_000,
+            max_round_trip_ms: 400,
             admitted: true,
             started: true,
             role: "follower".to_owned(),

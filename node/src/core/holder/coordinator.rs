@@ -160,7 +160,7 @@ impl<P: Platform> SigningCoordinator<P> {
                     if refusal.code.row().fault == Fault::Caller {
                         release::log_refusal(&self.signer.host, &job.caller, &job.request, &refusal)?;
                     }
-                    return Err(refusal);
+                    return Err(self.replica.explain(refusal));
                 }
             };
             let key = self.signer.frost.key(&self.signer.host, standing.core())?;
@@ -185,7 +185,7 @@ impl<P: Platform> SigningCoordinator<P> {
                     self.replica.catch_up(CATCH_UP).await;
                     P::sleep(BACKOFF * (retries - 1)).await;
                 }
-                Err(refusal) => return Err(self.with_names(refusal)),
+                Err(refusal) => return Err(self.replica.explain(self.with_names(refusal))),
                 Ok(signed) => {
                     let Signed { holders, attempts, .. } = &signed;
                     tracing::debug!(request = %job.caller.request.body().request_id, key = %key.core().name, ?holders, attempts, "signed");
@@ -309,6 +309,7 @@ impl<P: Platform> SigningCoordinator<P> {
                     }
                     Effect::Wait(patience) => {
                         let time = (self.median_latency() * HEDGE_FACTOR).clamp(HEDGE_MIN, HEDGE_MAX);
+                        let time = time.max(self.cx.round_trips.longest() * 3 / 2);
                         inputs.push(Box::pin(async move {
                             P::sleep(time).await;
                             Input::Patience(patience)
@@ -410,8 +411,16 @@ impl<P: Platform> SigningCoordinator<P> {
                 Some(Detail::List(names)) if !names.is_empty() => format!("; unreachable: {}", names.join(", ")),
                 _ => String::new(),
             };
-            refusal.message =
-                format!("{} holders are needed and {} can be reached{down}", number("needed"), number("reachable"));
+            let (needed, left) = (number("needed"), number("reachable"));
+            refusal.message = match refusal.details.get("refused") {
+                Some(Detail::List(refused)) if !refused.is_empty() => {
+                    format!(
+                        "{needed} holders are needed and {left} can sign{down}; refused by node {}",
+                        refused.join(", node ")
+                    )
+                }
+                _ => format!("{needed} holders are needed and {left} can be reached{down}"),
+            };
         }
         refusal
     }

@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use symbolon_protocol::blame::{Blame, BlameRecord};
 use symbolon_protocol::certificate::{CertificateCore, Ready};
-use symbolon_protocol::error::Refusal;
+use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::fresh::Evidence;
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::identity::{Identity, PublicKey};
+use symbolon_protocol::readiness::CAUSE;
 use symbolon_protocol::release::Host;
 use symbolon_protocol::request::RequestBody;
 use symbolon_protocol::schema::replicated;
@@ -20,6 +21,7 @@ use super::StatementCheck;
 use super::blames::Blames;
 use super::recorder::UsageRecorder;
 use super::shares::ShareStore;
+use crate::core::consensus::diagnosis::clock_jump;
 use crate::core::consensus::lease::LeaseKeeper;
 use crate::core::consensus::members::Members;
 use crate::core::context::NodeContext;
@@ -74,6 +76,10 @@ impl<P: Platform> Host for NodeHost<P> {
         self.lease.not_fresh(staleness_ms)
     }
     fn veto(&self, body: &RequestBody) -> Result<(), Refusal> {
+        // If the jump is real, the machine was paused: its lease is older than it looks, and keys may have expired.
+        if let Some(cause) = clock_jump(&self.cx) {
+            return Err(Refusal::new(ErrorCode::NotFresh, cause.to_string()).with(CAUSE, Detail::Text(cause.code)));
+        }
         self.lease.check_withdrawn(body)?;
         self.statements.check(body)
     }

@@ -92,9 +92,12 @@ fn a_clock_that_is_set_while_its_node_leads_moves_no_date_and_holds_nobody_up() 
         let wrong = cluster.leader();
         set(wrong, offset);
         let other = cluster.cli_at(wrong % 3 + 1);
-        wait_until("another leader", PATIENCE, || {
+        // A leader keeps its previous time after a jump ahead, and gives way after one back.
+        wait_until("the wrong clock to be noticed", PATIENCE, || {
             let status = other.call(&["status", "-o", "json"]);
-            status.code == 0 && status.json()["leader"].as_str().is_some_and(|leader| leader != format!("node{wrong}"))
+            let is_other = |leader: &str| leader != format!("node{wrong}");
+            let gave_way = status.code == 0 && status.json()["leader"].as_str().is_some_and(is_other);
+            if offset == "+1y" { cluster.log(wrong).contains("clock jumped") } else { gave_way }
         });
         for (verb, state) in [("suspend", "suspended"), ("resume", "active")] {
             wait_until("a change to be ordered", PATIENCE, || {

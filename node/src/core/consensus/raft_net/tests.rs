@@ -10,10 +10,12 @@ use symbolon_protocol::id::{BootId, ClusterId, Digest};
 use symbolon_protocol::identity::Signature;
 
 use super::*;
+use crate::core::clock::Clock;
 use crate::core::consensus::boots::Arrival;
 use crate::core::consensus::snapshot::{Snapshot, SnapshotSlot};
 use crate::core::consensus::testing::id;
 use crate::core::testing::{MemoryStore, NOW_MS, Still, Types, identity, node};
+use crate::core::timing::Timing;
 use crate::core::types::LinkError;
 
 type Answer = AppendEntriesResponse<Types>;
@@ -43,8 +45,9 @@ const CLUSTER: ClusterId = ClusterId::from_bytes([7; 32]);
 /// The client of node 1, one of three voters, for node 2. The clock stands still.
 fn client(reply: FixedReply) -> Client {
     let voters = (1..=3).map(|number| (node(number), identity(number).public())).collect();
-    let elections = Arc::new(Elections::new(node(1), CLUSTER, vec![voters], &Still));
-    let network = RaftNetwork::new(node(1), reply, MemoryStore::default(), 3, Duration::from_secs(5), elections);
+    let elections = Arc::new(Elections::new(node(1), CLUSTER, vec![voters], &Arc::new(Clock::new(Still))));
+    let append = (Duration::from_secs(5), Arc::new(RoundTrips::new(&Timing::default())));
+    let network = RaftNetwork::new(node(1), reply, MemoryStore::default(), 3, append, elections);
     RaftPeer { network, target: Some(node(2)) }
 }
 

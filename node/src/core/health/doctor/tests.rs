@@ -97,6 +97,7 @@ fn lag_is_counted_in_entries_and_time() {
         assert_eq!(applied(&with(|vitals| vitals.behind = behind)).level, level, "{behind:?}");
     }
     assert_eq!(state_time(&with(|vitals| vitals.state_ms = vitals.now_ms + 5_000)).level, Level::Ok);
+    assert_eq!(state_time(&with(|vitals| vitals.state_ms = vitals.now_ms + 31_000)).level, Level::Failure);
     let old = with(|vitals| vitals.state_ms = vitals.now_ms - limits::STATE_BEHIND_MS - 1);
     assert_eq!(state_time(&old).level, Level::Failure);
 }

@@ -1,0 +1,123 @@
+//! The causes of unreadiness that lie in consensus or time. They also explain refusals that would otherwise mislead.
+
+use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
+use symbolon_protocol::id::NodeId;
+use symbolon_protocol::limits;
+use symbolon_protocol::readiness::{CAUSE, Cause, span};
+
+use super::boots::PeerBoots;
+use super::replica::Replica;
+use crate::core::context::{NodeContext, OrStop as _};
+use crate::core::types::Platform;
+
+const STATE_TIME_AHEAD: &str = "state_time_ahead";
+
+/// The cause `clock_jump`, while this node's wall clock is not followed.
+pub(crate) fn clock_jump<P: Platform>(cx: &NodeContext<P>) -> Option<Cause> {
+    let detail = format!("the system clock jumped {} ahead and is not followed", span(cx.clock.jump()?.ahead_ms()));
+    let advice = "correct the clock, or run `symbolon cluster set-time` if the new time is right";
+    Some(Cause::new("clock_jump", detail, advice))
+}
+
+impl<P: Platform> Replica<P> {
+    /// What keeps this node from serving, as far as it knows without asking a peer. Root causes come first.
+    pub(crate) fn causes(&self) -> Result<Vec<Cause>, Refusal> {
+        let mut causes = Vec::from_iter(clock_jump(&self.cx));
+        let cluster = self.cx.cluster_record()?;
+        let ahead_ms = cluster.time_ms.saturating_sub(self.cx.now_ms());
+        if ahead_ms > limits::STATE_AHEAD_MS {
+            let detail = format!("replicated state time is {} ahead of this node's clock", span(ahead_ms));
+            let advice = "correct the clock if it is wrong; if it is right, run `symbolon cluster set-time`";
+            causes.push(Cause::new(STATE_TIME_AHEAD, detail, advice));
+        }
+        if self.live_leader().is_none() {
+            causes.extend(self.quarantines()?);
+            causes.push(self.leaderless(cluster.started));
+        } else if !cluster.started {
+            causes.push(not_started());
+        }
+        Ok(causes)
+    }
+
+    /// Names the root cause in a refusal that may be only its symptom. The error code stays.
+    pub(crate) fn explain(&self, refusal: Refusal) -> Refusal {
+        use ErrorCode::{BelowThreshold, NoQuorum, NotFresh, RequestExpired, RequestNotYetValid, RosterUnreachable};
+        let is_about_time = match refusal.code {
+            _ if refusal.details.contains_key(CAUSE) => return refusal,
+            RequestExpired | RequestNotYetValid => true,
+            BelowThreshold | NoQuorum | NotFresh | RosterUnreachable => false,
+            _ => return refusal,
+        };
+        let mut causes = self.causes().unwrap_or_default();
+        causes.retain(|cause| !is_about_time || ["clock_jump", STATE_TIME_AHEAD].contains(&cause.code.as_str()));
+        let Some(first) = causes.first() else { return refusal };
+        // These messages would blame the client's clock, or holders that are there.
+        let misleads = (refusal.code == RequestExpired && first.code == STATE_TIME_AHEAD)
+            || matches!(refusal.details.get("refused"), Some(Detail::List(holders)) if !holders.is_empty())
+            || refusal.code == NoQuorum;
+        let symptom = (!misleads).then(|| refusal.message.clone());
+        let message = Vec::from_iter(symptom.into_iter().chain(causes.iter().map(Cause::to_string))).join("; ");
+        Refusal { message, ..refusal }.with(CAUSE, Detail::Text(first.code.clone()))
+    }
+
+    /// The cause for a leader that is reachable but does not get its leadership confirmed.
+    pub(crate) fn cannot_commit(&self) -> Cause {
+        let leader = self.leader().map_or_else(|| "the leader".to_owned(), |node| self.members.name_of(node));
+        let measured = self.members.voters().into_iter().filter_map(|node| self.cx.round_trips.of(node)).max();
+        let detail = format!(
+            "{leader} leads but cannot commit, although a majority of the voters is reachable; round trips take up to \
+             {} ms, and max_round_trip_ms is {}",
+            measured.unwrap_or_default().as_millis(),
+            self.cx.timing.max_round_trip().as_millis()
+        );
+        let advice = "raise max_round_trip_ms on every node if it is too low; otherwise check disks and clocks";
+        Cause::new("cannot_commit", detail, advice)
+    }
+
+    fn leaderless(&self, has_started: bool) -> Cause {
+        let voters = self.members.voters();
+        let down: Vec<NodeId> = voters.iter().copied().filter(|node| !self.peers.is_reachable(*node)).collect();
+        let (reachable, needed) = (voters.len() - down.len(), voters.len() / 2 + 1);
+        if reachable < needed {
+            let detail = format!(
+                "no majority of the voters answers: {reachable} reachable of {needed} needed, without {}",
+                self.names(&down)
+            );
+            Cause::new("no_majority", detail, "bring back a majority of the voters")
+        } else if has_started {
+            let advice = "an election takes a few seconds; if this lasts, run `symbolon doctor`";
+            Cause::new("no_leader", "no leader is reachable", advice)
+        } else {
+            not_started()
+        }
+    }
+
+    /// Quarantines in either direction. They are causes only without a leader: otherwise one peer's claim could make a
+    /// working node unready.
+    fn quarantines(&self) -> Result<Vec<Cause>, Refusal> {
+        let others = self.members.others();
+        let theirs = PeerBoots::new(self.cx.store.clone()).quarantined(&others).or_stop(&self.cx)?;
+        let rejecting = others.into_iter().filter(|node| !theirs.contains(node) && self.peers.is_rejected_by(*node));
+        let rejecting: Vec<NodeId> = rejecting.collect();
+        let advice = "a quarantined store was rolled back or runs twice: see docs/operating/recovery.md";
+        let mut causes = Vec::new();
+        if !rejecting.is_empty() {
+            let detail = format!("{} is quarantined by {}", self.members.name_of(self.cx.me), self.names(&rejecting));
+            causes.push(Cause::new("quarantined", detail, advice));
+        }
+        if !theirs.is_empty() {
+            let detail = format!("{} has quarantined {}", self.members.name_of(self.cx.me), self.names(&theirs));
+            causes.push(Cause::new("peers_quarantined", detail, advice));
+        }
+        Ok(causes)
+    }
+
+    fn names(&self, nodes: &[NodeId]) -> String {
+        Vec::from_iter(nodes.iter().map(|node| self.members.name_of(*node))).join(", ")
+    }
+}
+
+fn not_started() -> Cause {
+    let detail = "the cluster has not started, or this node has not joined it";
+    Cause::new("not_started", detail, "start every voter listed in the genesis file")
+}

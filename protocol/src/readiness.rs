@@ -1,0 +1,84 @@
+//! Why a node cannot serve requests (`docs/operating/monitoring.md`).
+
+use std::fmt;
+
+use crate::state::view::StatusView;
+
+/// The detail of a refusal that holds the code of its root cause.
+pub const CAUSE: &str = "cause";
+
+/// Starts the warning by which a status reports a cause. Clients that know no causes still show it.
+const PREFIX: &str = "not ready (";
+const BEFORE_ADVICE: &str = ". To fix: ";
+
+/// One reason why a node is not ready.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Cause {
+    /// A stable name for scripts, such as `no_majority`.
+    pub code: String,
+    /// What is wrong.
+    pub detail: String,
+    /// What to do about it.
+    pub advice: String,
+}
+
+impl Cause {
+    /// Creates a cause.
+    #[must_use]
+    pub fn new(code: &str, detail: impl Into<String>, advice: impl Into<String>) -> Self {
+        Self { code: code.to_owned(), detail: detail.into(), advice: advice.into() }
+    }
+
+    /// The cause as one line, as in [`StatusView::warnings`].
+    #[must_use]
+    pub fn to_warning(&self) -> String {
+        format!("{PREFIX}{}): {self}", self.code)
+    }
+
+    fn from_warning(warning: &str) -> Option<Self> {
+        let (code, text) = warning.strip_prefix(PREFIX)?.split_once("): ")?;
+        let (detail, advice) = text.split_once(BEFORE_ADVICE).unwrap_or((text, ""));
+        Some(Self::new(code, detail, advice))
+    }
+}
+
+impl fmt::Display for Cause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{BEFORE_ADVICE}{}", self.detail, self.advice)
+    }
+}
+
+impl StatusView {
+    /// Why the asked node is not ready; empty if it is, or if it runs release 0.1.0.
+    #[must_use]
+    pub fn causes(&self) -> Vec<Cause> {
+        self.warnings.iter().filter_map(|warning| Cause::from_warning(warning)).collect()
+    }
+}
+
+/// A length of time in the largest unit of which it has at least two, such as `365 days`.
+#[must_use]
+pub fn span(ms: u64) -> String {
+    let units = [(86_400_000, "days"), (3_600_000, "hours"), (60_000, "minutes")];
+    let (unit_ms, unit) = units.into_iter().find(|(unit_ms, _)| ms >= 2 * unit_ms).unwrap_or((1_000, "s"));
+    format!("{} {unit}", ms.saturating_add(unit_ms / 2) / unit_ms)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cause_survives_as_a_warning() {
+        let cause = Cause::new("no_majority", "one (of three): too few", "bring them back");
+        assert_eq!(Cause::from_warning(&cause.to_warning()), Some(cause));
+        assert_eq!(Cause::from_warning("key `not ready (x): y` expires"), None);
+    }
+
+    #[test]
+    fn spans_are_rounded() {
+        let spans = [45_000, 600_000, 365 * 86_400_000 - 9_000].map(span);
+        assert_eq!(spans, ["45 s", "10 minutes", "365 days"]);
+    }
+}
