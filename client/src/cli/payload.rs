@@ -38,7 +38,8 @@ pub(crate) struct PayloadOptions {
     /// ssh-certificate: allowed user or host names
     #[arg(long = "principal", value_name = "NAME", value_parser = pattern)]
     principals: Vec<Pattern>,
-    /// ssh-certificate: allow certificates without principals, which are valid for any principal
+    /// ssh-certificate: allow certificates without principals; OpenSSH 10.3 and later rejects them, and older releases
+    /// can accept them for any principal
     #[arg(long)]
     any_principal: bool,
     /// ssh-certificate: allowed critical options and extensions, such as permit-pty
@@ -56,6 +57,12 @@ pub(crate) struct PayloadOptions {
     /// jws: allowed token types [default: JWT]
     #[arg(long = "token-type", value_name = "TYPE", value_parser = pattern)]
     token_types: Vec<Pattern>,
+    /// jws: also allow tokens without a `typ` header
+    #[arg(long)]
+    allow_untyped: bool,
+    /// jws: allow fractions of a second in `exp`, `nbf` and `iat`
+    #[arg(long)]
+    allow_fractional_time: bool,
     /// jws: allowed issuers
     #[arg(long = "issuer", value_name = "NAME", value_parser = pattern)]
     issuers: Vec<Pattern>,
@@ -147,6 +154,13 @@ impl PayloadOptions {
         if self.token_types.is_empty() {
             self.token_types.extend(Pattern::new(TOKEN));
         }
+        for (flag, entry) in
+            [(&mut self.allow_untyped, Jws::UNTYPED), (&mut self.allow_fractional_time, Jws::FRACTIONAL_TIME)]
+        {
+            if take(flag) {
+                self.token_types.extend(Pattern::new(entry));
+            }
+        }
         Jws {
             types: set(&mut self.token_types),
             issuers: set(&mut self.issuers),
@@ -166,6 +180,9 @@ pub(super) fn warn_of_pitfalls(context: &Context, policy: &KeyPolicy) {
     if let ContentRule::SshCertificate(rule) = &policy.content {
         if rule.options.iter().any(|option| option.as_str().contains('=')) {
             context.out.warn("--option NAME=VALUE has no effect: a rule cannot require an option or fix its value");
+        }
+        if rule.any_principal {
+            context.out.warn("--any-principal: OpenSSH 10.3 and later rejects certificates without principals");
         }
         if rule.kind == CertificateKind::User && rule.options.is_empty() {
             context.out.warn("without --option permit-pty, this key's certificates get no terminal");

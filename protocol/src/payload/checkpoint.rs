@@ -6,7 +6,7 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::dsse::decimal;
 use super::pattern::{allow, demand};
-use super::{Checked, Patterns, Signer, Typed, Wrong};
+use super::{Checked, Pattern, Patterns, Signer, Typed, Wrong};
 
 /// Constraints of checkpoints.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,9 +29,11 @@ impl Typed for Checkpoint {
         let [origin, size, root, ""] = lines.as_slice() else {
             return Err(Wrong::from("it is not three lines: origin, size and root"));
         };
-        // The origin is also the name of the key that signs the note, which has neither.
-        if origin.is_empty() || origin.contains(|c: char| c.is_whitespace() || c.is_control() || c == '+') {
-            return Err(Wrong::from("its origin is empty, or holds a space, a control character or `+`"));
+        if origin.is_empty() || origin.contains(char::is_control) {
+            return Err(Wrong::from("its origin is empty, or holds a control character"));
+        }
+        if origin.starts_with("DSSEv1 ") {
+            return Err(Wrong::from("its origin begins like a DSSE envelope"));
         }
         if decimal(size.as_bytes()).is_none() {
             return Err(Wrong::from("its size is not a decimal number"));
@@ -39,6 +41,13 @@ impl Typed for Checkpoint {
         if STANDARD.decode(root).map_or(0, |root| root.len()) != 32 {
             return Err(Wrong::from("its root is not 32 bytes in base64"));
         }
-        allow(&self.origins, "origin", origin)
+        allow(&self.origins, "origin", origin)?;
+        // C2SP discourages these characters, so a wildcard alone does not admit them.
+        let discouraged = || origin.chars().filter(|c| c.is_whitespace() || *c == '+');
+        let names_them = |pattern: &Pattern| discouraged().all(|c| pattern.as_str().contains(c));
+        if self.origins.iter().any(|pattern| pattern.covers(origin) && names_them(pattern)) {
+            return Ok(());
+        }
+        Err(Wrong::from("its origin holds a space or `+`, and the pattern that matches it does not"))
     }
 }

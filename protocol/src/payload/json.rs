@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::time::Duration;
 
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
@@ -13,6 +14,8 @@ use super::{Checked, Wrong, quoted};
 pub(super) enum Json {
     Text(String),
     Seconds(u64),
+    /// A non-negative number with a fraction or an exponent, rounded down and up.
+    Fractional(u64, u64),
     List(Vec<Json>),
     Object(Object),
     /// A boolean, another number, or nothing.
@@ -79,8 +82,9 @@ impl<'de> Visitor<'de> for Values {
     fn visit_i64<E>(self, _: i64) -> Result<Json, E> {
         Ok(Json::Other)
     }
-    fn visit_f64<E>(self, _: f64) -> Result<Json, E> {
-        Ok(Json::Other)
+    fn visit_f64<E>(self, number: f64) -> Result<Json, E> {
+        let Ok(time) = Duration::try_from_secs_f64(number) else { return Ok(Json::Other) };
+        Ok(Json::Fractional(time.as_secs(), time.as_secs().saturating_add(u64::from(time.subsec_nanos() > 0))))
     }
     fn visit_bool<E>(self, _: bool) -> Result<Json, E> {
         Ok(Json::Other)

@@ -15,7 +15,8 @@ const CHANGING: [&str; 2] = ["crit", "b64"];
 /// Constraints of JSON web tokens.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Jws {
-    /// Types, in the header: `JWT`, or one of an application, such as `at+jwt`.
+    /// Types, in the header: `JWT`, or one of an application, such as `at+jwt`. May also hold [`Jws::UNTYPED`] and
+    /// [`Jws::FRACTIONAL_TIME`].
     pub types: Patterns,
     /// Issuers.
     pub issuers: Patterns,
@@ -32,16 +33,36 @@ fn part(text: Option<&[u8]>, what: &str) -> Checked<Object> {
     json::object(&bytes.map_err(|_| Wrong::from(format!("{what} is not base64url without padding")))?, what)
 }
 
-/// Seconds since 1970, where a claim says so.
-fn seconds(claims: &Object, name: &str) -> Checked<Option<u64>> {
-    match json::member(claims, name)? {
-        None => Ok(None),
-        Some(Json::Seconds(seconds)) => Ok(Some(*seconds)),
-        Some(_) => Err(Wrong::from(format!("`{name}` is not a whole number of seconds"))),
-    }
-}
-
 impl Jws {
+    /// The entry of `types` that allows tokens without a `typ` header. No wildcard implies it, and no media type has this name.
+    pub const UNTYPED: &str = "<untyped>";
+    /// The entry of `types` that allows fractions of a second in `exp`, `nbf` and `iat`. No wildcard implies it.
+    pub const FRACTIONAL_TIME: &str = "<fractional-time>";
+
+    /// The allowed values of `typ`: `types` without the entries that are options.
+    #[must_use]
+    pub fn token_types(&self) -> Patterns {
+        let is_option = |entry: &str| [Self::UNTYPED, Self::FRACTIONAL_TIME].contains(&entry);
+        self.types.iter().filter(|entry| !is_option(entry.as_str())).cloned().collect()
+    }
+
+    fn allows(&self, option: &str) -> bool {
+        self.types.iter().any(|entry| entry.as_str() == option)
+    }
+
+    /// A claim in seconds since 1970, rounded down and up.
+    fn seconds(&self, claims: &Object, name: &str) -> Checked<Option<(u64, u64)>> {
+        match json::member(claims, name)? {
+            None => Ok(None),
+            Some(Json::Seconds(seconds)) => Ok(Some((*seconds, *seconds))),
+            Some(Json::Fractional(down, up)) if self.allows(Self::FRACTIONAL_TIME) => Ok(Some((*down, *up))),
+            Some(Json::Fractional(..)) => Err(Wrong::from(format!(
+                "`{name}` is not a whole number of seconds, and the rule lacks --allow-fractional-time"
+            ))),
+            Some(_) => Err(Wrong::from(format!("`{name}` is not a whole number of seconds"))),
+        }
+    }
+
     fn admit_header(&self, header: &Object) -> Checked {
         for name in CHANGING {
             if json::member(header, name)?.is_some() {
@@ -51,7 +72,11 @@ impl Jws {
         if !ALGORITHMS.contains(&json::text(header, "alg")?) {
             return Err(Wrong::from("its `alg` is neither EdDSA nor Ed25519"));
         }
-        allow(&self.types, "type", json::text(header, "typ")?)
+        match json::member(header, "typ")? {
+            None if self.allows(Self::UNTYPED) => Ok(()),
+            None => Err(Wrong::from("`typ` is missing, and the rule lacks --allow-untyped")),
+            Some(_) => allow(&self.token_types(), "type", json::text(header, "typ")?),
+        }
     }
 
     fn admit_audiences(&self, claims: &Object) -> Checked {
@@ -86,8 +111,8 @@ impl Typed for Jws {
         self.admit_header(&header)?;
         allow(&self.issuers, "issuer", json::text(&claims, "iss")?)?;
         self.admit_audiences(&claims)?;
-        let begins = [seconds(&claims, "iat")?, seconds(&claims, "nbf")?].into_iter().flatten().min();
-        let until_s = seconds(&claims, "exp")?.ok_or("`exp` is missing")?;
-        signer.check_validity(self.max_validity_ms, begins, until_s)
+        let begins = [self.seconds(&claims, "iat")?, self.seconds(&claims, "nbf")?].into_iter().flatten().min();
+        let (_, until_s) = self.seconds(&claims, "exp")?.ok_or("`exp` is missing")?;
+        signer.check_validity(self.max_validity_ms, begins.map(|(from_s, _)| from_s), until_s)
     }
 }

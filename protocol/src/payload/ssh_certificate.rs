@@ -33,7 +33,7 @@ pub struct SshCertificate {
     pub kind: CertificateKind,
     /// Principals: names of users or of hosts.
     pub principals: Patterns,
-    /// Whether a certificate may name none, and so be good for every one.
+    /// Whether a certificate may name none. OpenSSH before 10.3 can take that for every principal; later releases reject it.
     pub any_principal: bool,
     /// Longest validity, milliseconds.
     pub max_validity_ms: u64,
@@ -55,7 +55,7 @@ enum Field {
 }
 
 /// Types of certificates, with the fields of the public key in them.
-const KEYS: [(&str, &[Field]); 8] = [
+const KEYS: [(&str, &[Field]); 10] = [
     ("ssh-ed25519-cert-v01@openssh.com", &[Field::Bytes(32)]),
     ("ssh-rsa-cert-v01@openssh.com", &[Field::Number, Field::Number]),
     ("ssh-dss-cert-v01@openssh.com", &[Field::Number, Field::Number, Field::Number, Field::Number]),
@@ -64,6 +64,9 @@ const KEYS: [(&str, &[Field]); 8] = [
     ("ecdsa-sha2-nistp521-cert-v01@openssh.com", &[Field::Point("nistp521", 133)]),
     ("sk-ssh-ed25519-cert-v01@openssh.com", &[Field::Bytes(32), Field::Application]),
     ("sk-ecdsa-sha2-nistp256-cert-v01@openssh.com", &[Field::Point("nistp256", 65), Field::Application]),
+    // An ML-DSA-44 key followed by an Ed25519 key, under both names that OpenSSH has given it.
+    ("ssh-mldsa44-ed25519-cert-v01@openssh.com", &[Field::Bytes(1312 + 32)]),
+    ("ssh-mldsa44-ed25519-cert", &[Field::Bytes(1312 + 32)]),
 ];
 
 impl Field {

@@ -51,9 +51,9 @@ pub(crate) struct Sign {
 pub(crate) async fn run(context: &Context, Command::Sign(args): Command) -> Done {
     let mut claims = given_claims(&args)?;
     let issuer = Issuer::new(context, &args.common, args.claims.as_deref().as_slice()).await?;
-    let mut token_type = args.token_type.as_deref();
+    let mut token_type = args.token_type.clone();
     if let ContentRule::Jws(rule) = &issuer.rule {
-        token_type = token_type.or(only_allowed(&rule.types));
+        token_type = token_type.or_else(|| only_allowed(&rule.token_types()).map(str::to_owned));
         for (name, allowed) in [("iss", &rule.issuers), ("aud", &rule.audiences)] {
             if let Some(only) = only_allowed(allowed) {
                 claims.entry(name).or_insert(only.into());
@@ -73,7 +73,8 @@ pub(crate) async fn run(context: &Context, Command::Sign(args): Command) -> Done
     }
     claims.insert("exp".to_owned(), expiry_s.into());
 
-    let header = serde_json::json!({"alg": "EdDSA", "typ": token_type.unwrap_or("JWT"), "kid": issuer.key_id()});
+    let header =
+        serde_json::json!({"alg": "EdDSA", "typ": token_type.as_deref().unwrap_or("JWT"), "kid": issuer.key_id()});
     let payload = [header, claims.into()].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
     let (signed, signature) = issuer.sign(payload.as_bytes(), Some(expiry_s)).await?;
     let token = format!("{payload}.{}", URL_SAFE_NO_PAD.encode(signature));

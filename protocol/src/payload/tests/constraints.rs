@@ -161,6 +161,47 @@ fn token(header: &str, claims: &str) -> Vec<u8> {
 }
 
 #[test]
+fn untyped_tokens_and_fractional_times_each_need_their_option() {
+    let rule = |types| {
+        ContentRule::Jws(Jws {
+            types: names(types),
+            issuers: names(&["*"]),
+            audiences: names(&["*"]),
+            max_validity_ms: 900_000,
+        })
+    };
+    let expiring =
+        |exp: &str| token(r#"{"alg":"EdDSA","typ":"JWT"}"#, &format!(r#"{{"iss":"joe","aud":"api","exp":{exp}}}"#));
+    let untyped = token(r#"{"alg":"EdDSA"}"#, r#"{"iss":"joe","aud":"api","exp":1}"#);
+    let (may_omit, may_round) = (rule(&["at+jwt", Jws::UNTYPED]), rule(&["*", Jws::FRACTIONAL_TIME]));
+    refused(&rule(&["*", "<*>"]), &untyped, "--allow-untyped");
+    refused(&may_round, &untyped, "--allow-untyped");
+    assert_eq!(admit(&may_omit, &untyped), Ok(()));
+    refused(&may_omit, &expiring("1"), r#"type "JWT""#);
+    refused(&may_omit, &token(r#"{"alg":"EdDSA","Typ":"JWT"}"#, "{}"), "another spelling");
+    refused(&may_omit, &token(r#"{"alg":"EdDSA","typ":null}"#, "{}"), "not text");
+
+    refused(&rule(&["*", "<*>", Jws::UNTYPED]), &expiring("1.5"), "--allow-fractional-time");
+    let last_s = (vectors().1 + 900_000 + limits::VALIDITY_SLACK_MS) / 1000;
+    assert_eq!(admit(&may_round, &expiring(&format!("{}.5", last_s - 1))), Ok(()));
+    refused(&may_round, &expiring(&format!("{last_s}.5")), "allowed: 900 s");
+    for exp in ["-0.5", "1e300"] {
+        refused(&may_round, &expiring(exp), "whole number");
+    }
+}
+
+#[test]
+fn an_origin_with_spaces_needs_a_pattern_with_spaces() {
+    let rule = |origins| ContentRule::Checkpoint(Checkpoint { origins: names(origins) });
+    let of = |origin: &str| CHECKPOINT.replacen("example.com/behind-the-sofa", origin, 1).into_bytes();
+    assert_eq!(admit(&rule(&["go.sum database tree"]), &of("go.sum database tree")), Ok(()));
+    assert_eq!(admit(&rule(&["rekor.example - *"]), &of("rekor.example - 12")), Ok(()));
+    refused(&rule(&["*", "another log"]), &of("go.sum database tree"), "a space");
+    refused(&rule(&["* *"]), &of("a b+c"), "`+`");
+    refused(&rule(&["* *"]), &of("DSSEv1 1 a 56 "), "DSSE");
+}
+
+#[test]
 fn tokens() {
     let rule = Jws {
         types: names(&["JWT"]),
