@@ -18,6 +18,8 @@ RUN mkdir -p /image/data/admin /image/data/node1 /image/data/node2 /image/data/n
 
 FROM ${BASE_IMAGE}
 COPY --from=build /src/target/release/symbolond /src/target/release/symbolon /src/target/release/symbolon-agent /usr/local/bin/
+# Root certificates, for HTTPS webhooks.
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build --chown=10001:10001 /image/data /data
 USER 10001:10001
 WORKDIR /data

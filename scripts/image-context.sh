@@ -20,6 +20,14 @@ ldd "${programs[@]}" | sed -n 's/^\t.* => \(\/[^ ]*\) (0x.*/\1/p; s/^\t\(\/[^ ]*
   install -D -m 755 "$(readlink -f "$library")" "$context/root$library"
 done
 
+# Root certificates, for HTTPS webhooks.
+roots=/etc/ssl/certs/ca-certificates.crt
+if [[ -f $roots ]]; then
+  install -D -m 644 "$roots" "$context/root$roots"
+else
+  printf 'warning: %s is missing, so HTTPS webhooks in this image will need a ca_file\n' "$roots" >&2
+fi
+
 printf 'symbolon:x:10001:10001::/data:/sbin/nologin\n' >"$context/root/etc/passwd"
 printf 'symbolon:x:10001:\n' >"$context/root/etc/group"
 printf 'hosts: files dns\n' >"$context/root/etc/nsswitch.conf"
