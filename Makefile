@@ -82,7 +82,7 @@ install: ## programs, man pages, completions and the systemd unit, under PREFIX 
 	@echo "installed under $(DESTDIR)$(PREFIX). For a node, as root:"
 	@echo "  systemd-sysusers $(PREFIX)/lib/sysusers.d/symbolon.conf     (or: useradd --system --shell /usr/sbin/nologin symbolon)"
 	@echo "  systemctl daemon-reload"
-	@echo "then docs/operating/deploy.md: symbolond init, genesis, and systemctl enable --now symbolond"
+	@echo "then docs/operating/deploy.md: symbolond init, genesis and join"
 
 uninstall: ## remove what install added; a node's data and the user stay
 	@rm -rf "$(DESTDIR)$(PREFIX)"/{bin/{symbolond,symbolon,symbolon-agent},lib/symbolon,share/doc/symbolon} \

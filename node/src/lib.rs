@@ -8,6 +8,7 @@
 //! - [`config`], [`setup`], [`daemon`]: the program symbolond around it; `examine`, [`split`]: the store of a
 //!   node that does not run.
 
+pub mod account;
 pub mod config;
 pub mod core;
 pub mod harden;
@@ -26,6 +27,8 @@ pub mod webhook;
 pub mod daemon;
 #[cfg(feature = "rocksdb")]
 mod examine;
+#[cfg(feature = "rocksdb")]
+pub mod join;
 #[cfg(feature = "rocksdb")]
 mod load;
 #[cfg(feature = "rocksdb")]

@@ -16,7 +16,7 @@ use crate::link::member_with;
 use crate::setup::{read_genesis, read_identity};
 
 /// Where the join ticket is kept, in the data directory.
-const TICKET: &str = "ticket";
+pub(crate) const TICKET: &str = "ticket";
 
 /// Everything that is read before anything is started.
 pub(crate) struct Loaded {

@@ -9,14 +9,17 @@ use clap::{Args, Parser, Subcommand};
 use symbolon_files::{escape, input, is_stdio, output, public_key, secret};
 use symbolon_node::config::Config;
 use symbolon_node::seal::PassphraseSource;
-use symbolon_node::{daemon, setup, split};
+use symbolon_node::{account, daemon, join, setup, split};
 use symbolon_protocol::genesis::Enrolment;
-use symbolon_protocol::id::Name;
+use symbolon_protocol::id::{ClusterId, Name};
 use symbolon_protocol::identity::PublicKey;
 
 /// A signature allocates many small things.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
+/// The longest genesis line that is offered for pasting, in bytes.
+const PASTED_BYTES: usize = 4096;
 
 /// Symbolon cluster node. Stores key shares, never a complete private key.
 #[derive(Parser)]
@@ -32,6 +35,8 @@ enum Command {
     Init(InitArgs),
     /// Create a cluster's genesis file from enrolment lines and administrator keys
     Genesis(GenesisArgs),
+    /// Confirm and install the genesis file on an initialised node
+    Join(JoinArgs),
     /// Run a node
     Run(RunArgs),
     /// Check a node's configuration and files without starting it
@@ -97,10 +102,32 @@ struct RunArgs {
 }
 
 #[derive(Args)]
+struct JoinArgs {
+    /// Directory that `init` created
+    #[arg(long)]
+    dir: PathBuf,
+    /// The line that `genesis` printed, or the file that it wrote
+    #[arg(value_name = "LINE|FILE")]
+    genesis: String,
+    /// Expected cluster id [default: show the cluster and ask for confirmation]
+    #[arg(long, value_name = "ID")]
+    cluster: Option<ClusterId>,
+    /// Join ticket, for a node that is not in the genesis file
+    #[arg(long, value_name = "FILE")]
+    ticket: Option<PathBuf>,
+    /// Then run `systemctl enable --now symbolond`; the packaged unit uses /var/lib/symbolon
+    #[arg(long)]
+    start: bool,
+}
+
+#[derive(Args)]
 struct InitArgs {
     /// Directory to create
     #[arg(long)]
     dir: PathBuf,
+    /// User who will own the directory and run the node; needs root [default: the current user]
+    #[arg(long, value_name = "USER")]
+    owner: Option<String>,
     /// Name of the node
     #[arg(long)]
     name: Name,
@@ -110,10 +137,10 @@ struct InitArgs {
     /// Address at which clients reach the node
     #[arg(long, value_name = "HOST:PORT")]
     client: String,
-    /// Address to listen on for peers [default: every address, and the port of --peer]
+    /// Address to listen on for peers [default: the port of --peer, on every interface unless that is a loopback address]
     #[arg(long, value_name = "ADDRESS:PORT")]
     peer_bind: Option<String>,
-    /// Address to listen on for clients [default: every address, and the port of --client]
+    /// Address to listen on for clients [default: likewise, from --client]
     #[arg(long, value_name = "ADDRESS:PORT")]
     client_bind: Option<String>,
     /// Failure domain such as a rack or a site
@@ -215,6 +242,18 @@ fn work(command: Command) -> Result<String, String> {
     match command {
         Command::Init(args) => init(args),
         Command::Genesis(args) => genesis(args),
+        Command::Join(JoinArgs { dir, genesis, cluster, ticket, start }) => {
+            print(&join::join(&join::Join {
+                directory: &dir,
+                genesis: &genesis,
+                ticket: ticket.as_deref(),
+                cluster,
+            })?)?;
+            if start {
+                join::start_service()?;
+            }
+            Ok(String::new())
+        }
         Command::Run(args) => {
             let config = load_and_warn(&args.config.config)?;
             say(&format!("cluster {}", setup::read_genesis(&config.genesis)?.cluster_id()));
@@ -241,14 +280,14 @@ fn load_and_warn(path: &Path) -> Result<Config, String> {
 }
 
 fn init(args: InitArgs) -> Result<String, String> {
-    let InitArgs { dir, name, peer, client, peer_bind, client_bind, zone, passphrase_file, passphrase } = args;
+    let InitArgs { dir, owner, name, peer, client, peer_bind, client_bind, zone, passphrase_file, passphrase } = args;
     if passphrase_file.as_deref().is_some_and(|file| !secret::is_anchored(file)) {
         return Err(format!("--passphrase-file: {}", secret::NO_SUCH_SECRET_FILE));
     }
     if let Some(stray) = passphrase_file.clone().and_then(|file| PassphraseSource::File(file).stray_bytes()) {
         warn(&format!("{stray}; the passphrase will not unseal this node without them"));
     }
-    let line = setup::init(&setup::Init {
+    let init = setup::Init {
         directory: &dir,
         name,
         peer_bind: peer_bind.unwrap_or_else(|| setup::default_bind(&peer)),
@@ -258,7 +297,14 @@ fn init(args: InitArgs) -> Result<String, String> {
         zone,
         passphrase_file,
         ask_passphrase: passphrase,
-    })?;
+    };
+    let line = match owner {
+        Some(owner) => {
+            init.check().and_then(|()| account::create_directory(&dir, &owner))?;
+            account::as_owner(&dir, || setup::init(&init))?
+        }
+        None => setup::init(&init)?,
+    };
     let saved = dir.join(setup::ENROLMENT);
     print(&line)
         .map_err(|why| format!("{why}; the node was created, and its enrolment line is in {}", saved.display()))?;
@@ -292,6 +338,10 @@ fn genesis(args: GenesisArgs) -> Result<String, String> {
     }
     let file = output::create_new(&args.out, output::PUBLIC, genesis.to_file().as_bytes());
     file.map_err(|e| format!("{}: {e}", args.out.display()))?;
+    let line = join::genesis_line(&genesis);
+    if line.len() <= PASTED_BYTES {
+        let _ = writeln!(std::io::stderr(), "pass this line, or the file, to `symbolond join` on each node:\n{line}");
+    }
     Ok(format!("cluster {}", genesis.cluster_id()))
 }
 

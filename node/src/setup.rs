@@ -52,16 +52,24 @@ pub fn read_identity(path: &Path) -> Result<Identity, String> {
 /// When it cannot be read or holds something else.
 pub fn read_genesis(path: &Path) -> Result<Genesis, String> {
     let text = input::read_lines(path, limits::GENESIS_BYTES).map_err(|error| match error.kind() {
-        std::io::ErrorKind::NotFound => at(path, format!("{error}; copy the file that `symbolond genesis` wrote here")),
+        std::io::ErrorKind::NotFound => {
+            at(path, format!("{error}; install the file that `symbolond genesis` wrote with `symbolond join`"))
+        }
         _ => at(path, error),
     })?;
     Genesis::parse_file(&text).map_err(|e| at(path, e))
 }
 
-/// Every interface of an advertised address's family, with its port.
+/// Where to listen for an advertised address: there if it is a loopback address, otherwise on every interface of its family.
 #[must_use]
 pub fn default_bind(advertised: &str) -> String {
     let (host, port) = advertised.rsplit_once(':').unwrap_or_default();
+    if advertised.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_loopback()) {
+        return advertised.to_owned();
+    }
+    if host.eq_ignore_ascii_case("localhost") {
+        return format!("127.0.0.1:{port}");
+    }
     format!("{}:{port}", if host.contains(':') { "[::]" } else { "0.0.0.0" })
 }
 
@@ -89,7 +97,10 @@ pub struct Init<'a> {
 
 impl Init<'_> {
     /// Refuses what `check` or `genesis` would refuse later.
-    fn check(&self) -> Result<(), String> {
+    ///
+    /// # Errors
+    /// Names the argument that is wrong.
+    pub fn check(&self) -> Result<(), String> {
         for (flag, advertised, bind) in
             [("--peer", &self.peer, &self.peer_bind), ("--client", &self.client, &self.client_bind)]
         {
@@ -406,6 +417,16 @@ mod tests {
             "{refused}"
         );
         assert!(asked(None, Some(DEV_PORT + 1), None).is_err_and(|refused| !refused.contains("--nodes")));
+    }
+
+    #[test]
+    fn only_a_node_that_advertises_loopback_listens_there() {
+        let advertised =
+            ["127.0.0.2:1", "[::1]:1", "localhost:1", "192.0.2.1:1", "[2001:db8::1]:1", "node1.example.net:1"];
+        assert_eq!(
+            advertised.map(default_bind),
+            ["127.0.0.2:1", "[::1]:1", "127.0.0.1:1", "0.0.0.0:1", "[::]:1", "0.0.0.0:1"]
+        );
     }
 
     #[test]

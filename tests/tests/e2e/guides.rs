@@ -47,7 +47,8 @@ fn every_other_command_exists_with_its_flags() {
     for page in guides() {
         for line in blocks(&page, "bash").replace("\\\n", " ").lines() {
             let words: Vec<&str> = line.split(['#', '|', ';', '&']).next().unwrap().split_whitespace().collect();
-            let words = words.strip_prefix(&["sudo", "-u", "symbolon"]).unwrap_or(&words);
+            let words =
+                words.strip_prefix(&["sudo", "-u", "symbolon"]).or(words.strip_prefix(&["sudo"])).unwrap_or(&words);
             let Some(program) = words.first().filter(|word| exists(word)) else { continue };
             let extend = |command: String, word: &&str| {
                 Some(format!("{command} {word}")).filter(|longer| exists(longer)).unwrap_or(command)

@@ -187,7 +187,7 @@ fn mistakes_in_setting_up_a_node_are_named_before_anything_is_created() {
     assert!(!sh.path("n").exists());
     sh.ok("symbolond init --dir n --name n --peer '[::1]:1' --client 127.0.0.1:2 | iconv -t UTF-16 >line
            symbolon identity new --file a; ssh-keygen -q -t ed25519 -N '' -f b");
-    assert!(sh.read("n/symbolond.toml").contains(r#"peer_bind = "[::]:1""#));
+    assert!(sh.read("n/symbolond.toml").contains(r#"peer_bind = "[::1]:1""#));
     let genesis = "symbolond genesis --name c --out g --enrolment line --admin a=a.pub";
     sh.fails(1, "`a` is given twice", &format!("{genesis} --admin a=b.pub"));
     sh.fails(1, "n33", &format!("{genesis} --learner n33"));

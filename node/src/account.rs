@@ -1,0 +1,44 @@
+//! Acting as the service user while a setup command runs under `sudo`.
+
+use std::os::unix::fs::{MetadataExt as _, chown};
+use std::path::Path;
+
+use nix::unistd::{Gid, Uid, User, getegid, geteuid, setegid, seteuid, setgroups};
+use symbolon_files::escape;
+
+/// Creates a directory for a user. A directory that has files keeps its owner.
+///
+/// # Errors
+/// When there is no such user, or the directory cannot be created or handed over.
+pub fn create_directory(directory: &Path, user: &str) -> Result<(), String> {
+    let unknown = || format!("--owner: there is no user `{}`", escape::excerpt(user));
+    let user = User::from_name(user).ok().flatten().ok_or_else(unknown)?;
+    let failed = |error| format!("cannot create {} for user {}: {error}", directory.display(), user.name);
+    std::fs::create_dir_all(directory).map_err(failed)?;
+    if directory.metadata().map_err(failed)?.uid() == user.uid.as_raw() {
+        return Ok(());
+    }
+    if directory.read_dir().map_err(failed)?.next().is_some() {
+        return Err(failed(std::io::Error::other("it belongs to another user and is not empty")));
+    }
+    chown(directory, Some(user.uid.as_raw()), Some(user.gid.as_raw())).map_err(failed)
+}
+
+/// Runs `work` as the owner of a directory, if this process is root. New files then belong to that user, and paths that the user
+/// controls are not followed with root's rights.
+///
+/// # Errors
+/// Those of `work`, or when the directory is missing or the user cannot be changed.
+pub fn as_owner<T>(directory: &Path, work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+    let owner = directory.metadata().map_err(|error| format!("{}: {error}", directory.display()))?;
+    let (user, group) = (geteuid(), getegid());
+    if !user.is_root() || owner.uid() == 0 {
+        return work();
+    }
+    let failed = |error| format!("cannot act as the owner of {}: {error}", directory.display());
+    setgroups(&[]).map_err(failed)?;
+    setegid(Gid::from_raw(owner.gid())).and_then(|()| seteuid(Uid::from_raw(owner.uid()))).map_err(failed)?;
+    let result = work();
+    seteuid(user).and_then(|()| setegid(group)).map_err(failed)?;
+    result
+}
