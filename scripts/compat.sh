@@ -45,6 +45,19 @@ all_nodes_sign() {
   done
 }
 
+create_degraded() {
+  symbolon key create degraded --allow-degraded 2>/dev/null
+}
+
+# The released client verifies the certificate of a key that was created without node3, and signs with it.
+degraded_key() {
+  kill_node 3 TERM
+  BIN=$NEW wait_for "a degraded key" 60 create_degraded
+  BIN=$OLD
+  symbolon key export-public degraded --out "$WORK/degraded.pem"
+  sign_and_verify degraded
+}
+
 rolling_upgrade() (
   BIN=$OLD keys=0
   start_cluster 3
@@ -63,6 +76,7 @@ rolling_upgrade() (
   [[ $(status_json) == *'"state_version":1'* ]] || fail "the state version rose without an upgrade"
   symbolon cluster upgrade --to 2 --wait 1m
   exercise
+  degraded_key
 )
 
 released_client() {

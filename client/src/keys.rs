@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::id::{KeyId, KeyVersion, Name, NodeId, RequestId};
 use symbolon_protocol::lifecycle::KeyState;
+use symbolon_protocol::limits;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::payload;
 use symbolon_protocol::request::{Action, KeyCeremony, KeyPolicy, RosterPlan, Suite, VersionSelector};
@@ -14,6 +15,7 @@ use symbolon_rpc::{convert, v1};
 
 use crate::barrier::{Enforcement, Withdrawal};
 use crate::client::Client;
+use crate::degraded;
 use crate::error::{Error, waits};
 use crate::request::{Prepared, Proposed};
 use crate::roster::{self, PlanOptions};
@@ -44,10 +46,11 @@ pub struct NewKey {
 }
 
 impl NewKey {
-    /// Without tags and expiry, kept as keys are by default.
+    /// Without tags and expiry, and with [`KeyPolicy::for_new_key`]: shares are refreshed every 30 days. To turn that off, set
+    /// `policy.refresh_every_ms` to `None`.
     #[must_use]
     pub fn new(plan: RosterPlan) -> Self {
-        Self { plan, tags: BTreeMap::new(), expires_ms: None, policy: KeyPolicy::default(), ceremony: None }
+        Self { plan, tags: BTreeMap::new(), expires_ms: None, policy: KeyPolicy::for_new_key(), ceremony: None }
     }
 }
 
@@ -216,9 +219,20 @@ impl Client {
             let message = format!("version {} of key `{}` is not certified: name the roster", before.number, view.name);
             return Err(Error::new(ErrorCode::WrongState, message));
         }
+        let awaited = degraded::awaited(before);
         let before = self.holders_now(key, before).await?;
         let reachable = self.reachable(options).await?;
-        Ok(roster::plan_like(&before, &view.name, &self.trust().membership().members, options, &reachable)?)
+        let members = &self.trust().membership().members;
+        let mut plan = roster::plan_like(&before, &view.name, members, options, &reachable)?;
+        // The new version awaits a node only if it is among the spares, of which a large cluster has too many.
+        if plan.spares.len() == limits::SPARES {
+            let is_kept = |node: &NodeId| awaited.contains(node) && !plan.roster.contains(node);
+            let kept: Vec<NodeId> = members.keys().copied().filter(is_kept).take(limits::SPARES).collect();
+            plan.spares.retain(|node| !kept.contains(node));
+            plan.spares.truncate(limits::SPARES - kept.len());
+            plan.spares.extend(kept);
+        }
+        Ok(plan)
     }
 
     async fn reachable(&self, options: &PlanOptions) -> Result<BTreeSet<NodeId>, Error> {
@@ -237,11 +251,12 @@ impl Client {
     pub async fn create_key(&self, name: &Name, key: NewKey) -> Result<Created, Error> {
         let started = Instant::now();
         let NewKey { plan, tags, expires_ms, policy, ceremony } = key;
-        let (name_of, suite) = (name.clone(), Suite::Ed25519);
+        let (name_of, suite, may_degrade) = (name.clone(), Suite::Ed25519, ceremony.is_none());
         let action = Action::CreateKey { name: name_of, suite, plan, tags, expires_ms, policy, ceremony };
         let prepared = self.prepare_as(payload::RAW, action, None, VersionSelector::Active, Vec::new())?;
         let (id, new_key) = (prepared.id, prepared.new_key);
-        let ordered = self.order(prepared, new_key, Some(name)).await?;
+        let ordered = self.order(prepared, new_key, Some(name)).await;
+        let ordered = ordered.map_err(|error| if may_degrade { degraded::suggest(error) } else { error })?;
         self.key_cache().remove(name);
         let created = self.generated(name, ordered, started).await.map_err(|error| error.of_request(id));
         created.map(|(key, version)| Created { key, version, request_id: id, enforcement: None })
@@ -257,7 +272,7 @@ impl Client {
         let action = Action::RotateKey { plan, expires_ms };
         let prepared = self.prepare_for(action, key, VersionSelector::Active)?;
         let id = prepared.id;
-        let mut ordered = self.order(prepared, Some(key), Some(name)).await?;
+        let mut ordered = self.order(prepared, Some(key), Some(name)).await.map_err(degraded::suggest)?;
         self.key_cache().remove(name);
         let enforcement = ordered.enforcement.take();
         let created = self.generated(name, ordered, started).await.map_err(|error| error.of_request(id));

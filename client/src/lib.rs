@@ -33,6 +33,7 @@ pub mod audit;
 pub mod barrier;
 pub mod ceremony;
 pub mod connection;
+pub mod degraded;
 pub mod error;
 pub mod factor;
 pub mod format;

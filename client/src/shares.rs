@@ -21,6 +21,7 @@ use symbolon_rpc::{convert, v1};
 
 use crate::barrier::Enforcement;
 use crate::client::Client;
+use crate::degraded;
 use crate::error::Error;
 use crate::keys::selector;
 use crate::roster::{self, Holders, PlanOptions};
@@ -57,7 +58,7 @@ pub struct ShareMove {
 pub struct NewShares {
     /// Their certificate: epoch, roster, holders, threshold, and the public key, which stays.
     pub certified: Certified,
-    /// Members of the roster without a share, by the asked node's word.
+    /// Members of the roster without a share, and awaited nodes, by the asked node's word.
     pub stale: Vec<NodeId>,
 }
 
@@ -109,7 +110,7 @@ impl Client {
         let holders = self.holders_now(&key, shown).await?;
         let absent = self.absent(absent, &holders.roster).await?;
         let plan = RosterPlan { roster: holders.roster, spares: Vec::new(), threshold: holders.threshold };
-        self.check_parties(&key, number, &plan, &absent)?;
+        self.check_parties(&key, number, &plan, &absent).map_err(|refusal| degraded::suggest(refusal.into()))?;
         self.begin(&key, version, Action::RefreshKey { absent: absent.clone() }, absent).await
     }
 
@@ -220,7 +221,11 @@ impl Client {
     }
 
     /// The key with the version that is meant.
-    async fn target(&self, name: &Name, version: Option<KeyVersion>) -> Result<(VerifiedKey, KeyVersion), Error> {
+    pub(crate) async fn target(
+        &self,
+        name: &Name,
+        version: Option<KeyVersion>,
+    ) -> Result<(VerifiedKey, KeyVersion), Error> {
         let key = match version {
             Some(version) => self.show_version(name, version).await?,
             None => self.show_key(name).await?,
@@ -248,7 +253,7 @@ impl Client {
     }
 
     /// Who takes no part: who is named, else those of `concerned` that the cluster's status says cannot be reached. Ascending.
-    async fn absent(&self, named: Option<&[NodeId]>, concerned: &[NodeId]) -> Result<Vec<NodeId>, Error> {
+    pub(crate) async fn absent(&self, named: Option<&[NodeId]>, concerned: &[NodeId]) -> Result<Vec<NodeId>, Error> {
         let absent: BTreeSet<NodeId> = match named {
             Some(named) => named.iter().copied().collect(),
             None => {

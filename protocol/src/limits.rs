@@ -109,6 +109,8 @@ pub const REFRESH_RETRY_MAX_MS: u64 = 4 * 3_600_000;
 pub const REFRESH_REFUSED_MS: u64 = 600_000;
 /// Shortest time between two refreshes of a key by schedule, milliseconds.
 pub const REFRESH_EVERY_MS: u64 = 10_000;
+/// The refresh interval that clients give a new key by default, milliseconds.
+pub const DEFAULT_REFRESH_MS: u64 = 30 * 24 * 3_600_000;
 /// Shortest time between two rotations of a key by schedule, milliseconds.
 pub const ROTATE_EVERY_MS: u64 = 10_000;
 /// How long before a version expires or rotates it is warned of, unless its key says otherwise, milliseconds.

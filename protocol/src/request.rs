@@ -174,6 +174,12 @@ impl Default for KeyPolicy {
 }
 
 impl KeyPolicy {
+    /// The policy that a new key gets by default: [`KeyPolicy::default`], with a refresh every 30 days.
+    #[must_use]
+    pub fn for_new_key() -> Self {
+        Self { refresh_every_ms: Some(limits::DEFAULT_REFRESH_MS), ..Self::default() }
+    }
+
     /// Checks the limits.
     ///
     /// # Errors

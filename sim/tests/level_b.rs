@@ -93,6 +93,11 @@ fn shares_are_renewed_whatever_happens() {
 }
 
 #[test]
+fn a_key_made_without_a_node_heals() {
+    succeeds(Scenario::Degraded, 2);
+}
+
+#[test]
 fn a_minority_that_heard_nothing_signs_nothing_after_the_answer() {
     succeeds(Scenario::Barrier, 6);
 }

@@ -92,7 +92,12 @@ impl Client {
             let message = format!("threshold {threshold} does not fit {holders} holders");
             Error::new(ErrorCode::InvalidArgument, message)
         })?;
-        self.create_key(&name, NewKey::new(plan)).await
+        self.create_key(&name, NewKey::new(plan)).await.map_err(|error| match error.code() {
+            ErrorCode::RosterUnreachable => {
+                error.with_hint("bring the named nodes back, or use `symbolon key create audit-log --allow-degraded`")
+            }
+            _ => error,
+        })
     }
 
     /// Asks any node about the audit log.

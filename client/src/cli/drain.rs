@@ -4,8 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use symbolon_client::degraded::awaited;
 use symbolon_client::roster::{self, Holders};
-use symbolon_client::{Client, Error, MembershipChange, Name, PlanOptions};
+use symbolon_client::{Client, Error, MembershipChange, Name, PlanOptions, ShareMove};
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::genesis::Member;
 use symbolon_protocol::id::{KeyVersion, NodeId, Threshold};
@@ -87,6 +88,8 @@ impl Drain<'_> {
                         self.plan(name, version.number, &holders, &reachable)?;
                     }
                     held.push((name.clone(), version.number));
+                } else if self.replaces_awaited(version) {
+                    held.push((name.clone(), version.number));
                 } else if stays && is_stuck(version, self.from, key.time_ms) {
                     stuck.push(format!("{name} version {} ({})", version.number, version.state));
                 }
@@ -110,15 +113,20 @@ impl Drain<'_> {
         loop {
             // Who has the shares is what the holders certified, not what one node says.
             let held = self.client.plan_reshare(key, Some(version), &PlanOptions::default()).await?;
-            if !held.roster.contains(&self.from) {
+            let shown = self.client.show_version(key, version).await?;
+            let Some(shown) = shown.view.version(version) else { return Ok(()) };
+            if !held.roster.contains(&self.from) && !self.replaces_awaited(shown) {
                 return Ok(());
             }
             let members = self.client.list_members().await?.members;
             let reachable = members.iter().filter(|member| member.reachable).map(|member| member.id).collect();
-            let held = Holders { roster: held.roster, threshold: held.threshold };
+            let mut held = Holders { roster: held.roster, threshold: held.threshold };
+            if !held.roster.contains(&self.from) {
+                held.roster.push(self.from);
+            }
             let plan = self.plan(key, version, &held, &reachable)?;
             let holders = node_names(self.client, &plan.roster).join(", ");
-            let begun = match self.client.reshare_key(key, Some(version), plan, None).await {
+            let begun = match self.reshare(key, shown, plan).await {
                 Ok(begun) => begun,
                 // Another operation, or votes of the last one, may still be on their way.
                 Err(error) if error.code() == ErrorCode::OperationRunning => {
@@ -131,6 +139,22 @@ impl Drain<'_> {
             self.context.out.note(&format!("key {key} version {version} is held by {holders}"));
             return Ok(());
         }
+    }
+
+    /// Whether a degraded version waits for the node, which gets a successor.
+    fn replaces_awaited(&self, version: &VersionView) -> bool {
+        let can_move = decide(version.state, Event::Redistribute) != Verdict::No;
+        can_move && self.to.is_some() && awaited(version).contains(&self.from)
+    }
+
+    /// Starts the resharing. A degraded version keeps waiting for its other absent nodes.
+    async fn reshare(&self, key: &Name, version: &VersionView, plan: RosterPlan) -> Result<ShareMove, Error> {
+        let mut awaited = awaited(version);
+        if awaited.is_empty() {
+            return self.client.reshare_key(key, Some(version.number), plan, None).await;
+        }
+        awaited.retain(|node| *node != self.from && !plan.roster.contains(node));
+        self.client.reshare_key_degraded(key, Some(version.number), plan, &awaited).await
     }
 
     fn plan(&self, key: &Name, version: KeyVersion, held: &Holders, reachable: &BTreeSet<NodeId>) -> Done<RosterPlan> {

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use clap::Subcommand;
 use indicatif::{ProgressBar, ProgressStyle};
+use symbolon_client::degraded::awaited;
 use symbolon_client::{Client, Created, Error, KeyClass, KeyPolicy, Name, NewKey, PlanOptions, VerifiedKey, now_ms};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
@@ -15,6 +16,7 @@ use symbolon_protocol::request::RosterPlan;
 use symbolon_protocol::state::view::{Due, OperationPhase};
 
 use super::context::{Context, DEADLINE, KEY_DEADLINE, node_names, versioned};
+use super::degraded::{self, Degraded};
 use super::out::{Done, Stop, usage};
 use super::parse::{self, When};
 use super::payload::PayloadOptions;
@@ -29,7 +31,12 @@ const LOOK: Duration = Duration::from_millis(250);
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Create a key by distributed key generation; no machine ever holds the private key
-    Create(Create),
+    Create {
+        #[command(flatten)]
+        key: Create,
+        #[command(flatten)]
+        degraded: Degraded,
+    },
     /// List keys
     List {
         /// Only keys with this tag (name=value); may be repeated
@@ -144,12 +151,14 @@ pub(crate) struct Rotate {
     #[arg(long, value_name = "DATE", value_parser = parse::when)]
     expires: Option<When>,
     #[command(flatten)]
+    degraded: Degraded,
+    #[command(flatten)]
     many: rotation::Many,
 }
 
 pub(crate) async fn run(context: &Context, command: Command) -> Done {
     match command {
-        Command::Create(args) => create(context, args).await,
+        Command::Create { key, degraded } => create(context, key, degraded).await,
         Command::List { tags, class, after, limit } => list(context, tags, class, (after, limit)).await,
         Command::Show { key, version } => show(context, &key, version).await,
         Command::Rotate(args) => rotate(context, args).await,
@@ -175,16 +184,22 @@ pub(super) async fn planned(context: &Context, args: Create) -> Done<(Client, Na
     let plan = client.plan(&args.name, &options).await?;
     warn_if_fragile(context, &plan);
     let expires_ms = args.expires.map(|when| when.at_ms(now_ms()));
-    let policy = KeyPolicy { content, ..args.policy.over(KeyPolicy::default(), rules.as_ref()) };
+    let policy = KeyPolicy { content, ..args.policy.over(KeyPolicy::for_new_key(), rules.as_ref()) };
     warn_if_inexact(context, &policy, plan.threshold.get(), plan.roster.len());
     payload::warn_of_pitfalls(context, &policy);
     Ok((client, args.name, NewKey { plan, tags, expires_ms, policy, ceremony: None }))
 }
 
-async fn create(context: &Context, args: Create) -> Done {
+async fn create(context: &Context, args: Create, degraded: Degraded) -> Done {
     let (client, name, key) = planned(context, args).await?;
     let started = Instant::now();
-    let made = client.create_key(&name, key);
+    let made = async {
+        if degraded.allow_degraded {
+            client.create_key_degraded(&name, key, None).await
+        } else {
+            client.create_key(&name, key).await
+        }
+    };
     let created = watched(context, &client, &name, made).await?;
     told(context, &client, &created, started)
 }
@@ -192,16 +207,20 @@ async fn create(context: &Context, args: Create) -> Done {
 async fn rotate(context: &Context, args: Rotate) -> Done {
     let expires_ms = args.expires.map(|when| when.at_ms(now_ms()));
     if args.many.all {
-        return rotation::run(context, args.many, expires_ms).await;
+        return rotation::run(context, args.many, expires_ms, args.degraded).await;
     }
     let Some(name) = args.key else { return usage("no key was given", "name a key, or rotate all keys with --all") };
     let client = context.client(KEY_DEADLINE).await?;
     let key = client.peek_key(&name).await?;
     let options = PlanOptions { threshold: args.threshold, roster: args.roster, ..PlanOptions::default() };
     let plan = client.plan_rotation(&key, &options).await?;
-    warn_if_fragile(context, &plan);
+    // A degraded key gets its own warning afterwards.
+    let current = key.view.current.and_then(|current| key.view.version(current));
+    if !options.roster.is_empty() || current.is_none_or(|current| awaited(current).is_empty()) {
+        warn_if_fragile(context, &plan);
+    }
     let started = Instant::now();
-    let made = client.rotate_key(&name, plan, expires_ms);
+    let made = rotation::rotate_key(&client, &name, plan, expires_ms, args.degraded);
     let created = watched(context, &client, &name, made).await?;
     warn_left_behind(context, &key, &created);
     told(context, &client, &created, started)?;
@@ -310,6 +329,7 @@ fn told(context: &Context, client: &Client, created: &Created, started: Instant)
     let (Some(certified), Some(shown)) = (created.key.certified(version), view.version(version)) else {
         return Err(Stop::from(Error::new(ErrorCode::Internal, "a key was created without a certificate")));
     };
+    degraded::warn_of(&context.out, client, &view.name, shown);
     if context.out.is_json() {
         return context.out.json(&json::Made {
             key: view.name.to_string(),
@@ -450,6 +470,7 @@ fn print_key(context: &Context, client: &Client, key: &VerifiedKey) -> Done {
             out.line(&format!("  {} of {most} signatures given out", version.uses))?;
         }
         shares::print(out, client, version, key.time_ms)?;
+        degraded::warn_of(out, client, &view.name, version);
     }
     Ok(())
 }

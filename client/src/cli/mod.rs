@@ -11,6 +11,7 @@ mod clients;
 mod cluster;
 mod context;
 mod credentials;
+mod degraded;
 mod docs;
 mod doctor;
 mod drain;

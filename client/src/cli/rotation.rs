@@ -3,15 +3,17 @@
 //! The plan is kept nowhere: it is the time at which it began. A key whose current version is older is still to be rotated.
 
 use futures::stream::{self, StreamExt as _};
-use symbolon_client::{Client, Error, KeyClass, Name, PlanOptions};
+use symbolon_client::{Client, Created, Error, KeyClass, Name, PlanOptions};
+use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::fresh::Enforced;
 use symbolon_protocol::id::{Digest, KeyVersion};
 use symbolon_protocol::lifecycle::KeyState;
-use symbolon_protocol::request::{Action, Purpose};
+use symbolon_protocol::request::{Action, Purpose, RosterPlan};
 use symbolon_protocol::state::proposals::ProposalState;
 use symbolon_protocol::state::view::KeyView;
 
 use super::context::{Context, KEY_DEADLINE};
+use super::degraded::{self, Degraded};
 use super::out::{Done, Stop, usage};
 use super::{json, keys, parse};
 
@@ -41,6 +43,14 @@ pub(crate) struct Many {
     /// With --all: show the plan without rotating anything
     #[arg(long, requires = "all")]
     dry_run: bool,
+}
+
+/// What all rotations of a plan have in common.
+#[derive(Clone, Copy)]
+struct Settings {
+    before_ms: u64,
+    expires_ms: Option<u64>,
+    degraded: Degraded,
 }
 
 /// Where a key is in the plan.
@@ -83,7 +93,7 @@ fn step(key: &KeyView, before_ms: u64) -> Option<Step> {
     }
 }
 
-pub(super) async fn run(context: &Context, many: Many, expires_ms: Option<u64>) -> Done {
+pub(super) async fn run(context: &Context, many: Many, expires_ms: Option<u64>, degraded: Degraded) -> Done {
     let tags = keys::tag_map(many.tags)?;
     let client = context.client(KEY_DEADLINE).await?;
     // State time: what is made from here on is certainly not older.
@@ -108,23 +118,20 @@ pub(super) async fn run(context: &Context, many: Many, expires_ms: Option<u64>) 
     if !many.dry_run {
         context.out.note(&format!("if interrupted, resume with --before {}", parse::exact(before_ms)));
         let parallel = usize::from(many.parallel.unwrap_or(PARALLEL));
-        work(context, &client, &mut plan, (before_ms, expires_ms), parallel).await;
+        work(context, &client, &mut plan, Settings { before_ms, expires_ms, degraded }, parallel).await;
     }
     finish(context, &plan, before_ms)
 }
 
 /// Rotates what is pending, so many at once. A failure stops nothing.
-async fn work(
-    context: &Context,
-    client: &Client,
-    plan: &mut [(Name, Step)],
-    (before_ms, expires_ms): (u64, Option<u64>),
-    parallel: usize,
-) {
+async fn work(context: &Context, client: &Client, plan: &mut [(Name, Step)], settings: Settings, parallel: usize) {
     let pending = plan.iter_mut().filter(|(_, step)| *step == Step::Pending);
     let rotations = pending.map(|(name, step)| async move {
-        let done = rotate(context, client, name, before_ms, expires_ms).await;
-        *step = done.unwrap_or_else(|error| Step::Failed(format!("{}: {}", error.code(), error.message())));
+        let done = rotate(context, client, name, settings).await;
+        *step = done.unwrap_or_else(|error| {
+            let hint = if error.code() == ErrorCode::RosterUnreachable { "; see --allow-degraded" } else { "" };
+            Step::Failed(format!("{}: {}{hint}", error.code(), error.message()))
+        });
         let (state, _, reason) = step.told();
         let why = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
         context.out.note(&format!("key {name} {state}{why}"));
@@ -132,12 +139,25 @@ async fn work(
     stream::iter(rotations).buffer_unordered(parallel).collect::<()>().await;
 }
 
+/// Rotates one key, without its unreachable holders if the user allows that.
+pub(super) async fn rotate_key(
+    client: &Client,
+    name: &Name,
+    plan: RosterPlan,
+    expires_ms: Option<u64>,
+    degraded: Degraded,
+) -> Result<Created, Error> {
+    if degraded.allow_degraded {
+        return client.rotate_key_degraded(name, plan, expires_ms, None).await;
+    }
+    client.rotate_key(name, plan, expires_ms).await
+}
+
 async fn rotate(
     context: &Context,
     client: &Client,
     name: &Name,
-    before_ms: u64,
-    expires_ms: Option<u64>,
+    Settings { before_ms, expires_ms, degraded }: Settings,
 ) -> Result<Step, Error> {
     // While it waited for its turn somebody else may have rotated it.
     let key = client.peek_key(name).await?;
@@ -151,11 +171,14 @@ async fn rotate(
         return Ok(Step::Failed(format!("version {} is being made", made.number)));
     }
     let plan = client.plan_rotation(&key, &PlanOptions::default()).await?;
-    let created = match client.rotate_key(name, plan, expires_ms).await {
+    let created = match rotate_key(client, name, plan, expires_ms, degraded).await {
         Ok(created) => created,
         Err(error) => return error.proposal().map(Step::Waiting).ok_or(error),
     };
     keys::warn_left_behind(context, &key, &created);
+    if let Some(version) = created.key.view.version(created.version) {
+        degraded::warn_of(&context.out, client, name, version);
+    }
     if created.enforcement.is_some_and(|found| found.enforced == Enforced::No) {
         let warning =
             format!("key `{name}`: nodes that have not received the rotation may still sign with the previous version");

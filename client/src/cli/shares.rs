@@ -6,9 +6,11 @@ use symbolon_client::{
     ClassRules, Client, Error, KeyClass, KeyPolicy, Name, NewShares, PlanOptions, Quorum, ShareMove, roster,
 };
 use symbolon_protocol::id::{KeyVersion, NodeId};
+use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::state::view::VersionView;
 
 use super::context::{Context, KEY_DEADLINE, node_names};
+use super::degraded::{self, Degraded};
 use super::operation::{self, Progress};
 use super::out::{Done, Out};
 use super::parse::{self, Every, Most};
@@ -36,6 +38,8 @@ pub(crate) struct Refresh {
     key: Name,
     #[command(flatten)]
     how: Move,
+    #[command(flatten)]
+    degraded: Degraded,
 }
 
 #[derive(Debug, clap::Args)]
@@ -62,7 +66,8 @@ pub(crate) struct Reshare {
 /// Rules of a key, or of a class, each by its value.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::Args)]
 pub(crate) struct RuleOptions {
-    /// Interval between automatic share refreshes, such as 24h (minimum 10s), or never
+    /// Interval between automatic share refreshes, such as 24h (minimum 10s), or never [default for new keys: 30d, or
+    /// that of the class]
     #[arg(long, value_name = "TIME", value_parser = parse::every)]
     refresh_every: Option<Every>,
     /// How long a holder keeps signing after losing contact with a majority of the voters: 300ms to 5m, 1s by default.
@@ -176,7 +181,11 @@ pub(crate) async fn refresh(context: &Context, args: Refresh) -> Done {
     let client = context.client(KEY_DEADLINE).await?;
     let absent = absent(&client, &args.how)?;
     let started = Instant::now();
-    let begun = client.refresh_key(&args.key, args.how.version, absent.as_deref()).await?;
+    let begun = if args.degraded.allow_degraded {
+        client.refresh_key_degraded(&args.key, args.how.version, absent.as_deref()).await?
+    } else {
+        client.refresh_key(&args.key, args.how.version, absent.as_deref()).await?
+    };
     finish(context, &client, &begun, started, args.how.no_wait).await
 }
 
@@ -216,10 +225,13 @@ async fn finish(context: &Context, client: &Client, begun: &ShareMove, started: 
     let shares = client.await_shares(begun, |operation| progress.show(client, operation)).await;
     drop(progress);
     let (shares, milliseconds) = (shares?, started.elapsed().as_secs_f64() * 1000.0);
+    let core = &shares.certified.core;
+    let awaited: Vec<NodeId> = shares.stale.iter().copied().filter(|node| !core.roster.contains(node)).collect();
+    let spare = core.holders.len().saturating_sub(core.threshold.get());
+    degraded::warn(&context.out, client, (key, KeyState::Active), spare, &awaited);
     if context.out.is_json() {
         return context.out.json(&moved(client, begun, Some((&shares, milliseconds))));
     }
-    let core = &shares.certified.core;
     context.out.line(&format!("key {key} version {version} has new shares: epoch {}", core.epoch))?;
     context.out.line(&format!("any {} of {}", core.threshold, node_names(client, &core.roster).join(", ")))?;
     if !shares.stale.is_empty() {

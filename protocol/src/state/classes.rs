@@ -10,6 +10,7 @@ use crate::request::{ClassRules, KeyClass, KeyPolicy, RosterPlan};
 use crate::schema::replicated as schema;
 use crate::table::{Overlay, StoreFault, Tables, read};
 
+use super::degraded::Placement;
 use super::records::{KeyRecord, OperationRecord, VersionRecord};
 use super::{Stop, operation_id};
 
@@ -58,11 +59,12 @@ pub(super) fn check_key(tables: &impl Tables, key: &KeyRecord) -> Result<(), Sto
     for number in key.current.into_iter().chain([key.latest]) {
         let version: Option<VersionRecord> = read(tables, &schema::version(&key.id, number))?;
         if let Some(version) = version.filter(|version| version.state != KeyState::Failed) {
-            rules.admit_threshold(version.threshold, version.roster.len())?;
+            rules.admit_threshold(version.threshold, version.intended_holders())?;
         }
         let running: Option<OperationRecord> = read(tables, &schema::operation(&operation_id(&key.id, number)))?;
-        if let Some(OperationRecord { ceremony, .. }) = running {
-            rules.admit_threshold(ceremony.threshold, ceremony.roster.len())?;
+        if let Some(OperationRecord { ceremony, spares, moved, .. }) = running {
+            let awaited = moved.map_or(0, |_| spares.len());
+            rules.admit_threshold(ceremony.threshold, ceremony.roster.len() + awaited)?;
         }
     }
     Ok(())
@@ -73,14 +75,15 @@ pub(super) fn check_key(tables: &impl Tables, key: &KeyRecord) -> Result<(), Sto
 pub(super) fn check_plan(
     tables: &impl Tables,
     key: &KeyRecord,
-    plan: &RosterPlan,
+    placement: &Placement,
     before: &VersionRecord,
 ) -> Result<(), Stop> {
-    if plan.threshold >= before.threshold && plan.roster.len() <= before.roster.len() {
+    let (threshold, holders) = (placement.plan.threshold, placement.intended_holders());
+    if threshold >= before.threshold && holders <= before.intended_holders() {
         return Ok(());
     }
     match rules_of(tables, &key.policy)? {
-        Some(rules) => Ok(rules.admit_threshold(plan.threshold, plan.roster.len())?),
+        Some(rules) => Ok(rules.admit_threshold(threshold, holders)?),
         None => Ok(()),
     }
 }

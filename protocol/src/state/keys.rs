@@ -11,6 +11,7 @@ use crate::request::{Action, KeyPolicy, RequestBody, RosterPlan, VerifiedRequest
 use crate::schema::replicated as schema;
 use crate::table::{Overlay, StoreFault, Tables, read, rows};
 
+use super::degraded::{self, Placement};
 use super::records::{self, ClientRecord, ClusterRecord, DestructionRecord, KeyRecord, Schedules, VersionRecord};
 use super::shares::OwedErasure;
 use super::{
@@ -39,7 +40,11 @@ pub(crate) fn create<T: Tables>(
     check_expiry(cluster, *expires_ms)?;
     check_members(tables, plan)?;
     classes::check_new(tables, policy, plan)?;
+    let placement = Placement::generated(plan, degraded::absent(cluster.state_version, body)?)?;
     if let Some(ceremony) = ceremony {
+        if !placement.awaited.is_empty() {
+            return refuse(ErrorCode::InvalidArgument, "a ceremony needs every node of its roster");
+        }
         ceremonies::check_participants(tables, ceremony, client)?;
     }
     let id = request.key_id();
@@ -59,7 +64,7 @@ pub(crate) fn create<T: Tables>(
         schedules: Schedules::default(),
     };
     tables.put(schema::key_name(name), &id);
-    begin(tables, cluster, &key, plan, *expires_ms)
+    begin(tables, cluster, &key, placement, *expires_ms)
 }
 
 /// Begins the generation of a new version; the current one signs until the new one is active.
@@ -71,16 +76,34 @@ pub(crate) fn rotate<T: Tables>(
     expires_ms: Option<u64>,
 ) -> Result<Outcome, Stop> {
     let key = key_of(tables, request.body().key)?;
-    renew(tables, cluster, key, plan, expires_ms)
+    let absent = degraded::absent(cluster.state_version, request.body())?;
+    begin_successor(tables, cluster, key, plan, expires_ms, |before| Placement::rotated(plan, absent, before))
 }
 
-/// The same, whoever asks for it. Nothing is written when it is refused.
+/// A scheduled rotation, which keeps the holders and the awaited nodes. Nothing is written when it is refused.
 pub(crate) fn renew<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    cluster: &ClusterRecord,
+    key: KeyRecord,
+    plan: &RosterPlan,
+    expires_ms: Option<u64>,
+) -> Result<Outcome, Stop> {
+    let place = |before: &VersionRecord| {
+        Ok(Placement {
+            plan: plan.clone(),
+            awaited: before.awaited().filter(|node| !plan.roster.contains(node)).collect(),
+        })
+    };
+    begin_successor(tables, cluster, key, plan, expires_ms, place)
+}
+
+fn begin_successor<T: Tables>(
     tables: &mut Overlay<'_, T>,
     cluster: &ClusterRecord,
     mut key: KeyRecord,
     plan: &RosterPlan,
     expires_ms: Option<u64>,
+    place: impl FnOnce(&VersionRecord) -> Result<Placement, Stop>,
 ) -> Result<Outcome, Stop> {
     check_expiry(cluster, expires_ms)?;
     check_members(tables, plan)?;
@@ -90,22 +113,20 @@ pub(crate) fn renew<T: Tables>(
             format!("version {} of key `{}` is being made", key.latest, key.name),
         );
     }
-    let current = current(tables, &key)?;
-    match current.as_ref().map(|v| v.state_at(cluster.time_ms)) {
-        Some(KeyState::Active | KeyState::Suspended | KeyState::Expired) => {}
-        Some(state) => {
-            return refuse(ErrorCode::WrongState, format!("key `{}` is {state}: it is not rotated", key.name));
-        }
-        None => return refuse(ErrorCode::WrongState, format!("key `{}` never had an active version", key.name)),
+    let Some(before) = current(tables, &key)? else {
+        return refuse(ErrorCode::WrongState, format!("key `{}` never had an active version", key.name));
+    };
+    let state = before.state_at(cluster.time_ms);
+    if !matches!(state, KeyState::Active | KeyState::Suspended | KeyState::Expired) {
+        return refuse(ErrorCode::WrongState, format!("key `{}` is {state}: it is not rotated", key.name));
     }
-    if let Some(before) = &current {
-        classes::check_plan(tables, &key, plan, before)?;
-    }
+    let placement = place(&before)?;
+    classes::check_plan(tables, &key, &placement, &before)?;
     let Some(latest) = key.latest.next() else {
         return refuse(ErrorCode::WrongState, "the version numbers of this key are used up");
     };
     key.latest = latest;
-    begin(tables, cluster, &key, plan, expires_ms)
+    begin(tables, cluster, &key, placement, expires_ms)
 }
 
 fn check_expiry(cluster: &ClusterRecord, expires_ms: Option<u64>) -> Result<(), Stop> {
@@ -139,17 +160,18 @@ fn begin<T: Tables>(
     tables: &mut Overlay<'_, T>,
     cluster: &ClusterRecord,
     key: &KeyRecord,
-    plan: &RosterPlan,
+    Placement { plan, awaited }: Placement,
     expires_ms: Option<u64>,
 ) -> Result<Outcome, Stop> {
     let version = VersionRecord {
         expires_ms,
+        stale: awaited,
         ends_ms: key.policy.max_age_ms.map(|age| cluster.time_ms.saturating_add(age)),
         ..VersionRecord::pending(key.latest, plan.roster.clone(), plan.threshold, cluster.time_ms)
     };
     tables.put(schema::key_record(&key.id), key);
     tables.put(schema::version(&key.id, key.latest), &version);
-    turns::begin(tables, operations::first(cluster, key, plan))?;
+    turns::begin(tables, operations::first(cluster, key, &plan))?;
     Ok(Outcome::Generating { key: key.id, version: key.latest })
 }
 

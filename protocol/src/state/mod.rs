@@ -9,6 +9,7 @@ pub mod ceremonies;
 pub mod classes;
 mod clients;
 pub(crate) mod consents;
+pub mod degraded;
 mod keys;
 pub mod links;
 pub mod log_key;

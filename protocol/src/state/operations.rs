@@ -148,7 +148,10 @@ pub(crate) fn commit<T: Tables>(
     version.roster.clone_from(&ceremony.roster);
     version.threshold = ceremony.threshold;
     version.committed_ms = cluster.time_ms;
-    version.stale.clear();
+    // Every holder has a share now. A generation recorded the awaited nodes when it began.
+    if running.moved.is_some() {
+        version.stale = running.spares.iter().copied().collect();
+    }
     version.remember(ended(cluster, &running, None, None, Vec::new()));
     version.shares.push(share_set(ceremony));
     turns::end(tables, cluster, &running)?;

@@ -160,7 +160,7 @@ pub struct VersionRecord {
     pub retiring: Option<StoredCertificate>,
     /// Shares that are out, by epoch, that of the certificate included.
     pub shares: Vec<ShareSet>,
-    /// Members of the roster that said they have no share of the epoch that signs, besides those that it does not count.
+    /// Members of the roster that reported having no share of the epoch that signs, and the [awaited](Self::awaited) nodes.
     pub stale: BTreeSet<NodeId>,
     /// State time at which the epoch that signs was committed.
     pub committed_ms: u64,

@@ -14,6 +14,7 @@ use crate::request::{Action, RequestBody};
 use crate::schema::replicated as schema;
 use crate::table::{Overlay, StoreFault, Tables, read};
 
+use super::degraded::{self, Placement};
 use super::records::{self, ClusterRecord, KeyRecord, Moved, OperationRecord, ReadyRecord, Trigger, VersionRecord};
 use super::{Stop, classes, key_of, keys, operation_id, operations, refuse, shares, turns};
 
@@ -26,6 +27,17 @@ pub(crate) struct Wish<'a> {
     pub(crate) roster: Vec<NodeId>,
     pub(crate) threshold: Threshold,
     pub(crate) absent: &'a [NodeId],
+    /// Nodes outside the roster that get a share later.
+    pub(crate) awaited: Vec<NodeId>,
+}
+
+impl<'a> Wish<'a> {
+    /// New shares for the same roster. An awaited node that asks for a share joins it.
+    pub(crate) fn refresh(trigger: Trigger, version: &VersionRecord, absent: &'a [NodeId]) -> Self {
+        let (joining, awaited): (Vec<_>, _) = version.awaited().partition(|node| trigger == Trigger::Need(*node));
+        let roster = [version.roster.clone(), joining].concat();
+        Self { trigger, roster, threshold: version.threshold, absent, awaited }
+    }
 }
 
 /// A client wants new shares, or shares elsewhere.
@@ -39,13 +51,16 @@ pub(crate) fn requested<T: Tables>(
     let [mut version] = <[VersionRecord; 1]>::try_from(selected)
         .map_err(|_| Refusal::new(ErrorCode::InvalidArgument, format!("name one version of key `{}`", key.name)))?;
     let wish = match &body.action {
-        Action::RefreshKey { absent } => {
-            Wish { trigger: Trigger::Refresh, roster: version.roster.clone(), threshold: version.threshold, absent }
-        }
+        Action::RefreshKey { absent } => Wish::refresh(Trigger::Refresh, &version, absent),
         Action::ReshareKey { plan, absent } => {
             keys::check_members(tables, plan)?;
-            classes::check_plan(tables, &key, plan, &version)?;
-            Wish { trigger: Trigger::Reshare, roster: plan.roster.clone(), threshold: plan.threshold, absent }
+            let placement = Placement::reshared(plan, degraded::absent(cluster.state_version, body)?, &version)?;
+            classes::check_plan(tables, &key, &placement, &version)?;
+            let Placement { plan, awaited } = placement;
+            // The limit on healing is against nodes that ask too often, not against those that a client left out.
+            version.healed.retain(|node, _| !awaited.contains(node));
+            let awaited = awaited.into_iter().collect();
+            Wish { trigger: Trigger::Reshare, roster: plan.roster, threshold: plan.threshold, absent, awaited }
         }
         _ => return refuse(ErrorCode::Internal, "not a request to move shares"),
     };
@@ -107,7 +122,7 @@ pub(crate) fn begin<T: Tables>(
     let record = OperationRecord {
         trigger: wish.trigger,
         ceremony,
-        spares: Vec::new(),
+        spares: wish.awaited,
         attempt: 1,
         begun_ms: cluster.time_ms,
         deadline_ms: cluster.time_ms.saturating_add(limits::REDISTRIBUTE_ATTEMPT_MS),

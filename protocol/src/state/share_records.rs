@@ -102,7 +102,7 @@ pub struct OperationRecord<G: Group = Ed25519> {
     pub trigger: Trigger,
     /// The attempt that runs.
     pub ceremony: Ceremony<G>,
-    /// Spares that are left, in order; for a generation.
+    /// For a generation, the spares that are left, in order. For a redistribution, the nodes that are awaited once it commits.
     pub spares: Vec<NodeId>,
     /// Number of the attempt, from 1.
     pub attempt: u32,

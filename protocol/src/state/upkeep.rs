@@ -72,8 +72,8 @@ pub(crate) fn scheduled<T: Tables>(
     if later.is_some() {
         let next = again(patience_ms(failed(&version)));
         shares::schedule(tables, id, &mut version, next);
-        let (roster, threshold) = (version.roster.clone(), version.threshold);
-        let wish = Wish { trigger: Trigger::Schedule, roster, threshold, absent: &debtors(&version) };
+        let absent = debtors(&version);
+        let wish = Wish::refresh(Trigger::Schedule, &version, &absent);
         match redistributions::begin(tables, cluster, &key, version.clone(), wish) {
             Err(Stop::Refused(_)) => {}
             begun => return begun,
@@ -84,8 +84,8 @@ pub(crate) fn scheduled<T: Tables>(
     Ok(Outcome::Noted)
 }
 
-/// A node of the roster has no usable share: the others give the whole roster new ones. That it lacks one is noted also when
-/// they cannot.
+/// A node of the roster, or an awaited one, has no usable share: the others give the whole roster new ones. That it lacks one is
+/// noted also when they cannot.
 pub(crate) fn needed<T: Tables>(
     tables: &mut Overlay<'_, T>,
     cluster: &ClusterRecord,
@@ -99,7 +99,9 @@ pub(crate) fn needed<T: Tables>(
     if !signed {
         return refuse(ErrorCode::BadSignature, "a need that its node did not sign as it should");
     }
-    let signs = version.core().filter(|core| core.epoch == need.epoch && core.roster.contains(&need.node));
+    let is_awaited = version.awaits(need.node);
+    let signs =
+        version.core().filter(|core| core.epoch == need.epoch && (is_awaited || core.roster.contains(&need.node)));
     let Some(holds) = signs.map(|core| core.holders.contains(&need.node)) else {
         return refuse(ErrorCode::WrongState, "a need for a share of an epoch that does not sign");
     };
@@ -129,8 +131,8 @@ fn heal<T: Tables>(
         let message = format!("node {node} was given a share of key `{}` less than an hour ago", key.name);
         return refuse(ErrorCode::WrongState, message);
     }
-    let (roster, threshold) = (version.roster.clone(), version.threshold);
-    let wish = Wish { trigger: Trigger::Need(node), roster, threshold, absent: &debtors(&version) };
+    let absent = debtors(&version);
+    let wish = Wish::refresh(Trigger::Need(node), &version, &absent);
     redistributions::begin(tables, cluster, key, version, wish)
 }
 

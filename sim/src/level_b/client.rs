@@ -68,6 +68,17 @@ impl Client {
 
     /// A signed request that is valid from now on.
     pub(crate) fn request(&self, action: Action, key: Option<KeyId>, messages: &[&[u8]]) -> SignedRequest {
+        self.request_with(action, key, messages, BTreeMap::new())
+    }
+
+    /// The same with attributes.
+    pub(crate) fn request_with(
+        &self,
+        action: Action,
+        key: Option<KeyId>,
+        messages: &[&[u8]],
+        context: BTreeMap<String, String>,
+    ) -> SignedRequest {
         let version = match action {
             Action::Sign | Action::CreateKey { .. } | Action::RefreshKey { .. } | Action::ReshareKey { .. } => {
                 VersionSelector::Active
@@ -86,7 +97,7 @@ impl Client {
             version,
             purpose: Purpose::Sign,
             payload_type: "raw".to_owned(),
-            context: BTreeMap::new(),
+            context,
             messages: messages.iter().map(|message| MessageDigest::of(message)).collect(),
         };
         SignedRequest::sign(&body, &self.identity)
@@ -228,7 +239,7 @@ impl Client {
     }
 
     /// The certificate of the first version of a key, checked against the members at its versions.
-    async fn certified(&self, on: NodeId, view: &KeyView) -> Result<KeyCertificate, String> {
+    pub(crate) async fn certified(&self, on: NodeId, view: &KeyView) -> Result<KeyCertificate, String> {
         let key = &view.name;
         let version = view.version(KeyVersion::FIRST).ok_or_else(|| format!("key `{key}` has no first version"))?;
         let certificate = version.certificate.clone().ok_or_else(|| format!("key `{key}` has no certificate"))?;

@@ -3,6 +3,7 @@
 mod barrier;
 mod churn;
 mod clocks;
+mod degraded;
 mod forks;
 mod hardware;
 mod keys;
@@ -122,6 +123,8 @@ scenarios! {
         fails with "the coordinator's own share";
     /// Injected fault: the holders' entropy repeats.
     StuckEntropy("stuck-entropy") => hardware::play(hardware::Fault::StuckEntropy), fails with NONCE_ONCE;
+    /// A key is created and refreshed while one of three nodes is down, and heals when the node returns.
+    Degraded("degraded") => degraded::play();
 }
 
 impl Scenario {

@@ -12,7 +12,7 @@ use symbolon_tests::metrics::{ask, serve_metrics};
 use symbolon_tests::{Cluster, PATIENCE, assert_signs, eventually, public_key, wait_until};
 
 /// What every node looks at; scripts rely on the names.
-const CHECKS: [&str; 21] = [
+const CHECKS: [&str; 22] = [
     "applied",
     "clock",
     "core_files",
@@ -28,6 +28,7 @@ const CHECKS: [&str; 21] = [
     "peers",
     "ports",
     "ready",
+    "refresh",
     "releases",
     "round_trip",
     "shares",

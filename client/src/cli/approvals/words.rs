@@ -11,6 +11,7 @@ use symbolon_protocol::request::{
     Action, AsCommand as _, Command, KeyCeremony, KeyPolicy, Participant, Planned, RequestBody, RosterPlan,
     VersionSelector,
 };
+use symbolon_protocol::state::degraded;
 
 use super::super::context::node_names;
 use super::super::{credentials, parse, payload, shares};
@@ -30,6 +31,12 @@ pub(super) fn told(client: &Client, body: &RequestBody<Command>, key: &str) -> S
     }
     for (name, value) in &body.context {
         text.push_str(&format!("\nwith {name:?} = {value:?}"));
+    }
+    if let Some(absent) = degraded::declared(&body.context).ok().flatten().filter(|absent| !absent.is_empty()) {
+        let names = node_names(client, &Vec::from_iter(absent)).join(", ");
+        text.push_str(&format!(
+            "\ndegraded: no share for {names} until they return, so the key may have no spare holder"
+        ));
     }
     text
 }

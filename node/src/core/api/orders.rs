@@ -10,7 +10,8 @@ use symbolon_protocol::generate::FaultKind;
 use symbolon_protocol::id::{KeyId, KeyVersion, NodeId};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::outcome::Outcome;
-use symbolon_protocol::request::{Action, AsCommand as _, Command, Path, SignedRequest, VerifiedRequest};
+use symbolon_protocol::request::{Action, AsCommand as _, Command, Path, RequestBody, SignedRequest, VerifiedRequest};
+use symbolon_protocol::state::degraded;
 use symbolon_protocol::state::view::{self, KeyView, VersionView};
 
 use super::admission::Admission;
@@ -61,7 +62,7 @@ impl<P: Platform> Orders<P> {
         let verified = self.admission.admit(&request, Path::Ordered).await?.request;
         let body = verified.body();
         self.admission.admit_proposal(self.cx.me, &request, &verified).await?;
-        if let Err(refusal) = self.check_roster_reachable(&body.action) {
+        if let Err(refusal) = self.check_roster_reachable(body) {
             self.usage.log_refusal(self.cx.me, &request, &verified, &refusal)?;
             return Err(refusal);
         }
@@ -114,12 +115,14 @@ impl<P: Platform> Orders<P> {
     }
 
     /// A DKG needs its whole roster, so refuse now instead of timing out later.
-    fn check_roster_reachable(&self, command: &Command) -> Result<(), Refusal> {
-        let Some(Action::CreateKey { plan, .. } | Action::RotateKey { plan, .. }) = command.as_action() else {
+    fn check_roster_reachable(&self, body: &RequestBody<Command>) -> Result<(), Refusal> {
+        let Some(Action::CreateKey { plan, .. } | Action::RotateKey { plan, .. }) = body.action.as_action() else {
             return Ok(());
         };
+        let absent = degraded::absent(self.cx.cluster_record()?.state_version, body)?.unwrap_or_default();
         let is_down = |node: &NodeId| self.members.key_of(*node).is_some() && !self.peers.is_reachable(*node);
-        let down: BTreeSet<NodeId> = plan.roster.iter().copied().filter(is_down).collect();
+        let down: BTreeSet<NodeId> =
+            plan.roster.iter().copied().filter(|node| is_down(node) && !absent.contains(node)).collect();
         if down.is_empty() {
             return Ok(());
         }

@@ -93,7 +93,7 @@ impl<P: Platform> Reconciler<P> {
             if owes_witness(&tables, &key, number, self.cx.me)? {
                 lock(&self.owed).insert((key, number));
             }
-            if !version.roster.contains(&self.cx.me) {
+            if !version.roster.contains(&self.cx.me) && !version.awaits(self.cx.me) {
                 continue;
             }
             if reconcile::missing_share(&*self.host, &version).is_some() {

@@ -53,6 +53,7 @@ impl<P: Platform> Doctor<P> {
         let mut checks = check_vitals(&self.vitals.read().await?);
         checks.push(disk_sync(self.sync_latency().await?));
         checks.push(self.own_shares().await?);
+        checks.push(super::refresh::check(self.inventory.keys().await?.signing(self.cx.now_ms())));
         checks.extend(self.cx.surroundings.examine(self.members.current().members.get(&self.cx.me)).await);
         checks.truncate(limits::DOCTOR_CHECKS);
         Ok(DoctorView { node: self.cx.me, checks, spent: self.spent() })
@@ -336,7 +337,7 @@ fn graded(name: &str, level: Level, detail: String, advice: &str) -> Check {
 }
 
 /// Joins the first few names, and counts the rest.
-fn listed(names: &[String]) -> String {
+pub(super) fn listed(names: &[String]) -> String {
     let shown = names.get(..names.len().min(MAX_LISTED)).unwrap_or_default().join(", ");
     match names.len().saturating_sub(MAX_LISTED) {
         0 => shown,

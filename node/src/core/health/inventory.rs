@@ -40,6 +40,8 @@ pub(crate) struct KeySummary {
     pub(crate) due: Due,
     /// When the active version expires or expired.
     pub(crate) expires_ms: Option<u64>,
+    /// Whether the key has a refresh interval.
+    pub(crate) refreshes: bool,
 }
 
 impl KeySummary {
@@ -176,7 +178,8 @@ impl<P: Platform> KeyInventory<P> {
         // Expiry takes effect without an entry, so readers compare it with their own time.
         let is_live = key.current.is_some() && matches!(record.state, KeyState::Active | KeyState::Suspended);
         let expires_ms = record.expires_ms.filter(|_| is_live);
+        let refreshes = key.policy.refresh_every_ms.is_some();
         let facts = KeyFacts::with(key, &record);
-        Ok(Some(KeySummary { id, version, name, facts, signs, threshold, holders, stale, due, expires_ms }))
+        Ok(Some(KeySummary { id, version, name, facts, signs, threshold, holders, stale, due, expires_ms, refreshes }))
     }
 }

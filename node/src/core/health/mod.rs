@@ -6,6 +6,7 @@ pub(crate) mod events;
 mod findings;
 mod inventory;
 mod readiness;
+mod refresh;
 mod round_trip;
 pub(crate) mod series;
 mod status;

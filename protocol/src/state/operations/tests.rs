@@ -1,6 +1,7 @@
 //! READY votes are gathered for each result, and who votes for another one is named. Everything goes through `apply`.
 
 mod classes;
+mod degraded;
 mod ended;
 mod rotations;
 mod schedules;

@@ -40,6 +40,8 @@ pub(crate) struct Rules {
     pub(crate) policies: &'static Dialect,
     /// Whether a new node is refused if it has the identity of an operator.
     pub(crate) reserves_operator_identities: bool,
+    /// Whether a request can leave absent nodes out of a key generation or resharing, to be healed later.
+    pub(crate) degraded_operations: bool,
 }
 
 /// How many records `apply` lets the state hold. [`crate::limits`] describes each quota and has its newest value. Table scans are

@@ -10,6 +10,7 @@ pub(super) const RULES: Rules = Rules {
     tags: &[v1::TAGS, TAGS],
     policies: &POLICIES,
     reserves_operator_identities: true,
+    degraded_operations: true,
     ..v1::RULES
 };
 

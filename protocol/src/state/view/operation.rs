@@ -18,7 +18,7 @@ pub struct SharesView {
     pub committed_ms: u64,
     /// Who has one.
     pub holders: Vec<NodeId>,
-    /// Members of the roster that have none: they were away, or lost it.
+    /// Who should have one and has none: members of the roster that were away or lost it, then the awaited nodes.
     pub stale: Vec<NodeId>,
     /// Holders that activated them.
     pub activated: Vec<NodeId>,
@@ -40,7 +40,7 @@ impl SharesView {
             epoch: core.epoch,
             committed_ms: version.committed_ms,
             holders: core.holders.clone(),
-            stale: core.roster.iter().copied().filter(stale).collect(),
+            stale: core.roster.iter().copied().filter(stale).chain(version.awaited()).collect(),
             activated: certificate.activated.keys().copied().collect(),
             refresh_ms: version.refresh_ms,
             out: version.shares.clone(),

@@ -29,7 +29,7 @@ impl Bench {
         self.running().map(|running| running.trigger)
     }
 
-    fn need(&self, by: u16, of: u32) -> Need {
+    pub(super) fn need(&self, by: u16, of: u32) -> Need {
         let (version, epoch, node) = (KeyVersion::FIRST, epoch(of), node(by));
         let payload = Need::payload(&self.key, version, epoch, node);
         let signature = identity(by).sign(Domain::Need, &self.genesis.cluster_id(), &payload);

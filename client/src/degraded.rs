@@ -1,0 +1,120 @@
+//! Creating, rotating and refreshing keys while nodes of the roster are down.
+//!
+//! The threshold stays, so secrecy does too. The key has fewer holders until the absent nodes return and are healed. With only the
+//! threshold left, losing one more share loses the key.
+
+use std::collections::BTreeSet;
+
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::{KeyVersion, Name, NodeId};
+use symbolon_protocol::request::RosterPlan;
+use symbolon_protocol::state::degraded;
+use symbolon_protocol::state::view::VersionView;
+
+use crate::client::Client;
+use crate::error::Error;
+use crate::keys::{Created, NewKey};
+use crate::roster::PlanOptions;
+use crate::shares::ShareMove;
+
+/// The nodes that a degraded version still waits for, according to the node that showed it.
+#[must_use]
+pub fn awaited(version: &VersionView) -> Vec<NodeId> {
+    let stale = version.shares.iter().flat_map(|shares| &shares.stale);
+    stale.copied().filter(|node| !version.roster.contains(node)).collect()
+}
+
+/// Points to the degraded form of an operation that failed for lack of nodes.
+pub(crate) fn suggest(error: Error) -> Error {
+    if error.code() != ErrorCode::RosterUnreachable {
+        return error;
+    }
+    error.with_hint("bring the named nodes back, or add --allow-degraded: they then get their shares when they return")
+}
+
+impl Client {
+    /// As [`Client::create_key`], without the `absent` nodes of the roster; by default those that cannot be reached.
+    ///
+    /// # Errors
+    /// As [`Client::create_key`]; `below_threshold` when too few nodes remain; `invalid_argument` for a ceremony, or at state
+    /// version 1.
+    pub async fn create_key_degraded(
+        &self,
+        name: &Name,
+        key: NewKey,
+        absent: Option<&[NodeId]>,
+    ) -> Result<Created, Error> {
+        self.for_generation(&key.plan, absent).await?.create_key(name, key).await
+    }
+
+    /// As [`Client::rotate_key`], without the `absent` nodes of the roster; by default those that cannot be reached.
+    ///
+    /// # Errors
+    /// As [`Client::create_key_degraded`], and `wrong_state`.
+    pub async fn rotate_key_degraded(
+        &self,
+        name: &Name,
+        plan: RosterPlan,
+        expires_ms: Option<u64>,
+        absent: Option<&[NodeId]>,
+    ) -> Result<Created, Error> {
+        self.for_generation(&plan, absent).await?.rotate_key(name, plan, expires_ms).await
+    }
+
+    /// As [`Client::refresh_key`], even if only the threshold of holders takes part. That case is a resharing, and needs its
+    /// permission and approvals.
+    ///
+    /// # Errors
+    /// As [`Client::refresh_key`]; `invalid_argument` at state version 1.
+    pub async fn refresh_key_degraded(
+        &self,
+        name: &Name,
+        version: Option<KeyVersion>,
+        absent: Option<&[NodeId]>,
+    ) -> Result<ShareMove, Error> {
+        let plan = self.plan_reshare(name, version, &PlanOptions::default()).await?;
+        let absent = self.absent(absent, &plan.roster).await?;
+        let present = plan.roster.iter().filter(|node| !absent.contains(node)).count();
+        if present != plan.threshold.get() || present == plan.roster.len() {
+            return self.refresh_key(name, version, Some(&absent)).await;
+        }
+        let (key, number) = self.target(name, version).await?;
+        let mut later = key.view.version(number).map(awaited).unwrap_or_default();
+        later.extend(absent.iter().filter(|node| plan.roster.contains(node)));
+        self.reshare_key_degraded(name, version, plan, &later).await
+    }
+
+    /// As [`Client::reshare_key`], but the `awaited` nodes get their shares only when they return. They must be in the version's
+    /// roster or awaited already, the threshold must stay, and the number of holders must not grow.
+    ///
+    /// # Errors
+    /// As [`Client::reshare_key`]; `invalid_argument` when one of these rules is broken, or at state version 1.
+    pub async fn reshare_key_degraded(
+        &self,
+        name: &Name,
+        version: Option<KeyVersion>,
+        plan: RosterPlan,
+        awaited: &[NodeId],
+    ) -> Result<ShareMove, Error> {
+        let awaited = awaited.iter().copied().collect();
+        let plan = degraded::reduced(&plan, &awaited)?;
+        self.declaring(&awaited).await?.reshare_key(name, version, plan, None).await
+    }
+
+    async fn for_generation(&self, plan: &RosterPlan, absent: Option<&[NodeId]>) -> Result<Self, Error> {
+        let absent: BTreeSet<NodeId> = self.absent(absent, &plan.roster).await?.into_iter().collect();
+        if absent.is_empty() {
+            return Ok(self.twin());
+        }
+        degraded::reduced(plan, &absent)?;
+        self.declaring(&absent).await
+    }
+
+    /// A handle whose requests declare these nodes absent.
+    async fn declaring(&self, absent: &BTreeSet<NodeId>) -> Result<Self, Error> {
+        degraded::check_supported(self.node_status().await?.state_version)?;
+        let mut context = self.context().clone();
+        context.insert(degraded::ABSENT.to_owned(), degraded::attribute(absent));
+        Ok(self.with_context(context))
+    }
+}
