@@ -5,16 +5,20 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use symbolon_protocol::id::NodeId;
+use symbolon_protocol::readiness::{Cause, USAGE_LOG_FULL};
 use symbolon_protocol::request::Action;
 use symbolon_protocol::state::view::StatusView;
 
 use crate::client::Client;
 use crate::error::Error;
+use crate::link::Link;
 use crate::rpc::ShowStatus;
 use crate::trust::read;
 
 /// How long a node may take to answer, including a new connection over a slow network.
 const TIMEOUT: Duration = Duration::from_secs(4);
+/// The same for a node that is known to be reachable, and whose answer only adds to another's.
+const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Client {
     /// Asks all endpoints for their status at once, and returns the first node that claims to be ready.
@@ -36,5 +40,25 @@ impl Client {
             }
         }
         Ok(None)
+    }
+
+    /// The nodes that cannot sign because their usage log is full. A node knows that only of itself, so the endpoints that
+    /// are reachable according to `status` are asked too.
+    ///
+    /// # Errors
+    /// If the request cannot be signed. A node that refuses it or does not answer is left out.
+    pub async fn full_nodes(&self, status: &StatusView) -> Result<Vec<(NodeId, Cause)>, Error> {
+        let mut prepared = self.prepare(Action::Status)?;
+        prepared.call.without_keys = true;
+        let (rpc, links, budget) = (ShowStatus(prepared.call), self.links(), PEER_TIMEOUT.min(self.deadline()));
+        let is_skipped = |id| id == status.asked || status.nodes.iter().any(|node| node.id == id && !node.reachable);
+        let is_asked = |link: &Link| !link.node(self.trust()).is_some_and(is_skipped);
+        let replies = links.iter().filter(|link| is_asked(link)).map(|link| self.attempt(link, &rpc, budget));
+        let replies = futures::future::join_all(replies).await.into_iter().flatten();
+        let others: Vec<StatusView> = replies.filter_map(|reply| read("status", &reply.status).ok()).collect();
+        let full = |status: &StatusView| {
+            status.causes().into_iter().find(|cause| cause.code == USAGE_LOG_FULL).map(|cause| (status.asked, cause))
+        };
+        Ok(others.iter().filter(|other| other.asked != status.asked).chain([status]).filter_map(full).collect())
     }
 }

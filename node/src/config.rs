@@ -92,18 +92,25 @@ pub struct AuditConfig {
     /// How long records are kept, days; for ever without it. Their hashes stay.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retention_days: Option<u64>,
+    /// The size to which the usage log is trimmed, MiB. The oldest records go, whether or not they are archived.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub usage_log_keep_mib: Option<u64>,
 }
 
 impl Default for AuditConfig {
     fn default() -> Self {
-        Self { every_seconds: 60, retention_days: None }
+        Self { every_seconds: 60, retention_days: None, usage_log_keep_mib: None }
     }
 }
 
 impl From<&AuditConfig> for Auditing {
     fn from(config: &AuditConfig) -> Self {
         let days = |days: u64| Duration::from_secs(days.saturating_mul(24 * 3600));
-        Self { every: Duration::from_secs(config.every_seconds), retention: config.retention_days.map(days) }
+        Self {
+            every: Duration::from_secs(config.every_seconds),
+            retention: config.retention_days.map(days),
+            usage_keep_bytes: config.usage_log_keep_mib.map(|mib| mib.saturating_mul(1 << 20)),
+        }
     }
 }
 
@@ -253,6 +260,12 @@ impl Config {
         }
         if config.audit.every_seconds == 0 || config.audit.retention_days == Some(0) {
             return Err(fail("audit.every_seconds and audit.retention_days must be at least 1".to_owned()));
+        }
+        // Records must be anchored before they go, and the log grows meanwhile.
+        let most = config.usage_log_max_mib.saturating_mul(3) / 4;
+        if config.audit.usage_log_keep_mib.is_some_and(|keep| !(1..=most).contains(&keep)) {
+            let what = "audit.usage_log_keep_mib must be at least 1, and at most three quarters of usage_log_max_mib";
+            return Err(fail(what.to_owned()));
         }
         config.check_peer_addresses().map_err(fail)?;
         match (&config.seal, &config.seal_key) {

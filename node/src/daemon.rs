@@ -292,7 +292,7 @@ async fn serve(loaded: Loaded, data: &DataDirectory, host: Host, closing: &mut O
         surroundings: System { host: Arc::new(host), overrides },
         vault: Box::new(vault),
         timing: config.timing(),
-        usage_bytes: config.usage_log_max_mib << 20,
+        usage_bytes: config.usage_log_max_mib.saturating_mul(1 << 20),
         backend: config.signing.backend.into(),
         state_version: STATE_VERSION,
         auditing: (&config.audit).into(),

@@ -7,6 +7,9 @@ use crate::state::view::StatusView;
 /// The detail of a refusal that holds the code of its root cause.
 pub const CAUSE: &str = "cause";
 
+/// The code of the cause that keeps a node from signing, although it takes part in everything else.
+pub const USAGE_LOG_FULL: &str = "usage_log_full";
+
 /// Starts the warning by which a status reports a cause. Clients that know no causes still show it.
 const PREFIX: &str = "not ready (";
 const BEFORE_ADVICE: &str = ". To fix: ";

@@ -114,6 +114,8 @@ pub mod replicated {
         SERIALS = b'2', serials(id: &KeyId => id.as_bytes(), number: KeyVersion => number.get().to_be_bytes(), node: NodeId => node.get().to_be_bytes());
         /// Which rules a member knows.
         SUPPORTS = b's', support(node: NodeId => node.get().to_be_bytes());
+        /// The last record of a node's usage log that is archived.
+        ARCHIVED = b'x', archived(node: NodeId => node.get().to_be_bytes());
         /// The last anchor of a node's usage log.
         ANCHORS = b'y', anchor(node: NodeId => node.get().to_be_bytes());
         /// When and why a version was revoked.

@@ -2,10 +2,12 @@
 //!
 //! - Calls of [`Client`]: the log key, records, checkpoints and proofs. What a node shows as proved was checked here; a page of
 //!   records is its word.
+//! - [`archive`]: archives of a node's usage log, and trimming it.
 //! - [`offline`]: files with proofs, verified with the key of the log alone.
 //! - [`revocations`]: the signed list of revoked key versions.
 //! - [`stores`]: whether the stores of all nodes are as the nodes wrote them.
 
+pub mod archive;
 pub mod offline;
 pub mod revocations;
 pub mod stores;

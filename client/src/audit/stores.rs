@@ -55,7 +55,7 @@ impl Client {
     }
 
     /// A link to each member on which no other can answer for it: by an endpoint, or else where the membership says.
-    async fn links_to_all(&self) -> Result<Vec<Link>, Error> {
+    pub(super) async fn links_to_all(&self) -> Result<Vec<Link>, Error> {
         let (links, trust) = (self.links(), self.trust());
         let cluster = trust.cluster();
         // Who answers at an endpoint is known once it did.

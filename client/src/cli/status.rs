@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use symbolon_client::Client;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::fresh::LeaseView;
+use symbolon_protocol::state::log_key::LOG_KEY;
 use symbolon_protocol::state::view::StatusView;
 
 use super::context::{Context, DEADLINE, node_names};
@@ -19,18 +20,35 @@ const KEY_HEADINGS: [&str; 11] =
 const GRACE: Duration = Duration::from_secs(3);
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
-/// Shows one node's view, and fails only if no endpoint is ready: a degraded cluster still works.
+/// Shows one node's view, and fails only if no endpoint is ready or full usage logs stop a key: a degraded cluster still works.
 pub(crate) async fn run(context: &Context) -> Done {
     let (client, started) = (context.client(DEADLINE).await?, Instant::now());
     loop {
-        let (status, lease) = client.status_and_lease().await?;
+        let (mut status, lease) = client.status_and_lease().await?;
         let works = status.causes().is_empty() || client.ready_node().await?.is_some_and(|node| node != status.asked);
         if works || started.elapsed() >= GRACE.min(client.deadline()) {
+            let is_stopped = discount_full_nodes(&client, &mut status).await?;
             show(&context.out, &client, &status, &lease)?;
-            return if works { Ok(()) } else { Err(Stop::Told(ErrorCode::Unreachable.row().exit)) };
+            return if works && !is_stopped { Ok(()) } else { Err(Stop::Told(ErrorCode::Unreachable.row().exit)) };
         }
         tokio::time::sleep(RETRY_DELAY).await;
     }
+}
+
+/// Counts no holder with a full usage log as usable. Returns whether that leaves a key below its threshold.
+async fn discount_full_nodes(client: &Client, status: &mut StatusView) -> Done<bool> {
+    let full = client.full_nodes(status).await?;
+    let others = full.iter().filter(|(node, _)| *node != status.asked);
+    status.warnings.extend(others.map(|(_, cause)| format!("{}: {cause}", cause.code)));
+    let mut is_stopped = false;
+    // The log key has a reserve.
+    for key in status.keys.iter_mut().filter(|key| key.name.as_str() != LOG_KEY) {
+        let could_sign = key.usable.len() >= key.threshold.get();
+        key.usable.retain(|holder| full.iter().all(|(node, _)| node != holder));
+        is_stopped |= could_sign && key.usable.len() < key.threshold.get();
+    }
+    status.keys.sort_by_key(|key| key.usable.len().checked_signed_diff(key.threshold.get()));
+    Ok(is_stopped)
 }
 
 fn show(out: &Out, client: &Client, status: &StatusView, lease: &LeaseView) -> Done {

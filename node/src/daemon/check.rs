@@ -86,8 +86,16 @@ fn check_store(loaded: &Loaded) -> Result<String, String> {
     let store = read_store(loaded)?;
     check_boot(&slots, &store)?;
     let vault = FileVault::new(slots).map_err(|e| e.to_string())?;
-    let removable_ms = Auditing::from(&loaded.config.audit).removable_ms(day_ms());
-    let examiner = Examiner { store: &store, genesis: &loaded.genesis, vault: &vault, me: loaded.me, removable_ms };
+    let auditing = Auditing::from(&loaded.config.audit);
+    let (removable_ms, usage_keep_bytes) = (auditing.removable_ms(day_ms()), auditing.usage_keep_bytes);
+    let examiner = Examiner {
+        store: &store,
+        genesis: &loaded.genesis,
+        vault: &vault,
+        me: loaded.me,
+        removable_ms,
+        usage_keep_bytes,
+    };
     examine(&examiner).map_err(|what| format!("{}: {what}", rocks::directory(&loaded.config.data).display()))
 }
 

@@ -5,7 +5,7 @@ use crate::identity::{Domain, Identity, PublicKey, Signature};
 use crate::wire::{Wire as _, joined};
 
 /// A node's word on the last record of its usage log. Each record names the hash of the one before, so this one fixes them all.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Anchor {
     /// Whose log it is.
     pub node: NodeId,

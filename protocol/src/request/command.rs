@@ -15,6 +15,8 @@ use crate::wire::{Reader, Wire, WireError, Writer};
 pub enum Command {
     /// An operation of state version 1.
     Action(Action),
+    /// Archiving and trimming a usage log.
+    Usage(super::UsageCommand),
 }
 
 /// The operations of one area.
@@ -62,7 +64,9 @@ macro_rules! areas {
     };
 }
 
-areas! {}
+areas! {
+    123 => Usage,
+}
 
 impl Command {
     pub(crate) fn properties(&self) -> Properties {
@@ -151,6 +155,7 @@ impl AsCommand for Command {
     fn as_action(&self) -> Option<&Action> {
         match self {
             Self::Action(action) => Some(action),
+            _ => None,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The ends of usage logs that nodes had ordered.
+//! How far each usage log is anchored in the history, and how far it is archived.
 
 use std::collections::BTreeMap;
 
@@ -8,6 +8,7 @@ use crate::genesis::Member;
 use crate::id::{Digest, NodeId};
 use crate::limits;
 use crate::outcome::Outcome;
+use crate::request::UsageCommand;
 use crate::schema::replicated as schema;
 use crate::table::{Overlay, StoreFault, Tables, read, rows};
 use crate::wire::decode;
@@ -34,12 +35,7 @@ pub(super) fn anchor<T: Tables>(
     anchor: &Anchor,
 ) -> Result<Outcome, Stop> {
     let node = anchor.node;
-    let Some(member) = read::<Member>(tables, &schema::member(node))? else {
-        return refuse(ErrorCode::NotFound, format!("node {node} is no member of the cluster"));
-    };
-    if !anchor.verifies(&member.key, &cluster.cluster) {
-        return refuse(ErrorCode::BadSignature, "an anchor that its node did not sign");
-    }
+    check_signed(tables, cluster, anchor)?;
     if let Some(last) = anchor_of(tables, node)? {
         if last.sequence >= anchor.sequence {
             return refuse(ErrorCode::WrongState, format!("the usage log of node {node} was anchored further on"));
@@ -51,6 +47,42 @@ pub(super) fn anchor<T: Tables>(
     let record = AnchorRecord { sequence: anchor.sequence, digest: anchor.digest, time_ms: cluster.time_ms };
     tables.put(schema::anchor(node), &record);
     Ok(Outcome::Noted)
+}
+
+/// Records that a usage log is archived up to a record that its node signed.
+pub(super) fn trim<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    cluster: &ClusterRecord,
+    command: &UsageCommand,
+) -> Result<Outcome, Stop> {
+    let UsageCommand::Trim(end) = command else { return refuse(ErrorCode::InvalidArgument, "a read is not ordered") };
+    check_signed(tables, cluster, end)?;
+    let Anchor { node, sequence, digest, .. } = *end;
+    if let Some(last) = archived_of(tables, node)?.filter(|last| last.sequence >= sequence) {
+        let message = format!("the usage log of node {node} is already trimmed up to record {}", last.sequence);
+        return refuse(ErrorCode::WrongState, message);
+    }
+    tables.put(schema::archived(node), &AnchorRecord { sequence, digest, time_ms: cluster.time_ms });
+    Ok(Outcome::Noted)
+}
+
+fn check_signed(tables: &impl Tables, cluster: &ClusterRecord, anchor: &Anchor) -> Result<(), Stop> {
+    let node = anchor.node;
+    let Some(member) = read::<Member>(tables, &schema::member(node))? else {
+        return refuse(ErrorCode::NotFound, format!("node {node} is no member of the cluster"));
+    };
+    if !anchor.verifies(&member.key, &cluster.cluster) {
+        return refuse(ErrorCode::BadSignature, "an anchor that its node did not sign");
+    }
+    Ok(())
+}
+
+/// The last archived record of a node's usage log.
+///
+/// # Errors
+/// [`StoreFault`] when it cannot be read.
+pub fn archived_of(tables: &impl Tables, node: NodeId) -> Result<Option<AnchorRecord>, StoreFault> {
+    read(tables, &schema::archived(node))
 }
 
 /// The last anchor of a node.

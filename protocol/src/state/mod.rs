@@ -328,6 +328,7 @@ fn execute<T: Tables>(
 ) -> Result<Outcome, Stop> {
     match &request.body().action {
         Command::Action(_) => execute_action(tables, cluster, index, client, (signed, &request.narrow()?)),
+        Command::Usage(command) => anchors::trim(tables, cluster, command),
     }
 }
 

@@ -38,4 +38,5 @@ mod ssh;
 mod startup;
 mod story;
 mod tour;
+mod usage_log;
 mod wide_area;

@@ -1,5 +1,6 @@
 //! `symbolon audit`: the log of everything that was ordered, and proofs of it.
 
+mod archive;
 mod log;
 mod proofs;
 mod stores;
@@ -38,6 +39,9 @@ pub(crate) enum Command {
     Export(proofs::Export),
     /// Check that the latest checkpoint extends the saved one, then save and cosign it
     Witness(witness::Args),
+    /// Archive a node's usage log, and trim it to make room
+    #[command(subcommand)]
+    Archive(archive::Command),
 }
 
 #[derive(Debug, clap::Args)]
@@ -60,6 +64,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
         Command::Verify(args) if args.cluster => stores::run(context).await,
         Command::Verify(args) => proofs::verify(context, args).await,
         Command::Export(args) => proofs::export(context, args).await,
+        Command::Archive(command) => archive::run(context, command).await,
         Command::Witness(args) => witness::run(context, args).await,
     }
 }

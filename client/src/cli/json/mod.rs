@@ -6,6 +6,7 @@
 //! One file for each group of commands.
 
 mod approvals;
+mod archives;
 mod audit;
 mod blame;
 mod ceremony;
@@ -25,6 +26,7 @@ mod signatures;
 mod status;
 
 pub(crate) use approvals::{Proposal, Proposals, Spoken, requester, still_needs};
+pub(crate) use archives::UsageArchives;
 pub(crate) use audit::{
     ExportLine, FilesVerified, Log, LogEntry, LogKeys, ProvedEntry, Refusals, RefusedEntry, RevocationList,
     StoreChecked, Stores, Usage, UsageEntry, Witnessed,

@@ -8,7 +8,7 @@ use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::events::Event;
 use symbolon_protocol::events::question::{EventPage, Reader};
-use symbolon_protocol::request::{Action, Command, Path, RequestBody, SignedRequest};
+use symbolon_protocol::request::{Action, Command, Path, RequestBody, SignedRequest, UsageCommand};
 use symbolon_protocol::state::records::ClientRecord;
 use symbolon_protocol::state::view::{DoctorView, ExplainView, KeyView, MembersView, OperationView, StatusView};
 use symbolon_protocol::state::{
@@ -17,7 +17,7 @@ use symbolon_protocol::state::{
 use symbolon_protocol::wire::{decode, encode};
 
 use super::admission::{Admission, Admitted};
-use crate::core::audit::{Audit, AuditQueries};
+use crate::core::audit::{Audit, AuditQueries, UsageTrimmer};
 use crate::core::consensus::{Consensus, Replica};
 use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::dealing::Dealing;
@@ -37,6 +37,7 @@ pub(crate) struct Reads<P: Platform> {
     replica: Arc<Replica<P>>,
     attempts: Arc<Attempts<P>>,
     queries: Arc<AuditQueries<P>>,
+    trimmer: Arc<UsageTrimmer<P>>,
     doctor: Arc<Doctor<P>>,
     events: Arc<EventFeed<P>>,
     status: Arc<StatusReporter<P>>,
@@ -56,6 +57,7 @@ impl<P: Platform> Reads<P> {
             replica: Arc::clone(&consensus.replica),
             attempts: Arc::clone(&dealing.attempts),
             queries: Arc::clone(&audit.queries),
+            trimmer: Arc::clone(&audit.trimmer),
             doctor: Arc::clone(&health.doctor),
             events: Arc::clone(&health.events),
             status: Arc::clone(&health.status),
@@ -195,6 +197,9 @@ impl<P: Platform> Reads<P> {
     pub(crate) async fn query(&self, request: &SignedRequest, _attachment: &[u8]) -> Result<Vec<u8>, Refusal> {
         let query = self.admit(request).await?;
         match &query.request.body().action {
+            &Command::Usage(UsageCommand::Read { from, limit }) => {
+                Ok(encode(&self.trimmer.records(from, limit).await?))
+            }
             Command::Action(_) => Err(wrong_call()),
             _ => Err(wrong_call()),
         }

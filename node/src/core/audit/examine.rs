@@ -15,7 +15,7 @@ use symbolon_protocol::wire::{Bytes, decode, encode};
 use crate::core::consensus::raft_state::applied_in;
 use crate::core::consensus::records::Records;
 use crate::core::holder::shares::check_shares;
-use crate::core::holder::usage::{self, SIZE, record_key, request_key};
+use crate::core::holder::usage::{self, Retention, SIZE, record_key, request_key};
 use crate::core::types::Vault;
 use crate::store::{Column, StateTables, Store};
 
@@ -32,7 +32,7 @@ const USAGE: &str = "usage";
 const SHARE: &str = "share";
 
 /// The finding for the last pruned record, if it had not expired.
-pub(super) const TOO_EARLY: &str = "and those before it are gone, and by `audit.retention_days` they are to be there";
+pub(super) const TOO_EARLY: &str = "and those before it are gone, which the retention settings do not allow";
 /// The most findings listed for one part; the rest are only counted.
 const MAX_FINDINGS: usize = 64;
 const LAST_STAGE: u8 = 8;
@@ -60,6 +60,8 @@ pub(crate) struct Examiner<'a, S, V: ?Sized> {
     pub(crate) me: NodeId,
     /// Records older than this, in milliseconds since the Unix epoch, may have been pruned.
     pub(crate) removable_ms: Option<u64>,
+    /// The usage log may have been trimmed to this size.
+    pub(crate) usage_keep_bytes: Option<u64>,
 }
 
 impl<S: Store, V: Vault + ?Sized> Examiner<'_, S, V> {
@@ -118,8 +120,10 @@ impl<S: Store, V: Vault + ?Sized> Examiner<'_, S, V> {
                 // The record may have been pruned, even since the previous part.
                 let removed = usage::removed_in(self.store)?;
                 let Some(last) = removed.last.as_ref().filter(|last| last.sequence > sequence) else { break };
-                let expired = self.removable_ms.is_some_and(|ms| last.time_ms < ms);
-                if !expired || anchor.is_none_or(|anchor| anchor.sequence <= last.sequence) {
+                // In this order: whatever allowed a concurrent removal is read after its effect.
+                let remaining = self.usage_size()?.unwrap_or(0);
+                let retention = Retention::read(&self.tables(), self.me, self.removable_ms, self.usage_keep_bytes)?;
+                if !retention.allows(last, remaining) {
                     findings.push(Finding::new(USAGE, format!("record {}", last.sequence), TOO_EARLY));
                 }
                 (sequence, digest, bytes) = (last.sequence, Some(last.digest()), removed.bytes);
@@ -137,6 +141,7 @@ impl<S: Store, V: Vault + ?Sized> Examiner<'_, S, V> {
             }
             if let Some(body) = record.command()
                 && self.store.get(Column::Usage, &request_key(&body.request_id, sequence))?.is_none()
+                && self.usage_record(sequence)?.is_some()
             {
                 report("is not found by its request any more");
             }
@@ -166,9 +171,13 @@ impl<S: Store, V: Vault + ?Sized> Examiner<'_, S, V> {
 
     /// The recorded size of all records ever written, including pruned ones.
     fn usage_bytes(&self) -> Result<Option<u64>, StoreFault> {
-        let size = self.store.get(Column::Usage, SIZE)?.and_then(|bytes| bytes.try_into().ok()).map(u64::from_be_bytes);
-        let removed = usage::removed_in(self.store)?.bytes;
+        let (size, removed) = (self.usage_size()?, usage::removed_in(self.store)?.bytes);
         Ok(size.map(|size| size.saturating_add(removed)))
+    }
+
+    /// The recorded size of the records that remain.
+    fn usage_size(&self) -> Result<Option<u64>, StoreFault> {
+        Ok(self.store.get(Column::Usage, SIZE)?.and_then(|bytes| bytes.try_into().ok()).map(u64::from_be_bytes))
     }
 
     /// `Some(None)` if the record exists but cannot be decoded.

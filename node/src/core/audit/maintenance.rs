@@ -1,38 +1,30 @@
 //! Periodic audit work: anchoring the usage log, fetching missing records, pruning old ones, and signing checkpoints.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use openraft::async_runtime::Instant as _;
-use symbolon_protocol::audit::{Anchor, Record};
-use symbolon_protocol::entry::Payload;
+use symbolon_protocol::audit::Record;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::Digest;
 use symbolon_protocol::limits;
 use symbolon_protocol::peer::{WorkAnswer, WorkCall};
 use symbolon_protocol::schema::replicated as schema;
-use symbolon_protocol::state::anchors::anchor_of;
 use symbolon_protocol::table::read;
 use symbolon_protocol::wire::decode;
 
-use super::{Auditing, History, Notary};
+use super::{Auditing, History, Notary, UsageTrimmer};
 use crate::core::consensus::snapshot::SnapshotStore;
 use crate::core::consensus::{Consensus, Members, Peers, Replica};
 use crate::core::context::{NodeContext, OrStop as _};
-use crate::core::holder::Holder;
-use crate::core::holder::recorder::UsageRecorder;
 use crate::core::types::{Platform, REST};
-use crate::store::Store;
 
 const RECORDS_PER_ANSWER: usize = 512;
-const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) struct AuditMaintenance<P: Platform> {
     cx: Arc<NodeContext<P>>,
     members: Arc<Members<P>>,
     peers: Arc<Peers<P>>,
     replica: Arc<Replica<P>>,
-    usage: Arc<UsageRecorder<P>>,
+    trimmer: Arc<UsageTrimmer<P>>,
     history: Arc<History<P>>,
     notary: Arc<Notary<P>>,
     auditing: Auditing,
@@ -41,13 +33,13 @@ pub(crate) struct AuditMaintenance<P: Platform> {
 impl<P: Platform> AuditMaintenance<P> {
     pub(super) fn new(
         consensus: &Consensus<P>,
-        holder: &Holder<P>,
+        trimmer: Arc<UsageTrimmer<P>>,
         history: Arc<History<P>>,
         notary: Arc<Notary<P>>,
         auditing: Auditing,
     ) -> Arc<Self> {
         let Consensus { cx, members, peers, replica, .. } = consensus.clone();
-        Arc::new(Self { cx, members, peers, replica, usage: Arc::clone(&holder.usage), history, notary, auditing })
+        Arc::new(Self { cx, members, peers, replica, trimmer, history, notary, auditing })
     }
 
     pub(crate) async fn run(self: Arc<Self>) {
@@ -56,7 +48,7 @@ impl<P: Platform> AuditMaintenance<P> {
             if !self.members.is_admitted() {
                 continue;
             }
-            let round = [self.anchor_usage().await, self.fill_gaps().await, self.prune().await, self.sign().await];
+            let round = [self.trimmer.anchor().await, self.fill_gaps().await, self.prune().await, self.sign().await];
             // The next round retries whatever failed.
             for refusal in round.into_iter().filter_map(Result::err) {
                 tracing::warn!(%refusal, "audit log maintenance failed");
@@ -78,21 +70,6 @@ impl<P: Platform> AuditMaintenance<P> {
         Ok(records)
     }
 
-    /// Commits an anchor of the usage log's last record, if the log has grown.
-    async fn anchor_usage(&self) -> Result<(), Refusal> {
-        let cluster = self.cx.cluster_record()?;
-        let last = anchor_of(&self.cx.tables(), self.cx.me).or_stop(&self.cx)?;
-        let end = self.usage.log().end();
-        let early = last.is_some_and(|last| self.cx.now_ms() < last.time_ms.saturating_add(limits::ANCHOR_MS));
-        if !cluster.started || early || end.0 <= last.map_or(0, |last| last.sequence) {
-            return Ok(());
-        }
-        // Only durable records may be anchored.
-        self.cx.store.sync().await.or_stop(&self.cx)?;
-        let anchor = Anchor::sign(&self.cx.identity, &self.cx.cluster, self.cx.me, end);
-        self.replica.propose(&Payload::Anchor(anchor), COMMIT_TIMEOUT).await.map(drop)
-    }
-
     /// On the leader, signs a checkpoint if the history has grown.
     async fn sign(&self) -> Result<(), Refusal> {
         if !self.replica.is_leader() || !self.history.has_log_key() {
@@ -103,23 +80,11 @@ impl<P: Platform> AuditMaintenance<P> {
 
     /// Removes expired records in small steps.
     async fn prune(&self) -> Result<(), Refusal> {
-        let Some(cutoff_ms) = self.auditing.removable_ms(self.cx.now_ms()) else { return Ok(()) };
-        self.prune_history(cutoff_ms).await?;
-        let Some(anchor) = anchor_of(&self.cx.tables(), self.cx.me).or_stop(&self.cx)? else { return Ok(()) };
-        let mut removed = 0;
+        if let Some(cutoff_ms) = self.auditing.removable_ms(self.cx.now_ms()) {
+            self.prune_history(cutoff_ms).await?;
+        }
         // Leave half of the interval for anchors and checkpoints.
-        let started = P::now();
-        while started.elapsed() < self.auditing.every / 2 {
-            match self.usage.log().prune(anchor.sequence, cutoff_ms).or_stop(&self.cx)? {
-                0 => break,
-                count => removed += count,
-            }
-            P::sleep(REST).await;
-        }
-        if removed > 0 {
-            tracing::info!(removed, "removed expired usage log records");
-        }
-        Ok(())
+        self.trimmer.prune(self.auditing.every / 2).await
     }
 
     /// Prunes the history, but not beyond the last snapshot.

@@ -9,6 +9,7 @@ mod notary;
 mod queries;
 mod replay;
 mod rows;
+mod trimmer;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +18,7 @@ pub(crate) use self::history::History;
 pub(crate) use self::maintenance::AuditMaintenance;
 pub(crate) use self::notary::Notary;
 pub(crate) use self::queries::AuditQueries;
+pub(crate) use self::trimmer::UsageTrimmer;
 use super::consensus::Consensus;
 use super::holder::Holder;
 use super::types::Platform;
@@ -28,11 +30,13 @@ pub struct Auditing {
     pub every: Duration,
     /// How long records are kept; `None` keeps them forever.
     pub retention: Option<Duration>,
+    /// The size to which the usage log is trimmed, in bytes; `None` does not trim by size.
+    pub usage_keep_bytes: Option<u64>,
 }
 
 impl Default for Auditing {
     fn default() -> Self {
-        Self { every: Duration::from_secs(60), retention: None }
+        Self { every: Duration::from_secs(60), retention: None, usage_keep_bytes: None }
     }
 }
 
@@ -48,6 +52,7 @@ impl Auditing {
 pub(crate) struct Audit<P: Platform> {
     pub(crate) history: Arc<History<P>>,
     pub(crate) notary: Arc<Notary<P>>,
+    pub(crate) trimmer: Arc<UsageTrimmer<P>>,
     pub(crate) maintenance: Arc<AuditMaintenance<P>>,
     pub(crate) queries: Arc<AuditQueries<P>>,
 }
@@ -60,8 +65,9 @@ impl<P: Platform> Audit<P> {
         auditing: Auditing,
     ) -> Self {
         let notary = Notary::new(consensus, holder, &history);
-        let maintenance = AuditMaintenance::new(consensus, holder, history.clone(), notary.clone(), auditing);
+        let trimmer = UsageTrimmer::new(consensus, holder, auditing);
+        let maintenance = AuditMaintenance::new(consensus, trimmer.clone(), history.clone(), notary.clone(), auditing);
         let queries = AuditQueries::new(consensus, holder, &history, &notary, auditing);
-        Self { history, notary, maintenance, queries }
+        Self { history, notary, trimmer, maintenance, queries }
     }
 }

@@ -228,7 +228,8 @@ impl<P: Platform> AuditQueries<P> {
             P::spawn_blocking(move || {
                 let (store, genesis, vault) = (&this.cx.store, &*this.cx.genesis, this.shares.vault());
                 let removable_ms = this.auditing.removable_ms(this.cx.now_ms());
-                Examiner { store, genesis, vault, me: this.cx.me, removable_ms }.part(&after)
+                let usage_keep_bytes = this.auditing.usage_keep_bytes;
+                Examiner { store, genesis, vault, me: this.cx.me, removable_ms, usage_keep_bytes }.part(&after)
             })
         };
         let (before, mut examined) = (self.cx.revisions.of(None), part().await);

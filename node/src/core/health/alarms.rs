@@ -15,10 +15,13 @@ use symbolon_protocol::table::{StoreFault, Tables};
 use super::findings::Findings;
 use super::inventory::{KeyInventory, KeySummary, Margin};
 use super::readiness::Readiness;
+use super::usage_log;
 use crate::core::consensus::boots::PeerBoots;
 use crate::core::consensus::{Consensus, LeaseKeeper, Members, Peers, Replica};
 use crate::core::context::{NodeContext, OrStop as _};
+use crate::core::holder::Holder;
 use crate::core::holder::blames::Blames;
+use crate::core::holder::recorder::UsageRecorder;
 use crate::core::lock;
 use crate::core::types::Platform;
 
@@ -42,6 +45,7 @@ pub(crate) struct AlarmMonitor<P: Platform> {
     readiness: Arc<Readiness<P>>,
     inventory: Arc<KeyInventory<P>>,
     blames: Arc<Blames<P::Store>>,
+    usage: Arc<UsageRecorder<P>>,
     findings: Arc<Findings<P::Store>>,
     logged: Mutex<LoggedWarnings>,
 }
@@ -49,9 +53,9 @@ pub(crate) struct AlarmMonitor<P: Platform> {
 impl<P: Platform> AlarmMonitor<P> {
     pub(super) fn new(
         consensus: &Consensus<P>,
+        holder: &Holder<P>,
         readiness: Arc<Readiness<P>>,
         inventory: Arc<KeyInventory<P>>,
-        blames: Arc<Blames<P::Store>>,
         findings: Arc<Findings<P::Store>>,
     ) -> Arc<Self> {
         let Consensus { cx, members, peers, replica, lease, .. } = consensus.clone();
@@ -63,7 +67,8 @@ impl<P: Platform> AlarmMonitor<P> {
             lease,
             readiness,
             inventory,
-            blames,
+            blames: Arc::clone(&holder.blames),
+            usage: Arc::clone(&holder.usage),
             findings,
             logged: Mutex::default(),
         })
@@ -114,6 +119,7 @@ impl<P: Platform> AlarmMonitor<P> {
             |cause: Cause| Alarm::new(Kind::ClusterWarning, format!("not-ready/{}", cause.code), cause.to_warning());
         let mut alarms: Vec<Alarm> = self.readiness.causes().await?.into_iter().map(not_ready).collect();
         alarms.extend(self.lease_alarms());
+        alarms.extend(usage_log::alarms(&self.members.name_of(self.cx.me), self.usage.log().fill()));
         let boots = PeerBoots::new(self.cx.store.clone());
         for node in boots.quarantined(&self.members.others()).or_stop(&self.cx)? {
             let node = self.members.name_of(node);

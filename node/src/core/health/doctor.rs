@@ -18,6 +18,7 @@ use crate::core::consensus::{Consensus, Members};
 use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::holder::Holder;
 use crate::core::holder::shares::ShareStore;
+use crate::core::holder::usage::FULL_ADVICE;
 use crate::core::types::{Platform, REST, Surroundings};
 use crate::store::{Batch, Column, Store};
 
@@ -274,7 +275,7 @@ fn usage_log(vitals: &Vitals) -> Check {
     let percent = vitals.usage_bytes.saturating_mul(100) / vitals.usage_max_bytes.max(1);
     let detail = format!("{percent} % of {} MiB", vitals.usage_max_bytes >> 20);
     let level = level(percent, USAGE_WARN_PERCENT, USAGE_FAIL_PERCENT);
-    graded("usage_log", level, detail, "raise usage_log_max_mib: a full log stops the node from signing")
+    graded("usage_log", level, detail, &format!("a full log stops the node from signing: {FULL_ADVICE}"))
 }
 
 fn freshness(vitals: &Vitals) -> Check {

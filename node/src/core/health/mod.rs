@@ -10,6 +10,7 @@ mod refresh;
 mod round_trip;
 pub(crate) mod series;
 mod status;
+mod usage_log;
 mod vitals;
 
 use std::sync::Arc;
@@ -43,11 +44,10 @@ impl<P: Platform> Health<P> {
     pub(super) fn open(consensus: &Consensus<P>, holder: &Holder<P>, audit: &Audit<P>) -> Result<Self, StoreFault> {
         let findings = Arc::new(Findings::open(consensus.cx.store.clone())?);
         let inventory = KeyInventory::new(consensus);
-        let readiness = Readiness::new(consensus);
+        let readiness = Readiness::new(consensus, holder);
         let vitals = VitalsReader::new(consensus, holder, inventory.clone(), readiness.clone());
         let doctor = Doctor::new(consensus, holder, inventory.clone(), vitals.clone());
-        let alarms =
-            AlarmMonitor::new(consensus, readiness.clone(), inventory.clone(), holder.blames.clone(), findings.clone());
+        let alarms = AlarmMonitor::new(consensus, holder, readiness.clone(), inventory.clone(), findings.clone());
         let events = EventFeed::new(consensus, audit, findings.clone());
         let status = StatusReporter::new(consensus, inventory.clone(), alarms.clone(), holder.blames.clone());
         Ok(Self { readiness, vitals, doctor, alarms, events, status })

@@ -10,8 +10,11 @@ use symbolon_protocol::error::Refusal;
 use symbolon_protocol::limits;
 use symbolon_protocol::readiness::{Cause, span};
 
-use crate::core::consensus::{Consensus, Replica};
+use super::usage_log;
+use crate::core::consensus::{Consensus, Members, Replica};
 use crate::core::context::NodeContext;
+use crate::core::holder::Holder;
+use crate::core::holder::recorder::UsageRecorder;
 use crate::core::types::Platform;
 
 /// How long the result of a probe of the leader is reused. Anyone may ask for readiness, so this also limits probes.
@@ -20,15 +23,23 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 pub(crate) struct Readiness<P: Platform> {
     cx: Arc<NodeContext<P>>,
+    members: Arc<Members<P>>,
     replica: Arc<Replica<P>>,
+    usage: Arc<UsageRecorder<P>>,
     /// The boot time at which the last probe failed. Locked during a probe, so that concurrent callers share it.
     probe_failed_ms: tokio::sync::Mutex<Option<u64>>,
 }
 
 impl<P: Platform> Readiness<P> {
-    pub(super) fn new(consensus: &Consensus<P>) -> Arc<Self> {
-        let Consensus { cx, replica, .. } = consensus.clone();
-        Arc::new(Self { cx, replica, probe_failed_ms: tokio::sync::Mutex::default() })
+    pub(super) fn new(consensus: &Consensus<P>, holder: &Holder<P>) -> Arc<Self> {
+        let Consensus { cx, members, replica, .. } = consensus.clone();
+        Arc::new(Self {
+            cx,
+            members,
+            replica,
+            usage: Arc::clone(&holder.usage),
+            probe_failed_ms: tokio::sync::Mutex::default(),
+        })
     }
 
     /// Empty if the node is ready.
@@ -42,6 +53,7 @@ impl<P: Platform> Readiness<P> {
                 Some(self.replica.cannot_commit())
             });
         }
+        causes.extend(usage_log::cause(&self.members.name_of(self.cx.me), self.usage.log().fill()));
         Ok(causes)
     }
 

@@ -1,22 +1,28 @@
 //! The usage log: a hash chain of this holder's decisions.
 
+mod retention;
+
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{Digest, RequestId};
 use symbolon_protocol::identity::tagged_hash;
+use symbolon_protocol::limits::REQUEST_LIFETIME_MS;
 use symbolon_protocol::release::ReplayWindow;
-use symbolon_protocol::request::{AsCommand, RequestBody};
+use symbolon_protocol::request::{AsCommand, Purpose, RequestBody};
 use symbolon_protocol::table::StoreFault;
 use symbolon_protocol::usage::{Decision, NO_RECORD, UsageRecord};
 use symbolon_protocol::wire::{decode, encode};
 
+pub(crate) use self::retention::Retention;
 use crate::core::lock;
 use crate::store::{Batch, Column, Store, paged};
 
 pub(crate) const RECORD: u8 = b'u';
 const BY_REQUEST: u8 = b'q';
+/// Records that were removed while their requests could still be replayed. They only serve to rebuild the replay window.
+const RECENT: u8 = b'r';
 /// Key of the size of all records, bytes (u64, big-endian).
 pub(crate) const SIZE: &[u8] = b"t";
 /// Key of what is kept of removed records.
@@ -24,11 +30,22 @@ const REMOVED: &[u8] = b"k";
 /// Records that are read at once.
 const PAGE: usize = 256;
 
+/// How far the log key may fill the log beyond its limit, so that revocation lists and checkpoints can still be signed.
+const LOG_KEY_RESERVE_BYTES: u64 = 64 << 20;
+
+/// What to do about a log that is filling up.
+pub(crate) const FULL_ADVICE: &str =
+    "make room with `symbolon audit archive create --node NODE --out FILE --trim`, or raise usage_log_max_mib";
+
 /// Number and hash of a record.
 pub(crate) type End = (u64, Digest);
 
 pub(crate) fn record_key(sequence: u64) -> Vec<u8> {
-    [&[RECORD][..], &sequence.to_be_bytes()].concat()
+    numbered_key(RECORD, sequence)
+}
+
+fn numbered_key(prefix: u8, sequence: u64) -> Vec<u8> {
+    [&[prefix][..], &sequence.to_be_bytes()].concat()
 }
 
 pub(crate) fn request_key(request: &RequestId, sequence: u64) -> Vec<u8> {
@@ -84,6 +101,9 @@ impl<S: Store> UsageLog<S> {
                 None => size_of(&store)?,
             };
         }
+        if bytes >= bytes_max {
+            log_full(bytes_max);
+        }
         let tail = Tail { added: end, bytes, unwritten: Default::default(), written: end, refused: BTreeSet::new() };
         Ok(Self { store, tail: Mutex::new(tail), bytes_max })
     }
@@ -104,14 +124,23 @@ impl<S: Store> UsageLog<S> {
 
     /// Rebuilds the replay window from the newest records.
     pub(crate) fn replay_window(&self) -> Result<ReplayWindow, StoreFault> {
-        let (first, last, size) = (self.removed()?.end().0, self.end().0, PAGE as u64);
-        let pages = (0..last.saturating_sub(first).div_ceil(size)).rev();
-        ReplayWindow::restore(pages.flat_map(|page| {
-            match self.store.scan(Column::Usage, &[RECORD], &record_key(first + page * size), PAGE) {
+        let (removed, last) = (self.removed()?.end().0, self.end().0);
+        let recent = self.store.scan(Column::Usage, &[RECENT], b"", 1)?;
+        let oldest_recent = recent.first().and_then(|(key, _)| key.last_chunk().copied()).map(u64::from_be_bytes);
+        let before_recent = oldest_recent.map_or(removed, |oldest| oldest.saturating_sub(1));
+        let records = self.newest_first(RECORD, removed, last);
+        ReplayWindow::restore(records.chain(self.newest_first(RECENT, before_recent, removed)))
+    }
+
+    /// The records under a prefix, from number `last` down to the one after `after`.
+    fn newest_first(&self, prefix: u8, after: u64, last: u64) -> impl Iterator<Item = Result<UsageRecord, StoreFault>> {
+        let pages = (0..last.saturating_sub(after).div_ceil(PAGE as u64)).rev();
+        pages.flat_map(move |page| {
+            match self.store.scan(Column::Usage, &[prefix], &numbered_key(prefix, after + page * PAGE as u64), PAGE) {
                 Ok(rows) => rows.iter().rev().map(|(_, bytes)| Ok(decode(bytes)?)).collect(),
                 Err(fault) => vec![Err(fault)],
             }
-        }))
+        })
     }
 
     /// Adds and writes a record. It is durable after the next sync.
@@ -138,13 +167,17 @@ impl<S: Store> UsageLog<S> {
         {
             return Ok(());
         }
-        if tail.bytes >= self.bytes_max {
-            let message = "the usage log of a holder is full: set audit.retention_days, or raise usage_log_max_mib";
+        let reserve = if body.purpose == Purpose::Checkpoint { LOG_KEY_RESERVE_BYTES } else { 0 };
+        if tail.bytes >= self.bytes_max.saturating_add(reserve) {
+            let message = format!("the usage log of a holder is full: {FULL_ADVICE}");
             return Err(Refusal::new(ErrorCode::StorageFailed, message));
         }
         let record = decision.record(tail.added);
         let bytes = encode(&record);
         tail.bytes += bytes.len() as u64;
+        if (tail.bytes - bytes.len() as u64..tail.bytes).contains(&self.bytes_max.saturating_sub(1)) {
+            log_full(self.bytes_max);
+        }
         tail.added = (record.sequence, UsageRecord::digest_of(&bytes));
         let [records, index] = &mut tail.unwritten;
         records.put(Column::Usage, record_key(record.sequence), bytes);
@@ -152,16 +185,19 @@ impl<S: Store> UsageLog<S> {
         Ok(())
     }
 
-    /// Removes a page of records from before `oldest_ms` and returns their number. The anchored record and all after it stay.
-    pub(crate) fn prune(&self, anchored: u64, oldest_ms: u64) -> Result<usize, StoreFault> {
+    /// Removes a page of the oldest records, as far as `retention` allows, and returns their number.
+    pub(crate) fn prune(&self, retention: &Retention, now_ms: u64) -> Result<usize, StoreFault> {
         let mut tail = lock(&self.tail);
         tail.write(&self.store)?;
         let mut removed = removed_in(&self.store)?;
         let (mut batch, mut count) = (Batch::default(), 0);
         for (key, bytes) in self.store.scan(Column::Usage, &[RECORD], &record_key(removed.end().0), PAGE)? {
             let record: UsageRecord = decode(&bytes)?;
-            if record.sequence >= anchored || record.time_ms >= oldest_ms {
+            if !retention.allows(&record, tail.bytes.saturating_sub(bytes.len() as u64)) {
                 break;
+            }
+            if is_recent(&record, now_ms) {
+                batch.put(Column::Usage, numbered_key(RECENT, record.sequence), bytes.clone());
             }
             batch.remove(Column::Usage, key);
             if let Some(body) = record.command() {
@@ -174,6 +210,22 @@ impl<S: Store> UsageLog<S> {
         if count > 0 {
             batch.put(Column::Usage, SIZE.to_vec(), tail.bytes.to_be_bytes().to_vec());
             batch.put(Column::Usage, REMOVED.to_vec(), encode(&removed));
+            self.store.write(batch)?;
+        }
+        Ok(count)
+    }
+
+    /// Drops a page of the removed records that the replay window no longer needs, and returns their number.
+    pub(crate) fn forget_recent(&self, now_ms: u64) -> Result<usize, StoreFault> {
+        let mut batch = Batch::default();
+        for (key, bytes) in self.store.scan(Column::Usage, &[RECENT], b"", PAGE)? {
+            if is_recent(&decode(&bytes)?, now_ms) {
+                break;
+            }
+            batch.remove(Column::Usage, key);
+        }
+        let count = batch.0.len();
+        if count > 0 {
             self.store.write(batch)?;
         }
         Ok(count)
@@ -197,6 +249,18 @@ impl<S: Store> UsageLog<S> {
         }
         Ok(records)
     }
+}
+
+/// Whether the request of a record may still be valid.
+fn is_recent(record: &UsageRecord, now_ms: u64) -> bool {
+    record.time_ms.saturating_add(REQUEST_LIFETIME_MS) > now_ms
+}
+
+fn log_full(bytes_max: u64) {
+    tracing::error!(
+        limit_mib = bytes_max >> 20,
+        "the usage log is full, so this node has stopped signing: {FULL_ADVICE}"
+    );
 }
 
 pub(crate) fn removed_in<S: Store>(store: &S) -> Result<Removed, StoreFault> {

@@ -17,4 +17,4 @@ pub(super) const RULES: Rules = Rules {
 static POLICIES: Dialect =
     Dialect::new(concat!(include_str!("v1.cedarschema"), include_str!("v2.cedarschema")), include_str!("v1.cedar"));
 
-const TAGS: Tags = &[];
+const TAGS: Tags = &[("Action", &[123..=123]), ("UsageCommand", &[1..=2])];

@@ -149,7 +149,9 @@ impl Fixture {
 
     fn examine(&self, removable_ms: Option<u64>) -> Vec<Finding> {
         let Self { store, genesis } = self;
-        examine_whole(&Examiner { store, genesis, vault: &NoVault, me: node(1), removable_ms }).unwrap().0
+        examine_whole(&Examiner { store, genesis, vault: &NoVault, me: node(1), removable_ms, usage_keep_bytes: None })
+            .unwrap()
+            .0
     }
 
     /// The findings while one row is replaced or removed.
@@ -255,12 +257,15 @@ async fn usage_records_may_be_pruned_only_when_expired_and_anchored() {
     let found = |removable_ms| -> Vec<(String, String)> {
         fixture.examine(removable_ms).into_iter().map(|finding| (finding.kind, finding.record)).collect()
     };
-    assert_eq!(log.prune(3, u64::MAX).unwrap(), 2, "the third is anchored");
+    let prune = |anchored| {
+        log.prune(&Retention { anchored, oldest_ms: Some(u64::MAX), ..Retention::default() }, u64::MAX).unwrap()
+    };
+    assert_eq!(prune(3), 2, "the third is anchored");
     assert_eq!(found(Some(NOW_MS + 3)), []);
     let second = [(USAGE.to_owned(), "record 2".to_owned())];
     assert_eq!(found(None), second, "all are kept");
     assert_eq!(found(Some(NOW_MS + 2)), second, "it is too young");
-    assert_eq!(log.prune(4, u64::MAX).unwrap(), 1);
+    assert_eq!(prune(4), 1);
     assert_eq!(found(Some(u64::MAX)), [(USAGE.to_owned(), "record 3".to_owned())], "the anchored one stays");
     assert_eq!(UsageLog::open(fixture.store.clone(), 1 << 20).unwrap().end(), log.end(), "the numbers go on");
 }

@@ -41,15 +41,46 @@ fn log(store: &MemoryStore, count: u32) -> UsageLog<MemoryStore> {
     log
 }
 
+fn expired(anchored: u64, oldest_ms: u64) -> Retention {
+    Retention { anchored, oldest_ms: Some(oldest_ms), ..Retention::default() }
+}
+
+#[test]
+fn trimming_by_size_keeps_that_size_and_the_anchored_record() {
+    let log = log(&MemoryStore::default(), 10);
+    let keep_bytes = Some(log.fill().0 / 2 - 1);
+    let prune = |anchored| log.prune(&Retention { anchored, keep_bytes, ..Retention::default() }, u64::MAX).unwrap();
+    assert_eq!([0, 3, 10, 10].map(prune), [0, 2, 3, 0]);
+}
+
+#[test]
+fn archived_requests_stay_in_the_replay_window_until_they_expire() {
+    let store = MemoryStore::default();
+    let log = UsageLog::open(store.clone(), u64::MAX).unwrap();
+    for (body, signed) in (1..=300).map(request) {
+        let decision = Decision { now_ms: NOW_MS, request: &signed, coordinator: node(1), refused: None, used: None };
+        log.append(&body, &decision).unwrap().unwrap();
+    }
+    let reopened = || UsageLog::open(store.clone(), u64::MAX).unwrap();
+    for archived in [10, 300] {
+        while log.prune(&Retention { archived, ..Retention::default() }, NOW_MS).unwrap() > 0 {}
+        assert_eq!(log.forget_recent(NOW_MS + REQUEST_LIFETIME_MS - 1), Ok(0));
+        assert_eq!(reopened().replay_window().unwrap().granted(), 300);
+    }
+    assert_eq!((reopened().end(), reopened().fill().0, check_chain(&store)), (log.end(), 0, Ok(0)));
+    while log.forget_recent(NOW_MS + REQUEST_LIFETIME_MS).unwrap() > 0 {}
+    assert_eq!(reopened().replay_window().unwrap().granted(), 0);
+}
+
 #[test]
 fn old_records_go_and_the_anchored_one_stays() {
     let store = MemoryStore::default();
     let kept = log(&store, 10);
     let (end, full) = (kept.end(), kept.fill().0);
-    assert_eq!(kept.prune(0, u64::MAX).unwrap(), 0, "nothing is anchored");
-    assert_eq!(kept.prune(8, NOW_MS + 4_000).unwrap(), 3, "the others are too young");
-    assert_eq!(kept.prune(8, u64::MAX).unwrap(), 4);
-    assert_eq!(kept.prune(8, u64::MAX).unwrap(), 0);
+    assert_eq!(kept.prune(&expired(0, u64::MAX), u64::MAX).unwrap(), 0, "nothing is anchored");
+    assert_eq!(kept.prune(&expired(8, NOW_MS + 4_000), u64::MAX).unwrap(), 3, "the others are too young");
+    assert_eq!(kept.prune(&expired(8, u64::MAX), u64::MAX).unwrap(), 4);
+    assert_eq!(kept.prune(&expired(8, u64::MAX), u64::MAX).unwrap(), 0);
     assert!(kept.record(7).unwrap().is_none() && kept.record(8).unwrap().is_some());
     assert!(kept.explain(&request(7).0.request_id).unwrap().is_empty());
     assert_eq!(kept.removed().unwrap().end().0, 7);
@@ -71,7 +102,7 @@ fn the_replay_window_is_rebuilt_from_every_page_of_a_pruned_log() {
         let decision = Decision { now_ms: NOW_MS, request: &signed, coordinator: node(1), refused: None, used: None };
         log.append(&body, &decision).unwrap().unwrap();
     }
-    assert_eq!(log.prune(11, u64::MAX), Ok(10));
+    assert_eq!(log.prune(&expired(11, u64::MAX), u64::MAX), Ok(10));
     assert_eq!(UsageLog::open(store, u64::MAX).unwrap().replay_window().unwrap().granted(), 290);
 }
 
@@ -85,7 +116,7 @@ fn a_record_ends_the_log_once_it_is_written() {
         log.add(&body, &decision).unwrap();
     }
     assert_eq!((log.end().0, check_chain(&store)), (2, Ok(2)));
-    assert_eq!(log.prune(2, u64::MAX), Ok(1));
+    assert_eq!(log.prune(&expired(2, u64::MAX), u64::MAX), Ok(1));
     assert_eq!((log.end().0, check_chain(&store)), (4, Ok(3)));
     assert_eq!(size_of(&store), Ok(UsageLog::open(store.clone(), u64::MAX).unwrap().fill().0));
 }
