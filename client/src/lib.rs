@@ -69,6 +69,7 @@ mod schedules;
 mod shares;
 mod signing;
 mod stub;
+mod time;
 
 pub use approvals::{Proposal, Said};
 pub use barrier::Enforcement;

@@ -203,6 +203,8 @@ pub const CLOCK_STEP_MS: u64 = 600_000;
 pub const CLOCK_PAUSE_MS: u64 = 24 * 3_600_000;
 /// How long such a jump must last first, milliseconds.
 pub const CLOCK_SETTLE_MS: u64 = 300_000;
+/// Unconfirmed gaps in state time that are longer than this together are warned of, milliseconds.
+pub const UNCONFIRMED_WARN_MS: u64 = 24 * 3_600_000;
 /// A node raises an alarm about the positions of one voter at most once in this time, milliseconds.
 pub const ALARM_MS: u64 = 60_000;
 /// Withdrawals that a node remembers until its state holds what became of them.

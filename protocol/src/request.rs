@@ -15,6 +15,7 @@ mod planned;
 #[cfg(test)]
 #[expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 mod tests;
+mod time;
 mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,6 +32,7 @@ pub use self::command::{AsCommand, Command};
 pub use self::factor::{CredentialKind, Credentials, NAMESPACE, Touch, application_digest};
 pub use self::grant::{Grant, Role};
 pub use self::planned::Planned;
+pub use self::time::TimeCommand;
 pub use self::usage::{UsageCommand, UsageRecords};
 use crate::error::{ErrorCode, Refusal};
 use crate::id::{ClusterId, Digest, KeyId, KeyVersion, NodeId, RequestId, Threshold};

@@ -38,6 +38,8 @@ pub mod replicated {
     schema! {
         /// The cluster's record: one.
         CLUSTER = b'A', cluster();
+        /// Gaps in state time, its corrections, and the requests that were forgotten: one.
+        CLOCK = b'i', clock();
         /// A member, by id.
         MEMBERS = b'M', member(node: NodeId => node.get().to_be_bytes());
         /// Store id of a member.

@@ -125,6 +125,11 @@ fn wrong_clocks_move_no_state_time() {
 }
 
 #[test]
+fn far_apart_nodes_survive_clocks_that_are_all_wrong() {
+    succeeds(Scenario::Timing, 2);
+}
+
+#[test]
 fn lies_count_for_nothing() {
     succeeds(Scenario::Liars, 2);
 }

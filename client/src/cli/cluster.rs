@@ -10,12 +10,14 @@ use symbolon_protocol::state::LACKING;
 use super::context::{Context, DEADLINE};
 use super::member::Limit;
 use super::out::Done;
-use super::{json, parse};
+use super::{json, parse, set_time};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Upgrade irreversibly to the next state version; every member must run a release that supports it
     Upgrade(Args),
+    /// Set the cluster's time to this machine's: confirm a clock jump or downtime, or correct state time that is ahead
+    SetTime(set_time::Args),
 }
 
 #[derive(Debug, clap::Args)]
@@ -29,7 +31,10 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(context: &Context, command: Command) -> Done {
-    let Command::Upgrade(args) = command;
+    let args = match command {
+        Command::Upgrade(args) => args,
+        Command::SetTime(args) => return set_time::run(context, &args).await,
+    };
     let client = context.client(DEADLINE).await?;
     let upgrade = upgrade(context, &client, &args).await?;
     if context.out.is_json() {

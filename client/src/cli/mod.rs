@@ -36,6 +36,7 @@ mod profile;
 mod revocations;
 mod rotation;
 mod schedule;
+mod set_time;
 mod shares;
 mod sign;
 mod status;
@@ -121,7 +122,7 @@ enum Command {
     /// Add, remove, replace and list the nodes of the cluster
     #[command(subcommand)]
     Member(member::Command),
-    /// Upgrade the cluster's state version
+    /// Upgrade the cluster's state version, or set its time
     #[command(subcommand)]
     Cluster(cluster::Command),
     /// Show one node's view of the members, leader and keys

@@ -8,8 +8,9 @@ use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::id::{BootId, ClusterId, KeyId, KeyVersion, NodeId};
 use symbolon_protocol::identity::Identity;
 use symbolon_protocol::release::Revisions;
-use symbolon_protocol::request::{AsCommand, VerifiedRequest};
+use symbolon_protocol::request::{AsCommand, Command, VerifiedRequest};
 use symbolon_protocol::schema::replicated;
+use symbolon_protocol::state::clock::settled_ms;
 use symbolon_protocol::state::records::{self, ClientRecord, ClusterRecord, KeyRecord, VersionRecord};
 use symbolon_protocol::table::{StoreFault, read};
 use tokio::sync::{Notify, watch};
@@ -62,6 +63,19 @@ impl<P: Platform> NodeContext<P> {
 
     pub(crate) fn now_ms(&self) -> u64 {
         self.clock.now_ms()
+    }
+
+    /// The time by which shares and records are erased. Neither this node's clock nor a gap in state time advances it.
+    pub(crate) fn settled_ms(&self) -> Result<u64, Refusal> {
+        Ok(settled_ms(&self.tables()).or_stop(self)?.min(self.now_ms()))
+    }
+
+    /// Checks a request's validity period. Commands about the time may use a wall clock that has jumped: they confirm it.
+    pub(crate) fn check_time(&self, request: &VerifiedRequest<Command>) -> Result<(), Refusal> {
+        match request.body().action {
+            Command::Time(_) => request.check_time(self.surroundings.now_ms()),
+            _ => request.check_time(self.now_ms()),
+        }
     }
 
     pub(crate) fn boot_ms(&self) -> u64 {

@@ -17,6 +17,8 @@ pub enum Command {
     Action(Action),
     /// Archiving and trimming a usage log.
     Usage(super::UsageCommand),
+    /// The cluster's time.
+    Time(super::TimeCommand),
 }
 
 /// The operations of one area.
@@ -66,6 +68,7 @@ macro_rules! areas {
 
 areas! {
     123 => Usage,
+    121 => Time,
 }
 
 impl Command {

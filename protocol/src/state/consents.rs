@@ -21,9 +21,9 @@ use super::{Stop, refuse};
 
 /// That a client may have the messages of one request signed with a key.
 #[derive(Debug)]
-struct Consent {
+pub(super) struct Consent {
     /// Until when, state time, milliseconds since 1970.
-    until_ms: u64,
+    pub(super) until_ms: u64,
     /// The approvals that it had.
     approvals: BTreeSet<Approval>,
 }

@@ -8,6 +8,7 @@ pub mod anchors;
 pub mod ceremonies;
 pub mod classes;
 mod clients;
+pub mod clock;
 pub(crate) mod consents;
 pub mod degraded;
 mod keys;
@@ -175,7 +176,7 @@ fn apply_normal<T: Tables>(
         Ok(entry) => entry,
         Err(refusal) => return Ok(Outcome::Refused(refusal)),
     };
-    cluster.time_ms = cluster.time_ms.max(entry.time_ms);
+    let advance = clock::Advance::begin(tables, &mut cluster, entry.time_ms)?;
     let result = apply_payload(tables, genesis, &mut cluster, index, entry.payload);
     let outcome = settle(tables, result)?;
     // A request that comes again has its outcome of then: nothing goes back.
@@ -184,9 +185,8 @@ fn apply_normal<T: Tables>(
         Outcome::MembershipChanged { version, .. } => cluster.membership = cluster.membership.max(version),
         _ => {}
     }
-    tables.put(schema::cluster(), &cluster);
+    advance.finish(tables, cluster)?;
     members::index_holders(tables)?;
-    forget_expired(tables, cluster.time_ms)?;
     Ok(outcome)
 }
 
@@ -274,7 +274,8 @@ fn apply_request<T: Tables>(
     }
     // A refusal before this line is not remembered: neither somebody without a registered identity nor a request whose time is
     // not now, and may never be, must fill the tables.
-    if let Err(refusal) = verified.check_time(cluster.time_ms) {
+    let is_correction = clock::is_correction(tables, body)?;
+    if !is_correction && let Err(refusal) = clock::check_time(tables, cluster, &verified)? {
         return Ok(Outcome::Refused(refusal));
     }
     let Some(client) = records::client_of(tables, &body.client)? else {
@@ -286,7 +287,9 @@ fn apply_request<T: Tables>(
     if matches!(&outcome, Outcome::Refused(refusal) if refusal.code == ErrorCode::SecondFactorNeeded) {
         return Ok(outcome);
     }
-    let expires_ms = body.expires_ms;
+    // A correction is remembered for as long as it could be accepted, whatever its own expiry.
+    let expires_ms =
+        body.expires_ms.max(if is_correction { cluster.time_ms.saturating_add(2 * limits::CLOCK_STEP_MS) } else { 0 });
     let record = RequestRecord { digest: verified.digest(), expires_ms, outcome: outcome.without_words() };
     if cluster.time_ms < expires_ms {
         tables.put(record_key, &record);
@@ -329,6 +332,7 @@ fn execute<T: Tables>(
     match &request.body().action {
         Command::Action(_) => execute_action(tables, cluster, index, client, (signed, &request.narrow()?)),
         Command::Usage(command) => anchors::trim(tables, cluster, command),
+        Command::Time(command) => clock::execute(tables, cluster, request, command),
     }
 }
 
@@ -403,19 +407,18 @@ fn execute_action<T: Tables>(
     Ok(outcome)
 }
 
-/// Forgets some requests that expired, a few per entry so that no entry is slow.
-fn forget_expired<T: Tables>(tables: &mut Overlay<'_, T>, now_ms: u64) -> Result<(), StoreFault> {
+/// Forgets some requests that expired, a few per entry so that no entry is slow. Returns their expiry times.
+fn forget_expired<T: Tables>(tables: &mut Overlay<'_, T>, now_ms: u64) -> Result<Vec<u64>, StoreFault> {
+    let mut forgotten = Vec::new();
     for (key, _) in tables.scan(schema::REQUEST_EXPIRIES, b"", limits::FORGET_PER_ENTRY)? {
-        let expired =
-            key.get(1..9).and_then(|ms| ms.try_into().ok()).is_some_and(|ms| u64::from_be_bytes(ms) <= now_ms);
-        if !expired {
-            break;
-        }
+        let expires_ms = key.get(1..9).and_then(|ms| ms.try_into().ok()).map(u64::from_be_bytes);
+        let Some(expires_ms) = expires_ms.filter(|ms| *ms <= now_ms) else { break };
+        forgotten.push(expires_ms);
         // The rest of the key, client and id, is that of the record.
         tables.remove([schema::REQUESTS, key.get(9..).unwrap_or_default()].concat());
         tables.remove(key);
     }
-    Ok(())
+    Ok(forgotten)
 }
 
 /// SHA-256 of the whole ordered key-value stream, as checkpoints sign it.

@@ -141,8 +141,8 @@ pub(super) fn cancel<T: Tables>(tables: &mut Overlay<'_, T>, id: Option<KeyId>, 
     Ok(Outcome::PolicyChanged { key: key.id })
 }
 
-/// Does what was scheduled; valid only when it is due. State time never goes back and with the first such entry the row
-/// is gone or moves on, so nothing happens twice.
+/// Does what was scheduled; valid only when it is due. With the first such entry the row is gone or moves on, so nothing
+/// happens twice.
 pub(super) fn due<T: Tables>(
     tables: &mut Overlay<'_, T>,
     cluster: &ClusterRecord,
@@ -155,7 +155,16 @@ pub(super) fn due<T: Tables>(
     let Some(scheduled) = scheduled.filter(|scheduled| scheduled.due_ms <= cluster.time_ms) else {
         return refuse(ErrorCode::WrongState, "no such action is due");
     };
-    let outcome = match carry_out(tables, cluster, index, &key, &scheduled) {
+    // A destruction is not due because of a gap in state time, which may be a wrong clock.
+    let early_ms = match scheduled.planned {
+        Planned::Destroy { .. } => scheduled.at_ms.saturating_sub(super::clock::settled_at(tables, cluster)?),
+        _ => 0,
+    };
+    let result = match early_ms {
+        0 => carry_out(tables, cluster, index, &key, &scheduled),
+        _ => Ok(Outcome::Missed { key: *id, number, why: ErrorCode::RequestNotYetValid, again: true }),
+    };
+    let outcome = match result {
         Ok(outcome) => outcome,
         Err(Stop::Fault(fault)) => return Err(fault.into()),
         Err(Stop::Refused(refusal)) => {
@@ -176,7 +185,7 @@ pub(super) fn due<T: Tables>(
             let failed = upkeep::failed(&upkeep::version(tables, id, *version)?);
             Some(upkeep::patience_ms(failed.saturating_sub(1)))
         }
-        Outcome::Missed { again: true, .. } => Some(limits::SCHEDULE_RETRY_MS),
+        Outcome::Missed { again: true, .. } => Some(limits::SCHEDULE_RETRY_MS.max(early_ms)),
         _ => None,
     };
     // What was done may have changed the record.

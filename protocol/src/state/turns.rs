@@ -70,6 +70,17 @@ pub(crate) fn end<T: Tables>(
     Ok(())
 }
 
+/// State time was set back to `now_ms`: an attempt that began later begins now.
+pub(super) fn rewind<T: Tables>(tables: &mut Overlay<'_, T>, mut operation: OperationRecord, now_ms: u64) {
+    let early_ms = operation.begun_ms.saturating_sub(now_ms);
+    tables.remove(schema::turn(rank(&operation), &operation.ceremony.operation));
+    operation.begun_ms -= early_ms;
+    if !operation.waits() {
+        operation.deadline_ms = operation.deadline_ms.saturating_sub(early_ms);
+    }
+    put(tables, &operation);
+}
+
 /// How many refreshes by schedule may be begun beside the redistributions that run and wait.
 pub(crate) fn room_for_schedules(tables: &impl Tables) -> Result<usize, StoreFault> {
     let others = tables.scan(schema::TURNS, &schema::turn(GENERATES, &LAST), limits::SCHEDULED_AT_ONCE)?;

@@ -15,7 +15,7 @@ use symbolon_protocol::identity::{Identity, PublicKey, Signature};
 use symbolon_protocol::membership::Followed;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::{
-    Action, Grant, KeyPolicy, MessageDigest, Purpose, RequestBody, Role, RosterPlan, SignedRequest, Suite,
+    Action, Command, Grant, KeyPolicy, MessageDigest, Purpose, RequestBody, Role, RosterPlan, SignedRequest, Suite,
     VersionSelector,
 };
 use symbolon_protocol::state::view::{KeyView, MembersView};
@@ -85,6 +85,22 @@ impl Client {
             }
             _ => VersionSelector::All,
         };
+        self.signed(action.into(), key, version, messages, context)
+    }
+
+    /// The same for a command about the cluster.
+    pub(crate) fn command(&self, command: Command) -> SignedRequest {
+        self.signed(command, None, VersionSelector::All, &[], BTreeMap::new())
+    }
+
+    fn signed(
+        &self,
+        action: Command,
+        key: Option<KeyId>,
+        version: VersionSelector,
+        messages: &[&[u8]],
+        context: BTreeMap<String, String>,
+    ) -> SignedRequest {
         let now = self.cluster.now_ms();
         let body = RequestBody {
             cluster: self.cluster.genesis.cluster_id(),
@@ -100,7 +116,7 @@ impl Client {
             context,
             messages: messages.iter().map(|message| MessageDigest::of(message)).collect(),
         };
-        SignedRequest::sign(&body, &self.identity)
+        SignedRequest::sign_command(&body, &self.identity)
     }
 
     /// Has a request ordered through a node. A repeated request is idempotent.

@@ -90,6 +90,8 @@ struct Wires {
     dark: BTreeSet<NodeId>,
     /// Calls and answers that are lost, of a thousand each.
     lost_per_mille: u64,
+    /// How long one way takes, microseconds.
+    way_us: (u64, u64),
     /// Who is evil, and how.
     deceits: BTreeMap<NodeId, Arc<dyn Deceit>>,
 }
@@ -114,7 +116,7 @@ struct Fate {
 impl SimNetwork {
     /// A network without nodes.
     pub(crate) fn new(rng: SharedRng, trace: Trace, ledger: Ledger) -> Self {
-        let wires = Wires { lost_per_mille: LOST_PER_MILLE, ..Wires::default() };
+        let wires = Wires { lost_per_mille: LOST_PER_MILLE, way_us: WAY_US, ..Wires::default() };
         Self { wires: Arc::new(Mutex::new(wires)), rng, trace, ledger }
     }
 
@@ -161,6 +163,11 @@ impl SimNetwork {
         lock(&self.wires).cut.clear();
     }
 
+    /// Says how long one way takes from now on, microseconds.
+    pub(crate) fn delay(&self, way_us: (u64, u64)) {
+        lock(&self.wires).way_us = way_us;
+    }
+
     /// Says how many calls and answers are lost from now on, of a thousand each.
     pub(crate) fn lose(&self, per_mille: u64) {
         lock(&self.wires).lost_per_mille = per_mille;
@@ -201,7 +208,8 @@ impl SimNetwork {
     }
 
     fn fate(&self) -> Fate {
-        let ((low, high), lost_per_mille) = (WAY_US, lock(&self.wires).lost_per_mille);
+        let (low, high) = lock(&self.wires).way_us;
+        let lost_per_mille = lock(&self.wires).lost_per_mille;
         let way = || Duration::from_micros(self.rng.between(low, high));
         let lost = || self.rng.between(0, 999) < lost_per_mille;
         Fate { there: way(), back: way(), lost_there: lost(), lost_back: lost() }

@@ -17,6 +17,7 @@ mod slow_disks;
 mod standstill;
 mod stores;
 mod story;
+mod timing;
 mod upgrade;
 mod upkeep;
 mod world;
@@ -125,6 +126,8 @@ scenarios! {
     StuckEntropy("stuck-entropy") => hardware::play(hardware::Fault::StuckEntropy), fails with NONCE_ONCE;
     /// A key is created and refreshed while one of three nodes is down, and heals when the node returns.
     Degraded("degraded") => degraded::play();
+    /// Nodes are far apart, and all clocks are a year ahead: on running nodes, and across a restart.
+    Timing("timing") => timing::play();
 }
 
 impl Scenario {

@@ -278,6 +278,7 @@ fn old_records_go_and_the_history_stays() {
     let cli = clock.iter().fold(cli, |cli, (name, value)| cli.with(name, value));
     (1..=3).for_each(|node| cluster.start_node_with(node, &clock));
     wait_until("signatures after three days", PATIENCE, || cli.sign("release", b"later").code == 0);
+    cli.ok(&["cluster", "set-time", "--confirm"]);
     // The last anchored record stays, so the next anchor lets the one before go.
     wait_until("records to be removed", PATIENCE, || {
         let listed = |arguments: &[&str]| {

@@ -1,10 +1,11 @@
 //! The clocks of all nodes are wrong at once.
 
 use std::fs;
+use std::time::Duration;
 
-use symbolon_tests::{Cluster, PATIENCE, assert_signs, clock_in, skip, wait_until};
+use symbolon_tests::{Cluster, PATIENCE, assert_signs, clock_in, date_in, skip, wait_until};
 
-use crate::readiness::{assert_not_ready, wait_until_ready};
+use crate::readiness::{assert_not_ready, ready, wait_until_ready};
 
 /// Three nodes whose clocks follow one file.
 struct Scene {
@@ -20,7 +21,8 @@ impl Scene {
             return None;
         };
         let mut scene = Self { cluster, environment };
-        scene.start_at("+0");
+        scene.set_clocks("+0");
+        (1..=3).for_each(|node| scene.cluster.start_node_with(node, &scene.environment));
         wait_until_ready(&scene.cluster);
         Some(scene)
     }
@@ -28,11 +30,6 @@ impl Scene {
     fn set_clocks(&self, offset: &str) {
         let new = self.cluster.write("clock.new", offset);
         fs::rename(new, self.cluster.scratch("clock")).unwrap();
-    }
-
-    fn start_at(&mut self, offset: &str) {
-        self.set_clocks(offset);
-        (1..=3).for_each(|node| self.cluster.start_node_with(node, &self.environment));
     }
 }
 
@@ -53,4 +50,55 @@ fn running_nodes_do_not_follow_a_jump() {
     wait_until_ready(cluster);
     assert_signs(cli, "release", &public, b"after the correction");
     cli.create_key("later", &["--threshold", "2"]);
+}
+
+#[test]
+fn an_administrator_confirms_a_real_jump() {
+    let Some(scene) = Scene::start() else { return };
+    let public = scene.cluster.cli().create_key("release", &["--threshold", "2"]);
+    let cli = scene.environment.iter().fold(scene.cluster.cli().clone(), |cli, (name, value)| cli.with(name, value));
+    scene.set_clocks("+30d");
+    wait_until("every node to notice", PATIENCE, || (1..=3).all(|node| ready(&scene.cluster, node).code == 1));
+    cli.call(&["status"]).exits(3).says("clock jumped 30 days ahead");
+    scene.cluster.cli().call(&["cluster", "set-time", "--confirm"]).exits(3).says("expired");
+
+    cli.ok(&["cluster", "set-time", "--confirm"]);
+    wait_until_ready(&scene.cluster);
+    assert_signs(&cli, "release", &public, b"a month later");
+    assert_eq!(cli.json(&["cluster", "set-time"])["unconfirmed_seconds"], 0);
+}
+
+#[test]
+fn state_time_is_set_back_after_a_start_under_a_wrong_clock() {
+    let Some(mut scene) = Scene::start() else { return };
+    let cli = scene.cluster.cli().clone();
+    let dated = cli.create_key("dated", &["--threshold", "2", "--expires", &date_in(Duration::from_secs(86_400))]);
+    cli.ok(&["key", "create", "doomed", "--threshold", "2"]);
+    cli.ok(&["key", "revoke", "doomed", "--reason", "a test"]);
+    cli.ok(&["key", "destroy", "doomed", "--confirm", "doomed", "--in", "7d"]);
+
+    // This is also a cluster that was off for a year: it starts by itself. One node misses that time.
+    scene.cluster.kill_all();
+    scene.set_clocks("+1y");
+    (1..=2).for_each(|node| scene.cluster.start_node_with(node, &scene.environment));
+    let future = scene.environment.iter().fold(cli.clone(), |cli, (name, value)| cli.with(name, value));
+    wait_until("the cluster to start", PATIENCE, || future.call(&["status"]).code == 0);
+    future.ok(&["status"]).says("state time skipped 365 days");
+    assert_eq!(future.state("dated", 1), "expired");
+
+    scene.set_clocks("+0");
+    scene.cluster.start_node_with(3, &scene.environment);
+    assert_not_ready(&scene.cluster, 3, "state_time_ahead");
+    for command in [&["sign", "dated", "-"][..], &["key", "revoke", "dated", "--reason", "a test"]] {
+        cli.feed(b"x", command).exits(3).says("state time is 365 days ahead").says("cluster set-time");
+    }
+    assert!(cli.ok(&["cluster", "set-time"]).text().contains("nothing was changed"));
+    cli.ok(&["cluster", "set-time", "--confirm"]);
+
+    wait_until_ready(&scene.cluster);
+    assert_signs(&cli, "dated", &dated, b"before its date");
+    cli.ok(&["key", "refresh", "dated"]);
+    cli.ok(&["key", "destroy", "doomed", "--cancel"]);
+    assert_eq!(cli.state("doomed", 1), "revoked");
+    assert_eq!(cli.json(&["audit", "log", "--action", "set-time"])["entries"].as_array().unwrap().len(), 1);
 }

@@ -9,14 +9,19 @@ use symbolon_tests::{Cluster, PATIENCE, assert_signs, say, wait_until};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 
-/// Every operation, with round trips of `round_trip_ms` give or take 50 ms, also from the client.
+/// One way of a round trip that varies by 50 ms in either direction.
+fn line(round_trip_ms: u64) -> Line {
+    Line::late(Duration::from_millis(round_trip_ms / 2 - 25), Duration::from_millis(50))
+}
+
+/// Every operation, with the client as far from the nodes as they are from each other.
 fn everything_works(round_trip_ms: u64, setting: &str) {
     let mut cluster = Cluster::made(3);
     for node in 1..=3 {
         let config = fs::read_to_string(cluster.config(node)).unwrap();
         fs::write(cluster.config(node), format!("{setting}\n{config}")).unwrap();
     }
-    let line = Line::late(Duration::from_millis(round_trip_ms / 2 - 25), Duration::from_millis(50));
+    let line = line(round_trip_ms);
     let network = Network::between(&cluster);
     network.everywhere(line);
     let runtime = Runtime::new().unwrap();
@@ -57,6 +62,25 @@ fn everything_works(round_trip_ms: u64, setting: &str) {
 }
 
 #[test]
+fn a_key_is_revoked_across_continents() {
+    let (cluster, network) = Cluster::start_on_network(3);
+    let (cli, public) = cluster.release_key(2);
+    network.everywhere(line(350));
+    wait_until("the delay to be measured", PATIENCE, || {
+        let doctor = cluster.cli_at(1).call(&["doctor", "-o", "json"]).json();
+        let check = doctor["nodes"][0]["checks"].as_array().unwrap().iter().find(|check| check["name"] == "round_trip");
+        check.unwrap()["detail"]
+            .as_str()
+            .unwrap()
+            .split(' ')
+            .any(|word| word.parse().is_ok_and(|ms: u32| ms != 400 && ms >= 300))
+    });
+    assert_signs(&cli, "release", &public, b"from afar");
+    assert_eq!(cli.json(&["key", "revoke", "release", "--reason", "a test"])["enforced"], "byzantine");
+}
+
+#[test]
+#[ignore = "slow; level B's `timing` covers the nodes"]
 fn the_defaults_work_across_continents() {
     everything_works(350, "");
 }

@@ -11,6 +11,7 @@ use symbolon_protocol::limits;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::{Action, AsCommand as _, Command, Path, SignedRequest, VerifiedRequest};
 use symbolon_protocol::schema::replicated as schema;
+use symbolon_protocol::state::clock::is_correction;
 use symbolon_protocol::state::records::{ClientRecord, RequestRecord};
 use symbolon_protocol::state::{decide_right, unknown_client};
 use symbolon_protocol::table::read;
@@ -59,7 +60,12 @@ impl<P: Platform> Admission<P> {
             let message = format!("`{}` does not go this way", verified.body().action.name());
             return Err(Refusal::new(ErrorCode::InvalidArgument, message));
         }
-        verified.check_time(self.cx.now_ms()).map_err(|refusal| self.replica.explain(refusal))?;
+        self.cx.check_time(&verified).map_err(|refusal| self.replica.explain(refusal))?;
+        // Otherwise a withdrawal that the log is bound to refuse would be announced, and suspend the key meanwhile.
+        if path == Path::Ordered && !is_correction(&self.cx.tables(), verified.body()).or_stop(&self.cx)? {
+            let state_ms = self.replica.clocks()?.state_ms.max(verified.body().not_before_ms);
+            verified.check_time(state_ms)?;
+        }
         // An unknown client may just have been registered, but must not make this node query the leader often.
         let known = self.cx.client(&verified)?.is_some();
         let catch_up = if known { path == Path::Read } else { self.replica.may_catch_up_for_unknown_client() };

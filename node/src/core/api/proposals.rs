@@ -44,7 +44,7 @@ impl<P: Platform> Proposals<P> {
         match payload {
             Payload::Request(request) => {
                 let verified = request.verify_command(&self.cx.cluster)?;
-                verified.check_time(self.cx.now_ms())?;
+                self.cx.check_time(&verified)?;
                 // A repeated request still takes a log entry. A barrier needs one occasionally; nobody needs many.
                 if self.admission.recorded_outcome(&verified)?.is_some() {
                     lock(&self.limiter).charge((from, Lane::Work), self.cx.boot_ms(), limits::PEER_REPEATS)?;

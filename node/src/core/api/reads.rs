@@ -12,7 +12,7 @@ use symbolon_protocol::request::{Action, Command, Path, RequestBody, SignedReque
 use symbolon_protocol::state::records::ClientRecord;
 use symbolon_protocol::state::view::{DoctorView, ExplainView, KeyView, MembersView, OperationView, StatusView};
 use symbolon_protocol::state::{
-    Viewer, ceremonies, classes, foresee, policies, proposals, records, unknown_client, view,
+    Viewer, ceremonies, classes, clock, foresee, policies, proposals, records, unknown_client, view,
 };
 use symbolon_protocol::wire::{decode, encode};
 
@@ -201,6 +201,7 @@ impl<P: Platform> Reads<P> {
                 Ok(encode(&self.trimmer.records(from, limit).await?))
             }
             Command::Action(_) => Err(wrong_call()),
+            Command::Time(_) => Ok(encode(&clock::view(&self.cx.tables()).or_stop(&self.cx)?)),
             _ => Err(wrong_call()),
         }
     }

@@ -80,7 +80,7 @@ impl<P: Platform> AuditMaintenance<P> {
 
     /// Removes expired records in small steps.
     async fn prune(&self) -> Result<(), Refusal> {
-        if let Some(cutoff_ms) = self.auditing.removable_ms(self.cx.now_ms()) {
+        if let Some(cutoff_ms) = self.auditing.removable_ms(self.cx.settled_ms()?) {
             self.prune_history(cutoff_ms).await?;
         }
         // Leave half of the interval for anchors and checkpoints.

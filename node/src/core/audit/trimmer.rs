@@ -80,8 +80,10 @@ impl<P: Platform> UsageTrimmer<P> {
 
     /// Removes the records that may go, in small steps and for at most `budget`.
     pub(super) async fn prune(&self, budget: Duration) -> Result<(), Refusal> {
-        let (log, now_ms) = (self.usage.log(), self.cx.now_ms());
-        let (oldest_ms, keep_bytes) = (self.auditing.removable_ms(now_ms), self.auditing.usage_keep_bytes);
+        // A clock that is ahead must not drop what the replay window still needs.
+        let (log, now_ms) = (self.usage.log(), self.cx.now_ms().min(self.replica.clocks()?.state_ms));
+        let (oldest_ms, keep_bytes) =
+            (self.auditing.removable_ms(self.cx.settled_ms()?), self.auditing.usage_keep_bytes);
         let mut retention = Retention::read(&self.cx.tables(), self.cx.me, oldest_ms, keep_bytes).or_stop(&self.cx)?;
         (_, retention.archived) = self.removed_and_archived().or_stop(&self.cx)?;
         let (started, mut removed) = (P::now(), 0);

@@ -6,9 +6,11 @@ use std::time::Duration;
 use symbolon_protocol::error::Refusal;
 use symbolon_protocol::limits::{CLOCK_PAUSE_MS, CLOCK_SETTLE_MS, CLOCK_STEP_MS};
 use symbolon_protocol::readiness::span;
+use symbolon_protocol::state::clock::ClockRecord;
 
 use super::replica::Replica;
 use crate::core::clock::Jump;
+use crate::core::context::OrStop as _;
 use crate::core::types::Platform;
 
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -16,6 +18,8 @@ const INTERVAL: Duration = Duration::from_millis(250);
 /// What the cluster says about the time.
 struct Evidence {
     state_ms: u64,
+    /// The time that an administrator last set.
+    confirmed_ms: u64,
     /// Whether a majority of the voters, not counting this node, use the time that its wall clock shows.
     peers_agree: bool,
 }
@@ -24,7 +28,7 @@ struct Evidence {
 fn reason_to_follow(jump: Jump, evidence: &Evidence) -> Option<&'static str> {
     if evidence.peers_agree {
         Some("a majority of the voters has the new time")
-    } else if jump.wall_ms <= evidence.state_ms.saturating_add(CLOCK_STEP_MS) {
+    } else if jump.wall_ms <= evidence.state_ms.max(evidence.confirmed_ms).saturating_add(CLOCK_STEP_MS) {
         Some("the cluster has the new time")
     } else if jump.ahead_ms() <= CLOCK_PAUSE_MS && jump.lasted_ms >= CLOCK_SETTLE_MS {
         Some("it has lasted, as after a pause of the machine")
@@ -62,7 +66,8 @@ fn evidence<P: Platform>(replica: &Replica<P>, jump: Jump) -> Result<Evidence, R
     let voters = replica.members.voters();
     let reports = voters.iter().filter_map(|node| replica.peers.last_report(*node));
     let agreeing = reports.filter(|report| report.status.time_ms.abs_diff(jump.wall_ms) <= CLOCK_STEP_MS).count();
-    Ok(Evidence { state_ms: replica.clocks()?.state_ms, peers_agree: agreeing > voters.len() / 2 })
+    let confirmed_ms = ClockRecord::read(&replica.cx.tables()).or_stop(&replica.cx)?.confirmed_ms;
+    Ok(Evidence { state_ms: replica.clocks()?.state_ms, confirmed_ms, peers_agree: agreeing > voters.len() / 2 })
 }
 
 #[cfg(test)]
@@ -74,7 +79,7 @@ mod tests {
         const NOW: u64 = 1_800_000_000_000;
         let follows = |ahead_ms, lasted_ms, state_ms, peers_agree| {
             let jump = Jump { wall_ms: NOW + ahead_ms, now_ms: NOW, lasted_ms };
-            reason_to_follow(jump, &Evidence { state_ms, peers_agree }).is_some()
+            reason_to_follow(jump, &Evidence { state_ms, confirmed_ms: 0, peers_agree }).is_some()
         };
         let (pause, far) = (CLOCK_PAUSE_MS, CLOCK_PAUSE_MS + 1);
         assert!(!follows(far, u64::MAX, NOW, false));

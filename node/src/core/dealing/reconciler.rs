@@ -143,7 +143,7 @@ impl<P: Platform> Reconciler<P> {
         if last != 0 && now.saturating_sub(last) < ORPHANS_MS {
             return Ok(());
         }
-        let orphans = reconcile::orphans(&*self.host, self.cx.now_ms(), &mut cursor, SHARES_AT_ONCE);
+        let orphans = reconcile::orphans(&*self.host, self.cx.settled_ms()?, &mut cursor, SHARES_AT_ONCE);
         *lock(&self.orphans) = (now, cursor);
         for ShareId { key, version, epoch } in orphans.or_stop(&self.cx)? {
             tracing::info!(%key, %version, %epoch, "erased the share of a failed attempt");

@@ -9,9 +9,11 @@ use symbolon_protocol::events::alarm::{Alarm, Alarms};
 use symbolon_protocol::events::{Event, Kind, Severity};
 use symbolon_protocol::id::KeyId;
 use symbolon_protocol::readiness::Cause;
+use symbolon_protocol::state::clock::ClockRecord;
 use symbolon_protocol::state::{members, proposals};
 use symbolon_protocol::table::{StoreFault, Tables};
 
+use super::doctor::unconfirmed_time;
 use super::findings::Findings;
 use super::inventory::{KeyInventory, KeySummary, Margin};
 use super::readiness::Readiness;
@@ -118,6 +120,9 @@ impl<P: Platform> AlarmMonitor<P> {
         let not_ready =
             |cause: Cause| Alarm::new(Kind::ClusterWarning, format!("not-ready/{}", cause.code), cause.to_warning());
         let mut alarms: Vec<Alarm> = self.readiness.causes().await?.into_iter().map(not_ready).collect();
+        if let Some(check) = unconfirmed_time(ClockRecord::read(&self.cx.tables()).or_stop(&self.cx)?.unconfirmed_ms) {
+            alarms.push(Alarm::new(Kind::ClusterWarning, "time", format!("{}: {}", check.detail, check.advice)));
+        }
         alarms.extend(self.lease_alarms());
         alarms.extend(usage_log::alarms(&self.members.name_of(self.cx.me), self.usage.log().fill()));
         let boots = PeerBoots::new(self.cx.store.clone());

@@ -245,7 +245,15 @@ fn state_time(vitals: &Vitals) -> Check {
             "check the clocks, then run `symbolon cluster set-time`",
         );
     }
-    Check::ok("state_time", "state time is advancing")
+    unconfirmed_time(vitals.unconfirmed_ms).unwrap_or_else(|| Check::ok("state_time", "state time is advancing"))
+}
+
+/// The warning for long gaps in state time.
+pub(super) fn unconfirmed_time(unconfirmed_ms: u64) -> Option<Check> {
+    let detail = format!("state time skipped {}, through downtime or a wrong clock", span(unconfirmed_ms));
+    let advice =
+        "retention and scheduled destructions lag by that much; check the clocks, then run `symbolon cluster set-time`";
+    (unconfirmed_ms > limits::UNCONFIRMED_WARN_MS).then(|| Check::new("state_time", Level::Warning, detail, advice))
 }
 
 fn keys(vitals: &Vitals) -> Check {

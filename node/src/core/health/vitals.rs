@@ -8,6 +8,7 @@ use symbolon_protocol::fresh::LeaseView;
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::peer::PeerStatus;
 use symbolon_protocol::readiness::Cause;
+use symbolon_protocol::state::clock::ClockRecord;
 use symbolon_protocol::state::running_operations;
 
 use super::inventory::{KeyInventory, Margin};
@@ -53,6 +54,8 @@ pub(crate) struct Vitals {
     pub(crate) behind: Option<u64>,
     pub(crate) state_version: u32,
     pub(crate) state_ms: u64,
+    /// The length of the gaps in state time that no administrator has confirmed.
+    pub(crate) unconfirmed_ms: u64,
     pub(crate) membership: u64,
     pub(crate) voters: usize,
     /// Includes this node if it is a voter.
@@ -121,6 +124,7 @@ impl<P: Platform> VitalsReader<P> {
             behind: self.behind_leader(),
             state_version: cluster.state_version,
             state_ms: cluster.time_ms,
+            unconfirmed_ms: ClockRecord::read(&self.cx.tables()).or_stop(&self.cx)?.unconfirmed_ms,
             membership: cluster.membership,
             voters: voters.len(),
             voters_reachable: voters.iter().filter(|node| self.peers.is_reachable(**node)).count(),
@@ -215,6 +219,7 @@ pub(crate) mod tests {
             behind: Some(0),
             state_version: STATE_VERSION,
             state_ms: 990_000,
+            unconfirmed_ms: 0,
             membership: 0,
             voters: 3,
             voters_reachable: 3,

@@ -5,6 +5,7 @@ mod degraded;
 mod ended;
 mod rotations;
 mod schedules;
+mod time;
 mod turns;
 mod upkeep;
 mod uses;

@@ -9,7 +9,7 @@ use crate::genesis::MemberRole;
 use crate::id::{Digest, OperationId, RequestId};
 use crate::policy::{check, is_about_key};
 use crate::request::properties::{Effect, Properties};
-use crate::request::{CredentialKind, Grant, KeyClass, KeyPolicy, Path, Planned, Role, UsageCommand};
+use crate::request::{CredentialKind, Grant, KeyClass, KeyPolicy, Path, Planned, Role, TimeCommand, UsageCommand};
 use crate::state::members::tests::{World, add, appoint, remove, replace};
 use crate::testing::{create_key, identity, name, node, plan};
 use crate::wire::{WireError, decode};
@@ -23,6 +23,8 @@ fn commands() -> Vec<Command> {
     commands.extend(actions().into_iter().map(Command::Action));
     let end = crate::audit::Anchor::sign(&identity(1), &crate::testing::CLUSTER, node(1), (1, crate::usage::NO_RECORD));
     commands.extend([UsageCommand::Read { from: 0, limit: 1 }, UsageCommand::Trim(end)].map(Command::Usage));
+    let set = TimeCommand::Set { time_ms: 1, state_ms: 1, sequence: 0 };
+    commands.extend([TimeCommand::Show, set].map(Command::Time));
     commands
 }
 

@@ -42,6 +42,8 @@ pub(crate) struct Rules {
     pub(crate) reserves_operator_identities: bool,
     /// Whether a request can leave absent nodes out of a key generation or resharing, to be healed later.
     pub(crate) degraded_operations: bool,
+    /// Whether gaps in state time and forgotten requests are recorded, so that the time can be set.
+    pub(crate) tracks_time: bool,
 }
 
 /// How many records `apply` lets the state hold. [`crate::limits`] describes each quota and has its newest value. Table scans are

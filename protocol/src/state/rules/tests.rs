@@ -124,6 +124,7 @@ fn the_newest_version_lists_exactly_the_tags_that_this_release_reads() {
         Payload, SignatureRole, Vote, FaultKind, Kind, DealingVote, Suite, Command, VersionSelector, Purpose, ContentRule,
         CertificateKind, KeyClass, Quorum, Planned, Role, CredentialKind, MemberRole, Question, Target, Severity,
         crate::request::UsageCommand,
+        crate::request::TimeCommand,
     }
 }
 

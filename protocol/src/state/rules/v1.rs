@@ -23,6 +23,7 @@ pub(super) const RULES: Rules = Rules {
     policies: &POLICIES,
     reserves_operator_identities: false,
     degraded_operations: false,
+    tracks_time: false,
 };
 
 static POLICIES: Dialect = Dialect::new(include_str!("v1.cedarschema"), include_str!("v1.cedar"));

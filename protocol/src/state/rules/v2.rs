@@ -11,10 +11,11 @@ pub(super) const RULES: Rules = Rules {
     policies: &POLICIES,
     reserves_operator_identities: true,
     degraded_operations: true,
+    tracks_time: true,
     ..v1::RULES
 };
 
 static POLICIES: Dialect =
     Dialect::new(concat!(include_str!("v1.cedarschema"), include_str!("v2.cedarschema")), include_str!("v1.cedar"));
 
-const TAGS: Tags = &[("Action", &[123..=123]), ("UsageCommand", &[1..=2])];
+const TAGS: Tags = &[("Action", &[121..=121, 123..=123]), ("TimeCommand", &[1..=2]), ("UsageCommand", &[1..=2])];

@@ -1,0 +1,46 @@
+//! `symbolon cluster set-time`.
+
+use serde::Serialize;
+use symbolon_client::now_ms;
+use symbolon_protocol::readiness::span;
+
+use super::context::{Context, DEADLINE};
+use super::out::Done;
+use super::parse::rfc3339;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Apply it; without this, only show the times
+    #[arg(long)]
+    confirm: bool,
+}
+
+#[derive(Debug, Serialize)]
+struct Report {
+    /// State time before the command.
+    state_time: String,
+    /// This machine's clock.
+    time: String,
+    /// The gaps in state time that were unconfirmed before the command.
+    unconfirmed_seconds: u64,
+    /// Null without `--confirm`.
+    request_id: Option<String>,
+}
+
+pub(crate) async fn run(context: &Context, args: &Args) -> Done {
+    let client = context.client(DEADLINE).await?;
+    let (seen, now) = (client.time().await?, now_ms());
+    let request_id = if args.confirm { Some(client.set_time(&seen).await?.to_string()) } else { None };
+    let (state_time, time, out) = (rfc3339(seen.state_ms), rfc3339(now), &context.out);
+    if out.is_json() {
+        return out.json(&Report { state_time, time, unconfirmed_seconds: seen.unconfirmed_ms / 1000, request_id });
+    }
+    let side = if seen.state_ms > now { "ahead" } else { "behind" };
+    out.line(&format!("this machine: {time}"))?;
+    out.line(&format!("state time:   {state_time}, {} {side}", span(seen.state_ms.abs_diff(now))))?;
+    out.line(&format!("unconfirmed:  {}", span(seen.unconfirmed_ms)))?;
+    out.line(match request_id {
+        Some(_) => "the cluster's time is set to this machine's",
+        None => "nothing was changed; if this machine's clock is right, repeat with --confirm",
+    })
+}
