@@ -119,7 +119,7 @@ fn show(out: &Out, client: &Client, status: &StatusView, lease: &LeaseView) -> D
     for key in &status.keys {
         let awaited: Vec<_> = key.stale.iter().copied().filter(|node| !key.holders.contains(node)).collect();
         let spare = key.holders.len().saturating_sub(key.threshold.get());
-        super::degraded::warn(out, &client, (&key.name, key.state), spare, &awaited);
+        super::degraded::warn(out, client, (&key.name, key.state), spare, &awaited);
     }
     for warning in &status.warnings {
         out.warn(warning);

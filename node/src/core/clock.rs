@@ -67,7 +67,7 @@ impl<E: Surroundings> Clock<E> {
 
     /// Milliseconds since the Unix epoch.
     pub(crate) fn now_ms(&self) -> u64 {
-        self.read().map_or_else(|jump| jump.now_ms, |now_ms| now_ms)
+        self.read().unwrap_or_else(|jump| jump.now_ms)
     }
 
     pub(crate) fn boot_ms(&self) -> u64 {
