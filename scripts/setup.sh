@@ -10,6 +10,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 shopt -s nullglob
 
 RUST_NEEDED=1.95
+GRPCIO=1.86.1
 PATH=$PATH:${CARGO_HOME:-$HOME/.cargo}/bin
 
 have() { command -v "$1" >/dev/null 2>&1; }
@@ -152,6 +153,7 @@ install_for_tests() {
   ((${#faketime[@]})) || wanted+=(libfaketime)
   have curl || wanted+=(curl)
   /usr/bin/python3 -c 'import jwt, cryptography' 2>/dev/null || wanted+=(python3-jwt python3-cryptography)
+  /usr/bin/python3 -c 'import pip' 2>/dev/null || wanted+=(python3-pip)
   if [[ ! -x /usr/sbin/sshd ]]; then
     # The tests start sshd over a pipe. Installing it must not open port 22.
     printf 'creating /etc/ssh/sshd_not_to_be_run, so that the SSH service stays off; remove it to run one\n' >&2
@@ -162,8 +164,16 @@ install_for_tests() {
   timeout 60 apt-get update -qq
   DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${wanted[@]}"
 }
+# From PyPI, whose build has BoringSSL. Debian's uses OpenSSL, which accepts more.
+install_grpcio() {
+  local target=${CARGO_HOME:-$HOME/.cargo}/symbolon-tools/python
+  [[ ! -d $target/grpcio-$GRPCIO.dist-info ]] || return 0
+  printf 'installing grpcio %s into %s\n' "$GRPCIO" "$target" >&2
+  timeout 120 /usr/bin/python3 -m pip install --quiet --upgrade --only-binary :all: --target "$target" "grpcio==$GRPCIO"
+}
 if [[ ${1:-} == --tests ]] && ((EUID == 0)) && have apt-get; then
   install_for_tests </dev/null >/dev/null || printf 'the installation failed: tests that need these packages cannot run\n' >&2
+  install_grpcio </dev/null >/dev/null || printf 'the installation of grpcio failed: its test cannot run\n' >&2
 fi
 
 scripts/rocksdb.sh

@@ -20,7 +20,8 @@ use symbolon_protocol::genesis::Member;
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::state::records::STATE_VERSION;
 use symbolon_protocol::state::view::Check;
-use symbolon_rpc::serve::{AcceptLimits, incoming};
+use symbolon_rpc::anonymous::Meter;
+use symbolon_rpc::serve::{AcceptLimits, incoming, incoming_anonymous};
 use symbolon_rpc::{serve as rpc_serve, tls};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
@@ -315,9 +316,10 @@ async fn serve(loaded: Loaded, data: &DataDirectory, host: Host, closing: &mut O
     };
     let (_, grpc_health) = tonic_health::server::health_reporter();
     let client_server = rpc_serve::server()
+        .layer(Meter)
         .add_service(ClientService::server(core.clone(), config.max_requests))
         .add_service(grpc_health)
-        .serve_with_incoming(incoming(clients, TlsAcceptor::from(client_tls), limits));
+        .serve_with_incoming(incoming_anonymous(clients, TlsAcceptor::from(client_tls), limits));
     health::serve(config.health_socket.clone(), health_of(core.clone()))
         .map_err(|e| format!("{}: {e}", config.health_socket.display()))?;
     let ready_socket = health::ready_socket(&config.health_socket);

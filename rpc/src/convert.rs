@@ -7,7 +7,7 @@ use std::error::Error;
 use prost::bytes::Bytes;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::wire;
-use tonic::{Code, Status, TimeoutExpired};
+use tonic::{Code, ConnectError, Status, TimeoutExpired};
 
 /// Longest message in a status, bytes. A status travels in headers, of which a client takes 16 KiB.
 pub const STATUS_MESSAGE_BYTES: usize = 1024;
@@ -54,6 +54,12 @@ pub fn from_status(status: &Status) -> Refusal {
         _ => ErrorCode::Internal,
     };
     bounded(Refusal::new(code, text(status)))
+}
+
+/// Whether a call failed for lack of a connection, so that no part of it was sent.
+#[must_use]
+pub fn was_never_sent(status: &Status) -> bool {
+    causes(status).any(|cause| cause.is::<ConnectError>())
 }
 
 fn causes(status: &Status) -> impl Iterator<Item = &(dyn Error + 'static)> {

@@ -2,7 +2,9 @@
 //!
 //! - [`v1`]: messages and services generated from `proto/symbolon/v1` (what a client asks, what nodes say to each other).
 //! - [`tls`]: certificates made from node identities, pinned in both directions; TLS 1.3 only, post-quantum between nodes.
-//! - [`serve`]: an accept loop with deadlines and caps for servers, and the channel for clients.
+//! - [`serve`]: an accept loop with timeouts and limits.
+//! - [`anonymous`]: the memory budget of connections that have not authenticated.
+//! - [`connect`]: name resolution, and the channel for clients and peers.
 //! - [`stream`]: many requests for signatures in one call, as a server takes them.
 //! - [`convert`]: a [`Refusal`](symbolon_protocol::error::Refusal) as a gRPC status and back.
 //!
@@ -23,7 +25,9 @@ pub mod v1 {
     tonic::include_proto!("symbolon.v1");
 }
 
+pub mod anonymous;
 mod codec;
+pub mod connect;
 pub mod convert;
 pub mod serve;
 pub mod stream;

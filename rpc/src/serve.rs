@@ -1,8 +1,7 @@
-//! The ends of a connection: an accept loop for servers, a channel for clients.
+//! The server's end of a connection.
 //!
-//! The accept loop is ours because tonic's has no deadline for a handshake and no cap on connections. A stranger who
-//! connects and says nothing costs one slot until a deadline; from one address only so many slots can be taken, and with
-//! unfinished handshakes only half of them.
+//! tonic's accept loop has no handshake timeout and no connection limit, so this one replaces it. It limits connections
+//! in total, per address and per identity, and unfinished handshakes.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::Hash;
@@ -13,22 +12,21 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use hyper_util::rt::TokioIo;
-use rustls::ClientConfig;
-use rustls::pki_types::ServerName;
 use symbolon_protocol::identity::PublicKey;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Sleep, sleep, timeout};
-use tokio_rustls::{TlsAcceptor, TlsConnector, client, server::TlsStream};
-use tokio_stream::Stream;
+use tokio_rustls::{TlsAcceptor, server::TlsStream};
 use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::{Stream, StreamExt as _};
+use tonic::transport::Server;
 use tonic::transport::server::Connected;
-use tonic::transport::{Channel, Endpoint, Server, Uri};
 
-use crate::tls::{self, ALPN_H2, SERVER_NAME};
+use crate::anonymous::{self, Account, Budget, Standing};
+pub use crate::connect::{channel, listens};
+use crate::tls::{self, ALPN_H2};
 
 /// A connection is asked for a sign of life when it was silent for this long.
 pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
@@ -41,6 +39,11 @@ pub const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
 
 /// Connections at once of one identity on a listener that asks for one: two streams, those of a start before, and room.
 const MAX_PER_IDENTITY: usize = 16;
+
+/// Unfinished TLS handshakes of one listener. Each can buffer a message of 64 KiB.
+const MAX_HANDSHAKES: usize = 512;
+/// The headers of one call, bytes: gRPC's default.
+const HEADER_BYTES: u32 = 8 << 10;
 
 /// Pause after a failed `accept`: out of file descriptors, it would fail again at once.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -65,6 +68,8 @@ pub struct PeerInfo {
     pub remote: SocketAddr,
     /// The identity key that the other side proved; none on the listener for clients.
     pub peer: Option<PublicKey>,
+    /// What the connection is charged to until it authenticates.
+    pub account: Account,
     /// Places for requests that come in streams: however many of these it opens, a connection has as many as it has for calls.
     pub(crate) places: Arc<Semaphore>,
 }
@@ -83,6 +88,22 @@ pub fn incoming(
     ReceiverStream::new(connections)
 }
 
+/// [`incoming`] for a listener that asks for no certificate. Each connection is [`anonymous`] until a handler
+/// authenticates its [`PeerInfo::account`]. The server needs the [`anonymous::Meter`] layer.
+pub fn incoming_anonymous(
+    listener: TcpListener,
+    acceptor: TlsAcceptor,
+    limits: AcceptLimits,
+) -> impl Stream<Item = io::Result<Conn>> + Send + Unpin {
+    // Handshakes take up to half of the connections, which leaves a quarter to authenticated clients.
+    let budget = Budget::new(limits.max_connections.div_ceil(4).min(anonymous::CONNECTIONS));
+    incoming(listener, acceptor, limits).map(move |connection| {
+        let mut connection = connection?;
+        (connection.info.account, connection.standing) = budget.open(source_of(connection.info.remote.ip()));
+        Ok(connection)
+    })
+}
+
 async fn accept_loop(
     listener: TcpListener,
     acceptor: TlsAcceptor,
@@ -91,7 +112,7 @@ async fn accept_loop(
 ) {
     let slots = Arc::new(Semaphore::new(limits.max_connections.min(Semaphore::MAX_PERMITS)));
     let sources = Sources::new(limits.max_per_ip);
-    let mut handshakes = Handshakes::new(limits.max_connections.div_ceil(2));
+    let mut handshakes = Handshakes::new(limits.max_connections.div_ceil(2).min(MAX_HANDSHAKES));
     let identities = Sources::new(MAX_PER_IDENTITY);
     let door = Door { acceptor, identities, deadline: limits.handshake_timeout, ready: ready.clone() };
     let mut failing = false;
@@ -182,7 +203,8 @@ impl Door {
         let preface = Preface { missing: PREFACE_BYTES, deadline: Box::pin(sleep(self.deadline)) };
         let connection = Conn {
             tls,
-            info: PeerInfo { remote, peer, places: Arc::new(Semaphore::new(STREAMED)) },
+            info: PeerInfo { remote, peer, account: Account::default(), places: Arc::new(Semaphore::new(STREAMED)) },
+            standing: Standing::Admitted,
             preface: Some(preface),
             _slot: slot,
             _source: source,
@@ -270,6 +292,7 @@ struct Preface {
 pub struct Conn {
     tls: TlsStream<TcpStream>,
     info: PeerInfo,
+    standing: Standing,
     preface: Option<Preface>,
     _slot: OwnedSemaphorePermit,
     _source: Source<IpAddr>,
@@ -285,10 +308,16 @@ impl Connected for Conn {
 
 impl AsyncRead for Conn {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        self.standing.check(cx)?;
         let before = buf.filled().len();
         let polled = Pin::new(&mut self.tls).poll_read(cx, buf);
+        let read = buf.filled().len().saturating_sub(before);
+        if let Err(evicted) = self.info.account.charge(read) {
+            buf.set_filled(before);
+            return Poll::Ready(Err(evicted.into()));
+        }
         if let Some(preface) = &mut self.preface {
-            preface.missing = preface.missing.saturating_sub(buf.filled().len().saturating_sub(before));
+            preface.missing = preface.missing.saturating_sub(read);
             if preface.missing == 0 {
                 self.preface = None;
             } else if polled.is_pending() && preface.deadline.as_mut().poll(cx).is_ready() {
@@ -301,6 +330,7 @@ impl AsyncRead for Conn {
 
 impl AsyncWrite for Conn {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        self.standing.check(cx)?;
         Pin::new(&mut self.tls).poll_write(cx, buf)
     }
     fn poll_write_vectored(
@@ -308,15 +338,18 @@ impl AsyncWrite for Conn {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        self.standing.check(cx)?;
         Pin::new(&mut self.tls).poll_write_vectored(cx, bufs)
     }
     fn is_write_vectored(&self) -> bool {
         self.tls.is_write_vectored()
     }
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.standing.check(cx)?;
         Pin::new(&mut self.tls).poll_flush(cx)
     }
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.standing.check(cx)?;
         Pin::new(&mut self.tls).poll_shutdown(cx)
     }
 }
@@ -332,46 +365,11 @@ pub const STREAMED: usize = MAX_STREAMS as usize;
 pub fn server() -> Server {
     Server::builder()
         .max_concurrent_streams(MAX_STREAMS)
+        .http2_max_header_list_size(HEADER_BYTES)
         .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-}
-
-/// A channel to `address` (`host:port`) that connects when it is first used, and again after it broke.
-///
-/// The deadline covers name resolution, TCP and TLS together. Call it inside a tokio runtime.
-pub fn channel(address: String, config: Arc<ClientConfig>, connect_timeout: Duration) -> Channel {
-    let connector = TlsConnector::from(config);
-    let address: Arc<str> = address.into();
-    // The address is the connector's business. The scheme is "http" because tonic would want its own TLS for "https".
-    Endpoint::from_static("http://symbolon-node")
-        .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
-        .keep_alive_timeout(KEEPALIVE_TIMEOUT)
-        .keep_alive_while_idle(true)
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .connect_with_connector_lazy(tower::service_fn(move |_: Uri| {
-            let (address, connector) = (Arc::clone(&address), connector.clone());
-            async move { timeout(connect_timeout, connect(&address, &connector)).await?.map(TokioIo::new) }
-        }))
-}
-
-/// Whether the node with this identity listens at `address` (`host:port`), for peers or for clients: it proves its key, and the
-/// connection is closed.
-///
-/// # Errors
-/// Why it does not: `TimedOut` after `patience`, `InvalidData` or `UnexpectedEof` when something else answers.
-pub async fn listens(address: &str, key: PublicKey, patience: Duration) -> io::Result<()> {
-    let config = tls::client_config(tls::only([key])).map_err(io::Error::other)?;
-    timeout(patience, connect(address, &TlsConnector::from(config))).await?.map(drop)
-}
-
-async fn connect(address: &str, connector: &TlsConnector) -> io::Result<client::TlsStream<TcpStream>> {
-    let name = ServerName::try_from(SERVER_NAME).map_err(io::Error::other)?;
-    let tcp = TcpStream::connect(address).await?;
-    tcp.set_nodelay(true)?;
-    connector.connect(name, tcp).await
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Code, Request, Response, Status, Streaming};
 
+use crate::anonymous::Account;
 use crate::serve::PeerInfo;
 use crate::v1::{NumberedCall, NumberedReply, Refused, SignCall, SignReply};
 
@@ -50,9 +51,23 @@ pub fn answer<F>(
 where
     F: Future<Output = Result<SignReply, Status>> + Send + 'static,
 {
-    let places = request.extensions().get::<PeerInfo>().map(|info| Arc::clone(&info.places));
-    let places = places.ok_or_else(|| Status::internal("a connection that nobody accepted"))?;
+    let info = request.extensions().get::<PeerInfo>().cloned();
+    let PeerInfo { places, account, .. } = info.ok_or_else(|| Status::internal("a connection that nobody accepted"))?;
+    let sign = move |call| metered(&account, sign(call));
     Ok(Response::new(replies(request.into_inner(), places, sign)))
+}
+
+/// Charges an anonymous connection for a request in its stream as for a call.
+fn metered<F>(account: &Account, signed: F) -> impl Future<Output = F::Output> + use<F>
+where
+    F: Future<Output = Result<SignReply, Status>>,
+{
+    // Boxed, or it would be copied with everything around it.
+    let charged = account.open_call().map(|call| (call, Box::pin(signed)));
+    async move {
+        let (_call, signed) = charged?;
+        signed.await
+    }
 }
 
 /// The work ends when these are dropped.
@@ -92,8 +107,7 @@ async fn work<F>(
             Err(broken) => return drop(ready.send((Err(broken), place))),
         };
         let limit = if timeout_ms == 0 { Duration::MAX } else { Duration::from_millis(timeout_ms.into()) };
-        // Boxed, or it would be copied with everything around it.
-        let (signed, ready) = (tokio::time::timeout(limit, Box::pin(sign(call.unwrap_or_default()))), ready.clone());
+        let (signed, ready) = (tokio::time::timeout(limit, sign(call.unwrap_or_default())), ready.clone());
         working.spawn(async move {
             let result =
                 signed.await.unwrap_or_else(|_| Err(Status::deadline_exceeded("the time of the request is over")));

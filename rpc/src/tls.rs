@@ -2,9 +2,14 @@
 //!
 //! A node's certificate is made from its identity and signed by itself; it is only the envelope in which TLS carries an
 //! Ed25519 key. Each side asks one question: is this key allowed here? The handshake signature proves that the other side
-//! holds it. Between nodes only X25519MLKEM768 is spoken; clients may fall back to X25519. Sessions are never resumed, so
+//! holds it. Between nodes only X25519MLKEM768 is spoken; clients may fall back to X25519 or P-256.
+//! Sessions are never resumed, so
 //! every connection asks the question anew. A key that is no longer allowed keeps the connections that it already has:
 //! whoever changes the set closes them.
+//!
+//! Clients that cannot pin an Ed25519 key get a P-256 certificate that the identity signed: see [`trust_anchor`].
+
+mod authority;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -18,7 +23,7 @@ use rustls::crypto::aws_lc_rs::{cipher_suite, default_provider, kx_group};
 use rustls::crypto::{CryptoProvider, SupportedKxGroup, WebPkiSupportedAlgorithms, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{NoServerSessionStorage, ParsedCertificate, WantsServerCert};
+use rustls::server::{NoServerSessionStorage, ParsedCertificate};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::TLS13;
 use rustls::{
@@ -27,7 +32,10 @@ use rustls::{
 };
 use symbolon_protocol::identity::{Identity, PublicKey};
 
-/// The name in every certificate and in every client's hello. It identifies nobody.
+use self::authority::Certificates;
+pub use self::authority::{MEMBER_NAME, trust_anchor};
+
+/// The name in every pinned certificate and in the hello of every client that pins. It identifies nobody.
 pub const SERVER_NAME: &str = "symbolon-node";
 
 /// HTTP/2, the only protocol behind these connections.
@@ -38,6 +46,8 @@ const ED25519_SPKI: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 
 
 const BETWEEN_NODES: &[&dyn SupportedKxGroup] = &[kx_group::X25519MLKEM768];
 const TO_CLIENTS: &[&dyn SupportedKxGroup] = &[kx_group::X25519MLKEM768, kx_group::X25519];
+/// Older releases of the gRPC C core offer only P-256.
+const FROM_CLIENTS: &[&dyn SupportedKxGroup] = &[kx_group::X25519MLKEM768, kx_group::X25519, kx_group::SECP256R1];
 
 /// Whether a key may be on the other side. Asked in every handshake, so that the answer may change while a node runs.
 pub type Allowed = Arc<dyn Fn(&PublicKey) -> bool + Send + Sync>;
@@ -95,6 +105,13 @@ struct CertificateSigner {
     public: [u8; 32],
 }
 
+impl CertificateSigner {
+    fn new(identity: &Identity) -> Self {
+        let key = ed25519_dalek::SigningKey::from_bytes(identity.expose_seed());
+        Self { key, public: *identity.public().as_bytes() }
+    }
+}
+
 impl rcgen::PublicKeyData for CertificateSigner {
     fn der_bytes(&self) -> &[u8] {
         &self.public
@@ -110,22 +127,23 @@ impl rcgen::SigningKey for CertificateSigner {
     }
 }
 
+/// The dates are fixed and far apart: membership decides whether a key is trusted, not the clock.
+fn parameters(common_name: &str, dns_names: Vec<String>) -> Result<rcgen::CertificateParams, TlsError> {
+    let mut params = rcgen::CertificateParams::new(dns_names)?;
+    params.distinguished_name = rcgen::DistinguishedName::new();
+    params.distinguished_name.push(rcgen::DnType::CommonName, common_name);
+    params.not_before = rcgen::date_time_ymd(2020, 1, 1);
+    params.not_after = rcgen::date_time_ymd(4096, 1, 1);
+    Ok(params)
+}
+
 /// The certificate and TLS key of an identity; the same identity always gives the same two.
-///
-/// The dates are fixed and far apart: the key is pinned, so a date would decide nothing.
 ///
 /// # Errors
 /// [`TlsError::Certificate`] or [`TlsError::PrivateKey`] when encoding fails; no identity is known for which it does.
 pub fn certificate(identity: &Identity) -> Result<(CertificateDer<'static>, PrivateKeyDer<'static>), TlsError> {
-    let key = ed25519_dalek::SigningKey::from_bytes(identity.expose_seed());
-    let signer = CertificateSigner { key, public: *identity.public().as_bytes() };
-
-    let mut params = rcgen::CertificateParams::new(vec![SERVER_NAME.to_owned()])?;
-    params.distinguished_name = rcgen::DistinguishedName::new();
-    params.distinguished_name.push(rcgen::DnType::CommonName, SERVER_NAME);
-    params.not_before = rcgen::date_time_ymd(2020, 1, 1);
-    params.not_after = rcgen::date_time_ymd(4096, 1, 1);
-    let certificate = params.self_signed(&signer)?.der().clone();
+    let signer = CertificateSigner::new(identity);
+    let certificate = parameters(SERVER_NAME, vec![SERVER_NAME.to_owned()])?.self_signed(&signer)?.der().clone();
 
     let secret = signer.key.to_pkcs8_der().map_err(|_| TlsError::PrivateKey)?;
     Ok((certificate, PrivateKeyDer::Pkcs8(secret.as_bytes().to_vec().into())))
@@ -273,17 +291,12 @@ fn provider(groups: &[&'static dyn SupportedKxGroup]) -> Result<Arc<CryptoProvid
     }))
 }
 
-fn finish_server(
-    identity: &Identity,
-    builder: ConfigBuilder<ServerConfig, WantsServerCert>,
-) -> Result<Arc<ServerConfig>, TlsError> {
-    let (certificate, key) = certificate(identity)?;
-    let mut config = builder.with_single_cert(vec![certificate], key)?;
+fn finish_server(mut config: ServerConfig) -> Arc<ServerConfig> {
     config.alpn_protocols = vec![ALPN_H2.to_vec()];
     config.send_tls13_tickets = 0;
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.max_early_data_size = 0;
-    Ok(Arc::new(config))
+    Arc::new(config)
 }
 
 fn client_builder(
@@ -311,7 +324,8 @@ pub fn peer_server_config(identity: &Identity, allowed: Allowed) -> Result<Arc<S
     let builder = ServerConfig::builder_with_provider(provider(BETWEEN_NODES)?)
         .with_protocol_versions(&[&TLS13])?
         .with_client_cert_verifier(Arc::new(PinnedKeys::new(allowed)?));
-    finish_server(identity, builder)
+    let (certificate, key) = certificate(identity)?;
+    Ok(finish_server(builder.with_single_cert(vec![certificate], key)?))
 }
 
 /// What a node shows to the nodes that it connects to, also to ones that it comes to know later.
@@ -353,10 +367,10 @@ pub fn peer_client_config(identity: &Identity, expected: PublicKey) -> Result<Ar
 /// # Errors
 /// [`TlsError`] when the certificate or the configuration cannot be made.
 pub fn client_server_config(identity: &Identity) -> Result<Arc<ServerConfig>, TlsError> {
-    let builder = ServerConfig::builder_with_provider(provider(TO_CLIENTS)?)
-        .with_protocol_versions(&[&TLS13])?
-        .with_no_client_auth();
-    finish_server(identity, builder)
+    let provider = provider(FROM_CLIENTS)?;
+    let certificates = Arc::new(Certificates::new(identity, &provider)?);
+    let builder = ServerConfig::builder_with_provider(provider).with_protocol_versions(&[&TLS13])?;
+    Ok(finish_server(builder.with_no_client_auth().with_cert_resolver(certificates)))
 }
 
 /// For a client: the server must be one of the allowed nodes.

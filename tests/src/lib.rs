@@ -114,7 +114,7 @@ pub fn say(line: &str) {
 /// A test, or a part of one, that this machine has not the means for.
 ///
 /// # Panics
-/// When `SYMBOLON_REQUIRE` names the means: `docker`, `disk` (file systems can be mounted), `clock` (libfaketime), `interop` (sshd, PyJWT).
+/// When `SYMBOLON_REQUIRE` names the means: `docker`, `disk` (file systems can be mounted), `clock` (libfaketime), `interop` (sshd, PyJWT, grpcio).
 #[track_caller]
 pub fn skip(means: &str, test: &str, why: &str) {
     let required = std::env::var("SYMBOLON_REQUIRE").is_ok_and(|names| names.contains(means));

@@ -6,6 +6,7 @@ use clap::Subcommand;
 use symbolon_client::{Client, Error, Upgrade};
 use symbolon_protocol::error::{Detail, ErrorCode};
 use symbolon_protocol::state::LACKING;
+use symbolon_rpc::tls::{MEMBER_NAME, trust_anchor};
 
 use super::context::{Context, DEADLINE};
 use super::member::Limit;
@@ -18,6 +19,11 @@ pub(crate) enum Command {
     Upgrade(Args),
     /// Set the cluster's time to this machine's: confirm a clock jump or downtime, or correct state time that is ahead
     SetTime(set_time::Args),
+    /// Print the CA certificates with which other gRPC libraries authenticate the nodes
+    ///
+    /// There is one for each current member. They stay valid across restarts; fetch them again after the membership
+    /// changes. Connect with the TLS server name `symbolon-member`.
+    Ca,
 }
 
 #[derive(Debug, clap::Args)]
@@ -31,10 +37,26 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(context: &Context, command: Command) -> Done {
-    let args = match command {
-        Command::Upgrade(args) => args,
-        Command::SetTime(args) => return set_time::run(context, &args).await,
-    };
+    match command {
+        Command::Upgrade(args) => run_upgrade(context, args).await,
+        Command::SetTime(args) => set_time::run(context, &args).await,
+        Command::Ca => print_ca(context).await,
+    }
+}
+
+async fn print_ca(context: &Context) -> Done {
+    let client = context.client(DEADLINE).await?;
+    // Follows the signed membership chain. The list itself is one node's claim.
+    client.list_members().await?;
+    let pem: Result<String, _> = client.members().members.values().map(|member| trust_anchor(&member.key)).collect();
+    let pem = pem.map_err(|error| Error::new(ErrorCode::Internal, error.to_string()))?;
+    if context.out.is_json() {
+        return context.out.json(&json::Authorities { pem, server_name: MEMBER_NAME });
+    }
+    context.out.raw(pem.as_bytes())
+}
+
+async fn run_upgrade(context: &Context, args: Args) -> Done {
     let client = context.client(DEADLINE).await?;
     let upgrade = upgrade(context, &client, &args).await?;
     if context.out.is_json() {

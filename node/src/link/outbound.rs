@@ -12,7 +12,7 @@ use symbolon_protocol::id::{ClusterId, NodeId};
 use symbolon_protocol::identity::Identity;
 use symbolon_rpc::v1::peer_client::PeerClient;
 use symbolon_rpc::v1::{Frame, Item};
-use symbolon_rpc::{serve, tls};
+use symbolon_rpc::{connect, tls};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
 use tokio_stream::wrappers::ReceiverStream;
@@ -24,6 +24,11 @@ use crate::core::consensus::boots::{Arrival, PeerBoots};
 use crate::core::lock;
 use crate::core::types::{Lane, LinkError, Transport};
 use crate::store::Store;
+
+/// For TCP and TLS: two round trips, and time for a lost packet.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
+/// For connecting and exchanging hellos, which the peer syncs to disk. Resolving the name has its own timeout.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(6);
 
 type Answer = oneshot::Sender<Result<Vec<u8>, LinkError>>;
 
@@ -64,6 +69,7 @@ struct Dialler<S> {
     arrival: Arrival,
     peer: NodeId,
     lane: Lane,
+    address: String,
     channel: Channel,
     up: Arc<AtomicBool>,
     /// Whether the last attempt failed because of a quarantine.
@@ -85,7 +91,7 @@ impl Links {
         let credentials = tls::PeerCredentials::new(identity)?;
         let dial = move |peer: NodeId, member: &Member, lane: Lane| -> Result<Wire, tls::TlsError> {
             let address = member.peer_address.clone();
-            let channel = serve::channel(address.clone(), credentials.to(member.key)?, Duration::from_secs(2));
+            let channel = connect::channel(address.clone(), credentials.to(member.key)?, CONNECT_TIMEOUT);
             let (up, quarantined) = (Arc::default(), Arc::default());
             let (calls, queue) = mpsc::channel(CALLS_OPEN);
             let dialler = Dialler {
@@ -94,6 +100,7 @@ impl Links {
                 arrival,
                 peer,
                 lane,
+                address: address.clone(),
                 channel,
                 up: Arc::clone(&up),
                 quarantined: Arc::clone(&quarantined),
@@ -158,9 +165,11 @@ impl<S: Store> Dialler<S> {
         let mut pause = Duration::from_millis(20);
         let mut told = false;
         loop {
+            // Outside the timeout below. The channel reuses the result, or reports the error.
+            let _ = connect::resolve(&self.address).await;
             // The library below fails on some headers that a peer may answer with: that ends the try and not this task.
             let opening = AssertUnwindSafe(self.open()).catch_unwind();
-            let opened = tokio::time::timeout(Duration::from_secs(3), opening).await;
+            let opened = tokio::time::timeout(OPEN_TIMEOUT, opening).await;
             let opened = opened.map(|opened| opened.unwrap_or_else(|_| Err("the answer cannot be read".to_owned())));
             let quarantined = matches!(&opened, Ok(Err(error)) if error.starts_with("quarantined"));
             self.quarantined.store(quarantined, Ordering::Relaxed);

@@ -11,7 +11,9 @@ use symbolon_protocol::request::{AsCommand, RequestBody, RequestSignature, Signa
 use symbolon_protocol::state::records;
 use symbolon_protocol::state::view::KeyView;
 use symbolon_protocol::wire::{Bytes, Wire, encode};
+use symbolon_rpc::anonymous::Account;
 use symbolon_rpc::convert::to_status;
+use symbolon_rpc::serve::PeerInfo;
 use symbolon_rpc::stream::{self, Replies};
 use symbolon_rpc::v1::symbolon_server::{Symbolon, SymbolonServer};
 use symbolon_rpc::v1::{
@@ -65,7 +67,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> ClientService<C, T, 
     /// Nobody who is not registered gets more.
     fn share(&self, body: &RequestBody<impl AsCommand>, messages: usize) -> Result<Option<Share<'_>>, Status> {
         let more = messages.min(limits::MESSAGES_PER_REQUEST) / 2;
-        if more > 0 && !matches!(records::client_of(&self.core.state_tables(), &body.client), Ok(Some(_))) {
+        if more > 0 && !self.is_registered(&body.client) {
             return Ok(None);
         }
         self.room
@@ -76,17 +78,37 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> ClientService<C, T, 
 
     /// The request of a call, with its share of the room: also a read may wait for a majority. Its signature is to be verified before
     /// anything is waited for.
-    fn take(&self, call: Call) -> Result<(SignedRequest, Option<Share<'_>>), Status> {
-        let request = take_request(call)?;
+    fn take(&self, call: Request<Call>) -> Result<(SignedRequest, Option<Share<'_>>), Status> {
+        let account = account_of(&call);
+        let request = take_request(call.into_inner())?;
+        self.authenticate(&account, &request);
         let share = request.unverified_body().map_or(Ok(None), |body| self.share(&body, 0))?;
         Ok((request, share))
     }
 
-    async fn signatures(&self, call: SignCall) -> Result<SignReply, Status> {
+    fn is_registered(&self, client: &PublicKey) -> bool {
+        matches!(records::client_of(&self.core.state_tables(), client), Ok(Some(_)))
+    }
+
+    /// Lifts the limits of an anonymous connection if this is a valid request of a registered client.
+    fn authenticate(&self, account: &Account, request: &SignedRequest) {
+        // The cheap check comes first, so that strangers cause no second verification.
+        if account.is_anonymous()
+            && request.signatures.first().is_some_and(|first| self.is_registered(&first.signer))
+            && let Ok(verified) = request.verify_command(&self.core.cluster())
+            && self.is_registered(&verified.body().client)
+            && verified.check_time(self.core.clock_ms()).is_ok()
+        {
+            account.authenticate();
+        }
+    }
+
+    async fn signatures(&self, account: &Account, call: SignCall) -> Result<SignReply, Status> {
         let SignCall { call, messages, known_certificate } = call;
         // Where there is no room, nothing is verified. And a request has no place while it waits for that: anybody can name a client.
         drop(self.enter()?);
         let request = take_request(call.unwrap_or_default())?;
+        self.authenticate(account, &request);
         let verified = self.core.coordinator().verify_arrival(&request).await;
         let place = self.enter()?;
         let verified = verified.or_else(|refusal| self.note(&place, "sign", &request, Err(refusal)))?;
@@ -143,6 +165,10 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> ClientService<C, T, 
     }
 }
 
+fn account_of<T>(request: &Request<T>) -> Account {
+    request.extensions().get::<PeerInfo>().map(|info| info.account.clone()).unwrap_or_default()
+}
+
 fn take_request(call: Call) -> Result<SignedRequest, Status> {
     let bad = |what: &str| to_status(&Refusal::new(ErrorCode::InvalidArgument, what));
     if call.body.len() > limits::REQUEST_BODY_BYTES {
@@ -195,7 +221,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Symbolon for ClientS
 
     async fn order(&self, request: Request<Call>) -> Result<Response<OrderReply>, Status> {
         let place = self.enter()?;
-        let (request, _share) = self.take(request.into_inner())?;
+        let (request, _share) = self.take(request)?;
         let ordered = self.note(&place, "order", &request, self.core.order_request(request.clone()).await)?;
         Ok(Response::new(OrderReply {
             index: ordered.index,
@@ -206,27 +232,27 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Symbolon for ClientS
     }
 
     async fn sign(&self, request: Request<SignCall>) -> Result<Response<SignReply>, Status> {
-        self.signatures(request.into_inner()).await.map(Response::new)
+        self.signatures(&account_of(&request), request.into_inner()).await.map(Response::new)
     }
 
     type SignStreamStream = Replies;
 
     async fn sign_stream(&self, request: Request<Streaming<NumberedCall>>) -> Result<Response<Replies>, Status> {
         let service = Arc::new(Self { core: self.core.clone(), room: Arc::clone(&self.room) });
+        let account = account_of(&request);
         stream::answer(request, move |call| {
-            let service = Arc::clone(&service);
-            async move { service.signatures(call).await }
+            let (service, account) = (Arc::clone(&service), account.clone());
+            async move { service.signatures(&account, call).await }
         })
     }
 
     async fn show_key(&self, request: Request<Call>) -> Result<Response<KeyReply>, Status> {
         let place = self.enter()?;
-        let call = request.into_inner();
         // Whoever waits takes a place from others: only while there are enough.
         let has_room = self.room.free() >= ROOM_TO_WAIT;
-        let patience = if has_room { call.patience_ms.min(limits::KEY_PATIENCE_MS) } else { 0 };
+        let patience = if has_room { request.get_ref().patience_ms.min(limits::KEY_PATIENCE_MS) } else { 0 };
         let patience = Duration::from_millis(patience.into());
-        let (request, _share) = self.take(call)?;
+        let (request, _share) = self.take(request)?;
         let (index, key) = self.note(&place, "show key", &request, self.core.show_key(&request, patience).await)?;
         Ok(Response::new(key_reply(index, &key, self.core.clock_ms())))
     }
@@ -234,7 +260,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Symbolon for ClientS
     async fn list_keys(&self, request: Request<Call>) -> Result<Response<ListKeysReply>, Status> {
         let place = self.enter()?;
         let signing_only = request.get_ref().signing_only;
-        let (request, _share) = self.take(request.into_inner())?;
+        let (request, _share) = self.take(request)?;
         let page = self.core.key_page(&request, signing_only).await;
         let (index, keys, next) = self.note(&place, "list keys", &request, page)?;
         Ok(Response::new(ListKeysReply {
@@ -247,7 +273,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Symbolon for ClientS
 
     async fn list_clients(&self, request: Request<Call>) -> Result<Response<ListClientsReply>, Status> {
         let place = self.enter()?;
-        let (request, _share) = self.take(request.into_inner())?;
+        let (request, _share) = self.take(request)?;
         let (index, clients, next) =
             self.note(&place, "list clients", &request, self.core.list_clients(&request).await)?;
         let clients = clients.iter().map(bytes_of).collect();
@@ -256,15 +282,15 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Symbolon for ClientS
 
     async fn query(&self, request: Request<QueryCall>) -> Result<Response<QueryReply>, Status> {
         let place = self.enter()?;
-        let QueryCall { call, attachment } = request.into_inner();
-        let (request, _share) = self.take(call.unwrap_or_default())?;
+        let attachment = request.get_ref().attachment.clone();
+        let (request, _share) = self.take(request.map(|query| query.call.unwrap_or_default()))?;
         let answer = self.note(&place, "query", &request, self.core.query(&request, &attachment).await)?;
         Ok(Response::new(QueryReply { answer: answer.into() }))
     }
 
     async fn list_operations(&self, request: Request<Call>) -> Result<Response<ListOperationsReply>, Status> {
         let place = self.enter()?;
-        let (request, _share) = self.take(request.into_inner())?;
+        let (request, _share) = self.take(request)?;
         let (index, operations, next) =
             self.note(&place, "list operations", &request, self.core.list_operations(&request).await)?;
         let operations = operations.iter().map(bytes_of).collect();
@@ -273,16 +299,15 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Symbolon for ClientS
 
     async fn list_members(&self, request: Request<Call>) -> Result<Response<ListMembersReply>, Status> {
         let place = self.enter()?;
-        let (request, _share) = self.take(request.into_inner())?;
+        let (request, _share) = self.take(request)?;
         let members = self.note(&place, "list members", &request, self.core.list_members(&request).await)?;
         Ok(Response::new(ListMembersReply { view: bytes_of(&members) }))
     }
 
     async fn status(&self, request: Request<Call>) -> Result<Response<StatusReply>, Status> {
         let place = self.enter()?;
-        let call = request.into_inner();
-        let with_keys = !call.without_keys;
-        let (request, _share) = self.take(call)?;
+        let with_keys = !request.get_ref().without_keys;
+        let (request, _share) = self.take(request)?;
         let status = self.note(&place, "status", &request, self.core.status(&request, with_keys).await)?;
         let lease = bytes_of(&self.core.lease_view());
         Ok(Response::new(StatusReply { status: bytes_of(&status), lease }))
@@ -290,7 +315,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Symbolon for ClientS
 
     async fn explain(&self, request: Request<Call>) -> Result<Response<ExplainReply>, Status> {
         let place = self.enter()?;
-        let (request, _share) = self.take(request.into_inner())?;
+        let (request, _share) = self.take(request)?;
         let records = self.note(&place, "explain", &request, self.core.explain(&request).await)?;
         let records = records.iter().map(bytes_of).collect();
         Ok(Response::new(ExplainReply { records, node: self.core.me().get().into() }))
@@ -298,37 +323,36 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Symbolon for ClientS
 
     async fn doctor(&self, request: Request<Call>) -> Result<Response<DoctorReply>, Status> {
         let place = self.enter()?;
-        let (request, _share) = self.take(request.into_inner())?;
+        let (request, _share) = self.take(request)?;
         let view = self.note(&place, "doctor", &request, self.core.doctor(&request).await)?;
         Ok(Response::new(DoctorReply { view: bytes_of(&view) }))
     }
 
     async fn read_policies(&self, request: Request<Call>) -> Result<Response<PoliciesReply>, Status> {
         let place = self.enter()?;
-        let call = request.into_inner();
-        let all_commands = call.all_commands;
-        let (request, _share) = self.take(call)?;
+        let all_commands = request.get_ref().all_commands;
+        let (request, _share) = self.take(request)?;
         let (index, answer) =
             self.note(&place, "read policies", &request, self.core.policies_answer(&request, all_commands).await)?;
         Ok(Response::new(PoliciesReply { index, answer: answer.into() }))
     }
     async fn audit(&self, request: Request<Call>) -> Result<Response<AuditReply>, Status> {
         let place = self.enter()?;
-        let (request, _share) = self.take(request.into_inner())?;
+        let (request, _share) = self.take(request)?;
         let answer = self.note(&place, "audit", &request, self.core.audit(&request).await)?;
         Ok(Response::new(AuditReply { answer: answer.into() }))
     }
 
     async fn show_blame(&self, request: Request<Call>) -> Result<Response<BlameReply>, Status> {
         let place = self.enter()?;
-        let (request, _share) = self.take(request.into_inner())?;
+        let (request, _share) = self.take(request)?;
         let proofs = self.note(&place, "show blame", &request, self.core.show_blame(&request).await)?;
         Ok(Response::new(BlameReply { proofs: bytes_of(&proofs) }))
     }
 
     async fn read_events(&self, request: Request<Call>) -> Result<Response<EventsReply>, Status> {
         let place = self.enter()?;
-        let (request, _share) = self.take(request.into_inner())?;
+        let (request, _share) = self.take(request)?;
         let page = self.note(&place, "read events", &request, self.core.read_events(&request).await)?;
         Ok(Response::new(EventsReply { page: bytes_of(&page) }))
     }

@@ -2,14 +2,17 @@
 
 use std::net::Ipv4Addr;
 
+use rustls::pki_types::ServerName;
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::identity::Identity;
 use tokio::io::AsyncReadExt as _;
-use tokio_stream::StreamExt as _;
+use tokio_rustls::{TlsConnector, client};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::*;
+use crate::connect::connect;
 use crate::convert::{from_status, to_status};
+use crate::tls::SERVER_NAME;
 use crate::v1::peer_client::PeerClient;
 use crate::v1::peer_server::{Peer, PeerServer};
 use crate::v1::{Frame, PeerHello};
@@ -57,7 +60,7 @@ async fn shake_hands(tcp: TcpStream) -> io::Result<client::TlsStream<TcpStream>>
 
 async fn dial_as(number: u8, address: SocketAddr) -> io::Result<client::TlsStream<TcpStream>> {
     let config = tls::peer_client_config(&node(number), node(1).public()).unwrap();
-    connect(&address.to_string(), &TlsConnector::from(config)).await
+    connect(&address.to_string(), &TlsConnector::from(config), PATIENCE).await
 }
 
 async fn next(connections: &mut (impl Stream<Item = io::Result<Conn>> + Unpin)) -> Conn {
@@ -84,7 +87,7 @@ async fn a_silent_stranger_is_dropped_and_holds_up_nobody() {
 async fn a_failed_handshake_ends_nothing() {
     let (mut connections, address) = listen(limits(1, 1)).await;
     let config = tls::client_config(tls::only([node(2).public()])).unwrap();
-    assert!(connect(&address.to_string(), &TlsConnector::from(config)).await.is_err());
+    assert!(connect(&address.to_string(), &TlsConnector::from(config), PATIENCE).await.is_err());
     // Its slots come back a moment after the client has seen the failure.
     let client = tokio::spawn(async move {
         loop {

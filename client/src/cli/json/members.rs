@@ -109,3 +109,12 @@ impl From<&DepartedView> for DepartedEntry {
         }
     }
 }
+
+/// `cluster ca`.
+#[derive(Debug, Serialize)]
+pub(crate) struct Authorities {
+    /// One CA certificate per member.
+    pub(crate) pem: String,
+    /// The TLS server name to connect with.
+    pub(crate) server_name: &'static str,
+}

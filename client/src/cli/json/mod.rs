@@ -40,7 +40,7 @@ pub(crate) use errors::{ErrorDocument, ErrorRow};
 pub(crate) use events::{Event, EventKinds, EventVerified, Events};
 pub(crate) use issued::{Document, Issued};
 pub(crate) use keys::{Changed, Enforcement, Exported, Key, Keys, Made, Planned, Rotations, VersionState};
-pub(crate) use members::{MemberChanged, Members};
+pub(crate) use members::{Authorities, MemberChanged, Members};
 pub(crate) use payload::Payload;
 pub(crate) use policies::{
     AccessChanged, BuiltInPolicy, Decided, Expectations, Groups, Missed, Policies, Policy, WhoMay,
