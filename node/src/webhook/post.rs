@@ -1,4 +1,4 @@
-//! One HTTP request: nothing is followed, and of the answer only the status is read.
+//! One HTTP request: redirects are not followed, and the body of the response is not read.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -6,17 +6,19 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use hyper::client::conn::http1;
-use hyper::header::{CONNECTION, CONTENT_TYPE, HOST, USER_AGENT};
+use hyper::header::{CONNECTION, CONTENT_TYPE, HOST, RETRY_AFTER, USER_AGENT};
+use hyper::http::uri::Authority;
 use hyper::{Request, Uri};
 use hyper_util::rt::TokioIo;
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::version::TLS13;
+use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, RootCertStore};
 use symbolon_files::{input, text};
+use symbolon_rpc::connect::race;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
+use tokio::net::lookup_host;
 use tokio_rustls::TlsConnector;
 
 /// Where systems keep the certification authorities that they trust.
@@ -36,6 +38,15 @@ pub struct Receiver {
     path: String,
     /// None in the clear.
     tls: Option<(TlsConnector, ServerName<'static>)>,
+}
+
+/// What is read of a response.
+#[derive(Debug)]
+pub struct Reply {
+    /// The status code.
+    pub status: u16,
+    /// The `Retry-After` header.
+    pub retry_after: Option<String>,
 }
 
 impl fmt::Debug for Receiver {
@@ -71,12 +82,13 @@ impl Receiver {
         } else {
             None
         };
-        let port = authority.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
-        let path = uri.path_and_query().map_or("/", |path| path.as_str()).to_owned();
+        let port = port(authority)?.unwrap_or(if is_tls { 443 } else { 80 });
+        // Unlike `path_and_query`, `path` is never empty.
+        let path = uri.query().map_or_else(|| uri.path().to_owned(), |query| format!("{}?{query}", uri.path()));
         Ok(Self { address: (host, port), host: authority.as_str().to_owned(), path, tls })
     }
 
-    /// Sends a body; the status of the answer. The caller sets the deadline.
+    /// Sends a body. The caller sets the timeout.
     ///
     /// # Errors
     /// Why there is no answer.
@@ -84,7 +96,7 @@ impl Receiver {
         &self,
         headers: impl Iterator<Item = (&'static str, String)>,
         body: String,
-    ) -> Result<u16, String> {
+    ) -> Result<Reply, String> {
         let mut request = Request::post(&self.path)
             .header(HOST, &self.host)
             .header(CONTENT_TYPE, "application/json")
@@ -94,11 +106,11 @@ impl Receiver {
             request = request.header(name, value);
         }
         let request = request.body(body).map_err(|error| error.to_string())?;
-        let stream = TcpStream::connect((self.address.0.as_str(), self.address.1)).await;
+        let stream = async { race(lookup_host(self.address.clone()).await?.collect()).await }.await;
         let stream = stream.map_err(|error| format!("the receiver cannot be reached: {error}"))?;
         match &self.tls {
             Some((connector, name)) => {
-                let stream = connector.connect(name.clone(), stream).await.map_err(|error| format!("TLS: {error}"))?;
+                let stream = connector.connect(name.clone(), stream).await.map_err(|error| tls_failure(&error))?;
                 exchange(stream, request).await
             }
             None => exchange(stream, request).await,
@@ -106,7 +118,7 @@ impl Receiver {
     }
 }
 
-async fn exchange<S>(stream: S, request: Request<String>) -> Result<u16, String>
+async fn exchange<S>(stream: S, request: Request<String>) -> Result<Reply, String>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
@@ -116,7 +128,28 @@ where
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn(connection);
     let answer = sender.send_request(request).await.map_err(|error| format!("no answer: {error}"))?;
-    Ok(answer.status().as_u16())
+    let retry_after = answer.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok()).map(str::to_owned);
+    Ok(Reply { status: answer.status().as_u16(), retry_after })
+}
+
+/// The port, if one is given. `Authority::port` takes an invalid one for none.
+fn port(authority: &Authority) -> Result<Option<u16>, String> {
+    let digits = match authority.as_str().strip_prefix(authority.host()) {
+        Some("" | ":") => return Ok(None),
+        rest => rest.and_then(|rest| rest.strip_prefix(':')),
+    };
+    let port = digits.and_then(|digits| digits.parse().ok()).filter(|port| *port != 0);
+    port.map(Some).ok_or_else(|| "the port in the URL must be a number from 1 to 65535".to_owned())
+}
+
+fn tls_failure(error: &std::io::Error) -> String {
+    // rustls passes this error of its verifier on as an opaque value.
+    if format!("{error:?}").contains("CaUsedAsEndEntity") {
+        return "TLS: the receiver's certificate is a CA certificate; create it with \
+                `openssl req -x509 -addext basicConstraints=critical,CA:FALSE`"
+            .to_owned();
+    }
+    format!("TLS: {error}")
 }
 
 fn is_loopback(host: &str) -> bool {
@@ -145,6 +178,6 @@ fn tls_config(authorities: Option<&Path>) -> Result<ClientConfig, String> {
         return Err(named("there is no certification authority in it".to_owned()));
     }
     let config = ClientConfig::builder_with_provider(Arc::new(default_provider()));
-    let config = config.with_protocol_versions(&[&TLS13]).map_err(|error| error.to_string())?;
+    let config = config.with_protocol_versions(&[&TLS13, &TLS12]).map_err(|error| error.to_string())?;
     Ok(config.with_root_certificates(roots).with_no_client_auth())
 }
