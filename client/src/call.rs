@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use rand_core::{OsRng, RngCore as _};
+use symbolon_protocol::certainty::Certainty;
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::readiness::CAUSE;
@@ -11,13 +12,11 @@ use symbolon_rpc::{convert, v1};
 use crate::client::Client;
 use crate::error::Error;
 use crate::link::Link;
+use crate::load::SLOW;
 use crate::request::Prepared;
-use crate::retry::{Attempts, Round};
+use crate::retry::{Attempts, Round, leaves_outcome_open};
 use crate::rpc::Rpc;
 use crate::trust::{is_incomplete, is_newer};
-
-/// A node that fails to answer after this long is reported.
-const SLOW: Duration = Duration::from_secs(1);
 
 impl Client {
     /// Sends the same call to one node after another, until `check` accepts a reply or the deadline passes.
@@ -28,6 +27,7 @@ impl Client {
     ) -> Result<T, Refusal> {
         self.catch_up().await?;
         let (mut failover, mut rediscovered) = (Failover::new(self), false);
+        failover.attempts.changes_state = R::CHANGES_STATE;
         loop {
             match failover.round(&rpc, &check).await {
                 // All known members may have been replaced.
@@ -36,7 +36,8 @@ impl Client {
                     if !self.rediscover().await {
                         return Err(refusal);
                     }
-                    failover = Failover::new(self);
+                    failover.order = self.link_order();
+                    failover.attempts.restart(Instant::now(), failover.order.len());
                 }
                 Some(result) => return result,
                 None => {}
@@ -52,6 +53,32 @@ impl Client {
         check: impl Fn(R::Reply) -> Result<T, Refusal> + Send + Sync,
     ) -> Result<T, Error> {
         self.call(method(request.call), check).await.map_err(|refusal| Error::from(refusal).of_request(request.id))
+    }
+
+    /// Sends a call to one node, once. Marks a failure after which a change may take effect.
+    pub(crate) async fn attempt<R: Rpc>(&self, link: &Link, rpc: &R, budget: Duration) -> Result<R::Reply, Refusal> {
+        let (open, mut sent) = (link.begin(), false);
+        let exchange = async {
+            link.handshake(&self.trust().cluster()).await?;
+            sent = true;
+            rpc.send(link, budget).await.map_err(|status| {
+                sent = !convert::was_never_sent(&status);
+                convert::from_status(&status)
+            })
+        };
+        let result = tokio::time::timeout(budget, exchange).await.unwrap_or_else(|_| {
+            let message = format!("no answer within {:.1} s", budget.as_secs_f64());
+            Err(Refusal::new(ErrorCode::DeadlineExceeded, message))
+        });
+        match result.as_ref().map_err(|refusal| refusal.code) {
+            Err(ErrorCode::Unreachable) => link.reset(),
+            Err(ErrorCode::DeadlineExceeded) => {}
+            _ => open.answered(),
+        }
+        result.map_err(|refusal| {
+            let is_open = R::CHANGES_STATE && sent && leaves_outcome_open(&refusal);
+            if is_open { Certainty::Unknown.mark(refusal) } else { refusal }
+        })
     }
 }
 
@@ -95,8 +122,11 @@ impl<'a> Failover<'a> {
         check: impl Fn(R::Reply) -> Result<T, Refusal> + Send + Sync,
     ) -> Option<Result<T, Refusal>> {
         let client = self.client;
+        let links = client.links();
+        // The sort is stable, so the preferred order holds among the nodes that are ready.
+        self.order.sort_by_cached_key(|index| links.get(*index).map(|link| link.rank()));
         for &index in &self.order {
-            let Some(link) = client.links().get(index).cloned() else { continue };
+            let Some(link) = links.get(index).cloned() else { continue };
             let Some(budget) = self.attempts.budget(Instant::now()) else { return Some(Err(self.attempts.give_up())) };
             let asked = Instant::now();
             let refusal = match self.try_node(&link, rpc, budget, &check).await {
@@ -140,18 +170,24 @@ impl<'a> Failover<'a> {
         check: impl Fn(R::Reply) -> Result<T, Refusal>,
     ) -> Result<T, Refusal> {
         let reply = self.client.attempt(link, rpc, budget).await?;
-        match check(reply.clone()) {
-            Err(refusal) if is_newer(&refusal) => {
-                self.client.follow_at(link, budget).await?;
-                check(reply)
-            }
+        let checked = match check(reply.clone()) {
+            Err(refusal) if is_newer(&refusal) => self.client.follow_at(link, budget).await.and_then(|_| check(reply)),
             checked => checked,
-        }
+        };
+        // A node that replies to a change claims to have committed it, whatever is wrong with the reply.
+        checked.map_err(|refusal| {
+            let is_open = R::CHANGES_STATE && Certainty::of(&refusal).is_none();
+            if is_open { Certainty::Unknown.mark(refusal) } else { refusal }
+        })
     }
 
     /// Truncates a refusal and adds what only the client knows: who sent it, and the clock offset.
     fn annotate(&self, link: &Link, refusal: Refusal) -> Refusal {
-        let refusal = convert::bounded(refusal);
+        // Truncation can drop the details, and the certainty with them.
+        let refusal = match (Certainty::of(&refusal), convert::bounded(refusal)) {
+            (Some(certainty), refusal) => certainty.mark(refusal),
+            (None, refusal) => refusal,
+        };
         match refusal.code {
             ErrorCode::BadCertificate => refusal.with("node", Detail::Text(link.name(self.client.trust()))),
             ErrorCode::RequestExpired | ErrorCode::RequestNotYetValid => match link.ahead_ms() {

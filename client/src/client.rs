@@ -11,10 +11,9 @@ use rand_core::{OsRng, RngCore as _};
 use symbolon_files::input::read_lines;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::genesis::{Genesis, Member};
-use symbolon_protocol::id::NodeId;
+use symbolon_protocol::id::{NodeId, RequestId};
 use symbolon_protocol::identity::{Identity, PublicKey};
 use symbolon_protocol::limits;
-use symbolon_rpc::convert;
 use symbolon_rpc::serve::STREAMED;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -22,7 +21,6 @@ use crate::error::Error;
 use crate::factor::SecondFactor;
 use crate::key_cache::KeyCache;
 use crate::link::Link;
-use crate::rpc::Rpc;
 use crate::trust::Trust;
 use crate::{keyfile, lock};
 
@@ -110,6 +108,7 @@ struct Shared {
     keys: KeyCache,
     /// Limits concurrent signing requests.
     signing: Semaphore,
+    committed: Mutex<Option<RequestId>>,
 }
 
 /// A client of one cluster. Calls may run at the same time, also on handles that share its connections
@@ -150,7 +149,16 @@ impl Client {
         let links = endpoints.into_iter().map(|address| Link::new(address, &trust).map(Arc::new));
         let links = Mutex::new(Arc::new(links.collect::<Result<Vec<_>, Error>>()?));
         let Config { identity, second_factor, report, .. } = config;
-        let shared = Shared { trust, identity, second_factor, links, report, keys: KeyCache::default(), signing };
+        let shared = Shared {
+            trust,
+            identity,
+            second_factor,
+            links,
+            report,
+            keys: KeyCache::default(),
+            signing,
+            committed: Mutex::default(),
+        };
         let (shared, preferred) = (Arc::new(shared), Arc::new(AtomicUsize::new(first)));
         let client = Self { shared, preferred, deadline: config.deadline, context: Arc::new(config.context) };
         client.add_links();
@@ -215,6 +223,14 @@ impl Client {
     pub fn deadline(&self) -> Duration {
         self.deadline
     }
+    /// The last change that any handle of this client saw committed. See [`Error::after_commit`].
+    #[must_use]
+    pub fn last_committed(&self) -> Option<RequestId> {
+        *lock(&self.shared.committed)
+    }
+    pub(crate) fn note_committed(&self, request: RequestId) {
+        *lock(&self.shared.committed) = Some(request);
+    }
     /// Attributes of its requests.
     pub(crate) fn context(&self) -> &BTreeMap<String, String> {
         &self.context
@@ -259,22 +275,6 @@ impl Client {
         let permit = tokio::time::timeout(self.deadline / QUEUED, self.shared.signing.acquire()).await;
         let message = "this client asks for signatures faster than the cluster makes them";
         permit.ok().and_then(Result::ok).ok_or_else(|| Error::new(ErrorCode::Overloaded, message))
-    }
-
-    /// Sends a call to one node, once.
-    pub(crate) async fn attempt<R: Rpc>(&self, link: &Link, rpc: &R, budget: Duration) -> Result<R::Reply, Refusal> {
-        let exchange = async {
-            link.handshake(&self.trust().cluster()).await?;
-            rpc.send(link, budget).await.map_err(|status| convert::from_status(&status))
-        };
-        let result = tokio::time::timeout(budget, exchange).await.unwrap_or_else(|_| {
-            let message = format!("no answer within {:.1} s", budget.as_secs_f64());
-            Err(Refusal::new(ErrorCode::DeadlineExceeded, message))
-        });
-        if result.as_ref().is_err_and(|refusal| refusal.code == ErrorCode::Unreachable) {
-            link.reset();
-        }
-        result
     }
 }
 

@@ -14,7 +14,7 @@ use crate::rpc::ListMembers;
 use crate::trust::read;
 
 /// Timeout for an endpoint that may no longer be a member.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 
 impl Client {
     /// Verifies and follows the membership changes in a reply. Also returns how many were new.
@@ -57,11 +57,10 @@ impl Client {
 
     /// Asks every endpoint for changes, whatever its identity. Returns whether any were new.
     pub(crate) async fn rediscover(&self) -> bool {
-        let mut learned = false;
-        for link in self.links().iter() {
-            let Ok(anybody) = Link::to_anybody(link.address().to_owned()) else { continue };
-            learned |= self.follow_at(&anybody, PROBE_TIMEOUT).await.is_ok_and(|taken| taken > 0);
-        }
-        learned
+        let links: Vec<Link> =
+            self.links().iter().filter_map(|link| Link::to_anybody(link.address().to_owned()).ok()).collect();
+        let known = self.trust().membership().version;
+        futures::future::join_all(links.iter().map(|link| self.follow_at(link, PROBE_TIMEOUT))).await;
+        self.trust().membership().version > known
     }
 }

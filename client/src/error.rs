@@ -6,11 +6,16 @@ use std::io;
 use std::path::Path;
 
 use symbolon_files::secret::show_path;
+use symbolon_protocol::certainty::Certainty;
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::id::{Digest, RequestId};
 
 /// The detail of an error that names what waits for approvals.
 const PROPOSAL: &str = "proposal";
+
+const UNKNOWN_HINT: &str =
+    "the request may still take effect: look before you repeat it (`symbolon key show`, `client list`, `member list`)";
+const COMMITTED_HINT: &str = "the change stays in effect: do not repeat it before you have checked the current state";
 
 /// That the cluster keeps a request until others have approved it.
 pub(crate) fn waits(proposal: Digest) -> Refusal {
@@ -70,7 +75,13 @@ impl Error {
     /// What to do next.
     #[must_use]
     pub fn hint(&self) -> &str {
-        self.hint.as_deref().unwrap_or(self.code().row().hint)
+        match (Certainty::of(&self.refusal), &self.hint) {
+            // Any other advice assumes that the request failed.
+            (Some(Certainty::Unknown), _) => UNKNOWN_HINT,
+            (_, Some(hint)) => hint,
+            (Some(Certainty::Committed), None) => COMMITTED_HINT,
+            _ => self.code().row().hint,
+        }
     }
     /// The same, to be put in this side's words.
     pub(crate) fn details_mut(&mut self) -> &mut BTreeMap<String, Detail> {
@@ -85,6 +96,22 @@ impl Error {
     #[must_use]
     pub fn request_id(&self) -> Option<RequestId> {
         self.request
+    }
+    /// Whether a change may be in effect despite this error, now or later: its outcome is unknown, or it was committed
+    /// and a later step failed. The detail `outcome` says which. Check the state before you repeat such a call.
+    #[must_use]
+    pub fn may_take_effect(&self) -> bool {
+        matches!(Certainty::of(&self.refusal), Some(Certainty::Unknown | Certainty::Committed))
+    }
+    /// As the error of a step that followed the commit of `request`. No effect if [`Error::may_take_effect`] already.
+    #[must_use]
+    pub fn after_commit(self, request: RequestId) -> Self {
+        if self.may_take_effect() {
+            return self;
+        }
+        let message = format!("{}; request {request} was committed before this error", self.refusal.message);
+        let refusal = Certainty::Committed.mark(Refusal { message, ..self.refusal });
+        Self { refusal, request: self.request.or(Some(request)), hint: self.hint }
     }
     /// Whether the same call may succeed later without a change.
     #[must_use]

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use symbolon_protocol::certainty::Certainty;
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::id::{KeyId, KeyVersion, Name, NodeId, RequestId};
 use symbolon_protocol::lifecycle::KeyState;
@@ -258,7 +259,7 @@ impl Client {
         let ordered = self.order(prepared, new_key, Some(name)).await;
         let ordered = ordered.map_err(|error| if may_degrade { degraded::suggest(error) } else { error })?;
         self.key_cache().remove(name);
-        let created = self.generated(name, ordered, started).await.map_err(|error| error.of_request(id));
+        let created = self.generated(name, ordered, id, started).await;
         created.map(|(key, version)| Created { key, version, request_id: id, enforcement: None })
     }
 
@@ -275,7 +276,7 @@ impl Client {
         let mut ordered = self.order(prepared, Some(key), Some(name)).await.map_err(degraded::suggest)?;
         self.key_cache().remove(name);
         let enforcement = ordered.enforcement.take();
-        let created = self.generated(name, ordered, started).await.map_err(|error| error.of_request(id));
+        let created = self.generated(name, ordered, id, started).await;
         created.map(|(key, version)| Created { key, version, request_id: id, enforcement })
     }
 
@@ -357,7 +358,7 @@ impl Client {
     ) -> Result<Ordered, Error> {
         let started = Instant::now();
         let check = |reply: v1::OrderReply| {
-            let outcome = check_outcome(read("outcome", &reply.outcome)?, key, prepared.proposal)?;
+            let outcome = check_outcome(read("outcome", &reply.outcome)?, key, prepared.proposal).map_err(recorded)?;
             let key = match (name, reply.key) {
                 (Some(name), Some(key)) => Some(check_reply(self.trust(), name, key)?),
                 _ => None,
@@ -369,7 +370,8 @@ impl Client {
             Ok(Ordered { index: reply.index, outcome, key, enforcement })
         };
         let first = self.call(Order(prepared.call.clone()), check).await;
-        let mut ordered = first.map_err(|refusal| uncertain(refusal, prepared.id))?;
+        let mut ordered = first.map_err(|refusal| Error::from(refusal).of_request(prepared.id))?;
+        self.note_committed(prepared.id);
         while ordered.enforcement.as_ref().is_some_and(Enforcement::is_open) {
             let left = self.deadline().saturating_sub(started.elapsed() + ENFORCE_AGAIN);
             if left < ENFORCE_AGAIN {
@@ -390,9 +392,10 @@ impl Client {
         &self,
         name: &Name,
         outcome: Outcome,
+        request: RequestId,
         started: Instant,
     ) -> Result<(VerifiedKey, KeyVersion), Error> {
-        self.generated(name, Ordered { index: 0, outcome, key: None, enforcement: None }, started).await
+        self.generated(name, Ordered { index: 0, outcome, key: None, enforcement: None }, request, started).await
     }
 
     /// Waits until the version that an ordered request asked for is certified.
@@ -400,16 +403,18 @@ impl Client {
         &self,
         name: &Name,
         ordered: Ordered,
+        request: RequestId,
         started: Instant,
     ) -> Result<(VerifiedKey, KeyVersion), Error> {
+        let unfinished = |error: Error| error.of_request(request).after_commit(request);
         let (Outcome::Generating { key, version } | Outcome::Activated { key, version, .. }) = ordered.outcome else {
             let message = format!("a new version was asked for, the outcome is {:?}", ordered.outcome);
-            return Err(Error::new(ErrorCode::Internal, message));
+            return Err(unfinished(Error::new(ErrorCode::Internal, message)));
         };
         let mut seen = ordered.key;
         loop {
             if let Some(found) = seen.filter(|found| found.view.id == key)
-                && is_certified(&found, version, self.trust())?
+                && is_certified(&found, version, self.trust()).map_err(|error| error.of_request(request))?
             {
                 return Ok((found, version));
             }
@@ -417,25 +422,22 @@ impl Client {
             if left.is_zero() {
                 let message = format!("version {version} of key `{name}` is not certified yet");
                 let hint = "it may still come about: `symbolon key show` says so";
-                return Err(Error::new(ErrorCode::DeadlineExceeded, message).with_hint(hint));
+                return Err(unfinished(Error::new(ErrorCode::DeadlineExceeded, message).with_hint(hint)));
             }
             tokio::time::sleep(LOOK.min(left)).await;
             seen = match self.with_deadline(left).peek_settled(name).await {
                 Ok(found) => Some(found),
                 // The node that is asked may not have applied the request yet.
                 Err(error) if error.code() == ErrorCode::NotFound || error.is_retryable() => None,
-                Err(error) => return Err(error),
+                Err(error) => return Err(unfinished(error)),
             };
         }
     }
 }
 
-/// An ordered request whose answer did not come may be in the log all the same.
-fn uncertain(refusal: Refusal, request: RequestId) -> Error {
-    let late = refusal.code == ErrorCode::DeadlineExceeded;
-    let error = Error::from(refusal).of_request(request);
-    let hint = "the request may still take effect: look before you repeat it (`symbolon key show`, `client list`)";
-    if late { error.with_hint(hint) } else { error }
+/// Marks a refusal that a reply gave as the outcome of the request.
+fn recorded(refusal: Refusal) -> Refusal {
+    if refusal.code == ErrorCode::BadCertificate { refusal } else { Certainty::Recorded.mark(refusal) }
 }
 
 pub(crate) fn selector(version: Option<KeyVersion>, default: VersionSelector) -> VersionSelector {

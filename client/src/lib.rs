@@ -4,6 +4,7 @@
 //!   verified under the certified key before it is returned. A node that shows something else is reported and left.
 //! - Every call is one signed request. It goes to the next node, the same, until a node answers well or the deadline is over;
 //!   a refusal counts once a second node refuses as well (or there is no second one).
+//! - A change whose outcome is unknown is never reported as refused: see [`Error::may_take_effect`].
 //!
 //! ```no_run
 //! use std::time::Duration;
@@ -43,7 +44,7 @@ pub mod roster;
 pub mod trust;
 pub mod verify;
 
-// Each of these uses only those before it: `stub`, `pipeline`, `link`, `rpc`, `key_cache`, `client`, `request`, `discovery`,
+// Each of these uses only those before it: `stub`, `pipeline`, `load`, `link`, `rpc`, `key_cache`, `client`, `request`, `discovery`,
 // `retry`, `call`. The others add one area of the API each to `Client`.
 mod approvals;
 mod blame;
@@ -55,6 +56,7 @@ mod events;
 mod key_cache;
 mod keys;
 mod link;
+mod load;
 mod many;
 mod members;
 mod pipeline;

@@ -8,18 +8,20 @@ use symbolon_protocol::genesis::{Member, valid_address};
 use symbolon_protocol::id::{ClusterId, NodeId};
 use symbolon_protocol::identity::PublicKey;
 use symbolon_rpc::v1::HelloRequest;
-use symbolon_rpc::{PROTOCOL_VERSION_NEWEST, PROTOCOL_VERSION_OLDEST, convert, negotiate, serve, tls};
+use symbolon_rpc::{PROTOCOL_VERSION_NEWEST, PROTOCOL_VERSION_OLDEST, connect, convert, negotiate, tls};
 
 use crate::error::Error;
+use crate::load::{Load, OpenAttempt, Rank};
 use crate::pipeline::Pipeline;
 use crate::stub::{Stub, catch_panic};
 use crate::trust::Trust;
 use crate::{lock, now_ms};
 
-/// Name resolution, TCP and TLS together.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// For TCP and TLS: two round trips, and time for a lost packet. Resolving the name has its own timeout.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Longest reply, bytes: a page of keys with many versions, each with its certificate.
 const REPLY_BYTES: usize = 32 << 20;
+const HELLO: HelloRequest = HelloRequest { oldest: PROTOCOL_VERSION_OLDEST, newest: PROTOCOL_VERSION_NEWEST };
 
 /// An endpoint of the cluster.
 #[derive(Debug)]
@@ -31,6 +33,9 @@ pub(crate) struct Link {
     identity: Arc<Mutex<Option<PublicKey>>>,
     /// How far this machine's clock is ahead of the node's, milliseconds. None until the handshake is done.
     ahead_ms: Mutex<Option<i64>>,
+    /// Lets concurrent calls share one handshake.
+    greeting: tokio::sync::Mutex<()>,
+    load: Arc<Load>,
 }
 
 impl Link {
@@ -69,9 +74,17 @@ impl Link {
             allowed
         });
         let config = tls::client_config(allowed).map_err(|error| Error::new(ErrorCode::Internal, error.to_string()))?;
-        let channel = serve::channel(address.clone(), config, CONNECT_TIMEOUT);
+        let channel = connect::channel(address.clone(), config, CONNECT_TIMEOUT);
         let stub = Stub::new(channel).max_decoding_message_size(REPLY_BYTES);
-        Ok(Self { address, stub, pipeline: Mutex::new(None), identity, ahead_ms: Mutex::new(None) })
+        Ok(Self {
+            address,
+            stub,
+            pipeline: Mutex::new(None),
+            identity,
+            ahead_ms: Mutex::new(None),
+            greeting: tokio::sync::Mutex::default(),
+            load: Arc::default(),
+        })
     }
 
     /// Where it leads.
@@ -89,6 +102,21 @@ impl Link {
         let mut open = lock(&self.pipeline);
         open.take_if(|pipeline| pipeline.broken().is_some());
         Arc::clone(open.get_or_insert_with(|| Arc::new(Pipeline::open(self.stub()))))
+    }
+
+    /// Counts an attempt towards this endpoint's load.
+    pub(crate) fn begin(&self) -> OpenAttempt<'_> {
+        self.load.begin()
+    }
+
+    /// How well suited the endpoint is for another call. Probes a node that hangs.
+    pub(crate) fn rank(&self) -> Rank {
+        let rank = self.load.rank();
+        if rank == Rank::Hangs {
+            let mut stub = self.stub();
+            self.load.probe(async move { catch_panic(stub.hello(HELLO)).await.is_ok() });
+        }
+        rank
     }
 
     /// The member that answers here, as far as that is known.
@@ -124,10 +152,13 @@ impl Link {
         if lock(&self.ahead_ms).is_some() {
             return Ok(());
         }
-        let hello = HelloRequest { oldest: PROTOCOL_VERSION_OLDEST, newest: PROTOCOL_VERSION_NEWEST };
+        let _greeting = self.greeting.lock().await;
+        if lock(&self.ahead_ms).is_some() {
+            return Ok(());
+        }
         let before = now_ms();
         let reply =
-            catch_panic(self.stub().hello(hello)).await.map_err(|status| convert::from_status(&status))?.into_inner();
+            catch_panic(self.stub().hello(HELLO)).await.map_err(|status| convert::from_status(&status))?.into_inner();
         let here = before.midpoint(now_ms());
         if negotiate(reply.oldest, reply.newest).is_none() {
             let theirs =

@@ -11,16 +11,19 @@ use crate::stub::catch_panic;
 /// A call of the client service with its message.
 pub(crate) trait Rpc: Send + Sync {
     type Reply: Clone + Send;
+    /// Whether an attempt that gets no answer may have an effect all the same.
+    const CHANGES_STATE: bool = false;
     fn send(&self, link: &Link, budget: Duration) -> impl Future<Output = Result<Self::Reply, Status>> + Send;
 }
 
 macro_rules! rpcs {
-    ($($(#[$doc:meta])* $name:ident($message:ident) => $method:ident -> $reply:ident;)*) => {$(
+    ($($(#[$doc:meta])* $name:ident($message:ident) => $method:ident -> $reply:ident $(, changes_state = $changes:literal)?;)*) => {$(
         $(#[$doc])*
         pub(crate) struct $name(pub(crate) v1::$message);
 
         impl Rpc for $name {
             type Reply = v1::$reply;
+            $(const CHANGES_STATE: bool = $changes;)?
             async fn send(&self, link: &Link, budget: Duration) -> Result<v1::$reply, Status> {
                 let mut request = Request::new(self.0.clone());
                 // The node stops working for a client that has stopped waiting.
@@ -32,7 +35,7 @@ macro_rules! rpcs {
 }
 rpcs! {
     /// Something that changes state.
-    Order(Call) => order -> OrderReply;
+    Order(Call) => order -> OrderReply, changes_state = true;
     /// Threshold signatures, in a call of their own.
     SignAlone(SignCall) => sign -> SignReply;
     /// One key.

@@ -170,10 +170,12 @@ impl Client {
                     format!("the shares of version {} of key `{}` are still being moved", begun.version, begun.key);
                 let hint = "it goes on without you: `symbolon operation show KEY` tells how far it is";
                 let error = Error::new(ErrorCode::DeadlineExceeded, message).with_hint(hint);
-                return Err(error.of_request(begun.request_id));
+                return Err(error.after_commit(begun.request_id));
             }
             let asked = Instant::now();
             let shown = self.with_deadline(left).peek_settled(&begun.key).await;
+            // A failed read says nothing about the operation.
+            let shown = shown.map_err(|error| error.after_commit(begun.request_id));
             match shown.and_then(|key| look(&key, begun, self.trust())) {
                 Ok(Look::Done(shares)) => {
                     self.key_cache().remove(&begun.key);

@@ -23,6 +23,7 @@ pub mod audit;
 pub mod ballot;
 pub mod blame;
 pub mod ceremony;
+pub mod certainty;
 pub mod certificate;
 pub mod contribute;
 pub mod date;

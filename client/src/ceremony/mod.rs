@@ -102,7 +102,7 @@ impl Client {
                 Error::new(ErrorCode::Internal, "the plan was approved and the key is not made").of_request(request_id)
             );
         };
-        let (key, version) = self.wait_for(name, outcome, started).await?;
+        let (key, version) = self.wait_for(name, outcome, request_id, started).await?;
         Ok(Created { key, version, request_id, enforcement: None })
     }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use symbolon_client::{Client, Enforcement, Error, KeyChange, Name};
+use symbolon_protocol::certainty::Certainty;
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::fresh::Enforced;
 use symbolon_protocol::id::KeyVersion;
@@ -126,5 +127,5 @@ pub(crate) fn enforced(out: &Out, client: &Client, enforcement: Option<&Enforcem
     let message = format!("the change is committed, but nodes that have not received it may still act{without}");
     let hint = "bring the named nodes back or increase --timeout; enforcing any later change also enforces this one";
     let refusal = Refusal::new(ErrorCode::NoQuorum, message).with("missing", Detail::List(node_names(client, missing)));
-    Err(Error::from(refusal).with_hint(hint).into())
+    Err(Error::from(Certainty::Committed.mark(refusal)).with_hint(hint).into())
 }

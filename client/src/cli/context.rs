@@ -3,19 +3,19 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use symbolon_client::connection::Connection;
 use symbolon_client::profiles::Profiles;
 use symbolon_client::{Client, Error, Name, load_genesis};
-use symbolon_protocol::error::Refusal;
+use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::id::NodeId;
 use tokio::time::timeout;
 
 use super::Global;
-use super::out::{Done, Out};
+use super::out::{Done, Out, Stop};
 use super::outputs::Outputs;
 
 /// Deadline of most calls.
@@ -33,11 +33,13 @@ pub(crate) struct Context {
     /// An error here concerns only the commands that connect.
     connection: Result<Connection, Error>,
     global: Global,
+    /// The latest client of the command.
+    client: Mutex<Option<Client>>,
 }
 
 impl Context {
     pub(crate) fn new(connection: Result<Connection, Error>, global: Global) -> Self {
-        Self { out: Arc::new(Out::new(global.output)), connection, global }
+        Self { out: Arc::new(Out::new(global.output)), connection, global, client: Mutex::default() }
     }
 
     /// A client with this deadline, unless the user set one.
@@ -49,7 +51,21 @@ impl Context {
         config.report = Some(Arc::new(move |refusal: &Refusal| {
             out.warn(&format!("{}: {}; trying another node", refusal.code, refusal.message));
         }));
-        Ok(Client::connect(config).await?)
+        let client = Client::connect(config).await?;
+        *self.client.lock().unwrap_or_else(PoisonError::into_inner) = Some(client.with_deadline(client.deadline()));
+        Ok(client)
+    }
+
+    /// Makes the error of a command say so if the command has committed a change.
+    pub(crate) fn mention_commit(&self, stop: Stop) -> Stop {
+        let client = self.client.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(request) = client.as_ref().and_then(Client::last_committed) else { return stop };
+        match stop {
+            // The library knows best what became of the request itself.
+            Stop::Error(error) if error.request_id() != Some(request) => error.after_commit(request).into(),
+            Stop::Gone => Error::new(ErrorCode::LocalFile, "standard output was closed").after_commit(request).into(),
+            other => other,
+        }
     }
 
     /// Waits for a change that a majority of the nodes orders, and says so when that takes longer than it should.

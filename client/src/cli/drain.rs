@@ -58,7 +58,7 @@ impl Drain<'_> {
         let mut failed = Vec::new();
         for (key, version) in self.survey().await? {
             match self.move_version(&key, version).await {
-                Err(Stop::Error(error)) if concerns_one_key(error.code()) => {
+                Err(Stop::Error(error)) if concerns_one_key(error.code()) && !error.may_take_effect() => {
                     failed.push(format!("{}: {}", versioned(&key, version), error.message()));
                 }
                 done => done?,

@@ -166,10 +166,23 @@ async fn add(context: &Context, args: Add) -> Done {
     let entry = &args.entry;
     let enrolment = entry.enrolment(context)?;
     let client = context.client(DEADLINE).await?;
-    let change = client.add_member(entry.id, &enrolment, entry.role()).await?;
+    let change = match client.add_member(entry.id, &enrolment, entry.role()).await {
+        Err(error) if error.code() == ErrorCode::AlreadyExists => {
+            // An earlier run may have added the node and ended before it wrote the ticket.
+            let Ok(view) = client.list_members().await else { return Err(error.into()) };
+            if !view.members.iter().any(|one| one.id == entry.id && one.member.key == enrolment.member.key) {
+                return Err(error.into());
+            }
+            entry.give_ticket(context, &client, view.version).await?;
+            let hint = "this node is a member already; its ticket was written again (with -o json, only to --ticket)";
+            return Err(error.with_hint(hint).into());
+        }
+        added => added?,
+    };
     let name = enrolment.member.name.to_string();
     context.out.note(&format!("node {} ({name}) is a member: membership {}", entry.id, change.version));
-    let ticket = entry.give_ticket(context, &client, change.version).await?;
+    let ticket = entry.give_ticket(context, &client, change.version).await;
+    let ticket = ticket.map_err(|stop| stop.with_hint("run the same command again to get the ticket"))?;
     done(context, &client, &name, Some(&change), Some(ticket))
 }
 

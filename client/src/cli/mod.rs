@@ -122,7 +122,7 @@ enum Command {
     /// Add, remove, replace and list the nodes of the cluster
     #[command(subcommand)]
     Member(member::Command),
-    /// Upgrade the cluster's state version, or set its time
+    /// Upgrade the cluster's state version, set its time, or print its CA certificates
     #[command(subcommand)]
     Cluster(cluster::Command),
     /// Show one node's view of the members, leader and keys
@@ -199,7 +199,7 @@ pub(crate) fn main() -> ExitCode {
     let context = Context::new(args.global.connection.resolve(&matches), args.global);
     lint::warnings(&matches).iter().for_each(|warning| context.out.warn(warning));
     let result = run(&context, args.command);
-    context.out.finish(result.err())
+    context.out.finish(result.err().map(|stop| context.mention_commit(stop)))
 }
 
 /// The usage line shows what was given beside what is missing; common options come from the environment and are never missing.

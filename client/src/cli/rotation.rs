@@ -64,6 +64,8 @@ enum Step {
     Waiting(Digest),
     /// Nobody asked for it to sign again.
     Skipped(KeyState),
+    /// It may or may not get its new version; why that is not known.
+    Unknown(String),
     /// Why it was not rotated.
     Failed(String),
 }
@@ -76,6 +78,7 @@ impl Step {
             Self::Done(version) => ("done", Some(version.get()), None),
             Self::Waiting(proposal) => ("waiting", None, Some(format!("for approvals of {proposal}"))),
             Self::Skipped(state) => ("skipped", None, Some(state.to_string())),
+            Self::Unknown(reason) => ("pending", None, Some(reason.clone())),
             Self::Failed(reason) => ("failed", None, Some(reason.clone())),
         }
     }
@@ -130,7 +133,8 @@ async fn work(context: &Context, client: &Client, plan: &mut [(Name, Step)], set
         let done = rotate(context, client, name, settings).await;
         *step = done.unwrap_or_else(|error| {
             let hint = if error.code() == ErrorCode::RosterUnreachable { "; see --allow-degraded" } else { "" };
-            Step::Failed(format!("{}: {}{hint}", error.code(), error.message()))
+            let reason = format!("{}: {}{hint}", error.code(), error.message());
+            if error.may_take_effect() { Step::Unknown(reason) } else { Step::Failed(reason) }
         });
         let (state, _, reason) = step.told();
         let why = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
@@ -168,7 +172,7 @@ async fn rotate(
     }
     // Perhaps by this plan, before it was interrupted: another request would make one version too many.
     if let Some(made) = key.view.latest().filter(|version| version.state == KeyState::Pending) {
-        return Ok(Step::Failed(format!("version {} is being made", made.number)));
+        return Ok(Step::Unknown(format!("version {} is being made", made.number)));
     }
     let plan = client.plan_rotation(&key, &PlanOptions::default()).await?;
     let created = match rotate_key(client, name, plan, expires_ms, degraded).await {
@@ -209,7 +213,7 @@ fn finish(context: &Context, plan: &[(Name, Step)], before_ms: u64) -> Done {
         let waiting = if waiting > 0 { format!("{waiting} waiting for approvals, ") } else { String::new() };
         context.out.line(&format!("{done} done, {waiting}{failed} failed, {pending} pending, {skipped} skipped"))?;
     }
-    if failed == 0 {
+    if failed == 0 && !plan.iter().any(|(_, step)| matches!(step, Step::Unknown(_))) {
         return Ok(());
     }
     context.out.note(&format!("resume with --before {}: completed rotations are kept", parse::exact(before_ms)));

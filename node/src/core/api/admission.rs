@@ -111,6 +111,15 @@ impl<P: Platform> Admission<P> {
             }
         }
         // Charged last, so that a peer replaying refused requests cannot use up the client's quota.
+        self.charge(verified)
+    }
+
+    /// Whether a request that has its outcome may take another log entry.
+    pub(super) fn may_repeat(&self, request: &SignedRequest, verified: &VerifiedRequest<Command>) -> bool {
+        self.check_proposal(request, verified).and_then(|()| self.charge(verified)).is_ok()
+    }
+
+    fn charge(&self, verified: &VerifiedRequest<Command>) -> Result<(), Refusal> {
         lock(&self.proposal_rate).charge(verified.body().client, self.cx.boot_ms(), limits::CLIENT_ORDERS)
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use symbolon_protocol::certainty::Certainty;
 use symbolon_protocol::entry::Payload;
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::generate::FaultKind;
@@ -26,6 +27,8 @@ use crate::core::lock;
 use crate::core::types::Platform;
 
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(4);
+/// How long a refusal for an unreachable roster waits for an earlier attempt to be applied.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a client waits for a DKG, retries included, before it is told that the DKG is still running.
 const DKG_TIMEOUT: Duration = Duration::from_secs(50);
 
@@ -58,33 +61,90 @@ impl<P: Platform> Orders<P> {
     }
 
     /// Commits a request. For a new key version, also waits until it is certified or has failed.
+    ///
+    /// An error carries a [`Certainty`] unless this attempt provably changed nothing.
     pub(crate) async fn submit(&self, request: SignedRequest) -> Result<Ordered, Refusal> {
-        let verified = self.admission.admit(&request, Path::Ordered).await?.request;
-        let body = verified.body();
-        self.admission.admit_proposal(self.cx.me, &request, &verified).await?;
-        if let Err(refusal) = self.check_roster_reachable(body) {
-            self.usage.log_refusal(self.cx.me, &request, &verified, &refusal)?;
+        let verified = request.verify_command(&self.cx.cluster)?;
+        // What admission checks may have changed since the first attempt, even through the request itself.
+        let (index, outcome) = match self.admission.recorded_outcome(&verified)? {
+            Some(outcome) => (self.repeat(request, &verified).await, outcome),
+            None => match self.admit(&request, &verified).await {
+                Ok(()) => self.commit(request, &verified).await.map_err(|refusal| Certainty::Unknown.mark(refusal))?,
+                // Catching up may have applied an earlier attempt.
+                Err(refusal) => (self.applied_index(), self.admission.recorded_outcome(&verified)?.ok_or(refusal)?),
+            },
+        };
+        if let Outcome::Refused(refusal) = &outcome {
+            let refusal = lock(&self.messages).restore(&(verified.body().client, verified.body().request_id), refusal);
+            let is_recorded = self.admission.recorded_outcome(&verified)?.is_some();
+            return Err(if is_recorded { Certainty::Recorded.mark(refusal) } else { refusal });
+        }
+        self.complete(&verified, index, outcome).await.map_err(|refusal| match refusal.code {
+            ErrorCode::GenerationFailed => Certainty::Recorded.mark(refusal),
+            _ => Certainty::Committed.mark(refusal),
+        })
+    }
+
+    async fn admit(&self, request: &SignedRequest, verified: &VerifiedRequest<Command>) -> Result<(), Refusal> {
+        self.admission.admit(request, Path::Ordered).await?;
+        self.admission.admit_proposal(self.cx.me, request, verified).await?;
+        if let Err(refusal) = self.check_roster_reachable(verified.body()) {
+            // The node that just went down may have proposed this request.
+            self.replica.catch_up(CATCH_UP_TIMEOUT).await;
+            if self.admission.recorded_outcome(verified)?.is_none() {
+                self.usage.log_refusal(self.cx.me, request, verified, &refusal)?;
+            }
             return Err(refusal);
         }
-        if body.action.takes_away() {
+        Ok(())
+    }
+
+    async fn commit(
+        &self,
+        request: SignedRequest,
+        verified: &VerifiedRequest<Command>,
+    ) -> Result<(u64, Outcome), Refusal> {
+        if verified.body().action.takes_away() {
             self.barriers.announce(&request);
         }
         let (index, reported) = self.replica.propose(&Payload::Request(request), COMMIT_TIMEOUT).await?;
-        let outcome = self.local_outcome(&verified, reported).await?;
+        Ok((index, self.local_outcome(verified, reported).await?))
+    }
+
+    /// An index for the reply to a repeated request. Records hold none, and a barrier needs an entry that this process
+    /// has applied, so the request is logged again if its client may still do that.
+    async fn repeat(&self, request: SignedRequest, verified: &VerifiedRequest<Command>) -> u64 {
+        if self.admission.may_repeat(&request, verified)
+            && let Ok((index, _)) = self.replica.propose(&Payload::Request(request), COMMIT_TIMEOUT).await
+        {
+            return index;
+        }
+        self.applied_index()
+    }
+
+    fn applied_index(&self) -> u64 {
+        self.replica.applied_index().unwrap_or(0)
+    }
+
+    /// Waits for what follows a commit: the certificate, the membership proof and the barrier.
+    async fn complete(
+        &self,
+        verified: &VerifiedRequest<Command>,
+        index: u64,
+        outcome: Outcome,
+    ) -> Result<Ordered, Refusal> {
+        let action = &verified.body().action;
         let key = match &outcome {
-            Outcome::Refused(refusal) => {
-                return Err(lock(&self.messages).restore(&(body.client, body.request_id), refusal));
-            }
             // An approver did not request the key, and does not wait for it.
-            Outcome::Generating { key, version } if body.action.proposal().is_none() => {
+            Outcome::Generating { key, version } if action.proposal().is_none() => {
                 Some(self.await_certificate(*key, *version).await?)
             }
             _ => None,
         };
         self.reconfiguration.await_proof(&outcome).await?;
-        let takes_away = outcome.needs_barrier(&body.action);
+        let takes_away = outcome.needs_barrier(action);
         let ordered = Ordered { index, outcome, key, barrier: None };
-        if takes_away { self.barriers.enforce(&verified, ordered).await } else { Ok(ordered) }
+        if takes_away { self.barriers.enforce(verified, ordered).await } else { Ok(ordered) }
     }
 
     /// Keeps the message of a refusal that was just applied, for its client.

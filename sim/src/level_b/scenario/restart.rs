@@ -1,13 +1,15 @@
 //! A leader loses power while entries are on their way, and is back before anybody misses it. What it had not written yet others may have,
 //! so it must not go on as if nothing had been: it would put other entries in the same places.
 
+use std::collections::BTreeMap;
+
 use futures::future::join_all;
-use symbolon_protocol::request::SignedRequest;
+use symbolon_protocol::request::{Action, KeyPolicy, SignedRequest, Suite};
 use tokio::time::timeout;
 
 use super::world::World;
-use crate::level_b::client::{Client, add_guest};
-use crate::level_b::cluster::Shape;
+use crate::level_b::client::{Client, add_guest, plan};
+use crate::level_b::cluster::{Shape, name};
 use crate::level_b::types::derive;
 
 /// Leaders that crash in a run.
@@ -34,7 +36,32 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
         cluster.recover().await?;
         cluster.compare_histories().map_err(|why| format!("round {round}: {why}"))?;
     }
+    repeat_without_the_asked_node(&world).await?;
     cluster.report()
+}
+
+/// A client repeats a request at another node because the first one crashed. Admission would now refuse it.
+async fn repeat_without_the_asked_node(world: &World) -> Result<(), String> {
+    let World { client, cluster, .. } = world;
+    let action = Action::CreateKey {
+        name: name("repeated")?,
+        suite: Suite::Ed25519,
+        plan: plan(cluster.members(), 2)?,
+        tags: BTreeMap::new(),
+        expires_ms: None,
+        policy: KeyPolicy::default(),
+        ceremony: None,
+    };
+    let (request, asked) = (client.request(action, None, &[]), world.any_member()?);
+    let first = client.order(asked, &request).await?.map_err(|e| e.to_string())?;
+    cluster.settle().await?;
+    let remains = cluster.take_down(asked).await?;
+    let again = client.order(world.any_except(&[asked])?, &request).await?;
+    if again.as_ref().map(|again| &again.outcome) != Ok(&first.outcome) {
+        return Err(format!("a repeated request ended with {again:?}"));
+    }
+    cluster.restart(asked, remains).await?;
+    cluster.recover().await.map(drop)
 }
 
 /// A request to register somebody.

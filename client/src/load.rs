@@ -1,0 +1,100 @@
+//! How busy and how responsive an endpoint is, so that calls do not pile up at a node that hangs.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use symbolon_rpc::serve::STREAMED;
+use tokio::time::{sleep, timeout};
+
+/// An attempt that ends without an answer after this long means that the node hangs.
+pub(crate) const SLOW: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub(crate) struct Load {
+    open: AtomicUsize,
+    hangs: AtomicBool,
+    probing: AtomicBool,
+}
+
+/// The order in which endpoints are tried: lowest first.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Rank {
+    Ready,
+    /// It has this many open calls, and a further one would only queue.
+    Full(usize),
+    Hangs,
+}
+
+impl Load {
+    pub(crate) fn rank(&self) -> Rank {
+        match self.open.load(Ordering::Relaxed) {
+            _ if self.hangs.load(Ordering::Relaxed) => Rank::Hangs,
+            open if open >= STREAMED => Rank::Full(open),
+            _ => Rank::Ready,
+        }
+    }
+
+    /// Counts an attempt until the result is dropped.
+    pub(crate) fn begin(&self) -> OpenAttempt<'_> {
+        self.open.fetch_add(1, Ordering::Relaxed);
+        OpenAttempt { load: self, started: Instant::now(), answered: false }
+    }
+
+    /// Finds out in the background whether the node answers again, so that no call has to wait for that.
+    pub(crate) fn probe(self: &Arc<Self>, answers: impl Future<Output = bool> + Send + 'static) {
+        if self.probing.swap(true, Ordering::Relaxed) {
+            return;
+        }
+        let load = Arc::clone(self);
+        tokio::spawn(async move {
+            if timeout(PROBE_TIMEOUT, answers).await == Ok(true) {
+                load.hangs.store(false, Ordering::Relaxed);
+            }
+            sleep(PROBE_INTERVAL).await;
+            load.probing.store(false, Ordering::Relaxed);
+        });
+    }
+}
+
+/// Judges the node when it is dropped, which covers callers that cancel.
+pub(crate) struct OpenAttempt<'a> {
+    load: &'a Load,
+    started: Instant,
+    answered: bool,
+}
+
+impl OpenAttempt<'_> {
+    pub(crate) fn answered(mut self) {
+        self.answered = true;
+    }
+}
+
+impl Drop for OpenAttempt<'_> {
+    fn drop(&mut self) {
+        self.load.open.fetch_sub(1, Ordering::Relaxed);
+        if self.answered || self.started.elapsed() >= SLOW {
+            self.load.hangs.store(!self.answered, Ordering::Relaxed);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_node_that_hangs_comes_last_until_a_probe_is_answered() {
+        let load = Arc::new(Load::default());
+        let mut open: Vec<_> = (0..STREAMED).map(|_| load.begin()).collect();
+        assert_eq!(load.rank(), Rank::Full(STREAMED));
+        open.iter_mut().for_each(|attempt| attempt.started -= SLOW);
+        drop(open);
+        assert_eq!(load.rank(), Rank::Hangs);
+        load.probe(async { true });
+        tokio::task::yield_now().await;
+        assert_eq!(load.rank(), Rank::Ready);
+    }
+}

@@ -1,0 +1,109 @@
+//! A change that took effect, or may have, is never reported as refused.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use symbolon_client::{Client, Config, KeyPolicy, Name, NewKey, PlanOptions};
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::request::{Action, SignedRequest, Suite, VersionSelector};
+use symbolon_tests::proxy::{Flow, Forward, Line, Switch};
+use symbolon_tests::{Cluster, PATIENCE, Raw, Shell, body, wait_until};
+use tokio::net::TcpListener;
+use tokio::runtime::Runtime;
+
+/// A connected client that asks node 1 first, through a proxy.
+fn through_proxy(runtime: &Runtime, cluster: &Cluster) -> (Client, Forward) {
+    let [there, back] = [(); 2].map(|()| Switch::new(Line::default()));
+    let proxy = Forward { to: cluster.endpoint(1), there, back };
+    let client = runtime.block_on(async {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut config = Config::new(cluster.genesis().clone(), cluster.administrator());
+        config.endpoints = vec![listener.local_addr().unwrap().to_string(), cluster.endpoint(2), cluster.endpoint(3)];
+        config.deadline = PATIENCE;
+        tokio::spawn(proxy.clone().run(listener));
+        let client = Client::connect(config).await.unwrap();
+        client.node_status().await.unwrap();
+        client
+    });
+    (client, proxy)
+}
+
+#[test]
+fn a_key_is_not_refused_after_the_asked_node_died() {
+    let (mut cluster, runtime) = (Cluster::start(3), Runtime::new().unwrap());
+    let [(answer_lost, first), (request_lost, second)] = [(); 2].map(|()| through_proxy(&runtime, &cluster));
+    let [made, unsent] = ["made", "unsent"].map(|name| Name::new(name).unwrap());
+    let key = NewKey::new(runtime.block_on(answer_lost.plan(&made, &PlanOptions::default())).unwrap());
+
+    // Node 1 creates one key, never hears of the other, and dies. Both clients see only that the connection broke.
+    first.back.set(Line::flowing(Flow::Stalled));
+    second.there.set(Line::flowing(Flow::Stalled));
+    let [unknown, created] = [(request_lost, unsent), (answer_lost, made)].map(|(client, name)| {
+        let key = key.clone();
+        runtime.spawn(async move { client.create_key(&name, key).await })
+    });
+    let others = [2, 3].map(|node| cluster.cli_at(node));
+    wait_until("the key", PATIENCE, || others.iter().all(|cli| cli.call(&["key", "export-public", "made"]).code == 0));
+    cluster.kill(1);
+    let roster = ["key", "create", "refused", "--roster", "node1,node2,node3"];
+    let refused = others[0].refused(4, "roster_unreachable", &roster).error();
+    assert!(refused["details"].get("outcome").is_none(), "{refused}");
+    first.back.set(Line::flowing(Flow::Cut));
+    second.back.set(Line::flowing(Flow::Cut));
+    runtime.block_on(created).unwrap().unwrap();
+    let error = runtime.block_on(unknown).unwrap().unwrap_err();
+    assert!(error.may_take_effect() && error.hint().contains("may still take effect"), "{error:?}");
+    assert_eq!(error.code(), ErrorCode::DeadlineExceeded);
+}
+
+#[test]
+fn a_repeat_finds_its_outcome_and_a_late_error_names_the_commit() {
+    let cluster = Cluster::start(3);
+    let (cli, leaver) = cluster.new_client("leaver", "admin", "*");
+    let sign = |action| SignedRequest::sign(&body(cluster.genesis(), &leaver, action), &leaver);
+    let mut raw = Raw::connect(cluster.genesis(), &cluster.endpoint(1));
+
+    // The second request takes away the permission for both.
+    let runtime = Runtime::new().unwrap();
+    let name = Name::new("release").unwrap();
+    let plan = runtime.block_on(through_proxy(&runtime, &cluster).0.plan(&name, &PlanOptions::default())).unwrap();
+    let (tags, policy) = (BTreeMap::new(), KeyPolicy::default());
+    cli.create_key("release", &[]);
+    let taken =
+        sign(Action::CreateKey { name, suite: Suite::Ed25519, plan, tags, expires_ms: None, policy, ceremony: None });
+    let mut removal = body(cluster.genesis(), &leaver, Action::RemoveClient { name: Name::new("leaver").unwrap() });
+    removal.version = VersionSelector::All;
+    let removal = SignedRequest::sign(&removal, &leaver);
+    let (refusal, removed) = (raw.order(&taken).unwrap_err(), raw.order(&removal).unwrap());
+    assert_eq!((refusal.code, refusal.details["outcome"].to_string().as_str()), (ErrorCode::AlreadyExists, "recorded"));
+    assert_eq!(raw.order(&taken).unwrap_err(), refusal);
+    assert_eq!(raw.order(&removal).unwrap().outcome, removed.outcome);
+    cli.refused(3, "unknown_client", &["key", "suspend", "release"]);
+
+    let sh = Shell::new(cluster.cli());
+    let (peer, client) = (cluster.free_address(), cluster.free_address());
+    sh.ok(&format!("symbolond init --dir new --name new --peer {peer} --client {client}"));
+    let add = "symbolon member add new/enrolment --id 4 --learner";
+    let error = sh.fails(1, "was committed", &format!("{add} -o json >/dev/full")).error();
+    assert_eq!(error["details"]["outcome"], "committed", "{error}");
+    sh.fails(5, "ticket was written again", &format!("{add} --ticket ticket"));
+    assert!(!sh.read("ticket").is_empty());
+}
+
+#[test]
+fn a_distant_client_gets_definite_answers() {
+    let (cluster, runtime) = (Cluster::start(3), Runtime::new().unwrap());
+    // A round trip of 350 to 450 ms.
+    let line = Line::late(Duration::from_millis(175), Duration::from_millis(50));
+    let endpoints = [1, 2, 3].map(|node| {
+        let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let proxy = Forward { to: cluster.endpoint(node), there: Switch::new(line), back: Switch::new(line) };
+        runtime.spawn(proxy.run(listener));
+        address
+    });
+    let (auditor, _) = cluster.new_client("auditor", "auditor", "*");
+    let remove = ["client", "remove", "auditor"];
+    auditor.endpoints(&endpoints).refused(3, "permission_denied", &remove);
+    cluster.cli().endpoints(&endpoints).ok(&remove);
+}
