@@ -279,7 +279,7 @@ fn a_node_that_moved_is_found_again() {
     // Clients find it too, without being told.
     cluster.kill(1);
     cluster.kill(2);
-    assert_eq!(cli.json(&["status"])["asked"], "node3");
+    assert_eq!(cli.call(&["status", "-o", "json"]).json()["asked"], "node3");
 }
 
 #[test]
