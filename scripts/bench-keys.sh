@@ -9,13 +9,6 @@ set -euo pipefail
 keys=${1:-10000}
 HOLDERS=(--threshold 2 --roster 'node1,node2,node3')
 
-# timed WHAT COMMAND...
-timed() {
-  local what=$1 begun=${EPOCHREALTIME/[.,]/}
-  shift
-  "$@" >/dev/null
-  printf '%-44s%8d ms\n' "$what" $(((${EPOCHREALTIME/[.,]/} - begun) / 1000))
-}
 # memory K WHEN
 memory() {
   awk -v what="memory of node$1 $2" '/^VmHWM/ { most = $2 } /^VmRSS/ { printf "%-44s%8d MiB, at most %d\n", what, $2 / 1024, most / 1024 }' \

@@ -154,3 +154,11 @@ clean_up() {
   [[ -n $WORK ]] && rm -rf "$WORK"
   exit "$status"
 }
+
+# timed WHAT COMMAND...
+timed() {
+  local what=$1 begun=${EPOCHREALTIME/[.,]/}
+  shift
+  "$@" >/dev/null 2>"$WORK/notes" || fail "$what: $(<"$WORK/notes")"
+  printf '%-44s%8d ms\n' "$what" $(((${EPOCHREALTIME/[.,]/} - begun) / 1000))
+}

@@ -28,9 +28,11 @@
 //!
 //! `examples/sign.rs` is a whole program. Reading order: [`Client`] and [`Config`], then [`trust`] (what is believed, and
 //! why), [`keyfile`] (the identity's file), [`format`](mod@format) (keys and signatures for other tools), [`factor`] (a second credential), [`verify`]
-//! (signatures, offline), [`audit`] (what was done, and proofs of it), [`ceremony`] (keys that are made before witnesses).
+//! (signatures, offline), [`audit`] (what was done, and proofs of it), [`ceremony`] (keys that are made before witnesses),
+//! [`backup`] (custodians, backups and restores).
 
 pub mod audit;
+pub mod backup;
 pub mod barrier;
 pub mod ceremony;
 pub mod connection;

@@ -16,7 +16,6 @@ use crate::request::Prepared;
 use crate::rpc::Query;
 use crate::trust::read;
 
-#[allow(dead_code)]
 impl Client {
     /// Asks any node. `what` names the answer in errors.
     pub(crate) async fn query_any<A: Wire>(&self, what: &str, request: Prepared) -> Result<A, Error> {

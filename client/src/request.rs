@@ -43,6 +43,13 @@ pub(crate) struct Prepared {
     pub(crate) withdrawal: Option<Withdrawal>,
 }
 
+impl Prepared {
+    /// The digest of its body.
+    pub(crate) fn digest(&self) -> Digest {
+        SignedRequest { body: self.call.body.to_vec().into(), signatures: Vec::new() }.digest()
+    }
+}
+
 /// The wire form of a signed request.
 fn to_call(request: SignedRequest) -> v1::Call {
     let signatures = request.signatures.iter().map(|signature| {

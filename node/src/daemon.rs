@@ -3,6 +3,7 @@
 mod check;
 mod data;
 mod dev;
+pub mod handover;
 mod overrides;
 
 use std::collections::BTreeMap;

@@ -50,6 +50,9 @@ enum Command {
     /// Recover from a forked log (the nodes must be stopped)
     #[command(subcommand)]
     History(HistoryCommand),
+    /// Restore keys into a new cluster from this node's directory (the node must be stopped)
+    #[command(subcommand)]
+    Restore(RestoreCommand),
     /// Create and run a local development cluster
     Dev(DevArgs),
 }
@@ -80,6 +83,24 @@ enum HistoryCommand {
         /// Replace this node's history
         #[arg(long)]
         confirm: bool,
+    },
+}
+
+#[derive(Subcommand)]
+enum RestoreCommand {
+    /// Deal this node's shares to the nodes of a new cluster; the directory is not changed
+    Deal {
+        #[command(flatten)]
+        config: ConfigArgs,
+        /// File written by `symbolon restore begin`
+        #[arg(long, value_name = "FILE")]
+        invitation: PathBuf,
+        /// Id of the new cluster, as its administrators told you in person or by phone
+        #[arg(long, value_name = "ID")]
+        fingerprint: symbolon_protocol::id::ClusterId,
+        /// Handover file to create
+        #[arg(long, value_name = "FILE")]
+        out: PathBuf,
     },
 }
 
@@ -241,6 +262,9 @@ fn warn(text: &str) {
 fn work(command: Command) -> Result<String, String> {
     match command {
         Command::Init(args) => init(args),
+        Command::Restore(RestoreCommand::Deal { config, invitation, fingerprint, out }) => {
+            daemon::handover::deal(&config.config, &invitation, &fingerprint, &out)
+        }
         Command::Genesis(args) => genesis(args),
         Command::Join(JoinArgs { dir, genesis, cluster, ticket, start }) => {
             print(&join::join(&join::Join {

@@ -92,8 +92,12 @@ impl Domain {
 
 /// `length(tag) || tag || cluster id || length(payload) || payload`, the preimage of every identity signature.
 pub(crate) fn preimage(domain: Domain, cluster: &ClusterId, payload: &[u8]) -> Vec<u8> {
+    tagged_preimage(domain.tag(), cluster, payload)
+}
+
+fn tagged_preimage(tag: &str, cluster: &ClusterId, payload: &[u8]) -> Vec<u8> {
     let mut w = Writer::default();
-    w.bytes(domain.tag().as_bytes());
+    w.bytes(tag.as_bytes());
     cluster.put(&mut w);
     w.bytes(payload);
     w.finish()
@@ -176,6 +180,16 @@ impl PublicKey {
     #[must_use]
     pub fn verifies_anew(&self, domain: Domain, cluster: &ClusterId, payload: &[u8], signature: &Signature) -> bool {
         self.verifies_raw(&preimage(domain, cluster, payload), signature)
+    }
+    /// Verifies [`Identity::sign_tagged`].
+    pub(crate) fn verifies_tagged(
+        &self,
+        tag: &str,
+        cluster: &ClusterId,
+        payload: &[u8],
+        signature: &Signature,
+    ) -> bool {
+        self.verifies_raw(&tagged_preimage(tag, cluster, payload), signature)
     }
     /// Verifies a signature over bytes as they are: for the signatures that the cluster makes for its clients.
     #[must_use]
@@ -262,7 +276,11 @@ impl Identity {
     /// Signs a payload for a domain of a cluster.
     #[must_use]
     pub fn sign(&self, domain: Domain, cluster: &ClusterId, payload: &[u8]) -> Signature {
-        Signature(self.0.sign(&preimage(domain, cluster, payload)).to_bytes())
+        self.sign_tagged(domain.tag(), cluster, payload)
+    }
+    /// Signs for a domain that is named by its tag. [`Domain`] is released and gains no variant.
+    pub(crate) fn sign_tagged(&self, tag: &str, cluster: &ClusterId, payload: &[u8]) -> Signature {
+        Signature(self.0.sign(&tagged_preimage(tag, cluster, payload)).to_bytes())
     }
     /// Signs the message of a cosignature, as others read it. With [`Identity::sign_webhook`] the only thing that is signed outside of a
     /// domain: every other preimage begins with a zero, these two with letters of their own.

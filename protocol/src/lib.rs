@@ -13,13 +13,14 @@
 //!    it gets new shares; [`group`]: the groups that all of this runs in; [`dealing`]: how a node drives it, and erases shares.
 //! 5. [`sign`], [`blame`], [`contribute`], [`release`], [`fresh`], [`usage`]: how a signature comes about, and who broke the rules.
 //! 6. [`audit`]: what is kept of the history, and how it is proved to others; [`ceremony`]: what is left of a key ceremony.
-//! 7. [`events`], [`readiness`]: what operators and their tools are told.
+//! 7. [`events`], [`readiness`]: what operators and their tools are told; [`backup`]: how keys outlive their cluster.
 //! 8. [`peer`]: what nodes say to each other; [`ballot`]: who leads them.
 
 #[macro_use]
 mod macros;
 
 pub mod audit;
+pub mod backup;
 pub mod ballot;
 pub mod blame;
 pub mod ceremony;

@@ -4,6 +4,7 @@
 //! cannot change what is done. Messages travel beside the body and are bound by length and digest.
 
 mod action;
+mod backup;
 mod ceremony;
 mod check;
 mod class;
@@ -12,6 +13,7 @@ mod door;
 mod factor;
 mod grant;
 mod planned;
+mod restore;
 #[cfg(test)]
 #[expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 mod tests;
@@ -25,6 +27,7 @@ use sha2::{Digest as _, Sha256};
 
 pub(crate) use self::action::properties::{self, ROTATE};
 pub use self::action::{Action, Path};
+pub use self::backup::BackupCommand;
 pub use self::ceremony::{KeyCeremony, Participant, check_value};
 pub use self::class::{ClassRules, KeyClass, Quorum};
 pub(crate) use self::command::Area;
@@ -32,6 +35,7 @@ pub use self::command::{AsCommand, Command};
 pub use self::factor::{CredentialKind, Credentials, NAMESPACE, Touch, application_digest};
 pub use self::grant::{Grant, Role};
 pub use self::planned::Planned;
+pub use self::restore::RestoreCommand;
 pub use self::time::TimeCommand;
 pub use self::usage::{UsageCommand, UsageRecords};
 use crate::error::{ErrorCode, Refusal};

@@ -122,6 +122,24 @@ pub mod replicated {
         ANCHORS = b'y', anchor(node: NodeId => node.get().to_be_bytes());
         /// When and why a version was revoked.
         REVOCATIONS = b'z', revocation(id: &KeyId => id.as_bytes(), number: KeyVersion => number.get().to_be_bytes());
+        /// The custodians: one.
+        CUSTODY = b'b', custody();
+        /// A custodian's public keys, by fingerprint.
+        CUSTODIANS = b'd', custodian(fingerprint: &Digest => fingerprint.as_bytes());
+        /// A key's place in backups.
+        INCLUSIONS = b'e', inclusion(id: &KeyId => id.as_bytes());
+        /// A recent backup, by the digest of its request.
+        BACKUPS = b'f', backup(request: &Digest => request.as_bytes());
+        /// The versions of a key that a backup is to hold, until the backup is good.
+        BACKUP_KEYS = b'g', backup_key(request: &Digest => request.as_bytes(), id: &KeyId => id.as_bytes());
+        /// The restore into this cluster: one.
+        RESTORE = b'I', restore();
+        /// A piece of the snapshot that is being uploaded.
+        RESTORE_CHUNKS = b'J', restore_chunk(number: u32 => number.to_be_bytes());
+        /// A key of that snapshot, until the restore is finished.
+        RESTORED_KEYS = b'N', restored_key(id: &KeyId => id.as_bytes());
+        /// A client of that snapshot, until it is confirmed.
+        RESTORED_CLIENTS = b'Y', restored_client(name: &Name => name.as_str().as_bytes());
         /// Node of the history tree, by level and position.
         TREE = b'T', tree(level: u8 => [level], position: u64 => position.to_be_bytes());
         /// Root of the history right after an index.
@@ -166,6 +184,11 @@ pub mod replicated {
     pub(crate) fn is_consent_of(row: &[u8], client: &PublicKey) -> bool {
         row.get(33..65) == Some(client.as_bytes().as_slice())
     }
+    /// Keys of one backup.
+    #[must_use]
+    pub fn keys_of_backup(request: &Digest) -> Vec<u8> {
+        key(b'g', &[request.as_bytes()])
+    }
     /// Versions of one key.
     #[must_use]
     pub fn versions_of(id: &KeyId) -> Vec<u8> {
@@ -209,6 +232,8 @@ pub mod private {
         TOLD = b'W', told(webhook: &str => webhook.as_bytes());
         /// What this node remembers of having taken over the history of another one: one.
         ADOPTION = b't', adoption();
+        /// Present from when this node makes a one-time key for a restore until it has erased it: one.
+        RESTORING = b'r', restoring();
         /// What `doctor` writes to time the disk; it means nothing: one.
         PROBE = b'z', probe();
     }

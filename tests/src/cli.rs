@@ -53,6 +53,12 @@ impl Output {
         assert!(self.stderr.contains(text), "standard error lacks {text:?}\n{self}");
         self
     }
+    /// Asserts that standard output contains a text.
+    #[track_caller]
+    pub fn prints(self, text: &str) -> Self {
+        assert!(self.text().contains(text), "standard output lacks {text:?}\n{self}");
+        self
+    }
     /// Standard output as text, without white space at its ends.
     #[must_use]
     pub fn text(&self) -> String {

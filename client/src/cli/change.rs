@@ -9,6 +9,7 @@ use symbolon_protocol::fresh::Enforced;
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::lifecycle::KeyState;
 
+use super::backup::coverage;
 use super::context::{Context, DEADLINE, node_names};
 use super::out::{Done, Out, usage};
 use super::{json, parse};
@@ -85,7 +86,14 @@ pub(crate) async fn destroy(context: &Context, args: Destroy) -> Done {
         let Some(confirm) = args.confirm else {
             return usage("the destruction is not confirmed", "type the name of the key with --confirm KEY");
         };
-        context.patiently(client.destroy_key(&args.key, args.version, &confirm, args.wait.unwrap_or_default())).await?
+        let destroy = client.destroy_key(&args.key, args.version, &confirm, args.wait.unwrap_or_default());
+        let change = context.patiently(destroy).await?;
+        if coverage::of_key(&client, &args.key).await.is_some_and(|key| key.exported) {
+            context
+                .out
+                .warn("this does not reach backups of the key: destroy those files too, or custodians can restore it");
+        }
+        change
     };
     told(context, &client, &args.key, &change)
 }

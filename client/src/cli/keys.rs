@@ -15,6 +15,7 @@ use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::request::RosterPlan;
 use symbolon_protocol::state::view::{Due, OperationPhase};
 
+use super::backup::coverage;
 use super::context::{Context, DEADLINE, KEY_DEADLINE, node_names, versioned};
 use super::degraded::{self, Degraded};
 use super::out::{Done, Stop, usage};
@@ -129,6 +130,9 @@ pub(crate) struct Create {
     /// Tag; may be repeated
     #[arg(long = "tag", value_name = "NAME=VALUE", value_parser = parse::tag)]
     tags: Vec<(String, String)>,
+    /// Include the key in backups, so that enough of the cluster's custodians can restore it
+    #[arg(long)]
+    backup: bool,
     #[command(flatten)]
     pub(super) policy: PolicyOptions,
     #[command(flatten)]
@@ -178,7 +182,12 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
 pub(super) async fn planned(context: &Context, args: Create) -> Done<(Client, Name, NewKey)> {
     let tags = tag_map(args.tags)?;
     let content = args.payload.rule()?.unwrap_or_default();
-    let client = context.client(KEY_DEADLINE).await?;
+    let mut client = context.client(KEY_DEADLINE).await?;
+    if args.backup {
+        let custody;
+        (client, custody) = client.with_backup().await?;
+        context.out.note(&format!("backups of this key go to {custody}"));
+    }
     let rules = args.policy.class_rules(&client).await?;
     let options = PlanOptions { quorum: args.policy.quorum(rules.as_ref()), ..args.holders.into() };
     let plan = client.plan(&args.name, &options).await?;
@@ -422,10 +431,12 @@ async fn show(context: &Context, name: &Name, version: Option<KeyVersion>) -> Do
     if let Some(version) = version {
         key.view.versions.retain(|shown| shown.number == version);
     }
+    let backup = coverage::of_key(&client, name).await;
     if context.out.is_json() {
-        return context.out.json(&json::Key::new(&client, &key));
+        return context.out.json(&json::backup::With { document: &json::Key::new(&client, &key), backup });
     }
-    print_key(context, &client, &key)
+    print_key(context, &client, &key)?;
+    backup.iter().flat_map(coverage::key_lines).try_for_each(|line| context.out.line(&line))
 }
 
 fn print_key(context: &Context, client: &Client, key: &VerifiedKey) -> Done {

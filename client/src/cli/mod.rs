@@ -2,6 +2,7 @@
 
 mod approvals;
 mod audit;
+mod backup;
 mod bench;
 mod blame;
 mod ceremony;
@@ -26,6 +27,7 @@ mod json;
 mod keys;
 mod lint;
 mod member;
+mod meter;
 mod operation;
 mod out;
 mod outputs;
@@ -145,6 +147,15 @@ enum Command {
     /// Run a witnessed key creation with a verifiable record
     #[command(subcommand)]
     Ceremony(ceremony::Command),
+    /// Create and appoint the offline holders of backups
+    #[command(subcommand)]
+    Custodian(backup::custodian::Command),
+    /// Create, verify and inspect backups
+    #[command(subcommand)]
+    Backup(backup::Command),
+    /// Restore keys into a new cluster, from a backup or from stopped nodes
+    #[command(subcommand)]
+    Restore(backup::restore::Command),
     /// Show share operations: key generation, refresh and resharing
     #[command(subcommand)]
     Operation(operation::Command),
@@ -288,6 +299,9 @@ fn run(context: &Context, command: Command) -> Done {
         Command::Key(command) => block_on(keys::run(context, command)),
         Command::Class(command) => block_on(classes::run(context, command)),
         Command::Ceremony(command) => block_on(ceremony::run(context, command)),
+        Command::Custodian(command) => block_on(backup::custodian::run(context, command)),
+        Command::Backup(command) => block_on(backup::run(context, command)),
+        Command::Restore(command) => block_on(backup::restore::run(context, command)),
         Command::Operation(command) => block_on(operation::run(context, command)),
         Command::Sign(args) => block_on(sign::run(context, args)),
         Command::Verify(args) => block_on(verify::run(context, args)),

@@ -8,7 +8,9 @@ use symbolon_protocol::fresh::LeaseView;
 use symbolon_protocol::state::log_key::LOG_KEY;
 use symbolon_protocol::state::view::StatusView;
 
+use super::backup::coverage;
 use super::context::{Context, DEADLINE, node_names};
+use super::json::backup::{Summary, With};
 use super::operation::told;
 use super::out::{Done, Out, Stop};
 use super::{json, parse};
@@ -28,7 +30,8 @@ pub(crate) async fn run(context: &Context) -> Done {
         let works = status.causes().is_empty() || client.ready_node().await?.is_some_and(|node| node != status.asked);
         if works || started.elapsed() >= GRACE.min(client.deadline()) {
             let is_stopped = discount_full_nodes(&client, &mut status).await?;
-            show(&context.out, &client, &status, &lease)?;
+            let backup = if status.state_version > 1 { coverage::summary(&client).await } else { None };
+            show(&context.out, &client, (&status, &lease), backup)?;
             return if works && !is_stopped { Ok(()) } else { Err(Stop::Told(ErrorCode::Unreachable.row().exit)) };
         }
         tokio::time::sleep(RETRY_DELAY).await;
@@ -51,10 +54,10 @@ async fn discount_full_nodes(client: &Client, status: &mut StatusView) -> Done<b
     Ok(is_stopped)
 }
 
-fn show(out: &Out, client: &Client, status: &StatusView, lease: &LeaseView) -> Done {
+fn show(out: &Out, client: &Client, (status, lease): (&StatusView, &LeaseView), backup: Option<Summary>) -> Done {
     let document = json::Status::new(client, status, lease);
     if out.is_json() {
-        return out.json(&document);
+        return out.json(&With { document: &document, backup });
     }
     let leader =
         status.leader.map_or_else(|| "no leader".to_owned(), |node| format!("leader {}", client.node_name(node)));
@@ -121,6 +124,7 @@ fn show(out: &Out, client: &Client, status: &StatusView, lease: &LeaseView) -> D
         let spare = key.holders.len().saturating_sub(key.threshold.get());
         super::degraded::warn(out, client, (&key.name, key.state), spare, &awaited);
     }
+    backup.iter().flat_map(coverage::lines).try_for_each(|line| out.line(&line))?;
     for warning in &status.warnings {
         out.warn(warning);
     }

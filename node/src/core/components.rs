@@ -11,6 +11,7 @@ use tokio::sync::{Notify, mpsc, watch};
 use super::api::Api;
 use super::audit::Audit;
 use super::audit::history::History;
+use super::backup::Backup;
 use super::clock::Clock;
 use super::consensus::raft_state::{Event, StateMachine};
 use super::consensus::records::Records;
@@ -31,6 +32,7 @@ pub(crate) struct Components<P: Platform> {
     pub(crate) consensus: Consensus<P>,
     pub(crate) holder: Holder<P>,
     pub(crate) dealing: Dealing<P>,
+    pub(crate) backup: Backup<P>,
     pub(crate) audit: Audit<P>,
     pub(crate) health: Health<P>,
     pub(crate) api: Api<P>,
@@ -69,10 +71,11 @@ impl<P: Platform> Components<P> {
         let history = History::new(&consensus, records);
         let holder = Holder::new(&consensus, parts.vault, (usage, replays), history.clone(), parts.backend);
         let dealing = Dealing::new(&consensus, &holder);
+        let backup = Backup::new(&consensus, &holder);
         let audit = Audit::new(&consensus, &holder, history, parts.auditing);
         let health = Health::open(&consensus, &holder, &audit)?;
-        let api = Api::new(&consensus, &holder, &dealing, &audit, &health);
-        let node = Arc::new(Self { cx, consensus, holder, dealing, audit, health, api });
+        let api = Api::new(&consensus, &holder, (&dealing, &backup), &audit, &health);
+        let node = Arc::new(Self { cx, consensus, holder, dealing, backup, audit, health, api });
 
         node.consensus.reconfiguration.follow_membership()?;
         P::spawn(Arc::clone(&node).dispatch(events));
@@ -192,6 +195,7 @@ impl<P: Platform> Components<P> {
         reconciler.pay_witnesses().await?;
         reconciler.erase_due().await?;
         reconciler.erase_orphans().await?;
+        self.backup.intake.erase_leftovers().await?;
         bootstrap.announce_version().await?;
         reconciler.ask_for_shares().await?;
         scheduler.start_due().await?;

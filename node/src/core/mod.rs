@@ -9,6 +9,7 @@
 //! | `consensus` | Raft, membership, leases, barriers, snapshots |
 //! | `holder` | Sealed shares, the usage log, signing |
 //! | `dealing` | DKG, resharing, healing, erasure |
+//! | `backup` | Dealing to custodians, receiving restored shares |
 //! | [`audit`] | Signed checkpoints, auditors' queries |
 //! | `health` | Status, `doctor`, metrics, events |
 //! | `api` | Admission and routing of client and peer calls |
@@ -17,6 +18,7 @@
 
 mod api;
 pub mod audit;
+mod backup;
 mod clock;
 mod components;
 pub(crate) mod consensus;

@@ -7,7 +7,7 @@ use crate::error::Refusal;
 use crate::id::{ClusterId, Digest, KeyId, KeyVersion, RequestId};
 use crate::identity::PublicKey;
 use crate::limits;
-use crate::request::{Action, RequestBody, SignedRequest, VerifiedRequest, VersionSelector};
+use crate::request::{Action, AsCommand, RequestBody, SignedRequest, VerifiedRequest, VersionSelector};
 use crate::schema::replicated as schema;
 use crate::state::records::{self, ClientRecord, KeyRecord, RequestRecord};
 use crate::state::{judge_right, unknown_client};
@@ -70,7 +70,7 @@ impl Subject {
         Ok(Ok(subject.map(|subject| (verified, subject))))
     }
 
-    fn concerns(self, body: &RequestBody) -> bool {
+    fn concerns(self, body: &RequestBody<impl AsCommand>) -> bool {
         match self {
             Self::Key(key) => body.key == Some(key),
             Self::Client(client) => body.client == client,
@@ -117,7 +117,7 @@ impl Withdrawals {
 
     /// Whether a request asks for something that is being taken away. `now_ms` is the node's clock, milliseconds since 1970.
     #[must_use]
-    pub fn hit(&self, body: &RequestBody, now_ms: u64) -> bool {
+    pub fn hit(&self, body: &RequestBody<impl AsCommand>, now_ms: u64) -> bool {
         self.list.values().any(|one| now_ms < one.expires_ms && one.subject.concerns(body))
     }
 

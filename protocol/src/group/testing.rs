@@ -146,3 +146,22 @@ pub(crate) fn signs<G: Tested>(
     key.verify(b"message", &signature).is_ok()
         && G::others_accept(&core.public_key, b"message", &signature.serialize().unwrap())
 }
+
+/// The rank of rows, by elimination.
+#[expect(clippy::indexing_slicing, reason = "tests")]
+pub(crate) fn rank<Scalar: PrimeField>(mut rows: Vec<Vec<Scalar>>) -> usize {
+    let width = rows.first().map_or(0, Vec::len);
+    let mut rank = 0;
+    for column in 0..width {
+        let Some(pivot) = (rank..rows.len()).find(|row| rows[*row][column] != Scalar::ZERO) else { continue };
+        rows.swap(rank, pivot);
+        let scale = rows[rank][column].invert().unwrap();
+        let above = rows[rank].clone();
+        for row in rows.iter_mut().skip(rank + 1) {
+            let factor = row[column] * scale;
+            row.iter_mut().zip(&above).for_each(|(cell, above)| *cell -= factor * above);
+        }
+        rank += 1;
+    }
+    rank
+}

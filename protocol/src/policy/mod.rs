@@ -230,7 +230,17 @@ impl Case {
     /// # Errors
     /// As [`Self::check`].
     pub fn judge(&self, circumstances: &Circumstances<'_>) -> Result<BTreeSet<Approval>, Refusal> {
-        let decision = self.decide(circumstances);
+        self.verdict(self.decide(circumstances))
+    }
+
+    /// Like [`Self::judge`], as if a `permit` applied: only the `forbid`s count.
+    pub(crate) fn judge_forbids(&self, circumstances: &Circumstances<'_>) -> Result<BTreeSet<Approval>, Refusal> {
+        let mut findings = self.hearing.as_ref().map(|hearing| hearing.find(circumstances)).unwrap_or_default();
+        findings.permits.insert(BUILT_IN.to_owned());
+        self.verdict(Decision::of(findings, circumstances.with_factor))
+    }
+
+    fn verdict(&self, decision: Decision) -> Result<BTreeSet<Approval>, Refusal> {
         if decision.permitted || !(decision.approvals.is_empty() || decision.lacks_factor) {
             return Ok(decision.approvals);
         }

@@ -12,7 +12,7 @@ use crate::group::polynomial::{evaluate, interpolate};
 use crate::id::{NodeId, Threshold};
 
 /// The commitments of a dealing set, by dealer.
-pub(super) type Commitments<G> = BTreeMap<NodeId, Vec<<G as Group>::Encoding>>;
+pub(crate) type Commitments<G> = BTreeMap<NodeId, Vec<<G as Group>::Encoding>>;
 
 /// The points of a commitment to a polynomial of degree t-1; none unless there are exactly t and all are valid.
 fn decode<G: Group>(commitments: &[G::Encoding], t: Threshold) -> Option<Vec<G::Point>> {
@@ -20,12 +20,12 @@ fn decode<G: Group>(commitments: &[G::Encoding], t: Threshold) -> Option<Vec<G::
 }
 
 /// Whether a dealer committed to a polynomial of degree t-1 whose constant term is its own share.
-pub(super) fn are_sound<G: Group>(commitments: &[G::Encoding], t: Threshold, own: Option<&G::Encoding>) -> bool {
+pub(crate) fn are_sound<G: Group>(commitments: &[G::Encoding], t: Threshold, own: Option<&G::Encoding>) -> bool {
     commitments.first() == own && decode::<G>(commitments, t).is_some()
 }
 
 /// Whether a subshare for `node` is not 0 and lies on the committed polynomial of degree t-1: `f(node)·B = sum over k of node^k · C_k`.
-pub(super) fn fits<G: Group>(commitments: &[G::Encoding], t: Threshold, node: NodeId, subshare: &ShareSecret) -> bool {
+pub(crate) fn fits<G: Group>(commitments: &[G::Encoding], t: Threshold, node: NodeId, subshare: &ShareSecret) -> bool {
     let Some(points) = decode::<G>(commitments, t) else { return false };
     let committed = evaluate::<G>(&points, node);
     committed != G::Point::identity() && subshare.verifying_share_in::<G>() == Some(G::encode(&committed))
@@ -37,7 +37,7 @@ pub(super) fn fits<G: Group>(commitments: &[G::Encoding], t: Threshold, node: No
 /// # Errors
 /// The holders whose verifying share would be the identity. They colluded with dealers, because nobody else knows what an honest
 /// dealer sent them. The list is empty when the base is inconsistent.
-pub(super) fn result<G: Group>(
+pub(crate) fn result<G: Group>(
     ceremony: &Ceremony<G>,
     base: &CertificateCore<G>,
     dealt: &Commitments<G>,

@@ -31,17 +31,17 @@ type Share<G> = PrimeFieldShare<<G as Group>::Scalar>;
 type Commitment<G> = ShareVerifierGroup<<G as Group>::Point>;
 
 /// What a dealer makes of its share.
-pub(super) struct Dealing<G: Group> {
+pub(crate) struct Dealing<G: Group> {
     /// Commitments to the coefficients of its polynomial, constant term first; exactly t, compressed points.
-    pub(super) commitments: Vec<G::Encoding>,
+    pub(crate) commitments: Vec<G::Encoding>,
     /// The polynomial at the number of each receiver.
-    pub(super) subshares: BTreeMap<NodeId, ShareSecret>,
+    pub(crate) subshares: BTreeMap<NodeId, ShareSecret>,
 }
 
 /// Deals a share to receivers: a fresh polynomial of degree t-1 with the share as its constant term, at the number of each.
 ///
 /// None when the share is no canonical scalar or there are fewer receivers than t.
-pub(super) fn deal<G: Group>(
+pub(crate) fn deal<G: Group>(
     share: &ShareSecret,
     threshold: Threshold,
     receivers: &[NodeId],
@@ -69,7 +69,7 @@ pub(super) fn deal<G: Group>(
 /// The share that exactly t subshares, by dealer, add up to: `sum over i of λ_i · f_i(node)`, λ the Lagrange weights at 0.
 ///
 /// None when there are not exactly t, or one is no canonical scalar. Whether the result is the right one is not known here.
-pub(super) fn combine<G: Group>(subshares: &[(NodeId, &ShareSecret)], threshold: Threshold) -> Option<ShareSecret> {
+pub(crate) fn combine<G: Group>(subshares: &[(NodeId, &ShareSecret)], threshold: Threshold) -> Option<ShareSecret> {
     if subshares.len() != threshold.get() {
         return None;
     }
@@ -89,7 +89,7 @@ fn export<G: Group>(scalar: &G::Scalar) -> ShareSecret {
 }
 
 /// Coefficients or shares as vsss-rs stores them, wiped when dropped. It never grows, so it leaves no copy behind.
-pub(super) struct Wiped<G: Group>(pub(super) Vec<Share<G>>);
+pub(crate) struct Wiped<G: Group>(pub(crate) Vec<Share<G>>);
 
 impl<G: Group> Zeroize for Wiped<G> {
     fn zeroize(&mut self) {
@@ -150,7 +150,7 @@ impl<G: Group> Feldman<Share<G>, Commitment<G>> for InWiped<G> {
 }
 
 /// Our source of randomness (`rand_core` 0.6) as vsss-rs wants it (`rand_core` 0.10).
-pub(super) struct Rng<'a, R>(pub(super) &'a mut R);
+pub(crate) struct Rng<'a, R>(pub(crate) &'a mut R);
 
 impl<R: RngCore> TryRng for Rng<'_, R> {
     type Error = Infallible;

@@ -10,8 +10,8 @@
 //! Never here: sockets, files, clocks, the log. Who drives a machine moves its messages, seals its share, has its votes ordered,
 //! and tells it what the log holds.
 
-mod arithmetic;
-mod bridge;
+pub(crate) mod arithmetic;
+pub(crate) mod bridge;
 mod collect;
 pub mod machine;
 pub mod vote;

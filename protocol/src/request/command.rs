@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::properties::{About, Effect, Properties};
-use super::{Action, Path};
+use super::{Action, BackupCommand, Path, RestoreCommand};
 use crate::error::Refusal;
 use crate::events::Kind;
 use crate::id::Digest;
@@ -19,6 +19,10 @@ pub enum Command {
     Usage(super::UsageCommand),
     /// The cluster's time.
     Time(super::TimeCommand),
+    /// Custodians and backups.
+    Backup(BackupCommand),
+    /// A restore into this cluster.
+    Restore(RestoreCommand),
 }
 
 /// The operations of one area.
@@ -69,6 +73,8 @@ macro_rules! areas {
 areas! {
     123 => Usage,
     121 => Time,
+    120 => Backup,
+    124 => Restore,
 }
 
 impl Command {
@@ -124,6 +130,18 @@ impl Command {
 impl From<Action> for Command {
     fn from(action: Action) -> Self {
         Self::Action(action)
+    }
+}
+
+impl From<BackupCommand> for Command {
+    fn from(command: BackupCommand) -> Self {
+        Self::Backup(command)
+    }
+}
+
+impl From<RestoreCommand> for Command {
+    fn from(command: RestoreCommand) -> Self {
+        Self::Restore(command)
     }
 }
 

@@ -5,11 +5,13 @@
 //! every right in an entry is proved by a signature that is checked here, on every node.
 
 pub mod anchors;
+pub mod backups;
 pub mod ceremonies;
 pub mod classes;
 mod clients;
 pub mod clock;
 pub(crate) mod consents;
+pub mod custody;
 pub mod degraded;
 mod keys;
 pub mod links;
@@ -20,6 +22,7 @@ pub mod policies;
 pub mod proposals;
 pub mod records;
 mod redistributions;
+pub mod restore;
 pub mod revocations;
 mod rights;
 mod rotations;
@@ -329,11 +332,23 @@ fn execute<T: Tables>(
     client: &ClientRecord,
     (signed, request): (&SignedRequest, &VerifiedRequest<Command>),
 ) -> Result<Outcome, Stop> {
-    match &request.body().action {
+    let outcome = match &request.body().action {
         Command::Action(_) => execute_action(tables, cluster, index, client, (signed, &request.narrow()?)),
         Command::Usage(command) => anchors::trim(tables, cluster, command),
         Command::Time(command) => clock::execute(tables, cluster, request, command),
+        Command::Backup(command) => backups::execute(tables, (cluster, index), (client, request), command),
+        Command::Restore(command) => restore::execute(tables, (cluster, index), (client, request), command),
+    }?;
+    // An approval passes on the outcome of the request that it executed, which came through here itself.
+    if matches!(outcome, Outcome::Generating { key, .. } if key == request.key_id()) {
+        restore::admit_new_key(tables, request.body().purpose)?;
+        backups::include_new(tables, cluster, request.body(), &request.key_id())?;
     }
+    Ok(outcome)
+}
+
+fn not_ordered<T>(name: &str) -> Result<T, Stop> {
+    refuse(ErrorCode::InvalidArgument, format!("`{name}` is not ordered"))
 }
 
 fn execute_action<T: Tables>(
@@ -397,7 +412,7 @@ fn execute_action<T: Tables>(
         | Action::ListGroups { .. }
         | Action::CheckPolicy { .. }
         | Action::ReadEvents { .. }
-        | Action::Audit(_) => refuse(ErrorCode::InvalidArgument, format!("`{}` is not ordered", body.action.name())),
+        | Action::Audit(_) => not_ordered(body.action.name()),
     }?;
     policies::check_lockout(tables, cluster)?;
     revocations::note(tables, cluster, index, body, &outcome)?;

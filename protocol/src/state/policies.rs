@@ -153,7 +153,15 @@ const RULE: [&str; 2] = ["put policy", "remove policy"];
 /// Refuses an entry after which no administrator could change policies, whatever the day and the attributes of the request.
 pub(crate) fn check_lockout<T: Tables>(tables: &Overlay<'_, T>, cluster: &ClusterRecord) -> Result<(), Stop> {
     let touched = [schema::POLICIES, schema::GROUPS, schema::CLIENTS];
-    if touched.iter().all(|prefix| tables.written(prefix).is_empty()) || tables.get(&schema::policy_set())?.is_none() {
+    if touched.iter().all(|prefix| tables.written(prefix).is_empty()) {
+        return Ok(());
+    }
+    check_administrators(tables, cluster)
+}
+
+/// Checks that some administrator can change policies.
+pub(super) fn check_administrators(tables: &impl Tables, cluster: &ClusterRecord) -> Result<(), Stop> {
+    if tables.get(&schema::policy_set())?.is_none() {
         return Ok(());
     }
     let (policies, subject) = (Policies::of(tables)?, Subject::Cluster(cluster.name.clone()));

@@ -59,7 +59,7 @@ pub(super) fn note<T: Tables>(
 }
 
 /// All of them, by key and version.
-fn all(tables: &impl Tables) -> Result<Vec<Revocation>, StoreFault> {
+pub(crate) fn all(tables: &impl Tables) -> Result<Vec<Revocation>, StoreFault> {
     rows(tables, schema::REVOCATIONS).map(|pair| Ok(decode(&pair?.1)?)).collect()
 }
 

@@ -7,7 +7,7 @@ use crate::error::{ErrorCode, Refusal};
 use crate::id::{KeyId, Name};
 use crate::policy::{Approval, Asker, Case, Circumstances, Decision, EXPLAIN_ANY, KeyFacts, Policies, Subject, verb};
 use crate::request::properties::{About, Access};
-use crate::request::{Action, AsCommand, Command, KeyPolicy, ROTATE, RequestBody, VerifiedRequest};
+use crate::request::{Action, AsCommand, Command, KeyPolicy, ROTATE, RequestBody, Role, VerifiedRequest};
 use crate::schema::replicated as schema;
 use crate::table::{StoreFault, Tables, read};
 use crate::wire::encode;
@@ -16,7 +16,7 @@ use super::log_key::LOG_KEY;
 use super::records::{self, ClientRecord, KeyRecord};
 use super::rules::Rules;
 use super::view::KeyView;
-use super::{Stop, ceremonies, proposals, refuse};
+use super::{Stop, backups, ceremonies, proposals, refuse};
 
 impl ClientRecord {
     /// Whether it is an administrator or operator: its signature changes the membership.
@@ -98,6 +98,14 @@ pub(crate) fn check_right(
     let body = request.body();
     match (body.properties().access, body.action.as_action()) {
         (Access::Always, _) => Ok(BTreeSet::new()),
+        (Access::Administrator, _) if client.grants.iter().any(|grant| grant.role == Role::Admin) => {
+            Ok(BTreeSet::new())
+        }
+        (Access::Administrator, _) => {
+            let message =
+                format!("client `{}` may not {}: it has no role `admin`", client.name, body.properties().name);
+            refuse(ErrorCode::PermissionDenied, message)
+        }
         (Access::Proposal, _) => {
             // A request that comes again finds its outcome, whatever has happened since.
             if tables.get(&schema::request(&body.client, &body.request_id))?.is_none() {
@@ -135,6 +143,9 @@ fn judge(
     for case in find_cases(tables, client, body)? {
         approvals.append(&mut case.judge(circumstances)?);
     }
+    if let Command::Backup(command) = &*body.action.as_command() {
+        approvals.append(&mut backups::approvals(tables, client, (command, body.key), circumstances)?);
+    }
     Ok(approvals)
 }
 
@@ -153,7 +164,7 @@ pub(super) fn approvals_of(
 }
 
 /// What is told of a result outside of `apply`.
-fn told<T>(result: Result<T, Stop>) -> Result<Result<T, Refusal>, StoreFault> {
+pub(super) fn told<T>(result: Result<T, Stop>) -> Result<Result<T, Refusal>, StoreFault> {
     match result {
         Ok(value) => Ok(Ok(value)),
         Err(Stop::Refused(refusal)) => Ok(Err(refusal)),

@@ -3,6 +3,7 @@
 
 mod approval;
 mod audit;
+mod backup;
 mod byzantine;
 mod ceremony;
 mod cli;

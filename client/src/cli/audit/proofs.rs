@@ -20,7 +20,7 @@ use crate::cli::out::Done;
 use crate::cli::{files, json};
 
 /// The longest file that is verified, bytes.
-const FILE_BYTES: usize = 1 << 30;
+pub(in crate::cli) const FILE_BYTES: usize = 1 << 30;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Prove {

@@ -8,6 +8,7 @@
 mod approvals;
 mod archives;
 mod audit;
+pub(crate) mod backup;
 mod blame;
 mod ceremony;
 mod classes;

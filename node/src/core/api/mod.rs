@@ -1,6 +1,7 @@
 //! The entry points for clients and peers: admission, rate limits, and routing to the other components.
 
 mod admission;
+mod backups;
 mod orders;
 mod peers;
 mod proposals;
@@ -12,10 +13,12 @@ mod refusals;
 mod tests;
 
 use self::admission::Admission;
+use self::backups::BackupQueries;
 use self::orders::Orders;
 use self::peers::PeerRouter;
 use self::reads::Reads;
 use super::audit::Audit;
+use super::backup::Backup;
 use super::consensus::Consensus;
 use super::dealing::Dealing;
 use super::health::Health;
@@ -32,14 +35,14 @@ impl<P: Platform> Api<P> {
     pub(super) fn new(
         consensus: &Consensus<P>,
         holder: &Holder<P>,
-        dealing: &Dealing<P>,
+        (dealing, backup): (&Dealing<P>, &Backup<P>),
         audit: &Audit<P>,
         health: &Health<P>,
     ) -> Self {
         let admission = Admission::new(consensus, holder);
         Self {
             orders: Orders::new(consensus, holder, &admission),
-            reads: Reads::new(consensus, dealing, audit, health, &admission),
+            reads: Reads::new(consensus, dealing, audit, health, &admission, BackupQueries::new(consensus, backup)),
             router: PeerRouter::new(consensus, holder, dealing, audit, &admission),
         }
     }

@@ -17,6 +17,7 @@ use symbolon_protocol::state::{
 use symbolon_protocol::wire::{decode, encode};
 
 use super::admission::{Admission, Admitted};
+use super::backups::BackupQueries;
 use crate::core::audit::{Audit, AuditQueries, UsageTrimmer};
 use crate::core::consensus::{Consensus, Replica};
 use crate::core::context::{NodeContext, OrStop as _};
@@ -42,6 +43,7 @@ pub(crate) struct Reads<P: Platform> {
     events: Arc<EventFeed<P>>,
     status: Arc<StatusReporter<P>>,
     admission: Arc<Admission<P>>,
+    backups: BackupQueries<P>,
 }
 
 impl<P: Platform> Reads<P> {
@@ -51,6 +53,7 @@ impl<P: Platform> Reads<P> {
         audit: &Audit<P>,
         health: &Health<P>,
         admission: &Arc<Admission<P>>,
+        backups: BackupQueries<P>,
     ) -> Self {
         Self {
             cx: Arc::clone(&consensus.cx),
@@ -62,6 +65,7 @@ impl<P: Platform> Reads<P> {
             events: Arc::clone(&health.events),
             status: Arc::clone(&health.status),
             admission: Arc::clone(admission),
+            backups,
         }
     }
 
@@ -194,14 +198,15 @@ impl<P: Platform> Reads<P> {
         self.queries.answer(question).await
     }
 
-    pub(crate) async fn query(&self, request: &SignedRequest, _attachment: &[u8]) -> Result<Vec<u8>, Refusal> {
+    pub(crate) async fn query(&self, request: &SignedRequest, attachment: &[u8]) -> Result<Vec<u8>, Refusal> {
         let query = self.admit(request).await?;
         match &query.request.body().action {
             &Command::Usage(UsageCommand::Read { from, limit }) => {
                 Ok(encode(&self.trimmer.records(from, limit).await?))
             }
-            Command::Action(_) => Err(wrong_call()),
             Command::Time(_) => Ok(encode(&clock::view(&self.cx.tables()).or_stop(&self.cx)?)),
+            Command::Backup(command) => self.backups.backup(request, &query, command).await,
+            Command::Restore(command) => self.backups.restore(command, attachment).await,
             _ => Err(wrong_call()),
         }
     }
@@ -229,6 +234,6 @@ fn page_size(limit: u32) -> usize {
     usize::try_from(limit).unwrap_or(1)
 }
 
-fn wrong_call() -> Refusal {
+pub(super) fn wrong_call() -> Refusal {
     Refusal::new(ErrorCode::InvalidArgument, "the request asks for something else than the call")
 }

@@ -145,6 +145,7 @@ impl<P: Platform> AuditQueries<P> {
         let client = records::client_of(&self.cx.tables(), &body.client).or_stop(&self.cx)?;
         let reason = match record.refused {
             Some(code) => format!("{code}: {}", record.reason),
+            None if record.used.is_none() => "granted by its own state".to_owned(),
             None => "granted by its own state; a signature share was made".to_owned(),
         };
         Ok(ExplainView {

@@ -14,7 +14,7 @@ use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::limits;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::peer::{WorkAnswer, WorkCall};
-use symbolon_protocol::request::{RequestBody, SignedRequest, VerifiedRequest};
+use symbolon_protocol::request::{AsCommand, RequestBody, SignedRequest, VerifiedRequest};
 use symbolon_protocol::schema::{private, replicated};
 use symbolon_protocol::state::records::{KeyRecord, VersionRecord};
 use symbolon_protocol::state::{members, records};
@@ -204,7 +204,7 @@ impl<P: Platform> LeaseKeeper<P> {
     }
 
     /// Waits briefly until this node is fresh for a request. The caller's own check decides whether it is.
-    pub(crate) async fn await_fresh(&self, request: &VerifiedRequest) {
+    pub(crate) async fn await_fresh(&self, request: &VerifiedRequest<impl AsCommand + Sync>) {
         let body = request.body();
         if self.staleness_ms().is_some_and(|bound| self.is_fresh_for(body, bound)) {
             return;
@@ -224,7 +224,7 @@ impl<P: Platform> LeaseKeeper<P> {
     }
 
     /// Refuses with `not_fresh` a request that relies on a permission whose withdrawal is pending.
-    pub(crate) fn check_withdrawn(&self, body: &RequestBody) -> Result<(), Refusal> {
+    pub(crate) fn check_withdrawn(&self, body: &RequestBody<impl AsCommand>) -> Result<(), Refusal> {
         if !lock(&self.withdrawn).hit(body, self.cx.now_ms()) {
             return Ok(());
         }
@@ -449,7 +449,7 @@ impl<P: Platform> LeaseKeeper<P> {
         Ok(newest.map(|(applied, head)| Position { node, boot, nonce, applied, head, membership }))
     }
 
-    fn is_fresh_for(&self, body: &RequestBody, staleness_ms: u64) -> bool {
+    fn is_fresh_for(&self, body: &RequestBody<impl AsCommand>, staleness_ms: u64) -> bool {
         let now = self.cx.boot_ms();
         self.evidence().is_some_and(|evidence| evidence.fresh(now, staleness_ms).is_some())
             && !lock(&self.withdrawn).hit(body, self.cx.now_ms())

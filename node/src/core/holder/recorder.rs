@@ -12,7 +12,7 @@ use futures::{FutureExt as _, TryFutureExt as _};
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::release::Unsynced;
-use symbolon_protocol::request::{AsCommand, RequestBody, SignedRequest, VerifiedRequest};
+use symbolon_protocol::request::{AsCommand, Command, RequestBody, SignedRequest, VerifiedRequest};
 use symbolon_protocol::step::Receipt;
 use symbolon_protocol::table::StoreFault;
 use symbolon_protocol::usage::Decision;
@@ -86,6 +86,18 @@ impl<P: Platform> UsageRecorder<P> {
     ) -> Result<(), Refusal> {
         let decision = Decision { now_ms: self.cx.now_ms(), request, coordinator, refused: Some(refusal), used: None };
         self.append(verified.body(), &decision)
+    }
+
+    /// Durably records a granted request that this node answers itself.
+    pub(crate) async fn log_grant(
+        self: &Arc<Self>,
+        request: &SignedRequest,
+        verified: &VerifiedRequest<Command>,
+    ) -> Result<(), Refusal> {
+        let decision =
+            Decision { now_ms: self.cx.now_ms(), request, coordinator: self.cx.me, refused: None, used: None };
+        self.append(verified.body(), &decision)?;
+        self.synced().await.or_stop(&self.cx)
     }
 
     /// Appends a record. A refusal goes to the store at once, and a grant with the next [`UsageRecorder::sync`].

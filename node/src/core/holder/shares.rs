@@ -38,6 +38,9 @@ struct ShareRecord {
 
 symbolon_protocol::wire_struct!(ShareRecord { core, sealed });
 
+/// A secret, or why it cannot be unsealed.
+type Unsealed = Result<Zeroizing<[u8; 32]>, String>;
+
 /// Unseals the share record stored under `key`, or says why it cannot.
 pub fn unseal(vault: &(impl Vault + ?Sized), key: &[u8], record: &[u8]) -> Result<Zeroizing<[u8; 32]>, String> {
     let record: ShareRecord = decode(record).map_err(|e| e.to_string())?;
@@ -108,11 +111,18 @@ impl<P: Platform> ShareStore<P> {
 
     /// Seals and durably stores a share. Returns it as read back from the store.
     pub(crate) async fn stage(&self, core: &CertificateCore, secret: &ShareSecret) -> Result<ShareSecret, Refusal> {
+        self.write(ShareId::of(core), core.digest(), secret).await?;
+        Ok(ShareSecret::new(&*self.read(core)?))
+    }
+
+    /// Seals and durably stores a secret. `label` is the digest of what it belongs to.
+    pub(crate) async fn write(&self, share: ShareId, label: Digest, secret: &ShareSecret) -> Result<(), Refusal> {
+        let ShareId { key, version, epoch } = share;
         let failed = |what: String| {
             tracing::error!(%what, "failed to store share");
             Refusal::new(ErrorCode::StorageFailed, "a share cannot be stored")
         };
-        let id = record_id(&core.key, core.version, core.epoch);
+        let id = record_id(&key, version, epoch);
         // After a failed write the state of the slots is unknown, so the node stops.
         let broken = |what: String| {
             self.cx.stop(format!("the key slots cannot be written: {what}"));
@@ -123,30 +133,33 @@ impl<P: Platform> ShareStore<P> {
         self.vault.synced().await.map_err(broken)?;
         let sealed = self.vault.seal(id, secret.expose()).map_err(failed)?;
         self.vault.synced().await.map_err(broken)?;
-        let record = ShareRecord { core: core.digest(), sealed: Bytes(sealed) };
+        let record = ShareRecord { core: label, sealed: Bytes(sealed) };
         let mut batch = Batch::default();
-        batch.put(Column::Private, private::share(&core.key, core.version, core.epoch), encode(&record));
+        batch.put(Column::Private, private::share(&key, version, epoch), encode(&record));
         self.cx.store.write(batch).or_stop(&self.cx)?;
-        self.cx.store.sync().await.or_stop(&self.cx)?;
-        let read_back = self.read(core)?;
-        Ok(ShareSecret::new(&read_back))
+        self.cx.store.sync().await.or_stop(&self.cx)
     }
 
     /// Unseals the share for a certificate; `storage_failed` if it is missing or damaged.
     pub(crate) fn read(&self, core: &CertificateCore) -> Result<Zeroizing<[u8; 32]>, Refusal> {
-        let lost = |what: String| {
+        let opened = self.open(ShareId::of(core), &core.digest())?;
+        opened.unwrap_or_else(|| Err("there is no record".to_owned())).map_err(|what| {
             let message =
                 format!("{} has no usable share of key `{}`: {what}", self.members.name_of(self.cx.me), core.name);
             Refusal::new(ErrorCode::StorageFailed, message)
-        };
-        let key = private::share(&core.key, core.version, core.epoch);
+        })
+    }
+
+    /// Unseals a secret with this label, or says why it cannot; none if there is no record.
+    pub(crate) fn open(&self, share: ShareId, label: &Digest) -> Result<Option<Unsealed>, Refusal> {
+        let key = private::share(&share.key, share.version, share.epoch);
         let bytes = self.cx.store.get(Column::Private, &key).or_stop(&self.cx)?;
-        let bytes = bytes.ok_or_else(|| lost("there is no record".to_owned()))?;
-        let record: ShareRecord = decode(&bytes).map_err(|e| lost(e.to_string()))?;
-        if record.core != core.digest() {
-            return Err(lost("the record belongs to another result of the generation".to_owned()));
-        }
-        self.vault.open(record_id(&core.key, core.version, core.epoch), &record.sealed.0).map_err(lost)
+        Ok(bytes.map(|bytes| match decode::<ShareRecord>(&bytes) {
+            Ok(record) if record.core != *label => {
+                Err("the record belongs to another result of the generation".to_owned())
+            }
+            _ => unseal(&*self.vault, &key, &bytes),
+        }))
     }
 
     /// Erases a share irrecoverably.

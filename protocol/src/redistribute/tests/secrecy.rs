@@ -3,6 +3,7 @@
 use rand_core::RngCore as _;
 
 use super::*;
+use crate::group::testing::rank;
 
 /// One redistribution by hand: what each dealer drew, and the new shares.
 struct Moved {
@@ -58,24 +59,6 @@ fn old_and_new_shares_together_sign_nothing() {
             assert_eq!(sum.verifying_share_in::<G>() == Some(old.core.public_key), of_one_epoch);
         }
     }
-}
-
-/// The rank of rows, by elimination.
-fn rank(mut rows: Vec<Vec<Scalar>>) -> usize {
-    let width = rows.first().map_or(0, Vec::len);
-    let mut rank = 0;
-    for column in 0..width {
-        let Some(pivot) = (rank..rows.len()).find(|row| rows[*row][column] != Scalar::ZERO) else { continue };
-        rows.swap(rank, pivot);
-        let scale = invert(rows[rank][column]);
-        let above = rows[rank].clone();
-        for row in rows.iter_mut().skip(rank + 1) {
-            let factor = row[column] * scale;
-            row.iter_mut().zip(&above).for_each(|(cell, above)| *cell -= factor * above);
-        }
-        rank += 1;
-    }
-    rank
 }
 
 /// What evil nodes know, as linear equations in everything that was drawn at random: the coefficients of the old polynomial, and

@@ -54,6 +54,8 @@ pub(crate) enum Access {
     Anybody,
     /// Every client may, whatever the policies: the answer is needed to verify the cluster, or is filtered for the client.
     Always,
+    /// Every administrator may, whatever the policies, and nobody else.
+    Administrator,
     /// The requester of the proposal, or those whose approval it needs.
     Proposal,
     /// Those whom the plan of the key ceremony names.

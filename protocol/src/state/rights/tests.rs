@@ -20,6 +20,7 @@ const KEY: &str = "team/one";
 /// At least one for each row of the table.
 fn commands() -> Vec<Command> {
     let mut commands: Vec<Command> = Vec::new();
+    commands.extend(crate::backup::tests::commands());
     commands.extend(actions().into_iter().map(Command::Action));
     let end = crate::audit::Anchor::sign(&identity(1), &crate::testing::CLUSTER, node(1), (1, crate::usage::NO_RECORD));
     commands.extend([UsageCommand::Read { from: 0, limit: 1 }, UsageCommand::Trim(end)].map(Command::Usage));
@@ -139,7 +140,10 @@ fn the_roles_grant_exactly_what_the_table_says() {
                 Access::Roles(roles) if !grants.iter().any(|grant| gives(roles, grant)) => {
                     Err(ErrorCode::PermissionDenied)
                 }
-                Access::Roles(_) | Access::Anybody | Access::Always => Ok(()),
+                Access::Administrator if !grants.iter().any(|grant| gives(&[], grant)) => {
+                    Err(ErrorCode::PermissionDenied)
+                }
+                Access::Roles(_) | Access::Anybody | Access::Always | Access::Administrator => Ok(()),
                 Access::Proposal | Access::Ceremony => Err(ErrorCode::NotFound),
             };
             assert_eq!(decided(&world, key, grants, action.clone()), expected, "{action_name} with {grants:?}");

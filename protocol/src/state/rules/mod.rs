@@ -44,6 +44,8 @@ pub(crate) struct Rules {
     pub(crate) degraded_operations: bool,
     /// Whether gaps in state time and forgotten requests are recorded, so that the time can be set.
     pub(crate) tracks_time: bool,
+    /// Whether the attribute [`crate::backup::ATTRIBUTE`] includes a new key in backups.
+    pub(crate) has_backups: bool,
 }
 
 /// How many records `apply` lets the state hold. [`crate::limits`] describes each quota and has its newest value. Table scans are

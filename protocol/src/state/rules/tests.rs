@@ -15,8 +15,8 @@ use crate::payload::{self, CertificateKind, ContentRule};
 use crate::policy::{Asker, KeyFacts, Policies, Subject};
 use crate::redistribute::DealingVote;
 use crate::request::{
-    Action, Command, CredentialKind, Grant, KeyClass, Planned, Purpose, Quorum, Role, SignatureRole, Suite,
-    VersionSelector,
+    Action, BackupCommand, Command, CredentialKind, Grant, KeyClass, Planned, Purpose, Quorum, RestoreCommand, Role,
+    SignatureRole, Suite, TimeCommand, UsageCommand, VersionSelector,
 };
 use crate::schema::replicated as schema;
 use crate::state::members::tests::{World, add, new_store, replace};
@@ -123,8 +123,7 @@ fn the_newest_version_lists_exactly_the_tags_that_this_release_reads() {
     check! {
         Payload, SignatureRole, Vote, FaultKind, Kind, DealingVote, Suite, Command, VersionSelector, Purpose, ContentRule,
         CertificateKind, KeyClass, Quorum, Planned, Role, CredentialKind, MemberRole, Question, Target, Severity,
-        crate::request::UsageCommand,
-        crate::request::TimeCommand,
+        BackupCommand, RestoreCommand, TimeCommand, UsageCommand,
     }
 }
 

@@ -24,6 +24,7 @@ pub(super) const RULES: Rules = Rules {
     reserves_operator_identities: false,
     degraded_operations: false,
     tracks_time: false,
+    has_backups: false,
 };
 
 static POLICIES: Dialect = Dialect::new(include_str!("v1.cedarschema"), include_str!("v1.cedar"));

@@ -12,10 +12,19 @@ pub(super) const RULES: Rules = Rules {
     reserves_operator_identities: true,
     degraded_operations: true,
     tracks_time: true,
+    has_backups: true,
     ..v1::RULES
 };
 
 static POLICIES: Dialect =
     Dialect::new(concat!(include_str!("v1.cedarschema"), include_str!("v2.cedarschema")), include_str!("v1.cedar"));
 
-const TAGS: Tags = &[("Action", &[121..=121, 123..=123]), ("TimeCommand", &[1..=2]), ("UsageCommand", &[1..=2])];
+const TAGS: Tags = &[
+    ("Action", &[120..=121, 123..=124]),
+    ("TimeCommand", &[1..=2]),
+    ("UsageCommand", &[1..=2]),
+    ("BackupCommand", &[1..=13]),
+    ("RestoreCommand", &[1..=12]),
+    // In the snapshot of a restore.
+    ("KeyState", &[1..=9]),
+];

@@ -1,0 +1,91 @@
+//! Signed records of what a cluster did after its snapshot was taken.
+
+use symbolon_protocol::audit::note::VerifierKey;
+use symbolon_protocol::audit::proof::Shown;
+use symbolon_protocol::backup::handover::Source;
+use symbolon_protocol::backup::snapshot::Snapshot;
+use symbolon_protocol::backup::updates::Updater;
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::identity::PublicKey;
+use symbolon_protocol::state::revocations::Revocation;
+
+use crate::audit::offline::{Verifier, is_export};
+use crate::audit::revocations::{Revocations, Revoked};
+use crate::error::Error;
+
+/// Files of the old cluster, verified under its log key as the snapshot has it.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Evidence {
+    /// The text of a signed revocation list.
+    pub revocations: Option<String>,
+    /// The text of an export of the history.
+    pub history: Option<String>,
+    /// The old cluster's log key, for one that was created or rotated after the snapshot.
+    pub log_key: Option<VerifierKey>,
+}
+
+impl Evidence {
+    pub(super) const fn is_empty(&self) -> bool {
+        self.revocations.is_none() && self.history.is_none()
+    }
+
+    /// The source's snapshot with the evidence applied, and what that changed.
+    pub(super) fn apply(&self, source: &Source) -> Result<(Snapshot, Vec<String>), Error> {
+        let mut snapshot = source.snapshot.clone();
+        let mut updater = Updater::new(&mut snapshot);
+        if let Some(text) = &self.history {
+            if !is_export(text) {
+                let error = Error::new(ErrorCode::InvalidArgument, "the history is not an export");
+                return Err(error.with_hint("give a file written by `symbolon audit export`"));
+            }
+            let verifier = self.verified(source, |key| {
+                let mut verifier = Verifier::new(key.clone());
+                verifier.take(text).map(|()| verifier)
+            })?;
+            let records = verifier.leaves.values().filter_map(|proven| match &proven.shown {
+                Shown::Record(record) => Some(record),
+                Shown::Hash(_) => None,
+            });
+            let (after, last) = (source.origin.index, verifier.leaves.keys().next_back().copied().unwrap_or_default());
+            let later = records.clone().filter(|record| record.index > after).count();
+            if u64::try_from(later).is_ok_and(|later| later < last.saturating_sub(after)) {
+                let message =
+                    format!("the history lacks some of the entries after {after}, where the snapshot was taken");
+                return Err(
+                    Error::new(ErrorCode::VerificationFailed, message).with_hint("give a complete export, or none")
+                );
+            }
+            updater.replay(records, after);
+        }
+        if let Some(text) = &self.revocations {
+            for revoked in self.verified(source, |key| Revocations::verify(text, key))?.revoked {
+                let damaged =
+                    || Error::new(ErrorCode::VerificationFailed, "a line of the revocation list is malformed");
+                updater.revoke(revocation(revoked).ok_or_else(damaged)?);
+            }
+        }
+        let changes = updater.finish();
+        Ok((snapshot, changes))
+    }
+
+    /// Tries every log key that the old cluster is known to have had.
+    fn verified<T>(&self, source: &Source, verify: impl Fn(&VerifierKey) -> Result<T, Error>) -> Result<T, Error> {
+        let saved = source.snapshot.log_keys.iter().filter_map(|key| PublicKey::from_bytes(key).ok());
+        let keys = saved.chain(self.log_key.iter().map(|given| given.key));
+        let mut error =
+            Error::new(ErrorCode::VerificationFailed, "the snapshot has no log key to verify this file with");
+        for key in keys {
+            match verify(&VerifierKey::of_log(&source.origin.cluster, key)) {
+                Ok(verified) => return Ok(verified),
+                Err(cause) => error = cause,
+            }
+        }
+        Err(error.with_hint("if the old cluster's log key is newer than the snapshot, give it with --log-key"))
+    }
+}
+
+fn revocation(Revoked { public_key, time_s, key_id, version, name, reason }: Revoked) -> Option<Revocation> {
+    let (key, public_key) = (key_id.parse().ok()?, hex::decode(public_key).ok()?.try_into().ok()?);
+    Some(Revocation { index: 0, time_ms: time_s.saturating_mul(1_000), key, name, version, public_key, reason })
+}

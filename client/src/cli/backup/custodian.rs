@@ -1,0 +1,143 @@
+//! `symbolon custodian`.
+
+use std::path::PathBuf;
+
+use clap::Subcommand;
+use rand_core::OsRng;
+use symbolon_client::{Client, Error, Name};
+use symbolon_files::{identity, output};
+use symbolon_protocol::backup::custodian::Custodian;
+use symbolon_protocol::backup::file::File as _;
+use symbolon_protocol::identity::Identity;
+
+use super::super::context::{Context, DEADLINE};
+use super::super::json::backup as json;
+use super::super::out::{Done, usage};
+use super::super::parse;
+use super::{custodian_key, load};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Create a custodian's private key and public file, offline
+    New(New),
+    /// Print the name and fingerprint in a custodian's public file, offline
+    Show {
+        /// Public file
+        file: PathBuf,
+    },
+    /// Set who holds backups
+    ///
+    /// Any --threshold of the custodians can restore every included key. Once keys are included, a change takes those
+    /// keys' approvals and a delay of 24 hours.
+    Set {
+        /// Custodians required to restore; at least 2
+        #[arg(long, value_name = "M")]
+        threshold: usize,
+        /// Public files of the custodians; at most 15
+        #[arg(required = true)]
+        files: Vec<PathBuf>,
+    },
+    /// List the custodians, and a pending change
+    List,
+    /// Cancel a change of custodians during its delay; every administrator may
+    Cancel,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct New {
+    /// Name of the custodian
+    #[arg(value_parser = parse::name)]
+    name: Name,
+    /// Private key to create; keep it offline [default: NAME.key]
+    #[arg(long, value_name = "FILE")]
+    key: Option<PathBuf>,
+    /// Use the existing --key, such as an OpenSSH Ed25519 key with a passphrase, instead of creating one
+    #[arg(long, requires = "key")]
+    existing: bool,
+    /// Public file to create, for the administrator [default: NAME.custodian]
+    #[arg(long, value_name = "FILE")]
+    out: Option<PathBuf>,
+}
+
+pub(crate) async fn run(context: &Context, command: Command) -> Done {
+    match command {
+        Command::New(args) => new(context, args),
+        Command::Show { file } => show(context, &load(&file)?),
+        Command::Set { threshold, files } => {
+            let custodians: Vec<Custodian> = files.iter().map(|file| load(file)).collect::<Done<_>>()?;
+            let client = context.client(DEADLINE).await?;
+            client.set_custodians(threshold, &custodians).await?;
+            if threshold == custodians.len() {
+                context.out.warn("losing one custodian's key loses every backup");
+            }
+            changed(context, &client).await
+        }
+        Command::List => list(context, &context.client(DEADLINE).await?).await,
+        Command::Cancel => {
+            let client = context.client(DEADLINE).await?;
+            client.cancel_custodians().await?;
+            changed(context, &client).await
+        }
+    }
+}
+
+fn new(context: &Context, New { name, key, existing, out }: New) -> Done {
+    let named = |extension: &str| PathBuf::from(format!("{}.{extension}", name.as_str().replace('/', "-")));
+    let (key_path, public_path) = (key.unwrap_or_else(|| named("key")), out.unwrap_or_else(|| named("custodian")));
+    let created = [Some(&public_path), (!existing).then_some(&key_path)];
+    if let Some(taken) = created.into_iter().flatten().find(|path| path.symlink_metadata().is_ok()) {
+        return usage(
+            format!("{} exists: nothing was created", taken.display()),
+            "choose other paths with --key and --out",
+        );
+    }
+    if key_path == public_path || [&key_path, &public_path].iter().any(|path| symbolon_files::is_stdio(path)) {
+        return usage("the private key and the public file need a file each", "choose two paths with --key and --out");
+    }
+    let key = if existing { custodian_key(&key_path)? } else { Identity::generate(&mut OsRng) };
+    let custodian = Custodian::new(name, &key);
+    let public = output::create_new(&public_path, 0o644, &custodian.to_file());
+    public.map_err(|error| Error::file("create", &public_path, &error))?;
+    if !existing && let Err(error) = identity::create(&key_path, key.expose_seed()) {
+        // Nobody must be able to back up to a key that does not exist.
+        let _ = std::fs::remove_file(&public_path);
+        return Err(Error::file("create", &key_path, &error).into());
+    }
+    let (private, public) = (key_path.display(), public_path.display());
+    context
+        .out
+        .note(&format!("keep {private} offline; give {public} to an administrator, and compare its fingerprint"));
+    show(context, &custodian)
+}
+
+fn show(context: &Context, custodian: &Custodian) -> Done {
+    let document =
+        json::Custodian { name: custodian.name.to_string(), fingerprint: custodian.fingerprint().to_string() };
+    if context.out.is_json() {
+        return context.out.json(&document);
+    }
+    context.out.line(&format!("custodian {} {}", document.name, document.fingerprint))
+}
+
+/// The change stands even if it cannot be read back.
+async fn changed(context: &Context, client: &Client) -> Done {
+    if list(context, client).await.is_err() {
+        context.out.warn("the change is committed, but could not be read back: run `symbolon custodian list`");
+    }
+    Ok(())
+}
+
+async fn list(context: &Context, client: &Client) -> Done {
+    let document = json::Custodians::new(client.backups(0).await?.custody.as_ref());
+    if context.out.is_json() {
+        return context.out.json(&document);
+    }
+    context.out.line(&document.summary())?;
+    let sets = [(&document.current, "in force"), (&document.next, "pending")];
+    let rows: Vec<_> = sets
+        .into_iter()
+        .flat_map(|(set, state)| set.iter().flat_map(|set| &set.custodians).map(move |custodian| (custodian, state)))
+        .map(|(custodian, state)| vec![custodian.name.clone(), state.to_owned(), custodian.fingerprint.clone()])
+        .collect();
+    if rows.is_empty() { Ok(()) } else { context.out.table(&["CUSTODIAN", "STATE", "FINGERPRINT"], rows) }
+}

@@ -1,0 +1,304 @@
+//! `symbolon backup`. `custodian` and `restore` are beside it.
+
+pub(super) mod coverage;
+pub(super) mod custodian;
+pub(super) mod restore;
+
+use std::path::{Path, PathBuf};
+
+use clap::Subcommand;
+use symbolon_client::backup::BackupOptions;
+use symbolon_client::{Error, Name, keyfile};
+use symbolon_files::input;
+use symbolon_protocol::backup::archive::{Archive, Receipt, VerifiedArchive};
+use symbolon_protocol::backup::file::{File, LARGE_BYTES, SMALL_BYTES};
+use symbolon_protocol::error::{ErrorCode, Refusal};
+use symbolon_protocol::id::{ClusterId, Digest};
+use symbolon_protocol::identity::Identity;
+
+use super::context::{Context, DEADLINE};
+use super::json::backup as json;
+use super::meter::Meter;
+use super::out::{Done, Stop, fail};
+use super::{files, parse};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Reshare every included key to the custodians, into one file
+    ///
+    /// The file holds no secret that fewer custodians than their threshold can read. The backup is good once every
+    /// custodian has verified it and `backup confirm` has recorded their receipts.
+    Create(Create),
+    /// Verify a backup offline; with a custodian's key, also verify that custodian's shares and sign a receipt
+    Verify(Verify),
+    /// Show what a backup holds, offline
+    Inspect {
+        /// Backup file
+        file: PathBuf,
+    },
+    /// Record custodians' receipts in the cluster
+    Confirm {
+        /// Files written by `backup verify --out`
+        #[arg(required = true)]
+        receipts: Vec<PathBuf>,
+    },
+    /// Show the recent backups, and which keys have a good one
+    Status {
+        /// Exit 5 if an included key has a version without a good backup
+        #[arg(long)]
+        check: bool,
+    },
+    /// Include an existing key in backups, after a delay of 24 hours; `key create --backup` has no delay
+    Include {
+        /// Name of the key
+        #[arg(value_parser = parse::name)]
+        key: Name,
+        /// Cancel the inclusion during its delay; every administrator may
+        #[arg(long)]
+        cancel: bool,
+    },
+    /// Leave a key out of later backups; earlier ones still hold it
+    Exclude {
+        /// Name of the key
+        #[arg(value_parser = parse::name)]
+        key: Name,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Create {
+    /// Backup file to write
+    #[arg(long, value_name = "FILE")]
+    out: PathBuf,
+    /// Continue a backup that waited for approvals and has them now
+    #[arg(long, value_name = "PROPOSAL", value_parser = parse::digest)]
+    approved: Option<Digest>,
+    /// Nodes that must not deal, such as one that a custodian found to deal invalid shares
+    #[arg(long, value_name = "NODE,...", value_delimiter = ',', value_parser = parse::name)]
+    without: Vec<Name>,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Verify {
+    /// Backup file
+    file: PathBuf,
+    /// A custodian's private key
+    #[arg(long, value_name = "FILE")]
+    key: Option<PathBuf>,
+    /// Receipt file to write, for `backup confirm`
+    #[arg(long, value_name = "FILE", requires = "key")]
+    out: Option<PathBuf>,
+    /// Fail unless the backup is of the cluster with this id
+    #[arg(long, value_name = "ID", value_parser = cluster_id)]
+    cluster: Option<ClusterId>,
+}
+
+fn cluster_id(text: &str) -> Result<ClusterId, &'static str> {
+    text.trim().parse().map_err(|_| "a cluster id has 64 hexadecimal digits; `symbolon status` prints it")
+}
+
+pub(crate) async fn run(context: &Context, command: Command) -> Done {
+    match command {
+        Command::Create(args) => create(context, args).await,
+        Command::Verify(args) => verify(context, &args),
+        Command::Inspect { file } => inspect(context, &file),
+        Command::Confirm { receipts } => confirm(context, &receipts).await,
+        Command::Status { check } => coverage::status(context, check).await,
+        Command::Include { key, cancel } => {
+            let client = context.client(DEADLINE).await?;
+            if cancel {
+                client.cancel_inclusion(&key).await?
+            } else {
+                client.include_in_backups(&key).await?
+            }
+            coverage::changed(context, &client, &key).await
+        }
+        Command::Exclude { key } => {
+            let client = context.client(DEADLINE).await?;
+            client.exclude_from_backups(&key).await?;
+            coverage::changed(context, &client, &key).await
+        }
+    }
+}
+
+/// Reads a file of one kind. Text kinds may have passed through an editor or a mail client.
+fn load<F: File>(path: &Path) -> Done<F> {
+    let bytes = input::read(path, if F::IS_TEXT { SMALL_BYTES } else { LARGE_BYTES });
+    let bytes = zeroize::Zeroizing::new(bytes.map_err(files::refused(ErrorCode::VerificationFailed, path))?);
+    let text = F::IS_TEXT.then(|| symbolon_files::text::decode(&bytes).ok()).flatten().map(zeroize::Zeroizing::new);
+    F::from_file(text.as_ref().map_or(&bytes, |text| text.trim_start().as_bytes())).map_err(|cause| {
+        let error = Error::new(ErrorCode::VerificationFailed, format!("{} {cause}", path.display()));
+        error.with_hint("check the path, or use another copy of the file").into()
+    })
+}
+
+fn custodian_key(path: &Path) -> Done<Identity> {
+    keyfile::load(path).map_err(|error| match error.hint().starts_with("chmod") {
+        true => error.into(),
+        false => error.with_hint("give the private key that `symbolon custodian new` wrote").into(),
+    })
+}
+
+/// The failure of a check of a backup file.
+fn invalid(path: &Path) -> impl Fn(Refusal) -> Stop {
+    move |refusal| {
+        let hint = if refusal.details.contains_key("culprits") {
+            "create another backup with `symbolon backup create --without NODE`, and examine that node"
+        } else {
+            "check that the file and the key belong together; otherwise create another backup"
+        };
+        Error::from(Refusal { message: format!("{}: {}", path.display(), refusal.message), ..refusal })
+            .with_hint(hint)
+            .into()
+    }
+}
+
+fn verified<'a>(meter: &Meter, path: &Path, archive: &'a Archive) -> Done<VerifiedArchive<'a>> {
+    archive.verify(&mut meter.counter("checking", archive.parts.len())).map_err(invalid(path))
+}
+
+async fn create(context: &Context, args: Create) -> Done {
+    let out = context.outputs().claim(&args.out)?;
+    let (client, mut options) = (context.client(DEADLINE).await?, BackupOptions::default());
+    (options.approved, options.without) = (args.approved, args.without);
+    let meter = Meter::new(context);
+    let created = client.create_backup(&options, &|step, done, due| meter.show(step, done, due)).await;
+    drop(meter);
+    let created = created.map_err(|error| match error.proposal() {
+        Some(proposal) => {
+            error.with_hint(format!("once it is approved, repeat the command with --approved {proposal}"))
+        }
+        None => error,
+    })?;
+    out.write(&created.archive.to_file())?;
+    created.failures.iter().for_each(|failure| context.out.warn(failure));
+    let document = json::Backup::new(&created.archive, |node| client.node_name(node));
+    if context.out.is_json() {
+        context.out.json(&document)?;
+    } else {
+        context.out.line(&format!("wrote {}: {}", args.out.display(), document.summary()))?;
+        context
+            .out
+            .note("not a good backup yet: each custodian runs `symbolon backup verify FILE --key KEY --out RECEIPT`");
+    }
+    if let Ok(overview) = client.backups(usize::MAX).await {
+        let held = |name: &Name| created.archive.snapshot.keys.iter().any(|key| key.record.name == *name);
+        let absent = overview.keys.iter().filter(|key| !held(&key.name));
+        let (forbidden, others): (Vec<_>, Vec<_>) =
+            absent.partition(|key| key.inclusion.is_effective(overview.time_ms));
+        for (keys, why) in
+            [(forbidden, "a policy forbids resharing them, or they are newer"), (others, "they are not included")]
+        {
+            if !keys.is_empty() {
+                context
+                    .out
+                    .warn(&format!("not in this backup, because {why}: {}", some(keys.iter().map(|key| &key.name))));
+            }
+        }
+    }
+    if document.omitted.is_empty() {
+        return Ok(());
+    }
+    let message = format!("the backup was written, but too few holders dealt {}", document.omitted.join(", "));
+    Err(Error::new(ErrorCode::BelowThreshold, message)
+        .with_hint("bring the holders back and create another backup")
+        .into())
+}
+
+/// The first few of a list.
+fn some(items: impl ExactSizeIterator<Item = impl ToString>) -> String {
+    const SHOWN: usize = 8;
+    let more = items.len().saturating_sub(SHOWN);
+    let shown = items.take(SHOWN).map(|item| item.to_string()).collect::<Vec<_>>().join(", ");
+    if more == 0 { shown } else { format!("{shown} and {more} more") }
+}
+
+fn verify(context: &Context, args: &Verify) -> Done {
+    let out = context.outputs().reading([&args.file]).reading(&args.key).optional(args.out.as_deref())?;
+    let key = args.key.as_deref().map(custodian_key).transpose()?;
+    let (archive, meter) = (load::<Archive>(&args.file)?, Meter::new(context));
+    let verified = verified(&meter, &args.file, &archive)?;
+    let cluster = archive.signed.manifest.origin.cluster;
+    if args.cluster.is_some_and(|expected| expected != cluster) {
+        return fail(
+            ErrorCode::VerificationFailed,
+            format!("{} is a backup of cluster {cluster}", args.file.display()),
+        );
+    }
+    let mut custodian = None;
+    if let Some(key) = &key {
+        let receipt = verified.receipt(key, &mut meter.counter("opening", archive.parts.len()));
+        let receipt = receipt.map_err(invalid(&args.file))?;
+        custodian = verified.custody().name_of(receipt.custodian).map(Name::to_string);
+        out.iter().try_for_each(|out| out.write(&receipt.to_file()))?;
+    }
+    drop(meter);
+    let backup = json::Backup::new(&archive, |node| verified.node_name(node));
+    if context.out.is_json() {
+        return context.out.json(&json::Verified { backup, custodian });
+    }
+    context.out.line(&format!("valid: {}", backup.summary()))?;
+    context.out.line(&format!("cluster {} {cluster}", backup.cluster_name))?;
+    match (custodian, &args.out) {
+        (Some(name), Some(path)) => {
+            context.out.line(&format!("every share of custodian {name} is valid; wrote {}", path.display()))?;
+            context.out.note("an administrator records the receipt with `symbolon backup confirm`");
+        }
+        (Some(name), None) => {
+            context.out.line(&format!("every share of custodian {name} is valid; --out writes a receipt"))?
+        }
+        (None, _) => context.out.note("the encrypted shares were not checked: that takes each custodian's --key"),
+    }
+    Ok(())
+}
+
+fn inspect(context: &Context, path: &Path) -> Done {
+    let archive = load::<Archive>(path)?;
+    let verified = verified(&Meter::new(context), path, &archive)?;
+    let (backup, out) = (json::Backup::new(&archive, |node| verified.node_name(node)), &context.out);
+    if out.is_json() {
+        return out.json(&backup);
+    }
+    out.line(&format!("backup {}", backup.id))?;
+    out.line(&format!("cluster {} {}, entry {}", backup.cluster_name, backup.cluster, backup.index))?;
+    out.line(&backup.summary())?;
+    out.line(&format!(
+        "{} clients, {} policies, {} revocations",
+        backup.clients.len(),
+        backup.policies.len(),
+        backup.revocations
+    ))?;
+    out.line("")?;
+    let rows = backup.versions.iter().map(|saved| {
+        let (version, epoch) = (saved.version.to_string(), saved.epoch.to_string());
+        vec![
+            saved.key.clone(),
+            version,
+            saved.state.to_owned(),
+            epoch,
+            saved.dealers.join(", "),
+            saved.public_key.clone(),
+        ]
+    });
+    out.table(&["KEY", "VERSION", "STATE", "EPOCH", "DEALERS", "PUBLIC KEY"], rows.collect())?;
+    backup.omitted.iter().for_each(|omitted| out.warn(&format!("too few holders dealt {omitted}")));
+    Ok(())
+}
+
+async fn confirm(context: &Context, paths: &[PathBuf]) -> Done {
+    let receipts: Vec<Receipt> = paths.iter().map(|path| load(path)).collect::<Done<_>>()?;
+    let client = context.client(DEADLINE).await?;
+    for (path, receipt) in paths.iter().zip(&receipts) {
+        if let Err(error) = client.confirm_backup(receipt.clone()).await {
+            context.out.note(&format!("{} was not confirmed", path.display()));
+            return Err(error.into());
+        }
+    }
+    let mut backups = client.backups(0).await?.backups;
+    backups.retain(|backup| receipts.iter().any(|receipt| receipt.manifest.backup == backup.id));
+    let backups: Vec<json::Recorded> = backups.iter().map(json::Recorded::new).collect();
+    if context.out.is_json() {
+        return context.out.json(&json::Confirmed { backups });
+    }
+    backups.iter().try_for_each(|backup| context.out.line(&format!("backup {} {}", backup.id, backup.verdict())))
+}

@@ -1,0 +1,337 @@
+//! `symbolon restore`.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use clap::Subcommand;
+use rand_core::OsRng;
+use symbolon_client::backup::{Confirmation, Evidence};
+use symbolon_client::{Error, Name, load_genesis};
+use symbolon_files::input::{read_lines, read_text};
+use symbolon_protocol::backup::archive::Archive;
+use symbolon_protocol::backup::file::File as _;
+use symbolon_protocol::backup::handover::{Handover, Invitation, Terms};
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::{ClusterId, Threshold};
+use symbolon_protocol::state::restore::Stage;
+use symbolon_protocol::state::restore::view::RestoreView;
+
+use super::super::audit::{FILE_BYTES, log_key};
+use super::super::context::{Context, DEADLINE, KEY_DEADLINE};
+use super::super::json::backup as json;
+use super::super::meter::Meter;
+use super::super::out::{Done, fail, usage};
+use super::super::{files, parse};
+use super::{cluster_id, custodian_key, invalid, load, some, verified};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Step 1, in the new cluster: open a restore and write the invitation for its dealers
+    Begin(Begin),
+    /// Step 2, by each custodian, offline: deal the shares in a backup to the new cluster
+    ///
+    /// To deal from a stopped node's directory instead, use `symbolond restore deal`.
+    Deal(Deal),
+    /// Step 3, in the new cluster: restore the keys from the dealers' handovers; can be repeated
+    Apply(Apply),
+    /// Step 4, in the new cluster: let restored keys sign and restored clients act again, and finish
+    Confirm(Confirm),
+    /// Show how far the restore is, and what waits for confirmation
+    Status,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Begin {
+    /// The old cluster: a backup of it, its genesis file, or its id
+    #[arg(long, value_name = "FILE|ID")]
+    from: String,
+    /// Invitation file to write
+    #[arg(long, value_name = "FILE")]
+    out: PathBuf,
+    /// Holders required to sign with each key [default: a majority of the roster, or the key's old threshold if higher]
+    #[arg(long, value_name = "T")]
+    threshold: Option<usize>,
+    /// Holders of every key [default: all nodes of the genesis file]
+    #[arg(long, value_name = "NODE,...", value_delimiter = ',', value_parser = parse::name)]
+    roster: Vec<Name>,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Deal {
+    /// Backup file; all custodians must use the same one
+    backup: PathBuf,
+    /// The custodian's private key
+    #[arg(long, value_name = "FILE")]
+    key: PathBuf,
+    /// File written by `restore begin`
+    #[arg(long, value_name = "FILE")]
+    invitation: PathBuf,
+    /// Id of the new cluster, as its administrators told you in person or by phone
+    #[arg(long, value_name = "ID", value_parser = cluster_id)]
+    fingerprint: ClusterId,
+    /// Handover file to write
+    #[arg(long, value_name = "FILE")]
+    out: PathBuf,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Apply {
+    /// Files written by `symbolon restore deal` or `symbolond restore deal`
+    #[arg(required = true)]
+    handovers: Vec<PathBuf>,
+    /// The old cluster's newest list from `symbolon revocations --out`
+    #[arg(long, value_name = "FILE")]
+    revocations: Option<PathBuf>,
+    /// The old cluster's newest history from `symbolon audit export`
+    #[arg(long, value_name = "FILE")]
+    history: Option<PathBuf>,
+    /// The old cluster's public log key, or a file containing it, if it is newer than the backup
+    #[arg(long, value_name = "KEY")]
+    log_key: Option<String>,
+}
+
+#[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("what").required(true).multiple(true))]
+pub(crate) struct Confirm {
+    /// Confirm every key that was active and every client
+    #[arg(long, group = "what", conflicts_with_all = ["keys", "clients", "none"])]
+    all: bool,
+    /// Confirm nothing: keys stay suspended until `key resume`, and clients must be added again
+    #[arg(long, group = "what", conflicts_with_all = ["keys", "clients"])]
+    none: bool,
+    /// Keys to confirm; the others stay suspended
+    #[arg(long = "key", group = "what", value_name = "KEY,...", value_delimiter = ',', value_parser = parse::name)]
+    keys: Vec<Name>,
+    /// Clients to confirm; the others are forgotten
+    #[arg(long = "client", group = "what", value_name = "NAME,...", value_delimiter = ',', value_parser = parse::name)]
+    clients: Vec<Name>,
+    /// With --all: keys that stay suspended
+    #[arg(long, requires = "all", value_name = "KEY,...", value_delimiter = ',', value_parser = parse::name)]
+    except_key: Vec<Name>,
+    /// With --all: clients that are forgotten
+    #[arg(long, requires = "all", value_name = "NAME,...", value_delimiter = ',', value_parser = parse::name)]
+    except_client: Vec<Name>,
+    /// Restored policies to remove, such as one that locks the new administrators out
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',', value_parser = parse::name)]
+    drop_policy: Vec<Name>,
+    /// Finish although some key versions were not restored; they cannot be restored into this cluster afterwards
+    #[arg(long)]
+    abandon_missing: bool,
+}
+
+pub(crate) async fn run(context: &Context, command: Command) -> Done {
+    match command {
+        Command::Begin(args) => begin(context, args).await,
+        Command::Deal(args) => deal(context, &args),
+        Command::Apply(args) => apply(context, args).await,
+        Command::Confirm(args) => confirm(context, args).await,
+        Command::Status => show(context, &json::Restore::new(&context.client(DEADLINE).await?.restore_status().await?)),
+    }
+}
+
+fn source(from: &str) -> Done<ClusterId> {
+    let path = Path::new(from);
+    match cluster_id(from).ok().or_else(|| load_genesis(path).ok().map(|genesis| genesis.cluster_id())) {
+        Some(id) => Ok(id),
+        None => load::<Archive>(path).map(|archive| archive.lineage.genesis.cluster_id()),
+    }
+}
+
+async fn begin(context: &Context, args: Begin) -> Done {
+    let out = context.outputs().reading([&args.from]).claim(&args.out)?;
+    let source =
+        source(&args.from).map_err(|stop| stop.with_hint("--from takes a backup, a genesis file or a cluster id"))?;
+    let client = context.client(DEADLINE).await?;
+    let members = &client.trust().genesis().members;
+    known("node of the genesis file", &args.roster, members.values().map(|member| &member.name))?;
+    let chosen = members.iter().filter(|(_, member)| args.roster.is_empty() || args.roster.contains(&member.name));
+    let roster: Vec<_> = chosen.map(|(node, _)| *node).collect();
+    let threshold = args.threshold.and_then(|threshold| Threshold::new(threshold, roster.len()));
+    if threshold.is_none() && args.threshold.is_some() {
+        return usage(format!("the threshold must be between 2 and {}", roster.len()), "correct --threshold");
+    }
+    let invitation = client.begin_restore(Terms { source, roster, threshold }).await?;
+    out.write(&invitation.to_file())?;
+    let fingerprint = client.trust().cluster().to_string();
+    if context.out.is_json() {
+        return context.out.json(&json::Begun {
+            id: invitation.restore.to_string(),
+            source: source.to_string(),
+            fingerprint,
+        });
+    }
+    context.out.line(&format!(
+        "wrote {}: keys of cluster {source} go to {}",
+        args.out.display(),
+        invitation.summary()
+    ))?;
+    context.out.line(&format!("fingerprint {fingerprint}"))?;
+    context.out.note("send the file to each dealer, and tell them the fingerprint in person or by phone");
+    Ok(())
+}
+
+fn deal(context: &Context, args: &Deal) -> Done {
+    let out = context.outputs().reading([&args.backup, &args.key, &args.invitation]).claim(&args.out)?;
+    let (key, invitation) = (custodian_key(&args.key)?, load::<Invitation>(&args.invitation)?);
+    let (archive, meter) = (load::<Archive>(&args.backup)?, Meter::new(context));
+    let accepted = invitation.accept(&args.fingerprint, &archive.lineage.genesis.cluster_id());
+    let accepted =
+        accepted.map_err(|refusal| Error::from(refusal).with_hint("ask the new cluster's administrators"))?;
+    let verified = verified(&meter, &args.backup, &archive)?;
+    let handover =
+        accepted.deal_archive(&verified, &key, &mut OsRng, &mut meter.counter("dealing", archive.parts.len()));
+    let handover = handover.map_err(invalid(&args.backup))?;
+    drop(meter);
+    out.write(&handover.to_file())?;
+    let custodian = verified.custody().name_of(handover.content.dealer).map(Name::to_string).unwrap_or_default();
+    let versions = handover.content.dealings.len();
+    if context.out.is_json() {
+        return context.out.json(&json::Dealt { custodian, versions, cluster: args.fingerprint.to_string() });
+    }
+    context.out.line(&format!("custodian {custodian} dealt {versions} shares to {}", invitation.summary()))?;
+    context.out.line(&format!("wrote {}", args.out.display()))
+}
+
+async fn apply(context: &Context, args: Apply) -> Done {
+    let handovers = args.handovers.iter().map(|path| Ok((path.display().to_string(), load::<Handover>(path)?)));
+    let handovers = handovers.collect::<Done<_>>()?;
+    let refused = |path| files::refused(ErrorCode::VerificationFailed, path);
+    let mut evidence = Evidence::default();
+    evidence.revocations =
+        args.revocations.as_deref().map(|path| read_text(path, FILE_BYTES).map_err(refused(path))).transpose()?;
+    evidence.history =
+        args.history.as_deref().map(|path| read_lines(path, FILE_BYTES).map_err(refused(path))).transpose()?;
+    if let Some(given) = &args.log_key {
+        evidence.log_key = Some(log_key(context, Some(given)).await?);
+    }
+    let (client, meter) = (context.client(KEY_DEADLINE).await?, Meter::new(context));
+    let imported = client.import(handovers, &evidence, &|step, done, due| meter.show(step, done, due)).await?;
+    drop(meter);
+    imported.warnings.iter().for_each(|warning| context.out.warn(warning));
+    show(context, &json::Restore { updates: imported.updates, ..json::Restore::new(&imported.view) })?;
+    if imported.view.record.stage != Stage::Importing {
+        return Ok(());
+    }
+    let causes: String = imported.missing.first().map(|first| format!(": {first}")).unwrap_or_default();
+    let hint =
+        "repeat with the handovers of more dealers, or give them up with `symbolon restore confirm --abandon-missing`";
+    Err(Error::new(ErrorCode::BelowThreshold, format!("some key versions are not restored{causes}"))
+        .with_hint(hint)
+        .into())
+}
+
+fn show(context: &Context, restore: &json::Restore) -> Done {
+    let out = &context.out;
+    if out.is_json() {
+        return out.json(restore);
+    }
+    out.line(&format!("restore from cluster {}: {}", restore.source, restore.stage))?;
+    if let (Some(index), Some(time)) = (restore.source_index, &restore.source_time) {
+        out.line(&format!("as of its entry {index}, {time}"))?;
+    }
+    restore.updates.iter().try_for_each(|update| out.line(&format!("since then: {update}")))?;
+    let list = |numbers: &[u32]| if numbers.is_empty() { "-".to_owned() } else { some(numbers.iter()) };
+    if !restore.keys.is_empty() {
+        let rows = restore.keys.iter().map(|key| {
+            let state = match key.state {
+                Some(_) if key.awaits_confirmation => "awaits confirmation",
+                Some(state) => state,
+                None if key.missing.is_empty() => "skipped: no live version",
+                None => "not restored",
+            };
+            vec![key.name.clone(), state.to_owned(), list(&key.restored), list(&key.missing)]
+        });
+        out.line("")?;
+        out.table(&["KEY", "STATE", "RESTORED", "MISSING"], rows.collect())?;
+    }
+    if !restore.clients.is_empty() {
+        let rows = restore.clients.iter().map(|client| {
+            let state = client.conflict.clone().unwrap_or_else(|| "awaits confirmation".to_owned());
+            vec![client.name.clone(), client.roles.join(", "), client.groups.join(", "), state]
+        });
+        out.line("")?;
+        out.table(&["CLIENT", "ROLES", "GROUPS", "STATE"], rows.collect())?;
+    }
+    if !restore.policies.is_empty() {
+        out.line(&format!("policies in force: {}", restore.policies.join(", ")))?;
+    }
+    if restore.stage == Stage::Confirming.name() {
+        out.note("leave out what was withdrawn since, then run `symbolon restore confirm --all`");
+    }
+    Ok(())
+}
+
+/// Refuses a name that is not among those there are.
+fn known<'a>(what: &str, given: &[Name], all: impl Iterator<Item = &'a Name>) -> Done {
+    let all: BTreeSet<&Name> = all.collect();
+    match given.iter().find(|name| !all.contains(name)) {
+        Some(name) => usage(format!("`{name}` is no {what}"), "nothing was changed; check the name"),
+        None => Ok(()),
+    }
+}
+
+/// What the arguments select. Names that were confirmed or dropped before are skipped, so the command can be repeated.
+fn selection(args: &Confirm, view: &RestoreView) -> Done<Confirmation> {
+    let waiting = || view.clients.iter().map(|(client, _)| &client.record.name);
+    known("restored key", &[&args.keys[..], &args.except_key].concat(), view.keys.iter().map(|key| &key.name))?;
+    known("restored client", &args.clients, waiting().chain(&view.registered))?;
+    known("client that awaits confirmation", &args.except_client, waiting())?;
+    let wants =
+        |name: &Name, only: &[Name], except: &[Name]| only.contains(name) || (args.all && !except.contains(name));
+    let keys = view.keys.iter().filter(|key| key.awaits_confirmation && wants(&key.name, &args.keys, &args.except_key));
+    let clients = view.clients.iter().filter(|(client, conflict)| {
+        conflict.is_none() && wants(&client.record.name, &args.clients, &args.except_client)
+    });
+    let mut confirmation = Confirmation::default();
+    confirmation.keys = keys.map(|key| key.id).collect();
+    confirmation.clients = clients.map(|(client, _)| client.record.name.clone()).collect();
+    confirmation.drop_policies = args.drop_policy.iter().filter(|name| view.policies.contains(name)).cloned().collect();
+    Ok(confirmation)
+}
+
+async fn confirm(context: &Context, args: Confirm) -> Done {
+    let client = context.client(DEADLINE).await?;
+    let view = client.restore_status().await?;
+    let is_incomplete = view.record.loaded.is_none() || view.keys.iter().any(|key| !key.missing.is_empty());
+    match view.record.stage {
+        Stage::Finished => {
+            return fail(ErrorCode::WrongState, "the restore is finished: use `key resume` and `client add`");
+        }
+        Stage::Importing if is_incomplete && !args.abandon_missing => {
+            let error = Error::new(ErrorCode::WrongState, "some key versions are not restored yet");
+            return Err(error.with_hint("run `symbolon restore apply`, or give them up with --abandon-missing").into());
+        }
+        _ => {}
+    }
+    let confirmation = selection(&args, &view)?;
+    client.finish_restore(&confirmation).await.map_err(|error| match error.code() {
+        ErrorCode::LastAdministrator => {
+            error.with_hint("the restored policies lock the administrators out: repeat with --drop-policy NAME")
+        }
+        _ => error,
+    })?;
+    let names = |confirmed: bool| {
+        let keys =
+            view.keys.iter().filter(|key| key.awaits_confirmation && confirmation.keys.contains(&key.id) == confirmed);
+        let clients = view.clients.iter().map(|(client, _)| &client.record.name);
+        let clients = clients.filter(|name| confirmation.clients.contains(*name) == confirmed);
+        (keys.map(|key| key.name.to_string()).collect::<Vec<_>>(), clients.map(Name::to_string).collect::<Vec<_>>())
+    };
+    let ((keys, clients), (suspended_keys, forgotten_clients)) = (names(true), names(false));
+    let document = json::Finished { keys, clients, suspended_keys, forgotten_clients };
+    if context.out.is_json() {
+        return context.out.json(&document);
+    }
+    context.out.line(&format!(
+        "the restore is finished: confirmed {} keys and {} clients",
+        document.keys.len(),
+        document.clients.len()
+    ))?;
+    for (what, names) in [("still suspended", &document.suspended_keys), ("forgotten", &document.forgotten_clients)] {
+        if !names.is_empty() {
+            context.out.line(&format!("{what}: {}", some(names.iter())))?;
+        }
+    }
+    context.out.note("the old cluster is not stopped by this. Next: `symbolon audit init`, and a new backup");
+    Ok(())
+}

@@ -1,0 +1,369 @@
+//! `custodian`, `backup` and `restore`.
+
+use serde::Serialize;
+use symbolon_client::backup::{Coverage, Overview};
+use symbolon_protocol::backup::archive::Archive;
+use symbolon_protocol::backup::custodian;
+use symbolon_protocol::id::{KeyVersion, NodeId};
+use symbolon_protocol::state::backups::BackupRecord;
+use symbolon_protocol::state::custody::CustodyRecord;
+use symbolon_protocol::state::restore::view::RestoreView;
+
+use super::super::parse::rfc3339;
+
+fn texts(items: impl IntoIterator<Item = impl ToString>) -> Vec<String> {
+    items.into_iter().map(|item| item.to_string()).collect()
+}
+
+fn numbers<'a>(versions: impl IntoIterator<Item = &'a KeyVersion>) -> Vec<u32> {
+    versions.into_iter().map(|version| version.get()).collect()
+}
+
+/// `custodian new` and `custodian show`.
+#[derive(Debug, Serialize)]
+pub(crate) struct Custodian {
+    pub(crate) name: String,
+    pub(crate) fingerprint: String,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Custody {
+    threshold: usize,
+    pub(crate) custodians: Vec<Custodian>,
+    digest: String,
+}
+
+impl Custody {
+    fn new(custody: &custodian::Custody) -> Self {
+        let each = custody
+            .numbered()
+            .map(|(_, name, print)| Custodian { name: name.to_string(), fingerprint: print.to_string() });
+        Self { threshold: custody.threshold.get(), custodians: each.collect(), digest: custody.digest().to_string() }
+    }
+
+    fn summary(&self) -> String {
+        format!("{} of {}", self.threshold, texts(self.custodians.iter().map(|custodian| &custodian.name)).join(", "))
+    }
+}
+
+/// `custodian list`, `set` and `cancel`.
+#[derive(Debug, Serialize)]
+pub(crate) struct Custodians {
+    pub(crate) current: Option<Custody>,
+    pub(crate) next: Option<Custody>,
+    next_from: Option<String>,
+}
+
+impl Custodians {
+    pub(crate) fn new(record: Option<&CustodyRecord>) -> Self {
+        let next = record.and_then(|record| record.next.as_ref());
+        Self {
+            current: record.map(|record| Custody::new(&record.current)),
+            next: next.map(|(_, custody)| Custody::new(custody)),
+            next_from: next.map(|(from_ms, _)| rfc3339(*from_ms)),
+        }
+    }
+
+    pub(crate) fn summary(&self) -> String {
+        let Some(current) = &self.current else { return "no custodians are set".to_owned() };
+        let next = self.next.iter().zip(&self.next_from).map(|(next, from)| {
+            format!("; from {from} {}, unless an administrator runs `symbolon custodian cancel`", next.summary())
+        });
+        format!("custodians: {}{}", current.summary(), next.collect::<String>())
+    }
+}
+
+/// `backup create` and `backup inspect`.
+#[derive(Debug, Serialize)]
+pub(crate) struct Backup {
+    pub(crate) id: String,
+    pub(crate) cluster: String,
+    pub(crate) cluster_name: String,
+    /// The entry and time of the snapshot.
+    pub(crate) index: u64,
+    time: String,
+    custody: Option<Custody>,
+    pub(crate) versions: Vec<Version>,
+    /// Versions that too few holders dealt, in words.
+    pub(crate) omitted: Vec<String>,
+    pub(crate) clients: Vec<String>,
+    pub(crate) policies: Vec<String>,
+    pub(crate) revocations: usize,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Version {
+    pub(crate) key: String,
+    key_id: String,
+    pub(crate) version: u32,
+    pub(crate) state: &'static str,
+    pub(crate) public_key: String,
+    pub(crate) epoch: u32,
+    pub(crate) dealers: Vec<String>,
+}
+
+impl Backup {
+    pub(crate) fn new(archive: &Archive, node_name: impl Fn(NodeId) -> String) -> Self {
+        let (manifest, snapshot) = (&archive.signed.manifest, &archive.snapshot);
+        let keys: std::collections::BTreeMap<_, _> = snapshot.keys.iter().map(|key| (key.record.id, key)).collect();
+        let versions = archive.parts.iter().filter_map(|part| {
+            let core = &part.certificate.core;
+            Some(Version {
+                key: core.name.to_string(),
+                key_id: core.key.to_string(),
+                version: core.version.get(),
+                state: keys.get(&core.key)?.versions.get(&core.version)?.state.name(),
+                public_key: hex::encode(core.public_key),
+                epoch: core.epoch.get(),
+                dealers: part.dealings.keys().copied().map(&node_name).collect(),
+            })
+        });
+        let mut versions: Vec<Version> = versions.collect();
+        versions.sort_by(|a, b| (&a.key, a.version).cmp(&(&b.key, b.version)));
+        let omitted = manifest.omitted.iter().map(|(id, version)| {
+            format!(
+                "version {version} of key `{}`",
+                keys.get(id).map_or_else(|| id.to_string(), |key| key.record.name.to_string())
+            )
+        });
+        Self {
+            id: manifest.backup.to_string(),
+            cluster: manifest.origin.cluster.to_string(),
+            cluster_name: archive.lineage.genesis.name.to_string(),
+            index: manifest.origin.index,
+            time: rfc3339(manifest.origin.time_ms),
+            custody: snapshot.custody.as_ref().map(Custody::new),
+            versions,
+            omitted: omitted.collect(),
+            clients: texts(snapshot.clients.iter().map(|client| &client.record.name)),
+            policies: texts(snapshot.policies.keys()),
+            revocations: snapshot.revocations.len(),
+        }
+    }
+
+    pub(crate) fn summary(&self) -> String {
+        let custody = self.custody.as_ref().map(Custody::summary).unwrap_or_default();
+        format!("{} key versions as of {}, for {custody}", self.versions.len(), self.time)
+    }
+}
+
+/// `backup verify`.
+#[derive(Debug, Serialize)]
+pub(crate) struct Verified {
+    #[serde(flatten)]
+    pub(crate) backup: Backup,
+    /// Whose shares were checked.
+    pub(crate) custodian: Option<String>,
+}
+
+/// A backup as the cluster has recorded it.
+#[derive(Debug, Serialize)]
+pub(crate) struct Recorded {
+    pub(crate) id: String,
+    pub(crate) begun: String,
+    good: bool,
+    /// The custodians whose receipts are not recorded.
+    awaits: Vec<String>,
+}
+
+impl Recorded {
+    pub(crate) fn new(record: &BackupRecord) -> Self {
+        let awaits = record.custody.numbered().filter(|(number, ..)| !record.receipts.contains_key(number));
+        let (id, begun) = (record.id.to_string(), rfc3339(record.begun_ms));
+        Self { id, begun, good: record.is_good(), awaits: texts(awaits.map(|(_, name, _)| name)) }
+    }
+
+    pub(crate) fn verdict(&self) -> String {
+        match (self.good, self.awaits.as_slice()) {
+            (true, _) => "is good".to_owned(),
+            (false, []) => "is not good: its custodians verified different files".to_owned(),
+            (false, names) => format!("awaits the receipts of {}", names.join(", ")),
+        }
+    }
+}
+
+/// `backup confirm`.
+#[derive(Debug, Serialize)]
+pub(crate) struct Confirmed {
+    pub(crate) backups: Vec<Recorded>,
+}
+
+/// A key's place in backups.
+#[derive(Debug, Serialize)]
+pub(crate) struct Key {
+    pub(crate) name: String,
+    pub(crate) included: bool,
+    /// While its inclusion can be cancelled: when it takes effect.
+    included_from: Option<String>,
+    /// Whether a good backup of the present custodians holds every version.
+    pub(crate) backed_up: bool,
+    versions_without_backup: Vec<u32>,
+    last_good_backup: Option<String>,
+    /// Whether a copy may exist that refresh and destruction do not reach.
+    pub(crate) exported: bool,
+}
+
+impl Key {
+    fn new(Coverage { name, inclusion, unsaved }: &Coverage, time_ms: u64) -> Self {
+        Self {
+            name: name.to_string(),
+            included: inclusion.is_effective(time_ms),
+            included_from: inclusion.from_ms.filter(|from_ms| *from_ms > time_ms).map(rfc3339),
+            backed_up: unsaved.is_empty() && inclusion.saved.is_some(),
+            versions_without_backup: numbers(unsaved),
+            last_good_backup: inclusion.saved.as_ref().map(|saved| rfc3339(saved.time_ms)),
+            exported: inclusion.exported,
+        }
+    }
+
+    pub(crate) fn summary(&self) -> String {
+        let place = match (&self.included_from, self.included) {
+            (Some(from), _) => format!("included from {from}, unless an administrator cancels that"),
+            (None, true) => "included".to_owned(),
+            (None, false) => "not included".to_owned(),
+        };
+        match &self.last_good_backup {
+            Some(time) if self.backed_up => format!("{place}; good backup of {time}"),
+            Some(_) => {
+                format!("{place}; no good backup of version {}", texts(&self.versions_without_backup).join(", "))
+            }
+            None if self.included => format!("{place}; no good backup yet"),
+            None => place,
+        }
+    }
+}
+
+/// `backup include` and `backup exclude`.
+#[derive(Debug, Serialize)]
+pub(crate) struct Changed {
+    pub(crate) key: String,
+    pub(crate) backup: Option<Key>,
+}
+
+/// `backup status`.
+#[derive(Debug, Serialize)]
+pub(crate) struct Status {
+    pub(crate) custody: Custodians,
+    pub(crate) backups: Vec<Recorded>,
+    pub(crate) keys: Vec<Key>,
+}
+
+impl Status {
+    pub(crate) fn new(overview: &Overview) -> Self {
+        Self {
+            custody: Custodians::new(overview.custody.as_ref()),
+            backups: overview.backups.iter().map(Recorded::new).collect(),
+            keys: overview.keys.iter().map(|key| Key::new(key, overview.time_ms)).collect(),
+        }
+    }
+}
+
+/// `backup` in `symbolon status`.
+#[derive(Debug, Serialize)]
+pub(crate) struct Summary {
+    pub(crate) has_custodians: bool,
+    pub(crate) keys_without_backup: Vec<String>,
+    pub(crate) all_examined: bool,
+    pub(crate) restore_unfinished: bool,
+}
+
+/// A document with a `backup` field beside its own.
+#[derive(Debug, Serialize)]
+pub(crate) struct With<'a, D, B> {
+    #[serde(flatten)]
+    pub(crate) document: &'a D,
+    pub(crate) backup: Option<B>,
+}
+
+/// `restore begin`.
+#[derive(Debug, Serialize)]
+pub(crate) struct Begun {
+    pub(crate) id: String,
+    pub(crate) source: String,
+    pub(crate) fingerprint: String,
+}
+
+/// `restore deal`.
+#[derive(Debug, Serialize)]
+pub(crate) struct Dealt {
+    pub(crate) custodian: String,
+    pub(crate) versions: usize,
+    pub(crate) cluster: String,
+}
+
+/// `restore apply` and `restore status`.
+#[derive(Debug, Serialize)]
+pub(crate) struct Restore {
+    pub(crate) id: String,
+    /// `importing`, `confirming` or `finished`.
+    pub(crate) stage: &'static str,
+    pub(crate) source: String,
+    pub(crate) source_index: Option<u64>,
+    pub(crate) source_time: Option<String>,
+    /// What `--revocations` and `--history` changed, in words.
+    pub(crate) updates: Vec<String>,
+    pub(crate) keys: Vec<RestoredKey>,
+    pub(crate) clients: Vec<RestoredClient>,
+    pub(crate) policies: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct RestoredKey {
+    pub(crate) name: String,
+    key_id: String,
+    pub(crate) state: Option<&'static str>,
+    pub(crate) awaits_confirmation: bool,
+    pub(crate) restored: Vec<u32>,
+    pub(crate) missing: Vec<u32>,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct RestoredClient {
+    pub(crate) name: String,
+    public_key: String,
+    pub(crate) roles: Vec<String>,
+    pub(crate) groups: Vec<String>,
+    /// Why it cannot be confirmed.
+    pub(crate) conflict: Option<String>,
+}
+
+impl Restore {
+    pub(crate) fn new(view: &RestoreView) -> Self {
+        let keys = view.keys.iter().map(|key| RestoredKey {
+            name: key.name.to_string(),
+            key_id: key.id.to_string(),
+            state: key.state.map(|state| state.name()),
+            awaits_confirmation: key.awaits_confirmation,
+            restored: numbers(&key.restored),
+            missing: numbers(&key.missing),
+        });
+        let clients = view.clients.iter().map(|(client, conflict)| RestoredClient {
+            name: client.record.name.to_string(),
+            public_key: client.record.key.to_string(),
+            roles: texts(client.record.grants.iter().map(|grant| format!("{} on {}", grant.role, grant.keys))),
+            groups: texts(&client.groups),
+            conflict: conflict.clone(),
+        });
+        let origin = view.record.loaded.map(|loaded| loaded.origin);
+        Self {
+            id: view.record.id.to_string(),
+            stage: view.record.stage.name(),
+            source: view.record.terms.source.to_string(),
+            source_index: origin.map(|origin| origin.index),
+            source_time: origin.map(|origin| rfc3339(origin.time_ms)),
+            updates: Vec::new(),
+            keys: keys.collect(),
+            clients: clients.collect(),
+            policies: texts(&view.policies),
+        }
+    }
+}
+
+/// `restore confirm`.
+#[derive(Debug, Serialize)]
+pub(crate) struct Finished {
+    pub(crate) keys: Vec<String>,
+    pub(crate) clients: Vec<String>,
+    pub(crate) suspended_keys: Vec<String>,
+    pub(crate) forgotten_clients: Vec<String>,
+}

@@ -1,0 +1,56 @@
+//! Progress through counted steps: a bar on a terminal, otherwise a line for each quarter.
+
+use std::io::{IsTerminal as _, stderr};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use indicatif::{ProgressBar, ProgressStyle};
+
+use super::context::Context;
+use super::out::Out;
+
+/// Steps with fewer items are only reported when they are done.
+const FEW: usize = 100;
+
+pub(super) struct Meter {
+    out: Arc<Out>,
+    bar: Option<ProgressBar>,
+    /// The step and quarter that were reported last.
+    last: Mutex<(&'static str, usize)>,
+}
+
+impl Meter {
+    pub(super) fn new(context: &Context) -> Self {
+        let style = ProgressStyle::with_template("{msg} [{bar:24}] {pos}/{len}, {elapsed}").ok();
+        let style = style.filter(|_| !context.out.is_json() && stderr().is_terminal());
+        let bar = style.map(|style| ProgressBar::new(0).with_style(style));
+        Self { out: Arc::clone(&context.out), bar, last: Mutex::default() }
+    }
+
+    pub(super) fn show(&self, step: &'static str, done: usize, due: usize) {
+        if let Some(bar) = &self.bar {
+            bar.set_message(step);
+            bar.set_length(due as u64);
+            return bar.set_position(done as u64);
+        }
+        let now = (step, (4 * done).checked_div(due).unwrap_or_default());
+        let is_due = now.1 == 4 || (due >= FEW && now.1 > 0);
+        if is_due && std::mem::replace(&mut *self.last.lock().unwrap_or_else(PoisonError::into_inner), now) != now {
+            self.out.note(&format!("{step}: {done} of {due}"));
+        }
+    }
+
+    /// A callback that counts one item of a step for each call.
+    pub(super) fn counter(&self, step: &'static str, due: usize) -> impl FnMut() {
+        let mut done = 0;
+        move || {
+            done += 1;
+            self.show(step, done, due);
+        }
+    }
+}
+
+impl Drop for Meter {
+    fn drop(&mut self) {
+        self.bar.iter().for_each(ProgressBar::finish_and_clear);
+    }
+}

@@ -1,0 +1,67 @@
+//! Routes admitted reads about backups and restores.
+
+use std::sync::Arc;
+
+use symbolon_protocol::error::Refusal;
+use symbolon_protocol::request::{BackupCommand, RestoreCommand, SignedRequest};
+use symbolon_protocol::state::Viewer;
+use symbolon_protocol::state::backups::view::overview;
+use symbolon_protocol::wire::encode;
+
+use super::admission::Admitted;
+use super::reads::wrong_call;
+use crate::core::backup::{Backup, Escrow, Intake};
+use crate::core::consensus::Consensus;
+use crate::core::context::{NodeContext, OrStop as _};
+use crate::core::types::Platform;
+
+pub(super) struct BackupQueries<P: Platform> {
+    cx: Arc<NodeContext<P>>,
+    escrow: Arc<Escrow<P>>,
+    intake: Arc<Intake<P>>,
+}
+
+impl<P: Platform> BackupQueries<P> {
+    pub(super) fn new(consensus: &Consensus<P>, backup: &Backup<P>) -> Self {
+        Self { cx: Arc::clone(&consensus.cx), escrow: Arc::clone(&backup.escrow), intake: Arc::clone(&backup.intake) }
+    }
+
+    pub(super) async fn backup(
+        &self,
+        signed: &SignedRequest,
+        Admitted { request, client }: &Admitted,
+        command: &BackupCommand,
+    ) -> Result<Vec<u8>, Refusal> {
+        match command {
+            BackupCommand::Show { key, after } => {
+                let tables = self.cx.tables();
+                let viewer = Viewer::of(&tables, client, request.body()).or_stop(&self.cx)?;
+                Ok(encode(&overview(&tables, &viewer, key.as_ref(), after.as_ref()).or_stop(&self.cx)?))
+            }
+            BackupCommand::Certificates { backup, after } => self.escrow.certificates(request, *backup, *after).await,
+            BackupCommand::Deal { backup, versions } => self.escrow.deal((signed, request), backup, versions).await,
+            BackupCommand::Snapshot { backup } => self.escrow.snapshot(request, *backup).await,
+            BackupCommand::Attest(manifest) => self.escrow.attest(request, manifest).await,
+            _ => Err(wrong_call()),
+        }
+    }
+
+    pub(super) async fn restore(&self, command: &RestoreCommand, attachment: &[u8]) -> Result<Vec<u8>, Refusal> {
+        // A write that is abandoned halfway could outlive the erasure, so these finish even if the client has gone.
+        let (intake, command, bytes) = (Arc::clone(&self.intake), command.clone(), attachment.to_vec());
+        let (answer, answered) = tokio::sync::oneshot::channel();
+        P::spawn(async move {
+            let _ = answer.send(match command {
+                RestoreCommand::Show => intake.show().await,
+                RestoreCommand::OneTimeKey { restore } => intake.one_time_key(&restore).await,
+                RestoreCommand::Stage { epoch, membership, attachment } => {
+                    intake.stage((epoch, membership), (&attachment, &bytes)).await
+                }
+                _ => Err(wrong_call()),
+            });
+        });
+        answered
+            .await
+            .unwrap_or_else(|_| Err(Refusal::new(symbolon_protocol::error::ErrorCode::Unreachable, "the node stops")))
+    }
+}

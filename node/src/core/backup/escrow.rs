@@ -1,0 +1,130 @@
+//! Deals this node's shares to the custodians, and signs the manifests of backups.
+
+use std::sync::Arc;
+
+use symbolon_protocol::backup::VersionId;
+use symbolon_protocol::backup::archive::Manifest;
+use symbolon_protocol::backup::dealing::{Dealing, Recipients};
+use symbolon_protocol::certificate::CertificateCore;
+use symbolon_protocol::error::Refusal;
+use symbolon_protocol::generate::ShareSecret;
+use symbolon_protocol::id::{Digest, Epoch, KeyId, Threshold};
+use symbolon_protocol::limits;
+use symbolon_protocol::request::{Command, SignedRequest, VerifiedRequest};
+use symbolon_protocol::state::backups::view::OpenBackup;
+use symbolon_protocol::state::{decide_right, records, unknown_client};
+use symbolon_protocol::table::StoreFault;
+use symbolon_protocol::wire::encode;
+
+use super::in_background;
+use crate::core::consensus::{Consensus, LeaseKeeper};
+use crate::core::context::{NodeContext, OrStop as _};
+use crate::core::holder::Holder;
+use crate::core::holder::recorder::UsageRecorder;
+use crate::core::holder::shares::ShareStore;
+use crate::core::types::{Platform, Surroundings as _};
+use crate::store::Store;
+
+type Request = VerifiedRequest<Command>;
+type View<P> = <<P as Platform>::Store as Store>::View;
+
+/// What a request may have dealt, and to whom.
+struct Permit {
+    recipients: Recipients,
+    threshold: Threshold,
+    /// For each version of the request, its sharing if it may be dealt.
+    sharings: Vec<Option<CertificateCore>>,
+}
+
+pub(crate) struct Escrow<P: Platform> {
+    cx: Arc<NodeContext<P>>,
+    lease: Arc<LeaseKeeper<P>>,
+    shares: Arc<ShareStore<P>>,
+    usage: Arc<UsageRecorder<P>>,
+}
+
+impl<P: Platform> Escrow<P> {
+    pub(super) fn new(consensus: &Consensus<P>, holder: &Holder<P>) -> Arc<Self> {
+        let Consensus { cx, lease, .. } = consensus.clone();
+        Arc::new(Self { cx, lease, shares: Arc::clone(&holder.shares), usage: Arc::clone(&holder.usage) })
+    }
+
+    pub(crate) async fn certificates(
+        &self,
+        request: &Request,
+        backup: Digest,
+        after: Option<KeyId>,
+    ) -> Result<Vec<u8>, Refusal> {
+        self.read(request, backup, move |open| Ok(encode(&open.certificates(after)?))).await
+    }
+
+    pub(crate) async fn snapshot(&self, request: &Request, backup: Digest) -> Result<Vec<u8>, Refusal> {
+        self.read(request, backup, |open| Ok(encode(&open.snapshot()?))).await
+    }
+
+    pub(crate) async fn attest(&self, request: &Request, manifest: &Manifest) -> Result<Vec<u8>, Refusal> {
+        let copy = manifest.clone();
+        self.read(request, manifest.backup, move |open| open.check(&copy)).await??;
+        Ok(encode(&manifest.sign(&self.cx.identity)))
+    }
+
+    /// Like any use of a share, a dealing leaves only after its usage record is durable and a second permit has passed.
+    pub(crate) async fn deal(
+        &self,
+        (signed, request): (&SignedRequest, &Request),
+        backup: &Digest,
+        versions: &[(VersionId, Epoch)],
+    ) -> Result<Vec<u8>, Refusal> {
+        let Permit { recipients, threshold, sharings } = self.permit(request, backup, versions).await?;
+        let with_share = |core: CertificateCore| Some((ShareSecret::new(&*self.shares.read(&core).ok()?), core));
+        let shares: Vec<_> = sharings.into_iter().map(|core| core.and_then(with_share)).collect();
+        let (me, mut rng) = (self.cx.me, self.cx.surroundings.rng());
+        let deal = move |held: Option<(ShareSecret, CertificateCore)>| {
+            held.and_then(|(share, core)| Dealing::new(&core, (me, &share), (&recipients, threshold), &mut rng))
+        };
+        let dealings: Vec<_> = in_background(&self.cx, move || Ok(shares.into_iter().map(deal).collect())).await?;
+        self.usage.log_grant(signed, request).await?;
+        let still = self.permit(request, backup, versions).await?.sharings;
+        let released: Vec<_> = dealings.into_iter().zip(still).map(|(dealing, core)| core.and(dealing)).collect();
+        Ok(encode(&released))
+    }
+
+    /// Authorises from state that the lease shows to be current enough for every key that is named.
+    async fn permit(
+        &self,
+        request: &Request,
+        backup: &Digest,
+        versions: &[(VersionId, Epoch)],
+    ) -> Result<Permit, Refusal> {
+        self.lease.await_fresh(request).await;
+        let (evidence, view, body) = (self.lease.evidence(), self.cx.store.view(), request.body());
+        let client =
+            records::client_of(&view, &body.client).or_stop(&self.cx)?.ok_or_else(|| unknown_client(request))?;
+        decide_right(&view, &client, request).or_stop(&self.cx)??;
+        let open = OpenBackup::of(&view, backup, &body.client).or_stop(&self.cx)??;
+        let staleness_ms = open.staleness_ms(versions.iter().map(|((key, _), _)| *key)).or_stop(&self.cx)??;
+        let staleness_ms = staleness_ms.unwrap_or(limits::STALENESS_MS).into();
+        if evidence.and_then(|evidence| evidence.fresh(self.cx.boot_ms(), staleness_ms)).is_none() {
+            return Err(self.lease.not_fresh(staleness_ms));
+        }
+        self.lease.check_withdrawn(body)?;
+        let (recipients, threshold) = open.recipients().or_stop(&self.cx)?;
+        let sharings: Result<_, _> = versions.iter().map(|(version, epoch)| open.dealable(*version, *epoch)).collect();
+        Ok(Permit { recipients, threshold, sharings: sharings.or_stop(&self.cx)? })
+    }
+
+    /// Reads from one consistent view, if the client may still collect the backup.
+    async fn read<R: Send + 'static>(
+        &self,
+        request: &Request,
+        backup: Digest,
+        read: impl FnOnce(&OpenBackup<'_, View<P>>) -> Result<R, StoreFault> + Send + 'static,
+    ) -> Result<R, Refusal> {
+        let (view, client) = (self.cx.store.view(), request.body().client);
+        let work = move || match OpenBackup::of(&view, &backup, &client)? {
+            Ok(open) => read(&open).map(Ok),
+            Err(refusal) => Ok(Err(refusal)),
+        };
+        in_background(&self.cx, work).await?
+    }
+}

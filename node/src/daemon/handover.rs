@@ -1,0 +1,80 @@
+//! `symbolond restore deal`: deals the shares in a stopped node's directory to a new cluster. The store is only read.
+
+use std::path::Path;
+
+use rand_core::OsRng;
+use symbolon_files::input::read_lines;
+use symbolon_files::output::{PRIVATE, create_new};
+use symbolon_protocol::backup::file::{File as _, SMALL_BYTES};
+use symbolon_protocol::backup::handover::{Invitation, Source};
+use symbolon_protocol::backup::snapshot::{Lineage, Origin, Snapshot, is_kept};
+use symbolon_protocol::generate::ShareSecret;
+use symbolon_protocol::id::ClusterId;
+use symbolon_protocol::schema::private;
+use symbolon_protocol::state::records;
+use symbolon_protocol::table::StoreFault;
+
+use super::open_slots;
+use crate::core::consensus::snapshot::SnapshotStore;
+use crate::core::holder::shares::unseal;
+use crate::load::load;
+use crate::seal::FileVault;
+use crate::store::rocks::{self, RocksStore};
+use crate::store::{Column, StateTables, Store as _};
+
+/// Writes a handover for an invitation from the cluster with this fingerprint, and says what it holds.
+///
+/// # Errors
+/// A message for the operator. Nothing is written then.
+pub fn deal(config: &Path, invitation: &Path, fingerprint: &ClusterId, out: &Path) -> Result<String, String> {
+    // Shares are about to be in memory. Unlike a node, this has no log for what could not be hardened.
+    drop(crate::harden::harden_process());
+    let loaded = load(config, None)?;
+    let text = read_lines(invitation, SMALL_BYTES).map_err(|e| format!("cannot read {}: {e}", invitation.display()))?;
+    let invitation = Invitation::from_file(text.as_bytes()).map_err(|e| format!("{} {e}", invitation.display()))?;
+    let accepted = invitation.accept(fingerprint, &loaded.genesis.cluster_id()).map_err(|refusal| refusal.message)?;
+
+    let directory = rocks::directory(&loaded.config.data);
+    let damaged = |fault: StoreFault| format!("{}: {fault}", directory.display());
+    let store = RocksStore::open_read_only(&directory).map_err(|e| format!("{}: {e}", directory.display()))?;
+    // The slot file is locked while the node runs.
+    let vault = FileVault::new(open_slots(&loaded)?).map_err(|e| e.to_string())?;
+    if SnapshotStore::new(store.clone()).is_installing().map_err(damaged)? {
+        return Err("the node stopped while installing a snapshot: start it once to finish the installation".to_owned());
+    }
+    let tables = StateTables(store.clone());
+    let source = Source {
+        lineage: Lineage::of(&tables, &loaded.genesis).map_err(damaged)?,
+        origin: Origin::of(&tables).map_err(damaged)?,
+        snapshot: Snapshot::whole(&tables).map_err(damaged)?,
+        backup: None,
+    };
+
+    let (mut dealings, mut report) = (Vec::new(), String::new());
+    for key in &source.snapshot.keys {
+        let versions = records::versions(&tables, &key.record.id).map_err(damaged)?;
+        // Around a refresh a node has two epochs, and other directories may have either.
+        let kept = versions.into_iter().filter(|version| is_kept(version.state));
+        for core in kept.flat_map(|version| [version.certificate, version.retiring]).flatten().map(|stored| stored.core)
+        {
+            let row = private::share(&core.key, core.version, core.epoch);
+            let Some(record) = store.get(Column::Private, &row).map_err(damaged)? else { continue };
+            let (what, threshold) = (format!("version {} of key `{}`", core.version, core.name), core.threshold);
+            let dealt = unseal(&vault, &row, &record).and_then(|share| {
+                let dealer = (loaded.me, &ShareSecret::new(&share));
+                accepted.deal(core, dealer, threshold, &mut OsRng).map_err(|refusal| refusal.message)
+            });
+            match dealt {
+                Ok(dealing) => dealings.push(dealing),
+                Err(why) => report.push_str(&format!("skipped {what}: {why}\n")),
+            }
+        }
+    }
+    if dealings.is_empty() {
+        return Err(format!("{report}this directory has no share to deal"));
+    }
+    let (count, index) = (dealings.len(), source.origin.index);
+    let handover = accepted.handover(source, (loaded.me, &loaded.identity), dealings);
+    create_new(out, PRIVATE, &handover.to_file()).map_err(|e| format!("cannot create {}: {e}", out.display()))?;
+    Ok(format!("{report}dealt {count} shares as of entry {index} to {}\nwrote {}", invitation.summary(), out.display()))
+}

@@ -1,0 +1,261 @@
+//! The stages of a restore into this cluster (`docs/spec/backup.md`).
+//!
+//! Its commands bypass policies, so a restore can only begin in a cluster that has none and no keys, and no key can be created
+//! until it is finished. Restored keys and clients wait in tables of their own until they are activated or confirmed.
+
+mod import;
+pub mod view;
+
+use std::collections::BTreeSet;
+
+use super::backups::by_key;
+use super::records::{self, ClientRecord, ClusterRecord, KeyRecord, VersionRecord};
+use super::{Stop, keys, policies, refuse, rotations, shares};
+use crate::backup::handover::Terms;
+use crate::backup::snapshot::{Origin, SavedClient, SavedKey};
+use crate::error::{ErrorCode, Refusal};
+use crate::id::{Digest, Epoch, KeyId, Name, Threshold};
+use crate::lifecycle::KeyState;
+use crate::outcome::Outcome;
+use crate::request::{Command, Purpose, RestoreCommand, RosterPlan, VerifiedRequest};
+use crate::schema::replicated as schema;
+use crate::table::{Overlay, StoreFault, Tables, read, rows};
+use crate::wire::decode;
+
+/// How far a restore is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Stage {
+    /// Nodes accept handovers.
+    Importing,
+    /// The one-time keys are erased; keys and clients wait for an administrator.
+    Confirming,
+    /// The cluster is in ordinary use.
+    Finished,
+}
+crate::wire_enum!(Stage { 1 => Importing, 2 => Confirming, 3 => Finished });
+impl_names!(Stage { Importing => "importing", Confirming => "confirming", Finished => "finished" });
+
+/// The snapshot that a restore works from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Loaded {
+    /// Where it was taken.
+    pub origin: Origin,
+    /// Its digest.
+    pub snapshot: Digest,
+    /// The present attempt. Each has its own epoch, so that no share is replaced after its holder voted for it.
+    pub epoch: Epoch,
+}
+crate::wire_struct!(Loaded { origin, snapshot, epoch });
+
+/// The restore into this cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RestoreRecord {
+    /// The digest of the request that began it.
+    pub id: Digest,
+    /// What it is to do.
+    pub terms: Terms,
+    /// How far it is.
+    pub stage: Stage,
+    /// Its snapshot, once one is loaded.
+    pub loaded: Option<Loaded>,
+}
+crate::wire_struct!(RestoreRecord { id, terms, stage, loaded });
+
+/// The restore, if one was ever begun.
+///
+/// # Errors
+/// [`StoreFault`] when it cannot be read.
+pub fn record(tables: &impl Tables) -> Result<Option<RestoreRecord>, StoreFault> {
+    read(tables, &schema::restore())
+}
+
+pub(super) fn is_open(tables: &impl Tables) -> Result<bool, StoreFault> {
+    Ok(record(tables)?.is_some_and(|record| record.stage != Stage::Finished))
+}
+
+/// The restore, which must be at this stage.
+///
+/// # Errors
+/// Inside: `wrong_state`. Outside: [`StoreFault`] when it cannot be read.
+pub fn at_stage(tables: &impl Tables, stage: Stage) -> Result<Result<RestoreRecord, Refusal>, StoreFault> {
+    let message = match record(tables)? {
+        Some(record) if record.stage == stage => return Ok(Ok(record)),
+        Some(record) => format!("the restore is {}, not {stage}", record.stage),
+        None => "no restore was begun in this cluster: run `symbolon restore begin`".to_owned(),
+    };
+    Ok(Err(Refusal::new(ErrorCode::WrongState, message)))
+}
+
+/// Refuses a new key while restore commands could still change its policies unchecked, or take its name.
+pub(super) fn admit_new_key(tables: &impl Tables, purpose: Purpose) -> Result<(), Stop> {
+    if purpose != Purpose::Checkpoint && is_open(tables)? {
+        let message = "no key is created during a restore: finish it with `symbolon restore confirm`";
+        return refuse(ErrorCode::WrongState, message);
+    }
+    Ok(())
+}
+
+pub(super) fn execute<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    (cluster, index): (&ClusterRecord, u64),
+    (client, request): (&ClientRecord, &VerifiedRequest<Command>),
+    command: &RestoreCommand,
+) -> Result<Outcome, Stop> {
+    let at = |tables: &Overlay<'_, T>, stage| -> Result<RestoreRecord, Stop> { Ok(at_stage(tables, stage)??) };
+    match command {
+        RestoreCommand::Begin(terms) => begin(tables, cluster, request.digest(), terms)?,
+        RestoreCommand::Upload { number, bytes } => {
+            at(tables, Stage::Importing)?;
+            tables.put(schema::restore_chunk(*number), bytes);
+        }
+        RestoreCommand::Load { origin, snapshot, chunks } => {
+            let record = at(tables, Stage::Importing)?;
+            import::load(tables, (cluster, index, client), record, (*origin, *snapshot, *chunks))?;
+        }
+        RestoreCommand::Activate { core, ready } => {
+            let record = at(tables, Stage::Importing)?;
+            return import::activate(tables, cluster, &record, core, ready);
+        }
+        RestoreCommand::EndImport => {
+            let record = at(tables, Stage::Importing)?;
+            schedule_refreshes(tables, cluster)?;
+            tables.put(schema::restore(), &RestoreRecord { stage: Stage::Confirming, ..record });
+        }
+        RestoreCommand::DropPolicy(name) => {
+            at(tables, Stage::Confirming)?;
+            policies::remove(tables, name)?;
+        }
+        RestoreCommand::ConfirmClients(names) => {
+            at(tables, Stage::Confirming)?;
+            names.iter().try_for_each(|name| confirm_client(tables, cluster, name))?;
+        }
+        RestoreCommand::ConfirmKeys(ids) => {
+            at(tables, Stage::Confirming)?;
+            ids.iter().try_for_each(|id| confirm_key(tables, cluster, id))?;
+        }
+        RestoreCommand::Finish => {
+            let record = at(tables, Stage::Confirming)?;
+            policies::check_administrators(tables, cluster)?;
+            clear(tables, &[schema::RESTORE_CHUNKS, schema::RESTORED_KEYS, schema::RESTORED_CLIENTS])?;
+            tables.put(schema::restore(), &RestoreRecord { stage: Stage::Finished, ..record });
+        }
+        RestoreCommand::Show | RestoreCommand::OneTimeKey { .. } | RestoreCommand::Stage { .. } => {
+            return super::not_ordered(request.body().action.name());
+        }
+    }
+    Ok(Outcome::Noted)
+}
+
+fn has_keys(tables: &impl Tables) -> Result<bool, StoreFault> {
+    for row in rows(tables, schema::KEYS) {
+        if decode::<KeyRecord>(&row?.1)?.purpose != Purpose::Checkpoint {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn clear<T: Tables>(tables: &mut Overlay<'_, T>, prefixes: &[&[u8]]) -> Result<(), StoreFault> {
+    let all: Vec<_> = prefixes.iter().flat_map(|prefix| rows(tables, prefix)).collect::<Result<_, _>>()?;
+    all.into_iter().for_each(|(row, _)| tables.remove(row));
+    Ok(())
+}
+
+/// Opens a restore, or replaces one that has not restored a key yet.
+fn begin<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    cluster: &ClusterRecord,
+    id: Digest,
+    terms: &Terms,
+) -> Result<(), Stop> {
+    if terms.source == cluster.cluster {
+        return refuse(ErrorCode::InvalidArgument, "a cluster is not restored into itself: connect to the new cluster");
+    }
+    let before = record(tables)?;
+    let is_open = before.as_ref().is_some_and(|before| before.stage != Stage::Finished);
+    if has_keys(tables)? || (!is_open && tables.get(&schema::policy_set())?.is_some()) {
+        return refuse(ErrorCode::WrongState, "this cluster has keys or policies: restore into a newly founded one");
+    }
+    let threshold = Threshold::default_for(terms.roster.len());
+    let threshold = threshold.ok_or_else(|| Refusal::new(ErrorCode::InvalidArgument, "the roster is too small"))?;
+    keys::check_members(tables, &RosterPlan { roster: terms.roster.clone(), spares: Vec::new(), threshold })?;
+    // Shares that an earlier restore staged keep their epochs, so attempts continue to count.
+    let loaded = before.as_ref().and_then(|before| before.loaded);
+    let loaded = loaded.map(|loaded| Loaded { snapshot: Digest::from_bytes([0; 32]), ..loaded });
+    if loaded.is_some() && before.is_some_and(|before| before.terms.roster != terms.roster) {
+        return refuse(ErrorCode::WrongState, "the roster cannot change once nodes have been given shares");
+    }
+    clear(tables, &[schema::RESTORED_KEYS, schema::RESTORED_CLIENTS])?;
+    tables.put(schema::restore(), &RestoreRecord { id, terms: terms.clone(), stage: Stage::Importing, loaded });
+    Ok(())
+}
+
+/// The restored key with an id, and its current version.
+fn current(tables: &impl Tables, id: &KeyId) -> Result<Option<(KeyRecord, VersionRecord)>, StoreFault> {
+    let Some(key) = read::<KeyRecord>(tables, &schema::key_record(id))? else { return Ok(None) };
+    let version = key.current.map_or(Ok(None), |number| read(tables, &schema::version(id, number)))?;
+    Ok(version.map(|version| (key, version)))
+}
+
+/// After this refresh, the handovers and a leaked one-time key say nothing about the shares in use.
+fn schedule_refreshes<T: Tables>(tables: &mut Overlay<'_, T>, cluster: &ClusterRecord) -> Result<(), StoreFault> {
+    for (id, _) in by_key::<SavedKey>(tables, schema::RESTORED_KEYS)? {
+        let Some((_, mut version)) = current(tables, &id)? else { continue };
+        if matches!(version.state, KeyState::Active | KeyState::Suspended) {
+            shares::schedule(tables, &id, &mut version, Some(cluster.time_ms));
+            tables.put(schema::version(&id, version.number), &version);
+        }
+    }
+    Ok(())
+}
+
+/// Whether a version was active in the snapshot and is suspended only because it was restored.
+fn awaits_confirmation(saved: &SavedKey, version: &VersionRecord) -> bool {
+    let was_active = saved.versions.get(&version.number).is_some_and(|saved| saved.state == KeyState::Active);
+    was_active && version.state == KeyState::Suspended
+}
+
+fn confirm_key<T: Tables>(tables: &mut Overlay<'_, T>, cluster: &ClusterRecord, id: &KeyId) -> Result<(), Stop> {
+    let saved: Option<SavedKey> = read(tables, &schema::restored_key(id))?;
+    let found = saved.zip(current(tables, id)?).filter(|(saved, (_, version))| awaits_confirmation(saved, version));
+    let Some((_, (key, mut version))) = found else {
+        return refuse(ErrorCode::WrongState, format!("key {id} does not wait for confirmation"));
+    };
+    version.state = KeyState::Active;
+    rotations::plan(tables, cluster, &key, &mut version);
+    tables.put(schema::version(id, version.number), &version);
+    Ok(())
+}
+
+/// Why a restored client cannot be admitted, if it cannot.
+fn conflict(tables: &impl Tables, saved: &ClientRecord) -> Result<Option<String>, StoreFault> {
+    let named: Option<ClientRecord> = read(tables, &schema::client(&saved.name))?;
+    if named.is_some_and(|other| other.key != saved.key) {
+        return Ok(Some("the new cluster has another client with this name".to_owned()));
+    }
+    let other = records::client_of(tables, &saved.key)?.filter(|other| other.name != saved.name);
+    Ok(other.map(|other| format!("its identity is registered as `{}`", other.name)))
+}
+
+fn confirm_client<T: Tables>(tables: &mut Overlay<'_, T>, cluster: &ClusterRecord, name: &Name) -> Result<(), Stop> {
+    let Some(SavedClient { mut record, mut groups }) = read(tables, &schema::restored_client(name))? else {
+        return refuse(ErrorCode::NotFound, format!("no restored client `{name}` waits for confirmation"));
+    };
+    if let Some(conflict) = conflict(tables, &record)? {
+        return refuse(ErrorCode::AlreadyExists, format!("client `{name}` is not restored: {conflict}"));
+    }
+    // An administrator of both clusters keeps its new role, and gets its groups and credentials back.
+    if let Some(mut present) = read::<ClientRecord>(tables, &schema::client(name))? {
+        record.grants.append(&mut present.grants);
+        record.credentials.append(&mut present.credentials);
+        groups.extend(read::<BTreeSet<Name>>(tables, &schema::groups(name))?.into_iter().flatten());
+    }
+    tables.put(schema::client_name(&record.key), name);
+    tables.put(schema::client(name), &ClientRecord { added_ms: cluster.time_ms, ..record });
+    if !groups.is_empty() {
+        tables.put(schema::groups(name), &groups);
+    }
+    tables.remove(schema::restored_client(name));
+    Ok(())
+}

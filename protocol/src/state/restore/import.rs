@@ -1,0 +1,196 @@
+//! Takes over a snapshot, and makes its key versions part of the cluster once their new holders have stored them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Loaded, RestoreRecord, clear, has_keys};
+use crate::backup::snapshot::{Origin, SavedClient, SavedKey, Snapshot, is_kept};
+use crate::certificate::{CertificateCore, Ready};
+use crate::error::{ErrorCode, Refusal};
+use crate::id::{Digest, Epoch, NodeId, Threshold};
+use crate::lifecycle::KeyState;
+use crate::limits;
+use crate::outcome::Outcome;
+use crate::request::{Grant, Purpose};
+use crate::schema::replicated as schema;
+use crate::state::backups::Inclusion;
+use crate::state::log_key::LOG_KEY;
+use crate::state::records::{
+    self, ClientRecord, ClusterRecord, KeyRecord, Schedules, ShareSet, StoredCertificate, VersionRecord,
+};
+use crate::state::revocations::Revocation;
+use crate::state::rules::Rules;
+use crate::state::{Stop, classes, custody, policies, refuse, upkeep};
+use crate::table::{Overlay, Tables, read};
+use crate::wire::Bytes;
+
+/// Attempts of one restore. Each may leave shares that must be tracked until they are erased.
+const ATTEMPTS: u32 = 32;
+
+pub(super) fn load<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    (cluster, index, client): (&ClusterRecord, u64, &ClientRecord),
+    record: RestoreRecord,
+    (origin, digest, chunks): (Origin, Digest, u32),
+) -> Result<(), Stop> {
+    if origin.cluster != record.terms.source {
+        return refuse(ErrorCode::WrongCluster, format!("the restore is from cluster {}", record.terms.source));
+    }
+    let epoch = record.loaded.map_or(Some(Epoch::FIRST), |loaded| loaded.epoch.next());
+    let Some(epoch) = epoch.filter(|epoch| epoch.get() <= ATTEMPTS) else {
+        return refuse(ErrorCode::WrongState, format!("the restore was tried {ATTEMPTS} times: found a new cluster"));
+    };
+    if record.loaded.is_none_or(|loaded| loaded.snapshot != digest) {
+        if has_keys(tables)? {
+            return refuse(ErrorCode::WrongState, "keys were restored from another snapshot already");
+        }
+        let mut bytes = Vec::new();
+        for number in 0..chunks {
+            bytes.append(&mut read::<Bytes>(tables, &schema::restore_chunk(number))?.unwrap_or_default().0);
+        }
+        let snapshot = Rules::of(cluster.state_version)?.decode::<Snapshot>(&bytes).ok();
+        let Some(snapshot) = snapshot.filter(|snapshot| snapshot.digest() == digest) else {
+            return refuse(ErrorCode::InvalidArgument, "the uploaded snapshot is incomplete or malformed");
+        };
+        take_over(tables, (cluster, index, client), snapshot)?;
+    }
+    clear(tables, &[schema::RESTORE_CHUNKS])?;
+    tables
+        .put(schema::restore(), &RestoreRecord { loaded: Some(Loaded { origin, snapshot: digest, epoch }), ..record });
+    Ok(())
+}
+
+/// Rules take effect at once. Keys and clients wait. Everything is checked as if a request had made it.
+fn take_over<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    (cluster, index, by): (&ClusterRecord, u64, &ClientRecord),
+    snapshot: Snapshot,
+) -> Result<(), Stop> {
+    let replaced = [schema::RESTORED_KEYS, schema::RESTORED_CLIENTS, schema::POLICIES, schema::POLICY_SET];
+    clear(tables, &replaced)?;
+    clear(tables, &[schema::CLASSES, schema::REVOCATIONS])?;
+    for (name, text) in &snapshot.policies {
+        policies::put(tables, cluster, by, name, text)?;
+    }
+    for (class, rules) in &snapshot.classes {
+        rules.check(*class)?;
+        classes::set(tables, *class, Some(rules))?;
+    }
+    if let Some(custody) = &snapshot.custody {
+        tables.remove(schema::custody());
+        clear(tables, &[schema::CUSTODIANS])?;
+        snapshot.custodians.iter().try_for_each(|custodian| custody::register(tables, custodian))?;
+        custody::set(tables, cluster, custody, false)?;
+    }
+    for revocation in snapshot.revocations {
+        tables.put(schema::revocation(&revocation.key, revocation.version), &Revocation { index, ..revocation });
+    }
+    let quotas = &Rules::of(cluster.state_version)?.quotas;
+    for SavedClient { mut record, groups } in snapshot.clients {
+        // Administrators and operators come from the new genesis and its links.
+        record.grants.retain(|grant| !grant.role.is_steward());
+        record.grants.iter().try_for_each(Grant::check)?;
+        record.credentials.values().try_for_each(|kind| kind.check())?;
+        if record.grants.len() > quotas.grants
+            || record.credentials.len() > quotas.credentials
+            || groups.len() > quotas.groups
+        {
+            return refuse(ErrorCode::TooLarge, format!("client `{}` exceeds a quota", record.name));
+        }
+        if !(record.grants.is_empty() && groups.is_empty()) {
+            tables.put(schema::restored_client(&record.name), &SavedClient { record, groups });
+        }
+    }
+    let mut names = BTreeSet::new();
+    for key in snapshot.keys {
+        let KeyRecord { id, name, purpose, policy, tags, .. } = &key.record;
+        policy.check()?;
+        if *purpose == Purpose::Checkpoint
+            || name.as_str() == LOG_KEY
+            || tags.len() > limits::TAGS
+            || !names.insert(name.clone())
+        {
+            return refuse(ErrorCode::InvalidArgument, format!("the snapshot has an invalid key `{name}`"));
+        }
+        tables.put(schema::restored_key(id), &key);
+    }
+    Ok(())
+}
+
+/// Checks that every holder voted for a sharing of this attempt.
+fn check_votes(
+    tables: &impl Tables,
+    (cluster, record): (&ClusterRecord, &RestoreRecord),
+    core: &CertificateCore,
+    ready: &BTreeMap<NodeId, Ready>,
+) -> Result<(), Stop> {
+    let roster = &record.terms.roster;
+    let fits = (core.cluster, core.membership) == (cluster.cluster, cluster.membership)
+        && record.loaded.is_some_and(|loaded| loaded.epoch == core.epoch)
+        && (&core.roster, &core.holders, core.verifying_shares.len()) == (roster, roster, roster.len())
+        && Threshold::new(core.threshold.get(), roster.len()).is_some();
+    if !fits {
+        return refuse(ErrorCode::WrongState, "the shares belong to another attempt of the restore: repeat it");
+    }
+    let members = records::members(tables)?;
+    let has_voted = |node: &NodeId| {
+        members.get(node).zip(ready.get(node)).is_some_and(|(member, vote)| vote.verifies(core, *node, &member.key))
+    };
+    if ready.len() == roster.len() && roster.iter().all(has_voted) {
+        return Ok(());
+    }
+    refuse(ErrorCode::BadSignature, format!("not every holder voted for the shares of key `{}`", core.name))
+}
+
+/// The outcome is that of any activation, so holders and voters go on to certify the version as they always do.
+pub(super) fn activate<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    cluster: &ClusterRecord,
+    record: &RestoreRecord,
+    core: &CertificateCore,
+    ready: &BTreeMap<NodeId, Ready>,
+) -> Result<Outcome, Stop> {
+    check_votes(tables, (cluster, record), core, ready)?;
+    let (id, number) = (&core.key, core.version);
+    let what = format!("version {number} of key `{}`", core.name);
+    let unknown = || Refusal::new(ErrorCode::NotFound, format!("{what} is not in the snapshot, or is destroyed"));
+    let key = read::<SavedKey>(tables, &schema::restored_key(id))?.filter(|key| key.record.name == core.name);
+    let SavedKey { record: key, included, mut versions } = key.ok_or_else(unknown)?;
+    let newest = versions.keys().next_back().copied().unwrap_or(number);
+    let saved = versions.remove(&number).filter(|saved| is_kept(saved.state) && saved.public_key == core.public_key);
+    let saved = saved.ok_or_else(unknown)?;
+    if tables.get(&schema::version(id, number))?.is_some() {
+        return refuse(ErrorCode::AlreadyExists, format!("{what} is restored already"));
+    }
+    let key = match read::<KeyRecord>(tables, &schema::key_record(id))? {
+        Some(present) => KeyRecord { current: present.current.max(Some(number)), ..present },
+        None => {
+            let (current, latest) = (Some(number), key.latest.max(newest));
+            KeyRecord { current, latest, lowered: None, schedules: Schedules::default(), ..key }
+        }
+    };
+    // Earlier attempts may have left shares too. Listing them has them erased.
+    let epochs = (1..=core.epoch.get()).filter_map(Epoch::new);
+    let set =
+        |epoch| ShareSet { epoch, holders: core.holders.clone(), threshold: core.threshold, erased: BTreeSet::new() };
+    let (activated, heads) = (BTreeMap::new(), BTreeMap::new());
+    let mut version = VersionRecord {
+        state: if saved.state == KeyState::Active { KeyState::Suspended } else { saved.state },
+        expires_ms: saved.expires_ms,
+        reason: saved.reason,
+        epoch: core.epoch,
+        certificate: Some(StoredCertificate { core: core.clone(), ready: ready.clone(), activated, heads }),
+        shares: epochs.map(set).collect(),
+        committed_ms: cluster.time_ms,
+        ends_ms: saved.ends_ms,
+        grace_ends_ms: saved.grace_ends_ms,
+        uses: saved.uses,
+        ..VersionRecord::pending(number, core.roster.clone(), core.threshold, saved.created_ms)
+    };
+    upkeep::plan(tables, cluster, &key, &mut version);
+    tables.put(schema::key_name(&key.name), id);
+    tables.put(schema::key_record(id), &key);
+    tables.put(schema::version(id, number), &version);
+    // Whatever it was restored from still exists.
+    tables.put(schema::inclusion(id), &Inclusion { from_ms: included.then_some(0), exported: true, saved: None });
+    Ok(Outcome::activated(core))
+}

@@ -1,0 +1,92 @@
+//! A restore as administrators see it.
+
+use std::collections::BTreeSet;
+
+use super::{RestoreRecord, awaits_confirmation, conflict, current, record};
+use crate::backup::snapshot::{SavedClient, SavedKey, is_kept};
+use crate::id::{KeyId, KeyVersion, Name};
+use crate::lifecycle::KeyState;
+use crate::schema::replicated as schema;
+use crate::state::backups::by_key;
+use crate::state::{policies, records};
+use crate::table::{StoreFault, Tables, rows};
+use crate::wire::decode;
+
+/// A key of the snapshot.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RestoredKey {
+    /// Its id.
+    pub id: KeyId,
+    /// Its name.
+    pub name: Name,
+    /// The versions that are part of the cluster.
+    pub restored: BTreeSet<KeyVersion>,
+    /// The versions that are neither restored nor destroyed.
+    pub missing: BTreeSet<KeyVersion>,
+    /// Whether every holder has activated every restored version.
+    pub is_final: bool,
+    /// The state of its newest restored version.
+    pub state: Option<KeyState>,
+    /// Whether confirming it lets it sign.
+    pub awaits_confirmation: bool,
+}
+crate::wire_struct!(RestoredKey { id, name, restored, missing, is_final, state, awaits_confirmation });
+
+/// A restore, and what waits in it. A finished restore lists nothing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RestoreView {
+    /// Its terms and stage.
+    pub record: RestoreRecord,
+    /// The version of the membership.
+    pub membership: u64,
+    /// By name.
+    pub keys: Vec<RestoredKey>,
+    /// Unconfirmed clients, each with the reason why it cannot be confirmed, if there is one.
+    pub clients: Vec<(SavedClient, Option<String>)>,
+    /// The clients that the cluster has: confirmed ones, and its own.
+    pub registered: Vec<Name>,
+    /// The policies in force.
+    pub policies: Vec<Name>,
+}
+crate::wire_struct!(RestoreView { record, membership, keys, clients, registered, policies });
+
+/// The restore, if one was ever begun.
+///
+/// # Errors
+/// [`StoreFault`] when the tables cannot be read.
+pub fn show(tables: &impl Tables) -> Result<Option<RestoreView>, StoreFault> {
+    let Some(record) = record(tables)? else { return Ok(None) };
+    let (mut keys, mut clients) = (Vec::new(), Vec::new());
+    for (id, saved) in by_key::<SavedKey>(tables, schema::RESTORED_KEYS)? {
+        let (versions, current) = (records::versions(tables, &id)?, current(tables, &id)?.map(|(_, version)| version));
+        let restored: BTreeSet<KeyVersion> = versions.iter().map(|version| version.number).collect();
+        let missing =
+            saved.versions.iter().filter(|(number, saved)| is_kept(saved.state) && !restored.contains(number));
+        keys.push(RestoredKey {
+            id,
+            missing: missing.map(|(number, _)| *number).collect(),
+            restored,
+            is_final: versions.iter().all(records::VersionRecord::is_final),
+            state: current.as_ref().map(|version| version.state),
+            awaits_confirmation: current.is_some_and(|version| awaits_confirmation(&saved, &version)),
+            name: saved.record.name,
+        });
+    }
+    keys.sort_by(|a, b| a.name.cmp(&b.name));
+    for row in rows(tables, schema::RESTORED_CLIENTS) {
+        let client: SavedClient = decode(&row?.1)?;
+        let conflict = conflict(tables, &client.record)?;
+        clients.push((client, conflict));
+    }
+    let registered =
+        rows(tables, schema::CLIENT_NAMES).map(|row| Ok(decode(&row?.1)?)).collect::<Result<_, StoreFault>>()?;
+    let policies = policies::all(tables)?.into_iter().map(|policy| policy.name).collect();
+    Ok(Some(RestoreView {
+        record,
+        membership: records::cluster(tables)?.membership,
+        keys,
+        clients,
+        registered,
+        policies,
+    }))
+}
