@@ -359,7 +359,7 @@ fn back_to_yesterday(mut cluster: Cluster, cli: &Cli) {
     cluster.stop(3);
     restore(&yesterday, &live);
     cluster.start_node(3);
-    wait_until("node3 to answer", PATIENCE, || cluster.cli_at(3).call(&["status"]).code == 0);
+    wait_until("node3 to answer", PATIENCE, || cluster.cli_at(3).call(&["member", "list"]).code == 0);
     let answer = verify(cli, 6);
     let old = found(&answer, "node3");
     assert!(old.iter().any(|(kind, record)| kind == "rollback" && record.starts_with("entries from")), "{answer}");
