@@ -223,7 +223,7 @@ fn lose(cluster: &mut Cluster, node: usize) {
     let name = format!("node{node}");
     wait_until("everybody to miss the node", PATIENCE, || {
         others.iter().all(|other| {
-            let status = cluster.cli_at(*other).json(&["status"]);
+            let status = cluster.cli_at(*other).call(&["status", "-o", "json"]).json();
             status["nodes"].as_array().unwrap().iter().any(|one| one["name"] == name && one["reachable"] == false)
         })
     });
