@@ -5,6 +5,8 @@ mod create;
 mod evidence;
 mod restore;
 
+use std::time::Duration;
+
 use symbolon_protocol::backup::ATTRIBUTE;
 use symbolon_protocol::backup::archive::Receipt;
 use symbolon_protocol::backup::custodian::{Custodian, Custody};
@@ -16,6 +18,7 @@ pub use symbolon_protocol::state::backups::view::{Coverage, Overview};
 pub use self::create::{BackupOptions, CreatedBackup};
 pub use self::evidence::Evidence;
 pub use self::restore::{Confirmation, Imported, Missing};
+use crate::barrier::Enforcement;
 use crate::client::Client;
 use crate::error::Error;
 use crate::trust::{Trust, bad};
@@ -50,18 +53,28 @@ impl Client {
         self.show_backups(Some(key.clone()), None).await
     }
 
-    /// Sets the custodians. If keys rely on the present ones, this takes those keys' approvals and is delayed.
+    /// Sets the custodians, and the `delay` of later changes. If keys rely on the present custodians, this takes those keys'
+    /// approvals and the present delay.
     ///
     /// # Errors
     /// `invalid_argument` for a threshold that does not fit, and what the table has for ordered requests.
-    pub async fn set_custodians(&self, threshold: usize, custodians: &[Custodian]) -> Result<(), Error> {
+    pub async fn set_custodians(
+        &self,
+        threshold: usize,
+        custodians: &[Custodian],
+        delay: Duration,
+    ) -> Result<(), Error> {
         let count = custodians.len();
         let Some(threshold) = Threshold::new(threshold, count) else {
             let message = format!("the threshold must be at least 2, and at most the number of custodians ({count})");
             return Err(Error::new(ErrorCode::InvalidArgument, message));
         };
         let named = custodians.iter().map(|custodian| (custodian.name.clone(), custodian.fingerprint()));
-        let mut custody = Custody { threshold, custodians: named.collect() };
+        let mut custody = Custody {
+            threshold,
+            custodians: named.collect(),
+            delay_ms: u64::try_from(delay.as_millis()).unwrap_or(u64::MAX),
+        };
         custody.custodians.sort();
         custody.check()?;
         for custodian in custodians {
@@ -93,7 +106,7 @@ impl Client {
     /// # Errors
     /// `wrong_state` without custodians, `already_exists`, and what the table has for ordered requests.
     pub async fn include_in_backups(&self, key: &Name) -> Result<(), Error> {
-        self.change_inclusion(key, BackupCommand::Include { custody: self.custody().await?.digest() }).await
+        self.change_inclusion(key, BackupCommand::Include { custody: self.custody().await?.digest() }).await.map(drop)
     }
 
     /// Cancels the inclusion of a key during its delay. Every administrator may.
@@ -101,14 +114,14 @@ impl Client {
     /// # Errors
     /// `wrong_state` if none is pending, and what the table has for ordered requests.
     pub async fn cancel_inclusion(&self, key: &Name) -> Result<(), Error> {
-        self.change_inclusion(key, BackupCommand::CancelInclusion).await
+        self.change_inclusion(key, BackupCommand::CancelInclusion).await.map(drop)
     }
 
     /// Leaves a key out of later backups. Earlier ones still hold it.
     ///
     /// # Errors
     /// `wrong_state` if it is not included, and what the table has for ordered requests.
-    pub async fn exclude_from_backups(&self, key: &Name) -> Result<(), Error> {
+    pub async fn exclude_from_backups(&self, key: &Name) -> Result<Option<Enforcement>, Error> {
         self.change_inclusion(key, BackupCommand::Exclude).await
     }
 
@@ -131,9 +144,11 @@ impl Client {
         })
     }
 
-    async fn change_inclusion(&self, name: &Name, command: BackupCommand) -> Result<(), Error> {
+    async fn change_inclusion(&self, name: &Name, command: BackupCommand) -> Result<Option<Enforcement>, Error> {
         let key = Trust::certified_id(&self.show_key(name).await?)?;
-        self.order(self.prepare_for(command, key, VersionSelector::All)?, Some(key), None).await.map(drop)
+        self.order(self.prepare_for(command, key, VersionSelector::All)?, Some(key), None)
+            .await
+            .map(|ordered| ordered.enforcement)
     }
 
     /// Orders a command that is about no key, and returns the digest of its request.

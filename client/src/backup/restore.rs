@@ -132,9 +132,9 @@ impl Client {
                 verified.map_err(|refusal| Error::new(refusal.code, format!("{label}: {}", refusal.message)))?;
             *label = format!("{dealer} ({label})");
         }
-        let source =
-            newest(&handovers).ok_or_else(|| Error::new(ErrorCode::InvalidArgument, "no handover was given"))?;
-        let ((snapshot, updates), mut warnings) = (evidence.apply(source)?, Vec::new());
+        let none = || Error::new(ErrorCode::InvalidArgument, "no handover was given");
+        let (source, mut warnings) = newest(&handovers, &labels).ok_or_else(none)?;
+        let (snapshot, updates) = evidence.apply(&source)?;
         let is_fixed = view.record.stage != Stage::Importing || view.keys.iter().any(|key| !key.restored.is_empty());
         let fixed = view.record.loaded.filter(|_| is_fixed).map(|loaded| (loaded.origin, loaded.snapshot));
         if fixed.is_some_and(|(_, digest)| digest != snapshot.digest()) {
@@ -157,6 +157,7 @@ impl Client {
             let accused = self.restore_versions(&self.restore_status().await?, &choices, progress).await?;
             view = self.restore_status().await?;
             if accused.is_empty() {
+                warnings.extend(class_violations(&snapshot, &choices, view.record.terms.roster.len()));
                 break;
             }
             for (position, what) in
@@ -355,4 +356,16 @@ fn choose(
         }
     }
     (choices, missing)
+}
+
+/// A restore may break class rules, since the alternative could be no key at all. The administrator is told.
+fn class_violations(snapshot: &Snapshot, choices: &[Choice], holders: usize) -> BTreeSet<String> {
+    let classes: BTreeMap<KeyId, _> =
+        snapshot.keys.iter().map(|key| (key.record.id, key.record.policy.class)).collect();
+    let violation = |Choice { resharing, .. }: &Choice| {
+        let rules = snapshot.classes.get(&(*classes.get(&resharing.base.key)?)?)?;
+        let refusal = rules.admit_threshold(resharing.dealings.values().next()?.threshold(holders)?, holders).err()?;
+        Some(format!("reshare key `{}` to meet the rules of its class: {}", resharing.base.name, refusal.message))
+    };
+    choices.iter().filter_map(violation).collect()
 }

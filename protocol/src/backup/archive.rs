@@ -6,7 +6,7 @@ use super::custodian::{Custodian, Custody};
 use super::dealing::{Dealing, Resharing, Target};
 use super::envelope::OpeningKey;
 use super::snapshot::{Lineage, Origin, Snapshot};
-use super::{VersionId, unverified};
+use super::{SNAPSHOT_BYTES, VersionId, unverified};
 use crate::certificate::{CertificateCore, KeyCertificate};
 use crate::error::{ErrorCode, Refusal};
 use crate::generate::ShareSecret;
@@ -153,6 +153,11 @@ impl Archive {
     pub fn verify(&self, progress: &mut dyn FnMut()) -> Result<VerifiedArchive<'_>, Refusal> {
         let (followed, manifest) = (self.lineage.follow()?, &self.signed.manifest);
         self.signed.verify(&followed, &self.snapshot)?;
+        if encode(&self.snapshot).len() > SNAPSHOT_BYTES {
+            return unverified(format!(
+                "keys, clients and policies exceed the {SNAPSHOT_BYTES} bytes that can be restored"
+            ));
+        }
         let contents: BTreeSet<VersionId> = self.parts.iter().map(Part::id).collect();
         if Manifest::parts_of(&self.parts) != manifest.parts
             || Manifest::contents_of(&contents) != manifest.contents

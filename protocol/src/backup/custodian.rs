@@ -42,11 +42,13 @@ pub struct Custody {
     pub threshold: Threshold,
     /// Their names and fingerprints.
     pub custodians: Vec<(Name, Digest)>,
+    /// How long including a key, or replacing these custodians, can be cancelled, in milliseconds.
+    pub delay_ms: u64,
 }
-crate::wire_struct!(Custody { threshold, custodians });
+crate::wire_struct!(Custody { threshold, custodians, delay_ms });
 
 impl Custody {
-    /// Checks the size, the threshold, and that no name occurs twice.
+    /// Checks the size, the threshold, the delay, and that no name occurs twice.
     ///
     /// # Errors
     /// `invalid_argument` with the rule that is broken.
@@ -58,6 +60,8 @@ impl Custody {
             format!("threshold {} is more than the {count} custodians", self.threshold)
         } else if self.custodians.iter().map(|(name, _)| name).collect::<BTreeSet<_>>().len() < count {
             "two custodians have the same name".to_owned()
+        } else if !super::DELAYS_MS.contains(&self.delay_ms) {
+            "the delay is between 10 seconds and 90 days".to_owned()
         } else {
             return Ok(());
         };

@@ -30,8 +30,10 @@ use crate::id::{KeyId, KeyVersion};
 /// A version of a key.
 pub type VersionId = (KeyId, KeyVersion);
 
-/// How long including an existing key, or changing custodians that keys rely on, can be cancelled, in milliseconds.
+/// The default [`custodian::Custody::delay_ms`], and the least delay for a key that is older than its custodians.
 pub const DELAY_MS: u64 = 24 * 3_600_000;
+/// The delays that can be chosen, in milliseconds.
+pub const DELAYS_MS: std::ops::RangeInclusive<u64> = 10_000..=90 * DELAY_MS;
 /// How long holders deal for a backup after it was begun, in milliseconds.
 pub const WINDOW_MS: u64 = 24 * 3_600_000;
 /// Key versions in one backup.

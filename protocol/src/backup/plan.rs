@@ -1,13 +1,15 @@
-//! Chooses the dealers of each key version from the handovers at hand.
+//! Chooses what is restored from the handovers at hand: one snapshot, and the dealers of each key version.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::VersionId;
 use super::dealing::{Dealing, Resharing};
 use super::handover::{Handover, Source};
-use super::snapshot::SavedKey;
+use super::snapshot::{SavedKey, Snapshot, is_kept};
 use crate::certificate::CertificateCore;
-use crate::id::{Digest, KeyVersion, NodeId};
+use crate::id::{Digest, KeyVersion, NodeId, Threshold};
+use crate::lifecycle::KeyState;
 
 /// One dealer's dealing, and the position of the handover that it is in.
 type Offer<'a> = (usize, &'a Dealing);
@@ -19,10 +21,13 @@ struct Candidate<'a> {
     offers: BTreeMap<NodeId, Vec<Offer<'a>>>,
 }
 
+/// Higher thresholds come first: too few dealers to reach the real one could invent a sharing with a lower one.
+type Candidates<'a> = BTreeMap<(Reverse<Threshold>, Digest, usize), Candidate<'a>>;
+
 /// Dealings by key version. Those of different epochs or backups never mix.
 #[derive(Debug)]
 pub struct Dealers<'a> {
-    candidates: BTreeMap<VersionId, BTreeMap<(Digest, usize), Candidate<'a>>>,
+    candidates: BTreeMap<VersionId, Candidates<'a>>,
     /// The positions of handovers that must not be used.
     excluded: BTreeSet<usize>,
 }
@@ -45,10 +50,56 @@ pub struct Shortfall {
     pub needed: usize,
 }
 
-/// The source with the longest history.
+/// The snapshot of the handover with the longest history, and what the administrator should
+/// know. `names` names each handover's dealer.
+///
+/// A directory's snapshot is the word of one node. It decides nothing about later backups unless all dealers agree, and its
+/// other differences are reported.
 #[must_use]
-pub fn newest(handovers: &[Handover]) -> Option<&Source> {
-    handovers.iter().map(|handover| &handover.content.source).max_by_key(|source| source.origin.index)
+pub fn newest(handovers: &[Handover], names: &[String]) -> Option<(Source, Vec<String>)> {
+    let sources = || names.iter().zip(handovers.iter().map(|handover| &handover.content.source));
+    let (name, source) = sources().max_by_key(|(_, source)| (source.origin.index, source.backup.is_some()))?;
+    let (mut chosen, mut notes) = (source.clone(), Vec::new());
+    for (other, Source { snapshot, .. }) in sources().filter(|_| source.backup.is_none()) {
+        let differences = differences(&source.snapshot, snapshot);
+        if !differences.is_empty() {
+            notes.push(format!("{name} is newer than {other}, and is followed for: {}", differences.join(", ")));
+        }
+        if (&snapshot.custody, &snapshot.custodians) != (&source.snapshot.custody, &source.snapshot.custodians) {
+            chosen.snapshot.forget_custodians();
+            notes.push(format!("{name} and {other} name different custodians, so none are restored"));
+        }
+        let included: BTreeSet<_> = snapshot.keys.iter().filter(|key| key.included).map(|key| key.record.id).collect();
+        chosen.snapshot.keys.iter_mut().for_each(|key| key.included &= included.contains(&key.record.id));
+    }
+    // What a backup was never meant to hold is not missing, unless its manifest says so.
+    let dealt = handovers.iter().flat_map(|handover| &handover.content.dealings);
+    let dealt: BTreeSet<VersionId> = dealt.map(|(base, _)| (base.key, base.version)).collect();
+    let Some(signed) = &source.backup else { return Some((chosen, notes)) };
+    for SavedKey { record, versions, .. } in &mut chosen.snapshot.keys {
+        for (number, saved) in versions.iter_mut().filter(|(_, saved)| is_kept(saved.state)) {
+            if !dealt.contains(&(record.id, *number)) && !signed.manifest.omitted.contains(&(record.id, *number)) {
+                saved.state = KeyState::Destroyed;
+                notes.push(format!("version {number} of key `{}` is not in the backup", record.name));
+            }
+        }
+    }
+    Some((chosen, notes))
+}
+
+/// The keys, clients and rules of `new` that `old` lacks or has otherwise, and the policies that only `old` has.
+fn differences(new: &Snapshot, old: &Snapshot) -> Vec<String> {
+    let keys: BTreeMap<_, _> = old.keys.iter().map(|key| (key.record.id, key)).collect();
+    let clients: BTreeMap<_, _> = old.clients.iter().map(|client| (&client.record.name, client)).collect();
+    let policies: BTreeSet<_> = new.policies.keys().chain(old.policies.keys()).collect();
+    let keys = new.keys.iter().filter(|key| keys.get(&key.record.id) != Some(key));
+    let clients = new.clients.iter().filter(|client| clients.get(&client.record.name) != Some(client));
+    let policies = policies.into_iter().filter(|name| new.policies.get(*name) != old.policies.get(*name));
+    (keys.map(|key| format!("key `{}`", key.record.name)))
+        .chain(clients.map(|client| format!("client `{}`", client.record.name)))
+        .chain(policies.map(|name| format!("policy `{name}`")))
+        .chain((new.classes != old.classes).then(|| "class rules".to_owned()))
+        .collect()
 }
 
 impl<'a> Dealers<'a> {
@@ -59,7 +110,7 @@ impl<'a> Dealers<'a> {
         for (position, Handover { content, .. }) in handovers.iter().enumerate() {
             for (base, dealing) in &content.dealings {
                 let version = candidates.entry((base.key, base.version)).or_default();
-                let candidate = version.entry((base.digest(), dealing.commitments.len()));
+                let candidate = version.entry((Reverse(base.threshold), base.digest(), dealing.commitments.len()));
                 let candidate = candidate.or_insert_with(|| Candidate { base, offers: BTreeMap::new() });
                 candidate.offers.entry(content.dealer).or_default().push((position, dealing));
             }

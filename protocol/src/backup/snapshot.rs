@@ -205,6 +205,10 @@ impl Snapshot {
         tagged_hash("symbolon/snapshot/v1", &encode(self))
     }
 
+    pub(super) fn forget_custodians(&mut self) {
+        (self.custody, self.custodians) = (None, Vec::new());
+    }
+
     /// Each custodian with its number.
     pub fn numbered_custodians(&self) -> impl Iterator<Item = (NodeId, &Custodian)> {
         self.custody.iter().flat_map(Custody::numbered).map(|(number, ..)| number).zip(&self.custodians)

@@ -46,7 +46,7 @@ fn custodian(number: u16) -> Custodian {
 
 fn custody(threshold: usize, numbers: &[u16]) -> Custody {
     let custodians = numbers.iter().map(|number| (custodian(*number).name, custodian(*number).fingerprint())).collect();
-    Custody { threshold: Threshold::new(threshold, numbers.len()).unwrap(), custodians }
+    Custody { threshold: Threshold::new(threshold, numbers.len()).unwrap(), custodians, delay_ms: DELAY_MS }
 }
 
 /// Every command of the two areas that has a row of its own, for the tests of roles.
@@ -76,6 +76,8 @@ struct Cluster {
     time_ms: u64,
     rng: ChaCha20Rng,
     shares: BTreeMap<(KeyId, NodeId), ShareSecret>,
+    /// A request of the client that collects backups.
+    collector: RequestBody<Command>,
 }
 
 impl Cluster {
@@ -85,7 +87,9 @@ impl Cluster {
 
     fn of(world: World) -> Self {
         let rng = ChaCha20Rng::seed_from_u64(world.genesis.members.len() as u64);
-        Self { world, time_ms: 1_000, rng, shares: BTreeMap::new() }
+        let collector =
+            RequestBody::for_test(world.genesis.cluster_id(), identity(ROOT).public(), 0, Action::Status.into());
+        Self { world, time_ms: 1_000, rng, shares: BTreeMap::new(), collector }
     }
 
     /// Three nodes, with two of three custodians.
@@ -189,7 +193,7 @@ impl Cluster {
     }
 
     fn open(&self, backup: &Digest) -> Result<OpenBackup<'_, impl Tables + std::fmt::Debug>, Refusal> {
-        OpenBackup::of(&self.world.tables, backup, &identity(ROOT).public()).unwrap()
+        OpenBackup::of(&self.world.tables, backup, &self.collector).unwrap()
     }
 
     /// The names of the keys that a new backup would hold.
@@ -251,9 +255,13 @@ impl Cluster {
         Terms { source, roster: self.world.genesis.members.keys().copied().collect(), threshold: None }
     }
 
-    fn wait_out_delay(&mut self) {
-        self.time_ms += DELAY_MS;
-        self.order(Payload::Tick).unwrap();
+    /// Lets time pass as in a running cluster, without a gap.
+    fn wait(&mut self, ms: u64) {
+        let end_ms = self.time_ms + ms;
+        while self.time_ms < end_ms {
+            self.time_ms = end_ms.min(self.time_ms + crate::limits::CLOCK_STEP_MS);
+            self.order(Payload::Tick).unwrap();
+        }
     }
 }
 

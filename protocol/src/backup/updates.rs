@@ -8,9 +8,8 @@ use crate::entry::{Entry, Payload};
 use crate::id::{Digest, KeyId, KeyVersion};
 use crate::lifecycle::KeyState;
 use crate::outcome::Outcome;
-use crate::request::{Action, RequestBody};
+use crate::request::{Action, AsCommand as _, BackupCommand, Command, RequestBody};
 use crate::state::revocations::Revocation;
-use crate::wire::decode;
 
 /// Changes to a snapshot. Each is described in one line of [`Updater::finish`].
 #[derive(Debug)]
@@ -47,7 +46,7 @@ impl<'a> Updater<'a> {
 
     /// Applies the verified records after entry `after`, in order. Earlier ones only explain later approvals.
     pub fn replay<'r>(&mut self, records: impl IntoIterator<Item = &'r Record>, after: u64) {
-        let mut requests: BTreeMap<Digest, RequestBody> = BTreeMap::new();
+        let mut requests: BTreeMap<Digest, RequestBody<Command>> = BTreeMap::new();
         // A request that is ordered again repeats its outcome, but not its effect.
         let mut seen = BTreeSet::new();
         for record in records {
@@ -57,8 +56,10 @@ impl<'a> Updater<'a> {
                 if matches!(record.outcome, Outcome::Refused(_)) || !seen.insert(request.digest()) {
                     continue;
                 }
-                body = decode::<RequestBody>(&request.body.0).ok();
-                if let (Outcome::Waiting { proposal }, Some(body)) = (&record.outcome, &body) {
+                body = request.unverified_body().ok();
+                if let (Outcome::Waiting { proposal }, Some(body)) = (&record.outcome, &body)
+                    && *proposal == request.digest()
+                {
                     requests.entry(*proposal).or_insert_with(|| body.clone());
                 }
             }
@@ -66,9 +67,34 @@ impl<'a> Updater<'a> {
                 Some(proposal) => requests.get(&proposal),
                 None => body.as_ref(),
             };
-            if record.index > after {
-                self.apply(record, time_ms, done.map(|body| &body.action));
+            if record.index <= after || matches!(record.outcome, Outcome::Waiting { .. } | Outcome::Dropped { .. }) {
+                continue;
             }
+            if body.is_some() && done.is_none() {
+                let index = record.index;
+                self.changes
+                    .push(format!("entry {index} approved a change that the export does not show: repeat it by hand"));
+            }
+            match done.map(|body| (&body.action, body.key)) {
+                Some((Command::Backup(command), key)) => self.apply_to_escrow(command, key),
+                done => self.apply(record, time_ms, done.and_then(|(command, _)| command.as_action())),
+            }
+        }
+    }
+
+    /// Only what narrows later backups is taken over.
+    fn apply_to_escrow(&mut self, command: &BackupCommand, key: Option<KeyId>) {
+        match (command, key.and_then(|key| self.key(&key))) {
+            (BackupCommand::SetCustodians(_), _) => {
+                self.snapshot.forget_custodians();
+                self.changes.push("the custodians were changed, so none are restored".to_owned());
+            }
+            (BackupCommand::Exclude, Some(saved)) => {
+                saved.included = false;
+                let change = format!("key `{}` was excluded from backups", saved.record.name);
+                self.changes.push(change);
+            }
+            _ => {}
         }
     }
 
@@ -118,6 +144,11 @@ impl<'a> Updater<'a> {
             (Outcome::AccessChanged { .. }, Some(Action::RemovePolicy { name })) => {
                 snapshot.policies.remove(name);
                 format!("policy `{name}` was removed")
+            }
+            (Outcome::AccessChanged { .. }, Some(Action::SetClass { class, rules })) => {
+                snapshot.classes.remove(class);
+                snapshot.classes.extend(rules.clone().map(|rules| (*class, rules)));
+                format!("the rules of class `{class}` were changed")
             }
             _ => return,
         };

@@ -93,7 +93,7 @@ impl Area for BackupCommand {
             Self::CancelCustodians => row("cancel custodians", Ordered, Cluster, Neutral, Access::Administrator),
             Self::Include { .. } => row("include in backups", Ordered, KeyId, Neutral, KEY_ADMIN),
             Self::CancelInclusion => row("cancel inclusion", Ordered, KeyId, Neutral, Access::Administrator),
-            Self::Exclude => row("exclude from backups", Ordered, KeyId, Neutral, KEY_ADMIN),
+            Self::Exclude => row("exclude from backups", Ordered, KeyId, Effect::Withdraws, KEY_ADMIN),
             Self::Begin => row("create backup", Ordered, Cluster, Neutral, OPERATOR),
             Self::Confirm(_) => row("confirm backup", Ordered, Cluster, Neutral, OPERATOR),
             Self::Show { .. } => row("show backups", Read, Cluster, Neutral, Access::Anybody),
@@ -123,7 +123,11 @@ impl Area for BackupCommand {
             Self::Register(custodian) => format!("`{}`, fingerprint {}", custodian.name, custodian.fingerprint()),
             Self::SetCustodians(custody) => {
                 let each: Vec<_> = custody.custodians.iter().map(|(name, print)| format!("`{name}` {print}")).collect();
-                format!("any {} of these can restore every included key: {}", custody.threshold, each.join(", "))
+                let (threshold, each, delay) =
+                    (custody.threshold, each.join(", "), crate::date::span(custody.delay_ms));
+                format!(
+                    "any {threshold} of these can restore every included key: {each}; changes are delayed by {delay}"
+                )
             }
             Self::Include { custody } => format!("the custodians with digest {custody} can restore it"),
             Self::Begin => "deals every included key to the custodians".to_owned(),

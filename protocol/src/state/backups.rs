@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::records::{self, ClientRecord, ClusterRecord, KeyRecord, VersionRecord};
 use super::rules::Rules;
-use super::{Stop, custody, key_of, refuse};
+use super::{Stop, clock, custody, key_of, refuse};
 use crate::backup::archive::Receipt;
 use crate::backup::custodian::Custody;
 use crate::backup::snapshot::is_kept;
-use crate::backup::{ATTRIBUTE, DELAY_MS, VERSIONS};
+use crate::backup::{ATTRIBUTE, VERSIONS};
 use crate::date::rfc3339;
 use crate::error::{ErrorCode, Refusal};
 use crate::id::{Digest, KeyId, KeyVersion, NodeId};
@@ -18,7 +18,7 @@ use crate::identity::PublicKey;
 use crate::lifecycle::KeyState;
 use crate::outcome::Outcome;
 use crate::policy::{Approval, Asker, Circumstances, KeyFacts, Policies, Subject};
-use crate::request::{BackupCommand, Command, Purpose, RequestBody, VerifiedRequest};
+use crate::request::{Action, AsCommand, BackupCommand, Command, Purpose, RequestBody, VerifiedRequest};
 use crate::schema::replicated as schema;
 use crate::table::{Overlay, StoreFault, Tables, read, rows};
 use crate::wire::{Wire, decode};
@@ -170,6 +170,7 @@ pub(super) fn execute<T: Tables>(
     (client, request): (&ClientRecord, &VerifiedRequest<Command>),
     command: &BackupCommand,
 ) -> Result<Outcome, Stop> {
+    clock::check_no_gap(tables, cluster)?;
     match command {
         BackupCommand::Register(custodian) => custody::register(tables, custodian)?,
         BackupCommand::SetCustodians(custody) => {
@@ -193,6 +194,36 @@ pub(super) fn execute<T: Tables>(
     Ok(Outcome::Noted)
 }
 
+/// The custodians to whom a create request wants its key backed up.
+pub(super) fn requested<'a>(
+    tables: &impl Tables,
+    body: &'a RequestBody<impl AsCommand>,
+) -> Result<Option<&'a String>, StoreFault> {
+    match body.context.get(ATTRIBUTE).filter(|_| matches!(body.action.as_action(), Some(Action::CreateKey { .. }))) {
+        Some(named) => Ok(Rules::in_force(tables)?.has_backups.then_some(named)),
+        None => Ok(None),
+    }
+}
+
+/// Moves the delays along with a jump of state time from `from_ms` to `to_ms`: each keeps the wait that it has left.
+pub(super) fn retime<T: Tables>(tables: &mut Overlay<'_, T>, from_ms: u64, to_ms: u64) -> Result<(), StoreFault> {
+    let map = |at_ms: u64| if at_ms > from_ms { to_ms.saturating_add(at_ms - from_ms) } else { at_ms.min(to_ms) };
+    custody::retime(tables, from_ms, map)?;
+    for (id, stored) in by_key::<Inclusion>(tables, schema::INCLUSIONS)? {
+        let saved = stored.saved.clone().map(|saved| Saved { time_ms: map(saved.time_ms), ..saved });
+        let inclusion = Inclusion { from_ms: stored.from_ms.map(map), saved, ..stored };
+        if inclusion != stored {
+            tables.put(schema::inclusion(&id), &inclusion);
+        }
+    }
+    // An open backup keeps its age if time goes back.
+    for record in all(tables)?.into_iter().filter(|record| record.begun_ms > to_ms) {
+        let begun_ms = to_ms.saturating_sub(from_ms.saturating_sub(record.begun_ms));
+        tables.put(schema::backup(&record.id), &BackupRecord { begun_ms, ..record });
+    }
+    Ok(())
+}
+
 /// Includes a key that was just created, without a delay, if its request says so.
 pub(super) fn include_new<T: Tables>(
     tables: &mut Overlay<'_, T>,
@@ -200,11 +231,8 @@ pub(super) fn include_new<T: Tables>(
     body: &RequestBody<Command>,
     key: &KeyId,
 ) -> Result<(), Stop> {
-    let Some(named) =
-        body.context.get(ATTRIBUTE).filter(|_| Rules::of(cluster.state_version).is_ok_and(|rules| rules.has_backups))
-    else {
-        return Ok(());
-    };
+    let Some(named) = requested(tables, body)? else { return Ok(()) };
+    clock::check_no_gap(tables, cluster)?;
     check_includable(body.purpose)?;
     custody::check_settled(tables, cluster.time_ms, named.parse().ok())?;
     tables.put(schema::inclusion(key), &Inclusion { from_ms: Some(0), ..Inclusion::default() });
@@ -229,8 +257,8 @@ fn change_inclusion<T: Tables>(
     inclusion.from_ms = match (command, inclusion.from_ms) {
         (BackupCommand::Include { custody }, None) => {
             check_includable(key.purpose)?;
-            custody::check_settled(tables, cluster.time_ms, Some(*custody))?;
-            Some(cluster.time_ms.saturating_add(DELAY_MS))
+            let record = custody::check_settled(tables, cluster.time_ms, Some(*custody))?;
+            Some(cluster.time_ms.saturating_add(record.delay_for(key.created_ms)))
         }
         (BackupCommand::Include { .. }, Some(_)) => {
             let when = pending.map_or_else(|| "already".to_owned(), |from_ms| format!("from {}", rfc3339(from_ms)));

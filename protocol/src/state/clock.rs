@@ -99,6 +99,14 @@ fn gap_ms(before: &ClusterRecord, time_ms: u64) -> u64 {
     if before.started && before.time_ms > 0 && advance_ms > CLOCK_STEP_MS { advance_ms } else { 0 }
 }
 
+/// Refuses a request in the entry that ends a gap, where every delay would look over.
+pub(super) fn check_no_gap(tables: &impl Tables, cluster: &ClusterRecord) -> Result<(), Stop> {
+    if gap_ms(&records::cluster(tables)?, cluster.time_ms) > 0 {
+        return refuse(ErrorCode::WrongState, "the cluster's time has just jumped: repeat the request");
+    }
+    Ok(())
+}
+
 /// The advance of state time by one entry. Its writes come after the payload's, which a refusal discards.
 pub(super) struct Advance {
     before: ClusterRecord,
@@ -141,6 +149,9 @@ impl Advance {
         for destruction in waiting {
             let at_ms = destruction.0.saturating_add(gap_ms(&before, cluster.time_ms));
             rewind::move_destruction(tables, destruction, at_ms)?;
+        }
+        if gap_ms(&before, cluster.time_ms) > 0 {
+            super::backups::retime(tables, before.time_ms, cluster.time_ms)?;
         }
         // Only `set` writes this row during an entry.
         if !tables.written(schema::CLUSTER).is_empty() {

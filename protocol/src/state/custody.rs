@@ -21,10 +21,20 @@ const REGISTERED: usize = 64;
 pub struct CustodyRecord {
     /// Those in force.
     pub current: Custody,
+    /// Since when, in state time.
+    pub since_ms: u64,
     /// Those that replace them, and from when, in state time.
     pub next: Option<(u64, Custody)>,
 }
-crate::wire_struct!(CustodyRecord { current, next });
+crate::wire_struct!(CustodyRecord { current, since_ms, next });
+
+impl CustodyRecord {
+    /// The delay for including a key. Appointing custodians with a short delay does not speed up taking older keys.
+    #[must_use]
+    pub fn delay_for(&self, created_ms: u64) -> u64 {
+        if created_ms > self.since_ms { self.current.delay_ms } else { self.current.delay_ms.max(DELAY_MS) }
+    }
+}
 
 /// The record at a state time: a change that is due needs no entry to count.
 ///
@@ -33,7 +43,7 @@ crate::wire_struct!(CustodyRecord { current, next });
 pub fn at(tables: &impl Tables, time_ms: u64) -> Result<Option<CustodyRecord>, StoreFault> {
     Ok(read(tables, &schema::custody())?.map(|record| match record {
         CustodyRecord { next: Some((from_ms, current)), .. } if from_ms <= time_ms => {
-            CustodyRecord { current, next: None }
+            CustodyRecord { current, since_ms: from_ms, next: None }
         }
         record => record,
     }))
@@ -50,13 +60,13 @@ pub(super) fn required(tables: &impl Tables, time_ms: u64) -> Result<CustodyReco
 }
 
 /// Checks that a key that is included now goes to exactly the custodians that its request names.
-pub(super) fn check_settled(tables: &impl Tables, time_ms: u64, named: Option<Digest>) -> Result<(), Stop> {
+pub(super) fn check_settled(tables: &impl Tables, time_ms: u64, named: Option<Digest>) -> Result<CustodyRecord, Stop> {
     match required(tables, time_ms)? {
         CustodyRecord { next: Some((from_ms, _)), .. } => {
             let message = format!("the custodians change at {}: no key is included until then", rfc3339(from_ms));
             refuse(ErrorCode::WrongState, message)
         }
-        record if named == Some(record.current.digest()) => Ok(()),
+        record if named == Some(record.current.digest()) => Ok(record),
         _ => refuse(ErrorCode::WrongState, "the request names other custodians than the cluster has: ask again"),
     }
 }
@@ -109,12 +119,13 @@ pub(super) fn set<T: Tables>(
     }
     let record = match at(tables, cluster.time_ms)? {
         Some(record) if record.current == *custody => {
-            return refuse(ErrorCode::AlreadyExists, format!("the custodians are {custody} already"));
+            return refuse(ErrorCode::AlreadyExists, format!("the custodians are {custody} already, with this delay"));
         }
-        Some(record) if is_relied_on => {
-            CustodyRecord { next: Some((cluster.time_ms.saturating_add(DELAY_MS), custody.clone())), ..record }
-        }
-        _ => CustodyRecord { current: custody.clone(), next: None },
+        Some(record) if is_relied_on => CustodyRecord {
+            next: Some((cluster.time_ms.saturating_add(record.current.delay_ms), custody.clone())),
+            ..record
+        },
+        _ => CustodyRecord { current: custody.clone(), since_ms: cluster.time_ms, next: None },
     };
     tables.put(schema::custody(), &record);
     Ok(())
@@ -126,5 +137,18 @@ pub(super) fn cancel<T: Tables>(tables: &mut Overlay<'_, T>, cluster: &ClusterRe
         return refuse(ErrorCode::WrongState, "no change of custodians is pending");
     }
     tables.put(schema::custody(), &record);
+    Ok(())
+}
+
+/// Maps the times of the record, as it is at `time_ms`.
+pub(super) fn retime<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    time_ms: u64,
+    map: impl Fn(u64) -> u64,
+) -> Result<(), StoreFault> {
+    if let Some(CustodyRecord { current, since_ms, next }) = at(tables, time_ms)? {
+        let next = next.map(|(from_ms, custody)| (map(from_ms), custody));
+        tables.put(schema::custody(), &CustodyRecord { current, since_ms: map(since_ms), next });
+    }
     Ok(())
 }

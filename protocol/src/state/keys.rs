@@ -117,7 +117,8 @@ fn begin_successor<T: Tables>(
         return refuse(ErrorCode::WrongState, format!("key `{}` never had an active version", key.name));
     };
     let state = before.state_at(cluster.time_ms);
-    if !matches!(state, KeyState::Active | KeyState::Suspended | KeyState::Expired) {
+    // The current version is rotated only if its successor could not be restored.
+    if !matches!(state, KeyState::Active | KeyState::Suspended | KeyState::Expired | KeyState::Rotated) {
         return refuse(ErrorCode::WrongState, format!("key `{}` is {state}: it is not rotated", key.name));
     }
     let placement = place(&before)?;

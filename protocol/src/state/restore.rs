@@ -245,6 +245,8 @@ fn confirm_client<T: Tables>(tables: &mut Overlay<'_, T>, cluster: &ClusterRecor
     if let Some(conflict) = conflict(tables, &record)? {
         return refuse(ErrorCode::AlreadyExists, format!("client `{name}` is not restored: {conflict}"));
     }
+    // Administrators and operators come from the new genesis and its links.
+    record.grants.retain(|grant| !grant.role.is_steward());
     // An administrator of both clusters keeps its new role, and gets its groups and credentials back.
     if let Some(mut present) = read::<ClientRecord>(tables, &schema::client(name))? {
         record.grants.append(&mut present.grants);

@@ -71,6 +71,9 @@ fn find_cases(
     if has_rotated(tables, body)? {
         cases.push(find_case(tables, client, body, ROTATE)?);
     }
+    if backups::requested(tables, body)?.is_some() {
+        cases.push(find_case(tables, client, body, "include in backups")?);
+    }
     Ok(cases)
 }
 

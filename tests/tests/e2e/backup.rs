@@ -180,6 +180,7 @@ fn an_interrupted_restore_is_repeated_past_a_bad_dealer_and_applies_later_withdr
            symbolon backup create --out keys.backup
            symbolon key revoke revoked --reason leaked; symbolon client remove gone
            symbolon key revoke destroyed --reason old; symbolon key destroy destroyed --confirm destroyed
+           symbolon backup exclude kept; symbolon custodian set --threshold 3 *.custodian
            symbolon audit export --out history
            symbolon key revoke late --reason stolen; symbolon revocations --out revocations");
 
@@ -214,6 +215,7 @@ fn an_interrupted_restore_is_repeated_past_a_bad_dealer_and_applies_later_withdr
     sh.ok("symbolon restore confirm --all").prints("1 keys and 0 clients");
     assert_signs(&sh, "kept", "");
     sh.ok("symbolon key export-public kept --version 1");
+    sh.ok("symbolon backup status").prints("no custodians are set").prints("not included");
     assert_eq!(
         [version(&sh, "revoked")["state"].clone(), version(&sh, "late")["state"].clone()],
         ["revoked", "revoked"]

@@ -1,6 +1,7 @@
 //! `symbolon custodian`.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Subcommand;
 use rand_core::OsRng;
@@ -28,11 +29,14 @@ pub(crate) enum Command {
     /// Set who holds backups
     ///
     /// Any --threshold of the custodians can restore every included key. Once keys are included, a change takes those
-    /// keys' approvals and a delay of 24 hours.
+    /// keys' approvals and the present delay.
     Set {
         /// Custodians required to restore; at least 2
         #[arg(long, value_name = "M")]
         threshold: usize,
+        /// How long including a key, or replacing these custodians, can be cancelled. Older keys wait at least a day
+        #[arg(long, value_name = "TIME", default_value = "1d", value_parser = parse::duration)]
+        delay: Duration,
         /// Public files of the custodians; at most 15
         #[arg(required = true)]
         files: Vec<PathBuf>,
@@ -63,10 +67,13 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
     match command {
         Command::New(args) => new(context, args),
         Command::Show { file } => show(context, &load(&file)?),
-        Command::Set { threshold, files } => {
+        Command::Set { threshold, delay, files } => {
             let custodians: Vec<Custodian> = files.iter().map(|file| load(file)).collect::<Done<_>>()?;
             let client = context.client(DEADLINE).await?;
-            client.set_custodians(threshold, &custodians).await?;
+            client.set_custodians(threshold, &custodians, delay).await?;
+            if delay < Duration::from_secs(3_600) {
+                context.out.warn("with so short a delay, nobody can cancel a hostile change of custodians in time");
+            }
             if threshold == custodians.len() {
                 context.out.warn("losing one custodian's key loses every backup");
             }

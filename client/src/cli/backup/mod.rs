@@ -16,6 +16,7 @@ use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{ClusterId, Digest};
 use symbolon_protocol::identity::Identity;
 
+use super::change::{BARRIER_DEADLINE, enforced};
 use super::context::{Context, DEADLINE};
 use super::json::backup as json;
 use super::meter::Meter;
@@ -48,7 +49,7 @@ pub(crate) enum Command {
         #[arg(long)]
         check: bool,
     },
-    /// Include an existing key in backups, after a delay of 24 hours; `key create --backup` has no delay
+    /// Include an existing key in backups, after the custodians' delay; `key create --backup` has no delay
     Include {
         /// Name of the key
         #[arg(value_parser = parse::name)]
@@ -114,9 +115,10 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
             coverage::changed(context, &client, &key).await
         }
         Command::Exclude { key } => {
-            let client = context.client(DEADLINE).await?;
-            client.exclude_from_backups(&key).await?;
-            coverage::changed(context, &client, &key).await
+            let client = context.client(BARRIER_DEADLINE).await?;
+            let enforcement = context.patiently(client.exclude_from_backups(&key)).await?;
+            coverage::changed(context, &client, &key).await?;
+            enforced(&context.out, &client, enforcement.as_ref())
         }
     }
 }
@@ -294,7 +296,10 @@ async fn confirm(context: &Context, paths: &[PathBuf]) -> Done {
             return Err(error.into());
         }
     }
-    let mut backups = client.backups(0).await?.backups;
+    let mut backups = client.backups(0).await.map(|overview| overview.backups).unwrap_or_else(|_| {
+        context.out.warn("the receipts are recorded, but could not be read back: run `symbolon backup status`");
+        Vec::new()
+    });
     backups.retain(|backup| receipts.iter().any(|receipt| receipt.manifest.backup == backup.id));
     let backups: Vec<json::Recorded> = backups.iter().map(json::Recorded::new).collect();
     if context.out.is_json() {

@@ -93,8 +93,8 @@ pub(crate) struct Apply {
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("what").required(true).multiple(true))]
 pub(crate) struct Confirm {
-    /// Confirm every key that was active and every client
-    #[arg(long, group = "what", conflicts_with_all = ["keys", "clients", "none"])]
+    /// Confirm every key that was active, and every client but former administrators and operators
+    #[arg(long, group = "what", conflicts_with_all = ["keys", "none"])]
     all: bool,
     /// Confirm nothing: keys stay suspended until `key resume`, and clients must be added again
     #[arg(long, group = "what", conflicts_with_all = ["keys", "clients"])]
@@ -239,18 +239,29 @@ fn show(context: &Context, restore: &json::Restore) -> Done {
                 None if key.missing.is_empty() => "skipped: no live version",
                 None => "not restored",
             };
-            vec![key.name.clone(), state.to_owned(), list(&key.restored), list(&key.missing)]
+            vec![
+                key.name.clone(),
+                state.to_owned(),
+                list(&key.restored),
+                list(&key.missing),
+                String::from(if key.included { "yes" } else { "no" }),
+            ]
         });
         out.line("")?;
-        out.table(&["KEY", "STATE", "RESTORED", "MISSING"], rows.collect())?;
+        out.table(&["KEY", "STATE", "RESTORED", "MISSING", "IN BACKUPS"], rows.collect())?;
     }
     if !restore.clients.is_empty() {
         let rows = restore.clients.iter().map(|client| {
-            let state = client.conflict.clone().unwrap_or_else(|| "awaits confirmation".to_owned());
+            let awaits =
+                if client.only_by_name { "only with --client, and without that role" } else { "awaits confirmation" };
+            let state = client.conflict.clone().unwrap_or_else(|| awaits.to_owned());
             vec![client.name.clone(), client.roles.join(", "), client.groups.join(", "), state]
         });
         out.line("")?;
         out.table(&["CLIENT", "ROLES", "GROUPS", "STATE"], rows.collect())?;
+    }
+    if let Some(custody) = &restore.custody {
+        out.line(&format!("later backups go to {}", custody.summary()))?;
     }
     if !restore.policies.is_empty() {
         out.line(&format!("policies in force: {}", restore.policies.join(", ")))?;
@@ -280,7 +291,9 @@ fn selection(args: &Confirm, view: &RestoreView) -> Done<Confirmation> {
         |name: &Name, only: &[Name], except: &[Name]| only.contains(name) || (args.all && !except.contains(name));
     let keys = view.keys.iter().filter(|key| key.awaits_confirmation && wants(&key.name, &args.keys, &args.except_key));
     let clients = view.clients.iter().filter(|(client, conflict)| {
-        conflict.is_none() && wants(&client.record.name, &args.clients, &args.except_client)
+        let is_named = args.clients.contains(&client.record.name);
+        let is_wanted = wants(&client.record.name, &args.clients, &args.except_client);
+        conflict.is_none() && is_wanted && (is_named || !view.is_former_steward(&client.record))
     });
     let mut confirmation = Confirmation::default();
     confirmation.keys = keys.map(|key| key.id).collect();

@@ -9,7 +9,7 @@ use symbolon_protocol::state::backups::BackupRecord;
 use symbolon_protocol::state::custody::CustodyRecord;
 use symbolon_protocol::state::restore::view::RestoreView;
 
-use super::super::parse::rfc3339;
+use super::super::parse::{rfc3339, span};
 
 fn texts(items: impl IntoIterator<Item = impl ToString>) -> Vec<String> {
     items.into_iter().map(|item| item.to_string()).collect()
@@ -30,6 +30,7 @@ pub(crate) struct Custodian {
 pub(crate) struct Custody {
     threshold: usize,
     pub(crate) custodians: Vec<Custodian>,
+    delay_seconds: u64,
     digest: String,
 }
 
@@ -38,10 +39,15 @@ impl Custody {
         let each = custody
             .numbered()
             .map(|(_, name, print)| Custodian { name: name.to_string(), fingerprint: print.to_string() });
-        Self { threshold: custody.threshold.get(), custodians: each.collect(), digest: custody.digest().to_string() }
+        Self {
+            threshold: custody.threshold.get(),
+            custodians: each.collect(),
+            delay_seconds: custody.delay_ms / 1_000,
+            digest: custody.digest().to_string(),
+        }
     }
 
-    fn summary(&self) -> String {
+    pub(crate) fn summary(&self) -> String {
         format!("{} of {}", self.threshold, texts(self.custodians.iter().map(|custodian| &custodian.name)).join(", "))
     }
 }
@@ -69,7 +75,8 @@ impl Custodians {
         let next = self.next.iter().zip(&self.next_from).map(|(next, from)| {
             format!("; from {from} {}, unless an administrator runs `symbolon custodian cancel`", next.summary())
         });
-        format!("custodians: {}{}", current.summary(), next.collect::<String>())
+        let delay = span(current.delay_seconds.saturating_mul(1_000));
+        format!("custodians: {}, with a delay of {delay}{}", current.summary(), next.collect::<String>())
     }
 }
 
@@ -304,6 +311,7 @@ pub(crate) struct Restore {
     pub(crate) updates: Vec<String>,
     pub(crate) keys: Vec<RestoredKey>,
     pub(crate) clients: Vec<RestoredClient>,
+    pub(crate) custody: Option<Custody>,
     pub(crate) policies: Vec<String>,
 }
 
@@ -313,6 +321,7 @@ pub(crate) struct RestoredKey {
     key_id: String,
     pub(crate) state: Option<&'static str>,
     pub(crate) awaits_confirmation: bool,
+    pub(crate) included: bool,
     pub(crate) restored: Vec<u32>,
     pub(crate) missing: Vec<u32>,
 }
@@ -323,6 +332,8 @@ pub(crate) struct RestoredClient {
     public_key: String,
     pub(crate) roles: Vec<String>,
     pub(crate) groups: Vec<String>,
+    /// Whether `--all` leaves it out: it was an administrator or operator, and is none of the new cluster.
+    pub(crate) only_by_name: bool,
     /// Why it cannot be confirmed.
     pub(crate) conflict: Option<String>,
 }
@@ -334,6 +345,7 @@ impl Restore {
             key_id: key.id.to_string(),
             state: key.state.map(|state| state.name()),
             awaits_confirmation: key.awaits_confirmation,
+            included: key.included,
             restored: numbers(&key.restored),
             missing: numbers(&key.missing),
         });
@@ -342,6 +354,7 @@ impl Restore {
             public_key: client.record.key.to_string(),
             roles: texts(client.record.grants.iter().map(|grant| format!("{} on {}", grant.role, grant.keys))),
             groups: texts(&client.groups),
+            only_by_name: view.is_former_steward(&client.record),
             conflict: conflict.clone(),
         });
         let origin = view.record.loaded.map(|loaded| loaded.origin);
@@ -352,6 +365,7 @@ impl Restore {
             source_index: origin.map(|origin| origin.index),
             source_time: origin.map(|origin| rfc3339(origin.time_ms)),
             updates: Vec::new(),
+            custody: view.custody.as_ref().map(Custody::new),
             keys: keys.collect(),
             clients: clients.collect(),
             policies: texts(&view.policies),

@@ -101,7 +101,7 @@ impl<P: Platform> Escrow<P> {
         let client =
             records::client_of(&view, &body.client).or_stop(&self.cx)?.ok_or_else(|| unknown_client(request))?;
         decide_right(&view, &client, request).or_stop(&self.cx)??;
-        let open = OpenBackup::of(&view, backup, &body.client).or_stop(&self.cx)??;
+        let open = OpenBackup::of(&view, backup, body).or_stop(&self.cx)??;
         let staleness_ms = open.staleness_ms(versions.iter().map(|((key, _), _)| *key)).or_stop(&self.cx)??;
         let staleness_ms = staleness_ms.unwrap_or(limits::STALENESS_MS).into();
         if evidence.and_then(|evidence| evidence.fresh(self.cx.boot_ms(), staleness_ms)).is_none() {
@@ -120,8 +120,8 @@ impl<P: Platform> Escrow<P> {
         backup: Digest,
         read: impl FnOnce(&OpenBackup<'_, View<P>>) -> Result<R, StoreFault> + Send + 'static,
     ) -> Result<R, Refusal> {
-        let (view, client) = (self.cx.store.view(), request.body().client);
-        let work = move || match OpenBackup::of(&view, &backup, &client)? {
+        let (view, body) = (self.cx.store.view(), request.body().clone());
+        let work = move || match OpenBackup::of(&view, &backup, &body)? {
             Ok(open) => read(&open).map(Ok),
             Err(refusal) => Ok(Err(refusal)),
         };

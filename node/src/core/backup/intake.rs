@@ -22,6 +22,7 @@ use zeroize::Zeroizing;
 
 use super::in_background;
 use crate::core::consensus::Consensus;
+use crate::core::consensus::snapshot::SnapshotStore;
 use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::holder::Holder;
 use crate::core::holder::shares::ShareStore;
@@ -139,14 +140,17 @@ impl<P: Platform> Intake<P> {
             return Ok(());
         }
         let _turn = self.turn.lock().await;
-        if !is_over().or_stop(cx)? {
+        // While a snapshot is being installed, the tables lack versions that exist.
+        let is_installing = || SnapshotStore::new(store.clone()).is_installing().or_stop(cx);
+        let (was_installing, view) = (is_installing()?, store.view());
+        if was_installing || is_installing()? || !is_over().or_stop(cx)? {
             return Ok(());
         }
         let mut leftovers = Vec::new();
         for row in paged(|after| store.scan(Column::Private, private::SHARES, after, 256)) {
             let share = row.and_then(|(key, _)| Ok(ShareId::from_record_key(&key)?)).or_stop(cx)?;
             // A key generation stages a share only after its version was applied, so none of those is taken.
-            if cx.version_record(&share.key, share.version).or_stop(cx)?.is_none() {
+            if view.get(&replicated::version(&share.key, share.version)).or_stop(cx)?.is_none() {
                 leftovers.push(share);
             }
         }
@@ -169,9 +173,10 @@ impl<P: Platform> Intake<P> {
     fn opening_key(&self, restore: &Digest) -> Result<OpeningKey, Refusal> {
         match self.shares.open(slot_of(restore), restore)? {
             Some(Ok(seed)) => Ok(OpeningKey::from_seed(&seed)),
-            _ => {
-                Err(Refusal::new(ErrorCode::StorageFailed, "this node has lost its one-time key: found a new cluster"))
-            }
+            _ => Err(Refusal::new(
+                ErrorCode::StorageFailed,
+                "this node has lost its one-time key: restore into another new cluster",
+            )),
         }
     }
 }

@@ -4,7 +4,7 @@ use super::super::CHUNK_BYTES;
 use super::super::dealing::Target;
 use super::super::envelope::OpeningKey;
 use super::super::handover::{Handover, Invitation, OneTimeKey};
-use super::super::plan::{Choice, Dealers, Shortfall};
+use super::super::plan::{Choice, Dealers, Shortfall, newest};
 use super::super::snapshot::Snapshot;
 use super::*;
 use crate::lifecycle::KeyState;
@@ -241,4 +241,43 @@ fn the_default_threshold_is_never_lower_than_the_roster_forces() {
         terms.threshold_for(Threshold::new(old, 15).unwrap()).unwrap().get()
     };
     assert_eq!([new(2, 3), new(2, 5), new(3, 3), new(4, 5), new(5, 3)], [2, 3, 3, 4, 3]);
+}
+
+#[test]
+fn one_directory_cannot_choose_the_custodians_of_the_new_cluster() {
+    let mut old = Cluster::with_custodians();
+    old.create("key", true);
+    let (archive, (_, invitation)) = (old.backup(), invite(old.id()));
+    let mut handovers = [200, 201].map(|custodian| deal(&archive, &invitation, custodian));
+    handovers.iter_mut().for_each(|handover| handover.content.source.backup = None);
+    let names = ["honest", "liar"].map(str::to_owned);
+    assert_eq!(
+        newest(&handovers, &names).map(|(source, notes)| (source.snapshot, notes)),
+        Some((archive.snapshot, vec![]))
+    );
+
+    handovers[0].content.source.snapshot.keys[0].included = false;
+    let lie = &mut handovers[1].content.source;
+    lie.origin.index = u64::MAX;
+    lie.snapshot.custodians[0] = custodian(203);
+    lie.snapshot.policies.insert(name("open"), String::new());
+    let (source, notes) = newest(&handovers, &names).unwrap();
+    assert_eq!((source.snapshot.custody, source.snapshot.keys[0].included), (None, false));
+    assert_eq!(notes[0], "liar is newer than honest, and is followed for: key `key`, policy `open`");
+}
+
+#[test]
+fn a_version_that_a_backup_was_never_to_hold_is_not_missing() {
+    let mut old = Cluster::with_custodians();
+    old.create("key", true);
+    let (archive, (_, invitation)) = (old.backup(), invite(old.id()));
+    let (mut handover, second) = (deal(&archive, &invitation, 200), KeyVersion::new(2).unwrap());
+    let versions = &mut handover.content.source.snapshot.keys[0].versions;
+    versions.insert(second, versions[&KeyVersion::FIRST].clone());
+    let (source, notes) = newest(&[handover], &[String::new()]).unwrap();
+    assert_eq!(
+        source.snapshot.keys[0].versions.values().map(|saved| saved.state).collect::<Vec<_>>(),
+        [KeyState::Active, KeyState::Destroyed]
+    );
+    assert_eq!(notes, ["version 2 of key `key` is not in the backup"]);
 }

@@ -18,10 +18,10 @@ fn only_a_key_that_was_created_so_is_included_without_a_delay() {
     assert_eq!(code(cluster.backed_up()), ErrorCode::WrongState);
     cluster.create("first", true);
     include(&mut cluster, later).unwrap();
-    cluster.time_ms += DELAY_MS - 1;
+    cluster.wait(DELAY_MS - 1);
     assert_eq!(cluster.backed_up().unwrap(), ["first"]);
     assert!(!cluster.coverage("later").inclusion.exported);
-    cluster.time_ms += 1;
+    cluster.wait(1);
     assert_eq!(cluster.backed_up().unwrap(), ["first", "later"]);
     assert_eq!(code(cluster.ask_about(SECOND, Some(later), BackupCommand::CancelInclusion)), ErrorCode::WrongState);
 }
@@ -54,7 +54,7 @@ fn any_administrator_cancels_whatever_the_policies_say() {
     cluster.policy("gag", r#"forbid (principal == Client::"second", action, resource);"#);
     cluster.ask_about(SECOND, Some(later), BackupCommand::CancelInclusion).unwrap();
     cluster.ask_about(SECOND, None, BackupCommand::CancelCustodians).unwrap();
-    cluster.wait_out_delay();
+    cluster.wait(DELAY_MS);
     assert_eq!(cluster.backed_up().unwrap(), ["first"]);
     assert_eq!(cluster.backup().snapshot.custody, Some(custody(2, &CUSTODIANS)));
 }
@@ -70,9 +70,9 @@ fn changed_custodians_take_over_after_the_delay_and_have_no_backup_yet() {
         .iter()
         .for_each(|number| drop(cluster.ask(BackupCommand::Confirm(receipt(&archive, *number).unwrap())).unwrap()));
     assert!(cluster.coverage("key").unsaved.is_empty());
-    cluster.time_ms += DELAY_MS - 1;
+    cluster.wait(DELAY_MS - 1);
     let (begun, _) = cluster.ask(BackupCommand::Begin).unwrap();
-    cluster.time_ms += 1;
+    cluster.wait(1);
     assert_eq!(cluster.backup().snapshot.custody, Some(custody(2, &[200, 203])));
     assert_eq!(cluster.coverage("key").unsaved, [KeyVersion::FIRST].into());
     assert_eq!(code(cluster.open(&begun)), ErrorCode::WrongState, "nothing is dealt to former custodians");
@@ -86,7 +86,8 @@ fn one_key_cannot_be_two_custodians() {
         cluster.ask(BackupCommand::Register(custodian.clone())).unwrap();
         (custodian.name.clone(), custodian.fingerprint())
     });
-    let custody = Custody { threshold: Threshold::new(2, 2).unwrap(), custodians: custodians.into() };
+    let custody =
+        Custody { threshold: Threshold::new(2, 2).unwrap(), custodians: custodians.into(), delay_ms: DELAY_MS };
     assert!(cluster.ask(BackupCommand::SetCustodians(custody)).unwrap_err().message.contains("same key"));
 }
 
@@ -94,8 +95,10 @@ fn one_key_cannot_be_two_custodians() {
 fn a_forbid_on_resharing_covers_every_way_to_the_custodians() {
     let mut cluster = Cluster::with_custodians();
     let [_, guarded] = ["free", "guarded"].map(|key| cluster.create(key, true));
+    let (earlier, _) = cluster.ask(BackupCommand::Begin).unwrap();
     cluster.policy("guard", GUARDED);
     assert_eq!(cluster.backed_up().unwrap(), ["free"]);
+    assert!(cluster.open(&earlier).unwrap().dealable((guarded, KeyVersion::FIRST), Epoch::FIRST).unwrap().is_none());
     assert_eq!(code(cluster.set_custodians(ROOT, 2, &[200, 203])), ErrorCode::PermissionDenied);
     cluster.ask_about(ROOT, Some(guarded), BackupCommand::Exclude).unwrap();
     assert_eq!(code(include(&mut cluster, guarded)), ErrorCode::PermissionDenied);
@@ -141,7 +144,7 @@ fn holders_deal_nothing_that_was_excluded_or_never_included() {
         keys.map(|key| open.dealable((key, KeyVersion::FIRST), Epoch::FIRST).unwrap().is_some()),
         [true, false, false]
     );
-    cluster.wait_out_delay();
+    cluster.wait(DELAY_MS);
     assert_eq!(code(cluster.open(&begun)), ErrorCode::WrongState);
 }
 
@@ -176,4 +179,46 @@ fn a_voter_signs_only_for_its_own_state() {
     assert!(agrees(&cluster, &manifest));
     cluster.ask_about(ROOT, Some(key), Action::RevokeKey { reason: "lost".to_owned() }).unwrap();
     assert!(!agrees(&cluster, &manifest));
+}
+
+#[test]
+fn a_short_delay_applies_only_to_keys_that_are_newer_than_it() {
+    let mut cluster = Cluster::with_custodians();
+    let older = cluster.create("older", false);
+    let quick = Custody { delay_ms: 10_000, ..custody(2, &CUSTODIANS) };
+    cluster.ask(BackupCommand::SetCustodians(quick.clone())).unwrap();
+    cluster.wait(1);
+    for key in [older, cluster.create("newer", false)] {
+        cluster.ask_about(ROOT, Some(key), BackupCommand::Include { custody: quick.digest() }).unwrap();
+    }
+    cluster.wait(10_000);
+    assert_eq!(cluster.backed_up().unwrap(), ["newer"]);
+}
+
+#[test]
+fn a_jump_of_the_time_neither_shortens_nor_stretches_a_delay() {
+    let mut cluster = Cluster::with_custodians();
+    let (_, later) = (cluster.create("first", true), cluster.create("later", false));
+    include(&mut cluster, later).unwrap();
+    cluster.set_custodians(ROOT, 2, &[200, 203]).unwrap();
+    let left = |cluster: &mut Cluster| {
+        let next = crate::state::custody::at(&cluster.world.tables, cluster.time_ms).unwrap().unwrap().next;
+        [next.unwrap().0, cluster.coverage("later").inclusion.from_ms.unwrap()].map(|from_ms| from_ms - cluster.time_ms)
+    };
+    let (time_ms, state_ms) = (cluster.time_ms, cluster.time_ms + 365 * DELAY_MS);
+    cluster.time_ms = state_ms;
+    assert!(cluster.backed_up().unwrap_err().message.contains("jumped"));
+    assert_eq!(left(&mut cluster), [DELAY_MS; 2]);
+    cluster.time_ms = time_ms;
+    cluster.ask(Command::Time(crate::request::TimeCommand::Set { time_ms, state_ms, sequence: 0 })).unwrap();
+    assert_eq!(left(&mut cluster), [DELAY_MS; 2]);
+}
+
+#[test]
+fn creating_a_key_for_backups_takes_the_right_to_include_it() {
+    let mut cluster = Cluster::with_custodians();
+    cluster.policy("none", r#"forbid (principal, action == Action::"include in backups", resource);"#);
+    let included = cluster.create_with("key", Some(custody(2, &CUSTODIANS)), KeyPolicy::default());
+    assert_eq!(code(included), ErrorCode::PermissionDenied);
+    cluster.create("key", false);
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{BackupRecord, Inclusion, all, by_key, due_versions, inclusion, record};
+use super::{BackupRecord, Inclusion, all, by_key, due_versions, inclusion, record, restraints};
 use crate::backup::archive::Manifest;
 use crate::backup::dealing::Recipients;
 use crate::backup::snapshot::{Origin, Snapshot, is_kept};
@@ -11,9 +11,8 @@ use crate::certificate::{CertificateCore, KeyCertificate};
 use crate::error::{ErrorCode, Refusal};
 use crate::history::root_at;
 use crate::id::{Digest, Epoch, KeyId, KeyVersion, Name, Threshold};
-use crate::identity::PublicKey;
-use crate::policy::KeyFacts;
-use crate::request::Purpose;
+use crate::policy::{Asker, Circumstances, KeyFacts};
+use crate::request::{Command, Purpose, RequestBody};
 use crate::schema::replicated as schema;
 use crate::state::custody::{self, CustodyRecord};
 use crate::state::records::{self, KeyRecord, VersionRecord};
@@ -99,6 +98,8 @@ pub struct OpenBackup<'a, T> {
     tables: &'a T,
     record: BackupRecord,
     time_ms: u64,
+    asker: Asker,
+    body: &'a RequestBody<Command>,
 }
 
 impl<'a, T: Tables> OpenBackup<'a, T> {
@@ -106,17 +107,18 @@ impl<'a, T: Tables> OpenBackup<'a, T> {
     ///
     /// # Errors
     /// Inside: the refusal. Outside: [`StoreFault`] when the tables cannot be read.
-    pub fn of(tables: &'a T, id: &Digest, client: &PublicKey) -> Result<Result<Self, Refusal>, StoreFault> {
+    pub fn of(tables: &'a T, id: &Digest, body: &'a RequestBody<Command>) -> Result<Result<Self, Refusal>, StoreFault> {
         let open = || -> Result<Self, Stop> {
             let (record, time_ms) = (record(tables, id)?, records::cluster(tables)?.time_ms);
-            if record.client != *client {
+            let Some(client) = records::client_of(tables, &body.client)?.filter(|client| client.key == record.client)
+            else {
                 return refuse(ErrorCode::PermissionDenied, format!("another client began backup {id}"));
-            }
+            };
             let is_current = custody::in_force(tables, time_ms)?.as_ref() == Some(&record.custody);
             if record.is_good() || !is_current || time_ms >= record.begun_ms.saturating_add(WINDOW_MS) {
                 return refuse(ErrorCode::WrongState, format!("backup {id} is closed: create a new one"));
             }
-            Ok(Self { tables, record, time_ms })
+            Ok(Self { tables, record, time_ms, asker: Asker::of(tables, &client)?, body })
         };
         told(open())
     }
@@ -132,7 +134,7 @@ impl<'a, T: Tables> OpenBackup<'a, T> {
         Ok((Recipients { context: self.record.id, keys }, custody.threshold))
     }
 
-    /// The sharing of an epoch, if the backup covers its version and the key was neither excluded nor destroyed since.
+    /// The sharing of an epoch, if the backup covers its version and the key was not excluded, destroyed or forbidden since.
     ///
     /// # Errors
     /// [`StoreFault`] when the tables cannot be read.
@@ -141,6 +143,12 @@ impl<'a, T: Tables> OpenBackup<'a, T> {
         if !planned.is_some_and(|planned| planned.contains(&version))
             || !inclusion(self.tables, &key)?.is_effective(self.time_ms)
         {
+            return Ok(None);
+        }
+        // Approvals and a second factor were given when the backup was begun.
+        let circumstances = Circumstances { with_factor: true, ..Circumstances::of(self.body, self.time_ms) };
+        let Some(stored) = read(self.tables, &schema::key_record(&key))? else { return Ok(None) };
+        if restraints(self.tables, &self.asker, stored, &circumstances)?.is_err() {
             return Ok(None);
         }
         let record: Option<VersionRecord> = read(self.tables, &schema::version(&key, version))?;

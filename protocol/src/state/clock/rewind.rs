@@ -9,7 +9,7 @@ use crate::state::consents::Consent;
 use crate::state::proposals::ProposalRecord;
 use crate::state::records::{self, ClientRecord, ClusterRecord, KeyRecord, OperationRecord, VersionRecord};
 use crate::state::revocations::Revocation;
-use crate::state::{keys, rotations, turns, upkeep};
+use crate::state::{backups, keys, rotations, turns, upkeep};
 use crate::table::{Overlay, StoreFault, Tables, read, rows};
 use crate::wire::{Reader, Wire, decode, encode};
 
@@ -48,6 +48,7 @@ pub(super) fn tables<T: Tables>(
     for destruction in destructions(tables)?.into_iter().filter(|(at_ms, ..)| *at_ms > now) {
         move_destruction(tables, destruction, now.saturating_add(destruction.0.saturating_sub(from_ms)))?;
     }
+    backups::retime(tables, from_ms, now)?;
     update(tables, schema::KEYS, |key: &mut KeyRecord| clamp(&mut key.created_ms))?;
     for key in all::<KeyRecord>(tables, schema::KEYS)? {
         for version in records::versions(tables, &key.id)? {

@@ -37,7 +37,10 @@ pub(super) fn load<T: Tables>(
     }
     let epoch = record.loaded.map_or(Some(Epoch::FIRST), |loaded| loaded.epoch.next());
     let Some(epoch) = epoch.filter(|epoch| epoch.get() <= ATTEMPTS) else {
-        return refuse(ErrorCode::WrongState, format!("the restore was tried {ATTEMPTS} times: found a new cluster"));
+        return refuse(
+            ErrorCode::WrongState,
+            format!("the restore was tried {ATTEMPTS} times: restore into another new cluster"),
+        );
     };
     if record.loaded.is_none_or(|loaded| loaded.snapshot != digest) {
         if has_keys(tables)? {
@@ -75,9 +78,8 @@ fn take_over<T: Tables>(
         rules.check(*class)?;
         classes::set(tables, *class, Some(rules))?;
     }
+    clear(tables, &[schema::CUSTODY, schema::CUSTODIANS])?;
     if let Some(custody) = &snapshot.custody {
-        tables.remove(schema::custody());
-        clear(tables, &[schema::CUSTODIANS])?;
         snapshot.custodians.iter().try_for_each(|custodian| custody::register(tables, custodian))?;
         custody::set(tables, cluster, custody, false)?;
     }
@@ -85,9 +87,7 @@ fn take_over<T: Tables>(
         tables.put(schema::revocation(&revocation.key, revocation.version), &Revocation { index, ..revocation });
     }
     let quotas = &Rules::of(cluster.state_version)?.quotas;
-    for SavedClient { mut record, groups } in snapshot.clients {
-        // Administrators and operators come from the new genesis and its links.
-        record.grants.retain(|grant| !grant.role.is_steward());
+    for SavedClient { record, groups } in snapshot.clients {
         record.grants.iter().try_for_each(Grant::check)?;
         record.credentials.values().try_for_each(|kind| kind.check())?;
         if record.grants.len() > quotas.grants
@@ -96,9 +96,7 @@ fn take_over<T: Tables>(
         {
             return refuse(ErrorCode::TooLarge, format!("client `{}` exceeds a quota", record.name));
         }
-        if !(record.grants.is_empty() && groups.is_empty()) {
-            tables.put(schema::restored_client(&record.name), &SavedClient { record, groups });
-        }
+        tables.put(schema::restored_client(&record.name), &SavedClient { record, groups });
     }
     let mut names = BTreeSet::new();
     for key in snapshot.keys {
@@ -162,6 +160,7 @@ pub(super) fn activate<T: Tables>(
         return refuse(ErrorCode::AlreadyExists, format!("{what} is restored already"));
     }
     let key = match read::<KeyRecord>(tables, &schema::key_record(id))? {
+        Some(present) if present.purpose == Purpose::Checkpoint => return Err(unknown().into()),
         Some(present) => KeyRecord { current: present.current.max(Some(number)), ..present },
         None => {
             let (current, latest) = (Some(number), key.latest.max(newest));

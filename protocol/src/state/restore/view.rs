@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 
 use super::{RestoreRecord, awaits_confirmation, conflict, current, record};
+use crate::backup::custodian::Custody;
 use crate::backup::snapshot::{SavedClient, SavedKey, is_kept};
 use crate::id::{KeyId, KeyVersion, Name};
 use crate::lifecycle::KeyState;
 use crate::schema::replicated as schema;
 use crate::state::backups::by_key;
-use crate::state::{policies, records};
+use crate::state::{custody, policies, records};
 use crate::table::{StoreFault, Tables, rows};
 use crate::wire::decode;
 
@@ -27,10 +28,12 @@ pub struct RestoredKey {
     pub is_final: bool,
     /// The state of its newest restored version.
     pub state: Option<KeyState>,
+    /// Whether it stays included in backups.
+    pub included: bool,
     /// Whether confirming it lets it sign.
     pub awaits_confirmation: bool,
 }
-crate::wire_struct!(RestoredKey { id, name, restored, missing, is_final, state, awaits_confirmation });
+crate::wire_struct!(RestoredKey { id, name, restored, missing, is_final, state, included, awaits_confirmation });
 
 /// A restore, and what waits in it. A finished restore lists nothing.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,8 +50,19 @@ pub struct RestoreView {
     pub registered: Vec<Name>,
     /// The policies in force.
     pub policies: Vec<Name>,
+    /// The custodians in force.
+    pub custody: Option<Custody>,
 }
-crate::wire_struct!(RestoreView { record, membership, keys, clients, registered, policies });
+crate::wire_struct!(RestoreView { record, membership, keys, clients, registered, policies, custody });
+
+impl RestoreView {
+    /// Whether a client was an administrator or operator, and is not registered now. Its identity may be why the old cluster
+    /// was lost. Confirming it gives back its other roles and its groups.
+    #[must_use]
+    pub fn is_former_steward(&self, client: &records::ClientRecord) -> bool {
+        client.is_steward() && !self.registered.contains(&client.name)
+    }
+}
 
 /// The restore, if one was ever begun.
 ///
@@ -66,6 +80,7 @@ pub fn show(tables: &impl Tables) -> Result<Option<RestoreView>, StoreFault> {
             id,
             missing: missing.map(|(number, _)| *number).collect(),
             restored,
+            included: saved.included,
             is_final: versions.iter().all(records::VersionRecord::is_final),
             state: current.as_ref().map(|version| version.state),
             awaits_confirmation: current.is_some_and(|version| awaits_confirmation(&saved, &version)),
@@ -81,12 +96,7 @@ pub fn show(tables: &impl Tables) -> Result<Option<RestoreView>, StoreFault> {
     let registered =
         rows(tables, schema::CLIENT_NAMES).map(|row| Ok(decode(&row?.1)?)).collect::<Result<_, StoreFault>>()?;
     let policies = policies::all(tables)?.into_iter().map(|policy| policy.name).collect();
-    Ok(Some(RestoreView {
-        record,
-        membership: records::cluster(tables)?.membership,
-        keys,
-        clients,
-        registered,
-        policies,
-    }))
+    let cluster = records::cluster(tables)?;
+    let custody = custody::in_force(tables, cluster.time_ms)?;
+    Ok(Some(RestoreView { record, membership: cluster.membership, keys, clients, registered, policies, custody }))
 }
