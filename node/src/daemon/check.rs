@@ -48,7 +48,10 @@ pub fn check(path: &Path, whole: bool, warn: impl Fn(&str)) -> Result<String, St
         (false, false) => open_slots(&loaded).map(|_| String::new())?,
         (false, true) => format!(". {}", check_store(&loaded)?),
     };
-    check_override_names(&loaded)?;
+    // This node may not yet have heard of a new member.
+    for name in unknown_overrides(&loaded)? {
+        warn(&format!("peer_addresses.{name}: this node knows no member of this name"));
+    }
     Ok(format!(
         "node {} ({}) of cluster {} {}: configuration, identity, genesis, seal and addresses are in order{found}",
         loaded.me,
@@ -58,8 +61,8 @@ pub fn check(path: &Path, whole: bool, warn: impl Fn(&str)) -> Result<String, St
     ))
 }
 
-/// Former members pass, so that a forgotten override does not keep the node from starting.
-fn check_override_names(loaded: &Loaded) -> Result<(), String> {
+/// The names in `peer_addresses` that are those of no current or former member.
+fn unknown_overrides(loaded: &Loaded) -> Result<BTreeSet<&str>, String> {
     let mut unknown: BTreeSet<&str> = loaded.config.peer_addresses.keys().map(String::as_str).collect();
     for member in loaded.genesis.members.values().chain(loaded.members().values()) {
         unknown.remove(member.name.as_str());
@@ -73,7 +76,7 @@ fn check_override_names(loaded: &Loaded) -> Result<(), String> {
             unknown.remove(name.as_str());
         }
     }
-    unknown.first().map_or(Ok(()), |name| Err(format!("peer_addresses.{name}: no member of the cluster has this name")))
+    Ok(unknown)
 }
 
 fn read_store(loaded: &Loaded) -> Result<RocksStore, String> {

@@ -19,7 +19,7 @@ pub(super) struct DataDirectory {
     /// Whether the node has never started.
     pub(super) is_new: bool,
     store_id: PathBuf,
-    /// Where `init` left `store-id`, if `data` has since been set to another directory.
+    /// Where `init` wrote `store-id`, if it is still there. `data` may since have been set to another directory.
     stray_store_id: Option<PathBuf>,
 }
 
@@ -35,7 +35,7 @@ impl DataDirectory {
         let is_new = !exists(&slots_path(&config))? && !exists(&rocks::directory(&config.data))?;
         let store_id = config.data.join(STORE_ID);
         let has_id = exists(&store_id)?;
-        let stray_store_id = Some(config_path.with_file_name(STORE_ID)).filter(|path| !has_id && path.exists());
+        let stray_store_id = Some(config_path.with_file_name(STORE_ID)).filter(|path| path.exists());
         // Release 0.1.0 never removed a stray `store-id`, so one of its making proves nothing. It wrote no enrolment file.
         let has_stray_id = stray_store_id.is_some() && config_path.with_file_name(ENROLMENT).exists();
         if is_new && !has_id && !has_stray_id {
@@ -56,15 +56,16 @@ impl DataDirectory {
         cluster: ClusterId,
         me: NodeId,
     ) -> Result<(), String> {
-        if let Some(id) = read_store_id(&self.store_id)? {
+        let own = read_store_id(&self.store_id)?;
+        if let Some(id) = own {
             name_store(store, cluster, me, id).await?;
-            return fs::remove_file(&self.store_id).map_err(|e| format!("{}: {e}", self.store_id.display()));
+            fs::remove_file(&self.store_id).map_err(|e| format!("{}: {e}", self.store_id.display()))?;
         }
-        let Some(path) = &self.stray_store_id else { return Ok(()) };
+        let Some(path) = self.stray_store_id.as_ref().filter(|path| path.exists()) else { return Ok(()) };
         // The configuration may be read-only, so this id is used only once its file is gone.
         match read_store_id(path).and_then(|id| fs::remove_file(path).map(|()| id).map_err(|e| e.to_string())) {
-            Ok(Some(id)) => name_store(store, cluster, me, id).await?,
-            Ok(None) => {}
+            Ok(Some(id)) if own.is_none() => name_store(store, cluster, me, id).await?,
+            Ok(_) => {}
             Err(error) => tracing::warn!(
                 file = %path.display(), %error,
                 "remove this file: while it exists, the node may start with an unmounted data directory"

@@ -205,9 +205,10 @@ pub(super) fn requested<'a>(
     }
 }
 
-/// Moves the delays along with a jump of state time from `from_ms` to `to_ms`: each keeps the wait that it has left.
-pub(super) fn retime<T: Tables>(tables: &mut Overlay<'_, T>, from_ms: u64, to_ms: u64) -> Result<(), StoreFault> {
-    let map = |at_ms: u64| if at_ms > from_ms { to_ms.saturating_add(at_ms - from_ms) } else { at_ms.min(to_ms) };
+/// Moves the delays along with state time.
+pub(super) fn retime<T: Tables>(tables: &mut Overlay<'_, T>, shift: clock::Shift) -> Result<(), StoreFault> {
+    let (from_ms, to_ms) = (shift.from_ms, shift.to_ms);
+    let map = |at_ms| shift.apply(at_ms);
     custody::retime(tables, from_ms, map)?;
     for (id, stored) in by_key::<Inclusion>(tables, schema::INCLUSIONS)? {
         let saved = stored.saved.clone().map(|saved| Saved { time_ms: map(saved.time_ms), ..saved });

@@ -107,6 +107,34 @@ pub(super) fn check_no_gap(tables: &impl Tables, cluster: &ClusterRecord) -> Res
     Ok(())
 }
 
+/// How delays move when state time jumps or is set back.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Shift {
+    pub(super) from_ms: u64,
+    pub(super) to_ms: u64,
+    /// The time from which the remaining waits continue; never before `to_ms`.
+    resume_ms: u64,
+}
+
+impl Shift {
+    fn gap(from_ms: u64, to_ms: u64) -> Self {
+        Self { from_ms, to_ms, resume_ms: to_ms }
+    }
+
+    /// Delays move back by no more than gaps moved them forward. Otherwise, repeated small corrections would run them down.
+    fn rewind(from_ms: u64, to_ms: u64, unconfirmed_ms: u64) -> Self {
+        Self { from_ms, to_ms, resume_ms: to_ms.max(from_ms.saturating_sub(unconfirmed_ms)) }
+    }
+
+    /// The new end of a delay. One that was over stays over.
+    pub(super) fn apply(self, at_ms: u64) -> u64 {
+        match at_ms.saturating_sub(self.from_ms) {
+            0 => at_ms.min(self.to_ms),
+            left_ms => self.resume_ms.saturating_add(left_ms),
+        }
+    }
+}
+
 /// The advance of state time by one entry. Its writes come after the payload's, which a refusal discards.
 pub(super) struct Advance {
     before: ClusterRecord,
@@ -146,12 +174,12 @@ impl Advance {
         let stored = ClockRecord::read(tables)?;
         let mut clock = stored.clone();
         clock.unconfirmed_ms = clock.unconfirmed_ms.saturating_add(clock.unconfirmed(&before, cluster.time_ms));
-        for destruction in waiting {
-            let at_ms = destruction.0.saturating_add(gap_ms(&before, cluster.time_ms));
-            rewind::move_destruction(tables, destruction, at_ms)?;
-        }
         if gap_ms(&before, cluster.time_ms) > 0 {
-            super::backups::retime(tables, before.time_ms, cluster.time_ms)?;
+            let shift = Shift::gap(before.time_ms, cluster.time_ms);
+            for destruction in waiting {
+                rewind::move_destruction(tables, destruction, shift.apply(destruction.0))?;
+            }
+            super::backups::retime(tables, shift)?;
         }
         // Only `set` writes this row during an entry.
         if !tables.written(schema::CLUSTER).is_empty() {
@@ -222,7 +250,7 @@ pub(super) fn execute<T: Tables>(
     }
     if state_ms.min(cluster.time_ms) > time_ms.saturating_add(ENTRY_AHEAD_MS) {
         let rewound = ClusterRecord { time_ms, ..cluster.clone() };
-        rewind::tables(tables, cluster.time_ms, &rewound)?;
+        rewind::tables(tables, Shift::rewind(cluster.time_ms, time_ms, clock.unconfirmed_ms), &rewound)?;
         tables.put(schema::cluster(), &rewound);
         clock.token = request.digest().to_string().chars().take(16).collect();
     }

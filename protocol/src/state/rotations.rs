@@ -62,8 +62,7 @@ pub(crate) fn patience_ms(key: &KeyRecord) -> u64 {
     upkeep::patience_ms(key.latest.get().saturating_sub(signs))
 }
 
-/// The policy of a key says that a new version is to be made; valid only when that is true. State time never goes back and the
-/// row moves on with the first entry, so a second one for the same time is refused.
+/// Starts an automatic rotation if one is due. The first entry moves the row on, so a second for the same time is refused.
 pub(crate) fn scheduled<T: Tables>(
     tables: &mut Overlay<'_, T>,
     cluster: &ClusterRecord,

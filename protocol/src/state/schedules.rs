@@ -155,21 +155,20 @@ pub(super) fn due<T: Tables>(
     let Some(scheduled) = scheduled.filter(|scheduled| scheduled.due_ms <= cluster.time_ms) else {
         return refuse(ErrorCode::WrongState, "no such action is due");
     };
-    // A destruction is not due because of a gap in state time, which may be a wrong clock.
-    let early_ms = match scheduled.planned {
-        Planned::Destroy { .. } => scheduled.at_ms.saturating_sub(super::clock::settled_at(tables, cluster)?),
-        _ => 0,
-    };
-    let result = match early_ms {
-        0 => carry_out(tables, cluster, index, &key, &scheduled),
-        _ => Ok(Outcome::Missed { key: *id, number, why: ErrorCode::RequestNotYetValid, again: true }),
+    // An action that is due only through a gap in state time, which may be a wrong clock, neither destroys nor lapses.
+    let early_ms = scheduled.at_ms.saturating_sub(super::clock::settled_at(tables, cluster)?);
+    let result = match scheduled.planned {
+        Planned::Destroy { .. } if early_ms > 0 => {
+            Ok(Outcome::Missed { key: *id, number, why: ErrorCode::RequestNotYetValid, again: true })
+        }
+        _ => carry_out(tables, cluster, index, &key, &scheduled),
     };
     let outcome = match result {
         Ok(outcome) => outcome,
         Err(Stop::Fault(fault)) => return Err(fault.into()),
         Err(Stop::Refused(refusal)) => {
             tables.discard_entry();
-            let again = passes(refusal.code) && !scheduled.is_late(cluster.time_ms);
+            let again = early_ms > 0 || (passes(refusal.code) && !scheduled.is_late(cluster.time_ms));
             Outcome::Missed { key: *id, number, why: refusal.code, again }
         }
     };

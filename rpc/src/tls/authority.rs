@@ -37,7 +37,9 @@ fn authority(member: &PublicKey) -> Result<CertificateParams, TlsError> {
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
     // Trusting a node must not let it impersonate other servers.
     let permitted_subtrees = vec![GeneralSubtree::DnsName(MEMBER_NAME.to_owned())];
-    params.name_constraints = Some(NameConstraints { permitted_subtrees, excluded_subtrees: Vec::new() });
+    let all_addresses = [rcgen::CidrSubnet::V4([0; 4], [0; 4]), rcgen::CidrSubnet::V6([0; 16], [0; 16])];
+    let excluded_subtrees = all_addresses.map(GeneralSubtree::IpAddress).into();
+    params.name_constraints = Some(NameConstraints { permitted_subtrees, excluded_subtrees });
     Ok(params)
 }
 

@@ -107,9 +107,18 @@ fn json_fields_and_metrics_only_grow() {
 
     // `make compat` runs this with the client of 0.1.0.
     let is_released_client = std::env::var_os("SYMBOLON_RELEASED_CLIENT").is_some();
-    let next = if is_released_client { "/dev/null".into() } else { fixture("session-next.sh") };
+    let source = |name: &str| format!(". '{}'", fixture(name).display());
+    let mut script = format!("{} >json.txt", source("session.sh"));
+    let empty = (!is_released_client).then(|| Cluster::start(3));
+    if let Some(empty) = &empty {
+        let connect = ["SYMBOLON_GENESIS", "SYMBOLON_IDENTITY", "SYMBOLON_ENDPOINTS"]
+            .map(|name| format!("{name}='{}'", empty.cli().path(name).display()))
+            .join(" ");
+        let (next, restore) = (source("session-next.sh"), source("session-restore.sh"));
+        script += &format!("; {{ {next}; export {connect}; {restore}; }} >json-next.txt");
+    }
     let sh = Shell::new(cluster.cli());
-    sh.ok(&format!(". '{}' >json.txt; . '{}' >json-next.txt", fixture("session.sh").display(), next.display()));
+    sh.ok(&script);
     for name in ["json.txt"].into_iter().chain((!is_released_client).then_some("json-next.txt")) {
         let mut found = Lines::new();
         for line in sh.read(name).lines() {

@@ -34,6 +34,8 @@ fn a_node_refuses_an_unmounted_directory_and_is_readmitted_after_an_older_one() 
     symbolond(&config, "run").exits(1).says("Is its file system mounted?");
     fs::create_dir(&data).unwrap();
     let store_id = fs::read(home.join("store-id")).unwrap();
+    // Copied instead of moved: the first start must remove both.
+    fs::write(data.join("store-id"), &store_id).unwrap();
     cluster.start_all();
     let (cli, public) = cluster.release_key(3);
     cluster.stop(3);
@@ -100,7 +102,7 @@ fn a_cluster_whose_addresses_all_change_forms_again() {
         });
     }
     edit_config(&cluster, 1, |text| text.replace("node2 =", "nod2 ="));
-    symbolond(&cluster.config(1), "check").exits(1).says("peer_addresses.nod2: no member of the cluster has this name");
+    symbolond(&cluster.config(1), "check").exits(0).says("peer_addresses.nod2: this node knows no member of this name");
     edit_config(&cluster, 1, |text| text.replace("nod2 =", "node2 ="));
     symbolond(&cluster.config(1), "check").exits(0);
 

@@ -25,7 +25,7 @@ use crate::core::lock;
 use crate::core::types::Platform;
 
 /// How long admission waits for this node to catch up with the leader.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
+pub(super) const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A verified request from a registered client.
 pub(super) struct Admitted {
@@ -114,9 +114,16 @@ impl<P: Platform> Admission<P> {
         self.charge(verified)
     }
 
-    /// Whether a request that has its outcome may take another log entry.
-    pub(super) fn may_repeat(&self, request: &SignedRequest, verified: &VerifiedRequest<Command>) -> bool {
-        self.check_proposal(request, verified).and_then(|()| self.charge(verified)).is_ok()
+    /// Admits a request that has its outcome, and returns whether it may take another log entry. Its client may have lost
+    /// its permission meanwhile, and is still told the outcome.
+    pub(super) fn admit_repeat(
+        &self,
+        request: &SignedRequest,
+        verified: &VerifiedRequest<Command>,
+    ) -> Result<bool, Refusal> {
+        self.cx.check_time(verified)?;
+        self.charge(verified)?;
+        Ok(self.check_proposal(request, verified).is_ok())
     }
 
     fn charge(&self, verified: &VerifiedRequest<Command>) -> Result<(), Refusal> {

@@ -67,7 +67,7 @@ impl<P: Platform> Orders<P> {
         let verified = request.verify_command(&self.cx.cluster)?;
         // What admission checks may have changed since the first attempt, even through the request itself.
         let (index, outcome) = match self.admission.recorded_outcome(&verified)? {
-            Some(outcome) => (self.repeat(request, &verified).await, outcome),
+            Some(outcome) => (self.repeat(request, &verified).await?, outcome),
             None => match self.admit(&request, &verified).await {
                 Ok(()) => self.commit(request, &verified).await.map_err(|refusal| Certainty::Unknown.mark(refusal))?,
                 // Catching up may have applied an earlier attempt.
@@ -113,13 +113,13 @@ impl<P: Platform> Orders<P> {
 
     /// An index for the reply to a repeated request. Records hold none, and a barrier needs an entry that this process
     /// has applied, so the request is logged again if its client may still do that.
-    async fn repeat(&self, request: SignedRequest, verified: &VerifiedRequest<Command>) -> u64 {
-        if self.admission.may_repeat(&request, verified)
+    async fn repeat(&self, request: SignedRequest, verified: &VerifiedRequest<Command>) -> Result<u64, Refusal> {
+        if self.admission.admit_repeat(&request, verified).map_err(|refusal| Certainty::Unknown.mark(refusal))?
             && let Ok((index, _)) = self.replica.propose(&Payload::Request(request), COMMIT_TIMEOUT).await
         {
-            return index;
+            return Ok(index);
         }
-        self.applied_index()
+        Ok(self.applied_index())
     }
 
     fn applied_index(&self) -> u64 {

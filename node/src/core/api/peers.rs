@@ -11,7 +11,7 @@ use symbolon_protocol::peer::{RaftAnswer, WorkAnswer, WorkCall};
 use symbolon_protocol::redistribute::vote;
 use symbolon_protocol::wire::{decode, encode};
 
-use super::admission::Admission;
+use super::admission::{Admission, CATCH_UP_TIMEOUT};
 use super::proposals::Proposals;
 use super::rate_limit::RateLimiter;
 use crate::core::audit::{Audit, AuditMaintenance, Notary};
@@ -75,7 +75,9 @@ impl<P: Platform> PeerRouter<P> {
     }
 
     pub(crate) async fn greeted(&self, from: NodeId, arrival: Arrival) -> Result<(), Refusal> {
-        PeerBoots::new(self.cx.store.clone()).dialled_us(from, arrival).await.map_err(|error| match error {
+        let boots = PeerBoots::new(self.cx.store.clone());
+        boots.readmit(from, arrival, self.replica.catch_up(CATCH_UP_TIMEOUT)).await.or_stop(&self.cx)?;
+        boots.dialled_us(from, arrival).await.map_err(|error| match error {
             BootRefused::Refused(refusal) => refusal,
             BootRefused::Fault(fault) => self.cx.fail(&fault),
         })

@@ -4,7 +4,8 @@
 //! the same identity. A later boot with fewer entries than the peer signed for means a store that was copied while
 //! running. Such a peer is quarantined durably, so restarting it until the counter is high enough does not help.
 //!
-//! The quarantine ends only when the peer returns with the store that this node last accepted, which its lineage shows.
+//! The quarantine ends only when the peer returns with the store that this node last accepted, which its lineage shows,
+//! and this node has caught up without it.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -188,23 +189,50 @@ impl<S: Store> PeerBoots<S> {
         self.store.sync().await
     }
 
-    /// Whether a quarantined peer has restarted with the store of its last accepted boot, and with all that it signed for.
-    /// An older copy lacks that boot, and an image taken during it left too few entries, whatever it has caught up since.
-    fn is_intact(&self, peer: NodeId, lineage: &Lineage, accepted: BootId) -> Result<bool, StoreFault> {
-        let Some(refused) = self.store.read(Column::Private, &schema::refused_boot(peer))? else { return Ok(false) };
+    /// Whether a peer shows that it lost state since the boots and positions that this node has recorded.
+    fn is_rolled_back(&self, peer: NodeId, arrival: &Arrival, highest: BootId) -> Result<bool, StoreFault> {
+        let lost = |signed: PeerPosition| signed.counter < arrival.boot.counter && arrival.entries < signed.entries;
+        Ok(self.position(peer)?.is_some_and(lost) || arrival.lineage.contradicts(highest))
+    }
+
+    /// Ends the quarantine of a peer that has restarted with the store of its last accepted boot, and with all that it signed
+    /// for. An older copy lacks that boot, and an image taken during it left too few entries.
+    ///
+    /// Other voters may have committed entries with the copy. `catch_up` must fetch those first, or this node and the peer
+    /// could form a majority without them.
+    pub(crate) async fn readmit(
+        &self,
+        peer: NodeId,
+        arrival: Arrival,
+        catch_up: impl Future<Output = bool>,
+    ) -> Result<(), StoreFault> {
+        let refused_boot = || self.store.read::<BootId>(Column::Private, &schema::refused_boot(peer));
+        let (Some(refused), Some(known)) = (refused_boot()?, self.known(peer)?) else { return Ok(()) };
+        let Arrival { boot, lineage, .. } = arrival;
+        let accepted_entries = lineage.entries_after(known.highest);
+        if lineage.entries_after(refused).is_some() {
+            // The accepted store was copied from a node that went on running. Its lineage will forget that.
+            if refused.counter < known.highest.counter && (boot == known.highest || accepted_entries.is_some()) {
+                self.save(peer, known, None).await?;
+            }
+            return Ok(());
+        }
         let signed = self.position(peer)?.map_or(0, |position| position.entries);
-        // If the refused boot is one of this store's, the store was copied from a node that went on running.
-        Ok(lineage.entries_after(refused).is_none()
-            && lineage.entries_after(accepted).is_some_and(|entries| entries >= signed))
+        let is_intact = boot.counter > known.highest.counter
+            && accepted_entries.is_some_and(|entries| entries >= signed)
+            && !self.is_rolled_back(peer, &arrival, known.highest)?;
+        if is_intact && catch_up.await && refused_boot()? == Some(refused) {
+            self.save(peer, PeerBoot { highest: boot, quarantined: false }, None).await?;
+            tracing::info!(%peer, counter = boot.counter, "peer readmitted: it restarted with its intact store");
+        }
+        Ok(())
     }
 
     async fn check_boot(&self, peer: NodeId, arrival: Arrival, before: Option<BootId>) -> Result<(), BootRefused> {
-        let (known, Arrival { boot, entries, lineage }) = (self.known(peer)?, arrival);
+        let (known, Arrival { boot, entries, .. }) = (self.known(peer)?, arrival);
         let highest = known.map_or(boot, |known| known.highest);
         let is_rollback_of = |other: BootId| boot.counter <= other.counter && boot != other;
-        let lost_entries =
-            self.position(peer)?.is_some_and(|signed| signed.counter < boot.counter && entries < signed.entries);
-        let is_rolled_back = before.is_some_and(is_rollback_of) || lost_entries || lineage.contradicts(highest);
+        let is_rolled_back = before.is_some_and(is_rollback_of) || self.is_rolled_back(peer, &arrival, highest)?;
         let was_quarantined = known.is_some_and(|known| known.quarantined);
 
         if is_rolled_back && !was_quarantined {
@@ -215,7 +243,7 @@ impl<S: Store> PeerBoots<S> {
                 "peer quarantined: it restarted with an older or empty store, or is running twice"
             );
         }
-        if is_rolled_back || is_rollback_of(highest) || (was_quarantined && !self.is_intact(peer, &lineage, highest)?) {
+        if is_rolled_back || is_rollback_of(highest) || was_quarantined {
             let message = format!(
                 "the store of node {peer} is older than one that it showed before (boot {} with {entries} entries after \
                  boot {}), or it runs twice",
@@ -226,9 +254,6 @@ impl<S: Store> PeerBoots<S> {
         let accepted = PeerBoot { highest: boot, quarantined: false };
         if known != Some(accepted) {
             self.save(peer, accepted, None).await?;
-        }
-        if was_quarantined {
-            tracing::info!(%peer, counter = boot.counter, "peer readmitted: it restarted with its intact store");
         }
         Ok(())
     }
@@ -271,6 +296,7 @@ mod tests {
     }
 
     async fn dial(boots: &PeerBoots<MemoryStore>, arrival: Arrival) -> bool {
+        boots.readmit(node(2), arrival, async { true }).await.unwrap();
         boots.was_dialled(node(2), arrival, boots.highest(node(2)).unwrap()).await.is_ok()
     }
 
@@ -297,7 +323,10 @@ mod tests {
                 bad = restart(bad, 500, 7);
             }
             assert_eq!(boots.quarantined(&[node(2)]).unwrap(), [node(2)], "{copy}");
-            assert!(dial(&boots, restart(restart(second, 100, 1), 100, 1)).await, "{copy}");
+            let intact = restart(restart(second, 100, 1), 100, 1);
+            boots.readmit(node(2), intact, async { false }).await.unwrap();
+            assert!(boots.dialled_us(node(2), intact).await.is_err(), "{copy}: this node has not caught up");
+            assert!(dial(&boots, intact).await, "{copy}");
             assert_eq!(boots.quarantined(&[node(2)]).unwrap(), [], "{copy}");
         }
     }
@@ -307,7 +336,8 @@ mod tests {
         let (boots, _, original) = after_two_boots().await;
         let clone = restart(original, 100, 7);
         assert!(dial(&boots, clone).await && !dial(&boots, original).await);
-        for next in [clone, restart(clone, 200, 7), restart(restart(original, 200, 1), 200, 1)] {
+        let crash_loop = std::iter::successors(Some(clone), |last| Some(restart(*last, 200, 7))).take(20);
+        for next in crash_loop.chain([restart(restart(original, 200, 1), 200, 1)]) {
             assert!(!dial(&boots, next).await, "{next:?}");
         }
 

@@ -15,7 +15,7 @@ const STATE_TIME_AHEAD: &str = "state_time_ahead";
 /// The cause `clock_jump`, while this node's wall clock is not followed.
 pub(crate) fn clock_jump<P: Platform>(cx: &NodeContext<P>) -> Option<Cause> {
     let detail = format!("the system clock jumped {} ahead and is not followed", span(cx.clock.jump()?.ahead_ms()));
-    let advice = "correct the clock, or run `symbolon cluster set-time` if the new time is right";
+    let advice = "correct the clock; if the new time is right, run `symbolon cluster set-time` or restart the node";
     Some(Cause::new("clock_jump", detail, advice))
 }
 

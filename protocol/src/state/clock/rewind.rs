@@ -1,7 +1,9 @@
 //! Adjusts the times in the tables when state time is set. Dates that a client chose stay; those derived from state time
 //! move with it. A new table that holds such a time must be added here.
 
+use super::Shift;
 use crate::id::{KeyId, KeyVersion};
+use crate::lifecycle::{Event, Verdict, decide};
 use crate::limits;
 use crate::schema::replicated as schema;
 use crate::state::anchors::AnchorRecord;
@@ -36,19 +38,18 @@ pub(super) fn move_destruction<T: Tables>(
     Ok(())
 }
 
-/// Moves everything back from state time `from_ms` to that of `cluster`.
+/// Moves everything back to the state time of `cluster`, which is where `shift` ends.
 pub(super) fn tables<T: Tables>(
     tables: &mut Overlay<'_, T>,
-    from_ms: u64,
+    shift: Shift,
     cluster: &ClusterRecord,
 ) -> Result<(), StoreFault> {
     let now = cluster.time_ms;
     let clamp = |time_ms: &mut u64| *time_ms = now.min(*time_ms);
-    // A destruction keeps the wait that it has left. One that has begun stays begun.
     for destruction in destructions(tables)?.into_iter().filter(|(at_ms, ..)| *at_ms > now) {
-        move_destruction(tables, destruction, now.saturating_add(destruction.0.saturating_sub(from_ms)))?;
+        move_destruction(tables, destruction, shift.apply(destruction.0))?;
     }
-    backups::retime(tables, from_ms, now)?;
+    backups::retime(tables, shift)?;
     update(tables, schema::KEYS, |key: &mut KeyRecord| clamp(&mut key.created_ms))?;
     for key in all::<KeyRecord>(tables, schema::KEYS)? {
         for version in records::versions(tables, &key.id)? {
@@ -106,6 +107,12 @@ fn rewind_version<T: Tables>(
     let times = [&mut version.created_ms, &mut version.committed_ms].into_iter();
     for time_ms in times.chain(version.healed.values_mut()).chain(version.found.values_mut()) {
         *time_ms = now.min(*time_ms);
+    }
+    // A version that looked expired when its successor was activated was not marked as rotated.
+    if key.current > Some(version.number)
+        && let Verdict::To(state) = decide(version.state_at(now), Event::Superseded)
+    {
+        version.state = state;
     }
     upkeep::plan(tables, cluster, key, &mut version);
     rotations::plan(tables, cluster, key, &mut version);

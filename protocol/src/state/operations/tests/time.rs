@@ -76,6 +76,30 @@ fn a_destruction_keeps_its_wait_through_a_jump_and_back() {
 }
 
 #[test]
+fn repeated_corrections_do_not_shorten_a_delay() {
+    let mut bench = Bench::at_version_2(KeyState::Revoked);
+    bench.tick_at(400_000);
+    bench.ask(Action::DestroyKey { confirm: name("release"), wait_ms: DAY_MS });
+    for _ in 0..3 {
+        bench.set_time(110_000);
+        bench.tick_at(400_000);
+    }
+    assert_eq!(bench.version().destruction.unwrap().at_ms, 400_000 + DAY_MS);
+}
+
+#[test]
+fn a_scheduled_suspension_outlasts_a_false_expiry() {
+    let mut bench = Bench::at_version_2(KeyState::Active);
+    bench.change(|version| version.expires_ms = Some(180 * DAY_MS));
+    bench.ask(Action::ScheduleKey { at_ms: 30 * DAY_MS, planned: Planned::Suspend });
+    bench.time_ms = YEAR_MS;
+    let due = Payload::Scheduled { key: bench.key, number: 1 };
+    assert!(matches!(bench.order(due), Outcome::Missed { again: true, .. }));
+    bench.set_time(5_000);
+    assert_eq!(due_schedules(&bench.tables, 30 * DAY_MS, 9).unwrap(), [(bench.key, 1)]);
+}
+
+#[test]
 fn a_scheduled_destruction_waits_for_the_gap_to_be_confirmed() {
     let mut bench = Bench::at_version_2(KeyState::Revoked);
     bench.ask(Action::ScheduleKey { at_ms: DAY_MS, planned: Planned::Destroy { confirm: name("release") } });
