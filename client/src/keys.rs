@@ -371,7 +371,9 @@ impl Client {
         };
         let first = self.call(Order(prepared.call.clone()), check).await;
         let mut ordered = first.map_err(|refusal| Error::from(refusal).of_request(prepared.id))?;
-        self.note_committed(prepared.id);
+        if !prepared.is_upload {
+            self.note_committed(prepared.id);
+        }
         while ordered.enforcement.as_ref().is_some_and(Enforcement::is_open) {
             let left = self.deadline().saturating_sub(started.elapsed() + ENFORCE_AGAIN);
             if left < ENFORCE_AGAIN {

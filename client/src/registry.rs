@@ -211,6 +211,9 @@ impl Client {
             let result = result.map_err(|refusal| Error::from(bounded(refusal)).of_request(prepared.id));
             examined.push(Examination { node: link.name(self.trust()), result });
         }
+        // A member that has moved may still have a link to its former address.
+        let answered: Vec<_> = examined.iter().filter(|one| one.result.is_ok()).map(|one| one.node.clone()).collect();
+        examined.retain(|one| one.result.is_ok() || !answered.contains(&one.node));
         Ok(examined)
     }
 

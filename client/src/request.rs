@@ -4,7 +4,8 @@ use prost::bytes::Bytes;
 use rand_core::{OsRng, RngCore as _};
 use symbolon_protocol::id::{Digest, KeyId, RequestId};
 use symbolon_protocol::request::{
-    Action, AsCommand as _, Command, MessageDigest, Path, Purpose, RequestBody, SignedRequest, VersionSelector,
+    Action, AsCommand as _, BackupCommand, Command, MessageDigest, Path, Purpose, RequestBody, SignedRequest,
+    VersionSelector,
 };
 use symbolon_protocol::state::log_key::LOG_KEY;
 use symbolon_protocol::{limits, payload};
@@ -41,6 +42,8 @@ pub(crate) struct Prepared {
     pub(crate) proposal: Option<Proposed>,
     /// Verifies the barrier report, if the request withdraws a permission.
     pub(crate) withdrawal: Option<Withdrawal>,
+    /// Whether it only uploads data for a later request, so that its commit is not worth reporting.
+    pub(crate) is_upload: bool,
 }
 
 impl Prepared {
@@ -128,13 +131,21 @@ impl Client {
             signed = signed.with_factor(signature);
         }
         if is_sign {
-            return Ok(Prepared { call: to_call(signed), id, new_key: None, proposal: None, withdrawal: None });
+            return Ok(Prepared {
+                call: to_call(signed),
+                id,
+                new_key: None,
+                proposal: None,
+                withdrawal: None,
+                is_upload: false,
+            });
         }
         // What every node would refuse is refused here. Signing is spared the work: its caller has checked the sizes.
         let verified = signed.verify_command(&body.cluster)?;
         let new_key = matches!(body.action.as_action(), Some(Action::CreateKey { .. })).then(|| verified.key_id());
         let withdrawal = Withdrawal::of(&body.action, &signed, self.trust());
         let proposal = body.action.proposal().map_or_else(|| Proposed::Itself(verified.digest()), Proposed::Other);
-        Ok(Prepared { call: to_call(signed), id, new_key, proposal: Some(proposal), withdrawal })
+        let is_upload = matches!(body.action, Command::Backup(BackupCommand::Register(_)));
+        Ok(Prepared { call: to_call(signed), id, new_key, proposal: Some(proposal), withdrawal, is_upload })
     }
 }

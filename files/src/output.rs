@@ -63,12 +63,15 @@ impl Output {
     /// Checks that a path can be written; `-` is standard output. Changes nothing.
     ///
     /// # Errors
-    /// When the path is a directory, holds a private key, or lies in a directory that is missing or read-only.
+    /// When the path is a directory, holds a private key or a backup, or lies in a directory that is missing or read-only.
     pub fn new(path: &Path) -> io::Result<Self> {
         let target = resolve(path)?;
         if let Target::File(resolved) = &target {
             if holds_secret(path) || holds_secret(resolved) {
                 return Err(io::Error::other("it holds a private key or secret, which would be lost"));
+            }
+            if holds_backup(resolved) {
+                return Err(io::Error::other("it holds a backup, which would be lost"));
             }
             temporary(resolved, PRIVATE)?;
         }
@@ -205,6 +208,12 @@ fn holds_secret(path: &Path) -> bool {
     let _ = File::open(path).and_then(|file| file.take(SNIFF_BYTES).read_to_end(&mut start));
     let text = Zeroizing::new(text::decode(&start).unwrap_or_else(|_| String::from_utf8_lossy(&start).into_owned()));
     contains_secret(&text) || PrivateKeyInfo::try_from(start.as_slice()).is_ok()
+}
+
+fn holds_backup(path: &Path) -> bool {
+    const HEADER: &[u8] = b"symbolon backup v";
+    let mut start = [0; HEADER.len()];
+    File::open(path).and_then(|mut file| file.read_exact(&mut start)).is_ok() && start == HEADER
 }
 
 fn directory_of(path: &Path) -> &Path {

@@ -131,7 +131,7 @@ error_table! {
     /// The nodes of this cluster do not know this version.
     VersionUnknown = 26, "version_unknown", Environment, 9, 4, false, "upgrade the program to the release that the message names";
     /// The node cannot use its store.
-    StorageFailed = 27, "storage_failed", Environment, 14, 4, false, "check the disk of the node named in the message";
+    StorageFailed = 27, "storage_failed", Environment, 14, 4, false, "check the disk and the usage log of the node named in the message";
     /// The node is quarantined.
     Quarantined = 28, "quarantined", Environment, 9, 4, false, "the node's store is older than what its peers saw: re-enrol it under a new identity";
     /// An internal error occurred.

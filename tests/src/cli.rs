@@ -208,6 +208,11 @@ impl Cli {
         self.configure(command.args(arguments));
         command
     }
+    /// The report of `symbolon status`, whether or not a node is ready; none while no node answers.
+    #[must_use]
+    pub fn status(&self) -> Option<Value> {
+        serde_json::from_slice(self.call(&["status", "-o", "json"]).stdout.as_ref()).ok()
+    }
     /// Gives any command this environment, in place of the developer's own cluster and SSH agent.
     pub fn configure(&self, command: &mut Command) {
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"SYMBOLON_")) {

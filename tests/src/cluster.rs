@@ -284,7 +284,7 @@ impl Cluster {
         assert!(status.success(), "{} stopped with {status}", name(node));
     }
 
-    /// What `symbolon status` says; none while no node answers.
+    /// What `symbolon status` says; none while no node is ready.
     #[must_use]
     pub fn status(&self) -> Option<Value> {
         let output = self.cli.call(&["status", "-o", "json"]);
@@ -313,12 +313,12 @@ impl Cluster {
     #[track_caller]
     #[must_use]
     pub fn leader(&self) -> usize {
-        eventually("a leader", PATIENCE, || self.status().as_ref().and_then(leader_in))
+        eventually("a leader", PATIENCE, || self.cli.status().as_ref().and_then(leader_in))
     }
     /// Whether a node is reachable by what `symbolon status` says.
     #[must_use]
     pub fn reaches(&self, node: usize) -> bool {
-        self.status().is_some_and(|status| is_reachable(&status, node))
+        self.cli.status().is_some_and(|status| is_reachable(&status, node))
     }
     /// What `symbolond health` says.
     #[must_use]

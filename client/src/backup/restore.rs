@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::try_join_all;
 use symbolon_protocol::backup::dealing::{Staged, Target};
-use symbolon_protocol::backup::handover::{Handover, Invitation, Terms};
+use symbolon_protocol::backup::handover::{Handover, Invitation, Source, Terms};
 use symbolon_protocol::backup::plan::{Choice, Dealers, Shortfall, newest};
 use symbolon_protocol::backup::snapshot::{Origin, Snapshot, is_kept};
 use symbolon_protocol::backup::{BATCH, CHUNK_BYTES, SNAPSHOT_BYTES};
@@ -134,6 +134,12 @@ impl Client {
         }
         let none = || Error::new(ErrorCode::InvalidArgument, "no handover was given");
         let (source, mut warnings) = newest(&handovers, &labels).ok_or_else(none)?;
+        let backup_of = |source: &Source| source.backup.as_ref().map(|signed| signed.manifest.backup);
+        for (label, handover) in labels.iter().zip(&handovers) {
+            if backup_of(&handover.content.source).is_some_and(|id| Some(id) != backup_of(&source)) {
+                warnings.push(format!("{label} dealt from an older backup than the other dealers"));
+            }
+        }
         let (snapshot, updates) = evidence.apply(&source)?;
         let is_fixed = view.record.stage != Stage::Importing || view.keys.iter().any(|key| !key.restored.is_empty());
         let fixed = view.record.loaded.filter(|_| is_fixed).map(|loaded| (loaded.origin, loaded.snapshot));

@@ -87,16 +87,16 @@ pub fn newest(handovers: &[Handover], names: &[String]) -> Option<(Source, Vec<S
     Some((chosen, notes))
 }
 
-/// The keys, clients and rules of `new` that `old` lacks or has otherwise, and the policies that only `old` has.
+/// The keys of `new` that `old` lacks or has otherwise, and all clients and rules that differ.
 fn differences(new: &Snapshot, old: &Snapshot) -> Vec<String> {
     let keys: BTreeMap<_, _> = old.keys.iter().map(|key| (key.record.id, key)).collect();
-    let clients: BTreeMap<_, _> = old.clients.iter().map(|client| (&client.record.name, client)).collect();
+    let [is, was] = [new, old].map(|side| BTreeMap::from_iter(side.clients.iter().map(|one| (&one.record.name, one))));
+    let clients: BTreeSet<_> = is.keys().chain(was.keys()).filter(|name| is.get(*name) != was.get(*name)).collect();
     let policies: BTreeSet<_> = new.policies.keys().chain(old.policies.keys()).collect();
     let keys = new.keys.iter().filter(|key| keys.get(&key.record.id) != Some(key));
-    let clients = new.clients.iter().filter(|client| clients.get(&client.record.name) != Some(client));
     let policies = policies.into_iter().filter(|name| new.policies.get(*name) != old.policies.get(*name));
     (keys.map(|key| format!("key `{}`", key.record.name)))
-        .chain(clients.map(|client| format!("client `{}`", client.record.name)))
+        .chain(clients.into_iter().map(|name| format!("client `{name}`")))
         .chain(policies.map(|name| format!("policy `{name}`")))
         .chain((new.classes != old.classes).then(|| "class rules".to_owned()))
         .collect()

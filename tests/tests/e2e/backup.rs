@@ -103,6 +103,8 @@ fn status_follows_backups_and_bad_files_are_named() {
     let sh = with_custodians(&cluster);
     sh.fails(2, "at least 2", "symbolon custodian set --threshold 1 alice.custodian bob.custodian");
     sh.fails(6, "not a Symbolon custodian file", "symbolon custodian set --threshold 2 alice.custodian bob.key");
+    let repeated = sh.run("symbolon custodian set --threshold 2 *.custodian -o json").exits(5).error();
+    assert!(!repeated.to_string().contains("committed"), "{repeated}");
     create(&sh, "kept", "--backup");
     create(&sh, "left", "");
     let unsaved = || sh.ok("symbolon status -o json").json()["backup"]["keys_without_backup"].clone();
@@ -111,6 +113,7 @@ fn status_follows_backups_and_bad_files_are_named() {
     cluster.wait_ready();
     sh.ok("symbolon backup create --out keys.backup").says("not included: left");
     sh.fails(4, "too few holders", "symbolon backup create --out none.backup --without node1");
+    sh.fails(1, "it holds a backup", "symbolon backup create --out keys.backup");
     cluster.rejoin(3);
     sh.ok(
         "for name in alice bob carol; do symbolon backup verify keys.backup --key $name.key --out $name.receipt; done",
@@ -177,7 +180,7 @@ fn an_interrupted_restore_is_repeated_past_a_bad_dealer_and_applies_later_withdr
     }
     drop(old.new_client("gone", "signer", "*"));
     sh.ok("symbolon audit init; symbolon key rotate kept; symbolon key export-public kept --out kept.pem
-           symbolon backup create --out keys.backup
+           symbolon backup create --out keys.backup; symbolon audit checkpoint --out stale
            symbolon key revoke revoked --reason leaked; symbolon client remove gone
            symbolon key revoke destroyed --reason old; symbolon key destroy destroyed --confirm destroyed
            symbolon backup exclude kept; symbolon custodian set --threshold 3 *.custodian

@@ -119,6 +119,7 @@ fn a_cluster_whose_addresses_all_change_forms_again() {
     wait_until("the overrides to be obsolete", PATIENCE, || {
         overrides_found(&cli).iter().filter(|detail| detail.contains("no longer needed")).count() == 3
     });
+    assert_eq!(cli.call(&["doctor", "-o", "json"]).json()["nodes"].as_array().unwrap().len(), 3);
     for node in 1..=3 {
         cluster.stop(node);
         edit_config(&cluster, node, |text| text.replace(&table, ""));

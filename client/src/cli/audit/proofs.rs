@@ -8,9 +8,10 @@ use symbolon_client::audit::offline::{ExportHead, ExportedLeaf, Verifier, is_exp
 use symbolon_files::escape::excerpt;
 use symbolon_files::input::read_lines;
 use symbolon_protocol::audit::Record;
+use symbolon_protocol::audit::event::Filter;
 use symbolon_protocol::audit::note;
 use symbolon_protocol::audit::proof::{Proven, Shown};
-use symbolon_protocol::audit::question::Target;
+use symbolon_protocol::audit::question::{Page, Target};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::limits;
 
@@ -177,7 +178,16 @@ pub(crate) struct Export {
 pub(crate) async fn export(context: &Context, args: Export) -> Done {
     let out = context.outputs().or_stdout(args.out.as_deref())?;
     let client = context.client(DEADLINE).await?;
-    let (signed, _) = client.checkpoint(None).await?;
+    // The latest checkpoint can be a minute old, and a restore would miss what was withdrawn since.
+    let size = client.audit_log(Page { from: 0, down: false, limit: 1 }, &Filter::default()).await?.size;
+    let (signed, _) = match client.checkpoint_since_size(size).await {
+        Ok(current) => current,
+        Err(error) => {
+            let earlier = client.checkpoint(None).await?;
+            context.out.warn(&format!("the newest entries may be missing, for lack of a new checkpoint: {error}"));
+            earlier
+        }
+    };
     let (checkpoint, mut from) = (signed.checkpoint, args.from);
     let mut file = out.open()?;
     let mut write = |line: serde_json::Result<String>| -> Done {

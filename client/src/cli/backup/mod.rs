@@ -68,7 +68,7 @@ pub(crate) enum Command {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Create {
-    /// Backup file to write
+    /// Backup file to write; an existing backup is never replaced
     #[arg(long, value_name = "FILE")]
     out: PathBuf,
     /// Continue a backup that waited for approvals and has them now
@@ -95,7 +95,9 @@ pub(crate) struct Verify {
 }
 
 fn cluster_id(text: &str) -> Result<ClusterId, &'static str> {
-    text.trim().parse().map_err(|_| "a cluster id has 64 hexadecimal digits; `symbolon status` prints it")
+    // It may have been dictated in groups.
+    let digits = String::from_iter(text.split_whitespace()).to_ascii_lowercase();
+    digits.parse().map_err(|_| "a cluster id has 64 hexadecimal digits; `symbolon status` prints it")
 }
 
 pub(crate) async fn run(context: &Context, command: Command) -> Done {
@@ -147,7 +149,7 @@ fn invalid(path: &Path) -> impl Fn(Refusal) -> Stop {
         let hint = if refusal.details.contains_key("culprits") {
             "create another backup with `symbolon backup create --without NODE`, and examine that node"
         } else {
-            "check that the file and the key belong together; otherwise create another backup"
+            "check that the file and the key belong together: `symbolon backup inspect` names the custodians"
         };
         Error::from(Refusal { message: format!("{}: {}", path.display(), refusal.message), ..refusal })
             .with_hint(hint)

@@ -20,7 +20,7 @@ use super::super::audit::{FILE_BYTES, log_key};
 use super::super::context::{Context, DEADLINE, KEY_DEADLINE};
 use super::super::json::backup as json;
 use super::super::meter::Meter;
-use super::super::out::{Done, fail, usage};
+use super::super::out::{Done, usage};
 use super::super::{files, parse};
 use super::{cluster_id, custodian_key, invalid, load, some, verified};
 
@@ -150,7 +150,15 @@ async fn begin(context: &Context, args: Begin) -> Done {
     if threshold.is_none() && args.threshold.is_some() {
         return usage(format!("the threshold must be between 2 and {}", roster.len()), "correct --threshold");
     }
-    let invitation = client.begin_restore(Terms { source, roster, threshold }).await?;
+    let earlier = client.restore_status().await.ok().map(|view| view.record.id);
+    let invitation =
+        client.begin_restore(Terms { source, roster, threshold }).await.map_err(|error| match error.code() {
+            ErrorCode::WrongState => error.with_hint("restore into a new cluster, or see `symbolon restore status`"),
+            _ => error,
+        })?;
+    if earlier.is_some_and(|id| id != invitation.restore) {
+        context.out.warn("the terms have changed: earlier invitations and their handovers no longer work");
+    }
     out.write(&invitation.to_file())?;
     let fingerprint = client.trust().cluster().to_string();
     if context.out.is_json() {
@@ -308,7 +316,8 @@ async fn confirm(context: &Context, args: Confirm) -> Done {
     let is_incomplete = view.record.loaded.is_none() || view.keys.iter().any(|key| !key.missing.is_empty());
     match view.record.stage {
         Stage::Finished => {
-            return fail(ErrorCode::WrongState, "the restore is finished: use `key resume` and `client add`");
+            let error = Error::new(ErrorCode::WrongState, "the restore is finished");
+            return Err(error.with_hint("use `symbolon key resume` and `symbolon client add`").into());
         }
         Stage::Importing if is_incomplete && !args.abandon_missing => {
             let error = Error::new(ErrorCode::WrongState, "some key versions are not restored yet");

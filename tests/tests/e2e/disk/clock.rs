@@ -50,10 +50,9 @@ fn a_clock_that_is_a_year_off_stops_nobody_else() {
             assert!(leader != 3, "{offset}: a node whose clock is wrong leads");
             let other = cluster.cli_at(3 - leader);
             cluster.signal(leader, Signal::SIGSTOP);
+            // A voter whose clock is behind accepts no entries, so the new leader may be unable to commit.
             eventually("somebody else to lead", PATIENCE, || {
-                let led = other.call(&["status", "-o", "json"]);
-                (led.code == 0 && !led.json()["leader"].is_null() && led.json()["leader"] != format!("node{leader}"))
-                    .then_some(())
+                other.status().filter(|led| !led["leader"].is_null() && led["leader"] != format!("node{leader}"))
             });
             cluster.signal(leader, Signal::SIGCONT);
             wait_until("a change to be ordered", PATIENCE, || {

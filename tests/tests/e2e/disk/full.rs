@@ -131,7 +131,9 @@ fn a_client_that_fills_the_usage_log_stops_signatures_and_nothing_else() {
     assert!(log["level"] == "failure", "{log}");
 
     // The size is remembered: a start does not make room, nor does it take any.
-    cluster.restart(3);
+    cluster.stop(3);
+    cluster.start_node(3);
+    wait_until("the node to return", PATIENCE, || cluster.is_healthy(3) && cluster.reaches(3));
     let percent = |node| doctor(&cluster, node, "usage_log").unwrap()["detail"].as_str().unwrap().to_owned();
     assert_eq!(percent(3), percent(2));
     assert!(full(b"y"), "a restart makes room in a full log");
