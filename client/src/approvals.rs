@@ -51,7 +51,8 @@ impl Proposal<Command> {
 
     /// The same proposal, if it asks for an [`Action`].
     fn narrow(self) -> Option<Proposal> {
-        Some(Proposal { digest: self.digest, body: self.body.narrow()?, view: self.view })
+        let body = self.body.narrow().filter(|_| matches!(self.body.action, Command::Action(_)))?;
+        Some(Proposal { digest: self.digest, body, view: self.view })
     }
 }
 
@@ -59,7 +60,11 @@ impl<A: AsCommand> Proposal<A> {
     /// The key that outcomes of it name.
     fn key(&self) -> Option<KeyId> {
         let made = matches!(self.body.action.as_action(), Some(Action::CreateKey { .. }));
-        if made { Some(KeyId::from_bytes(*self.digest.as_bytes())) } else { self.body.key }
+        match &*self.body.action.as_command() {
+            _ if made => Some(self.body.action.new_purpose().key_id(&self.digest)),
+            Command::Secret(_) => None,
+            _ => self.body.key,
+        }
     }
 }
 
@@ -180,18 +185,31 @@ impl Client {
     pub async fn propose_signatures(&self, key: &Name, messages: Vec<MessageDigest>) -> Result<Digest, Error> {
         let key = self.look_up(key).await?;
         let (id, signs) = (Trust::certified_id(&key)?, key.view.policy.content.name());
-        let is_same = |Proposal { body, view, .. }: &Proposal| {
+        self.propose_use(signs, Action::AllowSignatures.into(), (id, VersionSelector::Active), (messages, true)).await
+    }
+
+    /// Asks for approval of a use of a key, unless the same request waits already. Its messages are compared if they are approved.
+    pub(crate) async fn propose_use(
+        &self,
+        payload_type: &str,
+        command: Command,
+        (key, version): (KeyId, VersionSelector),
+        (messages, are_approved): (Vec<MessageDigest>, bool),
+    ) -> Result<Digest, Error> {
+        let is_same = |Proposal { body, view, .. }: &Proposal<Command>| {
             view.state == ProposalState::Waiting
-                && (body.client, &body.action, body.key) == (self.identity(), &Action::AllowSignatures, Some(id))
-                && (body.payload_type.as_str(), &body.context, &body.messages) == (signs, self.context(), &messages)
+                && (body.client, &body.action, body.key, body.version)
+                    == (self.identity(), &command, Some(key), version)
+                && (body.payload_type.as_str(), &body.context) == (payload_type, self.context())
+                && (body.messages == messages || !are_approved)
         };
-        if let Some(waiting) = self.proposals().await?.into_iter().find(is_same) {
+        if let Some(waiting) = self.all_proposals().await?.into_iter().find(is_same) {
             return Ok(waiting.digest);
         }
-        let prepared = self.prepare_as(signs, Action::AllowSignatures, Some(id), VersionSelector::Active, messages)?;
-        match self.order(prepared, Some(id), None).await {
+        let prepared = self.prepare_as(payload_type, command, Some(key), version, messages)?;
+        match self.order(prepared, Some(key), None).await {
             Err(error) => error.proposal().ok_or(error),
-            Ok(_) => Err(Error::new(ErrorCode::Internal, "signatures were allowed that nobody approved")),
+            Ok(_) => Err(Error::new(ErrorCode::Internal, "a use of a key was allowed that nobody approved")),
         }
     }
 

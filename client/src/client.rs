@@ -49,7 +49,7 @@ pub struct Config {
     pub deadline: Duration,
     /// Directory for what outlives the process: how the members changed, and the highest version of that which was seen.
     pub state: Option<PathBuf>,
-    /// Attributes of every request, which policies may go by.
+    /// Attributes of every request, which policies may go by. To encrypt and decrypt, the encryption context takes their place.
     pub context: BTreeMap<String, String>,
     /// Who is told of nodes whose answers do not verify, and of nodes that hang.
     pub report: Option<Report>,
@@ -106,7 +106,7 @@ struct Shared {
     links: Mutex<Arc<Vec<Arc<Link>>>>,
     report: Option<Report>,
     keys: KeyCache,
-    /// Limits concurrent signing requests.
+    /// Limits concurrent requests that use shares.
     signing: Semaphore,
     committed: Mutex<Option<RequestId>>,
 }
@@ -203,6 +203,11 @@ impl Client {
         Self { preferred: Arc::clone(&self.preferred), ..self.handle(0) }
     }
 
+    /// A twin whose requests have these attributes.
+    pub(crate) fn twin_with(&self, context: BTreeMap<String, String>) -> Self {
+        Self { context: Arc::new(context), ..self.twin() }
+    }
+
     fn handle(&self, first: usize) -> Self {
         let (shared, preferred) = (Arc::clone(&self.shared), Arc::new(AtomicUsize::new(first)));
         Self { shared, preferred, deadline: self.deadline, context: Arc::clone(&self.context) }
@@ -269,11 +274,11 @@ impl Client {
         links.get(preferred).map(|link| link.name(self.trust())).unwrap_or_default()
     }
 
-    /// Admits a signing request, or sheds it before any work is done. In an unbounded queue every request would reach the
+    /// Admits a request that uses shares, or sheds it before any work is done. In an unbounded queue every request would reach the
     /// front just before its deadline, and none would succeed.
     pub(crate) async fn signing_permit(&self) -> Result<SemaphorePermit<'_>, Error> {
         let permit = tokio::time::timeout(self.deadline / QUEUED, self.shared.signing.acquire()).await;
-        let message = "this client asks for signatures faster than the cluster makes them";
+        let message = "this client asks for more than the cluster can do";
         permit.ok().and_then(Result::ok).ok_or_else(|| Error::new(ErrorCode::Overloaded, message))
     }
 }

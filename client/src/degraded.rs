@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{KeyVersion, Name, NodeId};
+use symbolon_protocol::purpose::KeyPurpose;
 use symbolon_protocol::request::RosterPlan;
 use symbolon_protocol::state::degraded;
 use symbolon_protocol::state::view::VersionView;
@@ -44,7 +45,21 @@ impl Client {
         key: NewKey,
         absent: Option<&[NodeId]>,
     ) -> Result<Created, Error> {
-        self.for_generation(&key.plan, absent).await?.create_key(name, key).await
+        self.create_key_degraded_for(name, KeyPurpose::Sign, key, absent).await
+    }
+
+    /// Like [`Client::create_key_degraded`], for any purpose.
+    ///
+    /// # Errors
+    /// As [`Client::create_key_degraded`].
+    pub async fn create_key_degraded_for(
+        &self,
+        name: &Name,
+        purpose: KeyPurpose,
+        key: NewKey,
+        absent: Option<&[NodeId]>,
+    ) -> Result<Created, Error> {
+        self.for_generation(&key.plan, absent).await?.create_key_for(name, purpose, key).await
     }
 
     /// As [`Client::rotate_key`], without the `absent` nodes of the roster; by default those that cannot be reached.

@@ -1,10 +1,10 @@
-//! Verified keys by name, so that signing does not look its key up every time.
+//! Verified keys by name, and certificates by key id, so that using a key does not look it up every time.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use symbolon_protocol::id::Name;
+use symbolon_protocol::id::{KeyId, KeyVersion, Name};
 
 use crate::lock;
 use crate::trust::{Certified, VerifiedKey};
@@ -14,15 +14,19 @@ const TTL: Duration = Duration::from_secs(10);
 const CAPACITY: usize = 16_384;
 
 #[derive(Default)]
-pub(crate) struct KeyCache(Mutex<HashMap<Name, (Instant, Arc<VerifiedKey>)>>);
+pub(crate) struct KeyCache {
+    by_name: Mutex<HashMap<Name, (Instant, Arc<VerifiedKey>)>>,
+    /// A version's public key never changes, so these do not expire.
+    certified: Mutex<BTreeMap<(KeyId, KeyVersion), Arc<Certified>>>,
+}
 
 impl KeyCache {
     pub(crate) fn get(&self, name: &Name) -> Option<Arc<VerifiedKey>> {
-        lock(&self.0).get(name).filter(|(at, _)| at.elapsed() < TTL).map(|(_, key)| Arc::clone(key))
+        lock(&self.by_name).get(name).filter(|(at, _)| at.elapsed() < TTL).map(|(_, key)| Arc::clone(key))
     }
 
     pub(crate) fn insert(&self, name: &Name, key: &Arc<VerifiedKey>) {
-        let mut keys = lock(&self.0);
+        let mut keys = lock(&self.by_name);
         if keys.len() >= CAPACITY {
             keys.extract_if(|_, _| true).next();
         }
@@ -32,7 +36,7 @@ impl KeyCache {
     /// Replaces the cached certificate of a version with one of a later epoch.
     pub(crate) fn renew(&self, certified: Certified) {
         let core = &certified.core;
-        let mut keys = lock(&self.0);
+        let mut keys = lock(&self.by_name);
         let Some((_, known)) = keys.get_mut(&core.name) else { return };
         let is_older = |own: &Certified| own.core.key == core.key && own.core.epoch < core.epoch;
         if known.certified(core.version).is_some_and(is_older) {
@@ -40,7 +44,27 @@ impl KeyCache {
         }
     }
 
+    /// The certificate of a version; by default of the newest that is known.
+    pub(crate) fn certified(&self, key: KeyId, version: Option<KeyVersion>) -> Option<Arc<Certified>> {
+        let known = lock(&self.certified);
+        let found = match version {
+            Some(version) => known.get(&(key, version)),
+            None => {
+                known.range((key, KeyVersion::FIRST)..).take_while(|((id, _), _)| *id == key).last().map(|(_, one)| one)
+            }
+        };
+        found.cloned()
+    }
+
+    pub(crate) fn insert_certified(&self, certified: &Arc<Certified>) {
+        let mut known = lock(&self.certified);
+        if known.len() >= CAPACITY {
+            known.clear();
+        }
+        known.insert((certified.core.key, certified.core.version), Arc::clone(certified));
+    }
+
     pub(crate) fn remove(&self, name: &Name) {
-        lock(&self.0).remove(name);
+        lock(&self.by_name).remove(name);
     }
 }

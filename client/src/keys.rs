@@ -3,24 +3,26 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use symbolon_protocol::certainty::Certainty;
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::id::{KeyId, KeyVersion, Name, NodeId, RequestId};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::limits;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::payload;
-use symbolon_protocol::request::{Action, KeyCeremony, KeyPolicy, RosterPlan, Suite, VersionSelector};
+use symbolon_protocol::purpose::KeyPurpose;
+use symbolon_protocol::request::{
+    Action, Command, KeyCeremony, KeyCommand, KeyPolicy, RosterPlan, Suite, VersionSelector,
+};
 use symbolon_protocol::state::view::{KeyView, VersionView};
 use symbolon_rpc::{convert, v1};
 
-use crate::barrier::{Enforcement, Withdrawal};
+use crate::barrier::Enforcement;
 use crate::client::Client;
 use crate::degraded;
-use crate::error::{Error, waits};
-use crate::request::{Prepared, Proposed};
+use crate::error::Error;
+use crate::order::Ordered;
 use crate::roster::{self, PlanOptions};
-use crate::rpc::{ListKeys, Order, ShowKey};
+use crate::rpc::{ListKeys, ShowKey};
 use crate::shares::faults;
 use crate::trust::{Trust, VerifiedKey, bad, read};
 
@@ -28,8 +30,6 @@ use crate::trust::{Trust, VerifiedKey, bad, read};
 const PATIENCE_MS: u32 = 500;
 /// Pause between two looks at a key that is being made.
 const LOOK: Duration = Duration::from_millis(50);
-/// Pause before a request is sent again because a right is not gone yet.
-const ENFORCE_AGAIN: Duration = Duration::from_secs(2);
 
 /// A key to be made.
 #[derive(Debug, Clone)]
@@ -92,15 +92,6 @@ pub struct KeyPage {
     pub next: Option<String>,
     /// Index of the state that they were read from.
     pub index: u64,
-}
-
-/// What became of an ordered request.
-pub(crate) struct Ordered {
-    pub(crate) index: u64,
-    pub(crate) outcome: Outcome,
-    pub(crate) key: Option<VerifiedKey>,
-    /// For a request that takes a right away.
-    pub(crate) enforcement: Option<Enforcement>,
 }
 
 impl Client {
@@ -250,11 +241,21 @@ impl Client {
     /// `already_exists`, `roster_unreachable`, `generation_failed` naming who was at fault, and what the table has for
     /// ordered requests.
     pub async fn create_key(&self, name: &Name, key: NewKey) -> Result<Created, Error> {
+        self.create_key_for(name, KeyPurpose::Sign, key).await
+    }
+
+    /// Like [`Client::create_key`], for any purpose.
+    ///
+    /// # Errors
+    /// As [`Client::create_key`].
+    pub async fn create_key_for(&self, name: &Name, purpose: KeyPurpose, key: NewKey) -> Result<Created, Error> {
         let started = Instant::now();
         let NewKey { plan, tags, expires_ms, policy, ceremony } = key;
         let (name_of, suite, may_degrade) = (name.clone(), Suite::Ed25519, ceremony.is_none());
         let action = Action::CreateKey { name: name_of, suite, plan, tags, expires_ms, policy, ceremony };
-        let prepared = self.prepare_as(payload::RAW, action, None, VersionSelector::Active, Vec::new())?;
+        let command: Command =
+            if purpose.protects_data() { KeyCommand::Create { purpose, action }.into() } else { action.into() };
+        let prepared = self.prepare_as(payload::RAW, command, None, VersionSelector::Active, Vec::new())?;
         let (id, new_key) = (prepared.id, prepared.new_key);
         let ordered = self.order(prepared, new_key, Some(name)).await;
         let ordered = ordered.map_err(|error| if may_degrade { degraded::suggest(error) } else { error })?;
@@ -330,7 +331,12 @@ impl Client {
         self.change(name, Action::CancelDestroyKey, selector(version, VersionSelector::All)).await
     }
 
-    async fn change(&self, name: &Name, action: Action, version: VersionSelector) -> Result<KeyChange, Error> {
+    pub(crate) async fn change(
+        &self,
+        name: &Name,
+        action: impl Into<Command>,
+        version: VersionSelector,
+    ) -> Result<KeyChange, Error> {
         let key_id = Trust::certified_id(&self.show_key(name).await?)?;
         let prepared = self.prepare_for(action, key_id, version)?;
         let request_id = prepared.id;
@@ -341,52 +347,6 @@ impl Client {
             _ => Vec::new(),
         };
         Ok(KeyChange { key_id, versions, index: ordered.index, request_id, enforcement: ordered.enforcement })
-    }
-
-    /// Sends an ordered request. `key` is the one that it is about; `name` is given when it makes a version.
-    ///
-    /// What the cluster refused is asked for again at another node, which finds the same outcome in the log: one node alone
-    /// cannot refuse. What takes a right away is sent again, as long as there is time, while the right is not gone yet.
-    ///
-    /// # Errors
-    /// `approval_needed` when the cluster keeps the request until others have approved it: [`Error::proposal`].
-    pub(crate) async fn order(
-        &self,
-        prepared: Prepared,
-        key: Option<KeyId>,
-        name: Option<&Name>,
-    ) -> Result<Ordered, Error> {
-        let started = Instant::now();
-        let check = |reply: v1::OrderReply| {
-            let outcome = check_outcome(read("outcome", &reply.outcome)?, key, prepared.proposal).map_err(recorded)?;
-            let key = match (name, reply.key) {
-                (Some(name), Some(key)) => Some(check_reply(self.trust(), name, key)?),
-                _ => None,
-            };
-            let report: (u64, &[u8]) = (reply.index, &reply.barrier);
-            let check = |withdrawal: &Withdrawal| withdrawal.check(self.trust(), report, &outcome, key.as_ref());
-            let withdrawal = prepared.withdrawal.as_ref().filter(|withdrawal| withdrawal.is_due(&outcome));
-            let enforcement = withdrawal.map(check).transpose()?;
-            Ok(Ordered { index: reply.index, outcome, key, enforcement })
-        };
-        let first = self.call(Order(prepared.call.clone()), check).await;
-        let mut ordered = first.map_err(|refusal| Error::from(refusal).of_request(prepared.id))?;
-        if !prepared.is_upload {
-            self.note_committed(prepared.id);
-        }
-        while ordered.enforcement.as_ref().is_some_and(Enforcement::is_open) {
-            let left = self.deadline().saturating_sub(started.elapsed() + ENFORCE_AGAIN);
-            if left < ENFORCE_AGAIN {
-                break;
-            }
-            tokio::time::sleep(ENFORCE_AGAIN).await;
-            match self.with_deadline(left).call(Order(prepared.call.clone()), check).await {
-                Ok(again) => ordered = again,
-                // That it is ordered is not hidden by what goes wrong afterwards.
-                Err(_) => break,
-            }
-        }
-        Ok(ordered)
     }
 
     /// Waits until a version is certified that somebody's approval began to make.
@@ -437,45 +397,12 @@ impl Client {
     }
 }
 
-/// Marks a refusal that a reply gave as the outcome of the request.
-fn recorded(refusal: Refusal) -> Refusal {
-    if refusal.code == ErrorCode::BadCertificate { refusal } else { Certainty::Recorded.mark(refusal) }
-}
-
 pub(crate) fn selector(version: Option<KeyVersion>, default: VersionSelector) -> VersionSelector {
     version.map_or(default, VersionSelector::Number)
 }
 
-/// An outcome of the request that was sent, and not a refusal. That it waits for approvals is one: a second node must say so too, for
-/// nothing proves it.
-fn check_outcome(outcome: Outcome, key: Option<KeyId>, proposal: Option<Proposed>) -> Result<Outcome, Refusal> {
-    let found = match &outcome {
-        Outcome::Refused(refusal) => return Err(refusal.clone()),
-        Outcome::Waiting { proposal: one } if proposal == Some(Proposed::Itself(*one)) => return Err(waits(*one)),
-        Outcome::Waiting { proposal: one } | Outcome::Dropped { proposal: one }
-            if proposal == Some(Proposed::Other(*one)) =>
-        {
-            key
-        }
-        Outcome::Waiting { .. } | Outcome::Dropped { .. } => {
-            return Err(bad("answers with the outcome of another proposal"));
-        }
-        Outcome::Generating { key, .. }
-        | Outcome::Activated { key, .. }
-        | Outcome::KeyChanged { key, .. }
-        | Outcome::Redistributing { key, .. }
-        | Outcome::Attested { key, .. }
-        | Outcome::CeremonyClosed { key, .. }
-        | Outcome::Scheduled { key, .. }
-        | Outcome::Allowed { key, .. }
-        | Outcome::PolicyChanged { key } => Some(*key),
-        _ => None,
-    };
-    if found == key { Ok(outcome) } else { Err(bad("answers with the outcome of another request")) }
-}
-
 /// A key in a reply, under the name that was asked for.
-fn check_reply(trust: &Trust, name: &Name, reply: v1::KeyReply) -> Result<VerifiedKey, Refusal> {
+pub(crate) fn check_reply(trust: &Trust, name: &Name, reply: v1::KeyReply) -> Result<VerifiedKey, Refusal> {
     let view: KeyView = read("key", &reply.key)?;
     if view.name != *name {
         return Err(bad(format!("shows key `{}`; `{name}` was asked for", view.name)));

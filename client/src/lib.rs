@@ -1,4 +1,4 @@
-//! The client of a Symbolon cluster: asks for signatures and manages keys, and believes no single node.
+//! The client of a Symbolon cluster: signs, encrypts, keeps secrets and manages keys, and believes no single node.
 //!
 //! - Every key comes with a certificate, which is checked against the members of the genesis file; every signature is
 //!   verified under the certified key before it is returned. A node that shows something else is reported and left.
@@ -37,12 +37,15 @@ pub mod barrier;
 pub mod ceremony;
 pub mod connection;
 pub mod degraded;
+pub mod derivation;
+pub mod encryption;
 pub mod error;
 pub mod factor;
 pub mod format;
 pub mod keyfile;
 pub mod profiles;
 pub mod roster;
+pub mod secrets;
 pub mod trust;
 pub mod verify;
 
@@ -53,7 +56,10 @@ mod blame;
 mod call;
 mod classes;
 mod client;
+mod controls;
+mod data_grants;
 mod discovery;
+mod evaluation;
 mod events;
 mod key_cache;
 mod keys;
@@ -61,6 +67,7 @@ mod link;
 mod load;
 mod many;
 mod members;
+mod order;
 mod pipeline;
 mod policies;
 mod query;
@@ -91,7 +98,8 @@ pub use roster::PlanOptions;
 pub use shares::{NewShares, OperationPage, PolicyChange, ShareMove};
 pub use signing::SignOutcome;
 pub use symbolon_protocol::id::Name;
-pub use symbolon_protocol::request::{ClassRules, KeyClass, KeyPolicy, Planned, Quorum};
+pub use symbolon_protocol::purpose::KeyPurpose;
+pub use symbolon_protocol::request::{ClassRules, DataGrant, DataRole, KeyClass, KeyPolicy, Planned, Quorum};
 pub use trust::VerifiedKey;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -19,8 +19,7 @@ use crate::trust::read;
 impl Client {
     /// Asks any node. `what` names the answer in errors.
     pub(crate) async fn query_any<A: Wire>(&self, what: &str, request: Prepared) -> Result<A, Error> {
-        let method = |call| Query(v1::QueryCall { call: Some(call), attachment: Default::default() });
-        self.query(method, request, |reply: v1::QueryReply| read(what, &reply.answer)).await
+        self.query(Query::of, request, |reply: v1::QueryReply| read(what, &reply.answer)).await
     }
 
     /// Asks one member, once.

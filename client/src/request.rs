@@ -97,7 +97,7 @@ impl Client {
         let mut id = [0; 16];
         OsRng.fill_bytes(&mut id);
         let id = RequestId::from_bytes(id);
-        let is_sign = matches!(action.as_action(), Some(Action::Sign));
+        let is_direct = action.path() == Path::Direct;
         // Name and purpose of the key that signs the history belong together.
         let purpose = match action.as_action() {
             Some(Action::CreateKey { name, .. }) if name.as_str() == LOG_KEY => Purpose::Checkpoint,
@@ -130,7 +130,7 @@ impl Client {
             let signature = factor.sign(&body.cluster, &signed)?;
             signed = signed.with_factor(signature);
         }
-        if is_sign {
+        if is_direct {
             return Ok(Prepared {
                 call: to_call(signed),
                 id,
@@ -140,7 +140,7 @@ impl Client {
                 is_upload: false,
             });
         }
-        // What every node would refuse is refused here. Signing is spared the work: its caller has checked the sizes.
+        // What every node would refuse is refused here. Uses of keys are spared the work: their callers have checked the sizes.
         let verified = signed.verify_command(&body.cluster)?;
         let new_key = matches!(body.action.as_action(), Some(Action::CreateKey { .. })).then(|| verified.key_id());
         let withdrawal = Withdrawal::of(&body.action, &signed, self.trust());

@@ -66,7 +66,14 @@ rpcs! {
     Query(QueryCall) => query -> QueryReply;
 }
 
-/// Threshold signatures.
+impl Query {
+    /// Without an attachment.
+    pub(crate) fn of(call: v1::Call) -> Self {
+        Self(v1::QueryCall { call: Some(call), attachment: Default::default() })
+    }
+}
+
+/// A request that uses shares.
 pub(crate) struct Sign(pub(crate) v1::SignCall);
 
 impl Rpc for Sign {

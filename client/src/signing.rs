@@ -105,6 +105,7 @@ impl Client {
                 call: Some(prepared.call),
                 messages: messages.to_vec(),
                 known_certificate: known_certificate.clone(),
+                excluded: Vec::new(),
             });
             let request = prepared.id;
             let check = |reply| self.check_signatures(key, messages, request, reply);
@@ -182,7 +183,7 @@ impl Client {
     }
 }
 
-fn node_id(number: u32) -> Option<NodeId> {
+pub(crate) fn node_id(number: u32) -> Option<NodeId> {
     u16::try_from(number).ok().and_then(NodeId::new)
 }
 
@@ -226,7 +227,7 @@ mod tests {
             coordinator: 2,
             holders: vec![1, 2],
             attempts: 1,
-            certificate: Bytes::new(),
+            ..v1::SignReply::default()
         }
     }
 

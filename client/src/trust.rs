@@ -24,6 +24,7 @@ use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::limits::TICKET_BYTES;
 use symbolon_protocol::membership::{Followed, JoinTicket, Link as SignedLink, Membership};
+use symbolon_protocol::purpose::KeyPurpose;
 use symbolon_protocol::state::view::{KeyView, VersionView};
 use symbolon_protocol::wire::{Wire, decode};
 
@@ -66,6 +67,11 @@ pub struct VerifiedKey {
 }
 
 impl VerifiedKey {
+    /// What the key is for. Its id says so, and every certificate binds the id.
+    #[must_use]
+    pub fn purpose(&self) -> KeyPurpose {
+        self.view.id.purpose()
+    }
     /// A version that is certified.
     #[must_use]
     pub fn certified(&self, version: KeyVersion) -> Option<&Certified> {

@@ -20,7 +20,7 @@ use crate::state::{case_of, unknown_client};
 use crate::table::{StoreFault, Tables, read};
 use crate::wire::Bytes;
 
-/// Permission for one request with one version and epoch of one key; made only by [`may_contribute`].
+/// Permission for one request with one version and epoch of one key; made only by a holder's decision, such as [`may_contribute`].
 #[derive(Debug)]
 pub struct Permit {
     request: Digest,
@@ -110,6 +110,16 @@ impl Permit {
         let message = format!("what key `{}` signs was changed", self.core.name);
         Err(Refusal::new(ErrorCode::EpochChanged, message))
     }
+    /// The last steps of a decision to evaluate, as in [`Standing::may_contribute`].
+    pub(crate) fn to_evaluate(
+        (node, request): (NodeId, Digest),
+        core: &Arc<CertificateCore>,
+        limits: UseLimits,
+        fresh: impl FnOnce() -> Result<Fresh, Refusal>,
+    ) -> Result<Self, Refusal> {
+        check_holder(node, core, fresh)?;
+        Ok(Self { request, core: Arc::clone(core), content: Arc::new(ContentRule::Raw), two_rounds: false, limits })
+    }
     /// A permit for tests of the machines behind this door.
     #[cfg(test)]
     pub(crate) fn for_test(request: Digest, core: CertificateCore, content: ContentRule) -> Self {
@@ -184,6 +194,12 @@ impl Standing {
             None => None,
         };
         let Some(key) = key else { return refuse(ErrorCode::NotFound, "there is no such key".to_owned()) };
+        if key.id.purpose().protects_data() {
+            return refuse(
+                ErrorCode::WrongState,
+                format!("key `{}` has purpose `{}`: it does not sign", key.name, key.id.purpose()),
+            );
+        }
         // Who may ask was decided by the purpose in the request: what is kept of it must be true of every request with this key.
         if key.purpose != body.purpose {
             return refuse(ErrorCode::WrongState, format!("key `{}` is not for this", key.name));
@@ -321,15 +337,24 @@ impl Standing {
     ) -> Result<Permit, Refusal> {
         clocks.check_behind()?;
         let core = self.allows(clocks, request)?;
-        if !core.holders.contains(&node) {
-            // Whoever knows these shares does not ask this node.
-            let message = format!("node {node} holds no share of key `{}`", core.name);
-            return Err(Refusal::new(ErrorCode::EpochChanged, message));
-        }
-        let Fresh { .. } = fresh()?;
+        check_holder(node, core, fresh)?;
         let (core, content) = (Arc::clone(core), Arc::clone(&self.content));
         Ok(Permit { request: request.digest(), core, content, two_rounds: self.two_rounds, limits: self.limits })
     }
+}
+
+/// Checks that a node holds a share, and then that it has a lease.
+fn check_holder(
+    node: NodeId,
+    core: &CertificateCore,
+    fresh: impl FnOnce() -> Result<Fresh, Refusal>,
+) -> Result<(), Refusal> {
+    if !core.holders.contains(&node) {
+        // Whoever knows these shares does not ask this node.
+        let message = format!("node {node} holds no share of key `{}`", core.name);
+        return Err(Refusal::new(ErrorCode::EpochChanged, message));
+    }
+    fresh().map(drop)
 }
 
 /// The refusal of a request that asks for something else than signatures.

@@ -12,6 +12,7 @@
 //! 4. [`generate`], [`certificate`], [`pop`]: how a key comes about and why a client may believe in it; [`redistribute`]: how
 //!    it gets new shares; [`group`]: the groups that all of this runs in; [`dealing`]: how a node drives it, and erases shares.
 //! 5. [`sign`], [`blame`], [`contribute`], [`release`], [`fresh`], [`usage`]: how a signature comes about, and who broke the rules.
+//!    [`purpose`], [`evaluate`]: what else keys are for: encryption, derivation and key agreement.
 //! 6. [`audit`]: what is kept of the history, and how it is proved to others; [`ceremony`]: what is left of a key ceremony.
 //! 7. [`events`], [`readiness`]: what operators and their tools are told; [`backup`]: how keys outlive their cluster.
 //! 8. [`peer`]: what nodes say to each other; [`ballot`]: who leads them.
@@ -31,6 +32,7 @@ pub mod date;
 pub mod dealing;
 pub mod entry;
 pub mod error;
+pub mod evaluate;
 pub mod events;
 pub mod fresh;
 pub mod generate;
@@ -48,6 +50,7 @@ pub mod payload;
 pub mod peer;
 pub mod policy;
 pub mod pop;
+pub mod purpose;
 pub mod readiness;
 pub mod redistribute;
 mod regulars;

@@ -7,6 +7,24 @@ use crate::state::rules::NEWEST;
 
 /// Canonical request body, bytes.
 pub const REQUEST_BODY_BYTES: usize = 4096;
+/// The body of a request that stores a secret, bytes.
+pub const SECRET_REQUEST_BYTES: usize = NEWEST.request_bytes;
+/// One secret, bytes.
+pub const SECRET_BYTES: usize = 24 * 1024;
+/// The path of a secret or of a derived key, bytes.
+pub const PATH_BYTES: usize = 255;
+/// Versions that are kept of one secret.
+pub const SECRET_VERSIONS: usize = 16;
+/// The stored size of all secrets with their metadata, bytes.
+pub const SECRETS_BYTES: u64 = 64 << 20;
+/// Clients that one secret is shared with at once.
+pub const SECRET_SHARES: usize = 32;
+/// Secrets that are shared with one client at once.
+pub const SECRET_SHARES_OF_CLIENT: usize = 1_024;
+/// The longest grace period of a replaced version of a secret, and the longest time that one is shared for, milliseconds.
+pub const SECRET_GRANT_MS: u64 = 366 * 24 * 3_600_000;
+/// An encryption context, bytes: its names and values, and 8 for each pair.
+pub const ENCRYPTION_CONTEXT_BYTES: usize = 8 * 1024;
 /// One raw message to sign, bytes.
 pub const MESSAGE_BYTES: usize = 1 << 20;
 /// All messages of one request together, bytes.
@@ -117,7 +135,7 @@ pub const ROTATE_EVERY_MS: u64 = 10_000;
 pub const WARN_MS: u64 = 7 * 24 * 3_600_000;
 /// Longest such time, milliseconds.
 pub const WARN_MAX_MS: u64 = 365 * 24 * 3_600_000;
-/// Highest rate limit, signatures a minute.
+/// Highest rate limit, uses a minute.
 pub const RATE: u32 = 1_000_000;
 /// Scheduled actions of one key.
 pub const SCHEDULES: usize = NEWEST.quotas.schedules;
@@ -291,6 +309,8 @@ pub const LAG_FAIL_ENTRIES: u64 = 4_096;
 // A body that lists every message still fits: 36 bytes each beside at most 1.5 KiB of fixed fields and attributes.
 const _: () = assert!(MESSAGES_PER_REQUEST * 36 + 1536 < REQUEST_BODY_BYTES);
 const _: () = assert!(CONTEXT * 2 * (4 + TAG_BYTES) + 256 < 1536 && POLICY_BYTES + 256 < REQUEST_BODY_BYTES);
+const _: () =
+    assert!(SECRET_BYTES + 2048 + PATH_BYTES < SECRET_REQUEST_BYTES && SECRET_REQUEST_BYTES + 1024 < ENTRY_BYTES);
 const _: () = assert!(TICK_MS < STATE_BEHIND_MS && CLOCK_WARN_MS < ENTRY_AHEAD_MS);
 const _: () = assert!(TICK_MS + ENTRY_AHEAD_MS < IDLE_LEADER_MS && IDLE_LEADER_MS < STATE_BEHIND_MS);
 const _: () = assert!(APPEND_BYTES + 64 * 1024 < PEER_ITEM_BYTES);

@@ -6,6 +6,7 @@ use crate::audit::Record;
 use crate::ballot::Grants;
 use crate::entry::Payload;
 use crate::error::Refusal;
+use crate::evaluate::{self, Contribution};
 use crate::fresh::{Question, SignedPosition};
 use crate::generate::SignedMessage;
 use crate::genesis::{NewStore, StartCertificate};
@@ -18,7 +19,7 @@ use crate::redistribute::SubshareMessage;
 use crate::request::SignedRequest;
 use crate::sign::lot::Lot;
 use crate::sign::{Commitments, OneRound, Round1, Round2, Shares};
-use crate::wire::Bytes;
+use crate::wire::{Bytes, Reader, Wire, WireError, Writer};
 
 /// A call on the Raft stream. The inner bytes are Raft's own structures in their storage encoding; they are never signed.
 #[derive(Debug, Clone)]
@@ -157,6 +158,50 @@ crate::wire_enum!(WorkCall {
     40 => Cosign(note),
     41 => Records(from, to),
 });
+
+/// Any call on the work stream. [`WorkCall`] is released and gains no variant; it has the same encoding here as on its own.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum PeerCall {
+    /// A call of release 0.1.0.
+    Work(WorkCall),
+    /// A contribution, please. Answered with an [`EvaluateAnswer`].
+    Evaluate(Arc<evaluate::Call>),
+    /// To the leader: let state time catch up, because a time lock waits for it.
+    Tick,
+}
+
+const EVALUATE: u8 = 50;
+const TICK: u8 = 51;
+
+impl Wire for PeerCall {
+    fn put(&self, w: &mut Writer) {
+        match self {
+            Self::Work(call) => call.put(w),
+            Self::Evaluate(call) => {
+                EVALUATE.put(w);
+                call.put(w);
+            }
+            Self::Tick => TICK.put(w),
+        }
+    }
+    fn take(r: &mut Reader<'_>) -> Result<Self, WireError> {
+        if !r.starts_with(EVALUATE) && !r.starts_with(TICK) {
+            return WorkCall::take(r).map(Self::Work);
+        }
+        if u8::take(r)? == TICK { Ok(Self::Tick) } else { Wire::take(r).map(Self::Evaluate) }
+    }
+}
+
+/// The answer to [`PeerCall::Evaluate`].
+#[derive(Debug, Clone)]
+pub enum EvaluateAnswer {
+    /// Encoded like [`WorkAnswer::Refused`].
+    Refused(Refusal),
+    /// The holder's contribution.
+    Contribution(Contribution),
+}
+crate::wire_enum!(EvaluateAnswer { 2 => Refused(refusal), 50 => Contribution(contribution) });
 
 /// How a node is.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -9,11 +9,16 @@ mod ceremony;
 mod check;
 mod class;
 mod command;
+mod data_grant;
 mod door;
+mod evaluate;
 mod factor;
 mod grant;
+mod key;
+mod key_policy;
 mod planned;
 mod restore;
+mod secret;
 #[cfg(test)]
 #[expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 mod tests;
@@ -32,17 +37,21 @@ pub use self::ceremony::{KeyCeremony, Participant, check_value};
 pub use self::class::{ClassRules, KeyClass, Quorum};
 pub(crate) use self::command::Area;
 pub use self::command::{AsCommand, Command};
+pub use self::data_grant::{DataGrant, DataRole, GrantCommand};
+pub use self::evaluate::EvaluateCommand;
 pub use self::factor::{CredentialKind, Credentials, NAMESPACE, Touch, application_digest};
 pub use self::grant::{Grant, Role};
+pub use self::key::KeyCommand;
+pub use self::key_policy::KeyPolicy;
 pub use self::planned::Planned;
 pub use self::restore::RestoreCommand;
+pub use self::secret::{SecretCommand, SecretId, SecretPath};
 pub use self::time::TimeCommand;
 pub use self::usage::{UsageCommand, UsageRecords};
 use crate::error::{ErrorCode, Refusal};
 use crate::id::{ClusterId, Digest, KeyId, KeyVersion, NodeId, RequestId, Threshold};
 use crate::identity::{Domain, PublicKey, Signature, tagged_hash};
 use crate::limits;
-use crate::payload::ContentRule;
 use crate::wire::{Bytes, Wire, encode};
 
 /// Which version of a key a request means.
@@ -57,10 +66,10 @@ pub enum VersionSelector {
 }
 crate::wire_enum!(VersionSelector { 1 => Active, 2 => All, 3 => Number(number) });
 
-/// What a key is for. A scalar is never shared between purposes.
+/// Whether a key is the log key. Every other key has [`Purpose::Sign`] here; [`KeyId::purpose`] says what it is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
-    /// Signatures.
+    /// A key that clients use.
     Sign,
     /// Signatures over the one history, which nodes make by themselves.
     Checkpoint,
@@ -117,128 +126,6 @@ impl RosterPlan {
                 self.threshold,
                 self.roster.len()
             ));
-        }
-        Ok(())
-    }
-}
-
-/// How a key is kept and what it signs, beside who may use it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct KeyPolicy {
-    /// How long a holder that hears of no majority of the voters goes on signing, milliseconds. Longer buys availability
-    /// without a majority; shorter takes a right away sooner.
-    pub max_staleness_ms: u32,
-    /// How often its shares are renewed by schedule, milliseconds; none for never.
-    pub refresh_every_ms: Option<u64>,
-    /// What it signs.
-    pub content: ContentRule,
-    /// Whether nonces are made for each request, in two rounds, and never ahead: slower, and no nonce lives longer than a request.
-    pub two_rounds: bool,
-    /// How old a version becomes before the cluster makes the next one by itself, milliseconds; none for never.
-    pub rotate_every_ms: Option<u64>,
-    /// The class whose rules it began with.
-    pub class: Option<KeyClass>,
-    /// How old a version becomes before it expires, milliseconds; none for no limit.
-    pub max_age_ms: Option<u64>,
-    /// How long before a version expires or rotates it is warned of, milliseconds.
-    pub warn_ms: u64,
-    /// How many signatures one version makes; none for no limit.
-    pub uses: Option<u64>,
-    /// For how many signatures a minute each holder gives shares to one client; none for no limit.
-    pub rate: Option<u32>,
-    /// How long after a rotation signatures of the version before are still taken, milliseconds; none for ever.
-    pub grace_ms: Option<u64>,
-}
-crate::wire_struct!(KeyPolicy {
-    max_staleness_ms,
-    refresh_every_ms,
-    content,
-    two_rounds,
-    rotate_every_ms,
-    class,
-    max_age_ms,
-    warn_ms,
-    uses,
-    rate,
-    grace_ms,
-});
-
-impl Default for KeyPolicy {
-    fn default() -> Self {
-        Self {
-            max_staleness_ms: limits::STALENESS_MS,
-            refresh_every_ms: None,
-            content: ContentRule::Raw,
-            two_rounds: false,
-            rotate_every_ms: None,
-            class: None,
-            max_age_ms: None,
-            warn_ms: limits::WARN_MS,
-            uses: None,
-            rate: None,
-            grace_ms: None,
-        }
-    }
-}
-
-impl KeyPolicy {
-    /// The policy that a new key gets by default: [`KeyPolicy::default`], with a refresh every 30 days.
-    #[must_use]
-    pub fn for_new_key() -> Self {
-        Self { refresh_every_ms: Some(limits::DEFAULT_REFRESH_MS), ..Self::default() }
-    }
-
-    /// Checks the limits.
-    ///
-    /// # Errors
-    /// `invalid_argument` naming the limit.
-    pub fn check(&self) -> Result<(), Refusal> {
-        let staleness = limits::STALENESS_MIN_MS..=limits::STALENESS_MAX_MS;
-        if !staleness.contains(&self.max_staleness_ms) {
-            let (low, high) = (limits::STALENESS_MIN_MS, limits::STALENESS_MAX_MS / 1000);
-            let message = format!("the longest staleness is between {low} ms and {high} s");
-            return Err(Refusal::new(ErrorCode::InvalidArgument, message));
-        }
-        if self.refresh_every_ms.is_some_and(|every| every < limits::REFRESH_EVERY_MS) {
-            let message = format!("shares are refreshed at most every {} s", limits::REFRESH_EVERY_MS / 1000);
-            return Err(Refusal::new(ErrorCode::InvalidArgument, message));
-        }
-        if self.rotate_every_ms.is_some_and(|every| every < limits::ROTATE_EVERY_MS) {
-            let message = format!("a key is rotated by schedule at most every {} s", limits::ROTATE_EVERY_MS / 1000);
-            return Err(Refusal::new(ErrorCode::InvalidArgument, message));
-        }
-        self.check_ages()?;
-        if self.uses == Some(0) {
-            return Err(Refusal::new(ErrorCode::InvalidArgument, "a version makes at least one signature"));
-        }
-        if self.rate.is_some_and(|rate| !(1..=limits::RATE).contains(&rate)) {
-            let message = format!("a rate is 1 to {} signatures a minute", limits::RATE);
-            return Err(Refusal::new(ErrorCode::InvalidArgument, message));
-        }
-        self.content.check()
-    }
-
-    /// Whether signatures take two rounds. Those that are numbered do: in one, the coordinator alone would say which number the
-    /// other signers are shown.
-    #[must_use]
-    pub const fn takes_two_rounds(&self) -> bool {
-        self.two_rounds || self.uses.is_some()
-    }
-
-    fn check_ages(&self) -> Result<(), Refusal> {
-        let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidArgument, message));
-        if self.max_age_ms.is_some_and(|age| age < limits::ROTATE_EVERY_MS) {
-            return invalid(format!("a version lives for at least {} s", limits::ROTATE_EVERY_MS / 1000));
-        }
-        if let (Some(age), Some(every)) = (self.max_age_ms, self.rotate_every_ms)
-            && every >= age
-        {
-            return invalid(
-                "a version would expire before the next one is made: rotate earlier than the longest age".to_owned(),
-            );
-        }
-        if self.warn_ms > limits::WARN_MAX_MS {
-            return invalid("a warning comes at most 365 days ahead".to_owned());
         }
         Ok(())
     }
@@ -308,15 +195,11 @@ crate::wire_struct!(RequestBody<A: Wire> {
     messages,
 });
 
-impl<A: AsCommand> RequestBody<A> {
-    /// The same body, if it asks for an [`Action`].
-    #[must_use]
-    pub fn narrow(&self) -> Option<RequestBody> {
-        let action = self.action.as_action()?.clone();
-        let Self { cluster, client, request_id, not_before_ms, expires_ms, key, version, purpose, .. } = *self;
-        let (payload_type, context, messages) =
-            (self.payload_type.clone(), self.context.clone(), self.messages.clone());
-        Some(RequestBody {
+impl<A> RequestBody<A> {
+    fn replace_action<B>(self, action: B) -> (RequestBody<B>, A) {
+        let Self { cluster, client, request_id, not_before_ms, expires_ms, key, version, purpose, .. } = self;
+        let Self { payload_type, context, messages, action: before, .. } = self;
+        let body = RequestBody {
             cluster,
             client,
             request_id,
@@ -329,7 +212,17 @@ impl<A: AsCommand> RequestBody<A> {
             payload_type,
             context,
             messages,
-        })
+        };
+        (body, before)
+    }
+}
+
+impl<A: AsCommand> RequestBody<A> {
+    /// The same body, if it asks for an [`Action`].
+    #[must_use]
+    pub fn narrow(&self) -> Option<RequestBody> {
+        let action = self.action.as_action()?.clone();
+        Some(self.clone().replace_action(action).0)
     }
 
     pub(crate) fn properties(&self) -> properties::Properties {
@@ -378,6 +271,8 @@ crate::wire_struct!(SignedRequest { body, signatures });
 pub struct VerifiedRequest<A = Action> {
     body: RequestBody<A>,
     digest: Digest,
+    /// The id that a create request gives its key.
+    new_key: KeyId,
     /// A good signature by another key than the client's.
     factor: Option<RequestSignature>,
 }
@@ -403,11 +298,28 @@ impl<A> RequestBody<A> {
     }
 }
 
+impl VerifiedRequest<Command> {
+    /// [`VerifiedRequest::narrow`] without a copy. Any other command is handed back.
+    #[expect(clippy::result_large_err, reason = "both results are the request")]
+    pub fn into_action(self) -> Result<VerifiedRequest, Self> {
+        let Self { body, digest, new_key, factor } = self;
+        match body.replace_action(()) {
+            (body, Command::Action(action)) => {
+                Ok(VerifiedRequest { body: body.replace_action(action).0, digest, new_key, factor })
+            }
+            (body, command) => Err(Self { body: body.replace_action(command).0, digest, new_key, factor }),
+        }
+    }
+}
+
 impl<A: AsCommand> VerifiedRequest<A> {
+    fn new(body: RequestBody<A>, digest: Digest, factor: Option<RequestSignature>) -> Self {
+        Self { new_key: body.action.new_purpose().key_id(&digest), body, digest, factor }
+    }
     /// A request for tests of what is decided behind this door.
     #[cfg(test)]
     pub(crate) fn for_test(body: RequestBody<A>) -> Self {
-        Self { body, digest: Digest::from_bytes([0; 32]), factor: None }
+        Self::new(body, Digest::from_bytes([0; 32]), None)
     }
     /// The body.
     #[must_use]
@@ -421,9 +333,9 @@ impl<A: AsCommand> VerifiedRequest<A> {
     pub fn narrow(&self) -> Result<VerifiedRequest, Refusal> {
         let misrouted = || format!("`{}` does not go this way", self.body.properties().name);
         let body = self.body.narrow().ok_or_else(|| Refusal::new(ErrorCode::InvalidArgument, misrouted()))?;
-        Ok(VerifiedRequest { body, digest: self.digest, factor: self.factor })
+        Ok(VerifiedRequest { body, digest: self.digest, new_key: self.new_key, factor: self.factor })
     }
-    /// SHA-256 over the canonical body, with its tag; for a create request this is the key id.
+    /// SHA-256 over the canonical body, with its tag.
     #[must_use]
     pub fn digest(&self) -> Digest {
         self.digest
@@ -431,7 +343,7 @@ impl<A: AsCommand> VerifiedRequest<A> {
     /// The key id that a create request gives its key.
     #[must_use]
     pub fn key_id(&self) -> KeyId {
-        KeyId::from_bytes(*self.digest.as_bytes())
+        self.new_key
     }
     /// Which of these second credentials of its client signed it too.
     #[must_use]

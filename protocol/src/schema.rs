@@ -4,7 +4,7 @@
 
 use crate::id::{Digest, Epoch, KeyId, KeyVersion, Name, NodeId, OperationId, RequestId};
 use crate::identity::PublicKey;
-use crate::request::KeyClass;
+use crate::request::{KeyClass, SecretPath};
 
 /// Starts a key.
 fn key(prefix: u8, parts: &[&[u8]]) -> Vec<u8> {
@@ -140,6 +140,22 @@ pub mod replicated {
         RESTORED_KEYS = b'N', restored_key(id: &KeyId => id.as_bytes());
         /// A client of that snapshot, until it is confirmed.
         RESTORED_CLIENTS = b'Y', restored_client(name: &Name => name.as_str().as_bytes());
+        /// A client's roles for encryption, derivation and secrets, by its name.
+        DATA_GRANTS = b'7', data_grants(client: &Name => client.as_str().as_bytes());
+        /// The suspension and minimum version of a key that protects data.
+        KEY_CONTROLS = b'8', key_controls(id: &KeyId => id.as_bytes());
+        /// A secret's versions and shares, by path.
+        SECRETS = b'Z', secret(path: &SecretPath => path.as_str().as_bytes());
+        /// The ciphertext of one version of a secret.
+        SECRET_VALUES = b'j', secret_value(version: u32 => version.to_be_bytes(), path: &SecretPath => path.as_str().as_bytes());
+        /// How many versions of secrets a key version protects.
+        SECRET_COUNTS = b'l', secret_count(id: &KeyId => id.as_bytes(), number: KeyVersion => number.get().to_be_bytes());
+        /// That a secret is shared with a client, by client.
+        SECRET_SHARES = b'q', secret_share(client: &PublicKey => client.as_bytes(), path: &SecretPath => path.as_str().as_bytes());
+        /// How many secrets were deleted whose paths hash to these two bytes.
+        SECRET_GENERATIONS = b'9', secret_generation(bucket: [u8; 2] => bucket);
+        /// The stored size of all secrets: one.
+        SECRETS_SIZE = b'0', secrets_size();
         /// Node of the history tree, by level and position.
         TREE = b'T', tree(level: u8 => [level], position: u64 => position.to_be_bytes());
         /// Root of the history right after an index.
@@ -234,6 +250,8 @@ pub mod private {
         ADOPTION = b't', adoption();
         /// Present from when this node makes a one-time key for a restore until it has erased it: one.
         RESTORING = b'r', restoring();
+        /// When this node last helped to decrypt or derive with a key version.
+        LAST_USES = b'l', last_use(key_id: &KeyId => key_id.as_bytes(), version: KeyVersion => version.get().to_be_bytes());
         /// What `doctor` writes to time the disk; it means nothing: one.
         PROBE = b'z', probe();
     }

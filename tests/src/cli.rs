@@ -201,6 +201,15 @@ impl Cli {
     pub fn path(&self, name: &str) -> PathBuf {
         self.environment.get(name).map(PathBuf::from).unwrap_or_default()
     }
+    /// A library client with the same cluster and identity.
+    ///
+    /// # Panics
+    /// When their files cannot be read.
+    pub async fn library(&self) -> symbolon_client::Client {
+        let config = symbolon_client::Config::load(&self.path("SYMBOLON_GENESIS"), &self.path("SYMBOLON_IDENTITY"));
+        let config = symbolon_client::Config { deadline: crate::PATIENCE, ..config.expect("a configuration") };
+        symbolon_client::Client::connect(config).await.expect("a client")
+    }
     /// The command, not started.
     #[must_use]
     pub fn command(&self, arguments: &[&str]) -> Command {

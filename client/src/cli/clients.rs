@@ -2,16 +2,17 @@
 
 use clap::Subcommand;
 use symbolon_client::format::parse_public;
-use symbolon_client::{Client, Error, Name};
+use symbolon_client::{Client, DataGrant, Error, Name};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::limits;
-use symbolon_protocol::request::{Grant, Role};
+use symbolon_protocol::request::Grant;
 use symbolon_protocol::state::records::ClientRecord;
 
 use super::change::{BARRIER_DEADLINE, enforced};
 use super::context::{Context, DEADLINE};
 use super::out::{Done, usage};
+use super::parse::AnyRole;
 use super::{credentials, files, json, parse};
 
 #[derive(Debug, Subcommand)]
@@ -39,13 +40,17 @@ pub(crate) struct Add {
     /// Public key of the client: 64 hexadecimal digits, or a file (hexadecimal, PEM, DER, JWK or OpenSSH)
     #[arg(long, value_name = "KEY|FILE")]
     public_key: String,
-    /// Role: admin (everything), key-admin (create and manage keys), signer (sign), auditor (read) or operator (manage
-    /// nodes and shares)
-    #[arg(long, value_parser = parse::role)]
-    role: Role,
+    /// Role: admin (everything), key-admin (create and manage keys), signer (sign), auditor (read), operator (manage
+    /// nodes and shares), encrypter, decrypter, deriver (derived keys and MACs), secret-reader, secret-writer or secret-admin
+    /// (share, roll back and delete secrets)
+    #[arg(long, value_parser = parse::any_role)]
+    role: AnyRole,
     /// Keys that the role covers: a name or a pattern with * wildcards; admin and operator cover all keys
     #[arg(long = "key", value_name = "PATTERN")]
     keys: Option<String>,
+    /// Secrets that a secret-* role covers: a path or a pattern with * wildcards
+    #[arg(long = "secret", value_name = "PATTERN", conflicts_with = "keys")]
+    secrets: Option<String>,
 }
 
 pub(crate) async fn run(context: &Context, command: Command) -> Done {
@@ -66,21 +71,29 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
 
 async fn add(context: &Context, args: Add) -> Done {
     let key = public_key(&args.public_key)?;
-    let keys = match (args.role, args.keys) {
-        (_, Some(keys)) => keys,
-        (role, None) if role.is_steward() => "*".to_owned(),
+    let (role, is_for_secrets) = match args.role {
+        AnyRole::Plain(role) => (role.name(), false),
+        AnyRole::Data(role) => (role.name(), role.is_for_secrets()),
+    };
+    let pattern = match (args.role, args.keys, args.secrets) {
+        (_, Some(pattern), _) if !is_for_secrets => pattern,
+        (_, _, Some(pattern)) if is_for_secrets => pattern,
+        (AnyRole::Plain(role), None, None) if role.is_steward() => "*".to_owned(),
         // A role on everything is given on purpose only.
-        (role, None) => {
-            return usage(
-                format!("role `{role}` requires the keys that it applies to"),
-                "name them with --key NAME or --key 'PATTERN*'",
-            );
+        _ => {
+            let (what, hint) = match is_for_secrets {
+                true => ("secrets", "name them with --secret PATH or --secret 'PATTERN*'"),
+                false => ("keys", "name them with --key NAME or --key 'PATTERN*'"),
+            };
+            return usage(format!("role `{role}` requires the {what} that it applies to"), hint);
         }
     };
-    let grant = Grant { role: args.role, keys };
-    let text = format!("has role {} on {}", grant.role, grant.keys);
+    let text = format!("has role {role} on {pattern}");
     let client = context.client(DEADLINE).await?;
-    let request = client.add_client(&args.name, key, grant).await?;
+    let request = match args.role {
+        AnyRole::Plain(role) => client.add_client(&args.name, key, Grant { role, keys: pattern }).await?,
+        AnyRole::Data(role) => client.add_data_grant(&args.name, key, DataGrant { role, pattern }).await?,
+    };
     changed(context, &args.name, &request.to_string(), &text, json::Enforcement::new(&client, None))
 }
 

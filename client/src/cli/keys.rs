@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 use clap::Subcommand;
 use indicatif::{ProgressBar, ProgressStyle};
 use symbolon_client::degraded::awaited;
-use symbolon_client::{Client, Created, Error, KeyClass, KeyPolicy, Name, NewKey, PlanOptions, VerifiedKey, now_ms};
+use symbolon_client::{
+    Client, Created, Error, KeyClass, KeyPolicy, KeyPurpose, Name, NewKey, PlanOptions, VerifiedKey, now_ms,
+};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::lifecycle::KeyState;
@@ -35,6 +37,10 @@ pub(crate) enum Command {
     Create {
         #[command(flatten)]
         key: Create,
+        /// What the key is for: sign, encrypt (files, data keys, secrets), derive (derived keys, MACs) or agree (anybody can
+        /// encrypt to it with age or HPKE)
+        #[arg(long, default_value = "sign", value_parser = parse::purpose)]
+        purpose: KeyPurpose,
         #[command(flatten)]
         degraded: Degraded,
     },
@@ -162,7 +168,7 @@ pub(crate) struct Rotate {
 
 pub(crate) async fn run(context: &Context, command: Command) -> Done {
     match command {
-        Command::Create { key, degraded } => create(context, key, degraded).await,
+        Command::Create { key, purpose, degraded } => create(context, key, purpose, degraded).await,
         Command::List { tags, class, after, limit } => list(context, tags, class, (after, limit)).await,
         Command::Show { key, version } => show(context, &key, version).await,
         Command::Rotate(args) => rotate(context, args).await,
@@ -199,14 +205,14 @@ pub(super) async fn planned(context: &Context, args: Create) -> Done<(Client, Na
     Ok((client, args.name, NewKey { plan, tags, expires_ms, policy, ceremony: None }))
 }
 
-async fn create(context: &Context, args: Create, degraded: Degraded) -> Done {
+async fn create(context: &Context, args: Create, purpose: KeyPurpose, degraded: Degraded) -> Done {
     let (client, name, key) = planned(context, args).await?;
     let started = Instant::now();
     let made = async {
         if degraded.allow_degraded {
-            client.create_key_degraded(&name, key, None).await
+            client.create_key_degraded_for(&name, purpose, key, None).await
         } else {
-            client.create_key(&name, key).await
+            client.create_key_for(&name, purpose, key).await
         }
     };
     let created = watched(context, &client, &name, made).await?;

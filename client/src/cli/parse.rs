@@ -7,6 +7,7 @@ use jiff::SignedDuration;
 use jiff::civil::DateTime;
 use jiff::fmt::temporal::Pieces;
 use symbolon_client::Name;
+use symbolon_client::{DataRole, KeyPurpose};
 use symbolon_protocol::id::{Digest, KeyVersion, NodeId, RequestId};
 use symbolon_protocol::request::{KeyClass, Quorum, Role};
 
@@ -73,6 +74,24 @@ pub(crate) fn role(text: &str) -> Result<Role, String> {
         let names: Vec<&str> = Role::ALL.iter().map(|role| role.name()).collect();
         format!("the roles are {}", names.join(", "))
     })
+}
+
+/// A role of either kind.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum AnyRole {
+    Plain(Role),
+    Data(DataRole),
+}
+
+pub(crate) fn any_role(text: &str) -> Result<AnyRole, String> {
+    text.parse()
+        .map(AnyRole::Data)
+        .or_else(|_| role(text).map(AnyRole::Plain))
+        .map_err(|plain| format!("{plain}, {}", DataRole::ALL.map(DataRole::name).join(", ")))
+}
+
+pub(crate) fn purpose(text: &str) -> Result<KeyPurpose, String> {
+    text.parse().map_err(|_| format!("the purposes are {}", KeyPurpose::ALL.map(KeyPurpose::name).join(", ")))
 }
 
 /// `name=value`.

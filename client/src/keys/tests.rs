@@ -6,6 +6,8 @@ use symbolon_protocol::state::records::{AttemptRecord, Trigger};
 use symbolon_protocol::wire::encode;
 
 use super::*;
+use crate::order::check_outcome;
+use crate::request::Proposed;
 use crate::trust::tests::{genesis, name, verified};
 
 #[test]

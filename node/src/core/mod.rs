@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `context` | Identity, store, clocks, counters |
 //! | `consensus` | Raft, membership, leases, barriers, snapshots |
-//! | `holder` | Sealed shares, the usage log, signing |
+//! | `holder` | Sealed shares, the usage log, signing, evaluation |
 //! | `dealing` | DKG, resharing, healing, erasure |
 //! | `backup` | Dealing to custodians, receiving restored shares |
 //! | [`audit`] | Signed checkpoints, auditors' queries |
@@ -34,6 +34,7 @@ pub(crate) mod testing;
 mod timing;
 pub mod types;
 
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -63,6 +64,8 @@ use self::components::Components;
 use self::consensus::barrier::Ordered;
 use self::consensus::boots::Arrival;
 use self::holder::coordinator::{Signed, SigningCoordinator};
+pub use self::holder::evaluation::Evaluated;
+use self::holder::evaluation::Evaluations;
 pub use self::parts::Parts;
 pub use self::paths::*;
 use self::types::{Lane, NodeTypes, Surroundings, Transport};
@@ -209,6 +212,22 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
     /// Coordinates a client's signing request.
     pub async fn coordinate(&self, request: SignedRequest, messages: Vec<Bytes>) -> Result<Signed, Refusal> {
         self.coordinator().coordinate(request, messages).await
+    }
+
+    /// Coordinates a client's request to evaluate, without the holders that the client has excluded.
+    pub async fn evaluate(
+        &self,
+        request: SignedRequest,
+        items: Vec<Bytes>,
+        excluded: BTreeSet<NodeId>,
+    ) -> Result<Evaluated, Refusal> {
+        let verified = self.coordinator().verify_arrival(&request).await?;
+        self.evaluations().coordinate((request, verified), items, excluded).await
+    }
+
+    /// The same for callers that have verified the request.
+    pub(crate) fn evaluations(&self) -> &Evaluations<(C, T, S, E)> {
+        &self.0.holder.evaluations
     }
 
     /// The coordinator, for callers that verify a request before they reserve capacity for it.

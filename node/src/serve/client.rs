@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::error::{ErrorCode, Refusal};
+use symbolon_protocol::id::NodeId;
 use symbolon_protocol::identity::{PublicKey, Signature};
 use symbolon_protocol::limits;
 use symbolon_protocol::request::{AsCommand, RequestBody, RequestSignature, SignatureRole, SignedRequest};
@@ -25,8 +27,8 @@ use symbolon_rpc::{PROTOCOL_VERSION_NEWEST, PROTOCOL_VERSION_OLDEST, negotiate};
 use tokio::sync::SemaphorePermit;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::core::Core;
 use crate::core::types::{NodeTypes, Surroundings, Transport};
+use crate::core::{Core, Evaluated};
 use crate::metrics::Entered;
 use crate::store::Store;
 
@@ -103,8 +105,9 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> ClientService<C, T, 
         }
     }
 
-    async fn signatures(&self, account: &Account, call: SignCall) -> Result<SignReply, Status> {
-        let SignCall { call, messages, known_certificate } = call;
+    /// Coordinates a request for signatures or for an evaluation.
+    async fn use_shares(&self, account: &Account, call: SignCall) -> Result<SignReply, Status> {
+        let SignCall { call, messages, known_certificate, excluded } = call;
         // Where there is no room, nothing is verified. And a request has no place while it waits for that: anybody can name a client.
         drop(self.enter()?);
         let request = take_request(call.unwrap_or_default())?;
@@ -115,21 +118,43 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> ClientService<C, T, 
         let (_share, _signing) =
             (self.share(verified.body(), messages.len())?, self.core.counters().signing_open.enter());
         let messages = messages.into_iter().map(|message| Bytes(message.to_vec())).collect();
-        let signed = self.core.coordinator().coordinate_verified(request.clone(), verified, messages).await;
-        let signed = self.note(&place, "sign", &request, signed)?;
-        self.core.counters().signed(signed.attempts);
-        let known = known_certificate.as_ref() == signed.core.digest().as_bytes();
-        let certificate =
-            if known { Vec::new() } else { self.core.certificate_bytes(&signed.core).unwrap_or_default() };
-        Ok(SignReply {
-            signatures: signed.signatures.iter().map(|signature| signature.to_vec().into()).collect(),
-            version: signed.core.version.get(),
-            epoch: signed.core.epoch.get(),
+        match verified.into_action() {
+            Ok(verified) => {
+                let signed = self.core.coordinator().coordinate_verified(request.clone(), verified, messages).await;
+                let signed = self.note(&place, "sign", &request, signed)?;
+                self.core.counters().signed(signed.attempts);
+                Ok(SignReply {
+                    signatures: signed.signatures.iter().map(|signature| signature.to_vec().into()).collect(),
+                    attempts: signed.attempts,
+                    ..self.reply_under(&signed.core, signed.holders.iter().copied(), &known_certificate)
+                })
+            }
+            Err(verified) => {
+                let what = verified.body().action.name();
+                let excluded = excluded
+                    .into_iter()
+                    .take(limits::ROSTER_NODES)
+                    .filter_map(|node| NodeId::new(node.try_into().ok()?));
+                let evaluated =
+                    self.core.evaluations().coordinate((request.clone(), verified), messages, excluded.collect()).await;
+                let Evaluated { contributions, core } = self.note(&place, what, &request, evaluated)?;
+                let reply = self.reply_under(&core, contributions.iter().map(|one| one.node), &known_certificate);
+                Ok(SignReply { contributions: contributions.iter().map(bytes_of).collect(), ..reply })
+            }
+        }
+    }
+
+    /// A reply that says whose shares were used, with their certificate unless the client knows it.
+    fn reply_under(&self, core: &CertificateCore, holders: impl Iterator<Item = NodeId>, known: &[u8]) -> SignReply {
+        let certificate = (known != core.digest().as_bytes()).then(|| self.core.certificate_bytes(core)).flatten();
+        SignReply {
+            version: core.version.get(),
+            epoch: core.epoch.get(),
             coordinator: self.core.me().get().into(),
-            holders: signed.holders.iter().map(|node| node.get().into()).collect(),
-            attempts: signed.attempts,
-            certificate: certificate.into(),
-        })
+            holders: holders.map(|node| node.get().into()).collect(),
+            certificate: certificate.unwrap_or_default().into(),
+            ..SignReply::default()
+        }
     }
 
     fn turn_away(&self) -> Status {
@@ -171,10 +196,6 @@ fn account_of<T>(request: &Request<T>) -> Account {
 
 fn take_request(call: Call) -> Result<SignedRequest, Status> {
     let bad = |what: &str| to_status(&Refusal::new(ErrorCode::InvalidArgument, what));
-    if call.body.len() > limits::REQUEST_BODY_BYTES {
-        let message = format!("a request body has at most {} bytes", limits::REQUEST_BODY_BYTES);
-        return Err(to_status(&Refusal::new(ErrorCode::TooLarge, message)));
-    }
     if call.signatures.len() > limits::REQUEST_SIGNATURES {
         return Err(bad("too many signatures beside the request"));
     }
@@ -188,7 +209,9 @@ fn take_request(call: Call) -> Result<SignedRequest, Status> {
         let (Some(signer), Some(bytes)) = (signer, bytes) else { return Err(bad("a signature is malformed")) };
         signatures.push(RequestSignature { role, signer, signature: Signature::from_bytes(bytes) });
     }
-    Ok(SignedRequest { body: Bytes(call.body.to_vec()), signatures })
+    let request = SignedRequest { body: Bytes(call.body.to_vec()), signatures };
+    request.check_size(limits::SECRET_REQUEST_BYTES).map_err(|refusal| to_status(&refusal))?;
+    Ok(request)
 }
 
 fn bytes_of(value: &impl Wire) -> prost::bytes::Bytes {
@@ -232,7 +255,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Symbolon for ClientS
     }
 
     async fn sign(&self, request: Request<SignCall>) -> Result<Response<SignReply>, Status> {
-        self.signatures(&account_of(&request), request.into_inner()).await.map(Response::new)
+        self.use_shares(&account_of(&request), request.into_inner()).await.map(Response::new)
     }
 
     type SignStreamStream = Replies;
@@ -242,7 +265,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Symbolon for ClientS
         let account = account_of(&request);
         stream::answer(request, move |call| {
             let (service, account) = (Arc::clone(&service), account.clone());
-            async move { service.signatures(&account, call).await }
+            async move { service.use_shares(&account, call).await }
         })
     }
 

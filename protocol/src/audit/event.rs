@@ -8,7 +8,7 @@ use crate::id::{KeyId, Name, NodeId, RequestId};
 use crate::identity::PublicKey;
 use crate::limits;
 use crate::outcome::Outcome;
-use crate::request::{Action, AsCommand as _, Command, Purpose, RequestBody};
+use crate::request::{Action, Command, GrantCommand, KeyCommand, Purpose, RequestBody};
 use crate::schema::replicated as schema;
 use crate::state::records;
 use crate::table::{StoreFault, Tables, read};
@@ -168,7 +168,14 @@ fn key_of_outcome(outcome: &Outcome) -> Option<KeyId> {
 
 /// The name in a command, and its other arguments in words.
 pub(crate) fn told(command: &Command, purpose: Purpose) -> (Option<Name>, String) {
-    command.as_action().map_or_else(|| (None, command.arguments()), |action| told_of_action(action, purpose))
+    match command {
+        Command::Action(action) => told_of_action(action, purpose),
+        Command::Key(KeyCommand::Create { action, .. }) => (told_of_action(action, purpose).0, command.arguments()),
+        Command::Grant(GrantCommand::Add { name, grant, .. }) => {
+            (Some(name.clone()), format!("{} on {}", grant.role, grant.pattern))
+        }
+        _ => (None, command.arguments()),
+    }
 }
 
 pub(crate) fn told_of_action(action: &Action, purpose: Purpose) -> (Option<Name>, String) {

@@ -11,7 +11,7 @@ use crate::generate::activated_vote;
 use crate::genesis::MemberRole;
 use crate::id::{Epoch, KeyId, KeyVersion, NodeId};
 use crate::identity::Domain;
-use crate::lifecycle::{Event, KeyState, Verdict, decide};
+use crate::lifecycle::KeyState;
 use crate::limits;
 use crate::membership::is_majority;
 use crate::schema::{private, replicated};
@@ -123,12 +123,14 @@ pub(super) fn is_abandoned(state: &impl Tables, me: NodeId, share: ShareId) -> R
     Ok(is_destroyed || below.is_some_and(|below| share.epoch < below) || !record.shares.iter().any(counts))
 }
 
-/// The epoch of which this node lacks a usable share, although it is awaited, or in the roster of a version that can sign.
+/// The epoch of which this node lacks a usable share, although it is awaited, or in the roster of a version that is maintained.
 pub fn missing_share(host: &impl Host, record: &VersionRecord) -> Option<Epoch> {
-    let signs = matches!(record.state, KeyState::Active | KeyState::Suspended);
+    let purpose = record.core()?.key.purpose();
     // Without a spare holder, a version that only verifies could not be moved off a lost node.
-    let is_awaited = record.awaits(host.me()) && decide(record.state, Event::Redistribute) != Verdict::No;
-    let core = record.core().filter(|core| is_awaited || (signs && core.roster.contains(&host.me())))?;
+    let is_awaited = record.awaits(host.me()) && purpose.redistributes(record.state);
+    let core = record
+        .core()
+        .filter(|core| is_awaited || (purpose.maintains(record.state) && core.roster.contains(&host.me())))?;
     (!core.holders.contains(&host.me()) || host.share(core).is_err()).then_some(core.epoch)
 }
 

@@ -160,7 +160,7 @@ fn told_of(
         }
         Outcome::Activated { version, .. } if makes_key(&entry.payload) => match *version {
             KeyVersion::FIRST => (Kind::KeyCreated, "created".to_owned()),
-            version => (Kind::KeyRotated, format!("version {version} signs from now on")),
+            version => (Kind::KeyRotated, format!("version {version} is active from now on")),
         },
         Outcome::AttemptEnded { key, version, next: None, .. } if has_failed(tables, key, *version)? => {
             (Kind::KeyFailed, format!("version {version} could not be made"))
@@ -211,8 +211,8 @@ fn has_failed(tables: &impl Tables, key: &KeyId, version: KeyVersion) -> Result<
 fn changed(action: Option<&Action>, state: Option<KeyState>) -> (Kind, &'static str) {
     match (action, state) {
         (Some(Action::CancelDestroyKey), _) => (Kind::KeyDestructionCancelled, "its destruction was called off"),
-        (_, Some(KeyState::Active)) => (Kind::KeyResumed, "signs again: resumed"),
-        (_, Some(KeyState::Suspended)) => (Kind::KeySuspended, "suspended"),
+        (Some(Action::ResumeKey), _) | (_, Some(KeyState::Active)) => (Kind::KeyResumed, "resumed"),
+        (Some(Action::SuspendKey), _) | (_, Some(KeyState::Suspended)) => (Kind::KeySuspended, "suspended"),
         (_, Some(KeyState::Revoked)) => (Kind::KeyRevoked, "revoked"),
         (_, Some(KeyState::Destroying)) => (Kind::KeyDestroying, "its destruction was ordered"),
         (_, Some(KeyState::Destroyed)) => (Kind::KeyDestroyed, "destroyed"),

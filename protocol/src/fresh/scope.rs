@@ -28,6 +28,10 @@ pub fn holders_of_change(
     known: impl Fn(NodeId) -> u64,
 ) -> Result<Holders, StoreFault> {
     match outcome {
+        // Its controls and limits apply to every version.
+        Outcome::KeyChanged { key, .. } | Outcome::PolicyChanged { key } if key.purpose().protects_data() => {
+            holders_of_versions(tables, key, |_| true, known)
+        }
         Outcome::KeyChanged { key, versions } => {
             let changed: BTreeSet<KeyVersion> = versions.iter().map(|(version, _)| *version).collect();
             holders_of_versions(tables, key, |record| changed.contains(&record.number), known)

@@ -14,16 +14,25 @@ pub(crate) fn evaluate<G: Group>(coefficients: &[G::Point], node: NodeId) -> G::
     coefficients.iter().rev().fold(G::Point::identity(), |sum, c| G::vartime_double_mul(&x, &sum, &zero) + c)
 }
 
-/// The value at `at` of the polynomial of degree below `base.len()` through the values of distinct nodes (Lagrange):
-/// `sum over i of y_i · prod over k != i of (at - x_k) / (x_i - x_k)`.
+/// The value at `at` of the polynomial of degree below `base.len()` through the values of distinct nodes.
 pub(crate) fn interpolate<G: Group>(base: &[(NodeId, G::Point)], at: G::Scalar) -> G::Point {
+    let nodes: Vec<NodeId> = base.iter().map(|(node, _)| *node).collect();
+    weighted_sum::<G>(&lagrange::<G>(&nodes, at), base.iter().map(|(_, value)| *value))
+}
+
+/// The Lagrange coefficient of each of some distinct nodes: `prod over k != i of (at - x_k) / (x_i - x_k)`.
+pub(crate) fn lagrange<G: Group>(nodes: &[NodeId], at: G::Scalar) -> Vec<G::Scalar> {
     let product = |i: NodeId, x: G::Scalar| -> G::Scalar {
-        base.iter().filter(|(k, _)| *k != i).map(|(k, _)| x - abscissa::<G::Scalar>(*k)).product()
+        nodes.iter().filter(|k| **k != i).map(|k| x - abscissa::<G::Scalar>(*k)).product()
     };
-    let mut inverses: Vec<G::Scalar> = base.iter().map(|(i, _)| product(*i, abscissa(*i))).collect();
+    let mut inverses: Vec<G::Scalar> = nodes.iter().map(|i| product(*i, abscissa(*i))).collect();
     inverses.iter_mut().batch_invert();
-    let terms: Vec<_> = base.iter().zip(inverses).map(|((i, y), inverse)| (product(*i, at) * inverse, *y)).collect();
-    G::vartime_sum(&terms)
+    nodes.iter().zip(inverses).map(|(i, inverse)| product(*i, at) * inverse).collect()
+}
+
+/// Its time depends on the weights only.
+pub(crate) fn weighted_sum<G: Group>(weights: &[G::Scalar], points: impl Iterator<Item = G::Point>) -> G::Point {
+    G::vartime_sum(&weights.iter().copied().zip(points).collect::<Vec<_>>())
 }
 
 /// Whether all verifying shares are valid points on one polynomial of degree t-1 whose constant term is the public key, so that

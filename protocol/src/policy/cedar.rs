@@ -15,6 +15,7 @@ pub(crate) use self::dialect::Dialect;
 use self::dialect::Language;
 use super::facts::{Asker, Circumstances, KeyFacts, Subject, calendar};
 use super::{Approval, Fault, Findings};
+use crate::request::{DataRole, Role};
 use crate::table::StoreFault;
 
 /// Between the name of a policy and the number of a statement in it; no name has it.
@@ -31,6 +32,8 @@ const REQUIRED: &str = "required";
 pub(super) const ANNOTATIONS: [&str; 3] = [ID, APPROVAL, SECOND_FACTOR];
 /// The group of actions that can wait for approvals and take a second factor.
 const CHANGES: &str = "changes";
+/// The group of uses of keys that protect data, which can too.
+const DATA: &str = "data";
 /// The one other action that can.
 const SIGN: &str = "sign";
 
@@ -59,12 +62,13 @@ impl Language {
         if policy.effect() != Effect::Forbid {
             return Err("`@approval` and `@second_factor` stand before a `forbid`: they say what lifts it".to_owned());
         }
-        let [sign, changes] = [SIGN, CHANGES].map(|name| uid(&self.action, name));
-        let can_wait =
-            |action: &EntityUid| *action == sign || *action == changes || self.actions.is_ancestor_of(&changes, action);
+        let groups = [SIGN, DATA, CHANGES].map(|name| uid(&self.action, name));
+        let can_wait = |action: &EntityUid| {
+            groups.iter().any(|group| action == group || self.actions.is_ancestor_of(group, action))
+        };
         if !names_only(policy, can_wait) {
-            let message = "only `sign` and changes wait for approvals or take a second factor; what is read is decided \
-                 at once. Name actions in the head that are Action::\"sign\" or in Action::\"changes\"";
+            let message = "only uses of keys and changes wait for approvals or take a second factor; what is read is decided \
+                 at once. Name actions in the head that are Action::\"sign\", in Action::\"data\" or in Action::\"changes\"";
             return Err(message.to_owned());
         }
         if let Some(text) = factor.filter(|text| *text != REQUIRED) {
@@ -183,7 +187,7 @@ impl Scene {
     /// None where the schema knows no such action for what it is about.
     pub(super) fn new(
         dialect: &'static Dialect,
-        asker: &Asker,
+        (asker, data_roles): (&Asker, &BTreeSet<DataRole>),
         verb: &str,
         subject: &Subject,
     ) -> Result<Option<Self>, StoreFault> {
@@ -191,7 +195,8 @@ impl Scene {
         let action = uid(&language.action, verb);
         let Some(known) = language.actions.get(&action) else { return Ok(None) };
         let groups = asker.groups.iter().map(|group| uid(&language.group, group.as_str()));
-        let roles = asker.roles(subject).into_iter().map(|role| uid(&language.role, role.name()));
+        let roles = asker.roles(subject).into_iter().map(Role::name).chain(data_roles.iter().map(|role| role.name()));
+        let roles = roles.map(|role| uid(&language.role, role));
         let principal = uid(&language.client, asker.name.as_str());
         let name = ("name".to_owned(), text(asker.name.as_str()));
         let client = Entity::new_with_tags(principal.clone(), [name], groups.chain(roles), []);
@@ -226,7 +231,7 @@ fn number(number: usize) -> RestrictedExpression {
 fn key_entity(kind: &EntityTypeName, key: &KeyFacts) -> Result<Entity, StoreFault> {
     let attributes = [
         ("name", text(key.name.as_str())),
-        ("purpose", text(key.purpose.name())),
+        ("purpose", text(key.purpose_name())),
         ("suite", text(&key.suite.to_string())),
         ("state", text(key.state.map_or("missing", crate::lifecycle::KeyState::name))),
         ("threshold", number(key.threshold)),
@@ -312,18 +317,18 @@ impl Hearing {
     }
 
     /// What is found in these circumstances. What cannot be asked fails.
-    pub(super) fn find(&self, circumstances: &Circumstances<'_>) -> Findings {
+    pub(super) fn find(&self, circumstances: &Circumstances<'_>, path: Option<&str>) -> Findings {
         if let Some(settled) = self.settled() {
             return settled.clone();
         }
-        let found = match self.with(circumstances) {
+        let found = match self.with(circumstances, path) {
             Ok((entities, context)) => self.open.ask(&self.scene, &entities, &context),
             Err(_) => self.open.failed(),
         };
         self.settled.clone().and(found)
     }
 
-    fn with(&self, circumstances: &Circumstances<'_>) -> Result<(Entities, Context), StoreFault> {
+    fn with(&self, circumstances: &Circumstances<'_>, path: Option<&str>) -> Result<(Entities, Context), StoreFault> {
         let this = &self.scene.language.request;
         let (date, clock, weekday) = calendar(circumstances.time_ms);
         let pairs = [
@@ -334,6 +339,7 @@ impl Hearing {
             ("messages", number(circumstances.messages)),
             ("request", RestrictedExpression::new_entity_uid(this.clone())),
         ];
+        let pairs = pairs.into_iter().chain(path.map(|path| ("path", text(path))));
         let context = Context::from_pairs(pairs.map(|(name, value)| (name.to_owned(), value)));
         let tags = circumstances.attributes.iter().map(|(name, value)| (name.clone(), text(value)));
         let request = Entity::new_with_tags(this.clone(), [], [], tags).map_err(|e| impossible(&e))?;

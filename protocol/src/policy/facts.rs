@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::id::{KeyId, Name};
 use crate::lifecycle::KeyState;
 use crate::payload;
+use crate::purpose::KeyPurpose;
 use crate::request::{
     Action, AsCommand, Credentials, Grant, KeyClass, KeyPolicy, Purpose, RequestBody, Role, RosterPlan, Suite,
     VerifiedRequest,
@@ -63,7 +64,7 @@ pub struct KeyFacts {
     pub threshold: usize,
     /// Its class.
     pub class: Option<KeyClass>,
-    /// The type of what it signs, one of [`payload::TYPES`].
+    /// The type of what it signs, one of [`payload::TYPES`]. A key that protects data has the name of its [`KeyPurpose`] here.
     pub signs: &'static str,
 }
 
@@ -83,9 +84,22 @@ impl KeyFacts {
     /// A key, by the record of that version.
     #[must_use]
     pub fn with(key: KeyRecord, version: &VersionRecord) -> Self {
-        let KeyRecord { name, purpose, suite, tags, policy, .. } = key;
+        let KeyRecord { id, name, purpose, suite, tags, policy, .. } = key;
         let (state, threshold) = (Some(version.state), version.threshold.get());
         Self { name, purpose, suite, tags, state, threshold, class: policy.class, signs: policy.content.name() }
+            .for_purpose(id.purpose())
+    }
+
+    /// The same facts about a key with this purpose.
+    #[must_use]
+    pub fn for_purpose(self, purpose: KeyPurpose) -> Self {
+        Self { signs: if purpose.protects_data() { purpose.name() } else { self.signs }, ..self }
+    }
+
+    /// What policies see as `resource.purpose`.
+    #[must_use]
+    pub fn purpose_name(&self) -> &'static str {
+        self.signs.parse().map_or(self.purpose.name(), KeyPurpose::name)
     }
 
     /// A key that does not exist.

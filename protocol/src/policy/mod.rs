@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::error::{Detail, ErrorCode, Refusal};
 use crate::id::{Digest, Name};
+use crate::request::DataRole;
 use crate::schema::replicated as schema;
 use crate::state::policies::{self, PolicyRecord};
 use crate::state::records::{ClusterRecord, FIRST_STATE_VERSION};
@@ -159,7 +160,20 @@ impl Policies {
     /// # Errors
     /// [`StoreFault`] when it cannot be asked.
     pub fn case(&self, asker: &Asker, verb: &str, subject: &Subject) -> Result<Case, StoreFault> {
-        let scene = cedar::Scene::new(self.dialect, asker, verb, subject)?;
+        self.case_with((asker, &BTreeSet::new()), verb, subject)
+    }
+
+    /// Like [`Policies::case`], for a client that also has these roles on the subject.
+    ///
+    /// # Errors
+    /// [`StoreFault`] when it cannot be asked.
+    pub fn case_with(
+        &self,
+        (asker, roles): (&Asker, &BTreeSet<DataRole>),
+        verb: &str,
+        subject: &Subject,
+    ) -> Result<Case, StoreFault> {
+        let scene = cedar::Scene::new(self.dialect, (asker, roles), verb, subject)?;
         let hearing = scene.map(|scene| cedar::Hearing::new(scene, &self.statements)).transpose()?;
         let key = match subject {
             Subject::Key(key) => Some(key.name.clone()),
@@ -212,7 +226,13 @@ impl Case {
     /// What is decided.
     #[must_use]
     pub fn decide(&self, circumstances: &Circumstances<'_>) -> Decision {
-        let findings = self.hearing.as_ref().map(|hearing| hearing.find(circumstances));
+        self.decide_at(circumstances, None)
+    }
+
+    /// Like [`Self::decide`], with the path of the secret or derived key that the action is about.
+    #[must_use]
+    pub fn decide_at(&self, circumstances: &Circumstances<'_>, path: Option<&str>) -> Decision {
+        let findings = self.hearing.as_ref().map(|hearing| hearing.find(circumstances, path));
         Decision::of(findings.unwrap_or_default(), circumstances.with_factor)
     }
 
@@ -222,7 +242,7 @@ impl Case {
     /// `permission_denied`, or `second_factor_needed`.
     pub fn check(&self, circumstances: &Circumstances<'_>) -> Result<(), Refusal> {
         let decision = self.decide(circumstances);
-        if decision.permitted { Ok(()) } else { Err(self.refusal(decision)) }
+        if decision.permitted { Ok(()) } else { Err(self.refusal(decision, None)) }
     }
 
     /// The approvals that it takes first; none where it is permitted at once.
@@ -230,31 +250,40 @@ impl Case {
     /// # Errors
     /// As [`Self::check`].
     pub fn judge(&self, circumstances: &Circumstances<'_>) -> Result<BTreeSet<Approval>, Refusal> {
-        self.verdict(self.decide(circumstances))
+        self.judge_at(circumstances, None)
+    }
+
+    /// Like [`Self::judge`], with the path of the secret or derived key that the action is about.
+    pub(crate) fn judge_at(
+        &self,
+        circumstances: &Circumstances<'_>,
+        path: Option<&str>,
+    ) -> Result<BTreeSet<Approval>, Refusal> {
+        self.verdict(self.decide_at(circumstances, path), path)
     }
 
     /// Like [`Self::judge`], as if a `permit` applied: only the `forbid`s count.
     pub(crate) fn judge_forbids(&self, circumstances: &Circumstances<'_>) -> Result<BTreeSet<Approval>, Refusal> {
-        let mut findings = self.hearing.as_ref().map(|hearing| hearing.find(circumstances)).unwrap_or_default();
+        let mut findings = self.hearing.as_ref().map(|hearing| hearing.find(circumstances, None)).unwrap_or_default();
         findings.permits.insert(BUILT_IN.to_owned());
-        self.verdict(Decision::of(findings, circumstances.with_factor))
+        self.verdict(Decision::of(findings, circumstances.with_factor), None)
     }
 
-    fn verdict(&self, decision: Decision) -> Result<BTreeSet<Approval>, Refusal> {
+    fn verdict(&self, decision: Decision, path: Option<&str>) -> Result<BTreeSet<Approval>, Refusal> {
         if decision.permitted || !(decision.approvals.is_empty() || decision.lacks_factor) {
             return Ok(decision.approvals);
         }
-        Err(self.refusal(decision))
+        Err(self.refusal(decision, path))
     }
 
-    fn refusal(&self, decision: Decision) -> Refusal {
+    fn refusal(&self, decision: Decision, path: Option<&str>) -> Refusal {
         let refusal = if decision.lacks_factor {
             let Self { client, verb, .. } = self;
             let message =
                 format!("to {verb}, client `{client}` signs the request with a second credential of its own as well");
             Refusal::new(ErrorCode::SecondFactorNeeded, message)
         } else {
-            Refusal::new(ErrorCode::PermissionDenied, self.words(&decision.policies))
+            Refusal::new(ErrorCode::PermissionDenied, self.words(&decision.policies, path))
         };
         if decision.policies.is_empty() {
             return refusal;
@@ -262,19 +291,22 @@ impl Case {
         refusal.with("policies", Detail::List(decision.policies.into_iter().collect()))
     }
 
-    fn words(&self, policies: &BTreeSet<String>) -> String {
+    fn words(&self, policies: &BTreeSet<String>, path: Option<&str>) -> String {
         let Self { client, verb, key, .. } = self;
+        // The name of a secret's key would tell a stranger that the secret exists.
+        let key = key.as_ref().filter(|_| !verb.ends_with("secret"));
+        let verb = path.map_or_else(|| verb.clone(), |path| format!("{verb} `{}`", path.escape_debug()));
         let own: Vec<String> =
             policies.iter().filter(|name| !name.starts_with(BUILT_IN)).map(|name| format!("`{name}`")).collect();
         if !own.is_empty() {
-            let on = key.as_ref().map(|name| format!(" with key `{name}`")).unwrap_or_default();
+            let on = key.map(|name| format!(" with key `{name}`")).unwrap_or_default();
             return format!("client `{client}` may not {verb}{on}: policy {} forbids it", own.join(", "));
         }
-        let roles = match self.dialect.roles_for(verb).as_slice() {
+        let roles = match self.dialect.roles_for(&self.verb).as_slice() {
             [] => "`admin`".to_owned(),
             roles => roles.iter().map(|role| format!("`{role}`")).collect::<Vec<_>>().join(" or "),
         };
-        let on = key.as_ref().map(|name| format!(" on key `{name}`")).unwrap_or_default();
+        let on = key.map(|name| format!(" on key `{name}`")).unwrap_or_default();
         format!("client `{client}` may not {verb}: it has no role {roles}{on}, and no policy permits it")
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Mutex;
 
-use super::{Caller, Context};
+use super::{Caller, Context, UseRequest};
 use crate::audit::Statement;
 use crate::error::{ErrorCode, Refusal};
 use crate::id::{KeyId, SigningSession};
@@ -30,11 +30,11 @@ impl Limits {
     /// Checks that the limits leave room for a call.
     pub(super) fn check(
         &self,
-        context: &Context<'_>,
+        context: &Context<'_, impl UseRequest>,
         session: SigningSession,
         is_repeat: impl FnOnce() -> bool,
     ) -> Result<(), Refusal> {
-        let body = context.caller.request.body();
+        let body = context.caller.request.verified().body();
         if let Some((key, rate)) = rate(context, is_repeat)? {
             lock(&self.meter).admits((body.client, key), body.messages.len(), rate, context.host.now_ms())?;
         }
@@ -47,11 +47,11 @@ impl Limits {
     /// Checks the limits and counts the call against them.
     pub(super) fn count(
         &self,
-        context: &Context<'_>,
+        context: &Context<'_, impl UseRequest>,
         session: SigningSession,
         is_repeat: impl FnOnce() -> bool,
     ) -> Result<(), Refusal> {
-        let body = context.caller.request.body();
+        let body = context.caller.request.verified().body();
         if let Some((used, given)) = serials(context, session)? {
             lock(&self.meter).spend(&used, given.as_ref(), self.since, context.host.now_ms())?;
         }
@@ -64,9 +64,12 @@ impl Limits {
 
 /// The bucket and rate that apply. Replaying a request cannot drain its sender's bucket: a client's request counts only once, and a
 /// member's is accepted only from that member.
-fn rate(context: &Context<'_>, is_repeat: impl FnOnce() -> bool) -> Result<Option<(KeyId, u32)>, Refusal> {
+fn rate(
+    context: &Context<'_, impl UseRequest>,
+    is_repeat: impl FnOnce() -> bool,
+) -> Result<Option<(KeyId, u32)>, Refusal> {
     let Context { host, caller: Caller { coordinator, request }, permit } = context;
-    let body = request.body();
+    let body = request.verified().body();
     if body.purpose != Purpose::Checkpoint {
         return Ok(permit.limits().rate.filter(|_| !is_repeat()).map(|rate| (permit.key(), rate)));
     }
@@ -78,12 +81,15 @@ fn rate(context: &Context<'_>, is_repeat: impl FnOnce() -> bool) -> Result<Optio
 }
 
 /// For a key with a usage limit: the serials that the call claims, and the block that its coordinator was granted.
-fn serials(context: &Context<'_>, session: SigningSession) -> Result<Option<(Numbered, Option<Serials>)>, Refusal> {
+fn serials(
+    context: &Context<'_, impl UseRequest>,
+    session: SigningSession,
+) -> Result<Option<(Numbered, Option<Serials>)>, Refusal> {
     let Context { host, caller, permit } = context;
     let Some(most) = permit.limits().uses else { return Ok(None) };
     let (key, version, epoch, coordinator) = (permit.key(), permit.version(), permit.epoch(), caller.coordinator);
     let given = serials_of(&host.tables(), &key, version, coordinator).map_err(|e| host.fail(&e))?;
-    let (request, body) = (caller.request.digest(), caller.request.body());
+    let (request, body) = (caller.request.verified().digest(), caller.request.verified().body());
     let (first, count, expires_ms) = (session.serial(), body.messages.len(), body.expires_ms);
     let used = Numbered { key, version, epoch, coordinator, first, count, request, expires_ms };
     Ok(Some((used, given.map(|given| given.below(most)))))

@@ -17,13 +17,14 @@ mod replay;
 use std::sync::{Arc, Mutex};
 
 use self::limits::Limits;
-pub use self::parties::{Caller, Context, Host, Scheme, Validated};
+pub use self::parties::{Body, Caller, Context, Host, Scheme, UseRequest, Validated};
 use self::permissions::Permissions;
 pub use self::permissions::{Revisions, Touched};
 pub use self::replay::ReplayWindow;
 use self::replay::Use;
 use crate::contribute::{Clocks, Permit, Standing};
 use crate::error::{ErrorCode, Refusal};
+use crate::evaluate;
 use crate::id::{NodeId, SigningSession};
 use crate::memo::lock;
 use crate::request::{SignedRequest, VerifiedRequest};
@@ -67,6 +68,15 @@ impl Gate {
         self.permissions.standing(host, request)
     }
 
+    /// The same for a request to evaluate.
+    pub(crate) fn evaluation_standing(
+        &self,
+        host: &dyn Host,
+        request: &evaluate::Request,
+    ) -> Result<Arc<evaluate::Standing>, Refusal> {
+        self.permissions.evaluation(host, request)
+    }
+
     /// The node's clock and state time.
     ///
     /// # Errors
@@ -76,24 +86,27 @@ impl Gate {
     }
 
     /// Authorises a request by this node's own state, provided that a lease shows it to be current.
-    fn permit(&self, host: &dyn Host, request: &VerifiedRequest) -> Result<Permit, Refusal> {
+    fn permit(&self, host: &dyn Host, request: &impl UseRequest) -> Result<Permit, Refusal> {
         // Taken first, so that the state read below is at least as new as the evidence.
         let evidence = host.evidence();
-        let standing = self.standing(host, request)?;
+        let standing = request.standing(self, host)?;
         let clocks = self.clocks(host)?;
-        host.veto(request.body())?;
-        let staleness_ms = standing.staleness_ms();
-        standing.may_contribute(self.me, clocks, request, || {
+        host.veto(request.use_body())?;
+        request.permit(&standing, (self.me, clocks), |staleness_ms| {
             let fresh = evidence.and_then(|evidence| evidence.fresh(host.boot_ms(), staleness_ms));
             fresh.ok_or_else(|| host.not_fresh(staleness_ms))
         })
     }
 
     /// The checks that open every round.
-    fn admit<'a>(&self, host: &'a dyn Host, caller: &'a Caller) -> Result<(Context<'a>, Use), Refusal> {
-        let used = Use::of(&caller.request);
+    fn admit<'a, R: UseRequest>(
+        &self,
+        host: &'a dyn Host,
+        caller: &'a Caller<R>,
+    ) -> Result<(Context<'a, R>, Use), Refusal> {
+        let used = Use::of(caller.request.verified());
         lock(&self.replays).check(used)?;
-        Ok((Context { host, caller, permit: self.permit(host, &caller.request)? }, used))
+        Ok((Context { host, caller, permit: self.permit(host, &*caller.request)? }, used))
     }
 
     /// Runs a round that precedes the contribution, such as committing to nonces. Limits are checked, but nothing is counted.
@@ -122,7 +135,7 @@ impl Gate {
         &self,
         host: &dyn Host,
         scheme: &S,
-        caller: &Caller,
+        caller: &Caller<S::Request>,
         input: &S::Input,
     ) -> Result<Begun<S>, Refusal> {
         let refuse = |refusal| match S::carried_request(input) {
@@ -144,9 +157,14 @@ impl Gate {
     }
 
     /// Appends the usage record and claims the request id under one lock: of two racing requests with one id, only one is granted.
-    fn record(&self, context: &Context<'_>, request: &SignedRequest, used: Use) -> Result<(), Refusal> {
+    fn record(
+        &self,
+        context: &Context<'_, impl UseRequest>,
+        request: &SignedRequest,
+        used: Use,
+    ) -> Result<(), Refusal> {
         let Context { host, caller, permit } = context;
-        let (clocks, body) = (self.clocks(*host)?, caller.request.body());
+        let (clocks, body) = (self.clocks(*host)?, caller.request.verified().body());
         // The replay window relies on the time of a grant, and the clock may have jumped since the permit.
         clocks.check_behind()?;
         let now_ms = clocks.now_ms;
@@ -154,7 +172,7 @@ impl Gate {
         let decision = Decision { now_ms, request, coordinator: caller.coordinator, refused: None, used: key };
         let mut replays = lock(&self.replays);
         replays.check(used)?;
-        host.append(body, &decision)?;
+        host.append(caller.request.use_body(), &decision)?;
         replays.grant(used, body.expires_ms, clocks);
         Ok(())
     }
@@ -166,20 +184,29 @@ impl Gate {
 /// `storage_failed`.
 pub fn log_refusal(
     host: &dyn Host,
-    caller: &Caller,
+    caller: &Caller<impl UseRequest>,
     request: &SignedRequest,
     refusal: &Refusal,
 ) -> Result<(), Refusal> {
-    let client = || records::client_of(&host.tables(), &caller.request.body().client).map_err(|e| host.fail(&e));
+    let client =
+        || records::client_of(&host.tables(), &caller.request.verified().body().client).map_err(|e| host.fail(&e));
     if refusal.code == ErrorCode::RequestExpired || client()?.is_none() {
         return Ok(());
     }
     append_refusal(host, caller, request, refusal)
 }
 
-fn append_refusal(host: &dyn Host, caller: &Caller, request: &SignedRequest, refusal: &Refusal) -> Result<(), Refusal> {
+fn append_refusal(
+    host: &dyn Host,
+    caller: &Caller<impl UseRequest>,
+    request: &SignedRequest,
+    refusal: &Refusal,
+) -> Result<(), Refusal> {
     let (now_ms, coordinator) = (host.now_ms(), caller.coordinator);
-    host.append(caller.request.body(), &Decision { now_ms, request, coordinator, refused: Some(refusal), used: None })
+    host.append(
+        caller.request.use_body(),
+        &Decision { now_ms, request, coordinator, refused: Some(refusal), used: None },
+    )
 }
 
 /// A usage record that is appended but may not be durable yet.
@@ -196,7 +223,7 @@ impl Unsynced {
 
 /// A use that passed every check once.
 struct Grant<S: Scheme> {
-    caller: Caller,
+    caller: Caller<S::Request>,
     permit: Permit,
     job: S::Job,
     ticket: Ticket,
@@ -238,7 +265,7 @@ impl<S: Scheme> Withheld<S> {
         if !ticket.matches(receipt) {
             return Err(Refusal::new(ErrorCode::Internal, "the sync receipt belongs to another usage record"));
         }
-        if let Err(refusal) = gate.permit(host, &caller.request).and_then(|now| now.covers(&permit)) {
+        if let Err(refusal) = gate.permit(host, &*caller.request).and_then(|now| now.covers(&permit)) {
             return append_refusal(host, &caller, S::subject(&job).0, &refusal).and(Err(refusal));
         }
         // Not earlier: a retry must not obtain what was withheld or refused.

@@ -1,17 +1,19 @@
-//! The two interfaces of the release path: [`Host`] towards the driver, and [`Scheme`] towards the cryptography.
+//! The interfaces of the release path: [`Host`] towards the driver, [`UseRequest`] towards authorisation, and [`Scheme`] towards the
+//! cryptography.
 
 use std::sync::Arc;
 
 use zeroize::Zeroizing;
 
+use super::Gate;
 use crate::blame::Blame;
 use crate::certificate::CertificateCore;
-use crate::contribute::Permit;
+use crate::contribute::{Clocks, Permit, Standing};
 use crate::error::Refusal;
-use crate::fresh::Evidence;
+use crate::fresh::{Evidence, Fresh};
 use crate::id::{NodeId, SigningSession};
 use crate::identity::{Identity, PublicKey};
-use crate::request::{RequestBody, SignedRequest, VerifiedRequest};
+use crate::request::{Action, AsCommand, Command, RequestBody, SignedRequest, VerifiedRequest};
 use crate::table::{StoreFault, Tables};
 use crate::usage::Decision;
 
@@ -31,7 +33,7 @@ pub trait Host {
     ///
     /// # Errors
     /// The objection: for example, a revocation is on its way to the log.
-    fn veto(&self, body: &RequestBody) -> Result<(), Refusal>;
+    fn veto(&self, body: Body<'_>) -> Result<(), Refusal>;
     /// This node's identity.
     fn identity(&self) -> &Identity;
     /// The identity key of a member.
@@ -45,29 +47,89 @@ pub trait Host {
     ///
     /// # Errors
     /// `storage_failed` if there is no room for a grant.
-    fn append(&self, body: &RequestBody, decision: &Decision<'_>) -> Result<(), Refusal>;
+    fn append(&self, body: Body<'_>, decision: &Decision<'_>) -> Result<(), Refusal>;
     /// Reports a coordinator that attempted nonce reuse, and the verified blames that its messages yielded.
     fn alarm(&self, coordinator: NodeId, refusal: &Refusal, core: &CertificateCore, blames: Vec<Blame>);
     /// Stops the node because its store is unreadable. Returns the refusal for the caller.
     fn fail(&self, fault: &StoreFault) -> Refusal;
 }
 
+/// The body of a request that uses a key.
+#[derive(Debug, Clone, Copy)]
+pub enum Body<'a> {
+    /// For signatures.
+    Sign(&'a RequestBody),
+    /// For an evaluation.
+    Evaluate(&'a RequestBody<Command>),
+}
+
+/// A verified request to use a key, and how a holder decides on it.
+pub trait UseRequest: Clone {
+    /// What its body holds.
+    type Action: AsCommand;
+    /// What the tables say about its client and key.
+    type Standing;
+
+    /// The request.
+    fn verified(&self) -> &VerifiedRequest<Self::Action>;
+    /// Its body.
+    fn use_body(&self) -> Body<'_>;
+    /// Looks up its standing, through the gate's cache.
+    ///
+    /// # Errors
+    /// The refusal, if no circumstances could permit it.
+    fn standing(&self, gate: &Gate, host: &dyn Host) -> Result<Arc<Self::Standing>, Refusal>;
+    /// Decides whether a node's share may be used now. `fresh` is asked last, with the key's staleness bound.
+    ///
+    /// # Errors
+    /// The refusal, naming the first rule that is broken.
+    fn permit(
+        &self,
+        standing: &Self::Standing,
+        at: (NodeId, Clocks),
+        fresh: impl FnOnce(u64) -> Result<Fresh, Refusal>,
+    ) -> Result<Permit, Refusal>;
+}
+
+impl UseRequest for VerifiedRequest {
+    type Action = Action;
+    type Standing = Standing;
+
+    fn verified(&self) -> &Self {
+        self
+    }
+    fn use_body(&self) -> Body<'_> {
+        Body::Sign(self.body())
+    }
+    fn standing(&self, gate: &Gate, host: &dyn Host) -> Result<Arc<Standing>, Refusal> {
+        gate.standing(host, self)
+    }
+    fn permit(
+        &self,
+        standing: &Standing,
+        (node, clocks): (NodeId, Clocks),
+        fresh: impl FnOnce(u64) -> Result<Fresh, Refusal>,
+    ) -> Result<Permit, Refusal> {
+        standing.may_contribute(node, clocks, self, || fresh(standing.staleness_ms()))
+    }
+}
+
 /// Who asks for a contribution, and on whose behalf.
 #[derive(Debug, Clone)]
-pub struct Caller {
+pub struct Caller<R = VerifiedRequest> {
     /// The peer that asks, as authenticated by the channel.
     pub coordinator: NodeId,
     /// The client's request.
-    pub request: Arc<VerifiedRequest>,
+    pub request: Arc<R>,
 }
 
-/// An authorised call, as a scheme sees it. Only the [`Gate`](super::Gate) creates one.
+/// An authorised call, as a scheme sees it. Only the [`Gate`] creates one.
 #[non_exhaustive]
-pub struct Context<'a> {
+pub struct Context<'a, R = VerifiedRequest> {
     /// The node.
     pub host: &'a dyn Host,
     /// Who asks.
-    pub caller: &'a Caller,
+    pub caller: &'a Caller<R>,
     /// The key version and epoch that may be used.
     pub permit: Permit,
 }
@@ -82,6 +144,8 @@ pub enum Validated<S: Scheme> {
 
 /// A threshold operation, from the holder's side. The gate calls `validate`, `take_nonces`, `compute` and `remember` in that order.
 pub trait Scheme: Sized {
+    /// What the client asks for.
+    type Request: UseRequest;
     /// What the coordinator sends.
     type Input;
     /// A validated input.
@@ -99,12 +163,12 @@ pub trait Scheme: Sized {
     ///
     /// # Errors
     /// Why the input is refused.
-    fn validate(&self, context: &Context<'_>, input: &Self::Input) -> Result<Validated<Self>, Refusal>;
+    fn validate(&self, context: &Context<'_, Self::Request>, input: &Self::Input) -> Result<Validated<Self>, Refusal>;
     /// Removes the job's nonces from the pool for good, whatever happens next.
     ///
     /// # Errors
     /// They have been used or have expired.
-    fn take_nonces(&self, context: &Context<'_>, job: &Self::Job) -> Result<Self::Nonces, Refusal>;
+    fn take_nonces(&self, context: &Context<'_, Self::Request>, job: &Self::Job) -> Result<Self::Nonces, Refusal>;
     /// Computes the contribution.
     ///
     /// # Errors
@@ -112,10 +176,10 @@ pub trait Scheme: Sized {
     fn compute(
         &self,
         host: &dyn Host,
-        caller: &Caller,
+        caller: &Caller<Self::Request>,
         job: &Self::Job,
         nonces: Self::Nonces,
     ) -> Result<Self::Reply, Refusal>;
     /// Keeps a released reply for retries. A deterministic scheme can recompute it instead.
-    fn remember(&self, _caller: &Caller, _reply: &Self::Reply) {}
+    fn remember(&self, _caller: &Caller<Self::Request>, _reply: &Self::Reply) {}
 }

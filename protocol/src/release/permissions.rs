@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use super::Host;
+use super::{Host, UseRequest as _};
 use crate::contribute::Standing;
 use crate::error::Refusal;
+use crate::evaluate;
 use crate::id::{KeyId, KeyVersion};
 use crate::memo::lock;
 use crate::outcome::Outcome;
-use crate::request::{VerifiedRequest, VersionSelector};
+use crate::request::{AsCommand, RequestBody, VerifiedRequest, VersionSelector};
 use crate::schema::replicated as schema;
 use crate::state::records;
 use crate::table::OrderedWrites;
@@ -29,32 +30,65 @@ const ANY: usize = KEYS + 1;
 type Subject = ([u8; 32], Option<KeyId>, Option<KeyVersion>, &'static str);
 
 /// Lookups in the tables, each with the revision at which it was made.
-pub(super) struct Permissions {
-    revisions: Arc<Revisions>,
-    standings: Mutex<BTreeMap<Subject, (u64, Arc<Standing>)>>,
-    state_time: Mutex<Option<(u64, u64)>>,
-}
+struct Cache<S>(Mutex<BTreeMap<Subject, (u64, Arc<S>)>>);
 
-impl Permissions {
-    pub(super) fn new(revisions: Arc<Revisions>) -> Self {
-        Self { revisions, standings: Mutex::default(), state_time: Mutex::default() }
-    }
-
-    pub(super) fn standing(&self, host: &dyn Host, request: &VerifiedRequest) -> Result<Arc<Standing>, Refusal> {
-        let body = request.body();
+impl<S> Cache<S> {
+    fn get_or_look_up(
+        &self,
+        body: &RequestBody<impl AsCommand>,
+        revisions: &Revisions,
+        look_up: impl FnOnce() -> Result<S, Refusal>,
+    ) -> Result<Arc<S>, Refusal> {
         let version = if let VersionSelector::Number(number) = body.version { Some(number) } else { None };
-        let subject = (*body.client.as_bytes(), body.key, version, body.action.name());
-        let revision = self.revisions.of(body.key);
-        if let Some((_, known)) = lock(&self.standings).get(&subject).filter(|(at, _)| *at == revision) {
+        let subject = (*body.client.as_bytes(), body.key, version, body.properties().name);
+        let revision = revisions.of(body.key);
+        if let Some((_, known)) = lock(&self.0).get(&subject).filter(|(at, _)| *at == revision) {
             return Ok(Arc::clone(known));
         }
-        let standing = Arc::new(Standing::of(&host.tables(), request).map_err(|e| host.fail(&e))??);
-        let mut standings = lock(&self.standings);
+        let standing = Arc::new(look_up()?);
+        let mut standings = lock(&self.0);
         if standings.len() >= CAPACITY {
             standings.clear();
         }
         standings.insert(subject, (revision, Arc::clone(&standing)));
         Ok(standing)
+    }
+}
+
+pub(super) struct Permissions {
+    revisions: Arc<Revisions>,
+    signing: Cache<Standing>,
+    evaluation: Cache<evaluate::Standing>,
+    state_time: Mutex<Option<(u64, u64)>>,
+}
+
+impl Permissions {
+    pub(super) fn new(revisions: Arc<Revisions>) -> Self {
+        Self {
+            revisions,
+            signing: Cache(Mutex::default()),
+            evaluation: Cache(Mutex::default()),
+            state_time: Mutex::default(),
+        }
+    }
+
+    pub(super) fn standing(&self, host: &dyn Host, request: &VerifiedRequest) -> Result<Arc<Standing>, Refusal> {
+        let look_up = || Standing::of(&host.tables(), request).map_err(|e| host.fail(&e))?;
+        self.signing.get_or_look_up(request.body(), &self.revisions, look_up)
+    }
+
+    /// Nothing about a secret is cached: its grace period and its shares end without an entry.
+    pub(super) fn evaluation(
+        &self,
+        host: &dyn Host,
+        request: &evaluate::Request,
+    ) -> Result<Arc<evaluate::Standing>, Refusal> {
+        let look_up =
+            || request.look_up(&host.tables(), self.state_ms(host)?.max(host.now_ms())).map_err(|e| host.fail(&e))?;
+        match request.operation().secret() {
+            Some(_) => look_up().map(Arc::new),
+            None => self.evaluation.get_or_look_up(request.verified().body(), &self.revisions, look_up),
+        }
     }
 
     /// State time, read once for each write to the tables.
@@ -137,8 +171,15 @@ impl Touched {
         if matches!(outcome, Outcome::Upgraded { .. }) {
             return Self::all();
         }
-        let of_key = [schema::KEYS, schema::VERSIONS, schema::CONSENTS];
-        let of_rights = [schema::CLIENTS, schema::CLIENT_NAMES, schema::MEMBERS, schema::GROUPS, schema::POLICIES];
+        let of_key = [schema::KEYS, schema::VERSIONS, schema::CONSENTS, schema::KEY_CONTROLS];
+        let of_rights = [
+            schema::CLIENTS,
+            schema::CLIENT_NAMES,
+            schema::MEMBERS,
+            schema::GROUPS,
+            schema::POLICIES,
+            schema::DATA_GRANTS,
+        ];
         let is_one = |row: &[u8], prefixes: &[&[u8]]| prefixes.iter().any(|prefix| row.starts_with(prefix));
         let changed = |row: &Vec<u8>| match row.get(1) {
             Some(first) if is_one(row, &of_key) => Some(usize::from(*first)),

@@ -8,7 +8,7 @@ use crate::error::{ErrorCode, Refusal};
 use crate::id::Digest;
 use crate::identity::tagged_hash;
 use crate::limits::{REQUEST_LIFETIME_MS, SEEN_REQUESTS, STATE_BEHIND_MS};
-use crate::request::{RequestBody, VerifiedRequest};
+use crate::request::{AsCommand, RequestBody, VerifiedRequest};
 use crate::table::StoreFault;
 use crate::usage::UsageRecord;
 use crate::wire::encode;
@@ -24,11 +24,11 @@ pub(super) struct Use {
 }
 
 impl Use {
-    pub(super) fn of(request: &VerifiedRequest) -> Self {
+    pub(super) fn of<A: AsCommand>(request: &VerifiedRequest<A>) -> Self {
         Self::new(request.body(), request.digest())
     }
 
-    fn new(body: &RequestBody, digest: Digest) -> Self {
+    fn new<A>(body: &RequestBody<A>, digest: Digest) -> Self {
         let hash = tagged_hash("symbolon/seen-name/v1", &encode(&(body.client, body.request_id)));
         let parts = [hash.as_bytes().first_chunk(), hash.as_bytes().last_chunk()];
         Self { name: parts.map(|part| part.copied().map_or(0, u64::from_be_bytes)), body: digest }
@@ -56,7 +56,7 @@ impl ReplayWindow {
         let (mut window, mut state_ms, mut refusals) = (Self::default(), None, 0);
         for record in newest_first {
             let record = record?;
-            let Some(body) = record.refused.is_none().then(|| record.body()).flatten() else {
+            let Some(body) = record.refused.is_none().then(|| record.command()).flatten() else {
                 refusals += 1;
                 if refusals > SEEN_REQUESTS {
                     break;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Action, AsCommand, Grant, Planned, Purpose, RequestBody, VersionSelector};
+use super::{Action, AsCommand, Command, Grant, Planned, Purpose, RequestBody, VersionSelector};
 use crate::audit::Statement;
 use crate::error::{ErrorCode, Refusal};
 use crate::genesis::valid_address;
@@ -29,8 +29,16 @@ pub(super) fn check_body(body: &RequestBody<impl AsCommand>) -> Result<(), Refus
     } else {
         check_context(&body.context)?;
     }
-    if is_sign == body.messages.is_empty() {
-        return invalid("a request for signatures names at least one message, every other request none");
+    let command = body.action.as_command();
+    let evaluates = matches!(*command, Command::Evaluate(_));
+    if (is_sign || evaluates) == body.messages.is_empty() {
+        return invalid("a request that uses a key names at least one message, every other request none");
+    }
+    if body.purpose == Purpose::Checkpoint && !matches!(*command, Command::Action(_)) {
+        return invalid(&format!("`{}` does not apply to the log key", command.name()));
+    }
+    if evaluates && body.version == VersionSelector::All {
+        return invalid(&format!("`{}` takes one version of the key", command.name()));
     }
     if body.messages.len() > limits::MESSAGES_PER_REQUEST {
         let message = format!("a request has at most {} messages", limits::MESSAGES_PER_REQUEST);
@@ -39,7 +47,6 @@ pub(super) fn check_body(body: &RequestBody<impl AsCommand>) -> Result<(), Refus
     if is_sign && body.version != VersionSelector::Active {
         return Err(Refusal::new(ErrorCode::Unsupported, "only the active version signs; leave the version out"));
     }
-    let command = body.action.as_command();
     if command.names_key() != body.key.is_some() {
         let verb = if command.names_key() { "needs" } else { "takes no" };
         return invalid(&format!("`{}` {verb} key id", command.name()));
@@ -165,7 +172,7 @@ fn check_absent(absent: &[NodeId]) -> Result<(), Refusal> {
     Err(Refusal::new(ErrorCode::InvalidArgument, "absent nodes are named once each, ascending"))
 }
 
-fn check_page(limit: u32, after: &str) -> Result<(), Refusal> {
+pub(super) fn check_page(limit: u32, after: &str) -> Result<(), Refusal> {
     if (1..=limits::PAGE_ITEMS).contains(&limit) && after.len() <= limits::NAME_BYTES {
         return Ok(());
     }

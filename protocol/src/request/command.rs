@@ -3,10 +3,13 @@
 use std::borrow::Cow;
 
 use super::properties::{About, Effect, Properties};
-use super::{Action, BackupCommand, Path, RestoreCommand};
+use super::{
+    Action, BackupCommand, EvaluateCommand, GrantCommand, KeyCommand, Path, RestoreCommand, SecretCommand, SecretPath,
+};
 use crate::error::Refusal;
 use crate::events::Kind;
 use crate::id::Digest;
+use crate::purpose::KeyPurpose;
 use crate::wire::{Reader, Wire, WireError, Writer};
 
 /// What is asked, grouped by area. An [`Action`] has the same encoding here as on its own.
@@ -23,6 +26,14 @@ pub enum Command {
     Backup(BackupCommand),
     /// A restore into this cluster.
     Restore(RestoreCommand),
+    /// Keys that protect data.
+    Key(KeyCommand),
+    /// Encryption, decryption, derivation and MACs.
+    Evaluate(EvaluateCommand),
+    /// Secrets.
+    Secret(SecretCommand),
+    /// Roles for all of these.
+    Grant(GrantCommand),
 }
 
 /// The operations of one area.
@@ -75,6 +86,10 @@ areas! {
     121 => Time,
     120 => Backup,
     124 => Restore,
+    125 => Key,
+    126 => Evaluate,
+    127 => Secret,
+    128 => Grant,
 }
 
 impl Command {
@@ -120,6 +135,30 @@ impl Command {
         self.properties().effect == Effect::Withdraws
     }
 
+    /// Whether it asks for approval of a use of a key.
+    #[must_use]
+    pub fn plans_use(&self) -> bool {
+        self.properties().effect == Effect::PlansUse
+    }
+
+    /// The secret that it is about.
+    #[must_use]
+    pub fn secret(&self) -> Option<&SecretPath> {
+        match self {
+            Self::Secret(command) => command.path(),
+            Self::Evaluate(command) => command.operation().secret().map(|secret| &secret.path),
+            _ => None,
+        }
+    }
+
+    /// What policies see as `context.path`: that of a secret or of a derived key.
+    pub(crate) fn policy_path(&self) -> Option<&str> {
+        match self {
+            Self::Evaluate(command) => command.operation().path(),
+            _ => self.secret().map(SecretPath::as_str),
+        }
+    }
+
     /// The proposal that it approves, rejects or withdraws.
     #[must_use]
     pub fn proposal(&self) -> Option<Digest> {
@@ -127,23 +166,25 @@ impl Command {
     }
 }
 
-impl From<Action> for Command {
-    fn from(action: Action) -> Self {
-        Self::Action(action)
-    }
+macro_rules! from_areas {
+    ($($area:ident($type:ty)),*) => {$(
+        impl From<$type> for Command {
+            fn from(command: $type) -> Self {
+                Self::$area(command)
+            }
+        }
+    )*};
 }
 
-impl From<BackupCommand> for Command {
-    fn from(command: BackupCommand) -> Self {
-        Self::Backup(command)
-    }
-}
-
-impl From<RestoreCommand> for Command {
-    fn from(command: RestoreCommand) -> Self {
-        Self::Restore(command)
-    }
-}
+from_areas!(
+    Action(Action),
+    Backup(BackupCommand),
+    Restore(RestoreCommand),
+    Key(KeyCommand),
+    Evaluate(EvaluateCommand),
+    Secret(SecretCommand),
+    Grant(GrantCommand)
+);
 
 mod sealed {
     /// Keeps [`super::AsCommand`] from being implemented elsewhere.
@@ -158,6 +199,10 @@ pub trait AsCommand: Wire + Clone + sealed::Sealed {
     fn as_command(&self) -> Cow<'_, Command>;
     /// The action that it is, if it is one.
     fn as_action(&self) -> Option<&Action>;
+    /// The purpose of the key that it creates, if it creates one.
+    fn new_purpose(&self) -> KeyPurpose {
+        KeyPurpose::Sign
+    }
 }
 
 impl AsCommand for Action {
@@ -175,8 +220,11 @@ impl AsCommand for Command {
     }
     fn as_action(&self) -> Option<&Action> {
         match self {
-            Self::Action(action) => Some(action),
+            Self::Action(action) | Self::Key(KeyCommand::Create { action, .. }) => Some(action),
             _ => None,
         }
+    }
+    fn new_purpose(&self) -> KeyPurpose {
+        if let Self::Key(KeyCommand::Create { purpose, .. }) = self { *purpose } else { KeyPurpose::Sign }
     }
 }

@@ -1,7 +1,8 @@
 //! The one door for requests: encoding, limits, cluster, what this version supports, signatures.
 
 use super::{
-    Action, AsCommand, Command, RequestBody, RequestSignature, SignatureRole, SignedRequest, VerifiedRequest, check,
+    AsCommand, Command, RequestBody, RequestSignature, SecretCommand, SignatureRole, SignedRequest, VerifiedRequest,
+    check,
 };
 use crate::error::{ErrorCode, Refusal};
 use crate::id::ClusterId;
@@ -56,18 +57,38 @@ impl SignedRequest {
     /// What [`SignedRequest::verify`] says of each, in their order, for less. Not for `apply` or blame.
     #[must_use]
     pub fn verify_batch(requests: &[Self], cluster: &ClusterId) -> Vec<Result<VerifiedRequest, Refusal>> {
+        Self::verify_all(requests, cluster)
+    }
+
+    /// Like [`SignedRequest::verify_batch`], for any command.
+    #[must_use]
+    pub fn verify_all<A: AsCommand>(
+        requests: &[Self],
+        cluster: &ClusterId,
+    ) -> Vec<Result<VerifiedRequest<A>, Refusal>> {
         let read: Vec<_> = requests.iter().map(|request| request.read(cluster)).collect();
-        let signed = |read: &Read<'_, Action>| preimage(Domain::Request, cluster, &read.request.body.0);
+        let signed = |read: &Read<'_, A>| preimage(Domain::Request, cluster, &read.request.body.0);
         let batch = read.iter().flatten().map(|read| (&read.body.client, signed(read), read.signature));
         let mut verdicts = verify_batch(batch).into_iter();
         read.into_iter().map(|read| read.and_then(|read| read.finish(verdicts.next() == Some(true)))).collect()
     }
 
-    fn read<A: AsCommand>(&self, cluster: &ClusterId) -> Result<Read<'_, A>, Refusal> {
-        if self.body.0.len() > limits::REQUEST_BODY_BYTES {
-            let message = format!("a request body has at most {} bytes", limits::REQUEST_BODY_BYTES);
-            return Err(Refusal::new(ErrorCode::TooLarge, message));
+    /// Checks the size of the body. Only one that stores a secret may exceed the usual limit, up to `secret_bytes`.
+    ///
+    /// # Errors
+    /// `too_large`.
+    pub fn check_size(&self, secret_bytes: usize) -> Result<(), Refusal> {
+        let size = self.body.0.len();
+        let is_secret = |body: RequestBody<Command>| matches!(body.action, Command::Secret(SecretCommand::Put { .. }));
+        if size <= limits::REQUEST_BODY_BYTES || (size <= secret_bytes && self.unverified_body().is_ok_and(is_secret)) {
+            return Ok(());
         }
+        let message = format!("a request body has at most {} bytes", limits::REQUEST_BODY_BYTES);
+        Err(Refusal::new(ErrorCode::TooLarge, message))
+    }
+
+    fn read<A: AsCommand>(&self, cluster: &ClusterId) -> Result<Read<'_, A>, Refusal> {
+        self.check_size(limits::SECRET_REQUEST_BYTES)?;
         let body: RequestBody<A> = decode(&self.body.0)?;
         if body.cluster != *cluster {
             let message = format!("the request is for cluster {}, this is {cluster}", body.cluster);
@@ -109,6 +130,6 @@ impl<A: AsCommand> Read<'_, A> {
             factor.check_factor(&body.cluster, &request.body.0, &digest)?;
         }
         check::check_body(&body)?;
-        Ok(VerifiedRequest { body, digest, factor })
+        Ok(VerifiedRequest::new(body, digest, factor))
     }
 }

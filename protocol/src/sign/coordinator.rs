@@ -18,6 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use self::answers::Misdeed;
+pub(crate) use self::failure::Shortfall;
 pub use self::plan::{Answer, Effect, Input, Patience, Plan};
 use super::batch::{self, DecodedPairs, DecodedShares};
 use super::holder::OwnPairs;

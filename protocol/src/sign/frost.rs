@@ -1,6 +1,5 @@
 //! FROST as a [`Scheme`] of the release path: a holder's nonce pool and decoded keys.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use rand_core::{CryptoRng, RngCore};
@@ -8,12 +7,13 @@ use rand_core::{CryptoRng, RngCore};
 use super::arithmetic::Backend;
 use super::coordinator::Answer;
 use super::holder::{self, Holder, Lookup, Met, SignRefusal, Taken};
+use super::keyring::Keyring;
+pub use super::keyring::LoadedKey;
 use super::lot::{Drawn, Lot, Making};
-use super::{CheckedSigners, Commitments, HolderShare, KeyGroup, Round1, Shares, Signers};
+use super::{CheckedSigners, Commitments, HolderShare, Round1, Shares, Signers};
 use crate::certificate::CertificateCore;
 use crate::error::{ErrorCode, Refusal};
 use crate::id::{BootId, Epoch, KeyId, KeyVersion, NodeId, SigningSession};
-use crate::identity::PublicKey;
 use crate::memo::lock;
 use crate::release::{Caller, Context, Gate, Host, Scheme, Validated};
 use crate::request::{SignedRequest, VerifiedRequest};
@@ -21,35 +21,7 @@ use crate::schema::replicated as schema;
 use crate::state::records::{KeyRecord, VersionRecord};
 use crate::table::read;
 
-/// How many keys are kept decoded, at about 4 KiB each.
-const LOADED: usize = 16_384;
-
-/// One epoch of a key version, decoded for signing.
-#[non_exhaustive]
-pub struct LoadedKey {
-    /// The public side.
-    pub group: Arc<KeyGroup>,
-    /// Identity keys of the roster.
-    pub members: Arc<BTreeMap<NodeId, PublicKey>>,
-    /// This node's share, or why it has none. It can coordinate either way.
-    pub share: Result<HolderShare, Refusal>,
-}
-
 impl LoadedKey {
-    /// The certificate core.
-    #[must_use]
-    pub fn core(&self) -> &CertificateCore {
-        self.group.core()
-    }
-
-    /// This node's share.
-    ///
-    /// # Errors
-    /// `epoch_changed` if it is no holder, `storage_failed` if the share is lost.
-    pub fn share(&self) -> Result<&HolderShare, Refusal> {
-        self.share.as_ref().map_err(Clone::clone)
-    }
-
     fn context<'a>(&'a self, context: &'a Context<'_>) -> Result<holder::Context<'a>, Refusal> {
         let Context { host, caller, permit } = context;
         let (now_ms, coordinator, identity) = (host.now_ms(), caller.coordinator, host.identity());
@@ -89,16 +61,15 @@ impl Package {
 /// The signing state of one node. Nothing in it survives a restart.
 pub struct Frost {
     me: NodeId,
-    backend: Backend,
     holder: Mutex<Holder>,
-    keys: Mutex<BTreeMap<KeyId, Arc<LoadedKey>>>,
+    keys: Arc<Keyring>,
 }
 
 impl Frost {
     /// Starts with no nonces and no keys.
     #[must_use]
     pub fn new(me: NodeId, boot: BootId, backend: Backend) -> Self {
-        Self { me, backend, holder: Mutex::new(Holder::new(boot)), keys: Mutex::default() }
+        Self { me, holder: Mutex::new(Holder::new(boot)), keys: Arc::new(Keyring::new(me, backend)) }
     }
 
     /// Decodes a key and unseals this node's share, unless both are cached.
@@ -106,36 +77,18 @@ impl Frost {
     /// # Errors
     /// `bad_certificate`.
     pub fn key(&self, host: &dyn Host, core: &CertificateCore) -> Result<Arc<LoadedKey>, Refusal> {
-        let known = lock(&self.keys).get(&core.key).cloned();
-        if let Some(known) = known.filter(|known| known.core() == core) {
-            return Ok(known);
-        }
-        let group = Arc::new(KeyGroup::with_backend(core, self.backend)?);
-        let share = if core.holders.contains(&self.me) {
-            host.share(core).and_then(|secret| HolderShare::of_group(self.me, secret, Arc::clone(&group)))
-        } else {
-            let message = format!("node {} holds no share of key `{}`", self.me, core.name);
-            Err(Refusal::new(ErrorCode::EpochChanged, message))
-        };
-        lock(&self.holder).shares_changed(core);
-        let members = core.roster.iter().filter_map(|node| Some((*node, host.member_key(*node)?))).collect();
-        let loaded = Arc::new(LoadedKey { group, members: Arc::new(members), share });
-        let mut keys = lock(&self.keys);
-        if keys.len() >= LOADED {
-            // Ids are random, so evicting the next one is random eviction.
-            let next = keys.range(core.key..).next().or_else(|| keys.first_key_value()).map(|(key, _)| *key);
-            next.and_then(|key| keys.remove(&key));
-        }
-        keys.insert(core.key, Arc::clone(&loaded));
-        Ok(loaded)
+        self.keys.load(host, core, || lock(&self.holder).shares_changed(core))
+    }
+
+    /// The cache of shares, which other schemes use too.
+    #[must_use]
+    pub const fn keyring(&self) -> &Arc<Keyring> {
+        &self.keys
     }
 
     /// Drops a decoded key and its unsealed share; with `None`, all of them.
     pub fn unload(&self, key: Option<&KeyId>) {
-        match key {
-            Some(key) => drop(lock(&self.keys).remove(key)),
-            None => lock(&self.keys).clear(),
-        }
+        self.keys.unload(key);
     }
 
     /// Wipes nonces that have expired.
@@ -257,6 +210,7 @@ impl Frost {
 }
 
 impl Scheme for Frost {
+    type Request = VerifiedRequest;
     type Input = Package;
     type Job = (Arc<LoadedKey>, Arc<CheckedSigners>);
     type Nonces = Taken;

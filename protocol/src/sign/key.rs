@@ -129,7 +129,7 @@ impl HolderShare {
     pub fn group(&self) -> &Arc<KeyGroup> {
         &self.group
     }
-    pub(super) fn secret(&self) -> &Scalar {
+    pub(crate) fn secret(&self) -> &Scalar {
         &self.secret
     }
 }

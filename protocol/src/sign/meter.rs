@@ -98,7 +98,7 @@ impl Meter {
             return Ok(());
         }
         let seconds = missing.unsigned_abs().div_ceil(u64::from(rate.max(1)) * 1_000);
-        let message = format!("the key gives each client {rate} signatures a minute: the next ones in {seconds} s");
+        let message = format!("the key allows each client {rate} uses a minute: the next in {seconds} s");
         Err(Refusal::new(ErrorCode::RateLimited, message).with("seconds", Detail::Number(seconds)))
     }
 

@@ -25,6 +25,7 @@ pub mod drawn;
 pub mod frost;
 pub mod holder;
 mod key;
+pub mod keyring;
 pub mod lot;
 pub mod meter;
 pub mod nonce;

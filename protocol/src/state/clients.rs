@@ -12,7 +12,32 @@ use crate::table::{Overlay, Tables, read};
 
 use super::records::{ClientRecord, ClusterRecord};
 use super::rules::Rules;
-use super::{Stop, consents, members, refuse};
+use super::{Stop, consents, data_grants, members, refuse, secrets};
+
+/// The client with this name and identity, registered without grants if it is new.
+pub(super) fn register<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    cluster: &ClusterRecord,
+    name: &Name,
+    key: &PublicKey,
+) -> Result<ClientRecord, Stop> {
+    if let Some(other) = read::<Name>(tables, &schema::client_name(key))?.filter(|other| other != name) {
+        return refuse(ErrorCode::AlreadyExists, format!("this identity is registered as client `{other}`"));
+    }
+    let client = read(tables, &schema::client(name))?.unwrap_or_else(|| ClientRecord {
+        name: name.clone(),
+        key: *key,
+        grants: BTreeSet::new(),
+        added_ms: cluster.time_ms,
+        credentials: Credentials::new(),
+    });
+    if client.key != *key {
+        return refuse(ErrorCode::AlreadyExists, format!("client `{name}` has another identity"));
+    }
+    tables.put(schema::client(name), &client);
+    tables.put(schema::client_name(key), name);
+    Ok(client)
+}
 
 /// Registers a client, or adds a grant to one that has the same name and identity.
 pub(crate) fn add<T: Tables>(
@@ -23,23 +48,7 @@ pub(crate) fn add<T: Tables>(
     key: &PublicKey,
     grant: &Grant,
 ) -> Result<Outcome, Stop> {
-    if let Some(other) = read::<Name>(tables, &schema::client_name(key))?.filter(|other| other != name) {
-        return refuse(ErrorCode::AlreadyExists, format!("this identity is registered as client `{other}`"));
-    }
-    let record = read::<ClientRecord>(tables, &schema::client(name))?;
-    let mut client = match record {
-        Some(client) if client.key != *key => {
-            return refuse(ErrorCode::AlreadyExists, format!("client `{name}` has another identity"));
-        }
-        Some(client) => client,
-        None => ClientRecord {
-            name: name.clone(),
-            key: *key,
-            grants: BTreeSet::new(),
-            added_ms: cluster.time_ms,
-            credentials: Credentials::new(),
-        },
-    };
+    let mut client = register(tables, cluster, name, key)?;
     if !client.grants.insert(grant.clone()) {
         let message = format!("client `{name}` has role `{}` on `{}` already", grant.role, grant.keys);
         return refuse(ErrorCode::AlreadyExists, message);
@@ -49,7 +58,6 @@ pub(crate) fn add<T: Tables>(
         return refuse(ErrorCode::InvalidArgument, format!("a client has at most {quota} grants"));
     }
     tables.put(schema::client(name), &client);
-    tables.put(schema::client_name(key), name);
     if grant.role.is_steward() {
         return members::change(tables, cluster, request);
     }
@@ -70,6 +78,8 @@ pub(crate) fn remove<T: Tables>(
         tables.remove(schema::groups(name));
         consents::forget(tables, &groups)?;
     }
+    data_grants::forget(tables, name)?;
+    secrets::unshare_all(tables, &client.key)?;
     if client.is_steward() {
         return members::change(tables, cluster, request);
     }
@@ -115,7 +125,7 @@ pub(crate) fn remove_credential<T: Tables>(
     Ok(Outcome::ClientChanged { name: name.clone() })
 }
 
-fn named(tables: &impl Tables, name: &Name) -> Result<ClientRecord, Stop> {
+pub(super) fn named(tables: &impl Tables, name: &Name) -> Result<ClientRecord, Stop> {
     match read(tables, &schema::client(name))? {
         Some(client) => Ok(client),
         None => refuse(ErrorCode::NotFound, format!("there is no client `{name}`")),

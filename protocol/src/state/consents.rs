@@ -1,15 +1,17 @@
-//! Signatures that others approved (`docs/spec/approval.md`): which client may have what signed with which key, and until when.
+//! Uses of keys that others approved (`docs/spec/approval.md`): which client may do what with which key, and until when.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::certificate::CertificateCore;
 use crate::contribute::Standing;
 use crate::error::{Detail, ErrorCode, Refusal};
+use crate::evaluate;
 use crate::id::{KeyId, Name};
 use crate::identity::{PublicKey, tagged_hash};
 use crate::limits;
 use crate::outcome::Outcome;
 use crate::policy::Approval;
-use crate::request::{RequestBody, VerifiedRequest};
+use crate::request::{Command, EvaluateCommand, RequestBody, VerifiedRequest};
 use crate::schema::replicated as schema;
 use crate::table::{Overlay, StoreFault, Tables};
 use crate::wire::{Wire as _, decode, joined};
@@ -42,13 +44,23 @@ impl Consents {
 
     /// Checks that exactly what a request names had the approvals that it takes, and may still be signed at a time.
     pub(crate) fn check(&self, time_ms: u64, body: &RequestBody, needed: &BTreeSet<Approval>) -> Result<(), Refusal> {
-        let consent = row_of(body).and_then(|row| self.0.get(&row)).filter(|consent| time_ms < consent.until_ms);
+        self.check_row(time_ms, row_of(body), needed)
+    }
+
+    /// The same for the use whose consent is stored in a row.
+    pub(crate) fn check_row(
+        &self,
+        time_ms: u64,
+        row: Option<Vec<u8>>,
+        needed: &BTreeSet<Approval>,
+    ) -> Result<(), Refusal> {
+        let consent = row.and_then(|row| self.0.get(&row)).filter(|consent| time_ms < consent.until_ms);
         let had = |one: &Approval| consent.is_some_and(|consent| consent.approvals.iter().any(|own| own.covers(one)));
         if needed.iter().all(had) {
             return Ok(());
         }
         let needed: Vec<String> = needed.iter().map(ToString::to_string).collect();
-        let message = format!("the key signs this once it is approved by {}", needed.join(" and "));
+        let message = format!("this use of the key must be approved by {}", needed.join(" and "));
         Err(Refusal::new(ErrorCode::ApprovalNeeded, message).with("approvals", Detail::List(needed)))
     }
 }
@@ -73,12 +85,35 @@ pub(super) fn allow<T: Tables>(
         let message = format!("key `{}` signs this without an approval: ask for the signatures", core.name);
         return refuse(ErrorCode::WrongState, message);
     };
+    grant(tables, cluster, client, core, (row, approvals))
+}
+
+/// Lets a client evaluate what others approved.
+pub(super) fn allow_evaluation<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    cluster: &ClusterRecord,
+    client: &ClientRecord,
+    (request, command): (&VerifiedRequest<Command>, &EvaluateCommand),
+) -> Result<Outcome, Stop> {
+    let EvaluateCommand::Allow(operation) = command else { return super::not_ordered(request.body().action.name()) };
+    let standing = evaluate::Standing::of(tables, client, request.body(), cluster.time_ms)?;
+    let consent = standing.consent_for(request, operation, cluster.time_ms)?;
+    grant(tables, cluster, client, standing.core(), consent)
+}
+
+fn grant<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    cluster: &ClusterRecord,
+    client: &ClientRecord,
+    core: &CertificateCore,
+    (row, approvals): (Vec<u8>, BTreeSet<Approval>),
+) -> Result<Outcome, Stop> {
     for approval in &approvals {
         if !can_be_approved(tables, &client.name, &BTreeSet::from([approval.clone()]))? {
             return Err(nobody_there(core.name.as_str(), approval).into());
         }
     }
-    make_room(tables, cluster.time_ms, &request.body().client)?;
+    make_room(tables, cluster.time_ms, &client.key)?;
     let until_ms = cluster.time_ms.saturating_add(limits::CONSENT_MS);
     tables.put(row, &Consent { until_ms, approvals });
     Ok(Outcome::Allowed { key: core.key, until_ms })
@@ -88,7 +123,7 @@ pub(super) fn allow<T: Tables>(
 fn nobody_there(key: &str, approval: &Approval) -> Refusal {
     let group = &approval.group;
     let message = format!(
-        "key `{key}` signs this once it is approved by {approval}, and group `{group}` has too few clients for that: \
+        "this use of key `{key}` must be approved by {approval}, and group `{group}` has too few clients for that: \
          an administrator adds some with `symbolon group add {group} CLIENT`"
     );
     Refusal::new(ErrorCode::PermissionDenied, message).with("group", Detail::Text(group.to_string()))
@@ -123,5 +158,5 @@ fn make_room<T: Tables>(tables: &mut Overlay<'_, T>, time_ms: u64, client: &Publ
         (false, _) => format!("{own} approved requests of this client"),
         (true, false) => format!("{left} approved requests of all clients"),
     };
-    refuse(ErrorCode::InvalidArgument, format!("{whose} for signatures are kept: wait until some are over"))
+    refuse(ErrorCode::InvalidArgument, format!("{whose} to use keys are kept: wait until some are over"))
 }

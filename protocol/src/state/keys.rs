@@ -11,12 +11,13 @@ use crate::request::{Action, KeyPolicy, RequestBody, RosterPlan, VerifiedRequest
 use crate::schema::replicated as schema;
 use crate::table::{Overlay, StoreFault, Tables, read, rows};
 
+use super::controls::{self, Controls};
 use super::degraded::{self, Placement};
 use super::records::{self, ClientRecord, ClusterRecord, DestructionRecord, KeyRecord, Schedules, VersionRecord};
 use super::shares::OwedErasure;
 use super::{
     Stop, ceremonies, classes, key_of, operation_id, operations, redistributions, refuse, rotations, schedules,
-    serials, shares, turns, upkeep,
+    secrets, serials, shares, turns, upkeep,
 };
 
 /// Makes a key and begins the generation of its first version.
@@ -116,8 +117,11 @@ fn begin_successor<T: Tables>(
     let Some(before) = current(tables, &key)? else {
         return refuse(ErrorCode::WrongState, format!("key `{}` never had an active version", key.name));
     };
+    if Controls::of(tables, &key.id)?.suspended {
+        return refuse(ErrorCode::WrongState, format!("key `{}` is suspended: resume it first", key.name));
+    }
     let state = before.state_at(cluster.time_ms);
-    // The current version is rotated only if its successor could not be restored.
+    // The current version is rotated if it was reopened, or if its successor could not be restored.
     if !matches!(state, KeyState::Active | KeyState::Suspended | KeyState::Expired | KeyState::Rotated) {
         return refuse(ErrorCode::WrongState, format!("key `{}` is {state}: it is not rotated", key.name));
     }
@@ -191,6 +195,9 @@ pub(crate) fn change<T: Tables>(
         Action::CancelDestroyKey => Event::CancelDestroy,
         _ => return refuse(ErrorCode::Internal, "not a change of state"),
     };
+    if key.id.purpose().protects_data() && matches!(event, Event::Suspend | Event::Resume) {
+        return controls::set_suspended(tables, cluster, (&key, body.version), event == Event::Suspend);
+    }
     if let Action::DestroyKey { confirm, .. } = &body.action {
         check_confirmation(&key.name, confirm)?;
     }
@@ -216,7 +223,7 @@ pub(crate) fn change<T: Tables>(
 }
 
 /// Ends the generation of a version that would sign in the place of a suspended one.
-fn fail_successor<T: Tables>(
+pub(super) fn fail_successor<T: Tables>(
     tables: &mut Overlay<'_, T>,
     cluster: &ClusterRecord,
     key: &KeyRecord,
@@ -286,10 +293,14 @@ fn change_version<T: Tables>(
         Action::RevokeKey { reason } => {
             // The first reason stands.
             version.reason.get_or_insert_with(|| reason.clone());
-            // What runs for a version is withdrawn together with it.
-            redistributions::withdraw(tables, cluster, &key.id, version)?;
+            if !key.id.purpose().maintains(to) {
+                redistributions::withdraw(tables, cluster, &key.id, version)?;
+            }
         }
         Action::DestroyKey { wait_ms, .. } => {
+            if let Err(refusal) = secrets::check_unused(tables, key, version.number)? {
+                return Ok(Err(refusal));
+            }
             let at_ms = cluster.time_ms.saturating_add(*wait_ms);
             redistributions::withdraw(tables, cluster, &key.id, version)?;
             version.destruction = Some(DestructionRecord { at_ms, before: state });
@@ -303,6 +314,9 @@ fn change_version<T: Tables>(
         _ => {}
     }
     version.state = to;
+    if event == Event::CancelDestroy && key.id.purpose().protects_data() {
+        upkeep::plan(tables, cluster, key, version);
+    }
     rotations::plan(tables, cluster, key, version);
     tables.put(schema::version(&key.id, version.number), version);
     Ok(Ok(()))
@@ -321,7 +335,9 @@ pub(crate) fn activate<T: Tables>(
         before.grace_ends_ms = key.policy.grace_ms.map(|grace| cluster.time_ms.saturating_add(grace));
         if let Verdict::To(state) = decide(before.state_at(cluster.time_ms), Event::Superseded) {
             before.state = state;
-            redistributions::withdraw(tables, cluster, id, &mut before)?;
+            if !id.purpose().maintains(state) {
+                redistributions::withdraw(tables, cluster, id, &mut before)?;
+            }
             rotations::plan(tables, cluster, &key, &mut before);
             serials::forget(tables, id, before.number)?;
         }
@@ -345,11 +361,16 @@ pub(crate) fn set_policy<T: Tables>(
     let longest = key.staleness_of(0);
     key.lowered = (policy.max_staleness_ms < longest).then_some((longest, index));
     let before = std::mem::replace(&mut key.policy, policy);
+    key.policy.check_for(key.id.purpose())?;
     classes::check_key(tables, &key)?;
     if key.policy.max_age_ms != before.max_age_ms {
         limit_age(tables, cluster, &key)?;
     }
-    if let Some(mut version) = current(tables, &key)? {
+    let versions = match key.id.purpose().protects_data() {
+        true => records::versions(tables, &key.id)?,
+        false => Vec::from_iter(current(tables, &key)?),
+    };
+    for mut version in versions {
         // Else the schedule goes on: somebody who changes something else must not put the next refresh off.
         if key.policy.refresh_every_ms != before.refresh_every_ms {
             upkeep::plan(tables, cluster, &key, &mut version);

@@ -11,7 +11,9 @@ pub mod classes;
 mod clients;
 pub mod clock;
 pub(crate) mod consents;
+pub mod controls;
 pub mod custody;
+pub mod data_grants;
 pub mod degraded;
 mod keys;
 pub mod links;
@@ -28,6 +30,7 @@ mod rights;
 mod rotations;
 pub(crate) mod rules;
 mod schedules;
+pub mod secrets;
 mod serials;
 mod share_records;
 mod shares;
@@ -44,16 +47,17 @@ use crate::history::{self, Head, Leaf};
 use crate::id::{Digest, KeyId, KeyVersion};
 use crate::limits;
 use crate::outcome::Outcome;
-use crate::request::{Action, AsCommand, Command, RequestBody, SignedRequest, VerifiedRequest};
+use crate::request::{Action, AsCommand, Command, KeyCommand, RequestBody, SignedRequest, VerifiedRequest};
 use crate::schema::replicated as schema;
 use crate::table::{Overlay, StoreFault, Tables, read, rows};
 use crate::wire::encode;
 
 pub use keys::next_destruction;
+pub(crate) use keys::select as select_versions;
 use records::{ClientRecord, ClusterRecord, RequestRecord, VersionRecord};
 pub use redistributions::ACTIVATED;
 pub use rights::{Viewer, decide_right, foresee};
-pub(crate) use rights::{case_of, check_right, judge_right, key_of};
+pub(crate) use rights::{case_of, check_right, check_version, find_case, judge_right, key_of, told};
 pub use rotations::due_rotations;
 use rules::Rules;
 pub use schedules::due_schedules;
@@ -260,9 +264,10 @@ fn apply_request<T: Tables>(
     request: &SignedRequest,
 ) -> Result<Outcome, StoreFault> {
     // Every release refuses an oversized body as too large, before it decodes it.
-    if request.body.0.len() <= limits::REQUEST_BODY_BYTES
-        && let Err(refusal) = Rules::of(cluster.state_version)?.decode::<RequestBody<Command>>(&request.body.0)
-    {
+    let rules = Rules::of(cluster.state_version)?;
+    let decoded =
+        request.check_size(rules.request_bytes).and_then(|()| rules.decode::<RequestBody<Command>>(&request.body.0));
+    if let Err(refusal) = decoded {
         return Ok(Outcome::Refused(refusal));
     }
     let verified = match request.verify_command(&cluster.cluster) {
@@ -333,7 +338,13 @@ fn execute<T: Tables>(
     (signed, request): (&SignedRequest, &VerifiedRequest<Command>),
 ) -> Result<Outcome, Stop> {
     let outcome = match &request.body().action {
-        Command::Action(_) => execute_action(tables, cluster, index, client, (signed, &request.narrow()?)),
+        Command::Action(_) | Command::Key(KeyCommand::Create { .. }) => {
+            execute_action(tables, cluster, index, client, (signed, &request.narrow()?))
+        }
+        Command::Key(command) => controls::execute(tables, cluster, request.body().key, command),
+        Command::Evaluate(command) => consents::allow_evaluation(tables, cluster, client, (request, command)),
+        Command::Secret(command) => secrets::execute(tables, cluster, (client, request.body().key), command),
+        Command::Grant(command) => data_grants::execute(tables, cluster, command),
         Command::Usage(command) => anchors::trim(tables, cluster, command),
         Command::Time(command) => clock::execute(tables, cluster, request, command),
         Command::Backup(command) => backups::execute(tables, (cluster, index), (client, request), command),

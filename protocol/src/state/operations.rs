@@ -141,10 +141,11 @@ pub(crate) fn commit<T: Tables>(
     let ceremony = &running.ceremony;
     let mut version = version_of(tables, ceremony)?;
     let event = if running.moved.is_some() { Event::Redistribute } else { Event::Generated };
-    let Verdict::To(state) = decide(version.state, event) else {
-        return refuse(ErrorCode::Internal, "an operation runs for a version whose state does not allow it");
+    version.state = match decide(version.state, event) {
+        Verdict::To(state) => state,
+        _ if event == Event::Redistribute && ceremony.key.purpose().redistributes(version.state) => version.state,
+        _ => return refuse(ErrorCode::Internal, "an operation runs for a version whose state does not allow it"),
     };
-    version.state = state;
     version.roster.clone_from(&ceremony.roster);
     version.threshold = ceremony.threshold;
     version.committed_ms = cluster.time_ms;

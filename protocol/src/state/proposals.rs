@@ -138,7 +138,8 @@ fn make_room<T: Tables>(
     client: &ClientRecord,
     command: &Command,
 ) -> Result<(), Stop> {
-    let asks_to_sign = |command: &Command| command.as_action() == Some(&Action::AllowSignatures);
+    // Writing a secret needs no right to change anything else either.
+    let asks_to_sign = |command: &Command| command.plans_use() || command.secret().is_some();
     let (mut waiting, mut ended) = (Vec::new(), Vec::new());
     for (row, record) in all(tables)? {
         let signs = asks_to_sign(&record.request.unverified_body().map_err(StoreFault::from)?.action);
@@ -155,7 +156,7 @@ fn make_room<T: Tables>(
     }
     let signing = waiting.iter().filter(|(_, signs)| *signs).count();
     if asks_to_sign(command) && signing >= quotas.proposals_to_sign {
-        let message = format!("{signing} requests for signatures wait for approvals already: ask again later");
+        let message = format!("{signing} requests to use keys wait for approvals already: ask again later");
         return refuse(ErrorCode::InvalidArgument, message);
     }
     if waiting.len() + ended.len() < quotas.proposals {

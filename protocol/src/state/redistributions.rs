@@ -6,7 +6,6 @@ use crate::certificate::{CertificateCore, Ready};
 use crate::error::{Detail, ErrorCode, Refusal};
 use crate::generate::{Base, Ceremony, FaultKind, FaultReport};
 use crate::id::{KeyId, KeyVersion, NodeId, Threshold};
-use crate::lifecycle::{Event, Verdict, decide};
 use crate::limits;
 use crate::outcome::Outcome;
 use crate::redistribute::{DealingVote, Dealings};
@@ -80,7 +79,7 @@ pub(crate) fn begin<T: Tables>(
     wish: Wish<'_>,
 ) -> Result<Outcome, Stop> {
     let (name, state) = (&key.name, version.state_at(cluster.time_ms));
-    if decide(state, Event::Redistribute) == Verdict::No {
+    if !key.id.purpose().redistributes(state) {
         return refuse(ErrorCode::WrongState, format!("key `{name}` is {state}: its shares are not moved"));
     }
     let operation = operation_id(&key.id, version.number);

@@ -1,20 +1,25 @@
 //! What a request is about, and whether its client may: facts from the tables, which [`crate::policy`] decides by.
 
-use std::collections::BTreeSet;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::error::{ErrorCode, Refusal};
 use crate::id::{KeyId, Name};
 use crate::policy::{Approval, Asker, Case, Circumstances, Decision, EXPLAIN_ANY, KeyFacts, Policies, Subject, verb};
 use crate::request::properties::{About, Access};
-use crate::request::{Action, AsCommand, Command, KeyPolicy, ROTATE, RequestBody, Role, VerifiedRequest};
+use crate::request::{
+    Action, AsCommand, Command, KeyPolicy, Path, ROTATE, RequestBody, Role, SecretCommand, SecretPath, VerifiedRequest,
+};
 use crate::schema::replicated as schema;
 use crate::table::{StoreFault, Tables, read};
 use crate::wire::encode;
 
+use super::data_grants::DataGrants;
 use super::log_key::LOG_KEY;
 use super::records::{self, ClientRecord, KeyRecord};
 use super::rules::Rules;
+use super::secrets::{self, SecretRecord};
 use super::view::KeyView;
 use super::{Stop, backups, ceremonies, proposals, refuse};
 
@@ -33,13 +38,21 @@ pub(crate) fn key_of(tables: &impl Tables, id: Option<KeyId>) -> Result<KeyRecor
     record.ok_or_else(|| Refusal::new(ErrorCode::NotFound, format!("there is no key with id {id}")).into())
 }
 
-fn subject_of(tables: &impl Tables, body: &RequestBody<impl AsCommand>) -> Result<Subject, Stop> {
+fn subject_of(
+    tables: &impl Tables,
+    body: &RequestBody<impl AsCommand>,
+    secret: Option<&SecretRecord>,
+) -> Result<Subject, Stop> {
     let key = match (body.properties().about, body.action.as_action()) {
         (About::Cluster | About::Members, _) => return Ok(Subject::Cluster(records::cluster(tables)?.name)),
         (About::KeyId, _) => KeyFacts::of(tables, key_of(tables, body.key)?)?,
         (About::KeyName, Some(Action::CreateKey { name, suite, plan, tags, policy, .. })) => {
-            KeyFacts::planned(name, *suite, plan, tags, policy)
+            KeyFacts::planned(name, *suite, plan, tags, policy).for_purpose(body.action.new_purpose())
         }
+        (About::Secret, _) => match &*body.action.as_command() {
+            Command::Secret(SecretCommand::Prepare { key: Some(name), .. }) => KeyFacts::named(tables, name)?,
+            _ => secrets::key_facts(tables, secret)?,
+        },
         (About::KeyName, Some(Action::ShowKey { name } | Action::ShowCeremony { name })) => {
             KeyFacts::named(tables, name)?
         }
@@ -50,15 +63,18 @@ fn subject_of(tables: &impl Tables, body: &RequestBody<impl AsCommand>) -> Resul
     Ok(Subject::Key(key))
 }
 
-fn find_case(
+/// What policies say of a client and the subject of a request, with the secrets shared with it at a time.
+pub(crate) fn find_case(
     tables: &impl Tables,
     client: &ClientRecord,
     body: &RequestBody<impl AsCommand>,
-    verb: &str,
+    (verb, time_ms): (&str, u64),
 ) -> Result<Case, Stop> {
-    let subject = subject_of(tables, body)?;
-    let asker = Asker::of(tables, client)?;
-    Ok(Policies::of(tables)?.case(&asker, verb, &subject)?)
+    let command = body.action.as_command();
+    let secret = command.secret().map(|path| secrets::record(tables, path)).transpose()?.flatten();
+    let subject = subject_of(tables, body, secret.as_ref())?;
+    let principal = Principal::of(tables, client)?;
+    Ok(principal.case(tables, verb, &subject, command.secret().map(|path| (path, secret.as_ref(), time_ms)))?)
 }
 
 /// All that policies are asked about a request: each has to permit it.
@@ -66,15 +82,62 @@ fn find_cases(
     tables: &impl Tables,
     client: &ClientRecord,
     body: &RequestBody<impl AsCommand>,
+    time_ms: u64,
 ) -> Result<Vec<Case>, Stop> {
-    let mut cases = vec![find_case(tables, client, body, verb(tables, &body.action)?)?];
+    let verb = verb(tables, &body.action)?;
+    let mut cases = vec![find_case(tables, client, body, (verb, time_ms))?];
     if has_rotated(tables, body)? {
-        cases.push(find_case(tables, client, body, ROTATE)?);
+        cases.push(find_case(tables, client, body, (ROTATE, time_ms))?);
     }
     if backups::requested(tables, body)?.is_some() {
-        cases.push(find_case(tables, client, body, "include in backups")?);
+        cases.push(find_case(tables, client, body, ("include in backups", time_ms))?);
+    }
+    // Naming another key must not get around the rules of the one that protects the secret now.
+    if let Command::Secret(command) = &*body.action.as_command()
+        && let Some(secret) = command.path().map(|path| secrets::record(tables, path)).transpose()?.flatten()
+        && body.key.is_some_and(|key| Some(key) != secret.key())
+    {
+        let subject = Subject::Key(secrets::key_facts(tables, Some(&secret))?);
+        let place = Some((&secret.path, Some(&secret), time_ms));
+        cases.push(Principal::of(tables, client)?.case(tables, verb, &subject, place)?);
     }
     Ok(cases)
+}
+
+/// A client with all of its roles and groups, and the policies to judge it by.
+struct Principal {
+    asker: Asker,
+    grants: DataGrants,
+    policies: Arc<Policies>,
+}
+
+/// The path of a secret, its record if it exists, and the time by which its shares expire.
+type SecretAt<'a> = (&'a SecretPath, Option<&'a SecretRecord>, u64);
+
+impl Principal {
+    fn of(tables: &impl Tables, client: &ClientRecord) -> Result<Self, StoreFault> {
+        let (asker, grants) = (Asker::of(tables, client)?, DataGrants::of(tables, client)?);
+        Ok(Self { asker, grants, policies: Policies::of(tables)? })
+    }
+
+    fn case_on_key(&self, verb: &str, subject: &Subject) -> Result<Case, StoreFault> {
+        self.policies.case_with((&self.asker, &self.grants.on(subject)), verb, subject)
+    }
+
+    fn case(
+        &self,
+        tables: &impl Tables,
+        verb: &str,
+        subject: &Subject,
+        secret: Option<SecretAt<'_>>,
+    ) -> Result<Case, StoreFault> {
+        let (Some((path, record, time_ms)), Subject::Key(key)) = (secret, subject) else {
+            return self.case_on_key(verb, subject);
+        };
+        let present = secrets::key_facts(tables, record)?.name;
+        let roles = self.grants.on_secret((&key.name, &present), (path, record), time_ms);
+        self.policies.case_with((&self.asker, &roles), verb, subject)
+    }
 }
 
 /// Whether a request has a key rotated by itself, as it was not before. That takes the right to rotate it.
@@ -118,8 +181,10 @@ pub(crate) fn check_right(
         }
         (Access::Ceremony, _) => ceremonies::admit(tables, client, request.narrow()?.body()).map(|()| BTreeSet::new()),
         (_, Some(Action::ShowCeremony { name })) if ceremonies::concerns(tables, client, name)? => Ok(BTreeSet::new()),
-        (Access::Roles(_) | Access::Anybody, _) => {
-            let circumstances = Circumstances::of_request(request, &client.credentials, time_ms);
+        (Access::Roles(_) | Access::DataRoles(..) | Access::Anybody, _) => {
+            let mut circumstances = Circumstances::of_request(request, &client.credentials, time_ms);
+            // Reads carry no second factor. One that precedes a use or a change leaves that check to it.
+            circumstances.with_factor |= body.properties().path == Path::Read;
             judge(tables, client, body, &circumstances)
         }
     }
@@ -142,11 +207,14 @@ fn judge(
     body: &RequestBody<impl AsCommand>,
     circumstances: &Circumstances<'_>,
 ) -> Result<BTreeSet<Approval>, Stop> {
-    let mut approvals = BTreeSet::new();
-    for case in find_cases(tables, client, body)? {
-        approvals.append(&mut case.judge(circumstances)?);
+    let (command, mut approvals) = (body.action.as_command(), BTreeSet::new());
+    if let Command::Evaluate(_) = &*command {
+        return crate::evaluate::approvals_of(tables, client, body, circumstances);
     }
-    if let Command::Backup(command) = &*body.action.as_command() {
+    for case in find_cases(tables, client, body, circumstances.time_ms)? {
+        approvals.append(&mut case.judge_at(circumstances, command.policy_path())?);
+    }
+    if let Command::Backup(command) = &*command {
         approvals.append(&mut backups::approvals(tables, client, (command, body.key), circumstances)?);
     }
     Ok(approvals)
@@ -167,7 +235,7 @@ pub(super) fn approvals_of(
 }
 
 /// What is told of a result outside of `apply`.
-pub(super) fn told<T>(result: Result<T, Stop>) -> Result<Result<T, Refusal>, StoreFault> {
+pub(crate) fn told<T>(result: Result<T, Stop>) -> Result<Result<T, Refusal>, StoreFault> {
     match result {
         Ok(value) => Ok(Ok(value)),
         Err(Stop::Refused(refusal)) => Ok(Err(refusal)),
@@ -177,7 +245,7 @@ pub(super) fn told<T>(result: Result<T, Stop>) -> Result<Result<T, Refusal>, Sto
 
 /// Refuses a request that needs a later state version. Outside of `apply` this comes before the policies, which would deny it
 /// without naming the reason.
-fn check_version(tables: &impl Tables, body: &RequestBody<impl AsCommand>) -> Result<(), Stop> {
+pub(crate) fn check_version(tables: &impl Tables, body: &RequestBody<impl AsCommand>) -> Result<(), Stop> {
     Rules::in_force(tables)?.decode::<RequestBody<Command>>(&encode(body))?;
     Ok(())
 }
@@ -192,7 +260,7 @@ pub(crate) fn case_of(
     body: &RequestBody<impl AsCommand>,
 ) -> Result<Result<Case, Refusal>, StoreFault> {
     let verb = verb(tables, &body.action)?;
-    told(check_version(tables, body).and_then(|()| find_case(tables, client, body, verb)))
+    told(check_version(tables, body).and_then(|()| find_case(tables, client, body, (verb, 0))))
 }
 
 /// Whether a client may do what a request asks, perhaps only once it is approved, at the time that the state has.
@@ -260,20 +328,25 @@ fn find_decision(tables: &impl Tables, body: &RequestBody<impl AsCommand>) -> Re
     if let Some(key) = &signs {
         circumstances.payload = key.policy.content.name();
     }
-    let case = Policies::of(tables)?.case(&Asker::of(tables, &client)?, action, &subject)?;
-    Ok(case.decide(&circumstances))
+    let path = body.context.get(PATH).map(String::as_str);
+    let secret = path.filter(|_| action.ends_with("secret")).map(SecretPath::new).transpose().map_err(Refusal::from)?;
+    let record = secret.as_ref().map(|path| secrets::record(tables, path)).transpose()?.flatten();
+    let secret = secret.as_ref().map(|path| (path, record.as_ref(), circumstances.time_ms));
+    let case = Principal::of(tables, &client)?.case(tables, action, &subject, secret)?;
+    Ok(case.decide_at(&circumstances, path))
 }
 
 /// The one action about a key that there need not be.
 const CREATE: &str = "create key";
+/// The attribute of a question that stands for the path of a secret or of a derived key.
+const PATH: &str = "path";
 /// The one action that has messages.
 const SIGN: &str = "sign";
 
 /// A client that looks around: what it may see.
 pub struct Viewer<'a> {
     cluster: Name,
-    policies: Arc<Policies>,
-    asker: Asker,
+    principal: Principal,
     circumstances: Circumstances<'a>,
 }
 
@@ -289,8 +362,7 @@ impl<'a> Viewer<'a> {
     ) -> Result<Self, StoreFault> {
         let cluster = records::cluster(tables)?;
         let circumstances = Circumstances::of(body, cluster.time_ms);
-        let (policies, asker) = (Policies::of(tables)?, Asker::of(tables, client)?);
-        Ok(Self { cluster: cluster.name, policies, asker, circumstances })
+        Ok(Self { cluster: cluster.name, principal: Principal::of(tables, client)?, circumstances })
     }
 
     /// Whether it may see a key.
@@ -308,9 +380,30 @@ impl<'a> Viewer<'a> {
     pub fn may_sign(&self, tables: &impl Tables, key: &KeyView) -> Result<bool, StoreFault> {
         let subject = Subject::Key(KeyFacts::named(tables, &key.name)?);
         let circumstances = Circumstances { messages: 1, payload: key.policy.content.name(), ..self.circumstances };
-        let decision = self.policies.case(&self.asker, SIGN, &subject)?.decide(&circumstances);
+        let decision = self.principal.case_on_key(SIGN, &subject)?.decide(&circumstances);
         let is_possible = decision.permitted || decision.lacks_factor || !decision.approvals.is_empty();
-        Ok(is_possible && key.name.as_str() != LOG_KEY)
+        Ok(is_possible && key.name.as_str() != LOG_KEY && !key.id.purpose().protects_data())
+    }
+
+    /// A test of whether it may see that a secret exists, and its history. Policies are prepared once for each key and set of roles.
+    pub(crate) fn sees_secrets(&self, tables: &impl Tables) -> impl FnMut(&SecretRecord) -> Result<bool, StoreFault> {
+        let Principal { asker, grants, policies } = &self.principal;
+        let (mut keys, mut cases) = (BTreeMap::new(), BTreeMap::new());
+        move |secret| {
+            let key = match keys.entry(secret.key()) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(new) => new.insert(secrets::key_facts(tables, Some(secret))?),
+            };
+            let roles =
+                grants.on_secret((&key.name, &key.name), (&secret.path, Some(secret)), self.circumstances.time_ms);
+            let case = match cases.entry((secret.key(), roles.clone())) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(new) => {
+                    new.insert(policies.case_with((asker, &roles), "show secret", &Subject::Key(key.clone()))?)
+                }
+            };
+            Ok(case.decide_at(&self.circumstances, Some(secret.path.as_str())).permitted)
+        }
     }
 
     /// Whether it may read what nodes say about requests of others.
@@ -338,7 +431,7 @@ impl<'a> Viewer<'a> {
     }
 
     fn may(&self, verb: &str, subject: &Subject) -> Result<bool, StoreFault> {
-        Ok(self.policies.case(&self.asker, verb, subject)?.decide(&self.circumstances).permitted)
+        Ok(self.principal.case_on_key(verb, subject)?.decide(&self.circumstances).permitted)
     }
 }
 

@@ -108,8 +108,7 @@ pub(super) fn grant<T: Tables>(
 }
 
 fn spent(key: &KeyRecord, version: &VersionRecord, most: u64) -> Refusal {
-    let message =
-        format!("version {} of key `{}` makes {most} signatures, and has made them", version.number, key.name);
+    let message = format!("version {} of key `{}` has reached its limit of {most} uses", version.number, key.name);
     Refusal::new(ErrorCode::UsesSpent, message)
 }
 

@@ -5,7 +5,6 @@ use crate::error::{ErrorCode, Refusal};
 use crate::genesis::Member;
 use crate::id::{KeyId, KeyVersion, NodeId};
 use crate::identity::Domain;
-use crate::lifecycle::KeyState;
 use crate::limits;
 use crate::outcome::Outcome;
 use crate::schema::replicated as schema;
@@ -16,8 +15,8 @@ use super::redistributions::{self, Wish};
 use super::{Stop, key_of, keys, refuse, shares, turns};
 
 /// Whether the shares of a version are renewed by schedule.
-fn is_renewed(version: &VersionRecord, now_ms: u64) -> bool {
-    matches!(version.state_at(now_ms), KeyState::Active | KeyState::Suspended)
+fn is_renewed(key: &KeyRecord, version: &VersionRecord, now_ms: u64) -> bool {
+    key.id.purpose().maintains(version.state_at(now_ms))
 }
 
 /// Sets when the next refresh by schedule is due: by the policy of the key, counted from the last commit. What is overdue by
@@ -28,7 +27,7 @@ pub(crate) fn plan<T: Tables>(
     key: &KeyRecord,
     version: &mut VersionRecord,
 ) {
-    let every = key.policy.refresh_every_ms.filter(|_| is_renewed(version, cluster.time_ms));
+    let every = key.policy.refresh_every_ms.filter(|_| is_renewed(key, version, cluster.time_ms));
     let due = every.map(|every| version.committed_ms.saturating_add(every).max(cluster.time_ms));
     shares::schedule(tables, &key.id, version, due);
 }
@@ -68,7 +67,7 @@ pub(crate) fn scheduled<T: Tables>(
         return refuse(ErrorCode::WrongState, "this refresh is not due");
     }
     let again = |wait_ms: u64| Some(cluster.time_ms.saturating_add(wait_ms));
-    let later = again(limits::REFRESH_REFUSED_MS).filter(|_| is_renewed(&version, cluster.time_ms));
+    let later = again(limits::REFRESH_REFUSED_MS).filter(|_| is_renewed(&key, &version, cluster.time_ms));
     if later.is_some() {
         let next = again(patience_ms(failed(&version)));
         shares::schedule(tables, id, &mut version, next);

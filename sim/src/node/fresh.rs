@@ -14,7 +14,7 @@ use symbolon_protocol::id::{BootId, ClusterId, NodeId};
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::limits;
 use symbolon_protocol::peer::{WorkAnswer, WorkCall};
-use symbolon_protocol::request::{RequestBody, SignedRequest};
+use symbolon_protocol::request::{AsCommand, RequestBody, SignedRequest};
 use symbolon_protocol::schema::{private, replicated};
 use symbolon_protocol::state::records::{self, KeyRecord};
 use symbolon_protocol::table::{Tables as _, read};
@@ -295,7 +295,7 @@ impl Node {
     }
 
     /// Whether a request that is on its way to the log takes away what this one asks for.
-    pub(crate) fn withholds(&self, body: &RequestBody, now_ms: u64) -> bool {
+    pub(crate) fn withholds(&self, body: &RequestBody<impl AsCommand>, now_ms: u64) -> bool {
         self.keeper.withdrawn.hit(body, now_ms)
     }
 

@@ -11,8 +11,7 @@ use symbolon_protocol::fresh::Evidence;
 use symbolon_protocol::id::{Digest, NodeId};
 use symbolon_protocol::identity::{Identity, PublicKey};
 use symbolon_protocol::outcome::Outcome;
-use symbolon_protocol::release::{Host, ReplayWindow, Touched};
-use symbolon_protocol::request::RequestBody;
+use symbolon_protocol::release::{Body, Host, ReplayWindow, Touched};
 use symbolon_protocol::schema::replicated;
 use symbolon_protocol::state::records::{KeyRecord, VersionRecord};
 use symbolon_protocol::table::{OrderedWrites, Pair, StoreFault, Tables};
@@ -115,8 +114,12 @@ impl Host for View<'_> {
     fn not_fresh(&self, _staleness_ms: u64) -> Refusal {
         Refusal::new(ErrorCode::NotFresh, "too few voters find this node current")
     }
-    fn veto(&self, body: &RequestBody) -> Result<(), Refusal> {
-        if !self.env.treason && self.node.withholds(body, self.env.now_ms) {
+    fn veto(&self, body: Body<'_>) -> Result<(), Refusal> {
+        let withholds = match body {
+            Body::Sign(body) => self.node.withholds(body, self.env.now_ms),
+            Body::Evaluate(body) => self.node.withholds(body, self.env.now_ms),
+        };
+        if !self.env.treason && withholds {
             return Err(Refusal::new(ErrorCode::NotFresh, "a request that takes this right away is on its way"));
         }
         Ok(())
@@ -132,7 +135,7 @@ impl Host for View<'_> {
         let secret = secret.ok_or_else(|| Refusal::new(ErrorCode::StorageFailed, "this node has no usable share"))?;
         Ok((*secret.expose()).into())
     }
-    fn append(&self, _body: &RequestBody, decision: &Decision<'_>) -> Result<(), Refusal> {
+    fn append(&self, _body: Body<'_>, decision: &Decision<'_>) -> Result<(), Refusal> {
         if self.env.full {
             return decision.refused.map(drop).ok_or_else(|| Refusal::new(ErrorCode::StorageFailed, DISK_FULL));
         }

@@ -13,6 +13,7 @@ mod degraded;
 mod disk;
 mod dkg_crash;
 mod docker;
+mod evaluation;
 mod events;
 mod freshness;
 mod frozen;

@@ -99,7 +99,7 @@ impl Key {
         Self {
             name: view.name.to_string(),
             id: view.id.to_string(),
-            purpose: "sign",
+            purpose: key.purpose().name(),
             algorithm: view.suite.to_string(),
             tags: view.tags.clone(),
             created: rfc3339(view.created_ms),

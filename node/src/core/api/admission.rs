@@ -144,11 +144,9 @@ impl<P: Platform> Admission<P> {
     fn check_proposal(&self, request: &SignedRequest, verified: &VerifiedRequest<Command>) -> Result<(), Refusal> {
         let client = self.cx.client(verified)?.ok_or_else(|| unknown_client(verified))?;
         self.authorise(&client, verified)?;
-        // Any signer may request approvals without a permission to change anything, so only what can be approved is
+        // Any user of a key may request approvals without a permission to change anything, so only what can be approved is
         // proposed. A request that was applied before already has its outcome and changes nothing.
-        if verified.body().action.as_action() == Some(&Action::AllowSignatures)
-            && self.recorded_outcome(verified)?.is_none()
-        {
+        if verified.body().action.plans_use() && self.recorded_outcome(verified)?.is_none() {
             self.replica.dry_run(&Payload::Request(request.clone()))?;
         }
         Ok(())

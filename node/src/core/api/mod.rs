@@ -42,7 +42,14 @@ impl<P: Platform> Api<P> {
         let admission = Admission::new(consensus, holder);
         Self {
             orders: Orders::new(consensus, holder, &admission),
-            reads: Reads::new(consensus, dealing, audit, health, &admission, BackupQueries::new(consensus, backup)),
+            reads: Reads::new(
+                consensus,
+                (holder, dealing),
+                audit,
+                health,
+                &admission,
+                BackupQueries::new(consensus, backup),
+            ),
             router: PeerRouter::new(consensus, holder, dealing, audit, &admission),
         }
     }

@@ -15,7 +15,7 @@ use symbolon_protocol::request::{Action, AsCommand as _, Command, Path, RequestB
 use symbolon_protocol::state::degraded;
 use symbolon_protocol::state::view::{self, KeyView, VersionView};
 
-use super::admission::Admission;
+use super::admission::{Admission, CATCH_UP_TIMEOUT};
 use super::refusals::RefusalMessages;
 use crate::core::consensus::barrier::Ordered;
 use crate::core::consensus::raft_state::RequestName;
@@ -27,8 +27,6 @@ use crate::core::lock;
 use crate::core::types::Platform;
 
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(4);
-/// How long a refusal for an unreachable roster waits for an earlier attempt to be applied.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a client waits for a DKG, retries included, before it is told that the DKG is still running.
 const DKG_TIMEOUT: Duration = Duration::from_secs(50);
 

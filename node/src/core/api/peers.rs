@@ -7,7 +7,7 @@ use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::generate::message;
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::limits;
-use symbolon_protocol::peer::{RaftAnswer, WorkAnswer, WorkCall};
+use symbolon_protocol::peer::{EvaluateAnswer, PeerCall, RaftAnswer, WorkAnswer, WorkCall};
 use symbolon_protocol::redistribute::vote;
 use symbolon_protocol::wire::{decode, encode};
 
@@ -23,6 +23,7 @@ use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::dealing::Dealing;
 use crate::core::dealing::attempts::Attempts;
 use crate::core::holder::Holder;
+use crate::core::holder::evaluation::Evaluations;
 use crate::core::holder::signer::Signer;
 use crate::core::lock;
 use crate::core::types::{Lane, Platform};
@@ -40,6 +41,7 @@ pub(crate) struct PeerRouter<P: Platform> {
     snapshots: Arc<SnapshotTransfer<P>>,
     inbound: Arc<RaftInbound<P>>,
     signer: Arc<Signer<P>>,
+    evaluations: Arc<Evaluations<P>>,
     attempts: Arc<Attempts<P>>,
     notary: Arc<Notary<P>>,
     maintenance: Arc<AuditMaintenance<P>>,
@@ -66,6 +68,7 @@ impl<P: Platform> PeerRouter<P> {
             snapshots: Arc::clone(&consensus.snapshots),
             inbound: Arc::clone(&consensus.inbound),
             signer: Arc::clone(&holder.signer),
+            evaluations: Arc::clone(&holder.evaluations),
             attempts: Arc::clone(&dealing.attempts),
             notary: Arc::clone(&audit.notary),
             maintenance: Arc::clone(&audit.maintenance),
@@ -99,8 +102,8 @@ impl<P: Platform> PeerRouter<P> {
                 encode(&self.answer_raft(from, &call).await.inspect_err(penalise).unwrap_or_else(RaftAnswer::Refused))
             }
             Lane::Work => {
-                let answer = self.answer_work(from, &call).await;
-                let answer = encode(&answer.inspect_err(penalise).unwrap_or_else(WorkAnswer::Refused));
+                let answer = self.answer_call(from, &call).await.inspect_err(penalise);
+                let answer = answer.unwrap_or_else(|refusal| encode(&WorkAnswer::Refused(refusal)));
                 lock(&self.limiter).charge_answer(from, self.cx.boot_ms(), answer.len());
                 answer
             }
@@ -116,11 +119,26 @@ impl<P: Platform> PeerRouter<P> {
         self.inbound.handle(from, call).await
     }
 
-    async fn answer_work(&self, from: NodeId, call: &[u8]) -> Result<WorkAnswer, Refusal> {
+    /// The encoded answer to a call on the work stream.
+    async fn answer_call(&self, from: NodeId, call: &[u8]) -> Result<Vec<u8>, Refusal> {
         let _open = self.cx.counters.answers_open.enter();
         self.peers.check_not_quarantined(from)?;
-        let size = call.len();
-        let call = decode::<WorkCall>(call)?;
+        let charge = |per_second| lock(&self.limiter).charge((from, Lane::Work), self.cx.boot_ms(), per_second);
+        match decode::<PeerCall>(call)? {
+            PeerCall::Work(work) => Ok(encode(&self.answer_work(from, work, call.len()).await?)),
+            PeerCall::Evaluate(call) => {
+                charge(limits::PEER_CALLS)?;
+                Ok(encode(&EvaluateAnswer::Contribution(self.evaluations.answer(from, call).await?)))
+            }
+            PeerCall::Tick => {
+                charge(limits::PEER_CALLS)?;
+                self.evaluations.ticker.order().await.map(|()| encode(&WorkAnswer::Taken))
+            }
+            _ => Err(Refusal::new(ErrorCode::Unsupported, "this node does not answer such a call")),
+        }
+    }
+
+    async fn answer_work(&self, from: NodeId, call: WorkCall, size: usize) -> Result<WorkAnswer, Refusal> {
         lock(&self.limiter).charge_call(from, self.cx.boot_ms(), &call)?;
         match call {
             WorkCall::Status => Ok(WorkAnswer::Status(self.replica.status())),

@@ -8,11 +8,14 @@ use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::events::Event;
 use symbolon_protocol::events::question::{EventPage, Reader};
-use symbolon_protocol::request::{Action, Command, Path, RequestBody, SignedRequest, UsageCommand};
+use symbolon_protocol::request::{
+    Action, Command, GrantCommand, KeyCommand, Path, RequestBody, SecretCommand, SignedRequest, UsageCommand,
+};
 use symbolon_protocol::state::records::ClientRecord;
 use symbolon_protocol::state::view::{DoctorView, ExplainView, KeyView, MembersView, OperationView, StatusView};
 use symbolon_protocol::state::{
-    Viewer, ceremonies, classes, clock, foresee, policies, proposals, records, unknown_client, view,
+    Viewer, ceremonies, classes, clock, controls, data_grants, foresee, policies, proposals, records, secrets,
+    unknown_client, view,
 };
 use symbolon_protocol::wire::{decode, encode};
 
@@ -24,7 +27,10 @@ use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::dealing::Dealing;
 use crate::core::dealing::attempts::Attempts;
 use crate::core::health::{Doctor, EventFeed, Health, StatusReporter};
+use crate::core::holder::Holder;
+use crate::core::holder::evaluation::Evaluations;
 use crate::core::types::Platform;
+use crate::store::Store as _;
 
 /// The applied index, a page of share operations, and the id to continue after.
 pub type OperationPage = (u64, Vec<OperationView>, Vec<u8>);
@@ -36,6 +42,7 @@ pub(crate) type Page<T> = (u64, Vec<T>, Option<String>);
 pub(crate) struct Reads<P: Platform> {
     cx: Arc<NodeContext<P>>,
     replica: Arc<Replica<P>>,
+    evaluations: Arc<Evaluations<P>>,
     attempts: Arc<Attempts<P>>,
     queries: Arc<AuditQueries<P>>,
     trimmer: Arc<UsageTrimmer<P>>,
@@ -44,12 +51,14 @@ pub(crate) struct Reads<P: Platform> {
     status: Arc<StatusReporter<P>>,
     admission: Arc<Admission<P>>,
     backups: BackupQueries<P>,
+    /// Lists of secrets are read one at a time.
+    listing: tokio::sync::Mutex<()>,
 }
 
 impl<P: Platform> Reads<P> {
     pub(super) fn new(
         consensus: &Consensus<P>,
-        dealing: &Dealing<P>,
+        (holder, dealing): (&Holder<P>, &Dealing<P>),
         audit: &Audit<P>,
         health: &Health<P>,
         admission: &Arc<Admission<P>>,
@@ -58,6 +67,7 @@ impl<P: Platform> Reads<P> {
         Self {
             cx: Arc::clone(&consensus.cx),
             replica: Arc::clone(&consensus.replica),
+            evaluations: Arc::clone(&holder.evaluations),
             attempts: Arc::clone(&dealing.attempts),
             queries: Arc::clone(&audit.queries),
             trimmer: Arc::clone(&audit.trimmer),
@@ -66,6 +76,7 @@ impl<P: Platform> Reads<P> {
             status: Arc::clone(&health.status),
             admission: Arc::clone(admission),
             backups,
+            listing: tokio::sync::Mutex::default(),
         }
     }
 
@@ -207,8 +218,32 @@ impl<P: Platform> Reads<P> {
             Command::Time(_) => Ok(encode(&clock::view(&self.cx.tables()).or_stop(&self.cx)?)),
             Command::Backup(command) => self.backups.backup(request, &query, command).await,
             Command::Restore(command) => self.backups.restore(command, attachment).await,
+            Command::Grant(GrantCommand::List { after }) => {
+                Ok(encode(&data_grants::page(&self.cx.tables(), after).or_stop(&self.cx)?))
+            }
+            Command::Key(KeyCommand::ShowControls) => {
+                let key = query.request.body().key.ok_or_else(wrong_call)?;
+                let last_use = |version| self.evaluations.last_uses.get(key, version);
+                Ok(encode(&controls::view(&self.cx.tables(), &key, last_use).or_stop(&self.cx)?))
+            }
+            Command::Secret(command) => self.read_secrets(command.clone(), query).await,
             _ => Err(wrong_call()),
         }
+    }
+
+    /// Answers from one view of the tables, because a secret spans several rows. A list may read them all, so it gets its own thread.
+    async fn read_secrets(&self, command: SecretCommand, query: Admitted) -> Result<Vec<u8>, Refusal> {
+        let (is_list, cx) = (command.path().is_none(), Arc::clone(&self.cx));
+        let answer = move || {
+            let tables = cx.store.view();
+            let viewer = Viewer::of(&tables, &query.client, query.request.body()).or_stop(&cx)?;
+            secrets::view::answer(&tables, &viewer, &command, cx.now_ms()).or_stop(&cx)?
+        };
+        if !is_list {
+            return answer();
+        }
+        let _listing = self.listing.lock().await;
+        P::spawn_blocking(answer).await.unwrap_or_else(|_| Err(Refusal::new(ErrorCode::Unreachable, "the node stops")))
     }
 
     /// Certificates are public, so this needs no request.

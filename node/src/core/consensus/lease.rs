@@ -386,7 +386,7 @@ impl<P: Platform> LeaseKeeper<P> {
         for node in self.members.others() {
             let (this, call) = (Arc::clone(self), call.clone());
             // The reply is irrelevant.
-            P::spawn(async move { drop(this.peers.call_encoded(node, call, REPLY_TIMEOUT).await) });
+            P::spawn(async move { drop(this.peers.call_encoded::<WorkAnswer>(node, call, REPLY_TIMEOUT).await) });
         }
     }
 

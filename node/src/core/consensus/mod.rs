@@ -27,6 +27,7 @@ mod stall;
 pub mod store_identity;
 #[cfg(test)]
 mod testing;
+mod ticker;
 mod validation;
 
 use std::sync::Arc;
@@ -50,6 +51,7 @@ use self::raft_state::StateMachine;
 pub(crate) use self::reconfiguration::Reconfiguration;
 pub(crate) use self::replica::Replica;
 pub(crate) use self::snapshot::transfer::SnapshotTransfer;
+pub(crate) use self::ticker::Ticker;
 use super::StartError;
 use super::context::NodeContext;
 use super::types::Platform;

@@ -10,7 +10,7 @@ use symbolon_protocol::error::Refusal;
 use symbolon_protocol::genesis::Member;
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::peer::{PeerStatus, WorkAnswer, WorkCall};
-use symbolon_protocol::wire::{decode, encode};
+use symbolon_protocol::wire::{Wire, decode, encode};
 
 use super::election::Elections;
 use super::members::Members;
@@ -65,12 +65,12 @@ impl<P: Platform> Peers<P> {
         self.call_encoded(to, encode(call), timeout).await
     }
 
-    pub(super) async fn call_encoded(
+    pub(crate) async fn call_encoded<A: Wire>(
         &self,
         to: NodeId,
         call: Vec<u8>,
         timeout: Duration,
-    ) -> Result<WorkAnswer, String> {
+    ) -> Result<A, String> {
         self.elections.check_not_quarantined(to).map_err(|refusal| refusal.to_string())?;
         let _open = self.cx.counters.calls_open.enter();
         let timeout = self.cx.round_trips.extend(timeout, 2);

@@ -1,4 +1,4 @@
-//! Batch verification of signing requests. A request yields once to others that are ready to run, so batching adds no delay.
+//! Batch verification of requests that use keys. A request yields once to others that are ready to run, so batching adds no delay.
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
@@ -6,7 +6,7 @@ use std::task::Poll;
 
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::ClusterId;
-use symbolon_protocol::request::{SignedRequest, VerifiedRequest};
+use symbolon_protocol::request::{Command, SignedRequest, VerifiedRequest};
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
@@ -15,7 +15,7 @@ use crate::core::lock;
 /// The largest batch. Nothing else runs while it is verified.
 const BATCH: usize = 32;
 
-type Verdict = Result<VerifiedRequest, Refusal>;
+type Verdict = Result<VerifiedRequest<Command>, Refusal>;
 
 /// Unverified requests, oldest first.
 pub(crate) struct Arrivals {
@@ -28,7 +28,14 @@ impl Arrivals {
         Self { cluster, waiting: Mutex::default() }
     }
 
-    /// Equivalent to [`SignedRequest::verify`].
+    /// Verifies a request for signatures.
+    pub(super) async fn verify_action(&self, request: &SignedRequest) -> Result<VerifiedRequest, Refusal> {
+        self.verify(request).await?.into_action().map_err(|other| {
+            Refusal::new(ErrorCode::InvalidArgument, format!("`{}` is not signed for", other.body().action.name()))
+        })
+    }
+
+    /// Equivalent to [`SignedRequest::verify_command`].
     pub(super) async fn verify(&self, request: &SignedRequest) -> Verdict {
         let (sender, mut receiver) = oneshot::channel();
         lock(&self.waiting).push_back((request.clone(), sender));
@@ -46,7 +53,7 @@ impl Arrivals {
         let mut waiting = lock(&self.waiting);
         let wanted = std::iter::from_fn(|| waiting.pop_front()).filter(|(_, sender)| !sender.is_closed());
         let (requests, sender): (Vec<_>, Vec<_>) = wanted.take(BATCH).unzip();
-        for (verdict, sender) in SignedRequest::verify_batch(&requests, &self.cluster).into_iter().zip(sender) {
+        for (verdict, sender) in SignedRequest::verify_all(&requests, &self.cluster).into_iter().zip(sender) {
             // The caller may have gone.
             let _ = sender.send(verdict);
         }
@@ -86,7 +93,7 @@ mod tests {
         drop(all.remove(0));
         for (request, verdict) in all.into_iter().rev() {
             let digest = |verdict: Verdict| verdict.map(|verified| verified.digest());
-            assert_eq!(digest(verdict.await), digest(request.verify(&arrivals.cluster)));
+            assert_eq!(digest(verdict.await), digest(request.verify_command(&arrivals.cluster)));
             assert!(lock(&arrivals.waiting).is_empty());
         }
     }

@@ -1,8 +1,7 @@
-//! This node as a coordinator. It has no authority: it asks holders, aggregates their shares, and replaces those that fail.
+//! This node as a coordinator of signatures. It has no authority: it asks holders, aggregates their shares, and replaces those that fail.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
@@ -11,45 +10,24 @@ use openraft::async_runtime::Instant as _;
 use rand_core::RngCore as _;
 use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::contribute::Standing;
-use symbolon_protocol::error::{Detail, ErrorCode, Fault, Refusal};
+use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{Epoch, KeyVersion, NodeId, SigningSession};
-use symbolon_protocol::limits;
 use symbolon_protocol::peer::{WorkAnswer, WorkCall};
-use symbolon_protocol::release::{self, Caller};
-use symbolon_protocol::request::{SignedRequest, VerifiedRequest};
+use symbolon_protocol::release::Caller;
+use symbolon_protocol::request::{Command, SignedRequest, VerifiedRequest};
 use symbolon_protocol::sign::coordinator::{Answer, Coordinator, Effect, Input, Plan};
 use symbolon_protocol::sign::frost::{LoadedKey, Package};
 use symbolon_protocol::sign::{CheckedSigners, Round1, sessions_allowed};
 use symbolon_protocol::wire::Bytes;
 
+use super::coordination::{Coordination, ROUND};
 use super::pool::CommitmentPool;
-use super::recorder::UsageRecorder;
-use super::serials::{Allocation, SerialPool};
+use super::serials::Claim;
 use super::signer::Signer;
 use crate::core::consensus::Consensus;
-use crate::core::consensus::members::Members;
 use crate::core::consensus::peers::Peers;
-use crate::core::consensus::replica::Replica;
 use crate::core::context::NodeContext;
-use crate::core::lock;
 use crate::core::types::{Platform, Surroundings};
-
-const _: () = assert!(HEDGE_MAX.as_millis() < ROUND.as_millis());
-/// The timeout of one round.
-const ROUND: Duration = Duration::from_millis(1_500);
-/// The shortest delay before a hedged session asks other holders.
-const HEDGE_MIN: Duration = Duration::from_millis(limits::SIGN_PATIENCE_MS);
-/// The longest. In between, the delay is a multiple of the typical response time: when all are slow, hedging only adds load.
-const HEDGE_MAX: Duration = Duration::from_millis(1_200);
-const HEDGE_FACTOR: u32 = 4;
-/// How long this node catches up with the log before it refuses or retries a request.
-const CATCH_UP: Duration = Duration::from_millis(800);
-/// Retries of a request whose shares change under it.
-const RETRIES: u32 = 3;
-/// The backoff step between them, for holders that apply the change later than this node.
-const BACKOFF: Duration = Duration::from_millis(100);
-/// How long a busy node keeps to the same holders, in milliseconds.
-const AFFINITY_MS: u64 = 64;
 
 /// The result of a signing request.
 #[derive(Debug)]
@@ -72,10 +50,7 @@ struct Job {
     excluded: BTreeSet<NodeId>,
     /// After a failed run: the session ids still unused for that version and epoch.
     left: Option<((KeyVersion, Epoch), Vec<SigningSession>)>,
-    /// Its serials, if the key has a use limit.
-    serials: Option<Allocation>,
-    /// Whether it was counted against the client's rate.
-    is_counted: bool,
+    claim: Claim,
 }
 
 type Inputs = FuturesUnordered<BoxFuture<'static, Input>>;
@@ -83,27 +58,21 @@ type Inputs = FuturesUnordered<BoxFuture<'static, Input>>;
 /// Drives the protocol's [`Coordinator`] for each request.
 pub(crate) struct SigningCoordinator<P: Platform> {
     cx: Arc<NodeContext<P>>,
-    members: Arc<Members<P>>,
     peers: Arc<Peers<P>>,
-    replica: Arc<Replica<P>>,
-    usage: Arc<UsageRecorder<P>>,
     signer: Arc<Signer<P>>,
     pool: Arc<CommitmentPool<P>>,
-    serials: Arc<SerialPool<P>>,
-    /// The average response time of each holder.
-    latencies: Mutex<BTreeMap<NodeId, Duration>>,
+    shared: Arc<Coordination<P>>,
 }
 
 impl<P: Platform> SigningCoordinator<P> {
     pub(super) fn new(
         consensus: &Consensus<P>,
-        usage: Arc<UsageRecorder<P>>,
         signer: Arc<Signer<P>>,
         pool: Arc<CommitmentPool<P>>,
-        serials: Arc<SerialPool<P>>,
+        shared: Arc<Coordination<P>>,
     ) -> Arc<Self> {
-        let Consensus { cx, members, peers, replica, .. } = consensus.clone();
-        Arc::new(Self { cx, members, peers, replica, usage, signer, pool, serials, latencies: Mutex::default() })
+        let Consensus { cx, peers, .. } = consensus.clone();
+        Arc::new(Self { cx, peers, signer, pool, shared })
     }
 
     /// Verifies and coordinates a client's request.
@@ -112,12 +81,12 @@ impl<P: Platform> SigningCoordinator<P> {
         request: SignedRequest,
         messages: Vec<Bytes>,
     ) -> Result<Signed, Refusal> {
-        let verified = self.verify_arrival(&request).await?;
+        let verified = self.verify_arrival(&request).await?.narrow()?;
         self.coordinate_verified(request, verified, messages).await
     }
 
     /// Verifies a request from the network. This node's own requests are refused there, as replays.
-    pub(crate) async fn verify_arrival(&self, request: &SignedRequest) -> Result<VerifiedRequest, Refusal> {
+    pub(crate) async fn verify_arrival(&self, request: &SignedRequest) -> Result<VerifiedRequest<Command>, Refusal> {
         if request.signatures.iter().any(|signature| signature.signer == self.cx.identity.public()) {
             return Err(Refusal::new(ErrorCode::PermissionDenied, "a request of this node is not taken from others"));
         }
@@ -148,116 +117,41 @@ impl<P: Platform> SigningCoordinator<P> {
             messages: Arc::new(messages),
             excluded: BTreeSet::new(),
             left: None,
-            serials: None,
-            is_counted: false,
+            claim: Claim::default(),
         };
         let mut retries = 0;
         loop {
-            let standing = match self.admit_job(&mut job).await {
-                Ok(standing) => standing,
-                Err(refusal) => {
-                    // No holder sees this request, so nobody else would record it.
-                    if refusal.code.row().fault == Fault::Caller {
-                        release::log_refusal(&self.signer.host, &job.caller, &job.request, &refusal)?;
-                    }
-                    return Err(self.replica.explain(refusal));
-                }
-            };
+            let admitted = self.admit_job(&mut job).await;
+            let standing = admitted.map_err(|refusal| self.shared.turn_down(&job.caller, &job.request, refusal))?;
             let key = self.signer.frost.key(&self.signer.host, standing.core())?;
             match self.run(&mut job, &key, standing.two_rounds()).await {
-                // A holder that restarted does not know which serials were used.
-                Err(refusal) if refusal.code == ErrorCode::SerialsRefused && retries < RETRIES => {
-                    retries += 1;
-                    tracing::info!(request = %job.caller.request.body().request_id, key = %key.core().name, %refusal, "retrying with new serials");
-                    if let Some(refused) = job.serials.take() {
-                        self.serials.discard(key.core(), &refused);
-                    }
-                    job.left = None;
-                    self.replica.catch_up(CATCH_UP).await;
-                }
-                // The holders disagree about the epoch or an approval.
-                Err(refusal)
-                    if matches!(refusal.code, ErrorCode::EpochChanged | ErrorCode::ApprovalNeeded)
-                        && retries < RETRIES =>
-                {
-                    retries += 1;
-                    tracing::info!(request = %job.caller.request.body().request_id, key = %key.core().name, %refusal, "retrying with updated state");
-                    self.replica.catch_up(CATCH_UP).await;
-                    P::sleep(BACKOFF * (retries - 1)).await;
-                }
-                Err(refusal) => return Err(self.replica.explain(self.with_names(refusal))),
                 Ok(signed) => {
                     let Signed { holders, attempts, .. } = &signed;
                     tracing::debug!(request = %job.caller.request.body().request_id, key = %key.core().name, ?holders, attempts, "signed");
                     return Ok(signed);
                 }
+                Err(refusal) => {
+                    // New serials make new sessions.
+                    job.left.take_if(|_| refusal.code == ErrorCode::SerialsRefused);
+                    self.shared.prepare_retry(refusal, (key.core(), &mut job.claim), retries).await?;
+                }
             }
+            retries += 1;
         }
     }
 
     /// Authorises a request and assigns its serials.
     async fn admit_job(&self, job: &mut Job) -> Result<Arc<Standing>, Refusal> {
-        let standing = self.may_coordinate(job).await?;
-        self.assign_serials(job, &standing).await?;
-        Ok(standing)
-    }
-
-    /// Assigns serials if the key has a use limit.
-    async fn assign_serials(&self, job: &mut Job, standing: &Standing) -> Result<(), Refusal> {
-        let (core, limits) = (standing.core(), standing.limits());
-        // Release stale serials first: a new block is fetched only when none are held.
-        job.serials.take_if(|taken| limits.uses.is_none() || taken.of != (core.version, core.epoch));
-        if limits.uses.is_some() && job.serials.is_none() {
-            if let Some(rate) = limits.rate.filter(|_| !job.is_counted) {
-                self.serials.count_rate(core.key, &job.caller.request, rate)?;
-                job.is_counted = true;
-            }
-            job.serials = Some(self.serials.allocate(core, job.messages.len()).await?);
-        }
-        Ok(())
-    }
-
-    /// Authorises a request by this node's state, catching up before it refuses.
-    async fn may_coordinate(&self, job: &Job) -> Result<Arc<Standing>, Refusal> {
         let (Signer { gate, host, .. }, verified) = (&*self.signer, &job.caller.request);
         let decide = || {
             let standing = gate.standing(host, verified)?;
             standing.allows_messages(gate.clocks(host)?, verified, &job.messages)?;
             Ok(standing)
         };
-        match decide() {
-            Err(Refusal {
-                code:
-                    ErrorCode::UnknownClient
-                    | ErrorCode::PermissionDenied
-                    | ErrorCode::NotFound
-                    | ErrorCode::WrongState
-                    | ErrorCode::SecondFactorNeeded
-                    | ErrorCode::ApprovalNeeded
-                    | ErrorCode::PayloadRefused,
-                ..
-            }) => {
-                // Unknown clients are rate-limited in making the leader work; otherwise they are refused by the local state.
-                let asks = self.cx.client(verified)?.is_some() || self.replica.may_catch_up_for_unknown_client();
-                let current = !asks || self.replica.catch_up(CATCH_UP).await;
-                decide().map_err(|refusal| if current { refusal } else { self.replica.stale_refusal(&refusal) })
-            }
-            decided => decided,
-        }
-    }
-
-    /// The other reachable holders, rotated at random to spread the load. A busy node rotates by time instead, so that its calls
-    /// share packets; as each node counts from its own position, they pick different holders.
-    fn other_holders(&self, core: &CertificateCore, chance: u8) -> Vec<NodeId> {
-        let (before, after) =
-            core.holders.split_at(core.holders.iter().position(|node| *node == self.cx.me).unwrap_or(0));
-        let others =
-            after.iter().chain(before).copied().filter(|node| *node != self.cx.me && self.peers.is_reachable(*node));
-        let mut others: Vec<NodeId> = others.collect();
-        let [moment, ..] = (self.cx.now_ms() / AFFINITY_MS).to_le_bytes();
-        let place = usize::from(if self.usage.is_busy() { moment } else { chance }) % others.len().max(1);
-        others.rotate_left(place);
-        others
+        let standing = self.shared.authorise(verified, decide).await?;
+        let wanted = (verified.body().client, job.messages.len());
+        self.shared.serials.assign(&mut job.claim, (standing.core(), standing.limits()), wanted).await?;
+        Ok(standing)
     }
 
     /// Plans the sessions. This node is preferred if it holds a share.
@@ -265,16 +159,10 @@ impl<P: Platform> SigningCoordinator<P> {
         let core = key.core();
         let mut random = vec![[0; 16]; sessions_allowed(core) + 1];
         self.cx.surroundings.rng().fill_bytes(random.as_flattened_mut());
-        let others = self.other_holders(core, random.first().map_or(0, |[first, ..]| *first));
-        let session = |random: [u8; 16]| match (random, job.serials.as_ref()) {
-            ([a, b, c, d, e, f, g, h, ..], Some(taken)) => {
-                SigningSession::with_serial([a, b, c, d, e, f, g, h], taken.first)
-            }
-            (random, None) => SigningSession::from_bytes(random),
-        };
+        let others = self.shared.other_holders(core, random.first().map_or(0, |[first, ..]| *first));
         let sessions = match &job.left {
             Some((shares, left)) if *shares == (core.version, core.epoch) => left.clone(),
-            _ => random.into_iter().map(session).collect(),
+            _ => random.into_iter().map(|random| job.claim.session(random)).collect(),
         };
         // A retry takes two rounds.
         let ahead = !two_rounds && job.left.is_none() && job.excluded.is_empty();
@@ -308,8 +196,7 @@ impl<P: Platform> SigningCoordinator<P> {
                         inputs.push(Box::pin(Arc::clone(self).finish(node, signers, job.caller.clone())));
                     }
                     Effect::Wait(patience) => {
-                        let time = (self.median_latency() * HEDGE_FACTOR).clamp(HEDGE_MIN, HEDGE_MAX);
-                        let time = time.max(self.cx.round_trips.longest() * 3 / 2);
+                        let time = self.shared.hedge_delay();
                         inputs.push(Box::pin(async move {
                             P::sleep(time).await;
                             Input::Patience(patience)
@@ -364,7 +251,7 @@ impl<P: Platform> SigningCoordinator<P> {
             let asked = P::now();
             match self.peers.call(node, &signers.signers().call(), ROUND).await {
                 Ok(WorkAnswer::Shares(shares)) => {
-                    self.record_latency(node, asked.elapsed());
+                    self.shared.record_latency(node, asked.elapsed());
                     Answer::Shares(shares)
                 }
                 other => no_answer(other),
@@ -375,54 +262,6 @@ impl<P: Platform> SigningCoordinator<P> {
             self.pool.forget(key, node);
         }
         Input::Answer { from: node, session, answer }
-    }
-
-    /// Updates a holder's moving average.
-    fn record_latency(&self, node: NodeId, took: Duration) {
-        let mut latencies = lock(&self.latencies);
-        let usual = latencies.entry(node).or_insert(took);
-        *usual = *usual * 7 / 8 + took / 8;
-    }
-
-    /// The median response time, which one deliberately slow holder cannot raise.
-    fn median_latency(&self) -> Duration {
-        let mut all: Vec<Duration> = lock(&self.latencies).values().copied().collect();
-        all.sort_unstable();
-        all.get(all.len().saturating_sub(1) / 2).copied().unwrap_or_default()
-    }
-
-    /// Replaces node numbers with names.
-    fn with_names(&self, mut refusal: Refusal) -> Refusal {
-        if refusal.code == ErrorCode::BelowThreshold {
-            for list in ["unreachable", "excluded"] {
-                if let Some(Detail::List(ids)) = refusal.details.get_mut(list) {
-                    for id in ids {
-                        if let Some(node) = id.parse().ok().and_then(NodeId::new) {
-                            *id = self.members.name_of(node);
-                        }
-                    }
-                }
-            }
-            let number = |name: &str| match refusal.details.get(name) {
-                Some(Detail::Number(n)) => *n,
-                _ => 0,
-            };
-            let down = match refusal.details.get("unreachable") {
-                Some(Detail::List(names)) if !names.is_empty() => format!("; unreachable: {}", names.join(", ")),
-                _ => String::new(),
-            };
-            let (needed, left) = (number("needed"), number("reachable"));
-            refusal.message = match refusal.details.get("refused") {
-                Some(Detail::List(refused)) if !refused.is_empty() => {
-                    format!(
-                        "{needed} holders are needed and {left} can sign{down}; refused by node {}",
-                        refused.join(", node ")
-                    )
-                }
-                _ => format!("{needed} holders are needed and {left} can be reached{down}"),
-            };
-        }
-        refusal
     }
 }
 

@@ -9,8 +9,7 @@ use symbolon_protocol::fresh::Evidence;
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::identity::{Identity, PublicKey};
 use symbolon_protocol::readiness::CAUSE;
-use symbolon_protocol::release::Host;
-use symbolon_protocol::request::RequestBody;
+use symbolon_protocol::release::{Body, Host};
 use symbolon_protocol::schema::replicated;
 use symbolon_protocol::state::records::{self, VersionRecord};
 use symbolon_protocol::table::{StoreFault, Tables, read};
@@ -75,13 +74,15 @@ impl<P: Platform> Host for NodeHost<P> {
     fn not_fresh(&self, staleness_ms: u64) -> Refusal {
         self.lease.not_fresh(staleness_ms)
     }
-    fn veto(&self, body: &RequestBody) -> Result<(), Refusal> {
+    fn veto(&self, body: Body<'_>) -> Result<(), Refusal> {
         // If the jump is real, the machine was paused: its lease is older than it looks, and keys may have expired.
         if let Some(cause) = clock_jump(&self.cx) {
             return Err(Refusal::new(ErrorCode::NotFresh, cause.to_string()).with(CAUSE, Detail::Text(cause.code)));
         }
-        self.lease.check_withdrawn(body)?;
-        self.statements.check(body)
+        match body {
+            Body::Sign(body) => self.lease.check_withdrawn(body).and_then(|()| self.statements.check(body)),
+            Body::Evaluate(body) => self.lease.check_withdrawn(body),
+        }
     }
     fn identity(&self) -> &Identity {
         &self.cx.identity
@@ -91,13 +92,16 @@ impl<P: Platform> Host for NodeHost<P> {
     }
     fn share(&self, core: &CertificateCore) -> Result<Zeroizing<[u8; 32]>, Refusal> {
         self.shares.read(core).inspect_err(|refusal| {
-            tracing::error!(key = %core.name, %refusal, "this node cannot sign");
+            tracing::error!(key = %core.name, %refusal, "this node cannot use its share");
             self.shares.note_need(core.key, core.version);
             self.cx.wake.notify_one();
         })
     }
-    fn append(&self, body: &RequestBody, decision: &Decision<'_>) -> Result<(), Refusal> {
-        self.usage.append(body, decision)
+    fn append(&self, body: Body<'_>, decision: &Decision<'_>) -> Result<(), Refusal> {
+        match body {
+            Body::Sign(body) => self.usage.append(body, decision),
+            Body::Evaluate(body) => self.usage.append(body, decision),
+        }
     }
     fn alarm(&self, coordinator: NodeId, refusal: &Refusal, core: &CertificateCore, blames: Vec<Blame>) {
         tracing::error!(peer = %coordinator, %refusal, "peer attempted nonce reuse");

@@ -1,9 +1,12 @@
-//! Holding shares and using them: storage, the usage log, and signing as a holder and as a coordinator.
+//! Holding shares and using them: storage, the usage log, and signing and evaluating as a holder and as a coordinator.
 
 mod arrivals;
 pub mod blames;
+mod coordination;
 pub(crate) mod coordinator;
+pub(crate) mod evaluation;
 mod host;
+mod last_uses;
 pub(crate) mod pool;
 pub(crate) mod recorder;
 mod serials;
@@ -12,6 +15,7 @@ pub(crate) mod signer;
 pub mod usage;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use symbolon_protocol::error::Refusal;
 use symbolon_protocol::release::{Gate, ReplayWindow};
@@ -20,16 +24,20 @@ use symbolon_protocol::sign::arithmetic::Backend;
 use symbolon_protocol::sign::frost::Frost;
 
 use self::blames::Blames;
+use self::coordination::Coordination;
 use self::coordinator::SigningCoordinator;
+use self::evaluation::Evaluations;
 use self::host::NodeHost;
 use self::pool::CommitmentPool;
 use self::recorder::UsageRecorder;
-use self::serials::SerialPool;
 use self::shares::ShareStore;
 use self::signer::Signer;
 use self::usage::UsageLog;
 use super::consensus::Consensus;
 use super::types::{Platform, Vault};
+
+/// How long this node catches up with the log before it refuses or retries a request.
+const CATCH_UP: Duration = Duration::from_millis(800);
 
 /// Checks what a member asks the log key to sign against this node's own history.
 pub(crate) trait StatementCheck: Send + Sync {
@@ -46,6 +54,7 @@ pub(crate) struct Holder<P: Platform> {
     pub(crate) signer: Arc<Signer<P>>,
     pub(crate) pool: Arc<CommitmentPool<P>>,
     pub(crate) coordinator: Arc<SigningCoordinator<P>>,
+    pub(crate) evaluations: Arc<Evaluations<P>>,
 }
 
 impl<P: Platform> Holder<P> {
@@ -73,8 +82,9 @@ impl<P: Platform> Holder<P> {
         let gate = Gate::new(cx.me, consensus.replica.applied_index(), Arc::clone(&cx.revisions), replays);
         let signer = Signer::new(consensus, host, gate, &frost);
         let pool = CommitmentPool::new(consensus, signer.clone());
-        let coordinator =
-            SigningCoordinator::new(consensus, usage.clone(), signer.clone(), pool.clone(), SerialPool::new(consensus));
-        Self { frost, blames, usage, shares, signer, pool, coordinator }
+        let shared = Coordination::new(consensus, usage.clone(), signer.clone());
+        let coordinator = SigningCoordinator::new(consensus, signer.clone(), pool.clone(), shared.clone());
+        let evaluations = Evaluations::new(consensus, signer.clone(), shared);
+        Self { frost, blames, usage, shares, signer, pool, coordinator, evaluations }
     }
 }

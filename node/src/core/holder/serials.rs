@@ -5,12 +5,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use symbolon_protocol::certificate::CertificateCore;
+use symbolon_protocol::contribute::UseLimits;
 use symbolon_protocol::entry::{Payload, SerialsWanted};
 use symbolon_protocol::error::{ErrorCode, Refusal};
-use symbolon_protocol::id::{Epoch, KeyId, KeyVersion};
-use symbolon_protocol::identity::Domain;
+use symbolon_protocol::id::{Epoch, KeyId, KeyVersion, SigningSession};
+use symbolon_protocol::identity::{Domain, PublicKey};
 use symbolon_protocol::outcome::Outcome;
-use symbolon_protocol::request::VerifiedRequest;
 use symbolon_protocol::sign::meter::Meter;
 use symbolon_protocol::state::{Serials, serials_of};
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
@@ -40,11 +40,30 @@ struct Remainder {
     epoch: Epoch,
 }
 
-/// The serials of a request in flight.
-pub(super) struct Allocation {
+/// What a request in flight has of a key's use limit.
+#[derive(Default)]
+pub(super) struct Claim {
+    serials: Option<Allocation>,
+    /// Whether it was counted against the client's rate.
+    is_counted: bool,
+}
+
+impl Claim {
+    /// A session id that carries its first serial, if it has any.
+    pub(super) fn session(&self, random: [u8; 16]) -> SigningSession {
+        match (random, &self.serials) {
+            ([a, b, c, d, e, f, g, h, ..], Some(taken)) => {
+                SigningSession::with_serial([a, b, c, d, e, f, g, h], taken.first)
+            }
+            (random, None) => SigningSession::from_bytes(random),
+        }
+    }
+}
+
+struct Allocation {
     /// The version and epoch that they are valid for.
-    pub(super) of: (KeyVersion, Epoch),
-    pub(super) first: u64,
+    of: (KeyVersion, Epoch),
+    first: u64,
     _using: OwnedRwLockReadGuard<()>,
 }
 
@@ -85,14 +104,26 @@ impl<P: Platform> SerialPool<P> {
         Arc::new(Self { cx, replica, rates: Mutex::default(), blocks: Mutex::default() })
     }
 
-    /// Counts a request against its client's rate, before it takes serials.
-    pub(super) fn count_rate(&self, key: KeyId, verified: &VerifiedRequest, rate: u32) -> Result<(), Refusal> {
-        let body = verified.body();
-        lock(&self.rates).count((body.client, key), body.messages.len(), rate, self.cx.now_ms())
+    /// Gives a request that this node coordinates its serials, if the key has a use limit. Its rate is counted first.
+    pub(super) async fn assign(
+        &self,
+        claim: &mut Claim,
+        (core, limits): (&CertificateCore, UseLimits),
+        (client, count): (PublicKey, usize),
+    ) -> Result<(), Refusal> {
+        // Release stale serials first: a new block is fetched only when none are held.
+        claim.serials.take_if(|taken| limits.uses.is_none() || taken.of != (core.version, core.epoch));
+        if limits.uses.is_some() && claim.serials.is_none() {
+            if let Some(rate) = limits.rate.filter(|_| !claim.is_counted) {
+                lock(&self.rates).count((client, core.key), count, rate, self.cx.now_ms())?;
+                claim.is_counted = true;
+            }
+            claim.serials = Some(self.allocate(core, count).await?);
+        }
+        Ok(())
     }
 
-    /// Serials for the signatures of a request that this node coordinates.
-    pub(super) async fn allocate(&self, core: &CertificateCore, count: usize) -> Result<Allocation, Refusal> {
+    async fn allocate(&self, core: &CertificateCore, count: usize) -> Result<Allocation, Refusal> {
         let block = Arc::clone(lock(&self.blocks).entry(core.key).or_default());
         for _ in 0..BLOCKS {
             let using = Arc::clone(&block.using).read_owned().await;
@@ -134,9 +165,9 @@ impl<P: Platform> SerialPool<P> {
     }
 
     /// Drops the rest of a block that holders refuse.
-    pub(super) fn discard(&self, core: &CertificateCore, refused: &Allocation) {
+    pub(super) fn discard(&self, core: &CertificateCore, claim: &mut Claim) {
         let block = lock(&self.blocks).get(&core.key).cloned();
-        if let Some(block) = block {
+        if let Some((refused, block)) = claim.serials.take().zip(block) {
             lock(&block.left).take_if(|left| (left.version, left.epoch) == refused.of);
         }
     }

@@ -1,12 +1,13 @@
 //! This node as a holder. It drives the release path of `symbolon-protocol`, and adds the waiting: for a lease, the log and the disk.
 
 use std::sync::Arc;
-use std::time::Duration;
 
+use symbolon_protocol::certificate::CertificateCore;
+use symbolon_protocol::contribute::UseLimits;
 use symbolon_protocol::error::Refusal;
 use symbolon_protocol::id::{Epoch, KeyId, KeyVersion, NodeId, SigningSession};
 use symbolon_protocol::limits::LOT_PAIRS_OPEN;
-use symbolon_protocol::release::{Begun, Caller, Gate, Scheme};
+use symbolon_protocol::release::{Begun, Caller, Gate, Scheme, UseRequest};
 use symbolon_protocol::sign::arithmetic::Commitment;
 use symbolon_protocol::sign::coordinator::Answer;
 use symbolon_protocol::sign::frost::{Frost, LoadedKey, Package};
@@ -14,6 +15,7 @@ use symbolon_protocol::sign::lot::{Lot, Making};
 use symbolon_protocol::sign::{Commitments, HolderShare, OneRound, Round1, Round2, Shares, Signers};
 use symbolon_protocol::state::{Serials, serials_of};
 
+use super::CATCH_UP;
 use super::arrivals::Arrivals;
 use super::host::NodeHost;
 use crate::core::consensus::Consensus;
@@ -21,8 +23,6 @@ use crate::core::consensus::replica::Replica;
 use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::types::{Platform, REST, Surroundings};
 
-/// How long a holder catches up with the log when a session claims serials that it does not know.
-const CATCH_UP: Duration = Duration::from_millis(800);
 /// A nonce batch is made in at most this many steps.
 const STEPS: usize = 64;
 
@@ -43,9 +43,17 @@ impl<P: Platform> Signer<P> {
     }
 
     /// Takes a contribution of any scheme through the release path.
-    async fn release<S: Scheme>(&self, scheme: &S, caller: &Caller, input: S::Input) -> Result<S::Reply, Refusal> {
-        let Self { host, gate, .. } = self;
-        host.lease.await_fresh(&caller.request).await;
+    pub(super) async fn release<S>(
+        &self,
+        scheme: &S,
+        caller: &Caller<S::Request>,
+        input: S::Input,
+    ) -> Result<S::Reply, Refusal>
+    where
+        S: Scheme<Request: UseRequest<Action: Sync>>,
+    {
+        let (Self { host, gate, .. }, request) = (self, caller.request.verified());
+        host.lease.await_fresh(request).await;
         let (recorded, unsynced) = match gate.begin(host, scheme, caller, &input)? {
             Begun::Repeated(reply) => return Ok(reply),
             Begun::Recorded(recorded, unsynced) => (recorded, unsynced),
@@ -54,17 +62,19 @@ impl<P: Platform> Signer<P> {
         let syncing = host.usage.sync(unsynced);
         let withheld = recorded.compute(host, scheme)?;
         let receipt = syncing.await.or_stop(&self.cx)?;
-        host.lease.await_fresh(&caller.request).await;
+        host.lease.await_fresh(request).await;
         let reply = withheld.release(gate, host, scheme, &receipt)?;
-        tracing::debug!(request = %caller.request.body().request_id, coordinator = %caller.coordinator, "releasing contribution");
+        tracing::debug!(request = %request.body().request_id, coordinator = %caller.coordinator, "releasing contribution");
         Ok(reply)
     }
 
     /// Round 1 for a peer.
     pub(crate) async fn sign_round1(&self, coordinator: NodeId, round1: Arc<Round1>) -> Result<Commitments, Refusal> {
-        let caller = Caller { coordinator, request: Arc::new(self.arrivals.verify(&round1.request).await?) };
+        let caller = Caller { coordinator, request: Arc::new(self.arrivals.verify_action(&round1.request).await?) };
         self.host.lease.await_fresh(&caller.request).await;
-        self.await_serials(&caller, round1.session).await;
+        if let Ok(standing) = self.gate.standing(&self.host, &caller.request) {
+            self.await_serials((standing.core(), standing.limits()), coordinator, round1.session).await;
+        }
         self.commit(&caller, &round1)
     }
 
@@ -88,7 +98,7 @@ impl<P: Platform> Signer<P> {
     /// A one-round session for a peer.
     pub(crate) async fn sign_one_round(&self, coordinator: NodeId, one: OneRound) -> Result<Shares, Refusal> {
         let _signing = self.cx.counters.signing_open.enter();
-        let request = Arc::new(self.arrivals.verify(&one.round1.request).await?);
+        let request = Arc::new(self.arrivals.verify_action(&one.round1.request).await?);
         self.sign(&Caller { coordinator, request }, Package::Received(Signers::Drawn(one))).await
     }
 
@@ -107,10 +117,16 @@ impl<P: Platform> Signer<P> {
     }
 
     /// Catches up if this node does not know the serials that a session claims: they may have been granted a moment ago.
-    async fn await_serials(&self, caller: &Caller, session: SigningSession) {
-        let standing = self.gate.standing(&self.host, &caller.request);
-        let Some(standing) = standing.ok().filter(|standing| standing.limits().uses.is_some()) else { return };
-        let given = serials_of(&self.cx.tables(), &standing.core().key, standing.core().version, caller.coordinator);
+    pub(super) async fn await_serials(
+        &self,
+        (core, limits): (&CertificateCore, UseLimits),
+        coordinator: NodeId,
+        session: SigningSession,
+    ) {
+        if limits.uses.is_none() {
+            return;
+        }
+        let given = serials_of(&self.cx.tables(), &core.key, core.version, coordinator);
         let is_known = |given: Serials| (given.first..given.end()).contains(&session.serial());
         if !given.is_ok_and(|given| given.is_some_and(is_known)) {
             self.replica.catch_up(CATCH_UP).await;

@@ -9,6 +9,7 @@ use cedar_policy::ffi::DetailedError;
 use cedar_policy::{Entities, EntityTypeName, EntityUid, PolicySet, Schema, ValidationMode, Validator};
 
 use super::{Fault, ID, NUMBER, Statement, uid};
+use crate::request::{DataRole, Role};
 use crate::table::StoreFault;
 
 /// The id of the only `Request` entity: the request being decided.
@@ -80,12 +81,8 @@ impl Dialect {
         let groups = language.actions.ancestors(&uid(&language.action, verb));
         let names: BTreeSet<String> =
             groups.into_iter().flatten().map(|group| group.id().unescaped().to_owned()).collect();
-        crate::request::Role::ALL
-            .iter()
-            .map(|role| role.name())
-            .filter(|role| names.contains(*role))
-            .map(str::to_owned)
-            .collect()
+        let roles = Role::ALL.map(Role::name).into_iter().chain(DataRole::ALL.map(DataRole::name));
+        roles.filter(|role| names.contains(*role)).map(str::to_owned).collect()
     }
 
     /// Whether an action is about a key; none for one that the schema does not know.

@@ -3,7 +3,7 @@
 
 use super::Action;
 use crate::id::Digest;
-use crate::request::{Planned, Role};
+use crate::request::{DataRole, Planned, Role};
 
 /// The name of making a new version, by request or by schedule.
 pub(crate) const ROTATE: &str = "rotate key";
@@ -26,6 +26,8 @@ pub(crate) enum About {
     KeyId,
     /// A key that the action names. It need not exist.
     KeyName,
+    /// The secret at a path, and so the key that protects it. Neither need exist.
+    Secret,
     /// The set of nodes, which operators may change.
     Members,
     /// The rest of the cluster.
@@ -50,6 +52,8 @@ pub(crate) enum Effect {
 pub(crate) enum Access {
     /// Policies decide. Without stored ones, administrators and these roles may.
     Roles(&'static [Role]),
+    /// Like `Roles`, with the roles for encryption, derivation and secrets too.
+    DataRoles(&'static [Role], &'static [DataRole]),
     /// Policies decide. Without stored ones, every client may.
     Anybody,
     /// Every client may, whatever the policies: the answer is needed to verify the cluster, or is filtered for the client.

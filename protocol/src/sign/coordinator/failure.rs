@@ -1,21 +1,46 @@
-//! Why there is no signature, for whoever asked for one.
+//! Why too few holders contributed, for whoever asked.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Coordinator;
+use crate::certificate::CertificateCore;
 use crate::error::{Detail, ErrorCode, Refusal};
 use crate::id::NodeId;
 
 impl Coordinator {
     /// Why no more can be done.
     pub(super) fn reason(&self) -> Refusal {
-        let told = self.common_refusal().or_else(|| self.passing_refusal()).or_else(|| self.no_session_left());
-        told.unwrap_or_else(|| self.below_threshold())
+        let (core, plan) = (self.plan.group.core(), &self.plan);
+        let shortfall =
+            Shortfall { core, preference: &plan.preference, excluded: &plan.excluded, failed: &self.failed };
+        let no_session_left = || {
+            let message = "no set of holders signed in the sessions that one request may have";
+            (shortfall.reachable().len() >= core.threshold.get())
+                .then(|| Refusal::new(ErrorCode::DeadlineExceeded, message))
+        };
+        shortfall.refusal().or_else(no_session_left).unwrap_or_else(|| shortfall.below_threshold())
+    }
+}
+
+/// What became of the holders of a request that failed.
+pub(crate) struct Shortfall<'a> {
+    pub(crate) core: &'a CertificateCore,
+    /// Those that could be asked.
+    pub(crate) preference: &'a [NodeId],
+    pub(crate) excluded: &'a BTreeSet<NodeId>,
+    /// Each with its refusal, unless it was silent.
+    pub(crate) failed: &'a BTreeMap<NodeId, Option<Refusal>>,
+}
+
+impl Shortfall<'_> {
+    /// A holder's refusal that explains the failure.
+    pub(crate) fn refusal(&self) -> Option<Refusal> {
+        self.common_refusal().or_else(|| self.passing_refusal())
     }
 
     /// What so many holders refuse with one code that the others are too few.
     fn common_refusal(&self) -> Option<Refusal> {
-        let core = self.plan.group.core();
+        let core = self.core;
         let mut by_code: BTreeMap<ErrorCode, Vec<&Refusal>> = BTreeMap::new();
         for refusal in self.failed.values().flatten() {
             by_code.entry(refusal.code).or_default().push(refusal);
@@ -31,19 +56,12 @@ impl Coordinator {
         self.failed.values().flatten().find(|refusal| passing.contains(&refusal.code)).cloned()
     }
 
-    /// That a request which began anew has used up its sessions.
-    fn no_session_left(&self) -> Option<Refusal> {
-        let enough = self.reachable().len() >= self.plan.group.core().threshold.get();
-        let message = "no set of holders signed in the sessions that one request may have";
-        enough.then(|| Refusal::new(ErrorCode::DeadlineExceeded, message))
-    }
-
     fn reachable(&self) -> BTreeSet<NodeId> {
-        self.plan.preference.iter().copied().filter(|node| !self.failed.contains_key(node)).collect()
+        self.preference.iter().copied().filter(|node| !self.failed.contains_key(node)).collect()
     }
 
-    fn below_threshold(&self) -> Refusal {
-        let core = self.plan.group.core();
+    pub(crate) fn below_threshold(&self) -> Refusal {
+        let core = self.core;
         let (needed, reachable) = (core.threshold.get(), self.reachable());
         let refused: Vec<String> = self
             .failed
@@ -52,12 +70,12 @@ impl Coordinator {
             .collect();
         let is_unreachable = |node: &&NodeId| {
             let said_something = self.failed.get(*node).is_some_and(Option::is_some);
-            !reachable.contains(*node) && !said_something && !self.plan.excluded.contains(*node)
+            !reachable.contains(*node) && !said_something && !self.excluded.contains(*node)
         };
         let unreachable: Vec<String> = core.holders.iter().filter(is_unreachable).map(NodeId::to_string).collect();
-        let excluded: Vec<String> = self.plan.excluded.iter().map(NodeId::to_string).collect();
+        let excluded: Vec<String> = self.excluded.iter().map(NodeId::to_string).collect();
         let number = |count: usize| Detail::Number(u64::try_from(count).unwrap_or(u64::MAX));
-        let mut message = format!("key `{}` needs {needed} holders and {} can sign", core.name, reachable.len());
+        let mut message = format!("key `{}` needs {needed} holders and {} can take part", core.name, reachable.len());
         for (what, list) in [("unreachable", &unreachable), ("refused", &refused), ("excluded", &excluded)] {
             if !list.is_empty() {
                 message.push_str(&format!("; {what}: {}", list.join(", ")));

@@ -130,6 +130,7 @@ fn the_roles_grant_exactly_what_the_table_says() {
         let Properties { name: action_name, about, access, .. } = action.properties();
         let covers = |grant: &Grant| match about {
             About::KeyId | About::KeyName => grant.covers(&name(KEY)),
+            About::Secret => grant.keys == "*",
             About::Members | About::Cluster => grant.keys == "*",
         };
         for grants in &sets {
@@ -137,13 +138,17 @@ fn the_roles_grant_exactly_what_the_table_says() {
                 grant.role == Role::Admin || (roles.contains(&grant.role) && covers(grant))
             };
             let expected = match access {
-                Access::Roles(roles) if !grants.iter().any(|grant| gives(roles, grant)) => {
+                Access::Roles(roles) | Access::DataRoles(roles, _)
+                    if !grants.iter().any(|grant| gives(roles, grant)) =>
+                {
                     Err(ErrorCode::PermissionDenied)
                 }
                 Access::Administrator if !grants.iter().any(|grant| gives(&[], grant)) => {
                     Err(ErrorCode::PermissionDenied)
                 }
-                Access::Roles(_) | Access::Anybody | Access::Always | Access::Administrator => Ok(()),
+                Access::Roles(_) | Access::DataRoles(..) | Access::Anybody | Access::Always | Access::Administrator => {
+                    Ok(())
+                }
                 Access::Proposal | Access::Ceremony => Err(ErrorCode::NotFound),
             };
             assert_eq!(decided(&world, key, grants, action.clone()), expected, "{action_name} with {grants:?}");

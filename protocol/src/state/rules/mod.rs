@@ -36,6 +36,8 @@ pub(crate) struct Rules {
     /// The tags that entries and requests may contain at any depth: one list for each version that added some.
     tags: &'static [Tags],
     pub(crate) quotas: Quotas,
+    /// The largest body of a request, which only one that stores a secret may have.
+    pub(crate) request_bytes: usize,
     /// The Cedar schema and the roles.
     pub(crate) policies: &'static Dialect,
     /// Whether a new node is refused if it has the identity of an operator.

@@ -20,6 +20,7 @@ pub(super) const RULES: Rules = Rules {
         consents_of_client: 128,
         schedules: 16,
     },
+    request_bytes: 4_096,
     policies: &POLICIES,
     reserves_operator_identities: false,
     degraded_operations: false,

@@ -8,6 +8,7 @@ pub(super) const RULES: Rules = Rules {
     version: 2,
     previous: Some(&v1::RULES),
     tags: &[v1::TAGS, TAGS],
+    request_bytes: 28 * 1024,
     policies: &POLICIES,
     reserves_operator_identities: true,
     degraded_operations: true,
@@ -16,15 +17,24 @@ pub(super) const RULES: Rules = Rules {
     ..v1::RULES
 };
 
-static POLICIES: Dialect =
-    Dialect::new(concat!(include_str!("v1.cedarschema"), include_str!("v2.cedarschema")), include_str!("v1.cedar"));
+static POLICIES: Dialect = Dialect::new(
+    concat!(include_str!("v1.cedarschema"), include_str!("v2.cedarschema")),
+    concat!(include_str!("v1.cedar"), include_str!("v2.cedar")),
+);
 
 const TAGS: Tags = &[
-    ("Action", &[120..=121, 123..=124]),
+    ("Action", &[120..=121, 123..=128]),
     ("TimeCommand", &[1..=2]),
     ("UsageCommand", &[1..=2]),
     ("BackupCommand", &[1..=13]),
     ("RestoreCommand", &[1..=12]),
+    ("KeyCommand", &[1..=4]),
+    ("KeyPurpose", &[1..=4]),
+    ("EvaluateCommand", &[1..=2]),
+    ("Operation", &[1..=8]),
+    ("SecretCommand", &[1..=10]),
+    ("GrantCommand", &[1..=2]),
+    ("DataRole", &[1..=6]),
     // In the snapshot of a restore.
     ("KeyState", &[1..=9]),
 ];

@@ -1,0 +1,50 @@
+//! The controls of a key that protects data, and what depends on its versions.
+
+use futures::future::join_all;
+use symbolon_protocol::id::{KeyVersion, Name};
+use symbolon_protocol::request::{KeyCommand, VersionSelector};
+use symbolon_protocol::state::controls::ControlsView;
+
+use crate::client::Client;
+use crate::error::Error;
+use crate::keys::KeyChange;
+use crate::trust::Trust;
+
+impl Client {
+    /// A key's suspension, minimum version and secrets, and when each version last decrypted or derived. That time is the latest that
+    /// a reachable member knows of, so it misses uses by holders that have all left or are down.
+    ///
+    /// # Errors
+    /// As [`Client::show_key`].
+    pub async fn key_controls(&self, name: &Name) -> Result<ControlsView, Error> {
+        let id = Trust::certified_id(&*self.look_up(name).await?)?;
+        let request = || self.prepare_for(KeyCommand::ShowControls, id, VersionSelector::All);
+        let mut view: ControlsView = self.query_any("view of a key's controls", request()?).await?;
+        let (membership, quick) = (self.trust().membership(), &self.with_deadline(self.deadline() / 4));
+        let ask = async |node: &Name| {
+            quick.query_node::<ControlsView>(node, "view of a key's controls", request()?, Vec::new()).await
+        };
+        for other in join_all(membership.members.values().map(|member| ask(&member.name))).await.into_iter().flatten() {
+            for (version, time_ms) in other.last_used {
+                view.last_used.entry(version).and_modify(|known| *known = time_ms.max(*known)).or_insert(time_ms);
+            }
+        }
+        Ok(view)
+    }
+
+    /// Has every version below this one refused. Nothing is lost: the minimum can be lowered again.
+    ///
+    /// # Errors
+    /// `invalid_argument` above the current version, `wrong_state` for a signing key, and what the table has for ordered requests.
+    pub async fn set_min_version(&self, name: &Name, version: KeyVersion) -> Result<KeyChange, Error> {
+        self.change(name, KeyCommand::SetMinVersion(version), VersionSelector::All).await
+    }
+
+    /// Asks that a revoked version may decrypt again. A member of the group `custodians` has to approve that.
+    ///
+    /// # Errors
+    /// `approval_needed` with the [`Error::proposal`] to approve; `wrong_state` unless the version is revoked.
+    pub async fn reopen_key(&self, name: &Name, version: KeyVersion) -> Result<KeyChange, Error> {
+        self.change(name, KeyCommand::Reopen(version), VersionSelector::All).await
+    }
+}

@@ -1,0 +1,40 @@
+//! Roles for encryption, derivation and secrets.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use symbolon_protocol::id::{Name, RequestId};
+use symbolon_protocol::identity::PublicKey;
+use symbolon_protocol::request::{DataGrant, GrantCommand};
+use symbolon_protocol::state::data_grants::GrantPage;
+
+use crate::client::Client;
+use crate::error::Error;
+use crate::keys::page_end;
+
+impl Client {
+    /// Registers a client with a role for data or secrets, or adds that role to it.
+    ///
+    /// # Errors
+    /// As [`Client::add_client`].
+    pub async fn add_data_grant(&self, name: &Name, key: PublicKey, grant: DataGrant) -> Result<RequestId, Error> {
+        let prepared = self.prepare(GrantCommand::Add { name: name.clone(), key, grant })?;
+        let id = prepared.id;
+        self.order(prepared, None, None).await.map(|_| id)
+    }
+
+    /// Every client that has such roles, with them. [`Client::list_clients`] shows the other roles.
+    ///
+    /// # Errors
+    /// What the table has for reads; `invalid_argument` from a cluster at state version 1, which has no such roles.
+    pub async fn list_data_grants(&self) -> Result<BTreeMap<Name, BTreeSet<DataGrant>>, Error> {
+        let (mut all, mut after) = (BTreeMap::new(), String::new());
+        loop {
+            let page: GrantPage =
+                self.query_any("list of grants", self.prepare(GrantCommand::List { after: after.clone() })?).await?;
+            let next = page_end(&after, page.last().map(|(name, _)| name.to_string()).unwrap_or_default())?;
+            all.extend(page);
+            let Some(next) = next else { return Ok(all) };
+            after = next;
+        }
+    }
+}

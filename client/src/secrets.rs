@@ -1,0 +1,340 @@
+//! Secrets: small values that the cluster stores encrypted, with versions and grants. Only clients ever see them.
+//!
+//! ```no_run
+//! use symbolon_client::Client;
+//! use symbolon_client::secrets::{PutOptions, SecretPath};
+//!
+//! # async fn example(client: &Client) -> Result<(), Box<dyn std::error::Error>> {
+//! let path = SecretPath::new("shop/db-password")?;
+//! client.put_secret(&path, b"correct horse", &PutOptions::default()).await?;
+//! assert_eq!(*client.get_secret(&path, None).await?.value, b"correct horse");
+//! # Ok(())
+//! # }
+//! ```
+
+use std::fmt;
+use std::time::Duration;
+
+use rand_core::OsRng;
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::evaluate::{Ciphertext, EncryptionContext, Operation, Seed, Unwrapped};
+use symbolon_protocol::id::{KeyId, Name, RequestId};
+use symbolon_protocol::limits;
+pub use symbolon_protocol::request::SecretPath;
+use symbolon_protocol::request::{SecretCommand, SecretId, VersionSelector};
+use symbolon_protocol::state::secrets::CONFLICT;
+use symbolon_protocol::state::secrets::view::{NextSecret, SealedSecret};
+pub use symbolon_protocol::state::secrets::view::{SecretPage, SecretView};
+pub use symbolon_protocol::state::secrets::{DEFAULT_KEY, SecretRecord, SecretVersion};
+use symbolon_rpc::v1;
+use zeroize::Zeroizing;
+
+use crate::barrier::Enforcement;
+use crate::client::Client;
+use crate::error::Error;
+use crate::keys::page_end;
+use crate::request::Prepared;
+use crate::rpc::Query;
+use crate::trust::{Trust, VerifiedKey, bad, read};
+
+/// How long a replaced version stays readable by default.
+pub const DEFAULT_GRACE: Duration = Duration::from_secs(3600);
+/// How often an operation starts over because the secret was changed meanwhile.
+const CONFLICT_RETRIES: u32 = 16;
+
+/// How a secret is written.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PutOptions {
+    /// The key; by default the one that protects the secret now, or for a new one [`DEFAULT_KEY`].
+    pub key: Option<Name>,
+    /// How long readers still get the version that is replaced.
+    pub grace: Duration,
+    /// Write only if this is the highest version so far; 0 for a secret that must be new.
+    pub if_latest: Option<u32>,
+}
+
+impl Default for PutOptions {
+    fn default() -> Self {
+        Self { key: None, grace: DEFAULT_GRACE, if_latest: None }
+    }
+}
+
+impl PutOptions {
+    /// With a key.
+    #[must_use]
+    pub fn with_key(self, key: Name) -> Self {
+        Self { key: Some(key), ..self }
+    }
+
+    /// With a grace period.
+    #[must_use]
+    pub fn with_grace(self, grace: Duration) -> Self {
+        Self { grace, ..self }
+    }
+
+    /// Only if this is the highest version so far.
+    #[must_use]
+    pub fn with_if_latest(self, version: u32) -> Self {
+        Self { if_latest: Some(version), ..self }
+    }
+}
+
+/// The value of a secret. It is wiped when dropped.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct Secret {
+    /// The bytes that were written.
+    pub value: Zeroizing<Vec<u8>>,
+    /// Their version.
+    pub version: u32,
+}
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Secret").field("version", &self.version).finish_non_exhaustive()
+    }
+}
+
+/// A committed change to a secret.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct SecretChange {
+    /// The version that it was about, if it was about one.
+    pub version: Option<u32>,
+    /// The request.
+    pub request_id: RequestId,
+    /// For a change that ends access: how far that is enforced.
+    pub enforcement: Option<Enforcement>,
+}
+
+impl Client {
+    /// Writes the next version of a secret, of at most 24 KiB, and makes it current.
+    ///
+    /// # Errors
+    /// `too_large`; `not_found` without the key; `already_exists` if [`PutOptions::if_latest`] does not hold; `approval_needed` if
+    /// the write waits for approvals; and what the table has for ordered requests.
+    pub async fn put_secret(
+        &self,
+        path: &SecretPath,
+        value: &[u8],
+        options: &PutOptions,
+    ) -> Result<SecretChange, Error> {
+        if value.len() > limits::SECRET_BYTES {
+            let message = format!("a secret has at most {} bytes", limits::SECRET_BYTES);
+            return Err(
+                Error::new(ErrorCode::TooLarge, message).with_hint("encrypt larger data with `symbolon encrypt`")
+            );
+        }
+        let mut retries = Retries::default();
+        loop {
+            match self.try_put(path, value, options).await {
+                Err(error) => retries.after(error).await?,
+                done => return done,
+            }
+        }
+    }
+
+    async fn try_put(&self, path: &SecretPath, value: &[u8], options: &PutOptions) -> Result<SecretChange, Error> {
+        let (secret, key) = self.next_secret(path, options.key.as_ref()).await?;
+        let latest = secret.version.saturating_sub(1);
+        if options.if_latest.is_some_and(|expected| expected != latest) {
+            return Err(Error::new(
+                ErrorCode::AlreadyExists,
+                format!("the highest version of secret `{path}` is {latest}"),
+            ));
+        }
+        let (key, version) = (Trust::certified_id(&key)?, secret.version);
+        let ciphertext = self.seal(key, &secret, &Seed::generate(&mut OsRng).encrypt(value)?).await?;
+        let command = SecretCommand::Put { secret, ciphertext, grace_ms: millis(options.grace) };
+        self.change_secret(self.prepare_for(command, key, VersionSelector::All)?, Some(version)).await
+    }
+
+    /// Reads a version of a secret, by default the current one. One that is past its grace period takes the right `read old secret`.
+    ///
+    /// # Errors
+    /// `not_found`, `permission_denied`, `approval_needed` as in [`crate::encryption`], and what else the error table has.
+    pub async fn get_secret(&self, path: &SecretPath, version: Option<u32>) -> Result<Secret, Error> {
+        let (id, body) = self.open_secret(path, version).await?;
+        Ok(Secret { value: body.plaintext()?, version: id.version })
+    }
+
+    /// A secret's versions and shares, by one node's word.
+    ///
+    /// # Errors
+    /// `not_found`, and what the table has for reads.
+    pub async fn show_secret(&self, path: &SecretPath) -> Result<SecretView, Error> {
+        self.query_any("secret", self.prepare(SecretCommand::Show(path.clone()))?).await
+    }
+
+    /// A page of the secrets that this client may see and whose paths start with `prefix`.
+    ///
+    /// # Errors
+    /// What the table has for reads.
+    pub async fn list_secrets(&self, prefix: &str, after: Option<&SecretPath>) -> Result<SecretPage, Error> {
+        let after = after.map(SecretPath::to_string).unwrap_or_default();
+        let command = SecretCommand::List { prefix: prefix.to_owned(), after: after.clone() };
+        let page: SecretPage = self.query_any("list of secrets", self.prepare(command)?).await?;
+        page_end(&after, page.next.as_ref().map(SecretPath::to_string).unwrap_or_default())?;
+        Ok(page)
+    }
+
+    /// Makes a kept version current again, without reading it.
+    ///
+    /// # Errors
+    /// `not_found`, `already_exists` if it is current, and what the table has for ordered requests.
+    pub async fn roll_back_secret(
+        &self,
+        path: &SecretPath,
+        version: u32,
+        grace: Duration,
+    ) -> Result<SecretChange, Error> {
+        let command = SecretCommand::Rollback { path: path.clone(), version, grace_ms: millis(grace) };
+        self.change_secret(self.prepare(command)?, Some(version)).await
+    }
+
+    /// Deletes a secret, or one version that is not current. Its ciphertext stays in the history, where no holder opens it.
+    ///
+    /// # Errors
+    /// `not_found`, and what the table has for ordered requests.
+    pub async fn delete_secret(&self, path: &SecretPath, version: Option<u32>) -> Result<SecretChange, Error> {
+        self.change_secret(self.prepare(SecretCommand::Delete { path: path.clone(), version })?, version).await
+    }
+
+    /// Lets another client read a secret until a time, milliseconds since 1970. It takes no right to read it.
+    ///
+    /// # Errors
+    /// `not_found`, `invalid_argument` for a time in the past or over 366 days ahead, and what the table has for ordered requests.
+    pub async fn share_secret(&self, path: &SecretPath, client: &Name, until_ms: u64) -> Result<SecretChange, Error> {
+        let command = SecretCommand::Share { path: path.clone(), client: client.clone(), until_ms };
+        self.change_secret(self.prepare(command)?, None).await
+    }
+
+    /// Ends a share early.
+    ///
+    /// # Errors
+    /// `not_found`, and what the table has for ordered requests.
+    pub async fn unshare_secret(&self, path: &SecretPath, client: &Name) -> Result<SecretChange, Error> {
+        self.change_secret(self.prepare(SecretCommand::Unshare { path: path.clone(), client: client.clone() })?, None)
+            .await
+    }
+
+    /// Moves one version of a secret to the active version of `to`, by default of the secret's key. Its number and value stay. That
+    /// takes the rights to read and to write it.
+    ///
+    /// # Errors
+    /// As [`Client::get_secret`] and [`Client::put_secret`].
+    pub async fn rewrap_secret(
+        &self,
+        path: &SecretPath,
+        version: u32,
+        to: Option<&Name>,
+    ) -> Result<SecretChange, Error> {
+        let key = Trust::certified_id(&self.secret_key(path, to).await?)?;
+        let (secret, body) = self.open_secret(path, Some(version)).await?;
+        let header = self.seal(key, &secret, &body).await?.header;
+        self.change_secret(
+            self.prepare_for(SecretCommand::Rewrap { secret, header }, key, VersionSelector::All)?,
+            Some(version),
+        )
+        .await
+    }
+
+    /// The key that a write to this path would use, with its current version only. It takes the right to write there, and no other.
+    ///
+    /// # Errors
+    /// `not_found`, `wrong_state` for a key with another purpose, and what the table has for reads.
+    pub async fn secret_key(&self, path: &SecretPath, key: Option<&Name>) -> Result<VerifiedKey, Error> {
+        Ok(self.next_secret(path, key).await?.1)
+    }
+
+    async fn next_secret(&self, path: &SecretPath, key: Option<&Name>) -> Result<(SecretId, VerifiedKey), Error> {
+        let request = self.prepare(SecretCommand::Prepare { path: path.clone(), key: key.cloned() })?;
+        let check = |reply: v1::QueryReply| {
+            let next: NextSecret = read("key for a secret", &reply.answer)?;
+            if next.id.path != *path || key.is_some_and(|key| *key != next.key.name) {
+                return Err(bad("answers for another secret or key"));
+            }
+            let key = self.trust().check_key(next.key, 0, 0)?;
+            key.view.current.map_or(Ok(()), |version| key.demand(version))?;
+            Ok((next.id, key))
+        };
+        let (id, key) = self.query(Query::of, request, check).await?;
+        Operation::Encrypt.check_key(&key.view.id, &key.view.name)?;
+        Ok((id, key))
+    }
+
+    async fn seal(&self, key: KeyId, secret: &SecretId, body: &Unwrapped) -> Result<Ciphertext, Error> {
+        let item = body.item(EncryptionContext::new(), 0);
+        let evaluated = self.evaluate((key, None), Operation::SealSecret(secret.clone()), vec![item]).await?;
+        Ok(body.wrap_seed(evaluated.key_version(), 0, evaluated.only()?))
+    }
+
+    /// The ciphertext is one node's word. If the holders or its commitment contradict that, the next node is asked.
+    async fn open_secret(&self, path: &SecretPath, version: Option<u32>) -> Result<(SecretId, Unwrapped), Error> {
+        let (mut retries, mut asked, mut others) =
+            (Retries::default(), self.twin(), self.link_order().into_iter().skip(1));
+        loop {
+            let error = match asked.fetch_secret(path, version).await {
+                Ok(sealed) => match self.unwrap_secret(sealed, version.is_none()).await {
+                    Ok(opened) => return Ok(opened),
+                    Err(error) => error,
+                },
+                Err(error) => return Err(error),
+            };
+            let may_be_false =
+                is_conflict(&error) || matches!(error.code(), ErrorCode::VerificationFailed | ErrorCode::NotFound);
+            match others.next().filter(|_| may_be_false) {
+                Some(next) => asked = self.starting_at(next),
+                None => retries.after(error).await?,
+            }
+        }
+    }
+
+    async fn fetch_secret(&self, path: &SecretPath, version: Option<u32>) -> Result<SealedSecret, Error> {
+        let check = |reply: v1::QueryReply| {
+            let sealed: SealedSecret = read("secret", &reply.answer)?;
+            let is_asked = sealed.id.path == *path && version.is_none_or(|version| version == sealed.id.version);
+            if is_asked { Ok(sealed) } else { Err(bad("answers with another secret")) }
+        };
+        self.query(Query::of, self.prepare(SecretCommand::Fetch { path: path.clone(), version })?, check).await
+    }
+
+    async fn unwrap_secret(&self, sealed: SealedSecret, as_current: bool) -> Result<(SecretId, Unwrapped), Error> {
+        let (header, operation) =
+            (sealed.ciphertext.header, Operation::ReadSecret { secret: sealed.id.clone(), as_current });
+        let item = header.item(EncryptionContext::new());
+        let evaluated = self.evaluate((header.key, Some(header.version)), operation, vec![item]).await?;
+        Ok((sealed.id, sealed.ciphertext.unwrap_seed(evaluated.only()?)?))
+    }
+
+    async fn change_secret(&self, prepared: Prepared, version: Option<u32>) -> Result<SecretChange, Error> {
+        let request_id = prepared.id;
+        Ok(SecretChange { version, request_id, enforcement: self.order(prepared, None, None).await?.enforcement })
+    }
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+fn is_conflict(error: &Error) -> bool {
+    error.code() == ErrorCode::WrongState && error.details().contains_key(CONFLICT) && !error.may_take_effect()
+}
+
+/// Counts the conflicts of one operation.
+#[derive(Default)]
+struct Retries(u32);
+
+impl Retries {
+    /// Waits for a random, growing time after a conflict, and passes any other error on.
+    async fn after(&mut self, error: Error) -> Result<(), Error> {
+        self.0 += 1;
+        if !is_conflict(&error) || self.0 > CONFLICT_RETRIES {
+            return Err(error);
+        }
+        let jitter_ms = rand_core::RngCore::next_u32(&mut OsRng) % (20 * self.0);
+        tokio::time::sleep(Duration::from_millis(jitter_ms.into())).await;
+        Ok(())
+    }
+}

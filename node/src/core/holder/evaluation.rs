@@ -1,0 +1,178 @@
+//! This node's part in evaluations, as holder and as coordinator. It sees neither plaintexts nor the partials of other holders.
+
+use std::collections::BTreeSet;
+use std::pin::pin;
+use std::sync::Arc;
+
+use futures::future::{Either, select};
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
+use openraft::async_runtime::Instant as _;
+use rand_core::RngCore as _;
+use symbolon_protocol::certificate::CertificateCore;
+use symbolon_protocol::error::{ErrorCode, Refusal};
+use symbolon_protocol::evaluate::{Call, Collector, Contribution, Evaluator, NOT_BEFORE, Progress, Request, Standing};
+use symbolon_protocol::id::NodeId;
+use symbolon_protocol::peer::{EvaluateAnswer, PeerCall};
+use symbolon_protocol::release::{Caller, UseRequest as _};
+use symbolon_protocol::request::{Command, SignedRequest, VerifiedRequest};
+use symbolon_protocol::wire::{Bytes, encode};
+
+use super::CATCH_UP;
+use super::coordination::{Coordination, ROUND};
+use super::last_uses::LastUses;
+use super::serials::Claim;
+use super::signer::Signer;
+use crate::core::consensus::{Consensus, Peers, Replica, Ticker};
+use crate::core::context::{NodeContext, OrStop as _};
+use crate::core::types::{Platform, Surroundings};
+
+/// The result of a request to evaluate.
+#[derive(Debug)]
+pub struct Evaluated {
+    /// One from each of a threshold of holders.
+    pub contributions: Vec<Contribution>,
+    /// The certificate core of their shares.
+    pub core: Arc<CertificateCore>,
+}
+
+pub(crate) struct Evaluations<P: Platform> {
+    cx: Arc<NodeContext<P>>,
+    peers: Arc<Peers<P>>,
+    replica: Arc<Replica<P>>,
+    signer: Arc<Signer<P>>,
+    shared: Arc<Coordination<P>>,
+    scheme: Evaluator,
+    pub(crate) ticker: Ticker<P>,
+    pub(crate) last_uses: LastUses<P::Store>,
+}
+
+impl<P: Platform> Evaluations<P> {
+    pub(super) fn new(consensus: &Consensus<P>, signer: Arc<Signer<P>>, shared: Arc<Coordination<P>>) -> Arc<Self> {
+        let Consensus { cx, peers, replica, .. } = consensus.clone();
+        let (scheme, last_uses) = (Evaluator::new(Arc::clone(signer.frost.keyring())), LastUses::new(cx.store.clone()));
+        Arc::new(Self { cx, peers, replica, signer, shared, scheme, ticker: Ticker::new(consensus), last_uses })
+    }
+
+    fn decide(&self, request: &Request) -> Result<Arc<Standing>, Refusal> {
+        let Signer { gate, host, .. } = &*self.signer;
+        let standing = request.standing(gate, host)?;
+        standing.allows(gate.clocks(host)?, request)?;
+        Ok(standing)
+    }
+
+    /// Answers a peer that coordinates.
+    pub(crate) async fn answer(&self, coordinator: NodeId, call: Arc<Call>) -> Result<Contribution, Refusal> {
+        let _open = self.cx.counters.signing_open.enter();
+        let request = Request::new(self.signer.arrivals.verify(&call.request).await?, &call.items)?;
+        // The coordinator accepted it, so a refusal here most likely means that this node is behind.
+        match self.decide(&request) {
+            Ok(standing) if (standing.core().version, standing.core().epoch) >= (call.version, call.epoch) => {
+                let limits = standing.limits(request.operation());
+                self.signer.await_serials((standing.core(), limits), coordinator, call.session).await;
+            }
+            Err(refusal)
+                if refusal.code == ErrorCode::UnknownClient && !self.replica.may_catch_up_for_unknown_client() => {}
+            _ => drop(self.replica.catch_up(CATCH_UP).await),
+        }
+        self.contribute(&Caller { coordinator, request: Arc::new(request) }, call).await
+    }
+
+    async fn contribute(&self, caller: &Caller<Request>, call: Arc<Call>) -> Result<Contribution, Refusal> {
+        let result = self.signer.release(&self.scheme, caller, call).await;
+        self.cx.counters.share(&result);
+        let contribution = result?;
+        if let Some(key) = caller.request.verified().body().key.filter(|_| !caller.request.operation().encrypts()) {
+            self.last_uses.note(key, contribution.version, self.cx.now_ms()).or_stop(&self.cx)?;
+        }
+        Ok(contribution)
+    }
+
+    /// Coordinates a client's request, without the holders that the client has excluded.
+    pub(crate) async fn coordinate(
+        &self,
+        (request, verified): (SignedRequest, VerifiedRequest<Command>),
+        items: Vec<Bytes>,
+        excluded: BTreeSet<NodeId>,
+    ) -> Result<Evaluated, Refusal> {
+        let caller = Caller { coordinator: self.cx.me, request: Arc::new(Request::new(verified, &items)?) };
+        let (mut claim, mut retries) = (Claim::default(), 0);
+        loop {
+            let admitted = self.admit(&caller.request, &mut claim).await;
+            let core = admitted.map_err(|refusal| self.shared.turn_down(&caller, &request, refusal))?;
+            let mut random = [0; 16];
+            self.cx.surroundings.rng().fill_bytes(&mut random);
+            let (version, epoch, session, [chance, ..]) = (core.version, core.epoch, claim.session(random), random);
+            let call = Arc::new(Call { request: request.clone(), items: items.clone(), version, epoch, session });
+            let own = core.holders.contains(&self.cx.me).then_some(self.cx.me);
+            let preference = own.into_iter().chain(self.shared.other_holders(&core, chance)).collect();
+            match self.collect(Collector::new(Arc::clone(&core), preference, excluded.clone()), &caller, &call).await {
+                Ok(contributions) => return Ok(Evaluated { contributions, core }),
+                Err(refusal) => self.shared.prepare_retry(refusal, (&core, &mut claim), retries).await?,
+            }
+            retries += 1;
+        }
+    }
+
+    /// Authorises a request and assigns its serials.
+    async fn admit(&self, request: &Request, claim: &mut Claim) -> Result<Arc<CertificateCore>, Refusal> {
+        let standing = match self.shared.authorise(request.verified(), || self.decide(request)).await {
+            // In an idle cluster, state time would take up to a minute to reach a time lock.
+            Err(refusal) if refusal.code == ErrorCode::NotFresh && refusal.details.contains_key(NOT_BEFORE) => {
+                self.ticker.request().await;
+                self.decide(request)?
+            }
+            decided => decided?,
+        };
+        let wanted = (request.verified().body().client, request.items().len());
+        self.shared.serials.assign(claim, (standing.core(), standing.limits(request.operation())), wanted).await?;
+        Ok(Arc::clone(standing.core()))
+    }
+
+    /// Drives the collector. Calls that are still open at the end are dropped.
+    async fn collect(
+        &self,
+        mut collector: Collector,
+        caller: &Caller<Request>,
+        call: &Arc<Call>,
+    ) -> Result<Vec<Contribution>, Refusal> {
+        let (mut answers, mut hedge) = (FuturesUnordered::new(), pin!(P::sleep(self.shared.hedge_delay()).fuse()));
+        loop {
+            match collector.progress() {
+                Progress::Ask(nodes) => answers.extend(nodes.into_iter().map(|node| self.ask(node, caller, call))),
+                Progress::Done(contributions) => return Ok(contributions),
+                Progress::Failed(refusal) => return Err(refusal),
+            }
+            match select(answers.next(), hedge.as_mut()).await {
+                Either::Left((Some((node, answer)), _)) => collector.answered(node, answer),
+                Either::Left((None, _)) => {
+                    return Err(Refusal::new(ErrorCode::Internal, "an evaluation waits for nobody"));
+                }
+                Either::Right(_) => collector.hedge(),
+            }
+        }
+    }
+
+    async fn ask(
+        &self,
+        node: NodeId,
+        caller: &Caller<Request>,
+        call: &Arc<Call>,
+    ) -> (NodeId, Option<Result<Contribution, Refusal>>) {
+        if node == self.cx.me {
+            // Let the calls to peers leave before computing.
+            tokio::task::yield_now().await;
+            return (node, Some(self.contribute(caller, Arc::clone(call)).await));
+        }
+        let asked = P::now();
+        let answer = match self.peers.call_encoded(node, encode(&PeerCall::Evaluate(Arc::clone(call))), ROUND).await {
+            Ok(EvaluateAnswer::Contribution(contribution)) => {
+                self.shared.record_latency(node, asked.elapsed());
+                Some(Ok(contribution))
+            }
+            Ok(EvaluateAnswer::Refused(refusal)) => Some(Err(refusal)),
+            Err(_) => None,
+        };
+        (node, answer)
+    }
+}

@@ -1,0 +1,1 @@
+//! Evaluation from the client to the holders and back.

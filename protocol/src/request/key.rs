@@ -1,0 +1,76 @@
+//! Commands about keys that protect data. Rotation, resharing, revocation and destruction are the same [`Action`]s for every key.
+
+use super::properties::{About, Access, Effect, Properties, row};
+use super::{Action, Area, Path, Role};
+use crate::error::{ErrorCode, Refusal};
+use crate::events::Kind;
+use crate::id::KeyVersion;
+use crate::purpose::KeyPurpose;
+
+/// Creates or controls a key for encryption, derivation or key agreement.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum KeyCommand {
+    /// Creates a key.
+    Create {
+        /// Any but [`KeyPurpose::Sign`].
+        purpose: KeyPurpose,
+        /// An [`Action::CreateKey`].
+        action: Action,
+    },
+    /// Refuses every use of earlier versions, until the minimum is lowered again.
+    SetMinVersion(KeyVersion),
+    /// Lets a revoked version decrypt again.
+    Reopen(KeyVersion),
+    /// Asks a node for a [`crate::state::controls::ControlsView`].
+    ShowControls,
+}
+crate::wire_enum!(KeyCommand {
+    1 => Create { purpose, action },
+    2 => SetMinVersion(version),
+    3 => Reopen(version),
+    4 => ShowControls,
+});
+
+impl Area for KeyCommand {
+    fn properties(&self) -> Properties {
+        use Effect::{Neutral, Withdraws};
+        use Path::{Ordered, Read};
+        const KEY_ADMIN: Access = Access::Roles(&[Role::KeyAdmin]);
+        match self {
+            Self::Create { .. } => row("create key", Ordered, About::KeyName, Neutral, KEY_ADMIN),
+            Self::SetMinVersion(_) => {
+                row("set minimum version", Ordered, About::KeyId, Withdraws, KEY_ADMIN).decided_as("set key policy")
+            }
+            Self::Reopen(_) => row("reopen key", Ordered, About::KeyId, Neutral, KEY_ADMIN),
+            Self::ShowControls => {
+                row("show key controls", Read, About::KeyId, Neutral, Access::Roles(&Role::ALL)).decided_as("show key")
+            }
+        }
+    }
+
+    fn check(&self) -> Result<(), Refusal> {
+        let Self::Create { purpose, action } = self else { return Ok(()) };
+        let invalid = |message: &str| Err(Refusal::new(ErrorCode::InvalidArgument, message));
+        match action {
+            Action::CreateKey { ceremony: Some(_), .. } => invalid("only signing keys are created in a ceremony"),
+            Action::CreateKey { policy, .. } if purpose.protects_data() => {
+                policy.check_for(*purpose)?;
+                action.check()
+            }
+            _ => invalid("this command creates a key for encryption, derivation or key agreement"),
+        }
+    }
+
+    fn arguments(&self) -> String {
+        match self {
+            Self::Create { purpose, action } => format!("purpose {purpose}, {}", action.arguments()),
+            Self::SetMinVersion(version) | Self::Reopen(version) => format!("version {version}"),
+            Self::ShowControls => String::new(),
+        }
+    }
+
+    fn event(&self) -> Option<Kind> {
+        matches!(self, Self::SetMinVersion(_) | Self::Reopen(_)).then_some(Kind::KeyChanged)
+    }
+}

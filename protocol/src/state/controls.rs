@@ -1,0 +1,161 @@
+//! What limits a key that protects data across its versions: suspension, a minimum version, and reopening a revoked version.
+
+use std::collections::BTreeMap;
+
+use super::records::{self, ClusterRecord, KeyRecord, VersionRecord};
+use super::{Stop, key_of, keys, refuse, rotations, secrets, upkeep};
+use crate::error::{ErrorCode, Refusal};
+use crate::id::{KeyId, KeyVersion};
+use crate::lifecycle::KeyState;
+use crate::outcome::Outcome;
+use crate::request::{KeyCommand, VersionSelector};
+use crate::schema::replicated as schema;
+use crate::table::{Overlay, StoreFault, Tables, read};
+
+/// The controls of one key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Controls {
+    /// Whether every version is refused until the key is resumed.
+    pub suspended: bool,
+    /// Earlier versions are refused.
+    pub min_version: KeyVersion,
+}
+crate::wire_struct!(Controls { suspended, min_version });
+
+impl Default for Controls {
+    fn default() -> Self {
+        Self { suspended: false, min_version: KeyVersion::FIRST }
+    }
+}
+
+impl Controls {
+    /// Those in the tables.
+    ///
+    /// # Errors
+    /// [`StoreFault`] when they cannot be read.
+    pub fn of(tables: &impl Tables, key: &KeyId) -> Result<Self, StoreFault> {
+        Ok(read(tables, &schema::key_controls(key))?.unwrap_or_default())
+    }
+
+    /// Checks that a version may open what it protects.
+    pub(crate) fn check_open(self, key: &KeyRecord, version: &VersionRecord) -> Result<(), Refusal> {
+        let (name, number) = (&key.name, version.number);
+        let message = match version.state {
+            _ if self.suspended => format!("key `{name}` is suspended: `symbolon key resume {name}` lifts that"),
+            KeyState::Active | KeyState::Rotated | KeyState::Expired if number >= self.min_version => return Ok(()),
+            KeyState::Active | KeyState::Rotated | KeyState::Expired => {
+                format!("version {number} of key `{name}` is below its minimum version, {}", self.min_version)
+            }
+            state => format!("version {number} of key `{name}` is {state}"),
+        };
+        Err(Refusal::new(ErrorCode::WrongState, message))
+    }
+}
+
+/// What one node knows about a key that protects data.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ControlsView {
+    /// Its controls.
+    pub controls: Controls,
+    /// How many versions of secrets each key version protects, where there are any.
+    pub secrets: BTreeMap<KeyVersion, u64>,
+    /// When the node last helped to decrypt or derive with each version, milliseconds since 1970.
+    pub last_used: BTreeMap<KeyVersion, u64>,
+}
+crate::wire_struct!(ControlsView { controls, secrets, last_used });
+
+/// The view of a key, with the times that the node keeps outside the tables.
+///
+/// # Errors
+/// [`StoreFault`] when a store cannot be read.
+pub fn view(
+    tables: &impl Tables,
+    key: &KeyId,
+    last_use: impl Fn(KeyVersion) -> Result<Option<u64>, StoreFault>,
+) -> Result<ControlsView, StoreFault> {
+    let (mut secrets, mut last_used) = (BTreeMap::new(), BTreeMap::new());
+    for VersionRecord { number, .. } in records::versions(tables, key)? {
+        secrets.extend(Some((number, secrets::count(tables, key, number)?)).filter(|(_, count)| *count > 0));
+        last_used.extend(last_use(number)?.map(|time_ms| (number, time_ms)));
+    }
+    Ok(ControlsView { controls: Controls::of(tables, key)?, secrets, last_used })
+}
+
+pub(super) fn execute<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    cluster: &ClusterRecord,
+    key: Option<KeyId>,
+    command: &KeyCommand,
+) -> Result<Outcome, Stop> {
+    let key = key_of(tables, key)?;
+    if !key.id.purpose().protects_data() {
+        return refuse(ErrorCode::WrongState, format!("key `{}` signs, and only its active version does", key.name));
+    }
+    match *command {
+        KeyCommand::SetMinVersion(min_version) => {
+            if Some(min_version) > key.current {
+                let message = format!("the minimum cannot exceed the current version of key `{}`", key.name);
+                return refuse(ErrorCode::InvalidArgument, message);
+            }
+            let controls = Controls { min_version, ..Controls::of(tables, &key.id)? };
+            tables.put(schema::key_controls(&key.id), &controls);
+            Ok(Outcome::PolicyChanged { key: key.id })
+        }
+        KeyCommand::Reopen(number) => reopen(tables, cluster, &key, number),
+        KeyCommand::Create { .. } | KeyCommand::ShowControls => super::not_ordered("show key controls"),
+    }
+}
+
+/// The version stays on the revocation list, and never encrypts again.
+fn reopen<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    cluster: &ClusterRecord,
+    key: &KeyRecord,
+    number: KeyVersion,
+) -> Result<Outcome, Stop> {
+    let mut version = upkeep::version(tables, &key.id, number)?;
+    if version.state != KeyState::Revoked {
+        let state = version.state_at(cluster.time_ms);
+        return refuse(
+            ErrorCode::WrongState,
+            format!("version {number} of key `{}` is {state}, not revoked", key.name),
+        );
+    }
+    version.state = KeyState::Rotated;
+    tables.put(schema::version(&key.id, number), &version);
+    Ok(Outcome::KeyChanged { key: key.id, versions: vec![(number, version.state)] })
+}
+
+/// Suspends or resumes the whole key. The state of its current version follows, where it can.
+pub(super) fn set_suspended<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    cluster: &ClusterRecord,
+    (key, selector): (&KeyRecord, VersionSelector),
+    suspended: bool,
+) -> Result<Outcome, Stop> {
+    let (name, controls) = (&key.name, Controls::of(tables, &key.id)?);
+    if matches!(selector, VersionSelector::Number(_)) {
+        let message = format!("suspension covers every version of key `{name}`: leave the version out");
+        return refuse(ErrorCode::InvalidArgument, message);
+    }
+    if controls.suspended == suspended {
+        let state = if suspended { "suspended already" } else { "not suspended" };
+        return refuse(ErrorCode::WrongState, format!("key `{name}` is {state}"));
+    }
+    let mut versions = Vec::new();
+    for mut version in keys::select(tables, key, VersionSelector::Active)? {
+        if matches!(version.state, KeyState::Active | KeyState::Suspended) {
+            version.state = if suspended { KeyState::Suspended } else { KeyState::Active };
+            rotations::plan(tables, cluster, key, &mut version);
+            tables.put(schema::version(&key.id, version.number), &version);
+        }
+        versions.push((version.number, version.state));
+    }
+    if suspended {
+        keys::fail_successor(tables, cluster, key)?;
+    }
+    tables.put(schema::key_controls(&key.id), &Controls { suspended, ..controls });
+    Ok(Outcome::KeyChanged { key: key.id, versions })
+}

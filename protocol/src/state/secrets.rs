@@ -1,0 +1,327 @@
+//! Secrets in the replicated state (`docs/spec/secrets.md`): their ciphertexts, versions and shares. No node can open one.
+
+mod store;
+pub mod view;
+
+use std::collections::BTreeMap;
+
+pub(crate) use self::store::{count, generation, record, value};
+use self::store::{remove_value, save, store_value};
+use super::controls::Controls;
+use super::records::{ClientRecord, ClusterRecord, KeyRecord};
+use super::{Stop, clients, key_of, refuse, upkeep};
+use crate::error::{Detail, ErrorCode, Refusal};
+use crate::evaluate::{Ciphertext, Header, Operation};
+use crate::id::{KeyId, KeyVersion, Name};
+use crate::identity::PublicKey;
+use crate::limits;
+use crate::outcome::Outcome;
+use crate::policy::KeyFacts;
+use crate::request::{SecretCommand, SecretId, SecretPath};
+use crate::table::{Overlay, StoreFault, Tables};
+
+/// The name of the key that protects a new secret, unless its writer names another.
+pub const DEFAULT_KEY: &str = "secrets";
+/// The detail of a refusal that says the secret changed after the request was prepared. A new request may succeed.
+pub const CONFLICT: &str = "conflict";
+
+/// A secret, without its values.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SecretRecord {
+    /// Its path.
+    pub path: SecretPath,
+    /// Differs from that of every secret that had this path before.
+    pub generation: u64,
+    /// The version that readers get.
+    pub current: u32,
+    /// The highest version so far.
+    pub latest: u32,
+    /// The versions that are kept.
+    pub versions: BTreeMap<u32, SecretVersion>,
+    /// The clients that it is shared with, each until a time in milliseconds since 1970.
+    pub shares: BTreeMap<PublicKey, u64>,
+}
+crate::wire_struct!(SecretRecord { path, generation, current, latest, versions, shares });
+
+/// One version of a secret.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SecretVersion {
+    /// The key that protects it.
+    pub key: KeyId,
+    /// The version of that key.
+    pub key_version: KeyVersion,
+    /// The length of its value, bytes.
+    pub length: u32,
+    /// When it was written, state time.
+    pub created_ms: u64,
+    /// The identity of its writer.
+    pub created_by: PublicKey,
+    /// Its grace period: from when it was replaced until when readers still get it, state time.
+    pub grace: Option<(u64, u64)>,
+}
+crate::wire_struct!(SecretVersion { key, key_version, length, created_ms, created_by, grace });
+
+impl SecretRecord {
+    /// The key that protects the current version.
+    #[must_use]
+    pub fn key(&self) -> Option<KeyId> {
+        self.versions.get(&self.current).map(|version| version.key)
+    }
+
+    /// The id of one of its versions.
+    #[must_use]
+    pub fn id(&self, version: u32) -> SecretId {
+        SecretId { path: self.path.clone(), generation: self.generation, version }
+    }
+
+    /// Whether a version is current or in its grace period. One that began under a clock that was since set back is over.
+    #[must_use]
+    pub fn is_served(&self, version: u32, time_ms: u64) -> bool {
+        let grace = self.versions.get(&version).and_then(|version| version.grace);
+        version == self.current || grace.is_some_and(|(from_ms, until_ms)| (from_ms..until_ms).contains(&time_ms))
+    }
+
+    fn kept(&self, version: u32) -> Result<&SecretVersion, Refusal> {
+        self.versions.get(&version).ok_or_else(|| not_found(&self.id(version).to_string()))
+    }
+
+    /// Makes a version current. Only the one that it replaces has a grace period afterwards.
+    fn switch(&mut self, to: u32, time_ms: u64, grace_ms: u64) {
+        for (number, version) in &mut self.versions {
+            version.grace =
+                (*number == self.current && *number != to).then_some((time_ms, time_ms.saturating_add(grace_ms)));
+        }
+        self.current = to;
+    }
+}
+
+fn not_found(what: &str) -> Refusal {
+    Refusal::new(ErrorCode::NotFound, format!("there is no {what}"))
+}
+
+pub(crate) fn conflict(path: &SecretPath) -> Refusal {
+    Refusal::new(ErrorCode::WrongState, format!("secret `{path}` was changed meanwhile"))
+        .with(CONFLICT, Detail::Number(1))
+}
+
+fn existing(tables: &impl Tables, path: &SecretPath) -> Result<SecretRecord, Stop> {
+    Ok(record(tables, path)?.ok_or_else(|| not_found(&format!("secret `{path}`")))?)
+}
+
+/// The id that the next version at a path gets.
+fn next_id(tables: &impl Tables, path: &SecretPath) -> Result<SecretId, Stop> {
+    let Some(record) = record(tables, path)? else {
+        return Ok(SecretId { path: path.clone(), generation: generation(tables, path)?, version: 1 });
+    };
+    let exhausted =
+        || Refusal::new(ErrorCode::WrongState, format!("the version numbers of secret `{path}` are used up"));
+    Ok(record.id(record.latest.checked_add(1).ok_or_else(exhausted)?))
+}
+
+/// The key that policies are asked about for a secret: that of its current version, or the default key.
+pub(crate) fn key_facts(tables: &impl Tables, secret: Option<&SecretRecord>) -> Result<KeyFacts, StoreFault> {
+    let present = secret.and_then(SecretRecord::key).map(|key| KeyFacts::by_id(tables, &key)).transpose()?.flatten();
+    present.map_or_else(|| KeyFacts::named(tables, &Name::new(DEFAULT_KEY)?), Ok)
+}
+
+/// The header of a version that is to be read, and whether it is served to every reader at this time.
+pub(crate) fn to_read(
+    tables: &impl Tables,
+    (secret, as_current): (&SecretId, bool),
+    time_ms: u64,
+) -> Result<(Header, bool), Stop> {
+    let record = existing(tables, &secret.path)?;
+    if record.generation != secret.generation || (as_current && record.current != secret.version) {
+        return Err(conflict(&secret.path).into());
+    }
+    record.kept(secret.version)?;
+    Ok((value(tables, &secret.path, secret.version)?.header, record.is_served(secret.version, time_ms)))
+}
+
+/// Refuses to destroy a key version that protects secrets.
+pub(super) fn check_unused(
+    tables: &impl Tables,
+    key: &KeyRecord,
+    version: KeyVersion,
+) -> Result<Result<(), Refusal>, StoreFault> {
+    let (name, count) = (&key.name, count(tables, &key.id, version)?);
+    if count == 0 {
+        return Ok(Ok(()));
+    }
+    let message = format!(
+        "version {version} of key `{name}` protects {count} versions of secrets: move them with `symbolon secret rewrap`, or delete them"
+    );
+    Ok(Err(Refusal::new(ErrorCode::WrongState, message).with("secrets", Detail::Number(count))))
+}
+
+pub(super) fn execute<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    cluster: &ClusterRecord,
+    (client, key): (&ClientRecord, Option<KeyId>),
+    command: &SecretCommand,
+) -> Result<Outcome, Stop> {
+    let time_ms = cluster.time_ms;
+    match command {
+        SecretCommand::Put { secret, ciphertext, grace_ms } => {
+            check_header(tables, key, &ciphertext.header)?;
+            put(tables, (client, time_ms), secret, ciphertext, *grace_ms)
+        }
+        SecretCommand::Rewrap { secret, header } => {
+            check_header(tables, key, header)?;
+            rewrap(tables, secret, header)
+        }
+        SecretCommand::Rollback { path, version, grace_ms } => roll_back(tables, path, *version, (time_ms, *grace_ms)),
+        SecretCommand::Delete { path, version } => delete(tables, path, *version),
+        SecretCommand::Share { path, client: with, until_ms } => {
+            share(tables, (client, time_ms), path, with, *until_ms)
+        }
+        SecretCommand::Unshare { path, client } => unshare(tables, path, client),
+        SecretCommand::Show(_)
+        | SecretCommand::List { .. }
+        | SecretCommand::Fetch { .. }
+        | SecretCommand::Prepare { .. } => super::not_ordered("show secret"),
+    }?;
+    Ok(Outcome::AccessChanged { name: Name::new(DEFAULT_KEY).map_err(Refusal::from)? })
+}
+
+/// Checks that a ciphertext is under the key that was authorised, in a version that can open it.
+fn check_header(tables: &impl Tables, key: Option<KeyId>, header: &Header) -> Result<(), Stop> {
+    let key = key_of(tables, key)?;
+    if header.key != key.id {
+        return refuse(ErrorCode::InvalidArgument, format!("the ciphertext is not under key `{}`", key.name));
+    }
+    Operation::Encrypt.check_key(&key.id, &key.name)?;
+    Ok(Controls::of(tables, &key.id)?.check_open(&key, &upkeep::version(tables, &key.id, header.version)?)?)
+}
+
+fn put<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    (client, time_ms): (&ClientRecord, u64),
+    secret: &SecretId,
+    ciphertext: &Ciphertext,
+    grace_ms: u64,
+) -> Result<(), Stop> {
+    let SecretId { path, generation, version } = secret.clone();
+    if next_id(tables, &path)? != *secret {
+        return Err(conflict(&path).into());
+    }
+    let (versions, shares) = (BTreeMap::new(), BTreeMap::new());
+    let new = SecretRecord { path, generation, current: version, latest: version, versions, shares };
+    let mut record = record(tables, &secret.path)?.unwrap_or(new);
+    let Header { key, version: key_version, .. } = ciphertext.header;
+    let length = u32::try_from(ciphertext.plaintext_len()).unwrap_or(u32::MAX);
+    let written = SecretVersion { key, key_version, length, created_ms: time_ms, created_by: client.key, grace: None };
+    if record.versions.len() >= limits::SECRET_VERSIONS
+        && let Some(oldest) = record.versions.keys().copied().find(|number| *number != record.current)
+    {
+        record.versions.remove(&oldest);
+        remove_value(tables, &record.path, oldest)?;
+    }
+    record.versions.insert(version, written);
+    record.latest = version;
+    record.switch(version, time_ms, grace_ms);
+    store_value(tables, &record.path, version, ciphertext)?;
+    save(tables, &record)?;
+    store::check_quota(tables)
+}
+
+fn rewrap<T: Tables>(tables: &mut Overlay<'_, T>, secret: &SecretId, header: &Header) -> Result<(), Stop> {
+    let mut record = existing(tables, &secret.path)?;
+    let version = record.versions.get_mut(&secret.version).filter(|_| record.generation == secret.generation);
+    let Some(version) = version else { return Err(conflict(&secret.path).into()) };
+    let before = remove_value(tables, &secret.path, secret.version)?;
+    if before.header.commitment != header.commitment {
+        return refuse(ErrorCode::InvalidArgument, format!("the new header of {secret} commits to another value"));
+    }
+    (version.key, version.key_version) = (header.key, header.version);
+    store_value(tables, &secret.path, secret.version, &Ciphertext { header: *header, ..before })?;
+    Ok(save(tables, &record)?)
+}
+
+fn roll_back<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    path: &SecretPath,
+    version: u32,
+    (time_ms, grace_ms): (u64, u64),
+) -> Result<(), Stop> {
+    let mut record = existing(tables, path)?;
+    record.kept(version)?;
+    if version == record.current {
+        return refuse(ErrorCode::AlreadyExists, format!("{} is current already", record.id(version)));
+    }
+    record.switch(version, time_ms, grace_ms);
+    Ok(save(tables, &record)?)
+}
+
+fn delete<T: Tables>(tables: &mut Overlay<'_, T>, path: &SecretPath, version: Option<u32>) -> Result<(), Stop> {
+    let mut record = existing(tables, path)?;
+    let Some(version) = version else { return Ok(store::remove(tables, &record)?) };
+    record.kept(version)?;
+    if version == record.current {
+        let message = format!("{} is current: roll back first, or delete the whole secret", record.id(version));
+        return refuse(ErrorCode::WrongState, message);
+    }
+    record.versions.remove(&version);
+    remove_value(tables, path, version)?;
+    Ok(save(tables, &record)?)
+}
+
+fn share<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    (by, time_ms): (&ClientRecord, u64),
+    path: &SecretPath,
+    with: &Name,
+    until_ms: u64,
+) -> Result<(), Stop> {
+    let (mut record, with) = (existing(tables, path)?, clients::named(tables, with)?);
+    if with.key == by.key {
+        return refuse(ErrorCode::PermissionDenied, format!("client `{}` cannot share a secret with itself", by.name));
+    }
+    if !(1..=limits::SECRET_GRANT_MS).contains(&until_ms.saturating_sub(time_ms)) {
+        return refuse(ErrorCode::InvalidArgument, "a share ends in the future, and within 366 days");
+    }
+    record.shares.retain(|_, until_ms| time_ms < *until_ms);
+    record.shares.insert(with.key, until_ms);
+    if record.shares.len() > limits::SECRET_SHARES {
+        let message = format!("a secret is shared with at most {} clients at once", limits::SECRET_SHARES);
+        return refuse(ErrorCode::InvalidArgument, message);
+    }
+    save(tables, &record)?;
+    if store::shared_with(tables, &with.key)?.len() > limits::SECRET_SHARES_OF_CLIENT
+        && end_shares(tables, &with.key, time_ms)? > limits::SECRET_SHARES_OF_CLIENT
+    {
+        let message = format!("at most {} secrets are shared with one client at once", limits::SECRET_SHARES_OF_CLIENT);
+        return refuse(ErrorCode::InvalidArgument, message);
+    }
+    store::check_quota(tables)
+}
+
+fn unshare<T: Tables>(tables: &mut Overlay<'_, T>, path: &SecretPath, client: &Name) -> Result<(), Stop> {
+    let mut record = existing(tables, path)?;
+    if record.shares.remove(&clients::named(tables, client)?.key).is_none() {
+        return refuse(ErrorCode::NotFound, format!("secret `{path}` is not shared with client `{client}`"));
+    }
+    Ok(save(tables, &record)?)
+}
+
+/// Removes a client's shares that end by a time, and returns how many are left.
+fn end_shares<T: Tables>(tables: &mut Overlay<'_, T>, client: &PublicKey, time_ms: u64) -> Result<usize, StoreFault> {
+    let mut left = 0;
+    for path in store::shared_with(tables, client)? {
+        let Some(mut record) = record(tables, &path)? else { continue };
+        if record.shares.get(client).is_some_and(|until_ms| time_ms < *until_ms) {
+            left += 1;
+        } else {
+            record.shares.remove(client);
+            save(tables, &record)?;
+        }
+    }
+    Ok(left)
+}
+
+/// Ends every share with a client that is removed.
+pub(super) fn unshare_all<T: Tables>(tables: &mut Overlay<'_, T>, client: &PublicKey) -> Result<(), StoreFault> {
+    end_shares(tables, client, u64::MAX).map(drop)
+}

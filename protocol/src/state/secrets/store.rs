@@ -1,0 +1,123 @@
+//! The rows of secrets, and the indexes that follow them: sizes, counts by key version, and shares by client.
+
+use super::SecretRecord;
+use crate::error::ErrorCode;
+use crate::evaluate::Ciphertext;
+use crate::id::{KeyId, KeyVersion};
+use crate::identity::{PublicKey, tagged_hash};
+use crate::limits;
+use crate::request::SecretPath;
+use crate::schema::replicated as schema;
+use crate::state::{Stop, refuse};
+use crate::table::{Overlay, StoreFault, Tables, read, rows};
+use crate::wire::{Wire, encode};
+
+pub(crate) fn record(tables: &impl Tables, path: &SecretPath) -> Result<Option<SecretRecord>, StoreFault> {
+    read(tables, &schema::secret(path))
+}
+
+/// The ciphertext of a version that its record lists.
+pub(crate) fn value(tables: &impl Tables, path: &SecretPath, version: u32) -> Result<Ciphertext, StoreFault> {
+    let missing = || StoreFault(format!("version {version} of secret `{path}` is missing"));
+    read(tables, &schema::secret_value(version, path))?.ok_or_else(missing)
+}
+
+/// How many versions of secrets a key version protects.
+pub(crate) fn count(tables: &impl Tables, key: &KeyId, version: KeyVersion) -> Result<u64, StoreFault> {
+    counter(tables, &schema::secret_count(key, version))
+}
+
+/// The generation of a secret that is created at this path now.
+pub(crate) fn generation(tables: &impl Tables, path: &SecretPath) -> Result<u64, StoreFault> {
+    counter(tables, &generation_row(path))
+}
+
+/// Paths share 65,536 counters of deletions, so that no generation repeats and deleted paths leave nothing behind.
+fn generation_row(path: &SecretPath) -> Vec<u8> {
+    let [a, b, ..] = *tagged_hash("symbolon/secret-generation/v1", path.as_str().as_bytes()).as_bytes();
+    schema::secret_generation([a, b])
+}
+
+fn counter(tables: &impl Tables, row: &[u8]) -> Result<u64, StoreFault> {
+    Ok(read(tables, row)?.unwrap_or(0))
+}
+
+fn add<T: Tables>(tables: &mut Overlay<'_, T>, row: Vec<u8>, change: i64) -> Result<(), StoreFault> {
+    match counter(tables, &row)?.saturating_add_signed(change) {
+        0 => tables.remove(row),
+        sum => tables.put(row, &sum),
+    }
+    Ok(())
+}
+
+/// Writes or removes a row that counts against the quota.
+fn set<T: Tables>(tables: &mut Overlay<'_, T>, row: Vec<u8>, value: Option<&impl Wire>) -> Result<(), StoreFault> {
+    let size =
+        |value: Option<Vec<u8>>| value.map_or(0, |value| i64::try_from(row.len() + value.len()).unwrap_or(i64::MAX));
+    let change = size(value.map(encode)) - size(tables.get(&row)?);
+    match value {
+        Some(value) => tables.put(row, value),
+        None => tables.remove(row),
+    }
+    add(tables, schema::secrets_size(), change)
+}
+
+pub(super) fn check_quota(tables: &impl Tables) -> Result<(), Stop> {
+    if counter(tables, &schema::secrets_size())? <= limits::SECRETS_BYTES {
+        return Ok(());
+    }
+    let message =
+        format!("secrets take at most {} MiB together: delete some, or old versions", limits::SECRETS_BYTES >> 20);
+    refuse(ErrorCode::WrongState, message)
+}
+
+/// Writes a record.
+pub(super) fn save<T: Tables>(tables: &mut Overlay<'_, T>, secret: &SecretRecord) -> Result<(), StoreFault> {
+    forget_shares(tables, &secret.path)?;
+    secret.shares.keys().for_each(|client| tables.put(schema::secret_share(client, &secret.path), &secret.path));
+    set(tables, schema::secret(&secret.path), Some(secret))
+}
+
+/// Removes a record with all of its values.
+pub(super) fn remove<T: Tables>(tables: &mut Overlay<'_, T>, secret: &SecretRecord) -> Result<(), StoreFault> {
+    for version in secret.versions.keys() {
+        remove_value(tables, &secret.path, *version)?;
+    }
+    forget_shares(tables, &secret.path)?;
+    set(tables, schema::secret(&secret.path), None::<&SecretRecord>)?;
+    add(tables, generation_row(&secret.path), 1)
+}
+
+fn forget_shares<T: Tables>(tables: &mut Overlay<'_, T>, path: &SecretPath) -> Result<(), StoreFault> {
+    for client in record(tables, path)?.iter().flat_map(|before| before.shares.keys()) {
+        tables.remove(schema::secret_share(client, path));
+    }
+    Ok(())
+}
+
+/// The secrets that have a share with a client, expired or not.
+pub(super) fn shared_with(tables: &impl Tables, client: &PublicKey) -> Result<Vec<SecretPath>, StoreFault> {
+    let prefix = [schema::SECRET_SHARES, client.as_bytes()].concat();
+    rows(tables, &prefix).map(|row| Ok(crate::wire::decode(&row?.1)?)).collect()
+}
+
+pub(super) fn store_value<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    path: &SecretPath,
+    version: u32,
+    value: &Ciphertext,
+) -> Result<(), StoreFault> {
+    add(tables, schema::secret_count(&value.header.key, value.header.version), 1)?;
+    set(tables, schema::secret_value(version, path), Some(value))
+}
+
+pub(super) fn remove_value<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    path: &SecretPath,
+    version: u32,
+) -> Result<Ciphertext, StoreFault> {
+    let value = value(tables, path, version)?;
+    add(tables, schema::secret_count(&value.header.key, value.header.version), -1)?;
+    set(tables, schema::secret_value(version, path), None::<&Ciphertext>)?;
+    Ok(value)
+}

@@ -1,0 +1,136 @@
+//! What a node answers about secrets. It is that node's word; holders check again before anything is opened.
+
+use std::collections::BTreeMap;
+
+use super::{SecretRecord, existing, key_facts, next_id, not_found, value};
+use crate::error::{ErrorCode, Refusal};
+use crate::evaluate::Ciphertext;
+use crate::id::{KeyId, Name};
+use crate::identity::PublicKey;
+use crate::request::{SecretCommand, SecretId, SecretPath};
+use crate::schema::replicated as schema;
+use crate::state::records::{self, KeyRecord};
+use crate::state::view::{KeyView, key_view};
+use crate::state::{Stop, Viewer, refuse, told};
+use crate::table::{StoreFault, Tables, read};
+use crate::wire::{decode, encode};
+
+/// Secrets on one page.
+const PAGE: usize = 200;
+
+/// A secret with the names of the keys and clients that it mentions.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SecretView {
+    /// Its versions and shares.
+    pub record: SecretRecord,
+    /// The keys.
+    pub keys: BTreeMap<KeyId, Name>,
+    /// The clients that are still registered.
+    pub clients: BTreeMap<PublicKey, Name>,
+}
+crate::wire_struct!(SecretView { record, keys, clients });
+
+/// Secrets that a client may see, by path.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SecretPage {
+    /// The secrets.
+    pub secrets: Vec<SecretView>,
+    /// The path to continue after.
+    pub next: Option<SecretPath>,
+}
+crate::wire_struct!(SecretPage { secrets, next });
+
+/// One version of a secret, encrypted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SealedSecret {
+    /// The version.
+    pub id: SecretId,
+    /// Its value.
+    pub ciphertext: Ciphertext,
+}
+crate::wire_struct!(SealedSecret { id, ciphertext });
+
+/// What a writer needs in order to encrypt the next version.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct NextSecret {
+    /// Its id.
+    pub id: SecretId,
+    /// The key, with its current version only.
+    pub key: KeyView,
+}
+crate::wire_struct!(NextSecret { id, key });
+
+/// The encoded answer to a read that has been authorised.
+///
+/// # Errors
+/// Inside: `not_found`. Outside: [`StoreFault`] when the tables cannot be read.
+pub fn answer(
+    tables: &impl Tables,
+    viewer: &Viewer<'_>,
+    command: &SecretCommand,
+    now_ms: u64,
+) -> Result<Result<Vec<u8>, Refusal>, StoreFault> {
+    let answer = || match command {
+        SecretCommand::Show(path) => Ok(encode(&named(tables, existing(tables, path)?)?)),
+        SecretCommand::List { prefix, after } => Ok(encode(&page(tables, viewer, prefix, after)?)),
+        SecretCommand::Fetch { path, version } => {
+            let record = existing(tables, path)?;
+            let version = version.unwrap_or(record.current);
+            record.kept(version)?;
+            Ok(encode(&SealedSecret { id: record.id(version), ciphertext: value(tables, path, version)? }))
+        }
+        SecretCommand::Prepare { path, key } => Ok(encode(&next(tables, path, key.as_ref(), now_ms)?)),
+        _ => refuse(ErrorCode::InvalidArgument, "a change to a secret is no query"),
+    };
+    told(answer())
+}
+
+fn named(tables: &impl Tables, record: SecretRecord) -> Result<SecretView, StoreFault> {
+    let (mut keys, mut clients) = (BTreeMap::new(), BTreeMap::new());
+    for version in record.versions.values() {
+        if !keys.contains_key(&version.key) {
+            keys.extend(read::<KeyRecord>(tables, &schema::key_record(&version.key))?.map(|key| (key.id, key.name)));
+        }
+    }
+    for client in record.versions.values().map(|version| &version.created_by).chain(record.shares.keys()) {
+        clients.extend(read(tables, &schema::client_name(client))?.map(|name| (*client, name)));
+    }
+    Ok(SecretView { record, keys, clients })
+}
+
+/// It reads on until the page is full, because a cursor at a path that the client may not see would reveal that path.
+fn page(tables: &impl Tables, viewer: &Viewer<'_>, prefix: &str, after: &str) -> Result<SecretPage, StoreFault> {
+    let row = |path: &str| [schema::SECRETS, path.as_bytes()].concat();
+    let (mut sees, mut cursor, mut secrets) = (viewer.sees_secrets(tables), row(after), Vec::new());
+    loop {
+        let rows = tables.scan(&row(prefix), &cursor, PAGE)?;
+        if rows.is_empty() {
+            return Ok(SecretPage { secrets, next: None });
+        }
+        for (key, record) in rows {
+            let record: SecretRecord = decode(&record)?;
+            cursor = key;
+            if sees(&record)? {
+                secrets.push(named(tables, record)?);
+            }
+            if secrets.len() == PAGE {
+                return Ok(SecretPage { next: secrets.last().map(|last| last.record.path.clone()), secrets });
+            }
+        }
+    }
+}
+
+fn next(tables: &impl Tables, path: &SecretPath, key: Option<&Name>, now_ms: u64) -> Result<NextSecret, Stop> {
+    let name = match key {
+        Some(name) => name.clone(),
+        None => key_facts(tables, super::record(tables, path)?.as_ref())?.name,
+    };
+    let record = records::key_named(tables, &name)?.ok_or_else(|| not_found(&format!("key named `{name}`")))?;
+    let mut key = key_view(tables, record, now_ms)?;
+    key.versions.retain(|version| Some(version.number) == key.current);
+    Ok(NextSecret { id: next_id(tables, path)?, key })
+}
