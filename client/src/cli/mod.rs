@@ -13,9 +13,11 @@ mod cluster;
 mod context;
 mod credentials;
 mod degraded;
+mod derivation;
 mod docs;
 mod doctor;
 mod drain;
+mod encryption;
 mod events;
 mod explain;
 mod export;
@@ -38,6 +40,7 @@ mod profile;
 mod revocations;
 mod rotation;
 mod schedule;
+mod secrets;
 mod set_time;
 mod shares;
 mod sign;
@@ -163,6 +166,12 @@ enum Command {
     Sign(sign::Args),
     /// Verify a signature
     Verify(verify::Args),
+    #[command(flatten)]
+    Encryption(encryption::Command),
+    #[command(flatten)]
+    Derivation(derivation::Command),
+    #[command(flatten)]
+    Secrets(secrets::Command),
     /// Issue OpenSSH certificates
     #[command(subcommand)]
     SshCert(issue::ssh::Command),
@@ -309,6 +318,9 @@ fn run(context: &Context, command: Command) -> Done {
         Command::X509(command) => block_on(issue::x509::run(context, command)),
         Command::Jwt(command) => block_on(issue::jwt::run(context, command)),
         Command::Attest(args) => block_on(issue::attest::run(context, args)),
+        Command::Encryption(command) => block_on(encryption::run(context, command)),
+        Command::Derivation(command) => block_on(derivation::run(context, command)),
+        Command::Secrets(command) => block_on(secrets::run(context, command)),
         Command::Profile(command) => profile::run(context, command),
         Command::Request(command) => block_on(explain::run(context, command)),
         Command::Events(args) => block_on(events::run(context, args)),

@@ -1,0 +1,13 @@
+//! `symbolon secret`.
+
+use clap::Subcommand;
+
+use super::context::Context;
+use super::out::Done;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {}
+
+pub(crate) async fn run(_context: &Context, command: Command) -> Done {
+    match command {}
+}
