@@ -55,6 +55,12 @@ printf '%-52s%11s%10s%10s\n' '' 'per second' 'p50 ms' 'p99 ms'
   signing '  twice as many requests, however they fare' --key two --clients $((${full%.*} < 16000 ? 4 * ${full%.*} : 64000)) --rate $((2 * ${full%.*}))
   signing 'signatures, 3 of 5, one client' --key three
   signing 'signatures, 3 of 5, 64 clients' --key three --clients 64
+  quietly key create data --purpose encrypt --threshold 2 --roster node1,node2,node3
+  for operation in encrypt decrypt; do
+    measure "$operation" --key data --clients 64 --seconds "$seconds"
+    row "$operation, 2 of 3, 64 clients" "$(figure per_second)" "$(figure p50_ms)" "$(figure p99_ms)" \
+      "$(figure ratio arithmetic) of what arithmetic leaves room for, $(figure errors) errors"
+  done
   measure keygen
   calls 'new keys, 3 of 5, one after the other' '' keys_per_second
   measure keygen --keys 1000 --parallel 32 --keep

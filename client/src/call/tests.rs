@@ -132,7 +132,7 @@ impl Symbolon for Node {
             coordinator: 1,
             holders: vec![1, 2],
             attempts: 1,
-            certificate: Bytes::new(),
+            ..SignReply::default()
         };
         self.work(request.into_inner().call.unwrap(), reply)
     }

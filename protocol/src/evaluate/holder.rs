@@ -12,9 +12,10 @@ use super::proof::{Statement, Target};
 use crate::error::{ErrorCode, Refusal};
 use crate::group::{Ed25519, Ristretto255};
 use crate::id::{Epoch, KeyVersion, SigningSession};
-use crate::identity::Signature;
+use crate::identity::{Identity, Signature};
 use crate::release::{Caller, Context, Host, Scheme, Validated};
 use crate::request::SignedRequest;
+use crate::sign::HolderShare;
 use crate::sign::keyring::{Keyring, LoadedKey};
 use crate::wire::Bytes;
 
@@ -84,35 +85,42 @@ impl Scheme for Evaluator {
     }
 
     fn compute(&self, host: &dyn Host, caller: &Caller<Request>, job: &Job, (): ()) -> Result<Contribution, Refusal> {
-        let (share, core, digest) = (job.key.share()?, job.key.core(), caller.request.digest());
-        let unsealed = Contribution {
-            node: share.node(),
-            version: core.version,
-            epoch: core.epoch,
-            verifying_share: core.verifying_share(share.node()).copied().unwrap_or_default(),
-            sealed: Bytes(Vec::new()),
-            signature: Signature::from_bytes([0; 64]),
-        };
-        let contribution = contribute(unsealed, share.secret(), &caller.request, &job.points)?;
-        Ok(contribution.signed(host.identity(), &core.cluster, &digest))
+        contribute_to(&job.points, job.key.share()?, host.identity(), &caller.request)
     }
 }
 
-/// Fills in the sealed part of a contribution.
-pub(super) fn contribute(
-    unsealed: Contribution,
-    share: &Scalar,
-    request: &Request,
+/// A holder's arithmetic alone, for benchmarks and test vectors. Nodes reach it only through the release path.
+///
+/// # Errors
+/// `invalid_argument` for a sender's key or a reply key that is not of prime order.
+pub fn contribute(share: &HolderShare, identity: &Identity, request: &Request) -> Result<Contribution, Refusal> {
+    let points = request.operation().points(&share.group().core().public_key, &request.digest(), request.items())?;
+    contribute_to(&points, share, identity, request)
+}
+
+fn contribute_to(
     points: &Points,
+    share: &HolderShare,
+    identity: &Identity,
+    request: &Request,
 ) -> Result<Contribution, Refusal> {
-    let binding = unsealed.binding(&request.digest());
+    let (core, digest) = (share.group().core(), request.digest());
+    let unsealed = Contribution {
+        node: share.node(),
+        version: core.version,
+        epoch: core.epoch,
+        verifying_share: core.verifying_share(share.node()).copied().unwrap_or_default(),
+        sealed: Bytes(Vec::new()),
+        signature: Signature::from_bytes([0; 64]),
+    };
+    let binding = unsealed.binding(&digest);
     let proof = match points {
-        Points::Hashed(points) => prove::<Ristretto255>(&binding, points, share),
-        Points::Senders(points) => prove::<Ed25519>(&binding, points, share),
+        Points::Hashed(points) => prove::<Ristretto255>(&binding, points, share.secret()),
+        Points::Senders(points) => prove::<Ed25519>(&binding, points, share.secret()),
     };
     let sealed = request.reply_key().seal(&binding, &proof);
     let sealed = sealed.ok_or_else(|| Refusal::new(ErrorCode::InvalidArgument, "the reply key has small order"))?;
-    Ok(Contribution { sealed, ..unsealed })
+    Ok(Contribution { sealed, ..unsealed }.signed(identity, &core.cluster, &digest))
 }
 
 fn prove<G: Target>(context: &[u8], points: &[G::Point], share: &Scalar) -> Zeroizing<Vec<u8>> {

@@ -28,6 +28,6 @@ pub use self::authority::{NOT_BEFORE, Request, Standing, VERSION};
 pub use self::ciphertext::{Ciphertext, Header, Seed, Unwrapped};
 pub use self::collector::{Collector, Progress};
 pub use self::contribution::{Contribution, ReplyKey};
-pub use self::holder::{Call, Evaluator};
+pub use self::holder::{Call, Evaluator, contribute};
 pub use self::operation::{EncryptionContext, Item, Label, Operation, logged_context};
 pub use self::session::{Flaw, Output, Session, x25519_public_key};

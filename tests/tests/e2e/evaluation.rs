@@ -8,7 +8,7 @@ use symbolon_client::secrets::{PutOptions, SecretPath};
 use symbolon_client::{Client, Error, Name, now_ms};
 use symbolon_protocol::error::ErrorCode::{self, *};
 use symbolon_protocol::id::KeyVersion;
-use symbolon_tests::{Cli, Cluster, PATIENCE};
+use symbolon_tests::{Cli, Cluster, PATIENCE, Shell, skip, workspace};
 
 fn name(text: &str) -> Name {
     Name::new(text).unwrap()
@@ -120,7 +120,7 @@ async fn limits_time_locks_and_approvals_hold_at_the_holders() {
     let mut cluster = Cluster::start(3);
     let (cli, admin) = (cluster.cli(), cluster.cli().library().await);
 
-    let counted = create(cli, "counted", "encrypt", &["--max-uses", "2"]);
+    let counted = create(cli, "counted", "encrypt", &["--uses", "2"]);
     let ciphertext = admin.encrypt(&counted, b"one", &for_tenant("a")).await.unwrap();
     admin.encrypt(&counted, b"two", &for_tenant("a")).await.unwrap();
     assert_eq!(code(admin.encrypt(&counted, b"three", &for_tenant("a")).await), UsesSpent);
@@ -160,4 +160,14 @@ async fn limits_time_locks_and_approvals_hold_at_the_holders() {
     assert_eq!(derive().await, derived);
     admin.verify_mac(&deriving, b"message", &mac).await.unwrap();
     assert_eq!(code(admin.verify_mac(&deriving, b"massage", &mac).await), VerificationFailed);
+}
+
+#[test]
+fn an_independent_implementation_agrees_with_the_vectors() {
+    let sh = Shell::offline();
+    if sh.run("/usr/bin/python3 -c 'import cryptography'").code != 0 {
+        return skip("interop", "the reference implementation", "python3-cryptography is not installed");
+    }
+    let script = workspace().join("protocol/tests/vectors/check_evaluation.py");
+    sh.run(&format!("/usr/bin/python3 -B '{}'", script.display())).exits(0).prints("10 vectors agree");
 }

@@ -2,6 +2,7 @@
 
 mod arithmetic;
 mod audit;
+mod encryption;
 mod figures;
 mod keygen;
 mod limit;
@@ -9,12 +10,14 @@ mod load;
 mod metadata;
 mod refresh;
 mod rules;
+mod secrets;
 mod tally;
 
 use std::num::NonZeroUsize;
 
 use clap::Subcommand;
 use symbolon_client::Name;
+use symbolon_protocol::evaluate::Operation;
 use symbolon_protocol::limits;
 
 use super::context::Context;
@@ -33,6 +36,12 @@ const KEYS: i64 = 1_000_000;
 pub(crate) enum Command {
     /// Measure concurrent signing and compare it with the cryptography alone on this machine
     Sign(Sign),
+    /// Measure concurrent encryption and compare it with the cryptography alone on this machine
+    Encrypt(encryption::Args),
+    /// The same for decryption
+    Decrypt(encryption::Args),
+    /// Measure reading a secret among few and among many; they are deleted afterwards
+    Secrets(secrets::Args),
     /// Measure key generation; the keys are revoked and destroyed afterwards
     Keygen(Keygen),
     /// Measure concurrent reads and writes of key metadata
@@ -164,6 +173,9 @@ pub(crate) fn run(context: &Context, command: Command) -> Done {
     runtime.block_on(async {
         match command {
             Command::Sign(args) => load::run(context, args).await,
+            Command::Encrypt(args) => encryption::run(context, args, Operation::Encrypt).await,
+            Command::Decrypt(args) => encryption::run(context, args, Operation::Decrypt).await,
+            Command::Secrets(args) => secrets::run(context, args).await,
             Command::Keygen(args) => keygen::run(context, args).await,
             Command::Metadata(args) => metadata::run(context, args).await,
             Command::Refresh(args) => refresh::run(context, args).await,

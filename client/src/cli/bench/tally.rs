@@ -1,16 +1,36 @@
 //! What the concurrent clients of a benchmark saw.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use symbolon_client::Error;
+use serde::Serialize;
+use symbolon_client::{Client, Error};
 use symbolon_protocol::error::ErrorCode;
 use tokio::task::JoinSet;
 
 use super::super::out::{Done, fail};
+use super::figures::{Times, rounded};
 
 /// Pause of a client after an error, so that a cluster that refuses is not asked in a tight loop.
 const AFTER_ERROR: Duration = Duration::from_millis(50);
+
+/// The rate and latency of calls.
+#[derive(Debug, Serialize)]
+pub(super) struct Measured {
+    pub(super) per_second: f64,
+    p50_ms: f64,
+    p99_ms: f64,
+    errors: u64,
+    error_codes: BTreeMap<&'static str, u64>,
+}
+
+impl std::fmt::Display for Measured {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { per_second, p50_ms, p99_ms, errors, .. } = self;
+        write!(f, "{per_second:.0} per second, p50 {p50_ms:.2} ms, p99 {p99_ms:.2} ms, {errors} errors")
+    }
+}
 
 /// The times of the calls that succeeded, and the others by error code.
 #[derive(Default)]
@@ -52,6 +72,38 @@ impl Tally {
             all.last_error = one.last_error.or(all.last_error);
         }
         Ok(all)
+    }
+
+    /// Has each of some clients repeat a call for a time. Each begins at another node, over the same connections.
+    pub(super) async fn of_calls<F, T>(
+        client: &Client,
+        (clients, seconds): (u32, u32),
+        call: impl Fn(Arc<Client>) -> F + Clone + Send + 'static,
+    ) -> Done<Measured>
+    where
+        F: Future<Output = Result<T, Error>> + Send,
+        T: Send,
+    {
+        let (started, mut tasks) = (Instant::now(), JoinSet::new());
+        for number in 0..clients {
+            let (client, call) = (Arc::new(client.starting_at(usize::try_from(number).unwrap_or(0))), call.clone());
+            tasks.spawn(async move {
+                let mut tally = Self::default();
+                while started.elapsed().as_secs() < seconds.into() {
+                    tally.note_and_back_off(Instant::now(), call(Arc::clone(&client)).await).await;
+                }
+                tally
+            });
+        }
+        let Self { times, errors, .. } = Self::sum(tasks).await?.any_succeeded()?;
+        let (per_second, times) = (rounded(times.len() as f64 / started.elapsed().as_secs_f64()), Times::new(times));
+        Ok(Measured {
+            per_second,
+            p50_ms: times.percentile_ms(50),
+            p99_ms: times.percentile_ms(99),
+            errors: errors.values().sum(),
+            error_codes: errors,
+        })
     }
 
     /// Fails with the last error if no call succeeded.

@@ -21,6 +21,8 @@ const KEY: &str = "team/one";
 fn commands() -> Vec<Command> {
     let mut commands: Vec<Command> = Vec::new();
     commands.extend(crate::backup::tests::commands());
+    commands.extend(crate::evaluate::tests::commands());
+    commands.extend(crate::evaluate::tests::evaluations());
     commands.extend(actions().into_iter().map(Command::Action));
     let end = crate::audit::Anchor::sign(&identity(1), &crate::testing::CLUSTER, node(1), (1, crate::usage::NO_RECORD));
     commands.extend([UsageCommand::Read { from: 0, limit: 1 }, UsageCommand::Trim(end)].map(Command::Usage));
@@ -126,7 +128,8 @@ fn the_roles_grant_exactly_what_the_table_says() {
         all.iter().filter(move |other| one <= *other).map(move |other| vec![one.clone(), other.clone()])
     });
     let sets: Vec<Vec<Grant>> = pairs.chain([Vec::new()]).collect();
-    for action in commands() {
+    // Evaluations need a key with shares; their roles are tested with them.
+    for action in commands().into_iter().filter(|command| !matches!(command, Command::Evaluate(_))) {
         let Properties { name: action_name, about, access, .. } = action.properties();
         let covers = |grant: &Grant| match about {
             About::KeyId | About::KeyName => grant.covers(&name(KEY)),
@@ -162,10 +165,10 @@ fn the_schema_agrees_with_the_table() {
     for action in commands() {
         let (Properties { path, about, access, .. }, verb) =
             (action.properties(), verb(&world.tables, &action).unwrap());
-        let has_policies = matches!(access, Access::Roles(_) | Access::Anybody);
+        let has_policies = matches!(access, Access::Roles(_) | Access::DataRoles(..) | Access::Anybody);
         assert_eq!(
             is_about_key(verb),
-            has_policies.then_some(matches!(about, About::KeyId | About::KeyName)),
+            has_policies.then_some(matches!(about, About::KeyId | About::KeyName | About::Secret)),
             "{verb}"
         );
         let waits = format!(r#"@approval("1 of x") forbid (principal, action == Action::"{verb}", resource);"#);

@@ -6,6 +6,7 @@ use super::*;
 use crate::audit::question::{Question, Target};
 use crate::entry::{Entry, LogEntry, Payload};
 use crate::error::Detail;
+use crate::evaluate::Operation;
 use crate::events::Severity;
 use crate::generate::{FaultKind, Vote, message::Kind};
 use crate::genesis::{MemberRole, StartCertificate};
@@ -13,10 +14,12 @@ use crate::lifecycle::KeyState;
 use crate::outcome::Outcome;
 use crate::payload::{self, CertificateKind, ContentRule};
 use crate::policy::{Asker, KeyFacts, Policies, Subject};
+use crate::purpose::KeyPurpose;
 use crate::redistribute::DealingVote;
 use crate::request::{
-    Action, BackupCommand, Command, CredentialKind, Grant, KeyClass, Planned, Purpose, Quorum, RestoreCommand, Role,
-    SignatureRole, Suite, TimeCommand, UsageCommand, VersionSelector,
+    Action, BackupCommand, Command, CredentialKind, DataRole, EvaluateCommand, Grant, GrantCommand, KeyClass,
+    KeyCommand, Planned, Purpose, Quorum, RestoreCommand, Role, SecretCommand, SignatureRole, Suite, TimeCommand,
+    UsageCommand, VersionSelector,
 };
 use crate::schema::replicated as schema;
 use crate::state::members::tests::{World, add, new_store, replace};
@@ -43,7 +46,7 @@ pub(super) const EARLIER: Rules = {
 pub(super) const LATER: Rules = {
     const SCHEMA: &str = concat!(
         include_str!("v1.cedarschema"),
-        r#"entity Secret; action "decrypt" in ["signer"] appliesTo { principal: Client, resource: [Key, Secret] };"#
+        r#"entity Secret; action "later" in ["signer"] appliesTo { principal: Client, resource: [Key, Secret] };"#
     );
     static POLICIES: Dialect =
         Dialect::new(SCHEMA, r#"@id("role:admin") permit (principal in Role::"admin", action, resource);"#);
@@ -123,7 +126,8 @@ fn the_newest_version_lists_exactly_the_tags_that_this_release_reads() {
     check! {
         Payload, SignatureRole, Vote, FaultKind, Kind, DealingVote, Suite, Command, VersionSelector, Purpose, ContentRule,
         CertificateKind, KeyClass, Quorum, Planned, Role, CredentialKind, MemberRole, Question, Target, Severity,
-        BackupCommand, RestoreCommand, TimeCommand, UsageCommand,
+        BackupCommand, RestoreCommand, TimeCommand, UsageCommand, KeyCommand, KeyPurpose, EvaluateCommand, Operation,
+        SecretCommand, GrantCommand, DataRole,
     }
 }
 
@@ -209,7 +213,7 @@ fn a_stored_policy_survives_an_upgrade_and_permits_nothing_new() {
             Asker { name: name("app"), groups: [].into(), grants: [Grant { role, keys: "*".to_owned() }].into() };
         let (policies, key) = (Policies::of(&world.tables).unwrap(), Subject::Key(KeyFacts::missing(name("key"))));
         let decide = |verb| policies.case(&asker, verb, &key).unwrap().always(false);
-        ["sign", "decrypt"].map(|verb| decide(verb).is_some_and(|decision| decision.permitted))
+        ["sign", "later"].map(|verb| decide(verb).is_some_and(|decision| decision.permitted))
     };
     // The later schema would reject the first of them, because a `Secret` has no name.
     put(&mut world, r#"permit (principal, action, resource) when { resource.name == "key" };"#);
@@ -219,7 +223,7 @@ fn a_stored_policy_survives_an_upgrade_and_permits_nothing_new() {
         assert_eq!(permitted(&world, Role::Auditor), [true, false], "version {version}");
         assert_eq!(permitted(&world, Role::Admin), [true, version == LATER.version], "the roles follow the version");
     }
-    put(&mut world, r#"permit (principal, action == Action::"decrypt", resource);"#);
+    put(&mut world, r#"permit (principal, action == Action::"later", resource);"#);
     assert_eq!(permitted(&world, Role::Auditor), [true, true]);
     put(&mut world, r#"forbid (principal == Client::"app", action, resource);"#);
     assert_eq!(permitted(&world, Role::Auditor), [false, false], "a `forbid` covers later actions");

@@ -327,7 +327,7 @@ fn operators_are_told_who_scheduled_what() {
     let second = operation_id(&bench.key, KeyVersion::new(2).unwrap());
     let running: OperationRecord = read(&bench.tables, &schema::operation(&second)).unwrap().unwrap();
     let votes = [1, 2, 3].map(|by| bench.told(Payload::Generate(ready(&running.ceremony, by, A))));
-    assert_eq!(votes[2], by_admin("key.rotated key release: version 2 signs from now on"));
+    assert_eq!(votes[2], by_admin("key.rotated key release: version 2 is active from now on"));
     assert_eq!(bench.told(due(&bench, revocation)), by_admin("key.revoked key release: revoked: old"));
     let missed = "key.schedule-missed key release: `suspend key` could not be done: wrong_state";
     assert_eq!(bench.told(due(&bench, late)), by_admin(missed));

@@ -271,7 +271,7 @@ fn signatures_take_no_places_from_changes() {
         bench.world.tables.insert(row(number), encode(&by_other));
     }
     let refusal = bench.propose(|_| ()).unwrap_err();
-    assert!(refusal.message.contains("signatures wait"), "{refusal}");
+    assert!(refusal.message.contains("use keys wait"), "{refusal}");
     assert!(matches!(bench.world.ask(dismiss("other")), Outcome::Waiting { .. }));
 
     // All places are taken, most of them by what ended: a change, and signatures later than that.
