@@ -25,8 +25,18 @@ impl Client {
         rpc: R,
         check: impl Fn(R::Reply) -> Result<T, Refusal> + Send + Sync,
     ) -> Result<T, Refusal> {
+        self.call_preferring(rpc, &[], check).await
+    }
+
+    /// [`Client::call`], trying some nodes first.
+    pub(crate) async fn call_preferring<R: Rpc, T>(
+        &self,
+        rpc: R,
+        nodes: &[NodeId],
+        check: impl Fn(R::Reply) -> Result<T, Refusal> + Send + Sync,
+    ) -> Result<T, Refusal> {
         self.catch_up().await?;
-        let (mut failover, mut rediscovered) = (Failover::new(self), false);
+        let (mut failover, mut rediscovered) = (Failover::preferring(self, nodes), false);
         failover.attempts.changes_state = R::CHANGES_STATE;
         loop {
             match failover.round(&rpc, &check).await {
@@ -99,7 +109,7 @@ impl<'a> Failover<'a> {
     /// Tries `nodes` first, because the others could only forward the work. Handles that prefer another node spread over them.
     pub(crate) fn preferring(client: &'a Client, nodes: &[NodeId]) -> Self {
         let (failover, links) = (Self::new(client), client.links());
-        if nodes.len() >= links.len() {
+        if nodes.is_empty() || nodes.len() >= links.len() {
             return failover;
         }
         let is_wanted = |at: &usize| {

@@ -179,7 +179,7 @@ impl Client {
     }
 
     /// Encrypts a ciphertext anew, under the active version of `to`, by default of its own key. It keeps its context and its time
-    /// lock. That takes the rights to decrypt and to encrypt.
+    /// lock. That takes the rights to decrypt and to encrypt, and so has to wait until the lock has opened.
     ///
     /// # Errors
     /// As [`Client::decrypt`] and [`Client::encrypt`].

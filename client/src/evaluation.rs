@@ -14,7 +14,6 @@ use symbolon_protocol::request::{EvaluateCommand, MessageDigest, VersionSelector
 use symbolon_rpc::v1;
 use tonic::Status;
 
-use crate::call::Failover;
 use crate::client::Client;
 use crate::error::{Error, waits};
 use crate::keys::selector;
@@ -97,18 +96,8 @@ impl Client {
             known.as_ref().map(|known| Bytes::copy_from_slice(known.digest.as_bytes())).unwrap_or_default();
         let call = v1::SignCall { call: Some(prepared.call), messages, known_certificate, excluded: Vec::new() };
         let exchange = Exchange { client: self, session, call, request, key, version, known: known.clone() };
-        let evaluated = match known {
-            Some(known) => {
-                let mut failover = Failover::preferring(self, &known.core.holders);
-                loop {
-                    if let Some(result) = failover.round(&exchange, |checked| checked).await {
-                        break result;
-                    }
-                }
-            }
-            // This may be the client's first call, so the membership is followed first.
-            None => self.call(exchange, |checked| checked).await,
-        };
+        let holders = known.as_ref().map(|known| known.core.holders.as_slice());
+        let evaluated = self.call_preferring(exchange, holders.unwrap_or_default(), |checked| checked).await;
         evaluated.map_err(|refusal| Error::from(refusal).of_request(request.0))
     }
 }

@@ -16,7 +16,7 @@ use std::fmt;
 use std::time::Duration;
 
 use rand_core::OsRng;
-use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::error::{ErrorCode, Fault};
 use symbolon_protocol::evaluate::{Ciphertext, EncryptionContext, Operation, Seed, Unwrapped};
 use symbolon_protocol::id::{KeyId, Name, RequestId};
 use symbolon_protocol::limits;
@@ -146,7 +146,12 @@ impl Client {
         }
         let (key, version) = (Trust::certified_id(&key)?, secret.version);
         let ciphertext = self.seal(key, &secret, &Seed::generate(&mut OsRng).encrypt(value)?).await?;
-        let command = SecretCommand::Put { secret, ciphertext, grace_ms: millis(options.grace) };
+        let command = SecretCommand::Put {
+            secret,
+            ciphertext,
+            grace_ms: millis(options.grace),
+            chose_key: options.key.is_some(),
+        };
         self.change_secret(self.prepare_for(command, key, VersionSelector::All)?, Some(version)).await
     }
 
@@ -234,7 +239,11 @@ impl Client {
         let (secret, body) = self.open_secret(path, Some(version)).await?;
         let header = self.seal(key, &secret, &body).await?.header;
         self.change_secret(
-            self.prepare_for(SecretCommand::Rewrap { secret, header }, key, VersionSelector::All)?,
+            self.prepare_for(
+                SecretCommand::Rewrap { secret, header, chose_key: to.is_some() },
+                key,
+                VersionSelector::All,
+            )?,
             Some(version),
         )
         .await
@@ -282,8 +291,7 @@ impl Client {
                 },
                 Err(error) => return Err(error),
             };
-            let may_be_false =
-                is_conflict(&error) || matches!(error.code(), ErrorCode::VerificationFailed | ErrorCode::NotFound);
+            let may_be_false = error.code().row().fault == Fault::Caller && error.proposal().is_none();
             match others.next().filter(|_| may_be_false) {
                 Some(next) => asked = self.starting_at(next),
                 None => retries.after(error).await?,

@@ -25,6 +25,8 @@ pub const SECRET_SHARES_OF_CLIENT: usize = 1_024;
 pub const SECRET_GRANT_MS: u64 = 366 * 24 * 3_600_000;
 /// An encryption context, bytes: its names and values, and 8 for each pair.
 pub const ENCRYPTION_CONTEXT_BYTES: usize = 8 * 1024;
+/// Pairs in an encryption context.
+pub const ENCRYPTION_CONTEXT_PAIRS: usize = 128;
 /// One raw message to sign, bytes.
 pub const MESSAGE_BYTES: usize = 1 << 20;
 /// All messages of one request together, bytes.

@@ -149,9 +149,10 @@ impl Standing {
         };
         let operation = evaluate.operation();
         let case = find_case(tables, client, body, (command.properties().verb, time_ms))?;
-        // Whoever is denied in any case learns nothing about the key or the secret.
-        if case.is_settled() {
-            case.judge_at(&Circumstances::of(body, time_ms), operation.path())?;
+        // Whoever is denied learns nothing about the key or the secret.
+        if case.is_settled() || operation.secret().is_some() {
+            let state_ms = records::cluster(tables)?.time_ms;
+            case.judge_at(&Circumstances { with_factor: true, ..Circumstances::of(body, state_ms) }, operation.path())?;
         }
         let (key, mut cases, mut stored) = (key_of(tables, body.key)?, vec![case], None);
         operation.check_key(&key.id, &key.name)?;

@@ -74,12 +74,13 @@ impl Label {
     /// `invalid_argument`.
     pub fn check_context(context: &EncryptionContext) -> Result<(), Refusal> {
         let size: usize = context.iter().map(|(name, value)| name.len() + value.len() + 8).sum();
-        if size <= limits::ENCRYPTION_CONTEXT_BYTES && !context.contains_key("") {
+        let (bytes, pairs) = (limits::ENCRYPTION_CONTEXT_BYTES, limits::ENCRYPTION_CONTEXT_PAIRS);
+        if size <= bytes && context.len() <= pairs && !context.contains_key("") {
             return Ok(());
         }
-        let most = limits::ENCRYPTION_CONTEXT_BYTES;
-        let message =
-            format!("an encryption context has no empty name, and at most {most} bytes, counting 8 for each pair");
+        let message = format!(
+            "an encryption context has no empty name, and at most {pairs} pairs and {bytes} bytes, counting 8 for each pair"
+        );
         Err(Refusal::new(ErrorCode::InvalidArgument, message))
     }
 }

@@ -13,8 +13,9 @@ use crate::membership::{Endorsement, Followed, endorsers};
 use crate::outcome::Outcome;
 use crate::request::{Action, AsCommand as _, Command, SignedRequest, VerifiedRequest};
 use crate::schema::replicated as schema;
+use crate::state::controls::Controls;
 use crate::state::links::LinkRecord;
-use crate::state::records::{ClientRecord, KeyRecord, VersionRecord};
+use crate::state::records::{self, ClientRecord, KeyRecord, VersionRecord};
 use crate::table::{OrderedWrites, StoreFault, Tables, read};
 use crate::wire::{Bytes, decode, encode};
 
@@ -147,6 +148,16 @@ fn is_gone(tables: &impl Tables, action: Option<&Action>, outcome: &Outcome) -> 
             let key: Option<KeyRecord> = read(tables, &schema::key_record(key))?;
             let same = |key: KeyRecord| matches!(action, Some(Action::SetKeyPolicy { policy }) if policy.content == key.policy.content);
             Ok(key.is_some_and(same))
+        }
+        // A suspension covers the whole key, and a revoked version may have been reopened.
+        Outcome::KeyChanged { key, versions } if key.purpose().protects_data() => {
+            let mut records = records::versions(tables, key)?.into_iter();
+            let is_meant = |record: &VersionRecord| {
+                matches!(action, Some(Action::SuspendKey))
+                    || versions.iter().any(|(number, _)| *number == record.number)
+            };
+            let controls = Controls::of(tables, key)?;
+            Ok(!records.any(|record| is_meant(&record) && controls.opens(&record)))
         }
         Outcome::KeyChanged { key, versions } => {
             for (version, _) in versions {

@@ -294,7 +294,7 @@ impl Case {
     fn words(&self, policies: &BTreeSet<String>, path: Option<&str>) -> String {
         let Self { client, verb, key, .. } = self;
         // The name of a secret's key would tell a stranger that the secret exists.
-        let key = key.as_ref().filter(|_| !verb.ends_with("secret"));
+        let key = key.as_ref().filter(|_| !is_about_secret(verb));
         let verb = path.map_or_else(|| verb.clone(), |path| format!("{verb} `{}`", path.escape_debug()));
         let own: Vec<String> =
             policies.iter().filter(|name| !name.starts_with(BUILT_IN)).map(|name| format!("`{name}`")).collect();
@@ -354,6 +354,12 @@ pub fn named(text: &str) -> BTreeSet<(String, String)> {
 #[must_use]
 pub fn is_about_key(verb: &str) -> Option<bool> {
     NEWEST.policies.is_about_key(verb)
+}
+
+/// Whether an action is about a secret, by its name in policies.
+#[must_use]
+pub fn is_about_secret(verb: &str) -> bool {
+    verb.ends_with(" secret")
 }
 
 #[cfg(test)]

@@ -96,8 +96,10 @@ pub enum SecretCommand {
         secret: SecretId,
         /// Its value, under the request's key.
         ciphertext: Ciphertext,
-        /// How long the version that it replaces stays readable, milliseconds.
+        /// How long the version that it replaces stays readable, milliseconds. 0 also ends earlier grace periods.
         grace_ms: u64,
+        /// Whether the writer chose the key. Otherwise a node named it, and it must be the secret's present or default key.
+        chose_key: bool,
     },
     /// Moves a version to another key version. Its commitment, and so its value, stays.
     Rewrap {
@@ -105,6 +107,8 @@ pub enum SecretCommand {
         secret: SecretId,
         /// Its new header, under the request's key.
         header: Header,
+        /// As for `Put`.
+        chose_key: bool,
     },
     /// Makes a kept version current.
     Rollback {
@@ -144,8 +148,8 @@ crate::wire_enum!(SecretCommand {
     2 => List { prefix, after },
     3 => Fetch { path, version },
     4 => Prepare { path, key },
-    5 => Put { secret, ciphertext, grace_ms },
-    6 => Rewrap { secret, header },
+    5 => Put { secret, ciphertext, grace_ms, chose_key },
+    6 => Rewrap { secret, header, chose_key },
     7 => Rollback { path, version, grace_ms },
     8 => Delete { path, version },
     9 => Share { path, client, until_ms },
@@ -223,10 +227,10 @@ impl Area for SecretCommand {
         let grace = |grace_ms: &u64| format!("grace period {} s", grace_ms / 1000);
         match self {
             Self::List { prefix, .. } => format!("under {prefix:?}"),
-            Self::Put { secret, ciphertext, grace_ms } => {
+            Self::Put { secret, ciphertext, grace_ms, .. } => {
                 format!("{secret}, {} bytes, {}", ciphertext.plaintext_len(), grace(grace_ms))
             }
-            Self::Rewrap { secret, header } => format!("{secret} to key version {}", header.version),
+            Self::Rewrap { secret, header, .. } => format!("{secret} to key version {}", header.version),
             Self::Rollback { path, version, grace_ms } => {
                 format!("secret `{path}` to version {version}, {}", grace(grace_ms))
             }

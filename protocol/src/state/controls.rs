@@ -38,12 +38,18 @@ impl Controls {
         Ok(read(tables, &schema::key_controls(key))?.unwrap_or_default())
     }
 
-    /// Checks that a version may open what it protects.
+    /// Whether a version may open what it protects.
+    pub(crate) fn opens(self, version: &VersionRecord) -> bool {
+        let is_usable = matches!(version.state, KeyState::Active | KeyState::Rotated | KeyState::Expired);
+        is_usable && !self.suspended && version.number >= self.min_version
+    }
+
+    /// The same, with the reason if it may not.
     pub(crate) fn check_open(self, key: &KeyRecord, version: &VersionRecord) -> Result<(), Refusal> {
         let (name, number) = (&key.name, version.number);
         let message = match version.state {
+            _ if self.opens(version) => return Ok(()),
             _ if self.suspended => format!("key `{name}` is suspended: `symbolon key resume {name}` lifts that"),
-            KeyState::Active | KeyState::Rotated | KeyState::Expired if number >= self.min_version => return Ok(()),
             KeyState::Active | KeyState::Rotated | KeyState::Expired => {
                 format!("version {number} of key `{name}` is below its minimum version, {}", self.min_version)
             }
@@ -128,6 +134,15 @@ fn reopen<T: Tables>(
     Ok(Outcome::KeyChanged { key: key.id, versions: vec![(number, version.state)] })
 }
 
+/// Refuses to suspend or resume a single version.
+pub(super) fn check_whole(key: &KeyRecord, selector: VersionSelector) -> Result<(), Stop> {
+    let VersionSelector::Number(_) = selector else { return Ok(()) };
+    refuse(
+        ErrorCode::InvalidArgument,
+        format!("suspension covers every version of key `{}`: leave the version out", key.name),
+    )
+}
+
 /// Suspends or resumes the whole key. The state of its current version follows, where it can.
 pub(super) fn set_suspended<T: Tables>(
     tables: &mut Overlay<'_, T>,
@@ -136,10 +151,7 @@ pub(super) fn set_suspended<T: Tables>(
     suspended: bool,
 ) -> Result<Outcome, Stop> {
     let (name, controls) = (&key.name, Controls::of(tables, &key.id)?);
-    if matches!(selector, VersionSelector::Number(_)) {
-        let message = format!("suspension covers every version of key `{name}`: leave the version out");
-        return refuse(ErrorCode::InvalidArgument, message);
-    }
+    check_whole(key, selector)?;
     if controls.suspended == suspended {
         let state = if suspended { "suspended already" } else { "not suspended" };
         return refuse(ErrorCode::WrongState, format!("key `{name}` is {state}"));

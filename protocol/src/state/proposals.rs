@@ -10,7 +10,7 @@ use crate::identity::PublicKey;
 use crate::limits;
 use crate::outcome::Outcome;
 use crate::policy::Approval;
-use crate::request::{Action, AsCommand as _, Command, SignedRequest, VerifiedRequest};
+use crate::request::{Action, AsCommand as _, Command, SecretCommand, SecretPath, SignedRequest, VerifiedRequest};
 use crate::schema::replicated as schema;
 use crate::table::{Overlay, StoreFault, Tables, read};
 use crate::wire::decode;
@@ -130,22 +130,21 @@ fn life_ms(approvals: &BTreeSet<Approval>) -> u64 {
     approvals.iter().filter_map(|approval| approval.within_ms).min().unwrap_or(limits::PROPOSAL_MS)
 }
 
-/// Forgets the oldest proposal that ended, where there are too many, those of signatures before all others. None that waits is
-/// forgotten. Signatures have a part of the places only: whoever signs must not keep changes from being approved.
+/// Forgets the oldest proposal that ended, where there are too many, those for uses of keys first. None that waits is
+/// forgotten. Uses of keys have a part of the places only: whoever may use a key must not keep changes from being approved.
 fn make_room<T: Tables>(
     tables: &mut Overlay<'_, T>,
     time_ms: u64,
     client: &ClientRecord,
     command: &Command,
 ) -> Result<(), Stop> {
-    // Writing a secret needs no right to change anything else either.
-    let asks_to_sign = |command: &Command| command.plans_use() || command.secret().is_some();
+    let uses_key = |command: &Command| command.plans_use() || command.secret().is_some();
     let (mut waiting, mut ended) = (Vec::new(), Vec::new());
     for (row, record) in all(tables)? {
-        let signs = asks_to_sign(&record.request.unverified_body().map_err(StoreFault::from)?.action);
+        let is_use = uses_key(&record.request.unverified_body().map_err(StoreFault::from)?.action);
         match record.state_at(time_ms) {
-            ProposalState::Waiting => waiting.push((record.client, signs)),
-            _ => ended.push((!signs, record.proposed_ms, row)),
+            ProposalState::Waiting => waiting.push((record.client, is_use)),
+            _ => ended.push((!is_use, record.proposed_ms, row)),
         }
     }
     let quotas = &Rules::in_force(tables)?.quotas;
@@ -154,9 +153,9 @@ fn make_room<T: Tables>(
         let message = format!("client `{}` has {own} changes waiting for approvals: withdraw one", client.name);
         return refuse(ErrorCode::InvalidArgument, message);
     }
-    let signing = waiting.iter().filter(|(_, signs)| *signs).count();
-    if asks_to_sign(command) && signing >= quotas.proposals_to_sign {
-        let message = format!("{signing} requests to use keys wait for approvals already: ask again later");
+    let uses = waiting.iter().filter(|(_, is_use)| *is_use).count();
+    if uses_key(command) && uses >= quotas.proposals_to_sign {
+        let message = format!("{uses} requests to use keys wait for approvals already: ask again later");
         return refuse(ErrorCode::InvalidArgument, message);
     }
     if waiting.len() + ended.len() < quotas.proposals {
@@ -166,6 +165,22 @@ fn make_room<T: Tables>(
         return refuse(ErrorCode::InvalidArgument, format!("{} changes wait for approvals already", quotas.proposals));
     };
     tables.remove(row);
+    Ok(())
+}
+
+/// Ends the proposals about a secret that is deleted, so that none applies to a later one at its path.
+pub(super) fn expire_about<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    path: &SecretPath,
+    time_ms: u64,
+) -> Result<(), StoreFault> {
+    for (row, record) in all(tables)? {
+        if record.state_at(time_ms) == ProposalState::Waiting
+            && record.request.unverified_body()?.action.secret() == Some(path)
+        {
+            tables.put(row, &ProposalRecord { expires_ms: time_ms, ..record });
+        }
+    }
     Ok(())
 }
 
@@ -374,9 +389,10 @@ fn carry_out<T: Tables>(
         return Err(unknown_client(&request).into());
     };
     // Rights that are given to a name are meant for whoever had it then.
-    let named: Vec<&Name> = match request.body().action.as_action() {
-        Some(Action::AddToGroup { clients, .. }) => clients.iter().collect(),
-        Some(Action::AddCredential { client, .. }) => vec![client],
+    let named: Vec<&Name> = match &request.body().action {
+        Command::Action(Action::AddToGroup { clients, .. }) => clients.iter().collect(),
+        Command::Action(Action::AddCredential { client, .. })
+        | Command::Secret(SecretCommand::Share { client, .. }) => vec![client],
         _ => Vec::new(),
     };
     for name in named {

@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use crate::error::{ErrorCode, Refusal};
 use crate::id::{KeyId, Name};
-use crate::policy::{Approval, Asker, Case, Circumstances, Decision, EXPLAIN_ANY, KeyFacts, Policies, Subject, verb};
+use crate::policy::{
+    Approval, Asker, Case, Circumstances, Decision, EXPLAIN_ANY, KeyFacts, Policies, Subject, is_about_secret, verb,
+};
 use crate::request::properties::{About, Access};
 use crate::request::{
     Action, AsCommand, Command, KeyPolicy, Path, ROTATE, RequestBody, Role, SecretCommand, SecretPath, VerifiedRequest,
@@ -51,6 +53,11 @@ fn subject_of(
         }
         (About::Secret, _) => match &*body.action.as_command() {
             Command::Secret(SecretCommand::Prepare { key: Some(name), .. }) => KeyFacts::named(tables, name)?,
+            Command::Secret(SecretCommand::Fetch { version: Some(version), .. })
+                if let Some(version) = secret.and_then(|secret| secret.versions.get(version)) =>
+            {
+                KeyFacts::of(tables, key_of(tables, Some(version.key))?)?
+            }
             _ => secrets::key_facts(tables, secret)?,
         },
         (About::KeyName, Some(Action::ShowKey { name } | Action::ShowCeremony { name })) => {
@@ -92,14 +99,17 @@ fn find_cases(
     if backups::requested(tables, body)?.is_some() {
         cases.push(find_case(tables, client, body, ("include in backups", time_ms))?);
     }
-    // Naming another key must not get around the rules of the one that protects the secret now.
+    // A change to a secret must pass the rules of every key that protects a version of it, whichever key the request names.
     if let Command::Secret(command) = &*body.action.as_command()
+        && body.properties().path == Path::Ordered
         && let Some(secret) = command.path().map(|path| secrets::record(tables, path)).transpose()?.flatten()
-        && body.key.is_some_and(|key| Some(key) != secret.key())
     {
-        let subject = Subject::Key(secrets::key_facts(tables, Some(&secret))?);
-        let place = Some((&secret.path, Some(&secret), time_ms));
-        cases.push(Principal::of(tables, client)?.case(tables, verb, &subject, place)?);
+        let Principal { asker, grants, policies } = Principal::of(tables, client)?;
+        for id in secret.versions.values().map(|version| version.key).collect::<BTreeSet<_>>() {
+            let key = KeyFacts::of(tables, key_of(tables, Some(id))?)?;
+            let roles = grants.on_secret((&key.name, &key.name), (&secret.path, Some(&secret)), time_ms);
+            cases.push(policies.case_with((&asker, &roles), verb, &Subject::Key(key))?);
+        }
     }
     Ok(cases)
 }
@@ -329,7 +339,7 @@ fn find_decision(tables: &impl Tables, body: &RequestBody<impl AsCommand>) -> Re
         circumstances.payload = key.policy.content.name();
     }
     let path = body.context.get(PATH).map(String::as_str);
-    let secret = path.filter(|_| action.ends_with("secret")).map(SecretPath::new).transpose().map_err(Refusal::from)?;
+    let secret = path.filter(|_| is_about_secret(action)).map(SecretPath::new).transpose().map_err(Refusal::from)?;
     let record = secret.as_ref().map(|path| secrets::record(tables, path)).transpose()?.flatten();
     let secret = secret.as_ref().map(|path| (path, record.as_ref(), circumstances.time_ms));
     let case = Principal::of(tables, &client)?.case(tables, action, &subject, secret)?;

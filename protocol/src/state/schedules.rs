@@ -100,6 +100,9 @@ pub(super) fn schedule<T: Tables>(
     if let Planned::Destroy { confirm } = planned {
         keys::check_confirmation(&key.name, confirm)?;
     }
+    if matches!(planned, Planned::Suspend) && key.id.purpose().protects_data() {
+        super::controls::check_whole(&key, body.version)?;
+    }
     if let VersionSelector::Number(_) = body.version {
         keys::select(tables, &key, body.version)?;
     }

@@ -9,7 +9,7 @@ pub(crate) use self::store::{count, generation, record, value};
 use self::store::{remove_value, save, store_value};
 use super::controls::Controls;
 use super::records::{ClientRecord, ClusterRecord, KeyRecord};
-use super::{Stop, clients, key_of, refuse, upkeep};
+use super::{Stop, clients, key_of, proposals, refuse, upkeep};
 use crate::error::{Detail, ErrorCode, Refusal};
 use crate::evaluate::{Ciphertext, Header, Operation};
 use crate::id::{KeyId, KeyVersion, Name};
@@ -87,11 +87,14 @@ impl SecretRecord {
         self.versions.get(&version).ok_or_else(|| not_found(&self.id(version).to_string()))
     }
 
-    /// Makes a version current. Only the one that it replaces has a grace period afterwards.
+    /// Makes a version current. The one that it replaces gets a grace period; without one, those of earlier versions end too.
     fn switch(&mut self, to: u32, time_ms: u64, grace_ms: u64) {
         for (number, version) in &mut self.versions {
-            version.grace =
-                (*number == self.current && *number != to).then_some((time_ms, time_ms.saturating_add(grace_ms)));
+            if *number == to || grace_ms == 0 {
+                version.grace = None;
+            } else if *number == self.current {
+                version.grace = Some((time_ms, time_ms.saturating_add(grace_ms)));
+            }
         }
         self.current = to;
     }
@@ -164,16 +167,16 @@ pub(super) fn execute<T: Tables>(
 ) -> Result<Outcome, Stop> {
     let time_ms = cluster.time_ms;
     match command {
-        SecretCommand::Put { secret, ciphertext, grace_ms } => {
-            check_header(tables, key, &ciphertext.header)?;
+        SecretCommand::Put { secret, ciphertext, grace_ms, chose_key } => {
+            check_header(tables, (key, *chose_key), &secret.path, &ciphertext.header)?;
             put(tables, (client, time_ms), secret, ciphertext, *grace_ms)
         }
-        SecretCommand::Rewrap { secret, header } => {
-            check_header(tables, key, header)?;
+        SecretCommand::Rewrap { secret, header, chose_key } => {
+            check_header(tables, (key, *chose_key), &secret.path, header)?;
             rewrap(tables, secret, header)
         }
         SecretCommand::Rollback { path, version, grace_ms } => roll_back(tables, path, *version, (time_ms, *grace_ms)),
-        SecretCommand::Delete { path, version } => delete(tables, path, *version),
+        SecretCommand::Delete { path, version } => delete(tables, path, *version, time_ms),
         SecretCommand::Share { path, client: with, until_ms } => {
             share(tables, (client, time_ms), path, with, *until_ms)
         }
@@ -183,14 +186,23 @@ pub(super) fn execute<T: Tables>(
         | SecretCommand::Fetch { .. }
         | SecretCommand::Prepare { .. } => super::not_ordered("show secret"),
     }?;
-    Ok(Outcome::AccessChanged { name: Name::new(DEFAULT_KEY).map_err(Refusal::from)? })
+    // Of the released outcomes, this is the one whose barrier covers the holders of every key. Its name says nothing more.
+    Ok(Outcome::AccessChanged { name: Name::new("secrets").map_err(Refusal::from)? })
 }
 
 /// Checks that a ciphertext is under the key that was authorised, in a version that can open it.
-fn check_header(tables: &impl Tables, key: Option<KeyId>, header: &Header) -> Result<(), Stop> {
+fn check_header(
+    tables: &impl Tables,
+    (key, chose_key): (Option<KeyId>, bool),
+    path: &SecretPath,
+    header: &Header,
+) -> Result<(), Stop> {
     let key = key_of(tables, key)?;
     if header.key != key.id {
         return refuse(ErrorCode::InvalidArgument, format!("the ciphertext is not under key `{}`", key.name));
+    }
+    if !chose_key && key_facts(tables, record(tables, path)?.as_ref())?.name != key.name {
+        return Err(conflict(path).into());
     }
     Operation::Encrypt.check_key(&key.id, &key.name)?;
     Ok(Controls::of(tables, &key.id)?.check_open(&key, &upkeep::version(tables, &key.id, header.version)?)?)
@@ -255,9 +267,17 @@ fn roll_back<T: Tables>(
     Ok(save(tables, &record)?)
 }
 
-fn delete<T: Tables>(tables: &mut Overlay<'_, T>, path: &SecretPath, version: Option<u32>) -> Result<(), Stop> {
+fn delete<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    path: &SecretPath,
+    version: Option<u32>,
+    time_ms: u64,
+) -> Result<(), Stop> {
     let mut record = existing(tables, path)?;
-    let Some(version) = version else { return Ok(store::remove(tables, &record)?) };
+    let Some(version) = version else {
+        proposals::expire_about(tables, path, time_ms)?;
+        return Ok(store::remove(tables, &record)?);
+    };
     record.kept(version)?;
     if version == record.current {
         let message = format!("{} is current: roll back first, or delete the whole secret", record.id(version));

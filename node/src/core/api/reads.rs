@@ -52,7 +52,7 @@ pub(crate) struct Reads<P: Platform> {
     admission: Arc<Admission<P>>,
     backups: BackupQueries<P>,
     /// Lists of secrets are read one at a time.
-    listing: tokio::sync::Mutex<()>,
+    listing: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl<P: Platform> Reads<P> {
@@ -76,7 +76,7 @@ impl<P: Platform> Reads<P> {
             status: Arc::clone(&health.status),
             admission: Arc::clone(admission),
             backups,
-            listing: tokio::sync::Mutex::default(),
+            listing: Arc::default(),
         }
     }
 
@@ -242,7 +242,9 @@ impl<P: Platform> Reads<P> {
         if !is_list {
             return answer();
         }
-        let _listing = self.listing.lock().await;
+        // The guard goes with the work, which continues if the client has gone.
+        let listing = Arc::clone(&self.listing).lock_owned().await;
+        let answer = move || (answer(), drop(listing)).0;
         P::spawn_blocking(answer).await.unwrap_or_else(|_| Err(Refusal::new(ErrorCode::Unreachable, "the node stops")))
     }
 

@@ -213,5 +213,8 @@ fn state_version_1_refuses_all_of_it_as_its_release_does() {
         assert_eq!(cluster.ask(ROOT, None, command), Err(InvalidArgument));
     }
     let secret = SecretId { path: SecretPath::new("a").unwrap(), generation: 0, version: 1 };
-    assert_eq!(cluster.ask(ROOT, Some(key), SecretCommand::Put { secret, ciphertext, grace_ms: 0 }), Err(TooLarge));
+    assert_eq!(
+        cluster.ask(ROOT, Some(key), SecretCommand::Put { secret, ciphertext, grace_ms: 0, chose_key: false }),
+        Err(TooLarge)
+    );
 }

@@ -33,7 +33,7 @@ impl Cluster {
         let secret = self.query::<NextSecret>(by, SecretCommand::Prepare { path: path(at), key: None })?.id;
         let body = Seed::generate(&mut self.rng).encrypt(value).unwrap();
         let ciphertext = self.seal(by, key, Operation::SealSecret(secret.clone()), &body, ("", 0))?;
-        Ok(SecretCommand::Put { secret, ciphertext, grace_ms: GRACE_MS })
+        Ok(SecretCommand::Put { secret, ciphertext, grace_ms: GRACE_MS, chose_key: true })
     }
 
     fn put(&mut self, by: u16, key: KeyId, at: &str, value: &str) -> Result<(), ErrorCode> {
@@ -81,7 +81,11 @@ fn no_other_right_or_path_opens_a_secret() {
     assert_eq!(cluster.put(thief, key, "bank/pin", "0000"), Err(PermissionDenied));
     let secret = SecretId { path: path("own/copy"), ..sealed.id.clone() };
     cluster
-        .ask(thief, Some(key), SecretCommand::Put { secret, ciphertext: sealed.ciphertext.clone(), grace_ms: 0 })
+        .ask(
+            thief,
+            Some(key),
+            SecretCommand::Put { secret, ciphertext: sealed.ciphertext.clone(), grace_ms: 0, chose_key: true },
+        )
         .unwrap();
     assert_eq!(cluster.get(thief, "own/copy", None), Err(VerificationFailed));
     let ordinary = cluster.encrypt(ROOT, key, "", 0).unwrap();
@@ -95,6 +99,7 @@ fn the_previous_version_is_served_for_its_grace_period() {
     let (mut cluster, key) = with_key();
     let reader = cluster.grant(110, DataRole::SecretReader, "db");
     for value in ["one", "two", "three"] {
+        cluster.wait(GRACE_MS);
         cluster.put(ROOT, key, "db", value).unwrap();
     }
     let readable = |cluster: &mut Cluster| [1, 2, 3].map(|version| cluster.get(reader, "db", Some(version)).is_ok());
@@ -128,7 +133,13 @@ fn a_deleted_secret_stays_shut_when_its_path_is_used_again() {
 
     assert_eq!(cluster.ask(ROOT, Some(key), first), Err(WrongState));
     let secret = SecretId { generation: sealed.id.generation + 1, ..sealed.id };
-    cluster.ask(ROOT, Some(key), SecretCommand::Put { secret, ciphertext: sealed.ciphertext, grace_ms: 0 }).unwrap();
+    cluster
+        .ask(
+            ROOT,
+            Some(key),
+            SecretCommand::Put { secret, ciphertext: sealed.ciphertext, grace_ms: 0, chose_key: true },
+        )
+        .unwrap();
     assert_eq!(cluster.get(ROOT, "db", None), Err(VerificationFailed));
 }
 
@@ -181,11 +192,11 @@ fn secrets_block_the_destruction_of_their_key_version_until_they_are_rewrapped()
     let other = Seed::generate(&mut cluster.rng).encrypt(b"other").unwrap();
     let header = cluster.seal(ROOT, key, seal.clone(), &other, ("", 0)).unwrap().header;
     assert_eq!(
-        cluster.ask(ROOT, Some(key), SecretCommand::Rewrap { secret: secret.clone(), header }),
+        cluster.ask(ROOT, Some(key), SecretCommand::Rewrap { secret: secret.clone(), header, chose_key: false }),
         Err(InvalidArgument)
     );
     let header = cluster.seal(ROOT, key, seal, &body, ("", 0)).unwrap().header;
-    cluster.ask(ROOT, Some(key), SecretCommand::Rewrap { secret, header }).unwrap();
+    cluster.ask(ROOT, Some(key), SecretCommand::Rewrap { secret, header, chose_key: false }).unwrap();
     cluster.change(key, 1, destroy()).unwrap();
     assert_eq!(cluster.get(ROOT, "db", None).unwrap(), "value");
 }
@@ -201,6 +212,56 @@ fn a_writer_uses_another_key_only_with_the_right_to_encrypt_and_under_the_rules_
     assert_eq!(cluster.put(writer, default, "db", "value"), Err(PermissionDenied));
     cluster.grant(110, DataRole::Encrypter, "own");
     cluster.put(writer, own, "new", "value").unwrap();
+
+    // A node answers a writer that named no key with another one.
+    let mut misled = cluster.write(writer, default, "new", b"value").unwrap();
+    let SecretCommand::Put { chose_key, .. } = &mut misled else { unreachable!() };
+    *chose_key = false;
+    assert_eq!(cluster.ask(writer, Some(default), misled), Err(WrongState));
+
+    // An earlier version keeps the protection of its own key.
+    cluster.put(writer, default, "new", "moved").unwrap();
+    cluster.policy(r#"forbid (principal, action == Action::"delete secret", resource == Key::"own");"#);
+    assert_eq!(
+        cluster.ask(ROOT, None, SecretCommand::Delete { path: path("new"), version: Some(1) }),
+        Err(PermissionDenied)
+    );
+}
+
+#[test]
+fn an_approval_applies_neither_to_a_later_secret_nor_to_a_later_client() {
+    let (mut cluster, key) = with_key();
+    let approver = cluster.grant(110, DataRole::Deriver, "none");
+    cluster.ask(ROOT, None, Action::AddToGroup { group: name("g"), clients: [name("c110")].into() }).unwrap();
+    cluster.policy(r#"@approval("1 of g") forbid (principal, action == Action::"share secret", resource);"#);
+    cluster.grant(111, DataRole::Deriver, "none");
+    cluster.put(ROOT, key, "db", "old").unwrap();
+    for replaced in ["client", "secret"] {
+        let share = SecretCommand::Share { path: path("db"), client: name("c111"), until_ms: 50_000 };
+        let Ok(Outcome::Waiting { proposal }) = cluster.ask(ROOT, None, share) else { unreachable!() };
+        cluster.wait(1);
+        if replaced == "client" {
+            cluster.ask(ROOT, None, Action::RemoveClient { name: name("c111") }).unwrap();
+            cluster.grant(111, DataRole::Deriver, "none");
+        } else {
+            cluster.ask(ROOT, None, SecretCommand::Delete { path: path("db"), version: None }).unwrap();
+            cluster.put(ROOT, key, "db", "new").unwrap();
+        }
+        assert_eq!(cluster.ask(approver, None, Action::Approve { proposal }), Err(WrongState), "{replaced}");
+    }
+}
+
+#[test]
+fn a_stranger_cannot_tell_whether_a_secret_exists() {
+    let (mut cluster, key) = with_key();
+    let stranger = cluster.grant(110, DataRole::Deriver, "none");
+    cluster.policy(
+        r#"permit (principal, action == Action::"read secret", resource) when { context.path like "public/*" };"#,
+    );
+    cluster.put(ROOT, key, "db", "value").unwrap();
+    let mut sealed = cluster.fetch("db", None).unwrap();
+    sealed.id.path = path("missing");
+    assert_eq!(cluster.read(stranger, &sealed, true), Err(PermissionDenied));
 }
 
 #[test]
