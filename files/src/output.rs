@@ -18,6 +18,11 @@ pub const PRIVATE: u32 = 0o600;
 /// Mode of any other file, before the umask.
 pub const PUBLIC: u32 = 0o666;
 
+/// How the name of a temporary file starts.
+const TEMPORARY_PREFIX: &str = ".symbolon-";
+/// Random characters that follow.
+const TEMPORARY_RANDOM: usize = 6;
+
 /// Symbolic links followed for one path, as in Linux.
 const MAX_LINKS: usize = 40;
 /// Bytes of an existing file that are searched for a private key.
@@ -99,12 +104,23 @@ impl Output {
     /// # Errors
     /// When the file cannot be opened.
     pub fn open(&self) -> io::Result<Writer> {
+        self.open_with(|path| fs::metadata(path).map_or(PUBLIC, |old| old.mode() & PUBLIC))
+    }
+
+    /// As [`Output::open`], for a secret: a regular file gets mode 600, whatever it had.
+    ///
+    /// # Errors
+    /// As [`Output::open`].
+    pub fn open_private(&self) -> io::Result<Writer> {
+        self.open_with(|_| PRIVATE)
+    }
+
+    fn open_with(&self, mode: fn(&Path) -> u32) -> io::Result<Writer> {
         let (file, rename) = match &self.0 {
             Target::Stdout => (io::stdout().as_fd().try_clone_to_owned()?.into(), None),
             Target::Stream(path) => (OpenOptions::new().append(true).open(path)?, None),
             Target::File(path) => {
-                let mode = fs::metadata(path).map_or(PUBLIC, |old| old.mode() & PUBLIC);
-                let (file, temporary) = temporary(path, mode)?.into_parts();
+                let (file, temporary) = temporary(path, mode(path))?.into_parts();
                 (file, Some((temporary, path.clone())))
             }
         };
@@ -130,6 +146,18 @@ pub struct Writer {
 }
 
 impl Writer {
+    /// The open file.
+    #[must_use]
+    pub fn file(&self) -> &File {
+        self.file.get_ref()
+    }
+
+    /// Where the content lies until it is committed; none for a stream.
+    #[must_use]
+    pub fn temporary_path(&self) -> Option<&Path> {
+        self.rename.as_ref().map(|(temporary, _)| &**temporary)
+    }
+
     /// Makes the content durable and visible.
     ///
     /// # Errors
@@ -171,6 +199,13 @@ pub fn create_new_with<T>(path: &Path, mode: u32, fill: impl FnOnce(&mut File) -
     file.as_file().sync_all()?;
     file.persist_noclobber(path)?;
     sync_directory(path).map(|()| filled)
+}
+
+/// Whether a path names an output that is still being written, or whose writer was killed.
+#[must_use]
+pub fn is_temporary(path: &Path) -> bool {
+    let random = path.file_name().and_then(|name| name.to_str()?.strip_prefix(TEMPORARY_PREFIX));
+    random.is_some_and(|random| random.len() == TEMPORARY_RANDOM && random.bytes().all(|c| c.is_ascii_alphanumeric()))
 }
 
 /// Follows links one at a time: `/dev/stdout` names a descriptor, and the file behind it must not be replaced.
@@ -225,7 +260,7 @@ fn temporary(beside: &Path, mode: u32) -> io::Result<NamedTempFile> {
         return Err(io::ErrorKind::InvalidFilename.into());
     }
     let mut builder = tempfile::Builder::new();
-    builder.prefix(".symbolon-").permissions(Permissions::from_mode(mode));
+    builder.prefix(TEMPORARY_PREFIX).rand_bytes(TEMPORARY_RANDOM).permissions(Permissions::from_mode(mode));
     // The library's error names the temporary file, which means nothing to the user.
     builder.tempfile_in(directory_of(beside)).map_err(|error| error.kind().into())
 }

@@ -15,7 +15,7 @@ pub const IDENTITY_HEADER: &str = "symbolon-identity-v1";
 /// Shortest run of hexadecimal or base64 characters that is treated as key material.
 const ENCODED_CHARS: usize = 32;
 
-/// Whether a text holds an identity, a private key as PEM or JWK, or a webhook secret.
+/// Whether a text holds an identity, a private key as PEM, JWK or age identity, or a webhook secret.
 #[must_use]
 pub fn contains_secret(text: &str) -> bool {
     let key_follows = |marker: &str| {
@@ -25,7 +25,9 @@ pub fn contains_secret(text: &str) -> bool {
         })
     };
     // In the oldest PEM form of an encrypted key, headers come before the base64.
-    ["PRIVATE KEY-----", IDENTITY_HEADER, "whsec_"].into_iter().any(key_follows)
+    ["PRIVATE KEY-----", IDENTITY_HEADER, "whsec_", "AGE-SECRET-KEY-", "AGE-SECRET-KEY-PQ-"]
+        .into_iter()
+        .any(key_follows)
         || text.contains("Proc-Type: 4,ENCRYPTED")
         || (text.contains(r#""kty""#) && text.contains(r#""d":"#))
 }
@@ -101,6 +103,7 @@ mod tests {
             format!("/tmp/{IDENTITY_HEADER}\\n{seed}"),
             format!("-----BEGIN OPENSSH PRIVATE KEY-----\n{seed}"),
             format!("whsec_{seed}"),
+            format!("AGE-SECRET-KEY-1{seed}"),
             format!(r#"{{"kty":"OKP","d":"{seed}"}}"#),
             format!("c3lt/{seed}=="),
             seed.clone(),
