@@ -29,25 +29,31 @@
 //! `examples/sign.rs` is a whole program. Reading order: [`Client`] and [`Config`], then [`trust`] (what is believed, and
 //! why), [`keyfile`] (the identity's file), [`format`](mod@format) (keys and signatures for other tools), [`factor`] (a second credential), [`verify`]
 //! (signatures, offline), [`audit`] (what was done, and proofs of it), [`ceremony`] (keys that are made before witnesses),
-//! [`backup`] (custodians, backups and restores).
+//! [`backup`] (custodians, backups and restores). To protect data: [`encryption`], [`file`](mod@file) (the age format), [`datakey`],
+//! [`agreement`] (messages from senders without an identity) and [`rewrap`].
 
+pub mod agreement;
 pub mod audit;
 pub mod backup;
 pub mod barrier;
 pub mod ceremony;
 pub mod connection;
+pub mod datakey;
 pub mod degraded;
 pub mod derivation;
 pub mod encryption;
 pub mod error;
 pub mod factor;
+pub mod file;
 pub mod format;
 pub mod keyfile;
 pub mod profiles;
+pub mod rewrap;
 pub mod roster;
 pub mod secrets;
 pub mod trust;
 pub mod verify;
+pub mod wrapped;
 
 // Each of these uses only those before it: `stub`, `pipeline`, `load`, `link`, `rpc`, `key_cache`, `client`, `request`, `discovery`,
 // `retry`, `call`. The others add one area of the API each to `Client`.

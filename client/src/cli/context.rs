@@ -7,15 +7,18 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use symbolon_client::connection::Connection;
+use symbolon_client::encryption::EncryptionContext;
 use symbolon_client::profiles::Profiles;
 use symbolon_client::{Client, Error, Name, load_genesis};
+use symbolon_files::escape::excerpt;
 use symbolon_protocol::error::{ErrorCode, Refusal};
+use symbolon_protocol::evaluate::Label;
 use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::id::NodeId;
 use tokio::time::timeout;
 
 use super::Global;
-use super::out::{Done, Out, Stop};
+use super::out::{Done, Out, Stop, usage};
 use super::outputs::Outputs;
 
 /// Deadline of most calls.
@@ -54,6 +57,23 @@ impl Context {
         let client = Client::connect(config).await?;
         *self.client.lock().unwrap_or_else(PoisonError::into_inner) = Some(client.with_deadline(client.deadline()));
         Ok(client)
+    }
+
+    /// A client for the commands whose `--context` is an [encryption context](Self::encryption_context), not request attributes.
+    pub(crate) async fn encrypting_client(&self) -> Done<Client> {
+        Ok(self.client(DEADLINE).await?.with_context(BTreeMap::new()))
+    }
+
+    /// `--context` as what a ciphertext is bound to. Dropping a repeated name would bind it to less than the user meant.
+    pub(crate) fn encryption_context(&self) -> Done<EncryptionContext> {
+        let mut context = EncryptionContext::new();
+        for (name, value) in &self.global.context {
+            if context.insert(name.clone(), value.clone()).is_some() {
+                return usage(format!("--context {} is given twice", excerpt(name)), "give each name once");
+            }
+        }
+        Label::check_context(&context)?;
+        Ok(context)
     }
 
     /// Makes the error of a command say so if the command has committed a change.

@@ -1,21 +1,25 @@
 //! `symbolon key export-public`.
 
+use std::fmt::Display;
 use std::path::PathBuf;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::ValueEnum;
 use clap::builder::PossibleValue;
-use symbolon_client::format::PublicFormat;
+use symbolon_client::encryption::EncryptOptions;
+use symbolon_client::file::plugin;
 use symbolon_client::format::public::to_jwk;
+use symbolon_client::format::{PublicFormat, kem};
 use symbolon_client::verify::may_verify;
-use symbolon_client::{Client, Name, VerifiedKey};
+use symbolon_client::{Client, Error, KeyPurpose, Name, VerifiedKey};
 use symbolon_files::is_stdio;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
+use symbolon_protocol::lifecycle::KeyState;
 
 use super::context::{Context, DEADLINE, versioned};
-use super::out::{Done, fail, is_terminal, usage};
+use super::out::{Done, Stop, fail, is_terminal, usage};
 use super::{json, parse};
 
 #[derive(Debug, clap::Args)]
@@ -38,18 +42,31 @@ pub(crate) struct Args {
 enum Format {
     One(PublicFormat),
     Jwks,
+    Hex,
+    Age,
 }
 
 impl ValueEnum for Format {
     fn value_variants<'a>() -> &'a [Self] {
         use PublicFormat::{Der, Jwk, Pem, Raw, Ssh};
-        &[Self::One(Pem), Self::One(Der), Self::One(Ssh), Self::One(Jwk), Self::Jwks, Self::One(Raw)]
+        &[
+            Self::One(Pem),
+            Self::One(Der),
+            Self::One(Ssh),
+            Self::One(Jwk),
+            Self::Jwks,
+            Self::One(Raw),
+            Self::Hex,
+            Self::Age,
+        ]
     }
 
     fn to_possible_value(&self) -> Option<PossibleValue> {
         match self {
             Self::One(format) => format.to_possible_value(),
             Self::Jwks => Some(PossibleValue::new("jwks").help("A JWK Set of every version that still verifies")),
+            Self::Hex => Some(PossibleValue::new("hex").help("The 32 bytes of the key in hexadecimal")),
+            Self::Age => Some(PossibleValue::new("age").help("The age recipient of an `agree` or `encrypt` key")),
         }
     }
 }
@@ -74,6 +91,39 @@ async fn jwks(client: &Client, key: &VerifiedKey, only: Option<KeyVersion>) -> D
     Ok(format!("{{\"keys\":[{}]}}\n", keys.join(",")).into_bytes())
 }
 
+fn line(text: impl Display) -> Vec<u8> {
+    format!("{text}\n").into_bytes()
+}
+
+/// A JWK Set has this one version: senders must not pick an older one.
+fn encode_x25519(key: &[u8; 32], format: Format, kid: &str) -> Option<Vec<u8>> {
+    Some(match format {
+        Format::One(PublicFormat::Pem) => kem::PublicKey::x25519(*key).to_pem().into_bytes(),
+        Format::One(PublicFormat::Der) => kem::PublicKey::x25519(*key).to_der(),
+        Format::One(PublicFormat::Jwk) => line(kem::x25519_to_jwk(key, kid)),
+        Format::One(PublicFormat::Raw) => key.to_vec(),
+        Format::One(PublicFormat::Ssh) => return None,
+        Format::Jwks => line(format!("{{\"keys\":[{}]}}", kem::x25519_to_jwk(key, kid))),
+        Format::Hex => line(hex::encode(key)),
+        Format::Age => line(kem::x25519_to_age(key)),
+    })
+}
+
+/// The refusal of a format that a key of this purpose does not have.
+fn unfit(key: &VerifiedKey) -> Stop {
+    let (why, hint) = match key.purpose() {
+        KeyPurpose::Sign => ("nobody can encrypt to it", "for age, create a key with `--purpose agree`"),
+        KeyPurpose::Agree => ("X25519 has no OpenSSH form", "use --format age, pem, der, jwk, hex or raw"),
+        KeyPurpose::Encrypt => (
+            "it has no public key to encrypt to",
+            "create a key with `--purpose agree`; or `--format age`, without --version, gives a recipient for age-plugin-symbolon",
+        ),
+        _ => ("it has no public key to use", "only `sign` and `agree` keys have one"),
+    };
+    let message = format!("key `{}` has purpose `{}`: {why}", key.view.name, key.purpose());
+    Error::new(ErrorCode::WrongState, message).with_hint(hint).into()
+}
+
 pub(crate) async fn run(context: &Context, mut args: Args) -> Done {
     args.out.take_if(|path| is_stdio(path));
     let out = context.outputs().optional(args.out.as_deref())?;
@@ -88,14 +138,23 @@ pub(crate) async fn run(context: &Context, mut args: Args) -> Done {
     let (Some(shown), Some(certified)) = found else {
         return fail(ErrorCode::WrongState, format!("{} has no public key", versioned(&args.key, version)));
     };
-    if !may_verify(&key, shown) {
-        let what = versioned(&args.key, version);
-        context.out.warn(&format!("{what} is {}: its signatures are no longer accepted", shown.state));
-    }
-    let bytes = match args.format {
-        Format::One(format) => format.encode(certified.public_key.as_bytes(), &key_id(&view.name, version)),
-        Format::Jwks => jwks(&client, &key, args.version).await?,
+    let (kid, x25519) = (key_id(&view.name, version), key.x25519_public_key(version));
+    let bytes = match (key.purpose(), args.format, &x25519) {
+        (KeyPurpose::Sign, Format::One(format), _) => format.encode(certified.public_key.as_bytes(), &kid),
+        (KeyPurpose::Sign, Format::Jwks, _) => jwks(&client, &key, args.version).await?,
+        (KeyPurpose::Sign, Format::Hex, _) => line(certified.public_key),
+        (KeyPurpose::Encrypt, Format::Age, _) if args.version.is_none() => {
+            line(plugin::recipient(&key, &EncryptOptions::default())?)
+        }
+        (_, format, Some(public)) => encode_x25519(public, format, &kid).ok_or_else(|| unfit(&key))?,
+        _ => return Err(unfit(&key)),
     };
+    let what = format!("{} is {}", versioned(&args.key, version), shown.state);
+    if key.purpose() == KeyPurpose::Sign && !may_verify(&key, shown) {
+        context.out.warn(&format!("{what}: its signatures are no longer accepted"));
+    } else if key.purpose() != KeyPurpose::Sign && shown.state != KeyState::Active {
+        context.out.warn(&format!("{what}: nobody should encrypt to it"));
+    }
     if let Some(out) = out {
         out.write(&bytes)?;
     }
@@ -106,10 +165,14 @@ pub(crate) async fn run(context: &Context, mut args: Args) -> Done {
             key_id: view.id.to_string(),
             version: version.get(),
             state: shown.state.name(),
-            algorithm: view.suite.to_string(),
+            algorithm: match key.purpose() {
+                KeyPurpose::Sign => view.suite.to_string(),
+                KeyPurpose::Agree => "x25519".to_owned(),
+                _ => "age-plugin-symbolon".to_owned(),
+            },
             format: args.format.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default(),
             public_key: text,
-            hex: certified.public_key.to_string(),
+            hex: x25519.map_or_else(|| certified.public_key.to_string(), hex::encode),
         });
     }
     if args.out.is_some() { Ok(()) } else { context.out.raw(&bytes) }

@@ -7,6 +7,8 @@ use symbolon_protocol::payload::Pattern;
 
 /// Checks every `NAME=VALUE` and pattern argument of a command, whichever flag it belongs to.
 pub(super) fn warnings(mut matches: &ArgMatches) -> Vec<String> {
+    // These refuse a repeated name of their encryption context.
+    let encrypts = matches!(matches.subcommand_name(), Some("encrypt" | "decrypt" | "rewrap" | "datakey" | "age"));
     while let Some((_, inner)) = matches.subcommand() {
         matches = inner;
     }
@@ -15,7 +17,7 @@ pub(super) fn warnings(mut matches: &ArgMatches) -> Vec<String> {
         let mut names = BTreeSet::new();
         for (name, value) in of_type::<(String, String)>(matches, id) {
             values.push(format!("{name}={value}"));
-            if !names.insert(name) && id == "context" {
+            if !names.insert(name) && id == "context" && !encrypts {
                 warnings.push(format!("--context {name} is given twice: only the last value is sent"));
             }
         }

@@ -1,6 +1,7 @@
-//! Progress through counted steps: a bar on a terminal, otherwise a line for each quarter.
+//! Progress through counted steps: a bar on a terminal, otherwise a line for each quarter. And through a large file.
 
-use std::io::{IsTerminal as _, stderr};
+use std::fs::File;
+use std::io::{IsTerminal as _, Read, stderr};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use indicatif::{ProgressBar, ProgressStyle};
@@ -10,6 +11,17 @@ use super::out::Out;
 
 /// Steps with fewer items are only reported when they are done.
 const FEW: usize = 100;
+
+/// Smaller files get no bar.
+const LARGE_BYTES: u64 = 16 << 20;
+
+/// Wraps a file so that reading it moves a bar, if it is large and somebody watches.
+pub(super) fn reading(context: &Context, file: File) -> impl Read + Send + 'static {
+    let bytes = file.metadata().map_or(0, |metadata| metadata.len());
+    let style = ProgressStyle::with_template("[{bar:24}] {bytes}/{total_bytes}, {bytes_per_sec}, {eta} left").ok();
+    let style = style.filter(|_| bytes >= LARGE_BYTES && !context.out.is_json() && stderr().is_terminal());
+    style.map_or_else(ProgressBar::hidden, |style| ProgressBar::new(bytes).with_style(style)).wrap_read(file)
+}
 
 pub(super) struct Meter {
     out: Arc<Out>,

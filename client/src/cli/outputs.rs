@@ -1,14 +1,14 @@
 //! Output files. A command can write only to an [`Output`], which was checked against its inputs before any work.
 
 use std::collections::BTreeMap;
-use std::io;
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use symbolon_client::Error;
 use symbolon_files::is_stdio;
 use symbolon_files::output::{self, FileId, Writer};
 
-use super::out::{Done, Out, Stop, usage};
+use super::out::{Done, Out, Stop, is_terminal, usage};
 
 /// The files that one command uses, each with its role.
 pub(crate) struct Outputs<'a> {
@@ -74,6 +74,27 @@ impl Output {
 
     pub(crate) fn open(&self) -> Done<Writer> {
         self.target.open().map_err(|error| self.failed(&error))
+    }
+
+    /// Opens it for a secret, with mode 600.
+    pub(crate) fn open_private(&self) -> Done<Writer> {
+        self.target.open_private().map_err(|error| self.failed(&error))
+    }
+
+    /// Writes a secret, with mode 600.
+    pub(crate) fn write_private(&self, bytes: &[u8]) -> Done {
+        let writer = self.open_private()?;
+        // Past the writer's buffer, which is not wiped.
+        writer.file().write_all(bytes).and_then(|()| writer.commit()).map_err(|error| self.failed(&error))
+    }
+
+    pub(crate) const fn is_stdout(&self) -> bool {
+        self.target.is_stdout()
+    }
+
+    /// Whether a person would see what is written.
+    pub(crate) fn is_terminal(&self) -> bool {
+        self.is_stdout() && is_terminal()
     }
 
     /// The error of a write to this output.

@@ -5,6 +5,7 @@
 //! libraries take, and back:
 //!
 //! * [`public`]: a public key as PEM, DER, an OpenSSH line, a JWK, raw bytes or hex;
+//! * [`kem`]: the X25519 and X-Wing keys that HPKE and age encrypt to;
 //! * [`sshsig`]: the signature file of `ssh-keygen -Y sign` and `git commit -S`;
 //! * [`security_key`]: OpenSSH security keys, and what they sign;
 //! * [`parse_signature`]: a signature file in any form read here, told apart by its contents.
@@ -13,6 +14,7 @@
 //! a valid point is settled by whoever verifies with it. The parsers take a whole file, in any encoding
 //! and line ending that editors save; a caller should refuse to load a large one.
 
+pub mod kem;
 pub mod public;
 pub mod security_key;
 mod ssh;

@@ -1,0 +1,50 @@
+//! `age-plugin-symbolon`, which lets age encrypt and decrypt with keys of a Symbolon cluster.
+
+use std::io::{self, Write as _};
+use std::process::ExitCode;
+
+use clap::{CommandFactory as _, FromArgMatches as _, Parser};
+use symbolon_client::connection::{Connection, ConnectionArgs};
+use symbolon_client::file::plugin;
+use symbolon_client::{Config, Error};
+use symbolon_files::{escape, secret};
+
+/// Lets age use keys of a Symbolon cluster. age starts this program itself when it is on PATH.
+///
+/// Encrypt with `age -r "$(symbolon age recipient KEY)"`. Decrypt with `age -d -j symbolon`, or with `age -d -i FILE` and an
+/// identity from `symbolon age identity`.
+///
+/// It connects as `symbolon` does, by the SYMBOLON_* variables or the profile. Paths in them must be absolute.
+#[derive(Debug, Parser)]
+#[command(name = "age-plugin-symbolon", version, arg_required_else_help = true)]
+struct Args {
+    /// The state machine to run; age passes this
+    #[arg(long, value_name = "STATE-MACHINE")]
+    age_plugin: String,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+}
+
+fn main() -> ExitCode {
+    let Err(error) = run() else { return ExitCode::SUCCESS };
+    // Nobody is left to tell when this fails.
+    let _ = writeln!(io::stderr(), "error: {}", escape::line(&error.to_string()));
+    ExitCode::FAILURE
+}
+
+fn run() -> io::Result<()> {
+    secret::check_arguments().map_err(io::Error::other)?;
+    let parsed = Args::command().try_get_matches().and_then(|matches| Ok((Args::from_arg_matches(&matches)?, matches)));
+    let (args, matches) = parsed.unwrap_or_else(|error| escape::usage_error(error).exit());
+    plugin::serve(&args.age_plugin, args.connection.resolve(&matches).and_then(|connection| load(&connection)))
+}
+
+/// age starts plugins in the temporary directory, where anybody could have put a file of a relative name.
+fn load(connection: &Connection) -> Result<Config, Error> {
+    let paths = [&connection.genesis, &connection.identity, &connection.second_factor];
+    match paths.into_iter().flatten().find(|path| path.is_relative()) {
+        Some(path) => Err(Error::file("use", path, &io::Error::other("age starts plugins in another directory"))
+            .with_hint("put absolute paths in the SYMBOLON_* variables, or use a profile")),
+        None => connection.load(),
+    }
+}

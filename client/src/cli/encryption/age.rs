@@ -1,0 +1,58 @@
+//! `symbolon age`.
+
+use clap::Subcommand;
+use symbolon_client::Name;
+use symbolon_client::file::plugin;
+
+use super::{TimeLock, encrypt_options};
+use crate::cli::context::Context;
+use crate::cli::json::encryption as json;
+use crate::cli::out::Done;
+use crate::cli::parse;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Print a recipient for `age -r`, with any --context and time lock
+    ///
+    /// For a key with purpose `encrypt`, the sender needs age-plugin-symbolon and the right to encrypt. For one with purpose
+    /// `agree`, it needs only age.
+    Recipient {
+        /// Name of the key
+        #[arg(value_parser = parse::name)]
+        key: Name,
+        #[command(flatten)]
+        lock: TimeLock,
+    },
+    /// Print an identity for `age -d -i`, with any --context; it holds no secret
+    Identity {
+        /// Accept only this key; required for a key with purpose `agree`
+        #[arg(value_parser = parse::name)]
+        key: Option<Name>,
+    },
+}
+
+pub(super) async fn run(context: &Context, command: Command) -> Done {
+    let show = async |name: &Name| -> Done<_> { Ok(context.encrypting_client().await?.show_key(name).await?) };
+    match command {
+        Command::Recipient { key, lock } => {
+            let options = encrypt_options(context, &lock)?;
+            let recipient = plugin::recipient(&show(&key).await?, &options)?;
+            if context.out.is_json() {
+                return context.out.json(&json::AgeRecipient { key: key.to_string(), recipient });
+            }
+            context.out.line(&recipient)
+        }
+        Command::Identity { key } => {
+            let pairs = context.encryption_context()?;
+            let shown = match &key {
+                Some(name) => Some(show(name).await?),
+                None => None,
+            };
+            let identity = plugin::identity(shown.as_ref(), &pairs)?;
+            if context.out.is_json() {
+                return context.out.json(&json::AgeIdentity { key: key.as_ref().map(Name::to_string), identity });
+            }
+            context.out.line(&identity)
+        }
+    }
+}

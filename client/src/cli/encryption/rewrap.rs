@@ -1,0 +1,178 @@
+//! `symbolon rewrap`.
+
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+
+use futures::{StreamExt as _, stream};
+use symbolon_client::rewrap::{Move, Place, RewrapOptions};
+use symbolon_client::{Client, Error, KeyPurpose, Name};
+use symbolon_protocol::error::ErrorCode;
+
+use super::transfer;
+use super::walk::{Found, inspect, walk};
+use crate::cli::context::Context;
+use crate::cli::json::encryption as json;
+use crate::cli::out::{Done, Stop};
+use crate::cli::parse;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Age files, wrapped data keys, and directories to search for them; symbolic links are not followed
+    #[arg(required = true, value_name = "PATH")]
+    paths: Vec<PathBuf>,
+    /// Move to this key [default: the newest version of each file's own key]
+    #[arg(long, value_name = "KEY", value_parser = parse::name)]
+    to: Option<Name>,
+    /// Move only what is under this key; required for a key with purpose `agree`
+    #[arg(long, value_parser = parse::name)]
+    key: Option<Name>,
+    /// Show what would move, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Files to work on at once, 1 to 64
+    #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u8).range(1..=64))]
+    parallel: u8,
+}
+
+enum Outcome {
+    /// At least one.
+    Moves(Vec<Move>),
+    Skipped(&'static str),
+}
+
+pub(super) async fn run(context: &Context, args: Args) -> Done {
+    let mut options = RewrapOptions::default();
+    (options.from, options.to, options.dry_run) = (args.key, args.to, args.dry_run);
+    options.context = Some(context.encryption_context()?).filter(|pairs| !pairs.is_empty());
+    let (client, options) = (&context.encrypting_client().await?, &options);
+    // A mistyped name would otherwise skip or fail every file.
+    for name in options.from.iter().chain(&options.to) {
+        let purpose = client.show_key(name).await?.purpose();
+        if !matches!(purpose, KeyPurpose::Encrypt | KeyPurpose::Agree) {
+            let error =
+                Error::new(ErrorCode::WrongState, format!("key `{name}` has purpose `{purpose}` and encrypts nothing"));
+            return Err(error.with_hint("name a key with purpose `encrypt` or `agree`").into());
+        }
+    }
+
+    let mut report =
+        Report { context, document: json::Rewrap { dry_run: args.dry_run, ..Default::default() }, exit: None };
+    let ended = transfer::interruptible(async {
+        let work = stream::iter(walk(&args.paths)).map(async |entry| match entry {
+            Ok(path) => (rewrap(client, &path, options).await, path),
+            Err((path, error)) => (Err(error), path),
+        });
+        let mut results = work.buffer_unordered(args.parallel.into());
+        while let Some((result, path)) = results.next().await {
+            report.add(&path, &result)?;
+            // Without a cluster, every further file would only wait for its deadline.
+            if let Err(error) = result
+                && matches!(error.code(), ErrorCode::Unreachable | ErrorCode::NoQuorum | ErrorCode::UnknownClient)
+            {
+                return Err(error.into());
+            }
+        }
+        Ok(())
+    })
+    .await;
+    report.finish(ended)
+}
+
+async fn rewrap(client: &Client, path: &Path, options: &RewrapOptions) -> Result<Outcome, Error> {
+    let is_due = |moves: &[Move]| moves.iter().any(|one| one.to.is_some());
+    let moves = match inspect(path)? {
+        Found::Other(reason) => return Ok(Outcome::Skipped(reason)),
+        Found::DataKey(original, wrapped) => {
+            let rewrapped = client.rewrap_data_key(&wrapped, options).await?;
+            if is_due(&rewrapped.moves) {
+                original.check_replaceable()?;
+            }
+            if let Some(new) = rewrapped.replacement {
+                original.replace(move |output| writeln!(output, "{new}")).await?;
+            }
+            rewrapped.moves
+        }
+        Found::File(original, file) => {
+            let rewrapped = client.rewrap_file(file.header(), options).await?;
+            if is_due(&rewrapped.moves) {
+                original.check_replaceable()?;
+            }
+            if let Some(header) = rewrapped.replacement {
+                original.replace(move |output| file.rewrite(&header, output).map(drop)).await?;
+            }
+            rewrapped.moves
+        }
+    };
+    Ok(match (moves.is_empty(), &options.from) {
+        (false, _) => Outcome::Moves(moves),
+        (true, Some(_)) => Outcome::Skipped("not under the key that --key names"),
+        (true, None) => Outcome::Skipped("an age file for another recipient; name an `agree` key with --key"),
+    })
+}
+
+struct Report<'a> {
+    context: &'a Context,
+    document: json::Rewrap,
+    /// The exit code of the first failure.
+    exit: Option<u8>,
+}
+
+impl Report<'_> {
+    fn add(&mut self, path: &Path, result: &Result<Outcome, Error>) -> Done {
+        let document = &mut self.document;
+        let (status, count, moves, reason) = match result {
+            Ok(Outcome::Moves(moves)) if moves.iter().all(|one| one.to.is_none()) => {
+                ("up_to_date", &mut document.up_to_date, moves.as_slice(), None)
+            }
+            Ok(Outcome::Moves(moves)) => {
+                let status = if document.dry_run { "would_rewrap" } else { "rewrapped" };
+                (status, &mut document.rewrapped, moves.as_slice(), None)
+            }
+            Ok(Outcome::Skipped(reason)) => ("skipped", &mut document.skipped, &[][..], Some(*reason)),
+            Err(error) => ("failed", &mut document.failed, &[][..], Some(error.message())),
+        };
+        *count += 1;
+        let error = result.as_ref().err();
+        self.exit = self.exit.or(error.map(|error| error.code().row().exit));
+        if !self.context.out.is_json() {
+            let moves = moves.iter().map(in_words).collect::<Vec<_>>().join(", ");
+            let hint = error.map(|error| format!(" (hint: {})", error.hint())).unwrap_or_default();
+            let (status, detail) = (status.replace('_', " "), reason.unwrap_or(&moves));
+            return self.context.out.line(&format!("{status:<13} {}: {detail}{hint}", path.display()));
+        }
+        let place = |place: &Place| json::Place { key: place.key.to_string(), version: place.version.get() };
+        document.files.push(json::RewrappedFile {
+            path: path.display().to_string(),
+            status,
+            moves: moves
+                .iter()
+                .map(|one| json::Move { from: place(&one.from), to: one.to.as_ref().map(place) })
+                .collect(),
+            reason: reason.map(str::to_owned),
+            code: error.map(|error| error.code().row().name),
+            hint: error.map(|error| error.hint().to_owned()),
+        });
+        Ok(())
+    }
+
+    fn finish(mut self, ended: Done) -> Done {
+        self.document.interrupted = ended.is_err();
+        let json::Rewrap { dry_run, interrupted, rewrapped, up_to_date, skipped, failed, .. } = self.document;
+        if self.context.out.is_json() {
+            self.document.files.sort_by(|a, b| a.path.cmp(&b.path));
+            self.context.out.json(&self.document)?;
+        }
+        let done = if dry_run { "to rewrap" } else { "rewrapped" };
+        let rest = if interrupted { "; stopped early: run it again to continue" } else { "" };
+        self.context
+            .out
+            .note(&format!("{rewrapped} {done}, {up_to_date} up to date, {skipped} skipped, {failed} failed{rest}"));
+        ended?;
+        self.exit.map_or(Ok(()), |exit| Err(Stop::Told(exit)))
+    }
+}
+
+fn in_words(one: &Move) -> String {
+    let place = |place: &Place| format!("{} version {}", place.key, place.version);
+    one.to.as_ref().map_or_else(|| place(&one.from), |to| format!("{} -> {}", place(&one.from), place(to)))
+}

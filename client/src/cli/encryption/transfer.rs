@@ -1,0 +1,167 @@
+//! Moving a large stream into an output: ciphers, writing and syncing overlap, and a signal leaves no partial file.
+
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{Receiver, SyncSender, channel, sync_channel};
+use std::thread;
+
+use symbolon_client::Error;
+use symbolon_files::output::Writer;
+use symbolon_protocol::error::ErrorCode;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::oneshot;
+use zeroize::Zeroizing;
+
+use crate::cli::out::{Done, Stop};
+
+const BUFFER_BYTES: usize = 256 << 10;
+/// Buffers that may wait to be written.
+const QUEUED: usize = 16;
+/// The disk starts on each such part while the next is made, so that the final sync is short.
+const SYNC_BYTES: usize = 32 << 20;
+
+type Buffer = Zeroizing<Vec<u8>>;
+
+/// Which side of a transfer failed.
+pub(super) enum Failed {
+    Input(io::Error),
+    Output(io::Error),
+}
+
+/// Runs blocking work on a thread that nothing waits for at exit: it may be stuck reading a pipe.
+pub(super) async fn on_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
+    let (done, result) = oneshot::channel();
+    let started = thread::Builder::new().spawn(move || drop(done.send(work())));
+    started.map_err(|error| Error::new(ErrorCode::Internal, format!("cannot start a thread: {error}")))?;
+    result.await.map_err(|_| Error::new(ErrorCode::Internal, "a thread stopped"))
+}
+
+/// Drops the work at SIGINT, SIGTERM or SIGHUP, which removes its temporary files, and ends with the shell's code for that signal.
+pub(super) async fn interruptible<T>(work: impl Future<Output = Done<T>>) -> Done<T> {
+    // Whoever ignores a signal, as `nohup` and a shell's background jobs do, wants the work to go on.
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let ignored = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
+    let wait = async |number: u8| {
+        let is_wanted = ignored.is_none_or(|mask| mask >> (number - 1) & 1 == 0);
+        match is_wanted.then(|| signal(SignalKind::from_raw(number.into()))) {
+            Some(Ok(mut signals)) => drop(signals.recv().await),
+            _ => std::future::pending().await,
+        }
+        Err(Stop::Told(128 + number))
+    };
+    tokio::select! {
+        biased;
+        hangup = wait(1) => hangup,
+        interrupt = wait(2) => interrupt,
+        terminate = wait(15) => terminate,
+        done = work => done,
+    }
+}
+
+/// Removes an output's temporary file when its task is dropped while a thread still has the writer.
+pub(super) struct Cleanup(Option<PathBuf>);
+
+impl Cleanup {
+    pub(super) fn of(writer: &Writer) -> Self {
+        Self(writer.temporary_path().map(Path::to_owned))
+    }
+}
+
+impl Drop for Cleanup {
+    fn drop(&mut self) {
+        // It is gone already if it was committed or dropped.
+        let _ = self.0.as_ref().map(fs::remove_file);
+    }
+}
+
+/// Has `produce` fill an output, and commits that if both sides succeed.
+pub(super) async fn fill<T: Send + 'static>(
+    writer: Writer,
+    produce: impl FnOnce(&mut Spool) -> io::Result<T> + Send + 'static,
+) -> Result<Result<T, Failed>, Error> {
+    let _cleanup = Cleanup::of(&writer);
+    on_thread(move || {
+        let produced = spool(&writer, produce)?;
+        writer.commit().map(|()| produced).map_err(Failed::Output)
+    })
+    .await
+}
+
+/// Runs `produce` here, and the writing on another thread.
+pub(super) fn spool<T>(writer: &Writer, produce: impl FnOnce(&mut Spool) -> io::Result<T>) -> Result<T, Failed> {
+    let ((full, queue), (written, empty)) = (sync_channel::<Buffer>(QUEUED), channel());
+    let (file, is_durable) = (writer.file(), writer.temporary_path().is_some());
+    thread::scope(|scope| {
+        let writing = scope.spawn(move || drain(file, is_durable, queue, |buffer| drop(written.send(buffer))));
+        let mut spool = Spool { buffer: Buffer::new(Vec::with_capacity(BUFFER_BYTES)), full, empty };
+        let produced = produce(&mut spool).and_then(|produced| spool.flush().map(|()| produced));
+        drop(spool);
+        // A failed write also fails the producer, so it comes first.
+        join(writing).map_err(Failed::Output)?;
+        produced.map_err(Failed::Input)
+    })
+}
+
+fn drain(mut file: &File, is_durable: bool, queue: Receiver<Buffer>, recycle: impl Fn(Buffer)) -> io::Result<()> {
+    let (due, syncs) = sync_channel(1);
+    thread::scope(|scope| {
+        let syncing = scope.spawn(move || syncs.iter().try_for_each(|()| file.sync_data()));
+        let (due, mut unsynced) = (due, 0);
+        for mut buffer in queue {
+            file.write_all(&buffer)?;
+            unsynced += if is_durable { buffer.len() } else { 0 };
+            if unsynced >= SYNC_BYTES && due.try_send(()).is_ok() {
+                unsynced = 0;
+            }
+            buffer.clear();
+            recycle(buffer);
+        }
+        drop(due);
+        // Linux reports a failed write-back once, so the final sync would not.
+        join(syncing)
+    })
+}
+
+fn join(thread: thread::ScopedJoinHandle<'_, io::Result<()>>) -> io::Result<()> {
+    thread.join().unwrap_or_else(|_| Err(io::Error::other("a thread stopped")))
+}
+
+/// Collects bytes for the writing thread.
+pub(super) struct Spool {
+    buffer: Buffer,
+    full: SyncSender<Buffer>,
+    empty: Receiver<Buffer>,
+}
+
+impl Write for Spool {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.buffer.len() == BUFFER_BYTES {
+            self.flush()?;
+        }
+        let fitting = bytes.get(..BUFFER_BYTES - self.buffer.len()).unwrap_or(bytes);
+        self.buffer.extend_from_slice(fitting);
+        Ok(fitting.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        let next = self.empty.try_recv().unwrap_or_else(|_| Buffer::new(Vec::with_capacity(BUFFER_BYTES)));
+        self.full.send(std::mem::replace(&mut self.buffer, next)).map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+}
+
+/// As `io::copy`, through a large buffer that is wiped.
+pub(super) fn copy(mut input: impl Read, output: &mut impl Write) -> io::Result<u64> {
+    let (mut buffer, mut copied) = (Buffer::new(vec![0; BUFFER_BYTES]), 0);
+    loop {
+        match input.read(&mut buffer) {
+            Ok(0) => return Ok(copied),
+            Ok(read) => {
+                output.write_all(buffer.get(..read).unwrap_or_default())?;
+                copied += read as u64;
+            }
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+}

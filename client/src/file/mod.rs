@@ -1,0 +1,255 @@
+//! Encrypted files of any size, in the age format (`docs/spec/encrypted-files.md`).
+//!
+//! The cluster takes part once per file, to wrap or unwrap its key. The content streams through blocking `Read` and `Write`, so give
+//! large files a thread of their own.
+//!
+//! ```no_run
+//! use std::fs::File;
+//! use std::io::copy;
+//!
+//! use symbolon_client::encryption::EncryptOptions;
+//! use symbolon_client::file::{EncryptedFile, Encoding};
+//! use symbolon_client::wrapped::DecryptOptions;
+//! use symbolon_client::{Client, Name};
+//!
+//! # async fn example(client: &Client) -> Result<(), Box<dyn std::error::Error>> {
+//! let encryptor = client.file_encryptor(&Name::new("orders")?, &EncryptOptions::default()).await?;
+//! let mut writer = encryptor.writer(File::create("dump.age")?, Encoding::Binary)?;
+//! copy(&mut File::open("dump")?, &mut writer)?;
+//! writer.finish()?;
+//!
+//! let file = EncryptedFile::open(File::open("dump.age")?)?;
+//! let key = client.unlock_file(file.header(), &DecryptOptions::default()).await?;
+//! copy(&mut file.decrypt(&key)?, &mut std::io::stdout())?;
+//! # Ok(())
+//! # }
+//! ```
+
+mod armor;
+pub(crate) mod header;
+pub mod plugin;
+pub(crate) mod stanza;
+
+use std::collections::HashSet;
+use std::fmt;
+use std::io::{self, BufRead, BufReader, Cursor, Read, Write};
+use std::iter::once;
+use std::sync::{Mutex, mpsc};
+
+use age::armor::{ArmoredReader, ArmoredWriter, Format};
+use age::secrecy::ExposeSecret as _;
+use age::stream::{StreamReader, StreamWriter};
+use age_core::format::{FileKey, Stanza};
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::{KeyVersion, Name};
+use tokio::sync::oneshot;
+
+pub use self::armor::{Encoding, SNIFF_BYTES, is_wrapped_key};
+pub use self::header::{HEADER_BYTES, Header, STANZAS};
+pub use self::stanza::{STANZAS_TRIED, Unlocked};
+use crate::encryption::EncryptOptions;
+use crate::wrapped::DecryptOptions;
+use crate::{Client, Error, lock};
+
+impl Client {
+    /// Draws the key of one new file, and wraps it under the active version of `key`.
+    ///
+    /// For an `agree` key that happens locally, with its X25519 public key: anybody could have made such a file.
+    ///
+    /// # Errors
+    /// `invalid_argument` for a context or time lock with an `agree` key, otherwise as [`Client::encrypt`].
+    pub async fn file_encryptor(&self, key: &Name, options: &EncryptOptions) -> Result<Encryptor, Error> {
+        let ((ask, asked), (answer, answered)) = (oneshot::channel(), mpsc::channel());
+        let relay = Relay { ask: Mutex::new(Some(ask)), answered };
+        let age = tokio::task::spawn_blocking(move || age::Encryptor::with_recipients(once(&relay as _)).ok());
+        let stopped = || Error::new(ErrorCode::Internal, "the age encryptor stopped");
+        let (stanza, version) = self.make_stanza(key, &asked.await.map_err(|_| stopped())?, options).await?;
+        answer.send(stanza).map_err(|_| stopped())?;
+        Ok(Encryptor { age: age.await.ok().flatten().ok_or_else(stopped)?, version })
+    }
+
+    /// Unwraps the key of a file, and authenticates the header with it.
+    ///
+    /// # Errors
+    /// `verification_failed` if the header was altered, or its key or context is not the expected one; `invalid_argument` if it
+    /// takes an `agree` key and none is named; otherwise as [`Client::decrypt`].
+    pub async fn unlock_file(&self, header: &Header, expected: &DecryptOptions) -> Result<Unlocked, Error> {
+        let unlocked = self.unlock(header.stanzas(), expected).await.map_err(stanza::Locked::into_error)?;
+        header.verify(&unlocked.file_key)?;
+        Ok(unlocked)
+    }
+}
+
+/// The age crate draws the file key itself and wants its stanza at once. This waits for the cluster, on a thread of its own.
+struct Relay {
+    ask: Mutex<Option<oneshot::Sender<FileKey>>>,
+    answered: mpsc::Receiver<Stanza>,
+}
+
+impl age::Recipient for Relay {
+    fn wrap_file_key(&self, file_key: &FileKey) -> Result<(Vec<Stanza>, HashSet<String>), age::EncryptError> {
+        let asked = lock(&self.ask).take().and_then(|ask| ask.send(duplicate(file_key)).ok());
+        let stanza = asked.and_then(|()| self.answered.recv().ok()).ok_or(age::EncryptError::MissingRecipients)?;
+        Ok((vec![stanza], HashSet::new()))
+    }
+}
+
+fn duplicate(file_key: &FileKey) -> FileKey {
+    FileKey::init_with_mut(|copy| *copy = *file_key.expose_secret())
+}
+
+/// The key and header of one new file.
+pub struct Encryptor {
+    age: age::Encryptor,
+    version: KeyVersion,
+}
+
+impl fmt::Debug for Encryptor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Encryptor").field("version", &self.version).finish_non_exhaustive()
+    }
+}
+
+impl Encryptor {
+    /// The version of the cluster's key.
+    #[must_use]
+    pub const fn version(&self) -> KeyVersion {
+        self.version
+    }
+
+    /// Writes the header, and returns where to write the plaintext.
+    ///
+    /// # Errors
+    /// Those of `output`.
+    pub fn writer<W: Write>(self, output: W, encoding: Encoding) -> io::Result<Writer<W>> {
+        self.age.wrap_output(encoded(output, encoding)?).map(Writer)
+    }
+}
+
+fn encoded<W: Write>(output: W, encoding: Encoding) -> io::Result<ArmoredWriter<W>> {
+    ArmoredWriter::wrap_output(output, if encoding == Encoding::Armor { Format::AsciiArmor } else { Format::Binary })
+}
+
+/// Encrypts what is written to it. Without [`Writer::finish`] the file is incomplete and does not decrypt.
+#[must_use = "the file is incomplete until `finish` is called"]
+pub struct Writer<W>(StreamWriter<ArmoredWriter<W>>);
+
+impl<W: Write> Writer<W> {
+    /// Writes the last chunk.
+    ///
+    /// # Errors
+    /// Those of the output.
+    pub fn finish(self) -> io::Result<W> {
+        self.0.finish()?.finish()
+    }
+}
+
+impl<W: Write> Write for Writer<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
+type Body<'a> = Box<dyn BufRead + Send + 'a>;
+
+/// An age file whose header has been read.
+pub struct EncryptedFile<'a> {
+    header: Header,
+    encoding: Encoding,
+    body: Body<'a>,
+}
+
+impl<'a> EncryptedFile<'a> {
+    /// Reads the header of a binary or armored file.
+    ///
+    /// # Errors
+    /// [`io::ErrorKind::InvalidData`] if it is no age file, is malformed, or exceeds [`HEADER_BYTES`] or [`STANZAS`]; and those of
+    /// `input`.
+    pub fn open(mut input: impl Read + Send + 'a) -> io::Result<Self> {
+        let mut start = Vec::new();
+        input.by_ref().take(SNIFF_BYTES as u64).read_to_end(&mut start)?;
+        let encoding = Encoding::of(&start).ok_or_else(|| match is_wrapped_key(&start) {
+            true => invalid("it is a wrapped data key, which `symbolon datakey unwrap` opens"),
+            false => invalid("it is not an age file"),
+        })?;
+        let is_utf16 = start.contains(&0);
+        let input = BufReader::new(Cursor::new(start).chain(input));
+        let mut body: Body<'a> = match encoding {
+            Encoding::Binary => Box::new(input),
+            Encoding::Armor => Box::new(ArmoredReader::new(armor::Tidy::new(input, is_utf16))),
+        };
+        Ok(Self { header: Header::read(&mut body)?, encoding, body })
+    }
+
+    /// The header, which is not authenticated yet.
+    #[must_use]
+    pub const fn header(&self) -> &Header {
+        &self.header
+    }
+
+    /// Whether it is binary or armored.
+    #[must_use]
+    pub const fn encoding(&self) -> Encoding {
+        self.encoding
+    }
+
+    /// Returns where to read the plaintext.
+    ///
+    /// # Errors
+    /// [`io::ErrorKind::InvalidData`] if `key` is another file's or the file ends early, and those of the input.
+    pub fn decrypt(self, key: &Unlocked) -> io::Result<Reader<'a>> {
+        let input: Body<'a> = Box::new(Cursor::new(self.header.to_bytes()).chain(self.body));
+        let known = Known(&key.file_key);
+        match age::Decryptor::new_buffered(input).and_then(|file| file.decrypt(once(&known as _))) {
+            Ok(reader) => Ok(Reader(reader)),
+            Err(age::DecryptError::Io(error)) => Err(in_body(error)),
+            Err(_) => Err(invalid("its header is invalid, or the key is another file's")),
+        }
+    }
+
+    /// Writes the file with the header from [`Client::rewrap_file`], in the same encoding. The body is copied, not checked.
+    ///
+    /// # Errors
+    /// Those of the input and of `output`.
+    pub fn rewrite<W: Write>(mut self, header: &Header, output: W) -> io::Result<W> {
+        let mut output = encoded(output, self.encoding)?;
+        output.write_all(&header.to_bytes())?;
+        io::copy(&mut BufReader::with_capacity(256 << 10, &mut self.body), &mut output)?;
+        output.finish()
+    }
+}
+
+/// A file key that is already unwrapped.
+struct Known<'a>(&'a FileKey);
+
+impl age::Identity for Known<'_> {
+    fn unwrap_stanza(&self, _: &Stanza) -> Option<Result<FileKey, age::DecryptError>> {
+        Some(Ok(duplicate(self.0)))
+    }
+}
+
+/// Yields the plaintext in authenticated chunks of 64 KiB. Only its end proves that the file is whole: a changed, missing or added
+/// byte gives [`io::ErrorKind::InvalidData`] after the chunks before it.
+pub struct Reader<'a>(StreamReader<Body<'a>>);
+
+impl Read for Reader<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0.read(buffer).map_err(in_body)
+    }
+}
+
+fn in_body(error: io::Error) -> io::Error {
+    match error.kind() {
+        io::ErrorKind::UnexpectedEof => invalid("it is truncated"),
+        io::ErrorKind::InvalidData => invalid(&format!("it was altered, truncated or extended ({error})")),
+        _ => error,
+    }
+}
+
+fn invalid(message: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, message)
+}

@@ -1,0 +1,229 @@
+//! The age plugin (C2SP age-plugin): its recipients and identities, and the two state machines of `age-plugin-symbolon`.
+//!
+//! Neither a recipient nor an identity holds a secret. They say which key and context to use; the right to do so is the client's.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::io::{self, Stdin, Stdout};
+
+use age::secrecy::ExposeSecret as _;
+use age_core::format::{FileKey, Stanza};
+use age_core::plugin::{BidirSend, Connection, IDENTITY_V1, RECIPIENT_V1};
+use age_core::primitives::{bech32_decode, bech32_encode};
+use bech32::Hrp;
+use symbolon_files::escape;
+use symbolon_files::secret::redact;
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::evaluate::Label;
+use symbolon_protocol::id::{KeyId, Name};
+use symbolon_protocol::wire::{decode, encode};
+use symbolon_protocol::wire_struct;
+use tokio::runtime::Runtime;
+use zeroize::Zeroizing;
+
+use super::stanza::{self, Locked};
+use crate::encryption::{EncryptOptions, EncryptionContext};
+use crate::format::kem::x25519_to_age;
+use crate::wrapped::DecryptOptions;
+use crate::{Client, Config, Error, KeyPurpose, VerifiedKey};
+
+const RECIPIENT: Hrp = Hrp::parse_unchecked("age1symbolon");
+const IDENTITY: Hrp = Hrp::parse_unchecked("age-plugin-symbolon-");
+const FORMAT: u8 = 1;
+
+/// The data of a recipient or identity.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct Binding {
+    /// The id keeps a key of the same name in another cluster from being used.
+    key: Option<(Name, KeyId)>,
+    context: EncryptionContext,
+    not_before_ms: Option<u64>,
+}
+wire_struct!(Binding { key, context, not_before_ms });
+
+impl Binding {
+    fn new(key: Option<&VerifiedKey>, options: &EncryptOptions) -> Result<Self, Error> {
+        Label::check_context(&options.context)?;
+        key.map_or(Ok(()), |key| stanza::check_target(key, options))?;
+        let EncryptOptions { context, not_before_ms } = options.clone();
+        Ok(Self { key: key.map(|key| (key.view.name.clone(), key.view.id)), context, not_before_ms })
+    }
+
+    fn encode(self, hrp: Hrp) -> String {
+        bech32_encode(hrp, &encode(&(FORMAT, self)))
+    }
+
+    /// From the command that carries it. `age -j symbolon` sends an identity without data.
+    fn parse(command: &Stanza, hrp: Hrp) -> Result<Self, Error> {
+        let data = command.args.first().and_then(|text| {
+            let is_ours = |found| (found == hrp).then_some(()).ok_or(());
+            bech32_decode(text, drop, is_ours, |_, bytes| Ok(bytes.collect::<Vec<u8>>())).ok()
+        });
+        match data.as_deref().map(|data| (data.is_empty(), decode(data))) {
+            Some((true, _)) => Ok(Self::default()),
+            Some((_, Ok((FORMAT, binding)))) => Ok(binding),
+            _ => Err(invalid("the recipient or identity is malformed, or from a newer release")),
+        }
+    }
+
+    async fn wrap(&self, client: &Client, file_key: &FileKey) -> Result<Stanza, Error> {
+        let (name, id) = self.key.as_ref().ok_or_else(|| invalid("encrypting takes a recipient that names a key"))?;
+        if client.look_up(name).await?.view.id != *id {
+            let message = format!("key `{name}` of this cluster is not the key that the recipient was made for");
+            return Err(Error::new(ErrorCode::WrongCluster, message));
+        }
+        let options = EncryptOptions { context: self.context.clone(), not_before_ms: self.not_before_ms };
+        Ok(client.make_stanza(name, file_key, &options).await?.0)
+    }
+
+    fn expected(&self) -> DecryptOptions {
+        DecryptOptions { context: self.context.clone(), key: self.key.as_ref().map(|(name, _)| name.clone()) }
+    }
+}
+
+fn invalid(message: &str) -> Error {
+    Error::new(ErrorCode::InvalidArgument, message)
+        .with_hint("make one with `symbolon age recipient KEY` or `symbolon age identity KEY`")
+}
+
+/// The age recipient of a key: `age1symbolon1...`, or for an `agree` key a native one, which needs no plugin.
+///
+/// # Errors
+/// `wrong_state` for a key that does not encrypt, `invalid_argument` for options that it cannot enforce.
+pub fn recipient(key: &VerifiedKey, options: &EncryptOptions) -> Result<String, Error> {
+    let binding = Binding::new(Some(key), options)?;
+    match key.purpose() {
+        KeyPurpose::Agree => Ok(x25519_to_age(&stanza::active_x25519(key)?.1)),
+        _ => Ok(binding.encode(RECIPIENT)),
+    }
+}
+
+/// The age identity that opens files with this context: under one key, or under any `encrypt` key.
+///
+/// # Errors
+/// As [`recipient`].
+pub fn identity(key: Option<&VerifiedKey>, context: &EncryptionContext) -> Result<String, Error> {
+    let binding = Binding::new(key, &EncryptOptions::default().with_context(context.clone()))?;
+    Ok(binding.encode(IDENTITY).to_uppercase())
+}
+
+/// Speaks one state machine with age on standard input and output. It blocks, and runs a tokio runtime of its own.
+///
+/// An error in `config` is passed to age like any other.
+///
+/// # Errors
+/// When the state machine is unknown or age breaks the protocol.
+pub fn serve(state_machine: &str, config: Result<Config, Error>) -> io::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let client = config.and_then(|config| runtime.block_on(Client::connect(config)));
+    let plugin = Plugin { client, runtime };
+    match state_machine {
+        RECIPIENT_V1 => plugin.encrypt(&mut Connection::accept()),
+        IDENTITY_V1 => plugin.decrypt(&mut Connection::accept()),
+        _ => Err(io::Error::new(io::ErrorKind::Unsupported, "the state machines are recipient-v1 and identity-v1")),
+    }
+}
+
+struct Plugin {
+    client: Result<Client, Error>,
+    runtime: Runtime,
+}
+
+type Age = Connection<Stdin, Stdout>;
+type Replies<'a> = BidirSend<'a, Stdin, Stdout>;
+
+impl Plugin {
+    fn encrypt(&self, age: &mut Age) -> io::Result<()> {
+        let [recipients, identities, file_keys] = receive(age, ["add-recipient", "add-identity", "wrap-file-key"])?;
+        let file_keys: Vec<_> = file_keys.into_iter().map(|command| Zeroizing::new(command.body)).collect();
+        let file_keys = file_keys.iter().map(|bytes| stanza::file_key(bytes)).collect::<Option<Vec<_>>>();
+        let file_keys = file_keys.ok_or_else(|| super::invalid("age sent a malformed file key"))?;
+        age.bidir_send(|mut age| {
+            // The specification allows no stanza once any recipient has failed.
+            let mut stanzas = Vec::new();
+            for (kind, hrp, commands) in [("recipient", RECIPIENT, &recipients), ("identity", IDENTITY, &identities)] {
+                for (index, command) in commands.iter().enumerate() {
+                    match self.runtime.block_on(self.wrap(Binding::parse(command, hrp), &file_keys)) {
+                        Ok(made) => stanzas.extend(made.into_iter().enumerate()),
+                        Err(error) => return tell(&mut age, "error", &[kind, &index.to_string()], &error),
+                    }
+                }
+            }
+            stanzas.iter().try_for_each(|(file, stanza)| {
+                age.send_stanza("recipient-stanza", &[&file.to_string()], stanza).map(drop)
+            })
+        })
+    }
+
+    async fn wrap(&self, binding: Result<Binding, Error>, file_keys: &[FileKey]) -> Result<Vec<Stanza>, Error> {
+        let (binding, client) = (binding?, self.client.as_ref().map_err(Error::clone)?);
+        futures::future::try_join_all(file_keys.iter().map(|file_key| binding.wrap(client, file_key))).await
+    }
+
+    fn decrypt(&self, age: &mut Age) -> io::Result<()> {
+        let [identities, stanzas, _] = receive(age, ["add-identity", "recipient-stanza", ""])?;
+        let mut files: BTreeMap<String, Vec<Stanza>> = BTreeMap::new();
+        for Stanza { args, body, .. } in stanzas {
+            let [file, tag, args @ ..] = args.as_slice() else { return Err(super::invalid("a stanza has no type")) };
+            files.entry(file.clone()).or_default().push(Stanza { tag: tag.clone(), args: args.to_vec(), body });
+        }
+        age.bidir_send(|mut age| {
+            let mut expected = Vec::new();
+            for (index, command) in identities.iter().enumerate() {
+                match Binding::parse(command, IDENTITY) {
+                    Ok(binding) => expected.push(binding.expected()),
+                    Err(error) => return tell(&mut age, "error", &["identity", &index.to_string()], &error),
+                }
+            }
+            files.iter().try_for_each(|(file, stanzas)| self.unwrap(&mut age, file, stanzas, &expected))
+        })
+    }
+
+    fn unwrap(
+        &self,
+        age: &mut Replies<'_>,
+        file: &str,
+        stanzas: &[Stanza],
+        expected: &[DecryptOptions],
+    ) -> io::Result<()> {
+        let is_ours = !stanza::wrapped_keys(stanzas).is_ok_and(|found| found.is_empty());
+        let mut reasons = Vec::new();
+        for expected in expected.iter().filter(|one| is_ours || (one.key.is_some() && stanza::has_x25519(stanzas))) {
+            let client = self.client.as_ref().map_err(|error| Locked::Failed(error.clone()));
+            match client.and_then(|client| self.runtime.block_on(unlock(client, stanzas, expected))) {
+                Ok(file_key) => return age.send("file-key", &[file], file_key.expose_secret()).map(drop),
+                Err(reason) => reasons.push(reason),
+            }
+        }
+        // An error ends the decryption. After a message, age goes on to its other identities.
+        match reasons.iter().find(|reason| matches!(reason, Locked::Failed(_))).or(reasons.first()) {
+            Some(Locked::Failed(error)) => tell(age, "error", &["internal"], error),
+            Some(Locked::NoMatch(error)) => tell(age, "msg", &[], error),
+            None => Ok(()),
+        }
+    }
+}
+
+async fn unlock(client: &Client, stanzas: &[Stanza], expected: &DecryptOptions) -> Result<FileKey, Locked> {
+    if stanzas.len() > super::STANZAS {
+        let message = format!("the file has more than {} stanzas", super::STANZAS);
+        return Err(Error::new(ErrorCode::TooLarge, message).with_hint("decrypt it with another identity").into());
+    }
+    Ok(client.unlock(stanzas, expected).await?.file_key)
+}
+
+/// The first phase: every command of up to three kinds.
+fn receive(age: &mut Age, [a, b, c]: [&str; 3]) -> io::Result<[Vec<Stanza>; 3]> {
+    let keep = Ok::<Stanza, Infallible>;
+    let (a, b, c, _) = age.unidir_receive((a, keep), (b, keep), (Some(c), keep), (None, keep))?;
+    Ok([a.ok(), b.ok(), c.and_then(Result::ok)].map(Option::unwrap_or_default))
+}
+
+fn tell(age: &mut Replies<'_>, command: &str, metadata: &[&str], error: &Error) -> io::Result<()> {
+    let hint = match command {
+        "msg" => "`symbolon age identity KEY --context NAME=VALUE` makes an identity for a key and context",
+        _ => error.hint(),
+    };
+    let text = escape::line(&redact(&format!("{error} (hint: {hint})")));
+    age.send(command, metadata, text.as_bytes()).map(drop)
+}

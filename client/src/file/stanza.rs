@@ -1,0 +1,230 @@
+//! The two stanzas that a key of the cluster opens: `symbolon` for an `encrypt` key, and age's own `X25519` for an `agree` key.
+
+use std::fmt;
+
+use age::Recipient as _;
+use age::secrecy::ExposeSecret as _;
+use age_core::format::{FILE_KEY_BYTES, FileKey, Stanza};
+use age_core::primitives::{aead_decrypt, hkdf_into};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::{KeyId, KeyVersion, Name, RequestId};
+use zeroize::Zeroizing;
+
+use crate::agreement::{Agreed, Exchange};
+use crate::encryption::{Decrypted, EncryptOptions};
+use crate::format::kem::x25519_to_age;
+use crate::wrapped::{DecryptOptions, WrappedKey, damaged};
+use crate::{Client, Error, KeyPurpose, VerifiedKey};
+
+/// The most `symbolon` stanzas of one file that are sent to the cluster.
+pub const STANZAS_TRIED: usize = 8;
+
+const SYMBOLON: &str = "symbolon";
+const X25519: &str = "X25519";
+
+/// The key of one file, and what unwrapped it. Wiped when dropped.
+#[non_exhaustive]
+pub struct Unlocked {
+    pub(crate) file_key: FileKey,
+    /// Which stanza opened.
+    pub(crate) index: usize,
+    /// The key of the cluster, by its certificate.
+    pub key: Name,
+    /// Its id.
+    pub key_id: KeyId,
+    /// Its version.
+    pub version: KeyVersion,
+    /// The request, as the usage logs have it.
+    pub request_id: RequestId,
+}
+
+impl fmt::Debug for Unlocked {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Unlocked").field("key", &self.key).field("version", &self.version).finish_non_exhaustive()
+    }
+}
+
+/// Why no stanza opened.
+pub(crate) enum Locked {
+    /// None is for the expected key and context. The file may well be somebody else's.
+    NoMatch(Error),
+    /// One is, and failed.
+    Failed(Error),
+}
+
+impl Locked {
+    pub(super) fn into_error(self) -> Error {
+        let (Self::NoMatch(error) | Self::Failed(error)) = self;
+        error
+    }
+}
+
+impl From<Error> for Locked {
+    fn from(error: Error) -> Self {
+        Self::Failed(error)
+    }
+}
+
+/// The `symbolon` stanzas, with their places.
+pub(crate) fn wrapped_keys(stanzas: &[Stanza]) -> Result<Vec<(usize, WrappedKey)>, Error> {
+    let parse = |(index, stanza): (usize, &Stanza)| {
+        let [key] = stanza.args.as_slice() else { return None };
+        let wrapped = WrappedKey::from_parts(key, &stanza.body)?;
+        (wrapped.ciphertext.plaintext_len() == FILE_KEY_BYTES).then_some((index, wrapped))
+    };
+    let ours = stanzas.iter().enumerate().filter(|(_, stanza)| stanza.tag == SYMBOLON);
+    ours.map(parse).collect::<Option<_>>().ok_or_else(|| damaged("a `symbolon` stanza of the file is malformed"))
+}
+
+pub(crate) fn has_x25519(stanzas: &[Stanza]) -> bool {
+    stanzas.iter().any(|stanza| stanza.tag == X25519)
+}
+
+pub(crate) fn too_many() -> Error {
+    Error::new(ErrorCode::TooLarge, format!("the file has more than {STANZAS_TRIED} `symbolon` stanzas to try"))
+        .with_hint("select one with --key")
+}
+
+pub(super) fn file_key(bytes: &[u8]) -> Option<FileKey> {
+    let bytes = <&[u8; FILE_KEY_BYTES]>::try_from(bytes).ok()?;
+    Some(FileKey::init_with_mut(|key| *key = *bytes))
+}
+
+fn open_x25519(exchange: &Exchange<'_>, body: &[u8]) -> Option<FileKey> {
+    let (salt, mut key) = ([*exchange.sender, *exchange.recipient].concat(), Zeroizing::new([0; 32]));
+    hkdf_into(&salt, b"age-encryption.org/v1/X25519", exchange.shared, &mut key);
+    file_key(aead_decrypt(&key, FILE_KEY_BYTES, body).ok()?.expose_secret())
+}
+
+#[expect(deprecated, reason = "age prefers post-quantum recipients, which have no threshold form")]
+fn seal_x25519(public_key: &[u8; 32], file_key: &FileKey) -> Option<Stanza> {
+    let recipient: age::x25519::Recipient = x25519_to_age(public_key).parse().ok()?;
+    recipient.wrap_file_key(file_key).ok()?.0.pop()
+}
+
+/// The version and public key that senders should use.
+pub(super) fn active_x25519(key: &VerifiedKey) -> Result<(KeyVersion, [u8; 32]), Error> {
+    let version = key.active().map(|active| active.core.version);
+    version.and_then(|version| Some((version, key.x25519_public_key(version)?))).ok_or_else(|| {
+        Error::new(ErrorCode::WrongState, format!("key `{}` has no active version to encrypt to", key.view.name))
+    })
+}
+
+/// Refuses what a key cannot bind a file to.
+pub(crate) fn check_target(key: &VerifiedKey, options: &EncryptOptions) -> Result<(), Error> {
+    let name = &key.view.name;
+    match key.purpose() {
+        KeyPurpose::Agree if *options != EncryptOptions::default() => {
+            let message = format!("key `{name}` has purpose `agree`, which enforces no context or time lock");
+            Err(Error::new(ErrorCode::InvalidArgument, message).with_hint("use a key with purpose `encrypt`"))
+        }
+        KeyPurpose::Agree | KeyPurpose::Encrypt => Ok(()),
+        other => {
+            Err(Error::new(ErrorCode::WrongState, format!("key `{name}` has purpose `{other}` and cannot encrypt"))
+                .with_hint("create one with `symbolon key create NAME --purpose encrypt`"))
+        }
+    }
+}
+
+impl Client {
+    /// Wraps a file key under the active version of an `encrypt` or `agree` key.
+    pub(crate) async fn make_stanza(
+        &self,
+        name: &Name,
+        file_key: &FileKey,
+        options: &EncryptOptions,
+    ) -> Result<(Stanza, KeyVersion), Error> {
+        let key = self.look_up(name).await?;
+        check_target(&key, options)?;
+        if key.purpose() == KeyPurpose::Agree {
+            let (version, public_key) = active_x25519(&key)?;
+            let stanza = seal_x25519(&public_key, file_key);
+            return Ok((stanza.ok_or_else(|| Error::new(ErrorCode::Internal, "age refuses a public key"))?, version));
+        }
+        let wrapped = self.wrap(name, file_key.expose_secret(), options).await?;
+        Ok((Stanza { tag: SYMBOLON.to_owned(), args: vec![name.to_string()], body: wrapped.body() }, wrapped.version()))
+    }
+
+    /// Opens the first stanza that is as expected and that the cluster allows.
+    pub(crate) async fn unlock(&self, stanzas: &[Stanza], expected: &DecryptOptions) -> Result<Unlocked, Locked> {
+        let (mut mismatch, mut failure, mut tried) = (None, None, 0);
+        for (index, wrapped) in wrapped_keys(stanzas)? {
+            if let Err(error) = wrapped.check(expected) {
+                // A wrong context says more than another key does.
+                if mismatch.is_none() || expected.key.as_ref() == Some(&wrapped.key) {
+                    mismatch = Some(error);
+                }
+                continue;
+            }
+            tried += 1;
+            if tried > STANZAS_TRIED {
+                return Err(too_many().into());
+            }
+            match self.unlock_wrapped(index, &wrapped).await {
+                Ok(unlocked) => return Ok(unlocked),
+                Err(error) => failure = failure.or(Some(error)),
+            }
+        }
+        if let Some(error) = failure {
+            return Err(error.into());
+        }
+        let no_match = |code, message: &str, hint: &str| Error::new(code, message).with_hint(hint);
+        let error = match &expected.key {
+            Some(name) if has_x25519(stanzas) && self.look_up(name).await?.purpose() == KeyPurpose::Agree => {
+                check_target(
+                    &*self.look_up(name).await?,
+                    &EncryptOptions::default().with_context(expected.context.clone()),
+                )?;
+                if let Some(unlocked) = self.unlock_x25519(stanzas, name).await? {
+                    return Ok(unlocked);
+                }
+                let message = format!("no version of key `{name}` opens the file");
+                no_match(ErrorCode::VerificationFailed, &message, "it is for another recipient, or was altered")
+            }
+            None if has_x25519(stanzas) && mismatch.is_none() => no_match(
+                ErrorCode::InvalidArgument,
+                "the file is encrypted to an X25519 public key, and does not say which",
+                "name the `agree` key with --key KEY",
+            ),
+            pinned => mismatch.unwrap_or_else(|| {
+                let key = pinned.as_ref().map_or_else(|| "a Symbolon key".to_owned(), |name| format!("key `{name}`"));
+                let hint = "it is for another recipient or a passphrase, or was altered";
+                no_match(ErrorCode::VerificationFailed, &format!("the file is not encrypted under {key}"), hint)
+            }),
+        };
+        Err(Locked::NoMatch(error))
+    }
+
+    pub(crate) async fn unlock_wrapped(&self, index: usize, wrapped: &WrappedKey) -> Result<Unlocked, Error> {
+        let Decrypted { plaintext, key, key_id, version, request_id } = self.unwrap(wrapped).await?;
+        let file_key = file_key(&plaintext).ok_or_else(|| damaged("the stanza holds no file key"))?;
+        Ok(Unlocked { file_key, index, key, key_id, version, request_id })
+    }
+
+    /// X25519 stanzas are anonymous, so every one is tried with every version.
+    pub(crate) async fn unlock_x25519(&self, stanzas: &[Stanza], name: &Name) -> Result<Option<Unlocked>, Error> {
+        let parse = |(index, stanza): (usize, &Stanza)| {
+            let [sender] = stanza.args.as_slice() else { return None };
+            let sender: [u8; 32] = STANDARD_NO_PAD.decode(sender).ok()?.try_into().ok()?;
+            Some((sender, index))
+        };
+        let found = stanzas.iter().enumerate().filter(|(_, stanza)| stanza.tag == X25519).map(parse);
+        let (senders, places): (Vec<_>, Vec<_>) =
+            found.collect::<Option<_>>().ok_or_else(|| damaged("an X25519 stanza of the file is malformed"))?;
+        let open = |sender: usize, exchange: &Exchange<'_>| {
+            let index = *places.get(sender)?;
+            Some((open_x25519(exchange, &stanzas.get(index)?.body)?, index))
+        };
+        let unlocked = |Agreed { opened: (file_key, index), key_id, version, request_id }| Unlocked {
+            file_key,
+            index,
+            key: name.clone(),
+            key_id,
+            version,
+            request_id,
+        };
+        Ok(self.try_versions(name, &senders, open).await?.map(unlocked))
+    }
+}

@@ -1,0 +1,191 @@
+//! Moving files and data keys to the newest version of their key, or to another key. The data itself is not encrypted again.
+//!
+//! A move takes the rights to decrypt and to encrypt, and keeps the context and the time lock. What is up to date costs no
+//! decryption. The newest version is looked up at most every ten seconds.
+
+use std::sync::Arc;
+
+use age_core::format::Stanza;
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::evaluate::Operation;
+use symbolon_protocol::id::{KeyId, KeyVersion, Name};
+
+use crate::encryption::{EncryptOptions, EncryptionContext};
+use crate::file::stanza::{check_target, has_x25519, too_many, wrapped_keys};
+use crate::file::{Header, STANZAS_TRIED, Unlocked};
+use crate::wrapped::{DecryptOptions, WrappedKey};
+use crate::{Client, Error, KeyPurpose, VerifiedKey};
+
+/// What to move, and where.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RewrapOptions {
+    /// Move only what is under this key. Files for an `agree` key are found only so, and each takes a decryption.
+    pub from: Option<Name>,
+    /// The key to move to; by default each stays with its own.
+    pub to: Option<Name>,
+    /// Refuse any other context.
+    pub context: Option<EncryptionContext>,
+    /// Only find out what would move.
+    pub dry_run: bool,
+}
+
+/// A version of a key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Place {
+    /// The key.
+    pub key: Name,
+    /// The version.
+    pub version: KeyVersion,
+}
+
+/// Where one wrapped key was, and where it goes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Move {
+    /// Where it was.
+    pub from: Place,
+    /// None if it is up to date.
+    pub to: Option<Place>,
+}
+
+/// The result of rewrapping.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Rewrapped<T> {
+    /// One for each wrapped key that was selected; empty if none was.
+    pub moves: Vec<Move>,
+    /// What to store in place of the old; none if nothing moves, and in a dry run.
+    pub replacement: Option<T>,
+}
+
+impl RewrapOptions {
+    fn selects(&self, wrapped: &WrappedKey) -> bool {
+        self.from.as_ref().is_none_or(|from| *from == wrapped.key)
+    }
+}
+
+impl Client {
+    /// Rewraps a data key.
+    ///
+    /// # Errors
+    /// As [`Client::rewrap`], and `verification_failed` for a context that is not the expected one.
+    pub async fn rewrap_data_key(
+        &self,
+        wrapped: &WrappedKey,
+        options: &RewrapOptions,
+    ) -> Result<Rewrapped<WrappedKey>, Error> {
+        if !options.selects(wrapped) {
+            return Ok(Rewrapped { moves: Vec::new(), replacement: None });
+        }
+        let (mut planned, target) = self.plan_move(wrapped, options).await?;
+        Operation::Encrypt.check_key(&target.view.id, &target.view.name)?;
+        let mut replacement = None;
+        if let Some(to) = planned.to.as_mut().filter(|_| !options.dry_run) {
+            let new = self.wrap(&to.key, &self.unwrap(wrapped).await?.plaintext, &wrapped.options()).await?;
+            to.version = new.version();
+            replacement = Some(new);
+        }
+        Ok(Rewrapped { moves: vec![planned], replacement })
+    }
+
+    /// Rewraps the key of a file, for [`EncryptedFile::rewrite`](crate::file::EncryptedFile::rewrite). The old header is
+    /// authenticated first, and the stanzas of other recipients stay.
+    ///
+    /// # Errors
+    /// As [`Client::rewrap_data_key`]; `invalid_argument` if several keys would be merged into `to`.
+    pub async fn rewrap_file(&self, header: &Header, options: &RewrapOptions) -> Result<Rewrapped<Header>, Error> {
+        let mut selected = wrapped_keys(header.stanzas())?;
+        selected.retain(|(_, wrapped)| options.selects(wrapped));
+        let Some((_, first)) = selected.first() else { return self.rewrap_x25519(header, options).await };
+        if selected.len() > STANZAS_TRIED {
+            return Err(too_many());
+        }
+        if options.to.is_some() && selected.iter().any(|(_, wrapped)| wrapped.key != first.key) {
+            let error = Error::new(ErrorCode::InvalidArgument, "the file is encrypted under several keys");
+            return Err(error.with_hint("select the one to replace with --key"));
+        }
+        let (mut moves, mut replacement) = (Vec::new(), None);
+        for (index, wrapped) in &selected {
+            let (mut planned, _) = self.plan_move(wrapped, options).await?;
+            if let Some(to) = planned.to.as_mut().filter(|_| !options.dry_run) {
+                let unlocked = self.unlock_wrapped(*index, wrapped).await?;
+                let old = replacement.as_ref().unwrap_or(header);
+                replacement = Some(self.replace_stanza(old, &unlocked, to, &wrapped.options()).await?);
+            }
+            moves.push(planned);
+        }
+        Ok(Rewrapped { moves, replacement })
+    }
+
+    async fn rewrap_x25519(&self, header: &Header, options: &RewrapOptions) -> Result<Rewrapped<Header>, Error> {
+        let mut result = Rewrapped { moves: Vec::new(), replacement: None };
+        let Some(name) = options.from.as_ref().filter(|_| has_x25519(header.stanzas())) else { return Ok(result) };
+        let key = self.look_up(name).await?;
+        if key.purpose() != KeyPurpose::Agree {
+            return Ok(result);
+        }
+        check_target(&key, &EncryptOptions::default().with_context(options.context.clone().unwrap_or_default()))?;
+        let Some(unlocked) = self.unlock_x25519(header.stanzas(), name).await? else { return Ok(result) };
+        let (target, unbound) = (self.look_up(options.to.as_ref().unwrap_or(name)).await?, EncryptOptions::default());
+        let mut planned =
+            plan(Place { key: name.clone(), version: unlocked.version }, unlocked.key_id, &target, &unbound)?;
+        if let Some(to) = planned.to.as_mut().filter(|_| !options.dry_run) {
+            result.replacement = Some(self.replace_stanza(header, &unlocked, to, &unbound).await?);
+        }
+        result.moves.push(planned);
+        Ok(result)
+    }
+
+    async fn plan_move(
+        &self,
+        wrapped: &WrappedKey,
+        options: &RewrapOptions,
+    ) -> Result<(Move, Arc<VerifiedKey>), Error> {
+        if let Some(context) = &options.context {
+            wrapped.check(&DecryptOptions::default().with_context(context.clone()))?;
+        }
+        let (target, id) =
+            (self.look_up(options.to.as_ref().unwrap_or(&wrapped.key)).await?, wrapped.ciphertext.header.key);
+        if target.view.name == wrapped.key && (target.view.id != id || target.view.version(wrapped.version()).is_none())
+        {
+            // The cached view may be older than the ciphertext.
+            let fresh = self.show_key(&wrapped.key).await?;
+            if fresh.view.id != id || fresh.view.version(wrapped.version()).is_none() {
+                let message = format!("it is under no version of this cluster's key `{}`", wrapped.key);
+                let hint = "it was altered, or made in another cluster: check the profile";
+                return Err(Error::new(ErrorCode::NotFound, message).with_hint(hint));
+            }
+        }
+        let from = Place { key: wrapped.key.clone(), version: wrapped.version() };
+        Ok((plan(from, id, &target, &wrapped.options())?, target))
+    }
+
+    /// Notes in `to` the version that was really used.
+    async fn replace_stanza(
+        &self,
+        header: &Header,
+        unlocked: &Unlocked,
+        to: &mut Place,
+        options: &EncryptOptions,
+    ) -> Result<Header, Error> {
+        header.verify(&unlocked.file_key)?;
+        let (stanza, version) = self.make_stanza(&to.key, &unlocked.file_key, options).await?;
+        to.version = version;
+        let copy = |old: &Stanza| Stanza { tag: old.tag.clone(), args: old.args.clone(), body: old.body.clone() };
+        let mut stanzas: Vec<Stanza> = header.stanzas().iter().map(copy).collect();
+        stanzas.splice(unlocked.index..=unlocked.index, [stanza]);
+        Header::new(stanzas, &unlocked.file_key)
+    }
+}
+
+fn plan(from: Place, id: KeyId, target: &VerifiedKey, options: &EncryptOptions) -> Result<Move, Error> {
+    check_target(target, options)?;
+    let key = target.view.name.clone();
+    let Some(version) = target.view.current else {
+        return Err(Error::new(ErrorCode::WrongState, format!("key `{key}` has no current version")));
+    };
+    let is_current = target.view.id == id && from.version >= version;
+    Ok(Move { from, to: (!is_current).then_some(Place { key, version }) })
+}
