@@ -114,7 +114,8 @@ pub fn say(line: &str) {
 /// A test, or a part of one, that this machine has not the means for.
 ///
 /// # Panics
-/// When `SYMBOLON_REQUIRE` names the means: `docker`, `disk` (file systems can be mounted), `clock` (libfaketime), `interop` (sshd, PyJWT, grpcio).
+/// When `SYMBOLON_REQUIRE` names the means: `docker`, `disk` (file systems can be mounted), `clock` (libfaketime), `interop` (sshd, PyJWT, grpcio, age),
+/// `memory` (the memory of a node can be read).
 #[track_caller]
 pub fn skip(means: &str, test: &str, why: &str) {
     let required = std::env::var("SYMBOLON_REQUIRE").is_ok_and(|names| names.contains(means));

@@ -1,0 +1,48 @@
+//! `symbolon rewrap`.
+
+use serde_json::Value;
+
+use super::{client, start};
+
+fn statuses(report: &Value) -> String {
+    let files = report["files"].as_array().unwrap().iter();
+    files.map(|file| format!("{}={} ", file["path"].as_str().unwrap(), file["status"].as_str().unwrap())).collect()
+}
+
+#[test]
+fn rewrapping_changes_headers_and_nothing_else() {
+    let (cluster, sh) = start();
+    sh.ok("mkdir -p d/sub; echo text >d/text
+        symbolon encrypt data plain --out d/binary --context tenant=a; chmod 640 d/binary
+        symbolon encrypt data plain --out d/sub/armored --armor --context tenant=b
+        symbolon datakey new data --out d/key --key-out key --not-before 2020-01-01
+        symbolon encrypt data plain --out outside; ln -s ../outside d/link
+        symbolon encrypt data plain --out locked --not-before 1d
+        symbolon encrypt data plain --out linked; ln linked linked2
+        sed '1a -> added\\n' outside >altered
+        symbolon key create other --purpose encrypt; symbolon key rotate data
+        cp -a d before; cp outside outside.before");
+
+    let planned = sh.ok("symbolon rewrap d d/binary --dry-run -o json; diff -r d before").json();
+    let expected = "d/binary=would_rewrap d/key=would_rewrap d/link=skipped d/sub/armored=would_rewrap d/text=skipped ";
+    assert_eq!(statuses(&planned), expected);
+    sh.run(&format!("{} symbolon rewrap d", client(&cluster, "decrypter"))).exits(3).says("3 failed");
+    sh.run("symbolon rewrap d/binary --to inbox").exits(2).prints("no context or time lock");
+    sh.ok("diff -r d before");
+
+    assert_eq!(statuses(&sh.ok("symbolon rewrap d -o json").json()), expected.replace("would_rewrap", "rewrapped"));
+    sh.ok("cp -a d after; symbolon rewrap d; diff -r d after").says("0 rewrapped, 3 up to date, 2 skipped, 0 failed");
+    sh.ok("cmp <(tail -c 140064 d/binary) <(tail -c 140064 before/binary); test $(stat -c %a d/binary) = 640
+        grep -q 'BEGIN AGE' d/sub/armored; cmp outside outside.before; test -L d/link");
+
+    // One failure stops no other file.
+    let mixed =
+        sh.run("symbolon rewrap altered linked locked missing outside --parallel 1").exits(6).says("1 rewrapped");
+    mixed.prints("header of the file was altered").prints("hard links").prints("time-locked").prints("No such file");
+
+    sh.ok("symbolon rewrap d --to other; symbolon key suspend data --reason test
+        symbolon decrypt d/binary --key other --context tenant=a | cmp - plain
+        symbolon decrypt d/sub/armored --context tenant=b | cmp - plain
+        symbolon datakey unwrap d/key --out - | cmp - key");
+    assert_eq!(sh.ok("symbolon datakey unwrap d/key -o json").json()["not_before"], "2020-01-01T00:00:00Z");
+}
