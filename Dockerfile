@@ -17,7 +17,8 @@ RUN cargo build --release --locked -p symbolon-node -p symbolon-client -p symbol
 RUN mkdir -p /image/data/admin /image/data/node1 /image/data/node2 /image/data/node3 /image/data/node4 /image/data/node5
 
 FROM ${BASE_IMAGE}
-COPY --from=build /src/target/release/symbolond /src/target/release/symbolon /src/target/release/symbolon-agent /usr/local/bin/
+COPY --from=build /src/target/release/symbolond /src/target/release/symbolon /src/target/release/symbolon-agent \
+  /src/target/release/age-plugin-symbolon /usr/local/bin/
 # Root certificates, for HTTPS webhooks.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build --chown=10001:10001 /image/data /data

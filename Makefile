@@ -11,7 +11,7 @@ export PATH := $(PATH):$(or $(CARGO_HOME),$(HOME)/.cargo)/bin
 unexport RUSTFLAGS RUSTDOCFLAGS CARGO_ENCODED_RUSTFLAGS CARGO_ENCODED_RUSTDOCFLAGS CARGO_BUILD_RUSTFLAGS
 unexport CARGO_INCREMENTAL CARGO_TARGET_DIR CARGO_BUILD_TARGET_DIR CARGO_BUILD_BUILD_DIR CARGO_BUILD_TARGET
 
-PROGRAMS := --bin symbolond --bin symbolon --bin symbolon-agent
+PROGRAMS := --bin symbolond --bin symbolon --bin symbolon-agent --bin age-plugin-symbolon
 # Development builds select the whole workspace, so that they all resolve the same features. Shipped builds leave the tests' out.
 DEVELOPMENT := --locked --workspace
 SHIPPED := --locked -p symbolon-node -p symbolon-client -p symbolon-agent
@@ -85,7 +85,7 @@ install: ## programs, man pages, completions and the systemd unit, under PREFIX 
 	@echo "then docs/operating/deploy.md: symbolond init, genesis and join"
 
 uninstall: ## remove what install added; a node's data and the user stay
-	@rm -rf "$(DESTDIR)$(PREFIX)"/{bin/{symbolond,symbolon,symbolon-agent},lib/symbolon,share/doc/symbolon} \
+	@rm -rf "$(DESTDIR)$(PREFIX)"/{bin/{symbolond,symbolon,symbolon-agent,age-plugin-symbolon},lib/symbolon,share/doc/symbolon} \
 	  "$(DESTDIR)$(PREFIX)"/lib/{systemd/system/symbolond.service,sysusers.d/symbolon.conf} \
 	  "$(DESTDIR)$(PREFIX)"/share/{man/man1/symbolon{,-*}.1,bash-completion/completions/symbolon} \
 	  "$(DESTDIR)$(PREFIX)"/share/{zsh/site-functions/_symbolon,fish/vendor_completions.d/symbolon.fish}

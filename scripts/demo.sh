@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The main job of Symbolon on real input: five nodes make a key that exists nowhere, and sign real files with it, also when nodes
+# The main job of Symbolon on real input: five nodes make a key that exists nowhere, and sign and encrypt real files, also when nodes
 # die. Exits non-zero when any step does not hold, and always cleans up.
 #
 #   scripts/demo.sh          runs it; the programs must be built
@@ -12,7 +12,8 @@ if [[ ${1:-} == --plan ]]; then
   scripts/setup.sh --plan | sed 's/^/  - /'
   printf '  - build the programs into target/debug; README.md says how long the first build takes\n'
   printf '  - start five nodes on this machine, make a 3-of-5 key named "release", sign Cargo.lock and the symbolon program with it,\n'
-  printf '    check the signatures with OpenSSL and OpenSSH, kill nodes and sign again, sign a git commit, and clean up\n\n'
+  printf '    check the signatures with OpenSSL and OpenSSH, encrypt a file, kill nodes, sign and decrypt again, sign a git commit,\n'
+  printf '    and clean up\n\n'
   exit 0
 fi
 
@@ -75,11 +76,22 @@ show ssh-keygen -Y verify -f "$WORK/allowed_signers" -I release -n file -s "$WOR
   fail "ssh-keygen does not accept the signature"
 ok "OpenSSH accepts the signature"
 
-step "Two nodes are killed (SIGKILL), and three of five still sign"
+step "Cargo.lock is encrypted under a second key, and opens only with its context"
+show symbolon key create archive --purpose encrypt --threshold 3
+show symbolon encrypt archive Cargo.lock --context team=build --out "$WORK/Cargo.lock.age"
+status=0
+show symbolon decrypt "$WORK/Cargo.lock.age" --context team=sales --out "$WORK/decrypted" || status=$?
+((status == 6)) || fail "the exit code is $status, not 6 (verification failed)"
+[[ ! -e $WORK/decrypted ]] || fail "a file was written"
+ok "another context is refused, and no file is written"
+
+step "Two nodes are killed (SIGKILL), and three of five still sign and decrypt"
 kill_node 4
 kill_node 5
 sign_lock Cargo.lock.sig2
-ok "signed without node4 and node5"
+show symbolon decrypt "$WORK/Cargo.lock.age" --context team=build --out "$WORK/decrypted"
+cmp Cargo.lock "$WORK/decrypted" || fail "the decrypted file differs"
+ok "signed and decrypted without node4 and node5"
 
 step "A third is killed: two are fewer than three, and the answer says so within 5 seconds"
 kill_node 3

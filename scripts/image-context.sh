@@ -5,7 +5,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 context=${1:?usage: scripts/image-context.sh DIRECTORY [PROGRAM-DIRECTORY]}
-programs=("${2:-target/release}"/{symbolond,symbolon,symbolon-agent})
+programs=("${2:-target/release}"/{symbolond,symbolon,symbolon-agent,age-plugin-symbolon})
 
 for program in "${programs[@]}"; do
   [[ -x $program ]] || { printf '%s is not there: run make build\n' "$program" >&2; exit 1; }

@@ -7,7 +7,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 umask 022
 bin=${1:?usage: scripts/install.sh PROGRAM-DIRECTORY PREFIX} prefix=${2?}
 root=${DESTDIR:-}$prefix
-programs=("$bin"/{symbolond,symbolon,symbolon-agent})
+programs=("$bin"/{symbolond,symbolon,symbolon-agent,age-plugin-symbolon})
 
 for program in "${programs[@]}"; do
   [[ -x $program ]] || { printf '%s is missing: run "make build" first, as the user who builds\n' "$program" >&2 && exit 1; }

@@ -152,6 +152,7 @@ install_for_tests() {
   local -a wanted=() faketime=(/usr/lib/*/faketime/libfaketimeMT.so.1)
   ((${#faketime[@]})) || wanted+=(libfaketime)
   have curl || wanted+=(curl)
+  have age || wanted+=(age)
   /usr/bin/python3 -c 'import jwt, cryptography' 2>/dev/null || wanted+=(python3-jwt python3-cryptography)
   /usr/bin/python3 -c 'import pip' 2>/dev/null || wanted+=(python3-pip)
   if [[ ! -x /usr/sbin/sshd ]]; then

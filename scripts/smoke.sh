@@ -12,3 +12,4 @@ start_cluster 3
 symbolon key create smoke
 symbolon key export-public smoke --out "$WORK/smoke.pem"
 sign_and_verify smoke
+"$BIN/age-plugin-symbolon" --version
