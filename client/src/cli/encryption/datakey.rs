@@ -7,8 +7,10 @@ use base64::engine::general_purpose::STANDARD;
 use clap::Subcommand;
 use symbolon_client::Name;
 use symbolon_client::datakey::{self, DataKey, Kek, LENGTHS};
+use symbolon_client::file::is_wrapped_key;
 use symbolon_client::format::kem::PublicKey;
 use symbolon_client::wrapped::{PREFIX, WrappedKey};
+use symbolon_files::is_stdio;
 use symbolon_protocol::error::ErrorCode;
 use zeroize::Zeroizing;
 
@@ -141,7 +143,11 @@ pub(super) async fn run(context: &Context, command: Command) -> Done {
 
 async fn new(context: &Context, mut args: NewArgs) -> Done {
     let (options, wrapping) = (encrypt_options(context, &args.lock)?, args.wrapping.load()?);
-    args.out.take_if(|path| symbolon_files::is_stdio(path));
+    args.out.take_if(|path| is_stdio(path));
+    if let Some(path) = args.out.iter().chain(&args.key_out).find(|path| holds_data_key(path)) {
+        let message = format!("{} holds a wrapped data key, without which its data would be lost", path.display());
+        return usage(message, "name a new file, or delete that one first");
+    }
     let mut outputs = args.wrapping.outputs(context);
     let (out, key_out) = (outputs.optional(args.out.as_deref())?, claim_raw(&mut outputs, args.key_out.as_deref())?);
     let key = context.encrypting_client().await?.new_data_key(&args.key, args.bytes, &options).await?;
@@ -163,6 +169,10 @@ async fn new(context: &Context, mut args: NewArgs) -> Done {
         (None, None) => context.out.line(&ciphertext),
         (Some(_), printed) => printed.map_or(Ok(()), |printed| print(context, &printed)),
     }
+}
+
+fn holds_data_key(path: &Path) -> bool {
+    !is_stdio(path) && path.is_file() && files::read_small(path).is_ok_and(|bytes| is_wrapped_key(&bytes))
 }
 
 async fn unwrap(context: &Context, args: UnwrapArgs) -> Done {

@@ -103,7 +103,7 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
 
 async fn write(plaintext: Box<dyn Read + Send>, args: &Args, out: &Output) -> Done<u64> {
     let copy = move |output: &mut transfer::Spool| transfer::copy(plaintext, output);
-    let filled = transfer::interruptible(async { Ok(transfer::fill(out.open_private()?, copy).await?) }).await?;
+    let filled = transfer::fill(out.open_private()?, copy).await?;
     filled.map_err(|failed| match failed {
         Failed::Input(error) => unreadable(&args.file, &error).into(),
         Failed::Output(error) => out.failed(&error),

@@ -48,7 +48,7 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
         let bytes = transfer::copy(input, &mut writer)?;
         writer.finish().map(|_| bytes)
     };
-    let filled = transfer::interruptible(async { Ok(transfer::fill(out.open()?, encrypt).await?) }).await?;
+    let filled = transfer::fill(out.open()?, encrypt).await?;
     let bytes = filled.map_err(|failed| match failed {
         Failed::Input(error) => files::unreadable(&args.file, &error),
         Failed::Output(error) => out.failed(&error),

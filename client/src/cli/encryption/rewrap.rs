@@ -65,6 +65,8 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
         let mut results = work.buffer_unordered(args.parallel.into());
         while let Some((result, path)) = results.next().await {
             report.add(&path, &result)?;
+            // Files that need no request never wait, and a signal must still get through.
+            tokio::task::yield_now().await;
             // Without a cluster, every further file would only wait for its deadline.
             if let Err(error) = result
                 && matches!(error.code(), ErrorCode::Unreachable | ErrorCode::NoQuorum | ErrorCode::UnknownClient)

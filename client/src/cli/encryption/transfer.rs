@@ -75,17 +75,17 @@ impl Drop for Cleanup {
     }
 }
 
-/// Has `produce` fill an output, and commits that if both sides succeed.
+/// Has `produce` fill an output, and commits that if both sides succeed and no signal comes first.
 pub(super) async fn fill<T: Send + 'static>(
     writer: Writer,
     produce: impl FnOnce(&mut Spool) -> io::Result<T> + Send + 'static,
-) -> Result<Result<T, Failed>, Error> {
+) -> Done<Result<T, Failed>> {
     let _cleanup = Cleanup::of(&writer);
-    on_thread(move || {
+    let work = move || {
         let produced = spool(&writer, produce)?;
         writer.commit().map(|()| produced).map_err(Failed::Output)
-    })
-    .await
+    };
+    interruptible(async { Ok(on_thread(work).await?) }).await
 }
 
 /// Runs `produce` here, and the writing on another thread.

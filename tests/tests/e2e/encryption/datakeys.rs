@@ -35,6 +35,7 @@ async fn a_data_key_reaches_only_those_it_is_meant_for() {
         symbolon datakey open kw --kek kek --out - | cmp - key");
     sh.fails(6, "does not open", "symbolon datakey open kw --private-key x25519");
     sh.fails(2, "also an input", "symbolon datakey unwrap wrapped --kek kek --out kek");
+    sh.fails(2, "would be lost", "symbolon datakey new data --out wrapped");
     sh.fails(1, "exists", "symbolon datakey keygen --out x25519");
 
     // The hpke crate seals to each exported form of an `agree` key, and the holders open it after a rotation.
@@ -61,7 +62,7 @@ async fn a_data_key_reaches_only_those_it_is_meant_for() {
     let bound = cache.new_data_key(&key, 32, &unbound.clone().with_context(tenant.into())).await.unwrap();
     assert_ne!(first.plaintext, bound.plaintext);
     cache.unwrap_data_key(&first.wrapped, &expected).await.unwrap();
-    sh.ok("symbolon key suspend data --reason test");
+    sh.ok("symbolon key suspend data");
     assert_eq!(cache.unwrap_data_key(&first.wrapped, &other).await.unwrap_err().code(), ErrorCode::VerificationFailed);
     assert_eq!(cache.unwrap_data_key(&bound.wrapped, &other).await.unwrap_err().code(), ErrorCode::WrongState);
     assert_eq!(cache.new_data_key(&key, 32, &unbound).await.unwrap().plaintext, first.plaintext);

@@ -40,7 +40,7 @@ fn rewrapping_changes_headers_and_nothing_else() {
         sh.run("symbolon rewrap altered linked locked missing outside --parallel 1").exits(6).says("1 rewrapped");
     mixed.prints("header of the file was altered").prints("hard links").prints("time-locked").prints("No such file");
 
-    sh.ok("symbolon rewrap d --to other; symbolon key suspend data --reason test
+    sh.ok("symbolon rewrap d --to other; symbolon key suspend data
         symbolon decrypt d/binary --key other --context tenant=a | cmp - plain
         symbolon decrypt d/sub/armored --context tenant=b | cmp - plain
         symbolon datakey unwrap d/key --out - | cmp - key");
