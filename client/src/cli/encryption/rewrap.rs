@@ -60,7 +60,7 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
     let ended = transfer::interruptible(async {
         let work = stream::iter(walk(&args.paths)).map(async |entry| match entry {
             Ok(path) => (rewrap(client, &path, options).await, path),
-            Err((path, error)) => (Err(error), path),
+            Err((path, error)) => (Err(Error::file("read", &path, &error)), path),
         });
         let mut results = work.buffer_unordered(args.parallel.into());
         while let Some((result, path)) = results.next().await {

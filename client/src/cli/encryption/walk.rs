@@ -19,7 +19,7 @@ use super::transfer::{self, Cleanup, Failed, Spool};
 use super::unreadable;
 
 /// Everything but directories at or under these paths, in order and once each. Symbolic links are not followed.
-pub(super) fn walk(roots: &[PathBuf]) -> impl Iterator<Item = Result<PathBuf, (PathBuf, Error)>> {
+pub(super) fn walk(roots: &[PathBuf]) -> impl Iterator<Item = Result<PathBuf, (PathBuf, io::Error)>> {
     let (mut seen, may_overlap) = (HashSet::new(), roots.len() > 1);
     let entries = roots.iter().flat_map(|root| WalkDir::new(root).follow_root_links(false).sort_by_file_name());
     entries.filter_map(move |entry| match entry {
@@ -30,8 +30,7 @@ pub(super) fn walk(roots: &[PathBuf]) -> impl Iterator<Item = Result<PathBuf, (P
         Ok(entry) => Some(Ok(entry.into_path())),
         Err(error) => {
             let path = error.path().map(Path::to_owned).unwrap_or_default();
-            let error = error.into_io_error().unwrap_or_else(|| io::ErrorKind::Other.into());
-            Some(Err((path.clone(), Error::file("read", &path, &error))))
+            Some(Err((path, error.into_io_error().unwrap_or_else(|| io::ErrorKind::Other.into()))))
         }
     })
 }
