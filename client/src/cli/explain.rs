@@ -36,7 +36,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
     let found = explained.iter().filter_map(|node| node.result.as_ref().ok()).any(|records| !records.is_empty());
     if !found {
         let error = Error::new(ErrorCode::NotFound, format!("no reachable node has a record of request {id}"));
-        let hint = "usage logs record signing requests; only auditors of all keys can see other clients' requests";
+        let hint =
+            "usage logs record uses of keys and refusals; only auditors of all keys can see other clients' requests";
         return Err(error.with_hint(hint).into());
     }
     let nodes: Vec<json::NodeExplained> = explained

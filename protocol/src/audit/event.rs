@@ -1,5 +1,7 @@
 //! What an entry did, for people who read the log and for those who look for something in it.
 
+use std::collections::BTreeMap;
+
 use super::Record;
 use crate::date::rfc3339;
 use crate::entry::Payload;
@@ -110,6 +112,9 @@ impl Event {
         // An approval is given, whatever the change still waits for.
         self.waits &= body.action.proposal().is_none();
         (self.named, self.detail) = told(&body.action, body.purpose);
+        if let Command::Evaluate(_) | Command::Secret(_) = body.action {
+            self.detail = data_detail(&body.action, &body.context).unwrap_or_default();
+        }
     }
 
     /// What became of it: `done`, `waits for approval`, or the code of the refusal.
@@ -164,6 +169,18 @@ fn key_of_outcome(outcome: &Outcome) -> Option<KeyId> {
         | Outcome::KeyChanged { key, .. } => Some(*key),
         _ => None,
     }
+}
+
+/// The arguments and attributes of a request about encryption, derivation or secrets, with the client's own text quoted. None for
+/// any other request.
+#[must_use]
+pub fn data_detail(command: &Command, attributes: &BTreeMap<String, String>) -> Option<String> {
+    if !matches!(command, Command::Key(_) | Command::Evaluate(_) | Command::Secret(_) | Command::Grant(_)) {
+        return None;
+    }
+    let pairs: Vec<String> = attributes.iter().map(|(name, value)| format!("{name:?}={value:?}")).collect();
+    let context = if pairs.is_empty() { String::new() } else { format!("context {}", pairs.join(" ")) };
+    Some([command.arguments(), context].into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(", "))
 }
 
 /// The name in a command, and its other arguments in words.
@@ -250,6 +267,12 @@ impl Filter {
         [&self.client, &self.action].into_iter().flatten().all(|text| text.len() <= limits::NAME_BYTES)
     }
 
+    /// Whether an action is looked for. On a command line, hyphens stand for spaces.
+    #[must_use]
+    pub fn takes_action(&self, name: &str) -> bool {
+        self.action.as_ref().is_none_or(|action| action.replace('-', " ").eq_ignore_ascii_case(name))
+    }
+
     /// Looks names up.
     ///
     /// # Errors
@@ -306,7 +329,7 @@ impl Wanted {
         // Who names an action means it, whoever may order it.
         (self.filter.nodes || event.is_request() || event.is_by_schedule() || action.is_some())
             && key
-            && action.is_none_or(|action| action.replace('-', " ") == event.action)
+            && self.filter.takes_action(event.action)
             && self.is_of(event.client.as_ref())
             && self.takes_end(event.refused.is_some())
             && event.time_ms.map_or(self.is_any_time(), |time_ms| self.is_at(time_ms))

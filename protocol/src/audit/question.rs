@@ -48,7 +48,7 @@ pub enum Question {
     Usage {
         /// By number.
         page: Page,
-        /// Which records; of actions there is one, and no entries of nodes.
+        /// Which records. Nodes of release 0.1.0 ignore the action.
         filter: Filter,
     },
     /// A leaf under a checkpoint: [`ProofAnswer`].

@@ -73,7 +73,7 @@ impl<'a> Document<'a> {
             alarm: is_finding.then_some(&event.alarm),
             over: is_finding.then_some(event.over),
             details: event.details.iter().map(|(name, detail)| (name.as_str(), value(detail))).collect(),
-            advice: if event.over { "nothing to do" } else { event.kind.advice() },
+            advice: event.advice(),
         }
     }
 

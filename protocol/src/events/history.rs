@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Event, Kind, Place};
+use super::{Event, Kind, PURPOSE, Place, SECRET};
 use crate::audit::Record;
 use crate::audit::event::told;
 use crate::date::rfc3339;
@@ -79,7 +79,11 @@ pub fn told_by(tables: &impl Tables, record: &Record) -> Result<Option<Event>, S
     let planned = appointed.as_ref().map(|(_, appointment)| &appointment.planned);
     let Some((kind, mut says)) = told_of(tables, record, &entry, asked.as_ref(), planned)? else { return Ok(None) };
     let mut details = BTreeMap::new();
-    let mut keys: Vec<Name> = key_of(tables, &record.outcome)?.into_iter().collect();
+    let key = key_of(&record.outcome);
+    let mut keys: Vec<Name> = key.map(|key| name_of(tables, key)).transpose()?.flatten().into_iter().collect();
+    if let Some(purpose) = key.map(KeyId::purpose).filter(|purpose| purpose.protects_data()) {
+        details.insert(PURPOSE.to_owned(), Detail::Text(purpose.to_string()));
+    }
     if let Some(Asked { body, done }) = &asked {
         let client = records::client_of(tables, &body.client)?;
         let client = client.map_or_else(|| body.client.to_string(), |client| client.name.to_string());
@@ -100,6 +104,9 @@ pub fn told_by(tables: &impl Tables, record: &Record) -> Result<Option<Event>, S
         }
         if let Some(named) = named {
             text("name", named.to_string());
+        }
+        if let Some(path) = done.action.secret() {
+            text(SECRET, path.to_string());
         }
     }
     if let Some((number, appointment)) = appointed {
@@ -220,17 +227,16 @@ fn changed(action: Option<&Action>, state: Option<KeyState>) -> (Kind, &'static 
     }
 }
 
-fn key_of(tables: &impl Tables, outcome: &Outcome) -> Result<Option<Name>, StoreFault> {
-    let key = match outcome {
+const fn key_of(outcome: &Outcome) -> Option<&KeyId> {
+    match outcome {
         Outcome::Activated { key, .. }
         | Outcome::AttemptEnded { key, .. }
         | Outcome::KeyChanged { key, .. }
         | Outcome::Scheduled { key, .. }
         | Outcome::Missed { key, .. }
-        | Outcome::PolicyChanged { key } => key,
-        _ => return Ok(None),
-    };
-    name_of(tables, key)
+        | Outcome::PolicyChanged { key } => Some(key),
+        _ => None,
+    }
 }
 
 fn name_of(tables: &impl Tables, key: &KeyId) -> Result<Option<Name>, StoreFault> {

@@ -49,7 +49,29 @@ crate::wire_struct!(Event { place, time_ms, kind, over, alarm, keys, says, detai
 /// Names of keys in one line of text.
 const NAMED: usize = 5;
 
+/// The detail that names the secret which an event is about.
+const SECRET: &str = "secret";
+/// The detail that gives the purpose of a key that protects data.
+const PURPOSE: &str = "purpose";
+
 impl Event {
+    /// What to do. The advice of a kind is for signing keys.
+    fn advice(&self) -> &'static str {
+        match (self.kind, self.details.contains_key(SECRET), self.details.contains_key(PURPOSE)) {
+            _ if self.over => "nothing to do",
+            (Kind::KeyChanged | Kind::PolicyChanged, true, _) => {
+                "`symbolon secret history PATH` shows its versions and shares"
+            }
+            (Kind::KeyRotated, _, true) => {
+                "earlier versions still serve existing data: `symbolon key show KEY` says when each last did"
+            }
+            (Kind::KeyRevoked, _, true) => {
+                "what depends on it is refused until `symbolon key reopen KEY --version N` is approved"
+            }
+            (kind, ..) => kind.advice(),
+        }
+    }
+
     /// How urgent it is.
     #[must_use]
     pub const fn severity(&self) -> Severity {

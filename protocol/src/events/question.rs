@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use super::alarm::COUNT;
-use super::{Event, Kind, Place, Severity};
+use super::{Event, Kind, Place, SECRET, Severity};
 use crate::error::{Detail, ErrorCode, Refusal};
 use crate::id::{Digest, Name};
 use crate::policy::KeyFacts;
-use crate::request::{AsCommand, RequestBody};
+use crate::request::{AsCommand, RequestBody, SecretPath};
 use crate::state::records::ClientRecord;
-use crate::state::{Viewer, proposals};
+use crate::state::{Viewer, proposals, secrets};
 use crate::table::{StoreFault, Tables};
 
 /// Which events are wanted; nothing that is left out matters.
@@ -104,6 +104,12 @@ impl<'a> Reader<'a> {
         // What waits for approvals is shown to whom it concerns, as everywhere: it may be about to take something away from others.
         if matches!(event.kind, Kind::ApprovalWaiting | Kind::ApprovalDropped | Kind::ApprovalExpired) {
             return Ok(None);
+        }
+        // Seeing a key does not reveal the paths of the secrets under it.
+        if let Some(Detail::Text(path)) = event.details.get(SECRET) {
+            let record = SecretPath::new(path).ok().map(|path| secrets::record(tables, &path)).transpose()?.flatten();
+            let is_seen = record.map_or(Ok(false), |record| self.viewer.sees_secrets(tables)(&record))?;
+            return Ok(is_seen.then_some(event));
         }
         if self.sees_nodes && ["member.*", "cluster.*"].iter().any(|kind| event.kind.is_like(kind)) {
             return Ok(Some(event));

@@ -23,7 +23,7 @@ pub(crate) struct Args {
     /// Only requests by this client; for a removed client, give its public key
     #[arg(long, value_name = "CLIENT")]
     client: Option<String>,
-    /// Only this action, such as create-key, revoke-key or add-client
+    /// Only this action, such as create-key or write-secret; with --node, such as sign, decrypt or read-secret
     #[arg(long, value_name = "ACTION")]
     action: Option<String>,
     /// Start time: 2027-01-31, 2027-01-31T12:00:00Z or a duration before now such as 7d
@@ -32,8 +32,8 @@ pub(crate) struct Args {
     /// End time (exclusive)
     #[arg(long, value_name = "DATE", value_parser = parse::when)]
     until: Option<When>,
-    /// Show this node's usage log instead: the client, key and decision for each signing request
-    #[arg(long, value_name = "NODE", value_parser = parse::name, conflicts_with_all = ["action", "all"])]
+    /// Show this node's usage log instead: the client, key and decision for each use of a key
+    #[arg(long, value_name = "NODE", value_parser = parse::name, conflicts_with = "all")]
     node: Option<Name>,
     /// Only requests refused by the cluster or by individual nodes
     #[arg(long)]
@@ -108,10 +108,13 @@ impl Line for LogLine {
 
 impl Line for UsageLine {
     const HEADINGS: &'static [&'static str] =
-        &["NUMBER", "TIME", "CLIENT", "KEY", "SHARE", "COORDINATOR", "REQUEST", "WHY"];
+        &["NUMBER", "TIME", "CLIENT", "ACTION", "KEY", "SHARE", "COORDINATOR", "REQUEST", "WHY"];
     async fn page(client: &Client, args: &Args, page: Page) -> Done<(Vec<Self>, Option<u64>, u64)> {
         let Some(node) = &args.node else { return usage("no node was given", "name one with --node") };
-        let found = client.usage_log(node, page, &args.filter()).await?;
+        let filter = args.filter();
+        let mut found = client.usage_log(node, page, &filter).await?;
+        // Nodes of release 0.1.0 do not look for actions.
+        found.lines.retain(|line| filter.takes_action(&line.view.action));
         Ok((found.lines, found.next, found.last.saturating_add(1)))
     }
     fn row(&self, client: &Client) -> Vec<String> {
@@ -120,6 +123,7 @@ impl Line for UsageLine {
             entry.number.to_string(),
             entry.time,
             entry.client,
+            entry.action,
             entry.key.unwrap_or_else(|| "-".to_owned()),
             String::from(if entry.granted { "left" } else { "refused" }),
             entry.coordinator,
@@ -144,7 +148,7 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
     }
     let shown = shown::<LogLine>(context, &client, &args).await?;
     if let (true, Some(action)) = (shown.is_empty(), &args.action) {
-        let advice = "see the ACTION column for valid names; to list signatures, use --node NODE";
+        let advice = "see the ACTION column for valid names; to list uses of keys, use --node NODE";
         context.out.note(&format!("no entry has the action `{action}`: {advice}"));
     }
     let entry = |line: &LogLine| json::LogEntry::new(&client, &line.record, line.client.as_ref(), line.key.as_ref());
@@ -166,10 +170,8 @@ async fn refused(context: &Context, client: &Client, args: &Args) -> Done {
         ordered.iter().map(|line| json::LogEntry::new(client, &line.record, line.client.as_ref(), line.key.as_ref()));
     let mut entries: Vec<json::RefusedEntry> = ordered.map(Into::into).collect();
     let members = client.members();
-    // Nodes do not look for actions, so all of their refusals are looked at.
-    let limit = if args.action.is_some() { 0 } else { args.limit };
     for member in members.members.values() {
-        let of_node = Args { node: Some(member.name.clone()), limit, ..args.clone() };
+        let of_node = Args { node: Some(member.name.clone()), ..args.clone() };
         match newest::<UsageLine>(client, &of_node).await {
             Ok((lines, _)) => entries.extend(
                 lines.iter().map(|line| json::RefusedEntry::by(&member.name, json::UsageEntry::new(client, line))),
@@ -179,10 +181,6 @@ async fn refused(context: &Context, client: &Client, args: &Args) -> Done {
             }
             Err(other) => return Err(other),
         }
-    }
-    if let Some(action) = &args.action {
-        let action = action.replace('-', " ");
-        entries.retain(|entry| entry.action == action);
     }
     entries.sort_by(|a, b| a.time.cmp(&b.time));
     let entries = entries.split_off(entries.len().saturating_sub(args.wanted()));

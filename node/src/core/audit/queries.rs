@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use symbolon_protocol::audit::Statement;
-use symbolon_protocol::audit::event::{Event, Filter, Wanted};
+use symbolon_protocol::audit::event::{Event, Filter, Wanted, data_detail};
 use symbolon_protocol::audit::proof::{Proven, Shown};
 use symbolon_protocol::audit::question::{
     CheckpointAnswer, EventAnswer, Examined, ExportPage, LogLine, LogPage, Page, PlaceAnswer, ProofAnswer, Question,
@@ -74,7 +74,7 @@ impl<P: Platform> AuditQueries<P> {
         let resolve = |filter: &Filter| filter.resolve(&self.cx.tables()).or_stop(&self.cx)?;
         Ok(match question {
             Question::Log { page, filter } => encode(&self.log_page(page, &resolve(filter)?)?),
-            Question::Usage { page, filter } => encode(&self.usage_page(page, &resolve(filter)?)?),
+            Question::Usage { page, filter } => encode(&self.usage_page(page, filter, &resolve(filter)?)?),
             Question::Prove(target) => encode(&self.prove(target).await?),
             Question::Export { page, size } => encode(&self.export_page(page, *size)?),
             Question::Checkpoint { since } => encode(&self.checkpoint_since(*since).await?),
@@ -117,12 +117,12 @@ impl<P: Platform> AuditQueries<P> {
         Ok(LogPage { lines, next: None, size })
     }
 
-    fn usage_page(&self, page: &Page, wanted: &Wanted) -> Result<UsagePage, Refusal> {
+    fn usage_page(&self, page: &Page, filter: &Filter, wanted: &Wanted) -> Result<UsagePage, Refusal> {
         let (last, _) = self.usage.log().end();
         let (removed, _) = self.usage.log().removed().or_stop(&self.cx)?.end();
-        let mut lines = Vec::new();
+        let (mut lines, mut bytes) = (Vec::new(), 0);
         for (scanned, sequence) in page.numbers(removed.saturating_add(1), last.saturating_add(1)).enumerate() {
-            if lines.len() as u64 >= u64::from(page.limit) || scanned >= SCAN_LIMIT {
+            if lines.len() as u64 >= u64::from(page.limit) || scanned >= SCAN_LIMIT || bytes > PAGE_BYTES {
                 return Ok(UsagePage { lines, next: Some(sequence), last });
             }
             let Some(record) = self.usage.log().record(sequence).or_stop(&self.cx)? else { continue };
@@ -132,9 +132,13 @@ impl<P: Platform> AuditQueries<P> {
             }
             let key = record.used.map(|(key, _)| key).or(body.as_ref().and_then(|body| body.key));
             let client = body.as_ref().map(|body| &body.client);
-            let is_wanted = wanted.is_at(time_ms) && wanted.takes_end(record.refused.is_some());
+            let is_wanted = wanted.is_at(time_ms)
+                && wanted.takes_end(record.refused.is_some())
+                && filter.takes_action(body.as_ref().map_or("", |body| body.action.name()));
             if is_wanted && wanted.is_of(client) && wanted.is_about(key.as_ref()) {
-                lines.push(UsageLine { sequence, key: self.key_name(key)?, view: self.usage_view(record)? });
+                let view = self.usage_view(record)?;
+                bytes += view.reason.len();
+                lines.push(UsageLine { sequence, key: self.key_name(key)?, view });
             }
         }
         Ok(UsagePage { lines, next: None, last })
@@ -143,11 +147,19 @@ impl<P: Platform> AuditQueries<P> {
     fn usage_view(&self, record: UsageRecord) -> Result<ExplainView, Refusal> {
         let body = record.request.unverified_body()?;
         let client = records::client_of(&self.cx.tables(), &body.client).or_stop(&self.cx)?;
-        let reason = match record.refused {
+        let detail = data_detail(&body.action, &body.context);
+        let mut reason = match record.refused {
             Some(code) => format!("{code}: {}", record.reason),
             None if record.used.is_none() => "granted by its own state".to_owned(),
+            None if detail.is_some() => {
+                "granted by its own state; a partial result was sealed to the client".to_owned()
+            }
             None => "granted by its own state; a signature share was made".to_owned(),
         };
+        // The view is released and has no field for it.
+        if let Some(detail) = detail.filter(|detail| !detail.is_empty()) {
+            reason = format!("{reason}; {detail}");
+        }
         Ok(ExplainView {
             node: self.cx.me,
             request: body.request_id,
