@@ -44,9 +44,13 @@ pub fn may_verify(key: &VerifiedKey, version: &VersionView) -> bool {
     !is_too_old(key, version) && decide(version.state, Event::Verify) != Verdict::No
 }
 
-/// Finds the version that made a signature over a message: of those that count the newest, else of the others.
+/// Finds the version that made a signature over a message: of those that count the newest, else of the others. A key that
+/// protects data has made none.
 #[must_use]
 pub fn signer(key: &VerifiedKey, message: &[u8], signature: &Signature) -> Option<Signer> {
+    if key.purpose().protects_data() {
+        return None;
+    }
     let newest_first = || key.view.versions.iter().rev();
     let counting = newest_first().filter(|version| may_verify(key, version));
     let others = newest_first().filter(|version| !may_verify(key, version));

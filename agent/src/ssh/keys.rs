@@ -23,6 +23,9 @@ pub(super) struct Offered {
 
 impl Offered {
     fn of(key: &VerifiedKey) -> Result<Self, String> {
+        if key.purpose().protects_data() {
+            return Err(format!("it has purpose `{}`, and does not sign", key.purpose()));
+        }
         let can_log_in = match &key.view.policy.content {
             ContentRule::Raw | ContentRule::SshUserauth(_) => true,
             ContentRule::Sshsig(_) | ContentRule::SshCertificate(_) => false,
@@ -112,7 +115,8 @@ impl Keys {
             }
             next = page.next;
         }
-        Ok(None)
+        // The listing leaves out keys of another purpose. Such a key is returned, so that the warning can say why.
+        Ok(self.client.peek_key(name).await.ok().filter(|key| key.purpose().protects_data()))
     }
 
     pub(super) async fn sign(&self, key: &Offered, data: &[u8]) -> Result<Signature, Error> {

@@ -1,5 +1,6 @@
 //! `symbolon approval`.
 
+mod data;
 mod words;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -138,9 +139,10 @@ async fn list(context: &Context, ended_too: bool) -> Done {
             needed(&view.approvals),
             names(&view.approved),
             parse::rfc3339(view.expires_ms),
+            json::Proposal::detail(&proposal.body),
         ]
     });
-    let headings = ["DIGEST", "ACTION", "KEY", "ASKED BY", "STATE", "NEEDS", "APPROVED BY", "UNTIL"];
+    let headings = ["DIGEST", "ACTION", "KEY", "ASKED BY", "STATE", "NEEDS", "APPROVED BY", "UNTIL", "DETAIL"];
     context.out.table(&headings, rows.collect())
 }
 
@@ -184,6 +186,10 @@ async fn show(context: &Context, args: Show) -> Done {
     let Show { target: Target { digest }, files, namespace } = args;
     let client = context.client(DEADLINE).await?;
     let proposal = client.any_proposal(&digest).await?;
+    let is_to_sign = !proposal.body.key.is_some_and(|key| key.purpose().protects_data());
+    if !files.is_empty() && !is_to_sign {
+        return usage("--file checks what is to be signed, and this request signs nothing", "leave it out");
+    }
     if !files.is_empty() {
         compare(&proposal.body.messages, &files, namespace.as_deref().unwrap_or(sign::NAMESPACE))?;
     }
@@ -212,7 +218,7 @@ async fn show(context: &Context, args: Show) -> Done {
         let files: Vec<String> = files.iter().map(|file| file.display().to_string()).collect();
         return out.line(&format!("this and nothing else is to be signed: {}", files.join(", ")));
     }
-    if !body.messages.is_empty() {
+    if is_to_sign && !body.messages.is_empty() {
         out.note(&format!("compare your files with this request using `symbolon approval show {digest} --file FILE`"));
     }
     Ok(())
@@ -221,8 +227,9 @@ async fn show(context: &Context, args: Show) -> Done {
 /// What the last approval did.
 fn done(outcome: &Outcome, requester: &str) -> String {
     match outcome {
-        Outcome::Allowed { until_ms, .. } => {
-            format!("`{requester}` can have it signed now, until {}", parse::rfc3339(*until_ms))
+        Outcome::Allowed { key, until_ms, .. } => {
+            let what = if key.purpose().protects_data() { "repeat the command" } else { "have it signed" };
+            format!("`{requester}` can {what} now, until {}", parse::rfc3339(*until_ms))
         }
         Outcome::Generating { .. } | Outcome::Redistributing { .. } => {
             "it has begun, and `symbolon key show` tells how far it is".to_owned()

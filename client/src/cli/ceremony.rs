@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 use symbolon_client::ceremony::{Ceremony, CeremonyFile, Shown, is_spoken, spoken};
-use symbolon_client::{Client, Error, Name, NewKey};
+use symbolon_client::{Client, Error, KeyPurpose, Name, NewKey};
 use symbolon_files::input::read_lines;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{Digest, KeyId, NodeId};
@@ -20,8 +20,8 @@ const FILE_BYTES: usize = 16 << 20;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Plan a witnessed key creation and print the digest for participants to confirm; the class is master unless
-    /// --class is given
+    /// Plan the witnessed creation of a signing key and print the digest for participants to confirm; the class is master
+    /// unless --class is given
     Plan(Plan),
     /// Confirm a plan as a participant
     Confirm(Target),
@@ -111,7 +111,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
 
 async fn plan(context: &Context, mut args: Plan) -> Done {
     args.key.policy = args.key.policy.or_class(KeyClass::Master);
-    let (client, name, mut key) = keys::planned(context, args.key).await?;
+    let (client, name, mut key) = keys::planned(context, args.key, KeyPurpose::Sign).await?;
     // Who holds shares is confirmed before: nobody steps in.
     key.plan.spares = Vec::new();
     let ceremony = ceremony(&client, &key.plan, args.participants).await?;

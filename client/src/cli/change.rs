@@ -2,17 +2,18 @@
 
 use std::time::Duration;
 
-use symbolon_client::{Client, Enforcement, Error, KeyChange, Name};
+use symbolon_client::{Client, Enforcement, Error, KeyChange, KeyPurpose, Name, VerifiedKey};
 use symbolon_protocol::certainty::Certainty;
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::fresh::Enforced;
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::lifecycle::KeyState;
+use symbolon_protocol::state::controls::ControlsView;
 
 use super::backup::coverage;
 use super::context::{Context, DEADLINE, node_names};
 use super::out::{Done, Out, usage};
-use super::{json, parse};
+use super::{json, keys, parse};
 
 /// Deadline where a right is taken away, unless the user set one: its end is waited for.
 pub(crate) const BARRIER_DEADLINE: Duration = Duration::from_secs(30);
@@ -23,7 +24,7 @@ pub(crate) struct Target {
     /// Name of the key
     #[arg(value_parser = parse::name)]
     key: Name,
-    /// Key version [default: the active one]
+    /// Version of a signing key [default: the active one]; other keys are suspended as a whole
     #[arg(long, value_parser = parse::version)]
     version: Option<KeyVersion>,
 }
@@ -63,31 +64,51 @@ pub(crate) struct Destroy {
 pub(crate) async fn suspend(context: &Context, target: Target) -> Done {
     let client = context.client(BARRIER_DEADLINE).await?;
     let change = context.patiently(client.suspend_key(&target.key, target.version)).await?;
-    told(context, &client, &target.key, &change)
+    told(context, &client, &target.key, &change, None)
 }
 
 pub(crate) async fn resume(context: &Context, target: Target) -> Done {
     let client = context.client(DEADLINE).await?;
     let change = client.resume_key(&target.key, target.version).await?;
-    told(context, &client, &target.key, &change)
+    told(context, &client, &target.key, &change, None)
 }
 
 pub(crate) async fn revoke(context: &Context, args: Revoke) -> Done {
     let client = context.client(BARRIER_DEADLINE).await?;
     let change = context.patiently(client.revoke_key(&args.key, args.version, &args.reason)).await?;
-    told(context, &client, &args.key, &change)
+    if change.key_id.purpose().protects_data() {
+        let (key, known) = (&args.key, client.key_controls(&args.key).await.ok());
+        let secrets = |version| known.as_ref().and_then(|known| known.secrets.get(version));
+        let count: u64 = change.versions.iter().filter_map(|(version, _)| secrets(version)).sum();
+        let including = if count > 0 { format!(", including {count} versions of secrets,") } else { String::new() };
+        context.out.warn(&format!(
+            "what depends on a revoked version{including} is refused until `symbolon key reopen {key} --version N` is approved"
+        ));
+    }
+    told(context, &client, &args.key, &change, None)
 }
 
 pub(crate) async fn destroy(context: &Context, args: Destroy) -> Done {
     let client = context.client(BARRIER_DEADLINE).await?;
+    let mut known = None;
     let change = if args.cancel {
         client.cancel_destroy_key(&args.key, args.version).await?
     } else {
         let Some(confirm) = args.confirm else {
             return usage("the destruction is not confirmed", "type the name of the key with --confirm KEY");
         };
+        // Said first, because the request may wait for approvals.
+        let key = client.peek_key(&args.key).await?;
+        known = keys::controls(context, &client, &key).await;
+        known.iter().for_each(|known| warn_of_loss(&context.out, &key, args.version, known));
         let destroy = client.destroy_key(&args.key, args.version, &confirm, args.wait.unwrap_or_default());
-        let change = context.patiently(destroy).await?;
+        let change =
+            context.patiently(destroy).await.map_err(|error| match error.details().contains_key("secrets") {
+                true => error.with_hint(
+                    "`symbolon secret rewrap --all` moves them, after `symbolon key reopen` if it is revoked",
+                ),
+                false => error,
+            })?;
         if coverage::of_key(&client, &args.key).await.is_some_and(|key| key.exported) {
             context
                 .out
@@ -95,15 +116,35 @@ pub(crate) async fn destroy(context: &Context, args: Destroy) -> Done {
         }
         change
     };
-    told(context, &client, &args.key, &change)
+    told(context, &client, &args.key, &change, known.as_ref())
 }
 
-fn told(context: &Context, client: &Client, key: &Name, change: &KeyChange) -> Done {
+/// Says what destroying each version costs, and when it was last needed.
+fn warn_of_loss(out: &Out, key: &VerifiedKey, only: Option<KeyVersion>, known: &ControlsView) {
+    let purpose = key.purpose();
+    let loss = match purpose {
+        KeyPurpose::Derive => "loses the keys derived from it, and its MACs no longer verify",
+        _ => "makes all data encrypted under it unreadable",
+    };
+    let meant = key.view.versions.iter().filter(|version| only.is_none_or(|only| only == version.number));
+    for version in meant.filter(|version| purpose.maintains(version.state)).map(|version| version.number) {
+        out.warn(&format!("destroying version {version} {loss}; it {}", keys::last_use(known, version, purpose)));
+    }
+}
+
+pub(super) fn told(
+    context: &Context,
+    client: &Client,
+    key: &Name,
+    change: &KeyChange,
+    known: Option<&ControlsView>,
+) -> Done {
     let enforcement = change.enforcement.as_ref();
     if context.out.is_json() {
         let state = |(version, state): &(KeyVersion, KeyState)| json::VersionState {
             version: version.get(),
             state: state.name(),
+            last_used: known.and_then(|known| known.last_used.get(version)).copied().map(parse::rfc3339),
         };
         context.out.json(&json::Changed {
             key: key.to_string(),

@@ -5,8 +5,8 @@ use symbolon_client::{ClassRules, KeyClass, Quorum};
 use symbolon_protocol::id::RequestId;
 
 use super::context::{Context, DEADLINE};
+use super::keys::RuleOptions;
 use super::out::Done;
-use super::shares::RuleOptions;
 use super::{json, parse};
 
 #[derive(Debug, Subcommand)]
@@ -37,7 +37,7 @@ pub(crate) struct Set {
     target: Target,
     #[command(flatten)]
     rules: RuleOptions,
-    /// Minimum fraction of a key's holders required to sign: majority, two-thirds or all
+    /// Minimum fraction of a key's holders required to use it: majority, two-thirds or all
     #[arg(long, value_parser = parse::quorum)]
     quorum: Option<Quorum>,
 }

@@ -1,5 +1,7 @@
 //! `symbolon client`.
 
+use std::collections::BTreeMap;
+
 use clap::Subcommand;
 use symbolon_client::format::parse_public;
 use symbolon_client::{Client, DataGrant, Error, Name};
@@ -120,13 +122,18 @@ pub(super) async fn all(client: &Client) -> Done<Vec<ClientRecord>> {
 }
 
 async fn list(context: &Context) -> Done {
-    let clients = all(&context.client(DEADLINE).await?).await?;
+    let client = context.client(DEADLINE).await?;
+    let clients = all(&client).await?;
+    // Before state version 2 there are no roles for data, and nodes may not know the question.
+    let is_too_old = client.node_status().await.is_ok_and(|status| status.state_version < 2);
+    let data = if is_too_old { BTreeMap::new() } else { client.list_data_grants().await? };
     if context.out.is_json() {
-        return context.out.json(&json::Clients { clients: clients.iter().map(Into::into).collect() });
+        return context.out.json(&json::Clients::new(&clients, &data));
     }
     let rows = clients.iter().map(|client| {
-        let grants: Vec<String> =
-            client.grants.iter().map(|grant| format!("{} on {}", grant.role, grant.keys)).collect();
+        let plain = client.grants.iter().map(|grant| (grant.role.name(), &grant.keys));
+        let data = data.get(&client.name).into_iter().flatten().map(|grant| (grant.role.name(), &grant.pattern));
+        let grants: Vec<String> = plain.chain(data).map(|(role, pattern)| format!("{role} on {pattern}")).collect();
         vec![client.name.to_string(), client.key.to_string(), grants.join(", ")]
     });
     context.out.table(&["NAME", "PUBLIC KEY", "ROLES"], rows.collect())

@@ -1,16 +1,17 @@
 //! `symbolon policy`.
 
 mod expect;
+mod paths;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
-use symbolon_client::{AccessChange, Client, Error, Name, Question, now_ms};
+use symbolon_client::{AccessChange, Client, Error, KeyPurpose, Name, Question, now_ms};
 use symbolon_files::{escape, input};
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
-use symbolon_protocol::lifecycle::{Event, Verdict, decide};
+use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::limits;
 use symbolon_protocol::policy::{self, Approval, Decision};
 
@@ -21,9 +22,6 @@ use super::{clients, files, json, parse};
 
 /// Clients that are asked about at the same time.
 const AT_ONCE: usize = 16;
-
-/// The action that makes signatures.
-const SIGN: &str = "sign";
 
 /// Exit code of a question that is answered with no: that of `permission_denied`.
 const DENIED: u8 = 3;
@@ -66,10 +64,10 @@ pub(crate) struct Check {
     /// Client to check [default: list all permitted clients]
     #[arg(long, value_parser = parse::name)]
     client: Option<Name>,
-    /// Action to check, such as sign, "create key" or create-key
+    /// Action to check, such as sign, "create key" or read-secret. For derive and actions on secrets, add --context path=PATH
     #[arg(long)]
     action: String,
-    /// Key that the action applies to
+    /// Key that the action applies to [default for a secret: its key]
     #[arg(long, value_parser = parse::name)]
     key: Option<Name>,
     /// Evaluation time: 2027-01-31T12:00:00Z or a duration from now such as 12h [default: now]
@@ -128,7 +126,7 @@ async fn warn_of_strangers(context: &Context, client: &Client, text: &str) {
         let is_known = match kind.as_str() {
             "Client" => clients.as_ref().is_none_or(|known| known.iter().any(|client| client.name.as_str() == name)),
             "Group" => groups.as_ref().is_none_or(|known| known.keys().any(|group| group.as_str() == name)),
-            "Role" => parse::role(name).is_ok(),
+            "Role" => parse::any_role(name).is_ok(),
             "Key" => match Name::new(name) {
                 Ok(key) => client.peek_key(&key).await.err().is_none_or(|error| error.code() != ErrorCode::NotFound),
                 Err(_) => false,
@@ -235,20 +233,22 @@ fn action(text: &str) -> String {
 
 async fn check(context: &Context, args: Check) -> Done {
     let client = context.client(DEADLINE).await?;
+    let (action, attributes) = (action(&args.action), context.attributes());
+    let key = paths::key(&client, &action, args.key, &attributes).await?;
     let question = |client: Name| Question {
         client,
-        action: action(&args.action),
-        key: args.key.clone(),
+        action: action.clone(),
+        key: key.clone(),
         at_ms: args.at.map(|at| at.at_ms(now_ms())),
-        context: context.attributes(),
+        context: attributes.clone(),
     };
     let Some(name) = &args.client else { return who_may(context, &client, question).await };
     let question = question(name.clone());
     let asked = told(&question);
     let decision = client.check_policy(question).await?;
     let permitted = decision.permitted;
-    if permitted && args.action == SIGN {
-        warn_of_silent_key(context, &client, args.key.as_ref()).await;
+    if permitted {
+        warn_of_silent_key(context, &client, &action, key.as_ref()).await;
     }
     if context.out.is_json() {
         context.out.json(&json::Decided::from(decision))?;
@@ -258,15 +258,28 @@ async fn check(context: &Context, args: Check) -> Done {
     if permitted { Ok(()) } else { Err(Stop::Told(DENIED)) }
 }
 
-/// Warns where nobody signs with a key, whatever policies say.
-async fn warn_of_silent_key(context: &Context, client: &Client, key: Option<&Name>) {
+/// Warns where nobody can use a key like this, whatever policies say.
+async fn warn_of_silent_key(context: &Context, client: &Client, action: &str, key: Option<&Name>) {
+    let (purposes, needs_active): (&[KeyPurpose], _) = match action {
+        "sign" => (&[KeyPurpose::Sign], true),
+        "encrypt" | "write secret" => (&[KeyPurpose::Encrypt], true),
+        "decrypt" => (&[KeyPurpose::Encrypt, KeyPurpose::Agree], false),
+        "read secret" => (&[KeyPurpose::Encrypt], false),
+        "derive" | "mac" => (&[KeyPurpose::Derive], false),
+        _ => return,
+    };
     let Some(name) = key else { return };
     // Not everybody who asks about a key may see it.
     let Ok(key) = client.peek_key(name).await else { return };
     let current = key.view.current.and_then(|current| key.view.version(current));
-    if let Some(version) = current.filter(|version| decide(version.state, Event::Sign) == Verdict::No) {
-        context.out.warn(&format!("key `{name}` is {}: it cannot sign, regardless of permissions", version.state));
-    }
+    let why = match current.map(|version| version.state) {
+        _ if !purposes.contains(&key.purpose()) => format!("has purpose `{}`", key.purpose()),
+        Some(state) if state == KeyState::Suspended || (needs_active && state != KeyState::Active) => {
+            format!("is {state}")
+        }
+        _ => return,
+    };
+    context.out.warn(&format!("key `{name}` {why}: it cannot {action}, regardless of permissions"));
 }
 
 /// Asks about every client, and shows those who may, at once or after others approved.

@@ -3,7 +3,7 @@
 //! The plan is kept nowhere: it is the time at which it began. A key whose current version is older is still to be rotated.
 
 use futures::stream::{self, StreamExt as _};
-use symbolon_client::{Client, Created, Error, KeyClass, Name, PlanOptions};
+use symbolon_client::{Client, Created, Error, KeyClass, KeyPurpose, Name, PlanOptions};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::fresh::Enforced;
 use symbolon_protocol::id::{Digest, KeyVersion};
@@ -34,6 +34,9 @@ pub(crate) struct Many {
     /// With --all: only keys of this class
     #[arg(long, value_parser = parse::class, requires = "all")]
     class: Option<KeyClass>,
+    /// With --all: only keys with this purpose: sign, encrypt, derive or agree
+    #[arg(long, value_parser = parse::purpose, requires = "all")]
+    purpose: Option<KeyPurpose>,
     /// With --all: only versions created before this time, to resume an interrupted run [default: now]
     #[arg(long, value_name = "DATE", value_parser = parse::date, requires = "all")]
     before: Option<u64>,
@@ -105,7 +108,8 @@ pub(super) async fn run(context: &Context, many: Many, expires_ms: Option<u64>, 
     if before_ms > now_ms {
         return usage("--before is in the future", "give the start time printed by the original run");
     }
-    let found = keys::all(&client, &tags, many.class).await?;
+    let mut found = keys::all(&client, &tags, many.class).await?;
+    found.retain(|key| many.purpose.is_none_or(|purpose| key.purpose() == purpose));
     let mut plan: Vec<(Name, Step)> =
         found.iter().filter_map(|key| Some((key.view.name.clone(), step(&key.view, before_ms)?))).collect();
     for proposal in client.proposals().await? {
@@ -168,7 +172,7 @@ async fn rotate(
     match step(&key.view, before_ms) {
         Some(Step::Pending) => {}
         Some(other) => return Ok(other),
-        None => return Ok(Step::Failed("it has no version that signs any more".to_owned())),
+        None => return Ok(Step::Failed("it has no active version any more".to_owned())),
     }
     // Perhaps by this plan, before it was interrupted: another request would make one version too many.
     if let Some(made) = key.view.latest().filter(|version| version.state == KeyState::Pending) {
@@ -180,12 +184,13 @@ async fn rotate(
         Err(error) => return error.proposal().map(Step::Waiting).ok_or(error),
     };
     keys::warn_left_behind(context, &key, &created);
+    keys::next_step(name, key.purpose()).iter().for_each(|advice| context.out.note(advice));
     if let Some(version) = created.key.view.version(created.version) {
         degraded::warn_of(&context.out, client, name, version);
     }
     if created.enforcement.is_some_and(|found| found.enforced == Enforced::No) {
         let warning =
-            format!("key `{name}`: nodes that have not received the rotation may still sign with the previous version");
+            format!("key `{name}`: nodes that have not received the rotation may still use the previous version");
         context.out.warn(&warning);
     }
     Ok(Step::Done(created.version))

@@ -20,7 +20,7 @@ enum What {
     Rotate,
     /// Refresh the holders' shares
     Refresh,
-    /// Suspend signing until the key is resumed
+    /// Refuse every use of the key until it is resumed
     Suspend,
     /// Revoke a key permanently
     Revoke,

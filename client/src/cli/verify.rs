@@ -13,7 +13,7 @@ use super::clients::public_key;
 use super::context::{Context, DEADLINE, versioned};
 use super::out::{Done, fail, usage};
 use super::sign::NAMESPACE;
-use super::{files, json, parse};
+use super::{files, json, keys, parse};
 
 /// Digits of a signature in base64 and in hexadecimal.
 const SIGNATURE_DIGITS: [usize; 3] = [86, 88, 128];
@@ -54,6 +54,7 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
         return told(context, &args, &parsed, &key, None);
     }
     let key = context.client(DEADLINE).await?.show_key(&args.key).await?;
+    keys::check_signs(&key)?;
     let Some(signer) = signer(&key, &message, &bytes) else {
         return no_match(&args, &format!("any certified version of key `{}`", args.key));
     };

@@ -2,32 +2,40 @@
 //!
 //! Texts of the client that asks are quoted, with line ends and signs that cannot be seen escaped: they must not pass for ours.
 
-use symbolon_client::Client;
+use symbolon_client::{Client, KeyPurpose};
 use symbolon_files::escape;
+use symbolon_protocol::evaluate::Operation;
 use symbolon_protocol::genesis::{Member, MemberRole};
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::limits;
 use symbolon_protocol::request::{
-    Action, AsCommand as _, Command, KeyCeremony, KeyPolicy, Participant, Planned, RequestBody, RosterPlan,
-    VersionSelector,
+    Action, AsCommand as _, Command, KeyCeremony, KeyPolicy, MessageDigest, Participant, Planned, RequestBody,
+    RosterPlan, VersionSelector,
 };
 use symbolon_protocol::state::degraded;
 
 use super::super::context::node_names;
-use super::super::{credentials, parse, payload, shares};
+use super::super::{credentials, keys, parse};
+use super::data;
 
 /// The whole request. `key` is what the key is called that it names.
 pub(super) fn told(client: &Client, body: &RequestBody<Command>, key: &str) -> String {
     let what = format!("{} of {key}", version(body.version));
-    let mut text = match body.action.as_action() {
-        Some(known) => action(known, &what, |nodes| node_names(client, nodes).join(", ")),
-        None => {
-            let about = body.key.map(|_| format!(" ({what})")).unwrap_or_default();
-            format!("{}{about}: {}", body.action.name(), body.action.arguments())
+    let purpose = body.key.map_or(body.action.new_purpose(), |key| key.purpose());
+    let known =
+        body.action.as_action().map(|one| action(one, (&what, purpose), |nodes| node_names(client, nodes).join(", ")));
+    let mut text = known.or_else(|| data::told(&body.action, key, &what)).unwrap_or_else(|| {
+        let about = body.key.map(|_| format!(" ({what})")).unwrap_or_default();
+        format!("{}{about}: {}", body.action.name(), body.action.arguments())
+    });
+    for MessageDigest { length, digest } in &body.messages {
+        match &body.action {
+            Command::Evaluate(command) if matches!(command.operation(), Operation::Decrypt | Operation::Agree) => {
+                text.push_str(&format!("\n    ciphertext header with digest {digest}"));
+            }
+            Command::Evaluate(_) => {}
+            _ => text.push_str(&format!("\n    {}, {length} bytes, digest {digest}", body.payload_type)),
         }
-    };
-    for message in &body.messages {
-        text.push_str(&format!("\n    {}, {} bytes, digest {}", body.payload_type, message.length, message.digest));
     }
     for (name, value) in &body.context {
         text.push_str(&format!("\nwith {name:?} = {value:?}"));
@@ -49,7 +57,8 @@ fn version(version: VersionSelector) -> String {
     }
 }
 
-fn action(action: &Action, what: &str, nodes: impl Fn(&[NodeId]) -> String) -> String {
+fn action(action: &Action, (what, purpose): (&str, KeyPurpose), nodes: impl Fn(&[NodeId]) -> String) -> String {
+    let loss = if purpose.protects_data() { "; whatever depends on it is lost" } else { "" };
     let at = |ms: &Option<u64>| {
         ms.map_or_else(|| "does not expire".to_owned(), |ms| format!("expires {}", parse::rfc3339(ms)))
     };
@@ -57,24 +66,26 @@ fn action(action: &Action, what: &str, nodes: impl Fn(&[NodeId]) -> String) -> S
     match action {
         Action::CreateKey { name, suite, plan, tags, expires_ms, policy, ceremony } => {
             let tags: String = tags.iter().map(|(name, value)| format!("; tag {name:?} = {value:?}")).collect();
-            let (held, kept) = (held(plan, &nodes), kept(policy));
+            let (held, kept) = (held(plan, purpose, &nodes), kept(policy, purpose));
             let before = ceremony.as_ref().map(|ceremony| witnesses(ceremony, &nodes)).unwrap_or_default();
-            format!("make key `{name}` ({suite}), {held}; {}{tags}\n{kept}{before}", at(expires_ms))
+            let kind = if purpose.protects_data() { format!("purpose {purpose}") } else { suite.to_string() };
+            format!("make key `{name}` ({kind}), {held}; {}{tags}\n{kept}{before}", at(expires_ms))
         }
         Action::RotateKey { plan, expires_ms } => {
-            format!("make a new version in the place of {what}, {}; {}", held(plan, &nodes), at(expires_ms))
+            format!("make a new version in the place of {what}, {}; {}", held(plan, purpose, &nodes), at(expires_ms))
         }
         Action::SuspendKey => format!("suspend {what}"),
+        Action::ResumeKey if purpose.protects_data() => format!("let {what} and all earlier ones be used again"),
         Action::ResumeKey => format!("let {what} sign again"),
         Action::RevokeKey { reason } => format!("revoke {what} for good, because: {reason:?}"),
-        Action::DestroyKey { wait_ms: 0, .. } => format!("destroy {what} for good, at once"),
-        Action::DestroyKey { wait_ms, .. } => format!("destroy {what} for good, {} later", parse::span(*wait_ms)),
+        Action::DestroyKey { wait_ms: 0, .. } => format!("destroy {what} for good, at once{loss}"),
+        Action::DestroyKey { wait_ms, .. } => format!("destroy {what} for good, {} later{loss}", parse::span(*wait_ms)),
         Action::CancelDestroyKey => format!("call off the destruction of {what}"),
         Action::RefreshKey { absent: list } => format!("renew the shares of {what}{}", absent(list)),
         Action::ReshareKey { plan, absent: list } => {
-            format!("move the shares of {what}: {}{}", held(plan, &nodes), absent(list))
+            format!("move the shares of {what}: {}{}", held(plan, purpose, &nodes), absent(list))
         }
-        Action::SetKeyPolicy { policy } => format!("change how {what} are kept\n{}", kept(policy)),
+        Action::SetKeyPolicy { policy } => format!("change how {what} are kept\n{}", kept(policy, purpose)),
         Action::ScheduleKey { at_ms, planned } => {
             let detail = match planned {
                 Planned::Revoke { reason } => format!(", because: {reason:?}"),
@@ -145,13 +156,14 @@ fn witnesses(ceremony: &KeyCeremony, nodes: impl Fn(&[NodeId]) -> String) -> Str
     format!("{people}\non nodes of release {:?}", ceremony.release)
 }
 
-fn held(plan: &RosterPlan, nodes: impl Fn(&[NodeId]) -> String) -> String {
+fn held(plan: &RosterPlan, purpose: KeyPurpose, nodes: impl Fn(&[NodeId]) -> String) -> String {
     let spares = if plan.spares.is_empty() { String::new() } else { format!(", spares {}", nodes(&plan.spares)) };
-    format!("any {} of {} sign{spares}", plan.threshold, nodes(&plan.roster))
+    let verb = if purpose.protects_data() { "use it" } else { "sign" };
+    format!("any {} of {} {verb}{spares}", plan.threshold, nodes(&plan.roster))
 }
 
-fn kept(policy: &KeyPolicy) -> String {
-    format!("{}; {}", payload::signs(&policy.content), shares::kept(policy))
+fn kept(policy: &KeyPolicy, purpose: KeyPurpose) -> String {
+    format!("{}; {}", keys::serves(policy, purpose), keys::kept(policy, purpose))
 }
 
 fn joins(member: &Member) -> String {
@@ -174,7 +186,9 @@ mod tests {
 
     #[test]
     fn what_is_destroyed_and_what_a_policy_says_is_told() {
-        let told = |one: &Action| action(one, "all versions of key `release`", |nodes| format!("{nodes:?}"));
+        let told = |one: &Action| {
+            action(one, ("all versions of key `release`", KeyPurpose::Sign), |nodes| format!("{nodes:?}"))
+        };
         let name = Name::new("release").unwrap();
         let destroy = Action::DestroyKey { confirm: name.clone(), wait_ms: 86_400_000 };
         assert_eq!(told(&destroy), "destroy all versions of key `release` for good, 1d later");

@@ -26,7 +26,7 @@ use super::export::key_id;
 use super::out::{Done, Stop, fail, usage};
 use super::outputs::Output;
 use super::payload::signs;
-use super::{files, json, parse, sign};
+use super::{files, json, keys, parse, sign};
 
 /// Certificates start this long ago, for verifiers whose clocks are behind.
 const BACKDATE_S: u64 = 60;
@@ -75,6 +75,7 @@ impl<'a> Issuer<'a> {
         let payload_out = args.payload_out.as_deref().map(|path| outputs.state("--payload-out", path)).transpose()?;
         let client = context.client(DEADLINE).await?;
         let key = client.show_key(&args.key).await?;
+        keys::check_signs(&key)?;
         let Some(current) = key.current() else {
             return fail(ErrorCode::WrongState, format!("key `{}` has no active version", args.key));
         };

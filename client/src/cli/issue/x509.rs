@@ -181,6 +181,7 @@ async fn subject(issuer: &Issuer<'_>, args: &Issue, is_server: bool) -> Done<Sub
         (Some(path), _) => read_request(path)?,
         (None, Some(name)) => {
             let key = issuer.client.show_key(name).await?;
+            crate::cli::keys::check_signs(&key)?;
             let Some(active) = key.active() else {
                 return fail(ErrorCode::WrongState, format!("key `{name}` has no active version"));
             };

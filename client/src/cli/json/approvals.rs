@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
+use symbolon_protocol::audit::event::data_detail;
 use symbolon_protocol::id::Name;
-use symbolon_protocol::request::{AsCommand, MessageDigest};
+use symbolon_protocol::request::{AsCommand, MessageDigest, RequestBody};
 
 use super::super::parse::rfc3339;
 use super::Enforcement;
@@ -23,6 +24,12 @@ pub(crate) struct Proposal {
     action: &'static str,
     /// What will happen, in words; null in a list.
     what: Option<String>,
+    /// For encryption, derivation and secrets: the arguments and context in a few words. Otherwise empty.
+    detail: String,
+    /// The path of the secret that it is about.
+    secret: Option<String>,
+    /// The request's attributes, or its encryption context.
+    context: BTreeMap<String, String>,
     /// What is to be signed, where others approve that.
     messages: Vec<Message>,
     key: Option<String>,
@@ -50,6 +57,10 @@ struct Message {
 }
 
 impl Proposal {
+    pub(crate) fn detail(body: &RequestBody<impl AsCommand>) -> String {
+        data_detail(&body.action.as_command(), &body.context).unwrap_or_default()
+    }
+
     pub(crate) fn new(proposal: &symbolon_client::Proposal<impl AsCommand>, what: Option<String>) -> Self {
         let (body, view) = (&proposal.body, &proposal.view);
         let names = |names: &std::collections::BTreeSet<Name>| names.iter().map(ToString::to_string).collect();
@@ -58,6 +69,9 @@ impl Proposal {
             digest: proposal.digest.to_string(),
             action: body.action.as_command().name(),
             what,
+            detail: Self::detail(body),
+            secret: body.action.as_command().secret().map(ToString::to_string),
+            context: body.context.clone(),
             messages: body.messages.iter().map(message).collect(),
             key: view.key.as_ref().map(ToString::to_string),
             key_id: body.key.map(|id| id.to_string()),

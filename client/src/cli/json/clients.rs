@@ -1,7 +1,9 @@
 //! `identity`, `client` and `cluster`.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde::Serialize;
-use symbolon_client::Upgrade;
+use symbolon_client::{DataGrant, Name, Upgrade};
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::request::CredentialKind;
 use symbolon_protocol::state::records::ClientRecord;
@@ -29,7 +31,13 @@ pub(crate) struct ClientChanged {
 /// `client list`.
 #[derive(Debug, Serialize)]
 pub(crate) struct Clients {
-    pub(crate) clients: Vec<ClientEntry>,
+    clients: Vec<ClientEntry>,
+}
+
+impl Clients {
+    pub(crate) fn new(clients: &[ClientRecord], data: &BTreeMap<Name, BTreeSet<DataGrant>>) -> Self {
+        Self { clients: clients.iter().map(|client| ClientEntry::new(client, data.get(&client.name))).collect() }
+    }
 }
 
 /// `cluster upgrade`.
@@ -56,6 +64,8 @@ pub(crate) struct ClientEntry {
     /// Null for the administrators of genesis.
     added: Option<String>,
     grants: Vec<GrantEntry>,
+    /// Its roles for encryption, derivation and secrets.
+    data_grants: Vec<DataGrantEntry>,
     /// Its second credentials.
     credentials: Vec<Credential>,
 }
@@ -103,14 +113,28 @@ struct GrantEntry {
     keys: String,
 }
 
-impl From<&ClientRecord> for ClientEntry {
-    fn from(client: &ClientRecord) -> Self {
+/// A role on either the keys or the secrets that match a pattern; the other is null.
+#[derive(Debug, Serialize)]
+struct DataGrantEntry {
+    role: &'static str,
+    keys: Option<String>,
+    secrets: Option<String>,
+}
+
+impl ClientEntry {
+    fn new(client: &ClientRecord, data: Option<&BTreeSet<DataGrant>>) -> Self {
+        let data_grants = data.into_iter().flatten().map(|DataGrant { role, pattern }| DataGrantEntry {
+            role: role.name(),
+            keys: (!role.is_for_secrets()).then(|| pattern.clone()),
+            secrets: role.is_for_secrets().then(|| pattern.clone()),
+        });
         let grants = client.grants.iter().map(|grant| GrantEntry { role: grant.role.name(), keys: grant.keys.clone() });
         Self {
             name: client.name.to_string(),
             public_key: client.key.to_string(),
             added: (client.added_ms > 0).then(|| rfc3339(client.added_ms)),
             grants: grants.collect(),
+            data_grants: data_grants.collect(),
             credentials: credentials(client),
         }
     }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 use symbolon_client::{Client, VerifiedKey};
 use symbolon_protocol::id::NodeId;
+use symbolon_protocol::state::controls::ControlsView;
 use symbolon_protocol::state::records::{ShareSet, Trigger};
 use symbolon_protocol::state::view::{OperationPhase, VersionView};
 
@@ -18,15 +19,19 @@ use super::shares::{Ended, Operation, Policy, Shares};
 pub(crate) struct Key {
     name: String,
     id: String,
-    /// `sign`.
+    /// `sign`, `encrypt`, `derive` or `agree`.
     purpose: &'static str,
     /// `ed25519`.
     algorithm: String,
     tags: BTreeMap<String, String>,
     created: String,
     created_by: String,
-    /// The version that signs, or would if it were not suspended or expired.
+    /// The version that signs or encrypts, or would if it were not suspended or expired.
     current: Option<u32>,
+    /// Whether every version is refused. This and `min_version` are null for signing keys, and in a list.
+    suspended: Option<bool>,
+    /// Earlier versions are refused.
+    min_version: Option<u32>,
     policy: Policy,
     /// Ascending.
     versions: Vec<Version>,
@@ -52,7 +57,14 @@ struct Version {
     holders: Vec<String>,
     /// Whether its certificate is complete and was checked; only then there is a public key.
     certified: bool,
+    /// Null for a key that protects data.
     public_key: Option<String>,
+    /// What identifies a version of a key that protects data, in its certificate. It verifies no signature.
+    point: Option<String>,
+    /// The versions of secrets that it protects; null for signing keys, and in a list.
+    secrets: Option<u64>,
+    /// When it last decrypted or derived, as far as the reachable members know.
+    last_used: Option<String>,
     epoch: Option<u32>,
     /// Attempts of its generation that ended without a key.
     failed_attempts: Vec<Attempt>,
@@ -68,7 +80,7 @@ struct Version {
     erased: Vec<String>,
     /// When the next version is to be made by schedule.
     rotation_due: Option<String>,
-    /// Signatures for which serials were given out, where the key limits them.
+    /// Signatures or encryptions for which serials were given out, where the key limits them.
     uses: Option<u64>,
 }
 
@@ -94,7 +106,7 @@ struct Running {
 }
 
 impl Key {
-    pub(crate) fn new(client: &Client, key: &VerifiedKey) -> Self {
+    pub(crate) fn new(client: &Client, key: &VerifiedKey, known: Option<&ControlsView>) -> Self {
         let view = &key.view;
         Self {
             name: view.name.to_string(),
@@ -105,8 +117,10 @@ impl Key {
             created: rfc3339(view.created_ms),
             created_by: view.created_by.to_string(),
             current: view.current.map(|version| version.get()),
+            suspended: known.map(|known| known.controls.suspended),
+            min_version: known.map(|known| known.controls.min_version.get()),
             policy: (&view.policy).into(),
-            versions: view.versions.iter().map(|version| Version::new(client, key, version)).collect(),
+            versions: view.versions.iter().map(|version| Version::new(client, key, version, known)).collect(),
             scheduled: view.schedules.iter().map(|action| ScheduledAction::new(&view.name, action)).collect(),
             index: key.index,
         }
@@ -114,8 +128,9 @@ impl Key {
 }
 
 impl Version {
-    fn new(client: &Client, key: &VerifiedKey, version: &VersionView) -> Self {
-        let certified = key.certified(version.number);
+    fn new(client: &Client, key: &VerifiedKey, version: &VersionView, known: Option<&ControlsView>) -> Self {
+        let (certified, signs) = (key.certified(version.number), !key.purpose().protects_data());
+        let point = certified.map(|certified| certified.public_key.to_string());
         let generated = version.attempts.iter().filter(|attempt| attempt.trigger == Trigger::Generate);
         let failed_attempts = generated.filter_map(|attempt| {
             Some(Attempt {
@@ -139,11 +154,14 @@ impl Version {
             reason: version.reason.clone(),
             created: rfc3339(version.created_ms),
             expires: version.expires_ms.map(rfc3339),
-            counts_until: version.grace_ends_ms.map(rfc3339),
+            counts_until: version.grace_ends_ms.filter(|_| signs).map(rfc3339),
             threshold: version.threshold.get(),
             holders: node_names(client, &version.roster),
             certified: certified.is_some(),
-            public_key: certified.map(|certified| certified.public_key.to_string()),
+            public_key: point.clone().filter(|_| signs),
+            point: point.filter(|_| !signs),
+            secrets: known.map(|known| known.secrets.get(&version.number).copied().unwrap_or(0)),
+            last_used: known.and_then(|known| known.last_used.get(&version.number)).copied().map(rfc3339),
             epoch: certified.map(|certified| certified.core.epoch.get()),
             failed_attempts: failed_attempts.collect(),
             running,
@@ -179,7 +197,9 @@ pub(crate) struct Made {
     pub(crate) version: u32,
     pub(crate) state: &'static str,
     pub(crate) algorithm: String,
-    pub(crate) public_key: String,
+    pub(crate) purpose: &'static str,
+    /// Null for a key that protects data.
+    pub(crate) public_key: Option<String>,
     pub(crate) threshold: usize,
     pub(crate) holders: Vec<String>,
     pub(crate) epoch: u32,
@@ -255,6 +275,8 @@ impl Enforcement {
 pub(crate) struct VersionState {
     pub(crate) version: u32,
     pub(crate) state: &'static str,
+    /// For `destroy`: when it last decrypted or derived, as far as the reachable members know.
+    pub(crate) last_used: Option<String>,
 }
 
 /// `key export-public`.

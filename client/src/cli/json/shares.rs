@@ -28,8 +28,8 @@ pub(crate) struct SharesMoved {
 /// Shares that were certified.
 #[derive(Debug, Serialize)]
 pub(crate) struct NewShares {
-    /// The same as before.
-    pub(crate) public_key: String,
+    /// The same as before; null for a key that protects data.
+    pub(crate) public_key: Option<String>,
     pub(crate) threshold: usize,
     pub(crate) roster: Vec<String>,
     /// Members of the roster that have one.
@@ -91,6 +91,8 @@ pub(crate) struct KeptBy {
     pub(crate) key: String,
     pub(crate) key_id: String,
     pub(crate) policy: Policy,
+    /// Earlier versions are refused; null for a signing key.
+    pub(crate) min_version: Option<u32>,
     /// Null when nothing was changed.
     pub(crate) request_id: Option<String>,
     #[serde(flatten)]

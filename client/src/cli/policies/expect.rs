@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use serde::Deserialize;
-use symbolon_client::{Client, Error, Name, Question, now_ms};
+use symbolon_client::{Client, DataGrant, Error, KeyPurpose, Name, Question, now_ms};
 use symbolon_files::config::read_toml;
 use symbolon_files::escape::excerpt;
 use symbolon_protocol::error::ErrorCode;
@@ -14,9 +14,10 @@ use symbolon_protocol::policy::{Asker, Circumstances, Decision, KeyFacts, Polici
 use symbolon_protocol::request::Grant;
 use symbolon_protocol::state::policies::PolicyRecord;
 
-use super::{action, answer, read_policy, told};
+use super::{action, answer, paths, read_policy, told};
 use crate::cli::context::{Context, DEADLINE};
 use crate::cli::out::{Done, Stop, fail};
+use crate::cli::parse::AnyRole;
 use crate::cli::{files, json, parse};
 
 /// Exit code when something is not as expected.
@@ -44,7 +45,7 @@ struct Expectations {
 #[serde(deny_unknown_fields, default)]
 struct Who {
     groups: Vec<String>,
-    /// Each a role and the keys that it is for: `signer release*`.
+    /// Each a role and the keys or secrets that it is for: `signer release*`, `secret-reader shop/*`.
     roles: Vec<String>,
 }
 
@@ -56,6 +57,8 @@ struct What {
     threshold: usize,
     /// `active` unless said otherwise.
     state: Option<String>,
+    /// `sign` unless said otherwise.
+    purpose: Option<String>,
     /// `master`, for instance.
     class: Option<String>,
     /// The type of the payloads that it signs, such as `sshsig`; `raw` unless said otherwise.
@@ -163,7 +166,10 @@ enum Judge {
 impl Judge {
     async fn decide(&self, question: Question) -> Done<Decision> {
         match self {
-            Self::Cluster(client) => Ok(client.check_policy(question).await?),
+            Self::Cluster(client) => {
+                let key = paths::key(client, &question.action, question.key.clone(), &question.context).await?;
+                Ok(client.check_policy(Question { key, ..question }).await?)
+            }
             Self::Files(files) => files.decide(&question),
         }
     }
@@ -172,7 +178,7 @@ impl Judge {
 /// Policies in files, and what they are asked about.
 struct Files {
     policies: Policies,
-    clients: BTreeMap<Name, Asker>,
+    clients: BTreeMap<Name, (Asker, Vec<DataGrant>)>,
     keys: BTreeMap<Name, KeyFacts>,
 }
 
@@ -191,7 +197,11 @@ impl Files {
 
     fn decide(&self, question: &Question) -> Done<Decision> {
         let Question { client, action, key, at_ms, context } = question;
-        let Some(asker) = self.clients.get(client) else { return wrong(format!("there is no client `{client}`")) };
+        let Some((asker, data)) = self.clients.get(client) else {
+            return wrong(format!("there is no client `{client}`"));
+        };
+        let (path, of_secret) = (paths::of(action, context)?, paths::is_about_secret(action));
+        let key = &if of_secret && key.is_none() { Some(paths::default_key()?) } else { key.clone() };
         let subject = match (is_about_key(action), key) {
             (Some(false), None) => Subject::Cluster(named("test")?),
             (Some(true), Some(name)) => {
@@ -203,21 +213,29 @@ impl Files {
         let signs = key.as_ref().and_then(|key| self.keys.get(key)).filter(|_| action == "sign");
         let (time_ms, payload) = (at_ms.unwrap_or_else(now_ms), signs.map_or(payload::RAW, |key| key.signs));
         let circumstances = Circumstances { time_ms, payload, messages: 1, attributes: context, with_factor: false };
-        let case = self.policies.case(asker, action, &subject);
-        Ok(case.map_err(|fault| Error::new(ErrorCode::Internal, fault.to_string()))?.decide(&circumstances))
+        let name = if of_secret { path } else { key.as_ref().map(Name::as_str) };
+        let applies = |grant: &&DataGrant| {
+            grant.role.is_for_secrets() == of_secret && name.is_some_and(|name| grant.covers(name))
+        };
+        let roles = data.iter().filter(applies).map(|grant| grant.role).collect();
+        let case = self.policies.case_with((asker, &roles), action, &subject);
+        Ok(case.map_err(|fault| Error::new(ErrorCode::Internal, fault.to_string()))?.decide_at(&circumstances, path))
     }
 }
 
-fn asker(name: Name, who: &Who) -> Done<(Name, Asker)> {
-    let grant = |text: &String| {
-        let (role, keys) = text.split_once(' ').unwrap_or((text, "*"));
-        let grant = Grant { role: parse::role(role).or_else(wrong)?, keys: keys.to_owned() };
-        grant.check()?;
-        Ok(grant)
-    };
+fn asker(name: Name, who: &Who) -> Done<(Name, (Asker, Vec<DataGrant>))> {
+    let (mut grants, mut data) = (BTreeSet::new(), Vec::new());
+    for text in &who.roles {
+        let (role, pattern) = text.split_once(' ').unwrap_or((text, "*"));
+        match parse::any_role(role).or_else(wrong)? {
+            AnyRole::Plain(role) => grants.extend([Grant { role, keys: pattern.to_owned() }]),
+            AnyRole::Data(role) => data.push(DataGrant { role, pattern: pattern.to_owned() }),
+        }
+    }
+    grants.iter().try_for_each(Grant::check)?;
+    data.iter().try_for_each(DataGrant::check)?;
     let groups = who.groups.iter().map(|group| named(group)).collect::<Done<_>>()?;
-    let grants = who.roles.iter().map(grant).collect::<Done<_>>()?;
-    Ok((name.clone(), Asker { name, groups, grants }))
+    Ok((name.clone(), (Asker { name, groups, grants }, data)))
 }
 
 fn key(name: Name, what: &What) -> Done<(Name, KeyFacts)> {
@@ -235,5 +253,10 @@ fn key(name: Name, what: &What) -> Done<(Name, KeyFacts)> {
             payload::TYPES.join(", ")
         ));
     };
-    Ok((name.clone(), KeyFacts { tags, threshold, state: Some(state), class, signs, ..KeyFacts::missing(name) }))
+    let purpose = what.purpose.as_deref().map_or(Ok(KeyPurpose::Sign), parse::purpose).or_else(wrong)?;
+    if purpose.protects_data() && what.signs.is_some() {
+        return wrong(format!("key `{name}` has purpose `{purpose}`, so it signs nothing"));
+    }
+    let facts = KeyFacts { tags, threshold, state: Some(state), class, signs, ..KeyFacts::missing(name.clone()) };
+    Ok((name, facts.for_purpose(purpose)))
 }

@@ -1,0 +1,86 @@
+//! Requests about encryption, derivation and secrets, in words. As in `words`, the requester's own text is quoted.
+
+use symbolon_protocol::evaluate::Operation;
+use symbolon_protocol::limits;
+use symbolon_protocol::request::{Command, EvaluateCommand, GrantCommand, KeyCommand, SecretCommand};
+
+use crate::cli::parse;
+
+/// `key` is what the request's key is called, and `version` the same with its version. None for another kind of request.
+pub(super) fn told(command: &Command, key: &str, version: &str) -> Option<String> {
+    Some(match command {
+        Command::Key(KeyCommand::SetMinVersion(minimum)) => {
+            format!("refuse every version of {key} below {minimum}, and no other")
+        }
+        Command::Key(KeyCommand::Reopen(number)) => {
+            format!("reopen the revoked version {number} of {key}: it decrypts or derives again, but never encrypts")
+        }
+        Command::Evaluate(EvaluateCommand::Allow(operation)) => {
+            let span = parse::span(limits::CONSENT_MS);
+            format!(
+                "{} with {version}, as often as it is asked, for {span} from the last approval on",
+                usage(operation)?
+            )
+        }
+        Command::Secret(command) => secret(command, key)?,
+        Command::Grant(GrantCommand::Add { name, key, grant }) => {
+            let (role, pattern) = (grant.role, &grant.pattern);
+            let what = if role.is_for_secrets() { "secrets" } else { "keys" };
+            format!("give client `{name}` with public key {key} the role `{role}` on the {what} {pattern:?}")
+        }
+        _ => return None,
+    })
+}
+
+fn usage(operation: &Operation) -> Option<String> {
+    Some(match operation {
+        Operation::Encrypt => "encrypt any data under the context below".to_owned(),
+        Operation::Decrypt | Operation::Agree => "decrypt the ciphertexts below".to_owned(),
+        Operation::Derive { path } => format!("derive the key for path {path:?}"),
+        Operation::Mac | Operation::MacKey => "compute and verify the MAC of any message".to_owned(),
+        Operation::ReadSecret { secret, .. } => format!("read {secret}"),
+        _ => return None,
+    })
+}
+
+fn secret(command: &SecretCommand, key: &str) -> Option<String> {
+    let grace = |ms: u64| format!("a version that it replaces stays readable for {}", parse::span(ms));
+    Some(match command {
+        SecretCommand::Put { secret, ciphertext, grace_ms } => format!(
+            "write {secret} under version {} of {key}: {} bytes, which approvers cannot see; {}",
+            ciphertext.header.version,
+            ciphertext.plaintext_len(),
+            grace(*grace_ms)
+        ),
+        SecretCommand::Rewrap { secret, header } => {
+            format!("move {secret} to version {} of {key}; its value stays", header.version)
+        }
+        SecretCommand::Rollback { path, version, grace_ms } => {
+            format!("make version {version} of secret `{path}` current again; {}", grace(*grace_ms))
+        }
+        SecretCommand::Delete { path, version: Some(version) } => {
+            format!("delete version {version} of secret `{path}` for good")
+        }
+        SecretCommand::Delete { path, version: None } => format!("delete all versions of secret `{path}` for good"),
+        SecretCommand::Share { path, client, until_ms } => {
+            format!("let client `{client}` read secret `{path}` until {}", parse::rfc3339(*until_ms))
+        }
+        SecretCommand::Unshare { path, client } => format!("end the share of secret `{path}` with client `{client}`"),
+        _ => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_path_cannot_add_to_what_is_approved() {
+        let derive = EvaluateCommand::Allow(Operation::Derive { path: "a\" with version 9\u{202e}".to_owned() });
+        let text = told(&derive.into(), "key `k`", "version 1 of key `k`").unwrap_or_default();
+        assert!(
+            text.starts_with(r#"derive the key for path "a\" with version 9\u{202e}" with version 1 of"#),
+            "{text}"
+        );
+    }
+}

@@ -1,0 +1,305 @@
+//! `symbolon key create` and `key rotate`.
+
+use std::future::Future;
+use std::io::{IsTerminal as _, stderr};
+use std::time::{Duration, Instant};
+
+use indicatif::{ProgressBar, ProgressStyle};
+use symbolon_client::degraded::awaited;
+use symbolon_client::{
+    Client, Created, Error, KeyClass, KeyPolicy, KeyPurpose, Name, NewKey, PlanOptions, VerifiedKey, now_ms,
+};
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::KeyVersion;
+use symbolon_protocol::lifecycle::KeyState;
+use symbolon_protocol::state::view::OperationPhase;
+
+use super::rules::{self, PolicyOptions};
+use super::{tag_map, warn_if_fragile, warn_if_inexact};
+use crate::cli::context::{Context, KEY_DEADLINE, node_names, versioned};
+use crate::cli::degraded::{self, Degraded};
+use crate::cli::out::{Done, Stop, usage};
+use crate::cli::parse::{self, When};
+use crate::cli::payload::PayloadOptions;
+use crate::cli::{change, json, operation, rotation};
+
+/// Pause between two looks at a key that is being made.
+const LOOK: Duration = Duration::from_millis(250);
+
+/// Who holds shares.
+#[derive(Debug, Clone, clap::Args)]
+pub(crate) struct Holders {
+    /// Holders required to use the key [default: more than half of the roster]
+    #[arg(long, value_name = "T")]
+    threshold: Option<usize>,
+    /// Ordered list of holders, with no spares [default: all nodes, at most seven, by rendezvous hash]
+    #[arg(long, value_name = "NODE,...", value_delimiter = ',', value_parser = parse::name)]
+    roster: Vec<Name>,
+    /// Number of holders, spread over zones by rendezvous hash; places a key on a subset of a large cluster
+    #[arg(long, value_name = "N", conflicts_with = "roster")]
+    holders: Option<usize>,
+}
+
+impl From<Holders> for PlanOptions {
+    fn from(Holders { threshold, roster, holders }: Holders) -> Self {
+        Self { threshold, roster, holders, quorum: None }
+    }
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Create {
+    /// Name of the key; cannot be reused once the key has had an active version
+    #[arg(value_parser = parse::name)]
+    name: Name,
+    #[command(flatten)]
+    holders: Holders,
+    /// Expiry: 2027-01-31, 2027-01-31T12:00:00Z or a duration such as 90d
+    #[arg(long, value_name = "DATE", value_parser = parse::when)]
+    expires: Option<When>,
+    /// Tag; may be repeated
+    #[arg(long = "tag", value_name = "NAME=VALUE", value_parser = parse::tag)]
+    tags: Vec<(String, String)>,
+    /// Include the key in backups, so that enough of the cluster's custodians can restore it
+    #[arg(long)]
+    backup: bool,
+    #[command(flatten)]
+    pub(crate) policy: PolicyOptions,
+    #[command(flatten)]
+    payload: PayloadOptions,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Rotate {
+    /// Name of the key
+    #[arg(value_parser = parse::name, required_unless_present = "all")]
+    #[arg(conflicts_with_all = ["all", "tags", "class", "purpose", "before", "parallel", "dry_run"])]
+    key: Option<Name>,
+    /// Holders required to use the key [default: unchanged]
+    #[arg(long, value_name = "T")]
+    threshold: Option<usize>,
+    /// Ordered list of holders, with no spares [default: unchanged, with the other nodes as spares]
+    #[arg(long, value_name = "NODE,...", value_delimiter = ',', value_parser = parse::name)]
+    roster: Vec<Name>,
+    /// Expiry of the new version: 2027-01-31, 2027-01-31T12:00:00Z or a duration such as 90d [default: never]
+    #[arg(long, value_name = "DATE", value_parser = parse::when)]
+    expires: Option<When>,
+    #[command(flatten)]
+    degraded: Degraded,
+    #[command(flatten)]
+    many: rotation::Many,
+}
+
+/// The key that arguments ask for, and the client that can ask for it.
+pub(crate) async fn planned(context: &Context, args: Create, purpose: KeyPurpose) -> Done<(Client, Name, NewKey)> {
+    let tags = tag_map(args.tags)?;
+    let content = args.payload.rule()?.unwrap_or_default();
+    let mut client = context.client(KEY_DEADLINE).await?;
+    if args.backup {
+        let custody;
+        (client, custody) = client.with_backup().await?;
+        context.out.note(&format!("backups of this key go to {custody}"));
+    }
+    let class_rules = args.policy.class_rules(&client).await?;
+    let options = PlanOptions { quorum: args.policy.quorum(class_rules.as_ref()), ..args.holders.into() };
+    let plan = client.plan(&args.name, &options).await?;
+    warn_if_fragile(context, &plan);
+    let expires_ms = args.expires.map(|when| when.at_ms(now_ms()));
+    let policy =
+        KeyPolicy { content, ..args.policy.for_purpose(purpose, KeyPolicy::for_new_key(), class_rules.as_ref())? };
+    warn_if_inexact(context, &policy, plan.threshold.get(), plan.roster.len());
+    rules::warn_of_pitfalls(context, &policy, purpose);
+    Ok((client, args.name, NewKey { plan, tags, expires_ms, policy, ceremony: None }))
+}
+
+pub(super) async fn create(context: &Context, args: Create, purpose: KeyPurpose, degraded: Degraded) -> Done {
+    let (client, name, key) = planned(context, args, purpose).await?;
+    if let Some(class @ (KeyClass::Kek | KeyClass::Dek)) = key.policy.class.filter(|_| !purpose.protects_data()) {
+        context.out.note(&format!("class `{class}` sets rules only: without --purpose encrypt, this key signs"));
+    }
+    let started = Instant::now();
+    let made = async {
+        if degraded.allow_degraded {
+            client.create_key_degraded_for(&name, purpose, key, None).await
+        } else {
+            client.create_key_for(&name, purpose, key).await
+        }
+    };
+    let created = watched(context, &client, &name, made).await?;
+    told(context, &client, &created, started)
+}
+
+pub(super) async fn rotate(context: &Context, args: Rotate) -> Done {
+    let expires_ms = args.expires.map(|when| when.at_ms(now_ms()));
+    if args.many.all {
+        return rotation::run(context, args.many, expires_ms, args.degraded).await;
+    }
+    let Some(name) = args.key else { return usage("no key was given", "name a key, or rotate all keys with --all") };
+    let client = context.client(KEY_DEADLINE).await?;
+    let key = client.peek_key(&name).await?;
+    let options = PlanOptions { threshold: args.threshold, roster: args.roster, ..PlanOptions::default() };
+    let plan = client.plan_rotation(&key, &options).await?;
+    // A degraded key gets its own warning afterwards.
+    let current = key.view.current.and_then(|current| key.view.version(current));
+    if !options.roster.is_empty() || current.is_none_or(|current| awaited(current).is_empty()) {
+        warn_if_fragile(context, &plan);
+    }
+    let started = Instant::now();
+    let made = rotation::rotate_key(&client, &name, plan, expires_ms, args.degraded);
+    let created = watched(context, &client, &name, made).await?;
+    warn_left_behind(context, &key, &created);
+    told(context, &client, &created, started)?;
+    next_step(&name, key.purpose()).iter().for_each(|advice| context.out.note(advice));
+    change::enforced(&context.out, &client, created.enforcement.as_ref())
+}
+
+/// What follows the rotation of a key that protects data.
+pub(crate) fn next_step(name: &Name, purpose: KeyPurpose) -> Option<String> {
+    match purpose {
+        KeyPurpose::Encrypt => Some(format!(
+            "earlier versions of `{name}` still decrypt: move files to the new one with `symbolon rewrap`, and secrets with \
+             `symbolon secret rewrap`"
+        )),
+        KeyPurpose::Agree => Some(format!(
+            "earlier versions of `{name}` still decrypt: give senders `symbolon key export-public {name} --format age`"
+        )),
+        _ => None,
+    }
+}
+
+/// Warns of what the version before had and the new one has not. `key` was looked at before the rotation.
+pub(crate) fn warn_left_behind(context: &Context, key: &VerifiedKey, created: &Created) {
+    let Some(before) = key.view.current.and_then(|current| key.view.version(current)) else { return };
+    let (made, before) = (created.version, (before.number, before.state, before.expires_ms));
+    let expires_ms = created.key.view.version(made).and_then(|version| version.expires_ms);
+    for warning in left_behind(&key.view.name, before, made, expires_ms) {
+        context.out.warn(&warning);
+    }
+    if key.purpose() == KeyPurpose::Derive {
+        let (name, (before, ..)) = (&key.view.name, before);
+        context.out.warn(&format!(
+            "key `{name}` derives different keys now: pass --version {before} for the previous ones; MACs still verify"
+        ));
+    }
+}
+
+/// What the version before had (number, state, expiry) and the new one has not, in words.
+fn left_behind(
+    key: &Name,
+    (before, state, expired_ms): (KeyVersion, KeyState, Option<u64>),
+    made: KeyVersion,
+    expires_ms: Option<u64>,
+) -> Vec<String> {
+    let mut said = Vec::new();
+    if state == KeyState::Suspended {
+        said.push(format!("key `{key}` was suspended and signs again: {} is active", versioned(key, made)));
+    }
+    if let (Some(ms), None) = (expired_ms, expires_ms) {
+        let (old, at) = (versioned(key, before), parse::rfc3339(ms));
+        said.push(format!("the expiry of {old} ({at}) is not inherited: version {made} does not expire"));
+    }
+    said
+}
+
+/// Shows on a terminal how far a key is while it is being made.
+async fn watched(
+    context: &Context,
+    client: &Client,
+    name: &Name,
+    made: impl Future<Output = Result<Created, Error>>,
+) -> Result<Created, Error> {
+    if context.out.is_json() || !stderr().is_terminal() {
+        return made.await;
+    }
+    let bar = ProgressBar::new(0);
+    if let Ok(style) = ProgressStyle::with_template("{spinner} [{bar:24}] {pos}/{len} shares ready, {elapsed} {msg}") {
+        bar.set_style(style);
+    }
+    bar.set_message(format!("generating `{name}`"));
+    bar.enable_steady_tick(Duration::from_millis(100));
+    let result = tokio::select! {
+        result = made => result,
+        never = look(client, name, &bar) => never,
+    };
+    bar.finish_and_clear();
+    result
+}
+
+/// Looks at the key again and again; never returns.
+async fn look<T>(client: &Client, name: &Name, bar: &ProgressBar) -> T {
+    loop {
+        tokio::time::sleep(LOOK).await;
+        let Ok(key) = client.peek_key(name).await else { continue };
+        let Some(version) = key.view.latest() else { continue };
+        bar.set_length(u64::try_from(version.roster.len()).unwrap_or(0));
+        if let Some(running) = &version.running {
+            let staging = running.phase == OperationPhase::Staging;
+            let ready = if staging { version.roster.len().saturating_sub(running.waiting.len()) } else { 0 };
+            bar.set_position(u64::try_from(ready).unwrap_or(0));
+            bar.set_message(operation::told(client, running));
+        } else {
+            bar.set_position(u64::try_from(version.roster.len()).unwrap_or(0));
+            bar.set_message("collecting votes for the certificate");
+        }
+    }
+}
+
+fn told(context: &Context, client: &Client, created: &Created, started: Instant) -> Done {
+    let elapsed = started.elapsed();
+    let (view, version) = (&created.key.view, created.version);
+    let (Some(certified), Some(shown)) = (created.key.certified(version), view.version(version)) else {
+        return Err(Stop::from(Error::new(ErrorCode::Internal, "a key was created without a certificate")));
+    };
+    degraded::warn_of(&context.out, client, &view.name, shown);
+    let (purpose, signs) = (created.key.purpose(), !created.key.purpose().protects_data());
+    if context.out.is_json() {
+        return context.out.json(&json::Made {
+            key: view.name.to_string(),
+            key_id: view.id.to_string(),
+            version: version.get(),
+            state: shown.state.name(),
+            algorithm: view.suite.to_string(),
+            purpose: purpose.name(),
+            public_key: signs.then(|| certified.public_key.to_string()),
+            threshold: shown.threshold.get(),
+            holders: node_names(client, &shown.roster),
+            epoch: certified.core.epoch.get(),
+            request_id: created.request_id.to_string(),
+            milliseconds: elapsed.as_secs_f64() * 1000.0,
+            enforcement: json::Enforcement::new(client, created.enforcement.as_ref()),
+        });
+    }
+    let holders = node_names(client, &shown.roster).join(", ");
+    context.out.line(&format!(
+        "key {} version {version} is {} ({})",
+        view.name,
+        shown.state,
+        super::kind(&created.key)
+    ))?;
+    if signs {
+        context.out.line(&format!("public key {}", certified.public_key))?;
+    }
+    let verb = if signs { "signs" } else { "works" };
+    context.out.line(&format!("{verb} with any {} of {holders}", shown.threshold))?;
+    context.out.note(&format!("certified by its holders in {:.0} ms", elapsed.as_secs_f64() * 1000.0));
+    Ok(())
+}
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rotation_says_what_it_leaves_behind() {
+        let (key, first, second) = (Name::new("release").unwrap(), KeyVersion::FIRST, KeyVersion::new(2).unwrap());
+        let said = |state, before, now| left_behind(&key, (first, state, before), second, now);
+        assert!(said(KeyState::Active, None, None).is_empty());
+        assert!(said(KeyState::Active, Some(5), Some(9)).is_empty());
+        let expiry = "the expiry of version 1 of key `release` (1970-01-01T00:00:05Z) is not inherited: version 2 does not \
+         expire";
+        assert_eq!(said(KeyState::Active, Some(5_000), None), [expiry]);
+        let resumed = "key `release` was suspended and signs again: version 2 of key `release` is active";
+        assert_eq!(said(KeyState::Suspended, None, None), [resumed]);
+        assert_eq!(said(KeyState::Suspended, Some(5_000), None), [resumed, expiry]);
+    }
+}

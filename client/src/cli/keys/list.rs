@@ -1,0 +1,94 @@
+//! `symbolon key list`, and the keys that other commands select.
+
+use std::collections::BTreeMap;
+
+use symbolon_client::{Client, KeyClass, KeyPurpose, Name, VerifiedKey};
+
+use super::tag_map;
+use crate::cli::context::{Context, DEADLINE};
+use crate::cli::out::Done;
+use crate::cli::{json, parse};
+
+/// Keys on one page: their certificates are what makes it long.
+const PAGE: u32 = 100;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct List {
+    /// Only keys with this tag (name=value); may be repeated
+    #[arg(long = "tag", value_name = "NAME=VALUE", value_parser = parse::tag)]
+    tags: Vec<(String, String)>,
+    /// Only keys of this class
+    #[arg(long, value_parser = parse::class)]
+    class: Option<KeyClass>,
+    /// Only keys with this purpose: sign, encrypt, derive or agree
+    #[arg(long, value_parser = parse::purpose)]
+    purpose: Option<KeyPurpose>,
+    /// Only keys whose names sort after this one
+    #[arg(long, value_name = "NAME", value_parser = parse::name)]
+    after: Option<Name>,
+    /// Maximum number of keys; each key's certificate is verified [default: all]
+    #[arg(long, short = 'n', value_name = "COUNT")]
+    limit: Option<usize>,
+}
+
+/// Every key that this client may see, that has all of these tags and is of this class.
+pub(crate) async fn all(
+    client: &Client,
+    tags: &BTreeMap<String, String>,
+    class: Option<KeyClass>,
+) -> Done<Vec<VerifiedKey>> {
+    some(client, tags, of_class(class), (None, None)).await
+}
+
+/// After which name a list begins, and how long it is at most.
+type Part = (Option<Name>, Option<usize>);
+
+fn of_class(class: Option<KeyClass>) -> impl Fn(&VerifiedKey) -> bool {
+    move |key| class.is_none() || key.view.policy.class == class
+}
+
+pub(crate) async fn some(
+    client: &Client,
+    tags: &BTreeMap<String, String>,
+    is_wanted: impl Fn(&VerifiedKey) -> bool,
+    (after, limit): Part,
+) -> Done<Vec<VerifiedKey>> {
+    let (mut keys, limit) = (Vec::new(), limit.unwrap_or(usize::MAX));
+    let mut after = after.map(|name| name.to_string()).unwrap_or_default();
+    loop {
+        let page = client.list_keys(&after, PAGE, tags).await?;
+        keys.extend(page.keys.into_iter().filter(&is_wanted).take(limit - keys.len()));
+        match page.next.filter(|_| keys.len() < limit) {
+            Some(next) => after = next,
+            None => return Ok(keys),
+        }
+    }
+}
+
+pub(super) async fn list(context: &Context, List { tags, class, purpose, after, limit }: List) -> Done {
+    let tags = tag_map(tags)?;
+    let client = context.client(DEADLINE).await?;
+    let is_wanted = |key: &VerifiedKey| of_class(class)(key) && purpose.is_none_or(|purpose| key.purpose() == purpose);
+    let keys = some(&client, &tags, is_wanted, (after, limit)).await?;
+    if context.out.is_json() {
+        return context
+            .out
+            .json(&json::Keys { keys: keys.iter().map(|key| json::Key::new(&client, key, None)).collect() });
+    }
+    let rows = keys.iter().filter_map(|key| {
+        let view = &key.view;
+        let version = view.current.and_then(|current| view.version(current)).or(view.latest())?;
+        let tags: Vec<String> = view.tags.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        Some(vec![
+            view.name.to_string(),
+            version.number.to_string(),
+            version.state.to_string(),
+            format!("{} of {}", version.threshold, version.roster.len()),
+            version.expires_ms.map_or_else(|| "-".to_owned(), parse::rfc3339),
+            key.purpose().to_string(),
+            view.policy.class.map_or("-", KeyClass::name).to_owned(),
+            tags.join(" "),
+        ])
+    });
+    context.out.table(&["KEY", "VERSION", "STATE", "NEEDED", "EXPIRES", "PURPOSE", "CLASS", "TAGS"], rows.collect())
+}

@@ -1,0 +1,131 @@
+//! `symbolon key policy` and `key reopen`: what a key's versions may still be used for.
+
+use symbolon_client::{Client, Enforcement, Error, Name, VerifiedKey};
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::{KeyVersion, RequestId};
+
+use super::rules::{self, PolicyOptions};
+use super::{controls, warn_if_inexact};
+use crate::cli::context::{Context, DEADLINE};
+use crate::cli::out::{Done, usage};
+use crate::cli::payload::PayloadOptions;
+use crate::cli::{change, json, parse};
+
+/// The group that approves reopening.
+const CUSTODIANS: &str = "custodians";
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Policy {
+    /// Name of the key
+    #[arg(value_parser = parse::name)]
+    key: Name,
+    /// Refuse to decrypt or derive with earlier versions. Nothing is lost: the minimum can be lowered again
+    #[arg(long, value_name = "VERSION", value_parser = parse::version)]
+    min_version: Option<KeyVersion>,
+    #[command(flatten)]
+    change: PolicyOptions,
+    #[command(flatten)]
+    payload: PayloadOptions,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Reopen {
+    /// Name of the key
+    #[arg(value_parser = parse::name)]
+    key: Name,
+    /// The revoked version
+    #[arg(long, value_parser = parse::version)]
+    version: KeyVersion,
+}
+
+pub(super) async fn policy(context: &Context, args: Policy) -> Done {
+    let content = args.payload.rule()?;
+    let is_change = content.is_some() || !args.change.is_empty();
+    // They are two requests, of which only one might be carried out.
+    if is_change && args.min_version.is_some() {
+        return usage("--min-version cannot be combined with other changes", "run two commands");
+    }
+    let client = context.client(change::BARRIER_DEADLINE).await?;
+    let key = client.peek_key(&args.key).await?;
+    let (purpose, before_ms) = (key.purpose(), key.view.policy.max_staleness_ms);
+    let class_rules = args.change.class_rules(&client).await?;
+    let mut policy = args.change.for_purpose(purpose, key.view.policy.clone(), class_rules.as_ref())?;
+    if let Some(version) = key.view.current.and_then(|current| key.view.version(current)) {
+        warn_if_inexact(context, &policy, version.threshold.get(), version.roster.len());
+    }
+    policy.content = content.unwrap_or(policy.content);
+    rules::warn_of_pitfalls(context, &policy, purpose);
+    let known = controls(context, &client, &key).await;
+    let changed = match args.min_version {
+        Some(minimum) => {
+            let shut = known.iter().flat_map(|known| known.secrets.range(..minimum)).map(|(_, count)| count).sum();
+            Some(set_minimum(context, &client, &key, minimum, shut).await?)
+        }
+        None if is_change => {
+            let changed = client.set_key_policy(&args.key, policy.clone()).await?;
+            Some((changed.request_id, changed.enforcement))
+        }
+        None => None,
+    };
+    let min_version = args.min_version.or(known.map(|known| known.controls.min_version));
+    let enforcement = changed.as_ref().and_then(|(_, enforcement)| enforcement.as_ref());
+    if context.out.is_json() {
+        context.out.json(&json::KeptBy {
+            key: key.view.name.to_string(),
+            key_id: key.view.id.to_string(),
+            policy: (&policy).into(),
+            min_version: min_version.map(|version| version.get()),
+            request_id: changed.as_ref().map(|(request_id, _)| request_id.to_string()),
+            enforcement: json::Enforcement::new(&client, enforcement),
+        })?;
+    } else {
+        context.out.line(&format!("key {}: {}", args.key, rules::kept(&policy, purpose)))?;
+        context.out.line(&rules::serves(&policy, purpose))?;
+        min_version.iter().try_for_each(|version| context.out.line(&format!("minimum version {version}")))?;
+    }
+    if policy.max_staleness_ms < before_ms {
+        let old = parse::span(before_ms.into());
+        context.out.note(&format!("the lower limit takes full effect once the previous limit of {old} has passed"));
+    }
+    change::enforced(&context.out, &client, enforcement)
+}
+
+/// `shut` counts the versions of secrets below the minimum.
+async fn set_minimum(
+    context: &Context,
+    client: &Client,
+    key: &VerifiedKey,
+    minimum: KeyVersion,
+    shut: u64,
+) -> Done<(RequestId, Option<Enforcement>)> {
+    let name = &key.view.name;
+    if !key.purpose().protects_data() {
+        let hint = "limit how long earlier versions verify with --grace, or revoke them";
+        return usage(format!("key `{name}` signs, so it has no minimum version"), hint);
+    }
+    let changed = context.patiently(client.set_min_version(name, minimum)).await?;
+    if shut > 0 {
+        context.out.warn(&format!(
+            "{shut} versions of secrets are now unreadable: to move them, lower the minimum and run `symbolon secret rewrap`"
+        ));
+    }
+    Ok((changed.request_id, changed.enforcement))
+}
+
+pub(super) async fn reopen(context: &Context, Reopen { key, version }: Reopen) -> Done {
+    let client = context.client(DEADLINE).await?;
+    let advice = format!("an administrator adds one with `symbolon group add {CUSTODIANS} CLIENT`");
+    // Not everybody who manages keys may see the groups.
+    if client.groups().await.is_ok_and(|groups| groups.keys().all(|group| group.as_str() != CUSTODIANS)) {
+        let message = format!("reopening takes the approval of another client in group `{CUSTODIANS}`, which is empty");
+        return Err(Error::new(ErrorCode::PermissionDenied, message).with_hint(advice).into());
+    }
+    let changed = client.reopen_key(&key, version).await.map_err(|error| match error.proposal() {
+        Some(_) => {
+            let hint = format!("{}; if no other client is in group `{CUSTODIANS}`, {advice}", error.hint());
+            error.with_hint(hint)
+        }
+        None => error,
+    })?;
+    change::told(context, &client, &key, &changed, None)
+}

@@ -1,0 +1,103 @@
+//! `symbolon key show`.
+
+use symbolon_client::{Client, KeyPurpose, Name, VerifiedKey};
+use symbolon_protocol::id::KeyVersion;
+use symbolon_protocol::state::controls::ControlsView;
+use symbolon_protocol::state::view::Due;
+
+use super::{controls, kind, last_use, rules};
+use crate::cli::backup::coverage;
+use crate::cli::context::{Context, DEADLINE, node_names};
+use crate::cli::out::{Done, Out};
+use crate::cli::{degraded, json, parse, schedule, shares};
+
+pub(super) async fn show(context: &Context, name: &Name, version: Option<KeyVersion>) -> Done {
+    let client = context.client(DEADLINE).await?;
+    let mut key = match version {
+        Some(version) => client.show_version(name, version).await?,
+        // What is being made is shown too, with or without a certificate.
+        None => client.peek_key(name).await?,
+    };
+    if let Some(version) = version {
+        key.view.versions.retain(|shown| shown.number == version);
+    }
+    let (backup, known) = tokio::join!(coverage::of_key(&client, name), controls(context, &client, &key));
+    if context.out.is_json() {
+        let document = &json::Key::new(&client, &key, known.as_ref());
+        return context.out.json(&json::backup::With { document, backup });
+    }
+    print_key(context, &client, &key, known.as_ref())?;
+    backup.iter().flat_map(coverage::key_lines).try_for_each(|line| context.out.line(&line))
+}
+
+fn print_key(context: &Context, client: &Client, key: &VerifiedKey, known: Option<&ControlsView>) -> Done {
+    let (out, view, purpose) = (&context.out, &key.view, key.purpose());
+    let tags: Vec<String> = view.tags.iter().map(|(name, value)| format!("{name}={value}")).collect();
+    out.line(&format!(
+        "key {} ({}), made {} by {}",
+        view.name,
+        kind(key),
+        parse::rfc3339(view.created_ms),
+        view.created_by
+    ))?;
+    out.line(&format!("id {}", view.id))?;
+    if !tags.is_empty() {
+        out.line(&format!("tags {}", tags.join(" ")))?;
+    }
+    out.line(&rules::serves(&view.policy, purpose))?;
+    out.line(&rules::kept(&view.policy, purpose))?;
+    if let Some(known) = known {
+        out.line(&format!("minimum version {}", known.controls.min_version))?;
+        if known.controls.suspended {
+            out.line("suspended: every version is refused until `symbolon key resume`")?;
+        }
+    }
+    for action in &view.schedules {
+        out.line(&format!("scheduled: {}", schedule::told(action)))?;
+    }
+    for version in &view.versions {
+        out.line("")?;
+        let reason = version.reason.as_ref().map(|reason| format!(" ({reason})")).unwrap_or_default();
+        out.line(&format!("version {} is {}{reason}", version.number, version.state))?;
+        match key.public_key(version.number) {
+            Some(_) if purpose == KeyPurpose::Agree => out.line(&format!(
+                "  senders' public key: `symbolon key export-public {} --version {} --format age`",
+                view.name, version.number
+            ))?,
+            Some(_) if purpose.protects_data() => {}
+            Some(public) => out.line(&format!("  public key {public}"))?,
+            None => out.line("  not certified")?,
+        }
+        let holders = node_names(client, &version.roster).join(", ");
+        out.line(&format!("  any {} of {holders}", version.threshold))?;
+        if let Some(ms) = version.expires_ms {
+            out.line(&format!("  expires {}", parse::rfc3339(ms)))?;
+        }
+        if let Some(known) = known.filter(|_| key.certified(version.number).is_some()) {
+            print_data(out, known, version.number, purpose)?;
+        }
+        if let Some(ms) = version.grace_ends_ms.filter(|_| !purpose.protects_data()) {
+            out.line(&format!("  what it signed counts until {}", parse::rfc3339(ms)))?;
+        }
+        for due in Due::of_view(view, version).within(key.time_ms, u64::MAX) {
+            out.line(&format!("  {}", due.told(key.time_ms)))?;
+        }
+        if let Some(most) = view.policy.uses {
+            out.line(&format!("  {} of {most} {} given out", version.uses, rules::counted(purpose)))?;
+        }
+        shares::print(out, client, version, key.time_ms)?;
+        degraded::warn_of(out, client, &view.name, version);
+    }
+    Ok(())
+}
+
+/// What depends on a version of a key that protects data.
+fn print_data(out: &Out, known: &ControlsView, version: KeyVersion, purpose: KeyPurpose) -> Done {
+    if version < known.controls.min_version {
+        out.line("  below the minimum version")?;
+    }
+    if let Some(count) = known.secrets.get(&version) {
+        out.line(&format!("  protects {count} versions of secrets"))?;
+    }
+    out.line(&format!("  {}", last_use(known, version, purpose)))
+}
