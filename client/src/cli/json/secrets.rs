@@ -1,1 +1,211 @@
-//! The documents of secrets.
+//! `secret`.
+
+use std::path::Path;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde::Serialize;
+use symbolon_client::secrets::{Secret, SecretChange, SecretPath, SecretView};
+use symbolon_client::{Client, Name};
+use symbolon_protocol::identity::PublicKey;
+
+use super::super::parse::rfc3339;
+use super::Enforcement;
+
+/// `secret rollback` and `secret delete`, and part of other changes.
+#[derive(Debug, Serialize)]
+pub(crate) struct Changed {
+    path: String,
+    /// Null when it is about the whole secret.
+    version: Option<u32>,
+    request_id: String,
+    #[serde(flatten)]
+    enforcement: Enforcement,
+}
+
+impl Changed {
+    pub(crate) fn new(client: &Client, path: &SecretPath, change: &SecretChange) -> Self {
+        Self {
+            path: path.to_string(),
+            version: change.version,
+            request_id: change.request_id.to_string(),
+            enforcement: Enforcement::new(client, change.enforcement.as_ref()),
+        }
+    }
+}
+
+/// `secret put`.
+#[derive(Debug, Serialize)]
+pub(crate) struct Written {
+    #[serde(flatten)]
+    pub(crate) changed: Changed,
+    /// Bytes.
+    pub(crate) length: usize,
+    /// Null unless this command created the default key.
+    pub(crate) created_key: Option<CreatedKey>,
+}
+
+/// The default key.
+#[derive(Debug, Serialize)]
+pub(crate) struct CreatedKey {
+    pub(crate) key: String,
+    pub(crate) included_in_backups: bool,
+}
+
+/// `secret share`.
+#[derive(Debug, Serialize)]
+pub(crate) struct Shared {
+    #[serde(flatten)]
+    pub(crate) changed: Changed,
+    pub(crate) client: String,
+    /// Null for `--revoke`.
+    pub(crate) until: Option<String>,
+}
+
+/// `secret get`.
+#[derive(Serialize)]
+pub(crate) struct Value<'a> {
+    path: &'a str,
+    version: u32,
+    /// Bytes.
+    length: usize,
+    /// The value; null with `--out`.
+    base64: Option<String>,
+    /// The same, if it is UTF-8.
+    text: Option<&'a str>,
+    file: Option<String>,
+}
+
+impl<'a> Value<'a> {
+    pub(crate) fn new(path: &'a SecretPath, secret: &'a Secret, file: Option<&Path>) -> Self {
+        let shown = file.is_none().then_some(secret.value.as_slice());
+        Self {
+            path: path.as_str(),
+            version: secret.version,
+            length: secret.value.len(),
+            base64: shown.map(|value| STANDARD.encode(value)),
+            text: shown.and_then(|value| std::str::from_utf8(value).ok()),
+            file: file.map(|file| file.display().to_string()),
+        }
+    }
+}
+
+/// `secret history`.
+#[derive(Debug, Serialize)]
+pub(crate) struct History {
+    path: String,
+    current: u32,
+    /// The highest version so far, which `--if-latest` compares with.
+    latest: u32,
+    /// Those that are kept, ascending.
+    pub(crate) versions: Vec<Version>,
+    /// Those that have not ended.
+    pub(crate) shares: Vec<Share>,
+}
+
+/// A version of a secret.
+#[derive(Debug, Serialize)]
+pub(crate) struct Version {
+    pub(crate) version: u32,
+    /// `current`, `grace` or `old`, by this machine's clock.
+    pub(crate) state: &'static str,
+    /// Null unless the state is `grace`.
+    pub(crate) grace_until: Option<String>,
+    /// Bytes.
+    pub(crate) length: u32,
+    pub(crate) created: String,
+    /// The writer's name, or its public key after it was removed.
+    pub(crate) created_by: String,
+    pub(crate) key: String,
+    pub(crate) key_version: u32,
+}
+
+/// A client that may read a secret for a time.
+#[derive(Debug, Serialize)]
+pub(crate) struct Share {
+    pub(crate) client: String,
+    pub(crate) until: String,
+}
+
+impl History {
+    pub(crate) fn new(secret: &SecretView, now_ms: u64) -> Self {
+        let record = &secret.record;
+        let client = |key: &PublicKey| secret.clients.get(key).map_or_else(|| key.to_string(), Name::to_string);
+        let versions = record.versions.iter().map(|(number, version)| {
+            // A version without a grace period is old at once, even if this clock is behind.
+            let grace = version.grace.filter(|(from_ms, until_ms)| now_ms.max(*from_ms) < *until_ms);
+            Version {
+                version: *number,
+                state: match grace {
+                    _ if *number == record.current => "current",
+                    Some(_) => "grace",
+                    None => "old",
+                },
+                grace_until: grace.map(|(_, until_ms)| rfc3339(until_ms)),
+                length: version.length,
+                created: rfc3339(version.created_ms),
+                created_by: client(&version.created_by),
+                key: secret.keys.get(&version.key).map_or_else(|| version.key.to_string(), Name::to_string),
+                key_version: version.key_version.get(),
+            }
+        });
+        let shares = record.shares.iter().filter(|(_, until_ms)| now_ms < **until_ms);
+        Self {
+            path: record.path.to_string(),
+            current: record.current,
+            latest: record.latest,
+            versions: versions.collect(),
+            shares: shares.map(|(key, until_ms)| Share { client: client(key), until: rfc3339(*until_ms) }).collect(),
+        }
+    }
+
+    /// With its current version only.
+    pub(crate) fn listed(self) -> Option<Listed> {
+        let current = self.versions.into_iter().find(|one| one.version == self.current)?;
+        Some(Listed { path: self.path, current, shares: self.shares })
+    }
+}
+
+/// `secret list`.
+#[derive(Debug, Serialize)]
+pub(crate) struct Listing {
+    pub(crate) secrets: Vec<Listed>,
+}
+
+/// A secret in a list.
+#[derive(Debug, Serialize)]
+pub(crate) struct Listed {
+    pub(crate) path: String,
+    #[serde(flatten)]
+    pub(crate) current: Version,
+    pub(crate) shares: Vec<Share>,
+}
+
+/// `secret rewrap`. The counts are of versions.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct Rewraps {
+    pub(crate) done: usize,
+    pub(crate) up_to_date: usize,
+    /// Those that a dry run would move.
+    pub(crate) pending: usize,
+    /// For approvals.
+    pub(crate) waiting: usize,
+    pub(crate) failed: usize,
+    /// All but those that were up to date.
+    pub(crate) versions: Vec<Rewrap>,
+}
+
+/// The rewrap of one version.
+#[derive(Debug, Serialize)]
+pub(crate) struct Rewrap {
+    pub(crate) path: String,
+    pub(crate) version: u32,
+    /// `KEY/VERSION`.
+    pub(crate) from: String,
+    /// The same; null if that key could not be looked up.
+    pub(crate) to: Option<String>,
+    /// `done`, `pending`, `waiting` or `failed`.
+    pub(crate) state: &'static str,
+    /// Why it waits or failed.
+    pub(crate) reason: Option<String>,
+}

@@ -1,13 +1,146 @@
-//! `symbolon secret`.
+//! `symbolon secret`: arguments and hints here, one file per kind of work.
+
+mod change;
+mod default_key;
+mod get;
+mod list;
+pub(super) mod private;
+mod put;
+mod rewrap;
+mod run;
 
 use clap::Subcommand;
+use symbolon_client::Error;
+use symbolon_client::secrets::SecretPath;
+use symbolon_protocol::error::ErrorCode;
 
 use super::context::Context;
-use super::out::Done;
+use super::out::{Done, Stop};
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Command {}
+pub(crate) enum Command {
+    /// Store, read and share secrets, or hand them to a process
+    #[command(subcommand)]
+    Secret(Verb),
+}
 
-pub(crate) async fn run(_context: &Context, command: Command) -> Done {
-    match command {}
+#[derive(Debug, Subcommand)]
+pub(crate) enum Verb {
+    /// Store standard input as the next version of a secret
+    ///
+    /// The value is stored exactly, including a final newline, and has at most 24 KiB. If the key `secrets` is needed and
+    /// does not exist, it is created.
+    Put(put::Args),
+    /// Write the exact bytes of a secret to standard output or a file
+    Get(get::Args),
+    /// List the secrets that this client may see
+    List {
+        /// Only paths that start with this, such as shop/
+        #[arg(value_parser = prefix)]
+        prefix: Option<String>,
+    },
+    /// Show the versions of a secret, and the clients it is shared with
+    History {
+        /// Path of the secret
+        #[arg(value_parser = path)]
+        path: SecretPath,
+    },
+    /// Make an earlier version current again
+    Rollback(change::Rollback),
+    /// Delete a secret, or one version that is not current
+    ///
+    /// This cannot be undone. Holders refuse to open what is deleted, but its ciphertext stays in the history and in
+    /// backups: only destroying the key version erases it.
+    Delete(change::Delete),
+    /// Let another client read a secret for a limited time, or end that
+    Share(change::Share),
+    /// Move secrets to the active version of their key, or to another key
+    ///
+    /// Every kept version is moved; its number and value stay. That takes the roles secret-reader and secret-writer, and
+    /// secret-admin for versions past their grace period. The command is safe to interrupt and repeat.
+    Rewrap(rewrap::Args),
+    /// Run a command with secrets in its environment or on its standard input
+    ///
+    /// Nothing is started unless every secret can be read. The command replaces this process, so it gets the signals and
+    /// sets the exit code. It inherits no SYMBOLON_* variable.
+    Run(run::Args),
+}
+
+pub(crate) async fn run(context: &Context, Command::Secret(verb): Command) -> Done {
+    let result = match verb {
+        Verb::Put(args) => put::run(context, args).await,
+        Verb::Get(args) => get::run(context, args).await,
+        Verb::List { prefix } => list::list(context, &prefix.unwrap_or_default()).await,
+        Verb::History { path } => list::history(context, &path).await,
+        Verb::Rollback(args) => change::rollback(context, args).await,
+        Verb::Delete(args) => change::delete(context, args).await,
+        Verb::Share(args) => change::share(context, args).await,
+        Verb::Rewrap(args) => rewrap::run(context, args).await,
+        Verb::Run(args) => run::run(context, args).await,
+    };
+    result.map_err(|stop| match stop {
+        Stop::Error(error) => with_hint(*error).into(),
+        other => other,
+    })
+}
+
+/// Replaces the error table's hints, which speak of keys and signatures.
+fn with_hint(error: Error) -> Error {
+    let hint = match error.code() {
+        code if error.hint() != code.row().hint => return error,
+        ErrorCode::NotFound => {
+            "check the name with `symbolon secret list`, `secret history PATH`, `key list` or `client list`"
+        }
+        ErrorCode::AlreadyExists => "`symbolon secret history PATH` shows the versions",
+        ErrorCode::WrongState => {
+            "`symbolon secret history PATH` shows the versions and their keys, and `symbolon key show KEY` a key's state"
+        }
+        ErrorCode::VerificationFailed => {
+            "the stored value does not open: write it again, or use `symbolon secret rollback`"
+        }
+        _ => return error,
+    };
+    error.with_hint(hint)
+}
+
+/// For a use of a key that waits for approvals. Unlike a change, it is not carried out by the last approval.
+pub(super) fn repeat_when_approved(error: Error) -> Error {
+    if error.proposal().is_none() {
+        return error;
+    }
+    let hint = format!("{}; then run this command again", error.hint());
+    error.with_hint(hint)
+}
+
+const PATH_FORM: &str = "a path such as shop/db-password is expected: at most 255 of a-z A-Z 0-9 . _ - + @, with / \
+                         between segments";
+
+fn path(text: &str) -> Result<SecretPath, &'static str> {
+    SecretPath::new(text).map_err(|_| PATH_FORM)
+}
+
+/// The start of a path. It may end in `*`, as the pattern of a grant does.
+fn prefix(text: &str) -> Result<String, &'static str> {
+    let text = text.strip_suffix('*').unwrap_or(text);
+    path(text).or_else(|_| path(&format!("{text}x"))).map(|_| text.to_owned())
+}
+
+fn version(text: &str) -> Result<u32, String> {
+    super::parse::version(text).map(|version| version.get())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_prefix_is_the_start_of_a_path() {
+        let longest = "a".repeat(255);
+        for (text, meant) in [("", ""), ("*", ""), ("shop/", "shop/"), ("shop/*", "shop/"), (&longest, &longest)] {
+            assert_eq!(prefix(text).as_deref(), Ok(meant));
+        }
+        for wrong in ["/", "/shop", "shop//", "*/db", "a b", "a\n", &"a".repeat(256)] {
+            assert!(prefix(wrong).is_err(), "{wrong}");
+        }
+    }
 }

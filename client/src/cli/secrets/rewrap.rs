@@ -1,0 +1,209 @@
+//! `symbolon secret rewrap`. Each version moves in one request, so an interrupted run leaves nothing half done.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+use futures::stream::{self, StreamExt as _};
+use indicatif::ProgressBar;
+use symbolon_client::secrets::{SecretPath, SecretRecord, SecretView};
+use symbolon_client::{Client, Error, Name};
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::{Digest, KeyId, KeyVersion};
+use symbolon_protocol::request::{Command, SecretCommand, SecretId};
+use symbolon_protocol::state::proposals::ProposalState;
+
+use super::list;
+use crate::cli::context::{Context, DEADLINE};
+use crate::cli::json::secrets::{Rewrap, Rewraps};
+use crate::cli::out::{Done, Stop, fail};
+use crate::cli::parse;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Paths of secrets, or prefixes that end in / or *
+    #[arg(value_name = "PATH|PREFIX", value_parser = selector, required_unless_present = "all")]
+    selectors: Vec<Selector>,
+    /// Every secret that this client may see
+    #[arg(long, conflicts_with = "selectors")]
+    all: bool,
+    /// Move them to this key [default: the key of each secret's current version]
+    #[arg(long, value_name = "KEY", value_parser = parse::name)]
+    to: Option<Name>,
+    /// Show what would be moved, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Number of secrets moved at once, at most 64
+    #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u8).range(1..=64))]
+    parallel: u8,
+}
+
+#[derive(Debug, Clone)]
+enum Selector {
+    Path(SecretPath),
+    Prefix(String),
+}
+
+fn selector(text: &str) -> Result<Selector, &'static str> {
+    if text.ends_with(['/', '*']) {
+        super::prefix(text).map(Selector::Prefix)
+    } else {
+        super::path(text).map(Selector::Path)
+    }
+}
+
+/// What became of one version.
+enum Step {
+    UpToDate,
+    /// In a dry run.
+    Pending,
+    Done,
+    Waiting(Digest),
+    Failed(Error),
+}
+
+/// The key version that secrets move to.
+#[derive(Clone)]
+struct Target {
+    id: KeyId,
+    version: KeyVersion,
+    name: Name,
+}
+
+struct Rewrapper<'a> {
+    client: &'a Client,
+    args: &'a Args,
+    /// By the key that protects a secret now.
+    targets: RefCell<BTreeMap<Option<KeyId>, Target>>,
+    /// Rewraps of an earlier run that wait for approvals. Asking again would make a second proposal.
+    waiting: Vec<(SecretId, Option<KeyId>, Digest)>,
+}
+
+pub(super) async fn run(context: &Context, args: Args) -> Done {
+    let client = context.client(DEADLINE).await?;
+    let secrets = select(&client, &args).await?;
+    let waiting = client.all_proposals().await?.into_iter().filter_map(|proposal| match proposal.body.action {
+        Command::Secret(SecretCommand::Rewrap { secret, .. }) if proposal.view.state == ProposalState::Waiting => {
+            Some((secret, proposal.body.key, proposal.digest))
+        }
+        _ => None,
+    });
+    let rewrapper = Rewrapper { client: &client, args: &args, targets: RefCell::default(), waiting: waiting.collect() };
+    let bar = if context.out.is_json() { ProgressBar::hidden() } else { ProgressBar::new(secrets.len() as u64) };
+    let work = stream::iter(secrets.values()).map(|secret| rewrapper.secret(secret)).buffered(args.parallel.into());
+    let steps = work.inspect(|_| bar.inc(1)).concat().await;
+    bar.finish_and_clear();
+    report(context, steps)
+}
+
+/// The secrets that the arguments name, each once.
+async fn select(client: &Client, args: &Args) -> Done<BTreeMap<SecretPath, SecretView>> {
+    let mut found = if args.all { list::all(client, "").await? } else { Vec::new() };
+    for selector in &args.selectors {
+        match selector {
+            Selector::Path(path) => found.push(client.show_secret(path).await?),
+            Selector::Prefix(prefix) => {
+                let below = list::all(client, prefix).await?;
+                if below.is_empty() {
+                    return fail(
+                        ErrorCode::NotFound,
+                        format!("this client sees no secret that starts with `{prefix}`"),
+                    );
+                }
+                found.extend(below);
+            }
+        }
+    }
+    Ok(found.into_iter().map(|secret| (secret.record.path.clone(), secret)).collect())
+}
+
+impl Rewrapper<'_> {
+    /// Moves the versions of one secret in turn. A failure stops nothing.
+    async fn secret(&self, secret: &SecretView) -> Vec<(Rewrap, Step)> {
+        let (record, mut steps) = (&secret.record, Vec::new());
+        let target = self.target(record).await;
+        for (number, kept) in &record.versions {
+            let step = match &target {
+                Ok(target) if (kept.key, kept.key_version) == (target.id, target.version) => Step::UpToDate,
+                Ok(target) => self.version(&record.id(*number), target).await,
+                Err(error) => Step::Failed(error.clone()),
+            };
+            let (state, reason) = match &step {
+                Step::UpToDate => ("up to date", None),
+                Step::Pending => ("pending", None),
+                Step::Done => ("done", None),
+                Step::Waiting(proposal) => ("waiting", Some(format!("for approvals of {proposal}"))),
+                Step::Failed(error) => ("failed", Some(format!("{}: {}", error.code(), error.message()))),
+            };
+            let key = secret.keys.get(&kept.key).map_or_else(|| kept.key.to_string(), Name::to_string);
+            let from = format!("{key}/{}", kept.key_version);
+            let to = target.as_ref().ok().map(|target| format!("{}/{}", target.name, target.version));
+            steps.push((Rewrap { path: record.path.to_string(), version: *number, from, to, state, reason }, step));
+        }
+        steps
+    }
+
+    async fn target(&self, record: &SecretRecord) -> Result<Target, Error> {
+        if let Some(known) = self.targets.borrow().get(&record.key()) {
+            return Ok(known.clone());
+        }
+        let key = self.client.secret_key(&record.path, self.args.to.as_ref()).await?.view;
+        let Some(version) = key.current else {
+            return Err(Error::new(ErrorCode::WrongState, format!("key `{}` has no active version", key.name)));
+        };
+        let target = Target { id: key.id, version, name: key.name };
+        self.targets.borrow_mut().insert(record.key(), target.clone());
+        Ok(target)
+    }
+
+    async fn version(&self, id: &SecretId, target: &Target) -> Step {
+        if let Some((.., digest)) = self.waiting.iter().find(|(secret, key, _)| secret == id && *key == Some(target.id))
+        {
+            return Step::Waiting(*digest);
+        }
+        if self.args.dry_run {
+            return Step::Pending;
+        }
+        match self.client.rewrap_secret(&id.path, id.version, self.args.to.as_ref()).await {
+            Ok(_) => Step::Done,
+            Err(error) => error.proposal().map_or(Step::Failed(error), Step::Waiting),
+        }
+    }
+}
+
+/// Prints every version that was not up to date. The exit code is that of the first failure, or else 5 if one waits.
+fn report(context: &Context, steps: Vec<(Rewrap, Step)>) -> Done {
+    let (mut all, mut failure) = (Rewraps::default(), None);
+    for (row, step) in steps {
+        match step {
+            Step::UpToDate => {
+                all.up_to_date += 1;
+                continue;
+            }
+            Step::Pending => all.pending += 1,
+            Step::Done => all.done += 1,
+            Step::Waiting(_) => all.waiting += 1,
+            Step::Failed(error) => {
+                all.failed += 1;
+                failure.get_or_insert(error.code());
+            }
+        }
+        all.versions.push(row);
+    }
+    let Rewraps { done, pending, waiting, failed, up_to_date, .. } = all;
+    if context.out.is_json() {
+        context.out.json(&all)?;
+    } else {
+        let rows = all.versions.into_iter().map(|Rewrap { path, version, from, to, state, reason }| {
+            vec![path, version.to_string(), from, to.unwrap_or_default(), state.to_owned(), reason.unwrap_or_default()]
+        });
+        if rows.len() > 0 {
+            context.out.table(&["PATH", "VERSION", "FROM", "TO", "REWRAP", "REASON"], rows.collect())?;
+        }
+        context.out.line(&format!(
+            "{done} done, {up_to_date} up to date, {pending} pending, {waiting} waiting for approvals, {failed} failed"
+        ))?;
+    }
+    let Some(code) = failure.or((waiting > 0).then_some(ErrorCode::ApprovalNeeded)) else { return Ok(()) };
+    context.out.note("run the command again for the rest; what is done is kept");
+    Err(Stop::Told(code.row().exit))
+}
