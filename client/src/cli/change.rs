@@ -80,7 +80,7 @@ pub(crate) async fn revoke(context: &Context, args: Revoke) -> Done {
         let (key, known) = (&args.key, client.key_controls(&args.key).await.ok());
         let secrets = |version| known.as_ref().and_then(|known| known.secrets.get(version));
         let count: u64 = change.versions.iter().filter_map(|(version, _)| secrets(version)).sum();
-        let including = if count > 0 { format!(", including {count} versions of secrets,") } else { String::new() };
+        let including = if count > 0 { format!(", including {},", keys::secrets(count)) } else { String::new() };
         context.out.warn(&format!(
             "what depends on a revoked version{including} is refused until `symbolon key reopen {key} --version N` is approved"
         ));

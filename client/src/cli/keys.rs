@@ -162,3 +162,8 @@ pub(super) fn last_use(known: &ControlsView, version: KeyVersion, purpose: KeyPu
         None => format!("has not {did}, as far as the reachable members know"),
     }
 }
+
+/// So many versions of secrets, in words.
+pub(super) fn secrets(count: u64) -> String {
+    if count == 1 { "1 version of a secret".to_owned() } else { format!("{count} versions of secrets") }
+}

@@ -239,7 +239,7 @@ async fn check(context: &Context, args: Check) -> Done {
         client,
         action: action.clone(),
         key: key.clone(),
-        at_ms: args.at.map(|at| at.at_ms(now_ms())),
+        at_ms: paths::time_ms(&action, args.at.map(|at| at.at_ms(now_ms()))),
         context: attributes.clone(),
     };
     let Some(name) = &args.client else { return who_may(context, &client, question).await };

@@ -5,7 +5,7 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{KeyVersion, RequestId};
 
 use super::rules::{self, PolicyOptions};
-use super::{controls, warn_if_inexact};
+use super::{controls, secrets, warn_if_inexact};
 use crate::cli::context::{Context, DEADLINE};
 use crate::cli::out::{Done, usage};
 use crate::cli::payload::PayloadOptions;
@@ -106,7 +106,8 @@ async fn set_minimum(
     let changed = context.patiently(client.set_min_version(name, minimum)).await?;
     if shut > 0 {
         context.out.warn(&format!(
-            "{shut} versions of secrets are now unreadable: to move them, lower the minimum and run `symbolon secret rewrap`"
+            "this shuts {}: lower the minimum, run `symbolon secret rewrap`, and raise it again",
+            secrets(shut)
         ));
     }
     Ok((changed.request_id, changed.enforcement))

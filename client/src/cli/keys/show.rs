@@ -5,7 +5,7 @@ use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::state::controls::ControlsView;
 use symbolon_protocol::state::view::Due;
 
-use super::{controls, kind, last_use, rules};
+use super::{controls, kind, last_use, rules, secrets};
 use crate::cli::backup::coverage;
 use crate::cli::context::{Context, DEADLINE, node_names};
 use crate::cli::out::{Done, Out};
@@ -97,7 +97,7 @@ fn print_data(out: &Out, known: &ControlsView, version: KeyVersion, purpose: Key
         out.line("  below the minimum version")?;
     }
     if let Some(count) = known.secrets.get(&version) {
-        out.line(&format!("  protects {count} versions of secrets"))?;
+        out.line(&format!("  protects {}", secrets(*count)))?;
     }
     out.line(&format!("  {}", last_use(known, version, purpose)))
 }

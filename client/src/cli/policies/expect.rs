@@ -168,7 +168,8 @@ impl Judge {
         match self {
             Self::Cluster(client) => {
                 let key = paths::key(client, &question.action, question.key.clone(), &question.context).await?;
-                Ok(client.check_policy(Question { key, ..question }).await?)
+                let at_ms = paths::time_ms(&question.action, question.at_ms);
+                Ok(client.check_policy(Question { key, at_ms, ..question }).await?)
             }
             Self::Files(files) => files.decide(&question),
         }

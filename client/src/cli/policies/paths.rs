@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use symbolon_client::secrets::{DEFAULT_KEY, SecretPath};
-use symbolon_client::{Client, Name};
+use symbolon_client::{Client, Name, now_ms};
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::policy::is_about_key;
 
@@ -44,4 +44,9 @@ pub(super) async fn key(
         Err(error) if error.code() == ErrorCode::NotFound => default_key().map(Some),
         Err(error) => Err(error.with_hint("name the secret's key with --key").into()),
     }
+}
+
+/// The time to ask the cluster about. Shares end by the holders' clocks, which state time can trail by a minute.
+pub(super) fn time_ms(action: &str, given_ms: Option<u64>) -> Option<u64> {
+    given_ms.or_else(|| is_about_secret(action).then(now_ms))
 }
