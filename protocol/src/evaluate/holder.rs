@@ -113,14 +113,31 @@ fn contribute_to(
         sealed: Bytes(Vec::new()),
         signature: Signature::from_bytes([0; 64]),
     };
-    let binding = unsealed.binding(&digest);
+    Ok(seal(unsealed, points, share.secret(), request)?.signed(identity, &core.cluster, &digest))
+}
+
+impl Contribution {
+    /// The same with its sealed part computed from any share, and not signed anew. It lets tests play a Byzantine holder.
+    ///
+    /// # Errors
+    /// As [`contribute`].
+    #[doc(hidden)]
+    pub fn computed_with(self, share: &Scalar, public_key: &[u8; 32], request: &Request) -> Result<Self, Refusal> {
+        let points = request.operation().points(public_key, &request.digest(), request.items())?;
+        seal(self, &points, share, request)
+    }
+}
+
+/// Fills in the sealed part of a contribution.
+fn seal(unsealed: Contribution, points: &Points, share: &Scalar, request: &Request) -> Result<Contribution, Refusal> {
+    let binding = unsealed.binding(&request.digest());
     let proof = match points {
-        Points::Hashed(points) => prove::<Ristretto255>(&binding, points, share.secret()),
-        Points::Senders(points) => prove::<Ed25519>(&binding, points, share.secret()),
+        Points::Hashed(points) => prove::<Ristretto255>(&binding, points, share),
+        Points::Senders(points) => prove::<Ed25519>(&binding, points, share),
     };
     let sealed = request.reply_key().seal(&binding, &proof);
     let sealed = sealed.ok_or_else(|| Refusal::new(ErrorCode::InvalidArgument, "the reply key has small order"))?;
-    Ok(Contribution { sealed, ..unsealed }.signed(identity, &core.cluster, &digest))
+    Ok(Contribution { sealed, ..unsealed })
 }
 
 fn prove<G: Target>(context: &[u8], points: &[G::Point], share: &Scalar) -> Zeroizing<Vec<u8>> {

@@ -121,6 +121,13 @@ impl Session {
             .collect())
     }
 
+    /// The proof and the partials in a contribution, unchecked. It lets tests search for them where they must not be.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn unseal(&self, request: &Digest, contribution: &Contribution) -> Option<Zeroizing<Vec<u8>>> {
+        self.secret.open(&contribution.binding(request), &contribution.sealed.0)
+    }
+
     fn combine<G: Target>(
         &self,
         holders: &Holders<'_>,
