@@ -68,7 +68,9 @@ impl<P: Platform> Coordination<P> {
                     | ErrorCode::WrongState
                     | ErrorCode::SecondFactorNeeded
                     | ErrorCode::ApprovalNeeded
-                    | ErrorCode::PayloadRefused,
+                    | ErrorCode::PayloadRefused
+                    // The request may need a state version that this node has yet to apply.
+                    | ErrorCode::InvalidArgument,
                 ..
             }) => {
                 // Unknown clients are rate-limited in making the leader work; otherwise they are refused by the local state.
