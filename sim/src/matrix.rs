@@ -94,6 +94,18 @@ const PROMISES: &[Promise] = &[
     bug("stolen disk: shares are sealed", Bug::Unsealed),
     bug("stolen disk: no earlier image of it yields an erased share", Bug::KeepSlot),
     scenario("rolled-back disk: detected, takes no part", Scenario::NoMemory),
+    scenario("coordinator: causes no ciphertext that cannot be decrypted", Scenario::TrustsReply),
+    scenario("coordinator: passes no old version of a secret for the current one", Scenario::StaleSecret),
+    scenario("coordinator: gets no honest holder blamed for a contribution", Scenario::StolenIdentity),
+    scenario("coordinator: no contribution without a durable record of it", Scenario::EarlyDataSync),
+    scenario("t-1 nodes: they keep nobody from encrypting and decrypting", Scenario::NoExclusion),
+    scenario("t-1 nodes: a derived key or MAC is the same from any holders", Scenario::ForgetsVersion),
+    scenario("t-1 nodes: they open no time lock early", Scenario::FastClocks),
+    scenario("nodes: they see no plaintext, seed, partial or output", Scenario::PlaintextInContext),
+    scenario("Raft leader: no data opens after its withdrawal is enforced", Scenario::LongLeases),
+    scenario("client: opens no altered ciphertext, and none under another context", Scenario::NoContext),
+    scenario("client: the right to encrypt decrypts nothing", Scenario::WideGrant),
+    scenario("client: the right to decrypt opens no secret", Scenario::SharedDomain),
 ];
 
 /// A line of the matrix as it came out.

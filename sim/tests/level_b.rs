@@ -165,6 +165,30 @@ fn shares_are_kept_in_order_without_help() {
     succeeds(Scenario::Upkeep, 2);
 }
 
+#[test]
+fn data_outlives_rotations_faults_and_every_node() {
+    play(Scenario::Ciphertexts.seed(0)).hash();
+}
+
+#[test]
+fn nothing_opens_that_is_altered_locked_or_not_granted() {
+    succeeds(Scenario::Rights, 0);
+}
+
+#[test]
+fn a_minority_that_heard_nothing_opens_nothing_after_a_withdrawal() {
+    succeeds(Scenario::Withdrawals, 0);
+}
+
+/// One seed has one liar, the other two.
+#[test]
+fn false_contributions_cause_no_wrong_result() {
+    for played in [0, 1].map(|number| play(Scenario::Spoilers.seed(number))) {
+        let report = played.hash();
+        assert!(report.contains(" evaluation="), "no contribution was checked: {report}");
+    }
+}
+
 /// Runs several seeds in one process.
 #[track_caller]
 fn all_succeed(arguments: &[&str]) {

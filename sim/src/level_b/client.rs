@@ -66,6 +66,16 @@ impl Client {
         Self { cluster, identity: administrator(seed), rng, followed }
     }
 
+    /// Another client with a new identity, which nobody has registered yet.
+    pub(crate) fn stranger(&self) -> Self {
+        let (identity, rng) = (Identity::from_seed(&self.rng.bytes()), SharedRng::new(self.rng.bytes()));
+        Self { cluster: Rc::clone(&self.cluster), identity, rng, followed: Mutex::new(self.followed()) }
+    }
+
+    pub(crate) fn public(&self) -> PublicKey {
+        self.identity.public()
+    }
+
     /// A signed request that is valid from now on.
     pub(crate) fn request(&self, action: Action, key: Option<KeyId>, messages: &[&[u8]]) -> SignedRequest {
         self.request_with(action, key, messages, BTreeMap::new())
@@ -93,7 +103,8 @@ impl Client {
         self.signed(command, None, VersionSelector::All, &[], BTreeMap::new())
     }
 
-    fn signed(
+    /// Any request, valid from now on.
+    pub(crate) fn signed(
         &self,
         action: Command,
         key: Option<KeyId>,
@@ -143,10 +154,18 @@ impl Client {
 
     /// Has something ordered that must not be refused.
     pub(crate) async fn change(&self, on: NodeId, action: Action, key: Option<KeyId>) -> Result<Ordered, String> {
-        let what = action.name();
+        self.change_by(on, action.name(), || self.request(action.clone(), key, &[])).await
+    }
+
+    /// The same for any request. It is made anew for each try.
+    pub(crate) async fn change_by(
+        &self,
+        on: NodeId,
+        what: &str,
+        request: impl Fn() -> SignedRequest,
+    ) -> Result<Ordered, String> {
         for _ in 0..BUSY_TRIES {
-            let request = self.request(action.clone(), key, &[]);
-            match self.order(on, &request).await? {
+            match self.order(on, &request()).await? {
                 Ok(ordered) => {
                     self.cluster.trace.note(what, &ordered.index.to_be_bytes());
                     return Ok(ordered);
@@ -191,26 +210,34 @@ impl Client {
             policy,
             ceremony: None,
         };
-        let mut tried = 0;
-        let ordered = loop {
-            tried += 1;
-            let request = self.request(action.clone(), None, &[]);
-            match self.order(on, &request).await? {
-                Ok(ordered) => break ordered,
-                // Lost calls may be too many for one generation; the name is free again.
-                Err(refusal) if refusal.code == ErrorCode::GenerationFailed && tried < GENERATIONS => {
-                    self.cluster.trace.note("generation failed", refusal.message.as_bytes());
-                }
-                Err(refusal) => return Err(format!("key `{key}` was not made through node {on}: {refusal}")),
-            }
-        };
-        let view = ordered.key.ok_or("a create request was answered without a key")?;
+        let view = self.generate(on, key, || self.request(action.clone(), None, &[])).await?;
         let certificate = self.certified(on, &view).await?;
         if certificate.core.name.as_str() != key || certificate.core.threshold != threshold {
             return Err(format!("the certificate of key `{key}` is for something else"));
         }
         self.cluster.trace.note("key created", &certificate.core.public_key);
         Ok(certificate)
+    }
+
+    /// Creates or rotates a key. The request is made anew when a generation fails.
+    pub(crate) async fn generate(
+        &self,
+        on: NodeId,
+        key: &str,
+        request: impl Fn() -> SignedRequest,
+    ) -> Result<KeyView, String> {
+        let mut tried = 0;
+        loop {
+            tried += 1;
+            match self.order(on, &request()).await? {
+                Ok(ordered) => return Ok(ordered.key.ok_or("a generation was answered without a key")?),
+                // Lost calls may be too many for one generation; the name is free again.
+                Err(refusal) if refusal.code == ErrorCode::GenerationFailed && tried < GENERATIONS => {
+                    self.cluster.trace.note("generation failed", refusal.message.as_bytes());
+                }
+                Err(refusal) => return Err(format!("key `{key}` was not made through node {on}: {refusal}")),
+            }
+        }
     }
 
     /// Who belongs to the cluster, as far as this client was led.
@@ -256,8 +283,18 @@ impl Client {
 
     /// The certificate of the first version of a key, checked against the members at its versions.
     pub(crate) async fn certified(&self, on: NodeId, view: &KeyView) -> Result<KeyCertificate, String> {
+        self.certified_version(on, view, KeyVersion::FIRST).await
+    }
+
+    /// The same for any version.
+    pub(crate) async fn certified_version(
+        &self,
+        on: NodeId,
+        view: &KeyView,
+        number: KeyVersion,
+    ) -> Result<KeyCertificate, String> {
         let key = &view.name;
-        let version = view.version(KeyVersion::FIRST).ok_or_else(|| format!("key `{key}` has no first version"))?;
+        let version = view.version(number).ok_or_else(|| format!("key `{key}` has no version {number}"))?;
         let certificate = version.certificate.clone().ok_or_else(|| format!("key `{key}` has no certificate"))?;
         let newest = certificate.activation.head.membership;
         if newest > self.followed().version() {
@@ -267,7 +304,7 @@ impl Client {
         let members = |version| followed.at(version).map(|membership| &membership.members);
         let checked = certificate.verify_under(&self.cluster.genesis.cluster_id(), members);
         checked.map_err(|error| format!("the certificate of key `{key}`: {error}"))?;
-        if certificate.core.key != view.id || certificate.core.name != *key {
+        if (certificate.core.key, certificate.core.version) != (view.id, number) || certificate.core.name != *key {
             return Err(format!("the certificate of key `{key}` is for something else"));
         }
         Ok(certificate)

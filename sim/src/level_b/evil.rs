@@ -1,7 +1,9 @@
 //! What evil nodes make of what their programs say and hear, over the real codec. `forks`: a leader that feeds two histories;
-//! `checkpoints`: one that forges checkpoints; `retired`: voters that left.
+//! `checkpoints`: one that forges checkpoints; `retired`: voters that left; `contributions`: holders and coordinators that falsify
+//! evaluations.
 
 mod checkpoints;
+mod contributions;
 mod forks;
 mod retired;
 
@@ -23,6 +25,7 @@ use symbolon_protocol::peer::{RaftAnswer, RaftCall, WorkAnswer, WorkCall};
 use symbolon_protocol::wire::{Bytes, decode, encode};
 
 pub(crate) use checkpoints::{Corrupts, Forgery, HandsOut, Offer};
+pub(crate) use contributions::{LIES, Liar, Lie};
 pub(crate) use forks::{Agrees, Face, Forks};
 pub(crate) use retired::{OldState, Vouches};
 

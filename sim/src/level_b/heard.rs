@@ -42,23 +42,27 @@ impl Heard {
 
     /// Whether a secret was written.
     pub(crate) fn has(&self, secret: &[u8; 32]) -> Result<bool, String> {
+        self.read(|written| spells(written, secret))
+    }
+
+    /// Examines everything that was written. An empty log is an error, because it would pass every check.
+    pub(crate) fn read<T>(&self, examine: impl FnOnce(&[u8]) -> T) -> Result<T, String> {
         let written = lock(&self.written.0);
-        if written.is_empty() {
-            Err("no node wrote anything to its log".to_owned())
-        } else {
-            Ok(spells(&written, secret))
-        }
+        if written.is_empty() { Err("no node wrote anything to its log".to_owned()) } else { Ok(examine(&written)) }
     }
 }
 
-/// Whether a secret stands in bytes as careless code would write it: as it is, in digits, or as a list of numbers.
-pub(crate) fn spells(bytes: &[u8], secret: &[u8; 32]) -> bool {
+/// A secret as careless code would write it: as it is, in digits, or as a list of numbers.
+pub(crate) fn spellings(secret: &[u8; 32]) -> [Vec<u8>; 4] {
     let list = format!("{secret:?}");
     let list = list.trim_matches(['[', ']']);
-    let spellings =
-        [&secret[..], hex::encode(secret).as_bytes(), hex::encode_upper(secret).as_bytes(), list.as_bytes()]
-            .map(<[u8]>::to_vec);
-    spellings.iter().any(|spelling| bytes.windows(spelling.len()).any(|part| part == spelling))
+    [&secret[..], hex::encode(secret).as_bytes(), hex::encode_upper(secret).as_bytes(), list.as_bytes()]
+        .map(<[u8]>::to_vec)
+}
+
+/// Whether bytes contain a secret in any of its spellings.
+pub(crate) fn spells(bytes: &[u8], secret: &[u8; 32]) -> bool {
+    spellings(secret).iter().any(|spelling| bytes.windows(spelling.len()).any(|part| part == spelling))
 }
 
 #[cfg(test)]

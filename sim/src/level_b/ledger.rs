@@ -1,4 +1,5 @@
-//! Checks every signature share that leaves a node: its usage record is durable, and its nonces sign nothing else.
+//! Checks every signature share that leaves a node: its usage record is durable, and its nonces sign nothing else. A
+//! contribution to an evaluation needs the same record, and has no nonces.
 //!
 //! The node is observed from outside only. A holder's share leaves in an answer on the network. The coordinator's own share
 //! leaves inside the signature that it returns to the client, and its nonces are named in the packages that it sends.
@@ -9,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use symbolon_node::store::Column;
 use symbolon_protocol::id::{BootId, NodeId, SigningSession};
 use symbolon_protocol::identity::tagged_hash;
-use symbolon_protocol::peer::{WorkAnswer, WorkCall};
+use symbolon_protocol::peer::{EvaluateAnswer, PeerCall, WorkAnswer, WorkCall};
 use symbolon_protocol::request::SignedRequest;
 use symbolon_protocol::sign::drawn::DrawnSigner;
 use symbolon_protocol::sign::{CommitmentPair, Commitments, Round1};
@@ -36,6 +37,7 @@ struct Seen {
     nonces: Nonces,
     one_round: u64,
     two_rounds: u64,
+    contributions: u64,
     own: u64,
     /// The first violation. It is kept, because scenarios may ignore a request that fails.
     violation: Option<String>,
@@ -50,7 +52,8 @@ impl Ledger {
         }
     }
 
-    /// Observes a signature at the moment its coordinator returns it. Every other signer's share must have been seen before.
+    /// Observes a signature or an evaluation at the moment its coordinator returns it. Every other holder's share must have been
+    /// seen before.
     pub(crate) fn signed(&self, coordinator: NodeId, disk: &SimStore, request: &SignedRequest, holders: &[NodeId]) {
         let mut seen = lock(&self.0);
         for &holder in holders {
@@ -73,8 +76,9 @@ impl Ledger {
 
     /// How many shares were checked, by the way they left.
     pub(crate) fn summary(&self) -> String {
-        let Seen { one_round, two_rounds, own, .. } = &*lock(&self.0);
-        format!("shares checked: one-round={one_round} two-round={two_rounds} coordinator={own}")
+        let Seen { one_round, two_rounds, contributions, own, .. } = &*lock(&self.0);
+        let evaluated = if *contributions > 0 { format!(" evaluation={contributions}") } else { String::new() };
+        format!("shares checked: one-round={one_round} two-round={two_rounds}{evaluated} coordinator={own}")
     }
 }
 
@@ -87,6 +91,13 @@ impl Seen {
         call: &[u8],
         answer: &[u8],
     ) -> Result<(), Violation> {
+        if let Ok(EvaluateAnswer::Contribution(_)) = decode(answer)
+            && let Ok(PeerCall::Evaluate(call)) = decode(call)
+        {
+            self.contributions += 1;
+            self.released.insert((holder, call.request.body.0.clone()));
+            return usage_first::check(holder, &call.request, &disk.durable(Column::Usage));
+        }
         let (round1, signers): (_, Vec<Signer>) = match (decode(call), decode(answer)) {
             (Ok(WorkCall::SignRound1(round1)), Ok(WorkAnswer::Commitments(_))) => {
                 self.sessions.insert((holder, coordinator, round1.session), round1);

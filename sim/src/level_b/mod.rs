@@ -9,7 +9,9 @@
 //! - `surroundings`: clocks and entropy.
 //! - `network`: delays, losses, cut links, lies. `pause`: nodes that stand still.
 //! - `cluster`: nodes that join, start, crash and start again from bytes.
-//! - `heard`: what they write to their logs. `ledger`: checks of every signature share that leaves them.
+//! - `heard`: what they write to their logs. `wiretap`: what they send and store. `ledger`: checks of every signature share and
+//!   contribution that leaves them.
+//! - `evaluation`: clients that encrypt, derive and keep secrets.
 //! - `client`: who asks, and checks. `crowd`: many who ask, whatever happens. `log_order`: what they may have been answered.
 //! - `scenario`: what is done; the seed says which one. `many`: many seeds.
 
@@ -17,6 +19,7 @@ mod attic;
 mod client;
 mod cluster;
 mod crowd;
+mod evaluation;
 mod evil;
 mod heard;
 mod ledger;
@@ -30,6 +33,7 @@ mod surroundings;
 mod trace;
 mod types;
 mod vault;
+mod wiretap;
 
 use tokio::runtime::{Builder, RngSeed};
 

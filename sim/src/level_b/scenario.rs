@@ -1,7 +1,9 @@
 //! What is done. The seed decides that too: each scenario has a thousand seeds of its own.
 
+mod archive;
 mod barrier;
 mod churn;
+mod ciphertexts;
 mod clocks;
 mod degraded;
 mod forks;
@@ -12,19 +14,23 @@ mod mixed;
 mod partitions;
 mod restart;
 mod retired;
+mod rights;
 mod shares;
 mod slow_disks;
+mod spoilers;
 mod standstill;
 mod stores;
 mod story;
 mod timing;
 mod upgrade;
 mod upkeep;
+mod withdrawals;
 mod world;
 
 use std::fmt;
 
-use crate::invariants::{NONCE_ONCE, USAGE_FIRST};
+use super::evaluation::checks::{self, Bug};
+use crate::invariants::{NO_FALSE_BLAME, NONCE_ONCE, USAGE_FIRST};
 
 /// Seeds of each scenario.
 pub const SEEDS: u64 = 1_000;
@@ -128,6 +134,39 @@ scenarios! {
     Degraded("degraded") => degraded::play();
     /// Nodes are far apart, and all clocks are a year ahead: on running nodes, and across a restart.
     Timing("timing") => timing::play();
+    /// Data is encrypted and derived while keys expire, rotate and are reshared, nodes crash, and every node is replaced.
+    Ciphertexts("ciphertexts") => ciphertexts::play();
+    /// Clients try to open altered and locked ciphertexts, and those that they have no right to.
+    Rights("rights") => rights::play(None);
+    /// Access to data is withdrawn in every way while a minority with enough shares is cut off.
+    Withdrawals("withdrawals") => withdrawals::play(barrier::Clocks::WithinBounds);
+    /// Holders and coordinators falsify evaluations.
+    Spoilers("spoilers") => spoilers::play(None);
+    /// Planted bug: clients trust the certificate in a reply.
+    TrustsReply("trusts-reply") => spoilers::play(Some(Bug::TrustsReply)), fails with checks::DECRYPTS;
+    /// Planted bug: clients derive with the active version in place of the one that was named.
+    ForgetsVersion("forgets-version") => spoilers::play(Some(Bug::ForgetsVersion)), fails with checks::SAME_OUTPUT;
+    /// Planted bug: readers take the coordinator's word for which version of a secret is current.
+    StaleSecret("stale-secret") => spoilers::play(Some(Bug::StaleSecret)), fails with checks::READS_BACK;
+    /// Planted bug: clients do not tell the coordinator whom to exclude.
+    NoExclusion("no-exclusion") => spoilers::play(Some(Bug::NoExclusion)), fails with checks::LIAR_EXCLUDED;
+    /// Planted bug: a coordinator has the identities of the holders.
+    StolenIdentity("stolen-identity") => spoilers::play(Some(Bug::StolenIdentity)), fails with NO_FALSE_BLAME;
+    /// Planted bug: clients leave the encryption context out.
+    NoContext("no-context") => rights::play(Some(Bug::NoContext)), fails with checks::AUTHENTIC;
+    /// Planted bug: every clock is ahead.
+    FastClocks("fast-clocks") => rights::play(Some(Bug::FastClocks)), fails with checks::TIME_LOCK;
+    /// Planted bug: the encrypter's grant includes decryption.
+    WideGrant("wide-grant") => rights::play(Some(Bug::WideGrant)), fails with checks::NEEDS_RIGHT;
+    /// Planted bug: secrets are sealed in the hash domain of ordinary ciphertexts.
+    SharedDomain("shared-domain") => rights::play(Some(Bug::SharedDomain)), fails with checks::SECRETS_APART;
+    /// Planted bug: a plaintext is used as an encryption context, and logged.
+    PlaintextInContext("plaintext-in-context") => rights::play(Some(Bug::PlaintextInContext)),
+        fails with "a plaintext in a message, a plaintext on a disk, a plaintext in a log";
+    /// Injected fault: disks acknowledge the usage record of a contribution before they flush it.
+    EarlyDataSync("early-data-sync") => rights::play(Some(Bug::EarlySync)), fails with USAGE_FIRST;
+    /// Planted bug: as [`Scenario::Withdrawals`], but the clocks of the minority run at half speed.
+    LongLeases("long-leases") => withdrawals::play(barrier::Clocks::HalfSpeed), fails with checks::WITHDRAWN;
 }
 
 impl Scenario {

@@ -19,6 +19,7 @@ use super::attic::Attic;
 use super::surroundings::SharedRng;
 use super::trace::Trace;
 use super::types::{Life, lock, spawn};
+use super::wiretap::Wiretap;
 
 /// How long a flush takes, microseconds. Tokio's timers count whole milliseconds, rounded up.
 const FLUSH_US: (u64, u64) = (100, 2_000);
@@ -111,6 +112,7 @@ struct Waiter {
 pub(crate) struct SimStore {
     node: NodeId,
     attic: Attic,
+    wiretap: Wiretap,
     life: Life,
     disk: Arc<Mutex<Disk>>,
     flusher: mpsc::UnboundedSender<Waiter>,
@@ -126,9 +128,10 @@ impl SimStore {
         let disk = Disk { current: image.clone(), durable: image, ..Disk::default() };
         let disk = Arc::new(Mutex::new(disk));
         let (flusher, waiters) = mpsc::unbounded_channel();
+        let wiretap = trace.wiretap.clone();
         let flushing = Flushing { node, life: life.clone(), disk: Arc::clone(&disk), rng, trace };
         spawn(flushing.run(waiters));
-        Self { node, attic, life, disk, flusher }
+        Self { node, attic, wiretap, life, disk, flusher }
     }
 
     /// The power fails. What remains is what was durable and a random number of the batches after it.
@@ -229,6 +232,7 @@ impl Store for SimStore {
     fn write(&self, batch: Batch) -> Result<(), StoreFault> {
         self.alive()?;
         self.attic.keep(self.node, &batch);
+        self.wiretap.written(&batch);
         let mut disk = lock(&self.disk);
         disk.current.apply(&batch);
         disk.pending.push_back(batch);

@@ -8,6 +8,7 @@ use symbolon_protocol::id::NodeId;
 use tokio::time::Instant;
 
 use super::types::lock;
+use super::wiretap::Wiretap;
 
 /// What happened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,6 +36,7 @@ pub(crate) enum Kind {
 pub(crate) struct Trace {
     origin: Instant,
     hash: Arc<Mutex<Sha256>>,
+    pub(crate) wiretap: Wiretap,
 }
 
 impl Trace {
@@ -42,7 +44,7 @@ impl Trace {
     pub(crate) fn begin() -> Self {
         // The seed itself is left out: two seeds must differ by what happens.
         let hash = Sha256::new().chain_update(b"symbolon/sim-trace/v1");
-        Self { origin: Instant::now(), hash: Arc::new(Mutex::new(hash)) }
+        Self { origin: Instant::now(), hash: Arc::new(Mutex::new(hash)), wiretap: Wiretap::default() }
     }
 
     /// The beginning of virtual time.
@@ -52,6 +54,9 @@ impl Trace {
 
     /// A step of a call or of its answer on the way from one node to another.
     pub(crate) fn hop(&self, kind: Kind, (from, to): (NodeId, NodeId), lane: Lane, payload: &[u8]) {
+        if matches!(kind, Kind::Sent | Kind::Answered) {
+            self.wiretap.sent(payload);
+        }
         let lane = match lane {
             Lane::Raft => 1,
             Lane::Work => 2,

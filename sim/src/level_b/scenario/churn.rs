@@ -209,6 +209,14 @@ pub(super) async fn grow(world: &Keyed) -> Result<(), String> {
 
 /// Puts a new node in the place of one that is gone for good, in the membership and in the roster.
 pub(super) async fn replace(world: &Keyed, old: NodeId) -> Result<(), String> {
+    let (on, id) = replace_member(world, old).await?;
+    let mut roster = without(&roster(world, on)?, &[old]);
+    roster.push(id);
+    reshare(world, on, roster, &[]).await
+}
+
+/// The same in the membership only. Returns the node that ordered it, and the new one.
+pub(super) async fn replace_member<K>(world: &World<K>, old: NodeId) -> Result<(NodeId, NodeId), String> {
     // Others may be away too.
     let running = world.cluster.running();
     let on = world.chance.pick(&without(&running, &[old]))?;
@@ -219,9 +227,7 @@ pub(super) async fn replace(world: &Keyed, old: NodeId) -> Result<(), String> {
     world.cluster.dismiss(old);
     world.cluster.admit(id, followed).await?;
     until_followed(world).await?;
-    let mut roster = without(&roster(world, on)?, &[old]);
-    roster.push(id);
-    reshare(world, on, roster, &[]).await
+    Ok((on, id))
 }
 
 /// A refresh is committed, and one node dies before anybody heard that it activated its share.
@@ -330,14 +336,14 @@ async fn count_leaks(world: &Keyed, lost: &[NodeId], open: u64) -> Result<(), St
 }
 
 /// Waits until Raft has the voters that administrators want.
-async fn until_settled(world: &Keyed) -> Result<(), String> {
+async fn until_settled<K>(world: &World<K>) -> Result<(), String> {
     let settled =
         |_, core: &SimCore| Ok(members::voter_sets(&core.state_tables()).map_err(|e| e.to_string())?.is_settled());
     world.cluster.until("Raft to have moved", |cluster| cluster.all(settled)).await
 }
 
 /// Waits until everybody is there, and all know the same members.
-async fn until_followed(world: &Keyed) -> Result<(), String> {
+async fn until_followed<K>(world: &World<K>) -> Result<(), String> {
     until_settled(world).await?;
     world.cluster.until("the cluster to be well", Cluster::is_well).await?;
     let version = world.client.followed().version();

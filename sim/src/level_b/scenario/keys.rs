@@ -1,4 +1,4 @@
-//! The first version of a key, as the nodes' tables show it.
+//! A key as the nodes' tables show it: its first version, unless another is named.
 
 use std::collections::BTreeSet;
 
@@ -11,8 +11,17 @@ use symbolon_protocol::table::{Tables as _, read};
 use crate::level_b::cluster::Cluster;
 
 pub(super) fn version_on(cluster: &Cluster, on: NodeId, key: &KeyId) -> Result<VersionRecord, String> {
+    numbered_version_on(cluster, on, key, KeyVersion::FIRST)
+}
+
+pub(super) fn numbered_version_on(
+    cluster: &Cluster,
+    on: NodeId,
+    key: &KeyId,
+    version: KeyVersion,
+) -> Result<VersionRecord, String> {
     let tables = cluster.core(on)?.state_tables();
-    let record = read(&tables, &replicated::version(key, KeyVersion::FIRST)).map_err(|e| e.to_string())?;
+    let record = read(&tables, &replicated::version(key, version)).map_err(|e| e.to_string())?;
     record.ok_or_else(|| format!("node {on} does not know the key"))
 }
 
@@ -31,8 +40,8 @@ pub(super) fn open_epochs(cluster: &Cluster, on: NodeId, key: &KeyId) -> Result<
     Ok(open.map(|set| set.epoch).collect())
 }
 
-fn is_resharing(cluster: &Cluster, on: NodeId, key: &KeyId) -> Result<bool, String> {
-    let operation = replicated::operation(&operation_id(key, KeyVersion::FIRST));
+pub(super) fn is_resharing(cluster: &Cluster, on: NodeId, key: &KeyId, version: KeyVersion) -> Result<bool, String> {
+    let operation = replicated::operation(&operation_id(key, version));
     Ok(cluster.core(on)?.state_tables().get(&operation).map_err(|e| e.to_string())?.is_some())
 }
 
@@ -41,12 +50,15 @@ pub(super) fn is_healed(cluster: &Cluster, key: &KeyId) -> Result<bool, String> 
     cluster.all(|on, _| {
         let version = version_on(cluster, on, key)?;
         let all_hold = version.core().is_some_and(|core| core.holders == core.roster);
-        Ok(!is_resharing(cluster, on, key)? && all_hold && version.stale.is_empty() && version.is_final())
+        Ok(!is_resharing(cluster, on, key, KeyVersion::FIRST)?
+            && all_hold
+            && version.stale.is_empty()
+            && version.is_final())
     })
 }
 
 pub(super) async fn until_reshared(cluster: &Cluster, on: NodeId, key: &KeyId) -> Result<(), String> {
-    cluster.until("the resharing to end", |cluster| Ok(!is_resharing(cluster, on, key)?)).await
+    cluster.until("the resharing to end", |cluster| Ok(!is_resharing(cluster, on, key, KeyVersion::FIRST)?)).await
 }
 
 pub(super) async fn until_healed(cluster: &Cluster, key: &KeyId) -> Result<(), String> {

@@ -1,0 +1,38 @@
+//! The names of the checks on evaluations, and the planted bugs that show that each can fail.
+
+/// A ciphertext that a client obtained decrypts to its plaintext.
+pub(crate) const DECRYPTS: &str = "ciphertext-decrypts";
+/// A derived key, MAC or shared secret depends only on the key version and the input.
+pub(crate) const SAME_OUTPUT: &str = "same-output";
+/// A secret reads back as it was last written.
+pub(crate) const READS_BACK: &str = "secret-reads-back";
+/// An altered ciphertext, or one with another context, does not open.
+pub(crate) const AUTHENTIC: &str = "ciphertext-authentic";
+/// A ciphertext opens after its time lock, and not before.
+pub(crate) const TIME_LOCK: &str = "time-lock";
+/// No request gives a plaintext to a client without the right to it.
+pub(crate) const NEEDS_RIGHT: &str = "needs-right";
+/// Rights on secrets and rights on ciphertexts do not open each other's data.
+pub(crate) const SECRETS_APART: &str = "secrets-apart";
+/// Nothing opens once its withdrawal is enforced.
+pub(crate) const WITHDRAWN: &str = "withdrawn-closed";
+/// An honest coordinator and enough honest holders give a result.
+pub(crate) const LIAR_EXCLUDED: &str = "liar-excluded";
+/// No plaintext, seed, partial or output is in a message, on a disk or in a log.
+pub(crate) const NODES_BLIND: &str = "nodes-blind";
+
+/// A bug in the simulated clients or their surroundings. Production code has no hooks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Bug {
+    TrustsReply,
+    ForgetsVersion,
+    StaleSecret,
+    NoExclusion,
+    StolenIdentity,
+    NoContext,
+    FastClocks,
+    WideGrant,
+    SharedDomain,
+    PlaintextInContext,
+    EarlySync,
+}

@@ -1,0 +1,194 @@
+//! Access to data is withdrawn in every way while a minority is cut off that has enough shares to open it. The client keeps its
+//! ciphertext and keeps asking. Nothing may open that was asked for after the withdrawal was reported as enforced.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use futures::future::{try_join, try_join_all};
+use symbolon_protocol::evaluate::{Ciphertext, EncryptionContext, Operation};
+use symbolon_protocol::id::{KeyId, KeyVersion, NodeId};
+use symbolon_protocol::purpose::KeyPurpose;
+use symbolon_protocol::request::{
+    Action, DataRole, KeyCommand, KeyPolicy, SecretCommand, SignedRequest, VersionSelector,
+};
+use symbolon_protocol::state::secrets::DEFAULT_KEY;
+use symbolon_protocol::state::secrets::view::SealedSecret;
+use tokio::time::sleep;
+
+use super::archive::{DataWorld, path};
+use super::barrier::{Clocks, draw_minority, set_clocks};
+use super::world::World;
+use crate::level_b::client::Client;
+use crate::level_b::cluster::{Shape, name};
+use crate::level_b::evaluation::checks::WITHDRAWN;
+use crate::level_b::evaluation::{Failure, Question, Route};
+
+/// The minority is enough.
+const THRESHOLD: usize = 2;
+/// How long holders go on without a majority. It exceeds the default, so that a barrier which overlooks a key ends too early.
+const STALENESS_MS: u32 = 3_000;
+/// When a share of a secret ends by itself: after the partition begins, and before the leases lapse.
+const SHARE_MS: u64 = 1_500;
+const PAUSE: Duration = Duration::from_millis(300);
+/// How long the minority is asked after a withdrawal.
+const AFTER_MS: u64 = 1_000;
+
+/// How access ends.
+enum End {
+    By(SignedRequest),
+    /// At this time, without a request.
+    At(u64),
+}
+
+/// A client's access to one ciphertext.
+struct Access<'a> {
+    what: &'static str,
+    client: &'a Client,
+    ciphertext: Ciphertext,
+    operation: Operation,
+    end: End,
+}
+
+pub(super) async fn play(seed: u64, clocks: Clocks) -> Result<String, String> {
+    let world = World::found(seed, Shape::WITH_LEARNER)?;
+    let (minority, _) = draw_minority(&world, clocks)?;
+    set_clocks(&world, &minority, clocks);
+    let world = world.start_for_data(None).await?;
+    let cluster = &world.cluster;
+    cluster.network.lose(0);
+    let decrypter = world.add_client("decrypter", &[DataRole::Decrypter], "*").await?;
+    let removed = world.add_client("removed", &[DataRole::Decrypter], "*").await?;
+    let reader = world.add_client("reader", &[DataRole::SecretReader], "own/*").await?;
+    let mut accesses = to_ciphertexts(&world, &decrypter, &removed).await?;
+    accesses.extend(to_secrets(&world, &reader).await?);
+    cluster.settle().await?;
+
+    let majority = cluster.others(&minority);
+    cluster.network.part(&minority, &majority);
+    try_join_all(accesses.iter().map(|access| besiege(&world, access, &minority, &majority))).await?;
+    cluster.network.heal();
+    cluster.recover().await?;
+    for access in &accesses {
+        for on in cluster.members() {
+            if opens(&world, access, on).await? {
+                return Err(format!("{WITHDRAWN}: node {on} knows of {}, and opened the data", access.what));
+            }
+        }
+    }
+    world.report(None).await
+}
+
+async fn create_key(world: &DataWorld, key: &str) -> Result<KeyId, String> {
+    let policy = KeyPolicy { max_staleness_ms: STALENESS_MS, ..KeyPolicy::default() };
+    world.create_data_key((key, KeyPurpose::Encrypt), THRESHOLD, (policy, None)).await
+}
+
+/// Each ciphertext is under a rotated version, which a withdrawal must cover too.
+async fn to_ciphertexts<'a>(
+    world: &DataWorld,
+    decrypter: &'a Client,
+    removed: &'a Client,
+) -> Result<Vec<Access<'a>>, String> {
+    let (admin, second) = (world.admin(), KeyVersion::new(2).ok_or("there is no version 2")?);
+    let access = async |what, key, client, end: &dyn Fn(KeyId) -> SignedRequest| -> Result<Access<'a>, String> {
+        let key = create_key(world, key).await?;
+        let ciphertext = admin.encrypt(key, &admin.plaintext(), &EncryptionContext::new(), 0).await?;
+        world.rotate(key, THRESHOLD).await?;
+        Ok(Access { what, client, ciphertext, operation: Operation::Decrypt, end: End::By(end(key)) })
+    };
+    let (revoke, remove) =
+        (Action::RevokeKey { reason: "leaked".to_owned() }, Action::RemoveClient { name: name("removed")? });
+    let (all, first) = (VersionSelector::All, VersionSelector::Number(KeyVersion::FIRST));
+    Ok(vec![
+        access("a suspension", "suspended", decrypter, &|key| world.about(Action::SuspendKey, key, all)).await?,
+        access("a revocation", "revoked", decrypter, &|key| world.about(revoke.clone(), key, first)).await?,
+        access("a minimum version", "raised", decrypter, &|key| {
+            world.about(KeyCommand::SetMinVersion(second), key, all)
+        })
+        .await?,
+        access("a client's removal", "kept", removed, &|_| world.client.request(remove.clone(), None, &[])).await?,
+    ])
+}
+
+async fn to_secrets<'a>(world: &DataWorld, reader: &'a Client) -> Result<Vec<Access<'a>>, String> {
+    let (admin, client) = (world.admin(), &world.client);
+    create_key(world, DEFAULT_KEY).await?;
+    let [deleted, replaced, unshared, lent] = ["own/deleted", "own/replaced", "unshared", "lent"].map(path);
+    let (deleted, replaced, unshared, lent) = (deleted?, replaced?, unshared?, lent?);
+    let mut stored = Vec::new();
+    for path in [&deleted, &replaced, &unshared, &lent] {
+        admin.put_secret(path, &admin.plaintext()).await?;
+        world.cluster.settle().await?;
+        stored.push(admin.fetch_secret(path).await?);
+    }
+    let (key, put) = admin.seal_secret(&replaced, &admin.plaintext(), 0).await?;
+    let share = async |path, for_ms| -> Result<u64, String> {
+        let until_ms = world.cluster.now_ms() + for_ms;
+        let share = SecretCommand::Share { path, client: name("reader")?, until_ms };
+        client.withdraw_by(world.any_member()?, &client.command(share.into())).await.map(|_| until_ms)
+    };
+    share(unshared.clone(), 3_600_000).await?;
+    let unshare = SecretCommand::Unshare { path: unshared, client: name("reader")? };
+    let ends = [
+        ("a deletion", End::By(client.command(SecretCommand::Delete { path: deleted, version: None }.into()))),
+        ("a write without grace", End::By(world.about(put, key, VersionSelector::All))),
+        ("the withdrawal of a share", End::By(client.command(unshare.into()))),
+        ("the end of a share", End::At(share(lent, SHARE_MS).await?)),
+    ];
+    let access = |((what, end), sealed): (_, SealedSecret)| {
+        let operation = Operation::ReadSecret { secret: sealed.id, as_current: false };
+        Access { what, client: reader, ciphertext: sealed.ciphertext, operation, end }
+    };
+    Ok(ends.into_iter().zip(stored).map(access).collect())
+}
+
+/// Ends an access through the majority, while its client keeps asking the minority.
+async fn besiege(
+    world: &DataWorld,
+    access: &Access<'_>,
+    minority: &[NodeId],
+    majority: &[NodeId],
+) -> Result<(), String> {
+    let (cluster, what) = (&world.cluster, access.what);
+    let (ended_ms, was_open) = (Cell::new(None), Cell::new(false));
+    let ask = async || {
+        let (on, asked_ms) = (world.chance.pick(minority)?, cluster.now_ms());
+        let is_over = ended_ms.get().is_some_and(|ended_ms| asked_ms >= ended_ms);
+        match opens(world, access, on).await? {
+            true if is_over => return Err(format!("{WITHDRAWN}: the minority {minority:?} opened data after {what}")),
+            true => was_open.set(true),
+            false => {}
+        }
+        Ok(())
+    };
+    let end = async {
+        match &access.end {
+            End::By(request) => drop(world.client.withdraw_by(world.chance.pick(majority)?, request).await?),
+            End::At(time_ms) => sleep(Duration::from_millis(time_ms.saturating_sub(cluster.now_ms()))).await,
+        }
+        ended_ms.set(Some(cluster.now_ms()));
+        ask().await
+    };
+    let keep_asking = async {
+        while ended_ms.get().is_none_or(|ended_ms| cluster.now_ms() < ended_ms + AFTER_MS) {
+            ask().await?;
+            sleep(PAUSE).await;
+        }
+        Ok(())
+    };
+    try_join(end, keep_asking).await?;
+    if was_open.get() {
+        Ok(())
+    } else {
+        Err(format!("the minority opened nothing before {what}, so nothing was tested"))
+    }
+}
+
+async fn opens(world: &DataWorld, access: &Access<'_>, on: NodeId) -> Result<bool, String> {
+    let question = Question::about(&access.ciphertext, access.operation.clone(), &EncryptionContext::new());
+    match world.user(access.client).by(Route::Only(on)).open(&access.ciphertext, &question).await {
+        Ok(_) => Ok(true),
+        Err(Failure::Refused(_)) => Ok(false),
+        Err(Failure::Fatal(why)) => Err(why),
+    }
+}
