@@ -49,15 +49,15 @@ const REPLY_BYTES: usize = 32 << 20;
 
 /// What is shown in place of a key.
 pub type KeyLie = Box<dyn Fn(KeyView) -> KeyView + Send>;
-/// What is answered in place of signatures.
-pub type SignLie = Box<dyn Fn(SignReply) -> SignReply + Send>;
+/// What is answered to a call in place of signatures or contributions.
+pub type SignLie = Box<dyn Fn(&SignCall, SignReply) -> SignReply + Send>;
 
 /// What a [`Liar`] changes; without any it passes everything on as it is.
 #[derive(Default)]
 pub struct Lies {
     /// In every key that it shows: alone, in a list, or as the answer to a request that makes one.
     pub key: Option<KeyLie>,
-    /// In every answer to a request for signatures.
+    /// In every answer to a request for signatures or contributions.
     pub sign: Option<SignLie>,
 }
 
@@ -130,11 +130,11 @@ impl Proxy {
         self.telling.told.fetch_add(1, Ordering::SeqCst);
         encode(&lie(decode(canonical).expect("a key of an honest node")))
     }
-    fn sign(&self, reply: SignReply) -> SignReply {
+    fn sign(&self, call: &SignCall, reply: SignReply) -> SignReply {
         let lies = self.telling.lies.lock().expect("a sound lie");
         let Some(lie) = &lies.sign else { return reply };
         self.telling.told.fetch_add(1, Ordering::SeqCst);
-        lie(reply)
+        lie(call, reply)
     }
 }
 
@@ -153,8 +153,9 @@ impl Symbolon for Proxy {
         Ok(Response::new(reply))
     }
     async fn sign(&self, request: Request<SignCall>) -> Answer<SignReply> {
-        let reply = self.honest().sign(request.into_inner()).await?.into_inner();
-        Ok(Response::new(Self::sign(self, reply)))
+        let call = request.into_inner();
+        let reply = self.honest().sign(call.clone()).await?.into_inner();
+        Ok(Response::new(Self::sign(self, &call, reply)))
     }
     type SignStreamStream = Replies;
     async fn sign_stream(&self, request: Request<tonic::Streaming<NumberedCall>>) -> Answer<Replies> {

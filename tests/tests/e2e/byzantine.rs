@@ -1,5 +1,6 @@
 //! Members that break the rules: a node that lies to clients, a coordinator and a leader that nobody chose, a store that went
-//! back in time, an attempt that was called off, a holder that accuses the others, one that cheats.
+//! back in time, an attempt that was called off, a holder that accuses the others, one that cheats, a node that spoils
+//! contributions.
 //! None of them gets a share, a key or a client's trust.
 
 mod aborted;
@@ -9,6 +10,7 @@ mod liar;
 mod member;
 mod raft_door;
 mod rollback;
+mod spoiler;
 
 use symbolon_protocol::id::NodeId;
 

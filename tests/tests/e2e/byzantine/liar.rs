@@ -98,19 +98,19 @@ impl Lied {
         let (beta, other) = (self.signed("beta", &self.message), self.signed("alpha", b"another message"));
         let other = other.signatures[0].to_vec();
         vec![
-            ("a signature of its own", Box::new(move |reply| with_signature(reply, &own))),
+            ("a signature of its own", Box::new(move |_, reply| with_signature(reply, &own))),
             (
                 "a signature of its own with a certificate of its own",
-                Box::new(move |reply| SignReply {
+                Box::new(move |_, reply| SignReply {
                     certificate: certificate.clone().into(),
                     ..with_signature(reply, &certified)
                 }),
             ),
-            ("the signature of another key with its certificate", Box::new(move |_| beta.clone())),
-            ("a signature over another message", Box::new(move |reply| with_signature(reply, &other))),
-            ("garbage", Box::new(|reply| with_signature(reply, &[7; 64]))),
-            ("half a signature", Box::new(|reply| with_signature(reply, &[7; 32]))),
-            ("no signature", Box::new(|reply| SignReply { signatures: Vec::new(), ..reply })),
+            ("the signature of another key with its certificate", Box::new(move |_, _| beta.clone())),
+            ("a signature over another message", Box::new(move |_, reply| with_signature(reply, &other))),
+            ("garbage", Box::new(|_, reply| with_signature(reply, &[7; 64]))),
+            ("half a signature", Box::new(|_, reply| with_signature(reply, &[7; 32]))),
+            ("no signature", Box::new(|_, reply| SignReply { signatures: Vec::new(), ..reply })),
         ]
     }
 
