@@ -16,7 +16,8 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::keys::{Created, NewKey};
 use crate::roster::PlanOptions;
-use crate::shares::ShareMove;
+use crate::shares::{ShareMove, shown_version};
+use crate::trust::VerifiedKey;
 
 /// The nodes that a degraded version still waits for, according to the node that showed it.
 #[must_use]
@@ -87,14 +88,24 @@ impl Client {
         version: Option<KeyVersion>,
         absent: Option<&[NodeId]>,
     ) -> Result<ShareMove, Error> {
+        let (key, _) = self.target(name, version).await?;
+        self.each_version(&key, version, |version| self.refresh_version_degraded(&key, version, absent)).await
+    }
+
+    async fn refresh_version_degraded(
+        &self,
+        key: &VerifiedKey,
+        version: Option<KeyVersion>,
+        absent: Option<&[NodeId]>,
+    ) -> Result<ShareMove, Error> {
+        let name = &key.view.name;
         let plan = self.plan_reshare(name, version, &PlanOptions::default()).await?;
         let absent = self.absent(absent, &plan.roster).await?;
         let present = plan.roster.iter().filter(|node| !absent.contains(node)).count();
         if present != plan.threshold.get() || present == plan.roster.len() {
-            return self.refresh_key(name, version, Some(&absent)).await;
+            return self.refresh_version(key, version, Some(&absent)).await;
         }
-        let (key, number) = self.target(name, version).await?;
-        let mut later = key.view.version(number).map(awaited).unwrap_or_default();
+        let mut later = awaited(shown_version(key, version)?);
         later.extend(absent.iter().filter(|node| plan.roster.contains(node)));
         self.reshare_key_degraded(name, version, plan, &later).await
     }

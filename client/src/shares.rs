@@ -4,13 +4,14 @@
 //! client it is over when the certificate of the new shares is there: their holders have them on disk, the threshold of them
 //! said so once more after the commit, and a majority of the voters signed the history that it stands in.
 
+mod versions;
+
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::id::{Epoch, KeyId, KeyVersion, Name, NodeId, RequestId};
-use symbolon_protocol::lifecycle::{Event, Verdict, decide};
 use symbolon_protocol::limits;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::{Action, KeyPolicy, RosterPlan, VersionSelector};
@@ -96,6 +97,9 @@ impl Client {
     /// is activated. Members that are `absent` take no part;
     /// without a list these are the members of the roster that the cluster's status says cannot be reached.
     ///
+    /// For a key that protects data, no version means all that are not destroyed. The older ones are done when this returns, and
+    /// the result is that of the newest. One that fails does not stop the others, and is the error.
+    ///
     /// # Errors
     /// `operation_running`, `below_threshold` and `roster_unreachable` when too few can take part, `wrong_state`, `not_found`,
     /// and what the table has for ordered requests.
@@ -105,17 +109,26 @@ impl Client {
         version: Option<KeyVersion>,
         absent: Option<&[NodeId]>,
     ) -> Result<ShareMove, Error> {
-        let (key, number) = self.target(name, version).await?;
-        let shown = key.view.version(number).ok_or_else(|| no_version(name, number))?;
-        let holders = self.holders_now(&key, shown).await?;
-        let absent = self.absent(absent, &holders.roster).await?;
-        let plan = RosterPlan { roster: holders.roster, spares: Vec::new(), threshold: holders.threshold };
-        self.check_parties(&key, number, &plan, &absent).map_err(|refusal| degraded::suggest(refusal.into()))?;
-        self.begin(&key, version, Action::RefreshKey { absent: absent.clone() }, absent).await
+        let (key, _) = self.target(name, version).await?;
+        self.each_version(&key, version, |version| self.refresh_version(&key, version, absent)).await
     }
 
-    /// Moves the shares of a version to another roster or threshold ([`Client::plan_reshare`]); the public key stays. `absent`
-    /// as in [`Client::refresh_key`], of the old and the new roster.
+    pub(crate) async fn refresh_version(
+        &self,
+        key: &VerifiedKey,
+        version: Option<KeyVersion>,
+        absent: Option<&[NodeId]>,
+    ) -> Result<ShareMove, Error> {
+        let shown = shown_version(key, version)?;
+        let holders = self.holders_now(key, shown).await?;
+        let absent = self.absent(absent, &holders.roster).await?;
+        let plan = RosterPlan { roster: holders.roster, spares: Vec::new(), threshold: holders.threshold };
+        self.check_parties(key, shown.number, &plan, &absent).map_err(|refusal| degraded::suggest(refusal.into()))?;
+        self.begin(key, version, Action::RefreshKey { absent: absent.clone() }, absent).await
+    }
+
+    /// Moves the shares of a version to another roster or threshold ([`Client::plan_reshare`]); the public key stays. `version`
+    /// and `absent` as in [`Client::refresh_key`], the latter of the old and the new roster.
     ///
     /// # Errors
     /// As [`Client::refresh_key`], and `invalid_argument`.
@@ -126,13 +139,23 @@ impl Client {
         plan: RosterPlan,
         absent: Option<&[NodeId]>,
     ) -> Result<ShareMove, Error> {
-        let (key, number) = self.target(name, version).await?;
-        let shown = key.view.version(number).ok_or_else(|| no_version(name, number))?;
-        let holders = self.holders_now(&key, shown).await?;
+        let (key, _) = self.target(name, version).await?;
+        self.each_version(&key, version, |version| self.reshare_version(&key, version, plan.clone(), absent)).await
+    }
+
+    pub(crate) async fn reshare_version(
+        &self,
+        key: &VerifiedKey,
+        version: Option<KeyVersion>,
+        plan: RosterPlan,
+        absent: Option<&[NodeId]>,
+    ) -> Result<ShareMove, Error> {
+        let shown = shown_version(key, version)?;
+        let holders = self.holders_now(key, shown).await?;
         let concerned: Vec<NodeId> = plan.roster.iter().chain(&holders.roster).copied().collect();
         let absent = self.absent(absent, &concerned).await?;
-        self.check_parties(&key, number, &plan, &absent)?;
-        self.begin(&key, version, Action::ReshareKey { plan, absent: absent.clone() }, absent).await
+        self.check_parties(key, shown.number, &plan, &absent)?;
+        self.begin(key, version, Action::ReshareKey { plan, absent: absent.clone() }, absent).await
     }
 
     /// Where the shares of a version would go: to the roster and threshold of the options, as before where they say nothing.
@@ -346,6 +369,12 @@ fn is_not_activated(error: &Error) -> bool {
     error.code() == ErrorCode::OperationRunning && error.details().contains_key(ACTIVATED)
 }
 
+/// A version, by default the current one.
+pub(crate) fn shown_version(key: &VerifiedKey, version: Option<KeyVersion>) -> Result<&VersionView, Error> {
+    let number = version.or(key.view.current).unwrap_or(KeyVersion::FIRST);
+    key.view.version(number).ok_or_else(|| no_version(&key.view.name, number))
+}
+
 fn no_version(name: &Name, version: KeyVersion) -> Error {
     Error::new(ErrorCode::NotFound, format!("key `{name}` has no version {version}"))
 }
@@ -367,7 +396,7 @@ fn look(key: &VerifiedKey, begun: &ShareMove, trust: &Trust) -> Result<Look, Err
         return Ok(Look::Nothing);
     }
     let what = format!("version {} of key `{}`", begun.version, begun.key);
-    if decide(version.state, Event::Redistribute) == Verdict::No {
+    if !begun.key_id.purpose().redistributes(version.state) {
         let message = format!("{what} is {}: its shares are no longer moved", version.state);
         return Err(Error::new(ErrorCode::WrongState, message));
     }

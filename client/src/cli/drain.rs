@@ -10,7 +10,8 @@ use symbolon_client::{Client, Error, MembershipChange, Name, PlanOptions, ShareM
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::genesis::Member;
 use symbolon_protocol::id::{KeyVersion, NodeId, Threshold};
-use symbolon_protocol::lifecycle::{Event, KeyState, Verdict, decide};
+use symbolon_protocol::lifecycle::KeyState;
+use symbolon_protocol::purpose::KeyPurpose;
 use symbolon_protocol::request::RosterPlan;
 use symbolon_protocol::state::view::{MemberView, VersionView};
 
@@ -78,33 +79,41 @@ impl Drain<'_> {
         let members = self.client.list_members().await?.members;
         let stays = members.iter().any(|member| member.id == self.from);
         let reachable = members.iter().filter(|member| member.reachable).map(|member| member.id).collect();
-        let (mut held, mut stuck) = (Vec::new(), Vec::new());
+        let (mut held, mut stuck, mut has_data) = (Vec::new(), Vec::new(), false);
         for key in keys::all(self.client, &BTreeMap::new(), None).await? {
-            let name = &key.view.name;
+            let (name, purpose) = (&key.view.name, key.purpose());
             for version in &key.view.versions {
-                if is_held(version, self.from) {
+                if is_held(purpose, version, self.from) {
                     let holders = Holders { roster: version.roster.clone(), threshold: version.threshold };
                     if stays {
                         self.plan(name, version.number, &holders, &reachable)?;
                     }
                     held.push((name.clone(), version.number));
-                } else if self.replaces_awaited(version) {
+                } else if self.replaces_awaited(purpose, version) {
                     held.push((name.clone(), version.number));
-                } else if stays && is_stuck(version, self.from, key.time_ms) {
+                } else if stays && !purpose.redistributes(version.state) && is_stuck(version, self.from, key.time_ms) {
                     stuck.push(format!("{name} version {} ({})", version.number, version.state));
+                    has_data |= purpose.protects_data();
                 }
             }
         }
-        if stuck.is_empty() { Ok(held) } else { Err(self.held_back(stuck)) }
+        if stuck.is_empty() { Ok(held) } else { Err(self.held_back(stuck, has_data)) }
     }
 
-    fn held_back(&self, mut stuck: Vec<String>) -> Stop {
+    fn held_back(&self, mut stuck: Vec<String>, has_data: bool) -> Stop {
         let node = self.client.node_name(self.from);
         let message = format!("{node} holds key versions that cannot be reshared: {}", first_of(&mut stuck));
-        let hint = format!(
-            "destroy these versions first (`symbolon key destroy KEY --confirm KEY --version N`), or remove the node with \
-             `--lost --confirm {node}`: its shares then count as leaked"
-        );
+        // A version that protects data is stuck only while it awaits destruction.
+        let hint = if has_data {
+            "cancel the destruction of these versions so that they can be moved, or wait for it: the data that they \
+             protect is then lost. Revoked versions of signing keys must be destroyed"
+                .to_owned()
+        } else {
+            format!(
+                "destroy these versions first (`symbolon key destroy KEY --confirm KEY --version N`), or remove the node \
+                 with `--lost --confirm {node}`: its shares then count as leaked"
+            )
+        };
         let refusal = Refusal::new(ErrorCode::StillNeeded, message).with("keys", Detail::List(stuck));
         Error::from(refusal).with_hint(hint).into()
     }
@@ -114,8 +123,8 @@ impl Drain<'_> {
             // Who has the shares is what the holders certified, not what one node says.
             let held = self.client.plan_reshare(key, Some(version), &PlanOptions::default()).await?;
             let shown = self.client.show_version(key, version).await?;
-            let Some(shown) = shown.view.version(version) else { return Ok(()) };
-            if !held.roster.contains(&self.from) && !self.replaces_awaited(shown) {
+            let (purpose, Some(shown)) = (shown.purpose(), shown.view.version(version)) else { return Ok(()) };
+            if !held.roster.contains(&self.from) && !self.replaces_awaited(purpose, shown) {
                 return Ok(());
             }
             let members = self.client.list_members().await?.members;
@@ -142,9 +151,8 @@ impl Drain<'_> {
     }
 
     /// Whether a degraded version waits for the node, which gets a successor.
-    fn replaces_awaited(&self, version: &VersionView) -> bool {
-        let can_move = decide(version.state, Event::Redistribute) != Verdict::No;
-        can_move && self.to.is_some() && awaited(version).contains(&self.from)
+    fn replaces_awaited(&self, purpose: KeyPurpose, version: &VersionView) -> bool {
+        purpose.redistributes(version.state) && self.to.is_some() && awaited(version).contains(&self.from)
     }
 
     /// Starts the resharing. A degraded version keeps waiting for its other absent nodes.
@@ -166,7 +174,7 @@ impl Drain<'_> {
         let stays = |node: &NodeId| *node != self.from && members.contains_key(node);
         let (left, threshold) = (held.roster.iter().filter(|node| stays(node)).count(), held.threshold);
         let message = format!(
-            "no other node can take the share of {node} in {what}: {left} holders would be left, and signing requires {threshold}"
+            "no other node can take the share of {node} in {what}: {left} holders would be left, and the threshold is {threshold}"
         );
         let hint =
             "add a node first with `symbolon member add`, or reduce the key's holders with `symbolon key reshare`";
@@ -216,10 +224,11 @@ pub(super) async fn check_loss(client: &Client, leaving: &MemberView, confirm: O
         }
         None => {}
     }
-    let mut ending = Vec::new();
+    let (mut ending, mut data) = (Vec::new(), Vec::new());
     for key in keys::all(client, &BTreeMap::new(), None).await? {
-        if key.view.versions.iter().any(|version| ends_without(version, leaving.id, &membership.members)) {
-            ending.push(key.view.name.to_string());
+        let purpose = key.purpose();
+        if key.view.versions.iter().any(|version| ends_without(purpose, version, leaving.id, &membership.members)) {
+            if purpose.protects_data() { &mut data } else { &mut ending }.push(key.view.name.to_string());
         }
     }
     let count = ending.len();
@@ -227,13 +236,17 @@ pub(super) async fn check_loss(client: &Client, leaving: &MemberView, confirm: O
     let ends = (count > 0).then(|| {
         format!("{count} of the keys could never sign again, with too few holders left: {}", first_of(&mut ending))
     });
-    let reasons: Vec<String> = answers.into_iter().chain(ends).collect();
+    let loses = (!data.is_empty()).then(|| {
+        format!("data would be lost for good, with too few holders left for a version of: {}", first_of(&mut data))
+    });
+    let given_up = if loses.is_some() { "its shares and that data" } else { "its shares" };
+    let reasons: Vec<String> = answers.into_iter().chain(ends).chain(loses).collect();
     if reasons.is_empty() {
         return Ok(());
     }
     let message = format!("refusing to remove {node} as lost: {}", reasons.join("; "));
-    let refusal = Refusal::new(ErrorCode::StillNeeded, message).with("keys", Detail::List(ending));
-    let hint = format!("to remove {node} anyway and give up its shares, add --confirm {node}");
+    let refusal = Refusal::new(ErrorCode::StillNeeded, message).with("keys", Detail::List([ending, data].concat()));
+    let hint = format!("to remove {node} anyway and give up {given_up}, add --confirm {node}");
     Err(Error::from(refusal).with_hint(hint).into())
 }
 
@@ -245,18 +258,17 @@ fn first_of(list: &mut Vec<String>) -> String {
     format!("{}{and}", list.join(", "))
 }
 
-/// Whether a version that signs, or would if it were not suspended, has fewer holders than it needs once a node has left.
-fn ends_without(version: &VersionView, node: NodeId, members: &BTreeMap<NodeId, Member>) -> bool {
-    let signs = matches!(version.state, KeyState::Active | KeyState::Suspended);
-    let Some(shares) = version.shares.as_ref().filter(|_| signs) else { return false };
+/// Whether a version that is maintained has fewer holders than it needs once a node has left.
+fn ends_without(purpose: KeyPurpose, version: &VersionView, node: NodeId, members: &BTreeMap<NodeId, Member>) -> bool {
+    let Some(shares) = version.shares.as_ref().filter(|_| purpose.maintains(version.state)) else { return false };
     let has_share = |holder: &NodeId| members.contains_key(holder) && !shares.stale.contains(holder);
     let holders: Vec<NodeId> = shares.holders.iter().copied().filter(has_share).collect();
     holders.contains(&node) && holders.len() <= version.threshold.get()
 }
 
 /// Whether a version has shares that can be moved, with a node in its roster.
-fn is_held(version: &VersionView, node: NodeId) -> bool {
-    version.roster.contains(&node) && decide(version.state, Event::Redistribute) != Verdict::No
+fn is_held(purpose: KeyPurpose, version: &VersionView, node: NodeId) -> bool {
+    version.roster.contains(&node) && purpose.redistributes(version.state)
 }
 
 /// Whether a node has a share that counts, and that nobody is about to move or to erase.
@@ -400,7 +412,7 @@ mod tests {
             let mut members = members();
             members.remove(&node(gone));
             let threshold = Threshold::new(threshold, 3).unwrap();
-            ends_without(&VersionView { threshold, ..version(state, None, &[]) }, node(1), &members)
+            ends_without(KeyPurpose::Sign, &VersionView { threshold, ..version(state, None, &[]) }, node(1), &members)
         };
         assert!(!ends(KeyState::Active, 2, 9));
         assert!(ends(KeyState::Active, 3, 9));
@@ -408,6 +420,11 @@ mod tests {
         assert!(ends(KeyState::Active, 2, 3), "another holder left before");
         assert!(!ends(KeyState::Active, 3, 1), "it has left");
         assert!(!ends(KeyState::Rotated, 3, 9), "it does not sign");
+        for state in [KeyState::Rotated, KeyState::Expired, KeyState::Revoked] {
+            let needs_all = VersionView { threshold: Threshold::new(3, 3).unwrap(), ..version(state, None, &[]) };
+            assert!(ends_without(KeyPurpose::Encrypt, &needs_all, node(1), &members()), "{state}");
+            assert!(is_held(KeyPurpose::Encrypt, &needs_all, node(1)), "{state}");
+        }
     }
 
     #[test]
@@ -420,8 +437,8 @@ mod tests {
         assert!(stuck(KeyState::Destroying, Some(101), &[]), "in a week, perhaps");
         assert!(!stuck(KeyState::Destroying, Some(99), &[]), "it is being erased");
         assert!(!stuck(KeyState::Active, None, &[]), "it is moved");
-        assert!(is_held(&version(KeyState::Rotated, None, &[]), node(1)));
-        assert!(!is_held(&version(KeyState::Revoked, None, &[]), node(1)));
-        assert!(!is_held(&version(KeyState::Active, None, &[]), node(4)));
+        assert!(is_held(KeyPurpose::Sign, &version(KeyState::Rotated, None, &[]), node(1)));
+        assert!(!is_held(KeyPurpose::Sign, &version(KeyState::Revoked, None, &[]), node(1)));
+        assert!(!is_held(KeyPurpose::Sign, &version(KeyState::Active, None, &[]), node(4)));
     }
 }

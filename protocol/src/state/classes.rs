@@ -11,7 +11,7 @@ use crate::schema::replicated as schema;
 use crate::table::{Overlay, StoreFault, Tables, read};
 
 use super::degraded::Placement;
-use super::records::{KeyRecord, OperationRecord, VersionRecord};
+use super::records::{self, KeyRecord, OperationRecord, VersionRecord};
 use super::{Stop, operation_id};
 
 /// The classes for which the cluster has rules.
@@ -56,7 +56,12 @@ pub(super) fn check_new(tables: &impl Tables, policy: &KeyPolicy, plan: &RosterP
 pub(super) fn check_key(tables: &impl Tables, key: &KeyRecord) -> Result<(), Stop> {
     let Some(rules) = rules_of(tables, &key.policy)? else { return Ok(()) };
     rules.admit(&key.policy)?;
-    for number in key.current.into_iter().chain([key.latest]) {
+    let mut numbers = Vec::from_iter(key.current.into_iter().chain([key.latest]));
+    if key.id.purpose().protects_data() {
+        let in_use = |version: &VersionRecord| key.id.purpose().maintains(version.state);
+        numbers.extend(records::versions(tables, &key.id)?.into_iter().filter(in_use).map(|version| version.number));
+    }
+    for number in numbers {
         let version: Option<VersionRecord> = read(tables, &schema::version(&key.id, number))?;
         if let Some(version) = version.filter(|version| version.state != KeyState::Failed) {
             rules.admit_threshold(version.threshold, version.intended_holders())?;

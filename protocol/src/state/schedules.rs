@@ -286,7 +286,12 @@ fn carry_out<T: Tables>(
             check_retry(tables, cluster, key, scheduled)?;
             keys::renew(tables, cluster, key.clone(), plan, *expires_ms)
         }
-        Action::RefreshKey { .. } => redistributions::requested(tables, cluster, &body),
+        Action::RefreshKey { .. } => {
+            if key.id.purpose().protects_data() && body.version == VersionSelector::Active {
+                upkeep::refresh_soon(tables, cluster, &key.id, key.current)?;
+            }
+            redistributions::requested(tables, cluster, &body)
+        }
         _ => keys::change(tables, cluster, &body),
     }?;
     revocations::note(tables, cluster, index, &body, &outcome)?;

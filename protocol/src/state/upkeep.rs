@@ -10,7 +10,7 @@ use crate::outcome::Outcome;
 use crate::schema::replicated as schema;
 use crate::table::{Overlay, StoreFault, Tables, read};
 
-use super::records::{ClusterRecord, KeyRecord, Trigger, VersionRecord};
+use super::records::{self, ClusterRecord, KeyRecord, Trigger, VersionRecord};
 use super::redistributions::{self, Wish};
 use super::{Stop, key_of, keys, refuse, shares, turns};
 
@@ -30,6 +30,22 @@ pub(crate) fn plan<T: Tables>(
     let every = key.policy.refresh_every_ms.filter(|_| is_renewed(key, version, cluster.time_ms));
     let due = every.map(|every| version.committed_ms.saturating_add(every).max(cluster.time_ms));
     shares::schedule(tables, &key.id, version, due);
+}
+
+/// Makes a refresh due now for the maintained versions of a key, but for one.
+pub(super) fn refresh_soon<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    cluster: &ClusterRecord,
+    key: &KeyId,
+    except: Option<KeyVersion>,
+) -> Result<(), StoreFault> {
+    for mut version in records::versions(tables, key)? {
+        if Some(version.number) != except && key.purpose().maintains(version.state) {
+            shares::schedule(tables, key, &mut version, Some(cluster.time_ms));
+            tables.put(schema::version(key, version.number), &version);
+        }
+    }
+    Ok(())
 }
 
 /// How many attempts came to nothing since the last commit.

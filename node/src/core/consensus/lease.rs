@@ -397,9 +397,18 @@ impl<P: Platform> LeaseKeeper<P> {
 
     /// A relaxed staleness bound takes effect at the next start; until then this node polls more often than necessary.
     fn track_key(&self, key: &KeyRecord) -> Result<(), StoreFault> {
-        let Some(current) = key.current else { return Ok(()) };
-        let version: Option<VersionRecord> = read(&self.cx.tables(), &replicated::version(&key.id, current))?;
-        if version.is_some_and(|version| version.roster.contains(&self.cx.me)) {
+        if self.min_staleness_ms.load(Ordering::Relaxed) <= key.policy.max_staleness_ms.into() {
+            return Ok(());
+        }
+        let (tables, purpose) = (self.cx.tables(), key.id.purpose());
+        let versions: Vec<VersionRecord> = match key.current {
+            Some(_) if purpose.protects_data() => records::versions(&tables, &key.id)?,
+            Some(current) => Vec::from_iter(read(&tables, &replicated::version(&key.id, current))?),
+            None => Vec::new(),
+        };
+        let is_used =
+            |version: &&VersionRecord| key.current == Some(version.number) || purpose.maintains(version.state);
+        if versions.iter().filter(is_used).any(|version| version.roster.contains(&self.cx.me)) {
             self.track_staleness(key);
         }
         Ok(())

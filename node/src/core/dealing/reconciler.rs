@@ -99,7 +99,10 @@ impl<P: Platform> Reconciler<P> {
             if reconcile::missing_share(&*self.host, &version).is_some() {
                 self.shares.note_need(key, number);
             }
-            if let Some(record) = self.cx.key_record(&key)?.filter(|record| record.current == Some(number)) {
+            let opens_data = key.purpose().protects_data() && key.purpose().maintains(version.state);
+            if let Some(record) =
+                self.cx.key_record(&key)?.filter(|record| opens_data || record.current == Some(number))
+            {
                 self.lease.track_staleness(&record);
             }
         }

@@ -17,13 +17,13 @@ const DAY_MS: u64 = 24 * HOUR_MS;
 /// What comes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Coming {
-    /// The version stops signing for good.
+    /// The version stops signing or encrypting for good.
     Expires,
     /// The cluster begins to make the next version.
     Rotates,
     /// What somebody scheduled, as it is called on the command line.
     Scheduled(&'static str),
-    /// The version has so few signatures left that it is warned of.
+    /// The version has so few signatures or encryptions left that it is warned of.
     FewLeft(u64),
 }
 
@@ -58,7 +58,7 @@ impl Warning {
             Coming::Expires => format!("expires {time}"),
             Coming::Rotates => format!("rotates {time}"),
             Coming::Scheduled(name) => format!("has a scheduled action, {name}, {time}"),
-            Coming::FewLeft(left) => format!("has {left} signatures left with this version"),
+            Coming::FewLeft(left) => format!("has {left} uses left with this version"),
         }
     }
 }

@@ -1,0 +1,53 @@
+//! Moves the shares of all versions of a key that protects data. Each version takes a request, and approvals, of its own.
+
+use futures::future::join_all;
+use symbolon_protocol::id::KeyVersion;
+
+use super::ShareMove;
+use crate::client::Client;
+use crate::error::Error;
+use crate::trust::VerifiedKey;
+
+/// Versions whose shares are moved at once.
+const AT_ONCE: usize = 8;
+
+impl Client {
+    /// Calls `begin` for the version that is named, or else for each that is maintained. All but the newest are awaited.
+    pub(crate) async fn each_version<F: Future<Output = Result<ShareMove, Error>>>(
+        &self,
+        key: &VerifiedKey,
+        version: Option<KeyVersion>,
+        begin: impl Fn(Option<KeyVersion>) -> F,
+    ) -> Result<ShareMove, Error> {
+        let purpose = key.purpose();
+        let maintained = key.view.versions.iter().filter(|shown| purpose.maintains(shown.state));
+        let mut older: Vec<KeyVersion> = maintained.map(|shown| shown.number).collect();
+        let Some(newest) = older.pop().filter(|_| version.is_none() && purpose.protects_data()) else {
+            return begin(version).await;
+        };
+        let (mut failed, mut first) = (Vec::new(), None);
+        for batch in older.chunks(AT_ONCE) {
+            let moves = Vec::from_iter(batch.iter().map(|number| self.finish_move(begin(Some(*number)))));
+            for (number, result) in batch.iter().zip(join_all(moves).await) {
+                if let Err(error) = result {
+                    failed.push(number.to_string());
+                    first.get_or_insert(error);
+                }
+            }
+        }
+        let last = begin(Some(newest)).await;
+        let Some(error) = first else { return last };
+        if error.proposal().is_some() {
+            return Err(error.with_hint("each version waits for its own approval: `symbolon approval list` shows them"));
+        }
+        if last.is_err() {
+            failed.push(newest.to_string());
+        }
+        let hint = format!("{}; then repeat with --version for each of {}", error.hint(), failed.join(", "));
+        Err(error.with_hint(hint))
+    }
+
+    async fn finish_move(&self, begin: impl Future<Output = Result<ShareMove, Error>>) -> Result<(), Error> {
+        self.await_shares(&begin.await?, |_| ()).await.map(drop)
+    }
+}
