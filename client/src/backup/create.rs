@@ -10,19 +10,19 @@ use futures::stream::FuturesUnordered;
 use symbolon_protocol::backup::archive::{Archive, Manifest, Part, SignedManifest};
 use symbolon_protocol::backup::dealing::Dealing;
 use symbolon_protocol::backup::snapshot::{Lineage, Origin, Snapshot};
-use symbolon_protocol::backup::{BATCH, OMITTED, VersionId};
+use symbolon_protocol::backup::{BATCH, OMITTED, PAGE_BYTES, SNAPSHOT_BYTES, VersionId};
 use symbolon_protocol::certificate::KeyCertificate;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{Digest, Epoch, Name, NodeId, Threshold};
 use symbolon_protocol::identity::Signature;
 use symbolon_protocol::membership::is_majority;
 use symbolon_protocol::request::BackupCommand;
-use symbolon_protocol::state::backups::view::CertificatePage;
+use symbolon_protocol::state::backups::view::{CertificatePage, SnapshotPage};
 
 use super::Progress;
 use crate::client::Client;
 use crate::error::Error;
-use crate::trust::bad;
+use crate::trust::{bad, read};
 
 /// Rounds without a new dealing after which the remaining versions are given up, and snapshots that are tried.
 const TRIES: u32 = 4;
@@ -231,7 +231,7 @@ impl Client {
         (dealings, None)
     }
 
-    /// A snapshot that a majority of the voters has too. One that went stale meanwhile is taken again.
+    /// A snapshot that a majority of the voters had too, at the same entry.
     async fn attested_snapshot(
         &self,
         backup: Digest,
@@ -243,10 +243,11 @@ impl Client {
         let mut refusals = Vec::new();
         for attempt in 0..TRIES {
             self.list_members().await?;
-            // Another node is asked each time, in case one lies.
-            let asked = self.starting_at(self.link_order().first().map_or(0, |first| first + attempt as usize));
-            let (snapshot, (origin, membership)): (Snapshot, (Origin, u64)) =
-                asked.query_any("snapshot", self.prepare(BackupCommand::Snapshot { backup })?).await?;
+            let (snapshot, (origin, membership)) = match self.take_snapshot(backup, attempt as usize).await {
+                Ok(taken) => taken,
+                Err(error) if attempt + 1 == TRIES => return Err(error),
+                Err(_) => continue,
+            };
             let manifest = Manifest {
                 backup,
                 origin,
@@ -263,6 +264,37 @@ impl Client {
             tokio::time::sleep(RETRY_DELAY).await;
         }
         Err(Error::new(ErrorCode::NoQuorum, format!("too few voters signed the backup: {}", refusals.join("; "))))
+    }
+
+    /// Has every voter hold a view of its state, and reads the snapshot from one that holds a later view. Each attempt asks
+    /// another, in case one lies.
+    async fn take_snapshot(&self, backup: Digest, attempt: usize) -> Result<(Snapshot, (Origin, u64)), Error> {
+        let quick = &self.with_deadline(self.deadline() / 2);
+        let hold = |node: NodeId, at_least| async move {
+            let (name, request) = (self.member_name(node)?, self.prepare(BackupCommand::Hold { backup, at_least })?);
+            Ok::<_, Error>((node, quick.query_node::<u64>(&name, "index", request, Vec::new()).await?))
+        };
+        let answers = join_all(self.trust().membership().voters().into_keys().map(|node| hold(node, 0))).await;
+        let held: Vec<(NodeId, u64)> = answers.iter().flatten().copied().collect();
+        let Some((source, _)) = held.iter().cycle().nth(attempt) else {
+            let none = || Error::new(ErrorCode::NoQuorum, "no voter answers");
+            return Err(answers.into_iter().find_map(Result::err).unwrap_or_else(none));
+        };
+        hold(*source, held.iter().map(|(_, index)| *index).max().unwrap_or_default()).await?;
+        let (name, mut encoded) = (self.member_name(*source)?, Vec::new());
+        for page in (0..).take(SNAPSHOT_BYTES / PAGE_BYTES + 1) {
+            let request = self.prepare(BackupCommand::Snapshot { backup, page })?;
+            let answer = self.query_node(&name, "snapshot", request, Vec::new()).await;
+            let SnapshotPage { origin, membership, bytes } = answer.map_err(|error| match error.code() {
+                ErrorCode::TooLarge => error.with_hint("delete secrets, remove clients, or exclude keys from backups"),
+                _ => error,
+            })?;
+            encoded.extend_from_slice(&bytes.0);
+            if bytes.0.len() < PAGE_BYTES {
+                return Ok((read("snapshot", &encoded)?, (origin, membership)));
+            }
+        }
+        Err(bad("shows a snapshot that does not end").into())
     }
 
     /// The signatures of the first majority to answer, or each voter's refusal.

@@ -12,7 +12,7 @@ use symbolon_protocol::backup::{BATCH, CHUNK_BYTES, SNAPSHOT_BYTES};
 use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{Digest, KeyId, KeyVersion, Name, NodeId};
-use symbolon_protocol::request::{MessageDigest, RestoreCommand};
+use symbolon_protocol::request::{MessageDigest, RestoreCommand, SecretId};
 use symbolon_protocol::state::restore::Stage;
 use symbolon_protocol::state::restore::view::RestoreView;
 use symbolon_protocol::wire::{Wire, encode};
@@ -59,13 +59,15 @@ pub struct Imported {
     pub updates: Vec<String>,
     /// Dealers that were left out, and other things to know.
     pub warnings: Vec<String>,
+    /// The versions of secrets whose key version is not restored. They stay listed, and cannot be read.
+    pub unreadable_secrets: Vec<SecretId>,
 }
 
 /// What an administrator confirms.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Confirmation {
-    /// The keys that sign again. The others stay suspended.
+    /// The keys that can be used again. The others stay suspended.
     pub keys: BTreeSet<KeyId>,
     /// The clients that get their rights back. The others are forgotten.
     pub clients: BTreeSet<Name>,
@@ -144,7 +146,8 @@ impl Client {
         let is_fixed = view.record.stage != Stage::Importing || view.keys.iter().any(|key| !key.restored.is_empty());
         let fixed = view.record.loaded.filter(|_| is_fixed).map(|loaded| (loaded.origin, loaded.snapshot));
         if fixed.is_some_and(|(_, digest)| digest != snapshot.digest()) {
-            let message = "keys were restored from another snapshot already, whose keys, clients and policies stay";
+            let message =
+                "keys were restored from another snapshot already, whose keys, clients, policies and secrets stay";
             if !evidence.is_empty() {
                 let hint = "repeat the first command, then revoke by hand what was withdrawn since";
                 return Err(Error::new(ErrorCode::WrongState, message).with_hint(hint));
@@ -186,7 +189,11 @@ impl Client {
                 self.order_command(RestoreCommand::EndImport).await?;
             }
         }
-        Ok(Imported { view: self.restore_status().await?, missing, updates, warnings })
+        let view = self.restore_status().await?;
+        let restored: BTreeSet<_> =
+            view.keys.iter().flat_map(|key| key.restored.iter().map(|version| (key.id, *version))).collect();
+        let unreadable_secrets = snapshot.secrets.unreadable(|version| restored.contains(version));
+        Ok(Imported { view, missing, updates, warnings, unreadable_secrets })
     }
 
     /// Ends the import if it has not ended, confirms keys and clients, and closes the restore.

@@ -99,7 +99,7 @@ impl SignedManifest {
             return unverified("the manifest is not signed by a majority of the cluster's voters");
         }
         if snapshot.digest() != manifest.snapshot {
-            return unverified("the keys, clients or policies differ from those that the voters signed for");
+            return unverified("the keys, clients, policies or secrets differ from those that the voters signed for");
         }
         Ok(())
     }
@@ -155,7 +155,7 @@ impl Archive {
         self.signed.verify(&followed, &self.snapshot)?;
         if encode(&self.snapshot).len() > SNAPSHOT_BYTES {
             return unverified(format!(
-                "keys, clients and policies exceed the {SNAPSHOT_BYTES} bytes that can be restored"
+                "keys, clients, policies and secrets exceed the {SNAPSHOT_BYTES} bytes that can be restored"
             ));
         }
         let contents: BTreeSet<VersionId> = self.parts.iter().map(Part::id).collect();

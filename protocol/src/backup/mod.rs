@@ -6,7 +6,7 @@
 //! ```
 //!
 //! - [`envelope`], [`dealing`]: resharing to recipients who are offline, with subshares sealed by HPKE.
-//! - [`custodian`]: who holds a backup. [`snapshot`]: the state that it keeps. [`archive`]: the backup file and its receipts.
+//! - [`custodian`]: who holds a backup. [`snapshot`], [`secrets`]: the state that it keeps. [`archive`]: the backup file and its receipts.
 //! - [`handover`]: what a dealer gives a new cluster. [`plan`]: what is restored from several of those. [`updates`]: what
 //!   happened after the snapshot.
 //! - [`file`](mod@file): the container of every file.
@@ -18,6 +18,7 @@ pub mod envelope;
 pub mod file;
 pub mod handover;
 pub mod plan;
+pub mod secrets;
 pub mod snapshot;
 #[cfg(test)]
 #[expect(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "tests")]
@@ -42,8 +43,11 @@ pub const VERSIONS: usize = 20_000;
 pub const OMITTED: usize = 32;
 /// Key versions, keys or clients in one request.
 pub const BATCH: usize = 32;
-/// Bytes of a snapshot.
-pub const SNAPSHOT_BYTES: usize = 24 << 20;
+/// Bytes of a snapshot: all the secrets that a cluster can hold, and 32 MiB for the rest.
+pub const SNAPSHOT_BYTES: usize = 96 << 20;
+const _: () = assert!(SNAPSHOT_BYTES as u64 == crate::limits::SECRETS_BYTES + (32 << 20));
+/// Bytes of a snapshot in one reply.
+pub const PAGE_BYTES: usize = 16 << 20;
 /// Bytes of a snapshot in one request.
 pub const CHUNK_BYTES: usize = 2_560;
 /// The request attribute that includes a new key in backups. Its value is [`custodian::Custody::digest`] in hexadecimal.

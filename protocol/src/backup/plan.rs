@@ -87,11 +87,13 @@ pub fn newest(handovers: &[Handover], names: &[String]) -> Option<(Source, Vec<S
     Some((chosen, notes))
 }
 
-/// The keys of `new` that `old` lacks or has otherwise, and all clients and rules that differ.
+/// The keys of `new` that `old` lacks or has otherwise, and all clients, rules and secrets that differ.
 fn differences(new: &Snapshot, old: &Snapshot) -> Vec<String> {
     let keys: BTreeMap<_, _> = old.keys.iter().map(|key| (key.record.id, key)).collect();
     let [is, was] = [new, old].map(|side| BTreeMap::from_iter(side.clients.iter().map(|one| (&one.record.name, one))));
     let clients: BTreeSet<_> = is.keys().chain(was.keys()).filter(|name| is.get(*name) != was.get(*name)).collect();
+    let [has, had] = [new, old].map(|side| &side.secrets.by_path);
+    let secrets: BTreeSet<_> = has.keys().chain(had.keys()).filter(|path| has.get(*path) != had.get(*path)).collect();
     let policies: BTreeSet<_> = new.policies.keys().chain(old.policies.keys()).collect();
     let keys = new.keys.iter().filter(|key| keys.get(&key.record.id) != Some(key));
     let policies = policies.into_iter().filter(|name| new.policies.get(*name) != old.policies.get(*name));
@@ -99,6 +101,7 @@ fn differences(new: &Snapshot, old: &Snapshot) -> Vec<String> {
         .chain(clients.into_iter().map(|name| format!("client `{name}`")))
         .chain(policies.map(|name| format!("policy `{name}`")))
         .chain((new.classes != old.classes).then(|| "class rules".to_owned()))
+        .chain(secrets.into_iter().map(|path| format!("secret `{path}`")))
         .collect()
 }
 

@@ -1,23 +1,58 @@
-//! The part of the replicated state that outlives its cluster. It holds no secret.
+//! The part of the replicated state that outlives its cluster. It holds no share of a key, and secrets only as ciphertexts.
 //!
 //! Nothing about nodes, epochs, approvals or schedules is in it, so refreshes and most other activity leave it unchanged.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::custodian::{Custodian, Custody};
+use super::secrets::SavedSecrets;
 use crate::error::Refusal;
 use crate::genesis::Genesis;
 use crate::id::{ClusterId, Digest, KeyId, KeyVersion, Name, NodeId};
 use crate::identity::tagged_hash;
 use crate::lifecycle::KeyState;
 use crate::membership::{Followed, Link};
-use crate::request::{ClassRules, KeyClass, Purpose};
+use crate::request::{ClassRules, DataGrant, KeyClass, Purpose};
 use crate::schema::replicated as schema;
+use crate::state::controls::Controls;
 use crate::state::records::{self, ClientRecord, KeyRecord, Schedules, VersionRecord};
 use crate::state::revocations::{self, Revocation};
 use crate::state::{backups, classes, custody, links, log_key, policies};
 use crate::table::{StoreFault, Tables, read, rows};
-use crate::wire::{Reader, Wire, decode, encode};
+use crate::wire::{Reader, Wire, WireError, Writer, decode, encode};
+
+/// Introduces a field that the first backups lacked. Values that may have one otherwise begin with a length, which is never as large.
+const EXTENSION: u8 = 0xff;
+
+/// Implements [`Wire`] for a struct whose first field is left out while it is empty, so that older backups keep their digests.
+macro_rules! wire_extended {
+    ($name:ident { $extension:ident; $($field:ident),* }) => {
+        impl Wire for $name {
+            fn put(&self, w: &mut Writer) {
+                put_extension(&self.$extension, w);
+                $(self.$field.put(w);)*
+            }
+            fn take(r: &mut Reader<'_>) -> Result<Self, WireError> {
+                Ok(Self { $extension: take_extension(r)?, $($field: Wire::take(r)?),* })
+            }
+        }
+    };
+}
+
+fn put_extension<T: Wire + Default + PartialEq>(value: &T, w: &mut Writer) {
+    if *value != T::default() {
+        EXTENSION.put(w);
+        value.put(w);
+    }
+}
+
+fn take_extension<T: Wire + Default + PartialEq>(r: &mut Reader<'_>) -> Result<T, WireError> {
+    if !r.starts_with(EXTENSION) {
+        return Ok(T::default());
+    }
+    let (_, value): (u8, T) = Wire::take(r)?;
+    if value == T::default() { Err(WireError::Invalid("an empty extension")) } else { Ok(value) }
+}
 
 /// A cluster's genesis and its changes of membership, which prove who its nodes are.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -117,8 +152,26 @@ pub struct SavedKey {
     pub included: bool,
     /// Its versions.
     pub versions: BTreeMap<KeyVersion, SavedVersion>,
+    /// Encoded only for a key that protects data.
+    pub controls: Controls,
 }
-crate::wire_struct!(SavedKey { record, included, versions });
+
+impl Wire for SavedKey {
+    fn put(&self, w: &mut Writer) {
+        self.record.put(w);
+        self.included.put(w);
+        self.versions.put(w);
+        if self.record.id.purpose().protects_data() {
+            self.controls.put(w);
+        }
+    }
+
+    fn take(r: &mut Reader<'_>) -> Result<Self, WireError> {
+        let (record, included, versions) = (KeyRecord::take(r)?, Wire::take(r)?, Wire::take(r)?);
+        let controls = if record.id.purpose().protects_data() { Controls::take(r)? } else { Controls::default() };
+        Ok(Self { record, included, versions, controls })
+    }
+}
 
 /// A client.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -127,10 +180,12 @@ pub struct SavedClient {
     pub record: ClientRecord,
     /// Its groups.
     pub groups: BTreeSet<Name>,
+    /// Its roles for encryption, derivation and secrets.
+    pub data_grants: BTreeSet<DataGrant>,
 }
-crate::wire_struct!(SavedClient { record, groups });
+wire_extended!(SavedClient { data_grants; record, groups });
 
-/// Keys, clients and rules.
+/// Keys, clients, rules and secrets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Snapshot {
     /// Never the log key: a restored cluster has a history of its own.
@@ -149,8 +204,10 @@ pub struct Snapshot {
     pub revocations: Vec<Revocation>,
     /// The public keys that signed checkpoints and revocation lists.
     pub log_keys: Vec<[u8; 32]>,
+    /// The secrets under its keys.
+    pub secrets: SavedSecrets,
 }
-crate::wire_struct!(Snapshot { keys, clients, policies, classes, custody, custodians, revocations, log_keys });
+wire_extended!(Snapshot { secrets; keys, clients, policies, classes, custody, custodians, revocations, log_keys });
 
 impl Snapshot {
     /// A snapshot with every key.
@@ -177,17 +234,22 @@ impl Snapshot {
                 record: KeyRecord { lowered: None, schedules: Schedules::default(), ..record },
                 included: backups::inclusion(tables, &id)?.is_effective(time_ms),
                 versions: records::versions(tables, &id)?.into_iter().filter_map(SavedVersion::of).collect(),
+                controls: Controls::of(tables, &id)?,
             });
         }
         let mut clients = Vec::new();
         for row in rows(tables, schema::CLIENTS) {
             let record: ClientRecord = decode(&row?.1)?;
-            clients
-                .push(SavedClient { groups: read(tables, &schema::groups(&record.name))?.unwrap_or_default(), record });
+            clients.push(SavedClient {
+                groups: read(tables, &schema::groups(&record.name))?.unwrap_or_default(),
+                data_grants: read(tables, &schema::data_grants(&record.name))?.unwrap_or_default(),
+                record,
+            });
         }
         let log = log_key::log_key(tables)?.map_or(Ok(Vec::new()), |key| records::versions(tables, &key.id))?;
         let custody = custody::in_force(tables, time_ms)?;
         Ok(Self {
+            secrets: SavedSecrets::under(tables, &keys.iter().map(|key| key.record.id).collect())?,
             keys,
             clients,
             policies: policies::all(tables)?.into_iter().map(|policy| (policy.name, policy.text)).collect(),

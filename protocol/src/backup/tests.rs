@@ -1,5 +1,6 @@
 //! A cluster of pure state with real certificates, whose holders, custodians and clients are played by the test.
 
+mod data;
 mod files;
 mod journey;
 mod rules;
@@ -15,9 +16,10 @@ use super::custodian::{Custodian, Custody};
 use super::dealing::{Dealing, ready_vote};
 use super::handover::Terms;
 use super::snapshot::{Lineage, Origin};
-use super::{ATTRIBUTE, DELAY_MS};
+use super::{ATTRIBUTE, DELAY_MS, VersionId};
+use crate::audit::Record;
 use crate::certificate::CertificateCore;
-use crate::entry::{Payload, Witness};
+use crate::entry::{Entry, LogEntry, Payload, Witness};
 use crate::error::{ErrorCode, Refusal};
 use crate::generate::{ShareSecret, Vote};
 use crate::group::Ed25519;
@@ -75,7 +77,8 @@ struct Cluster {
     world: World,
     time_ms: u64,
     rng: ChaCha20Rng,
-    shares: BTreeMap<(KeyId, NodeId), ShareSecret>,
+    shares: BTreeMap<(VersionId, NodeId), ShareSecret>,
+    history: Vec<Record>,
     /// A request of the client that collects backups.
     collector: RequestBody<Command>,
 }
@@ -89,7 +92,7 @@ impl Cluster {
         let rng = ChaCha20Rng::seed_from_u64(world.genesis.members.len() as u64);
         let collector =
             RequestBody::for_test(world.genesis.cluster_id(), identity(ROOT).public(), 0, Action::Status.into());
-        Self { world, time_ms: 1_000, rng, shares: BTreeMap::new(), collector }
+        Self { world, time_ms: 1_000, rng, shares: BTreeMap::new(), history: Vec::new(), collector }
     }
 
     /// Three nodes, with two of three custodians.
@@ -104,7 +107,11 @@ impl Cluster {
     }
 
     fn order(&mut self, payload: Payload) -> Result<Outcome, Refusal> {
-        match self.world.order_at(self.time_ms, payload) {
+        let entry = encode(&Entry { time_ms: self.time_ms, payload: payload.clone() });
+        let outcome = self.world.order_at(self.time_ms, payload);
+        let index = self.history.len() as u64 + 1;
+        self.history.push(Record::new(index, LogEntry::Normal(&entry), &outcome, Digest::from_bytes([0; 32])));
+        match outcome {
             Outcome::Refused(refusal) => Err(refusal),
             outcome => Ok(outcome),
         }
@@ -156,7 +163,12 @@ impl Cluster {
         let mut body = self.body(ROOT, None, create_key_with(called, plan(2, 3), policy, None));
         body.context.extend(custody.map(|custody| (ATTRIBUTE.to_owned(), custody.digest().to_string())));
         let key = KeyId::from_bytes(*self.submit(ROOT, &body)?.0.as_bytes());
-        let row = schema::operation(&operation_id(&key, KeyVersion::FIRST));
+        self.generate(key, KeyVersion::FIRST);
+        Ok(key)
+    }
+
+    fn generate(&mut self, key: KeyId, version: KeyVersion) {
+        let row = schema::operation(&operation_id(&key, version));
         let ceremony = read::<OperationRecord>(&self.world.tables, &row).unwrap().unwrap().ceremony;
         let mut secret = [0; 32];
         self.rng.fill_bytes(&mut secret[..31]);
@@ -168,19 +180,23 @@ impl Cluster {
         for (node, share) in dealt.subshares {
             let ready = ready_vote(&core, (node, &identity(node.get())), &share, &mut self.rng).unwrap();
             self.order(Payload::Generate(Vote::Ready { node, core: core.clone(), ready })).unwrap();
-            self.shares.insert((key, node), share);
+            self.shares.insert(((key, version), node), share);
         }
         self.witness(&core);
-        Ok(key)
     }
 
     fn version(&self, key: &KeyId) -> VersionRecord {
-        read(&self.world.tables, &schema::version(key, KeyVersion::FIRST)).unwrap().unwrap()
+        self.numbered(key, KeyVersion::FIRST)
+    }
+
+    fn numbered(&self, key: &KeyId, version: KeyVersion) -> VersionRecord {
+        read(&self.world.tables, &schema::version(key, version)).unwrap().unwrap()
     }
 
     fn witness(&mut self, core: &CertificateCore) {
-        let certificate =
-            records::certificate(&self.world.tables, &core.key, &self.version(&core.key)).unwrap().unwrap();
+        let certificate = records::certificate(&self.world.tables, &core.key, &self.numbered(&core.key, core.version))
+            .unwrap()
+            .unwrap();
         for node in core.holders.iter().copied() {
             let sign = |domain, payload: &[u8]| Some(identity(node.get()).sign(domain, &core.cluster, payload));
             let (activated, head) = (
@@ -216,7 +232,7 @@ impl Cluster {
             let deal = |dealer| {
                 (
                     dealer,
-                    Dealing::new(&core, (dealer, &self.shares[&(id.0, dealer)]), (&recipients, threshold), &mut rng)
+                    Dealing::new(&core, (dealer, &self.shares[&(id, dealer)]), (&recipients, threshold), &mut rng)
                         .unwrap(),
                 )
             };

@@ -1,5 +1,7 @@
 //! Brings a snapshot up to date with what its cluster did afterwards, so that a restore does not undo a withdrawal.
 
+mod secrets;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::snapshot::{SavedKey, SavedVersion, Snapshot, is_kept};
@@ -8,7 +10,7 @@ use crate::entry::{Entry, Payload};
 use crate::id::{Digest, KeyId, KeyVersion};
 use crate::lifecycle::KeyState;
 use crate::outcome::Outcome;
-use crate::request::{Action, AsCommand as _, BackupCommand, Command, RequestBody};
+use crate::request::{Action, AsCommand as _, BackupCommand, Command, KeyCommand, RequestBody};
 use crate::state::revocations::Revocation;
 
 /// Changes to a snapshot. Each is described in one line of [`Updater::finish`].
@@ -16,12 +18,14 @@ use crate::state::revocations::Revocation;
 pub struct Updater<'a> {
     snapshot: &'a mut Snapshot,
     changes: Vec<String>,
+    /// The changes that are reported only once.
+    reported: BTreeSet<String>,
 }
 
 impl<'a> Updater<'a> {
     /// Begins with no changes.
     pub const fn new(snapshot: &'a mut Snapshot) -> Self {
-        Self { snapshot, changes: Vec::new() }
+        Self { snapshot, changes: Vec::new(), reported: BTreeSet::new() }
     }
 
     /// What was changed.
@@ -34,13 +38,19 @@ impl<'a> Updater<'a> {
     pub fn revoke(&mut self, revocation: Revocation) {
         let Revocation { key, version, .. } = revocation;
         self.supersede(&key, version);
+        let mut was_open = false;
         if let Some(saved) = self.version(&key, version).filter(|saved| is_kept(saved.state)) {
+            was_open = saved.state != KeyState::Revoked;
             saved.state = KeyState::Revoked;
             saved.reason.get_or_insert_with(|| revocation.reason.clone());
         }
         if !self.snapshot.revocations.iter().any(|known| (known.key, known.version) == (key, version)) {
             self.changes.push(format!("version {version} of key `{}` was revoked", revocation.name));
             self.snapshot.revocations.push(revocation);
+        } else if was_open {
+            // The list does not say whether a reopened version was revoked a second time.
+            let name = &revocation.name;
+            self.changes.push(format!("version {version} of key `{name}` had been reopened, and is revoked again"));
         }
     }
 
@@ -51,7 +61,7 @@ impl<'a> Updater<'a> {
         let mut seen = BTreeSet::new();
         for record in records {
             let Some(Entry { time_ms, payload }) = record.entry() else { continue };
-            let mut body = None;
+            let (mut body, is_scheduled) = (None, matches!(payload, Payload::Scheduled { .. }));
             if let Payload::Request(request) = payload {
                 if matches!(record.outcome, Outcome::Refused(_)) || !seen.insert(request.digest()) {
                     continue;
@@ -75,11 +85,43 @@ impl<'a> Updater<'a> {
                 self.changes
                     .push(format!("entry {index} approved a change that the export does not show: repeat it by hand"));
             }
-            match done.map(|body| (&body.action, body.key)) {
-                Some((Command::Backup(command), key)) => self.apply_to_escrow(command, key),
+            if let Outcome::KeyChanged { key, versions } = &record.outcome
+                && (is_scheduled || body.is_some())
+            {
+                self.follow_suspension(key, versions, done.map(|body| &body.action));
+            }
+            match done.map(|body| (&body.action, body)) {
+                Some((Command::Backup(command), body)) => self.apply_to_escrow(command, body.key),
+                Some((Command::Secret(command), body)) => self.apply_to_secret(command, body.client, time_ms),
+                Some((Command::Key(KeyCommand::SetMinVersion(least)), body)) => self.set_min_version(body.key, *least),
                 done => self.apply(record, time_ms, done.and_then(|(command, _)| command.as_action())),
             }
         }
+    }
+
+    /// Follows the suspension of a whole key. Its outcome lists only the current version, which may keep its state. So if the
+    /// command is unknown, as for a scheduled one, every outcome that could be a suspension counts as one.
+    fn follow_suspension(&mut self, key: &KeyId, listed: &[(KeyVersion, KeyState)], command: Option<&Command>) {
+        let Some(saved) = self.key(key).filter(|_| key.purpose().protects_data()) else { return };
+        let is_new =
+            |number, state| saved.versions.get(number).is_some_and(|was| is_kept(was.state) && was.state != state);
+        let suspended = match (command, listed) {
+            (Some(Command::Action(Action::SuspendKey)), _) => true,
+            (Some(Command::Action(Action::ResumeKey)), _) | (None, [(_, KeyState::Active)]) => false,
+            (None, [(number, state @ (KeyState::Revoked | KeyState::Destroying))]) if is_new(number, *state) => return,
+            (None, [_]) => true,
+            _ => return,
+        };
+        saved.controls.suspended = suspended;
+        let change = format!("key `{}` was {}", saved.record.name, if suspended { "suspended" } else { "resumed" });
+        self.changes.push(change);
+    }
+
+    fn set_min_version(&mut self, key: Option<KeyId>, version: KeyVersion) {
+        let Some(saved) = key.and_then(|key| self.key(&key)) else { return };
+        saved.controls.min_version = version;
+        let change = format!("the minimum version of key `{}` became {version}", saved.record.name);
+        self.changes.push(change);
     }
 
     /// Only what narrows later backups is taken over.
@@ -119,7 +161,9 @@ impl<'a> Updater<'a> {
                 Outcome::ClientChanged { .. } | Outcome::MembershipChanged { .. },
                 Some(Action::RemoveClient { name }),
             ) => {
-                snapshot.clients.retain(|client| client.record.name != *name);
+                for removed in snapshot.clients.extract_if(.., |client| client.record.name == *name) {
+                    snapshot.secrets.unshare_all(&removed.record.key);
+                }
                 format!("client `{name}` was removed")
             }
             (Outcome::ClientChanged { .. }, Some(Action::RemoveCredential { client, key })) => {
@@ -158,7 +202,10 @@ impl<'a> Updater<'a> {
     fn set_state(&mut self, key: &KeyId, (version, state): (KeyVersion, KeyState), (time_ms, reason): (u64, &str)) {
         let Some(name) = self.key(key).map(|saved| saved.record.name.clone()) else { return };
         let Some(saved) = self.version(key, version) else { return };
-        saved.state = state;
+        // One that the backup lacks counts as destroyed, and stays so.
+        if saved.state != KeyState::Destroyed {
+            saved.state = state;
+        }
         if state == KeyState::Revoked {
             let (key, public_key, reason) = (*key, saved.public_key, reason.to_owned());
             return self.revoke(Revocation { index: 0, time_ms, key, name, version, public_key, reason });
@@ -166,16 +213,22 @@ impl<'a> Updater<'a> {
         self.changes.push(format!("version {version} of key `{name}` became {state}"));
     }
 
-    /// A version that the snapshot lacks was made. Its number stays used, and the one before does not sign by itself again.
+    /// A version that the snapshot lacks was made. Its number stays used, and the one before does not sign by itself again,
+    /// or encrypt at all.
     fn supersede(&mut self, key: &KeyId, version: KeyVersion) {
         let is_later = |saved: &&mut SavedKey| saved.versions.keys().all(|known| *known < version);
         let Some(saved) = self.key(key).filter(is_later) else { return };
         let active = saved.versions.values_mut().filter(|version| version.state == KeyState::Active);
-        active.for_each(|version| version.state = KeyState::Suspended);
+        let state = if key.purpose().protects_data() { KeyState::Rotated } else { KeyState::Suspended };
+        active.for_each(|version| version.state = state);
         saved.record.latest = saved.record.latest.max(version);
         let change =
             format!("key `{}` was rotated to version {version}, which is not in the backup", saved.record.name);
-        if !self.changes.contains(&change) {
+        self.report_once(change);
+    }
+
+    fn report_once(&mut self, change: String) {
+        if self.reported.insert(change.clone()) {
             self.changes.push(change);
         }
     }

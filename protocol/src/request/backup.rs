@@ -53,10 +53,19 @@ pub enum BackupCommand {
         /// The versions, each with the epoch that is to be dealt.
         versions: Vec<(VersionId, Epoch)>,
     },
-    /// Reads the snapshot of a backup.
+    /// Has the asked node hold a view of its state, from which it serves and checks the snapshot. Answers with the view's index.
+    Hold {
+        /// The backup.
+        backup: Digest,
+        /// An entry that the node first waits for, briefly.
+        at_least: u64,
+    },
+    /// Reads a page of the snapshot from the view that the asked node holds.
     Snapshot {
         /// The backup.
         backup: Digest,
+        /// Counts from 0.
+        page: u8,
     },
     /// Has the asked voter compare a manifest with its state, and sign it.
     Attest(Manifest),
@@ -73,8 +82,9 @@ crate::wire_enum!(BackupCommand {
     9 => Show { key, after },
     10 => Certificates { backup, after },
     11 => Deal { backup, versions },
-    12 => Snapshot { backup },
+    12 => Snapshot { backup, page },
     13 => Attest(manifest),
+    14 => Hold { backup, at_least },
 });
 
 impl Area for BackupCommand {
@@ -99,6 +109,7 @@ impl Area for BackupCommand {
             Self::Show { .. } => row("show backups", Read, Cluster, Neutral, Access::Anybody),
             Self::Certificates { .. } => read("list backup contents"),
             Self::Deal { .. } => read("deal to custodians"),
+            Self::Hold { .. } => read("hold backup snapshot"),
             Self::Snapshot { .. } => read("read backup snapshot"),
             Self::Attest(_) => read("sign backup manifest"),
         }

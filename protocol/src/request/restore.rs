@@ -58,13 +58,13 @@ pub enum RestoreCommand {
         /// The vote of every holder.
         ready: BTreeMap<NodeId, Ready>,
     },
-    /// Ends the import: nodes erase their one-time keys, and every key that can sign is refreshed.
+    /// Ends the import: nodes erase their one-time keys, and every maintained version is refreshed.
     EndImport,
     /// Removes a restored policy, such as one that locks the new administrators out.
     DropPolicy(Name),
     /// Gives restored clients their rights back.
     ConfirmClients(BTreeSet<Name>),
-    /// Lets restored keys sign again.
+    /// Lets restored keys be used again.
     ConfirmKeys(BTreeSet<KeyId>),
     /// Closes the restore. Unconfirmed clients are forgotten, and unconfirmed keys stay suspended.
     Finish,

@@ -37,14 +37,22 @@ pub struct Inclusion {
     pub exported: bool,
     /// The newest good backup that has it.
     pub saved: Option<Saved>,
+    /// The state time just before a secret was last stored under it.
+    pub secrets_ms: Option<u64>,
 }
-crate::wire_struct!(Inclusion { from_ms, exported, saved });
+crate::wire_struct!(Inclusion { from_ms, exported, saved, secrets_ms });
 
 impl Inclusion {
     /// Whether the key is included at a state time.
     #[must_use]
     pub fn is_effective(&self, time_ms: u64) -> bool {
         self.from_ms.is_some_and(|from_ms| from_ms <= time_ms)
+    }
+
+    /// Whether a secret was stored under the key after its newest good backup.
+    #[must_use]
+    pub fn has_newer_secrets(&self) -> bool {
+        self.saved.as_ref().is_some_and(|saved| self.secrets_ms >= Some(saved.time_ms))
     }
 }
 
@@ -91,6 +99,15 @@ impl BackupRecord {
 
 pub(crate) fn inclusion(tables: &impl Tables, key: &KeyId) -> Result<Inclusion, StoreFault> {
     Ok(read(tables, &schema::inclusion(key))?.unwrap_or_default())
+}
+
+/// Records that a secret is stored under a key, which outdates its backups.
+pub(super) fn note_secret<T: Tables>(tables: &mut Overlay<'_, T>, key: &KeyId) -> Result<(), StoreFault> {
+    if let Some(stored) = read::<Inclusion>(tables, &schema::inclusion(key))?.filter(|stored| stored.exported) {
+        let secrets_ms = Some(records::cluster(tables)?.time_ms);
+        tables.put(schema::inclusion(key), &Inclusion { secrets_ms, ..stored });
+    }
+    Ok(())
 }
 
 /// The rows under a prefix whose keys end in a key id.
@@ -188,6 +205,7 @@ pub(super) fn execute<T: Tables>(
         BackupCommand::Show { .. }
         | BackupCommand::Certificates { .. }
         | BackupCommand::Deal { .. }
+        | BackupCommand::Hold { .. }
         | BackupCommand::Snapshot { .. }
         | BackupCommand::Attest(_) => return super::not_ordered(request.body().action.name()),
     }
@@ -212,7 +230,8 @@ pub(super) fn retime<T: Tables>(tables: &mut Overlay<'_, T>, shift: clock::Shift
     custody::retime(tables, from_ms, map)?;
     for (id, stored) in by_key::<Inclusion>(tables, schema::INCLUSIONS)? {
         let saved = stored.saved.clone().map(|saved| Saved { time_ms: map(saved.time_ms), ..saved });
-        let inclusion = Inclusion { from_ms: stored.from_ms.map(map), saved, ..stored };
+        let inclusion =
+            Inclusion { from_ms: stored.from_ms.map(map), saved, secrets_ms: stored.secrets_ms.map(map), ..stored };
         if inclusion != stored {
             tables.put(schema::inclusion(&id), &inclusion);
         }

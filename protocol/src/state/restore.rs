@@ -4,20 +4,23 @@
 //! until it is finished. Restored keys and clients wait in tables of their own until they are activated or confirmed.
 
 mod import;
+mod secrets;
 pub mod view;
 
 use std::collections::BTreeSet;
 
 use super::backups::by_key;
+use super::controls::Controls;
 use super::records::{self, ClientRecord, ClusterRecord, KeyRecord, VersionRecord};
-use super::{Stop, keys, policies, refuse, rotations, shares};
+use super::secrets::{store, unshare_all};
+use super::{Stop, keys, policies, refuse, rotations, upkeep};
 use crate::backup::handover::Terms;
 use crate::backup::snapshot::{Origin, SavedClient, SavedKey};
 use crate::error::{ErrorCode, Refusal};
 use crate::id::{Digest, Epoch, KeyId, Name, Threshold};
 use crate::lifecycle::KeyState;
 use crate::outcome::Outcome;
-use crate::request::{Command, Purpose, RestoreCommand, RosterPlan, VerifiedRequest};
+use crate::request::{Command, DataGrant, Purpose, RestoreCommand, RosterPlan, VerifiedRequest};
 use crate::schema::replicated as schema;
 use crate::table::{Overlay, StoreFault, Tables, read, rows};
 use crate::wire::decode;
@@ -137,6 +140,10 @@ pub(super) fn execute<T: Tables>(
         RestoreCommand::Finish => {
             let record = at(tables, Stage::Confirming)?;
             policies::check_administrators(tables, cluster)?;
+            // An identity that is registered again later must not find its old shares.
+            for client in waiting_clients(tables)? {
+                unshare_all(tables, &client.record.key)?;
+            }
             clear(tables, &[schema::RESTORE_CHUNKS, schema::RESTORED_KEYS, schema::RESTORED_CLIENTS])?;
             tables.put(schema::restore(), &RestoreRecord { stage: Stage::Finished, ..record });
         }
@@ -160,6 +167,16 @@ fn clear<T: Tables>(tables: &mut Overlay<'_, T>, prefixes: &[&[u8]]) -> Result<(
     let all: Vec<_> = prefixes.iter().flat_map(|prefix| rows(tables, prefix)).collect::<Result<_, _>>()?;
     all.into_iter().for_each(|(row, _)| tables.remove(row));
     Ok(())
+}
+
+/// Removes what waits of a snapshot from which no key was restored.
+fn forget_snapshot<T: Tables>(tables: &mut Overlay<'_, T>) -> Result<(), StoreFault> {
+    clear(tables, &[schema::RESTORED_KEYS, schema::RESTORED_CLIENTS])?;
+    clear(tables, &store::TABLES)
+}
+
+fn waiting_clients(tables: &impl Tables) -> Result<Vec<SavedClient>, StoreFault> {
+    rows(tables, schema::RESTORED_CLIENTS).map(|row| Ok(decode(&row?.1)?)).collect()
 }
 
 /// Opens a restore, or replaces one that has not restored a key yet.
@@ -186,7 +203,7 @@ fn begin<T: Tables>(
     if loaded.is_some() && before.is_some_and(|before| before.terms.roster != terms.roster) {
         return refuse(ErrorCode::WrongState, "the roster cannot change once nodes have been given shares");
     }
-    clear(tables, &[schema::RESTORED_KEYS, schema::RESTORED_CLIENTS])?;
+    forget_snapshot(tables)?;
     tables.put(schema::restore(), &RestoreRecord { id, terms: terms.clone(), stage: Stage::Importing, loaded });
     Ok(())
 }
@@ -201,28 +218,34 @@ fn current(tables: &impl Tables, id: &KeyId) -> Result<Option<(KeyRecord, Versio
 /// After this refresh, the handovers and a leaked one-time key say nothing about the shares in use.
 fn schedule_refreshes<T: Tables>(tables: &mut Overlay<'_, T>, cluster: &ClusterRecord) -> Result<(), StoreFault> {
     for (id, _) in by_key::<SavedKey>(tables, schema::RESTORED_KEYS)? {
-        let Some((_, mut version)) = current(tables, &id)? else { continue };
-        if matches!(version.state, KeyState::Active | KeyState::Suspended) {
-            shares::schedule(tables, &id, &mut version, Some(cluster.time_ms));
-            tables.put(schema::version(&id, version.number), &version);
-        }
+        upkeep::refresh_soon(tables, cluster, &id, None)?;
     }
     Ok(())
 }
 
-/// Whether a version was active in the snapshot and is suspended only because it was restored.
-fn awaits_confirmation(saved: &SavedKey, version: &VersionRecord) -> bool {
-    let was_active = saved.versions.get(&version.number).is_some_and(|saved| saved.state == KeyState::Active);
-    was_active && version.state == KeyState::Suspended
+/// Whether a key with this current version is suspended only because it was restored.
+fn awaits_confirmation(tables: &impl Tables, saved: &SavedKey, version: &VersionRecord) -> Result<bool, StoreFault> {
+    let (id, was) = (&saved.record.id, saved.versions.get(&version.number).map(|saved| saved.state));
+    if id.purpose().protects_data() {
+        return Ok(!saved.controls.suspended
+            && was != Some(KeyState::Suspended)
+            && Controls::of(tables, id)?.suspended);
+    }
+    Ok(was == Some(KeyState::Active) && version.state == KeyState::Suspended)
 }
 
 fn confirm_key<T: Tables>(tables: &mut Overlay<'_, T>, cluster: &ClusterRecord, id: &KeyId) -> Result<(), Stop> {
     let saved: Option<SavedKey> = read(tables, &schema::restored_key(id))?;
-    let found = saved.zip(current(tables, id)?).filter(|(saved, (_, version))| awaits_confirmation(saved, version));
-    let Some((_, (key, mut version))) = found else {
-        return refuse(ErrorCode::WrongState, format!("key {id} does not wait for confirmation"));
+    let (key, mut version) = match saved.zip(current(tables, id)?) {
+        Some((saved, (key, version))) if awaits_confirmation(tables, &saved, &version)? => (key, version),
+        _ => return refuse(ErrorCode::WrongState, format!("key {id} does not wait for confirmation")),
     };
-    version.state = KeyState::Active;
+    if id.purpose().protects_data() {
+        tables.put(schema::key_controls(id), &Controls { suspended: false, ..Controls::of(tables, id)? });
+    }
+    if version.state == KeyState::Suspended {
+        version.state = KeyState::Active;
+    }
     rotations::plan(tables, cluster, &key, &mut version);
     tables.put(schema::version(id, version.number), &version);
     Ok(())
@@ -239,7 +262,8 @@ fn conflict(tables: &impl Tables, saved: &ClientRecord) -> Result<Option<String>
 }
 
 fn confirm_client<T: Tables>(tables: &mut Overlay<'_, T>, cluster: &ClusterRecord, name: &Name) -> Result<(), Stop> {
-    let Some(SavedClient { mut record, mut groups }) = read(tables, &schema::restored_client(name))? else {
+    let Some(SavedClient { mut record, mut groups, mut data_grants }) = read(tables, &schema::restored_client(name))?
+    else {
         return refuse(ErrorCode::NotFound, format!("no restored client `{name}` waits for confirmation"));
     };
     if let Some(conflict) = conflict(tables, &record)? {
@@ -252,11 +276,15 @@ fn confirm_client<T: Tables>(tables: &mut Overlay<'_, T>, cluster: &ClusterRecor
         record.grants.append(&mut present.grants);
         record.credentials.append(&mut present.credentials);
         groups.extend(read::<BTreeSet<Name>>(tables, &schema::groups(name))?.into_iter().flatten());
+        data_grants.extend(read::<BTreeSet<DataGrant>>(tables, &schema::data_grants(name))?.into_iter().flatten());
     }
     tables.put(schema::client_name(&record.key), name);
     tables.put(schema::client(name), &ClientRecord { added_ms: cluster.time_ms, ..record });
     if !groups.is_empty() {
         tables.put(schema::groups(name), &groups);
+    }
+    if !data_grants.is_empty() {
+        tables.put(schema::data_grants(name), &data_grants);
     }
     tables.remove(schema::restored_client(name));
     Ok(())

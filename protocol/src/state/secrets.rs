@@ -1,6 +1,6 @@
 //! Secrets in the replicated state (`docs/spec/secrets.md`): their ciphertexts, versions and shares. No node can open one.
 
-mod store;
+pub mod store;
 pub mod view;
 
 use std::collections::BTreeMap;
@@ -88,7 +88,7 @@ impl SecretRecord {
     }
 
     /// Makes a version current. The one that it replaces gets a grace period; without one, those of earlier versions end too.
-    fn switch(&mut self, to: u32, time_ms: u64, grace_ms: u64) {
+    pub(crate) fn switch(&mut self, to: u32, time_ms: u64, grace_ms: u64) {
         for (number, version) in &mut self.versions {
             if *number == to || grace_ms == 0 {
                 version.grace = None;

@@ -25,7 +25,7 @@ use super::{files, parse};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Reshare every included key to the custodians, into one file
+    /// Reshare every included key to the custodians, into one file with the secrets under those keys
     ///
     /// The file holds no secret that fewer custodians than their threshold can read. The backup is good once every
     /// custodian has verified it and `backup confirm` has recorded their receipts.
@@ -194,12 +194,15 @@ async fn create(context: &Context, args: Create) -> Done {
             [(forbidden, "a policy forbids resharing them, or they are newer"), (others, "they are not included")]
         {
             if !keys.is_empty() {
-                context
-                    .out
-                    .warn(&format!("not in this backup, because {why}: {}", some(keys.iter().map(|key| &key.name))));
+                let names = keys.iter().map(|key| match key.secrets.values().sum::<u64>() {
+                    0 => key.name.to_string(),
+                    count => format!("{} (with {count} versions of secrets)", key.name),
+                });
+                context.out.warn(&format!("not in this backup, because {why}: {}", some(names)));
             }
         }
     }
+    warn_unreadable(context, "in this backup", &document.unreadable_secrets);
     if document.omitted.is_empty() {
         return Ok(());
     }
@@ -207,6 +210,14 @@ async fn create(context: &Context, args: Create) -> Done {
     Err(Error::new(ErrorCode::BelowThreshold, message)
         .with_hint("bring the holders back and create another backup")
         .into())
+}
+
+/// Names the versions of secrets whose key version is not `there`.
+fn warn_unreadable(context: &Context, there: &str, secrets: &[impl ToString]) {
+    if !secrets.is_empty() {
+        let names = some(secrets.iter().map(ToString::to_string));
+        context.out.warn(&format!("unreadable, because their key versions are not {there}: {names}"));
+    }
 }
 
 /// The first few of a list.
@@ -286,6 +297,7 @@ fn inspect(context: &Context, path: &Path) -> Done {
     });
     out.table(&["KEY", "VERSION", "STATE", "EPOCH", "DEALERS", "PUBLIC KEY"], rows.collect())?;
     backup.omitted.iter().for_each(|omitted| out.warn(&format!("too few holders dealt {omitted}")));
+    warn_unreadable(context, "in this backup", &backup.unreadable_secrets);
     Ok(())
 }
 

@@ -22,7 +22,7 @@ use super::super::json::backup as json;
 use super::super::meter::Meter;
 use super::super::out::{Done, usage};
 use super::super::{files, parse};
-use super::{cluster_id, custodian_key, invalid, load, some, verified};
+use super::{cluster_id, custodian_key, invalid, load, some, verified, warn_unreadable};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -34,7 +34,7 @@ pub(crate) enum Command {
     Deal(Deal),
     /// Step 3, in the new cluster: restore the keys from the dealers' handovers; can be repeated
     Apply(Apply),
-    /// Step 4, in the new cluster: let restored keys sign and restored clients act again, and finish
+    /// Step 4, in the new cluster: let restored keys be used and restored clients act again, and finish
     Confirm(Confirm),
     /// Show how far the restore is, and what waits for confirmation
     Status,
@@ -48,7 +48,7 @@ pub(crate) struct Begin {
     /// Invitation file to write
     #[arg(long, value_name = "FILE")]
     out: PathBuf,
-    /// Holders required to sign with each key [default: a majority of the roster, or the key's old threshold if higher]
+    /// Holders required to use each key [default: a majority of the roster, or the key's old threshold if higher]
     #[arg(long, value_name = "T")]
     threshold: Option<usize>,
     /// Holders of every key [default: all nodes of the genesis file]
@@ -93,7 +93,7 @@ pub(crate) struct Apply {
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("what").required(true).multiple(true))]
 pub(crate) struct Confirm {
-    /// Confirm every key that was active, and every client but former administrators and operators
+    /// Confirm every key that was in use, and every client but former administrators and operators
     #[arg(long, group = "what", conflicts_with_all = ["keys", "none"])]
     all: bool,
     /// Confirm nothing: keys stay suspended until `key resume`, and clients must be added again
@@ -114,7 +114,7 @@ pub(crate) struct Confirm {
     /// Restored policies to remove, such as one that locks the new administrators out
     #[arg(long, value_name = "NAME,...", value_delimiter = ',', value_parser = parse::name)]
     drop_policy: Vec<Name>,
-    /// Finish although some key versions were not restored; they cannot be restored into this cluster afterwards
+    /// Finish although some key versions were not restored; they, and the data that they protect, cannot be restored into this cluster afterwards
     #[arg(long)]
     abandon_missing: bool,
 }
@@ -216,13 +216,13 @@ async fn apply(context: &Context, args: Apply) -> Done {
     let imported = client.import(handovers, &evidence, &|step, done, due| meter.show(step, done, due)).await?;
     drop(meter);
     imported.warnings.iter().for_each(|warning| context.out.warn(warning));
+    warn_unreadable(context, "restored", &imported.unreadable_secrets);
     show(context, &json::Restore { updates: imported.updates, ..json::Restore::new(&imported.view) })?;
     if imported.view.record.stage != Stage::Importing {
         return Ok(());
     }
     let causes: String = imported.missing.first().map(|first| format!(": {first}")).unwrap_or_default();
-    let hint =
-        "repeat with the handovers of more dealers, or give them up with `symbolon restore confirm --abandon-missing`";
+    let hint = "repeat with the handovers of more dealers, or give them up, and any data that they protect, with `symbolon restore confirm --abandon-missing`";
     Err(Error::new(ErrorCode::BelowThreshold, format!("some key versions are not restored{causes}"))
         .with_hint(hint)
         .into())
@@ -267,6 +267,13 @@ fn show(context: &Context, restore: &json::Restore) -> Done {
         });
         out.line("")?;
         out.table(&["CLIENT", "ROLES", "GROUPS", "STATE"], rows.collect())?;
+    }
+    match (restore.secret_versions, restore.unreadable_secret_versions) {
+        (0, 0) => {}
+        (count, 0) => out.line(&format!("{count} versions of secrets are restored"))?,
+        (count, lost) => {
+            out.line(&format!("{count} versions of secrets are restored; {lost} lack their key version"))?
+        }
     }
     if let Some(custody) = &restore.custody {
         out.line(&format!("later backups go to {}", custody.summary()))?;
@@ -321,7 +328,7 @@ async fn confirm(context: &Context, args: Confirm) -> Done {
         }
         Stage::Importing if is_incomplete && !args.abandon_missing => {
             let error = Error::new(ErrorCode::WrongState, "some key versions are not restored yet");
-            return Err(error.with_hint("run `symbolon restore apply`, or give them up with --abandon-missing").into());
+            return Err(error.with_hint("run `symbolon restore apply`, or give them up, and any data that they protect, with --abandon-missing").into());
         }
         _ => {}
     }

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use symbolon_client::backup::{Coverage, Overview};
-use symbolon_protocol::backup::archive::Archive;
+use symbolon_protocol::backup::archive::{Archive, Part};
 use symbolon_protocol::backup::custodian;
 use symbolon_protocol::id::{KeyVersion, NodeId};
 use symbolon_protocol::state::backups::BackupRecord;
@@ -96,6 +96,9 @@ pub(crate) struct Backup {
     pub(crate) clients: Vec<String>,
     pub(crate) policies: Vec<String>,
     pub(crate) revocations: usize,
+    pub(crate) secrets: usize,
+    /// Versions of secrets whose key version the backup lacks, in words.
+    pub(crate) unreadable_secrets: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -127,6 +130,7 @@ impl Backup {
         });
         let mut versions: Vec<Version> = versions.collect();
         versions.sort_by(|a, b| (&a.key, a.version).cmp(&(&b.key, b.version)));
+        let held: std::collections::BTreeSet<_> = archive.parts.iter().map(Part::id).collect();
         let omitted = manifest.omitted.iter().map(|(id, version)| {
             format!(
                 "version {version} of key `{}`",
@@ -145,12 +149,15 @@ impl Backup {
             clients: texts(snapshot.clients.iter().map(|client| &client.record.name)),
             policies: texts(snapshot.policies.keys()),
             revocations: snapshot.revocations.len(),
+            secrets: snapshot.secrets.by_path.len(),
+            unreadable_secrets: texts(snapshot.secrets.unreadable(|version| held.contains(version))),
         }
     }
 
     pub(crate) fn summary(&self) -> String {
         let custody = self.custody.as_ref().map(Custody::summary).unwrap_or_default();
-        format!("{} key versions as of {}, for {custody}", self.versions.len(), self.time)
+        let secrets = if self.secrets == 0 { String::new() } else { format!(" and {} secrets", self.secrets) };
+        format!("{} key versions{secrets} as of {}, for {custody}", self.versions.len(), self.time)
     }
 }
 
@@ -208,10 +215,14 @@ pub(crate) struct Key {
     last_good_backup: Option<String>,
     /// Whether a copy may exist that refresh and destruction do not reach.
     pub(crate) exported: bool,
+    /// How many versions of secrets are under `versions_without_backup`.
+    secret_versions_without_backup: u64,
+    /// Whether a secret was written under it after its last good backup.
+    has_newer_secrets: bool,
 }
 
 impl Key {
-    fn new(Coverage { name, inclusion, unsaved }: &Coverage, time_ms: u64) -> Self {
+    fn new(Coverage { name, inclusion, unsaved, secrets }: &Coverage, time_ms: u64) -> Self {
         Self {
             name: name.to_string(),
             included: inclusion.is_effective(time_ms),
@@ -220,6 +231,8 @@ impl Key {
             versions_without_backup: numbers(unsaved),
             last_good_backup: inclusion.saved.as_ref().map(|saved| rfc3339(saved.time_ms)),
             exported: inclusion.exported,
+            secret_versions_without_backup: unsaved.iter().filter_map(|version| secrets.get(version)).sum(),
+            has_newer_secrets: inclusion.has_newer_secrets(),
         }
     }
 
@@ -229,13 +242,18 @@ impl Key {
             (None, true) => "included".to_owned(),
             (None, false) => "not included".to_owned(),
         };
-        match &self.last_good_backup {
+        let key = match &self.last_good_backup {
             Some(time) if self.backed_up => format!("{place}; good backup of {time}"),
             Some(_) => {
                 format!("{place}; no good backup of version {}", texts(&self.versions_without_backup).join(", "))
             }
             None if self.included => format!("{place}; no good backup yet"),
             None => place,
+        };
+        match self.secret_versions_without_backup {
+            0 if self.has_newer_secrets => format!("{key}; secrets written since are not backed up"),
+            0 => key,
+            count => format!("{key}; {count} versions of secrets are not backed up"),
         }
     }
 }
@@ -313,6 +331,9 @@ pub(crate) struct Restore {
     pub(crate) clients: Vec<RestoredClient>,
     pub(crate) custody: Option<Custody>,
     pub(crate) policies: Vec<String>,
+    pub(crate) secret_versions: u64,
+    /// Further ones, whose key version is not restored.
+    pub(crate) unreadable_secret_versions: u64,
 }
 
 #[derive(Debug, Serialize)]
@@ -352,7 +373,9 @@ impl Restore {
         let clients = view.clients.iter().map(|(client, conflict)| RestoredClient {
             name: client.record.name.to_string(),
             public_key: client.record.key.to_string(),
-            roles: texts(client.record.grants.iter().map(|grant| format!("{} on {}", grant.role, grant.keys))),
+            roles: (client.record.grants.iter().map(|grant| format!("{} on {}", grant.role, grant.keys)))
+                .chain(client.data_grants.iter().map(|grant| format!("{} on {}", grant.role, grant.pattern)))
+                .collect(),
             groups: texts(&client.groups),
             only_by_name: view.is_former_steward(&client.record),
             conflict: conflict.clone(),
@@ -369,6 +392,8 @@ impl Restore {
             keys: keys.collect(),
             clients: clients.collect(),
             policies: texts(&view.policies),
+            secret_versions: view.secrets,
+            unreadable_secret_versions: view.unreadable_secrets,
         }
     }
 }

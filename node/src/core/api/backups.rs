@@ -40,7 +40,8 @@ impl<P: Platform> BackupQueries<P> {
             }
             BackupCommand::Certificates { backup, after } => self.escrow.certificates(request, *backup, *after).await,
             BackupCommand::Deal { backup, versions } => self.escrow.deal((signed, request), backup, versions).await,
-            BackupCommand::Snapshot { backup } => self.escrow.snapshot(request, *backup).await,
+            BackupCommand::Hold { backup, at_least } => self.escrow.hold(request, *backup, *at_least).await,
+            BackupCommand::Snapshot { backup, page } => self.escrow.snapshot(request, *backup, *page).await,
             BackupCommand::Attest(manifest) => self.escrow.attest(request, manifest).await,
             _ => Err(wrong_call()),
         }

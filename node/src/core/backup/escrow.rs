@@ -1,12 +1,14 @@
 //! Deals this node's shares to the custodians, and signs the manifests of backups.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use symbolon_protocol::backup::VersionId;
 use symbolon_protocol::backup::archive::Manifest;
 use symbolon_protocol::backup::dealing::{Dealing, Recipients};
+use symbolon_protocol::backup::snapshot::Origin;
 use symbolon_protocol::certificate::CertificateCore;
-use symbolon_protocol::error::Refusal;
+use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::generate::ShareSecret;
 use symbolon_protocol::id::{Digest, Epoch, KeyId, Threshold};
 use symbolon_protocol::limits;
@@ -17,13 +19,18 @@ use symbolon_protocol::table::StoreFault;
 use symbolon_protocol::wire::encode;
 
 use super::in_background;
-use crate::core::consensus::{Consensus, LeaseKeeper};
+use super::views::{Held, HeldViews};
+use crate::core::consensus::records::Records;
+use crate::core::consensus::{Consensus, LeaseKeeper, Replica};
 use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::holder::Holder;
 use crate::core::holder::recorder::UsageRecorder;
 use crate::core::holder::shares::ShareStore;
 use crate::core::types::{Platform, Surroundings as _};
 use crate::store::Store;
+
+/// How long a node waits for an entry that another has applied.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Request = VerifiedRequest<Command>;
 type View<P> = <<P as Platform>::Store as Store>::View;
@@ -41,12 +48,15 @@ pub(crate) struct Escrow<P: Platform> {
     lease: Arc<LeaseKeeper<P>>,
     shares: Arc<ShareStore<P>>,
     usage: Arc<UsageRecorder<P>>,
+    replica: Arc<Replica<P>>,
+    views: Arc<HeldViews<P>>,
 }
 
 impl<P: Platform> Escrow<P> {
     pub(super) fn new(consensus: &Consensus<P>, holder: &Holder<P>) -> Arc<Self> {
-        let Consensus { cx, lease, .. } = consensus.clone();
-        Arc::new(Self { cx, lease, shares: Arc::clone(&holder.shares), usage: Arc::clone(&holder.usage) })
+        let Consensus { cx, lease, replica, .. } = consensus.clone();
+        let (shares, usage) = (Arc::clone(&holder.shares), Arc::clone(&holder.usage));
+        Arc::new(Self { cx, lease, shares, usage, replica, views: HeldViews::new() })
     }
 
     pub(crate) async fn certificates(
@@ -58,14 +68,50 @@ impl<P: Platform> Escrow<P> {
         self.read(request, backup, move |open| Ok(encode(&open.certificates(after)?))).await
     }
 
-    pub(crate) async fn snapshot(&self, request: &Request, backup: Digest) -> Result<Vec<u8>, Refusal> {
-        self.read(request, backup, |open| Ok(encode(&open.snapshot()?))).await
+    pub(crate) async fn hold(&self, request: &Request, backup: Digest, at_least: u64) -> Result<Vec<u8>, Refusal> {
+        self.await_applied(at_least).await;
+        self.read(request, backup, |_| Ok(())).await?;
+        let tables = self.cx.store.view();
+        let held = in_background(&self.cx, move || Ok(Held { index: Origin::of(&tables)?.index, tables })).await?;
+        let answer = encode(&held.index);
+        self.views.hold(backup, held);
+        Ok(answer)
     }
 
+    pub(crate) async fn snapshot(&self, request: &Request, backup: Digest, page: u8) -> Result<Vec<u8>, Refusal> {
+        self.read(request, backup, |_| Ok(())).await?;
+        let (held, body) = (self.views.get(&backup)?, request.body().clone());
+        let work = move || match OpenBackup::of(&held.tables, &backup, &body)? {
+            Ok(open) => open.snapshot_page(page),
+            Err(refusal) => Ok(Err(refusal)),
+        };
+        Ok(encode(&in_background(&self.cx, work).await??))
+    }
+
+    /// Signs a manifest if this node had the same state at its origin.
     pub(crate) async fn attest(&self, request: &Request, manifest: &Manifest) -> Result<Vec<u8>, Refusal> {
-        let copy = manifest.clone();
-        self.read(request, manifest.backup, move |open| open.check(&copy)).await??;
+        self.await_applied(manifest.origin.index).await;
+        self.read(request, manifest.backup, |_| Ok(())).await?;
+        let (held, body, copy) = (self.views.get(&manifest.backup)?, request.body().clone(), manifest.clone());
+        let (records, genesis) = (Records::of(self.cx.store.clone()), self.cx.genesis.clone());
+        let check = move || {
+            let Some(tables) = held.advance((&records, &genesis), copy.origin.index)? else {
+                let message = format!("this node cannot rebuild its state at entry {}", copy.origin.index);
+                return Ok(Err(Refusal::new(ErrorCode::WrongState, message)));
+            };
+            match OpenBackup::of(&tables, &copy.backup, &body)? {
+                Ok(open) => open.check(&copy),
+                Err(refusal) => Ok(Err(refusal)),
+            }
+        };
+        in_background(&self.cx, check).await??;
         Ok(encode(&manifest.sign(&self.cx.identity)))
+    }
+
+    async fn await_applied(&self, index: u64) {
+        let mut applied = self.replica.watch_applied();
+        let wait = async move { applied.wait_for(|at| *at >= Some(index)).await.is_ok() };
+        let _ = P::timeout(APPLY_TIMEOUT, wait).await;
     }
 
     /// Like any use of a share, a dealing leaves only after its usage record is durable and a second permit has passed.

@@ -2,6 +2,7 @@
 
 mod escrow;
 mod intake;
+mod views;
 
 use std::sync::Arc;
 

@@ -159,7 +159,7 @@ impl<P: Platform> AlarmMonitor<P> {
             }
         }
         let summaries = self.inventory.keys().await?;
-        alarms.extend(margin_alarms(&self.inventory.margins(summaries.signing(self.cx.now_ms()))));
+        alarms.extend(margin_alarms(&self.inventory.margins(summaries.in_use(self.cx.now_ms()))));
         alarms.extend(summaries.keys.iter().flat_map(|key| date_alarms(key, self.cx.now_ms())));
         alarms.extend(proposal_alarms(&self.cx.tables()).or_stop(&self.cx)?);
         Ok(alarms)
@@ -215,8 +215,8 @@ impl<P: Platform> AlarmMonitor<P> {
 /// One alarm for all keys at their threshold and one for all below it, since losing one member may affect every key.
 pub(super) fn margin_alarms(margins: &[Margin]) -> Vec<Alarm> {
     let with = |wanted: fn(i64) -> bool| margins.iter().filter(|m| wanted(m.margin)).map(|m| m.key.clone()).collect();
-    let at = Alarm::new(Kind::KeyAtMargin, "", "no holder to spare: with one less there are no signatures");
-    let below = Alarm::new(Kind::KeyBelowThreshold, "", "too few holders can be reached: there are no signatures");
+    let at = Alarm::new(Kind::KeyAtMargin, "", "no holder to spare: with one less the key cannot be used");
+    let below = Alarm::new(Kind::KeyBelowThreshold, "", "too few holders can be reached: the key cannot be used");
     let all = [Alarm { keys: with(|margin| margin == 0), ..at }, Alarm { keys: with(|margin| margin < 0), ..below }];
     all.into_iter().filter(|alarm| !alarm.keys.is_empty()).collect()
 }
@@ -232,8 +232,9 @@ fn date_alarms(key: &KeySummary, now_ms: u64) -> Vec<Alarm> {
         Alarm { weight: u64::from(is_near), ..alarm(Kind::KeyWarning, at_ms, text) }
     });
     let expired = key.expires_ms.filter(|at_ms| (*at_ms..at_ms.saturating_add(DAY_MS)).contains(&now_ms));
-    let expired = expired
-        .map(|at_ms| alarm(Kind::KeyExpired, at_ms, format!("version {} is expired and signs no more", key.version)));
+    let effect = if key.id.purpose().protects_data() { "serves existing data only" } else { "signs no more" };
+    let expired =
+        expired.map(|at_ms| alarm(Kind::KeyExpired, at_ms, format!("version {} is expired and {effect}", key.version)));
     warnings.chain(expired).collect()
 }
 

@@ -9,9 +9,10 @@ use symbolon_protocol::error::Refusal;
 use symbolon_protocol::limits;
 use symbolon_protocol::readiness::span;
 use symbolon_protocol::schema::private;
+use symbolon_protocol::state::secrets::store;
 use symbolon_protocol::state::view::{Check, DoctorView, Level, Spent};
 
-use super::inventory::{KeyInventory, KeySummary};
+use super::inventory::{KeyInventory, KeySummary, Sharing};
 use super::round_trip;
 use super::vitals::{Freshness, Peer, Vitals, VitalsReader};
 use crate::core::consensus::{Consensus, Members};
@@ -29,6 +30,7 @@ const USAGE_WARN_PERCENT: u64 = 75;
 const USAGE_FAIL_PERCENT: u64 = 95;
 /// An expired lease becomes a failure at this multiple of its staleness bound.
 const LEASE_FAIL_FACTOR: u64 = 10;
+const SECRETS_WARN_PERCENT: u64 = 75;
 const MAX_LISTED: usize = 8;
 
 pub(crate) struct Doctor<P: Platform> {
@@ -54,7 +56,8 @@ impl<P: Platform> Doctor<P> {
         let mut checks = check_vitals(&self.vitals.read().await?);
         checks.push(disk_sync(self.sync_latency().await?));
         checks.push(self.own_shares().await?);
-        checks.push(super::refresh::check(self.inventory.keys().await?.signing(self.cx.now_ms())));
+        checks.push(super::refresh::check(self.inventory.keys().await?.in_use(self.cx.now_ms())));
+        checks.extend(secrets(store::size(&self.cx.tables()).or_stop(&self.cx)?));
         checks.extend(self.cx.surroundings.examine(self.members.current().members.get(&self.cx.me)).await);
         checks.truncate(limits::DOCTOR_CHECKS);
         Ok(DoctorView { node: self.cx.me, checks, spent: self.spent() })
@@ -87,17 +90,26 @@ impl<P: Platform> Doctor<P> {
     async fn own_shares(&self) -> Result<Check, Refusal> {
         let me = self.cx.me;
         let (summaries, now_ms) = (self.inventory.keys().await?, self.cx.now_ms());
-        let named = |key: &&KeySummary| key.name.to_string();
+        let mut all: Vec<(&KeySummary, &Sharing)> = Vec::new();
+        for key in summaries.in_use(now_ms) {
+            all.extend(key.sharings.iter().map(|sharing| (key, sharing)));
+        }
+        let named = |(key, sharing): &(&KeySummary, &Sharing)| match sharing.version == key.version {
+            true => key.name.to_string(),
+            false => format!("{} version {}", key.name, sharing.version),
+        };
         // Healing needs a threshold of holders; with fewer, a missing share is lost.
-        let missed = summaries.signing(now_ms).filter(|key| key.stale.contains(&me));
-        let (stale, lost): (Vec<_>, Vec<_>) = missed.partition(|key| key.holders.len() >= key.threshold);
+        let missed = all.iter().copied().filter(|(_, sharing)| sharing.stale.contains(&me));
+        let (stale, lost): (Vec<_>, Vec<_>) =
+            missed.partition(|(_, sharing)| sharing.holders.len() >= sharing.threshold);
         let stale: Vec<String> = stale.iter().map(named).collect();
         let (mut opened, mut failed) = (0, lost.iter().map(named).collect::<Vec<_>>());
-        for key in summaries.signing(now_ms).filter(|key| key.holders.contains(&me)).take(limits::DOCTOR_SHARES) {
-            if self.share_opens(key)? {
+        all.retain(|(_, sharing)| sharing.holders.contains(&me));
+        for (key, sharing) in all.into_iter().take(limits::DOCTOR_SHARES) {
+            if self.share_opens(key, sharing)? {
                 opened += 1;
             } else {
-                failed.push(named(&key));
+                failed.push(named(&(key, sharing)));
             }
             if (opened + failed.len()).is_multiple_of(SHARES_PER_PAUSE) {
                 P::sleep(REST).await;
@@ -106,8 +118,8 @@ impl<P: Platform> Doctor<P> {
         Ok(shares(opened, &failed, &stale))
     }
 
-    fn share_opens(&self, key: &KeySummary) -> Result<bool, Refusal> {
-        let record = self.cx.version_record(&key.id, key.version).or_stop(&self.cx)?;
+    fn share_opens(&self, key: &KeySummary, sharing: &Sharing) -> Result<bool, Refusal> {
+        let record = self.cx.version_record(&key.id, sharing.version).or_stop(&self.cx)?;
         // The opened share is zeroised at once.
         Ok(record.as_ref().and_then(|record| record.core()).is_none_or(|core| self.shares.read(core).is_ok()))
     }
@@ -261,7 +273,7 @@ fn keys(vitals: &Vitals) -> Check {
         vitals.margins.iter().filter(|key| wanted(key.margin)).map(|key| key.key.to_string()).collect()
     };
     let (below, at) = (named(&|margin| margin < 0), named(&|margin| margin == 0));
-    let mut detail = format!("{} active or suspended", vitals.margins.len());
+    let mut detail = format!("{} active or suspended, or protecting data", vitals.margins.len());
     if !vitals.all_keys {
         detail.push_str(" (only the first keys by name were checked)");
     }
@@ -307,6 +319,14 @@ fn freshness(vitals: &Vitals) -> Check {
         (false, false) => Level::Failure,
     };
     graded("freshness", level, detail, "this node cannot sign until it reaches a majority of the voters")
+}
+
+/// A cluster without secrets has no such check.
+fn secrets(bytes: u64) -> Option<Check> {
+    let percent = bytes.saturating_mul(100) / limits::SECRETS_BYTES;
+    let detail = format!("{percent} % of {} MiB", limits::SECRETS_BYTES >> 20);
+    let advice = "at the limit no secret can be written, and a backup holds no more: delete secrets or old versions";
+    (bytes > 0).then(|| graded("secrets", level(percent, SECRETS_WARN_PERCENT, u64::MAX), detail, advice))
 }
 
 fn disk_sync(took: Duration) -> Check {

@@ -1,5 +1,6 @@
 //! A cached summary of all keys, from which margins and warnings are computed.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
@@ -9,7 +10,7 @@ use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::limits;
 use symbolon_protocol::policy::KeyFacts;
 use symbolon_protocol::schema::replicated as schema;
-use symbolon_protocol::state::records::KeyRecord;
+use symbolon_protocol::state::records::{self, KeyRecord, VersionRecord};
 use symbolon_protocol::state::view::Due;
 use symbolon_protocol::table::{StoreFault, Tables as _};
 use symbolon_protocol::wire::decode;
@@ -22,20 +23,39 @@ use crate::core::types::Platform;
 /// Keys processed between yields.
 pub(crate) const KEYS_PER_YIELD: usize = 128;
 
-/// The active, or else latest, version of a key that has shares or is about to.
+/// Who has the shares of one version.
 #[derive(Debug)]
-pub(crate) struct KeySummary {
-    pub(crate) id: KeyId,
+pub(crate) struct Sharing {
     pub(crate) version: KeyVersion,
-    pub(crate) name: Name,
-    pub(crate) facts: KeyFacts,
-    /// Whether the version is active or suspended.
-    pub(crate) signs: bool,
     pub(crate) threshold: usize,
     /// The nodes believed to have a usable share; none during a DKG or erasure.
     pub(crate) holders: Vec<NodeId>,
     /// The nodes of the roster that lack a current share.
     pub(crate) stale: Vec<NodeId>,
+}
+
+impl Sharing {
+    fn of(record: &VersionRecord) -> Self {
+        let core = record.core().filter(|_| has_shares(record.state));
+        let holds =
+            |node: &NodeId| core.is_some_and(|core| core.holders.contains(node)) && !record.stale.contains(node);
+        let (holders, stale) = core.iter().flat_map(|core| &core.roster).copied().partition(holds);
+        Self { version: record.number, threshold: record.threshold.get(), holders, stale }
+    }
+}
+
+/// A key that has shares or is about to.
+#[derive(Debug)]
+pub(crate) struct KeySummary {
+    pub(crate) id: KeyId,
+    /// The active, or else latest, version.
+    pub(crate) version: KeyVersion,
+    pub(crate) name: Name,
+    pub(crate) facts: KeyFacts,
+    /// Whether one of its versions is maintained.
+    is_maintained: bool,
+    /// Of that version or, if the key protects data, of all that are maintained.
+    pub(crate) sharings: Vec<Sharing>,
     /// Scheduled transitions.
     pub(crate) due: Due,
     /// When the active version expires or expired.
@@ -72,10 +92,12 @@ struct Shard {
 }
 
 impl KeySummaries {
-    /// The unexpired keys that are active or suspended.
-    pub(crate) fn signing(&self, now_ms: u64) -> impl Iterator<Item = &KeySummary> {
-        let is_live = move |key: &&KeySummary| key.signs && key.expires_ms.is_none_or(|expires_ms| now_ms < expires_ms);
-        self.keys.iter().map(|key| &**key).filter(is_live)
+    /// The unexpired signing keys that are active or suspended, and the keys that protect data until they are destroyed.
+    pub(crate) fn in_use(&self, now_ms: u64) -> impl Iterator<Item = &KeySummary> {
+        let is_over = move |key: &KeySummary| {
+            !key.id.purpose().protects_data() && key.expires_ms.is_some_and(|expires_ms| expires_ms <= now_ms)
+        };
+        self.keys.iter().map(|key| &**key).filter(move |key| key.is_maintained && !is_over(key))
     }
 }
 
@@ -83,11 +105,12 @@ pub(crate) const fn has_shares(state: KeyState) -> bool {
     !matches!(state, KeyState::Pending | KeyState::Destroying | KeyState::Destroyed | KeyState::Failed)
 }
 
-/// How many holders a key can lose and still sign; negative if it cannot sign.
+/// How many holders the worst version of a key can lose and still be used; negative if it cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Margin {
     pub(crate) margin: i64,
     pub(crate) key: Name,
+    pub(crate) version: KeyVersion,
 }
 
 pub(crate) struct KeyInventory<P: Platform> {
@@ -137,11 +160,15 @@ impl<P: Platform> KeyInventory<P> {
         let reachable: BTreeSet<NodeId> =
             members.members.keys().copied().filter(|node| self.peers.is_reachable(*node)).collect();
         let count = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
-        let margin = |key: &KeySummary| {
-            let usable = key.holders.iter().filter(|node| reachable.contains(node)).count();
-            Margin { margin: count(usable) - count(key.threshold), key: key.name.clone() }
+        let margin = |sharing: &Sharing| {
+            let usable = sharing.holders.iter().filter(|node| reachable.contains(node)).count();
+            (count(usable) - count(sharing.threshold), Reverse(sharing.version))
         };
-        let mut margins: Vec<Margin> = keys.into_iter().map(margin).collect();
+        let worst = |key: &KeySummary| {
+            let (margin, Reverse(version)) = key.sharings.iter().map(margin).min()?;
+            Some(Margin { margin, key: key.name.clone(), version })
+        };
+        let mut margins: Vec<Margin> = keys.into_iter().filter_map(worst).collect();
         margins.sort_unstable();
         margins
     }
@@ -165,21 +192,24 @@ impl<P: Platform> KeyInventory<P> {
         let (id, name, version) = (key.id, key.name.clone(), key.current.unwrap_or(key.latest));
         let Some(record) = self.cx.version_record(&id, version)? else { return Ok(None) };
         let state = record.state_at(self.cx.now_ms());
-        if matches!(state, KeyState::Destroyed | KeyState::Failed) {
-            return Ok(None);
+        let (purpose, mut sharings) = (id.purpose(), Vec::new());
+        if purpose.protects_data() {
+            let versions = records::versions(&self.cx.tables(), &id)?;
+            sharings.extend(versions.iter().filter(|version| purpose.maintains(version.state)).map(Sharing::of));
         }
-        let signs = matches!(state, KeyState::Active | KeyState::Suspended);
-        let threshold = record.threshold.get();
-        let core = record.core().filter(|_| has_shares(state));
-        let holds =
-            |node: &NodeId| core.is_some_and(|core| core.holders.contains(node)) && !record.stale.contains(node);
-        let (holders, stale) = core.iter().flat_map(|core| &core.roster).copied().partition(holds);
+        let is_maintained = purpose.maintains(state) || !sharings.is_empty();
+        if sharings.is_empty() {
+            if matches!(state, KeyState::Destroyed | KeyState::Failed) {
+                return Ok(None);
+            }
+            sharings.push(Sharing::of(&record));
+        }
         let due = Due::of(&key, &record);
         // Expiry takes effect without an entry, so readers compare it with their own time.
         let is_live = key.current.is_some() && matches!(record.state, KeyState::Active | KeyState::Suspended);
         let expires_ms = record.expires_ms.filter(|_| is_live);
         let refreshes = key.policy.refresh_every_ms.is_some();
         let facts = KeyFacts::with(key, &record);
-        Ok(Some(KeySummary { id, version, name, facts, signs, threshold, holders, stale, due, expires_ms, refreshes }))
+        Ok(Some(KeySummary { id, version, name, facts, is_maintained, sharings, due, expires_ms, refreshes }))
     }
 }

@@ -118,13 +118,18 @@ fn peers(out: &mut Exposition, counters: &Counters, vitals: &Vitals) {
 
 fn keys(out: &mut Exposition, vitals: &Vitals, key_series: usize) {
     let count = |wanted: &dyn Fn(i64) -> bool| vitals.margins.iter().filter(|key| wanted(key.margin)).count();
-    out.one("symbolon_keys", "gauge", "Active or suspended keys, up to the scan limit.", vitals.margins.len());
-    let help = "Active or suspended keys with fewer usable holders than their threshold.";
+    out.one(
+        "symbolon_keys",
+        "gauge",
+        "Keys in use (active, suspended or protecting data), up to the scan limit.",
+        vitals.margins.len(),
+    );
+    let help = "Keys in use with fewer usable holders than their threshold.";
     out.one("symbolon_keys_below_threshold", "gauge", help, count(&|margin| margin < 0));
-    let help = "Active or suspended keys with exactly as many usable holders as their threshold.";
+    let help = "Keys in use with exactly as many usable holders as their threshold.";
     out.one("symbolon_keys_at_threshold", "gauge", help, count(&|margin| margin == 0));
     let shown = vitals.margins.iter().take(key_series).map(|key| (vec![key.key.to_string()], key.margin));
-    let help = "Holders a key can lose and still sign. Only the lowest margins are exported, up to key_series.";
+    let help = "Holders that a key's worst version can lose and still be used. Only the lowest margins are exported, up to key_series.";
     out.many(("symbolon_key_margin", "gauge", help), &["key"], shown);
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use symbolon_protocol::blame::Proofs;
 use symbolon_protocol::error::{ErrorCode, Refusal};
-use symbolon_protocol::id::NodeId;
+use symbolon_protocol::id::{KeyVersion, NodeId};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::limits;
 use symbolon_protocol::peer::PeerStatus;
@@ -129,15 +129,15 @@ impl<P: Platform> StatusReporter<P> {
 
     fn key_statuses(&self, keys: &[Margin]) -> Result<Vec<KeyStatus>, StoreFault> {
         let mut statuses = Vec::new();
-        for Margin { key, .. } in keys {
+        for Margin { key, version, .. } in keys {
             let Some(record) = records::key_named(&self.cx.tables(), key)? else { continue };
-            statuses.extend(self.key_status(&view::key_view(&self.cx.tables(), record, self.cx.now_ms())?));
+            statuses.extend(self.key_status(&view::key_view(&self.cx.tables(), record, self.cx.now_ms())?, *version));
         }
         Ok(statuses)
     }
 
-    fn key_status(&self, key: &KeyView) -> Option<KeyStatus> {
-        let version = key.current.and_then(|number| key.version(number)).or_else(|| key.latest())?;
+    fn key_status(&self, key: &KeyView, version: KeyVersion) -> Option<KeyStatus> {
+        let version = key.version(version)?;
         // A version without shares has no margin to watch; `key list` still shows it.
         if matches!(version.state, KeyState::Destroyed | KeyState::Failed) {
             return None;

@@ -62,7 +62,7 @@ pub(crate) struct Vitals {
     pub(crate) voters_reachable: usize,
     pub(crate) is_voter: bool,
     pub(crate) peers: Vec<Peer>,
-    /// The margins of active and suspended keys, smallest first.
+    /// The margins of the keys in use, smallest first.
     pub(crate) margins: Vec<Margin>,
     /// Whether the scan reached every key.
     pub(crate) all_keys: bool,
@@ -130,7 +130,7 @@ impl<P: Platform> VitalsReader<P> {
             voters_reachable: voters.iter().filter(|node| self.peers.is_reachable(**node)).count(),
             is_voter: self.members.is_voter(self.cx.me),
             peers: self.other_members()?,
-            margins: self.inventory.margins(summaries.signing(self.cx.now_ms())),
+            margins: self.inventory.margins(summaries.in_use(self.cx.now_ms())),
             all_keys: summaries.complete,
             usage_bytes,
             usage_max_bytes,
@@ -184,7 +184,7 @@ fn millis(time: Duration) -> u64 {
 #[expect(clippy::unwrap_used, reason = "tests")]
 pub(crate) mod tests {
     use super::*;
-    use symbolon_protocol::id::{BootId, Name};
+    use symbolon_protocol::id::{BootId, KeyVersion, Name};
     use symbolon_protocol::state::records::STATE_VERSION;
 
     /// A healthy follower in a cluster of three.
@@ -235,7 +235,7 @@ pub(crate) mod tests {
     }
 
     pub(crate) fn margin(key: &str, margin: i64) -> Margin {
-        Margin { margin, key: Name::new(key).unwrap() }
+        Margin { margin, key: Name::new(key).unwrap(), version: KeyVersion::FIRST }
     }
 
     #[test]

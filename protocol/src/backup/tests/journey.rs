@@ -5,7 +5,7 @@ use super::super::dealing::Target;
 use super::super::envelope::OpeningKey;
 use super::super::handover::{Handover, Invitation, OneTimeKey};
 use super::super::plan::{Choice, Dealers, Shortfall, newest};
-use super::super::snapshot::Snapshot;
+use super::super::snapshot::{Snapshot, is_kept};
 use super::*;
 use crate::lifecycle::KeyState;
 use crate::request::{Grant, Role};
@@ -35,7 +35,7 @@ pub(super) fn deal(archive: &Archive, invitation: &Invitation, custodian: u16) -
     accepted.deal_archive(&archive.verify(&mut || ()).unwrap(), &identity(custodian), &mut rng, &mut || ()).unwrap()
 }
 
-fn load(cluster: &mut Cluster, origin: Origin, snapshot: &Snapshot) -> Result<Target, Refusal> {
+pub(super) fn load(cluster: &mut Cluster, origin: Origin, snapshot: &Snapshot) -> Result<Target, Refusal> {
     let mut chunks = 0;
     for (number, piece) in (0..).zip(encode(snapshot).chunks(CHUNK_BYTES)) {
         cluster.ask(RestoreCommand::Upload { number, bytes: piece.to_vec().into() })?;
@@ -57,20 +57,27 @@ fn stage(
     for node in &target.roster {
         let (_, share) = resharing.for_recipient(*node).receive(target, *node, &opening_key(*node)).unwrap();
         ready.insert(*node, ready_vote(&core, (*node, &identity(node.get())), &share, &mut cluster.rng).unwrap());
-        cluster.shares.insert((core.key, *node), share);
+        cluster.shares.insert(((core.key, core.version), *node), share);
     }
     (core.clone(), RestoreCommand::Activate { core, ready })
 }
 
-/// Restores the only key of a backup with alice and carol, and ends the import.
 fn import(archive: &Archive) -> Cluster {
+    import_as(archive, &archive.snapshot)
+}
+
+/// Restores with alice and carol the versions of a backup that a snapshot keeps, and ends the import.
+pub(super) fn import_as(archive: &Archive, snapshot: &Snapshot) -> Cluster {
     let (mut new, invitation) = invite(archive.signed.manifest.origin.cluster);
     let handovers = [200, 202].map(|custodian| deal(archive, &invitation, custodian));
-    let target = load(&mut new, archive.signed.manifest.origin, &archive.snapshot).unwrap();
-    let choice = Dealers::new(&handovers).choose(&archive.snapshot.keys[0], KeyVersion::FIRST).unwrap();
-    let (core, activate) = stage(&mut new, &target, &choice);
-    new.ask(activate).unwrap();
-    new.witness(&core);
+    let target = load(&mut new, archive.signed.manifest.origin, snapshot).unwrap();
+    for key in &snapshot.keys {
+        for (version, _) in key.versions.iter().filter(|(_, saved)| is_kept(saved.state)) {
+            let (core, activate) = stage(&mut new, &target, &Dealers::new(&handovers).choose(key, *version).unwrap());
+            new.ask(activate).unwrap();
+            new.witness(&core);
+        }
+    }
     new.ask(RestoreCommand::EndImport).unwrap();
     new
 }
@@ -86,7 +93,7 @@ fn two_custodians_restore_the_same_key_into_a_larger_cluster() {
     let (before, after) = (old.version(&key), new.version(&key));
     let certificate = records::certificate(&new.world.tables, &key, &after).unwrap().unwrap();
     certificate.verify(&new.id(), 0, &new.world.genesis.members).unwrap();
-    let three = [1, 3, 5].map(|number| (node(number), &new.shares[&(key, node(number))]));
+    let three = [1, 3, 5].map(|number| (node(number), &new.shares[&((key, KeyVersion::FIRST), node(number))]));
     let secret = bridge::combine::<Ed25519>(&three, after.threshold).unwrap();
     assert_eq!(secret.verifying_share(), Some(before.core().unwrap().public_key));
     assert_eq!((after.state, after.refresh_ms), (KeyState::Suspended, Some(new.time_ms)));

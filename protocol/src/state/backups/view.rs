@@ -1,12 +1,12 @@
 //! What a node reads to answer questions about backups, and to decide whether to deal or sign for one.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{BackupRecord, Inclusion, all, by_key, due_versions, inclusion, record, restraints};
 use crate::backup::archive::Manifest;
 use crate::backup::dealing::Recipients;
 use crate::backup::snapshot::{Origin, Snapshot, is_kept};
-use crate::backup::{VersionId, WINDOW_MS};
+use crate::backup::{PAGE_BYTES, SNAPSHOT_BYTES, VersionId, WINDOW_MS};
 use crate::certificate::{CertificateCore, KeyCertificate};
 use crate::error::{ErrorCode, Refusal};
 use crate::history::root_at;
@@ -17,9 +17,9 @@ use crate::schema::replicated as schema;
 use crate::state::custody::{self, CustodyRecord};
 use crate::state::records::{self, KeyRecord, VersionRecord};
 use crate::state::rights::told;
-use crate::state::{Stop, Viewer, key_of, refuse};
+use crate::state::{Stop, Viewer, key_of, refuse, secrets};
 use crate::table::{StoreFault, Tables, read};
-use crate::wire::decode;
+use crate::wire::{Bytes, decode, encode};
 
 /// Keys that are examined for one page.
 const PAGE: usize = 256;
@@ -33,8 +33,10 @@ pub struct Coverage {
     pub inclusion: Inclusion,
     /// Its versions that no good backup of the present custodians holds.
     pub unsaved: BTreeSet<KeyVersion>,
+    /// How many versions of secrets each of its versions protects, where there are any.
+    pub secrets: BTreeMap<KeyVersion, u64>,
 }
-crate::wire_struct!(Coverage { name, inclusion, unsaved });
+crate::wire_struct!(Coverage { name, inclusion, unsaved, secrets });
 
 /// The state of backups.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -76,12 +78,18 @@ pub fn overview(
     let next = page.last().filter(|_| page.len() == PAGE).map(|key| key.name.clone());
     let (digest, mut keys) = (custody.as_ref().map(|record| record.current.digest()), Vec::new());
     for key in page.into_iter().filter(|key| key.purpose != Purpose::Checkpoint) {
-        let (name, inclusion, due) = (key.name.clone(), inclusion(tables, &key.id)?, due_versions(tables, &key.id)?);
+        let (id, name) = (key.id, key.name.clone());
+        let (inclusion, due) = (inclusion(tables, &id)?, due_versions(tables, &id)?);
         if (only.is_some() || !due.is_empty()) && viewer.sees(KeyFacts::of(tables, key)?)? {
+            let mut secrets = BTreeMap::new();
+            for version in &due {
+                secrets
+                    .extend(Some((*version, secrets::count(tables, &id, *version)?)).filter(|(_, count)| *count > 0));
+            }
             let saved = inclusion.saved.as_ref().filter(|saved| Some(saved.custody) == digest);
             let unsaved =
                 due.into_iter().filter(|due| saved.is_none_or(|saved| !saved.versions.contains(due))).collect();
-            keys.push(Coverage { name, inclusion, unsaved });
+            keys.push(Coverage { name, inclusion, unsaved, secrets });
         }
     }
     let mut backups = all(tables)?;
@@ -91,6 +99,18 @@ pub fn overview(
 
 /// Versions with the certificates that they have now, and the key to continue after.
 pub type CertificatePage = (Vec<(VersionId, Option<KeyCertificate>)>, Option<KeyId>);
+
+/// A part of an encoded snapshot.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SnapshotPage {
+    /// Where the snapshot was taken.
+    pub origin: Origin,
+    /// The version of the membership there.
+    pub membership: u64,
+    /// [`PAGE_BYTES`] bytes, or fewer on the last page.
+    pub bytes: Bytes,
+}
+crate::wire_struct!(SnapshotPage { origin, membership, bytes });
 
 /// A backup that a client may still collect.
 #[derive(Debug)]
@@ -186,6 +206,22 @@ impl<'a, T: Tables> OpenBackup<'a, T> {
         Ok((snapshot, (Origin::of(self.tables)?, records::cluster(self.tables)?.membership)))
     }
 
+    /// A page of the snapshot, counted from 0.
+    ///
+    /// # Errors
+    /// Inside: `too_large` if the snapshot could not be restored. Outside: [`StoreFault`].
+    pub fn snapshot_page(&self, page: u8) -> Result<Result<SnapshotPage, Refusal>, StoreFault> {
+        let (snapshot, (origin, membership)) = self.snapshot()?;
+        let encoded = encode(&snapshot);
+        if encoded.len() > SNAPSHOT_BYTES {
+            let (size, most) = (encoded.len().div_ceil(1 << 20), SNAPSHOT_BYTES >> 20);
+            let message = format!("keys, clients, policies and secrets take {size} MiB, and a backup holds {most} MiB");
+            return Ok(Err(Refusal::new(ErrorCode::TooLarge, message)));
+        }
+        let bytes = encoded.chunks(PAGE_BYTES).nth(page.into()).unwrap_or_default().to_vec().into();
+        Ok(Ok(SnapshotPage { origin, membership, bytes }))
+    }
+
     /// Checks a manifest against this node's state. The dealings are for the custodians to check.
     ///
     /// # Errors
@@ -201,7 +237,7 @@ impl<'a, T: Tables> OpenBackup<'a, T> {
             && root_at(self.tables, origin.index)? == Some(origin.root)
             && manifest.contents == Manifest::contents_of(&held)
             && manifest.snapshot == Snapshot::of(self.tables, contents.iter().map(|(key, _)| *key))?.digest();
-        let message = "the manifest does not match this node's state: keys, clients or policies changed meanwhile";
+        let message = "the manifest does not match this node's state: keys, clients, policies or secrets differ";
         Ok(if agrees { Ok(()) } else { Err(Refusal::new(ErrorCode::WrongState, message)) })
     }
 

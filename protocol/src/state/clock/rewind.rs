@@ -11,6 +11,7 @@ use crate::state::consents::Consent;
 use crate::state::proposals::ProposalRecord;
 use crate::state::records::{self, ClientRecord, ClusterRecord, KeyRecord, OperationRecord, VersionRecord};
 use crate::state::revocations::Revocation;
+use crate::state::secrets::store;
 use crate::state::{backups, keys, rotations, turns, upkeep};
 use crate::table::{Overlay, StoreFault, Tables, read, rows};
 use crate::wire::{Reader, Wire, decode, encode};
@@ -50,6 +51,7 @@ pub(super) fn tables<T: Tables>(
         move_destruction(tables, destruction, shift.apply(destruction.0))?;
     }
     backups::retime(tables, shift)?;
+    rewind_secrets(tables, shift)?;
     update(tables, schema::KEYS, |key: &mut KeyRecord| clamp(&mut key.created_ms))?;
     for key in all::<KeyRecord>(tables, schema::KEYS)? {
         for version in records::versions(tables, &key.id)? {
@@ -87,6 +89,26 @@ pub(super) fn schedules<T: Tables>(tables: &mut Overlay<'_, T>, now: u64) -> Res
             tables.remove(row);
             tables.put(schema::schedule(action.due_ms, &id, number), &true);
             tables.put(schema::key_record(&id), &key);
+        }
+    }
+    Ok(())
+}
+
+/// Shares and grace periods keep the time that they had left. Nothing tells which of them began under the wrong clock, so those
+/// that were over stay over.
+fn rewind_secrets<T: Tables>(tables: &mut Overlay<'_, T>, shift: Shift) -> Result<(), StoreFault> {
+    let now = shift.to_ms;
+    let new_end = |until_ms: u64| (until_ms > shift.from_ms).then(|| now.saturating_add(until_ms - shift.from_ms));
+    for stored in store::records(tables).collect::<Result<Vec<_>, _>>()? {
+        let mut secret = stored.clone();
+        secret.shares =
+            stored.shares.iter().filter_map(|(client, until_ms)| Some((*client, new_end(*until_ms)?))).collect();
+        for version in secret.versions.values_mut() {
+            version.created_ms = now.min(version.created_ms);
+            version.grace = version.grace.and_then(|(from_ms, until_ms)| Some((now.min(from_ms), new_end(until_ms)?)));
+        }
+        if secret != stored {
+            store::save(tables, &secret)?;
         }
     }
     Ok(())

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Loaded, RestoreRecord, clear, has_keys};
+use super::{Loaded, RestoreRecord, clear, forget_snapshot, has_keys, secrets};
 use crate::backup::snapshot::{Origin, SavedClient, SavedKey, Snapshot, is_kept};
 use crate::certificate::{CertificateCore, Ready};
 use crate::error::{ErrorCode, Refusal};
@@ -10,9 +10,10 @@ use crate::id::{Digest, Epoch, NodeId, Threshold};
 use crate::lifecycle::KeyState;
 use crate::limits;
 use crate::outcome::Outcome;
-use crate::request::{Grant, Purpose};
+use crate::request::{DataGrant, Grant, Purpose};
 use crate::schema::replicated as schema;
 use crate::state::backups::Inclusion;
+use crate::state::controls::Controls;
 use crate::state::log_key::LOG_KEY;
 use crate::state::records::{
     self, ClientRecord, ClusterRecord, KeyRecord, Schedules, ShareSet, StoredCertificate, VersionRecord,
@@ -68,9 +69,8 @@ fn take_over<T: Tables>(
     (cluster, index, by): (&ClusterRecord, u64, &ClientRecord),
     snapshot: Snapshot,
 ) -> Result<(), Stop> {
-    let replaced = [schema::RESTORED_KEYS, schema::RESTORED_CLIENTS, schema::POLICIES, schema::POLICY_SET];
-    clear(tables, &replaced)?;
-    clear(tables, &[schema::CLASSES, schema::REVOCATIONS])?;
+    forget_snapshot(tables)?;
+    clear(tables, &[schema::POLICIES, schema::POLICY_SET, schema::CLASSES, schema::REVOCATIONS])?;
     for (name, text) in &snapshot.policies {
         policies::put(tables, cluster, by, name, text)?;
     }
@@ -87,21 +87,24 @@ fn take_over<T: Tables>(
         tables.put(schema::revocation(&revocation.key, revocation.version), &Revocation { index, ..revocation });
     }
     let quotas = &Rules::of(cluster.state_version)?.quotas;
-    for SavedClient { record, groups } in snapshot.clients {
+    for client in &snapshot.clients {
+        let SavedClient { record, groups, data_grants } = client;
         record.grants.iter().try_for_each(Grant::check)?;
+        data_grants.iter().try_for_each(DataGrant::check)?;
         record.credentials.values().try_for_each(|kind| kind.check())?;
-        if record.grants.len() > quotas.grants
+        if record.grants.len().max(data_grants.len()) > quotas.grants
             || record.credentials.len() > quotas.credentials
             || groups.len() > quotas.groups
         {
             return refuse(ErrorCode::TooLarge, format!("client `{}` exceeds a quota", record.name));
         }
-        tables.put(schema::restored_client(&record.name), &SavedClient { record, groups });
+        tables.put(schema::restored_client(&record.name), client);
     }
     let mut names = BTreeSet::new();
     for key in snapshot.keys {
         let KeyRecord { id, name, purpose, policy, tags, .. } = &key.record;
         policy.check()?;
+        policy.check_for(id.purpose())?;
         if *purpose == Purpose::Checkpoint
             || name.as_str() == LOG_KEY
             || tags.len() > limits::TAGS
@@ -111,7 +114,8 @@ fn take_over<T: Tables>(
         }
         tables.put(schema::restored_key(id), &key);
     }
-    Ok(())
+    let clients = snapshot.clients.iter().map(|client| client.record.key).collect();
+    secrets::take_over(tables, cluster.time_ms, &clients, snapshot.secrets)
 }
 
 /// Checks that every holder voted for a sharing of this attempt.
@@ -152,7 +156,7 @@ pub(super) fn activate<T: Tables>(
     let what = format!("version {number} of key `{}`", core.name);
     let unknown = || Refusal::new(ErrorCode::NotFound, format!("{what} is not in the snapshot, or is destroyed"));
     let key = read::<SavedKey>(tables, &schema::restored_key(id))?.filter(|key| key.record.name == core.name);
-    let SavedKey { record: key, included, mut versions } = key.ok_or_else(unknown)?;
+    let SavedKey { record: key, included, mut versions, controls } = key.ok_or_else(unknown)?;
     let newest = versions.keys().next_back().copied().unwrap_or(number);
     let saved = versions.remove(&number).filter(|saved| is_kept(saved.state) && saved.public_key == core.public_key);
     let saved = saved.ok_or_else(unknown)?;
@@ -172,8 +176,18 @@ pub(super) fn activate<T: Tables>(
     let set =
         |epoch| ShareSet { epoch, holders: core.holders.clone(), threshold: core.threshold, erased: BTreeSet::new() };
     let (activated, heads) = (BTreeMap::new(), BTreeMap::new());
+    let protects_data = id.purpose().protects_data();
+    let state = match saved.state {
+        // One that had expired before its successor was made was never marked as rotated. Nothing would resume it.
+        KeyState::Active | KeyState::Suspended if protects_data && number < newest => KeyState::Rotated,
+        KeyState::Active => KeyState::Suspended,
+        other => other,
+    };
+    if protects_data {
+        tables.put(schema::key_controls(id), &Controls { suspended: true, ..controls });
+    }
     let mut version = VersionRecord {
-        state: if saved.state == KeyState::Active { KeyState::Suspended } else { saved.state },
+        state,
         expires_ms: saved.expires_ms,
         reason: saved.reason,
         epoch: core.epoch,
@@ -190,6 +204,9 @@ pub(super) fn activate<T: Tables>(
     tables.put(schema::key_record(id), &key);
     tables.put(schema::version(id, number), &version);
     // Whatever it was restored from still exists.
-    tables.put(schema::inclusion(id), &Inclusion { from_ms: included.then_some(0), exported: true, saved: None });
+    tables.put(
+        schema::inclusion(id),
+        &Inclusion { from_ms: included.then_some(0), exported: true, ..Inclusion::default() },
+    );
     Ok(Outcome::activated(core))
 }

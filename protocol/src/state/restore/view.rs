@@ -2,13 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use super::{RestoreRecord, awaits_confirmation, conflict, current, record};
+use super::{RestoreRecord, awaits_confirmation, conflict, current, record, waiting_clients};
 use crate::backup::custodian::Custody;
 use crate::backup::snapshot::{SavedClient, SavedKey, is_kept};
 use crate::id::{KeyId, KeyVersion, Name};
 use crate::lifecycle::KeyState;
 use crate::schema::replicated as schema;
 use crate::state::backups::by_key;
+use crate::state::controls::Controls;
+use crate::state::secrets::store;
 use crate::state::{custody, policies, records};
 use crate::table::{StoreFault, Tables, rows};
 use crate::wire::decode;
@@ -26,11 +28,11 @@ pub struct RestoredKey {
     pub missing: BTreeSet<KeyVersion>,
     /// Whether every holder has activated every restored version.
     pub is_final: bool,
-    /// The state of its newest restored version.
+    /// The state of its newest restored version, or `suspended` if the whole key is.
     pub state: Option<KeyState>,
     /// Whether it stays included in backups.
     pub included: bool,
-    /// Whether confirming it lets it sign.
+    /// Whether confirming it lets it be used.
     pub awaits_confirmation: bool,
 }
 crate::wire_struct!(RestoredKey { id, name, restored, missing, is_final, state, included, awaits_confirmation });
@@ -52,8 +54,22 @@ pub struct RestoreView {
     pub policies: Vec<Name>,
     /// The custodians in force.
     pub custody: Option<Custody>,
+    /// How many versions of secrets are under key versions that the cluster has.
+    pub secrets: u64,
+    /// How many are under others, and cannot be read.
+    pub unreadable_secrets: u64,
 }
-crate::wire_struct!(RestoreView { record, membership, keys, clients, registered, policies, custody });
+crate::wire_struct!(RestoreView {
+    record,
+    membership,
+    keys,
+    clients,
+    registered,
+    policies,
+    custody,
+    secrets,
+    unreadable_secrets
+});
 
 impl RestoreView {
     /// Whether a client was an administrator or operator, and is not registered now. Its identity may be why the old cluster
@@ -76,20 +92,21 @@ pub fn show(tables: &impl Tables) -> Result<Option<RestoreView>, StoreFault> {
         let restored: BTreeSet<KeyVersion> = versions.iter().map(|version| version.number).collect();
         let missing =
             saved.versions.iter().filter(|(number, saved)| is_kept(saved.state) && !restored.contains(number));
+        let awaits = current.as_ref().map_or(Ok(false), |version| awaits_confirmation(tables, &saved, version))?;
+        let is_suspended = Controls::of(tables, &id)?.suspended;
         keys.push(RestoredKey {
             id,
             missing: missing.map(|(number, _)| *number).collect(),
             restored,
             included: saved.included,
             is_final: versions.iter().all(records::VersionRecord::is_final),
-            state: current.as_ref().map(|version| version.state),
-            awaits_confirmation: current.is_some_and(|version| awaits_confirmation(&saved, &version)),
+            state: current.map(|version| if is_suspended { KeyState::Suspended } else { version.state }),
+            awaits_confirmation: awaits,
             name: saved.record.name,
         });
     }
     keys.sort_by(|a, b| a.name.cmp(&b.name));
-    for row in rows(tables, schema::RESTORED_CLIENTS) {
-        let client: SavedClient = decode(&row?.1)?;
+    for client in waiting_clients(tables)? {
         let conflict = conflict(tables, &client.record)?;
         clients.push((client, conflict));
     }
@@ -98,5 +115,22 @@ pub fn show(tables: &impl Tables) -> Result<Option<RestoreView>, StoreFault> {
     let policies = policies::all(tables)?.into_iter().map(|policy| policy.name).collect();
     let cluster = records::cluster(tables)?;
     let custody = custody::in_force(tables, cluster.time_ms)?;
-    Ok(Some(RestoreView { record, membership: cluster.membership, keys, clients, registered, policies, custody }))
+    let (membership, mut secrets, mut unreadable_secrets) = (cluster.membership, 0, 0);
+    for ((key, version), count) in store::counts(tables)? {
+        match tables.get(&schema::version(&key, version))? {
+            Some(_) => secrets += count,
+            None => unreadable_secrets += count,
+        }
+    }
+    Ok(Some(RestoreView {
+        record,
+        membership,
+        keys,
+        clients,
+        registered,
+        policies,
+        custody,
+        secrets,
+        unreadable_secrets,
+    }))
 }

@@ -26,7 +26,7 @@ const TAGS: Tags = &[
     ("Action", &[120..=121, 123..=128]),
     ("TimeCommand", &[1..=2]),
     ("UsageCommand", &[1..=2]),
-    ("BackupCommand", &[1..=13]),
+    ("BackupCommand", &[1..=14]),
     ("RestoreCommand", &[1..=12]),
     ("KeyCommand", &[1..=4]),
     ("KeyPurpose", &[1..=4]),

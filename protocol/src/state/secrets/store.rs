@@ -1,5 +1,7 @@
 //! The rows of secrets, and the indexes that follow them: sizes, counts by key version, and shares by client.
 
+use std::collections::BTreeMap;
+
 use super::SecretRecord;
 use crate::error::ErrorCode;
 use crate::evaluate::Ciphertext;
@@ -8,12 +10,20 @@ use crate::identity::{PublicKey, tagged_hash};
 use crate::limits;
 use crate::request::SecretPath;
 use crate::schema::replicated as schema;
-use crate::state::{Stop, refuse};
+use crate::state::{Stop, backups, refuse};
 use crate::table::{Overlay, StoreFault, Tables, read, rows};
-use crate::wire::{Wire, encode};
+use crate::wire::{Reader, Wire, decode, encode};
+
+/// Identifies the counter of deletions that a path shares with others.
+pub(crate) type Bucket = [u8; 2];
 
 pub(crate) fn record(tables: &impl Tables, path: &SecretPath) -> Result<Option<SecretRecord>, StoreFault> {
     read(tables, &schema::secret(path))
+}
+
+/// Every secret, by path.
+pub(crate) fn records(tables: &impl Tables) -> impl Iterator<Item = Result<SecretRecord, StoreFault>> {
+    rows(tables, schema::SECRETS).map(|row| Ok(decode(&row?.1)?))
 }
 
 /// The ciphertext of a version that its record lists.
@@ -27,15 +37,44 @@ pub(crate) fn count(tables: &impl Tables, key: &KeyId, version: KeyVersion) -> R
     counter(tables, &schema::secret_count(key, version))
 }
 
+/// The same for every key version that protects any.
+pub(crate) fn counts(tables: &impl Tables) -> Result<BTreeMap<(KeyId, KeyVersion), u64>, StoreFault> {
+    counters(tables, schema::SECRET_COUNTS)
+}
+
+/// The stored size of all secrets, which [`limits::SECRETS_BYTES`] limits.
+///
+/// # Errors
+/// [`StoreFault`] when the tables cannot be read.
+pub fn size(tables: &impl Tables) -> Result<u64, StoreFault> {
+    counter(tables, &schema::secrets_size())
+}
+
 /// The generation of a secret that is created at this path now.
 pub(crate) fn generation(tables: &impl Tables, path: &SecretPath) -> Result<u64, StoreFault> {
     counter(tables, &generation_row(path))
 }
 
+/// Every counter of deletions that is not zero.
+pub(crate) fn generations(tables: &impl Tables) -> Result<BTreeMap<Bucket, u64>, StoreFault> {
+    counters(tables, schema::SECRET_GENERATIONS)
+}
+
 /// Paths share 65,536 counters of deletions, so that no generation repeats and deleted paths leave nothing behind.
-fn generation_row(path: &SecretPath) -> Vec<u8> {
+pub(crate) fn bucket(path: &SecretPath) -> Bucket {
     let [a, b, ..] = *tagged_hash("symbolon/secret-generation/v1", path.as_str().as_bytes()).as_bytes();
-    schema::secret_generation([a, b])
+    [a, b]
+}
+
+fn generation_row(path: &SecretPath) -> Vec<u8> {
+    schema::secret_generation(bucket(path))
+}
+
+fn counters<K: Wire + Ord>(tables: &impl Tables, prefix: &[u8]) -> Result<BTreeMap<K, u64>, StoreFault> {
+    let entry = |(row, count): (Vec<u8>, Vec<u8>)| {
+        Ok((K::take(&mut Reader::new(row.get(prefix.len()..).unwrap_or_default()))?, decode(&count)?))
+    };
+    rows(tables, prefix).map(|row| entry(row?)).collect()
 }
 
 fn counter(tables: &impl Tables, row: &[u8]) -> Result<u64, StoreFault> {
@@ -63,7 +102,7 @@ fn set<T: Tables>(tables: &mut Overlay<'_, T>, row: Vec<u8>, value: Option<&impl
 }
 
 pub(super) fn check_quota(tables: &impl Tables) -> Result<(), Stop> {
-    if counter(tables, &schema::secrets_size())? <= limits::SECRETS_BYTES {
+    if size(tables)? <= limits::SECRETS_BYTES {
         return Ok(());
     }
     let message =
@@ -71,8 +110,18 @@ pub(super) fn check_quota(tables: &impl Tables) -> Result<(), Stop> {
     refuse(ErrorCode::WrongState, message)
 }
 
+/// Every table of secrets.
+pub(crate) const TABLES: [&[u8]; 6] = [
+    schema::SECRETS,
+    schema::SECRET_VALUES,
+    schema::SECRET_COUNTS,
+    schema::SECRET_SHARES,
+    schema::SECRET_GENERATIONS,
+    schema::SECRETS_SIZE,
+];
+
 /// Writes a record.
-pub(super) fn save<T: Tables>(tables: &mut Overlay<'_, T>, secret: &SecretRecord) -> Result<(), StoreFault> {
+pub(crate) fn save<T: Tables>(tables: &mut Overlay<'_, T>, secret: &SecretRecord) -> Result<(), StoreFault> {
     forget_shares(tables, &secret.path)?;
     secret.shares.keys().for_each(|client| tables.put(schema::secret_share(client, &secret.path), &secret.path));
     set(tables, schema::secret(&secret.path), Some(secret))
@@ -98,16 +147,17 @@ fn forget_shares<T: Tables>(tables: &mut Overlay<'_, T>, path: &SecretPath) -> R
 /// The secrets that have a share with a client, expired or not.
 pub(super) fn shared_with(tables: &impl Tables, client: &PublicKey) -> Result<Vec<SecretPath>, StoreFault> {
     let prefix = [schema::SECRET_SHARES, client.as_bytes()].concat();
-    rows(tables, &prefix).map(|row| Ok(crate::wire::decode(&row?.1)?)).collect()
+    rows(tables, &prefix).map(|row| Ok(decode(&row?.1)?)).collect()
 }
 
-pub(super) fn store_value<T: Tables>(
+pub(crate) fn store_value<T: Tables>(
     tables: &mut Overlay<'_, T>,
     path: &SecretPath,
     version: u32,
     value: &Ciphertext,
 ) -> Result<(), StoreFault> {
     add(tables, schema::secret_count(&value.header.key, value.header.version), 1)?;
+    backups::note_secret(tables, &value.header.key)?;
     set(tables, schema::secret_value(version, path), Some(value))
 }
 

@@ -149,3 +149,9 @@ fn disks_logs_and_shares_have_their_limits() {
     assert_eq!(shares(2, &[], &names).level, Level::Warning);
     assert_eq!(shares(2, &names, &[]).level, Level::Failure);
 }
+
+#[test]
+fn secrets_are_warned_of_well_before_their_limit() {
+    let level = |mib: u64| secrets(mib << 20).map(|check| check.level);
+    assert_eq!([0, 48, 49].map(level), [None, Some(Level::Ok), Some(Level::Warning)]);
+}

@@ -1,0 +1,74 @@
+//! Views of the state that are held for a backup, so that voters can agree on its snapshot while the state moves on.
+//!
+//! Each voter holds a view before the snapshot is taken. It later applies its own records to that view, up to the snapshot's entry.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use symbolon_protocol::error::{ErrorCode, Refusal};
+use symbolon_protocol::genesis::Genesis;
+use symbolon_protocol::id::Digest;
+use symbolon_protocol::state::apply;
+use symbolon_protocol::table::{Overlay, StoreFault};
+
+use crate::core::consensus::records::Records;
+use crate::core::lock;
+use crate::core::types::Platform;
+use crate::store::Store;
+
+/// How long a view is held. The store keeps overwritten data meanwhile.
+const LIFETIME: Duration = Duration::from_secs(300);
+/// The most entries that are applied to a view.
+const ENTRIES: u64 = 10_000;
+
+/// The tables after an entry.
+pub(super) struct Held<S: Store> {
+    pub(super) tables: S::View,
+    pub(super) index: u64,
+}
+
+impl<S: Store> Held<S> {
+    /// The tables after a later entry; none if that is earlier, too far ahead, or not applied here.
+    pub(super) fn advance(
+        &self,
+        (records, genesis): (&Records<S>, &Genesis),
+        to: u64,
+    ) -> Result<Option<Overlay<'_, S::View>>, StoreFault> {
+        if to.checked_sub(self.index).is_none_or(|entries| entries > ENTRIES) {
+            return Ok(None);
+        }
+        let mut tables = Overlay::new(&self.tables);
+        for index in (self.index..=to).skip(1) {
+            let Some(record) = records.get(index)? else { return Ok(None) };
+            apply(&mut tables, genesis, index, record.content.log_entry())?;
+        }
+        Ok(Some(tables))
+    }
+}
+
+/// At most one view for each open backup.
+pub(super) struct HeldViews<P: Platform>(Mutex<BTreeMap<Digest, Arc<Held<P::Store>>>>);
+
+impl<P: Platform> HeldViews<P> {
+    pub(super) fn new() -> Arc<Self> {
+        Arc::new(Self(Mutex::default()))
+    }
+
+    pub(super) fn hold(self: &Arc<Self>, backup: Digest, held: Held<P::Store>) {
+        let held = Arc::new(held);
+        let (views, this) = (Arc::downgrade(self), Arc::downgrade(&held));
+        lock(&self.0).insert(backup, held);
+        P::spawn(async move {
+            P::sleep(LIFETIME).await;
+            if let Some(views) = views.upgrade() {
+                lock(&views.0).retain(|_, held| Arc::as_ptr(held) != this.as_ptr());
+            }
+        });
+    }
+
+    pub(super) fn get(&self, backup: &Digest) -> Result<Arc<Held<P::Store>>, Refusal> {
+        let message = "this node holds no view of its state for the backup: it restarted, or the backup took too long";
+        lock(&self.0).get(backup).cloned().ok_or_else(|| Refusal::new(ErrorCode::WrongState, message))
+    }
+}
