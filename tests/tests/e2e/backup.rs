@@ -5,8 +5,10 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use serde_json::{Value, json};
+use symbolon_client::secrets::{PutOptions, SecretPath};
 use symbolon_protocol::backup::file::File as _;
 use symbolon_protocol::backup::handover::{Handover, Invitation};
+use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::NodeId;
 use symbolon_tests::{Cluster, PATIENCE, Shell, hurt, wait_until, workspace};
 
@@ -236,12 +238,20 @@ fn an_interrupted_restore_is_repeated_past_a_bad_dealer_and_applies_later_withdr
     });
 }
 
-#[test]
-fn the_survivors_of_a_lost_majority_restore_their_keys() {
+#[tokio::test]
+async fn the_survivors_of_a_lost_majority_restore_their_keys_and_secrets() {
     let mut old = Cluster::start(5);
     let sh = Shell::new(old.cli());
     create(&sh, "release", "--threshold 2");
     create(&sh, "strict", "--threshold 3");
+    sh.ok("symbolon key create secrets --purpose encrypt --threshold 2; symbolon key create vault --purpose encrypt --threshold 3");
+    let (admin, [kept, lost]) =
+        (old.cli().library().await, ["kept", "lost"].map(|path| SecretPath::new(path).unwrap()));
+    admin.put_secret(&kept, b"value", &PutOptions::default()).await.unwrap();
+    admin.put_secret(&lost, b"value", &PutOptions::default().with_key("vault".parse().unwrap())).await.unwrap();
+    for node in [2, 5] {
+        old.cli_at(node).library().await.show_secret(&lost).await.unwrap();
+    }
     sh.ok("cp $SYMBOLON_GENESIS old.genesis");
     old.kill_all();
     for node in [2, 5] {
@@ -251,11 +261,16 @@ fn the_survivors_of_a_lost_majority_restore_their_keys() {
     let (new, sh) = successor(old, &sh, 3);
     sh.ok("symbolon restore begin --from old.genesis --out invitation");
     sh.ok(&[deal_directory(&new, "node2"), deal_directory(&new, "node5")].join("\n"));
-    sh.fails(4, "key `strict` needs 3 dealers", "symbolon restore apply node2.handover node5.handover");
+    sh.fails(4, "needs 3 dealers", "symbolon restore apply node2.handover node5.handover")
+        .says("version 1 of secret `lost`");
     sh.fails(5, "--abandon-missing", "symbolon restore confirm --all");
     sh.fails(5, "during a restore", "symbolon key create strict");
     sh.ok("symbolon restore confirm --all --abandon-missing; symbolon key create strict");
     assert_signs(&sh, "release", "");
+    let admin = new.cli().library().await;
+    assert_eq!(*admin.get_secret(&kept, None).await.unwrap().value, b"value");
+    assert_eq!(admin.get_secret(&lost, None).await.unwrap_err().code(), ErrorCode::NotFound);
+    admin.put_secret(&lost, b"anew", &PutOptions::default()).await.unwrap();
 }
 
 #[test]
