@@ -3,7 +3,7 @@
 #
 #   scripts/test.sh [--test e2e shares::]
 #
-# SYMBOLON_REQUIRE=docker,disk,clock,interop fails the tests that would be skipped for lack of these.
+# SYMBOLON_REQUIRE=docker,disk,clock,interop,memory fails the tests that would be skipped for lack of these.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 unset RUSTFLAGS RUSTDOCFLAGS CARGO_TARGET_DIR CARGO_BUILD_BUILD_DIR

@@ -17,7 +17,7 @@ use zeroize::Zeroizing;
 use super::context::{Context, DEADLINE, versioned};
 use super::json::derivation as json;
 use super::out::{Done, is_terminal, usage};
-use super::secrets::{private, repeat_when_approved};
+use super::secrets::repeat_when_approved;
 use super::{files, parse};
 
 #[derive(Debug, Subcommand)]
@@ -104,7 +104,7 @@ async fn derive(context: &Context, args: Derive) -> Done {
     let (text, version) = (Zeroizing::new(text), derived.version);
     let bytes = if args.format == Format::Raw { derived.bytes } else { [text.as_bytes(), b"\n"].concat().into() };
     match &file {
-        Some(file) => private::write(file, &bytes)?,
+        Some(file) => file.write_private(&bytes)?,
         None if out.is_json() => {}
         None => out.raw(&bytes)?,
     }

@@ -62,7 +62,7 @@ use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use context::Context;
 use out::{Done, Out, Stop, Style};
 
-/// Manage threshold signing keys in a Symbolon cluster and sign with them.
+/// Sign, encrypt and keep secrets with the threshold keys of a Symbolon cluster, and manage it.
 ///
 /// To connect, pass a genesis file and a client identity as options or in SYMBOLON_GENESIS and SYMBOLON_IDENTITY. Save
 /// them as a profile with `symbolon profile add NAME`, and switch profiles with --profile or `symbolon profile use`.

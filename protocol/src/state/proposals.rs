@@ -10,7 +10,7 @@ use crate::identity::PublicKey;
 use crate::limits;
 use crate::outcome::Outcome;
 use crate::policy::Approval;
-use crate::request::{Action, AsCommand as _, Command, SecretCommand, SecretPath, SignedRequest, VerifiedRequest};
+use crate::request::{Action, Command, SecretCommand, SecretPath, SignedRequest, VerifiedRequest};
 use crate::schema::replicated as schema;
 use crate::table::{Overlay, StoreFault, Tables, read};
 use crate::wire::decode;

@@ -20,7 +20,7 @@ fn a_key_is_revoked_when_two_custodians_agree() {
     let put = ["policy", "put", "approvals", policy.to_str().unwrap()];
     fs::write(&policy, TWO.replace("revoke key", "show key")).unwrap();
     let refused = cli.refused(2, "invalid_argument", &put).error();
-    assert!(refused["message"].as_str().unwrap().contains("`sign`"), "{refused}");
+    assert!(refused["message"].as_str().unwrap().contains("only uses of keys and changes"), "{refused}");
     fs::write(&policy, TWO).unwrap();
     let warned = cli.ok(&put);
     assert!(warned.stderr.contains("group `custodians` has 1 of the 2 clients"), "{warned}");

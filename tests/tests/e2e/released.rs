@@ -66,7 +66,7 @@ fn flags(section: &str) -> Vec<String> {
 #[test]
 fn commands_and_flags_only_grow() {
     let (sh, mut found) = (Shell::offline(), Lines::new());
-    for program in ["symbolon", "symbolond", "symbolon-agent"] {
+    for program in ["symbolon", "symbolond", "symbolon-agent", "age-plugin-symbolon"] {
         crawl(&sh, program, &mut found);
     }
     for row in sh.ok("symbolon help errors -o json").json().as_array().unwrap() {

@@ -46,13 +46,13 @@ fn usage(operation: &Operation) -> Option<String> {
 fn secret(command: &SecretCommand, key: &str) -> Option<String> {
     let grace = |ms: u64| format!("a version that it replaces stays readable for {}", parse::span(ms));
     Some(match command {
-        SecretCommand::Put { secret, ciphertext, grace_ms } => format!(
+        SecretCommand::Put { secret, ciphertext, grace_ms, .. } => format!(
             "write {secret} under version {} of {key}: {} bytes, which approvers cannot see; {}",
             ciphertext.header.version,
             ciphertext.plaintext_len(),
             grace(*grace_ms)
         ),
-        SecretCommand::Rewrap { secret, header } => {
+        SecretCommand::Rewrap { secret, header, .. } => {
             format!("move {secret} to version {} of {key}; its value stays", header.version)
         }
         SecretCommand::Rollback { path, version, grace_ms } => {

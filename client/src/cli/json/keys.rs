@@ -287,9 +287,9 @@ pub(crate) struct Exported {
     pub(crate) version: u32,
     pub(crate) state: &'static str,
     pub(crate) algorithm: String,
-    /// `pem`, `der`, `ssh`, `jwk` or `raw`.
+    /// As given with `--format`.
     pub(crate) format: String,
-    /// Text for `pem`, `ssh` and `jwk`; base64 for `der` and `raw`.
+    /// Base64 for `der` and `raw`; text for the other formats.
     pub(crate) public_key: String,
     /// The 32 bytes in hexadecimal, whatever the format.
     pub(crate) hex: String,

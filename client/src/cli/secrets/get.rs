@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use symbolon_client::secrets::SecretPath;
 use symbolon_files::{escape, is_stdio};
 
-use super::{private, repeat_when_approved};
+use super::repeat_when_approved;
 use crate::cli::context::{Context, DEADLINE};
 use crate::cli::json::secrets::Value;
 use crate::cli::out::{Done, is_terminal, usage};
@@ -29,7 +29,7 @@ pub(super) async fn run(context: &Context, Args { path, version, out: file }: Ar
     let client = context.client(DEADLINE).await?;
     let secret = client.get_secret(&path, version).await.map_err(repeat_when_approved)?;
     if let Some(file) = &file {
-        private::write(file, &secret.value)?;
+        file.write_private(&secret.value)?;
     }
     match &file {
         _ if out.is_json() => out.json(&Value::new(&path, &secret, file.as_ref().map(|file| file.path.as_path()))),

@@ -4,7 +4,6 @@ mod change;
 mod default_key;
 mod get;
 mod list;
-pub(super) mod private;
 mod put;
 mod rewrap;
 mod run;

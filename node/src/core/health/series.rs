@@ -54,10 +54,10 @@ fn signing(out: &mut Exposition, counters: &Counters, vitals: &Vitals) {
     let help = "Holder sets tried per successful signature coordinated by this node.";
     out.histograms(("symbolon_sign_sessions", help), &[], [(Vec::new(), &counters.sign_sessions)]);
     let counts = counters.shares.counts([None]).into_iter();
-    let family = ("symbolon_share_answers_total", "counter", "Signature share requests to this node, by outcome.");
+    let family = ("symbolon_share_answers_total", "counter", "Requests for this node's shares, by outcome.");
     out.many(family, &["code"], counts.map(|(code, count)| (vec![code_name(code).to_owned()], count)));
     out.one("symbolon_usage_log_bytes", "gauge", "Size of the usage log.", vitals.usage_bytes);
-    let help = "Usage log size at which this node stops signing.";
+    let help = "Usage log size at which this node stops using its shares.";
     out.one("symbolon_usage_log_max_bytes", "gauge", help, vitals.usage_max_bytes);
     if let Some(age_ms) = vitals.lease.age_ms {
         let help = "Time since a majority of the voters confirmed the state of this node.";

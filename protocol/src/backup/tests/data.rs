@@ -88,7 +88,7 @@ impl Cluster {
     fn put(&mut self, at: &str, key: KeyId, version: u32) -> SecretId {
         let (secret, ciphertext) =
             (self.next_id(at), Ciphertext { header: header(key, version), body: vec![7; 40].into() });
-        self.on_key(key, SecretCommand::Put { secret: secret.clone(), ciphertext, grace_ms: HOUR_MS });
+        self.on_key(key, SecretCommand::Put { secret: secret.clone(), ciphertext, grace_ms: HOUR_MS, chose_key: true });
         secret
     }
 

@@ -17,7 +17,7 @@ impl Updater<'_> {
     /// Returns what happened, unless the snapshot is not affected.
     fn change_secret(&mut self, command: &SecretCommand, by: PublicKey, time_ms: u64) -> Option<&'static str> {
         match command {
-            SecretCommand::Put { secret, ciphertext, grace_ms } => {
+            SecretCommand::Put { secret, ciphertext, grace_ms, .. } => {
                 let is_saved = secret.version > 1 || self.key(&ciphertext.header.key).is_some();
                 let secrets = &mut self.snapshot.secrets;
                 if is_saved && let Some(saved) = secrets.entry(secret) {
@@ -27,7 +27,7 @@ impl Updater<'_> {
                 secrets.retire(&secret.path, secret.generation);
                 Some("is lost: it began under a key that is not in the backup")
             }
-            SecretCommand::Rewrap { secret, header } => self.rewrap(secret, *header),
+            SecretCommand::Rewrap { secret, header, .. } => self.rewrap(secret, *header),
             SecretCommand::Rollback { path, version, grace_ms } => {
                 let record = &mut self.snapshot.secrets.by_path.get_mut(path)?.record;
                 record.versions.contains_key(version).then(|| record.switch(*version, time_ms, *grace_ms))?;

@@ -58,7 +58,9 @@ fn is_valid(SavedSecret { record, values }: &SavedSecret) -> bool {
             && (version.key, version.key_version) == (value.header.key, value.header.version)
             && version.key.purpose() == KeyPurpose::Encrypt
             && usize::try_from(version.length) == Ok(value.plaintext_len())
-            && SecretCommand::Put { secret: record.id(*number), ciphertext: value.clone(), grace_ms }.check().is_ok()
+            && SecretCommand::Put { secret: record.id(*number), ciphertext: value.clone(), grace_ms, chose_key: true }
+                .check()
+                .is_ok()
     };
     record.versions.keys().eq(values.keys())
         && values.contains_key(&record.current)

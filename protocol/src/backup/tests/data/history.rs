@@ -63,7 +63,7 @@ fn after_a_later_rotation_the_saved_version_decrypts_and_newer_secrets_are_lost(
     let (mut old, key) = Cluster::with_data();
     let (archive, kept) = (old.backup(), old.secret("db").unwrap().id(1));
     old.rotate(key, None);
-    old.on_key(key, SecretCommand::Rewrap { secret: kept, header: header(key, 2) });
+    old.on_key(key, SecretCommand::Rewrap { secret: kept, header: header(key, 2), chose_key: true });
     old.put("db", key, 2);
     let other = old.create_for_data("other", false);
     let lost = old.put("lost", other, 1);
