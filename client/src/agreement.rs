@@ -119,7 +119,12 @@ impl Client {
                 Err(error) => first_error = first_error.or(Some(error)),
             }
         }
-        first_error.map_or(Ok(None), Err)
+        let Some(error) = first_error else { return Ok(None) };
+        if error.code() != ErrorCode::WrongState {
+            return Err(error);
+        }
+        Err(error
+            .with_hint("no open version fits: the data is under that closed one, for another recipient, or altered"))
     }
 
     async fn try_version<T>(

@@ -6,15 +6,17 @@
 use std::sync::Arc;
 
 use age_core::format::Stanza;
+use symbolon_protocol::date::rfc3339;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::evaluate::Operation;
 use symbolon_protocol::id::{KeyId, KeyVersion, Name};
+use symbolon_protocol::lifecycle::KeyState;
 
 use crate::encryption::{EncryptOptions, EncryptionContext};
 use crate::file::stanza::{check_target, has_x25519, too_many, wrapped_keys};
 use crate::file::{Header, STANZAS_TRIED, Unlocked};
 use crate::wrapped::{DecryptOptions, WrappedKey};
-use crate::{Client, Error, KeyPurpose, VerifiedKey};
+use crate::{Client, Error, KeyPurpose, VerifiedKey, now_ms};
 
 /// What to move, and where.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -159,7 +161,22 @@ impl Client {
             }
         }
         let from = Place { key: wrapped.key.clone(), version: wrapped.version() };
-        Ok((plan(from, id, &target, &wrapped.options())?, target))
+        let planned = plan(from, id, &target, &wrapped.options())?;
+        if options.dry_run && planned.to.is_some() {
+            self.check_opens(wrapped).await?;
+        }
+        Ok((planned, target))
+    }
+
+    /// What a dry run can tell without decrypting.
+    async fn check_opens(&self, wrapped: &WrappedKey) -> Result<(), Error> {
+        let (name, version, lock_ms) = (&wrapped.key, wrapped.version(), wrapped.ciphertext.header.not_before_ms);
+        let message = match self.look_up(name).await?.view.version(version).map(|found| found.state) {
+            _ if lock_ms > now_ms() => format!("it is locked until {}", rfc3339(lock_ms)),
+            None | Some(KeyState::Active | KeyState::Rotated | KeyState::Expired) => return Ok(()),
+            Some(state) => format!("version {version} of key `{name}` is {state}"),
+        };
+        Err(Error::new(ErrorCode::WrongState, message))
     }
 
     /// Notes in `to` the version that was really used.

@@ -136,6 +136,11 @@ pub(crate) fn node_names(client: &Client, nodes: &[NodeId]) -> Vec<String> {
     nodes.iter().map(|node| client.node_name(*node)).collect()
 }
 
+/// Whether every further request would fail too, each after waiting for its deadline.
+pub(crate) fn is_outage(error: &Error) -> bool {
+    matches!(error.code(), ErrorCode::Unreachable | ErrorCode::NoQuorum | ErrorCode::UnknownClient)
+}
+
 /// What keys are called in messages.
 pub(crate) fn versioned(key: &Name, version: impl std::fmt::Display) -> String {
     format!("version {version} of key `{key}`")

@@ -85,7 +85,17 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
     }
 }
 
+/// Unlike in `encrypt`, `--context` only adds request attributes here.
+fn warn_of_context(context: &Context, instead: &str) {
+    if !context.attributes().is_empty() {
+        context
+            .out
+            .warn(&format!("only policies see --context: it does not change the result, so put it in {instead}"));
+    }
+}
+
 async fn derive(context: &Context, args: Derive) -> Done {
+    warn_of_context(context, "the path");
     let out = &context.out;
     let file = context.outputs().optional(args.out.as_deref().filter(|file| !is_stdio(file)))?;
     if args.format == Format::Raw && file.is_none() && !out.is_json() && is_terminal() {
@@ -127,6 +137,7 @@ async fn derive(context: &Context, args: Derive) -> Done {
 }
 
 async fn mac(context: &Context, args: Authenticate) -> Done {
+    warn_of_context(context, "the message");
     // Like a malformed signature, a malformed MAC does not verify.
     let malformed = |error: Error| {
         Error::new(ErrorCode::VerificationFailed, error.message())

@@ -72,6 +72,11 @@ impl Output {
         self.target.write(bytes).map_err(|error| self.failed(&error))
     }
 
+    /// Writes a file that must not exist.
+    pub(crate) fn create(&self, bytes: &[u8]) -> Done {
+        output::create_new(&self.path, output::PUBLIC, bytes).map_err(|error| self.failed(&error))
+    }
+
     pub(crate) fn open(&self) -> Done<Writer> {
         self.target.open().map_err(|error| self.failed(&error))
     }

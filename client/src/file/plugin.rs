@@ -76,6 +76,10 @@ impl Binding {
         Ok(client.make_stanza(name, file_key, &options).await?.0)
     }
 
+    fn is_for_agreement(&self) -> bool {
+        self.key.as_ref().is_some_and(|(_, id)| id.purpose() == KeyPurpose::Agree)
+    }
+
     fn expected(&self) -> DecryptOptions {
         DecryptOptions { context: self.context.clone(), key: self.key.as_ref().map(|(name, _)| name.clone()) }
     }
@@ -168,29 +172,24 @@ impl Plugin {
             files.entry(file.clone()).or_default().push(Stanza { tag: tag.clone(), args: args.to_vec(), body });
         }
         age.bidir_send(|mut age| {
-            let mut expected = Vec::new();
+            let mut bindings = Vec::new();
             for (index, command) in identities.iter().enumerate() {
                 match Binding::parse(command, IDENTITY) {
-                    Ok(binding) => expected.push(binding.expected()),
+                    Ok(binding) => bindings.push(binding),
                     Err(error) => return tell(&mut age, "error", &["identity", &index.to_string()], &error),
                 }
             }
-            files.iter().try_for_each(|(file, stanzas)| self.unwrap(&mut age, file, stanzas, &expected))
+            files.iter().try_for_each(|(file, stanzas)| self.unwrap(&mut age, file, stanzas, &bindings))
         })
     }
 
-    fn unwrap(
-        &self,
-        age: &mut Replies<'_>,
-        file: &str,
-        stanzas: &[Stanza],
-        expected: &[DecryptOptions],
-    ) -> io::Result<()> {
+    fn unwrap(&self, age: &mut Replies<'_>, file: &str, stanzas: &[Stanza], bindings: &[Binding]) -> io::Result<()> {
         let is_ours = !stanza::wrapped_keys(stanzas).is_ok_and(|found| found.is_empty());
         let mut reasons = Vec::new();
-        for expected in expected.iter().filter(|one| is_ours || (one.key.is_some() && stanza::has_x25519(stanzas))) {
+        for binding in bindings.iter().filter(|one| is_ours || (one.is_for_agreement() && stanza::has_x25519(stanzas)))
+        {
             let client = self.client.as_ref().map_err(|error| Locked::Failed(error.clone()));
-            match client.and_then(|client| self.runtime.block_on(unlock(client, stanzas, expected))) {
+            match client.and_then(|client| self.runtime.block_on(unlock(client, stanzas, &binding.expected()))) {
                 Ok(file_key) => return age.send("file-key", &[file], file_key.expose_secret()).map(drop),
                 Err(reason) => reasons.push(reason),
             }

@@ -177,8 +177,12 @@ impl Client {
                     &*self.look_up(name).await?,
                     &EncryptOptions::default().with_context(expected.context.clone()),
                 )?;
-                if let Some(unlocked) = self.unlock_x25519(stanzas, name).await? {
-                    return Ok(unlocked);
+                match self.unlock_x25519(stanzas, name).await {
+                    Ok(Some(unlocked)) => return Ok(unlocked),
+                    Ok(None) => {}
+                    // A closed version says nothing about whose file this is.
+                    Err(error) if error.code() == ErrorCode::WrongState => return Err(Locked::NoMatch(error)),
+                    Err(error) => return Err(error.into()),
                 }
                 let message = format!("no version of key `{name}` opens the file");
                 no_match(ErrorCode::VerificationFailed, &message, "it is for another recipient, or was altered")

@@ -74,16 +74,15 @@ impl SavedSecrets {
         Some(())
     }
 
-    /// The saved secret that an id belongs to. One is started for a first version.
-    pub(super) fn entry(&mut self, id: &SecretId) -> Option<&mut SavedSecret> {
-        let SecretId { path, generation, version } = id.clone();
-        if version == 1 {
-            self.remove(&path);
-            let (versions, shares) = (BTreeMap::new(), BTreeMap::new());
-            let record = SecretRecord { path, generation, current: version, latest: version, versions, shares };
+    /// The saved secret that an id belongs to. If there is none and the version's key is saved, one is started.
+    pub(super) fn entry(&mut self, id: &SecretId, is_key_saved: bool) -> Option<&mut SavedSecret> {
+        let is_same = |saved: &SavedSecret| saved.record.generation == id.generation;
+        if is_key_saved && !self.by_path.get(&id.path).is_some_and(is_same) {
+            self.remove(&id.path);
+            let record = SecretRecord::starting_at(id);
             self.by_path.insert(id.path.clone(), SavedSecret { record, values: BTreeMap::new() });
         }
-        self.by_path.get_mut(&id.path).filter(|saved| saved.record.generation == generation)
+        self.by_path.get_mut(&id.path).filter(|saved| is_same(saved))
     }
 
     pub(super) fn unshare_all(&mut self, client: &PublicKey) {

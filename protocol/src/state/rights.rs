@@ -106,7 +106,8 @@ fn find_cases(
     {
         let Principal { asker, grants, policies } = Principal::of(tables, client)?;
         for id in secret.versions.values().map(|version| version.key).collect::<BTreeSet<_>>() {
-            let key = KeyFacts::of(tables, key_of(tables, Some(id))?)?;
+            // A restore may have left the key behind.
+            let Some(key) = KeyFacts::by_id(tables, &id)? else { continue };
             let roles = grants.on_secret((&key.name, &key.name), (&secret.path, Some(&secret)), time_ms);
             cases.push(policies.case_with((&asker, &roles), verb, &Subject::Key(key))?);
         }

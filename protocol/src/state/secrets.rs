@@ -64,6 +64,12 @@ pub struct SecretVersion {
 crate::wire_struct!(SecretVersion { key, key_version, length, created_ms, created_by, grace });
 
 impl SecretRecord {
+    /// A record that has no versions yet, for this one.
+    pub(crate) fn starting_at(id: &SecretId) -> Self {
+        let SecretId { path, generation, version } = id.clone();
+        Self { path, generation, current: version, latest: version, versions: BTreeMap::new(), shares: BTreeMap::new() }
+    }
+
     /// The key that protects the current version.
     #[must_use]
     pub fn key(&self) -> Option<KeyId> {
@@ -215,13 +221,11 @@ fn put<T: Tables>(
     ciphertext: &Ciphertext,
     grace_ms: u64,
 ) -> Result<(), Stop> {
-    let SecretId { path, generation, version } = secret.clone();
-    if next_id(tables, &path)? != *secret {
-        return Err(conflict(&path).into());
+    let (path, version) = (&secret.path, secret.version);
+    if next_id(tables, path)? != *secret {
+        return Err(conflict(path).into());
     }
-    let (versions, shares) = (BTreeMap::new(), BTreeMap::new());
-    let new = SecretRecord { path, generation, current: version, latest: version, versions, shares };
-    let mut record = record(tables, &secret.path)?.unwrap_or(new);
+    let mut record = record(tables, path)?.unwrap_or_else(|| SecretRecord::starting_at(secret));
     let Header { key, version: key_version, .. } = ciphertext.header;
     let length = u32::try_from(ciphertext.plaintext_len()).unwrap_or(u32::MAX);
     let written = SecretVersion { key, key_version, length, created_ms: time_ms, created_by: client.key, grace: None };

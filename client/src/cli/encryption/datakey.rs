@@ -10,7 +10,7 @@ use symbolon_client::datakey::{self, DataKey, Kek, LENGTHS};
 use symbolon_client::file::is_wrapped_key;
 use symbolon_client::format::kem::PublicKey;
 use symbolon_client::wrapped::{PREFIX, WrappedKey};
-use symbolon_files::is_stdio;
+use symbolon_files::{input, is_stdio};
 use symbolon_protocol::error::ErrorCode;
 use zeroize::Zeroizing;
 
@@ -150,12 +150,17 @@ async fn new(context: &Context, mut args: NewArgs) -> Done {
     }
     let mut outputs = args.wrapping.outputs(context);
     let (out, key_out) = (outputs.optional(args.out.as_deref())?, claim_raw(&mut outputs, args.key_out.as_deref())?);
+    let is_new = args.out.as_deref().is_some_and(|path| path.symlink_metadata().is_err());
     let key = context.encrypting_client().await?.new_data_key(&args.key, args.bytes, &options).await?;
     let given = wrapping.apply(&key.plaintext)?;
 
     // The ciphertext first: a data key without it could not be got again.
     let ciphertext = key.wrapped.to_string();
-    out.as_ref().map_or(Ok(()), |out| out.write(format!("{ciphertext}\n").as_bytes()))?;
+    if let Some(out) = &out {
+        let line = format!("{ciphertext}\n");
+        // Another run may have stored its key there meanwhile.
+        if is_new { out.create(line.as_bytes()) } else { out.write(line.as_bytes()) }?;
+    }
     let printed = if args.no_plaintext { None } else { deliver(&given, key_out.as_ref())? };
     if context.out.is_json() {
         return context.out.json(&document(&key, &wrapping, printed.as_deref().map(String::as_str)));
@@ -171,8 +176,13 @@ async fn new(context: &Context, mut args: NewArgs) -> Done {
     }
 }
 
+/// A file that cannot be read may hold one too.
 fn holds_data_key(path: &Path) -> bool {
-    !is_stdio(path) && path.is_file() && files::read_small(path).is_ok_and(|bytes| is_wrapped_key(&bytes))
+    let is_one = || match input::read(path, input::SMALL_BYTES) {
+        Ok(bytes) => is_wrapped_key(&bytes),
+        Err(error) => error.kind() != std::io::ErrorKind::FileTooLarge,
+    };
+    !is_stdio(path) && path.is_file() && is_one()
 }
 
 async fn unwrap(context: &Context, args: UnwrapArgs) -> Done {

@@ -6,11 +6,10 @@ use std::path::{Path, PathBuf};
 use futures::{StreamExt as _, stream};
 use symbolon_client::rewrap::{Move, Place, RewrapOptions};
 use symbolon_client::{Client, Error, KeyPurpose, Name};
-use symbolon_protocol::error::ErrorCode;
 
 use super::transfer;
 use super::walk::{Found, inspect, walk};
-use crate::cli::context::Context;
+use crate::cli::context::{Context, is_outage};
 use crate::cli::json::encryption as json;
 use crate::cli::out::{Done, Stop};
 use crate::cli::parse;
@@ -67,9 +66,8 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
             report.add(&path, &result)?;
             // Files that need no request never wait, and a signal must still get through.
             tokio::task::yield_now().await;
-            // Without a cluster, every further file would only wait for its deadline.
             if let Err(error) = result
-                && matches!(error.code(), ErrorCode::Unreachable | ErrorCode::NoQuorum | ErrorCode::UnknownClient)
+                && is_outage(&error)
             {
                 return Err(error.into());
             }

@@ -37,7 +37,7 @@ pub(super) async fn on_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send
     result.await.map_err(|_| Error::new(ErrorCode::Internal, "a thread stopped"))
 }
 
-/// Drops the work at SIGINT, SIGTERM or SIGHUP, which removes its temporary files, and ends with the shell's code for that signal.
+/// Drops the work at SIGINT, SIGQUIT, SIGTERM or SIGHUP, which removes its temporary files, and ends with the shell's code for that signal.
 pub(super) async fn interruptible<T>(work: impl Future<Output = Done<T>>) -> Done<T> {
     // Whoever ignores a signal, as `nohup` and a shell's background jobs do, wants the work to go on.
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
@@ -54,6 +54,7 @@ pub(super) async fn interruptible<T>(work: impl Future<Output = Done<T>>) -> Don
         biased;
         hangup = wait(1) => hangup,
         interrupt = wait(2) => interrupt,
+        quit = wait(3) => quit,
         terminate = wait(15) => terminate,
         done = work => done,
     }

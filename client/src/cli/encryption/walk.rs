@@ -24,6 +24,10 @@ pub(super) fn walk(roots: &[PathBuf]) -> impl Iterator<Item = Result<PathBuf, (P
     let entries = roots.iter().flat_map(|root| WalkDir::new(root).follow_root_links(false).sort_by_file_name());
     entries.filter_map(move |entry| match entry {
         Ok(entry) if entry.file_type().is_dir() => None,
+        // Skipping what the user named would report success for files that did not move.
+        Ok(entry) if entry.depth() == 0 && entry.path_is_symlink() => {
+            Some(Err((entry.into_path(), io::Error::other("it is a symbolic link: name its target"))))
+        }
         Ok(entry) if may_overlap && entry.file_type().is_file() => {
             entry.path().canonicalize().map_or(true, |real| seen.insert(real)).then(|| Ok(entry.into_path()))
         }

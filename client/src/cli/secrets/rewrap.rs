@@ -1,6 +1,6 @@
 //! `symbolon secret rewrap`. Each version moves in one request, so an interrupted run leaves nothing half done.
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
 
 use futures::stream::{self, StreamExt as _};
@@ -13,7 +13,7 @@ use symbolon_protocol::request::{Command, SecretCommand, SecretId};
 use symbolon_protocol::state::proposals::ProposalState;
 
 use super::list;
-use crate::cli::context::{Context, DEADLINE};
+use crate::cli::context::{Context, DEADLINE, is_outage};
 use crate::cli::json::secrets::{Rewrap, Rewraps};
 use crate::cli::out::{Done, Stop, fail};
 use crate::cli::parse;
@@ -76,6 +76,8 @@ struct Rewrapper<'a> {
     targets: RefCell<BTreeMap<Option<KeyId>, Target>>,
     /// Rewraps of an earlier run that wait for approvals. Asking again would make a second proposal.
     waiting: Vec<(SecretId, Option<KeyId>, Digest)>,
+    /// Once set, the remaining versions fail with it at once.
+    outage: OnceCell<Error>,
 }
 
 pub(super) async fn run(context: &Context, args: Args) -> Done {
@@ -87,7 +89,13 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
         }
         _ => None,
     });
-    let rewrapper = Rewrapper { client: &client, args: &args, targets: RefCell::default(), waiting: waiting.collect() };
+    let rewrapper = Rewrapper {
+        client: &client,
+        args: &args,
+        targets: RefCell::default(),
+        waiting: waiting.collect(),
+        outage: OnceCell::new(),
+    };
     let bar = if context.out.is_json() { ProgressBar::hidden() } else { ProgressBar::new(secrets.len() as u64) };
     let work = stream::iter(secrets.values()).map(|secret| rewrapper.secret(secret)).buffered(args.parallel.into());
     let steps = work.inspect(|_| bar.inc(1)).concat().await;
@@ -117,7 +125,7 @@ async fn select(client: &Client, args: &Args) -> Done<BTreeMap<SecretPath, Secre
 }
 
 impl Rewrapper<'_> {
-    /// Moves the versions of one secret in turn. A failure stops nothing.
+    /// Moves the versions of one secret in turn. Only an outage stops the others.
     async fn secret(&self, secret: &SecretView) -> Vec<(Rewrap, Step)> {
         let (record, mut steps) = (&secret.record, Vec::new());
         let target = self.target(record).await;
@@ -142,11 +150,20 @@ impl Rewrapper<'_> {
         steps
     }
 
+    async fn unless_outage<T>(&self, request: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+        self.outage.get().cloned().map_or(Ok(()), Err)?;
+        request.await.inspect_err(|error| {
+            if is_outage(error) {
+                self.outage.get_or_init(|| Error::new(error.code(), "not tried, after an earlier failure"));
+            }
+        })
+    }
+
     async fn target(&self, record: &SecretRecord) -> Result<Target, Error> {
         if let Some(known) = self.targets.borrow().get(&record.key()) {
             return Ok(known.clone());
         }
-        let key = self.client.secret_key(&record.path, self.args.to.as_ref()).await?.view;
+        let key = self.unless_outage(self.client.secret_key(&record.path, self.args.to.as_ref())).await?.view;
         let Some(version) = key.current else {
             return Err(Error::new(ErrorCode::WrongState, format!("key `{}` has no active version", key.name)));
         };
@@ -163,7 +180,7 @@ impl Rewrapper<'_> {
         if self.args.dry_run {
             return Step::Pending;
         }
-        match self.client.rewrap_secret(&id.path, id.version, self.args.to.as_ref()).await {
+        match self.unless_outage(self.client.rewrap_secret(&id.path, id.version, self.args.to.as_ref())).await {
             Ok(_) => Step::Done,
             Err(error) => error.proposal().map_or(Step::Failed(error), Step::Waiting),
         }

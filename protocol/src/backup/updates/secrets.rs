@@ -18,9 +18,9 @@ impl Updater<'_> {
     fn change_secret(&mut self, command: &SecretCommand, by: PublicKey, time_ms: u64) -> Option<&'static str> {
         match command {
             SecretCommand::Put { secret, ciphertext, grace_ms, .. } => {
-                let is_saved = secret.version > 1 || self.key(&ciphertext.header.key).is_some();
+                let is_key_saved = self.key(&ciphertext.header.key).is_some();
                 let secrets = &mut self.snapshot.secrets;
-                if is_saved && let Some(saved) = secrets.entry(secret) {
+                if let Some(saved) = secrets.entry(secret, is_key_saved) {
                     saved.put(secret.version, ciphertext, by, (time_ms, *grace_ms));
                     return Some("was written");
                 }
@@ -51,7 +51,9 @@ impl Updater<'_> {
     /// policies may be stricter.
     fn rewrap(&mut self, secret: &SecretId, header: Header) -> Option<&'static str> {
         let is_restorable = self.version(&header.key, header.version).is_some_and(|saved| is_kept(saved.state));
-        let saved = self.snapshot.secrets.by_path.get_mut(&secret.path)?;
+        let Some(saved) = self.snapshot.secrets.by_path.get_mut(&secret.path) else {
+            return Some("is lost: it was rewrapped from a key that is not in the backup");
+        };
         if !is_restorable && saved.values.get(&secret.version)?.header.key == header.key {
             return None;
         }

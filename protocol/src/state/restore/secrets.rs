@@ -66,6 +66,5 @@ fn is_valid(SavedSecret { record, values }: &SavedSecret) -> bool {
         && values.contains_key(&record.current)
         && values.len() <= limits::SECRET_VERSIONS
         && record.shares.len() <= limits::SECRET_SHARES
-        && record.versions.values().filter(|version| version.grace.is_some()).count() <= 1
         && record.versions.iter().zip(values.values()).all(is_version)
 }

@@ -39,6 +39,8 @@ fn rewrapping_changes_headers_and_nothing_else() {
     let mixed =
         sh.run("symbolon rewrap altered linked locked missing outside --parallel 1").exits(6).says("1 rewrapped");
     mixed.prints("header of the file was altered").prints("hard links").prints("time-locked").prints("No such file");
+    sh.run("symbolon rewrap d/link").exits(1).prints("symbolic link");
+    sh.run("symbolon rewrap locked --dry-run").exits(5).prints("locked until");
 
     sh.ok("symbolon rewrap d --to other; symbolon key suspend data
         symbolon decrypt d/binary --key other --context tenant=a | cmp - plain

@@ -67,12 +67,15 @@ fn after_a_later_rotation_the_saved_version_decrypts_and_newer_secrets_are_lost(
     old.put("db", key, 2);
     let other = old.create_for_data("other", false);
     let lost = old.put("lost", other, 1);
+    old.put("moved", other, 1);
+    old.put("moved", key, 1);
 
     let (mut new, changes) = old.replayed(&archive);
     new.confirm(key).unwrap();
     assert_eq!((new.open_versions(key), new.version(&key).state), (vec![1], KeyState::Rotated));
     let db = new.secret("db").unwrap();
     assert_eq!((db.current, db.versions[&1].key_version, new.next_id("db").version), (2, v(1), 3));
+    assert_eq!(new.secret("moved").unwrap().versions.into_keys().collect::<Vec<_>>(), [2]);
     assert!(new.next_id("lost").generation > lost.generation);
     assert!(changes.iter().any(|change| change.starts_with("secret `lost` is lost")), "{changes:?}");
     new.rotate(key, None);
