@@ -94,6 +94,9 @@ impl WrappedKey {
         let names = escape::excerpt(&self.context.keys().map(String::as_str).collect::<Vec<_>>().join(", "));
         let hint = match self.context.is_empty() {
             true => "it has no context: leave out --context".to_owned(),
+            false if self.context.keys().eq(expected.context.keys()) => {
+                "the names are right, but a value differs".to_owned()
+            }
             false => format!("give --context NAME=VALUE for exactly these names: {names}"),
         };
         Err(mismatch("it was encrypted with another context".to_owned()).with_hint(hint))

@@ -5,8 +5,9 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use symbolon_client::Error;
-use symbolon_files::is_stdio;
+use symbolon_client::file::is_wrapped_key;
 use symbolon_files::output::{self, FileId, Writer};
+use symbolon_files::{input, is_stdio};
 
 use super::out::{Done, Out, Stop, is_terminal, usage};
 
@@ -35,6 +36,10 @@ impl<'a> Outputs<'a> {
             let message = format!("the output {} is also {role} of this command", path.display());
             return usage(message, "name another output file; nothing was changed");
         }
+        if holds_data_key(path) {
+            let message = format!("{} holds a wrapped data key, without which its data would be lost", path.display());
+            return usage(message, "name a new file, or delete that one first");
+        }
         if is_stdio(path) || (target.is_stdout() && !self.out.is_json()) {
             self.out.release_stdout();
         }
@@ -59,6 +64,10 @@ impl<'a> Outputs<'a> {
         }
         Ok(output)
     }
+}
+
+fn holds_data_key(path: &Path) -> bool {
+    !is_stdio(path) && path.is_file() && input::read(path, input::SMALL_BYTES).is_ok_and(|bytes| is_wrapped_key(&bytes))
 }
 
 /// A checked place for a result.

@@ -110,7 +110,8 @@ impl Kek {
     /// `invalid_argument`.
     pub fn new(key: &[u8]) -> Result<Self, Error> {
         if ![16, 24, 32].contains(&key.len()) {
-            let message = "a key-encryption key has 16, 24 or 32 bytes: raw, hexadecimal, or base64 that ends in `=`";
+            let message =
+                "a key-encryption key has 16, 24 or 32 bytes: raw or hexadecimal, or 16 or 32 in padded base64";
             let hint = "make one with `openssl rand -out FILE 32`; a passphrase is not a key";
             return Err(Error::new(ErrorCode::InvalidArgument, message).with_hint(hint));
         }

@@ -307,6 +307,7 @@ impl Case {
             roles => roles.iter().map(|role| format!("`{role}`")).collect::<Vec<_>>().join(" or "),
         };
         let on = key.map(|name| format!(" on key `{name}`")).unwrap_or_default();
+        let on = if is_about_secret(&self.verb) { " for this path".to_owned() } else { on };
         format!("client `{client}` may not {verb}: it has no role {roles}{on}, and no policy permits it")
     }
 }

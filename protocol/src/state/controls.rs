@@ -51,7 +51,10 @@ impl Controls {
             _ if self.opens(version) => return Ok(()),
             _ if self.suspended => format!("key `{name}` is suspended: `symbolon key resume {name}` lifts that"),
             KeyState::Active | KeyState::Rotated | KeyState::Expired => {
-                format!("version {number} of key `{name}` is below its minimum version, {}", self.min_version)
+                format!(
+                    "version {number} of key `{name}` is below its minimum version, {}: `symbolon key policy {name} --min-version {number}` lowers that",
+                    self.min_version
+                )
             }
             state => format!("version {number} of key `{name}` is {state}"),
         };

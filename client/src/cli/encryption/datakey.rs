@@ -5,12 +5,13 @@ use std::path::{Path, PathBuf};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Subcommand;
+use symbolon_client::Error;
 use symbolon_client::Name;
 use symbolon_client::datakey::{self, DataKey, Kek, LENGTHS};
-use symbolon_client::file::is_wrapped_key;
+use symbolon_client::file::Encoding;
 use symbolon_client::format::kem::PublicKey;
 use symbolon_client::wrapped::{PREFIX, WrappedKey};
-use symbolon_files::{input, is_stdio};
+use symbolon_files::{is_stdio, text};
 use symbolon_protocol::error::ErrorCode;
 use zeroize::Zeroizing;
 
@@ -106,6 +107,10 @@ impl WrappingArgs {
             (Some(path), _) => {
                 let inline = path.to_str().filter(|text| text.starts_with("age1") && !path.exists());
                 let bytes = inline.map_or_else(|| files::read_small(path), |text| Ok(text.into()))?;
+                if recipient::is_public(path) && hex::decode(bytes.trim_ascii()).is_ok() {
+                    let message = format!("{} looks like a client's identity, which only signs", path.display());
+                    return usage(message, "have the receiver run `symbolon datakey keygen`");
+                }
                 Wrapping::Hpke(PublicKey::parse(&bytes).map_err(about(path))?)
             }
             (_, Some(path)) => Wrapping::AesKw(recipient::load_secret(path, Kek::parse)?),
@@ -144,10 +149,6 @@ pub(super) async fn run(context: &Context, command: Command) -> Done {
 async fn new(context: &Context, mut args: NewArgs) -> Done {
     let (options, wrapping) = (encrypt_options(context, &args.lock)?, args.wrapping.load()?);
     args.out.take_if(|path| is_stdio(path));
-    if let Some(path) = args.out.iter().chain(&args.key_out).find(|path| holds_data_key(path)) {
-        let message = format!("{} holds a wrapped data key, without which its data would be lost", path.display());
-        return usage(message, "name a new file, or delete that one first");
-    }
     let mut outputs = args.wrapping.outputs(context);
     let (out, key_out) = (outputs.optional(args.out.as_deref())?, claim_raw(&mut outputs, args.key_out.as_deref())?);
     let is_new = args.out.as_deref().is_some_and(|path| path.symlink_metadata().is_err());
@@ -176,20 +177,20 @@ async fn new(context: &Context, mut args: NewArgs) -> Done {
     }
 }
 
-/// A file that cannot be read may hold one too.
-fn holds_data_key(path: &Path) -> bool {
-    let is_one = || match input::read(path, input::SMALL_BYTES) {
-        Ok(bytes) => is_wrapped_key(&bytes),
-        Err(error) => error.kind() != std::io::ErrorKind::FileTooLarge,
-    };
-    !is_stdio(path) && path.is_file() && is_one()
-}
-
 async fn unwrap(context: &Context, args: UnwrapArgs) -> Done {
     let (expected, wrapping) = (decrypt_options(context, args.key)?, args.wrapping.load()?);
     let (text, source) = match args.ciphertext.to_str().filter(|text| text.starts_with(PREFIX)) {
         Some(text) => (text.to_owned(), Path::new("the argument")),
-        None => (files::read_lines(&args.ciphertext, ErrorCode::VerificationFailed)?, args.ciphertext.as_path()),
+        None => {
+            let bytes = files::read_small(&args.ciphertext)?;
+            let Some(text) = text::decode(&bytes).ok().filter(|_| Encoding::of(&bytes).is_none()) else {
+                let error = Error::new(ErrorCode::VerificationFailed, "it is not a wrapped data key").with_hint(
+                    "`symbolon decrypt` opens files, and `symbolon datakey open` what --recipient or --kek gave",
+                );
+                return Err(about(&args.ciphertext)(error).into());
+            };
+            (text::tidy(&text), args.ciphertext.as_path())
+        }
     };
     let wrapped: WrappedKey = text.parse().map_err(about(source))?;
     let out = claim_raw(&mut args.wrapping.outputs(context).reading([&args.ciphertext]), args.out.as_deref())?;

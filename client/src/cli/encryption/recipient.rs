@@ -46,8 +46,16 @@ pub(crate) struct OpenArgs {
     out: Option<PathBuf>,
 }
 
+/// A public key in hexadecimal looks like a secret one, so only its file's name tells.
+pub(super) fn is_public(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension == "pub")
+}
+
 /// Reads a file that holds a secret key.
 pub(super) fn load_secret<T>(path: &Path, parse: fn(&[u8]) -> Result<T, Error>) -> Done<T> {
+    if is_public(path) {
+        return usage(format!("{} is named like a public key", path.display()), "name the file with the secret key");
+    }
     Ok(parse(&Zeroizing::new(files::read_small(path)?)).map_err(about(path))?)
 }
 

@@ -36,6 +36,10 @@ async fn a_data_key_reaches_only_those_it_is_meant_for() {
     sh.fails(6, "does not open", "symbolon datakey open kw --private-key x25519");
     sh.fails(2, "also an input", "symbolon datakey unwrap wrapped --kek kek --out kek");
     sh.fails(2, "would be lost", "symbolon datakey new data --out wrapped");
+    sh.fails(2, "would be lost", "cp wrapped copy; symbolon datakey unwrap wrapped --out copy");
+    sh.fails(2, "public key", "symbolon identity new --file app; symbolon datakey unwrap wrapped --kek app.pub");
+    sh.fails(2, "identity", "symbolon datakey unwrap wrapped --recipient app.pub");
+    sh.fails(6, "not a wrapped data key", "symbolon datakey unwrap kw");
     sh.fails(1, "exists", "symbolon datakey keygen --out x25519");
 
     // The hpke crate seals to each exported form of an `agree` key, and the holders open it after a rotation.
