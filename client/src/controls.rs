@@ -19,7 +19,7 @@ impl Client {
     pub async fn key_controls(&self, name: &Name) -> Result<ControlsView, Error> {
         let id = Trust::certified_id(&*self.look_up(name).await?)?;
         let request = || self.prepare_for(KeyCommand::ShowControls, id, VersionSelector::All);
-        let mut view: ControlsView = self.query_any("view of a key's controls", request()?).await?;
+        let mut view = self.peek_key_controls(name).await?;
         let (membership, quick) = (self.trust().membership(), &self.with_deadline(self.deadline() / 4));
         let ask = async |node: &Name| {
             quick.query_node::<ControlsView>(node, "view of a key's controls", request()?, Vec::new()).await
@@ -30,6 +30,16 @@ impl Client {
             }
         }
         Ok(view)
+    }
+
+    /// The same from one node, which knows only of its own uses.
+    ///
+    /// # Errors
+    /// As [`Client::show_key`].
+    pub async fn peek_key_controls(&self, name: &Name) -> Result<ControlsView, Error> {
+        let id = Trust::certified_id(&*self.look_up(name).await?)?;
+        let request = self.prepare_for(KeyCommand::ShowControls, id, VersionSelector::All)?;
+        self.query_any("view of a key's controls", request).await
     }
 
     /// Has every version below this one refused. Nothing is lost: the minimum can be lowered again.

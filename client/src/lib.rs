@@ -36,6 +36,7 @@ pub mod agreement;
 pub mod audit;
 pub mod backup;
 pub mod barrier;
+pub mod catalog;
 pub mod ceremony;
 pub mod connection;
 pub mod datakey;

@@ -12,6 +12,7 @@
 //! # }
 //! ```
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ use symbolon_protocol::error::{ErrorCode, Fault};
 use symbolon_protocol::evaluate::{Ciphertext, EncryptionContext, Operation, Seed, Unwrapped};
 use symbolon_protocol::id::{KeyId, Name, RequestId};
 use symbolon_protocol::limits;
-pub use symbolon_protocol::request::SecretPath;
+pub use symbolon_protocol::request::{Availability, SecretPath};
 use symbolon_protocol::request::{SecretCommand, SecretId, VersionSelector};
 use symbolon_protocol::state::secrets::CONFLICT;
 use symbolon_protocol::state::secrets::view::{NextSecret, SealedSecret};
@@ -204,6 +205,20 @@ impl Client {
     /// `not_found`, and what the table has for ordered requests.
     pub async fn delete_secret(&self, path: &SecretPath, version: Option<u32>) -> Result<SecretChange, Error> {
         self.change_secret(self.prepare(SecretCommand::Delete { path: path.clone(), version })?, version).await
+    }
+
+    /// Disables, enables or destroys versions of a secret, also the current one. It takes the right to delete it.
+    ///
+    /// # Errors
+    /// `not_found` without the secret, and what the table has for ordered requests.
+    pub async fn set_secret_availability(
+        &self,
+        path: &SecretPath,
+        versions: BTreeSet<u32>,
+        to: Availability,
+    ) -> Result<SecretChange, Error> {
+        self.change_secret(self.prepare(SecretCommand::SetAvailability { path: path.clone(), versions, to })?, None)
+            .await
     }
 
     /// Lets another client read a secret until a time, milliseconds since 1970. It takes no right to read it.

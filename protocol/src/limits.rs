@@ -23,6 +23,12 @@ pub const SECRET_SHARES: usize = 32;
 pub const SECRET_SHARES_OF_CLIENT: usize = 1_024;
 /// The longest grace period of a replaced version of a secret, and the longest time that one is shared for, milliseconds.
 pub const SECRET_GRANT_MS: u64 = 366 * 24 * 3_600_000;
+/// Labels of one catalog entry.
+pub const LABELS: usize = 128;
+/// Their names and values together, bytes.
+pub const LABELS_BYTES: usize = 24 * 1024;
+/// The stored size of the catalog, bytes.
+pub const CATALOG_BYTES: u64 = 8 << 20;
 /// An encryption context, bytes: its names and values, and 8 for each pair.
 pub const ENCRYPTION_CONTEXT_BYTES: usize = 8 * 1024;
 /// Pairs in an encryption context.

@@ -47,3 +47,22 @@ macro_rules! wire_newtype {
         }
     };
 }
+
+/// Implements `Wire` for a struct with later fields. Each comes first, behind its marker, and is left out while it is empty, so
+/// that older values keep their encoding. The first ordinary field must begin with a length, which is never as large as a marker.
+macro_rules! wire_extended {
+    ($name:ident { $($marker:literal => $extension:ident),+; $($field:ident),* }) => {
+        impl $crate::wire::Wire for $name {
+            fn put(&self, w: &mut $crate::wire::Writer) {
+                $($crate::wire::put_extension($marker, &self.$extension, w);)+
+                $($crate::wire::Wire::put(&self.$field, w);)*
+            }
+            fn take(r: &mut $crate::wire::Reader<'_>) -> Result<Self, $crate::wire::WireError> {
+                Ok(Self {
+                    $($extension: $crate::wire::take_extension($marker, r)?,)+
+                    $($field: $crate::wire::Wire::take(r)?),*
+                })
+            }
+        }
+    };
+}

@@ -5,6 +5,7 @@
 
 mod action;
 mod backup;
+mod catalog;
 mod ceremony;
 mod check;
 mod class;
@@ -33,6 +34,8 @@ use sha2::{Digest as _, Sha256};
 pub(crate) use self::action::properties::{self, ROTATE};
 pub use self::action::{Action, Path};
 pub use self::backup::BackupCommand;
+pub(crate) use self::catalog::check_labels;
+pub use self::catalog::{CatalogCommand, EntryChange};
 pub use self::ceremony::{KeyCeremony, Participant, check_value};
 pub use self::class::{ClassRules, KeyClass, Quorum};
 pub(crate) use self::command::Area;
@@ -45,7 +48,7 @@ pub use self::key::KeyCommand;
 pub use self::key_policy::KeyPolicy;
 pub use self::planned::Planned;
 pub use self::restore::RestoreCommand;
-pub use self::secret::{SecretCommand, SecretId, SecretPath};
+pub use self::secret::{Availability, SecretCommand, SecretId, SecretPath};
 pub use self::time::TimeCommand;
 pub use self::usage::{UsageCommand, UsageRecords};
 use crate::error::{ErrorCode, Refusal};

@@ -156,6 +156,10 @@ pub mod replicated {
         SECRET_GENERATIONS = b'9', secret_generation(bucket: [u8; 2] => bucket);
         /// The stored size of all secrets: one.
         SECRETS_SIZE = b'0', secrets_size();
+        /// Labels, and perhaps the key that it is an alias of, by name.
+        CATALOG = b'+', catalog(name: &Name => name.as_str().as_bytes());
+        /// The stored size of the catalog: one.
+        CATALOG_SIZE = b'=', catalog_size();
         /// Node of the history tree, by level and position.
         TREE = b'T', tree(level: u8 => [level], position: u64 => position.to_be_bytes());
         /// Root of the history right after an index.

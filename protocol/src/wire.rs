@@ -355,6 +355,23 @@ impl<K: Wire + Ord, V: Wire> Wire for BTreeMap<K, V> {
     }
 }
 
+/// Writes a field of `wire_extended!`.
+pub(crate) fn put_extension<T: Wire + Default + PartialEq>(marker: u8, value: &T, w: &mut Writer) {
+    if *value != T::default() {
+        marker.put(w);
+        value.put(w);
+    }
+}
+
+/// Reads a field of `wire_extended!`.
+pub(crate) fn take_extension<T: Wire + Default + PartialEq>(marker: u8, r: &mut Reader<'_>) -> Result<T, WireError> {
+    if !r.starts_with(marker) {
+        return Ok(T::default());
+    }
+    let (_, value): (u8, T) = Wire::take(r)?;
+    if value == T::default() { Err(WireError::Invalid("an empty extension")) } else { Ok(value) }
+}
+
 /// The encodings of several values, one after the other and without a format version: the input of a signature or a hash.
 macro_rules! joined {
     ($($value:expr),+ $(,)?) => {{

@@ -175,7 +175,10 @@ fn key_of_outcome(outcome: &Outcome) -> Option<KeyId> {
 /// any other request.
 #[must_use]
 pub fn data_detail(command: &Command, attributes: &BTreeMap<String, String>) -> Option<String> {
-    if !matches!(command, Command::Key(_) | Command::Evaluate(_) | Command::Secret(_) | Command::Grant(_)) {
+    if !matches!(
+        command,
+        Command::Key(_) | Command::Evaluate(_) | Command::Secret(_) | Command::Grant(_) | Command::Catalog(_)
+    ) {
         return None;
     }
     let pairs: Vec<String> = attributes.iter().map(|(name, value)| format!("{name:?}={value:?}")).collect();

@@ -115,7 +115,7 @@ impl SavedSecret {
     }
 
     pub(super) fn remove(&mut self, number: u32) {
-        self.record.versions.remove(&number);
+        self.record.remove_version(number);
         self.values.remove(&number);
     }
 }

@@ -17,42 +17,9 @@ use crate::schema::replicated as schema;
 use crate::state::controls::Controls;
 use crate::state::records::{self, ClientRecord, KeyRecord, Schedules, VersionRecord};
 use crate::state::revocations::{self, Revocation};
-use crate::state::{backups, classes, custody, links, log_key, policies};
+use crate::state::{backups, catalog, classes, custody, links, log_key, policies};
 use crate::table::{StoreFault, Tables, read, rows};
 use crate::wire::{Reader, Wire, WireError, Writer, decode, encode};
-
-/// Introduces a field that the first backups lacked. Values that may have one otherwise begin with a length, which is never as large.
-const EXTENSION: u8 = 0xff;
-
-/// Implements [`Wire`] for a struct whose first field is left out while it is empty, so that older backups keep their digests.
-macro_rules! wire_extended {
-    ($name:ident { $extension:ident; $($field:ident),* }) => {
-        impl Wire for $name {
-            fn put(&self, w: &mut Writer) {
-                put_extension(&self.$extension, w);
-                $(self.$field.put(w);)*
-            }
-            fn take(r: &mut Reader<'_>) -> Result<Self, WireError> {
-                Ok(Self { $extension: take_extension(r)?, $($field: Wire::take(r)?),* })
-            }
-        }
-    };
-}
-
-fn put_extension<T: Wire + Default + PartialEq>(value: &T, w: &mut Writer) {
-    if *value != T::default() {
-        EXTENSION.put(w);
-        value.put(w);
-    }
-}
-
-fn take_extension<T: Wire + Default + PartialEq>(r: &mut Reader<'_>) -> Result<T, WireError> {
-    if !r.starts_with(EXTENSION) {
-        return Ok(T::default());
-    }
-    let (_, value): (u8, T) = Wire::take(r)?;
-    if value == T::default() { Err(WireError::Invalid("an empty extension")) } else { Ok(value) }
-}
 
 /// A cluster's genesis and its changes of membership, which prove who its nodes are.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -183,7 +150,7 @@ pub struct SavedClient {
     /// Its roles for encryption, derivation and secrets.
     pub data_grants: BTreeSet<DataGrant>,
 }
-wire_extended!(SavedClient { data_grants; record, groups });
+wire_extended!(SavedClient { 0xff => data_grants; record, groups });
 
 /// Keys, clients, rules and secrets.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -206,8 +173,13 @@ pub struct Snapshot {
     pub log_keys: Vec<[u8; 32]>,
     /// The secrets under its keys.
     pub secrets: SavedSecrets,
+    /// Labels and aliases, also of keys that are not saved.
+    pub catalog: BTreeMap<Name, catalog::Entry>,
 }
-wire_extended!(Snapshot { secrets; keys, clients, policies, classes, custody, custodians, revocations, log_keys });
+wire_extended!(Snapshot {
+    0xfe => catalog, 0xff => secrets;
+    keys, clients, policies, classes, custody, custodians, revocations, log_keys
+});
 
 impl Snapshot {
     /// A snapshot with every key.
@@ -250,6 +222,7 @@ impl Snapshot {
         let custody = custody::in_force(tables, time_ms)?;
         Ok(Self {
             secrets: SavedSecrets::under(tables, &keys.iter().map(|key| key.record.id).collect())?,
+            catalog: catalog::all(tables)?,
             keys,
             clients,
             policies: policies::all(tables)?.into_iter().map(|policy| (policy.name, policy.text)).collect(),

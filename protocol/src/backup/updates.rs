@@ -10,7 +10,8 @@ use crate::entry::{Entry, Payload};
 use crate::id::{Digest, KeyId, KeyVersion};
 use crate::lifecycle::KeyState;
 use crate::outcome::Outcome;
-use crate::request::{Action, AsCommand as _, BackupCommand, Command, KeyCommand, RequestBody};
+use crate::request::{Action, AsCommand as _, BackupCommand, CatalogCommand, Command, KeyCommand, RequestBody};
+use crate::state::catalog;
 use crate::state::revocations::Revocation;
 
 /// Changes to a snapshot. Each is described in one line of [`Updater::finish`].
@@ -93,6 +94,7 @@ impl<'a> Updater<'a> {
             match done.map(|body| (&body.action, body)) {
                 Some((Command::Backup(command), body)) => self.apply_to_escrow(command, body.key),
                 Some((Command::Secret(command), body)) => self.apply_to_secret(command, body.client, time_ms),
+                Some((Command::Catalog(command), _)) => self.apply_to_catalog(command, time_ms),
                 Some((Command::Key(KeyCommand::SetMinVersion(least)), body)) => self.set_min_version(body.key, *least),
                 done => self.apply(record, time_ms, done.and_then(|(command, _)| command.as_action())),
             }
@@ -122,6 +124,15 @@ impl<'a> Updater<'a> {
         saved.controls.min_version = version;
         let change = format!("the minimum version of key `{}` became {version}", saved.record.name);
         self.changes.push(change);
+    }
+
+    fn apply_to_catalog(&mut self, command: &CatalogCommand, time_ms: u64) {
+        let Some(name) = command.changes() else { return };
+        let before = self.snapshot.catalog.remove(name);
+        if let CatalogCommand::Change(_, change) = command {
+            self.snapshot.catalog.insert(name.clone(), catalog::Entry::changed(before, name, change, time_ms));
+        }
+        self.report_once(format!("catalog entry `{name}` was changed"));
     }
 
     /// Only what narrows later backups is taken over.

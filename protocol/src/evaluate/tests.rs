@@ -1,5 +1,6 @@
 //! A cluster's state with dealt keys, and evaluations against it from the client to the holders and back.
 
+mod catalog;
 mod collector;
 mod lies;
 mod rules;
@@ -52,7 +53,12 @@ pub(crate) fn commands() -> Vec<Command> {
         SecretCommand::Rollback { path: path.clone(), version, grace_ms }.into(),
         SecretCommand::Delete { path: path.clone(), version: None }.into(),
         SecretCommand::Share { path: path.clone(), client: client.clone(), until_ms: 1 }.into(),
+        SecretCommand::SetAvailability { path: path.clone(), versions: [1].into(), to: Availability::Disabled }.into(),
         SecretCommand::Unshare { path, client }.into(),
+        CatalogCommand::Show(name("team/one")).into(),
+        CatalogCommand::List { prefix: String::new(), after: String::new() }.into(),
+        CatalogCommand::Change(name("team/one"), EntryChange::default()).into(),
+        CatalogCommand::Remove(name("team/one")).into(),
     ]
 }
 

@@ -4,7 +4,8 @@ use std::borrow::Cow;
 
 use super::properties::{About, Effect, Properties};
 use super::{
-    Action, BackupCommand, EvaluateCommand, GrantCommand, KeyCommand, Path, RestoreCommand, SecretCommand, SecretPath,
+    Action, BackupCommand, CatalogCommand, EvaluateCommand, GrantCommand, KeyCommand, Path, RestoreCommand,
+    SecretCommand, SecretPath,
 };
 use crate::error::Refusal;
 use crate::events::Kind;
@@ -34,6 +35,8 @@ pub enum Command {
     Secret(SecretCommand),
     /// Roles for all of these.
     Grant(GrantCommand),
+    /// Labels and aliases.
+    Catalog(CatalogCommand),
 }
 
 /// The operations of one area.
@@ -90,6 +93,7 @@ areas! {
     126 => Evaluate,
     127 => Secret,
     128 => Grant,
+    129 => Catalog,
 }
 
 impl Command {
@@ -183,7 +187,8 @@ from_areas!(
     Key(KeyCommand),
     Evaluate(EvaluateCommand),
     Secret(SecretCommand),
-    Grant(GrantCommand)
+    Grant(GrantCommand),
+    Catalog(CatalogCommand)
 );
 
 mod sealed {

@@ -1,8 +1,8 @@
 //! The one door for requests: encoding, limits, cluster, what this version supports, signatures.
 
 use super::{
-    AsCommand, Command, RequestBody, RequestSignature, SecretCommand, SignatureRole, SignedRequest, VerifiedRequest,
-    check,
+    AsCommand, CatalogCommand, Command, RequestBody, RequestSignature, SecretCommand, SignatureRole, SignedRequest,
+    VerifiedRequest, check,
 };
 use crate::error::{ErrorCode, Refusal};
 use crate::id::ClusterId;
@@ -73,14 +73,19 @@ impl SignedRequest {
         read.into_iter().map(|read| read.and_then(|read| read.finish(verdicts.next() == Some(true)))).collect()
     }
 
-    /// Checks the size of the body. Only one that stores a secret may exceed the usual limit, up to `secret_bytes`.
+    /// Checks the size of the body. Only one that stores a secret or labels may exceed the usual limit, up to `secret_bytes`.
     ///
     /// # Errors
     /// `too_large`.
     pub fn check_size(&self, secret_bytes: usize) -> Result<(), Refusal> {
         let size = self.body.0.len();
-        let is_secret = |body: RequestBody<Command>| matches!(body.action, Command::Secret(SecretCommand::Put { .. }));
-        if size <= limits::REQUEST_BODY_BYTES || (size <= secret_bytes && self.unverified_body().is_ok_and(is_secret)) {
+        let stores = |body: RequestBody<Command>| {
+            matches!(
+                body.action,
+                Command::Secret(SecretCommand::Put { .. }) | Command::Catalog(CatalogCommand::Change(..))
+            )
+        };
+        if size <= limits::REQUEST_BODY_BYTES || (size <= secret_bytes && self.unverified_body().is_ok_and(stores)) {
             return Ok(());
         }
         let message = format!("a request body has at most {} bytes", limits::REQUEST_BODY_BYTES);

@@ -1,5 +1,6 @@
 //! Commands about secrets. Their values are ciphertexts that clients make and open ([`crate::evaluate`]).
 
+use std::collections::BTreeSet;
 use std::str::FromStr;
 
 use super::properties::{About, Access, Effect, Properties, row};
@@ -62,6 +63,20 @@ pub struct SecretId {
 }
 crate::wire_struct!(SecretId { path, generation, version });
 impl_fmt!(Display for SecretId, |this| "version {} of secret `{}`", this.version, this.path);
+
+/// Whether holders open a kept version of a secret.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Availability {
+    /// They do.
+    Enabled,
+    /// Not until it is enabled again.
+    Disabled,
+    /// Never again. Unlike deletion, this is possible for the current version.
+    Destroyed,
+}
+crate::wire_enum!(Availability { 1 => Enabled, 2 => Disabled, 3 => Destroyed });
+impl_names!(Availability { Enabled => "enabled", Disabled => "disabled", Destroyed => "destroyed" });
 
 /// Reads or changes what the replicated state holds of secrets. The answers are in [`crate::state::secrets::view`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -142,6 +157,15 @@ pub enum SecretCommand {
         /// The client.
         client: Name,
     },
+    /// Disables, enables or destroys versions. Those that are not kept, or are destroyed, stay as they are.
+    SetAvailability {
+        /// The secret.
+        path: SecretPath,
+        /// The versions.
+        versions: BTreeSet<u32>,
+        /// What they become.
+        to: Availability,
+    },
 }
 crate::wire_enum!(SecretCommand {
     1 => Show(path),
@@ -154,6 +178,7 @@ crate::wire_enum!(SecretCommand {
     8 => Delete { path, version },
     9 => Share { path, client, until_ms },
     10 => Unshare { path, client },
+    11 => SetAvailability { path, versions, to },
 });
 
 impl SecretCommand {
@@ -168,6 +193,7 @@ impl SecretCommand {
             | Self::Prepare { path, .. }
             | Self::Rollback { path, .. }
             | Self::Delete { path, .. }
+            | Self::SetAvailability { path, .. }
             | Self::Share { path, .. }
             | Self::Unshare { path, .. } => Some(path),
         }
@@ -196,6 +222,9 @@ impl Area for SecretCommand {
             Self::Rewrap { .. } => row("rewrap secret", Ordered, KeyId, Neutral, WRITER).decided_as("write secret"),
             Self::Rollback { grace_ms, .. } => row("roll back secret", Ordered, Secret, replaces(grace_ms), EITHER),
             Self::Delete { .. } => row("delete secret", Ordered, Secret, Withdraws, ADMIN),
+            Self::SetAvailability { .. } => {
+                row("set availability of secret", Ordered, Secret, Withdraws, ADMIN).decided_as("delete secret")
+            }
             // It may shorten an earlier share.
             Self::Share { .. } => row("share secret", Ordered, Secret, Withdraws, ADMIN),
             Self::Unshare { .. } => row("unshare secret", Ordered, Secret, Withdraws, ADMIN),
@@ -240,6 +269,7 @@ impl Area for SecretCommand {
             Self::Show(path) | Self::Fetch { path, .. } | Self::Prepare { path, .. } | Self::Delete { path, .. } => {
                 format!("secret `{path}`")
             }
+            Self::SetAvailability { path, versions, to } => format!("versions {versions:?} of secret `{path}` {to}"),
             Self::Share { path, client, until_ms } => {
                 format!("secret `{path}` with client `{client}` until {}", rfc3339(*until_ms))
             }
@@ -250,9 +280,11 @@ impl Area for SecretCommand {
     fn event(&self) -> Option<Kind> {
         match self {
             Self::Show(_) | Self::List { .. } | Self::Fetch { .. } | Self::Prepare { .. } => None,
-            Self::Put { .. } | Self::Rewrap { .. } | Self::Rollback { .. } | Self::Delete { .. } => {
-                Some(Kind::KeyChanged)
-            }
+            Self::Put { .. }
+            | Self::Rewrap { .. }
+            | Self::Rollback { .. }
+            | Self::Delete { .. }
+            | Self::SetAvailability { .. } => Some(Kind::KeyChanged),
             Self::Share { .. } | Self::Unshare { .. } => Some(Kind::PolicyChanged),
         }
     }

@@ -6,12 +6,14 @@
 
 pub mod anchors;
 pub mod backups;
+pub mod catalog;
 pub mod ceremonies;
 pub mod classes;
 mod clients;
 pub mod clock;
 pub(crate) mod consents;
 pub mod controls;
+mod counters;
 pub mod custody;
 pub mod data_grants;
 pub mod degraded;
@@ -345,6 +347,7 @@ fn execute<T: Tables>(
         Command::Evaluate(command) => consents::allow_evaluation(tables, cluster, client, (request, command)),
         Command::Secret(command) => secrets::execute(tables, cluster, (client, request.body().key), command),
         Command::Grant(command) => data_grants::execute(tables, cluster, command),
+        Command::Catalog(command) => catalog::execute(tables, cluster.time_ms, command),
         Command::Usage(command) => anchors::trim(tables, cluster, command),
         Command::Time(command) => clock::execute(tables, cluster, request, command),
         Command::Backup(command) => backups::execute(tables, (cluster, index), (client, request), command),

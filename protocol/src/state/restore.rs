@@ -171,7 +171,7 @@ fn clear<T: Tables>(tables: &mut Overlay<'_, T>, prefixes: &[&[u8]]) -> Result<(
 
 /// Removes what waits of a snapshot from which no key was restored.
 fn forget_snapshot<T: Tables>(tables: &mut Overlay<'_, T>) -> Result<(), StoreFault> {
-    clear(tables, &[schema::RESTORED_KEYS, schema::RESTORED_CLIENTS])?;
+    clear(tables, &[schema::RESTORED_KEYS, schema::RESTORED_CLIENTS, schema::CATALOG, schema::CATALOG_SIZE])?;
     clear(tables, &store::TABLES)
 }
 

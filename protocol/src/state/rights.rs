@@ -63,6 +63,12 @@ fn subject_of(
         (About::KeyName, Some(Action::ShowKey { name } | Action::ShowCeremony { name })) => {
             KeyFacts::named(tables, name)?
         }
+        (About::KeyName, None)
+            if let Command::Catalog(command) = &*body.action.as_command()
+                && let Some(name) = command.changes() =>
+        {
+            KeyFacts::named(tables, name)?
+        }
         (About::KeyName, _) => {
             return refuse(ErrorCode::Internal, format!("`{}` names no key", body.properties().name));
         }

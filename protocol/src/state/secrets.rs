@@ -3,7 +3,7 @@
 pub mod store;
 pub mod view;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) use self::store::{count, generation, record, value};
 use self::store::{remove_value, save, store_value};
@@ -17,7 +17,7 @@ use crate::identity::PublicKey;
 use crate::limits;
 use crate::outcome::Outcome;
 use crate::policy::KeyFacts;
-use crate::request::{SecretCommand, SecretId, SecretPath};
+use crate::request::{Availability, SecretCommand, SecretId, SecretPath};
 use crate::table::{Overlay, StoreFault, Tables};
 
 /// The name of the key that protects a new secret, unless its writer names another.
@@ -41,8 +41,10 @@ pub struct SecretRecord {
     pub versions: BTreeMap<u32, SecretVersion>,
     /// The clients that it is shared with, each until a time in milliseconds since 1970.
     pub shares: BTreeMap<PublicKey, u64>,
+    /// The kept versions that are not enabled, each since a state time.
+    pub closed: BTreeMap<u32, (Availability, u64)>,
 }
-crate::wire_struct!(SecretRecord { path, generation, current, latest, versions, shares });
+wire_extended!(SecretRecord { 0xff => closed; path, generation, current, latest, versions, shares });
 
 /// One version of a secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,7 +69,15 @@ impl SecretRecord {
     /// A record that has no versions yet, for this one.
     pub(crate) fn starting_at(id: &SecretId) -> Self {
         let SecretId { path, generation, version } = id.clone();
-        Self { path, generation, current: version, latest: version, versions: BTreeMap::new(), shares: BTreeMap::new() }
+        Self {
+            path,
+            generation,
+            current: version,
+            latest: version,
+            versions: BTreeMap::new(),
+            shares: BTreeMap::new(),
+            closed: BTreeMap::new(),
+        }
     }
 
     /// The key that protects the current version.
@@ -91,6 +101,28 @@ impl SecretRecord {
 
     fn kept(&self, version: u32) -> Result<&SecretVersion, Refusal> {
         self.versions.get(&version).ok_or_else(|| not_found(&self.id(version).to_string()))
+    }
+
+    /// Refuses a version that is not kept or not enabled.
+    fn check_enabled(&self, version: u32) -> Result<(), Refusal> {
+        self.kept(version)?;
+        let Some((availability, _)) = self.closed.get(&version) else { return Ok(()) };
+        Err(Refusal::new(ErrorCode::NotFound, format!("{} is {availability}", self.id(version))))
+    }
+
+    pub(crate) fn set_availability(&mut self, versions: &BTreeSet<u32>, to: Availability, time_ms: u64) {
+        for number in versions.iter().filter(|number| self.versions.contains_key(number)) {
+            match (self.closed.get(number), to) {
+                (Some((Availability::Destroyed, _)), _) | (Some(_), Availability::Disabled) => None,
+                (_, Availability::Enabled) => self.closed.remove(number),
+                _ => self.closed.insert(*number, (to, time_ms)),
+            };
+        }
+    }
+
+    pub(crate) fn remove_version(&mut self, version: u32) {
+        self.versions.remove(&version);
+        self.closed.remove(&version);
     }
 
     /// Makes a version current. The one that it replaces gets a grace period; without one, those of earlier versions end too.
@@ -145,7 +177,7 @@ pub(crate) fn to_read(
     if record.generation != secret.generation || (as_current && record.current != secret.version) {
         return Err(conflict(&secret.path).into());
     }
-    record.kept(secret.version)?;
+    record.check_enabled(secret.version)?;
     Ok((value(tables, &secret.path, secret.version)?.header, record.is_served(secret.version, time_ms)))
 }
 
@@ -187,6 +219,11 @@ pub(super) fn execute<T: Tables>(
             share(tables, (client, time_ms), path, with, *until_ms)
         }
         SecretCommand::Unshare { path, client } => unshare(tables, path, client),
+        SecretCommand::SetAvailability { path, versions, to } => {
+            let mut record = existing(tables, path)?;
+            record.set_availability(versions, *to, time_ms);
+            Ok(save(tables, &record)?)
+        }
         SecretCommand::Show(_)
         | SecretCommand::List { .. }
         | SecretCommand::Fetch { .. }
@@ -232,7 +269,7 @@ fn put<T: Tables>(
     if record.versions.len() >= limits::SECRET_VERSIONS
         && let Some(oldest) = record.versions.keys().copied().find(|number| *number != record.current)
     {
-        record.versions.remove(&oldest);
+        record.remove_version(oldest);
         remove_value(tables, &record.path, oldest)?;
     }
     record.versions.insert(version, written);
@@ -263,7 +300,7 @@ fn roll_back<T: Tables>(
     (time_ms, grace_ms): (u64, u64),
 ) -> Result<(), Stop> {
     let mut record = existing(tables, path)?;
-    record.kept(version)?;
+    record.check_enabled(version)?;
     if version == record.current {
         return refuse(ErrorCode::AlreadyExists, format!("{} is current already", record.id(version)));
     }
@@ -287,7 +324,7 @@ fn delete<T: Tables>(
         let message = format!("{} is current: roll back first, or delete the whole secret", record.id(version));
         return refuse(ErrorCode::WrongState, message);
     }
-    record.versions.remove(&version);
+    record.remove_version(version);
     remove_value(tables, path, version)?;
     Ok(save(tables, &record)?)
 }

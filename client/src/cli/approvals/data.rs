@@ -28,6 +28,7 @@ pub(super) fn told(command: &Command, key: &str, version: &str) -> Option<String
             let what = if role.is_for_secrets() { "secrets" } else { "keys" };
             format!("give client `{name}` with public key {key} the role `{role}` on the {what} {pattern:?}")
         }
+        Command::Catalog(_) => format!("{}: {}", command.name(), command.arguments()),
         _ => return None,
     })
 }
@@ -62,6 +63,9 @@ fn secret(command: &SecretCommand, key: &str) -> Option<String> {
             format!("delete version {version} of secret `{path}` for good")
         }
         SecretCommand::Delete { path, version: None } => format!("delete all versions of secret `{path}` for good"),
+        SecretCommand::SetAvailability { path, versions, to } => {
+            format!("mark versions {versions:?} of secret `{path}` as {to}")
+        }
         SecretCommand::Share { path, client, until_ms } => {
             format!("let client `{client}` read secret `{path}` until {}", parse::rfc3339(*until_ms))
         }

@@ -133,10 +133,12 @@ impl History {
         let client = |key: &PublicKey| secret.clients.get(key).map_or_else(|| key.to_string(), Name::to_string);
         let versions = record.versions.iter().map(|(number, version)| {
             // A version without a grace period is old at once, even if this clock is behind.
-            let grace = version.grace.filter(|(from_ms, until_ms)| now_ms.max(*from_ms) < *until_ms);
+            let grace = version.grace.filter(|_| !record.closed.contains_key(number));
+            let grace = grace.filter(|(from_ms, until_ms)| now_ms.max(*from_ms) < *until_ms);
             Version {
                 version: *number,
                 state: match grace {
+                    _ if let Some((availability, _)) = record.closed.get(number) => availability.name(),
                     _ if *number == record.current => "current",
                     Some(_) => "grace",
                     None => "old",

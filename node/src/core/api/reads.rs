@@ -9,12 +9,12 @@ use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::events::Event;
 use symbolon_protocol::events::question::{EventPage, Reader};
 use symbolon_protocol::request::{
-    Action, Command, GrantCommand, KeyCommand, Path, RequestBody, SecretCommand, SignedRequest, UsageCommand,
+    Action, CatalogCommand, Command, GrantCommand, KeyCommand, Path, RequestBody, SignedRequest, UsageCommand,
 };
 use symbolon_protocol::state::records::ClientRecord;
 use symbolon_protocol::state::view::{DoctorView, ExplainView, KeyView, MembersView, OperationView, StatusView};
 use symbolon_protocol::state::{
-    Viewer, ceremonies, classes, clock, controls, data_grants, foresee, policies, proposals, records, secrets,
+    Viewer, catalog, ceremonies, classes, clock, controls, data_grants, foresee, policies, proposals, records, secrets,
     unknown_client, view,
 };
 use symbolon_protocol::wire::{decode, encode};
@@ -51,7 +51,7 @@ pub(crate) struct Reads<P: Platform> {
     status: Arc<StatusReporter<P>>,
     admission: Arc<Admission<P>>,
     backups: BackupQueries<P>,
-    /// Lists of secrets are read one at a time.
+    /// Lists of secrets and of the catalog are read one at a time.
     listing: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -226,18 +226,27 @@ impl<P: Platform> Reads<P> {
                 let last_use = |version| self.evaluations.last_uses.get(key, version);
                 Ok(encode(&controls::view(&self.cx.tables(), &key, last_use).or_stop(&self.cx)?))
             }
-            Command::Secret(command) => self.read_secrets(command.clone(), query).await,
+            Command::Secret(command) => self.read_view(command.path().is_none(), query).await,
+            Command::Catalog(command) => self.read_view(matches!(command, CatalogCommand::List { .. }), query).await,
             _ => Err(wrong_call()),
         }
     }
 
     /// Answers from one view of the tables, because a secret spans several rows. A list may read them all, so it gets its own thread.
-    async fn read_secrets(&self, command: SecretCommand, query: Admitted) -> Result<Vec<u8>, Refusal> {
-        let (is_list, cx) = (command.path().is_none(), Arc::clone(&self.cx));
+    async fn read_view(&self, is_list: bool, query: Admitted) -> Result<Vec<u8>, Refusal> {
+        let cx = Arc::clone(&self.cx);
         let answer = move || {
             let tables = cx.store.view();
             let viewer = Viewer::of(&tables, &query.client, query.request.body()).or_stop(&cx)?;
-            secrets::view::answer(&tables, &viewer, &command, cx.now_ms()).or_stop(&cx)?
+            match &query.request.body().action {
+                Command::Secret(command) => {
+                    secrets::view::answer(&tables, &viewer, command, cx.now_ms()).or_stop(&cx)?
+                }
+                Command::Catalog(command) => {
+                    catalog::answer(&tables, &viewer, command).or_stop(&cx)?.ok_or_else(wrong_call)
+                }
+                _ => Err(wrong_call()),
+            }
         };
         if !is_list {
             return answer();

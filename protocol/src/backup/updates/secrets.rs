@@ -38,6 +38,10 @@ impl Updater<'_> {
                 self.snapshot.secrets.by_path.get_mut(path)?.remove(*version);
                 Some("had a version deleted")
             }
+            SecretCommand::SetAvailability { path, versions, to } => {
+                self.snapshot.secrets.by_path.get_mut(path)?.record.set_availability(versions, *to, time_ms);
+                Some("had versions disabled, enabled or destroyed")
+            }
             SecretCommand::Share { path, client, until_ms } => self.end_share(path, client, *until_ms, time_ms),
             SecretCommand::Unshare { path, client } => self.end_share(path, client, time_ms, time_ms),
             SecretCommand::Show(_)

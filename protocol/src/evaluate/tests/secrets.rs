@@ -120,6 +120,26 @@ fn the_previous_version_is_served_for_its_grace_period() {
 }
 
 #[test]
+fn a_disabled_version_opens_again_and_a_destroyed_one_never() {
+    let (mut cluster, key) = with_key();
+    let writer = cluster.grant(110, DataRole::SecretWriter, "db");
+    cluster.put(ROOT, key, "db", "one").unwrap();
+    let sealed = cluster.fetch("db", None).unwrap();
+    let set = |to| SecretCommand::SetAvailability { path: path("db"), versions: [1, 2].into(), to };
+    assert_eq!(cluster.ask(writer, None, set(Availability::Disabled)), Err(PermissionDenied));
+    let steps = [Availability::Disabled, Availability::Enabled, Availability::Destroyed, Availability::Enabled];
+    let opens = steps.map(|to| cluster.ask(ROOT, None, set(to)).and_then(|_| cluster.read(ROOT, &sealed, true)));
+    assert_eq!(opens, [Err(NotFound), Ok("one".to_owned()), Err(NotFound), Err(NotFound)]);
+
+    cluster.put(ROOT, key, "db", "two").unwrap();
+    assert_eq!(cluster.get(ROOT, "db", None).unwrap(), "two", "a version that did not exist was not marked");
+    assert_eq!(
+        cluster.ask(ROOT, None, SecretCommand::Rollback { path: path("db"), version: 1, grace_ms: 0 }),
+        Err(NotFound)
+    );
+}
+
+#[test]
 fn a_deleted_secret_stays_shut_when_its_path_is_used_again() {
     let (mut cluster, key) = with_key();
     let first = cluster.write(ROOT, key, "db", b"old").unwrap();

@@ -20,7 +20,7 @@ use crate::state::records::{
 };
 use crate::state::revocations::Revocation;
 use crate::state::rules::Rules;
-use crate::state::{Stop, classes, custody, policies, refuse, upkeep};
+use crate::state::{Stop, catalog, classes, custody, policies, refuse, upkeep};
 use crate::table::{Overlay, Tables, read};
 use crate::wire::Bytes;
 
@@ -114,6 +114,7 @@ fn take_over<T: Tables>(
         }
         tables.put(schema::restored_key(id), &key);
     }
+    snapshot.catalog.values().try_for_each(|entry| catalog::store(tables, entry))?;
     let clients = snapshot.clients.iter().map(|client| client.record.key).collect();
     secrets::take_over(tables, cluster.time_ms, &clients, snapshot.secrets)
 }

@@ -64,6 +64,7 @@ fn is_valid(SavedSecret { record, values }: &SavedSecret) -> bool {
     };
     record.versions.keys().eq(values.keys())
         && values.contains_key(&record.current)
+        && record.closed.keys().all(|number| values.contains_key(number))
         && values.len() <= limits::SECRET_VERSIONS
         && record.shares.len() <= limits::SECRET_SHARES
         && record.versions.iter().zip(values.values()).all(is_version)

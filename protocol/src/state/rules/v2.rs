@@ -23,7 +23,7 @@ static POLICIES: Dialect = Dialect::new(
 );
 
 const TAGS: Tags = &[
-    ("Action", &[120..=121, 123..=128]),
+    ("Action", &[120..=121, 123..=129]),
     ("TimeCommand", &[1..=2]),
     ("UsageCommand", &[1..=2]),
     ("BackupCommand", &[1..=14]),
@@ -32,7 +32,9 @@ const TAGS: Tags = &[
     ("KeyPurpose", &[1..=4]),
     ("EvaluateCommand", &[1..=2]),
     ("Operation", &[1..=8]),
-    ("SecretCommand", &[1..=10]),
+    ("SecretCommand", &[1..=11]),
+    ("Availability", &[1..=3]),
+    ("CatalogCommand", &[1..=4]),
     ("GrantCommand", &[1..=2]),
     ("DataRole", &[1..=6]),
     // In the snapshot of a restore.

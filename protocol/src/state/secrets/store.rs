@@ -10,9 +10,10 @@ use crate::identity::{PublicKey, tagged_hash};
 use crate::limits;
 use crate::request::SecretPath;
 use crate::schema::replicated as schema;
+use crate::state::counters::{add, counter, set_counted};
 use crate::state::{Stop, backups, refuse};
 use crate::table::{Overlay, StoreFault, Tables, read, rows};
-use crate::wire::{Reader, Wire, decode, encode};
+use crate::wire::{Reader, Wire, decode};
 
 /// Identifies the counter of deletions that a path shares with others.
 pub(crate) type Bucket = [u8; 2];
@@ -77,28 +78,9 @@ fn counters<K: Wire + Ord>(tables: &impl Tables, prefix: &[u8]) -> Result<BTreeM
     rows(tables, prefix).map(|row| entry(row?)).collect()
 }
 
-fn counter(tables: &impl Tables, row: &[u8]) -> Result<u64, StoreFault> {
-    Ok(read(tables, row)?.unwrap_or(0))
-}
-
-fn add<T: Tables>(tables: &mut Overlay<'_, T>, row: Vec<u8>, change: i64) -> Result<(), StoreFault> {
-    match counter(tables, &row)?.saturating_add_signed(change) {
-        0 => tables.remove(row),
-        sum => tables.put(row, &sum),
-    }
-    Ok(())
-}
-
 /// Writes or removes a row that counts against the quota.
 fn set<T: Tables>(tables: &mut Overlay<'_, T>, row: Vec<u8>, value: Option<&impl Wire>) -> Result<(), StoreFault> {
-    let size =
-        |value: Option<Vec<u8>>| value.map_or(0, |value| i64::try_from(row.len() + value.len()).unwrap_or(i64::MAX));
-    let change = size(value.map(encode)) - size(tables.get(&row)?);
-    match value {
-        Some(value) => tables.put(row, value),
-        None => tables.remove(row),
-    }
-    add(tables, schema::secrets_size(), change)
+    set_counted(tables, schema::secrets_size(), row, value)
 }
 
 pub(super) fn check_quota(tables: &impl Tables) -> Result<(), Stop> {

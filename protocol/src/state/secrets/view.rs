@@ -80,7 +80,7 @@ pub fn answer(
         SecretCommand::Fetch { path, version } => {
             let record = existing(tables, path)?;
             let version = version.unwrap_or(record.current);
-            record.kept(version)?;
+            record.check_enabled(version)?;
             Ok(encode(&SealedSecret { id: record.id(version), ciphertext: value(tables, path, version)? }))
         }
         SecretCommand::Prepare { path, key } => Ok(encode(&next(tables, path, key.as_ref(), now_ms)?)),

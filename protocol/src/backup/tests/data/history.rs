@@ -127,3 +127,25 @@ fn the_revocation_list_revokes_a_reopened_version_again_and_keeps_it() {
     assert_eq!(updater.finish(), ["version 1 of key `data` had been reopened, and is revoked again"]);
     assert_eq!(import_as(&archive, &snapshot).version(&key).state, KeyState::Revoked);
 }
+
+#[test]
+fn the_catalog_and_disabled_secrets_come_from_the_backup_and_the_history() {
+    use crate::request::{Availability, CatalogCommand, EntryChange};
+    let (mut old, key) = Cluster::with_data();
+    let change = |old: &mut Cluster, entry: &str, target: &str| {
+        old.ask(CatalogCommand::Change(name(entry), EntryChange::default().with_target(name(target)))).unwrap();
+        old.put(entry, key, 1);
+        old.ask(SecretCommand::SetAvailability { path: path(entry), versions: [1].into(), to: Availability::Disabled })
+            .unwrap();
+    };
+    ["kept", "moved", "removed"].into_iter().for_each(|entry| change(&mut old, entry, "first"));
+    let archive = old.backup();
+    ["moved", "new"].into_iter().for_each(|entry| change(&mut old, entry, "second"));
+    old.ask(CatalogCommand::Remove(name("removed"))).unwrap();
+
+    let new = old.replayed(&archive).0;
+    assert_eq!(new.rows(schema::CATALOG).len(), 3);
+    for table in [schema::CATALOG, schema::CATALOG_SIZE, schema::SECRETS] {
+        assert_eq!(new.rows(table), old.rows(table), "{}", schema::row_name(table));
+    }
+}

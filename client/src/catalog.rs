@@ -1,0 +1,100 @@
+//! Labels and aliases that clients keep in the cluster. `symbolon-agent` stores there what other services' keys have and
+//! Symbolon's do not. Policies never see them, and an alias grants no right to its target.
+
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use symbolon_protocol::error::{ErrorCode, Fault};
+use symbolon_protocol::genesis::MemberRole;
+use symbolon_protocol::id::{Name, RequestId};
+use symbolon_protocol::request::CatalogCommand;
+pub use symbolon_protocol::request::EntryChange;
+pub use symbolon_protocol::state::catalog::{Entry, Page};
+
+use crate::client::Client;
+use crate::error::Error;
+use crate::keys::page_end;
+
+const ENTRY: &str = "catalog entry";
+
+impl Client {
+    /// An entry, by one node's word; none if there is none that this client may see.
+    ///
+    /// # Errors
+    /// What the table has for reads; `invalid_argument` at state version 1.
+    pub async fn catalog_entry(&self, name: &Name) -> Result<Option<Entry>, Error> {
+        self.query_any(ENTRY, self.prepare(CatalogCommand::Show(name.clone()))?).await
+    }
+
+    /// The key that an alias points to, according to a majority of the voters: one node alone could point it at any key.
+    ///
+    /// # Errors
+    /// `no_quorum` without such a majority; otherwise as [`Client::catalog_entry`].
+    pub async fn resolve_alias(&self, alias: &Name) -> Result<Option<Name>, Error> {
+        if let Some(agreed) = self.ask_voters(alias).await {
+            return agreed;
+        }
+        // The alias may have moved meanwhile, or this client may not know today's voters.
+        self.list_members().await?;
+        let split = || Error::new(ErrorCode::NoQuorum, format!("no majority of the voters agrees on alias `{alias}`"));
+        self.ask_voters(alias).await.unwrap_or_else(|| Err(split()))
+    }
+
+    async fn ask_voters(&self, alias: &Name) -> Option<Result<Option<Name>, Error>> {
+        let (membership, quick) = (self.trust().membership(), &self.with_deadline(self.deadline() / 3));
+        let ask = async |node: Name| {
+            let request = quick.prepare(CatalogCommand::Show(alias.clone()))?;
+            let entry: Option<Entry> = quick.query_node(&node, ENTRY, request, Vec::new()).await?;
+            Ok::<_, Error>(entry.and_then(|entry| entry.target))
+        };
+        let mut replies = FuturesUnordered::new();
+        for member in membership.members.values().filter(|member| member.role == MemberRole::Voter) {
+            replies.push(ask(member.name.clone()));
+        }
+        let (majority, mut votes) = (replies.len() / 2 + 1, Vec::new());
+        while let Some(reply) = replies.next().await {
+            let vote = reply.clone().map_err(|error| error.code());
+            if vote.as_ref().is_err_and(|code| code.row().fault != Fault::Caller) {
+                continue;
+            }
+            if votes.iter().filter(|other| **other == vote).count() + 1 >= majority {
+                return Some(reply);
+            }
+            votes.push(vote);
+        }
+        None
+    }
+
+    /// A page of the entries that this client may see and whose names start with `prefix`, by one node's word.
+    ///
+    /// # Errors
+    /// As [`Client::catalog_entry`].
+    pub async fn list_catalog(&self, prefix: &str, after: &str) -> Result<Page, Error> {
+        let command = CatalogCommand::List { prefix: prefix.to_owned(), after: after.to_owned() };
+        let page: Page = self.query_any("page of the catalog", self.prepare(command)?).await?;
+        page_end(after, page.next.as_ref().map(Name::to_string).unwrap_or_default())?;
+        Ok(page)
+    }
+
+    /// Creates or changes an entry. That takes the right `set key policy` on the key of the entry's name, which need not exist.
+    ///
+    /// # Errors
+    /// `already_exists` or `not_found` if the change's condition fails, `too_large`, and what the table has for ordered requests.
+    pub async fn change_catalog_entry(&self, name: &Name, change: EntryChange) -> Result<RequestId, Error> {
+        change.check()?;
+        self.order_catalog(CatalogCommand::Change(name.clone(), change)).await
+    }
+
+    /// Removes an entry.
+    ///
+    /// # Errors
+    /// As [`Client::change_catalog_entry`].
+    pub async fn remove_catalog_entry(&self, name: &Name) -> Result<RequestId, Error> {
+        self.order_catalog(CatalogCommand::Remove(name.clone())).await
+    }
+
+    async fn order_catalog(&self, command: CatalogCommand) -> Result<RequestId, Error> {
+        let prepared = self.prepare(command)?;
+        let id = prepared.id;
+        self.order(prepared, None, None).await.map(|_| id)
+    }
+}

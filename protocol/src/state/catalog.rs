@@ -1,0 +1,155 @@
+//! The catalog (`docs/spec/catalog.md`): labels and aliases by name. The cluster stores them for clients, and acts on none.
+
+use std::collections::BTreeMap;
+
+use super::counters::{counter, set_counted};
+use super::{Stop, Viewer, refuse};
+use crate::error::{ErrorCode, Refusal};
+use crate::id::Name;
+use crate::limits;
+use crate::outcome::Outcome;
+use crate::policy::KeyFacts;
+use crate::request::{CatalogCommand, EntryChange, check_labels};
+use crate::schema::replicated as schema;
+use crate::table::{Overlay, StoreFault, Tables, read, rows};
+use crate::wire::{decode, encode};
+
+/// Entries of one page.
+const PAGE: usize = 32;
+
+/// What the catalog holds under one name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Entry {
+    /// Its name.
+    pub name: Name,
+    /// The key that it is an alias of.
+    pub target: Option<Name>,
+    /// Its labels.
+    pub labels: BTreeMap<String, String>,
+    /// When it was created, state time.
+    pub created_ms: u64,
+    /// When it was last changed, state time.
+    pub updated_ms: u64,
+}
+crate::wire_struct!(Entry { name, target, labels, created_ms, updated_ms });
+
+impl Entry {
+    /// The entry after a change, whatever the change's condition.
+    pub(crate) fn changed(before: Option<Self>, name: &Name, change: &EntryChange, time_ms: u64) -> Self {
+        let (mut labels, target, created_ms) = match before {
+            Some(entry) => (entry.labels, entry.target, entry.created_ms),
+            None => (BTreeMap::new(), None, time_ms),
+        };
+        for (label, value) in &change.labels {
+            labels.remove(label);
+            labels.extend(value.clone().map(|value| (label.clone(), value)));
+        }
+        Self { name: name.clone(), target: change.target.clone().or(target), labels, created_ms, updated_ms: time_ms }
+    }
+
+    /// Whoever may see the key of its name, or its target, may see it.
+    fn is_visible(&self, tables: &impl Tables, viewer: &Viewer<'_>) -> Result<bool, StoreFault> {
+        for name in self.target.iter().chain([&self.name]) {
+            if viewer.sees(KeyFacts::named(tables, name)?)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+/// Entries that a client may see, by name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Page {
+    /// The entries.
+    pub entries: Vec<Entry>,
+    /// The name to continue after.
+    pub next: Option<Name>,
+}
+crate::wire_struct!(Page { entries, next });
+
+fn entry(tables: &impl Tables, name: &Name) -> Result<Option<Entry>, StoreFault> {
+    read(tables, &schema::catalog(name))
+}
+
+pub(crate) fn all(tables: &impl Tables) -> Result<BTreeMap<Name, Entry>, StoreFault> {
+    let named = |entry: Entry| (entry.name.clone(), entry);
+    rows(tables, schema::CATALOG).map(|row| Ok(named(decode(&row?.1)?))).collect()
+}
+
+/// The encoded answer to a read; none for a change. An entry that the client may not see counts as absent.
+///
+/// # Errors
+/// [`StoreFault`] when the tables cannot be read.
+pub fn answer(
+    tables: &impl Tables,
+    viewer: &Viewer<'_>,
+    command: &CatalogCommand,
+) -> Result<Option<Vec<u8>>, StoreFault> {
+    Ok(match command {
+        CatalogCommand::Show(name) => {
+            let found = entry(tables, name)?;
+            let is_visible = found.as_ref().map_or(Ok(false), |entry| entry.is_visible(tables, viewer))?;
+            Some(encode(&found.filter(|_| is_visible)))
+        }
+        CatalogCommand::List { prefix, after } => Some(encode(&page(tables, viewer, prefix, after)?)),
+        CatalogCommand::Change(..) | CatalogCommand::Remove(_) => None,
+    })
+}
+
+/// It reads on until the page is full, because a cursor at a name that the client may not see would reveal that name.
+fn page(tables: &impl Tables, viewer: &Viewer<'_>, prefix: &str, after: &str) -> Result<Page, StoreFault> {
+    let row = |name: &str| [schema::CATALOG, name.as_bytes()].concat();
+    let (mut cursor, mut entries) = (row(after), Vec::new());
+    loop {
+        let rows = tables.scan(&row(prefix), &cursor, PAGE)?;
+        if rows.is_empty() {
+            return Ok(Page { entries, next: None });
+        }
+        for (key, entry) in rows {
+            let entry: Entry = decode(&entry)?;
+            cursor = key;
+            if entry.is_visible(tables, viewer)? {
+                entries.push(entry);
+            }
+            if entries.len() == PAGE {
+                return Ok(Page { next: entries.last().map(|last| last.name.clone()), entries });
+            }
+        }
+    }
+}
+
+pub(super) fn execute<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    time_ms: u64,
+    command: &CatalogCommand,
+) -> Result<Outcome, Stop> {
+    let Some(name) = command.changes() else { return super::not_ordered("list catalog") };
+    let before = entry(tables, name)?;
+    let must_exist = if let CatalogCommand::Change(_, change) = command { change.if_exists } else { Some(true) };
+    match (must_exist, &before) {
+        (Some(true), None) => return refuse(ErrorCode::NotFound, format!("the catalog has no entry `{name}`")),
+        (Some(false), Some(_)) => {
+            return refuse(ErrorCode::AlreadyExists, format!("the catalog has an entry `{name}`"));
+        }
+        _ => {}
+    }
+    match command {
+        CatalogCommand::Change(_, change) => store(tables, &Entry::changed(before, name, change, time_ms))?,
+        _ => set_counted(tables, schema::catalog_size(), schema::catalog(name), None::<&Entry>)?,
+    }
+    Ok(Outcome::AccessChanged { name: name.clone() })
+}
+
+/// Writes an entry, within the limits.
+pub(super) fn store<T: Tables>(tables: &mut Overlay<'_, T>, entry: &Entry) -> Result<(), Stop> {
+    check_labels(entry.labels.iter().map(|(name, value)| name.len() + value.len()))?;
+    set_counted(tables, schema::catalog_size(), schema::catalog(&entry.name), Some(entry))?;
+    if counter(tables, &schema::catalog_size())? <= limits::CATALOG_BYTES {
+        return Ok(());
+    }
+    let message = format!("the catalog takes at most {} MiB: remove entries or labels", limits::CATALOG_BYTES >> 20);
+    Err(Refusal::new(ErrorCode::TooLarge, message).into())
+}
