@@ -1,36 +1,74 @@
 //! `symbolon-agent` translates the protocols of existing tools into requests to a cluster.
 //!
-//! It holds a client identity and no share, keeps no state, and decides nothing: the key's holders authorise every use.
+//! It holds client identities and no share, keeps no state, and decides nothing: the key's holders authorise every use.
+//! Each protocol is one module. They share [`backend`], which talks to the cluster, and [`http`].
 
+mod aws;
+mod backend;
+mod config;
+mod credentials;
+mod fields;
+mod gcp;
+mod http;
+mod init;
+mod kubernetes;
+mod listeners;
 mod socket;
 mod ssh;
+mod vault;
 
 use std::io::{self, Write as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::sync::Arc;
 
-use clap::{CommandFactory as _, FromArgMatches as _, Parser};
-use symbolon_client::connection::ConnectionArgs;
-use symbolon_client::{Client, Config, Error, Name};
+use clap::{ArgGroup, CommandFactory as _, FromArgMatches as _, Parser};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use symbolon_client::connection::{Connection, ConnectionArgs};
+use symbolon_client::{Error, Name};
 use symbolon_files::{escape, secret};
 use symbolon_protocol::error::ErrorCode;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::socket::Socket;
-
-/// Lets ssh, ssh-keygen and git sign with the keys of a Symbolon cluster.
+/// Lets ssh, git, Kubernetes, and clients of Vault, AWS KMS and Google Cloud KMS use the keys of a Symbolon cluster.
 ///
-/// Runs in the foreground until SIGINT or SIGTERM. Logs each signature, and the reason for each refusal, to standard error.
+/// Runs in the foreground until SIGINT or SIGTERM. Logs the reason for each refusal, and each SSH signature, to standard error.
 #[derive(Debug, Parser)]
 #[command(name = "symbolon-agent", version, arg_required_else_help = true)]
+#[command(group = ArgGroup::new("task").required(true).multiple(true))]
 struct Args {
     /// Serve the SSH agent protocol on this Unix socket, created with mode 0600
-    #[arg(long, value_name = "SOCKET")]
-    ssh: PathBuf,
-    /// Offer only these keys, in this order [default: every key that the identity may sign with]
+    #[arg(long, value_name = "SOCKET", group = "task")]
+    ssh: Option<PathBuf>,
+    /// Serve Vault's Transit and KV version 2 APIs on this HOST:PORT
+    #[arg(long, value_name = "ADDR", group = "task")]
+    vault: Option<String>,
+    /// Serve the AWS KMS API on this HOST:PORT
+    #[arg(long, value_name = "ADDR", group = "task")]
+    aws: Option<String>,
+    /// Serve the REST API of Google Cloud KMS on this HOST:PORT
+    #[arg(long, value_name = "ADDR", group = "task")]
+    gcp: Option<String>,
+    /// Serve Kubernetes KMS v2 on this Unix socket, created with mode 0600
+    #[arg(long, value_name = "SOCKET", group = "task", requires = "keys", conflicts_with = "ssh")]
+    kubernetes: Option<PathBuf>,
+    /// For --kubernetes, its key. For --ssh, offer only these keys, in this order [default: every key that the identity may sign with]
     #[arg(long = "key", value_name = "KEY,...", value_delimiter = ',', value_parser = |text: &str| Name::new(text.trim()))]
     keys: Vec<Name>,
+    /// Tokens that --vault and --gcp accept, one on each line
+    #[arg(long, value_name = "FILE")]
+    token_file: Option<PathBuf>,
+    /// Access keys that --aws accepts, in the format of ~/.aws/credentials
+    #[arg(long, value_name = "FILE")]
+    aws_credentials: Option<PathBuf>,
+    /// TOML file with TLS settings, and with credentials for further identities
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Write a token, an access key, a TLS certificate and agent.toml into this directory, unless they exist, and exit
+    #[arg(long, value_name = "DIR", group = "task", conflicts_with_all = ["ssh", "vault", "aws", "gcp", "kubernetes"])]
+    init: Option<PathBuf>,
+    /// A further name or address for the certificate of --init
+    #[arg(long = "host", value_name = "NAME", requires = "init")]
+    hosts: Vec<String>,
     #[command(flatten)]
     connection: ConnectionArgs,
 }
@@ -46,36 +84,45 @@ fn run() -> Result<(), Error> {
     secret::check_arguments().map_err(|message| Error::new(ErrorCode::LocalFile, message))?;
     let matches = Args::command().try_get_matches().unwrap_or_else(|error| escape::usage_error(error).exit());
     let args = Args::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    let mut config = args.connection.resolve(&matches)?.load()?;
-    config.report = Some(Arc::new(|refusal| tracing::warn!("trying another node: {}", escape::line(&refusal.message))));
-    // The identity stays in memory for long: keep it from core dumps and debuggers, as ssh-agent does.
-    nix::sys::prctl::set_dumpable(false).map_err(|error| internal(error.into()))?;
     tracing_subscriber::fmt()
         .with_writer(io::stderr)
         .with_ansi(false)
         .with_target(false)
         .log_internal_errors(false)
         .init();
-    tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(internal)?.block_on(serve(args, config))
+    if let Some(directory) = &args.init {
+        return init::write(directory, &args.hosts);
+    }
+    let connection = args.connection.resolve(&matches)?;
+    // Identities stay in memory for long: keep them from core dumps and debuggers, as ssh-agent does.
+    nix::sys::prctl::set_dumpable(false).map_err(|error| internal(error.into()))?;
+    // The usual soft limit is below the number of connections that the listeners allow.
+    let _ = getrlimit(Resource::RLIMIT_NOFILE).and_then(|(_, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard));
+    tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build()
+        .map_err(internal)?
+        .block_on(serve(args, connection))
 }
 
-async fn serve(args: Args, config: Config) -> Result<(), Error> {
+async fn serve(args: Args, connection: Connection) -> Result<(), Error> {
     let mut terminate = signal(SignalKind::terminate()).map_err(internal)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(internal)?;
-    let socket = Socket::bind(&args.ssh).map_err(|error| Error::file("listen on", &args.ssh, &error))?;
-    let keys = Arc::new(ssh::Keys::new(Client::connect(config).await?, args.keys));
-    tracing::info!("listening: export SSH_AUTH_SOCK={}", escape::line(&escape::shell(socket.path())));
-    // An unreachable cluster does not stop the agent: it may start before the network does.
-    let serving =
-        async { tokio::join!(keys.announce(), socket.serve(|stream| ssh::session(stream, Arc::clone(&keys)))) };
+    let listeners = listeners::bind(&args, &connection).await?;
     tokio::select! {
-        _ = serving => {}
+        _ = futures::future::join_all(listeners) => {}
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}
     }
+    http::finish_open_requests().await;
     Ok(())
 }
 
 fn internal(error: io::Error) -> Error {
     Error::new(ErrorCode::Internal, format!("the agent cannot start: {error}"))
+}
+
+/// A mistake in the flags or the configuration.
+fn misconfigured(message: impl Into<String>, hint: impl Into<String>) -> Error {
+    Error::new(ErrorCode::InvalidArgument, message).with_hint(hint)
 }

@@ -1,4 +1,4 @@
-//! A Unix socket that only its owner can use.
+//! A Unix socket that only its owner can use, and the loop that accepts connections.
 
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use symbolon_files::escape;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::Semaphore;
 
-/// Connections served at once, each with one open request. More wait to be accepted.
+/// Connections served at once. More wait to be accepted.
 const MAX_CONNECTIONS: usize = 256;
 /// Pause after `accept` fails, which means that descriptors or memory ran out.
 const ACCEPT_BACKOFF: Duration = Duration::from_secs(1);
@@ -52,22 +52,31 @@ impl Socket {
     where
         F: Future<Output = io::Result<()>> + Send + 'static,
     {
-        let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-        while let Ok(slot) = Arc::clone(&slots).acquire_owned().await {
-            match self.listener.accept().await {
-                Ok((stream, _)) => {
-                    let session = session(stream);
-                    tokio::spawn(async move {
-                        if let Err(error) = session.await {
-                            tracing::warn!("connection closed: {}", escape::line(&error.to_string()));
-                        }
-                        drop(slot);
-                    });
-                }
-                Err(error) => {
-                    tracing::warn!("cannot accept a connection: {error}");
-                    tokio::time::sleep(ACCEPT_BACKOFF).await;
-                }
+        accept_forever(MAX_CONNECTIONS, || self.listener.accept(), |(stream, _)| session(stream)).await;
+    }
+}
+
+/// Runs a session for each connection of any listener, at most `limit` at once.
+pub(crate) async fn accept_forever<C, A, F>(limit: usize, accept: impl Fn() -> A, session: impl Fn(C) -> F)
+where
+    A: Future<Output = io::Result<C>>,
+    F: Future<Output = io::Result<()>> + Send + 'static,
+{
+    let slots = Arc::new(Semaphore::new(limit));
+    while let Ok(slot) = Arc::clone(&slots).acquire_owned().await {
+        match accept().await {
+            Ok(connection) => {
+                let session = session(connection);
+                tokio::spawn(async move {
+                    if let Err(error) = session.await {
+                        tracing::warn!("connection closed: {}", escape::line(&error.to_string()));
+                    }
+                    drop(slot);
+                });
+            }
+            Err(error) => {
+                tracing::warn!("cannot accept a connection: {error}");
+                tokio::time::sleep(ACCEPT_BACKOFF).await;
             }
         }
     }

@@ -1,0 +1,198 @@
+//! The operations that use a key.
+
+use serde_json::{Value, json};
+use symbolon_client::encryption::Ciphertext;
+use symbolon_client::{KeyPurpose, Name};
+use symbolon_protocol::wire;
+
+use super::metadata::{SYMMETRIC, algorithm, usage};
+use super::{Call, Error, Result, Target, invalid};
+use crate::backend::{Age, Failure, mac, random};
+use crate::fields::{Bytes, base64, extend};
+
+const MESSAGE_BYTES: usize = 4096;
+const BLOB_BYTES: usize = 6144;
+const RANDOM_BYTES: usize = 1024;
+/// A MAC names no version, so this many are tried, the newest first.
+const MAC_VERSIONS: usize = 8;
+
+fn wrong_usage<T>(message: String) -> Result<T> {
+    Err(Error::new("InvalidKeyUsageException", message))
+}
+
+/// The key of a use, if it fits the algorithm that the request names.
+async fn key_for(call: &Call<'_>, field: &str, purpose: KeyPurpose, named: &str) -> Result<Target> {
+    let mut target = call.key(field, Age::Recent).await?;
+    if target.check_enabled().is_err() {
+        target = call.key(field, Age::Fresh).await?;
+        target.check_enabled()?;
+    }
+    if target.key.purpose() != purpose {
+        return wrong_usage(format!(
+            "{} key usage is {} which is not valid for this operation.",
+            target.arn,
+            usage(&target.key)
+        ));
+    }
+    let own = algorithm(&target.key);
+    if own == named { Ok(target) } else { wrong_usage(format!("{} supports only the algorithm {own}.", target.arn)) }
+}
+
+/// AWS has two errors for a key that was just disabled or deleted.
+async fn explained<T>(
+    call: &Call<'_>,
+    target: &Target,
+    result: std::result::Result<T, symbolon_client::Error>,
+) -> Result<T> {
+    if result.as_ref().is_err_and(|error| Failure::of(error) == Failure::WrongState)
+        && let Some(key) = call.backend.key(target.key.name(), Age::Fresh).await?
+    {
+        Target { key, arn: target.arn.clone() }.check_enabled()?;
+    }
+    Ok(result?)
+}
+
+/// The blob is the key's name, by which `Decrypt` finds it, and then the ciphertext. `side` prefixes the fields of `ReEncrypt`.
+async fn seal(call: &Call<'_>, side: &str, plaintext: Bytes) -> Result<Value> {
+    let named = call.fields.text(&format!("{side}EncryptionAlgorithm"))?.unwrap_or(SYMMETRIC);
+    let target = key_for(call, &format!("{side}KeyId"), KeyPurpose::Encrypt, named).await?;
+    let context = call.fields.strings(&format!("{side}EncryptionContext"))?;
+    let ciphertext = explained(call, &target, call.backend.encrypt(&target.key, plaintext, context).await).await?;
+    let blob = wire::encode(&(target.key.name().clone(), wire::Bytes(ciphertext.to_bytes())));
+    Ok(json!({"CiphertextBlob": base64(blob), "KeyId": target.arn}))
+}
+
+async fn open(call: &Call<'_>, side: &str) -> Result<(Target, Bytes)> {
+    let altered =
+        || Error::new("InvalidCiphertextException", "the ciphertext was altered, or was not made by this cluster");
+    let (name, bytes): (Name, wire::Bytes) =
+        wire::decode(&call.blob("CiphertextBlob", 1..=BLOB_BYTES)?).map_err(|_| altered())?;
+    let ciphertext = Ciphertext::from_bytes(&bytes.0)
+        .ok()
+        .filter(|ciphertext| ciphertext.header.not_before_ms == 0)
+        .ok_or_else(altered)?;
+    let key = call
+        .backend
+        .key(&name, Age::Recent)
+        .await?
+        .filter(|key| key.view.id == ciphertext.header.key && !key.is_destroyed());
+    let (mut target, field) = (call.target(key.ok_or_else(altered)?), format!("{side}KeyId"));
+    if call.fields.get(&field).is_some() {
+        let mut named = call.key(&field, Age::Recent).await?;
+        if named.key.view.id != target.key.view.id {
+            named = call.key(&field, Age::Fresh).await?;
+        }
+        if named.key.view.id != target.key.view.id {
+            return Err(Error::new(
+                "IncorrectKeyException",
+                "The key ID in the request does not identify the key of the ciphertext.",
+            ));
+        }
+        target = named;
+    }
+    if call.fields.text(&format!("{side}EncryptionAlgorithm"))?.is_some_and(|named| named != SYMMETRIC) {
+        return wrong_usage(format!("{} supports only the algorithm {SYMMETRIC}.", target.arn));
+    }
+    let context = call.fields.strings(&format!("{side}EncryptionContext"))?;
+    let plaintext = explained(call, &target, call.backend.decrypt(&target.key, ciphertext, context).await).await?;
+    Ok((target, plaintext))
+}
+
+pub(super) async fn encrypt(call: &Call<'_>) -> Result<Value> {
+    let mut result = seal(call, "", call.blob("Plaintext", 1..=MESSAGE_BYTES)?).await?;
+    extend(&mut result, json!({"EncryptionAlgorithm": SYMMETRIC}));
+    Ok(result)
+}
+
+pub(super) async fn decrypt(call: &Call<'_>) -> Result<Value> {
+    let (target, plaintext) = open(call, "").await?;
+    Ok(json!({"KeyId": target.arn, "Plaintext": base64(plaintext), "EncryptionAlgorithm": SYMMETRIC}))
+}
+
+pub(super) async fn re_encrypt(call: &Call<'_>) -> Result<Value> {
+    call.text("DestinationKeyId")?;
+    let (source, plaintext) = open(call, "Source").await?;
+    let mut result = seal(call, "Destination", plaintext).await?;
+    extend(
+        &mut result,
+        json!({"SourceKeyId": source.arn, "SourceEncryptionAlgorithm": SYMMETRIC, "DestinationEncryptionAlgorithm": SYMMETRIC}),
+    );
+    Ok(result)
+}
+
+pub(super) async fn data_key(call: &Call<'_>, with_plaintext: bool) -> Result<Value> {
+    let plaintext = match (call.fields.text("KeySpec")?, call.number("NumberOfBytes", 1..=RANDOM_BYTES)?) {
+        (Some("AES_128"), None) => random(16),
+        (Some("AES_256"), None) => random(32),
+        (None, Some(length)) => random(length),
+        _ => return invalid("Please specify either number of bytes or key spec, which is AES_128 or AES_256."),
+    };
+    let mut result = seal(call, "", plaintext.clone()).await?;
+    if with_plaintext {
+        extend(&mut result, json!({"Plaintext": base64(plaintext)}));
+    }
+    Ok(result)
+}
+
+pub(super) fn random_bytes(call: &Call<'_>) -> Result<Value> {
+    let length = call.number("NumberOfBytes", 1..=RANDOM_BYTES)?.ok_or_else(|| Error::missing("NumberOfBytes"))?;
+    Ok(json!({"Plaintext": base64(random(length))}))
+}
+
+async fn signing(call: &Call<'_>) -> Result<(Target, Bytes)> {
+    let message = call.blob("Message", 0..=MESSAGE_BYTES)?;
+    let target = key_for(call, "KeyId", KeyPurpose::Sign, call.text("SigningAlgorithm")?).await?;
+    if call.fields.text("MessageType")?.is_some_and(|kind| kind != "RAW") {
+        return invalid(format!("`MessageType` must be RAW for {}", algorithm(&target.key)));
+    }
+    Ok((target, message))
+}
+
+pub(super) async fn sign(call: &Call<'_>) -> Result<Value> {
+    let (target, message) = signing(call).await?;
+    let (_, signature) = explained(call, &target, call.backend.sign(&target.key, &message).await).await?;
+    Ok(
+        json!({"KeyId": target.arn, "Signature": base64(signature.as_bytes()), "SigningAlgorithm": algorithm(&target.key)}),
+    )
+}
+
+pub(super) async fn verify(call: &Call<'_>) -> Result<Value> {
+    let (signature, (target, message)) = (call.blob("Signature", 1..=BLOB_BYTES)?, signing(call).await?);
+    let is_valid =
+        |Target { key, .. }: &Target| key.versions().rev().any(|one| key.verifies(one.number, &message, &signature));
+    if !is_valid(&target) && !is_valid(&call.key("KeyId", Age::Fresh).await?) {
+        return Err(Error::new("KMSInvalidSignatureException", "the signature is not valid"));
+    }
+    Ok(json!({"KeyId": target.arn, "SignatureValid": true, "SigningAlgorithm": algorithm(&target.key)}))
+}
+
+async fn authenticating(call: &Call<'_>) -> Result<(Target, Bytes)> {
+    let message = call.blob("Message", 1..=MESSAGE_BYTES)?;
+    Ok((key_for(call, "KeyId", KeyPurpose::Derive, call.text("MacAlgorithm")?).await?, message))
+}
+
+pub(super) async fn generate_mac(call: &Call<'_>) -> Result<Value> {
+    let (target, message) = authenticating(call).await?;
+    let computed = mac::compute(call.backend.client(), (&target.key, None), target.key.mac_hash(), &message).await;
+    let (_, tag) = explained(call, &target, computed).await?;
+    Ok(json!({"KeyId": target.arn, "Mac": base64(tag), "MacAlgorithm": algorithm(&target.key)}))
+}
+
+pub(super) async fn verify_mac(call: &Call<'_>) -> Result<Value> {
+    let (tag, (target, message)) = (call.blob("Mac", 1..=BLOB_BYTES)?, authenticating(call).await?);
+    let key = &target.key;
+    let versions: Vec<_> =
+        key.versions().rev().map(|one| one.number).filter(|number| key.is_open(*number)).take(MAC_VERSIONS).collect();
+    for version in versions {
+        let is_valid = match mac::verify(call.backend.client(), (key, version), key.mac_hash(), (&message, &tag)).await
+        {
+            // It is below the key's minimum.
+            Err(error) if version < key.current && Failure::of(&error) == Failure::WrongState => break,
+            result => explained(call, &target, result).await?,
+        };
+        if is_valid {
+            return Ok(json!({"KeyId": target.arn, "MacValid": true, "MacAlgorithm": algorithm(key)}));
+        }
+    }
+    Err(Error::new("KMSInvalidMacException", "the MAC is not valid"))
+}

@@ -1,0 +1,77 @@
+//! Errors as AWS KMS sends them.
+
+use serde_json::json;
+
+use super::{Result, respond};
+use crate::backend::{Failure, describe};
+use crate::fields::Malformed;
+use crate::http::{ApiError, Rejection, Response};
+
+#[derive(Debug)]
+pub(crate) struct Error {
+    status: u16,
+    pub(super) kind: &'static str,
+    message: String,
+}
+
+pub(super) fn invalid<T>(message: impl Into<String>) -> Result<T> {
+    Err(Error::new("ValidationException", message))
+}
+
+pub(super) fn unsupported<T>(message: impl Into<String>) -> Result<T> {
+    Err(Error::new("UnsupportedOperationException", message))
+}
+
+impl Error {
+    pub(super) fn new(kind: &'static str, message: impl Into<String>) -> Self {
+        Self { status: 400, kind, message: message.into() }
+    }
+
+    pub(super) fn missing(field: &str) -> Self {
+        Self::new("ValidationException", format!("`{field}` is required"))
+    }
+}
+
+impl ApiError for Error {
+    fn message(&self) -> &str {
+        &self.message
+    }
+
+    fn response(&self) -> Response {
+        respond(self.status, &json!({"__type": self.kind, "message": self.message}))
+    }
+}
+
+impl From<symbolon_client::Error> for Error {
+    fn from(error: symbolon_client::Error) -> Self {
+        let (status, kind) = match Failure::of(&error) {
+            Failure::Denied => (400, "AccessDeniedException"),
+            Failure::NotFound => (400, "NotFoundException"),
+            Failure::Exists => (400, "AlreadyExistsException"),
+            Failure::Invalid => (400, "ValidationException"),
+            Failure::Unauthentic => (400, "InvalidCiphertextException"),
+            Failure::WrongState => (400, "KMSInvalidStateException"),
+            Failure::Throttled => (400, "ThrottlingException"),
+            Failure::Unavailable => (500, "DependencyTimeoutException"),
+            Failure::Internal => (500, "KMSInternalException"),
+        };
+        Self { status, kind, message: describe(&error) }
+    }
+}
+
+impl From<Malformed> for Error {
+    fn from(Malformed(message): Malformed) -> Self {
+        Self::new("SerializationException", message)
+    }
+}
+
+impl From<Rejection> for Error {
+    fn from(rejection: Rejection) -> Self {
+        let (status, kind) = match rejection {
+            Rejection::Forbidden(_) => (403, "AccessDeniedException"),
+            Rejection::TooLarge(_) => (413, "RequestEntityTooLargeException"),
+            Rejection::Incomplete => (408, "RequestTimeoutException"),
+        };
+        Self { status, kind, message: rejection.to_string() }
+    }
+}

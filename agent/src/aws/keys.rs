@@ -1,0 +1,134 @@
+//! The operations that create and change keys.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use symbolon_client::KeyPurpose;
+use symbolon_client::catalog::EntryChange;
+use symbolon_files::escape::excerpt;
+
+use super::metadata::{self, DAY_MS, DESCRIPTION, ED25519, SYMMETRIC, usage_of};
+use super::{Call, Error, PREFIX, Result, Target, invalid, tags, timestamp, unsupported};
+use crate::backend::mac::{BITS_TAG, Hash};
+use crate::backend::{Template, fit, random_uuid};
+
+const DESCRIPTION_CHARS: usize = 8192;
+
+fn template(call: &Call<'_>) -> Result<Template> {
+    if call.fields.is_set("Policy") {
+        return unsupported("a key policy would not be enforced: use `symbolon policy`");
+    }
+    if call.fields.text("Origin")?.is_some_and(|origin| origin != "AWS_KMS") || call.fields.is_set("MultiRegion") {
+        return unsupported(
+            "no whole key exists anywhere, so none can be imported, replicated or kept in another store",
+        );
+    }
+    let spec = call.fields.text("KeySpec")?.or(call.fields.text("CustomerMasterKeySpec")?).unwrap_or(SYMMETRIC);
+    let mut template = Template::new(KeyPurpose::Encrypt);
+    match (spec, spec.strip_prefix("HMAC_")) {
+        (SYMMETRIC, _) => {}
+        (ED25519, _) => template.purpose = KeyPurpose::Sign,
+        (_, Some(bits)) if Hash::sha2(bits).is_some() => {
+            template.purpose = KeyPurpose::Derive;
+            template.tag(BITS_TAG, bits);
+        }
+        _ if spec.starts_with("RSA_") => {
+            return unsupported("RSA is not supported: its keys cannot be generated without a dealer");
+        }
+        _ => {
+            return unsupported(format!(
+                "KeySpec {} is not supported: use {SYMMETRIC}, {ED25519} or an HMAC spec",
+                excerpt(spec)
+            ));
+        }
+    }
+    let usage = usage_of(template.purpose);
+    if call.fields.text("KeyUsage")?.unwrap_or("ENCRYPT_DECRYPT") != usage {
+        return invalid(format!("KeySpec {spec} takes the KeyUsage {usage}"));
+    }
+    Ok(template)
+}
+
+fn with_description(call: &Call<'_>, change: EntryChange) -> Result<EntryChange> {
+    match call.fields.text("Description")? {
+        Some(text) if text.chars().count() > DESCRIPTION_CHARS => {
+            invalid(format!("`Description` has at most {DESCRIPTION_CHARS} characters"))
+        }
+        Some(text) => Ok(change.with_label(DESCRIPTION, text)),
+        None => Ok(change),
+    }
+}
+
+/// The labels come first: if the key then fails, they are on a name that nobody knows.
+pub(super) async fn create(call: &Call<'_>) -> Result<Value> {
+    let (template, labels) = (template(call)?, with_description(call, tags::given(call)?)?);
+    let (name, lifecycle) = (fit(&format!("{PREFIX}{}", random_uuid()))?, &call.backend.lifecycle);
+    lifecycle.change_entry(&name, labels).await?;
+    match call.backend.generator.create(&name, template).await {
+        Ok(key) => metadata::describe(call, &call.target(key)).await,
+        Err(error) => {
+            if !error.may_take_effect() && error.proposal().is_none() {
+                let _ = lifecycle.remove_entry(&name).await;
+            }
+            Err(error.into())
+        }
+    }
+}
+
+/// The key of a change, unless it is pending deletion.
+pub(super) async fn changeable(call: &Call<'_>, field: &str) -> Result<Target> {
+    let target = call.managed_key(field).await?;
+    target.check_not_deleted().map(|()| target)
+}
+
+pub(super) async fn set_description(call: &Call<'_>) -> Result<Value> {
+    call.fields.get("Description").ok_or_else(|| Error::missing("Description"))?;
+    let change = with_description(call, EntryChange::default())?;
+    call.backend.lifecycle.change_entry(changeable(call, "KeyId").await?.key.name(), change).await?;
+    Ok(json!({}))
+}
+
+pub(super) async fn set_enabled(call: &Call<'_>, enabled: bool) -> Result<Value> {
+    call.backend.lifecycle.set_enabled(&changeable(call, "KeyId").await?.key, enabled).await?;
+    Ok(json!({}))
+}
+
+pub(super) async fn schedule_deletion(call: &Call<'_>) -> Result<Value> {
+    let days = call.number("PendingWindowInDays", 7..=30)?.unwrap_or(30);
+    let (Target { key, arn }, lifecycle) = (changeable(call, "KeyId").await?, &call.backend.lifecycle);
+    let wait = Duration::from_millis(days as u64 * DAY_MS);
+    let at_ms = lifecycle.schedule_deletion((&key, None), wait, lifecycle.set_enabled(&key, false)).await?;
+    Ok(
+        json!({"KeyId": arn, "DeletionDate": timestamp(at_ms), "KeyState": "PendingDeletion", "PendingWindowInDays": days}),
+    )
+}
+
+pub(super) async fn cancel_deletion(call: &Call<'_>) -> Result<Value> {
+    let Target { key, arn } = call.managed_key("KeyId").await?;
+    if !key.is_deleted() {
+        return Err(Error::new("KMSInvalidStateException", format!("{arn} is not pending deletion.")));
+    }
+    call.backend.lifecycle.cancel_deletion(&key, None).await?;
+    Ok(json!({"KeyId": arn}))
+}
+
+/// Signatures and MACs name no version here, so as with AWS only encryption keys rotate.
+async fn rotatable(call: &Call<'_>) -> Result<Target> {
+    let target = call.managed_key("KeyId").await?;
+    if target.key.purpose() != KeyPurpose::Encrypt {
+        return unsupported(format!("{} is not a symmetric encryption key", target.arn));
+    }
+    target.check_enabled().map(|()| target)
+}
+
+pub(super) async fn set_rotation(call: &Call<'_>, enabled: bool) -> Result<Value> {
+    let days = call.number("RotationPeriodInDays", 90..=2560)?.unwrap_or(365);
+    call.backend.lifecycle.set_rotation(&rotatable(call).await?.key, enabled.then_some(days as u64 * DAY_MS)).await?;
+    Ok(json!({}))
+}
+
+pub(super) async fn rotate(call: &Call<'_>) -> Result<Value> {
+    let Target { key, arn } = rotatable(call).await?;
+    call.backend.generator.rotate(&key).await?;
+    Ok(json!({"KeyId": arn}))
+}

@@ -1,0 +1,118 @@
+//! What is shown of keys.
+
+use serde_json::{Value, json};
+use symbolon_client::KeyPurpose;
+use symbolon_client::format::public::to_spki_der;
+
+use super::{Call, Error, Result, Target, key_id, page, page_of, timestamp, unsupported};
+use crate::backend::{Age, Key};
+use crate::fields::{base64, extend};
+
+pub(super) const SYMMETRIC: &str = "SYMMETRIC_DEFAULT";
+pub(super) const ED25519: &str = "ECC_NIST_EDWARDS25519";
+pub(super) const DESCRIPTION: &str = "description";
+pub(super) const DAY_MS: u64 = 86_400_000;
+
+pub(super) fn usage(key: &Key) -> &'static str {
+    usage_of(key.purpose())
+}
+
+pub(super) const fn usage_of(purpose: KeyPurpose) -> &'static str {
+    match purpose {
+        KeyPurpose::Sign => "SIGN_VERIFY",
+        KeyPurpose::Derive => "GENERATE_VERIFY_MAC",
+        _ => "ENCRYPT_DECRYPT",
+    }
+}
+
+pub(super) fn algorithm(key: &Key) -> String {
+    match key.purpose() {
+        KeyPurpose::Sign => "ED25519_SHA_512".to_owned(),
+        KeyPurpose::Derive => format!("HMAC_SHA_{}", key.mac_bits()),
+        _ => SYMMETRIC.to_owned(),
+    }
+}
+
+/// The spec, usage and algorithms of a key.
+fn kind(key: &Key) -> Value {
+    let (spec, algorithms) = match key.purpose() {
+        KeyPurpose::Sign => (ED25519.to_owned(), "SigningAlgorithms"),
+        KeyPurpose::Derive => (format!("HMAC_{}", key.mac_bits()), "MacAlgorithms"),
+        _ => (SYMMETRIC.to_owned(), "EncryptionAlgorithms"),
+    };
+    json!({"KeySpec": spec, "CustomerMasterKeySpec": spec, "KeyUsage": usage(key), algorithms: [algorithm(key)]})
+}
+
+pub(super) async fn describe(call: &Call<'_>, Target { key, arn }: &Target) -> Result<Value> {
+    let labels = call.backend.lifecycle.labels(key.name()).await?;
+    let state = match (key.is_deleted(), key.is_enabled()) {
+        (true, _) => "PendingDeletion",
+        (false, true) => "Enabled",
+        (false, false) => "Disabled",
+    };
+    let mut metadata = json!({
+        "AWSAccountId": arn.split(':').nth(4), "KeyId": key_id(key.name()), "Arn": arn, "CreationDate": timestamp(key.view.created_ms),
+        "Enabled": state == "Enabled", "KeyState": state, "Description": labels.get(DESCRIPTION).map_or("", String::as_str),
+        "Origin": "AWS_KMS", "KeyManager": "CUSTOMER", "MultiRegion": false,
+    });
+    extend(&mut metadata, kind(key));
+    if let Some(at_ms) = key.deletion_ms(None) {
+        extend(&mut metadata, json!({"DeletionDate": timestamp(at_ms)}));
+    }
+    Ok(json!({"KeyMetadata": metadata}))
+}
+
+pub(super) async fn public_key(call: &Call<'_>) -> Result<Value> {
+    let target = call.key("KeyId", Age::Fresh).await?;
+    let Some(public) = target.key.public_key(target.key.current).filter(|_| target.key.purpose() == KeyPurpose::Sign)
+    else {
+        return unsupported(format!("{} has no public key", target.arn));
+    };
+    target.check_enabled()?;
+    let mut result = json!({"KeyId": target.arn, "PublicKey": base64(to_spki_der(public.as_bytes()))});
+    extend(&mut result, kind(&target.key));
+    Ok(result)
+}
+
+pub(super) async fn list(call: &Call<'_>) -> Result<Value> {
+    let (after, limit) = (call.marker()?, call.number("Limit", 1..=1000)?.unwrap_or(100));
+    if !after.is_empty() && symbolon_client::Name::new(&after).is_err() {
+        return Err(Error::new("InvalidMarkerException", "the marker is not one of ListKeys"));
+    }
+    let (keys, has_more) = call.backend.list(("", &after), limit, |key| !key.is_destroyed()).await?;
+    let last = keys.last().filter(|_| has_more).map(|key| key.name().to_string());
+    let entry = |key: Key| json!({"KeyId": key_id(key.name()), "KeyArn": call.target(key.clone()).arn});
+    Ok(page("Keys", keys.into_iter().map(entry).collect(), last))
+}
+
+pub(super) async fn rotation_status(call: &Call<'_>) -> Result<Value> {
+    let Target { key, arn } = call.managed_key("KeyId").await?;
+    let every_ms = key.view.policy.rotate_every_ms.filter(|_| !key.is_deleted());
+    let mut status = json!({"KeyId": arn, "KeyRotationEnabled": every_ms.is_some()});
+    if let Some(every_ms) = every_ms {
+        extend(
+            &mut status,
+            json!({"RotationPeriodInDays": every_ms.div_ceil(DAY_MS), "NextRotationDate": key.rotation_ms().map(timestamp)}),
+        );
+    }
+    Ok(status)
+}
+
+/// The cluster does not record why a version was made, so one that came a full period after the last counts as automatic.
+pub(super) async fn rotations(call: &Call<'_>) -> Result<Value> {
+    let limit = call.number("Limit", 1..=1000)?.unwrap_or(100);
+    let Target { key, arn } = call.managed_key("KeyId").await?;
+    let rotations = key.versions().zip(key.versions().skip(1)).map(|(before, one)| {
+        let was_due = key
+            .view
+            .policy
+            .rotate_every_ms
+            .is_some_and(|every_ms| one.created_ms.saturating_sub(before.created_ms) >= every_ms);
+        let kind = if was_due { "AUTOMATIC" } else { "ON_DEMAND" };
+        (
+            format!("{:010}", one.number.get()),
+            json!({"KeyId": arn, "RotationDate": timestamp(one.created_ms), "RotationType": kind}),
+        )
+    });
+    page_of(call, "Rotations", limit, rotations)
+}

@@ -1,0 +1,123 @@
+//! Verifies Signature Version 4 by signing the request again with AWS's own library.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use aws_credential_types::Credentials;
+use aws_sigv4::http_request::{SignableBody, SignableRequest, SigningSettings, sign};
+use aws_sigv4::sign::v4::SigningParams;
+use jiff::civil::DateTime;
+use jiff::tz::Offset;
+use subtle::ConstantTimeEq as _;
+
+use super::{Error, Result};
+use crate::http::Request;
+
+const SERVICE: &str = "kms";
+/// How far a signature's time may be from this clock. For that long a captured request can be replayed, as with AWS.
+const MAX_SKEW_MS: u64 = 5 * 60_000;
+/// Without the last one, a captured signature would serve for another operation.
+const REQUIRED_HEADERS: [&str; 3] = ["host", "x-amz-date", "x-amz-target"];
+
+/// What a request's headers say about its signature.
+pub(super) struct Claim {
+    pub(super) access_key: String,
+    pub(super) region: String,
+    signed_headers: Vec<String>,
+    signature: String,
+    time_ms: u64,
+}
+
+fn refused(message: impl Into<String>) -> Error {
+    Error::new("InvalidSignatureException", message)
+}
+
+impl Claim {
+    pub(super) fn of(request: &Request) -> Result<Self> {
+        let missing = || Error::new("MissingAuthenticationTokenException", "Missing Authentication Token");
+        let incomplete = || {
+            let headers = REQUIRED_HEADERS.join(", ");
+            Error::new(
+                "IncompleteSignatureException",
+                format!("sign with AWS4-HMAC-SHA256 for the service `{SERVICE}`, over at least {headers}"),
+            )
+        };
+        Self::parse(request.header("authorization").ok_or_else(missing)?, request.header("x-amz-date"))
+            .ok_or_else(incomplete)
+    }
+
+    fn parse(authorization: &str, date: Option<&str>) -> Option<Self> {
+        let parts = authorization.strip_prefix("AWS4-HMAC-SHA256 ")?;
+        let part = |name: &str| parts.split(',').find_map(|part| part.trim().strip_prefix(name)?.strip_prefix('='));
+        let scope: Vec<&str> = part("Credential")?.split('/').collect();
+        let [access_key, _, region, _, "aws4_request"] = scope.as_slice() else { return None };
+        let signed_headers: Vec<String> = part("SignedHeaders")?.split(';').map(str::to_owned).collect();
+        let time = Offset::UTC.to_timestamp(DateTime::strptime("%Y%m%dT%H%M%SZ", date?).ok()?).ok()?;
+        let is_complete = REQUIRED_HEADERS.iter().all(|required| signed_headers.iter().any(|name| name == required));
+        // A repeated name would multiply the work.
+        let is_canonical = signed_headers.is_sorted_by(|a, b| a < b);
+        let is_region = region.len() <= 64
+            && region.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'));
+        (is_complete && is_canonical && is_region).then_some(Self {
+            access_key: (*access_key).to_owned(),
+            region: (*region).to_owned(),
+            signed_headers,
+            signature: part("Signature")?.to_owned(),
+            time_ms: time.as_millisecond().try_into().ok()?,
+        })
+    }
+
+    pub(super) fn verify(&self, request: &Request, body: &[u8], credentials: &Credentials, now_ms: u64) -> Result<()> {
+        let expected = self.expected(request, body, credentials);
+        if !expected.is_some_and(|expected| expected.as_bytes().ct_eq(self.signature.as_bytes()).into()) {
+            return Err(refused("The request signature we calculated does not match the signature you provided."));
+        }
+        match self.time_ms {
+            time_ms if time_ms.abs_diff(now_ms) <= MAX_SKEW_MS => Ok(()),
+            time_ms if time_ms < now_ms => Err(refused("Signature expired: it is more than 5 minutes old")),
+            _ => Err(refused("Signature not yet current: it is more than 5 minutes ahead")),
+        }
+    }
+
+    fn expected(&self, request: &Request, body: &[u8], credentials: &Credentials) -> Option<String> {
+        let mut headers = Vec::new();
+        for name in &self.signed_headers {
+            for value in request.headers().get_all(name.as_str()) {
+                headers.push((name.as_str(), value.to_str().ok()?));
+            }
+        }
+        let (identity, mut settings) = (credentials.clone().into(), SigningSettings::default());
+        settings.excluded_headers = None;
+        let time = UNIX_EPOCH.checked_add(Duration::from_millis(self.time_ms))?;
+        let parameters = SigningParams::builder()
+            .identity(&identity)
+            .region(&self.region)
+            .name(SERVICE)
+            .time(time)
+            .settings(settings);
+        // The library signs the Host header, and never this one.
+        let uri = format!("http://unused{}", request.uri().path_and_query()?);
+        let signable =
+            SignableRequest::new(request.method(), uri, headers.into_iter(), SignableBody::Bytes(body)).ok()?;
+        Some(sign(signable, &parameters.build().ok()?.into()).ok()?.signature().to_owned())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_signature_must_cover_the_operation() {
+        let parse = |headers: &str, date| {
+            let scope = "AKID/20260101/eu-west-1/kms/aws4_request";
+            Claim::parse(
+                &format!("AWS4-HMAC-SHA256 Credential={scope},SignedHeaders={headers}, Signature=ab"),
+                Some(date),
+            )
+        };
+        let claim = parse("host;x-amz-date;x-amz-target", "19700102T000001Z");
+        assert_eq!(claim.map(|claim| (claim.region, claim.time_ms)), Some(("eu-west-1".to_owned(), 86_401_000)));
+        assert!(parse("host;x-amz-date", "20260101T000000Z").is_none());
+        assert!(parse("host;x-amz-date;x-amz-target", "19690101T000000Z").is_none());
+    }
+}

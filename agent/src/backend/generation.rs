@@ -1,0 +1,126 @@
+//! Creating and rotating keys, with the agent's settings for what other protocols cannot say.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use symbolon_client::{Client, Error, KeyPurpose, Name, NewKey, PlanOptions};
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::KeyVersion;
+use tokio::sync::Mutex;
+
+use super::Key;
+use super::cache::changing;
+use crate::config::NewKeys;
+
+/// Between two looks at a key that another client is creating.
+const POLL: Duration = Duration::from_millis(50);
+/// Versions that one call of [`Generator::follow`] adds at most.
+const CATCH_UP: usize = 16;
+
+/// What a protocol says about a new key. Tags never change afterwards.
+#[derive(Debug, Clone)]
+pub(crate) struct Template {
+    pub(crate) purpose: KeyPurpose,
+    pub(crate) tags: BTreeMap<String, String>,
+    pub(crate) rotate_every_ms: Option<u64>,
+}
+
+impl Template {
+    pub(crate) const fn new(purpose: KeyPurpose) -> Self {
+        Self { purpose, tags: BTreeMap::new(), rotate_every_ms: None }
+    }
+
+    pub(crate) fn tag(&mut self, name: &str, value: impl ToString) {
+        self.tags.insert(name.to_owned(), value.to_string());
+    }
+}
+
+pub(crate) struct Generator {
+    client: Client,
+    settings: NewKeys,
+    /// Held while something is created on first use, so that concurrent calls do not all try.
+    first_use: Mutex<()>,
+}
+
+impl Generator {
+    pub(super) fn new(client: Client, settings: NewKeys) -> Self {
+        Self { client, settings, first_use: Mutex::default() }
+    }
+
+    pub(crate) async fn create(&self, name: &Name, template: Template) -> Result<Key, Error> {
+        let NewKeys { threshold, holders, backup, allow_degraded } = self.settings;
+        let options = PlanOptions { threshold, holders, ..PlanOptions::default() };
+        let mut new = NewKey::new(self.client.plan(name, &options).await?);
+        (new.tags, new.policy.rotate_every_ms) = (template.tags, template.rotate_every_ms);
+        let mut backed_up = None;
+        if backup && self.client.backups(0).await?.custody.is_some() {
+            backed_up = Some(self.client.with_backup().await?.0);
+        }
+        let client = backed_up.as_ref().unwrap_or(&self.client);
+        let created = match allow_degraded {
+            true => changing(client.create_key_degraded_for(name, template.purpose, new, None)).await?,
+            false => changing(client.create_key_for(name, template.purpose, new)).await?,
+        };
+        let note = if backed_up.is_some() { "included in backups" } else { "not backed up" };
+        tracing::info!(request = %created.request_id, "created key `{name}`, {note}");
+        usable(created.key)
+    }
+
+    /// Creates a key unless it exists, or waits for whoever is creating it.
+    pub(crate) async fn provide(&self, name: &Name, template: Template) -> Result<Key, Error> {
+        let started = Instant::now();
+        let _turn = self.turn().await?;
+        let mut template = Some(template);
+        loop {
+            if let Some(key) = Key::fetch(&self.client, name).await? {
+                return Ok(key);
+            }
+            let Some(template) = template.take() else {
+                if self.client.peek_key(name).await?.view.current.is_some() {
+                    let taken =
+                        || Error::new(ErrorCode::AlreadyExists, format!("key `{name}` exists, with another purpose"));
+                    return Key::fetch(&self.client, name).await?.ok_or_else(taken);
+                }
+                if started.elapsed() > self.client.deadline() {
+                    return Err(Error::new(ErrorCode::OperationRunning, format!("key `{name}` is being created")));
+                }
+                tokio::time::sleep(POLL).await;
+                continue;
+            };
+            match self.create(name, template).await {
+                Err(error) if error.code() == ErrorCode::AlreadyExists => {}
+                result => return result,
+            }
+        }
+    }
+
+    pub(crate) async fn rotate(&self, key: &Key) -> Result<Key, Error> {
+        let (name, plan) = (key.name(), self.client.plan_rotation(key, &PlanOptions::default()).await?);
+        let created = match self.settings.allow_degraded {
+            true => changing(self.client.rotate_key_degraded(name, plan, None, None)).await?,
+            false => changing(self.client.rotate_key(name, plan, None)).await?,
+        };
+        usable(created.key)
+    }
+
+    /// Rotates a key until it has reached a version.
+    pub(crate) async fn follow(&self, name: &Name, version: KeyVersion) -> Result<(), Error> {
+        let _turn = self.turn().await?;
+        let Some(mut key) = Key::fetch(&self.client, name).await? else { return Ok(()) };
+        for _ in 0..CATCH_UP {
+            if key.current < version {
+                key = self.rotate(&key).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn turn(&self) -> Result<tokio::sync::MutexGuard<'_, ()>, Error> {
+        let turn = tokio::time::timeout(self.client.deadline(), self.first_use.lock()).await;
+        turn.map_err(|_| Error::new(ErrorCode::Overloaded, "too many keys are being created"))
+    }
+}
+
+fn usable(key: symbolon_client::VerifiedKey) -> Result<Key, Error> {
+    Key::new(key).ok_or_else(|| Error::new(ErrorCode::Internal, "a new key has no current version"))
+}

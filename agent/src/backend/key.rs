@@ -1,0 +1,110 @@
+//! A key as other services see one: enabled, disabled or deleted as a whole.
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use symbolon_client::{Client, Error, KeyPurpose, Name, Planned, VerifiedKey, verify};
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::KeyVersion;
+use symbolon_protocol::identity::Signature;
+use symbolon_protocol::lifecycle::KeyState;
+use symbolon_protocol::request::{Purpose, VersionSelector};
+use symbolon_protocol::state::view::VersionView;
+
+/// A version number from a request.
+pub(crate) fn version(number: i64) -> Option<KeyVersion> {
+    KeyVersion::new(u32::try_from(number).ok()?)
+}
+
+/// A key that encrypts, signs or computes MACs, and has a current version.
+#[derive(Debug, Clone)]
+pub(crate) struct Key {
+    key: Arc<VerifiedKey>,
+    pub(crate) current: KeyVersion,
+}
+
+impl Deref for Key {
+    type Target = VerifiedKey;
+
+    fn deref(&self) -> &VerifiedKey {
+        &self.key
+    }
+}
+
+impl Key {
+    pub(super) fn new(key: VerifiedKey) -> Option<Self> {
+        let is_usable = key.view.purpose == Purpose::Sign && key.purpose() != KeyPurpose::Agree;
+        Some(Self { current: key.view.current.filter(|_| is_usable)?, key: Arc::new(key) })
+    }
+
+    pub(super) async fn fetch(client: &Client, name: &Name) -> Result<Option<Self>, Error> {
+        match client.show_key(name).await {
+            Ok(key) => Ok(Self::new(key)),
+            Err(error) if error.code() == ErrorCode::NotFound => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    pub(crate) fn name(&self) -> &Name {
+        &self.view.name
+    }
+
+    pub(crate) fn tag(&self, name: &str) -> Option<&str> {
+        self.view.tags.get(name).map(String::as_str)
+    }
+
+    pub(crate) fn state(&self, version: KeyVersion) -> Option<KeyState> {
+        self.view.version(version).map(|version| version.state)
+    }
+
+    /// Those that were generated.
+    pub(crate) fn versions(&self) -> impl DoubleEndedIterator<Item = &VersionView> {
+        self.view.versions.iter().filter(|version| !matches!(version.state, KeyState::Pending | KeyState::Failed))
+    }
+
+    /// Whether a version's own state lets it decrypt or verify.
+    pub(crate) fn is_open(&self, version: KeyVersion) -> bool {
+        matches!(self.state(version), Some(KeyState::Active | KeyState::Rotated | KeyState::Expired))
+    }
+
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.is_open(self.current)
+    }
+
+    pub(crate) fn is_destroyed(&self) -> bool {
+        self.versions().all(|version| version.state == KeyState::Destroyed)
+    }
+
+    /// When a version is or was destroyed; without one, when the last is.
+    pub(crate) fn deletion_ms(&self, version: Option<KeyVersion>) -> Option<u64> {
+        let covers =
+            |selector| selector == VersionSelector::All || version.map(VersionSelector::Number) == Some(selector);
+        let scheduled = self
+            .view
+            .schedules
+            .iter()
+            .find(|one| matches!(one.planned, Planned::Destroy { .. }) && covers(one.version));
+        let meant = self.versions().filter(|one| version.is_none_or(|number| number == one.number));
+        let ordered =
+            meant.map(|one| one.destroy_ms).collect::<Option<Vec<_>>>().and_then(|times| times.into_iter().max());
+        ordered.or(scheduled.map(|one| one.at_ms))
+    }
+
+    /// Whether its destruction is scheduled or over.
+    pub(crate) fn is_deleted(&self) -> bool {
+        self.is_destroyed() || self.deletion_ms(None).is_some()
+    }
+
+    /// When the next version is due.
+    pub(crate) fn rotation_ms(&self) -> Option<u64> {
+        let scheduled = self.view.schedules.iter().filter(|one| one.planned == Planned::Rotate).map(|one| one.at_ms);
+        scheduled.chain(self.view.version(self.current).and_then(|current| current.rotate_ms)).min()
+    }
+
+    /// Whether a version made a signature that still counts.
+    pub(crate) fn verifies(&self, version: KeyVersion, message: &[u8], signature: &[u8]) -> bool {
+        let counts = self.view.version(version).is_some_and(|found| verify::may_verify(self, found));
+        let parts = self.public_key(version).zip(signature.try_into().ok().map(Signature::from_bytes));
+        counts && parts.is_some_and(|(public, signature)| public.verifies_raw(message, &signature))
+    }
+}

@@ -1,0 +1,151 @@
+//! What the protocols have in common: one client identity's use of keys, in terms that each of them can translate.
+
+mod batch;
+mod cache;
+mod failure;
+mod generation;
+mod key;
+mod lifecycle;
+pub(crate) mod mac;
+mod names;
+
+use std::sync::Arc;
+
+use rand_core::{OsRng, RngCore as _};
+use symbolon_client::connection::Connection;
+use symbolon_client::encryption::{Ciphertext, EncryptOptions, EncryptionContext};
+use symbolon_client::{Client, Error, Name};
+use symbolon_files::escape;
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::KeyVersion;
+use symbolon_protocol::identity::Signature;
+use symbolon_protocol::limits;
+
+use self::batch::{Batcher, Decrypt, Encrypt, Sign};
+pub(crate) use self::cache::Age;
+use self::cache::Cache;
+pub(crate) use self::failure::{Failure, describe};
+pub(crate) use self::generation::{Generator, Template};
+pub(crate) use self::key::{Key, version};
+pub(crate) use self::lifecycle::Lifecycle;
+pub(crate) use self::names::{Scope, fit};
+use crate::config::Settings;
+use crate::fields::Bytes;
+
+/// A change may wait for a key generation, or for a lost node's lease to end.
+const CHANGE_TIMEOUT_FACTOR: f32 = 2.5;
+
+pub(crate) fn random(length: usize) -> Bytes {
+    let mut bytes = Bytes::new(vec![0; length]);
+    OsRng.fill_bytes(&mut bytes);
+    bytes
+}
+
+pub(crate) fn random_uuid() -> String {
+    let mut bytes = [0; 16];
+    OsRng.fill_bytes(&mut bytes);
+    uuid::Builder::from_random_bytes(bytes).into_uuid().to_string()
+}
+
+/// One client identity's access to the cluster.
+pub(crate) struct Backend {
+    client: Client,
+    keys: Cache<Name, Key>,
+    aliases: Cache<Name, Name>,
+    encryptions: Arc<Batcher<Encrypt>>,
+    decryptions: Arc<Batcher<Decrypt>>,
+    signatures: Arc<Batcher<Sign>>,
+    pub(crate) generator: Generator,
+    pub(crate) lifecycle: Lifecycle,
+}
+
+impl Backend {
+    pub(crate) async fn connect(connection: &Connection, settings: &Settings) -> Result<Arc<Self>, Error> {
+        let mut config = connection.load()?;
+        config.deadline = settings.timeout();
+        config.report =
+            Some(Arc::new(|refusal| tracing::warn!("trying another node: {}", escape::line(&refusal.message))));
+        let client = Client::connect(config).await?;
+        let patient = || client.with_deadline(settings.timeout().mul_f32(CHANGE_TIMEOUT_FACTOR));
+        Ok(Arc::new(Self {
+            keys: Cache::default(),
+            aliases: Cache::default(),
+            encryptions: Batcher::new(&client),
+            decryptions: Batcher::new(&client),
+            signatures: Batcher::new(&client),
+            generator: Generator::new(patient(), settings.new_keys),
+            lifecycle: Lifecycle::new(patient()),
+            client,
+        }))
+    }
+
+    pub(crate) const fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// None also for a key that was never generated, or that no listener can use.
+    pub(crate) async fn key(&self, name: &Name, age: Age) -> Result<Option<Key>, Error> {
+        self.keys.get(name, age, Key::fetch(&self.client, name)).await
+    }
+
+    pub(crate) async fn alias(&self, name: &Name, age: Age) -> Result<Option<Name>, Error> {
+        self.aliases.get(name, age, self.client.resolve_alias(name)).await
+    }
+
+    /// Up to `limit` wanted keys whose names start with `prefix`, after a name, and whether there are more.
+    pub(crate) async fn list(
+        &self,
+        (prefix, after): (&str, &str),
+        limit: usize,
+        is_wanted: impl Fn(&Key) -> bool + Sync,
+    ) -> Result<(Vec<Key>, bool), Error> {
+        // A key's name may be the prefix itself, but no listener has a name for that one.
+        let (mut keys, mut next, no_tags) = (Vec::new(), Some(after.max(prefix).to_owned()), Default::default());
+        while let Some(after) =
+            next.filter(|after| keys.len() <= limit && (after.as_str() <= prefix || after.starts_with(prefix)))
+        {
+            let size = u32::try_from(limit + 1).unwrap_or(u32::MAX).clamp(32, limits::PAGE_ITEMS / 2);
+            let page = self.client.list_keys(&after, size, &no_tags).await?;
+            let found = page.keys.into_iter().filter_map(Key::new);
+            keys.extend(found.filter(|key| key.name().as_str().starts_with(prefix) && is_wanted(key)));
+            next = page.next;
+        }
+        let has_more = keys.len() > limit;
+        keys.truncate(limit);
+        Ok((keys, has_more))
+    }
+
+    pub(crate) async fn encrypt(
+        &self,
+        key: &Key,
+        plaintext: Bytes,
+        context: EncryptionContext,
+    ) -> Result<Ciphertext, Error> {
+        self.encryptions.submit(key.name(), (plaintext, EncryptOptions::default().with_context(context))).await
+    }
+
+    /// Only under this key, whichever the ciphertext names.
+    pub(crate) async fn decrypt(
+        &self,
+        key: &Key,
+        ciphertext: Ciphertext,
+        context: EncryptionContext,
+    ) -> Result<Bytes, Error> {
+        if ciphertext.header.key != key.view.id {
+            return Err(Error::new(
+                ErrorCode::VerificationFailed,
+                format!("the ciphertext is not under key `{}`", key.name()),
+            ));
+        }
+        self.decryptions.submit(key.name(), (ciphertext, context)).await.map_err(|error| match error.code() {
+            // The version that it names does not exist.
+            ErrorCode::NotFound => Error::new(ErrorCode::VerificationFailed, error.message()),
+            _ => error,
+        })
+    }
+
+    /// With the active version.
+    pub(crate) async fn sign(&self, key: &Key, message: &[u8]) -> Result<(KeyVersion, Signature), Error> {
+        self.signatures.submit(key.name(), message.to_vec()).await
+    }
+}

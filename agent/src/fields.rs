@@ -1,0 +1,156 @@
+//! The fields of a JSON request. Errors name a field and never repeat its value, which may be a plaintext.
+
+use std::collections::BTreeMap;
+
+use base64::Engine as _;
+use base64::alphabet;
+use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use serde_json::{Map, Value};
+use zeroize::Zeroizing;
+
+pub(crate) type Bytes = Zeroizing<Vec<u8>>;
+
+const LENIENT: GeneralPurposeConfig = GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true);
+/// Standard base64 with padding.
+pub(crate) const PADDED: GeneralPurpose = GeneralPurpose::new(&alphabet::STANDARD, LENIENT);
+/// The URL-safe alphabet, with or without padding.
+pub(crate) const URL_SAFE: GeneralPurpose = GeneralPurpose::new(
+    &alphabet::URL_SAFE,
+    LENIENT.with_encode_padding(false).with_decode_padding_mode(DecodePaddingMode::Indifferent),
+);
+
+pub(crate) fn base64(bytes: impl AsRef<[u8]>) -> String {
+    PADDED.encode(bytes)
+}
+
+/// Line breaks are ignored, since `base64` on the command line adds them.
+pub(crate) fn decode(engine: &GeneralPurpose, text: &str) -> Option<Bytes> {
+    engine.decode(Zeroizing::new(text.replace(['\r', '\n'], "")).as_bytes()).ok().map(Zeroizing::new)
+}
+
+/// What is wrong with a request's JSON.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Malformed(pub(crate) String);
+
+/// A JSON object. `null` counts as absent, and numbers and booleans may come as text.
+#[derive(Clone, Default)]
+pub(crate) struct Fields(Map<String, Value>);
+
+impl Fields {
+    /// An empty body has no fields.
+    pub(crate) fn parse(body: &[u8]) -> Result<Self, Malformed> {
+        match serde_json::from_slice(body) {
+            _ if body.trim_ascii().is_empty() => Ok(Self::default()),
+            Ok(Value::Null) => Ok(Self::default()),
+            Ok(Value::Object(fields)) => Ok(Self(fields)),
+            Ok(_) => Err(Malformed("failed to parse JSON input: it is not an object".to_owned())),
+            Err(error) => Err(Malformed(format!("failed to parse JSON input: {error}"))),
+        }
+    }
+
+    pub(crate) fn set(&mut self, name: &str, value: impl Into<Value>) {
+        self.0.insert(name.to_owned(), value.into());
+    }
+
+    pub(crate) fn renamed(self, rename: impl Fn(&str) -> String) -> Self {
+        Self(self.0.into_iter().map(|(name, value)| (rename(&name), value)).collect())
+    }
+
+    pub(crate) fn get(&self, name: &str) -> Option<&Value> {
+        self.0.get(name).filter(|value| !value.is_null())
+    }
+
+    /// Whether a field is present, and neither false, zero nor empty.
+    pub(crate) fn is_set(&self, name: &str) -> bool {
+        self.get(name).is_some_and(|value| match value {
+            Value::String(text) => !matches!(text.as_str(), "" | "false" | "False" | "0" | "0s"),
+            Value::Array(items) => !items.is_empty(),
+            Value::Object(fields) => !fields.is_empty(),
+            _ => *value != false && *value != 0,
+        })
+    }
+
+    fn typed<'a, T>(
+        &'a self,
+        name: &str,
+        kind: &str,
+        read: impl FnOnce(&'a Value) -> Option<T>,
+    ) -> Result<Option<T>, Malformed> {
+        self.get(name).map(|value| read(value).ok_or_else(|| Malformed(format!("`{name}` must be {kind}")))).transpose()
+    }
+
+    pub(crate) fn text(&self, name: &str) -> Result<Option<&str>, Malformed> {
+        self.typed(name, "a string", Value::as_str)
+    }
+
+    pub(crate) fn integer(&self, name: &str) -> Result<Option<i64>, Malformed> {
+        self.typed(name, "an integer", integer)
+    }
+
+    pub(crate) fn flag(&self, name: &str) -> Result<Option<bool>, Malformed> {
+        self.typed(name, "true or false", |value| match value.as_str() {
+            Some("true" | "True" | "1") => Some(true),
+            Some("false" | "False" | "0" | "") => Some(false),
+            _ => value.as_bool(),
+        })
+    }
+
+    /// Standard base64.
+    pub(crate) fn bytes(&self, name: &str) -> Result<Option<Bytes>, Malformed> {
+        let failed = || Malformed(format!("failed to base64-decode {name}"));
+        self.text(name)?.map(|text| decode(&PADDED, text).ok_or_else(failed)).transpose()
+    }
+
+    pub(crate) fn object(&self, name: &str) -> Result<Self, Malformed> {
+        Ok(Self(self.typed(name, "an object", Value::as_object)?.cloned().unwrap_or_default()))
+    }
+
+    pub(crate) fn strings(&self, name: &str) -> Result<BTreeMap<String, String>, Malformed> {
+        let pair = |(name, value): (&String, &Value)| Some((name.clone(), value.as_str()?.to_owned()));
+        Ok(self
+            .typed(name, "an object of strings", |value| value.as_object()?.iter().map(pair).collect())?
+            .unwrap_or_default())
+    }
+
+    pub(crate) fn list<T>(
+        &self,
+        name: &str,
+        kind: &str,
+        read: impl Fn(&Value) -> Option<T>,
+    ) -> Result<Option<Vec<T>>, Malformed> {
+        self.typed(name, &format!("a list of {kind}"), |value| value.as_array()?.iter().map(read).collect())
+    }
+
+    pub(crate) fn objects(&self, name: &str) -> Result<Option<Vec<Self>>, Malformed> {
+        self.list(name, "objects", |item| item.as_object().cloned().map(Self))
+    }
+}
+
+pub(crate) fn integer(value: &Value) -> Option<i64> {
+    value.as_i64().or_else(|| value.as_str()?.parse().ok())
+}
+
+/// Adds the fields of one object to another.
+pub(crate) fn extend(object: &mut Value, more: Value) {
+    if let (Value::Object(object), Value::Object(more)) = (object, more) {
+        object.extend(more);
+    }
+}
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_never_repeat_a_value() {
+        let fields = Fields::parse(br#"{"a": "hunter2!", "n": "7", "none": null}"#).unwrap();
+        assert_eq!((fields.integer("n"), fields.integer("none")), (Ok(Some(7)), Ok(None)));
+        let bodies = [r#""hunter2""#, r#"{"a": hunter2}"#, &"[".repeat(100_000)];
+        let errors =
+            [fields.integer("a").err(), fields.flag("a").err(), fields.bytes("a").err(), fields.strings("a").err()];
+        for error in errors.into_iter().chain(bodies.map(|body| Fields::parse(body.as_bytes()).err())) {
+            assert!(!error.unwrap().0.contains("hunter2"));
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! The methods that use a key, with their CRC32C checksums.
+
+use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
+use symbolon_client::KeyPurpose;
+use symbolon_client::encryption::{Ciphertext, EncryptionContext};
+use symbolon_client::format::public::{to_pem, to_spki_der};
+use symbolon_protocol::id::KeyVersion;
+
+use super::error::precondition;
+use super::keys::{PROTECTION, algorithm, purpose_name};
+use super::{Call, CryptoKey, Result, enumerated, invalid};
+use crate::backend::{mac, random};
+use crate::fields::{Bytes, URL_SAFE, base64, decode, extend};
+
+const DATA_BYTES: usize = 64 * 1024;
+
+/// Protobuf's JSON writes 64-bit numbers as text.
+fn checksum(bytes: impl AsRef<[u8]>) -> String {
+    crc32c::crc32c(bytes.as_ref()).to_string()
+}
+
+/// A field of bytes, and whether its checksum was given. An absent field is empty.
+fn checked(call: &Call<'_>, name: &str, limit: usize) -> Result<(Bytes, bool)> {
+    let text = zeroize::Zeroizing::new(call.body.text(name)?.unwrap_or_default().replace('+', "-").replace('/', "_"));
+    let Some(bytes) = decode(&URL_SAFE, &text).filter(|bytes| bytes.len() <= limit) else {
+        return invalid(format!("`{name}` is base64 of at most {limit} bytes"));
+    };
+    match call.body.integer(&format!("{name}Crc32c"))? {
+        Some(given) if given != crc32c::crc32c(&bytes).into() => {
+            invalid(format!("The checksum in field {name}Crc32c did not match the data in field {name}."))
+        }
+        given => Ok((bytes, given.is_some())),
+    }
+}
+
+fn required(call: &Call<'_>, name: &str, limit: usize) -> Result<(Bytes, bool)> {
+    let field = checked(call, name, limit)?;
+    if field.0.is_empty() { invalid(format!("`{name}` is required")) } else { Ok(field) }
+}
+
+fn check_purpose(CryptoKey { key, resource }: &CryptoKey, purpose: KeyPurpose) -> Result<()> {
+    if key.purpose() == purpose {
+        return Ok(());
+    }
+    precondition(format!(
+        "{resource} has purpose {}, and this takes {}",
+        purpose_name(key.purpose()),
+        purpose_name(purpose)
+    ))
+}
+
+fn check_newest(key: &CryptoKey, wanted: KeyVersion, newest: KeyVersion) -> Result<()> {
+    if wanted >= newest {
+        Ok(())
+    } else {
+        precondition(format!("only the newest version encrypts and signs: {}", key.version_resource(newest)))
+    }
+}
+
+/// Associated data may be confidential, so only its hash leaves the agent.
+fn context(call: &Call<'_>) -> Result<(EncryptionContext, bool)> {
+    let (data, verified) = checked(call, "additionalAuthenticatedData", DATA_BYTES)?;
+    let hashed = (!data.is_empty()).then(|| ("aad.sha256".to_owned(), hex::encode(Sha256::digest(&data))));
+    Ok((hashed.into_iter().collect(), verified))
+}
+
+pub(super) async fn encrypt(call: &Call<'_>, key: &CryptoKey, version: Option<KeyVersion>) -> Result<Value> {
+    check_purpose(key, KeyPurpose::Encrypt)?;
+    let ((plaintext, verified), (context, verified_context)) =
+        (required(call, "plaintext", DATA_BYTES)?, context(call)?);
+    let ciphertext = call.backend.encrypt(&key.key, plaintext, context).await?;
+    let (used, bytes) = (ciphertext.header.version, ciphertext.to_bytes());
+    check_newest(key, version.unwrap_or(used), used)?;
+    Ok(json!({
+        "name": key.version_resource(used), "ciphertext": base64(&bytes), "ciphertextCrc32c": checksum(&bytes), "protectionLevel": PROTECTION,
+        "verifiedPlaintextCrc32c": verified, "verifiedAdditionalAuthenticatedDataCrc32c": verified_context,
+    }))
+}
+
+pub(super) async fn decrypt(call: &Call<'_>, key: &CryptoKey) -> Result<Value> {
+    check_purpose(key, KeyPurpose::Encrypt)?;
+    let (bytes, _) = required(call, "ciphertext", DATA_BYTES + Ciphertext::OVERHEAD)?;
+    let Some(ciphertext) =
+        Ciphertext::from_bytes(&bytes).ok().filter(|ciphertext| ciphertext.header.not_before_ms == 0)
+    else {
+        return invalid("Decryption failed: the ciphertext is invalid.");
+    };
+    let used_primary = ciphertext.header.version >= key.key.current;
+    let plaintext = call.backend.decrypt(&key.key, ciphertext, context(call)?.0).await?;
+    Ok(
+        json!({"plaintext": base64(&plaintext), "plaintextCrc32c": checksum(&plaintext), "usedPrimary": used_primary, "protectionLevel": PROTECTION}),
+    )
+}
+
+pub(super) async fn sign(call: &Call<'_>, key: &CryptoKey, version: KeyVersion) -> Result<Value> {
+    check_purpose(key, KeyPurpose::Sign)?;
+    if call.body.is_set("digest") {
+        return invalid("Ed25519 signs `data`, not a digest");
+    }
+    let (data, verified) = required(call, "data", DATA_BYTES)?;
+    check_newest(key, version, key.key.current)?;
+    let (used, signature) = call.backend.sign(&key.key, &data).await?;
+    check_newest(key, version, used)?;
+    Ok(json!({
+        "name": key.version_resource(used), "signature": base64(signature.as_bytes()), "signatureCrc32c": checksum(signature.as_bytes()),
+        "verifiedDataCrc32c": verified, "protectionLevel": PROTECTION,
+    }))
+}
+
+/// Also of a rotated version, whose signatures still verify.
+pub(super) fn public_key(call: &Call<'_>, key: &CryptoKey, version: KeyVersion) -> Result<Value> {
+    check_purpose(key, KeyPurpose::Sign)?;
+    let name = key.version_resource(version);
+    let Some(public) = key
+        .key
+        .public_key(version)
+        .filter(|_| key.key.is_open(version) && key.key.deletion_ms(Some(version)).is_none())
+    else {
+        return precondition(format!("{name} is not enabled"));
+    };
+    let mut query = call.query.clone();
+    if let Some(number) = query.get("publicKeyFormat").and_then(crate::fields::integer) {
+        query.set("publicKeyFormat", number);
+    }
+    let (pem, format) = (to_pem(public.as_bytes()), enumerated(&query, "publicKeyFormat", &[(1, "PEM"), (2, "DER")])?);
+    let mut shown = json!({"name": name, "algorithm": algorithm(&key.key), "pem": pem, "pemCrc32c": checksum(&pem), "protectionLevel": PROTECTION});
+    if let Some(format) = format {
+        let data = if format == "PEM" { pem.into_bytes() } else { to_spki_der(public.as_bytes()).to_vec() };
+        extend(
+            &mut shown,
+            json!({"publicKeyFormat": format, "publicKey": {"data": base64(&data), "crc32cChecksum": checksum(&data)}}),
+        );
+    }
+    Ok(shown)
+}
+
+pub(super) async fn mac_sign(call: &Call<'_>, key: &CryptoKey, version: KeyVersion) -> Result<Value> {
+    check_purpose(key, KeyPurpose::Derive)?;
+    let (data, verified) = required(call, "data", DATA_BYTES)?;
+    let (_, tag) = mac::compute(call.backend.client(), (&key.key, Some(version)), key.key.mac_hash(), &data).await?;
+    Ok(json!({
+        "name": key.version_resource(version), "mac": base64(&tag), "macCrc32c": checksum(&tag), "verifiedDataCrc32c": verified,
+        "protectionLevel": PROTECTION,
+    }))
+}
+
+pub(super) async fn mac_verify(call: &Call<'_>, key: &CryptoKey, version: KeyVersion) -> Result<Value> {
+    check_purpose(key, KeyPurpose::Derive)?;
+    let ((data, verified), (tag, verified_tag)) =
+        (required(call, "data", DATA_BYTES)?, required(call, "mac", DATA_BYTES)?);
+    let success = mac::verify(call.backend.client(), (&key.key, version), key.key.mac_hash(), (&data, &tag)).await?;
+    Ok(json!({
+        "name": key.version_resource(version), "success": success, "verifiedSuccessIntegrity": success, "verifiedDataCrc32c": verified,
+        "verifiedMacCrc32c": verified_tag, "protectionLevel": PROTECTION,
+    }))
+}
+
+/// From the agent's operating system, whatever protection level is asked for.
+pub(super) fn random_bytes(call: &Call<'_>) -> Result<Value> {
+    let Ok(length @ 8..=1024) = usize::try_from(call.body.integer("lengthBytes")?.unwrap_or(0)) else {
+        return invalid("`lengthBytes` is 8 to 1024");
+    };
+    let data = random(length);
+    Ok(json!({"data": base64(&data), "dataCrc32c": checksum(&data)}))
+}

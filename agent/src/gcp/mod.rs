@@ -1,0 +1,269 @@
+//! The REST API of Google Cloud KMS (`docs/compatibility.md`).
+//!
+//! Key `K` of ring `R` is the key `R/K`, or for the ring `default` just `K`. Project and location are repeated, and otherwise ignored.
+
+mod crypto;
+mod error;
+mod keys;
+mod rings;
+mod versions;
+
+use std::sync::Arc;
+
+use base64::Engine as _;
+use serde_json::{Value, json};
+use symbolon_protocol::id::KeyVersion;
+
+use self::error::{Code, Error, invalid};
+use crate::backend::{self, Age, Backend, Key, Scope};
+use crate::credentials::Credentials;
+use crate::fields::{Fields, URL_SAFE, decode, extend};
+use crate::http::{self, Request, Response};
+
+const BODY_BYTES: usize = 512 * 1024;
+const DEFAULT_RING: &str = "default";
+const MAX_PAGE: usize = 1000;
+
+type Result<T> = std::result::Result<T, Error>;
+
+pub(crate) struct Api {
+    credentials: Arc<Credentials>,
+}
+
+impl Api {
+    pub(crate) const fn new(credentials: Arc<Credentials>) -> Self {
+        Self { credentials }
+    }
+}
+
+impl http::Api for Api {
+    type Error = Error;
+
+    async fn handle(&self, request: &mut Request) -> Result<Response> {
+        let backend = request.bearer_token().and_then(|token| self.credentials.by_token(token));
+        let backend = backend
+            .ok_or_else(|| Error::new(Code::Unauthenticated, "Request had invalid authentication credentials."))?;
+        let body = Fields::parse(&request.body(BODY_BYTES).await?)?;
+        let path = request.decoded_path();
+        let (resource, verb) = path.rsplit_once(':').filter(|(_, verb)| !verb.contains('/')).unwrap_or((&path, ""));
+        let segments: Vec<&str> = resource.split('/').collect();
+        let ["", "v1", "projects", project, "locations", location, rest @ ..] = segments.as_slice() else {
+            return Err(no_route());
+        };
+        let location = format!("projects/{project}/locations/{location}");
+        let call =
+            Call { backend, location, body: body.renamed(camel_case), query: request.query().renamed(camel_case) };
+        Ok(respond(200, &route(&call, request.method(), rest, verb).await?))
+    }
+}
+
+fn respond(status: u16, body: &Value) -> Response {
+    http::respond(status, "application/json; charset=UTF-8", body.to_string())
+}
+
+fn no_route() -> Error {
+    Error::new(Code::NotFound, "there is no such method or resource")
+}
+
+/// Protobuf's JSON has two names for each field.
+fn camel_case(name: &str) -> String {
+    let capitalised = |word: &str| {
+        word.char_indices().map(|(at, c)| if at == 0 { c.to_ascii_uppercase() } else { c }).collect::<String>()
+    };
+    let mut words = name.split('_');
+    words.next().map(str::to_owned).into_iter().chain(words.map(capitalised)).collect()
+}
+
+async fn route(call: &Call<'_>, method: &str, path: &[&str], verb: &str) -> Result<Value> {
+    let unimplemented = |why| Err(Error::new(Code::Unimplemented, why));
+    let (ring, path) = match (method, path, verb) {
+        (_, _, "setIamPolicy" | "getIamPolicy" | "testIamPermissions") => {
+            return unimplemented("IAM would not be enforced: use `symbolon policy`");
+        }
+        (_, _, "import") | (_, [_, _, "importJobs", ..], _) => {
+            return unimplemented("no whole key exists anywhere, so none can be imported");
+        }
+        (_, _, "asymmetricDecrypt" | "rawEncrypt" | "rawDecrypt" | "decapsulate") => {
+            return unimplemented("no key here has that purpose");
+        }
+        ("POST", [], "generateRandomBytes") => return crypto::random_bytes(call),
+        ("POST", ["keyRings"], "") => return Box::pin(rings::create(call)).await,
+        ("GET", ["keyRings"], "") => return Box::pin(rings::list(call)).await,
+        (_, ["keyRings", ring, rest @ ..], _) => (Ring::new(call, ring)?, rest),
+        _ => return Err(no_route()),
+    };
+    let (id, path) = match (method, path, verb) {
+        ("GET", [], "") => return Box::pin(rings::get(call, &ring)).await,
+        ("POST", ["cryptoKeys"], "") => return Box::pin(keys::create(call, &ring)).await,
+        ("GET", ["cryptoKeys"], "") => return Box::pin(keys::list(call, &ring)).await,
+        (_, ["cryptoKeys", id, rest @ ..], _) => (*id, rest),
+        _ => return Err(no_route()),
+    };
+    let age = if matches!(verb, "encrypt" | "decrypt") { Age::Recent } else { Age::Fresh };
+    let (number, path) = match (method, path, verb) {
+        ("POST", [], "encrypt") => return Box::pin(crypto::encrypt(call, &ring.key(call, id, age).await?, None)).await,
+        ("POST", [], "decrypt") => return Box::pin(crypto::decrypt(call, &ring.key(call, id, age).await?)).await,
+        ("GET", [], "") => return Box::pin(keys::describe(call, &ring.key(call, id, age).await?)).await,
+        ("PATCH", [], "") => return Box::pin(keys::update(call, &ring.key(call, id, age).await?)).await,
+        ("POST", [], "updatePrimaryVersion") => {
+            return Box::pin(keys::set_primary(call, &ring.key(call, id, age).await?)).await;
+        }
+        ("POST", ["cryptoKeyVersions"], "") => {
+            return Box::pin(versions::create(call, &ring.key(call, id, age).await?)).await;
+        }
+        ("GET", ["cryptoKeyVersions"], "") => {
+            return Box::pin(versions::list(call, &ring.key(call, id, age).await?)).await;
+        }
+        (_, ["cryptoKeyVersions", number, rest @ ..], _) => (*number, rest),
+        _ => return Err(no_route()),
+    };
+    let is_use = matches!(verb, "encrypt" | "asymmetricSign" | "macSign" | "macVerify");
+    let mut key = ring.key(call, id, if is_use { Age::Recent } else { Age::Fresh }).await?;
+    if is_use && key.version(number).is_err() {
+        key = ring.key(call, id, Age::Fresh).await?;
+    }
+    let version = key.version(number)?;
+    match (method, path, verb) {
+        ("POST", [], "encrypt") => Box::pin(crypto::encrypt(call, &key, Some(version))).await,
+        ("POST", [], "asymmetricSign") => Box::pin(crypto::sign(call, &key, version)).await,
+        ("POST", [], "macSign") => Box::pin(crypto::mac_sign(call, &key, version)).await,
+        ("POST", [], "macVerify") => Box::pin(crypto::mac_verify(call, &key, version)).await,
+        ("GET", ["publicKey"], "") => crypto::public_key(call, &key, version),
+        ("GET", [], "") => Box::pin(versions::get(call, &key, version)).await,
+        ("PATCH", [], "") => Box::pin(versions::update(call, &key, version)).await,
+        ("POST", [], "destroy") => Box::pin(versions::destroy(call, &key, version)).await,
+        ("POST", [], "restore") => Box::pin(versions::restore(call, &key, version)).await,
+        _ => Err(no_route()),
+    }
+}
+
+/// An authenticated request.
+struct Call<'a> {
+    backend: &'a Backend,
+    /// `projects/P/locations/L`.
+    location: String,
+    body: Fields,
+    query: Fields,
+}
+
+impl Call<'_> {
+    /// What the page before ended with, and the size of this one. The only order is by name.
+    fn paging(&self) -> Result<(String, usize)> {
+        let token = decode(&URL_SAFE, self.query.text("pageToken")?.unwrap_or_default())
+            .and_then(|bytes| String::from_utf8(bytes.to_vec()).ok());
+        match (token, usize::try_from(self.query.integer("pageSize")?.unwrap_or(0))) {
+            (Some(after), Ok(size)) => Ok((after, if size == 0 { MAX_PAGE } else { size.min(MAX_PAGE) })),
+            _ => invalid("`pageToken` is not one that was returned, or `pageSize` is negative"),
+        }
+    }
+
+    fn check_unfiltered(&self) -> Result<()> {
+        if self.query.is_set("filter") || self.query.text("orderBy")?.is_some_and(|order| !matches!(order, "" | "name"))
+        {
+            return invalid("`filter` and `orderBy` are supported only for versions");
+        }
+        Ok(())
+    }
+
+    /// The fields that a PATCH changes.
+    fn update_mask(&self) -> Result<Vec<String>> {
+        match self.query.text("updateMask")? {
+            None | Some("") => invalid("`updateMask` is required"),
+            Some(mask) => Ok(mask.split(',').map(|field| camel_case(field.trim())).collect()),
+        }
+    }
+}
+
+/// A page of a list. `last` is what the next one continues after.
+fn page(name: &str, items: Vec<Value>, last: Option<String>, total: Option<usize>) -> Value {
+    let mut page = json!({name: items});
+    extend(&mut page, last.map_or(Value::Null, |last| json!({"nextPageToken": URL_SAFE.encode(last)})));
+    extend(&mut page, total.map_or(Value::Null, |total| json!({"totalSize": total})));
+    page
+}
+
+/// A page of a list that is at hand in full. Each item comes with a text that no other has.
+fn page_of(call: &Call<'_>, name: &str, all: Vec<(String, Value)>) -> Result<Value> {
+    let ((after, size), total) = (call.paging()?, all.len());
+    let start = match all.iter().position(|(id, _)| *id == after) {
+        Some(last) => last + 1,
+        None if after.is_empty() => 0,
+        None => return invalid("`pageToken` is not one that was returned"),
+    };
+    let (ids, items): (Vec<_>, Vec<_>) = all.into_iter().skip(start).take(size).unzip();
+    Ok(page(name, items, ids.last().filter(|_| start + size < total).cloned(), Some(total)))
+}
+
+/// An enum's name. Clients send either that or its number.
+fn enumerated(fields: &Fields, field: &str, known: &[(i64, &'static str)]) -> Result<Option<&'static str>> {
+    let is_unspecified =
+        |value: &&Value| **value == 0 || value.as_str().is_some_and(|name| name.ends_with("_UNSPECIFIED"));
+    let Some(value) = fields.get(field).filter(|value| !is_unspecified(value)) else { return Ok(None) };
+    match known.iter().find(|(number, name)| *value == *number || *value == *name) {
+        Some((_, name)) => Ok(Some(name)),
+        None => invalid(format!(
+            "only these values of `{field}` are supported: {}",
+            known.iter().map(|(_, name)| *name).collect::<Vec<_>>().join(", ")
+        )),
+    }
+}
+
+fn check_id(id: &str) -> Result<()> {
+    let is_id = (1..=63).contains(&id.len())
+        && id.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-'));
+    if is_id { Ok(()) } else { invalid("an id has 1 to 63 of a-z A-Z 0-9 _ -") }
+}
+
+/// A key ring, which need not exist.
+struct Ring {
+    scope: Scope,
+    resource: String,
+}
+
+impl Ring {
+    fn new(call: &Call<'_>, id: &str) -> Result<Self> {
+        check_id(id)?;
+        Ok(Self { scope: Scope::new(id, DEFAULT_RING), resource: format!("{}/keyRings/{id}", call.location) })
+    }
+
+    fn holding(&self, key: Key) -> CryptoKey {
+        CryptoKey { resource: format!("{}/cryptoKeys/{}", self.resource, Scope::of(&key).1), key }
+    }
+
+    async fn key(&self, call: &Call<'_>, id: &str, age: Age) -> Result<CryptoKey> {
+        let resource = format!("{}/cryptoKeys/{id}", self.resource);
+        match call.backend.key(&self.scope.name(id)?, age).await? {
+            Some(key) => Ok(CryptoKey { key, resource }),
+            None => Err(Error::new(Code::NotFound, format!("CryptoKey {resource} not found."))),
+        }
+    }
+}
+
+/// A key, and what the request calls it.
+struct CryptoKey {
+    key: Key,
+    resource: String,
+}
+
+impl CryptoKey {
+    fn version(&self, number: &str) -> Result<KeyVersion> {
+        let version = number
+            .parse()
+            .ok()
+            .and_then(backend::version)
+            .filter(|version| self.key.versions().any(|one| one.number == *version));
+        version.ok_or_else(|| {
+            Error::new(Code::NotFound, format!("CryptoKeyVersion {} not found.", self.version_resource(number)))
+        })
+    }
+
+    fn version_resource(&self, number: impl std::fmt::Display) -> String {
+        format!("{}/cryptoKeyVersions/{number}", self.resource)
+    }
+
+    /// After a change.
+    async fn reloaded(&self, call: &Call<'_>) -> Result<Self> {
+        let key = call.backend.key(self.key.name(), Age::Fresh).await?.unwrap_or_else(|| self.key.clone());
+        Ok(Self { key, resource: self.resource.clone() })
+    }
+}

@@ -1,0 +1,168 @@
+//! Key versions and their states.
+//!
+//! The holders refuse a whole key, or its versions below a minimum. So a version can be disabled once all older ones are.
+
+use serde_json::{Value, json};
+use symbolon_client::KeyPurpose;
+use symbolon_protocol::date::rfc3339_ms;
+use symbolon_protocol::id::KeyVersion;
+use symbolon_protocol::lifecycle::KeyState;
+use symbolon_protocol::state::controls::Controls;
+use symbolon_protocol::state::view::VersionView;
+
+use super::error::precondition;
+use super::keys::{PROTECTION, algorithm, destroy_after};
+use super::{Call, CryptoKey, Result, enumerated, invalid, page_of};
+use crate::backend::Key;
+use crate::fields::extend;
+
+const ENABLED: &str = "ENABLED";
+const DISABLED: &str = "DISABLED";
+const DESTROY_SCHEDULED: &str = "DESTROY_SCHEDULED";
+
+/// Whether the holders would use a version. Only the newest signs.
+fn is_usable(key: &Key, controls: Controls, version: KeyVersion) -> bool {
+    match key.purpose() {
+        KeyPurpose::Sign => key.state(version) == Some(KeyState::Active),
+        _ => key.is_open(version) && !controls.suspended && version >= controls.min_version,
+    }
+}
+
+fn state(key: &Key, controls: Controls, version: KeyVersion) -> &'static str {
+    match key.state(version) {
+        Some(KeyState::Destroyed) => "DESTROYED",
+        _ if key.deletion_ms(Some(version)).is_some() => DESTROY_SCHEDULED,
+        _ if is_usable(key, controls, version) => ENABLED,
+        _ => DISABLED,
+    }
+}
+
+fn shown(crypto_key: &CryptoKey, controls: Controls, version: &VersionView) -> Value {
+    let (key, time) = (&crypto_key.key, rfc3339_ms(version.created_ms));
+    let state = state(key, controls, version.number);
+    let mut shown = json!({
+        "name": crypto_key.version_resource(version.number), "state": state, "algorithm": algorithm(key),
+        "protectionLevel": PROTECTION, "createTime": time, "generateTime": time,
+    });
+    if let Some(at_ms) = key.deletion_ms(Some(version.number)) {
+        let field = if state == DESTROY_SCHEDULED { "destroyTime" } else { "destroyEventTime" };
+        extend(&mut shown, json!({field: rfc3339_ms(at_ms)}));
+    }
+    shown
+}
+
+pub(super) async fn get(call: &Call<'_>, key: &CryptoKey, version: KeyVersion) -> Result<Value> {
+    let controls = call.backend.lifecycle.controls(&key.key).await?;
+    Ok(key.key.view.version(version).map_or(Value::Null, |version| shown(key, controls, version)))
+}
+
+pub(super) async fn list(call: &Call<'_>, key: &CryptoKey) -> Result<Value> {
+    let controls = call.backend.lifecycle.controls(&key.key).await?;
+    let filter = call.query.text("filter")?.unwrap_or_default().replace([' ', '"'], "");
+    let only = filter.strip_prefix("state").and_then(|rest| rest.strip_prefix(['=', ':']));
+    if !filter.is_empty()
+        && !only.is_some_and(|only| [ENABLED, DISABLED, DESTROY_SCHEDULED, "DESTROYED"].contains(&only))
+    {
+        return invalid("the only supported filter is `state=STATE`");
+    }
+    let wanted = key.key.versions().filter(|one| only.is_none_or(|only| only == state(&key.key, controls, one.number)));
+    let mut all: Vec<_> = wanted.map(|one| (one.number.to_string(), shown(key, controls, one))).collect();
+    match call.query.text("orderBy")?.unwrap_or_default() {
+        "" | "name" => {}
+        "name desc" => all.reverse(),
+        _ => return invalid("`orderBy` is `name` or `name desc`"),
+    }
+    page_of(call, "cryptoKeyVersions", all)
+}
+
+pub(super) async fn create(call: &Call<'_>, before: &CryptoKey) -> Result<Value> {
+    enumerated(&call.body, "state", &[(1, ENABLED)])?;
+    let key = CryptoKey { key: call.backend.generator.rotate(&before.key).await?, resource: before.resource.clone() };
+    get(call, &key, key.key.current).await
+}
+
+/// Whether disabling a version would disable no other.
+fn can_disable(key: &Key, controls: Controls, version: KeyVersion) -> bool {
+    !key.versions().any(|one| one.number < version && is_usable(key, controls, one.number))
+}
+
+async fn disable(
+    call: &Call<'_>,
+    key: &Key,
+    controls: Controls,
+    version: KeyVersion,
+) -> std::result::Result<(), symbolon_client::Error> {
+    let lifecycle = &call.backend.lifecycle;
+    match version.next() {
+        Some(next) if version < key.current && key.purpose().protects_data() && next > controls.min_version => {
+            lifecycle.set_min_version(key, next).await
+        }
+        _ if version == key.current => lifecycle.set_enabled(key, false).await,
+        _ => Ok(()),
+    }
+}
+
+async fn enable(call: &Call<'_>, key: &Key, controls: Controls, version: KeyVersion) -> Result<()> {
+    let lifecycle = &call.backend.lifecycle;
+    let would_enable =
+        |one: &VersionView| one.number > version && one.number < controls.min_version && key.is_open(one.number);
+    if key.purpose() == KeyPurpose::Sign && version < key.current {
+        return precondition("only the newest version of a key signs");
+    }
+    if version < key.current && (controls.suspended || key.versions().any(would_enable)) {
+        return precondition("enable the newer versions first");
+    }
+    if key.state(version) == Some(KeyState::Revoked) {
+        lifecycle.reopen(key, version).await?;
+    }
+    if version < controls.min_version {
+        lifecycle.set_min_version(key, version).await?;
+    }
+    if version == key.current {
+        lifecycle.set_enabled(key, true).await?;
+    }
+    Ok(())
+}
+
+pub(super) async fn update(call: &Call<'_>, crypto_key: &CryptoKey, version: KeyVersion) -> Result<Value> {
+    let (key, wanted) = (&crypto_key.key, enumerated(&call.body, "state", &[(1, ENABLED), (2, DISABLED)])?);
+    if call.update_mask()? != ["state"] || wanted.is_none() {
+        return invalid("only `state` can be updated, to ENABLED or DISABLED");
+    }
+    let controls = call.backend.lifecycle.controls(key).await?;
+    match state(key, controls, version) {
+        now if Some(now) == wanted => {}
+        ENABLED if can_disable(key, controls, version) => disable(call, key, controls, version).await?,
+        ENABLED => return precondition("disable or destroy the older versions first"),
+        DISABLED => enable(call, key, controls, version).await?,
+        now => return precondition(format!("{} is {now}", crypto_key.version_resource(version))),
+    }
+    get(call, &crypto_key.reloaded(call).await?, version).await
+}
+
+/// A version that cannot be disabled alone is revoked at once. After a restore, enabling that one takes an approval.
+pub(super) async fn destroy(call: &Call<'_>, crypto_key: &CryptoKey, version: KeyVersion) -> Result<Value> {
+    let (key, lifecycle) = (&crypto_key.key, &call.backend.lifecycle);
+    let controls = lifecycle.controls(key).await?;
+    let now = state(key, controls, version);
+    if !matches!(now, ENABLED | DISABLED) {
+        return precondition(format!("{} is {now}", crypto_key.version_resource(version)));
+    }
+    let stop = async {
+        match now {
+            DISABLED => Ok(()),
+            _ if can_disable(key, controls, version) => disable(call, key, controls, version).await,
+            _ => lifecycle.revoke(key, version).await,
+        }
+    };
+    lifecycle.schedule_deletion((key, Some(version)), destroy_after(key), stop).await?;
+    get(call, &crypto_key.reloaded(call).await?, version).await
+}
+
+pub(super) async fn restore(call: &Call<'_>, crypto_key: &CryptoKey, version: KeyVersion) -> Result<Value> {
+    if state(&crypto_key.key, Controls::default(), version) != DESTROY_SCHEDULED {
+        return precondition(format!("{} is not scheduled for destruction", crypto_key.version_resource(version)));
+    }
+    call.backend.lifecycle.cancel_deletion(&crypto_key.key, Some(version)).await?;
+    get(call, &crypto_key.reloaded(call).await?, version).await
+}

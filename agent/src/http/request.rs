@@ -1,0 +1,105 @@
+//! A request whose body is read only on demand, so that it can be authenticated first.
+
+use std::time::Duration;
+
+use http_body_util::BodyExt as _;
+use hyper::body::{Body as _, Incoming};
+use hyper::http::request::Parts;
+use hyper::{HeaderMap, Uri};
+use percent_encoding::percent_decode_str;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::timeout;
+
+use super::Rejection;
+use crate::fields::{Bytes, Fields};
+
+/// Larger bodies share [`LARGE_BODIES`].
+const SMALL_BODY: usize = 64 * 1024;
+const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Bytes of large bodies that are worked on at once. No API has a higher limit.
+static LARGE_BODIES: Semaphore = Semaphore::const_new(32 << 20);
+
+pub(crate) struct Request {
+    head: Parts,
+    body: Incoming,
+    memory: Option<SemaphorePermit<'static>>,
+}
+
+impl Request {
+    pub(super) fn new(request: hyper::Request<Incoming>) -> Self {
+        let (head, body) = request.into_parts();
+        Self { head, body, memory: None }
+    }
+
+    pub(crate) fn method(&self) -> &str {
+        self.head.method.as_str()
+    }
+
+    pub(crate) const fn uri(&self) -> &Uri {
+        &self.head.uri
+    }
+
+    /// As it was sent.
+    pub(crate) fn path(&self) -> &str {
+        self.head.uri.path()
+    }
+
+    pub(crate) fn decoded_path(&self) -> String {
+        percent_decode_str(self.path()).decode_utf8_lossy().into_owned()
+    }
+
+    pub(crate) fn query(&self) -> Fields {
+        let mut fields = Fields::default();
+        for (name, value) in form_urlencoded::parse(self.head.uri.query().unwrap_or_default().as_bytes()) {
+            fields.set(&name, value.into_owned());
+        }
+        fields
+    }
+
+    pub(crate) const fn headers(&self) -> &HeaderMap {
+        &self.head.headers
+    }
+
+    /// None if it is empty.
+    pub(crate) fn header(&self, name: &str) -> Option<&str> {
+        self.head.headers.get(name)?.to_str().ok().filter(|value| !value.is_empty())
+    }
+
+    pub(crate) fn bearer_token(&self) -> Option<&str> {
+        let (scheme, token) = self.header("authorization")?.split_once(' ')?;
+        scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
+    }
+
+    pub(crate) async fn body(&mut self, limit: usize) -> Result<Bytes, Rejection> {
+        let declared = self.body.size_hint().exact().map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
+        if declared.is_some_and(|bytes| bytes > limit) {
+            return Err(Rejection::TooLarge(limit));
+        }
+        let read = async {
+            let mut body = Bytes::new(Vec::with_capacity(declared.unwrap_or(0).min(SMALL_BODY)));
+            while let Some(frame) = self.body.frame().await {
+                let Ok(data) = frame.map_err(|_| Rejection::Incomplete)?.into_data() else { continue };
+                let size = body.len() + data.len();
+                if size > limit {
+                    return Err(Rejection::TooLarge(limit));
+                }
+                if size > SMALL_BODY && self.memory.is_none() {
+                    let most = u32::try_from(declared.unwrap_or(limit)).map_err(|_| Rejection::TooLarge(limit))?;
+                    self.memory = LARGE_BODIES.acquire_many(most).await.ok();
+                }
+                body.extend_from_slice(&data);
+            }
+            Ok(body)
+        };
+        timeout(BODY_TIMEOUT, read).await.unwrap_or(Err(Rejection::Incomplete))
+    }
+
+    /// A client that is still sending would see a reset connection in place of the error.
+    pub(super) async fn discard_body(&mut self) {
+        if !self.body.is_end_stream() && !self.head.headers.contains_key("expect") {
+            let _ = timeout(DISCARD_TIMEOUT, async { while let Some(Ok(_)) = self.body.frame().await {} }).await;
+        }
+    }
+}

@@ -1,0 +1,37 @@
+//! The listeners' TLS configuration.
+
+use std::sync::Arc;
+
+use rustls::ServerConfig;
+use rustls::crypto::aws_lc_rs;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use symbolon_client::Error;
+use symbolon_files::input::{SMALL_BYTES, read_lines};
+use symbolon_files::secret::show_path;
+use symbolon_files::text::tidy;
+use symbolon_protocol::error::ErrorCode;
+use tokio_rustls::TlsAcceptor;
+use zeroize::Zeroizing;
+
+use crate::config::Tls;
+use crate::credentials::read_secret;
+
+pub(super) fn acceptor(Tls { certificate, key }: &Tls) -> Result<TlsAcceptor, Error> {
+    let unusable = |problem: String| {
+        Error::new(ErrorCode::LocalFile, problem)
+            .with_hint("[tls] takes a PEM certificate chain and its unencrypted PEM key")
+    };
+    let text = read_lines(certificate, SMALL_BYTES).map_err(|error| Error::file("read", certificate, &error))?;
+    let chain = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>().ok();
+    let chain = chain.filter(|chain| !chain.is_empty());
+    let chain = chain.ok_or_else(|| unusable(format!("{} holds no certificate", show_path(certificate))))?;
+    let private = PrivateKeyDer::from_pem_slice(Zeroizing::new(tidy(&read_secret(key)?)).as_bytes())
+        .map_err(|_| unusable(format!("{} holds no private key", show_path(key))))?;
+    let mut config = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
+        .with_safe_default_protocol_versions()
+        .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, private))
+        .map_err(|error| unusable(format!("{} and {} do not fit: {error}", show_path(certificate), show_path(key))))?;
+    config.alpn_protocols = vec![b"http/1.1".to_vec()];
+    Ok(TlsAcceptor::from(Arc::new(config)))
+}

@@ -1,0 +1,83 @@
+//! Errors as Vault sends them. Where clients are known to match a message, it starts with Vault's words.
+
+use serde_json::json;
+
+use super::{JSON, Result};
+use crate::backend::{Failure, describe};
+use crate::fields::Malformed;
+use crate::http::{self, ApiError, Rejection, Response};
+
+#[derive(Debug, Clone)]
+pub(crate) struct Error {
+    pub(super) status: u16,
+    /// Empty for a thing that does not exist.
+    pub(super) message: String,
+}
+
+pub(super) fn bad<T>(message: impl Into<String>) -> Result<T> {
+    Err(Error::bad(message))
+}
+
+impl Error {
+    pub(super) fn new(status: u16, message: impl Into<String>) -> Self {
+        Self { status, message: message.into() }
+    }
+
+    pub(super) fn bad(message: impl Into<String>) -> Self {
+        Self::new(400, message)
+    }
+
+    pub(super) fn absent() -> Self {
+        Self::new(404, "")
+    }
+
+    pub(super) fn no_route(path: &str) -> Self {
+        Self::new(404, format!("no handler for route {path:?}"))
+    }
+
+    pub(super) fn unsupported_operation() -> Self {
+        Self::new(405, "unsupported operation")
+    }
+}
+
+impl ApiError for Error {
+    fn message(&self) -> &str {
+        &self.message
+    }
+
+    fn response(&self) -> Response {
+        let errors = Vec::from_iter(Some(&self.message).filter(|message| !message.is_empty()));
+        http::respond(self.status, JSON, json!({"errors": errors}).to_string())
+    }
+}
+
+impl From<symbolon_client::Error> for Error {
+    fn from(error: symbolon_client::Error) -> Self {
+        let message = describe(&error);
+        match Failure::of(&error) {
+            Failure::Denied => Self::new(403, format!("permission denied: {message}")),
+            Failure::Unauthentic => Self::bad(format!("cipher: message authentication failed: {message}")),
+            Failure::NotFound | Failure::Exists | Failure::Invalid | Failure::WrongState => Self::bad(message),
+            Failure::Throttled => Self::new(429, message),
+            Failure::Unavailable => Self::new(503, message),
+            Failure::Internal => Self::new(500, message),
+        }
+    }
+}
+
+impl From<Malformed> for Error {
+    fn from(Malformed(message): Malformed) -> Self {
+        Self::bad(message)
+    }
+}
+
+impl From<Rejection> for Error {
+    fn from(rejection: Rejection) -> Self {
+        let status = match rejection {
+            Rejection::Forbidden(_) => 403,
+            Rejection::TooLarge(_) => 413,
+            Rejection::Incomplete => 400,
+        };
+        Self::new(status, rejection.to_string())
+    }
+}

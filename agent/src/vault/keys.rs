@@ -1,0 +1,378 @@
+//! Transit's keys: create, read, configure, rotate, trim, delete and list.
+//!
+//! What never changes is in a key's tags, and the rest in its labels. Symbolon never reuses a name, so a key that is created after
+//! a deletion gets a suffix, and the old name becomes its alias.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde_json::{Map, Value, json};
+use symbolon_client::catalog::EntryChange;
+use symbolon_client::{KeyPurpose, Name};
+use symbolon_files::escape::excerpt;
+use symbolon_protocol::date::rfc3339_ms;
+use symbolon_protocol::id::KeyVersion;
+use symbolon_protocol::lifecycle::KeyState;
+
+use super::{Call, Error, NO_EXPORT, Reply, Result, bad, data, listing, no_content};
+use crate::backend::{Age, Backend, Failure, Key, Scope, Template, fit, version};
+use crate::fields::{Fields, base64, extend, integer};
+use crate::http::Response;
+
+const TYPE: &str = "vault.type";
+const DERIVED: &str = "vault.derived";
+const COMPANION: &str = "vault.companion";
+const DELETION_ALLOWED: &str = "vault.deletion_allowed";
+const MIN_ENCRYPTION: &str = "vault.min_encryption_version";
+/// Only for signing keys: the holders enforce the minimum of any other.
+const MIN_DECRYPTION: &str = "vault.min_decryption_version";
+const MIN_AVAILABLE: &str = "vault.min_available_version";
+
+const DEFAULT_TYPE: &str = "aes256-gcm96";
+/// Until then an administrator can undo a deletion or a trim.
+const DESTRUCTION_WAIT: Duration = Duration::from_secs(7 * 24 * 3600);
+const LISTED: usize = 10_000;
+
+pub(super) fn type_of(key: &Key) -> &str {
+    match key.purpose() {
+        KeyPurpose::Sign => "ed25519",
+        KeyPurpose::Derive => "hmac",
+        _ => key.tag(TYPE).unwrap_or(DEFAULT_TYPE),
+    }
+}
+
+pub(super) fn is_derived(key: &Key) -> bool {
+    key.tag(DERIVED).is_some()
+}
+
+pub(super) fn companion_name(key: &Key) -> Result<Name> {
+    Ok(fit(&format!("{}/hmac", key.name()))?)
+}
+
+pub(super) fn companion_template() -> Template {
+    let mut template = Template::new(KeyPurpose::Derive);
+    template.tag(COMPANION, true);
+    template
+}
+
+/// Refuses a `key_version` other than the one that was used, which is always the newest.
+pub(super) fn check_newest(fields: &Fields, used: KeyVersion) -> Result<()> {
+    match fields.integer("key_version")? {
+        Some(wanted) if wanted != 0 && wanted != i64::from(used.get()) => {
+            bad(format!("requested version {wanted} is not available: only the latest, {used}, encrypts and signs"))
+        }
+        _ => Ok(()),
+    }
+}
+
+pub(super) async fn min_decryption_version(backend: &Backend, key: &Key) -> Result<KeyVersion> {
+    Ok(Config::of(backend, key).await?.min_decryption)
+}
+
+/// What `keys/NAME/config` and `trim` set. 0 stands for no minimum.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Config {
+    min_decryption: KeyVersion,
+    min_encryption: i64,
+    min_available: i64,
+    deletion_allowed: bool,
+}
+
+impl Config {
+    async fn of(backend: &Backend, key: &Key) -> Result<Self> {
+        let (labels, controls) =
+            tokio::try_join!(backend.lifecycle.labels(key.name()), backend.lifecycle.controls(key))?;
+        let number = |label| labels.get(label).and_then(|text| text.parse().ok()).unwrap_or(0);
+        Ok(Self {
+            min_decryption: version(number(MIN_DECRYPTION)).unwrap_or(controls.min_version),
+            min_encryption: number(MIN_ENCRYPTION),
+            min_available: number(MIN_AVAILABLE),
+            deletion_allowed: labels.get(DELETION_ALLOWED).is_some_and(|allowed| allowed == "true"),
+        })
+    }
+
+    fn changed(mut self, fields: &Fields, latest: KeyVersion) -> Result<Self> {
+        let minimum = |name: &str| match fields.integer(name)? {
+            Some(..0) => bad(format!("`{name}` cannot be negative")),
+            Some(number) if number > latest.get().into() => {
+                bad(format!("cannot set `{name}` to {number}: latest key version is {latest}"))
+            }
+            number => Ok(number),
+        };
+        if let Some(number) = minimum("min_decryption_version")? {
+            self.min_decryption = version(number).unwrap_or(KeyVersion::FIRST);
+        }
+        self.min_encryption = minimum("min_encryption_version")?.unwrap_or(self.min_encryption);
+        self.deletion_allowed = fields.flag("deletion_allowed")?.unwrap_or(self.deletion_allowed);
+        let min_decryption = i64::from(self.min_decryption.get());
+        if (1..min_decryption).contains(&self.min_encryption) {
+            return bad("the min encryption version must be greater than or equal to the min decryption version");
+        }
+        if min_decryption.min(self.min_encryption) < self.min_available {
+            return bad("a minimum version should not be less than the min available version");
+        }
+        Ok(self)
+    }
+}
+
+/// A key as a request names it. It need not exist.
+pub(super) struct Named<'a> {
+    backend: &'a Backend,
+    scope: &'a Scope,
+    id: &'a str,
+    name: Name,
+}
+
+impl<'a> Named<'a> {
+    pub(super) fn new(backend: &'a Backend, scope: &'a Scope, id: &'a str) -> Result<Self> {
+        let is_word = |c: char| c.is_ascii_alphanumeric() || c == '_';
+        if !(id.starts_with(is_word)
+            && id.ends_with(is_word)
+            && id.chars().all(|c| is_word(c) || matches!(c, '-' | '.')))
+        {
+            return Err(Error::new(404, "unsupported path"));
+        }
+        Ok(Self { backend, scope, id, name: scope.name(id)? })
+    }
+
+    /// The last key that had this name, deleted or not.
+    async fn last(&self, age: Age) -> Result<Option<Key>> {
+        let first = self.backend.key(&self.name, age).await?;
+        if first.as_ref().is_some_and(|key| key.is_enabled() && !key.is_deleted()) {
+            return Ok(first);
+        }
+        let Some(successor) = self.backend.alias(&self.name, age).await? else { return Ok(first) };
+        Ok(self.backend.key(&successor, age).await?.or(first))
+    }
+
+    pub(super) async fn find(&self, age: Age) -> Result<Option<Key>> {
+        Ok(self.last(age).await?.filter(|key| !key.is_deleted()))
+    }
+
+    async fn existing(&self) -> Result<Key> {
+        let missing = || Error::bad(format!("no existing key named {} could be found", self.id));
+        self.find(Age::Fresh).await?.ok_or_else(missing)
+    }
+
+    /// Every agent picks the same name for the next key, so a race makes only one.
+    pub(super) async fn provide(&self, options: &Fields) -> Result<Key> {
+        let mut template = template(options)?;
+        let name = match self.last(Age::Fresh).await? {
+            Some(key) if !key.is_deleted() => return Ok(key),
+            Some(deleted) => fit(&format!("{}.{:.8}", self.name, deleted.view.id.to_string()))?,
+            None => self.name.clone(),
+        };
+        self.scope.mark(self.id, &name, &mut template);
+        let key = self.backend.generator.provide(&name, template).await?;
+        if name != self.name {
+            self.backend.lifecycle.change_entry(&self.name, EntryChange::default().with_target(name)).await?;
+        }
+        Ok(key)
+    }
+
+    pub(super) async fn create(&self, options: &Fields) -> Result<Response> {
+        let mut warnings =
+            Vec::from_iter(self.find(Age::Fresh).await?.map(|_| format!("key {} already existed", self.id)));
+        let key = self.provide(options).await?;
+        if key.tag(TYPE).is_some() {
+            warnings.push(
+                "every type of encryption key uses Symbolon's one cipher, which is built on AES-256-GCM".to_owned(),
+            );
+        }
+        Reply { warnings, ..Reply::new(self.describe(&key).await?) }.send()
+    }
+
+    pub(super) async fn read(&self) -> Result<Response> {
+        data(self.describe(&self.find(Age::Fresh).await?.ok_or_else(Error::absent)?).await?)
+    }
+
+    async fn describe(&self, key: &Key) -> Result<Value> {
+        let (config, mut versions) = (Config::of(self.backend, key).await?, Map::new());
+        let (encrypts, signs) = (key.purpose() == KeyPurpose::Encrypt, key.purpose() == KeyPurpose::Sign);
+        for one in key.versions().filter(|one| one.number >= config.min_decryption) {
+            let shown = match key.public_key(one.number) {
+                _ if !key.is_open(one.number) && one.state != KeyState::Suspended => continue,
+                Some(public) if signs => json!({
+                    "name": "ed25519", "public_key": base64(public.as_bytes()), "creation_time": rfc3339_ms(one.created_ms),
+                    "certificate_chain": "",
+                }),
+                None if signs => continue,
+                _ => json!(one.created_ms / 1000),
+            };
+            versions.insert(one.number.to_string(), shown);
+        }
+        let mut shown = json!({
+            "name": self.id, "type": type_of(key), "derived": is_derived(key), "latest_version": key.current.get(),
+            "min_decryption_version": config.min_decryption.get(), "min_encryption_version": config.min_encryption,
+            "min_available_version": config.min_available, "deletion_allowed": config.deletion_allowed,
+            "auto_rotate_period": key.view.policy.rotate_every_ms.unwrap_or(0) / 1000,
+            "exportable": false, "allow_plaintext_backup": false, "imported_key": false, "supports_encryption": encrypts,
+            "supports_decryption": encrypts, "supports_derivation": encrypts, "supports_signing": signs,
+        });
+        extend(&mut shown, if encrypts || signs { json!({"keys": versions}) } else { json!({"key_size": 32}) });
+        if is_derived(key) {
+            extend(&mut shown, json!({"kdf": "symbolon", "convergent_encryption": false}));
+        }
+        Ok(shown)
+    }
+
+    pub(super) async fn configure(&self, fields: &Fields) -> Result<Response> {
+        let (key, lifecycle) = (self.existing().await?, &self.backend.lifecycle);
+        check_unexportable(fields)?;
+        let (old, period) = (Config::of(self.backend, &key).await?, rotation_period(fields)?);
+        let (new, mut change) = (old.changed(fields, key.current)?, EntryChange::default());
+        if new.min_decryption != old.min_decryption && key.purpose().protects_data() {
+            lifecycle.set_min_version(&key, new.min_decryption).await?;
+        } else if new.min_decryption != old.min_decryption {
+            change = change.with_label(MIN_DECRYPTION, new.min_decryption.to_string());
+        }
+        if new.min_encryption != old.min_encryption {
+            change = change.with_label(MIN_ENCRYPTION, new.min_encryption.to_string());
+        }
+        if new.deletion_allowed != old.deletion_allowed {
+            change = change.with_label(DELETION_ALLOWED, new.deletion_allowed.to_string());
+        }
+        lifecycle.change_entry(key.name(), change).await?;
+        if fields.get("auto_rotate_period").is_some() {
+            lifecycle.set_rotation(&key, period).await?;
+        }
+        self.read().await
+    }
+
+    pub(super) async fn rotate(&self) -> Result<Response> {
+        let key = self.find(Age::Fresh).await?.ok_or_else(|| Error::bad("key not found"))?;
+        let key = self.backend.generator.rotate(&key).await?;
+        // A failure must not make the client rotate again. The companion also catches up at its next use.
+        if let Ok(Some(companion)) = self.companion(&key).await {
+            let _ = self.backend.generator.follow(companion.name(), key.current).await;
+        }
+        data(self.describe(&key).await?)
+    }
+
+    pub(super) async fn trim(&self, fields: &Fields) -> Result<Response> {
+        let key = self.existing().await?;
+        let config = Config::of(self.backend, &key).await?;
+        let wanted =
+            fields.integer("min_available_version")?.ok_or_else(|| Error::bad("missing min_available_version"))?;
+        let (lowest, highest) =
+            (config.min_available.max(1), config.min_encryption.min(config.min_decryption.get().into()));
+        if !(lowest..=highest).contains(&wanted) {
+            return bad(
+                "minimum available version cannot be decremented, nor exceed the minimum versions for encryption and decryption",
+            );
+        }
+        let is_left = |state| !matches!(state, KeyState::Destroying | KeyState::Destroyed);
+        let trimmed = key.versions().filter(|one| i64::from(one.number.get()) < wanted && is_left(one.state));
+        for number in trimmed.map(|one| one.number).collect::<Vec<_>>() {
+            self.backend.lifecycle.destroy(&key, number, DESTRUCTION_WAIT).await?;
+        }
+        self.backend
+            .lifecycle
+            .change_entry(key.name(), EntryChange::default().with_label(MIN_AVAILABLE, wanted.to_string()))
+            .await?;
+        self.read().await
+    }
+
+    pub(super) async fn delete(&self) -> Result<Response> {
+        let refused = |why| Error::bad(format!("error deleting policy {}: {why}", self.id));
+        let key = self.find(Age::Fresh).await?.ok_or_else(|| refused("could not delete key; not found"))?;
+        if !Config::of(self.backend, &key).await?.deletion_allowed {
+            return Err(refused("deletion is not allowed for this key"));
+        }
+        let (companion, lifecycle) = (self.companion(&key).await?, &self.backend.lifecycle);
+        for key in [Some(key), companion].into_iter().flatten() {
+            lifecycle.schedule_deletion((&key, None), DESTRUCTION_WAIT, lifecycle.set_enabled(&key, false)).await?;
+        }
+        no_content()
+    }
+
+    /// Only one that an agent created, and that this identity may see.
+    async fn companion(&self, key: &Key) -> Result<Option<Key>> {
+        match self.backend.key(&companion_name(key)?, Age::Fresh).await {
+            Err(error) if Failure::of(&error) == Failure::Denied => Ok(None),
+            found => Ok(found?.filter(|companion| companion.tag(COMPANION).is_some() && !companion.is_deleted())),
+        }
+    }
+}
+
+pub(super) async fn list(call: &Call<'_>, scope: &Scope) -> Result<Response> {
+    let is_listed = |key: &Key| Scope::of(key).0 == *scope && !key.is_deleted() && key.tag(COMPANION).is_none();
+    let (keys, has_more) = call.backend.list((&scope.listed_prefix(), ""), LISTED, is_listed).await?;
+    listing(keys.iter().map(|key| Scope::of(key).1.to_owned()).collect::<BTreeSet<_>>(), has_more)
+}
+
+fn check_unexportable(fields: &Fields) -> Result<()> {
+    if fields.flag("exportable")? == Some(true) || fields.flag("allow_plaintext_backup")? == Some(true) {
+        bad(NO_EXPORT)
+    } else {
+        Ok(())
+    }
+}
+
+fn template(options: &Fields) -> Result<Template> {
+    check_unexportable(options)?;
+    if options.flag("convergent_encryption")? == Some(true) {
+        return bad(
+            "convergent encryption is not supported: it would let whoever encrypts also test guesses at plaintexts",
+        );
+    }
+    let kind = options.text("type")?.filter(|kind| !kind.is_empty()).unwrap_or(DEFAULT_TYPE);
+    let purpose = match kind {
+        DEFAULT_TYPE | "aes128-gcm96" | "chacha20-poly1305" => KeyPurpose::Encrypt,
+        "ed25519" => KeyPurpose::Sign,
+        "hmac" => KeyPurpose::Derive,
+        _ if kind.starts_with("rsa-") => {
+            return bad("RSA is not supported: its keys cannot be generated without a dealer");
+        }
+        _ => return bad(format!("unknown key type {}: it is {DEFAULT_TYPE}, ed25519 or hmac", excerpt(kind))),
+    };
+    let mut template = Template { purpose, tags: BTreeMap::new(), rotate_every_ms: rotation_period(options)? };
+    if purpose == KeyPurpose::Encrypt && kind != DEFAULT_TYPE {
+        template.tag(TYPE, kind);
+    }
+    match options.flag("derived")? {
+        Some(true) if purpose != KeyPurpose::Encrypt => {
+            return bad(format!("key derivation is not supported for keys of type {kind}"));
+        }
+        Some(true) => template.tag(DERIVED, true),
+        _ => {}
+    }
+    Ok(template)
+}
+
+fn rotation_period(fields: &Fields) -> Result<Option<u64>> {
+    match fields.get("auto_rotate_period").map_or(Some(0), seconds) {
+        Some(0) => Ok(None),
+        Some(seconds @ 3600..) => Ok(Some(seconds.saturating_mul(1000))),
+        _ => bad("auto rotate period must be 0 to disable or at least an hour"),
+    }
+}
+
+/// A number of seconds, or a duration such as `30d` or `1h30m`.
+fn seconds(value: &Value) -> Option<u64> {
+    if let Some(number) = integer(value) {
+        return number.try_into().ok();
+    }
+    value.as_str()?.split_inclusive(|c: char| !c.is_ascii_digit()).try_fold(0_u64, |sum, part| {
+        let units = [('s', 1), ('m', 60), ('h', 3600), ('d', 86_400)];
+        let (number, unit) = units.into_iter().find_map(|(suffix, unit)| Some((part.strip_suffix(suffix)?, unit)))?;
+        sum.checked_add(number.parse::<u64>().ok()?.checked_mul(unit)?)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn durations_are_read_as_vault_writes_them() {
+        for (text, expected) in [("90", 90), ("1h30m0s", 5400), ("30d", 2_592_000), ("", 0)] {
+            assert_eq!(seconds(&json!(text)), Some(expected), "{text}");
+        }
+        for bad in
+            [json!(-1), json!("1w"), json!("h"), json!("1h5"), json!("99999999999999999999d"), json!("1é"), json!(true)]
+        {
+            assert_eq!(seconds(&bad), None, "{bad}");
+        }
+    }
+}

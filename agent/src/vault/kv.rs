@@ -1,0 +1,277 @@
+//! KV version 2 over secrets. A secret's value is the JSON object as the client wrote it, so no number is ever rounded.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde::Serialize;
+use serde_json::value::{RawValue, to_raw_value};
+use serde_json::{Map, Value, json};
+use symbolon_client::secrets::{Availability, DEFAULT_KEY, PutOptions, SecretPath, SecretRecord};
+use symbolon_client::{KeyPurpose, now_ms};
+use symbolon_protocol::date::rfc3339_ms;
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::limits;
+
+use super::{Call, Error, Reply, Result, Verb, bad, data, listing, no_content};
+use crate::backend::{Backend, Template, fit};
+use crate::fields::{base64, extend, integer};
+use crate::http::Response;
+
+/// In Vault every reader gets old versions, so they have the longest grace period that there is.
+const GRACE: Duration = Duration::from_millis(limits::SECRET_GRANT_MS);
+const LISTED: usize = 100_000;
+/// Versions that metadata shows, with those that are gone.
+const SHOWN_VERSIONS: u32 = 256;
+/// How often a patch starts over because the secret changed.
+const PATCH_ATTEMPTS: usize = 8;
+const CAS_FAILED: &str = "check-and-set parameter did not match the current version";
+
+type Object = BTreeMap<String, Box<RawValue>>;
+
+pub(super) async fn route(call: &Call<'_>, word: &str, path: &str, body: &[u8]) -> Result<Response> {
+    if (call.verb, word) == (Verb::List, "metadata") {
+        return list(call.backend, path).await;
+    }
+    let path = match SecretPath::new(path) {
+        Ok(path) => path,
+        Err(_) if call.verb == Verb::Read => return Err(Error::absent()),
+        Err(error) => return bad(error.to_string()),
+    };
+    let secret = Secret { call, backend: call.backend, path };
+    match (call.verb, word) {
+        (Verb::Read, "data") => secret.read().await,
+        (Verb::Write, "data") => secret.write(given(body)?.get()).await,
+        (Verb::Patch, "data") => secret.patch(&given(body)?).await,
+        (Verb::Delete, "data") => secret.set(None, Availability::Disabled).await,
+        (Verb::Write, "delete") => secret.set(Some(versions(call)?), Availability::Disabled).await,
+        (Verb::Write, "undelete") => secret.set(Some(versions(call)?), Availability::Enabled).await,
+        (Verb::Write, "destroy") => secret.set(Some(versions(call)?), Availability::Destroyed).await,
+        (Verb::Read, "metadata") => data(metadata(&secret.record().await?.ok_or_else(Error::absent)?)),
+        (Verb::Write | Verb::Patch, "metadata") => config(call),
+        (Verb::Delete, "metadata") => {
+            found(call.backend.lifecycle.delete_secret(&secret.path, None).await)?;
+            no_content()
+        }
+        _ => Err(Error::unsupported_operation()),
+    }
+}
+
+/// Only the defaults can be set.
+pub(super) fn config(call: &Call<'_>) -> Result<Response> {
+    let settings = ["max_versions", "cas_required", "delete_version_after", "custom_metadata"];
+    match (call.verb, settings.into_iter().find(|name| call.fields.is_set(name))) {
+        (Verb::Read, _) => data(json!({"max_versions": 0, "cas_required": false, "delete_version_after": "0s"})),
+        (Verb::Write | Verb::Patch, Some(name)) => {
+            bad(format!("`{name}` is not supported: the cluster would not enforce or keep it"))
+        }
+        (Verb::Write | Verb::Patch, None) => no_content(),
+        _ => Err(Error::unsupported_operation()),
+    }
+}
+
+fn found<T>(result: std::result::Result<T, symbolon_client::Error>) -> Result<Option<T>> {
+    match result {
+        Err(error) if error.code() == ErrorCode::NotFound => Ok(None),
+        result => Ok(Some(result?)),
+    }
+}
+
+fn given(body: &[u8]) -> Result<Box<RawValue>> {
+    let given = serde_json::from_slice::<Object>(body).ok().and_then(|mut body| body.remove("data"));
+    given.filter(|given| given.get().starts_with('{')).ok_or_else(|| Error::bad("no data provided"))
+}
+
+fn versions(call: &Call<'_>) -> Result<Vec<u32>> {
+    let versions = call.fields.list("versions", "versions", |one| u32::try_from(integer(one)?).ok())?;
+    versions.filter(|versions| !versions.is_empty()).ok_or_else(|| Error::bad("No version number provided"))
+}
+
+struct Secret<'a> {
+    call: &'a Call<'a>,
+    backend: &'a Backend,
+    path: SecretPath,
+}
+
+impl Secret<'_> {
+    async fn record(&self) -> Result<Option<SecretRecord>> {
+        Ok(found(self.backend.client().show_secret(&self.path).await)?.map(|view| view.record))
+    }
+
+    async fn read(&self) -> Result<Response> {
+        #[derive(Serialize)]
+        struct Data {
+            data: Option<Box<RawValue>>,
+            metadata: Value,
+        }
+        let wanted = u32::try_from(self.call.fields.integer("version")?.unwrap_or(0)).ok().filter(|number| *number > 0);
+        let secret = found(self.backend.client().get_secret(&self.path, wanted).await)?;
+        let record = self.record().await?.ok_or_else(Error::absent)?;
+        let number = secret.as_ref().map_or(wanted.unwrap_or(record.current), |secret| secret.version);
+        if number > record.latest {
+            return Err(Error::absent());
+        }
+        let mut metadata = version_metadata(&record, number);
+        extend(&mut metadata, json!({"version": number, "custom_metadata": null}));
+        let data = secret.map(|secret| as_object(&secret.value)).transpose()?;
+        Reply { status: if data.is_some() { 200 } else { 404 }, ..Reply::new(Data { data, metadata }) }.send()
+    }
+
+    /// The highest version, if `cas` names the current one. They differ after `symbolon secret rollback`.
+    fn check_cas(&self, record: Option<&SecretRecord>) -> Result<u32> {
+        let (current, latest) = record.map_or((0, 0), |record| (record.current, record.latest));
+        if self.cas()?.is_none_or(|cas| cas == current.into()) { Ok(latest) } else { bad(CAS_FAILED) }
+    }
+
+    fn cas(&self) -> Result<Option<i64>> {
+        Ok(self.call.fields.object("options")?.integer("cas")?)
+    }
+
+    async fn write(&self, value: &str) -> Result<Response> {
+        let mut if_latest = None;
+        if self.cas()?.is_some() {
+            if_latest = Some(self.check_cas(self.record().await?.as_ref())?);
+        }
+        self.put(value, if_latest).await?.ok_or_else(|| Error::bad(CAS_FAILED))
+    }
+
+    async fn patch(&self, patch: &RawValue) -> Result<Response> {
+        for _ in 0..PATCH_ATTEMPTS {
+            let record = self.record().await?.ok_or_else(Error::absent)?;
+            let latest = self.check_cas(Some(&record))?;
+            let before = found(self.backend.client().get_secret(&self.path, None).await)?.ok_or_else(Error::absent)?;
+            let after = merged(Some(&as_object(&before.value)?), patch)?;
+            if let Some(response) = self.put(after.get(), Some(latest)).await? {
+                return Ok(response);
+            }
+        }
+        Err(Error::new(503, "the secret keeps changing: try again"))
+    }
+
+    /// None if `if_latest` does not hold. The first secret gets its key as with `symbolon secret put`.
+    async fn put(&self, value: &str, if_latest: Option<u32>) -> Result<Option<Response>> {
+        let (client, mut options) = (self.backend.client(), PutOptions::default().with_grace(GRACE));
+        options.if_latest = if_latest;
+        let mut result = client.put_secret(&self.path, value.as_bytes(), &options).await;
+        if result.as_ref().is_err_and(|error| {
+            matches!(error.code(), ErrorCode::NotFound | ErrorCode::WrongState) && !error.may_take_effect()
+        }) {
+            self.provide_key().await?;
+            result = client.put_secret(&self.path, value.as_bytes(), &options).await;
+        }
+        let version = match result {
+            Err(error) if error.code() == ErrorCode::AlreadyExists => return Ok(None),
+            result => result?.version,
+        };
+        let time = rfc3339_ms(now_ms());
+        data(json!({"version": version, "created_time": time, "deletion_time": "", "destroyed": false, "custom_metadata": null})).map(Some)
+    }
+
+    async fn provide_key(&self) -> Result<()> {
+        if found(self.backend.client().secret_key(&self.path, None).await)?
+            .is_some_and(|key| key.view.current.is_some())
+        {
+            return Ok(());
+        }
+        let created = self.backend.generator.provide(&fit(DEFAULT_KEY)?, Template::new(KeyPurpose::Encrypt)).await;
+        created.map(drop).map_err(|error| {
+            let Error { status, message } = error.into();
+            Error::new(
+                status,
+                format!("{message}; secrets need `symbolon key create {DEFAULT_KEY} --purpose encrypt` first"),
+            )
+        })
+    }
+
+    /// Without versions, the current one. A destroyed version is deleted, unless it is current.
+    async fn set(&self, versions: Option<Vec<u32>>, to: Availability) -> Result<Response> {
+        let (Some(record), lifecycle) = (self.record().await?, &self.backend.lifecycle) else { return no_content() };
+        let mut versions = versions.unwrap_or_else(|| vec![record.current]);
+        versions.retain(|number| record.versions.contains_key(number));
+        found(lifecycle.set_secret_availability(&self.path, &versions, to).await)?;
+        versions.retain(|number| to == Availability::Destroyed && *number != record.current);
+        for number in BTreeSet::from_iter(versions) {
+            found(lifecycle.delete_secret(&self.path, Some(number)).await)?;
+        }
+        no_content()
+    }
+}
+
+/// A value that is no JSON object, as `symbolon secret put` may write, becomes one field.
+fn as_object(value: &[u8]) -> Result<Box<RawValue>> {
+    match (serde_json::from_slice::<Box<RawValue>>(value), std::str::from_utf8(value)) {
+        (Ok(object), _) if object.get().starts_with('{') => Ok(object),
+        (_, Ok(text)) => raw(&json!({"value": text})),
+        (_, Err(_)) => raw(&json!({"value_base64": base64(value)})),
+    }
+}
+
+fn raw(value: &impl Serialize) -> Result<Box<RawValue>> {
+    to_raw_value(value).map_err(|_| Error::new(500, "the secret cannot be encoded"))
+}
+
+/// JSON Merge Patch (RFC 7396). The depth of the patch was limited when the request was parsed.
+fn merged(before: Option<&RawValue>, patch: &RawValue) -> Result<Box<RawValue>> {
+    let Ok(changes) = serde_json::from_str::<Object>(patch.get()) else { return Ok(patch.to_owned()) };
+    let mut object: Object = before.and_then(|before| serde_json::from_str(before.get()).ok()).unwrap_or_default();
+    for (name, change) in changes {
+        let old = object.remove(&name);
+        if change.get() != "null" {
+            object.insert(name, merged(old.as_deref(), &change)?);
+        }
+    }
+    raw(&object)
+}
+
+/// A version that is no longer kept shows as destroyed, with the time of the next that is.
+fn version_metadata(record: &SecretRecord, number: u32) -> Value {
+    let next = record.versions.range(number..).next().or(record.versions.last_key_value());
+    let (deleted, destroyed) = match record.closed.get(&number) {
+        Some((Availability::Disabled, time_ms)) => (rfc3339_ms(*time_ms), false),
+        closed => (String::new(), closed.is_some() || !record.versions.contains_key(&number)),
+    };
+    json!({"created_time": rfc3339_ms(next.map_or(0, |(_, version)| version.created_ms)), "deletion_time": deleted, "destroyed": destroyed})
+}
+
+fn metadata(record: &SecretRecord) -> Value {
+    let kept = u32::try_from(limits::SECRET_VERSIONS).unwrap_or(u32::MAX);
+    let first_kept = record.versions.keys().next().copied().unwrap_or(1);
+    let oldest = if record.latest > kept { first_kept.max(record.latest.saturating_sub(SHOWN_VERSIONS)) } else { 0 };
+    let versions: Map<_, _> =
+        (oldest.max(1)..=record.latest).map(|number| (number.to_string(), version_metadata(record, number))).collect();
+    let times = || record.versions.values().map(|version| version.created_ms);
+    json!({
+        "current_version": record.current, "oldest_version": oldest, "versions": versions,
+        "created_time": rfc3339_ms(times().min().unwrap_or(0)), "updated_time": rfc3339_ms(times().max().unwrap_or(0)),
+        "max_versions": 0, "cas_required": false, "delete_version_after": "0s", "custom_metadata": null,
+    })
+}
+
+/// The secrets and folders directly in a folder.
+async fn list(backend: &Backend, folder: &str) -> Result<Response> {
+    let prefix = if folder.is_empty() || folder.ends_with('/') { folder.to_owned() } else { format!("{folder}/") };
+    let (mut names, mut after, mut seen) = (BTreeSet::new(), None, 0);
+    loop {
+        let page = backend.client().list_secrets(&prefix, after.as_ref()).await?;
+        let below = page.secrets.iter().filter_map(|secret| secret.record.path.as_str().strip_prefix(&prefix));
+        names.extend(below.filter_map(|rest| rest.split_inclusive('/').next()).map(str::to_owned));
+        (after, seen) = (page.next, seen + page.secrets.len().max(1));
+        if after.is_none() || seen >= LISTED {
+            return listing(names, after.is_some());
+        }
+    }
+}
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_patch_merges_objects_and_leaves_numbers_alone() {
+        let json = |text: &str| RawValue::from_string(text.to_owned()).unwrap();
+        let before = json(r#"{"big": 123456789012345678901234567890, "a": {"b": 1, "c": 2}, "gone": 1, "list": [1]}"#);
+        let patch = json(r#"{"a": {"b": null, "d": {"e": null}}, "gone": null, "list": [2.50]}"#);
+        let after = merged(Some(&before), &patch).unwrap();
+        assert_eq!(after.get(), r#"{"a":{"c":2,"d":{}},"big":123456789012345678901234567890,"list":[2.50]}"#);
+    }
+}

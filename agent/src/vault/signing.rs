@@ -1,0 +1,153 @@
+//! Transit's sign, hmac and verify.
+
+use base64::Engine as _;
+use base64::engine::GeneralPurpose;
+use serde_json::json;
+use symbolon_client::KeyPurpose;
+use symbolon_protocol::id::KeyVersion;
+
+use super::batch::{self, OnFailure};
+use super::crypto::{split, versioned};
+use super::keys::{Named, check_newest, companion_name, companion_template, min_decryption_version, type_of};
+use super::{Call, Error, Result, bad, tools};
+use crate::backend::mac::{self, Hash};
+use crate::backend::{Age, Backend, Failure, Key, version};
+use crate::fields::{Bytes, Fields, PADDED, URL_SAFE, base64, decode};
+use crate::http::Response;
+
+fn on_failure(fields: serde_json::Value) -> OnFailure {
+    OnFailure { fails_request: false, fields }
+}
+
+/// The encoding of signatures. Ed25519 hashes the message itself, so a named hash function is only checked.
+fn signature_encoding(key: &Key, fields: &Fields, hash: &[&str]) -> Result<&'static GeneralPurpose> {
+    if key.purpose() != KeyPurpose::Sign {
+        return bad(format!("key type {} does not support signing", type_of(key)));
+    }
+    let named =
+        hash.first().copied().or(fields.text("hash_algorithm")?).filter(|name| !matches!(*name, "" | "sha1" | "none"));
+    named.map_or(Ok(Hash::Sha256), tools::hash_named)?;
+    if fields.is_set("prehashed") || fields.is_set("signature_context") {
+        return bad("only Pure Ed25519 signatures are supported: leave out `prehashed` and `signature_context`");
+    }
+    match fields.text("marshaling_algorithm")? {
+        None | Some("asn1") => Ok(&PADDED),
+        Some("jws") => Ok(&URL_SAFE),
+        Some(_) => bad("invalid marshaling type: it is asn1 or jws"),
+    }
+}
+
+/// Only an item of a batch must have one.
+fn input(call: &Call<'_>, item: &Fields) -> Result<Bytes> {
+    match item.bytes("input")? {
+        None if call.fields.get("batch_input").is_some() => bad("missing input"),
+        input => Ok(input.unwrap_or_default()),
+    }
+}
+
+pub(super) async fn sign(call: &Call<'_>, named: &Named<'_>, hash: &[&str]) -> Result<Response> {
+    let key = &named.find(Age::Recent).await?.ok_or_else(|| Error::bad("signing key not found"))?;
+    let encoding = signature_encoding(key, &call.fields, hash)?;
+    batch::run(call, on_failure(json!({"key_version": 0})), |item| async move {
+        let (used, signature) = call.backend.sign(key, &input(call, &item)?).await?;
+        check_newest(&call.fields, used)?;
+        Ok(json!({"signature": versioned(used, &encoding.encode(signature.as_bytes())), "key_version": used.get()}))
+    })
+    .await
+}
+
+/// A key has one purpose, so the MACs of any other than a `derive` key are made by a companion.
+async fn mac_key(backend: &Backend, key: &Key, may_create: bool) -> Result<Option<Key>> {
+    if key.purpose() == KeyPurpose::Derive {
+        return Ok(Some(key.clone()));
+    }
+    if !key.is_enabled() {
+        return bad(format!("key `{}` is suspended or revoked", key.name()));
+    }
+    let name = companion_name(key)?;
+    let found = backend.key(&name, Age::Recent).await?;
+    if !may_create || found.as_ref().is_some_and(|companion| companion.current >= key.current) {
+        return Ok(found);
+    }
+    let catch_up = async {
+        let companion = backend.generator.provide(&name, companion_template()).await?;
+        if companion.purpose() == KeyPurpose::Derive {
+            backend.generator.follow(&name, key.current).await?;
+        }
+        backend.key(&name, Age::Fresh).await
+    };
+    match Box::pin(catch_up).await {
+        // An older version makes valid MACs too.
+        Err(_) if found.is_some() => Ok(found),
+        Err(error) if Failure::of(&error) == Failure::Denied => Err(Error::new(
+            403,
+            format!("permission denied: MACs need `symbolon key create {name} --purpose derive` first"),
+        )),
+        result => Ok(result?),
+    }
+}
+
+pub(super) async fn hmac(call: &Call<'_>, named: &Named<'_>, hash: &[&str]) -> Result<Response> {
+    let missing = || Error::bad("encryption key not found");
+    let hash = tools::hash_of(&call.fields, hash, "algorithm")?;
+    let key = named.find(Age::Recent).await?.ok_or_else(missing)?;
+    let key = &mac_key(call.backend, &key, true).await?.ok_or_else(missing)?;
+    let wanted = call.fields.integer("key_version")?.and_then(version);
+    batch::run(call, on_failure(json!({})), |item| async move {
+        let input = item.bytes("input")?.ok_or_else(|| Error::bad("missing input for HMAC"))?;
+        let (used, tag) = mac::compute(call.backend.client(), (key, wanted), hash, &input).await?;
+        Ok(json!({"hmac": versioned(used, &base64(tag))}))
+    })
+    .await
+}
+
+pub(super) async fn verify(call: &Call<'_>, named: &Named<'_>, hash: &[&str]) -> Result<Response> {
+    let items = call.fields.objects("batch_input")?.unwrap_or_else(|| vec![call.fields.clone()]);
+    let has = |name| items.iter().any(|item| item.is_set(name));
+    let field = match (has("signature"), has("hmac")) {
+        _ if items.is_empty() => return bad("missing batch input to process"),
+        (true, true) => return bad("provide one of 'signature' or 'hmac'"),
+        (false, false) => return bad("neither a 'signature' nor an 'hmac' were given to verify"),
+        (true, false) => "signature",
+        (false, true) => "hmac",
+    };
+    let version_of = |item: &Fields| Some(split(field, item.text(field).ok()??).ok()?.0);
+    let versions: Vec<KeyVersion> = items.iter().filter_map(version_of).collect();
+    let mut found = named.find(Age::Recent).await?;
+    if found.as_ref().is_some_and(|key| versions.iter().any(|version| *version > key.current)) {
+        found = named.find(Age::Fresh).await?;
+    }
+    let key = &found.ok_or_else(|| Error::bad("signature verification key not found"))?;
+    let has_old = versions.iter().any(|version| *version < key.current);
+    let oldest = if has_old { min_decryption_version(call.backend, key).await? } else { KeyVersion::FIRST };
+    let parse = |item: &Fields, encoding: &GeneralPurpose, newest: KeyVersion| {
+        let (version, payload) = split(field, item.text(field)?.unwrap_or_default())?;
+        match decode(encoding, payload) {
+            _ if version > newest => bad(format!("invalid {field}: version is too new")),
+            _ if version < oldest => bad("ciphertext or signature version is disallowed by policy (too old)"),
+            Some(bytes) => Ok((version, bytes, input(call, item)?)),
+            None => bad(format!("invalid base64 {field} value")),
+        }
+    };
+    let (parse, on_failure) = (&parse, on_failure(json!({"valid": false})));
+    if field == "signature" {
+        let encoding = signature_encoding(key, &call.fields, hash)?;
+        return batch::run(call, on_failure, |item| async move {
+            let (version, signature, input) = parse(&item, encoding, key.current)?;
+            Ok(json!({"valid": key.verifies(version, &input, &signature)}))
+        })
+        .await;
+    }
+    let name = if call.fields.is_set("hash_algorithm") { "hash_algorithm" } else { "algorithm" };
+    let (hash, maker) = (tools::hash_of(&call.fields, hash, name)?, &mac_key(call.backend, key, false).await?);
+    let newest = maker.as_ref().map_or(key.current, |maker| maker.current.max(key.current));
+    batch::run(call, on_failure, |item| async move {
+        let (version, tag, input) = parse(&item, &PADDED, newest)?;
+        let Some(maker) = maker else { return Ok(json!({"valid": false})) };
+        match mac::verify(call.backend.client(), (maker, version), hash, (&input, &tag)).await {
+            Err(error) if Failure::of(&error) == Failure::NotFound => Ok(json!({"valid": false})),
+            valid => Ok(json!({"valid": valid?})),
+        }
+    })
+    .await
+}

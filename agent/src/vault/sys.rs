@@ -1,0 +1,142 @@
+//! The calls under `sys/` and `auth/token/` that clients make by themselves.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::FutureExt as _;
+use futures::future::select_ok;
+use serde_json::{Value, json};
+use symbolon_client::now_ms;
+use symbolon_protocol::date::rfc3339_ms;
+use tokio::sync::Mutex;
+
+use super::{Call, Error, JSON, Reply, Result, Verb, bad, data, no_content, tools};
+use crate::backend::Backend;
+use crate::fields::{Fields, extend};
+use crate::http::{self, Response};
+
+/// The release whose API the agent follows. Clients choose features by it.
+const VERSION: &str = "1.19.0+symbolon";
+/// These pages need no token, so they must not cost a request to the cluster each.
+const HEALTH_TTL: Duration = Duration::from_secs(1);
+/// Identities that are asked, in case one has been removed.
+const HEALTH_IDENTITIES: usize = 3;
+
+/// The agent counts as sealed while no node is ready.
+pub(super) struct Health {
+    backends: Vec<Arc<Backend>>,
+    last: Mutex<Option<(Instant, bool)>>,
+}
+
+impl Health {
+    pub(super) fn new(mut backends: Vec<Arc<Backend>>) -> Self {
+        backends.truncate(HEALTH_IDENTITIES);
+        Self { backends, last: Mutex::default() }
+    }
+
+    async fn is_sealed(&self) -> bool {
+        let mut last = self.last.lock().await;
+        if let Some((_, sealed)) = last.filter(|(at, _)| at.elapsed() < HEALTH_TTL) {
+            return sealed;
+        }
+        let mut probes = Vec::new();
+        for backend in &self.backends {
+            probes.push(async { backend.client().ready_node().await.ok().flatten().ok_or(()) }.boxed());
+        }
+        let sealed = probes.is_empty() || select_ok(probes).await.is_err();
+        *last = Some((Instant::now(), sealed));
+        sealed
+    }
+
+    pub(super) async fn page(&self, page: &str, query: &Fields) -> Result<Response> {
+        let send = |status, body: Value| Ok(http::respond(status, JSON, body.to_string()));
+        let sealed = match page {
+            "init" => return send(200, json!({"initialized": true})),
+            "leader" => {
+                return send(
+                    200,
+                    json!({"ha_enabled": false, "is_self": false, "leader_address": "", "leader_cluster_address": ""}),
+                );
+            }
+            _ => self.is_sealed().await,
+        };
+        let mut body = json!({"initialized": true, "sealed": sealed, "version": VERSION, "cluster_name": "symbolon", "cluster_id": "symbolon"});
+        if page == "seal-status" {
+            extend(
+                &mut body,
+                json!({
+                    "type": "shamir", "t": 1, "n": 1, "progress": 0, "nonce": "", "build_date": "", "migration": false,
+                    "recovery_seal": false, "storage_type": "symbolon",
+                }),
+            );
+            return send(200, body);
+        }
+        extend(
+            &mut body,
+            json!({
+                "standby": false, "performance_standby": false, "server_time_utc": now_ms() / 1000, "enterprise": false,
+                "replication_performance_mode": "disabled", "replication_dr_mode": "disabled",
+            }),
+        );
+        let (name, default) = if sealed { ("sealedcode", 503) } else { ("activecode", 200) };
+        match u16::try_from(query.integer(name)?.unwrap_or(default)) {
+            Ok(status @ 200..600) => send(status, body),
+            _ => bad(format!("`{name}` is no status code")),
+        }
+    }
+}
+
+fn mount(kind: &str) -> Value {
+    let options = (kind == "kv").then(|| json!({"version": "2"}));
+    json!({"type": kind, "options": options, "description": "", "accessor": kind, "config": {}, "local": false, "seal_wrap": false})
+}
+
+pub(super) fn system(call: &Call<'_>, path: &[&str]) -> Result<Response> {
+    match (call.verb, path) {
+        (Verb::Read, ["mounts"]) => data(json!({"transit/": mount("transit"), "secret/": mount("kv")})),
+        // How `vault kv` finds the engine's version.
+        (Verb::Read, ["internal", "ui", "mounts", first, ..]) => {
+            let mut found = mount(if *first == "transit" { "transit" } else { "kv" });
+            extend(&mut found, json!({"path": format!("{first}/")}));
+            data(found)
+        }
+        (Verb::Write, ["mounts", _, ..]) => {
+            match (call.fields.text("type")?, call.fields.object("options")?.integer("version")?) {
+                (Some("transit" | "kv-v2"), _) | (Some("kv"), Some(2)) => no_content(),
+                _ => bad("only Transit and KV version 2 are supported, and they are present at every path"),
+            }
+        }
+        (Verb::Delete, ["mounts", _, ..]) => bad("a mount is only a prefix of names: delete its keys or secrets"),
+        (Verb::Write, ["tools", "random", rest @ ..]) => tools::random(call, rest),
+        (Verb::Write, ["tools", "hash", rest @ ..]) => tools::hash(call, rest),
+        _ => Err(Error::new(404, "unsupported path: the cluster is administered with `symbolon`")),
+    }
+}
+
+/// A token lasts as long as it is in the agent's files.
+pub(super) fn token(call: &Call<'_>, action: &str, token: &str) -> Result<Response> {
+    let identity = call.backend.client().identity().to_string();
+    let mut shown = json!({"accessor": "", "policies": ["default"], "entity_id": identity, "orphan": true, "renewable": false, "num_uses": 0});
+    match (call.verb, action) {
+        (Verb::Read | Verb::Write, "lookup-self") => {
+            extend(
+                &mut shown,
+                json!({
+                    "id": token, "display_name": "token", "path": "auth/token/create", "type": "service", "meta": null, "ttl": 0,
+                    "creation_time": 0, "creation_ttl": 0, "explicit_max_ttl": 0, "expire_time": null, "issue_time": rfc3339_ms(0),
+                }),
+            );
+            data(shown)
+        }
+        (Verb::Write, "renew-self") => {
+            extend(
+                &mut shown,
+                json!({
+                    "client_token": token, "token_policies": ["default"], "metadata": null, "lease_duration": 0, "token_type": "service",
+                }),
+            );
+            Reply { auth: shown, ..Reply::new(Value::Null) }.send()
+        }
+        _ => bad("tokens are created and revoked in the agent's token files"),
+    }
+}
