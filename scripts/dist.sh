@@ -19,12 +19,17 @@ mv target/stage/deb/usr/share/zsh/{site-functions,vendor-completions}
 gzip -9n target/stage/deb/usr/share/man/man1/*
 scripts/tool.sh deb --package symbolon-node --no-build --no-strip --locked --output target/packages/
 
+# try PREFIX
+try() {
+  ls "$1"/lib/systemd/system/{symbolond,symbolon-agent}.service >/dev/null
+  scripts/smoke.sh "$1/bin"
+}
 unpacked=$(mktemp -d)
 trap 'rm -rf "$unpacked"' EXIT
 tar --extract --file "target/packages/$name.tar.gz" --directory "$unpacked"
-scripts/smoke.sh "$unpacked/$name/bin"
+try "$unpacked/$name"
 if command -v dpkg-deb >/dev/null; then
   dpkg-deb --extract target/packages/*.deb "$unpacked"
-  scripts/smoke.sh "$unpacked/usr/bin"
+  try "$unpacked/usr"
 fi
 (cd target/packages && sha256sum ./*.deb ./*.tar.gz | tee SHA256SUMS)

@@ -28,6 +28,8 @@ put() { mkdir -p "$root/${1%/*}" && cat >"$root/$1"; }
 "$bin/symbolon" completions bash | put share/bash-completion/completions/symbolon
 "$bin/symbolon" completions zsh | put share/zsh/site-functions/_symbolon
 "$bin/symbolon" completions fish | put share/fish/vendor_completions.d/symbolon.fish
-sed "s|/usr/local/bin|$prefix/bin|g" deploy/symbolond.service | put lib/systemd/system/symbolond.service
+for unit in symbolond.service symbolon-agent.service; do
+  sed "s|/usr/local/bin|$prefix/bin|g" "deploy/$unit" | put "lib/systemd/system/$unit"
+done
 put lib/sysusers.d/symbolon.conf <deploy/symbolon.sysusers.conf
 install -D -m 644 -t "$root/share/doc/symbolon" README.md CHANGELOG.md LICENSE-APACHE LICENSE-MIT

@@ -12,4 +12,5 @@ start_cluster 3
 symbolon key create smoke
 symbolon key export-public smoke --out "$WORK/smoke.pem"
 sign_and_verify smoke
+"$BIN/symbolon-agent" --version
 "$BIN/age-plugin-symbolon" --version
