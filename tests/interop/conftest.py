@@ -1,0 +1,114 @@
+"""Fixtures of the interoperability tests, which scripts/interop.sh runs."""
+
+import os
+import re
+import secrets
+import shutil
+import signal
+import sys
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from harness import Agent, Argument, Cluster
+
+# Where scripts/interop.sh installs everything, the virtual environment included.
+TOOLS = Path(sys.prefix).parent
+# Settings that would send a client elsewhere, or give it the developer's credentials.
+FOREIGN_VARIABLES = re.compile(
+    r"(AWS|BOTO|CLOUDSDK|ETCD|GOOGLE|KUBE|SYMBOLON_(?!BIN|REQUIRE)|VAULT|XDG).*|.*_(PROXY|CA_BUNDLE)", re.IGNORECASE
+)
+
+
+def pytest_configure() -> None:
+    # Stops the servers on SIGTERM, as on Ctrl-C.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, exitstatus: int) -> None:
+    """The totals in cargo's words, which scripts/test.sh adds up."""
+
+    def count(*outcomes: str) -> int:
+        return sum(len(terminalreporter.stats.get(outcome, ())) for outcome in outcomes)
+
+    terminalreporter.write_line(
+        f"test result: {'FAILED' if exitstatus else 'ok'}. {count('passed')} passed; "
+        f"{count('failed', 'error')} failed; {count('skipped', 'xfailed')} ignored"
+    )
+
+
+def lacking(what: str) -> None:
+    if "interop" in os.environ.get("SYMBOLON_REQUIRE", ""):
+        pytest.fail(f"SYMBOLON_REQUIRE asks for interop, but {what} is not installed")
+    pytest.skip(f"{what} is not installed (SYMBOLON_REQUIRE=interop makes this a failure)")
+
+
+@pytest.fixture(scope="session", autouse=True)
+def isolated_environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    with pytest.MonkeyPatch.context() as patch:
+        for variable in list(filter(FOREIGN_VARIABLES.fullmatch, os.environ)):
+            patch.delenv(variable)
+        patch.setenv("HOME", str(tmp_path_factory.mktemp("home")))
+        patch.setenv("AWS_EC2_METADATA_DISABLED", "true")
+        patch.setenv("NO_GCE_CHECK", "true")
+        yield
+
+
+@pytest.fixture(scope="session")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    with Cluster(tmp_path_factory.mktemp("cluster")) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def own_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    """For a test that kills nodes or changes cluster-wide settings."""
+    with Cluster(tmp_path_factory.mktemp("cluster")) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="session")
+def agent(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Agent]:
+    """Acts as the administrator."""
+    with Agent(cluster, tmp_path_factory.mktemp("agent")) as agent:
+        yield agent
+
+
+@pytest.fixture
+def start_agent(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[..., Agent]]:
+    """Starts agents that stop with the test."""
+    with ExitStack() as agents:
+
+        def start(cluster: Cluster, identity: Path | None = None, args: Sequence[Argument] = ()) -> Agent:
+            return agents.enter_context(Agent(cluster, tmp_path_factory.mktemp("agent"), identity, args))
+
+        yield start
+
+
+@pytest.fixture
+def name() -> str:
+    """A key name that no other test uses."""
+    return f"k{secrets.token_hex(6)}"
+
+
+@pytest.fixture(scope="session")
+def tool() -> Callable[[str], str]:
+    """Finds `aws`, `vault`, `etcd`, `etcdctl` or `kube-apiserver`, in the pinned version."""
+
+    def find(program: str) -> str:
+        path = shutil.which(program, path=f"{TOOLS}/venv/bin:{TOOLS}/servers/bin")
+        if path is None:
+            lacking(program)
+        return str(path)
+
+    return find
+
+
+@pytest.fixture(scope="session")
+def hvac_suite(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The root of hvac's source distribution: a copy, since its tests write there."""
+    if not (TOOLS / "hvac").is_dir():
+        lacking("hvac's source distribution")
+    return shutil.copytree(TOOLS / "hvac", tmp_path_factory.mktemp("hvac") / "source")
