@@ -27,7 +27,7 @@ fn checked(call: &Call<'_>, name: &str, limit: usize) -> Result<(Bytes, bool)> {
         return invalid(format!("`{name}` is base64 of at most {limit} bytes"));
     };
     match call.body.integer(&format!("{name}Crc32c"))? {
-        Some(given) if given != crc32c::crc32c(&bytes).into() => {
+        Some(given) if given != i64::from(crc32c::crc32c(&bytes)) => {
             invalid(format!("The checksum in field {name}Crc32c did not match the data in field {name}."))
         }
         given => Ok((bytes, given.is_some())),

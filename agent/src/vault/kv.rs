@@ -119,7 +119,7 @@ impl Secret<'_> {
     /// The highest version, if `cas` names the current one. They differ after `symbolon secret rollback`.
     fn check_cas(&self, record: Option<&SecretRecord>) -> Result<u32> {
         let (current, latest) = record.map_or((0, 0), |record| (record.current, record.latest));
-        if self.cas()?.is_none_or(|cas| cas == current.into()) { Ok(latest) } else { bad(CAS_FAILED) }
+        if self.cas()?.is_none_or(|cas| cas == i64::from(current)) { Ok(latest) } else { bad(CAS_FAILED) }
     }
 
     fn cas(&self) -> Result<Option<i64>> {

@@ -129,14 +129,16 @@ async fn data_outlives_rotation_expiry_revocation_every_node_and_the_cluster() {
            symbolon group add custodians app",
     );
     for (key, purpose) in KEYS {
-        cli.ok(&["key", "create", key, "--purpose", purpose, "--backup", "--grace", "1s"]);
+        cli.ok(&["key", "create", key, "--purpose", purpose, "--backup", "--max-age", "20s"]);
     }
     make(&admin, &sh).await;
 
     for (key, _) in KEYS {
-        sh.ok(&format!("symbolon key rotate {key}; symbolon key rotate {key}"));
+        sh.ok(&format!(
+            "symbolon key rotate {key}; symbolon key rotate {key}; symbolon key policy {key} --max-age never"
+        ));
     }
-    wait_until("the old versions to expire", PATIENCE, || cli.state("inbox", 2) == "expired");
+    wait_until("the old versions to expire", PATIENCE, || KEYS.iter().all(|(key, _)| cli.state(key, 2) == "expired"));
     assert_eq!(open(&app(old.cli(), &sh).await, &sh).await, [Ok(()); 5]);
     cli.ok(&["key", "revoke", "secrets", "--version", "1", "--reason", "test"]);
     admin.await_shares(&admin.refresh_key(&name("secrets"), None, None).await.unwrap(), |_| ()).await.unwrap();

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use futures::{StreamExt as _, stream};
 use symbolon_client::rewrap::{Move, Place, RewrapOptions};
 use symbolon_client::{Client, Error, KeyPurpose, Name};
+use symbolon_protocol::error::ErrorCode;
 
 use super::transfer;
 use super::walk::{Found, inspect, walk};

@@ -71,8 +71,9 @@ fn versions_come_and_go(sh: &Shell) {
     assert_eq!(column(&history["versions"], "created_by"), json!(["deploy", "deploy"]));
 
     put("three", "--grace 1s");
-    get("--version 1").exits(3).says("read old secret");
     wait_until("the grace period ends", PATIENCE, || get("--version 2").code == 3);
+    get("--version 2").exits(3).says("read old secret");
+    assert_eq!(get("--version 1").exits(0).text(), "one", "its own grace period goes on");
     assert_enforced(&json(sh, "symbolon --identity deploy secret rollback shop/db --grace 0s"));
     assert_eq!(get("-o json").exits(0).json()["text"], "two");
     get("--version 3").exits(3);
