@@ -22,7 +22,7 @@ CRATE ?= protocol
 MINUTES ?= 60
 FUZZ_SECONDS ?= 180
 
-.PHONY: help setup demo build quick test ci soak fuzz compat lint bench doc dist install uninstall clean
+.PHONY: help setup demo build quick test interop ci soak fuzz compat lint bench doc dist install uninstall clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z]+:.*## / { printf "  make %-10s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
@@ -41,10 +41,14 @@ build: setup ## optimised programs, into target/release
 
 quick: setup ## one crate's unit tests: CRATE=protocol, and TESTS=FILTER to narrow them
 	@cargo test --locked -p symbolon-features -p $(if $(filter sim,$(CRATE)),sim,symbolon-$(CRATE)) \
-	  --lib $(if $(filter client,$(CRATE)),--bin symbolon) $(TESTS)
+	  $(if $(filter agent,$(CRATE)),--bin symbolon-agent,--lib) $(if $(filter client,$(CRATE)),--bin symbolon) $(TESTS)
 
-test: ## every test; TESTS="--test e2e shares::" selects some
+test: ## every test but the long ones of interop; TESTS="--test e2e shares::" selects some
 	@scripts/test.sh $(TESTS)
+
+interop: setup ## the agent with real clients, Vault and Kubernetes; TESTS="-k kubernetes" selects some
+	@cargo build $(DEVELOPMENT) $(PROGRAMS)
+	@scripts/interop.sh --all $(TESTS)
 
 ci: ## what continuous integration runs
 	@.ci/run
@@ -77,7 +81,7 @@ dist: ## a self-contained .deb and tarball, into target/packages; compiles Rocks
 	@ROCKSDB_COMPILE=1 cargo build --profile dist $(SHIPPED)
 	@scripts/dist.sh
 
-install: ## programs, man pages, completions and the systemd unit, under PREFIX (/usr/local); `make build` first
+install: ## programs, man pages, completions and the systemd units, under PREFIX (/usr/local); `make build` first
 	@DESTDIR="$(DESTDIR)" scripts/install.sh target/release "$(PREFIX)"
 	@echo "installed under $(DESTDIR)$(PREFIX). For a node, as root:"
 	@echo "  systemd-sysusers $(PREFIX)/lib/sysusers.d/symbolon.conf     (or: useradd --system --shell /usr/sbin/nologin symbolon)"
@@ -86,7 +90,7 @@ install: ## programs, man pages, completions and the systemd unit, under PREFIX 
 
 uninstall: ## remove what install added; a node's data and the user stay
 	@rm -rf "$(DESTDIR)$(PREFIX)"/{bin/{symbolond,symbolon,symbolon-agent,age-plugin-symbolon},lib/symbolon,share/doc/symbolon} \
-	  "$(DESTDIR)$(PREFIX)"/lib/{systemd/system/symbolond.service,sysusers.d/symbolon.conf} \
+	  "$(DESTDIR)$(PREFIX)"/lib/{systemd/system/{symbolond,symbolon-agent}.service,sysusers.d/symbolon.conf} \
 	  "$(DESTDIR)$(PREFIX)"/share/{man/man1/symbolon{,-*}.1,bash-completion/completions/symbolon} \
 	  "$(DESTDIR)$(PREFIX)"/share/{zsh/site-functions/_symbolon,fish/vendor_completions.d/symbolon.fish}
 	@echo "removed from $(DESTDIR)$(PREFIX); the data of a node (/var/lib/symbolon) and the user symbolon are left alone"

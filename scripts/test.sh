@@ -28,7 +28,7 @@ part() {
   printf '  %-12s %5d\n' "$name" "$((SECONDS - begin))" >>"$logs/seconds"
 }
 
-simulation=() unit=(--lib --bin symbolon)
+simulation=() unit=(--lib --bin symbolon --bin symbolon-agent)
 for file in */tests/*.rs; do
   target=--test=$(basename "$file" .rs)
   if [[ $file == sim/* ]]; then simulation+=("$target"); else unit+=("$target"); fi
@@ -37,14 +37,16 @@ done
 # The simulation runs on virtual time, so it can take whatever CPU the other tests leave. A process substitution, unlike `&`,
 # still receives Ctrl-C.
 exec 3< <(part simulation nice -n 19 "${CARGO_TEST[@]}" "${simulation[@]}" >/dev/null)
-background=$!
+background=("$!")
+exec 4< <(part interop scripts/interop.sh -q >/dev/null)
+background+=("$!")
 part unit "${CARGO_TEST[@]}" "${unit[@]}"
 part end-to-end "${CARGO_TEST[@]}" --test e2e -- --test-threads "$E2E_THREADS"
 part examples "${CARGO_TEST[@]}" --doc
-wait "$background"
-cat "$logs/simulation.log"
+for process in "${background[@]}"; do wait "$process"; done
+cat "$logs"/{simulation,interop}.log
 
-printf '\nseconds per part (the simulation runs beside the others)\n%s\n\n' "$(<"$logs/seconds")"
+printf '\nseconds per part (simulation and interop run beside the others)\n%s\n\n' "$(<"$logs/seconds")"
 grep -h -o 'SKIPPED.*' "$logs"/*.log || true
 verdict=ok
 if [[ -e $logs/failed ]]; then cat "$logs/failed" && verdict=FAILED; fi
