@@ -8,7 +8,7 @@ import socket
 import subprocess
 import time
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Self, TypeVar
 
@@ -23,14 +23,25 @@ PATIENCE_SECONDS = 120
 PORTS = range(20_000, 30_000)
 
 
-def wait_for(what: str, condition: Callable[[], T | None], seconds: float = PATIENCE_SECONDS) -> T:
+def wait_for(what: str, condition: Callable[[], T | None], interval: float = 0.05) -> T:
     """Polls until the condition gives something true, and returns that."""
-    deadline = time.monotonic() + seconds
+    deadline = time.monotonic() + PATIENCE_SECONDS
     while not (result := condition()):
         if time.monotonic() > deadline:
             raise TimeoutError(f"waited too long for {what}")
-        time.sleep(0.05)
+        time.sleep(interval)
     return result
+
+
+def eventually(call: Callable[[], T], despite: type[Exception]) -> T:
+    """Repeats a call while it raises `despite`, and returns its result."""
+
+    def attempt() -> list[T] | None:
+        with suppress(despite):
+            return [call()]
+        return None
+
+    return wait_for(f"a call without {despite.__name__}", attempt)[0]
 
 
 def free_ports(count: int = 1) -> int:
