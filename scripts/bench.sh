@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Figures of this machine, from clusters on loopback, as one table: signatures, keys, refreshes, changes, proofs, overload, slower
-# networks, failover. Takes about four minutes.
+# networks, failover, and the agent against Vault if that is installed. Takes about five minutes.
 #
 #   scripts/bench.sh [SECONDS]   per measurement, 5 unless told
 set -euo pipefail
@@ -89,3 +89,5 @@ done
 printf '\n'
 scripts/bench-failover.sh
 scripts/bench-startup.sh
+printf '\n'
+scripts/bench-agent.sh "$seconds" || (($? == 77)) # skipped
