@@ -19,6 +19,20 @@ pub(super) struct OnFailure {
     pub(super) fields: Value,
 }
 
+pub(super) fn is_batch(call: &Call<'_>) -> bool {
+    call.fields.get("batch_input").is_some()
+}
+
+/// Refuses a batch in which only some items have a context.
+pub(super) fn check_contexts(call: &Call<'_>) -> Result<()> {
+    let Some(items) = call.fields.get("batch_input").and_then(Value::as_array) else { return Ok(()) };
+    let contexts = items.iter().filter_map(|item| item.get("context")?.as_str()).filter(|text| !text.is_empty());
+    if (1..items.len()).contains(&contexts.count()) {
+        return bad("context should be set either in all the request blocks or in none");
+    }
+    Ok(())
+}
+
 /// Runs an operation on the items of `batch_input`, or without that on the request itself.
 pub(super) async fn run<F>(call: &Call<'_>, on_failure: OnFailure, operation: impl Fn(Fields) -> F) -> Result<Response>
 where

@@ -92,6 +92,7 @@ async fn open(backend: &Backend, key: &Key, item: &Fields, ciphertext: Ciphertex
 }
 
 pub(super) async fn encrypt(call: &Call<'_>, named: &Named<'_>) -> Result<Response> {
+    batch::check_contexts(call)?;
     let key = match named.find(Age::Recent).await? {
         Some(key) => key,
         None => Box::pin(upsert(&call.fields, named)).await?,
@@ -122,6 +123,7 @@ async fn upsert(fields: &Fields, named: &Named<'_>) -> Result<Key> {
 }
 
 pub(super) async fn decrypt(call: &Call<'_>, named: &Named<'_>) -> Result<Response> {
+    batch::check_contexts(call)?;
     let key = &encrypting(named.find(Age::Recent).await?, "decryption")?;
     batch::run(call, OnFailure { fails_request: true, fields: json!({"plaintext": ""}) }, |item| async move {
         Ok(json!({"plaintext": base64(open(call.backend, key, &item, parse(key, &item)?).await?)}))
@@ -130,6 +132,7 @@ pub(super) async fn decrypt(call: &Call<'_>, named: &Named<'_>) -> Result<Respon
 }
 
 pub(super) async fn rewrap(call: &Call<'_>, named: &Named<'_>) -> Result<Response> {
+    batch::check_contexts(call)?;
     let key = &encrypting(named.find(Age::Recent).await?, "decryption")?;
     batch::run(call, OnFailure { fails_request: false, fields: json!({}) }, |item| async move {
         let plaintext = open(call.backend, key, &item, parse(key, &item)?).await?;

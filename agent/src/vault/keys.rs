@@ -13,6 +13,7 @@ use symbolon_files::escape::excerpt;
 use symbolon_protocol::date::rfc3339_ms;
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::lifecycle::KeyState;
+use symbolon_protocol::state::view::VersionView;
 
 use super::{Call, Error, NO_EXPORT, Reply, Result, bad, data, listing, no_content};
 use crate::backend::{Age, Backend, Failure, Key, Scope, Template, fit, version};
@@ -67,6 +68,25 @@ pub(super) fn check_newest(fields: &Fields, used: KeyVersion) -> Result<()> {
 
 pub(super) async fn min_decryption_version(backend: &Backend, key: &Key) -> Result<KeyVersion> {
     Ok(Config::of(backend, key).await?.min_decryption)
+}
+
+/// The version that a request for a MAC names, if it names one.
+pub(super) async fn mac_version(call: &Call<'_>, key: &Key) -> Result<Option<KeyVersion>> {
+    let Some(number) = call.fields.integer("key_version")?.filter(|number| *number != 0) else { return Ok(None) };
+    let wanted = version(number).ok_or_else(|| Error::bad("key version does not exist"))?;
+    if wanted < key.current {
+        let config = Config::of(call.backend, key).await?;
+        if wanted < config.min_decryption || number < config.min_encryption {
+            return bad("cannot generate HMAC: version is too old (disallowed by policy)");
+        }
+    }
+    Ok(Some(wanted))
+}
+
+/// Those from `oldest` on that are neither revoked nor destroyed.
+fn shown_versions(key: &Key, oldest: KeyVersion) -> impl Iterator<Item = &VersionView> {
+    key.versions()
+        .filter(move |one| one.number >= oldest && (key.is_open(one.number) || one.state == KeyState::Suspended))
 }
 
 /// What `keys/NAME/config` and `trim` set. 0 stands for no minimum.
@@ -171,14 +191,9 @@ impl<'a> Named<'a> {
     }
 
     pub(super) async fn create(&self, options: &Fields) -> Result<Response> {
-        let mut warnings =
-            Vec::from_iter(self.find(Age::Fresh).await?.map(|_| format!("key {} already existed", self.id)));
         let key = self.provide(options).await?;
-        if key.tag(TYPE).is_some() {
-            warnings.push(
-                "every type of encryption key uses Symbolon's one cipher, which is built on AES-256-GCM".to_owned(),
-            );
-        }
+        let one_cipher = "every type of encryption key uses Symbolon's one cipher, which is built on AES-256-GCM";
+        let warnings = Vec::from_iter(key.tag(TYPE).map(|_| one_cipher.to_owned()));
         Reply { warnings, ..Reply::new(self.describe(&key).await?) }.send()
     }
 
@@ -186,15 +201,32 @@ impl<'a> Named<'a> {
         data(self.describe(&self.find(Age::Fresh).await?.ok_or_else(Error::absent)?).await?)
     }
 
+    /// `wanted` is `latest`, `N` or `vN`; without it, all versions.
+    pub(super) async fn export_public(&self, wanted: Option<&str>) -> Result<Response> {
+        let key = self.find(Age::Fresh).await?.ok_or_else(Error::absent)?;
+        if key.purpose() != KeyPurpose::Sign {
+            return bad(format!("key type {} has no public key", type_of(&key)));
+        }
+        let (oldest, latest) = (min_decryption_version(self.backend, &key).await?, key.current.to_string());
+        let wanted = wanted.map(|text| if text == "latest" { latest.as_str() } else { text.trim_start_matches('v') });
+        let keys: BTreeMap<String, String> = shown_versions(&key, oldest)
+            .filter_map(|one| Some((one.number.to_string(), base64(key.public_key(one.number)?.as_bytes()))))
+            .filter(|(number, _)| wanted.is_none_or(|wanted| wanted == number.as_str()))
+            .collect();
+        if keys.is_empty() {
+            return bad("version does not exist or cannot be found");
+        }
+        data(json!({"name": self.id, "type": type_of(&key), "keys": keys}))
+    }
+
     async fn describe(&self, key: &Key) -> Result<Value> {
         let (config, mut versions) = (Config::of(self.backend, key).await?, Map::new());
         let (encrypts, signs) = (key.purpose() == KeyPurpose::Encrypt, key.purpose() == KeyPurpose::Sign);
-        for one in key.versions().filter(|one| one.number >= config.min_decryption) {
+        for one in shown_versions(key, config.min_decryption) {
             let shown = match key.public_key(one.number) {
-                _ if !key.is_open(one.number) && one.state != KeyState::Suspended => continue,
                 Some(public) if signs => json!({
                     "name": "ed25519", "public_key": base64(public.as_bytes()), "creation_time": rfc3339_ms(one.created_ms),
-                    "certificate_chain": "",
+                    "certificate_chain": "", "hybrid_public_key": "",
                 }),
                 None if signs => continue,
                 _ => json!(one.created_ms / 1000),
@@ -326,6 +358,11 @@ fn template(options: &Fields) -> Result<Template> {
         }
         _ => return bad(format!("unknown key type {}: it is {DEFAULT_TYPE}, ed25519 or hmac", excerpt(kind))),
     };
+    match options.integer("key_size")? {
+        None | Some(0) => {}
+        Some(32..=512) if purpose == KeyPurpose::Derive => {}
+        Some(_) => return bad("invalid key_size: only an hmac key has one, of 32 to 512 bytes"),
+    }
     let mut template = Template { purpose, tags: BTreeMap::new(), rotate_every_ms: rotation_period(options)? };
     if purpose == KeyPurpose::Encrypt && kind != DEFAULT_TYPE {
         template.tag(TYPE, kind);
@@ -348,15 +385,15 @@ fn rotation_period(fields: &Fields) -> Result<Option<u64>> {
     }
 }
 
-/// A number of seconds, or a duration such as `30d` or `1h30m`.
+/// A number of seconds, or a duration such as `30d`, `1.5h` or `1h30m`.
 fn seconds(value: &Value) -> Option<u64> {
     if let Some(number) = integer(value) {
         return number.try_into().ok();
     }
-    value.as_str()?.split_inclusive(|c: char| !c.is_ascii_digit()).try_fold(0_u64, |sum, part| {
-        let units = [('s', 1), ('m', 60), ('h', 3600), ('d', 86_400)];
+    value.as_str()?.split_inclusive(|c: char| !c.is_ascii_digit() && c != '.').try_fold(0_u64, |sum, part| {
+        let units: [(char, f64); 4] = [('s', 1.0), ('m', 60.0), ('h', 3600.0), ('d', 86_400.0)];
         let (number, unit) = units.into_iter().find_map(|(suffix, unit)| Some((part.strip_suffix(suffix)?, unit)))?;
-        sum.checked_add(number.parse::<u64>().ok()?.checked_mul(unit)?)
+        sum.checked_add(Duration::try_from_secs_f64(number.parse::<f64>().ok()? * unit).ok()?.as_secs())
     })
 }
 
@@ -366,7 +403,7 @@ mod tests {
 
     #[test]
     fn durations_are_read_as_vault_writes_them() {
-        for (text, expected) in [("90", 90), ("1h30m0s", 5400), ("30d", 2_592_000), ("", 0)] {
+        for (text, expected) in [("90", 90), ("1h30m0s", 5400), ("1.5h", 5400), ("30d", 2_592_000), ("", 0)] {
             assert_eq!(seconds(&json!(text)), Some(expected), "{text}");
         }
         for bad in

@@ -29,17 +29,24 @@ const CAS_FAILED: &str = "check-and-set parameter did not match the current vers
 type Object = BTreeMap<String, Box<RawValue>>;
 
 pub(super) async fn route(call: &Call<'_>, word: &str, path: &str, body: &[u8]) -> Result<Response> {
-    if (call.verb, word) == (Verb::List, "metadata") {
-        return list(call.backend, path).await;
+    match (call.verb, word) {
+        (Verb::List, "metadata") => return list(call.backend, path).await,
+        (Verb::List, _) => {
+            let warnings = vec!["secrets are listed below `metadata/`, or with `vault kv list`".to_owned()];
+            return Reply { status: 404, warnings, ..Reply::new(Value::Null) }.send();
+        }
+        _ => {}
     }
     let path = match SecretPath::new(path) {
         Ok(path) => path,
         Err(_) if call.verb == Verb::Read => return Err(Error::absent()),
+        Err(_) if call.verb == Verb::Delete => return no_content(),
         Err(error) => return bad(error.to_string()),
     };
     let secret = Secret { call, backend: call.backend, path };
     match (call.verb, word) {
         (Verb::Read, "data") => secret.read().await,
+        (Verb::Read, "subkeys") => secret.read_subkeys().await,
         (Verb::Write, "data") => secret.write(given(body)?.get()).await,
         (Verb::Patch, "data") => secret.patch(&given(body)?).await,
         (Verb::Delete, "data") => secret.set(None, Availability::Disabled).await,
@@ -47,7 +54,8 @@ pub(super) async fn route(call: &Call<'_>, word: &str, path: &str, body: &[u8]) 
         (Verb::Write, "undelete") => secret.set(Some(versions(call)?), Availability::Enabled).await,
         (Verb::Write, "destroy") => secret.set(Some(versions(call)?), Availability::Destroyed).await,
         (Verb::Read, "metadata") => data(metadata(&secret.record().await?.ok_or_else(Error::absent)?)),
-        (Verb::Write | Verb::Patch, "metadata") => config(call),
+        (Verb::Write, "metadata") => config(call),
+        (Verb::Patch, "metadata") => secret.record().await?.map_or_else(|| Err(Error::absent()), |_| config(call)),
         (Verb::Delete, "metadata") => {
             found(call.backend.lifecycle.delete_secret(&secret.path, None).await)?;
             no_content()
@@ -81,8 +89,14 @@ fn given(body: &[u8]) -> Result<Box<RawValue>> {
     given.filter(|given| given.get().starts_with('{')).ok_or_else(|| Error::bad("no data provided"))
 }
 
+/// A list, one number, or text with commas.
 fn versions(call: &Call<'_>) -> Result<Vec<u32>> {
-    let versions = call.fields.list("versions", "versions", |one| u32::try_from(integer(one)?).ok())?;
+    let number = |one: &Value| u32::try_from(integer(one)?).ok();
+    let versions: Option<Vec<u32>> = match call.fields.get("versions") {
+        Some(Value::String(text)) => text.split(',').map(|one| one.trim().parse::<u32>().ok()).collect(),
+        Some(one @ Value::Number(_)) => number(one).map(|one| vec![one]),
+        _ => call.fields.list("versions", "versions", number)?,
+    };
     versions.filter(|versions| !versions.is_empty()).ok_or_else(|| Error::bad("No version number provided"))
 }
 
@@ -103,6 +117,22 @@ impl Secret<'_> {
             data: Option<Box<RawValue>>,
             metadata: Value,
         }
+        let (data, metadata) = self.version().await?;
+        Reply { status: if data.is_some() { 200 } else { 404 }, ..Reply::new(Data { data, metadata }) }.send()
+    }
+
+    async fn read_subkeys(&self) -> Result<Response> {
+        let depth = self.call.fields.integer("depth")?.unwrap_or(0);
+        let (data, metadata) = self.version().await?;
+        let object = data.map(|data| serde_json::from_str::<Map<String, Value>>(data.get())).transpose();
+        let object = object.map_err(|_| Error::bad("the secret is nested too deeply, or a number is out of range"))?;
+        let status = if object.is_some() { 200 } else { 404 };
+        let shown = object.map(|object| subkeys(&object, depth));
+        Reply { status, ..Reply::new(json!({"subkeys": shown, "metadata": metadata})) }.send()
+    }
+
+    /// The value and metadata of the version that the query names. A deleted one has no value.
+    async fn version(&self) -> Result<(Option<Box<RawValue>>, Value)> {
         let wanted = u32::try_from(self.call.fields.integer("version")?.unwrap_or(0)).ok().filter(|number| *number > 0);
         let secret = found(self.backend.client().get_secret(&self.path, wanted).await)?;
         let record = self.record().await?.ok_or_else(Error::absent)?;
@@ -110,10 +140,7 @@ impl Secret<'_> {
         if number > record.latest {
             return Err(Error::absent());
         }
-        let mut metadata = version_metadata(&record, number);
-        extend(&mut metadata, json!({"version": number, "custom_metadata": null}));
-        let data = secret.map(|secret| as_object(&secret.value)).transpose()?;
-        Reply { status: if data.is_some() { 200 } else { 404 }, ..Reply::new(Data { data, metadata }) }.send()
+        Ok((secret.map(|secret| as_object(&secret.value)).transpose()?, numbered_metadata(&record, number)))
     }
 
     /// The highest version, if `cas` names the current one. They differ after `symbolon secret rollback`.
@@ -138,7 +165,9 @@ impl Secret<'_> {
         for _ in 0..PATCH_ATTEMPTS {
             let record = self.record().await?.ok_or_else(Error::absent)?;
             let latest = self.check_cas(Some(&record))?;
-            let before = found(self.backend.client().get_secret(&self.path, None).await)?.ok_or_else(Error::absent)?;
+            let Some(before) = found(self.backend.client().get_secret(&self.path, None).await)? else {
+                return Reply { status: 404, ..Reply::new(numbered_metadata(&record, record.current)) }.send();
+            };
             let after = merged(Some(&as_object(&before.value)?), patch)?;
             if let Some(response) = self.put(after.get(), Some(latest)).await? {
                 return Ok(response);
@@ -222,6 +251,15 @@ fn merged(before: Option<&RawValue>, patch: &RawValue) -> Result<Box<RawValue>> 
     raw(&object)
 }
 
+/// The names in an object down to `depth`, or all for 0, with null for every value.
+fn subkeys(object: &Map<String, Value>, depth: i64) -> Value {
+    let below = |value: &Value| match value.as_object() {
+        Some(inner) if depth != 1 && !inner.is_empty() => subkeys(inner, depth.saturating_sub(1)),
+        _ => Value::Null,
+    };
+    Value::Object(object.iter().map(|(name, value)| (name.clone(), below(value))).collect())
+}
+
 /// A version that is no longer kept shows as destroyed, with the time of the next that is.
 fn version_metadata(record: &SecretRecord, number: u32) -> Value {
     let next = record.versions.range(number..).next().or(record.versions.last_key_value());
@@ -230,6 +268,12 @@ fn version_metadata(record: &SecretRecord, number: u32) -> Value {
         closed => (String::new(), closed.is_some() || !record.versions.contains_key(&number)),
     };
     json!({"created_time": rfc3339_ms(next.map_or(0, |(_, version)| version.created_ms)), "deletion_time": deleted, "destroyed": destroyed})
+}
+
+fn numbered_metadata(record: &SecretRecord, number: u32) -> Value {
+    let mut metadata = version_metadata(record, number);
+    extend(&mut metadata, json!({"version": number, "custom_metadata": null}));
+    metadata
 }
 
 fn metadata(record: &SecretRecord) -> Value {

@@ -25,6 +25,7 @@ use crate::http::{self, Request, Response};
 /// Vault's own default.
 const BODY_BYTES: usize = 32 << 20;
 const JSON: &str = "application/json";
+const MERGE_PATCH: &str = "application/merge-patch+json";
 const NO_EXPORT: &str = "no whole key exists anywhere, so none can be exported or imported: see `symbolon backup`";
 const TRANSIT_WORDS: [&str; 19] = [
     "keys",
@@ -90,7 +91,7 @@ impl<D: Serialize> Reply<D> {
         }
         let mut rest = json!({"request_id": random_uuid(), "lease_id": "", "renewable": false, "lease_duration": 0});
         let warnings = Some(self.warnings).filter(|warnings| !warnings.is_empty());
-        extend(&mut rest, json!({"wrap_info": null, "warnings": warnings, "auth": self.auth}));
+        extend(&mut rest, json!({"wrap_info": null, "warnings": warnings, "auth": self.auth, "mount_type": ""}));
         let body = serde_json::to_string(&Envelope { rest, data: self.data });
         Ok(http::respond(self.status, JSON, body.map_err(|_| Error::new(500, "the reply cannot be encoded"))?))
     }
@@ -152,6 +153,9 @@ impl http::Api for Api {
         if request.header("x-vault-wrap-ttl").is_some_and(|ttl| ttl != "0") {
             return bad("response wrapping is not supported: the agent keeps no state");
         }
+        if verb == Verb::Patch && !request.header("content-type").is_some_and(|kind| kind.starts_with(MERGE_PATCH)) {
+            return Err(Error::new(415, format!("PATCH requires Content-Type of {MERGE_PATCH}")));
+        }
         let body = request.body(BODY_BYTES).await?;
         let fields = if matches!(verb, Verb::Write | Verb::Patch) { Fields::parse(&body)? } else { query };
         let call = Call { backend, verb, fields };
@@ -159,6 +163,12 @@ impl http::Api for Api {
             ["sys", rest @ ..] => return sys::system(&call, rest),
             ["auth", "token", action] => return sys::token(&call, action, &token),
             ["auth" | "identity" | "cubbyhole", ..] => return Err(Error::no_route(path)),
+            _ => {}
+        }
+        // A folder is never the key or secret of the same name.
+        match verb {
+            Verb::Write | Verb::Patch if path.ends_with('/') => return bad("cannot write to a path ending in '/'"),
+            Verb::Read | Verb::Delete if path.ends_with('/') => segments.push(""),
             _ => {}
         }
         // Vault treats a namespace in the header like one in the path.
@@ -179,7 +189,7 @@ impl http::Api for Api {
 }
 
 async fn transit(call: &Call<'_>, scope: &Scope, route: &[&str]) -> Result<Response> {
-    use Verb::{Delete, List, Read, Write};
+    use Verb::{Delete, List, Patch, Read, Write};
     let key = |id| keys::Named::new(call.backend, scope, id);
     match (call.verb, route) {
         (Write, &["encrypt", id]) => Box::pin(crypto::encrypt(call, &key(id)?)).await,
@@ -198,6 +208,8 @@ async fn transit(call: &Call<'_>, scope: &Scope, route: &[&str]) -> Result<Respo
         (Write, &["keys", id, "config"]) => Box::pin(key(id)?.configure(&call.fields)).await,
         (Write, &["keys", id, "rotate"]) => Box::pin(key(id)?.rotate()).await,
         (Write, &["keys", id, "trim"]) => Box::pin(key(id)?.trim(&call.fields)).await,
+        (Read, &["export", "public-key", id]) => Box::pin(key(id)?.export_public(None)).await,
+        (Read, &["export", "public-key", id, version]) => Box::pin(key(id)?.export_public(Some(version))).await,
         (Write, ["config", "keys"]) if call.fields.is_set("disable_upsert") => {
             bad("disable_upsert cannot be set: an identity without the role `key-admin` never creates a key")
         }
@@ -207,12 +219,14 @@ async fn transit(call: &Call<'_>, scope: &Scope, route: &[&str]) -> Result<Respo
             ["export" | "byok-export" | "backup" | "restore" | "wrapping_key", ..]
             | ["keys", _, "import" | "import_version"],
         ) => bad(NO_EXPORT),
-        (_, ["keys"] | ["keys", _, "config" | "rotate" | "trim"] | ["random" | "hash", ..]) => {
-            Err(Error::unsupported_operation())
-        }
-        (_, ["keys" | "encrypt" | "decrypt" | "rewrap" | "sign" | "verify" | "hmac", _]) => {
-            Err(Error::unsupported_operation())
-        }
+        (
+            Read | Write | Patch | Delete,
+            ["keys"]
+            | ["keys" | "encrypt" | "decrypt" | "rewrap", _]
+            | ["keys", _, "config" | "rotate" | "trim"]
+            | ["sign" | "verify" | "hmac" | "datakey", _, ..]
+            | ["random" | "hash", ..],
+        ) => Err(Error::unsupported_operation()),
         _ => Err(Error::new(404, "unsupported path")),
     }
 }

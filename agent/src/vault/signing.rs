@@ -8,10 +8,12 @@ use symbolon_protocol::id::KeyVersion;
 
 use super::batch::{self, OnFailure};
 use super::crypto::{split, versioned};
-use super::keys::{Named, check_newest, companion_name, companion_template, min_decryption_version, type_of};
+use super::keys::{
+    Named, check_newest, companion_name, companion_template, mac_version, min_decryption_version, type_of,
+};
 use super::{Call, Error, Result, bad, tools};
 use crate::backend::mac::{self, Hash};
-use crate::backend::{Age, Backend, Failure, Key, version};
+use crate::backend::{Age, Backend, Failure, Key};
 use crate::fields::{Bytes, Fields, PADDED, URL_SAFE, base64, decode};
 use crate::http::Response;
 
@@ -24,11 +26,13 @@ fn signature_encoding(key: &Key, fields: &Fields, hash: &[&str]) -> Result<&'sta
     if key.purpose() != KeyPurpose::Sign {
         return bad(format!("key type {} does not support signing", type_of(key)));
     }
-    let named =
-        hash.first().copied().or(fields.text("hash_algorithm")?).filter(|name| !matches!(*name, "" | "sha1" | "none"));
-    named.map_or(Ok(Hash::Sha256), tools::hash_named)?;
-    if fields.is_set("prehashed") || fields.is_set("signature_context") {
-        return bad("only Pure Ed25519 signatures are supported: leave out `prehashed` and `signature_context`");
+    let named = tools::hash_name(fields, hash, "hash_algorithm")?.filter(|name| *name != "sha1");
+    // In Vault, SHA-512 selects Ed25519ph.
+    let is_ph = named.map(tools::hash_named).transpose()? == Some(Hash::Sha512);
+    if is_ph || fields.is_set("prehashed") || fields.is_set("signature_context") {
+        return bad(
+            "only Pure Ed25519 signatures supported: leave out `hash_algorithm`, `prehashed` and `signature_context`",
+        );
     }
     match fields.text("marshaling_algorithm")? {
         None | Some("asn1") => Ok(&PADDED),
@@ -37,10 +41,10 @@ fn signature_encoding(key: &Key, fields: &Fields, hash: &[&str]) -> Result<&'sta
     }
 }
 
-/// Only an item of a batch must have one.
+/// Only an item of a batch must have one, and not to verify a signature.
 fn input(call: &Call<'_>, item: &Fields) -> Result<Bytes> {
     match item.bytes("input")? {
-        None if call.fields.get("batch_input").is_some() => bad("missing input"),
+        None if batch::is_batch(call) && !item.is_set("signature") => bad("missing input"),
         input => Ok(input.unwrap_or_default()),
     }
 }
@@ -91,12 +95,14 @@ pub(super) async fn hmac(call: &Call<'_>, named: &Named<'_>, hash: &[&str]) -> R
     let missing = || Error::bad("encryption key not found");
     let hash = tools::hash_of(&call.fields, hash, "algorithm")?;
     let key = named.find(Age::Recent).await?.ok_or_else(missing)?;
+    let wanted = mac_version(call, &key).await?;
     let key = &mac_key(call.backend, &key, true).await?.ok_or_else(missing)?;
-    let wanted = call.fields.integer("key_version")?.and_then(version);
-    batch::run(call, on_failure(json!({})), |item| async move {
+    batch::run(call, on_failure(json!({"valid": false})), |item| async move {
         let input = item.bytes("input")?.ok_or_else(|| Error::bad("missing input for HMAC"))?;
         let (used, tag) = mac::compute(call.backend.client(), (key, wanted), hash, &input).await?;
-        Ok(json!({"hmac": versioned(used, &base64(tag))}))
+        let hmac = versioned(used, &base64(tag));
+        // Vault's batches have one type of result for making and for verifying.
+        Ok(if batch::is_batch(call) { json!({"hmac": hmac, "valid": false}) } else { json!({"hmac": hmac}) })
     })
     .await
 }
@@ -111,6 +117,9 @@ pub(super) async fn verify(call: &Call<'_>, named: &Named<'_>, hash: &[&str]) ->
         (true, false) => "signature",
         (false, true) => "hmac",
     };
+    if !items.iter().all(|item| item.is_set(field)) {
+        return bad(format!("some elements of batch_input are missing '{field}'"));
+    }
     let version_of = |item: &Fields| Some(split(field, item.text(field).ok()??).ok()?.0);
     let versions: Vec<KeyVersion> = items.iter().filter_map(version_of).collect();
     let mut found = named.find(Age::Recent).await?;

@@ -55,7 +55,11 @@ impl Health {
             "leader" => {
                 return send(
                     200,
-                    json!({"ha_enabled": false, "is_self": false, "leader_address": "", "leader_cluster_address": ""}),
+                    json!({
+                        "ha_enabled": false, "is_self": false, "leader_address": "", "leader_cluster_address": "",
+                        "active_time": "0001-01-01T00:00:00Z", "performance_standby": false,
+                        "performance_standby_last_remote_wal": 0,
+                    }),
                 );
             }
             _ => self.is_sealed().await,
@@ -76,6 +80,7 @@ impl Health {
             json!({
                 "standby": false, "performance_standby": false, "server_time_utc": now_ms() / 1000, "enterprise": false,
                 "replication_performance_mode": "disabled", "replication_dr_mode": "disabled",
+                "echo_duration_ms": 0, "clock_skew_ms": 0, "replication_primary_canary_age_ms": 0,
             }),
         );
         let (name, default) = if sealed { ("sealedcode", 503) } else { ("activecode", 200) };
@@ -88,7 +93,10 @@ impl Health {
 
 fn mount(kind: &str) -> Value {
     let options = (kind == "kv").then(|| json!({"version": "2"}));
-    json!({"type": kind, "options": options, "description": "", "accessor": kind, "config": {}, "local": false, "seal_wrap": false})
+    json!({
+        "type": kind, "options": options, "description": "", "accessor": kind, "local": false, "seal_wrap": false,
+        "external_entropy_access": false, "config": {"default_lease_ttl": 0, "max_lease_ttl": 0, "force_no_cache": false},
+    })
 }
 
 pub(super) fn system(call: &Call<'_>, path: &[&str]) -> Result<Response> {

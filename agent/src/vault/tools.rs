@@ -16,9 +16,17 @@ pub(super) fn hash_named(name: &str) -> Result<Hash> {
     hash.ok_or_else(|| Error::bad(format!("unsupported algorithm {}", excerpt(name))))
 }
 
-/// The function that the rest of the path names, or else a field.
+/// What the rest of the path names, or else a field.
+pub(super) fn hash_name<'a>(fields: &'a Fields, path: &[&'a str], field: &str) -> Result<Option<&'a str>> {
+    match path {
+        [] => Ok(fields.text(field)?.filter(|name| !name.is_empty())),
+        [name] => Ok(Some(*name)),
+        _ => bad("invalid hash algorithm"),
+    }
+}
+
 pub(super) fn hash_of(fields: &Fields, path: &[&str], field: &str) -> Result<Hash> {
-    path.first().copied().or(fields.text(field)?).filter(|name| !name.is_empty()).map_or(Ok(Hash::Sha256), hash_named)
+    hash_name(fields, path, field)?.map_or(Ok(Hash::Sha256), hash_named)
 }
 
 fn encoded(fields: &Fields, default: &str, bytes: &[u8]) -> Result<String> {
