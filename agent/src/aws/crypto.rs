@@ -1,11 +1,12 @@
 //! The operations that use a key.
 
 use serde_json::{Value, json};
+use subtle::ConstantTimeEq as _;
 use symbolon_client::encryption::Ciphertext;
 use symbolon_client::{KeyPurpose, Name};
 use symbolon_protocol::wire;
 
-use super::metadata::{SYMMETRIC, algorithm, usage};
+use super::metadata::{SYMMETRIC, algorithm, material_id, usage};
 use super::{Call, Error, Result, Target, invalid};
 use crate::backend::{Age, Failure, mac, random};
 use crate::fields::{Bytes, base64, extend};
@@ -52,17 +53,25 @@ async fn explained<T>(
     Ok(result?)
 }
 
+/// What an encryption or decryption gave, and the key that did it.
+struct Output {
+    bytes: Bytes,
+    arn: String,
+    material_id: String,
+}
+
 /// The blob is the key's name, by which `Decrypt` finds it, and then the ciphertext. `side` prefixes the fields of `ReEncrypt`.
-async fn seal(call: &Call<'_>, side: &str, plaintext: Bytes) -> Result<Value> {
+async fn seal(call: &Call<'_>, side: &str, plaintext: Bytes) -> Result<Output> {
     let named = call.fields.text(&format!("{side}EncryptionAlgorithm"))?.unwrap_or(SYMMETRIC);
     let target = key_for(call, &format!("{side}KeyId"), KeyPurpose::Encrypt, named).await?;
     let context = call.fields.strings(&format!("{side}EncryptionContext"))?;
     let ciphertext = explained(call, &target, call.backend.encrypt(&target.key, plaintext, context).await).await?;
     let blob = wire::encode(&(target.key.name().clone(), wire::Bytes(ciphertext.to_bytes())));
-    Ok(json!({"CiphertextBlob": base64(blob), "KeyId": target.arn}))
+    let material_id = material_id(&target.key, ciphertext.header.version);
+    Ok(Output { bytes: Bytes::new(blob), arn: target.arn, material_id })
 }
 
-async fn open(call: &Call<'_>, side: &str) -> Result<(Target, Bytes)> {
+async fn open(call: &Call<'_>, side: &str) -> Result<Output> {
     let altered =
         || Error::new("InvalidCiphertextException", "the ciphertext was altered, or was not made by this cluster");
     let (name, bytes): (Name, wire::Bytes) =
@@ -94,30 +103,32 @@ async fn open(call: &Call<'_>, side: &str) -> Result<(Target, Bytes)> {
         return wrong_usage(format!("{} supports only the algorithm {SYMMETRIC}.", target.arn));
     }
     let context = call.fields.strings(&format!("{side}EncryptionContext"))?;
-    let plaintext = explained(call, &target, call.backend.decrypt(&target.key, ciphertext, context).await).await?;
-    Ok((target, plaintext))
+    let material_id = material_id(&target.key, ciphertext.header.version);
+    let bytes = explained(call, &target, call.backend.decrypt(&target.key, ciphertext, context).await).await?;
+    Ok(Output { bytes, arn: target.arn, material_id })
 }
 
 pub(super) async fn encrypt(call: &Call<'_>) -> Result<Value> {
-    let mut result = seal(call, "", call.blob("Plaintext", 1..=MESSAGE_BYTES)?).await?;
-    extend(&mut result, json!({"EncryptionAlgorithm": SYMMETRIC}));
-    Ok(result)
+    let Output { bytes, arn, .. } = seal(call, "", call.blob("Plaintext", 1..=MESSAGE_BYTES)?).await?;
+    Ok(json!({"CiphertextBlob": base64(bytes), "KeyId": arn, "EncryptionAlgorithm": SYMMETRIC}))
 }
 
 pub(super) async fn decrypt(call: &Call<'_>) -> Result<Value> {
-    let (target, plaintext) = open(call, "").await?;
-    Ok(json!({"KeyId": target.arn, "Plaintext": base64(plaintext), "EncryptionAlgorithm": SYMMETRIC}))
+    let Output { bytes, arn, material_id } = open(call, "").await?;
+    Ok(
+        json!({"Plaintext": base64(bytes), "KeyId": arn, "KeyMaterialId": material_id, "EncryptionAlgorithm": SYMMETRIC}),
+    )
 }
 
 pub(super) async fn re_encrypt(call: &Call<'_>) -> Result<Value> {
     call.text("DestinationKeyId")?;
-    let (source, plaintext) = open(call, "Source").await?;
-    let mut result = seal(call, "Destination", plaintext).await?;
-    extend(
-        &mut result,
-        json!({"SourceKeyId": source.arn, "SourceEncryptionAlgorithm": SYMMETRIC, "DestinationEncryptionAlgorithm": SYMMETRIC}),
-    );
-    Ok(result)
+    let source = open(call, "Source").await?;
+    let Output { bytes, arn, material_id } = seal(call, "Destination", source.bytes).await?;
+    Ok(json!({
+        "SourceKeyId": source.arn, "SourceKeyMaterialId": source.material_id, "SourceEncryptionAlgorithm": SYMMETRIC,
+        "KeyId": arn, "DestinationKeyMaterialId": material_id, "DestinationEncryptionAlgorithm": SYMMETRIC,
+        "CiphertextBlob": base64(bytes),
+    }))
 }
 
 pub(super) async fn data_key(call: &Call<'_>, with_plaintext: bool) -> Result<Value> {
@@ -127,7 +138,8 @@ pub(super) async fn data_key(call: &Call<'_>, with_plaintext: bool) -> Result<Va
         (None, Some(length)) => random(length),
         _ => return invalid("Please specify either number of bytes or key spec, which is AES_128 or AES_256."),
     };
-    let mut result = seal(call, "", plaintext.clone()).await?;
+    let Output { bytes, arn, material_id } = seal(call, "", plaintext.clone()).await?;
+    let mut result = json!({"CiphertextBlob": base64(bytes), "KeyId": arn, "KeyMaterialId": material_id});
     if with_plaintext {
         extend(&mut result, json!({"Plaintext": base64(plaintext)}));
     }
@@ -140,7 +152,7 @@ pub(super) fn random_bytes(call: &Call<'_>) -> Result<Value> {
 }
 
 async fn signing(call: &Call<'_>) -> Result<(Target, Bytes)> {
-    let message = call.blob("Message", 0..=MESSAGE_BYTES)?;
+    let message = call.blob("Message", 1..=MESSAGE_BYTES)?;
     let target = key_for(call, "KeyId", KeyPurpose::Sign, call.text("SigningAlgorithm")?).await?;
     if call.fields.text("MessageType")?.is_some_and(|kind| kind != "RAW") {
         return invalid(format!("`MessageType` must be RAW for {}", algorithm(&target.key)));
@@ -180,19 +192,20 @@ pub(super) async fn generate_mac(call: &Call<'_>) -> Result<Value> {
 
 pub(super) async fn verify_mac(call: &Call<'_>) -> Result<Value> {
     let (tag, (target, message)) = (call.blob("Mac", 1..=BLOB_BYTES)?, authenticating(call).await?);
-    let key = &target.key;
-    let versions: Vec<_> =
-        key.versions().rev().map(|one| one.number).filter(|number| key.is_open(*number)).take(MAC_VERSIONS).collect();
-    for version in versions {
-        let is_valid = match mac::verify(call.backend.client(), (key, version), key.mac_hash(), (&message, &tag)).await
-        {
+    let (client, key) = (call.backend.client(), &target.key);
+    // The holders choose the first, since the cached key may lack the newest version.
+    let (newest, mut expected) =
+        explained(call, &target, mac::compute(client, (key, None), key.mac_hash(), &message).await).await?;
+    let older = key.versions().rev().map(|one| one.number).filter(|number| *number < newest && key.is_open(*number));
+    let mut older = older.take(MAC_VERSIONS - 1).collect::<Vec<_>>().into_iter();
+    let forged = || Error::new("KMSInvalidMacException", "the MAC is not valid");
+    while !bool::from(expected.as_slice().ct_eq(tag.as_slice())) {
+        let version = older.next().ok_or_else(forged)?;
+        expected = match mac::compute(client, (key, Some(version)), key.mac_hash(), &message).await {
             // It is below the key's minimum.
-            Err(error) if version < key.current && Failure::of(&error) == Failure::WrongState => break,
-            result => explained(call, &target, result).await?,
+            Err(error) if Failure::of(&error) == Failure::WrongState => return Err(forged()),
+            result => result?.1,
         };
-        if is_valid {
-            return Ok(json!({"KeyId": target.arn, "MacValid": true, "MacAlgorithm": algorithm(key)}));
-        }
     }
-    Err(Error::new("KMSInvalidMacException", "the MAC is not valid"))
+    Ok(json!({"KeyId": target.arn, "MacValid": true, "MacAlgorithm": algorithm(key)}))
 }

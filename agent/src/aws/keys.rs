@@ -23,7 +23,10 @@ fn template(call: &Call<'_>) -> Result<Template> {
             "no whole key exists anywhere, so none can be imported, replicated or kept in another store",
         );
     }
-    let spec = call.fields.text("KeySpec")?.or(call.fields.text("CustomerMasterKeySpec")?).unwrap_or(SYMMETRIC);
+    let spec = match (call.fields.text("KeySpec")?, call.fields.text("CustomerMasterKeySpec")?) {
+        (Some(spec), Some(old)) if spec != old => return invalid("`KeySpec` and `CustomerMasterKeySpec` differ"),
+        (spec, old) => spec.or(old).unwrap_or(SYMMETRIC),
+    };
     let mut template = Template::new(KeyPurpose::Encrypt);
     match (spec, spec.strip_prefix("HMAC_")) {
         (SYMMETRIC, _) => {}

@@ -1,10 +1,12 @@
 //! What is shown of keys.
 
 use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
 use symbolon_client::KeyPurpose;
 use symbolon_client::format::public::to_spki_der;
+use symbolon_protocol::id::KeyVersion;
 
-use super::{Call, Error, Result, Target, key_id, page, page_of, timestamp, unsupported};
+use super::{Call, Error, Result, Target, invalid, key_id, page, page_of, timestamp, unsupported};
 use crate::backend::{Age, Key};
 use crate::fields::{base64, extend};
 
@@ -33,6 +35,11 @@ pub(super) fn algorithm(key: &Key) -> String {
     }
 }
 
+/// What AWS calls a version of an encryption key.
+pub(super) fn material_id(key: &Key, version: KeyVersion) -> String {
+    hex::encode(Sha256::new_with_prefix(key.view.id.as_bytes()).chain_update(version.get().to_be_bytes()).finalize())
+}
+
 /// The spec, usage and algorithms of a key.
 fn kind(key: &Key) -> Value {
     let (spec, algorithms) = match key.purpose() {
@@ -56,6 +63,9 @@ pub(super) async fn describe(call: &Call<'_>, Target { key, arn }: &Target) -> R
         "Origin": "AWS_KMS", "KeyManager": "CUSTOMER", "MultiRegion": false,
     });
     extend(&mut metadata, kind(key));
+    if key.purpose() == KeyPurpose::Encrypt {
+        extend(&mut metadata, json!({"CurrentKeyMaterialId": material_id(key, key.current)}));
+    }
     if let Some(at_ms) = key.deletion_ms(None) {
         extend(&mut metadata, json!({"DeletionDate": timestamp(at_ms)}));
     }
@@ -79,6 +89,11 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Value> {
     if !after.is_empty() && symbolon_client::Name::new(&after).is_err() {
         return Err(Error::new("InvalidMarkerException", "the marker is not one of ListKeys"));
     }
+    // No other account shares keys with this one.
+    let owners = call.fields.list("ResourceOwners", "strings", |owner| Some(owner.as_str()? == "SELF"))?;
+    if owners.is_some_and(|owners| !owners.contains(&true)) {
+        return Ok(page("Keys", Vec::new(), None));
+    }
     let (keys, has_more) = call.backend.list(("", &after), limit, |key| !key.is_destroyed()).await?;
     let last = keys.last().filter(|_| has_more).map(|key| key.name().to_string());
     let entry = |key: Key| json!({"KeyId": key_id(key.name()), "KeyArn": call.target(key.clone()).arn});
@@ -90,10 +105,8 @@ pub(super) async fn rotation_status(call: &Call<'_>) -> Result<Value> {
     let every_ms = key.view.policy.rotate_every_ms.filter(|_| !key.is_deleted());
     let mut status = json!({"KeyId": arn, "KeyRotationEnabled": every_ms.is_some()});
     if let Some(every_ms) = every_ms {
-        extend(
-            &mut status,
-            json!({"RotationPeriodInDays": every_ms.div_ceil(DAY_MS), "NextRotationDate": key.rotation_ms().map(timestamp)}),
-        );
+        extend(&mut status, json!({"RotationPeriodInDays": every_ms.div_ceil(DAY_MS)}));
+        extend(&mut status, key.rotation_ms().map_or(Value::Null, |ms| json!({"NextRotationDate": timestamp(ms)})));
     }
     Ok(status)
 }
@@ -101,18 +114,24 @@ pub(super) async fn rotation_status(call: &Call<'_>) -> Result<Value> {
 /// The cluster does not record why a version was made, so one that came a full period after the last counts as automatic.
 pub(super) async fn rotations(call: &Call<'_>) -> Result<Value> {
     let limit = call.number("Limit", 1..=1000)?.unwrap_or(100);
+    let with_first = match call.fields.text("IncludeKeyMaterial")? {
+        None | Some("ROTATIONS_ONLY") => false,
+        Some("ALL_KEY_MATERIAL") => true,
+        Some(_) => return invalid("`IncludeKeyMaterial` is ROTATIONS_ONLY or ALL_KEY_MATERIAL"),
+    };
     let Target { key, arn } = call.managed_key("KeyId").await?;
-    let rotations = key.versions().zip(key.versions().skip(1)).map(|(before, one)| {
-        let was_due = key
-            .view
-            .policy
-            .rotate_every_ms
-            .is_some_and(|every_ms| one.created_ms.saturating_sub(before.created_ms) >= every_ms);
-        let kind = if was_due { "AUTOMATIC" } else { "ON_DEMAND" };
-        (
-            format!("{:010}", one.number.get()),
-            json!({"KeyId": arn, "RotationDate": timestamp(one.created_ms), "RotationType": kind}),
-        )
-    });
-    page_of(call, "Rotations", limit, rotations)
+    let (mut entries, mut before_ms) = (Vec::new(), None);
+    for version in key.versions() {
+        let state = if version.number == key.current { "CURRENT" } else { "NON_CURRENT" };
+        let mut entry =
+            json!({"KeyId": arn, "KeyMaterialId": material_id(&key, version.number), "KeyMaterialState": state});
+        if let Some(before_ms) = before_ms.replace(version.created_ms) {
+            let waited_ms = version.created_ms.saturating_sub(before_ms);
+            let was_due = key.view.policy.rotate_every_ms.is_some_and(|every_ms| waited_ms >= every_ms);
+            let kind = if was_due { "AUTOMATIC" } else { "ON_DEMAND" };
+            extend(&mut entry, json!({"RotationDate": timestamp(version.created_ms), "RotationType": kind}));
+        }
+        entries.push((format!("{:010}", version.number.get()), entry));
+    }
+    page_of(call, "Rotations", limit, entries.into_iter().skip(usize::from(!with_first)))
 }

@@ -46,9 +46,11 @@ impl http::Api for Api {
 
     async fn handle(&self, request: &mut Request) -> Result<Response> {
         let claim = sigv4::Claim::of(request)?;
-        let unknown =
-            || Error::new("UnrecognizedClientException", "The security token included in the request is invalid.");
-        let (access_key, backend) = self.credentials.by_access_key(&claim.access_key).ok_or_else(unknown)?;
+        let known = self.credentials.by_access_key(&claim.access_key);
+        let Some((access_key, backend)) = known.filter(|(key, _)| sigv4::has_session_token(request, &key.credentials))
+        else {
+            return Err(Error::new("UnrecognizedClientException", "the access key or its session token is not known"));
+        };
         let body = request.body(BODY_BYTES).await?;
         claim.verify(request, &body, &access_key.credentials, now_ms())?;
         let target = request.header("x-amz-target").filter(|_| request.method() == "POST").unwrap_or_default();
@@ -72,8 +74,13 @@ async fn dispatch(call: &Call<'_>, operation: &str) -> Result<Value> {
     if call.fields.is_set("GrantTokens") {
         return Err(Error::new("InvalidGrantTokenException", "there are no grants: roles and policies decide"));
     }
-    if call.fields.is_set("Recipient") || call.fields.is_set("CustomKeyStoreId") {
-        return unsupported("`Recipient` and `CustomKeyStoreId` are not supported");
+    if let Some(field) = ["Recipient", "CustomKeyStoreId", "XksKeyId"].into_iter().find(|name| call.fields.is_set(name))
+    {
+        return unsupported(format!("`{field}` is not supported"));
+    }
+    let is_dry_run = call.fields.flag("DryRun")? == Some(true);
+    if is_dry_run && call.fields.is_set("DryRunModifiers") {
+        return unsupported("`DryRunModifiers` is not supported: the holders decide only about a real ciphertext");
     }
     let result = match operation {
         "Encrypt" => Box::pin(crypto::encrypt(call)).await?,
@@ -88,7 +95,7 @@ async fn dispatch(call: &Call<'_>, operation: &str) -> Result<Value> {
         _ => return Box::pin(manage(call, operation)).await,
     };
     // Only the holders can tell whether a use would succeed, so a dry run is a use whose result is dropped.
-    if call.fields.flag("DryRun")? == Some(true) {
+    if is_dry_run {
         return Err(Error::new(
             "DryRunOperationException",
             "The request would have succeeded, but the DryRun option is set.",
@@ -183,8 +190,8 @@ impl Call<'_> {
 
     /// What the page before ended with.
     fn marker(&self) -> Result<String> {
-        let text = decode(&URL_SAFE, self.fields.text("Marker")?.unwrap_or("Og"))
-            .and_then(|bytes| String::from_utf8(bytes.to_vec()).ok());
+        let Some(marker) = self.fields.text("Marker")? else { return Ok(String::new()) };
+        let text = decode(&URL_SAFE, marker).and_then(|bytes| String::from_utf8(bytes.to_vec()).ok());
         let last = text.and_then(|text| text.strip_prefix(':').map(str::to_owned));
         last.ok_or_else(|| Error::new("InvalidMarkerException", "the marker is not one that was returned"))
     }

@@ -31,6 +31,12 @@ fn refused(message: impl Into<String>) -> Error {
     Error::new("InvalidSignatureException", message)
 }
 
+/// Whether a request has the access key's session token, or neither has one.
+pub(super) fn has_session_token(request: &Request, credentials: &Credentials) -> bool {
+    let given = request.header("x-amz-security-token").unwrap_or_default();
+    given.as_bytes().ct_eq(credentials.session_token().unwrap_or_default().as_bytes()).into()
+}
+
 impl Claim {
     pub(super) fn of(request: &Request) -> Result<Self> {
         let missing = || Error::new("MissingAuthenticationTokenException", "Missing Authentication Token");

@@ -10,14 +10,6 @@ use super::{Call, Error, Result, invalid, page_of};
 const LABEL: &str = "tag:";
 const MAX_TAGS: usize = 50;
 
-fn check_count(count: usize) -> Result<()> {
-    if count <= MAX_TAGS {
-        Ok(())
-    } else {
-        Err(Error::new("LimitExceededException", format!("a key has at most {MAX_TAGS} tags")))
-    }
-}
-
 /// The change that sets a request's `Tags`.
 pub(super) fn given(call: &Call<'_>) -> Result<EntryChange> {
     let (tags, mut change) = (call.fields.objects("Tags")?.unwrap_or_default(), EntryChange::default());
@@ -34,17 +26,20 @@ pub(super) fn given(call: &Call<'_>) -> Result<EntryChange> {
     if change.labels.len() < tags.len() {
         return Err(Error::new("TagException", "Duplicate tag keys"));
     }
-    check_count(tags.len()).map(|()| change)
+    if tags.len() > MAX_TAGS {
+        return Err(Error::new("TagException", "Too many tags"));
+    }
+    Ok(change)
 }
 
 pub(super) async fn add(call: &Call<'_>) -> Result<Value> {
     call.fields.get("Tags").ok_or_else(|| Error::missing("Tags"))?;
     let (change, key, lifecycle) = (given(call)?, changeable(call, "KeyId").await?.key, &call.backend.lifecycle);
     let labels = lifecycle.labels(key.name()).await?;
-    check_count(
-        change.labels.len()
-            + labels.keys().filter(|name| name.starts_with(LABEL) && !change.labels.contains_key(*name)).count(),
-    )?;
+    let kept = labels.keys().filter(|name| name.starts_with(LABEL) && !change.labels.contains_key(*name));
+    if kept.count() + change.labels.len() > MAX_TAGS {
+        return Err(Error::new("LimitExceededException", format!("a key has at most {MAX_TAGS} tags")));
+    }
     lifecycle.change_entry(key.name(), change).await?;
     Ok(json!({}))
 }

@@ -9,7 +9,7 @@ use symbolon_protocol::id::KeyVersion;
 
 use super::error::precondition;
 use super::keys::{PROTECTION, algorithm, purpose_name};
-use super::{Call, CryptoKey, Result, enumerated, invalid};
+use super::{Call, CryptoKey, Result, camel_case, enumerated, invalid};
 use crate::backend::{mac, random};
 use crate::fields::{Bytes, URL_SAFE, base64, decode, extend};
 
@@ -20,15 +20,16 @@ fn checksum(bytes: impl AsRef<[u8]>) -> String {
     crc32c::crc32c(bytes.as_ref()).to_string()
 }
 
-/// A field of bytes, and whether its checksum was given. An absent field is empty.
+/// A field of bytes, by its protobuf name, and whether its checksum was given. An absent field is empty.
 fn checked(call: &Call<'_>, name: &str, limit: usize) -> Result<(Bytes, bool)> {
-    let text = zeroize::Zeroizing::new(call.body.text(name)?.unwrap_or_default().replace('+', "-").replace('/', "_"));
+    let field = camel_case(name);
+    let text = zeroize::Zeroizing::new(call.body.text(&field)?.unwrap_or_default().replace('+', "-").replace('/', "_"));
     let Some(bytes) = decode(&URL_SAFE, &text).filter(|bytes| bytes.len() <= limit) else {
         return invalid(format!("`{name}` is base64 of at most {limit} bytes"));
     };
-    match call.body.integer(&format!("{name}Crc32c"))? {
+    match call.body.integer(&format!("{field}Crc32c"))? {
         Some(given) if given != i64::from(crc32c::crc32c(&bytes)) => {
-            invalid(format!("The checksum in field {name}Crc32c did not match the data in field {name}."))
+            invalid(format!("The checksum in field {name}_crc32c did not match the data in field {name}."))
         }
         given => Ok((bytes, given.is_some())),
     }
@@ -60,7 +61,7 @@ fn check_newest(key: &CryptoKey, wanted: KeyVersion, newest: KeyVersion) -> Resu
 
 /// Associated data may be confidential, so only its hash leaves the agent.
 fn context(call: &Call<'_>) -> Result<(EncryptionContext, bool)> {
-    let (data, verified) = checked(call, "additionalAuthenticatedData", DATA_BYTES)?;
+    let (data, verified) = checked(call, "additional_authenticated_data", DATA_BYTES)?;
     let hashed = (!data.is_empty()).then(|| ("aad.sha256".to_owned(), hex::encode(Sha256::digest(&data))));
     Ok((hashed.into_iter().collect(), verified))
 }
@@ -69,6 +70,7 @@ pub(super) async fn encrypt(call: &Call<'_>, key: &CryptoKey, version: Option<Ke
     check_purpose(key, KeyPurpose::Encrypt)?;
     let ((plaintext, verified), (context, verified_context)) =
         (required(call, "plaintext", DATA_BYTES)?, context(call)?);
+    check_newest(key, version.unwrap_or(key.key.current), key.key.current)?;
     let ciphertext = call.backend.encrypt(&key.key, plaintext, context).await?;
     let (used, bytes) = (ciphertext.header.version, ciphertext.to_bytes());
     check_newest(key, version.unwrap_or(used), used)?;

@@ -96,12 +96,17 @@ fn relabel(fields: &Fields, before: BTreeMap<String, String>) -> Result<EntryCha
 }
 
 fn template(call: &Call<'_>) -> Result<Template> {
+    // Even an empty one is a rule: it refuses every use.
+    if call.body.get("keyAccessJustificationsPolicy").is_some() {
+        return invalid("access justifications would not be enforced: use `symbolon policy`");
+    }
     if call.query.is_set("skipInitialVersionCreation")
+        || call.query.is_set("trustedWrappingEnabled")
         || call.body.is_set("importOnly")
         || call.body.is_set("cryptoKeyBackend")
     {
         return invalid(
-            "no whole key exists anywhere, so none can be imported: every key starts with a generated version",
+            "no whole key exists anywhere, so none can be imported or exported: every key starts with a generated version",
         );
     }
     let versions = call.body.object("versionTemplate")?.renamed(camel_case);
@@ -185,7 +190,8 @@ pub(super) async fn update(call: &Call<'_>, crypto_key: &CryptoKey) -> Result<Va
         return invalid("only `labels`, `rotationPeriod` and `nextRotationTime` can be updated");
     }
     let changes = |name: &str| mask.iter().any(|field| field == name);
-    let (every_ms, next_ms) = rotation(&call.body, key.purpose())?;
+    let masked = call.body.clone().renamed(|field| if changes(field) { field.to_owned() } else { String::new() });
+    let (every_ms, next_ms) = rotation(&masked, key.purpose())?;
     if changes("labels") {
         lifecycle.change_entry(key.name(), relabel(&call.body, lifecycle.labels(key.name()).await?)?).await?;
     }

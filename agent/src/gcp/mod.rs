@@ -62,7 +62,7 @@ fn respond(status: u16, body: &Value) -> Response {
 }
 
 fn no_route() -> Error {
-    Error::new(Code::NotFound, "there is no such method or resource")
+    Error::new(Code::Unimplemented, "this method is not supported")
 }
 
 /// Protobuf's JSON has two names for each field.
@@ -80,12 +80,14 @@ async fn route(call: &Call<'_>, method: &str, path: &[&str], verb: &str) -> Resu
         (_, _, "setIamPolicy" | "getIamPolicy" | "testIamPermissions") => {
             return unimplemented("IAM would not be enforced: use `symbolon policy`");
         }
-        (_, _, "import") | (_, [_, _, "importJobs", ..], _) => {
-            return unimplemented("no whole key exists anywhere, so none can be imported");
+        (_, _, "import" | "importTrustedKeyWrappedCryptoKeyVersion" | "exportTrustedKeyWrappedCryptoKeyVersion")
+        | (_, [_, _, "importJobs", ..], _) => {
+            return unimplemented("no whole key exists anywhere, so none can be imported or exported");
         }
         (_, _, "asymmetricDecrypt" | "rawEncrypt" | "rawDecrypt" | "decapsulate") => {
             return unimplemented("no key here has that purpose");
         }
+        ("DELETE", _, _) => return unimplemented("keys and versions stay on record: destroy the versions instead"),
         ("POST", [], "generateRandomBytes") => return crypto::random_bytes(call),
         ("POST", ["keyRings"], "") => return Box::pin(rings::create(call)).await,
         ("GET", ["keyRings"], "") => return Box::pin(rings::list(call)).await,
