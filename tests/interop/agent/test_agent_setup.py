@@ -1,0 +1,156 @@
+"""`--init`, TLS, the configuration file, and what stops the agent from starting."""
+
+import secrets
+import ssl
+import stat
+from types import SimpleNamespace
+from urllib.request import urlopen
+
+import botocore.exceptions
+import pytest
+import requests
+from cryptography import x509
+
+from applications import APPLICATIONS, outcome, round_trip
+from harness import BIN, Agent, run
+
+AGENT = BIN / "symbolon-agent"
+
+
+def contents(directory):
+    return {file.name: file.read_bytes() for file in directory.iterdir()}
+
+
+def credentials_for(directory, name):
+    """Writes NAME.token and NAME.aws, and returns what they hold."""
+    new = SimpleNamespace(token=secrets.token_hex(), access_key=name.upper(), secret_key=secrets.token_hex())
+    (directory / f"{name}.token").write_text(f"# for {name}\n{new.token}\n")
+    (directory / f"{name}.aws").write_text(
+        f"[{name}]\naws_access_key_id = {new.access_key}\naws_secret_access_key = {new.secret_key}\n"
+    )
+    return new
+
+
+def test_init_writes_private_secrets_and_keeps_what_exists(tmp_path):
+    directory = tmp_path / "new/agent"
+    done = run(AGENT, "--init", directory, "--host", "kms.example")
+    first = contents(directory)
+    assert sorted(first) == ["agent.toml", "aws-credentials", "tls.crt", "tls.key", "token"]
+    for private in (".", "token", "aws-credentials", "tls.key"):
+        assert stat.S_IMODE((directory / private).stat().st_mode) & 0o077 == 0, private
+    assert first["token"].decode().strip() not in done.stdout + done.stderr
+    extensions = x509.load_pem_x509_certificate(first["tls.crt"]).extensions
+    names = extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    assert {str(name.value) for name in names} == {"localhost", "127.0.0.1", "::1", "kms.example"}
+
+    (directory / "token").unlink()
+    run(AGENT, "--init", directory)
+    second = contents(directory)
+    assert [name for name in first if first[name] != second[name]] == ["token"]
+
+
+@pytest.fixture(scope="module")
+def tls_agent(cluster, tmp_path_factory):
+    directory = tmp_path_factory.mktemp("tls")
+    with Agent(cluster, directory, args=["--config", directory / "agent.toml"]) as agent:
+        agent.ca = str(directory / "tls.crt")
+        yield agent
+
+
+def test_clients_that_trust_the_certificate_of_init_work_over_tls(application, tls_agent, shared_key, monkeypatch):
+    with pytest.raises((requests.exceptions.SSLError, botocore.exceptions.SSLError)):
+        application(tls_agent).encrypt(shared_key, b"x")
+    monkeypatch.setenv("REQUESTS_CA_BUNDLE", tls_agent.ca)
+    assert round_trip(application(tls_agent), shared_key)
+
+
+@pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3], ids=lambda version: version.name)
+def test_the_certificate_of_init_passes_the_strict_checks_of_python_3_13(tls_agent, version):
+    context = ssl.create_default_context(cafile=tls_agent.ca)
+    context.verify_flags |= ssl.VERIFY_X509_STRICT
+    context.minimum_version = context.maximum_version = version
+    with urlopen(f"{tls_agent.vault}/v1/sys/health", context=context, timeout=60) as response:
+        assert response.status == 200
+
+
+def test_the_vault_command_accepts_the_certificate_of_init(tls_agent, shared_key, tool):
+    env = {"VAULT_ADDR": tls_agent.vault, "VAULT_TOKEN": tls_agent.token, "VAULT_CACERT": tls_agent.ca}
+    assert run(tool("vault"), "read", "-field=name", f"transit/keys/{shared_key}", env=env).stdout == shared_key
+
+
+def test_a_tls_listener_answers_no_plain_http(tls_agent):
+    with pytest.raises(requests.ConnectionError):
+        requests.get(tls_agent.vault.replace("https:", "http:") + "/v1/sys/health", timeout=60)
+    assert requests.get(f"{tls_agent.vault}/v1/sys/health", verify=tls_agent.ca, timeout=60).ok
+
+
+def test_each_credential_has_the_rights_of_its_identity(cluster, name, shared_key, start_agent, tmp_path):
+    config, credentials = "", {}
+    for role in ("encrypter", "decrypter"):
+        identity = cluster.identity(f"{name}-{role}", (role, shared_key))
+        credentials[role] = credentials_for(tmp_path, role)
+        config += f"[[client]]\nidentity = '{identity}'\ntoken_file = '{role}.token'\naws_credentials = '{role}.aws'\n"
+    (tmp_path / "agent.toml").write_text(config)
+    unlisted = credentials_for(tmp_path, "unlisted")
+    cluster.cli("key", "create", name, "--purpose", "encrypt")
+    agent = start_agent(cluster, args=["--config", tmp_path / "agent.toml"])
+
+    for application in APPLICATIONS:
+        writer, reader = (application(agent, credentials[role]) for role in ("encrypter", "decrypter"))
+        ciphertext = writer.encrypt(shared_key, b"card number")
+        assert reader.decrypt(shared_key, ciphertext) == b"card number"
+        assert outcome(writer.decrypt, shared_key, ciphertext) == application.DENIED
+        assert outcome(reader.encrypt, shared_key, b"x") == application.DENIED
+        # Right after the administrator's use, which leaves the key in the agent's caches.
+        assert round_trip(application(agent), name)
+        assert outcome(writer.encrypt, name, b"x") == application.DENIED
+        assert outcome(application(agent, unlisted).encrypt, shared_key, b"x") == application.UNAUTHENTICATED
+
+    cluster.cli("client", "remove", f"{name}-encrypter")
+    for application in APPLICATIONS:
+        assert outcome(application(agent, credentials["encrypter"]).encrypt, shared_key, b"x") == application.DENIED
+
+
+TWO_IDENTITIES = "[[client]]\ntoken_file = 'token'\n[[client]]\nidentity = 'other'\ntoken_file = 'token'"
+
+
+@pytest.mark.parametrize(
+    ("arguments", "config", "cause"),
+    [
+        # The refusal comes before any bind.
+        *((f"--{name} 0.0.0.0:0", None, "needs TLS") for name in ("vault", "aws", "gcp")),
+        ("--vault 8200", None, "no HOST:PORT"),
+        ("--vault 127.0.0.1:0", "", "needs a token"),
+        ("--gcp 127.0.0.1:0", "", "needs a token"),
+        ("--aws 127.0.0.1:0", "[[client]]\ntoken_file = 'token'", "needs an access key"),
+        ("--aws 127.0.0.1:0", "[[client]]\naws_credentials = 'token'", "token: "),
+        ("--vault 127.0.0.1:0", "[[client]]\ntoken_file = 'aws-credentials'", "line 2 is no token"),
+        ("--vault 127.0.0.1:0", "[[client]]\ntoken_file = 'absent'", "absent"),
+        ("--vault 127.0.0.1:0", "[[client]]\ntoken = 'TOKEN'", "unknown field `token`"),
+        ("--vault 127.0.0.1:0", TWO_IDENTITIES, "another identity has one of its tokens"),
+        (
+            "--vault 127.0.0.1:0 --token-file token",
+            "[tls]\ncertificate = 'tls.key'\nkey = 'tls.crt'",
+            "tls.key holds no certificate",
+        ),
+        (
+            "--vault 127.0.0.1:0 --token-file token",
+            "[tls]\ncertificate = 'tls.crt'\nkey = 'second/tls.key'",
+            "do not fit",
+        ),
+    ],
+)
+def test_a_mistake_stops_the_start_and_is_named(cluster, tmp_path, monkeypatch, arguments, config, cause):
+    monkeypatch.chdir(tmp_path)
+    run(AGENT, "--init", ".")
+    run(AGENT, "--init", "second")
+    cluster.cli("identity", "new", "--file", "other")
+    token, secret_key = ((tmp_path / file).read_text().split()[-1] for file in ("token", "aws-credentials"))
+    if config is None:
+        config = "[[client]]\ntoken_file = 'token'\naws_credentials = 'aws-credentials'"
+    (tmp_path / "agent.toml").write_text(config.replace("TOKEN", token))
+
+    done = run(AGENT, *arguments.split(), "--config", "agent.toml", env=cluster.env(), check=False)
+    assert done.returncode in (1, 2)
+    assert cause in done.stderr and "listening" not in done.stderr
+    assert token not in done.stderr and secret_key not in done.stderr
