@@ -21,9 +21,9 @@ install_venv() {
 
 # Only the source distribution has the tests.
 install_hvac() {
-  rm -rf "$tools"/hvac "$tools"/hvac-*.tar.gz
+  rm -rf "$tools"/hvac "$tools"/hvac-*.tar.gz && mkdir "$tools/hvac"
   /usr/bin/python3 -m pip download --quiet --no-deps --no-binary hvac --dest "$tools" "$hvac" &&
-    tar --extract --file "$tools"/hvac-*.tar.gz --directory "$tools" --strip-components 1 --one-top-level=hvac
+    tar --extract --file "$tools"/hvac-*.tar.gz --directory "$tools/hvac" --strip-components 1
 }
 
 install_servers() {
