@@ -1,12 +1,12 @@
-# A five-node evaluation cluster on one machine. Works with docker-compose 1.29 and Compose v2.
+# A five-node evaluation cluster and an agent on one machine. Works with docker-compose 1.29 and Compose v2.
 #
 #   docker-compose up -d
 #   docker-compose run --rm client status
 #   docker-compose run --rm client key create release --threshold 3
 #
 # The `genesis` service runs once and generates all identities and configuration. Each node mounts only its own volume,
-# and `client` only the administrator's. In production, generate secrets on the host that uses them: see
-# docs/operating/containers.md.
+# while `client` and `agent` act as the administrator. In production, generate secrets on the host that uses them. For
+# that, and for a first call to the agent, see docs/operating/containers.md.
 #
 # The nodes are peer1 to peer5 on the internal `peers` network, and node1 to node5 on the `clients` network. The names
 # differ so that traffic between nodes always uses `peers`.
@@ -21,20 +21,13 @@ x-image: &image
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
 
-x-node: &node
-  image: ${SYMBOLON_IMAGE:-symbolon:local}
-  build:
-    context: .
-    dockerfile: ${SYMBOLON_DOCKERFILE:-Dockerfile}
-  user: "10001:10001"
-  read_only: true
-  cap_drop: [ALL]
-  security_opt: ["no-new-privileges:true"]
+x-daemon: &daemon
+  <<: *image
   tmpfs: [/tmp]
   pids_limit: 256
   ulimits:
     core: 0
-    # To keep secrets out of swap, add `memlock: -1` if the engine allows it. Otherwise disable swap on the host.
+    # To keep a node's secrets out of swap, add `memlock: -1` if the engine allows it. Otherwise disable swap on the host.
   depends_on:
     genesis: {condition: service_completed_successfully}
   restart: unless-stopped
@@ -54,7 +47,7 @@ services:
       - node5:/data/node5
 
   node1:
-    <<: *node
+    <<: *daemon
     command: [run, --config, /data/node1/symbolond.toml]
     healthcheck: {test: [CMD, /usr/local/bin/symbolond, health, --config, /data/node1/symbolond.toml], interval: 2s, timeout: 2s, retries: 30}
     volumes: ["node1:/data/node1"]
@@ -62,7 +55,7 @@ services:
     ports: ["127.0.0.1:${SYMBOLON_PORT_1:-17401}:7401"]
 
   node2:
-    <<: *node
+    <<: *daemon
     command: [run, --config, /data/node2/symbolond.toml]
     healthcheck: {test: [CMD, /usr/local/bin/symbolond, health, --config, /data/node2/symbolond.toml], interval: 2s, timeout: 2s, retries: 30}
     volumes: ["node2:/data/node2"]
@@ -70,7 +63,7 @@ services:
     ports: ["127.0.0.1:${SYMBOLON_PORT_2:-17402}:7401"]
 
   node3:
-    <<: *node
+    <<: *daemon
     command: [run, --config, /data/node3/symbolond.toml]
     healthcheck: {test: [CMD, /usr/local/bin/symbolond, health, --config, /data/node3/symbolond.toml], interval: 2s, timeout: 2s, retries: 30}
     volumes: ["node3:/data/node3"]
@@ -78,7 +71,7 @@ services:
     ports: ["127.0.0.1:${SYMBOLON_PORT_3:-17403}:7401"]
 
   node4:
-    <<: *node
+    <<: *daemon
     command: [run, --config, /data/node4/symbolond.toml]
     healthcheck: {test: [CMD, /usr/local/bin/symbolond, health, --config, /data/node4/symbolond.toml], interval: 2s, timeout: 2s, retries: 30}
     volumes: ["node4:/data/node4"]
@@ -86,7 +79,7 @@ services:
     ports: ["127.0.0.1:${SYMBOLON_PORT_4:-17404}:7401"]
 
   node5:
-    <<: *node
+    <<: *daemon
     command: [run, --config, /data/node5/symbolond.toml]
     healthcheck: {test: [CMD, /usr/local/bin/symbolond, health, --config, /data/node5/symbolond.toml], interval: 2s, timeout: 2s, retries: 30}
     volumes: ["node5:/data/node5"]
@@ -98,7 +91,7 @@ services:
     profiles: [tools]
     entrypoint: [/usr/local/bin/symbolon]
     tmpfs: [/tmp]
-    environment:
+    environment: &administrator
       HOME: /tmp
       SYMBOLON_GENESIS: /data/admin/genesis
       SYMBOLON_IDENTITY: /data/admin/identity
@@ -106,12 +99,36 @@ services:
     volumes: ["admin:/data:ro"]
     networks: [clients]
 
+  # Writes the agent's token, access key and TLS certificate, unless they exist.
+  agent-init:
+    <<: *image
+    entrypoint: [/usr/local/bin/symbolon-agent]
+    command: [--init, /agent, --host, agent]
+    network_mode: none
+    volumes: ["agent:/agent"]
+
+  agent:
+    <<: *daemon
+    entrypoint: [/usr/local/bin/symbolon-agent]
+    command: [--config, /agent/agent.toml, --vault, "0.0.0.0:8200", --aws, "0.0.0.0:8210", --gcp, "0.0.0.0:8220"]
+    environment: *administrator
+    depends_on:
+      genesis: {condition: service_completed_successfully}
+      agent-init: {condition: service_completed_successfully}
+    volumes: ["admin:/data:ro", "agent:/agent:ro"]
+    networks: [clients]
+    ports:
+      - "127.0.0.1:${SYMBOLON_PORT_VAULT:-18200}:8200"
+      - "127.0.0.1:${SYMBOLON_PORT_AWS:-18210}:8210"
+      - "127.0.0.1:${SYMBOLON_PORT_GCP:-18220}:8220"
+
 networks:
   peers: {internal: true}
   clients: {}
 
 volumes:
   admin: {}
+  agent: {}
   node1: {}
   node2: {}
   node3: {}

@@ -1,4 +1,4 @@
-//! docker-compose.yml on a real engine: five nodes in containers, one of them cut off from the others.
+//! docker-compose.yml on a real engine: five nodes and the agent in containers, one node cut off from the others.
 //!
 //! The engine counts as there when `docker info` succeeds. Without it the test says loudly that it is skipped, or fails when
 //! `SYMBOLON_REQUIRE` names docker. The image is made here, on nothing, from the programs that are built: no registry is asked.
@@ -57,6 +57,9 @@ impl Compose {
             .enumerate()
             .map(|(at, port)| (format!("SYMBOLON_PORT_{}", at + 1), port.to_string()))
             .collect();
+        for api in ["VAULT", "AWS", "GCP"] {
+            environment.insert(format!("SYMBOLON_PORT_{api}"), slot.ports(1).to_string());
+        }
         environment.insert("SYMBOLON_IMAGE".to_owned(), image.clone());
         environment.insert("DOCKER_BUILDKIT".to_owned(), "0".to_owned());
         environment.insert("COMPOSE_PROJECT_NAME".to_owned(), project.clone());
@@ -157,6 +160,7 @@ fn five_containers_sign_and_one_is_cut_off() {
     });
     let public = cli.create_key("release", &["--threshold", "3"]);
     assert_signs(&cli, "release", &public, b"from the host");
+    agent_encrypts_and_decrypts(&compose);
 
     // Cut off from its peers, still there for clients: it can sign nothing, the others go on.
     let (peers, cut) = (compose.network("peers"), compose.container("node3"));
@@ -183,23 +187,42 @@ fn five_containers_sign_and_one_is_cut_off() {
     assert_signs(&lonely, "release", &public, b"all together again");
 }
 
-/// What docker-compose.yml promises about every node.
+/// The first call of docs/operating/containers.md.
+fn agent_encrypts_and_decrypts(compose: &Compose) {
+    let (agent, directory) = (compose.container("agent"), compose.directory.path());
+    for file in ["token", "tls.crt"] {
+        docker(&["cp", &format!("{agent}:/agent/{file}"), directory.to_str().unwrap()]).exits(0);
+    }
+    let header = format!("X-Vault-Token: {}", fs::read_to_string(directory.join("token")).unwrap());
+    let port = &compose.environment["SYMBOLON_PORT_VAULT"];
+    let transit = |path: &str, body: &str| {
+        let mut curl = Command::new("curl");
+        curl.args(["-qsS", "--fail-with-body", "--noproxy", "*", "--cacert", "tls.crt", "-H", "@-", "-d", body]);
+        curl.arg(format!("https://127.0.0.1:{port}/v1/transit/{path}")).current_dir(directory);
+        run(&mut curl, header.as_bytes(), COMMAND)
+    };
+    wait_until("the agent to reach the cluster", HEALTHY, || transit("keys/orders", "{}").code == 0);
+    let sealed = transit("encrypt/orders", r#"{"plaintext": "aGVsbG8="}"#).exits(0).prints("vault:v1:").json();
+    let opened = transit("decrypt/orders", &sealed["data"].to_string()).exits(0).json();
+    assert_eq!(opened["data"]["plaintext"], "aGVsbG8=");
+}
+
+/// What docker-compose.yml promises about every node and the agent.
 fn containers_are_confined(compose: &Compose) {
-    for node in 1..=NODES {
-        let inspected = docker(&["inspect", &compose.container(&format!("node{node}"))]).exits(0).json();
+    for service in (1..=NODES).map(|node| format!("node{node}")).chain(["agent".to_owned()]) {
+        let inspected = docker(&["inspect", &compose.container(&service)]).exits(0).json();
         let (config, host) = (&inspected[0]["Config"], &inspected[0]["HostConfig"]);
-        assert_eq!(config["User"], "10001:10001", "node{node}");
-        assert_eq!(host["ReadonlyRootfs"], true, "node{node}");
-        assert_eq!(host["CapDrop"], serde_json::json!(["ALL"]), "node{node}");
-        assert!(host["SecurityOpt"].to_string().contains("no-new-privileges"), "node{node}");
-        let mounts: Vec<&str> =
-            inspected[0]["Mounts"].as_array().unwrap().iter().filter_map(|one| one["Destination"].as_str()).collect();
-        assert!(mounts.contains(&format!("/data/node{node}").as_str()), "{mounts:?}");
-        assert!(!mounts.iter().any(|mount| mount.contains("admin")), "{mounts:?}");
-        assert_eq!(
-            mounts.iter().filter(|mount| mount.starts_with("/data")).count(),
-            1,
-            "node{node} sees the data of others: {mounts:?}"
-        );
+        assert_eq!(config["User"], "10001:10001", "{service}");
+        assert_eq!(host["ReadonlyRootfs"], true, "{service}");
+        assert_eq!(host["CapDrop"], serde_json::json!(["ALL"]), "{service}");
+        assert!(host["SecurityOpt"].to_string().contains("no-new-privileges"), "{service}");
+        let ports = host["PortBindings"].as_object().unwrap();
+        assert!(ports.values().all(|bound| bound[0]["HostIp"] == "127.0.0.1"), "{service}: {ports:?}");
+        let mounts = inspected[0]["Mounts"].as_array().unwrap();
+        let mut volumes: Vec<&str> = mounts.iter().map(|mount| mount["Name"].as_str().unwrap()).collect();
+        volumes.sort_unstable();
+        let own = if service == "agent" { vec!["admin", "agent"] } else { vec![service.as_str()] };
+        let own: Vec<String> = own.iter().map(|volume| format!("{}_{volume}", compose.project)).collect();
+        assert_eq!(volumes, own, "{service} sees the data of others");
     }
 }
