@@ -75,15 +75,18 @@ impl Settings {
     /// Paths in the file are relative to it.
     pub(crate) fn load(path: &Path) -> Result<Self, Error> {
         let mut settings: Self = read_toml(path).map_err(|error| Error::file("read", path, &error))?;
-        if let Some(problem) = settings.problem() {
-            return Err(misconfigured(format!("{}: {problem}", show_path(path)), "correct the configuration file"));
-        }
+        let invalid =
+            |problem: &str| misconfigured(format!("{}: {problem}", show_path(path)), "correct the configuration file");
+        settings.problem().map_or(Ok(()), |problem| Err(invalid(&problem)))?;
         let directory = path.parent().unwrap_or(Path::new(""));
         let tls = settings.tls.iter_mut().flat_map(|tls| [&mut tls.certificate, &mut tls.key]);
         let clients = settings.clients.iter_mut().flat_map(|client| {
             [&mut client.identity, &mut client.second_factor, &mut client.token_file, &mut client.aws_credentials]
         });
         for file in tls.chain(clients.flatten()) {
+            if file.as_os_str().is_empty() {
+                return Err(invalid("a path is empty"));
+            }
             *file = directory.join(&*file);
         }
         Ok(settings)

@@ -133,6 +133,11 @@ fn access_keys(text: &str) -> Result<Vec<AccessKey>, String> {
             (None, None) => continue,
             _ => return Err("a profile has only one of `aws_access_key_id` and `aws_secret_access_key`".to_owned()),
         };
+        if [id, secret].iter().any(|value| value.contains(|c: char| c.is_whitespace() || matches!(c, '"' | '\''))) {
+            return Err(
+                "an access key has a quote or a space: write it bare, and comments on lines of their own".to_owned()
+            );
+        }
         let account = get("aws_account_id").unwrap_or(DEFAULT_ACCOUNT).to_owned();
         if account.len() != DEFAULT_ACCOUNT.len() || !account.bytes().all(|byte| byte.is_ascii_digit()) {
             return Err("`aws_account_id` has 12 digits".to_owned());
@@ -166,7 +171,12 @@ mod tests {
         let found: Vec<_> =
             keys.iter().map(|key| (key.credentials.secret_access_key(), key.account.as_str())).collect();
         assert_eq!(found, [("a+/=", DEFAULT_ACCOUNT), ("b", "123456789012")]);
-        for bad in ["", "hunter2", "[default]\naws_access_key_id = A\naws_secret_access_key ="] {
+        for bad in [
+            "",
+            "hunter2",
+            "[a]\naws_access_key_id = A\naws_secret_access_key = hunter2 # old",
+            "[default]\naws_access_key_id = A\naws_secret_access_key =",
+        ] {
             assert!(access_keys(bad).is_err_and(|problem| !problem.contains("hunter2")), "{bad}");
         }
     }

@@ -10,6 +10,9 @@ use zeroize::Zeroizing;
 
 pub(crate) type Bytes = Zeroizing<Vec<u8>>;
 
+/// Counted by separators, before parsing: a parsed value takes far more memory than its text.
+const MAX_VALUES: usize = 100_000;
+
 const LENIENT: GeneralPurposeConfig = GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true);
 /// Standard base64 with padding.
 pub(crate) const PADDED: GeneralPurpose = GeneralPurpose::new(&alphabet::STANDARD, LENIENT);
@@ -39,6 +42,9 @@ pub(crate) struct Fields(Map<String, Value>);
 impl Fields {
     /// An empty body has no fields.
     pub(crate) fn parse(body: &[u8]) -> Result<Self, Malformed> {
+        if body.iter().filter(|byte| matches!(byte, b',' | b'[' | b'{')).count() > MAX_VALUES {
+            return Err(Malformed(format!("the JSON input has more than {MAX_VALUES} values")));
+        }
         match serde_json::from_slice(body) {
             _ if body.trim_ascii().is_empty() => Ok(Self::default()),
             Ok(Value::Null) => Ok(Self::default()),
@@ -146,7 +152,12 @@ mod tests {
     fn errors_never_repeat_a_value() {
         let fields = Fields::parse(br#"{"a": "hunter2!", "n": "7", "none": null}"#).unwrap();
         assert_eq!((fields.integer("n"), fields.integer("none")), (Ok(Some(7)), Ok(None)));
-        let bodies = [r#""hunter2""#, r#"{"a": hunter2}"#, &"[".repeat(100_000)];
+        let bodies = [
+            r#""hunter2""#,
+            r#"{"a": hunter2}"#,
+            &"[".repeat(MAX_VALUES),
+            &format!(r#"{{"a": [{}0]}}"#, "0,".repeat(MAX_VALUES)),
+        ];
         let errors =
             [fields.integer("a").err(), fields.flag("a").err(), fields.bytes("a").err(), fields.strings("a").err()];
         for error in errors.into_iter().chain(bodies.map(|body| Fields::parse(body.as_bytes()).err())) {

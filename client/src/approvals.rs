@@ -169,7 +169,7 @@ impl Client {
     pub async fn sign_approved(&self, key: &Name, messages: Vec<Vec<u8>>) -> Result<SignOutcome, Error> {
         let digests: Vec<MessageDigest> = messages.iter().map(|message| MessageDigest::of(message)).collect();
         match self.sign_batch(key, messages).await {
-            Err(error) if error.code() == ErrorCode::ApprovalNeeded => {
+            Err(error) if self.proposes_after(&error) => {
                 Err(waits(self.propose_signatures(key, digests).await?).into())
             }
             result => result,
@@ -203,6 +203,7 @@ impl Client {
                 && (body.payload_type.as_str(), &body.context) == (payload_type, self.context())
                 && (body.messages == messages || !are_approved)
         };
+        let _proposing = self.proposing().await;
         if let Some(waiting) = self.all_proposals().await?.into_iter().find(is_same) {
             return Ok(waiting.digest);
         }

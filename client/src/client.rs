@@ -109,6 +109,8 @@ struct Shared {
     /// Limits concurrent requests that use shares.
     signing: Semaphore,
     committed: Mutex<Option<RequestId>>,
+    /// Held while a use is proposed, so that concurrent calls make one proposal.
+    proposing: tokio::sync::Mutex<()>,
 }
 
 /// A client of one cluster. Calls may run at the same time, also on handles that share its connections
@@ -120,6 +122,7 @@ pub struct Client {
     deadline: Duration,
     /// Attributes of its requests.
     context: Arc<BTreeMap<String, String>>,
+    proposes: bool,
 }
 
 impl fmt::Debug for Client {
@@ -158,9 +161,11 @@ impl Client {
             keys: KeyCache::default(),
             signing,
             committed: Mutex::default(),
+            proposing: tokio::sync::Mutex::default(),
         };
         let (shared, preferred) = (Arc::new(shared), Arc::new(AtomicUsize::new(first)));
-        let client = Self { shared, preferred, deadline: config.deadline, context: Arc::new(config.context) };
+        let client =
+            Self { shared, preferred, deadline: config.deadline, context: Arc::new(config.context), proposes: true };
         client.add_links();
         Ok(client)
     }
@@ -198,6 +203,21 @@ impl Client {
         Self { context: Arc::new(context), ..self.handle(self.preferred.load(Ordering::Relaxed)) }
     }
 
+    /// A handle on the same connections whose uses of keys fail with `approval_needed` without asking for approval.
+    #[must_use]
+    pub fn without_proposals(&self) -> Self {
+        Self { proposes: false, ..self.twin() }
+    }
+
+    /// Whether this error of a use is to be answered with a proposal.
+    pub(crate) fn proposes_after(&self, error: &Error) -> bool {
+        self.proposes && error.code() == ErrorCode::ApprovalNeeded
+    }
+
+    pub(crate) async fn proposing(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        self.shared.proposing.lock().await
+    }
+
     /// This handle once more, for a task: what it learns of the nodes, this one knows too.
     pub(crate) fn twin(&self) -> Self {
         Self { preferred: Arc::clone(&self.preferred), ..self.handle(0) }
@@ -210,7 +230,7 @@ impl Client {
 
     fn handle(&self, first: usize) -> Self {
         let (shared, preferred) = (Arc::clone(&self.shared), Arc::new(AtomicUsize::new(first)));
-        Self { shared, preferred, deadline: self.deadline, context: Arc::clone(&self.context) }
+        Self { shared, preferred, deadline: self.deadline, context: Arc::clone(&self.context), proposes: self.proposes }
     }
 
     /// What certificates are checked against.

@@ -149,7 +149,9 @@ impl Client {
                 Ok(decrypted) => decrypted,
                 // Holders refuse a request as a whole, perhaps for one of its items.
                 Err(error)
-                    if inputs.len() > 1 && error.code().row().fault == Fault::Caller && error.proposal().is_none() =>
+                    if inputs.len() > 1
+                        && error.code().row().fault == Fault::Caller
+                        && error.code() != ErrorCode::ApprovalNeeded =>
                 {
                     join_all(inputs.iter().map(|(ciphertext, context)| self.decrypt(ciphertext, context))).await
                 }

@@ -63,7 +63,7 @@ impl Client {
         let messages: Vec<Bytes> = session.messages().into_iter().map(|message| message.0.into()).collect();
         let digests: Vec<MessageDigest> = messages.iter().map(|message| MessageDigest::of(message)).collect();
         let error = match client.exchange((key, version), &session, messages, digests.clone()).await {
-            Err(error) if error.code() == ErrorCode::ApprovalNeeded => error,
+            Err(error) if self.proposes_after(&error) => error,
             result => return result,
         };
         let Some(version) = version.or_else(|| version_in(&error)) else { return Err(error) };

@@ -71,6 +71,7 @@ impl From<Rejection> for Error {
             Rejection::Forbidden(_) => (403, "AccessDeniedException"),
             Rejection::TooLarge(_) => (413, "RequestEntityTooLargeException"),
             Rejection::Incomplete => (408, "RequestTimeoutException"),
+            Rejection::Busy => (503, "ServiceUnavailable"),
         };
         Self { status, kind, message: rejection.to_string() }
     }

@@ -1,4 +1,4 @@
-//! Concurrent calls for one key share a request, whose signature, proofs and log record cost more than a further item does.
+//! Concurrent calls with one key and context share a request, whose signature, proofs and log record cost more than a further item does.
 //!
 //! No call waits for company: a batch forms only from those that arrive while others are under way.
 
@@ -16,9 +16,10 @@ use tokio::sync::oneshot;
 
 use crate::fields::Bytes;
 
-/// Requests under way for one key before calls queue. Each full batch in the queue adds one.
+/// Requests under way in one lane before calls queue. Each full batch in the queue adds one.
 const WORKERS: usize = 2;
 
+type Lane = (Name, EncryptionContext);
 type Results<O> = Vec<Result<<O as Operation>::Output, Error>>;
 
 pub(super) trait Operation: Sized + 'static {
@@ -29,6 +30,9 @@ pub(super) trait Operation: Sized + 'static {
     fn bytes(_: &Self::Input) -> usize {
         0
     }
+
+    /// Only inputs with the same context share a request, since the usage log has one context for each.
+    fn context(input: &Self::Input) -> EncryptionContext;
 
     /// One result for each input, unless all are refused together.
     fn run(
@@ -44,6 +48,10 @@ impl Operation for Encrypt {
     type Input = (Bytes, EncryptOptions);
     type Output = Ciphertext;
 
+    fn context((_, options): &Self::Input) -> EncryptionContext {
+        options.context.clone()
+    }
+
     async fn run(client: &Client, key: &Name, inputs: Vec<&Self::Input>) -> Result<Results<Self>, Error> {
         let inputs: Vec<_> = inputs.into_iter().map(|(plaintext, options)| (plaintext.as_slice(), options)).collect();
         Ok(client.encrypt_batch(key, &inputs).await?.into_iter().map(Ok).collect())
@@ -56,11 +64,18 @@ impl Operation for Decrypt {
     type Input = (Ciphertext, EncryptionContext);
     type Output = Bytes;
 
+    fn context((_, context): &Self::Input) -> EncryptionContext {
+        context.clone()
+    }
+
     async fn run(client: &Client, _: &Name, inputs: Vec<&Self::Input>) -> Result<Results<Self>, Error> {
         let inputs: Vec<_> = inputs.into_iter().map(|(ciphertext, context)| (ciphertext, context)).collect();
         let results = client.decrypt_batch(&inputs).await;
-        // An approval of this batch would be of no use, because the same batch never forms again.
-        match results.iter().filter_map(|result| result.as_ref().err()).find(|error| error.proposal().is_some()) {
+        match results
+            .iter()
+            .filter_map(|result| result.as_ref().err())
+            .find(|error| error.code() == ErrorCode::ApprovalNeeded)
+        {
             Some(error) => Err(error.clone()),
             None => Ok(results.into_iter().map(|result| result.map(|decrypted| decrypted.plaintext)).collect()),
         }
@@ -73,16 +88,16 @@ impl Operation for Sign {
     type Input = Vec<u8>;
     type Output = (KeyVersion, Signature);
 
+    fn context(_: &Vec<u8>) -> EncryptionContext {
+        EncryptionContext::new()
+    }
+
     fn bytes(message: &Vec<u8>) -> usize {
         message.len()
     }
 
     async fn run(client: &Client, key: &Name, inputs: Vec<&Self::Input>) -> Result<Results<Self>, Error> {
-        let messages: Vec<_> = inputs.into_iter().cloned().collect();
-        let signed = match messages.len() {
-            1 => client.sign_approved(key, messages).await?,
-            _ => client.sign_batch(key, messages).await?,
-        };
+        let signed = client.sign_approved(key, inputs.into_iter().cloned().collect()).await?;
         Ok(signed.signatures.into_iter().map(|signature| Ok((signed.version, signature))).collect())
     }
 }
@@ -99,24 +114,27 @@ struct Queue<O: Operation> {
 
 pub(super) struct Batcher<O: Operation> {
     client: Client,
-    /// Only of keys that are in use.
-    queues: Mutex<HashMap<Name, Queue<O>>>,
+    /// An approval of a batch would be of no use, because the same batch never forms again.
+    for_batches: Client,
+    /// Only those that are in use.
+    queues: Mutex<HashMap<Lane, Queue<O>>>,
 }
 
 impl<O: Operation> Batcher<O> {
     pub(super) fn new(client: &Client) -> Arc<Self> {
-        Arc::new(Self { client: client.with_deadline(client.deadline()), queues: Mutex::default() })
+        let client = client.with_deadline(client.deadline());
+        Arc::new(Self { for_batches: client.without_proposals(), client, queues: Mutex::default() })
     }
 
     pub(super) async fn submit(self: &Arc<Self>, key: &Name, input: O::Input) -> Result<O::Output, Error> {
-        let (reply, result) = oneshot::channel();
+        let ((reply, result), lane) = (oneshot::channel(), (key.clone(), O::context(&input)));
         {
             let mut queues = self.queues();
-            let queue = queues.entry(key.clone()).or_insert_with(|| Queue { calls: VecDeque::new(), workers: 0 });
+            let queue = queues.entry(lane.clone()).or_insert_with(|| Queue { calls: VecDeque::new(), workers: 0 });
             queue.calls.push_back(Call { input, reply });
             if queue.workers < WORKERS || queue.calls.len().is_multiple_of(MESSAGES_PER_REQUEST) {
                 queue.workers += 1;
-                tokio::spawn(Arc::clone(self).work(key.clone()));
+                tokio::spawn(Arc::clone(self).work(lane));
             }
         }
         // A little longer than a request, whose own error says more.
@@ -125,9 +143,9 @@ impl<O: Operation> Batcher<O> {
         waited.ok().and_then(Result::ok).unwrap_or_else(late)
     }
 
-    async fn work(self: Arc<Self>, key: Name) {
-        while let Some(calls) = self.next_batch(&key) {
-            let results = self.run(&key, calls.iter().map(|call| &call.input).collect()).await;
+    async fn work(self: Arc<Self>, lane: Lane) {
+        while let Some(calls) = self.next_batch(&lane) {
+            let results = self.run(&lane.0, calls.iter().map(|call| &call.input).collect()).await;
             for (call, result) in calls.into_iter().zip(results) {
                 let _ = call.reply.send(result);
             }
@@ -135,14 +153,14 @@ impl<O: Operation> Batcher<O> {
     }
 
     /// None ends the worker.
-    fn next_batch(&self, key: &Name) -> Option<Vec<Call<O>>> {
+    fn next_batch(&self, lane: &Lane) -> Option<Vec<Call<O>>> {
         let mut queues = self.queues();
-        let queue = queues.get_mut(key)?;
+        let queue = queues.get_mut(lane)?;
         queue.calls.retain(|call| !call.reply.is_closed());
         if queue.calls.is_empty() {
             queue.workers -= 1;
             if queue.workers == 0 {
-                queues.remove(key);
+                queues.remove(lane);
             }
             return None;
         }
@@ -156,7 +174,8 @@ impl<O: Operation> Batcher<O> {
     }
 
     async fn run(&self, key: &Name, inputs: Vec<&O::Input>) -> Results<O> {
-        match O::run(&self.client, key, inputs.clone()).await {
+        let client = if inputs.len() > 1 { &self.for_batches } else { &self.client };
+        match O::run(client, key, inputs.clone()).await {
             Ok(results) => results,
             // Holders refuse a request as a whole, and no call must fail for another's fault.
             Err(error) if inputs.len() > 1 && error.code().row().fault == Fault::Caller => {
@@ -170,7 +189,7 @@ impl<O: Operation> Batcher<O> {
         }
     }
 
-    fn queues(&self) -> MutexGuard<'_, HashMap<Name, Queue<O>>> {
+    fn queues(&self) -> MutexGuard<'_, HashMap<Lane, Queue<O>>> {
         self.queues.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

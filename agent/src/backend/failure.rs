@@ -42,7 +42,7 @@ impl Failure {
 /// The message, with what the caller needs to go on.
 pub(crate) fn describe(error: &Error) -> String {
     match error.proposal() {
-        Some(_) => format!("{error}: repeat the call once that is approved"),
+        Some(_) => format!("{error}: {}", error.hint()),
         None if error.may_take_effect() => format!("{error} (the change may take effect)"),
         None => error.to_string(),
     }

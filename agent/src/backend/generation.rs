@@ -1,6 +1,7 @@
 //! Creating and rotating keys, with the agent's settings for what other protocols cannot say.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
 use symbolon_client::{Client, Error, KeyPurpose, Name, NewKey, PlanOptions};
@@ -14,6 +15,8 @@ use crate::config::NewKeys;
 
 /// Between two looks at a key that another client is creating.
 const POLL: Duration = Duration::from_millis(50);
+/// After a key could not be rotated to follow another, as when the identity may not.
+const BACKOFF: Duration = Duration::from_secs(60);
 /// Versions that one call of [`Generator::follow`] adds at most.
 const CATCH_UP: usize = 16;
 
@@ -40,11 +43,13 @@ pub(crate) struct Generator {
     settings: NewKeys,
     /// Held while something is created on first use, so that concurrent calls do not all try.
     first_use: Mutex<()>,
+    /// When [`Generator::follow`] last failed.
+    failures: std::sync::Mutex<HashMap<Name, Instant>>,
 }
 
 impl Generator {
     pub(super) fn new(client: Client, settings: NewKeys) -> Self {
-        Self { client, settings, first_use: Mutex::default() }
+        Self { client, settings, first_use: Mutex::default(), failures: Default::default() }
     }
 
     pub(crate) async fn create(&self, name: &Name, template: Template) -> Result<Key, Error> {
@@ -109,10 +114,20 @@ impl Generator {
         let Some(mut key) = Key::fetch(&self.client, name).await? else { return Ok(()) };
         for _ in 0..CATCH_UP {
             if key.current < version {
-                key = self.rotate(&key).await?;
+                key = self.rotate(&key).await.inspect_err(|_| self.note_failure(name))?;
             }
         }
         Ok(())
+    }
+
+    pub(crate) fn gave_up_on(&self, name: &Name) -> bool {
+        self.failures.lock().unwrap_or_else(PoisonError::into_inner).get(name).is_some_and(|at| at.elapsed() < BACKOFF)
+    }
+
+    fn note_failure(&self, name: &Name) {
+        let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        failures.retain(|_, at| at.elapsed() < BACKOFF);
+        failures.insert(name.clone(), Instant::now());
     }
 
     async fn turn(&self) -> Result<tokio::sync::MutexGuard<'_, ()>, Error> {

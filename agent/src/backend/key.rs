@@ -90,9 +90,9 @@ impl Key {
         ordered.or(scheduled.map(|one| one.at_ms))
     }
 
-    /// Whether its destruction is scheduled or over.
+    /// Whether it is out of use, and its destruction is scheduled or over.
     pub(crate) fn is_deleted(&self) -> bool {
-        self.is_destroyed() || self.deletion_ms(None).is_some()
+        self.is_destroyed() || (!self.is_enabled() && self.deletion_ms(None).is_some())
     }
 
     /// When the next version is due.

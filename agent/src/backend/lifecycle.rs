@@ -102,7 +102,8 @@ impl Lifecycle {
         changing(self.client.destroy_key(key.name(), Some(version), key.name(), wait)).await.map(drop)
     }
 
-    /// Schedules the end of a key or one version, and runs `disable` to stop its use. If a step is refused, nothing stays scheduled.
+    /// Schedules the end of a key or one version, and runs `disable` to stop its use. If a step is denied, the earlier ones are
+    /// undone. If one waits for approvals or has an unknown outcome, a repeated call completes the rest.
     pub(crate) async fn schedule_deletion(
         &self,
         (key, version): (&Key, Option<KeyVersion>),
@@ -110,19 +111,31 @@ impl Lifecycle {
         disable: impl Future<Output = Result<(), Error>>,
     ) -> Result<u64, Error> {
         self.check_unused(key, version).await?;
-        let (name, at_ms) = (key.name(), now_ms().saturating_add(wait.as_secs().saturating_mul(1000)));
+        let (name, selector) = (key.name(), version.map_or(VersionSelector::All, VersionSelector::Number));
         let (destroy, revoke) =
             (Planned::Destroy { confirm: name.clone() }, Planned::Revoke { reason: REASON.to_owned() });
+        let due_ms = |planned: &Planned| {
+            key.view
+                .schedules
+                .iter()
+                .find(|one| one.version == selector && one.planned == *planned)
+                .map(|one| one.at_ms)
+        };
+        let at_ms = due_ms(&destroy).unwrap_or_else(|| now_ms().saturating_add(wait.as_secs().saturating_mul(1000)));
+        let mut missing = vec![(at_ms, destroy), (at_ms.saturating_sub(REVOKE_AHEAD_MS), revoke)];
+        missing.retain(|(_, planned)| due_ms(planned).is_none());
         let mut scheduled = Vec::new();
         let steps = async {
-            for (at_ms, planned) in [(at_ms, destroy), (at_ms - REVOKE_AHEAD_MS, revoke)] {
+            for (at_ms, planned) in missing {
                 scheduled.push(changing(self.client.schedule_key(name, version, at_ms, planned)).await?.0);
             }
             disable.await
         };
         let Err(error) = steps.await else { return Ok(at_ms) };
-        for number in scheduled {
-            changing(self.client.cancel_schedule(name, number)).await?;
+        if !error.may_take_effect() && error.proposal().is_none() {
+            while let Some(number) = scheduled.pop() {
+                changing(self.client.cancel_schedule(name, number)).await?;
+            }
         }
         Err(error)
     }
@@ -137,7 +150,7 @@ impl Lifecycle {
         changing(self.client.cancel_destroy_key(key.name(), version)).await.map(drop)
     }
 
-    /// The latest first, so that an interrupted cancellation still shows as a deletion.
+    /// The last one first, so that no revocation is left behind a key that no longer shows as deleted.
     async fn cancel(&self, key: &Key, is_meant: impl Fn(&ScheduledView) -> bool + Sync) -> Result<(), Error> {
         let numbers: Vec<u32> =
             key.view.schedules.iter().rev().filter(|one| is_meant(one)).map(|one| one.number).collect();

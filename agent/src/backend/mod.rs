@@ -52,6 +52,8 @@ pub(crate) struct Backend {
     client: Client,
     keys: Cache<Name, Key>,
     aliases: Cache<Name, Name>,
+    /// Whether the name of a key is an alias too.
+    is_alias: Cache<Name, bool>,
     encryptions: Arc<Batcher<Encrypt>>,
     decryptions: Arc<Batcher<Decrypt>>,
     signatures: Arc<Batcher<Sign>>,
@@ -70,6 +72,7 @@ impl Backend {
         Ok(Arc::new(Self {
             keys: Cache::default(),
             aliases: Cache::default(),
+            is_alias: Cache::default(),
             encryptions: Batcher::new(&client),
             decryptions: Batcher::new(&client),
             signatures: Batcher::new(&client),
@@ -90,6 +93,13 @@ impl Backend {
 
     pub(crate) async fn alias(&self, name: &Name, age: Age) -> Result<Option<Name>, Error> {
         self.aliases.get(name, age, self.client.resolve_alias(name)).await
+    }
+
+    /// The same for a name that is rarely an alias. One node's word that it is none saves asking the voters.
+    pub(crate) async fn successor(&self, name: &Name, age: Age) -> Result<Option<Name>, Error> {
+        let ask =
+            async { Ok(Some(self.client.catalog_entry(name).await?.is_some_and(|entry| entry.target.is_some()))) };
+        if self.is_alias.get(name, age, ask).await? == Some(true) { self.alias(name, age).await } else { Ok(None) }
     }
 
     /// Up to `limit` wanted keys whose names start with `prefix`, after a name, and whether there are more.

@@ -90,8 +90,11 @@ impl From<Malformed> for Error {
 
 impl From<Rejection> for Error {
     fn from(rejection: Rejection) -> Self {
-        let code =
-            if matches!(rejection, Rejection::Forbidden(_)) { Code::PermissionDenied } else { Code::InvalidArgument };
+        let code = match rejection {
+            Rejection::Forbidden(_) => Code::PermissionDenied,
+            Rejection::TooLarge(_) | Rejection::Incomplete => Code::InvalidArgument,
+            Rejection::Busy => Code::Unavailable,
+        };
         Self::new(code, rejection.to_string())
     }
 }

@@ -13,7 +13,7 @@ use symbolon_protocol::state::view::VersionView;
 use super::error::precondition;
 use super::keys::{PROTECTION, algorithm, destroy_after};
 use super::{Call, CryptoKey, Result, enumerated, invalid, page_of};
-use crate::backend::Key;
+use crate::backend::{Age, Key};
 use crate::fields::extend;
 
 const ENABLED: &str = "ENABLED";
@@ -31,8 +31,8 @@ fn is_usable(key: &Key, controls: Controls, version: KeyVersion) -> bool {
 fn state(key: &Key, controls: Controls, version: KeyVersion) -> &'static str {
     match key.state(version) {
         Some(KeyState::Destroyed) => "DESTROYED",
-        _ if key.deletion_ms(Some(version)).is_some() => DESTROY_SCHEDULED,
         _ if is_usable(key, controls, version) => ENABLED,
+        _ if key.deletion_ms(Some(version)).is_some() => DESTROY_SCHEDULED,
         _ => DISABLED,
     }
 }
@@ -77,8 +77,29 @@ pub(super) async fn list(call: &Call<'_>, key: &CryptoKey) -> Result<Value> {
 
 pub(super) async fn create(call: &Call<'_>, before: &CryptoKey) -> Result<Value> {
     enumerated(&call.body, "state", &[(1, ENABLED)])?;
-    let key = CryptoKey { key: call.backend.generator.rotate(&before.key).await?, resource: before.resource.clone() };
+    let key = match call.backend.lifecycle.controls(&before.key).await?.suspended {
+        true => rotate_disabled(call, &before.key).await?,
+        false => call.backend.generator.rotate(&before.key).await?,
+    };
+    let key = CryptoKey { key, resource: before.resource.clone() };
     get(call, &key, key.key.current).await
+}
+
+/// A suspended key does not rotate. It is resumed for that long, and then the minimum keeps its old versions disabled.
+async fn rotate_disabled(call: &Call<'_>, key: &Key) -> Result<Key> {
+    let lifecycle = &call.backend.lifecycle;
+    lifecycle.set_enabled(key, true).await?;
+    let steps = async {
+        let rotated = call.backend.generator.rotate(key).await?;
+        lifecycle.set_min_version(&rotated, rotated.current).await.map(|()| rotated)
+    };
+    let result = steps.await;
+    if result.is_err()
+        && let Some(key) = call.backend.key(key.name(), Age::Fresh).await?
+    {
+        lifecycle.set_enabled(&key, false).await?;
+    }
+    Ok(result?)
 }
 
 /// Whether disabling a version would disable no other.
@@ -148,6 +169,9 @@ pub(super) async fn destroy(call: &Call<'_>, crypto_key: &CryptoKey, version: Ke
     if !matches!(now, ENABLED | DISABLED) {
         return precondition(format!("{} is {now}", crypto_key.version_resource(version)));
     }
+    if version == key.current && !can_disable(key, controls, version) {
+        return precondition("destroy the older versions first, or create a newer one");
+    }
     let stop = async {
         match now {
             DISABLED => Ok(()),
@@ -160,7 +184,8 @@ pub(super) async fn destroy(call: &Call<'_>, crypto_key: &CryptoKey, version: Ke
 }
 
 pub(super) async fn restore(call: &Call<'_>, crypto_key: &CryptoKey, version: KeyVersion) -> Result<Value> {
-    if state(&crypto_key.key, Controls::default(), version) != DESTROY_SCHEDULED {
+    if crypto_key.key.deletion_ms(Some(version)).is_none() || crypto_key.key.state(version) == Some(KeyState::Destroyed)
+    {
         return precondition(format!("{} is not scheduled for destruction", crypto_key.version_resource(version)));
     }
     call.backend.lifecycle.cancel_deletion(&crypto_key.key, Some(version)).await?;

@@ -65,6 +65,8 @@ pub(crate) enum Rejection {
     /// The body exceeds this many bytes.
     TooLarge(usize),
     Incomplete,
+    /// Other large bodies take all the memory.
+    Busy,
 }
 
 impl std::fmt::Display for Rejection {
@@ -73,6 +75,7 @@ impl std::fmt::Display for Rejection {
             Self::Forbidden(reason) => f.write_str(reason),
             Self::TooLarge(limit) => write!(f, "the request body is too large: the limit is {limit} bytes"),
             Self::Incomplete => f.write_str("the request body did not arrive in full"),
+            Self::Busy => f.write_str("too many large requests are under way"),
         }
     }
 }
@@ -178,7 +181,9 @@ impl<A: Api> Server<A> {
         result.unwrap_or_else(|error| {
             let response = error.response();
             if response.status() != StatusCode::NOT_FOUND {
-                let (method, path) = (escape::excerpt(request.method()), escape::excerpt(request.path()));
+                // Older Vault clients put a token into these paths.
+                let path = if request.decoded_path().contains("/auth/") { "/v1/auth/..." } else { request.path() };
+                let (method, path) = (escape::excerpt(request.method()), escape::excerpt(path));
                 tracing::warn!(
                     "{}: {method} {path}: {} {}",
                     self.name,

@@ -15,6 +15,9 @@ use crate::fields::{Bytes, Fields};
 
 /// Larger bodies share [`LARGE_BODIES`].
 const SMALL_BODY: usize = 64 * 1024;
+/// A body without a declared length reserves this much, and has no more.
+const CHUNKED_BODY: usize = 4 << 20;
+const MEMORY_TIMEOUT: Duration = Duration::from_secs(10);
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -74,6 +77,7 @@ impl Request {
 
     pub(crate) async fn body(&mut self, limit: usize) -> Result<Bytes, Rejection> {
         let declared = self.body.size_hint().exact().map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
+        let limit = if declared.is_some() { limit } else { limit.min(CHUNKED_BODY) };
         if declared.is_some_and(|bytes| bytes > limit) {
             return Err(Rejection::TooLarge(limit));
         }
@@ -87,7 +91,10 @@ impl Request {
                 }
                 if size > SMALL_BODY && self.memory.is_none() {
                     let most = u32::try_from(declared.unwrap_or(limit)).map_err(|_| Rejection::TooLarge(limit))?;
-                    self.memory = LARGE_BODIES.acquire_many(most).await.ok();
+                    self.memory = timeout(MEMORY_TIMEOUT, LARGE_BODIES.acquire_many(most))
+                        .await
+                        .map_err(|_| Rejection::Busy)?
+                        .ok();
                 }
                 body.extend_from_slice(&data);
             }

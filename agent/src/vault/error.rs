@@ -77,6 +77,7 @@ impl From<Rejection> for Error {
             Rejection::Forbidden(_) => 403,
             Rejection::TooLarge(_) => 413,
             Rejection::Incomplete => 400,
+            Rejection::Busy => 503,
         };
         Self::new(status, rejection.to_string())
     }

@@ -50,6 +50,10 @@ pub(super) fn companion_name(key: &Key) -> Result<Name> {
     Ok(fit(&format!("{}/hmac", key.name()))?)
 }
 
+pub(super) fn is_companion(key: &Key) -> bool {
+    key.tag(COMPANION).is_some()
+}
+
 pub(super) fn companion_template() -> Template {
     let mut template = Template::new(KeyPurpose::Derive);
     template.tag(COMPANION, true);
@@ -155,13 +159,14 @@ impl<'a> Named<'a> {
         Ok(Self { backend, scope, id, name: scope.name(id)? })
     }
 
-    /// The last key that had this name, deleted or not.
+    /// The last key that had this name, deleted or not. An earlier one that is brought back does not regain it.
     async fn last(&self, age: Age) -> Result<Option<Key>> {
         let first = self.backend.key(&self.name, age).await?;
-        if first.as_ref().is_some_and(|key| key.is_enabled() && !key.is_deleted()) {
-            return Ok(first);
-        }
-        let Some(successor) = self.backend.alias(&self.name, age).await? else { return Ok(first) };
+        let successor = match &first {
+            Some(key) if key.is_enabled() => self.backend.successor(&self.name, age).await?,
+            _ => self.backend.alias(&self.name, age).await?,
+        };
+        let Some(successor) = successor else { return Ok(first) };
         Ok(self.backend.key(&successor, age).await?.or(first))
     }
 
@@ -312,7 +317,8 @@ impl<'a> Named<'a> {
             return Err(refused("deletion is not allowed for this key"));
         }
         let (companion, lifecycle) = (self.companion(&key).await?, &self.backend.lifecycle);
-        for key in [Some(key), companion].into_iter().flatten() {
+        // The key last, since a repeated call must still find it.
+        for key in [companion, Some(key)].into_iter().flatten() {
             lifecycle.schedule_deletion((&key, None), DESTRUCTION_WAIT, lifecycle.set_enabled(&key, false)).await?;
         }
         no_content()
@@ -322,13 +328,13 @@ impl<'a> Named<'a> {
     async fn companion(&self, key: &Key) -> Result<Option<Key>> {
         match self.backend.key(&companion_name(key)?, Age::Fresh).await {
             Err(error) if Failure::of(&error) == Failure::Denied => Ok(None),
-            found => Ok(found?.filter(|companion| companion.tag(COMPANION).is_some() && !companion.is_deleted())),
+            found => Ok(found?.filter(|companion| is_companion(companion) && !companion.is_deleted())),
         }
     }
 }
 
 pub(super) async fn list(call: &Call<'_>, scope: &Scope) -> Result<Response> {
-    let is_listed = |key: &Key| Scope::of(key).0 == *scope && !key.is_deleted() && key.tag(COMPANION).is_none();
+    let is_listed = |key: &Key| Scope::of(key).0 == *scope && !key.is_deleted() && !is_companion(key);
     let (keys, has_more) = call.backend.list((&scope.listed_prefix(), ""), LISTED, is_listed).await?;
     listing(keys.iter().map(|key| Scope::of(key).1.to_owned()).collect::<BTreeSet<_>>(), has_more)
 }

@@ -86,6 +86,10 @@ fn found<T>(result: std::result::Result<T, symbolon_client::Error>) -> Result<Op
 
 fn given(body: &[u8]) -> Result<Box<RawValue>> {
     let given = serde_json::from_slice::<Object>(body).ok().and_then(|mut body| body.remove("data"));
+    // Before a patch is merged, which copies it at each level.
+    if given.as_ref().is_some_and(|given| given.get().len() > limits::SECRET_BYTES) {
+        return bad(format!("a secret has at most {} bytes", limits::SECRET_BYTES));
+    }
     given.filter(|given| given.get().starts_with('{')).ok_or_else(|| Error::bad("no data provided"))
 }
 

@@ -9,7 +9,7 @@ use symbolon_protocol::id::KeyVersion;
 use super::batch::{self, OnFailure};
 use super::crypto::{split, versioned};
 use super::keys::{
-    Named, check_newest, companion_name, companion_template, mac_version, min_decryption_version, type_of,
+    Named, check_newest, companion_name, companion_template, is_companion, mac_version, min_decryption_version, type_of,
 };
 use super::{Call, Error, Result, bad, tools};
 use crate::backend::mac::{self, Hash};
@@ -70,12 +70,15 @@ async fn mac_key(backend: &Backend, key: &Key, may_create: bool) -> Result<Optio
     }
     let name = companion_name(key)?;
     let found = backend.key(&name, Age::Recent).await?;
-    if !may_create || found.as_ref().is_some_and(|companion| companion.current >= key.current) {
+    let is_settled = |companion: &Key| {
+        companion.current >= key.current || !is_companion(companion) || backend.generator.gave_up_on(&name)
+    };
+    if !may_create || found.as_ref().is_some_and(is_settled) {
         return Ok(found);
     }
     let catch_up = async {
         let companion = backend.generator.provide(&name, companion_template()).await?;
-        if companion.purpose() == KeyPurpose::Derive {
+        if is_companion(&companion) {
             backend.generator.follow(&name, key.current).await?;
         }
         backend.key(&name, Age::Fresh).await

@@ -5,6 +5,7 @@ mod audit;
 mod backup;
 mod bench;
 mod blame;
+mod catalog;
 mod ceremony;
 mod change;
 mod classes;
@@ -172,6 +173,9 @@ enum Command {
     Derivation(derivation::Command),
     #[command(flatten)]
     Secrets(secrets::Command),
+    /// Show and remove the labels and aliases that symbolon-agent keeps
+    #[command(subcommand)]
+    Catalog(catalog::Command),
     /// Issue OpenSSH certificates
     #[command(subcommand)]
     SshCert(issue::ssh::Command),
@@ -321,6 +325,7 @@ fn run(context: &Context, command: Command) -> Done {
         Command::Encryption(command) => block_on(encryption::run(context, command)),
         Command::Derivation(command) => block_on(derivation::run(context, command)),
         Command::Secrets(command) => block_on(secrets::run(context, command)),
+        Command::Catalog(command) => block_on(catalog::run(context, command)),
         Command::Profile(command) => profile::run(context, command),
         Command::Request(command) => block_on(explain::run(context, command)),
         Command::Events(args) => block_on(events::run(context, args)),

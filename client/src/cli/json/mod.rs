@@ -10,6 +10,7 @@ mod archives;
 mod audit;
 pub(crate) mod backup;
 mod blame;
+pub(crate) mod catalog;
 mod ceremony;
 mod classes;
 mod clients;

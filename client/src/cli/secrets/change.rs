@@ -85,7 +85,7 @@ pub(super) async fn rollback(context: &Context, args: Rollback) -> Done {
 
 async fn previous(client: &Client, path: &SecretPath) -> Done<u32> {
     let record = client.show_secret(path).await?.record;
-    match record.versions.range(..record.current).next_back() {
+    match record.versions.range(..record.current).rfind(|(number, _)| !record.closed.contains_key(number)) {
         Some((version, _)) => Ok(*version),
         None => fail(ErrorCode::NotFound, format!("secret `{path}` has no version below {}", record.current)),
     }

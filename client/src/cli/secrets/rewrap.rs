@@ -132,6 +132,10 @@ impl Rewrapper<'_> {
         for (number, kept) in &record.versions {
             let step = match &target {
                 Ok(target) if (kept.key, kept.key_version) == (target.id, target.version) => Step::UpToDate,
+                Ok(_) if let Some((availability, _)) = record.closed.get(number) => Step::Failed(Error::new(
+                    ErrorCode::WrongState,
+                    format!("it is {availability}: delete it, or undelete it through the agent"),
+                )),
                 Ok(target) => self.version(&record.id(*number), target).await,
                 Err(error) => Step::Failed(error.clone()),
             };
