@@ -249,8 +249,12 @@ async fn the_survivors_of_a_lost_majority_restore_their_keys_and_secrets() {
         (old.cli().library().await, ["kept", "lost"].map(|path| SecretPath::new(path).unwrap()));
     admin.put_secret(&kept, b"value", &PutOptions::default()).await.unwrap();
     admin.put_secret(&lost, b"value", &PutOptions::default().with_key("vault".parse().unwrap())).await.unwrap();
-    for node in [2, 5] {
-        old.cli_at(node).library().await.show_secret(&lost).await.unwrap();
+    // A node syncs the effect of an entry only with a later one.
+    for later in ["later", "last"].map(|path| SecretPath::new(path).unwrap()) {
+        admin.put_secret(&later, b"", &PutOptions::default()).await.unwrap();
+        for node in [2, 5] {
+            old.cli_at(node).library().await.show_secret(&later).await.unwrap();
+        }
     }
     sh.ok("cp $SYMBOLON_GENESIS old.genesis");
     old.kill_all();
