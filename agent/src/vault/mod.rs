@@ -167,9 +167,10 @@ impl http::Api for Api {
         }
         // A folder is never the key or secret of the same name.
         match verb {
-            Verb::Write | Verb::Patch if path.ends_with('/') => return bad("cannot write to a path ending in '/'"),
-            Verb::Read | Verb::Delete if path.ends_with('/') => segments.push(""),
-            _ => {}
+            _ if !path.ends_with('/') => {}
+            Verb::List => {}
+            Verb::Read => segments.push(""),
+            Verb::Write | Verb::Patch | Verb::Delete => return bad("cannot write to a path ending in '/'"),
         }
         // Vault treats a namespace in the header like one in the path.
         let namespace = request.header("x-vault-namespace").unwrap_or_default().split('/');
