@@ -1,0 +1,69 @@
+"""Tokens, protobuf's JSON, malformed requests, and methods that are not supported."""
+
+import base64
+
+import pytest
+import requests
+from google.auth.exceptions import RefreshError
+
+from gcp_client import LOCATION, connect, crc32c, decrypt, refused, version
+
+
+def send(agent, path, token, **request):
+    headers = {"Authorization": f"Bearer {token}"} if token else {}
+    return requests.post(f"{agent.gcp}/v1/{path}", headers=headers, **request)
+
+
+def test_a_wrong_token_is_refused_and_not_logged(agent, key):
+    wrong = agent.token[::-1]
+    for token in None, wrong, agent.secret_key:
+        response = send(agent, f"{key}:encrypt", token, json={"plaintext": "AA=="})
+        assert (response.status_code, response.json()["error"]["status"]) == (401, "UNAUTHENTICATED")
+    # The client answers 401 by asking its credentials for a new token.
+    with pytest.raises(RefreshError):
+        connect(agent, wrong).get_crypto_key(name=key)
+    assert agent.token not in agent.log() and wrong not in agent.log()
+
+
+def test_both_spellings_of_names_numbers_and_bytes(agent, client, key):
+    data = b"\xfb\xff"
+    for body in (
+        {"plaintext": "+/8=", "plaintextCrc32c": str(crc32c(data))},
+        {"plaintext": "-_8", "plaintext_crc32c": crc32c(data)},
+    ):
+        answer = send(agent, f"{key}:encrypt", agent.token, json=body).json()
+        assert answer["verifiedPlaintextCrc32c"]
+        assert decrypt(client, key, base64.b64decode(answer["ciphertext"])) == data
+
+
+def test_enums_may_be_names(agent, ring, name):
+    body = {"purpose": "MAC", "version_template": {"algorithm": "HMAC_SHA384", "protection_level": "SOFTWARE"}}
+    made = send(agent, f"{ring}/cryptoKeys", agent.token, params={"crypto_key_id": name}, json=body).json()
+    assert made["versionTemplate"] == {"algorithm": "HMAC_SHA384", "protectionLevel": "SOFTWARE"}
+
+
+def test_malformed_requests(agent, key):
+    for body in "", "{", "[]", "[" * 10_000, '{"plaintext": 1}', '{"plaintext": "hunter2!"}', " " * 600_000:
+        response = send(agent, f"{key}:encrypt", agent.token, data=body)
+        assert (response.status_code, response.json()["error"]["status"]) == (400, "INVALID_ARGUMENT")
+    assert "hunter2" not in agent.log()
+
+
+def test_every_other_method_says_that_it_is_not_supported(client, ring, key):
+    for methods, request in [
+        ("get_iam_policy set_iam_policy test_iam_permissions", {"resource": key}),
+        ("create_import_job list_import_jobs", {"parent": ring}),
+        ("get_import_job", {"name": f"{ring}/importJobs/job"}),
+        ("import_crypto_key_version import_trusted_key_wrapped_crypto_key_version", {"parent": key}),
+        ("export_trusted_key_wrapped_crypto_key_version delete_crypto_key_version", {"name": version(key)}),
+        ("asymmetric_decrypt raw_encrypt raw_decrypt decapsulate", {"name": version(key)}),
+        ("delete_crypto_key", {"name": key}),
+        ("list_retired_resources", {"parent": LOCATION}),
+        ("get_retired_resource", {"name": f"{LOCATION}/retiredResources/key"}),
+        ("list_locations", {"name": "projects/test"}),
+        ("get_location", {"name": LOCATION}),
+        ("get_operation", {"name": f"{LOCATION}/operations/1"}),
+    ]:
+        for method in methods.split():
+            with refused("UNIMPLEMENTED"):
+                getattr(client, method)(request)
