@@ -120,11 +120,15 @@ def test_destroying_a_version_leaves_the_others(client, own_key, number):
 
 
 @pytest.mark.long
-def test_a_key_whose_versions_are_all_disabled_gets_no_new_one(client, own_key):
-    set_state(client, version(own_key), "DISABLED")
-    with refused("FAILED_PRECONDITION", "suspended"):
-        add_version(client, own_key)
-    assert states(client, own_key) == ["DISABLED"]
+@pytest.mark.parametrize("state", ["DISABLED", "DESTROY_SCHEDULED"])
+def test_a_new_version_replaces_one_that_was_stopped(client, own_key, state):
+    old = encrypt(client, own_key)
+    if state == "DISABLED":
+        set_state(client, version(own_key), state)
+    else:
+        client.destroy_crypto_key_version(name=version(own_key))
+    new = encrypt(client, add_version(client, own_key))
+    check_states(client, own_key, [old, new], [state, "ENABLED"])
 
 
 @pytest.mark.long
