@@ -79,10 +79,11 @@ def test_a_host_name_must_be_configured(listener, cluster, shared_key, start_age
 
 @pytest.mark.parametrize("chunked", [False, True], ids=["declared", "chunked"])
 def test_a_body_may_reach_the_limit_but_not_pass_it(listener, chunked):
-    assert listener.post(listener.valid.ljust(listener.limit), chunked).ok
-    status, message = listener.error(listener.post(listener.valid.ljust(listener.limit + 1), chunked))
+    limit = min(listener.limit, 4 << 20) if chunked else listener.limit
+    assert listener.post(listener.valid.ljust(limit), chunked).ok
+    status, message = listener.error(listener.post(listener.valid.ljust(limit + 1), chunked))
     assert status == (400 if listener.protocol == "gcp" else 413)
-    assert f"{listener.limit} bytes" in message
+    assert f"{limit} bytes" in message
 
 
 def test_malformed_bodies_are_the_callers_fault(listener):

@@ -126,6 +126,7 @@ TWO_IDENTITIES = "[[client]]\ntoken_file = 'token'\n[[client]]\nidentity = 'othe
         ("--aws 127.0.0.1:0", "[[client]]\naws_credentials = 'token'", "token: "),
         ("--vault 127.0.0.1:0", "[[client]]\ntoken_file = 'aws-credentials'", "line 2 is no token"),
         ("--vault 127.0.0.1:0", "[[client]]\ntoken_file = 'absent'", "absent"),
+        ("--vault 127.0.0.1:0", "[[client]]\ntoken_file = ''", "a path is empty"),
         ("--vault 127.0.0.1:0", "[[client]]\ntoken = 'TOKEN'", "unknown field `token`"),
         ("--vault 127.0.0.1:0", TWO_IDENTITIES, "another identity has one of its tokens"),
         (
