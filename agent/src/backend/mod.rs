@@ -88,7 +88,12 @@ impl Backend {
 
     /// None also for a key that was never generated, or that no listener can use.
     pub(crate) async fn key(&self, name: &Name, age: Age) -> Result<Option<Key>, Error> {
-        self.keys.get(name, age, Key::fetch(&self.client, name)).await
+        let fetch = |age| self.keys.get(name, age, Key::fetch(&self.client, name));
+        match fetch(age).await? {
+            // It may just have been resumed.
+            Some(key) if age == Age::Recent && !key.is_enabled() && !key.is_deleted() => fetch(Age::Fresh).await,
+            found => Ok(found),
+        }
     }
 
     pub(crate) async fn alias(&self, name: &Name, age: Age) -> Result<Option<Name>, Error> {
