@@ -56,6 +56,9 @@ pub(crate) fn write(directory: &Path, hosts: &[String]) -> Result<(), Error> {
     )?;
     create("tls.key", PRIVATE, KeyPair::generate().map_err(invalid)?.serialize_pem())?;
     let key = KeyPair::from_pem(&read_secret(&directory.join("tls.key"))?).map_err(invalid)?;
+    if !hosts.is_empty() && directory.join("tls.crt").exists() {
+        tracing::warn!("--host changes no certificate that exists: delete tls.crt first");
+    }
     create("tls.crt", PUBLIC, certificate.self_signed(&key).map_err(invalid)?.pem())?;
     create("agent.toml", PUBLIC, CONFIG.to_owned())
 }

@@ -43,7 +43,11 @@ impl Plugin {
 
     pub(crate) async fn serve(self, socket: Socket) {
         tracing::info!("listening: --kubernetes on unix://{}", escape::line(&socket.path().to_string_lossy()));
-        let service = KeyManagementServiceServer::new(self).max_decoding_message_size(MESSAGE_BYTES);
+        let plugin = Arc::new(self);
+        // A failure is logged, so that a mistake shows before kube-apiserver depends on it.
+        let probing = Arc::clone(&plugin);
+        tokio::spawn(async move { probing.status(Request::new(v2::StatusRequest {})).await });
+        let service = KeyManagementServiceServer::from_arc(plugin).max_decoding_message_size(MESSAGE_BYTES);
         let (streams, incoming) = tokio::sync::mpsc::channel(1);
         let accept = socket.serve(|stream| {
             let streams = streams.clone();

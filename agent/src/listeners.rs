@@ -8,6 +8,7 @@ use futures::future::LocalBoxFuture;
 use symbolon_client::Error;
 use symbolon_client::connection::Connection;
 use symbolon_files::escape;
+use symbolon_files::secret::show_path;
 
 use crate::backend::Backend;
 use crate::config::{ClientSettings, Settings};
@@ -27,7 +28,12 @@ pub(crate) async fn bind(args: &Args, connection: &Connection) -> Result<Vec<Loc
     };
     let mut credentials = Credentials::default();
     for client in [&flags].into_iter().chain(&settings.clients).filter(|client| client.has_credentials()) {
-        credentials.add(client, &identities.of(client).await?)?;
+        let backend = identities.of(client).await?;
+        credentials.add(client, &backend)?;
+        let identity = client.identity.clone().map_or_else(|| connection.identity_path(), Ok)?;
+        for file in client.token_file.iter().chain(&client.aws_credentials) {
+            tracing::info!("{} has the rights of the identity {}", show_path(file), show_path(&identity));
+        }
     }
     let (credentials, mut listeners) = (Arc::new(credentials), Vec::new());
 

@@ -56,6 +56,7 @@ impl Lifecycle {
     }
 
     pub(crate) async fn set_min_version(&self, key: &Key, version: KeyVersion) -> Result<(), Error> {
+        self.check_unused(key, |number| number < version).await?;
         changing(self.client.set_min_version(key.name(), version)).await.map(drop)
     }
 
@@ -97,7 +98,7 @@ impl Lifecycle {
 
     /// Revokes a version now, and destroys it after a waiting time.
     pub(crate) async fn destroy(&self, key: &Key, version: KeyVersion, wait: Duration) -> Result<(), Error> {
-        self.check_unused(key, Some(version)).await?;
+        self.check_unused(key, |number| number == version).await?;
         self.revoke(key, version).await?;
         changing(self.client.destroy_key(key.name(), Some(version), key.name(), wait)).await.map(drop)
     }
@@ -110,7 +111,7 @@ impl Lifecycle {
         wait: Duration,
         disable: impl Future<Output = Result<(), Error>>,
     ) -> Result<u64, Error> {
-        self.check_unused(key, version).await?;
+        self.check_unused(key, |number| version.is_none_or(|version| number == version)).await?;
         let (name, selector) = (key.name(), version.map_or(VersionSelector::All, VersionSelector::Number));
         let (destroy, revoke) =
             (Planned::Destroy { confirm: name.clone() }, Planned::Revoke { reason: REASON.to_owned() });
@@ -160,14 +161,17 @@ impl Lifecycle {
         Ok(())
     }
 
-    /// The cluster would refuse only the destruction, after the secrets had become unreadable.
-    async fn check_unused(&self, key: &Key, version: Option<KeyVersion>) -> Result<(), Error> {
+    /// Refuses to close versions that protect secrets. The cluster would refuse only their destruction.
+    async fn check_unused(&self, key: &Key, is_closed: impl Fn(KeyVersion) -> bool) -> Result<(), Error> {
         if !key.purpose().protects_data() {
             return Ok(());
         }
         let secrets = self.client.peek_key_controls(key.name()).await?.secrets;
-        if secrets.keys().any(|number| version.is_none_or(|version| version == *number)) {
-            return Err(Error::new(ErrorCode::WrongState, format!("key `{}` protects secrets", key.name())));
+        if secrets.into_keys().any(is_closed) {
+            return Err(Error::new(
+                ErrorCode::WrongState,
+                format!("key `{}` protects secrets: see `symbolon secret rewrap`", key.name()),
+            ));
         }
         Ok(())
     }

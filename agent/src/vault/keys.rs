@@ -184,7 +184,7 @@ impl<'a> Named<'a> {
         let mut template = template(options)?;
         let name = match self.last(Age::Fresh).await? {
             Some(key) if !key.is_deleted() => return Ok(key),
-            Some(deleted) => fit(&format!("{}.{:.8}", self.name, deleted.view.id.to_string()))?,
+            Some(deleted) => fit(&format!("{}/{:.8}", self.name, deleted.view.id.to_string()))?,
             None => self.name.clone(),
         };
         self.scope.mark(self.id, &name, &mut template);

@@ -28,6 +28,14 @@ const CAS_FAILED: &str = "check-and-set parameter did not match the current vers
 
 type Object = BTreeMap<String, Box<RawValue>>;
 
+/// The `@` keeps `db` in the mount `prod` apart from `prod/db` in the default mount.
+pub(super) fn secret_path(mount: &[&str], path: &[&str]) -> String {
+    match mount {
+        ["secret"] => path.join("/"),
+        _ => format!("@{}/{}", mount.join("/"), path.join("/")),
+    }
+}
+
 pub(super) async fn route(call: &Call<'_>, word: &str, path: &str, body: &[u8]) -> Result<Response> {
     match (call.verb, word) {
         (Verb::List, "metadata") => return list(call.backend, path).await,

@@ -149,7 +149,8 @@ impl http::Api for Api {
             return self.health.page(page, &query).await;
         }
         let token = request.header("x-vault-token").or_else(|| request.bearer_token()).unwrap_or_default().to_owned();
-        let backend = self.credentials.by_token(&token).ok_or_else(|| Error::new(403, "permission denied"))?;
+        let backend =
+            self.credentials.by_token(&token).ok_or_else(|| Error::new(403, "permission denied: invalid token"))?;
         if request.header("x-vault-wrap-ttl").is_some_and(|ttl| ttl != "0") {
             return bad("response wrapping is not supported: the agent keeps no state");
         }
@@ -181,7 +182,7 @@ impl http::Api for Api {
         match route {
             ["config"] => kv::config(&call),
             [word, rest @ ..] if KV_WORDS.contains(word) => {
-                let path = format!("{}{}", Scope::new(&mount.join("/"), "secret").prefix(), rest.join("/"));
+                let path = kv::secret_path(mount, rest);
                 Box::pin(kv::route(&call, word, &path, &body)).await
             }
             _ => transit(&call, &Scope::new(&mount.join("/"), "transit"), route).await,

@@ -117,8 +117,9 @@ def test_the_command_and_the_agent_share_secrets(cluster, kv, name):
 
     cluster.cli("secret", "put", name, input="correct horse")
     assert read(kv, name) == {"value": "correct horse"}
-    cluster.cli("secret", "put", f"team/{name}", input='{"user": "ann"}')
+    cluster.cli("secret", "put", f"@team/{name}", input='{"user": "ann"}')
     assert read(kv, name, mount_point="team") == {"user": "ann"}
+    assert kv.create_or_update_secret(f"team/{name}", {})["data"]["version"] == 1, "mounts do not overlap"
 
 
 @pytest.mark.long
