@@ -308,7 +308,9 @@ impl Case {
         };
         let on = key.map(|name| format!(" on key `{name}`")).unwrap_or_default();
         let on = if is_about_secret(&self.verb) { " for this path".to_owned() } else { on };
-        format!("client `{client}` may not {verb}: it has no role {roles}{on}, and no policy permits it")
+        // Every role on a key shows it.
+        let roles = if self.verb == "show key" { String::new() } else { format!(" {roles}") };
+        format!("client `{client}` may not {verb}: it has no role{roles}{on}, and no policy permits it")
     }
 }
 

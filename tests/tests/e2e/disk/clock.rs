@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use symbolon_protocol::identity::PublicKey;
-use symbolon_tests::{Cluster, PATIENCE, assert_signs, clock, clock_in, date_in, eventually, skip, wait_until};
+use symbolon_tests::{Cluster, PATIENCE, assert_signs, clock, clock_in, date_in, skip, wait_until};
 
 use super::{cluster, doctor};
 
@@ -49,10 +49,15 @@ fn a_clock_that_is_a_year_off_stops_nobody_else() {
             let leader = cluster.leader();
             assert!(leader != 3, "{offset}: a node whose clock is wrong leads");
             let other = cluster.cli_at(3 - leader);
+            let withdrawals = || cluster.log(3 - leader).matches("leadership disabled").count();
+            let before = withdrawals();
             cluster.signal(leader, Signal::SIGSTOP);
-            // A voter whose clock is behind accepts no entries, so the new leader may be unable to commit.
-            eventually("somebody else to lead", PATIENCE, || {
-                other.status().filter(|led| !led["leader"].is_null() && led["leader"] != format!("node{leader}"))
+            // A voter whose clock is behind accepts no entries. The other node therefore stops campaigning once it
+            // finds the leader unreachable, which can happen before it wins the election.
+            wait_until("somebody else to lead, or nobody to be able to", PATIENCE, || {
+                let is_replaced =
+                    |led: serde_json::Value| !led["leader"].is_null() && led["leader"] != format!("node{leader}");
+                other.status().is_some_and(is_replaced) || (side == "behind" && withdrawals() > before)
             });
             cluster.signal(leader, Signal::SIGCONT);
             wait_until("a change to be ordered", PATIENCE, || {
