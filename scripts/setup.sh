@@ -153,6 +153,10 @@ install_for_tests() {
   ((${#faketime[@]})) || wanted+=(libfaketime)
   have curl || wanted+=(curl)
   have age || wanted+=(age)
+  have softhsm2-util || wanted+=(softhsm2)
+  have swtpm || wanted+=(swtpm)
+  have tpm2 || wanted+=(tpm2-tools)
+  have strace || wanted+=(strace)
   /usr/bin/python3 -c 'import jwt, cryptography' 2>/dev/null || wanted+=(python3-jwt python3-cryptography)
   /usr/bin/python3 -c 'import pip' 2>/dev/null || wanted+=(python3-pip)
   if [[ ! -x /usr/sbin/sshd ]]; then

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use futures::FutureExt as _;
 use futures::future::LocalBoxFuture;
-use symbolon_client::Error;
 use symbolon_client::connection::Connection;
+use symbolon_client::{Error, Name};
 use symbolon_files::escape;
 use symbolon_files::secret::show_path;
 
@@ -14,8 +14,8 @@ use crate::backend::Backend;
 use crate::config::{ClientSettings, Settings};
 use crate::credentials::Credentials;
 use crate::http::Listener;
-use crate::socket::Socket;
-use crate::{Args, aws, gcp, kubernetes, misconfigured, ssh, vault};
+use crate::socket::{self, Socket};
+use crate::{Args, aws, gcp, keyless, kubernetes, misconfigured, ssh, vault};
 
 /// Binds every listener, or none. Each serves once its future is polled.
 pub(crate) async fn bind(args: &Args, connection: &Connection) -> Result<Vec<LocalBoxFuture<'static, ()>>, Error> {
@@ -52,11 +52,13 @@ pub(crate) async fn bind(args: &Args, connection: &Connection) -> Result<Vec<Loc
         listeners.push(Listener::bind("gcp", address, &settings).await?.serve(api).boxed_local());
     }
     if let Some(path) = &args.kubernetes {
-        let [key] = args.keys.as_slice() else {
-            return Err(misconfigured("--kubernetes takes one key", "give one --key"));
-        };
+        let key = only_key(args, "--kubernetes")?;
         let plugin = kubernetes::Plugin::new(identities.own().await?, key.clone());
         listeners.push(plugin.serve(socket(path)?).boxed_local());
+    } else if let (Some(address), Some(upstream), Some(certificate)) = (&args.tls, &args.upstream, &args.cert) {
+        let (key, address) = (only_key(args, "--tls")?, socket::resolve("tls", address).await?);
+        let proxy = keyless::Proxy::new(identities.own().await?.client(), key, certificate, upstream).await?;
+        listeners.push(proxy.serve(socket::listen(address).await?).boxed_local());
     } else if let Some(path) = &args.ssh {
         let own = identities.own().await?;
         let client = own.client().with_deadline(own.client().deadline());
@@ -68,11 +70,18 @@ pub(crate) async fn bind(args: &Args, connection: &Connection) -> Result<Vec<Loc
         listeners.push(serve.boxed_local());
     } else if !args.keys.is_empty() {
         return Err(misconfigured(
-            "--key applies to --ssh and --kubernetes only",
+            "--key applies to --ssh, --kubernetes and --tls only",
             "limit other listeners by the identity's roles",
         ));
     }
     Ok(listeners)
+}
+
+fn only_key<'a>(args: &'a Args, flag: &str) -> Result<&'a Name, Error> {
+    let [key] = args.keys.as_slice() else {
+        return Err(misconfigured(format!("{flag} takes one key"), "give one --key"));
+    };
+    Ok(key)
 }
 
 fn socket(path: &Path) -> Result<Socket, Error> {

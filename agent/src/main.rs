@@ -11,6 +11,7 @@ mod fields;
 mod gcp;
 mod http;
 mod init;
+mod keyless;
 mod kubernetes;
 mod listeners;
 mod socket;
@@ -29,7 +30,7 @@ use symbolon_files::{escape, secret};
 use symbolon_protocol::error::ErrorCode;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Lets ssh, git, Kubernetes, and clients of Vault, AWS KMS and Google Cloud KMS use the keys of a Symbolon cluster.
+/// Lets ssh, git, TLS servers, Kubernetes, and clients of Vault, AWS KMS and Google Cloud KMS use the keys of a Symbolon cluster.
 ///
 /// Runs in the foreground until SIGINT or SIGTERM. Logs the reason for each refusal, and each SSH signature, to standard error.
 #[derive(Debug, Parser)]
@@ -51,7 +52,16 @@ struct Args {
     /// Serve Kubernetes KMS v2 on this Unix socket, created with mode 0600
     #[arg(long, value_name = "SOCKET", group = "task", requires = "keys", conflicts_with = "ssh")]
     kubernetes: Option<PathBuf>,
-    /// For --kubernetes, its key. For --ssh, offer only these keys, in this order [default: every key that the identity may sign with]
+    /// Terminate TLS 1.3 on this HOST:PORT, with a key of the cluster
+    #[arg(long, value_name = "ADDR", group = "task", requires_all = ["keys", "upstream", "cert"], conflicts_with_all = ["ssh", "kubernetes"])]
+    tls: Option<String>,
+    /// The HOST:PORT to which --tls relays connections, unencrypted
+    #[arg(long, value_name = "ADDR", requires = "tls")]
+    upstream: Option<String>,
+    /// The certificate of --tls, followed by its intermediates, in PEM
+    #[arg(long, value_name = "FILE", requires = "tls")]
+    cert: Option<PathBuf>,
+    /// For --kubernetes or --tls, its key. For --ssh, offer only these keys, in this order [default: every key that the identity may sign with]
     #[arg(long = "key", value_name = "KEY,...", value_delimiter = ',', value_parser = |text: &str| Name::new(text.trim()))]
     keys: Vec<Name>,
     /// Tokens that --vault and --gcp accept, one on each line
@@ -64,7 +74,7 @@ struct Args {
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Write a token, an access key, a TLS certificate and agent.toml into this directory, unless they exist, and exit
-    #[arg(long, value_name = "DIR", group = "task", conflicts_with_all = ["ssh", "vault", "aws", "gcp", "kubernetes"])]
+    #[arg(long, value_name = "DIR", group = "task", conflicts_with_all = ["ssh", "vault", "aws", "gcp", "kubernetes", "tls"])]
     init: Option<PathBuf>,
     /// A further name or address for the certificate of --init
     #[arg(long = "host", value_name = "NAME", requires = "init")]

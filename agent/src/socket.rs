@@ -1,5 +1,6 @@
-//! A Unix socket that only its owner can use, and the loop that accepts connections.
+//! Listening: on TCP, or on a Unix socket that only its owner can use.
 
+use std::net::SocketAddr;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -7,9 +8,13 @@ use std::time::Duration;
 use std::{fs, io};
 
 use nix::sys::stat::{Mode, umask};
+use symbolon_client::Error;
 use symbolon_files::escape;
-use tokio::net::{UnixListener, UnixStream};
+use symbolon_protocol::error::ErrorCode;
+use tokio::net::{TcpListener, UnixListener, UnixStream};
 use tokio::sync::Semaphore;
+
+use crate::misconfigured;
 
 /// Connections served at once. More wait to be accepted.
 const MAX_CONNECTIONS: usize = 256;
@@ -54,6 +59,25 @@ impl Socket {
     {
         accept_forever(MAX_CONNECTIONS, || self.listener.accept(), |(stream, _)| session(stream)).await;
     }
+}
+
+/// The address that a flag names, IPv4 if there is a choice.
+pub(crate) async fn resolve(flag: &str, address: &str) -> Result<SocketAddr, Error> {
+    let resolved =
+        tokio::net::lookup_host(address.trim()).await.ok().and_then(|all| all.min_by_key(SocketAddr::is_ipv6));
+    resolved.ok_or_else(|| {
+        misconfigured(
+            format!("--{flag} {} is no HOST:PORT", escape::excerpt(address)),
+            "give one such as 127.0.0.1:8200",
+        )
+    })
+}
+
+pub(crate) async fn listen(address: SocketAddr) -> Result<TcpListener, Error> {
+    TcpListener::bind(address).await.map_err(|error| {
+        Error::new(ErrorCode::LocalFile, format!("cannot listen on {address}: {error}"))
+            .with_hint("choose another address")
+    })
 }
 
 /// Runs a session for each connection of any listener, at most `limit` at once.

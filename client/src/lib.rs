@@ -30,9 +30,10 @@
 //! why), [`keyfile`] (the identity's file), [`format`](mod@format) (keys and signatures for other tools), [`factor`] (a second credential), [`verify`]
 //! (signatures, offline), [`audit`] (what was done, and proofs of it), [`ceremony`] (keys that are made before witnesses),
 //! [`backup`] (custodians, backups and restores). To protect data: [`encryption`], [`file`](mod@file) (the age format), [`datakey`],
-//! [`agreement`] (messages from senders without an identity) and [`rewrap`].
+//! [`agreement`] (messages from senders without an identity) and [`rewrap`]. For a TLS server: [`tls`].
 
 pub mod agreement;
+pub mod attestation;
 pub mod audit;
 pub mod backup;
 pub mod barrier;
@@ -52,6 +53,7 @@ pub mod profiles;
 pub mod rewrap;
 pub mod roster;
 pub mod secrets;
+pub mod tls;
 pub mod trust;
 pub mod verify;
 pub mod wrapped;

@@ -10,7 +10,7 @@ use ed25519_dalek::pkcs8::PrivateKeyInfo;
 use tempfile::{NamedTempFile, TempPath};
 use zeroize::Zeroizing;
 
-use crate::secret::contains_secret;
+use crate::secret::{SEALED_IDENTITY_HEADER, contains_secret};
 use crate::{is_stdio, text};
 
 /// Mode of a file that only its owner may read.
@@ -235,14 +235,16 @@ fn resolve(path: &Path) -> io::Result<Target> {
 }
 
 fn holds_secret(path: &Path) -> bool {
-    // A node's seal key and seal parameters are binary, so only their names identify them.
-    if path.exists() && (path.ends_with("seal.key") || path.ends_with("seal.params")) {
+    // Only their names identify a node's seal files.
+    if path.exists() && ["seal.key", "seal.params", "seal.pkcs11", "seal.tpm"].iter().any(|name| path.ends_with(name)) {
         return true;
     }
     let mut start = Zeroizing::new(Vec::new());
     let _ = File::open(path).and_then(|file| file.take(SNIFF_BYTES).read_to_end(&mut start));
     let text = Zeroizing::new(text::decode(&start).unwrap_or_else(|_| String::from_utf8_lossy(&start).into_owned()));
-    contains_secret(&text) || PrivateKeyInfo::try_from(start.as_slice()).is_ok()
+    contains_secret(&text)
+        || text.starts_with(SEALED_IDENTITY_HEADER)
+        || PrivateKeyInfo::try_from(start.as_slice()).is_ok()
 }
 
 fn holds_backup(path: &Path) -> bool {

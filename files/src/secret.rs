@@ -12,6 +12,9 @@ pub const NO_SUCH_SECRET_FILE: &str =
 /// First line of an identity file.
 pub const IDENTITY_HEADER: &str = "symbolon-identity-v1";
 
+/// First line of a node's identity file under a hardware seal.
+pub const SEALED_IDENTITY_HEADER: &str = "symbolon-sealed-identity-v1";
+
 /// Shortest run of hexadecimal or base64 characters that is treated as key material.
 const ENCODED_CHARS: usize = 32;
 

@@ -1,9 +1,10 @@
 //! Acting as the service user while a setup command runs under `sudo`.
 
+use std::ffi::CString;
 use std::os::unix::fs::{MetadataExt as _, chown};
 use std::path::Path;
 
-use nix::unistd::{Gid, Uid, User, getegid, geteuid, setegid, seteuid, setgroups};
+use nix::unistd::{Gid, Uid, User, getegid, geteuid, initgroups, setegid, seteuid, setgroups};
 use symbolon_files::escape;
 
 /// Creates a directory for a user. A directory that has files keeps its owner.
@@ -36,7 +37,9 @@ pub fn as_owner<T>(directory: &Path, work: impl FnOnce() -> Result<T, String>) -
         return work();
     }
     let failed = |error| format!("cannot act as the owner of {}: {error}", directory.display());
-    setgroups(&[]).map_err(failed)?;
+    // The user's groups may be what gives access to a TPM or a token.
+    let name = User::from_uid(Uid::from_raw(owner.uid())).ok().flatten().and_then(|user| CString::new(user.name).ok());
+    name.map_or_else(|| setgroups(&[]), |name| initgroups(&name, Gid::from_raw(owner.gid()))).map_err(failed)?;
     setegid(Gid::from_raw(owner.gid())).and_then(|()| seteuid(Uid::from_raw(owner.uid()))).map_err(failed)?;
     let result = work();
     seteuid(user).and_then(|()| setegid(group)).map_err(failed)?;

@@ -16,16 +16,48 @@ use symbolon_protocol::sign::arithmetic::Backend;
 
 use crate::core::audit::Auditing;
 use crate::core::types::Timing;
+use crate::seal::{PassphraseSource, Pkcs11, SEAL_PARAMS_FILE, Seal, SealKey, Tpm};
 use crate::webhook::config::WebhookConfig;
 
 /// How shares are sealed.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum SealMethod {
     /// A file of 32 random bytes, readable by the node alone.
     KeyFile,
     /// A passphrase, from a file or typed at start.
     Passphrase,
+    /// A key in a hardware security module.
+    Pkcs11,
+    /// This machine's TPM 2.0.
+    Tpm,
+}
+
+impl SealMethod {
+    /// Every method.
+    pub const ALL: [Self; 4] = [Self::KeyFile, Self::Passphrase, Self::Pkcs11, Self::Tpm];
+
+    /// Its name in the configuration.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::KeyFile => "key-file",
+            Self::Passphrase => "passphrase",
+            Self::Pkcs11 => "pkcs11",
+            Self::Tpm => "tpm",
+        }
+    }
+
+    /// Its file in the data directory.
+    #[must_use]
+    pub const fn file_name(self) -> &'static str {
+        match self {
+            Self::KeyFile => "seal.key",
+            Self::Passphrase => SEAL_PARAMS_FILE,
+            Self::Pkcs11 => "seal.pkcs11",
+            Self::Tpm => "seal.tpm",
+        }
+    }
 }
 
 /// Form of the logs.
@@ -164,6 +196,12 @@ pub struct Config {
     /// What is logged, as a `tracing` filter such as `info` or `symbolon_node=debug`.
     #[serde(default = "default_log_filter")]
     pub log_filter: String,
+    /// The token (method `pkcs11`).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pkcs11: Option<Pkcs11>,
+    /// The TPM (method `tpm`), if it is not the default one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tpm: Option<Tpm>,
     /// How signatures are made: a table of its own, and therefore behind what is none.
     #[serde(default, skip_serializing_if = "is_default")]
     pub signing: SigningConfig,
@@ -268,19 +306,74 @@ impl Config {
             return Err(fail(what.to_owned()));
         }
         config.check_peer_addresses().map_err(fail)?;
-        match (&config.seal, &config.seal_key) {
-            (SealMethod::KeyFile, None) => {
-                return Err(fail("seal = \"key-file\" needs seal_key = \"FILE\"".to_owned()));
-            }
-            (SealMethod::Passphrase, Some(_)) => {
-                return Err(fail("seal = \"passphrase\" takes no seal_key".to_owned()));
-            }
-            _ => {}
-        }
+        config.seal().map_err(fail)?;
         let absolute = std::path::absolute(path).map_err(|e| fail(e.to_string()))?;
         let base = absolute.parent().unwrap_or(Path::new("/"));
         config.paths().for_each(|path| *path = base.join(&path));
         Ok(config)
+    }
+
+    /// The sealing method with its settings.
+    fn seal(&self) -> Result<Seal, String> {
+        let method = self.seal.name();
+        for (setting, is_set, of) in [
+            ("seal_key", self.seal_key.is_some(), SealMethod::KeyFile),
+            ("[pkcs11]", self.pkcs11.is_some(), SealMethod::Pkcs11),
+            ("[tpm]", self.tpm.is_some(), SealMethod::Tpm),
+        ] {
+            if is_set && self.seal != of {
+                return Err(format!(
+                    "seal = \"{method}\" takes no {setting}; `symbolond seal migrate` changes the method"
+                ));
+            }
+        }
+        let needs = |what: &str| format!("seal = \"{method}\" needs {what}");
+        match self.seal {
+            SealMethod::KeyFile => {
+                self.seal_key.as_ref().map(|_| Seal::KeyFile).ok_or_else(|| needs("seal_key = \"FILE\""))
+            }
+            SealMethod::Passphrase => Ok(Seal::Passphrase(
+                self.passphrase_file.clone().map_or(PassphraseSource::Terminal, PassphraseSource::File),
+            )),
+            SealMethod::Pkcs11 => self.pkcs11.clone().map(Seal::Pkcs11).ok_or_else(|| needs("a [pkcs11] table")),
+            SealMethod::Tpm => Ok(Seal::Tpm(self.tpm.clone().unwrap_or_default())),
+        }
+    }
+
+    /// Configures a seal whose file is in the data directory.
+    pub(crate) fn set_seal(&mut self, seal: &Seal) {
+        (self.seal, self.seal_key, self.passphrase_file) = (seal.method(), None, None);
+        (self.pkcs11, self.tpm) = (None, None);
+        match seal.clone() {
+            Seal::KeyFile => {
+                let file = self.data.join(self.seal.file_name());
+                self.seal_key = Some(file.strip_prefix(".").unwrap_or(&file).to_owned());
+            }
+            Seal::Passphrase(PassphraseSource::File(file)) => self.passphrase_file = Some(file),
+            Seal::Passphrase(PassphraseSource::Terminal) => {}
+            Seal::Pkcs11(token) => self.pkcs11 = Some(token),
+            Seal::Tpm(tpm) => self.tpm = Some(tpm),
+        }
+    }
+
+    /// The TPM that seals this node, if one does.
+    pub(crate) fn tpm(&self) -> Option<Tpm> {
+        (self.seal == SealMethod::Tpm).then(|| self.tpm.clone().unwrap_or_default())
+    }
+
+    /// The file of the sealing method.
+    pub(crate) fn seal_file(&self) -> PathBuf {
+        self.seal_key.clone().unwrap_or_else(|| self.data.join(self.seal.file_name()))
+    }
+
+    /// Recovers the seal key, which may take a device or a prompt.
+    pub(crate) fn open_seal(&self) -> Result<SealKey, String> {
+        self.seal()?.open(&self.seal_file())
+    }
+
+    /// The key-slot file.
+    pub(crate) fn slots(&self) -> PathBuf {
+        self.data.join("slots")
     }
 
     fn check_peer_addresses(&mut self) -> Result<(), String> {
@@ -305,7 +398,9 @@ impl Config {
     fn paths(&mut self) -> impl Iterator<Item = &mut PathBuf> {
         let required = [&mut self.genesis, &mut self.identity, &mut self.data, &mut self.health_socket];
         let optional = [&mut self.seal_key, &mut self.passphrase_file, &mut self.ticket].into_iter().flatten();
-        required.into_iter().chain(optional).chain(self.webhook.iter_mut().flat_map(WebhookConfig::paths))
+        let token =
+            self.pkcs11.iter_mut().flat_map(|token| [Some(&mut token.module), token.pin_file.as_mut()]).flatten();
+        required.into_iter().chain(optional).chain(token).chain(self.webhook.iter_mut().flat_map(WebhookConfig::paths))
     }
 
     /// The timeouts for the configured round trip.

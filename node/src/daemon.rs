@@ -8,7 +8,7 @@ mod overrides;
 
 use std::collections::BTreeMap;
 use std::future::{Ready, ready};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -16,9 +16,10 @@ use futures::future::BoxFuture;
 use nix::sys::time::TimeValLike as _;
 use nix::time::ClockId;
 use rand_core::{OsRng, RngCore as _};
-use symbolon_files::secret::NO_SUCH_SECRET_FILE;
+use symbolon_protocol::attestation::Quote;
+use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::genesis::Member;
-use symbolon_protocol::id::NodeId;
+use symbolon_protocol::id::{Digest, NodeId};
 use symbolon_protocol::state::records::STATE_VERSION;
 use symbolon_protocol::state::view::Check;
 use symbolon_rpc::anonymous::Meter;
@@ -28,14 +29,14 @@ use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_rustls::TlsAcceptor;
 
-pub use self::check::{check, repair};
+pub use self::check::{check, repair, show_seal};
 use self::data::DataDirectory;
 pub use self::dev::dev_run;
 use self::overrides::AddressOverrides;
-use crate::config::{Config, LogFormat, SealMethod};
+use crate::config::{Config, LogFormat};
 use crate::core::consensus::boots::{Arrival, PeerBoots};
 use crate::core::consensus::store_identity::{last_boot, open_store};
-use crate::core::types::{EntryBytes, Lane, LeaderId, OutcomeBytes, Surroundings};
+use crate::core::types::{EntryBytes, Lane, LeaderId, OutcomeBytes, Surroundings, no_tpm};
 use crate::core::{Core, Parts};
 use crate::harden::harden_process;
 use crate::host::Host;
@@ -44,7 +45,7 @@ use crate::link::inbound::{Answering, PeerService};
 use crate::link::outbound::Links;
 use crate::load::{Loaded, load};
 use crate::ports::ports;
-use crate::seal::{FileVault, KeyFile, PassphraseSource, SEAL_PARAMS_FILE, SealKey, SlotFile};
+use crate::seal::{FileVault, SlotFile, Tpm};
 use crate::serve::metrics::Page;
 use crate::serve::{client::ClientService, health, metrics};
 use crate::store::rocks::{self, Closing, RocksStore};
@@ -73,6 +74,8 @@ pub type Daemon = Core<TokioTypes, Links, RocksStore, System>;
 pub struct System {
     host: Arc<Host>,
     overrides: Arc<AddressOverrides>,
+    /// Locked for each quote.
+    tpm: Option<Arc<tokio::sync::Mutex<Tpm>>>,
 }
 
 impl Surroundings for System {
@@ -101,6 +104,12 @@ impl Surroundings for System {
         checks
     }
 
+    async fn quote(&self, data: Digest) -> Result<Quote, Refusal> {
+        let tpm = self.tpm.clone().ok_or_else(no_tpm)?.lock_owned().await;
+        let quoted = tokio::task::spawn_blocking(move || tpm.quote(&data)).await.unwrap_or_else(|e| Err(e.to_string()));
+        quoted.map_err(|why| Refusal::new(ErrorCode::Internal, why))
+    }
+
     fn override_addresses(&self, peers: &mut BTreeMap<NodeId, Member>) {
         self.overrides.apply(peers);
     }
@@ -119,7 +128,7 @@ impl Surroundings for System {
 }
 
 impl Answering for Daemon {
-    async fn greet(&self, from: NodeId, arrival: Arrival) -> Result<(), symbolon_protocol::error::Refusal> {
+    async fn greet(&self, from: NodeId, arrival: Arrival) -> Result<(), Refusal> {
         self.greeted(from, arrival).await
     }
     async fn answer(&self, from: NodeId, lane: Lane, call: Vec<u8>) -> Vec<u8> {
@@ -127,42 +136,12 @@ impl Answering for Daemon {
     }
 }
 
-fn seal_key(config: &Config) -> Result<SealKey, String> {
-    let key = match (&config.seal, &config.seal_key, &config.passphrase_file) {
-        (SealMethod::KeyFile, Some(file), _) => SealKey::from_key_file(&KeyFile::at(file)),
-        (SealMethod::KeyFile, None, _) => return Err("seal_key is missing".to_owned()),
-        (SealMethod::Passphrase, _, Some(file)) if matches!(file.try_exists(), Ok(false)) => {
-            return Err(format!("passphrase_file: {NO_SUCH_SECRET_FILE}"));
-        }
-        (SealMethod::Passphrase, _, Some(file)) => {
-            SealKey::from_passphrase(&config.data.join(SEAL_PARAMS_FILE), &PassphraseSource::File(file.clone()))
-        }
-        (SealMethod::Passphrase, _, None) => {
-            SealKey::from_passphrase(&config.data.join(SEAL_PARAMS_FILE), &PassphraseSource::Terminal)
-        }
-    };
-    key.map_err(|error| {
-        match config.passphrase_file.clone().and_then(|file| PassphraseSource::File(file).stray_bytes()) {
-            Some(stray) => format!("{error}. {stray}"),
-            None => error.to_string(),
-        }
-    })
-}
-
-fn slots_path(config: &Config) -> PathBuf {
-    config.data.join("slots")
-}
-
 fn open_slots(loaded: &Loaded) -> Result<SlotFile, String> {
-    let key = seal_key(&loaded.config)?;
-    let path = slots_path(&loaded.config);
+    let path = loaded.config.slots();
     let cluster = *loaded.genesis.cluster_id().as_bytes();
     let fresh = !rocks::directory(&loaded.config.data).exists();
-    let slots = if fresh && !path.exists() {
-        SlotFile::create(&path, &key, cluster, loaded.me.get())
-    } else {
-        SlotFile::open(&path, &key, cluster, loaded.me.get())
-    };
+    let open = if fresh && !path.exists() { SlotFile::create } else { SlotFile::open };
+    let slots = loaded.with_seal_key(|key| open(&path, key, cluster, loaded.me.get()))?;
     let slots = slots.map_err(|e| e.to_string())?;
     // Refused before RocksDB creates an empty store in its place.
     let store = rocks::directory(&loaded.config.data);
@@ -211,17 +190,17 @@ fn start_logs(config: &Config) -> Result<(), String> {
 /// # Errors
 /// Why it did not start, or why it stopped on purpose.
 pub fn run(path: &Path, ticket: Option<&Path>) -> Result<(), String> {
+    let protections = harden_process();
     let data = DataDirectory::inspect(path)?;
     let loaded = load(path, ticket)?;
     start_logs(&loaded.config)?;
     loaded.keep_ticket()?;
-    let protections = harden_process();
     for warning in protections.iter().filter_map(|protection| protection.warning.as_ref()) {
         tracing::warn!(%warning, "process hardening is incomplete");
     }
     let host = Host {
         data: loaded.config.data.clone(),
-        slots: slots_path(&loaded.config),
+        slots: loaded.config.slots(),
         connections: (PEER_CONNECTIONS + loaded.config.max_connections) as u64,
         protections,
         free: Default::default(),
@@ -263,7 +242,7 @@ async fn serve(loaded: Loaded, data: &DataDirectory, host: Host, closing: &mut O
     let (store, vault, arrival) = open_core(&loaded, data).await?;
     let boot = arrival.boot;
     *closing = Some(store.closing());
-    let Loaded { config, genesis, identity, me, followed } = loaded;
+    let Loaded { config, genesis, identity, me, followed, .. } = loaded;
     let genesis = Arc::new(genesis);
     let cluster = genesis.cluster_id();
     tracing::info!(node = %me, %cluster, name = %genesis.name, boot = boot.counter, "symbolond starting");
@@ -291,7 +270,7 @@ async fn serve(loaded: Loaded, data: &DataDirectory, host: Host, closing: &mut O
         boot,
         store,
         transport,
-        surroundings: System { host: Arc::new(host), overrides },
+        surroundings: System { host: Arc::new(host), overrides, tpm: config.tpm().map(|tpm| Arc::new(tpm.into())) },
         vault: Box::new(vault),
         timing: config.timing(),
         usage_bytes: config.usage_log_max_mib.saturating_mul(1 << 20),

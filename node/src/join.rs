@@ -11,10 +11,10 @@ use symbolon_protocol::limits;
 use symbolon_protocol::membership::{Followed, JoinTicket};
 
 use crate::account::as_owner;
-use crate::config::Config;
 use crate::link::member_with;
-use crate::load::TICKET;
-use crate::setup::{read_genesis, read_identity};
+use crate::load::{TICKET, load_config};
+use crate::seal::IdentityFile;
+use crate::setup::read_genesis;
 
 /// A genesis line is the file's first line, a colon and its digits.
 const LINE_PREFIX: &str = "symbolon-genesis-v1:";
@@ -71,8 +71,8 @@ pub fn join(join: &Join<'_>) -> Result<String, String> {
         return Err(format!("{} holds no node: run `symbolond init` first", join.directory.display()));
     }
     as_owner(join.directory, || {
-        let config = Config::load(&path).map_err(|error| error.to_string())?;
-        let me = member_with(&followed.newest().members, &read_identity(&config.identity)?.public()).ok_or(
+        let (config, _lock) = load_config(&path)?;
+        let me = member_with(&followed.newest().members, &IdentityFile::read(&config.identity)?.public()).ok_or(
             "this node is not a member of that cluster: create the genesis file with its enrolment line, or pass the ticket \
              from `symbolon member add` with --ticket",
         )?;

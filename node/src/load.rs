@@ -7,13 +7,16 @@ use symbolon_files::input::read_lines;
 use symbolon_files::output::Output;
 use symbolon_protocol::genesis::{Genesis, Member};
 use symbolon_protocol::id::NodeId;
-use symbolon_protocol::identity::Identity;
+use symbolon_protocol::identity::{Identity, PublicKey};
 use symbolon_protocol::limits;
 use symbolon_protocol::membership::{Followed, JoinTicket};
 
+use crate::account::as_owner;
 use crate::config::Config;
 use crate::link::member_with;
-use crate::setup::{read_genesis, read_identity};
+use crate::seal::staging::{DirectoryLock, Staging};
+use crate::seal::{IdentityFile, SealKey};
+use crate::setup::read_genesis;
 
 /// Where the join ticket is kept, in the data directory.
 pub(crate) const TICKET: &str = "ticket";
@@ -26,12 +29,23 @@ pub(crate) struct Loaded {
     pub(crate) me: NodeId,
     /// As far as the join ticket leads; genesis without one.
     pub(crate) followed: Followed,
+    /// Present if the identity needed it.
+    seal_key: Option<SealKey>,
+    _lock: DirectoryLock,
 }
 
 impl Loaded {
     /// The members that this node begins with.
     pub(crate) fn members(&self) -> &BTreeMap<NodeId, Member> {
         &self.followed.newest().members
+    }
+
+    /// Runs `work` with the seal key, without asking a device or the operator a second time.
+    pub(crate) fn with_seal_key<T>(&self, work: impl FnOnce(&SealKey) -> T) -> Result<T, String> {
+        Ok(match &self.seal_key {
+            Some(key) => work(key),
+            None => work(&self.config.open_seal()?),
+        })
     }
 
     /// Keeps the ticket, so that the next start needs none.
@@ -61,20 +75,62 @@ fn read_ticket(config: &Config, given: Option<&Path>) -> Result<Option<JoinTicke
 /// # Errors
 /// What the operator should know, with the file.
 pub(crate) fn load(path: &Path, ticket: Option<&Path>) -> Result<Loaded, String> {
-    let config = Config::load(path).map_err(|e| e.to_string())?;
-    let named = |path: &Path, what: String| format!("{}: {what}", path.display());
+    let (config, lock) = load_config(path)?;
+    let file = IdentityFile::read(&config.identity)?;
+    let (genesis, me, followed) = read_membership(&config, &file.public(), ticket)?;
+    let (identity, seal_key) = match file {
+        IdentityFile::Plain(identity) => (identity, None),
+        sealed => {
+            let key = config.open_seal()?;
+            (open_identity(&config, sealed, &key)?, Some(key))
+        }
+    };
+    Ok(Loaded { config, genesis, identity, me, followed, seal_key, _lock: lock })
+}
+
+/// Reads the configuration after settling an interrupted seal migration, and keeps another from starting.
+pub(crate) fn load_config(path: &Path) -> Result<(Config, DirectoryLock), String> {
+    let read = || Config::load(path).map_err(|error| error.to_string());
+    loop {
+        let lock = DirectoryLock::shared(&read()?.data)?;
+        let config = read()?;
+        if !(Staging { config_path: path, config: &config }).is_pending() {
+            return Ok((config, lock));
+        }
+        drop(lock);
+        let lock = DirectoryLock::exclusive(&config.data)?;
+        as_owner(&config.data, || Staging { config_path: path, config: &read()? }.settle(&lock))?;
+    }
+}
+
+pub(crate) fn open_identity(config: &Config, file: IdentityFile, seal: &SealKey) -> Result<Identity, String> {
+    match file {
+        IdentityFile::Plain(identity) => Ok(identity),
+        IdentityFile::Sealed(sealed) => sealed.open(seal).ok_or_else(|| {
+            let (identity, seal) = (config.identity.display(), config.seal_file());
+            format!("{identity} is damaged, or was not sealed with {}", seal.display())
+        }),
+    }
+}
+
+/// The genesis, the number of the node with this key, and the membership that it begins with.
+pub(crate) fn read_membership(
+    config: &Config,
+    key: &PublicKey,
+    ticket: Option<&Path>,
+) -> Result<(Genesis, NodeId, Followed), String> {
     let genesis = read_genesis(&config.genesis)?;
-    let identity = read_identity(&config.identity)?;
-    let followed = match read_ticket(&config, ticket)? {
+    let followed = match read_ticket(config, ticket)? {
         Some(ticket) => ticket.follow(&genesis)?,
         None => Followed::genesis(&genesis),
     };
-    let key = identity.public();
-    let joined = member_with(&followed.newest().members, &key);
-    let me = joined.or_else(|| member_with(&genesis.members, &key)).ok_or_else(|| {
-        let what = "this identity is not in the genesis file and has no join ticket: to join an existing cluster, get a \
-         ticket from `symbolon member add` and start with `symbolond run --ticket FILE`";
-        named(&config.identity, what.to_owned())
+    let joined = member_with(&followed.newest().members, key);
+    let me = joined.or_else(|| member_with(&genesis.members, key)).ok_or_else(|| {
+        format!(
+            "{}: this identity is not in the genesis file and has no join ticket: to join an existing cluster, get a \
+             ticket from `symbolon member add` and start with `symbolond run --ticket FILE`",
+            config.identity.display()
+        )
     })?;
-    Ok(Loaded { config, genesis, identity, me, followed })
+    Ok((genesis, me, followed))
 }

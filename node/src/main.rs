@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use clap::{Args, Parser, Subcommand};
 use symbolon_files::{escape, input, is_stdio, output, public_key, secret};
 use symbolon_node::config::Config;
-use symbolon_node::seal::PassphraseSource;
+use symbolon_node::seal::{self, Seal, SealArgs};
 use symbolon_node::{account, daemon, join, setup, split};
 use symbolon_protocol::genesis::Enrolment;
 use symbolon_protocol::id::{ClusterId, Name};
@@ -53,6 +53,9 @@ enum Command {
     /// Restore keys into a new cluster from this node's directory (the node must be stopped)
     #[command(subcommand)]
     Restore(RestoreCommand),
+    /// Show or change how the node's secrets are sealed
+    #[command(subcommand)]
+    Seal(SealCommand),
     /// Create and run a local development cluster
     Dev(DevArgs),
 }
@@ -83,6 +86,19 @@ enum HistoryCommand {
         /// Replace this node's history
         #[arg(long)]
         confirm: bool,
+    },
+}
+
+#[derive(Subcommand)]
+enum SealCommand {
+    /// Show the sealing method, and the fingerprint of a TPM's attestation key
+    Show(ConfigArgs),
+    /// Seal the node with a new key, by the same method or another (the node must be stopped)
+    Migrate {
+        #[command(flatten)]
+        config: ConfigArgs,
+        #[command(flatten)]
+        seal: SealArgs,
     },
 }
 
@@ -167,12 +183,8 @@ struct InitArgs {
     /// Failure domain such as a rack or a site
     #[arg(long, default_value = "")]
     zone: String,
-    /// Seal with the passphrase in this file instead of a key file
-    #[arg(long, value_name = "FILE")]
-    passphrase_file: Option<PathBuf>,
-    /// Seal with a passphrase entered at the terminal, now and at every start
-    #[arg(long, conflicts_with = "passphrase_file")]
-    passphrase: bool,
+    #[command(flatten)]
+    seal: SealArgs,
 }
 
 #[derive(Args)]
@@ -293,6 +305,11 @@ fn work(command: Command) -> Result<String, String> {
         Command::History(HistoryCommand::Adopt { config, file, confirm }) => {
             split::adopt(&config.config, &file, confirm)
         }
+        Command::Seal(SealCommand::Show(args)) => daemon::show_seal(&args.config),
+        Command::Seal(SealCommand::Migrate { config, seal }) => {
+            let missing = "name the new seal: --key-file, --passphrase, --passphrase-file, --pkcs11 or --tpm";
+            seal::migrate(&config.config, &seal.seal(warn)?.ok_or(missing)?)
+        }
         Command::Dev(args) => dev(args),
     }
 }
@@ -304,13 +321,7 @@ fn load_and_warn(path: &Path) -> Result<Config, String> {
 }
 
 fn init(args: InitArgs) -> Result<String, String> {
-    let InitArgs { dir, owner, name, peer, client, peer_bind, client_bind, zone, passphrase_file, passphrase } = args;
-    if passphrase_file.as_deref().is_some_and(|file| !secret::is_anchored(file)) {
-        return Err(format!("--passphrase-file: {}", secret::NO_SUCH_SECRET_FILE));
-    }
-    if let Some(stray) = passphrase_file.clone().and_then(|file| PassphraseSource::File(file).stray_bytes()) {
-        warn(&format!("{stray}; the passphrase will not unseal this node without them"));
-    }
+    let InitArgs { dir, owner, name, peer, client, peer_bind, client_bind, zone, seal } = args;
     let init = setup::Init {
         directory: &dir,
         name,
@@ -319,8 +330,7 @@ fn init(args: InitArgs) -> Result<String, String> {
         peer,
         client,
         zone,
-        passphrase_file,
-        ask_passphrase: passphrase,
+        seal: seal.seal(warn)?.unwrap_or(Seal::KeyFile),
     };
     let line = match owner {
         Some(owner) => {

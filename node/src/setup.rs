@@ -14,7 +14,7 @@ use symbolon_protocol::identity::{Domain, Identity, PublicKey};
 use symbolon_protocol::limits;
 
 use crate::config::{AuditConfig, Config, LogFormat, MetricsConfig, SealMethod, SigningConfig};
-use crate::seal::{KeyFile, PassphraseSource, SEAL_PARAMS_FILE, SealKey};
+use crate::seal::{IdentityFile, Seal};
 
 /// File in a node's directory with the id of the store that it will make; the first start removes it.
 pub const STORE_ID: &str = "store-id";
@@ -89,10 +89,8 @@ pub struct Init<'a> {
     pub client_bind: String,
     /// Failure domain.
     pub zone: String,
-    /// File with a passphrase, or none for a key file.
-    pub passphrase_file: Option<PathBuf>,
-    /// Whether a passphrase is asked for at the terminal.
-    pub ask_passphrase: bool,
+    /// How it is sealed. Paths in it are absolute.
+    pub seal: Seal,
 }
 
 impl Init<'_> {
@@ -139,32 +137,21 @@ pub fn init(init: &Init<'_>) -> Result<String, String> {
             if saved.exists() { format!(" (its enrolment line is in {})", saved.display()) } else { String::new() };
         return Err(at(directory, format!("a node already exists here{offer}; choose another directory")));
     }
-    // The seal first: what can fail for want of a passphrase fails before anything is there.
-    let source = match (&init.passphrase_file, init.ask_passphrase) {
-        (Some(file), _) => Some(PassphraseSource::File(file.clone())),
-        (None, true) => Some(PassphraseSource::Terminal),
-        (None, false) => None,
-    };
-    match &source {
-        Some(source) => {
-            let params = directory.join(SEAL_PARAMS_FILE);
-            SealKey::create_with_passphrase(&params, source, &mut OsRng).map_err(|e| e.to_string())?;
-        }
-        None => {
-            KeyFile::at(directory.join("seal.key")).create(&mut OsRng).map_err(|e| e.to_string())?;
-        }
-    }
+    // The seal first: a missing passphrase or device then leaves no file behind.
+    let seal_key = init.seal.create(&directory.join(init.seal.method().file_name()))?;
     let identity = Identity::generate(&mut OsRng);
-    write_identity(&directory.join("identity"), &identity)?;
-    let config = Config {
+    IdentityFile::create(&directory.join("identity"), &identity, init.seal.is_hardware().then_some(&seal_key))?;
+    let mut config = Config {
         genesis: "genesis".into(),
         identity: "identity".into(),
         data: ".".into(),
         peer_bind: init.peer_bind.clone(),
         client_bind: init.client_bind.clone(),
-        seal: if source.is_some() { SealMethod::Passphrase } else { SealMethod::KeyFile },
-        seal_key: source.is_none().then(|| "seal.key".into()),
-        passphrase_file: init.passphrase_file.as_deref().map(|f| std::path::absolute(f).unwrap_or_else(|_| f.into())),
+        seal: SealMethod::KeyFile,
+        seal_key: None,
+        passphrase_file: None,
+        pkcs11: None,
+        tpm: None,
         ticket: None,
         health_socket: "health.sock".into(),
         max_round_trip_ms: None,
@@ -180,6 +167,7 @@ pub fn init(init: &Init<'_>) -> Result<String, String> {
         peer_addresses: BTreeMap::new(),
         webhook: Vec::new(),
     };
+    config.set_seal(&init.seal);
     let path = directory.join("symbolond.toml");
     write_new(&path, &config.to_toml())?;
     let member = Member {
@@ -351,8 +339,7 @@ pub fn dev_init(dev: &Dev) -> Result<(), String> {
             peer_bind,
             client_bind,
             zone,
-            passphrase_file: None,
-            ask_passphrase: false,
+            seal: Seal::KeyFile,
         })?);
     }
     let admin = Identity::generate(&mut OsRng);
@@ -454,8 +441,7 @@ mod tests {
             peer_bind: "127.0.0.1:7400".to_owned(),
             client_bind: "127.0.0.1:7401".to_owned(),
             zone: String::new(),
-            passphrase_file: None,
-            ask_passphrase: false,
+            seal: Seal::KeyFile,
         });
         let enrolment = Enrolment::parse(&line.unwrap()).unwrap();
         assert_eq!(read_store_id(&node.join(STORE_ID)).unwrap(), Some(enrolment.store));

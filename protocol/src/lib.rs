@@ -20,6 +20,7 @@
 #[macro_use]
 mod macros;
 
+pub mod attestation;
 pub mod audit;
 pub mod backup;
 pub mod ballot;

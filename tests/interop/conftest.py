@@ -107,6 +107,18 @@ def tool() -> Callable[[str], str]:
 
 
 @pytest.fixture(scope="session")
+def require() -> Callable[..., None]:
+    """Skips the test unless these programs are on PATH."""
+
+    def check(*programs: str) -> None:
+        for program in programs:
+            if shutil.which(program) is None:
+                lacking(program)
+
+    return check
+
+
+@pytest.fixture(scope="session")
 def hvac_suite(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The root of hvac's source distribution: a copy, since its tests write there."""
     if not (TOOLS / "hvac").is_dir():

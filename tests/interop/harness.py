@@ -170,17 +170,17 @@ class Cluster:
     def start(self, *nodes: int) -> None:
         """Starts the nodes and, if a majority then runs, waits until they are ready."""
         for node in nodes:
-            config = self._config(node)
+            config = self.config(node)
             self._nodes[node] = Process([BIN / "symbolond", "run", "--config", config], config.with_name("log"))
         if 2 * len(self._nodes) > len(self.NODES):
             for node in nodes:
                 self._wait_until_ready(node)
 
     def _wait_until_ready(self, node: int) -> None:
-        ready: list[Argument] = [BIN / "symbolond", "ready", "--config", self._config(node)]
+        ready: list[Argument] = [BIN / "symbolond", "ready", "--config", self.config(node)]
         self._nodes[node].wait_for(f"node{node} to be ready", lambda: run(*ready, check=False).returncode == 0)
 
-    def _config(self, node: int) -> Path:
+    def config(self, node: int) -> Path:
         return self.directory / f"node{node}/symbolond.toml"
 
 

@@ -1,7 +1,7 @@
 //! The HTTP/1.1 listener that the Vault, AWS and Google APIs share: TLS, limits, and checks against requests from browsers.
 
 mod request;
-mod tls;
+pub(crate) mod tls;
 
 use std::convert::Infallible;
 use std::net::IpAddr;
@@ -18,7 +18,6 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use symbolon_client::Error;
 use symbolon_files::escape;
-use symbolon_protocol::error::ErrorCode;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
@@ -103,21 +102,13 @@ pub(crate) struct Listener {
 impl Listener {
     /// `name` is that of its flag.
     pub(crate) async fn bind(name: &'static str, address: &str, settings: &Settings) -> Result<Self, Error> {
-        let shown = escape::excerpt(address);
-        let resolved =
-            tokio::net::lookup_host(address.trim()).await.ok().and_then(|all| all.min_by_key(|one| one.is_ipv6()));
-        let Some(address) = resolved else {
-            return Err(misconfigured(format!("--{name} {shown} is no HOST:PORT"), "give one such as 127.0.0.1:8200"));
-        };
+        let (shown, address) = (escape::excerpt(address), socket::resolve(name, address).await?);
         let tls = settings.tls.as_ref().map(tls::acceptor).transpose()?;
         if tls.is_none() && !address.ip().is_loopback() {
             let hint = "set [tls] in the file of --config; `symbolon-agent --init DIR` writes one";
             return Err(misconfigured(format!("--{name} {shown} is not on loopback, so it needs TLS"), hint));
         }
-        let listener = TcpListener::bind(address).await.map_err(|error| {
-            Error::new(ErrorCode::LocalFile, format!("cannot listen on {address}: {error}"))
-                .with_hint("choose another address")
-        })?;
+        let listener = socket::listen(address).await?;
         Ok(Self { name, listener, tls, hosts: settings.hosts.clone() })
     }
 

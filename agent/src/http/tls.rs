@@ -1,5 +1,6 @@
 //! The listeners' TLS configuration.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use rustls::ServerConfig;
@@ -17,15 +18,21 @@ use zeroize::Zeroizing;
 use crate::config::Tls;
 use crate::credentials::read_secret;
 
+pub(crate) fn read_chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
+    let text = read_lines(path, SMALL_BYTES).map_err(|error| Error::file("read", path, &error))?;
+    let chain = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>().ok();
+    chain.filter(|chain| !chain.is_empty()).ok_or_else(|| {
+        Error::new(ErrorCode::LocalFile, format!("{} holds no certificate", show_path(path)))
+            .with_hint("give a PEM file with the server's certificate, followed by its intermediates")
+    })
+}
+
 pub(super) fn acceptor(Tls { certificate, key }: &Tls) -> Result<TlsAcceptor, Error> {
     let unusable = |problem: String| {
         Error::new(ErrorCode::LocalFile, problem)
             .with_hint("[tls] takes a PEM certificate chain and its unencrypted PEM key")
     };
-    let text = read_lines(certificate, SMALL_BYTES).map_err(|error| Error::file("read", certificate, &error))?;
-    let chain = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>().ok();
-    let chain = chain.filter(|chain| !chain.is_empty());
-    let chain = chain.ok_or_else(|| unusable(format!("{} holds no certificate", show_path(certificate))))?;
+    let chain = read_chain(certificate)?;
     let private = PrivateKeyDer::from_pem_slice(Zeroizing::new(tidy(&read_secret(key)?)).as_bytes())
         .map_err(|_| unusable(format!("{} holds no private key", show_path(key))))?;
     let mut config = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))

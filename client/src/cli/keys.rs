@@ -1,5 +1,6 @@
 //! `symbolon key`: its commands, and what several of them share.
 
+mod attest;
 mod create;
 mod list;
 mod policy;
@@ -83,6 +84,10 @@ pub(crate) enum Command {
     Destroy(change::Destroy),
     /// Print the public key for other tools
     ExportPublic(export::Args),
+    /// Write the key's certificate with a fresh TPM quote from each holder
+    Attest(attest::Attest),
+    /// Verify what `key attest` wrote, offline; needs only the genesis file
+    VerifyAttestation(attest::Verify),
 }
 
 pub(crate) async fn run(context: &Context, command: Command) -> Done {
@@ -100,6 +105,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
         Command::Resume(target) => change::resume(context, target).await,
         Command::Revoke(args) => change::revoke(context, args).await,
         Command::Destroy(args) => change::destroy(context, args).await,
+        Command::Attest(args) => attest::attest(context, args).await,
+        Command::VerifyAttestation(args) => attest::verify_file(context, &args),
         Command::ExportPublic(args) => export::run(context, args).await,
     }
 }

@@ -7,8 +7,8 @@ use clap::builder::PossibleValuesParser;
 use serde_json::Value;
 use symbolon_client::KeyPolicy;
 use symbolon_protocol::payload::{
-    CertificateKind, Checkpoint, ContentRule, Dsse, Jws, Pattern, Patterns, SshCertificate, SshUserauth, Sshsig, TYPES,
-    X509,
+    CertificateKind, Checkpoint, ContentRule, Dsse, IpNetwork, Jws, Pattern, Patterns, SshCertificate, SshUserauth,
+    Sshsig, TLS13_SERVER, TYPES, X509,
 };
 
 use super::context::Context;
@@ -24,7 +24,7 @@ const TOKEN: &str = "JWT";
 pub(crate) struct PayloadOptions {
     /// Sign only this payload type, which every holder validates; the default, raw, allows any bytes. The options below
     /// that take names may be repeated and accept * wildcards
-    #[arg(long, value_name = "TYPE", value_parser = PossibleValuesParser::new(TYPES))]
+    #[arg(long, value_name = "TYPE", value_parser = PossibleValuesParser::new(TYPES.into_iter().chain([TLS13_SERVER])))]
     payload: Option<String>,
     /// sshsig: allowed namespaces, such as git or file
     #[arg(long = "namespace", value_name = "NAME", value_parser = pattern)]
@@ -51,7 +51,19 @@ pub(crate) struct PayloadOptions {
     /// x509: allowed DNS names
     #[arg(long = "dns", value_name = "NAME", value_parser = pattern)]
     dns_names: Vec<Pattern>,
-    /// x509: allow CA certificates, whose owners can issue certificates without these constraints
+    /// x509: allowed IP addresses, or networks such as 10.0.0.0/8
+    #[arg(long = "ip", value_name = "NETWORK", value_parser = network)]
+    networks: Vec<Pattern>,
+    /// x509: allowed URIs, such as spiffe://example.org/*
+    #[arg(long = "uri", value_name = "URI", value_parser = uri)]
+    uris: Vec<Pattern>,
+    /// x509: allow revocation lists
+    #[arg(long)]
+    allow_crl: bool,
+    /// x509: allow certificate requests for the key itself
+    #[arg(long)]
+    allow_csr: bool,
+    /// x509: allow both, and CA certificates, whose owners can issue certificates without these constraints
     #[arg(long)]
     authority: bool,
     /// jws: allowed token types [default: JWT]
@@ -87,6 +99,23 @@ fn pattern(text: &str) -> Result<Pattern, String> {
     Pattern::new(text).map_err(|error| error.to_string())
 }
 
+fn network(text: &str) -> Result<Pattern, String> {
+    text.parse::<IpNetwork>()?;
+    pattern(&format!("{}{text}", X509::IP))
+}
+
+/// A wildcard before the path would also match other hosts, such as `https://evil.test/.example.org`.
+fn uri(text: &str) -> Result<Pattern, String> {
+    let fixed = text.split('*').next().unwrap_or_default();
+    let is_in_host =
+        fixed != text && fixed.split_once("://").is_some_and(|(_, rest)| !rest.is_empty() && !rest.contains('/'));
+    let is_suffix_of_host = text.split_once("://*").is_some_and(|(_, rest)| !rest.is_empty());
+    if text != "*" && (!fixed.contains(':') || is_in_host || is_suffix_of_host) {
+        return Err("a URI is expected, with * only in its path, such as spiffe://example.org/*".to_owned());
+    }
+    pattern(&format!("{}{text}", X509::URI))
+}
+
 fn kind(text: &str) -> Result<CertificateKind, String> {
     let kinds = [CertificateKind::User, CertificateKind::Host];
     kinds.into_iter().find(|kind| kind.name() == text).ok_or_else(|| "expected `user` or `host`".to_owned())
@@ -109,12 +138,8 @@ impl PayloadOptions {
             "sshsig" => ContentRule::Sshsig(Sshsig { namespaces: set(&mut self.namespaces) }),
             "ssh-userauth" => ContentRule::SshUserauth(SshUserauth { users: set(&mut self.users) }),
             "ssh-certificate" => ContentRule::SshCertificate(self.ssh_certificate()?),
-            "x509" => ContentRule::X509(X509 {
-                subjects: set(&mut self.subjects),
-                dns_names: set(&mut self.dns_names),
-                authority: take(&mut self.authority),
-                max_validity_ms: self.max_validity_ms(),
-            }),
+            "x509" => ContentRule::X509(self.x509()),
+            TLS13_SERVER => ContentRule::tls13_server(),
             "jws" => ContentRule::Jws(self.jws()),
             "dsse" => ContentRule::Dsse(Dsse {
                 payload_types: set(&mut self.payload_types),
@@ -130,7 +155,8 @@ impl PayloadOptions {
         }
         rule.check()?;
         // Checked here: `ContentRule::check` is part of state version 1 and must accept what it always did.
-        if matches!(&rule, ContentRule::Dsse(dsse) if !dsse.predicate_types.is_empty() && !dsse.allows_statements()) {
+        let is_useless = |dsse: &Dsse| !dsse.predicate_types.is_empty() && !dsse.allows_statements();
+        if name == "dsse" && matches!(&rule, ContentRule::Dsse(dsse) if is_useless(dsse)) {
             let hint = "add --payload-type application/vnd.in-toto+json, or leave --predicate-type out";
             return usage("--predicate-type can never apply: no --payload-type is an in-toto statement", hint);
         }
@@ -148,6 +174,20 @@ impl PayloadOptions {
             max_validity_ms: self.max_validity_ms(),
             options: set(&mut self.options),
         })
+    }
+
+    fn x509(&mut self) -> X509 {
+        for (flag, entry) in [(&mut self.allow_crl, X509::CRL), (&mut self.allow_csr, X509::CSR)] {
+            if take(flag) {
+                self.subjects.extend(Pattern::new(entry));
+            }
+        }
+        X509 {
+            subjects: set(&mut self.subjects),
+            dns_names: [&mut self.dns_names, &mut self.networks, &mut self.uris].into_iter().flat_map(take).collect(),
+            authority: take(&mut self.authority),
+            max_validity_ms: self.max_validity_ms(),
+        }
     }
 
     fn jws(&mut self) -> Jws {
@@ -206,6 +246,7 @@ pub(super) fn signs(rule: &ContentRule) -> String {
         document.as_object().into_iter().flatten().filter(|(name, _)| *name != "type").map(constraint).collect();
     match rule {
         ContentRule::Raw => "signs any bytes".to_owned(),
+        _ if constraints.is_empty() => format!("signs only {}", rule.name()),
         _ => format!("signs only {}: {}", rule.name(), constraints.join("; ")),
     }
 }
@@ -256,6 +297,16 @@ mod tests {
         };
         let said = signs(&tokens.rule().unwrap().unwrap());
         assert_eq!(said, r#"signs only jws: types "JWT"; issuers "me"; audiences "*"; max validity 1d"#);
+    }
+
+    #[test]
+    fn a_wildcard_in_a_uri_cannot_reach_another_host() {
+        for good in ["*", "spiffe://*", "spiffe://example.org/*", "urn:uuid:*", "https://example.org"] {
+            assert!(uri(good).is_ok(), "{good}");
+        }
+        for bad in ["https://*.example.org", "https://example.org*", "*://example.org/", "example.org"] {
+            assert!(uri(bad).is_err(), "{bad}");
+        }
     }
 
     #[test]

@@ -13,7 +13,10 @@ use openraft::vote::RaftLeaderId;
 use openraft::{EmptyNode, Entry, EntryPayload, LogId, RaftTypeConfig, StoredMembership, Vote};
 use rand_core::{CryptoRng, RngCore};
 use serde::{Deserialize, Serialize};
+use symbolon_protocol::attestation::Quote;
+use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::genesis::Member;
+use symbolon_protocol::id::Digest;
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::limits;
 use symbolon_protocol::state::view::Check;
@@ -138,6 +141,10 @@ pub const DISK_RESERVE_BYTES: u64 = limits::DISK_FAIL_BYTES / 2;
 /// The pause between steps of long background work. Urgent work only yields.
 pub(crate) const REST: Duration = Duration::from_millis(1);
 
+pub(crate) fn no_tpm() -> Refusal {
+    Refusal::new(ErrorCode::Unsupported, "it is not sealed with a TPM")
+}
+
 /// Clocks, randomness and host information.
 pub trait Surroundings: Clone + Send + Sync + 'static {
     /// The random number generator.
@@ -155,6 +162,11 @@ pub trait Surroundings: Clone + Send + Sync + 'static {
     /// Host checks for `doctor`, including whether the node is reachable at its membership addresses.
     fn examine(&self, _me: Option<&Member>) -> impl Future<Output = Vec<Check>> + Send {
         std::future::ready(Vec::new())
+    }
+
+    /// A quote of this machine's TPM over the qualifying data.
+    fn quote(&self, _data: Digest) -> impl Future<Output = Result<Quote, Refusal>> + Send {
+        std::future::ready(Err(no_tpm()))
     }
 
     /// Replaces peers' addresses with any that this node is configured to dial instead.

@@ -1,17 +1,18 @@
-//! `symbolond check` and `symbolond repair`, for a node that is not running.
+//! `symbolond check`, `repair` and `seal show`, which inspect a node's files.
 
 use std::collections::BTreeSet;
 use std::net::ToSocketAddrs as _;
 use std::path::Path;
 
+use symbolon_protocol::attestation::Quote;
 use symbolon_protocol::state::{members, records};
 
 use super::data::DataDirectory;
-use super::{check_boot, day_ms, open_slots, seal_key};
+use super::{check_boot, day_ms, open_slots};
 use crate::core::audit::Auditing;
 use crate::core::audit::examine::Examiner;
 use crate::examine::examine;
-use crate::load::{Loaded, load};
+use crate::load::{Loaded, load, load_config};
 use crate::seal::FileVault;
 use crate::store::StateTables;
 use crate::store::rocks::{self, RocksStore};
@@ -44,7 +45,7 @@ pub fn check(path: &Path, whole: bool, warn: impl Fn(&str)) -> Result<String, St
     }
     tracing_subscriber::EnvFilter::try_new(&loaded.config.log_filter).map_err(|e| format!("log_filter: {e}"))?;
     let found = match (data.is_new, whole) {
-        (true, _) => seal_key(&loaded.config).map(|_| String::new())?,
+        (true, _) => loaded.with_seal_key(|_| String::new())?,
         (false, false) => open_slots(&loaded).map(|_| String::new())?,
         (false, true) => format!(". {}", check_store(&loaded)?),
     };
@@ -100,6 +101,19 @@ fn check_store(loaded: &Loaded) -> Result<String, String> {
         usage_keep_bytes,
     };
     examine(&examiner).map_err(|what| format!("{}: {what}", rocks::directory(&loaded.config.data).display()))
+}
+
+/// The sealing method, and the fingerprint by which verifiers of attestations know the node's TPM. The node may be running.
+///
+/// # Errors
+/// When the configuration or the TPM cannot be read.
+pub fn show_seal(path: &Path) -> Result<String, String> {
+    let (config, _lock) = load_config(path)?;
+    let mut lines = vec![format!("method {}", config.seal.name()), format!("file {}", config.seal_file().display())];
+    if let Some(tpm) = config.tpm() {
+        lines.push(format!("tpm-key {}", Quote::fingerprint(&tpm.attestation_key()?)));
+    }
+    Ok(lines.join("\n"))
 }
 
 /// Cuts a torn write off the end of the store's write-ahead log, and keeps a copy of it.

@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 
 use symbolon_protocol::id::{ClusterId, NodeId};
 
-use super::slots_path;
 use crate::config::Config;
 use crate::core::consensus::store_identity::name_store;
 use crate::setup::{ENROLMENT, STORE_ID, read_store_id};
@@ -32,7 +31,7 @@ impl DataDirectory {
             return Err(format!("data: {data} is not a directory. Is its file system mounted?"));
         }
         let exists = |path: &Path| path.try_exists().map_err(|e| format!("{}: {e}", path.display()));
-        let is_new = !exists(&slots_path(&config))? && !exists(&rocks::directory(&config.data))?;
+        let is_new = !exists(&config.slots())? && !exists(&rocks::directory(&config.data))?;
         let store_id = config.data.join(STORE_ID);
         let has_id = exists(&store_id)?;
         let stray_store_id = Some(config_path.with_file_name(STORE_ID)).filter(|path| path.exists());

@@ -210,14 +210,14 @@ impl fmt::Display for SealError {
             ),
             Self::WrongPassphrase { path } => write!(
                 f,
-                "wrong passphrase for {}: give the passphrase that this node was created with, byte for byte; \
+                "wrong passphrase for {}: give the passphrase that this node was sealed with, byte for byte; \
                  a byte order mark, blank or extra line break in the original file counts",
                 path.display()
             ),
             Self::WrongSealKey { path } => write!(
                 f,
-                "{} was sealed under another seal key: configure the key file or passphrase that this \
-                 node was created with (if it is surely that one, the header is damaged); nothing was changed",
+                "{} was sealed under another seal key: configure the seal that this \
+                 node was last sealed with (if it is surely that one, the header is damaged); nothing was changed",
                 path.display()
             ),
             Self::SequenceBackwards { path, stored, asked } => write!(

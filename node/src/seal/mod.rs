@@ -2,7 +2,7 @@
 //!
 //! Three layers, from the outside in:
 //!
-//! 1. [`SealKey`], the root of one node: 32 bytes from a key file or from a passphrase through Argon2id.
+//! 1. [`SealKey`], the root of one node: 32 bytes from a key file, a passphrase, a PKCS#11 token or a TPM ([`Seal`]).
 //! 2. [`SlotFile`], sealed under the root: a small file of key slots that is overwritten in place. Each
 //!    slot holds the random [`WrappingKey`] of one record.
 //! 3. [`seal_record`] and [`open_record`]: the record itself (a share), sealed under its own wrapping key
@@ -31,19 +31,34 @@
 //!   right. The boot counter that peers remember and the sequence number catch the rolled-back node.
 //! - Anything against someone who reads the memory of the running process. `harden` makes that harder.
 
+mod args;
 mod error;
 mod files;
+mod identity;
+mod method;
+#[cfg(feature = "rocksdb")]
+mod migrate;
 mod passphrase;
+mod pkcs11;
 mod record;
 mod root;
 mod secret;
 mod slots;
+pub(crate) mod staging;
+mod tpm;
 mod vault;
 
+pub use args::SealArgs;
 pub use error::SealError;
 pub(crate) use files::read_private;
+pub use identity::{IdentityFile, SealedIdentity};
+pub use method::Seal;
+#[cfg(feature = "rocksdb")]
+pub use migrate::migrate;
 pub use passphrase::{PassphraseSource, SEAL_PARAMS_FILE};
+pub use pkcs11::Pkcs11;
 pub use record::{RECORD_OVERHEAD, WrappingKey, open_record, seal_record};
 pub use root::{KeyFile, SealKey};
 pub use slots::{Changes, RecordId, SlotFile, Written};
+pub use tpm::Tpm;
 pub use vault::FileVault;

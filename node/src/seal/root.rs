@@ -45,6 +45,10 @@ impl Purpose {
 pub struct SealKey(Secret32);
 
 impl SealKey {
+    pub(super) const fn from_secret(root: Secret32) -> Self {
+        Self(root)
+    }
+
     /// Reads the root from a key file.
     ///
     /// # Errors

@@ -41,6 +41,11 @@ impl Secret32 {
         Self(bytes)
     }
 
+    /// The same, if the length is right.
+    pub(super) fn from_slice(source: &[u8]) -> Option<Self> {
+        source.try_into().ok().map(Self::copy_of)
+    }
+
     /// The bytes, for a cipher or a file.
     pub(super) fn expose(&self) -> &[u8; SECRET_LEN] {
         &self.0

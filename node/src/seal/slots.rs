@@ -120,6 +120,27 @@ impl SlotFile {
         Ok(slots)
     }
 
+    /// Writes a copy under another seal key to the new file `path`, and reads it back.
+    ///
+    /// # Errors
+    /// As [`SlotFile::create`] and [`SlotFile::open`].
+    pub(super) fn resealed(&self, path: &Path, seal: &SealKey) -> Result<Self, SealError> {
+        let (cluster, node) = self.keys.owner();
+        let mut copy = Self::create(path, seal, cluster, node)?;
+        for (record, used) in &self.used {
+            copy.insert(*record, used.key.duplicate(), &mut OsRng)?;
+        }
+        let written = copy.changes()?.write();
+        copy.settle(written)?;
+        copy.set_sequence(self.sequence())?;
+        drop(copy);
+        let copy = Self::open(path, seal, cluster, node)?;
+        let is_kept = |(record, used): (&RecordId, &UsedSlot)| {
+            copy.used.get(record).is_some_and(|kept| kept.key.secret().ct_eq(used.key.secret()).into())
+        };
+        if self.used.iter().all(is_kept) { Ok(copy) } else { Err(SealError::Bug { what: "a key slot was not copied" }) }
+    }
+
     /// Gives `record` a slot with a fresh random wrapping key, on disk once the next [`Changes`] are; the file grows
     /// when it is full.
     ///
@@ -127,6 +148,16 @@ impl SlotFile {
     /// [`SealError::RecordPresent`]; [`SealError::SlotFileFull`]; [`SealError::SlotFileStopped`];
     /// [`SealError::RandomUnavailable`]; [`SealError::Io`].
     pub fn add(&mut self, record: RecordId, rng: &mut (impl RngCore + CryptoRng)) -> Result<WrappingKey, SealError> {
+        let key = WrappingKey::generate(rng)?;
+        self.insert(record, key.duplicate(), rng).map(|()| key)
+    }
+
+    fn insert(
+        &mut self,
+        record: RecordId,
+        key: WrappingKey,
+        rng: &mut (impl RngCore + CryptoRng),
+    ) -> Result<(), SealError> {
         self.check_running()?;
         if self.used.contains_key(&record) {
             // A new key in its place would turn the sealed record into noise.
@@ -139,12 +170,10 @@ impl SlotFile {
             return Err(SealError::Bug { what: "no free slot after the slot file has grown" });
         };
         let generation = next(old)?;
-        let key = WrappingKey::generate(rng)?;
-        let slot = Slot { generation, content: Content::Used { record, key: key.duplicate() } };
+        let slot = Slot { generation, content: Content::Used { record, key } };
         self.change(position, &slot, rng)?;
         self.free.remove(&position);
-        self.adopt(position, slot)?;
-        Ok(key)
+        self.adopt(position, slot)
     }
 
     /// Erases the wrapping key of `record`: here at once, on disk once the next [`Changes`] are. A record without a slot is

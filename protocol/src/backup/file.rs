@@ -9,6 +9,7 @@ use sha2::{Digest as _, Sha256};
 use super::archive::{Archive, Receipt};
 use super::custodian::Custodian;
 use super::handover::{Handover, Invitation};
+use crate::attestation::Attestation;
 use crate::wire::{Wire, decode, encode};
 
 /// The largest file of a binary kind, in bytes.
@@ -68,7 +69,8 @@ pub trait File: Wire {
 
 /// The kind and format in the first line, and the rest.
 fn split_header(file: &[u8]) -> Option<((&str, &str), &[u8])> {
-    const KINDS: [&str; 5] = [Custodian::KIND, Archive::KIND, Receipt::KIND, Invitation::KIND, Handover::KIND];
+    const KINDS: [&str; 6] =
+        [Attestation::KIND, Custodian::KIND, Archive::KIND, Receipt::KIND, Invitation::KIND, Handover::KIND];
     let (line, rest) = file.split_at_checked(file.iter().take(LINE_CHARS).position(|byte| *byte == b'\n')? + 1)?;
     let (kind, format) = std::str::from_utf8(line).ok()?.trim().strip_prefix("symbolon ")?.rsplit_once(' ')?;
     KINDS.contains(&kind).then_some(((kind, format), rest))
@@ -84,6 +86,7 @@ macro_rules! files {
 }
 
 files! {
+    Attestation => "key attestation", true;
     Custodian => "custodian", true;
     Archive => "backup", false;
     Receipt => "backup receipt", true;

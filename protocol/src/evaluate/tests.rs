@@ -46,6 +46,7 @@ pub(crate) fn commands() -> Vec<Command> {
         KeyCommand::SetMinVersion(KeyVersion::FIRST).into(),
         KeyCommand::Reopen(KeyVersion::FIRST).into(),
         KeyCommand::ShowControls.into(),
+        KeyCommand::Attest { version: KeyVersion::FIRST, challenge: "1".to_owned() }.into(),
         GrantCommand::Add { name: client.clone(), key: identity(120).public(), grant }.into(),
         GrantCommand::List { after: String::new() }.into(),
         SecretCommand::Show(path.clone()).into(),

@@ -17,6 +17,7 @@ mod sshsig;
 #[cfg(test)]
 #[expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 mod tests;
+mod tls;
 mod x509;
 
 pub use self::checkpoint::Checkpoint;
@@ -27,7 +28,8 @@ pub use self::pattern::{Pattern, Patterns};
 pub use self::ssh_certificate::{CertificateKind, SshCertificate};
 pub use self::ssh_userauth::SshUserauth;
 pub use self::sshsig::Sshsig;
-pub use self::x509::X509;
+pub use self::tls::TLS13_SERVER;
+pub use self::x509::{IpNetwork, X509};
 use crate::certificate::CertificateCore;
 use crate::error::{ErrorCode, Refusal};
 use crate::limits;
@@ -36,7 +38,7 @@ use crate::wire::{Bytes, WireError};
 /// The name of the type that is any bytes.
 pub const RAW: &str = "raw";
 
-/// Every type, by its name in requests and on the command line.
+/// Every type but [`TLS13_SERVER`], by its name in requests and on the command line.
 pub const TYPES: [&str; 8] = [RAW, "ssh-userauth", "ssh-certificate", "sshsig", "x509", "jws", "dsse", "checkpoint"];
 
 /// What a key signs: a type of payload and its constraints.
@@ -55,7 +57,7 @@ pub enum ContentRule {
     X509(X509),
     /// JSON web tokens.
     Jws(Jws),
-    /// DSSE envelopes, such as in-toto attestations.
+    /// DSSE envelopes, such as in-toto attestations; or [`ContentRule::tls13_server`].
     Dsse(Dsse),
     /// Checkpoints of transparency logs.
     Checkpoint(Checkpoint),
@@ -91,12 +93,13 @@ impl ContentRule {
             Self::Sshsig(rule) => Some(rule),
             Self::X509(rule) => Some(rule),
             Self::Jws(rule) => Some(rule),
+            Self::Dsse(rule) if tls::is_reserved(rule) => Some(&tls::Tls13Server),
             Self::Dsse(rule) => Some(rule),
             Self::Checkpoint(rule) => Some(rule),
         }
     }
 
-    /// The name of the type, one of [`TYPES`].
+    /// The name of the type, one of [`TYPES`] or [`TLS13_SERVER`].
     #[must_use]
     pub fn name(&self) -> &'static str {
         self.typed().map_or(RAW, Typed::name)

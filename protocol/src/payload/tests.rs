@@ -11,7 +11,7 @@ use crate::wire::{decode, encode};
 /// What a payload of the vectors is refused for by a rule that allows every name; the others are good.
 const REFUSED: [(&str, &str); 4] = [
     ("certificate: without basicConstraints", "it has no basicConstraints"),
-    ("certificate: for an address", "no DNS name"),
+    ("certificate: for an address", "the IP address"),
     ("certificate: for a mail address", "no DNS name"),
     ("certificate: of version 1", "not of version 3"),
 ];
@@ -73,6 +73,7 @@ pub(super) fn wide(for_hosts: bool) -> Vec<ContentRule> {
         ContentRule::Jws(Jws { types: any(), issuers: any(), audiences: any(), max_validity_ms }),
         ContentRule::Dsse(Dsse { payload_types: any(), predicate_types: any() }),
         ContentRule::Checkpoint(Checkpoint { origins: any() }),
+        ContentRule::tls13_server(),
     ]
 }
 
@@ -85,7 +86,8 @@ const DSSE: &str = "DSSEv1 29 http://example.com/HelloWorld 11 hello world";
 fn good() -> Vec<(String, Vec<u8>)> {
     let refused = |vector: &Vector| REFUSED.iter().any(|(name, _)| *name == vector.name);
     let vectors = vectors().0.into_iter().filter(|vector| !refused(vector)).map(|vector| (vector.kind, vector.payload));
-    let examples = [("checkpoint", CHECKPOINT), ("dsse", DSSE)];
+    let handshake = format!("{:64}TLS 1.3, server CertificateVerify\0{}", "", "\x01".repeat(32));
+    let examples = [("checkpoint", CHECKPOINT), ("dsse", DSSE), (TLS13_SERVER, &handshake)];
     vectors.chain(examples.map(|(kind, text)| (kind.to_owned(), text.as_bytes().to_vec()))).collect()
 }
 
@@ -146,11 +148,24 @@ fn every_type_has_its_name_and_one_encoding() {
     let mut rules = vec![ContentRule::Raw];
     rules.extend(wide(false));
     let named: Vec<&str> = rules.iter().map(ContentRule::name).collect();
-    assert_eq!(named, TYPES);
+    assert_eq!(named, [&TYPES[..], &[TLS13_SERVER]].concat());
     for rule in rules {
         assert_eq!(decode(&encode(&rule)), Ok(rule.clone()));
         assert_eq!(rule.check(), Ok(()));
     }
+}
+
+#[test]
+fn the_handshake_rule_is_new_in_version_2_and_signs_for_no_client() {
+    use crate::state::rules::{FIRST, NEWEST};
+    let rule = ContentRule::tls13_server();
+    assert!(
+        FIRST.decode::<ContentRule>(&encode(&rule)).is_err_and(|refusal| refusal.message.contains("cluster upgrade"))
+    );
+    assert_eq!(NEWEST.decode(&encode(&rule)), Ok(rule.clone()));
+    let handshake = |side: &str| format!("{:64}TLS 1.3, {side} CertificateVerify\0{:48}", "", "").into_bytes();
+    assert_eq!(admit(&rule, &handshake("server")), Ok(()));
+    assert!(admit(&rule, &handshake("client")).is_err());
 }
 
 proptest! {

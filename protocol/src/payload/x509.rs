@@ -1,16 +1,22 @@
-//! The signed part of X.509 certificates (`TBSCertificate`, RFC 5280, section 4.1), in DER.
+//! The signed part of X.509 certificates, revocation lists (RFC 5280) and certificate requests (RFC 2986), in DER.
+
+mod names;
 
 use std::collections::BTreeSet;
 
 use x509_cert::TbsCertificate;
 use x509_cert::attr::AttributeTypeAndValue;
 use x509_cert::certificate::Version;
+use x509_cert::crl::TbsCertList;
 use x509_cert::der::asn1::{Any, Ia5StringRef, ObjectIdentifier, PrintableStringRef, Utf8StringRef};
 use x509_cert::der::oid::AssociatedOid;
 use x509_cert::der::{self, Decode, Encode};
-use x509_cert::ext::pkix::name::GeneralName;
 use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage, SubjectAltName};
+use x509_cert::request::CertReqInfo;
+use x509_cert::spki::AlgorithmIdentifierOwned;
 
+pub use self::names::IpNetwork;
+use self::names::{admit_alternative_name, allow_any_case, is_dns_name};
 use super::pattern::allow;
 use super::{Checked, Patterns, Signer, Typed, Wrong, demand_limit};
 
@@ -37,9 +43,9 @@ const ATTRIBUTES: [(ObjectIdentifier, &str); 9] = [
 /// Constraints of X.509 certificates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct X509 {
-    /// Attributes of the subject, each as `CN=www.example.org`.
+    /// Attributes of the subject, each as `CN=www.example.org`; and the entries [`X509::CRL`] and [`X509::CSR`].
     pub subjects: Patterns,
-    /// DNS names.
+    /// DNS names; and other alternative names, after [`X509::IP`] or [`X509::URI`].
     pub dns_names: Patterns,
     /// Whether a certificate may be one of an authority, which certifies others without any of these constraints.
     pub authority: bool,
@@ -72,15 +78,6 @@ fn attribute(attribute: &AttributeTypeAndValue) -> Checked<String> {
     Ok(format!("{name}={text}"))
 }
 
-/// Whether a text is the name of a host, or of all right below a domain.
-fn is_dns_name(name: &str) -> bool {
-    let label = |label: &str| {
-        let plain = label.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'));
-        plain && (1..=63).contains(&label.len())
-    };
-    name.strip_prefix("*.").unwrap_or(name).split('.').all(label)
-}
-
 /// An extension that is looked at.
 fn extension<T: for<'a> Decode<'a, Error = der::Error> + Encode + AssociatedOid>(
     certificate: &TbsCertificate,
@@ -91,24 +88,86 @@ fn extension<T: for<'a> Decode<'a, Error = der::Error> + Encode + AssociatedOid>
 }
 
 impl X509 {
+    /// The entry of `subjects` that allows revocation lists. No wildcard implies it.
+    pub const CRL: &'static str = "<crl>";
+    /// The entry of `subjects` that allows certificate requests for the key itself. No wildcard implies it.
+    pub const CSR: &'static str = "<csr>";
+    /// Starts an entry of `dns_names` that is an [`IpNetwork`].
+    pub const IP: &'static str = "IP:";
+    /// Starts an entry of `dns_names` that is a pattern of URIs.
+    pub const URI: &'static str = "URI:";
+
+    /// Whether the rule allows what [`X509::CRL`] or [`X509::CSR`] stands for. One that allows CA certificates allows both.
+    #[must_use]
+    pub fn allows(&self, entry: &str) -> bool {
+        self.authority || self.subjects.iter().any(|pattern| pattern.as_str() == entry)
+    }
+
+    /// The entries that start with [`X509::IP`] or [`X509::URI`], without that.
+    pub fn alternative_names<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
+        self.dns_names.iter().filter_map(move |pattern| pattern.as_str().strip_prefix(prefix))
+    }
+
+    /// The entries of `dns_names` that are patterns of DNS names.
+    pub fn host_names(&self) -> impl Iterator<Item = &str> {
+        let all = self.dns_names.iter().map(super::Pattern::as_str);
+        all.filter(|name| !name.starts_with(Self::IP) && !name.starts_with(Self::URI))
+    }
+
+    fn admit_certificate(&self, signer: &Signer<'_>, payload: &[u8]) -> Checked {
+        let certificate: TbsCertificate = read(payload, "the certificate")?;
+        check_form(&certificate)?;
+        let is_authority = self.admit_authority(&certificate)?;
+        self.admit_names(&certificate, is_authority)?;
+        let validity = certificate.validity();
+        let [from_s, until_s] = [validity.not_before, validity.not_after].map(|time| time.to_unix_duration().as_secs());
+        signer.check_validity(self.max_validity_ms, Some(from_s), until_s)
+    }
+
+    fn admit_revocation_list(&self, signer: &Signer<'_>, payload: &[u8]) -> Checked {
+        if !self.allows(Self::CRL) {
+            return Err(Wrong::from(
+                "it is a revocation list, which takes --allow-crl or --authority in the key's rule",
+            ));
+        }
+        let list: TbsCertList = read(payload, "the revocation list")?;
+        check_algorithm(&list.signature)?;
+        let until = list.next_update.ok_or("it has no nextUpdate, so it would never expire")?;
+        let [from_s, until_s] = [list.this_update, until].map(|time| time.to_unix_duration().as_secs());
+        signer.check_validity(self.max_validity_ms, Some(from_s), until_s)
+    }
+
+    /// The names are free: they are those of the key's owner, and whoever answers the request checks them.
+    fn admit_request(&self, signer: &Signer<'_>, payload: &[u8]) -> Checked {
+        if !self.allows(Self::CSR) {
+            return Err(Wrong::from(
+                "it is a certificate request, which takes --allow-csr or --authority in the key's rule",
+            ));
+        }
+        let key = read::<CertReqInfo>(payload, "the certificate request")?.public_key;
+        check_algorithm(&key.algorithm)?;
+        if key.subject_public_key.as_bytes() == Some(signer.public_key) {
+            return Ok(());
+        }
+        Err(Wrong::from("it requests a certificate for another key"))
+    }
+
     fn admit_names(&self, certificate: &TbsCertificate, is_authority: bool) -> Checked {
         for one in certificate.subject().iter() {
-            allow(&self.subjects, "subject", &attribute(one)?)?;
+            let one = attribute(one)?;
+            let is_host = one.strip_prefix("CN=").is_some_and(|name| name.contains('.') && is_dns_name(name));
+            if is_host {
+                allow_any_case(&self.subjects, "subject", &one)
+            } else {
+                allow(&self.subjects, "subject", &one)
+            }?;
         }
         let names: Option<SubjectAltName> = extension(certificate, "the list of alternative names")?;
         let names = names.map(|names| names.0).unwrap_or_default();
         if names.is_empty() && !self.dns_names.is_empty() && !is_authority {
             self.admit_common_names(certificate)?;
         }
-        for name in names {
-            match &name {
-                GeneralName::DnsName(name) if is_dns_name(name.as_str()) => {
-                    allow(&self.dns_names, "DNS name", name.as_str())?;
-                }
-                _ => return Err(Wrong::from("an alternative name is no DNS name")),
-            }
-        }
-        Ok(())
+        names.iter().try_for_each(|name| admit_alternative_name(self, name))
     }
 
     /// Without alternative names, TLS clients match the host against the common name (RFC 6125, section 6.4.4).
@@ -116,7 +175,7 @@ impl X509 {
         for one in certificate.subject().iter() {
             // A name with an inner space, such as a person's, matches no host.
             if let Some(name) = attribute(one)?.strip_prefix("CN=").filter(|name| !name.trim().contains(' ')) {
-                allow(&self.dns_names, "DNS name (a common name without subjectAltName)", name)?;
+                allow_any_case(&self.dns_names, "DNS name (a common name without subjectAltName)", name)?;
             }
         }
         Ok(())
@@ -138,15 +197,19 @@ impl X509 {
     }
 }
 
+fn check_algorithm(algorithm: &AlgorithmIdentifierOwned) -> Checked {
+    if algorithm.oid != ED25519 || algorithm.parameters.is_some() {
+        return Err(Wrong::from("it is to be signed with another algorithm than Ed25519"));
+    }
+    Ok(())
+}
+
 /// Checks what has nothing to do with constraints.
 fn check_form(certificate: &TbsCertificate) -> Checked {
     if certificate.version() != Version::V3 {
         return Err(Wrong::from("it is not of version 3"));
     }
-    let algorithm = certificate.signature();
-    if algorithm.oid != ED25519 || algorithm.parameters.is_some() {
-        return Err(Wrong::from("it is to be signed with another algorithm than Ed25519"));
-    }
+    check_algorithm(certificate.signature())?;
     let serial = certificate.serial_number().as_bytes();
     if serial.len() > 20 || serial.first().is_none_or(|first| *first >= 0x80) || serial == [0] {
         return Err(Wrong::from("its serial number is not positive, or has more than 20 bytes"));
@@ -174,12 +237,14 @@ impl Typed for X509 {
         demand_limit(self.max_validity_ms)
     }
     fn admit(&self, signer: &Signer<'_>, payload: &[u8]) -> Checked {
-        let certificate: TbsCertificate = read(payload, "the certificate")?;
-        check_form(&certificate)?;
-        let is_authority = self.admit_authority(&certificate)?;
-        self.admit_names(&certificate, is_authority)?;
-        let validity = certificate.validity();
-        let [from_s, until_s] = [validity.not_before, validity.not_after].map(|time| time.to_unix_duration().as_secs());
-        signer.check_validity(self.max_validity_ms, Some(from_s), until_s)
+        // The first field tells them apart. A certificate's version is tagged, or left out for version 1, where the serial follows.
+        let outer = der::asn1::AnyRef::from_der(payload).map(der::asn1::AnyRef::value).unwrap_or_default();
+        match outer {
+            [0x02, 1, 0, ..] => self.admit_request(signer, payload),
+            [0x02, 1, 1, ..] if TbsCertificate::from_der(payload).is_err() => {
+                self.admit_revocation_list(signer, payload)
+            }
+            _ => self.admit_certificate(signer, payload),
+        }
     }
 }

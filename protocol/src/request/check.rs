@@ -19,7 +19,9 @@ pub(super) fn check_body(body: &RequestBody<impl AsCommand>) -> Result<(), Refus
     }
     let is_sign = body.action.as_action().is_some_and(Action::names_messages);
     let types = if is_sign { &payload::TYPES[..] } else { &[payload::RAW] };
-    if !types.contains(&body.payload_type.as_str()) {
+    // Only a request that is never ordered may name it, because state version 1 refuses the name.
+    let is_handshake = body.payload_type == payload::TLS13_SERVER && body.action.as_action() == Some(&Action::Sign);
+    if !is_handshake && !types.contains(&body.payload_type.as_str()) {
         let (named, known) = (&body.payload_type, types.join(", "));
         let message = format!("payload type `{named}` is not supported by this version for this; known: {known}");
         return Err(Refusal::new(ErrorCode::Unsupported, message));

@@ -1,13 +1,14 @@
-//! Commands about keys that protect data. Rotation, resharing, revocation and destruction are the same [`Action`]s for every key.
+//! Commands about keys that state version 1 lacks. Rotation, resharing, revocation and destruction are the same [`Action`]s for every key.
 
 use super::properties::{About, Access, Effect, Properties, row};
 use super::{Action, Area, Path, Role};
+use crate::attestation::CHALLENGE_BYTES;
 use crate::error::{ErrorCode, Refusal};
 use crate::events::Kind;
 use crate::id::KeyVersion;
 use crate::purpose::KeyPurpose;
 
-/// Creates or controls a key for encryption, derivation or key agreement.
+/// Creates or controls a key for encryption, derivation or key agreement; or attests any key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum KeyCommand {
@@ -24,12 +25,20 @@ pub enum KeyCommand {
     Reopen(KeyVersion),
     /// Asks a node for a [`crate::state::controls::ControlsView`].
     ShowControls,
+    /// Asks a holder for a [`crate::attestation::HolderQuote`].
+    Attest {
+        /// The version whose current shares it is about.
+        version: KeyVersion,
+        /// The verifier's challenge.
+        challenge: String,
+    },
 }
 crate::wire_enum!(KeyCommand {
     1 => Create { purpose, action },
     2 => SetMinVersion(version),
     3 => Reopen(version),
     4 => ShowControls,
+    5 => Attest { version, challenge },
 });
 
 impl Area for KeyCommand {
@@ -43,6 +52,9 @@ impl Area for KeyCommand {
                 row("set minimum version", Ordered, About::KeyId, Withdraws, KEY_ADMIN).decided_as("set key policy")
             }
             Self::Reopen(_) => row("reopen key", Ordered, About::KeyId, Neutral, KEY_ADMIN),
+            Self::Attest { .. } => {
+                row("attest key", Read, About::KeyId, Neutral, Access::Roles(&Role::ALL)).decided_as("show key")
+            }
             Self::ShowControls => {
                 row("show key controls", Read, About::KeyId, Neutral, Access::Roles(&Role::ALL)).decided_as("show key")
             }
@@ -50,8 +62,11 @@ impl Area for KeyCommand {
     }
 
     fn check(&self) -> Result<(), Refusal> {
-        let Self::Create { purpose, action } = self else { return Ok(()) };
         let invalid = |message: &str| Err(Refusal::new(ErrorCode::InvalidArgument, message));
+        if matches!(self, Self::Attest { challenge, .. } if !(1..=CHALLENGE_BYTES).contains(&challenge.len())) {
+            return invalid(&format!("a challenge has 1 to {CHALLENGE_BYTES} bytes"));
+        }
+        let Self::Create { purpose, action } = self else { return Ok(()) };
         match action {
             Action::CreateKey { ceremony: Some(_), .. } => invalid("only signing keys are created in a ceremony"),
             Action::CreateKey { policy, .. } if purpose.protects_data() => {
@@ -65,7 +80,9 @@ impl Area for KeyCommand {
     fn arguments(&self) -> String {
         match self {
             Self::Create { purpose, action } => format!("purpose {purpose}, {}", action.arguments()),
-            Self::SetMinVersion(version) | Self::Reopen(version) => format!("version {version}"),
+            Self::SetMinVersion(version) | Self::Reopen(version) | Self::Attest { version, .. } => {
+                format!("version {version}")
+            }
             Self::ShowControls => String::new(),
         }
     }

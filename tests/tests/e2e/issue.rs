@@ -132,3 +132,61 @@ fn an_attestation_names_its_files_and_verifies() {
     );
     sh.fails(3, "predicate type", "symbolon attest b app --predicate-type urn:other");
 }
+
+#[test]
+fn openssl_honours_revocation_lists_and_answers_requests() {
+    let cluster = Cluster::start(3);
+    let sh = Shell::new(cluster.cli());
+    let rule = "--payload x509 --subject 'CN=*.example.org' --dns '*.example.org' --ip 10.0.0.0/8 \
+                --uri 'spiffe://example.org/*' --max-validity 30d";
+    sh.ok(&format!("symbolon key create ca {rule}; symbolon key create leaf"));
+    sh.fails(3, "--allow-csr", "symbolon x509 csr ca --ca --subject CN=Issuing");
+    sh.ok(&format!(
+        "symbolon key policy ca {rule} --allow-csr
+         symbolon x509 csr ca --ca --subject CN=Issuing --out ca.csr
+         openssl req -x509 -newkey ed25519 -nodes -subj /CN=Root -keyout root.key -out root.crt
+         openssl x509 -req -in ca.csr -CA root.crt -CAkey root.key -copy_extensions copy -days 40 -out ca.crt
+         symbolon x509 csr leaf --subject CN=WWW.Example.org --dns WWW.Example.org --ip 10.1.2.3 --out leaf.csr
+         openssl req -in leaf.csr -verify -noout"
+    ));
+    let issue = "symbolon x509 issue ca leaf.csr --issuer ca.crt";
+    sh.fails(3, "IP address 11.0.0.1", &format!("{issue} --ip 11.0.0.1"));
+    sh.fails(3, "URI", &format!("{issue} --uri spiffe://example.com/web"));
+    sh.ok(&format!(
+        "{issue} --out 1.crt; {issue} --out 3.crt
+         {issue} --uri spiffe://example.org/web --crl-url http://example.org/ca.crl --out 2.crt"
+    ));
+    sh.ok("openssl x509 -in 1.crt -noout -text").prints("DNS:WWW.Example.org, IP Address:10.1.2.3");
+    sh.ok("openssl x509 -in 2.crt -noout -text").prints("URI:spiffe://example.org/web").prints("/ca.crl");
+
+    let crl = "symbolon x509 crl ca --issuer ca.crt --out ca.crl";
+    let verify =
+        |file: &str| format!("openssl verify -crl_check -CRLfile ca.crl -CAfile root.crt -untrusted ca.crt {file}");
+    sh.fails(3, "--allow-crl", &format!("{crl} --first"));
+    sh.ok(&format!("symbolon key policy ca {rule} --allow-crl; {crl} --first; {}", verify("1.crt")));
+    sh.ok(&format!(
+        "{crl} --previous ca.crl --revoke 1.crt --reason key-compromise
+         {crl} --previous ca.crl --revoke 1.crt --serial $(openssl x509 -in 2.crt -noout -serial)
+         {}",
+        verify("3.crt")
+    ));
+    for revoked in ["1.crt", "2.crt"] {
+        sh.fails(2, "certificate revoked", &verify(revoked));
+    }
+    let shown = sh.ok("openssl crl -in ca.crl -noout -text -crlnumber").prints("crlNumber=0x03").text();
+    assert_eq!(["Serial Number", "Key Compromise"].map(|text| shown.matches(text).count()), [2, 1]);
+    assert!(!sh.ok("openssl asn1parse -in ca.crl").text().contains("GENERALIZEDTIME"));
+
+    let before = sh.read("ca.crl");
+    sh.ok("symbolon x509 root leaf --subject CN=Issuing >other.crt; symbolon x509 crl leaf --issuer other.crt --first >other.crl");
+    for (code, cause, arguments) in [
+        (2, "--previous", ""),
+        (2, "did not issue it", "--previous ca.crl --revoke other.crt"),
+        (2, "did not sign it", "--previous other.crl"),
+        (2, "--first", "--first"),
+        (3, "allowed: 2592000 s", "--previous ca.crl --valid-for 31d"),
+    ] {
+        sh.fails(code, cause, &format!("{crl} {arguments}"));
+    }
+    assert_eq!(sh.read("ca.crl"), before);
+}

@@ -3,7 +3,8 @@
 use std::path::Path;
 
 use rustls::pki_types::SubjectPublicKeyInfoDer;
-use symbolon_files::text;
+use symbolon_files::{input, text};
+use symbolon_protocol::error::ErrorCode;
 use x509_cert::Certificate;
 use x509_cert::der::oid::AssociatedOid as _;
 use x509_cert::der::{self, Any, Decode as _, Encode as _};
@@ -27,7 +28,7 @@ pub(super) struct Subject {
 
 /// Reads a CSR and checks its self-signature.
 pub(super) fn read_request(path: &Path) -> Done<Subject> {
-    let blocks = read_der(path, "CERTIFICATE REQUEST")?;
+    let blocks = read_der(path, "CERTIFICATE REQUEST", input::SMALL_BYTES)?;
     let [der] = blocks.as_slice() else { return Err(invalid(path, "exactly one certificate request is expected")) };
     let malformed = |error: der::Error| invalid(path, format!("not a PKCS#10 certificate request: {error}"));
     let request = CertReq::from_der(der).map_err(malformed)?;
@@ -61,13 +62,13 @@ fn requested_names(request: &CertReq) -> der::Result<Vec<GeneralName>> {
 
 /// Reads one certificate or a chain.
 pub(super) fn read_certificates(path: &Path) -> Done<Vec<Certificate>> {
-    let parsed = read_der(path, "CERTIFICATE")?.into_iter().map(|der| Certificate::from_der(&der));
+    let parsed = read_der(path, "CERTIFICATE", input::SMALL_BYTES)?.into_iter().map(|der| Certificate::from_der(&der));
     parsed.collect::<Result<_, _>>().map_err(|error| invalid(path, format!("not an X.509 certificate: {error}")))
 }
 
 /// The PEM blocks with a label, or the whole file if it is DER.
-fn read_der(path: &Path, label: &str) -> Done<Vec<Vec<u8>>> {
-    let bytes = files::read_small(path)?;
+pub(super) fn read_der(path: &Path, label: &str, limit: usize) -> Done<Vec<Vec<u8>>> {
+    let bytes = input::read(path, limit).map_err(files::refused(ErrorCode::LocalFile, path))?;
     let Ok(text) = text::decode(&bytes) else { return Ok(vec![bytes]) };
     let blocks = pem::parse_many(text::tidy(&text)).map_err(|_| invalid(path, "its PEM is damaged"))?;
     // Windows and Java write NEW CERTIFICATE REQUEST.

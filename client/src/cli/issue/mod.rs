@@ -5,7 +5,10 @@ mod csr;
 pub(super) mod jwt;
 pub(super) mod ssh;
 pub(super) mod x509;
+mod x509_crl;
+mod x509_names;
 mod x509_profile;
+mod x509_request;
 
 use std::fmt::Display;
 use std::path::{Path, PathBuf};

@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use rand_core::{OsRng, RngCore as _};
-use rustls::pki_types::DnsName;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::payload::ContentRule;
 use x509_cert::builder::{Builder as _, CertificateBuilder};
-use x509_cert::der::asn1::{BitString, Ia5String};
+use x509_cert::der::asn1::BitString;
 use x509_cert::der::pem::LineEnding;
 use x509_cert::der::{DateTime, EncodePem as _};
 use x509_cert::ext::pkix::name::GeneralName;
@@ -23,8 +22,9 @@ use x509_cert::time::{Time, Validity};
 use x509_cert::{Certificate, TbsCertificate};
 
 use super::csr::{Subject, distinguished_name, read_certificates, read_request};
+use super::x509_names::{AlternativeNames, dns_name, uri};
 use super::x509_profile::{ClusterKey, Profile, Usage};
-use super::{BACKDATE_S, Common, Issuer, invalid};
+use super::{BACKDATE_S, Common, Issuer, invalid, x509_crl, x509_request};
 use crate::cli::context::{Context, versioned};
 use crate::cli::out::{Done, Stop, fail, usage};
 use crate::cli::{json, parse};
@@ -39,6 +39,10 @@ pub(crate) enum Command {
     Root(Root),
     /// Issue a certificate for a server, a client or an intermediate CA
     Issue(Issue),
+    /// Create a certificate signing request for a key of the cluster, for another CA to answer
+    Csr(x509_request::Args),
+    /// Create or renew a certificate revocation list
+    Crl(x509_crl::Args),
 }
 
 #[derive(Debug, clap::Args)]
@@ -60,7 +64,8 @@ pub(crate) struct Root {
 pub(crate) struct Issue {
     #[command(flatten)]
     common: Common,
-    /// Certificate signing request in PEM or DER; - is standard input. Only its key and names are used
+    /// Certificate signing request in PEM or DER; - is standard input. Only its key and names are used, and
+    /// --dns, --ip and --uri replace its alternative names
     #[arg(required_unless_present = "subject_key")]
     csr: Option<PathBuf>,
     /// The CA certificate of KEY, optionally with its chain
@@ -72,12 +77,11 @@ pub(crate) struct Issue {
     /// Subject name [default: that of the CSR]
     #[arg(long, value_name = "NAME", value_parser = distinguished_name)]
     subject: Option<Name>,
-    /// DNS names, in place of the CSR's alternative names [default: those, or else the common name of a server]
-    #[arg(long, value_name = "NAME,...", value_delimiter = ',', value_parser = dns_name)]
-    dns: Vec<GeneralName>,
-    /// IP addresses, in place of the CSR's alternative names; keys with an x509 payload rule refuse them
-    #[arg(long, value_name = "ADDRESS,...", value_delimiter = ',')]
-    ip: Vec<IpAddr>,
+    #[command(flatten)]
+    names: AlternativeNames,
+    /// Where verifiers find the issuer's revocation list
+    #[arg(long, value_name = "URL", value_parser = uri)]
+    crl_url: Option<GeneralName>,
     /// Also accept alternative names of the CSR that are not DNS names or IP addresses, such as email addresses and URIs
     #[arg(long)]
     all_names: bool,
@@ -85,7 +89,7 @@ pub(crate) struct Issue {
     #[arg(long = "usage", value_name = "USAGE,...", value_delimiter = ',')]
     usages: Vec<Usage>,
     /// Issue the certificate of an intermediate CA
-    #[arg(long, conflicts_with_all = ["dns", "ip"])]
+    #[arg(long, conflicts_with_all = ["dns", "ip", "uri"])]
     ca: bool,
     /// Levels of further CAs allowed below the intermediate
     #[arg(long, value_name = "N", default_value_t = 0, requires = "ca")]
@@ -98,16 +102,12 @@ pub(crate) struct Issue {
     chain: bool,
 }
 
-fn dns_name(text: &str) -> Result<GeneralName, &'static str> {
-    let text = text.trim().trim_end_matches('.');
-    let name = DnsName::try_from(text.strip_prefix("*.").unwrap_or(text)).ok().and(Ia5String::new(text).ok());
-    name.map(GeneralName::DnsName).ok_or("a DNS name in ASCII (punycode) is expected; addresses take --ip")
-}
-
 pub(crate) async fn run(context: &Context, command: Command) -> Done {
     match command {
         Command::Root(args) => root(context, args).await,
         Command::Issue(args) => issue(context, args).await,
+        Command::Csr(args) => x509_request::run(context, args).await,
+        Command::Crl(args) => x509_crl::run(context, args).await,
     }
 }
 
@@ -116,7 +116,7 @@ async fn root(context: &Context, args: Root) -> Done {
     let subject = Subject { name: args.subject, key: key_info(issuer.public_key)?, alternative_names: Vec::new() };
     let constraints = BasicConstraints { ca: true, path_len_constraint: args.path_length };
     let expiry_s = issuer.expiry_s(args.valid_for, ROOT_VALIDITY)?;
-    certify(&issuer, Profile { subject, parent: None, constraints, usages: &[] }, expiry_s, &[]).await
+    certify(&issuer, Profile { subject, parent: None, constraints, usages: &[], crl_url: None }, expiry_s, &[]).await
 }
 
 async fn issue(context: &Context, args: Issue) -> Done {
@@ -139,19 +139,27 @@ async fn issue(context: &Context, args: Issue) -> Done {
     let constraints = BasicConstraints { ca: args.ca, path_len_constraint: args.ca.then_some(args.path_length) };
     let is_root = |one: &Certificate| one.tbs_certificate().subject() == one.tbs_certificate().issuer();
     let chain: Vec<&Certificate> = certificates.iter().filter(|one| args.chain && !is_root(one)).collect();
-    let profile = Profile { subject, parent: Some(parent), constraints, usages };
+    let profile = Profile { subject, parent: Some(parent), constraints, usages, crl_url: args.crl_url.clone() };
     certify(&issuer, profile, expiry_s.min(parent_expiry_s), &chain).await
 }
 
-/// Finds the signing key's certificate, and refuses what no verifier would accept under it.
-fn parent<'a>(issuer: &Issuer<'_>, args: &Issue, certificates: &'a [Certificate]) -> Done<&'a TbsCertificate> {
+/// Finds the signing key's certificate among those of a file.
+pub(super) fn own_certificate<'a>(
+    issuer: &Issuer<'_>,
+    path: &Path,
+    certificates: &'a [Certificate],
+) -> Done<&'a TbsCertificate> {
     let key = key_info(issuer.public_key)?;
     let own = certificates.iter().map(Certificate::tbs_certificate).filter(|one| *one.subject_public_key_info() == key);
-    let Some(parent) = own.max_by_key(|one| one.validity().not_after.to_unix_duration()) else {
-        let error =
-            invalid(&args.issuer, format!("it does not certify {}", versioned(&args.common.key, issuer.version)));
-        return Err(error.with_hint("name that key's own CA certificate; a rotated key needs a new one"));
-    };
+    own.max_by_key(|one| one.validity().not_after.to_unix_duration()).ok_or_else(|| {
+        invalid(path, format!("it does not certify {}", versioned(&issuer.args.key, issuer.version)))
+            .with_hint("name that key's own CA certificate; a rotated key needs a new one")
+    })
+}
+
+/// The issuer's certificate, unless no verifier would accept the new one under it.
+fn parent<'a>(issuer: &Issuer<'_>, args: &Issue, certificates: &'a [Certificate]) -> Done<&'a TbsCertificate> {
+    let parent = own_certificate(issuer, &args.issuer, certificates)?;
     let constraints = parent.get_extension::<BasicConstraints>().map_err(|error| invalid(&args.issuer, error))?;
     let usage = parent.get_extension::<KeyUsage>().map_err(|error| invalid(&args.issuer, error))?;
     let may_certify = usage.is_none_or(|(_, usage)| usage.key_cert_sign());
@@ -190,13 +198,13 @@ async fn subject(issuer: &Issuer<'_>, args: &Issue, is_server: bool) -> Done<Sub
         (None, None) => return usage("there is nothing to certify", "give a CSR or --subject-key"),
     };
     subject.name = args.subject.clone().unwrap_or(subject.name);
-    if !args.dns.is_empty() || !args.ip.is_empty() {
-        subject.alternative_names = args.dns.iter().cloned().chain(args.ip.iter().map(|ip| (*ip).into())).collect();
+    if let Some(names) = args.names.given() {
+        subject.alternative_names = names;
     }
     let is_host = |name: &GeneralName| matches!(name, GeneralName::DnsName(_) | GeneralName::IpAddress(_));
-    if !args.all_names && !subject.alternative_names.iter().all(is_host) {
+    if !args.all_names && args.names.given().is_none() && !subject.alternative_names.iter().all(is_host) {
         let message = format!("the request asks for more than host names: {}", describe(&subject));
-        return usage(message, "check them and add --all-names, or replace them with --dns");
+        return usage(message, "check them and add --all-names, or replace them with --dns, --ip or --uri");
     }
     if is_server && subject.alternative_names.is_empty() {
         let is_allowed = !matches!(&issuer.rule, ContentRule::X509(rule) if rule.dns_names.is_empty());
@@ -214,8 +222,6 @@ async fn subject(issuer: &Issuer<'_>, args: &Issue, is_server: bool) -> Done<Sub
 }
 
 async fn certify(issuer: &Issuer<'_>, profile: Profile<'_>, expiry_s: u64, chain: &[&Certificate]) -> Done {
-    let time =
-        |seconds| DateTime::from_unix_duration(Duration::from_secs(seconds)).map(Time::from).map_err(unencodable);
     let validity = Validity::new(time(issuer.now_s.saturating_sub(BACKDATE_S))?, time(expiry_s)?);
     // Positive and of fixed length, with 128 random bits.
     let mut serial = [1; 17];
@@ -231,6 +237,10 @@ async fn certify(issuer: &Issuer<'_>, profile: Profile<'_>, expiry_s: u64, chain
 
     let pem: Result<String, _> = [&certificate].iter().chain(chain).map(|one| one.to_pem(LineEnding::LF)).collect();
     issuer.deliver(&signed, json::Document::new(&pem.map_err(unencodable)?, Some(hex::encode(serial)), Some(expiry_s)))
+}
+
+pub(super) fn time(seconds: u64) -> Done<Time> {
+    DateTime::from_unix_duration(Duration::from_secs(seconds)).map(Time::from).map_err(unencodable)
 }
 
 /// Every name, since a CSR may ask for more than its sender said.
@@ -249,10 +259,10 @@ fn describe(subject: &Subject) -> String {
     format!("`{}`{}", subject.name, names.collect::<String>())
 }
 
-fn key_info(key: PublicKey) -> Done<SubjectPublicKeyInfoOwned> {
+pub(super) fn key_info(key: PublicKey) -> Done<SubjectPublicKeyInfoOwned> {
     SubjectPublicKeyInfoOwned::from_key(&ClusterKey(key)).map_err(unencodable)
 }
 
-fn unencodable(error: impl std::fmt::Display) -> Stop {
-    invalid("the certificate cannot be encoded", error)
+pub(super) fn unencodable(error: impl std::fmt::Display) -> Stop {
+    invalid("the document cannot be encoded", error)
 }

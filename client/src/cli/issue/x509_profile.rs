@@ -7,9 +7,11 @@ use x509_cert::builder::profile::BuilderProfile;
 use x509_cert::der::oid::ObjectIdentifier;
 use x509_cert::der::oid::db::{rfc5280, rfc5912, rfc8410};
 use x509_cert::der::{Decode as _, Document};
+use x509_cert::ext::pkix::crl::dp::DistributionPoint;
+use x509_cert::ext::pkix::name::{DistributionPointName, GeneralName};
 use x509_cert::ext::pkix::{
-    AuthorityKeyIdentifier, BasicConstraints, ExtendedKeyUsage, KeyUsage, KeyUsages, SubjectAltName,
-    SubjectKeyIdentifier,
+    AuthorityKeyIdentifier, BasicConstraints, CrlDistributionPoints, ExtendedKeyUsage, KeyUsage, KeyUsages,
+    SubjectAltName, SubjectKeyIdentifier,
 };
 use x509_cert::ext::{Extension, ToExtension as _};
 use x509_cert::name::Name;
@@ -44,6 +46,19 @@ pub(super) struct Profile<'a> {
     pub(super) parent: Option<&'a TbsCertificate>,
     pub(super) constraints: BasicConstraints,
     pub(super) usages: &'a [Usage],
+    pub(super) crl_url: Option<GeneralName>,
+}
+
+/// As the issuer's certificate states it, because another CA may have derived it in another way.
+pub(super) fn authority_key_id(
+    issuer: Option<&TbsCertificate>,
+    key: SubjectPublicKeyInfoRef<'_>,
+) -> x509_cert::der::Result<AuthorityKeyIdentifier> {
+    let id = match issuer.map(TbsCertificate::get_extension::<SubjectKeyIdentifier>).transpose()? {
+        Some(Some((_, stated))) => stated,
+        _ => key.try_into()?,
+    };
+    Ok(AuthorityKeyIdentifier { key_identifier: Some(id.0), ..Default::default() })
 }
 
 impl BuilderProfile for Profile<'_> {
@@ -66,12 +81,7 @@ impl BuilderProfile for Profile<'_> {
             rfc5912::RSA_ENCRYPTION => KeyUsages::DigitalSignature | KeyUsages::KeyEncipherment,
             _ => KeyUsages::DigitalSignature.into(),
         });
-        // Another CA may have derived the issuer's key identifier in another way.
-        let issuer_id = match self.parent.map(TbsCertificate::get_extension::<SubjectKeyIdentifier>).transpose()? {
-            Some(Some((_, stated))) => stated,
-            _ => issuer_key.try_into()?,
-        };
-        let authority_id = AuthorityKeyIdentifier { key_identifier: Some(issuer_id.0), ..Default::default() };
+        let authority_id = authority_key_id(self.parent, issuer_key)?;
         let name = &self.subject.name;
         let mut extensions = vec![
             (true, &self.constraints).to_extension(name, &[])?,
@@ -86,6 +96,12 @@ impl BuilderProfile for Profile<'_> {
         if !self.subject.alternative_names.is_empty() {
             let names = SubjectAltName(self.subject.alternative_names.clone());
             extensions.push((name.is_empty(), &names).to_extension(name, &[])?);
+        }
+        if let Some(url) = &self.crl_url {
+            let distribution_point = Some(DistributionPointName::FullName(vec![url.clone()]));
+            let points =
+                CrlDistributionPoints(vec![DistributionPoint { distribution_point, reasons: None, crl_issuer: None }]);
+            extensions.push((false, &points).to_extension(name, &[])?);
         }
         Ok(extensions)
     }

@@ -7,6 +7,7 @@
 
 mod approvals;
 mod archives;
+mod attestation;
 mod audit;
 pub(crate) mod backup;
 mod blame;
@@ -32,6 +33,7 @@ mod status;
 
 pub(crate) use approvals::{Proposal, Proposals, Spoken, requester, still_needs};
 pub(crate) use archives::UsageArchives;
+pub(crate) use attestation::Attested;
 pub(crate) use audit::{
     ExportLine, FilesVerified, Log, LogEntry, LogKeys, ProvedEntry, Refusals, RefusedEntry, RevocationList,
     StoreChecked, Stores, Usage, UsageEntry, Witnessed,

@@ -27,6 +27,10 @@ pub(crate) enum Payload {
     X509 {
         subjects: Vec<String>,
         dns_names: Vec<String>,
+        ip_addresses: Vec<String>,
+        uris: Vec<String>,
+        crl: bool,
+        csr: bool,
         authority: bool,
         max_validity_ms: u64,
     },
@@ -43,6 +47,7 @@ pub(crate) enum Payload {
     Checkpoint {
         origins: Vec<String>,
     },
+    Tls13Server,
 }
 
 fn list(patterns: &Patterns) -> Vec<String> {
@@ -65,12 +70,20 @@ impl From<&ContentRule> for Payload {
                 }
             }
             ContentRule::Sshsig(Sshsig { namespaces }) => Self::Sshsig { namespaces: list(namespaces) },
-            ContentRule::X509(X509 { subjects, dns_names, authority, max_validity_ms }) => Self::X509 {
-                subjects: list(subjects),
-                dns_names: list(dns_names),
-                authority: *authority,
-                max_validity_ms: *max_validity_ms,
+            ContentRule::X509(rule) => Self::X509 {
+                subjects: list(&rule.subjects)
+                    .into_iter()
+                    .filter(|entry| entry != X509::CRL && entry != X509::CSR)
+                    .collect(),
+                dns_names: rule.host_names().map(str::to_owned).collect(),
+                ip_addresses: rule.alternative_names(X509::IP).map(str::to_owned).collect(),
+                uris: rule.alternative_names(X509::URI).map(str::to_owned).collect(),
+                crl: rule.allows(X509::CRL),
+                csr: rule.allows(X509::CSR),
+                authority: rule.authority,
+                max_validity_ms: rule.max_validity_ms,
             },
+            _ if rule.is_tls13_server() => Self::Tls13Server,
             ContentRule::Jws(Jws { types, issuers, audiences, max_validity_ms }) => Self::Jws {
                 types: list(types),
                 issuers: list(issuers),

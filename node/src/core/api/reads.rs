@@ -3,11 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use symbolon_protocol::attestation::{HolderQuote, qualifying_data};
 use symbolon_protocol::blame::Proofs;
 use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::events::Event;
 use symbolon_protocol::events::question::{EventPage, Reader};
+use symbolon_protocol::id::{KeyId, KeyVersion};
 use symbolon_protocol::request::{
     Action, CatalogCommand, Command, GrantCommand, KeyCommand, Path, RequestBody, SignedRequest, UsageCommand,
 };
@@ -29,7 +31,7 @@ use crate::core::dealing::attempts::Attempts;
 use crate::core::health::{Doctor, EventFeed, Health, StatusReporter};
 use crate::core::holder::Holder;
 use crate::core::holder::evaluation::Evaluations;
-use crate::core::types::Platform;
+use crate::core::types::{Platform, Surroundings as _};
 use crate::store::Store as _;
 
 /// The applied index, a page of share operations, and the id to continue after.
@@ -226,10 +228,24 @@ impl<P: Platform> Reads<P> {
                 let last_use = |version| self.evaluations.last_uses.get(key, version);
                 Ok(encode(&controls::view(&self.cx.tables(), &key, last_use).or_stop(&self.cx)?))
             }
+            Command::Key(KeyCommand::Attest { version, challenge }) => {
+                self.attest(&query.request.body().key.ok_or_else(wrong_call)?, *version, challenge).await
+            }
             Command::Secret(command) => self.read_view(command.path().is_none(), query).await,
             Command::Catalog(command) => self.read_view(matches!(command, CatalogCommand::List { .. }), query).await,
             _ => Err(wrong_call()),
         }
+    }
+
+    async fn attest(&self, key: &KeyId, version: KeyVersion, challenge: &str) -> Result<Vec<u8>, Refusal> {
+        let certificate = match self.cx.version_record(key, version).or_stop(&self.cx)? {
+            Some(record) => records::shown_certificate(&self.cx.tables(), key, &record).or_stop(&self.cx)?,
+            None => None,
+        };
+        let core = certificate.map(|certificate| certificate.core).filter(|core| core.holders.contains(&self.cx.me));
+        let core = core.ok_or_else(|| Refusal::new(ErrorCode::NotFound, "it holds no share of that version"))?;
+        let quote = self.cx.surroundings.quote(qualifying_data(&core, &self.cx.identity.public(), challenge)).await?;
+        Ok(encode(&HolderQuote::new(quote, &core, &self.cx.identity)))
     }
 
     /// Answers from one view of the tables, because a secret spans several rows. A list may read them all, so it gets its own thread.

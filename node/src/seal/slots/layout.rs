@@ -180,6 +180,11 @@ pub(super) struct FileKeys {
 }
 
 impl FileKeys {
+    /// The cluster and the node.
+    pub(super) const fn owner(&self) -> ([u8; 32], u16) {
+        (self.cluster, self.node)
+    }
+
     /// Derives the sub-keys.
     ///
     /// # Errors

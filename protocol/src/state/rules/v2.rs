@@ -28,7 +28,7 @@ const TAGS: Tags = &[
     ("UsageCommand", &[1..=2]),
     ("BackupCommand", &[1..=14]),
     ("RestoreCommand", &[1..=12]),
-    ("KeyCommand", &[1..=4]),
+    ("KeyCommand", &[1..=5]),
     ("KeyPurpose", &[1..=4]),
     ("EvaluateCommand", &[1..=2]),
     ("Operation", &[1..=8]),
@@ -37,6 +37,8 @@ const TAGS: Tags = &[
     ("CatalogCommand", &[1..=4]),
     ("GrantCommand", &[1..=2]),
     ("DataRole", &[1..=6]),
+    // Not on the wire: see `payload/tls.rs`.
+    ("ReservedRule", &[1..=1]),
     // In the snapshot of a restore.
     ("KeyState", &[1..=9]),
 ];

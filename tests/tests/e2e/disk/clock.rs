@@ -49,15 +49,15 @@ fn a_clock_that_is_a_year_off_stops_nobody_else() {
             let leader = cluster.leader();
             assert!(leader != 3, "{offset}: a node whose clock is wrong leads");
             let other = cluster.cli_at(3 - leader);
-            let withdrawals = || cluster.log(3 - leader).matches("leadership disabled").count();
-            let before = withdrawals();
+            let withdrawals = |cluster: &Cluster| cluster.log(3 - leader).matches("leadership disabled").count();
+            let before = withdrawals(&cluster);
             cluster.signal(leader, Signal::SIGSTOP);
             // A voter whose clock is behind accepts no entries. The other node therefore stops campaigning once it
             // finds the leader unreachable, which can happen before it wins the election.
             wait_until("somebody else to lead, or nobody to be able to", PATIENCE, || {
                 let is_replaced =
                     |led: serde_json::Value| !led["leader"].is_null() && led["leader"] != format!("node{leader}");
-                other.status().is_some_and(is_replaced) || (side == "behind" && withdrawals() > before)
+                other.status().is_some_and(is_replaced) || (side == "behind" && withdrawals(&cluster) > before)
             });
             cluster.signal(leader, Signal::SIGCONT);
             wait_until("a change to be ordered", PATIENCE, || {

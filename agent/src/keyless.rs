@@ -1,0 +1,112 @@
+//! `--tls`: terminates TLS 1.3 with a key of the cluster, and relays each connection to an upstream server.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustls::ServerConfig;
+use rustls::server::Acceptor;
+use symbolon_client::tls::{MAX_HANDSHAKES, ServerKey};
+use symbolon_client::{Client, Error, Name};
+use symbolon_files::config::address;
+use symbolon_files::escape;
+use symbolon_protocol::error::Fault;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+use tokio_rustls::LazyConfigAcceptor;
+use tokio_rustls::server::TlsStream;
+
+use crate::http::tls::read_chain;
+use crate::{misconfigured, socket};
+
+/// More wait to be accepted.
+const MAX_CONNECTIONS: usize = 4096;
+/// For the client's part of a handshake, and for connecting upstream.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// For the rest of the response, once the client has stopped sending.
+const LINGER: Duration = Duration::from_secs(300);
+
+pub(crate) struct Proxy {
+    config: Arc<ServerConfig>,
+    upstream: String,
+    handshake_timeout: Duration,
+    /// Makes a burst of handshakes wait, where the key would refuse them.
+    signing: Semaphore,
+}
+
+impl Proxy {
+    pub(crate) async fn new(client: &Client, key: &Name, certificate: &Path, upstream: &str) -> Result<Self, Error> {
+        let upstream = address(upstream).map_err(|why| misconfigured(format!("--upstream: {why}"), "correct it"))?;
+        let key = ServerKey::new(client, key, read_chain(certificate)?)?;
+        match key.check().await {
+            Err(error) if error.code().row().fault == Fault::Caller => return Err(error),
+            Err(error) => tracing::warn!("cannot check the certificate yet: {}", escape::line(error.message())),
+            Ok(()) => {}
+        }
+        let (config, signing) = (Arc::new(key.server_config()?), Semaphore::new(MAX_HANDSHAKES / 2));
+        Ok(Self { config, upstream, handshake_timeout: TIMEOUT + client.deadline(), signing })
+    }
+
+    pub(crate) async fn serve(self, listener: TcpListener) {
+        let address = listener.local_addr().map(|address| address.to_string()).unwrap_or_default();
+        tracing::info!("listening: --tls on {address}");
+        let proxy = Arc::new(self);
+        socket::accept_forever(MAX_CONNECTIONS, || listener.accept(), |(stream, _)| Arc::clone(&proxy).relay(stream))
+            .await;
+    }
+
+    async fn relay(self: Arc<Self>, stream: TcpStream) -> io::Result<()> {
+        stream.set_nodelay(true)?;
+        let client = match timeout(self.handshake_timeout, self.handshake(stream)).await? {
+            Err(error) if is_hang_up(&error) => return Ok(()),
+            result => result.map_err(explain)?,
+        };
+        let connected =
+            timeout(TIMEOUT, TcpStream::connect(&self.upstream)).await.unwrap_or_else(|late| Err(late.into()));
+        let mut upstream =
+            connected.map_err(|error| io::Error::other(format!("--upstream {}: {error}", self.upstream)))?;
+        upstream.set_nodelay(true)?;
+
+        let ((from_client, to_client), (from_upstream, to_upstream)) = (tokio::io::split(client), upstream.split());
+        let (requests, mut responses) =
+            (pipe(from_client, to_upstream), std::pin::pin!(pipe(from_upstream, to_client)));
+        let ended = tokio::select! {
+            ended = &mut responses => ended,
+            ended = requests => match ended {
+                Ok(()) => timeout(LINGER, responses).await?,
+                failed => failed,
+            },
+        };
+        ended.or_else(|error| if is_hang_up(&error) { Ok(()) } else { Err(error) })
+    }
+
+    async fn handshake(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+        let hello = timeout(TIMEOUT, LazyConfigAcceptor::new(Acceptor::default(), stream)).await??;
+        let permit = self.signing.acquire().await;
+        // This signs, unless the client must first retry with another key share.
+        let finishing = hello.into_stream(Arc::clone(&self.config));
+        drop(permit);
+        finishing.await
+    }
+}
+
+async fn pipe(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {
+    tokio::io::copy(&mut from, &mut to).await?;
+    to.shutdown().await
+}
+
+/// Health checks and impatient clients, which are not worth a line in the log.
+fn is_hang_up(error: &io::Error) -> bool {
+    use io::ErrorKind::{BrokenPipe, ConnectionReset, NotConnected, UnexpectedEof};
+    matches!(error.kind(), BrokenPipe | ConnectionReset | NotConnected | UnexpectedEof)
+}
+
+fn explain(error: io::Error) -> io::Error {
+    match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        Some(rustls::Error::Other(refusal)) => io::Error::other(format!("handshake not signed: {refusal}")),
+        _ => io::Error::other(format!("handshake failed; clients need TLS 1.3 and Ed25519: {error}")),
+    }
+}

@@ -1,0 +1,167 @@
+//! `symbolon x509 crl`. The cluster keeps no list of revoked certificates: each CRL carries on the one before.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use symbolon_protocol::identity::Signature;
+use symbolon_protocol::limits::MESSAGE_BYTES;
+use x509_cert::crl::{CertificateList, RevokedCert, TbsCertList};
+use x509_cert::der::asn1::{BitString, Uint};
+use x509_cert::der::oid::AssociatedOid as _;
+use x509_cert::der::pem::LineEnding;
+use x509_cert::der::{self, Decode as _, Encode, EncodePem as _};
+use x509_cert::ext::ToExtension as _;
+use x509_cert::ext::pkix::{CrlNumber, CrlReason, KeyUsage};
+use x509_cert::serial_number::SerialNumber;
+use x509_cert::{TbsCertificate, Version};
+
+use super::csr::{read_certificates, read_der};
+use super::x509::{key_info, own_certificate, time, unencodable};
+use super::x509_profile::authority_key_id;
+use super::{BACKDATE_S, Common, Issuer, invalid};
+use crate::cli::context::Context;
+use crate::cli::out::{Done, usage};
+use crate::cli::{json, parse};
+
+const VALIDITY: Duration = Duration::from_hours(7 * 24);
+
+#[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("base").required(true))]
+pub(crate) struct Args {
+    #[command(flatten)]
+    common: Common,
+    /// The CA certificate of KEY
+    #[arg(long, value_name = "FILE")]
+    issuer: PathBuf,
+    /// The CA's latest list, whose entries are kept; it may also be --out
+    #[arg(long, value_name = "FILE", group = "base")]
+    previous: Option<PathBuf>,
+    /// Start the CA's first list
+    #[arg(long, group = "base")]
+    first: bool,
+    /// Revoke the first certificate in this file; may be repeated
+    #[arg(long = "revoke", value_name = "FILE")]
+    certificates: Vec<PathBuf>,
+    /// Revoke by serial number, in hexadecimal
+    #[arg(long = "serial", value_name = "HEX,...", value_delimiter = ',', value_parser = serial)]
+    serials: Vec<SerialNumber>,
+    /// Why these are revoked [default: not stated]
+    #[arg(long)]
+    reason: Option<Reason>,
+    /// Time until the next list is due [default: 7d, or the key's --max-validity if that is shorter]
+    #[arg(long, value_name = "TIME", value_parser = parse::duration)]
+    valid_for: Option<Duration>,
+}
+
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+enum Reason {
+    KeyCompromise,
+    CaCompromise,
+    AffiliationChanged,
+    Superseded,
+    CessationOfOperation,
+    PrivilegeWithdrawn,
+}
+
+impl Reason {
+    const fn code(self) -> CrlReason {
+        match self {
+            Self::KeyCompromise => CrlReason::KeyCompromise,
+            Self::CaCompromise => CrlReason::CaCompromise,
+            Self::AffiliationChanged => CrlReason::AffiliationChanged,
+            Self::Superseded => CrlReason::Superseded,
+            Self::CessationOfOperation => CrlReason::CessationOfOperation,
+            Self::PrivilegeWithdrawn => CrlReason::PrivilegeWithdrawn,
+        }
+    }
+}
+
+fn serial(text: &str) -> Result<SerialNumber, &'static str> {
+    let digits = text.trim().trim_start_matches("serial=").trim_start_matches("0x").replace(':', "");
+    let bytes = hex::decode(format!("{}{digits}", "0".repeat(digits.len() % 2))).ok();
+    let serial =
+        bytes.filter(|bytes| bytes.iter().any(|byte| *byte != 0)).and_then(|bytes| SerialNumber::new(&bytes).ok());
+    serial.ok_or("a positive serial number of at most 20 bytes is expected, in hexadecimal")
+}
+
+pub(super) async fn run(context: &Context, args: Args) -> Done {
+    if args.first && args.common.out.as_deref().is_some_and(|out| out.metadata().is_ok_and(|found| found.len() > 0)) {
+        return usage("--first would replace the file of --out, and forget its revocations", "give it as --previous");
+    }
+    let inputs: Vec<&Path> = args.certificates.iter().chain([&args.issuer]).map(PathBuf::as_path).collect();
+    let issuer = Issuer::new(context, &args.common, &inputs).await?;
+    let certificates = read_certificates(&args.issuer)?;
+    let authority = own_certificate(&issuer, &args.issuer, &certificates)?;
+    let usage = authority.get_extension::<KeyUsage>().map_err(|error| invalid(&args.issuer, error))?;
+    if usage.is_some_and(|(_, usage)| !usage.crl_sign()) {
+        return Err(invalid(&args.issuer, "its key usage lacks cRLSign, so no verifier would accept the list"));
+    }
+    let previous = args.previous.as_deref().map(|path| read_previous(&issuer, authority, path)).transpose()?;
+    let (number, mut entries) = previous.unwrap_or((1, Vec::new()));
+
+    let (name, this_update) = (authority.subject(), time(issuer.now_s.saturating_sub(BACKDATE_S))?);
+    let reason = args.reason.map(|reason| (false, &reason.code()).to_extension(name, &[]).map(|one| vec![one]));
+    let crl_entry_extensions = reason.transpose().map_err(unencodable)?;
+    let mut listed: BTreeSet<Vec<u8>> = entries.iter().map(|entry| entry.serial_number.as_bytes().to_vec()).collect();
+    let from_files = args.certificates.iter().map(|path| serial_of(&issuer, path));
+    for serial_number in from_files.chain(args.serials.iter().cloned().map(Ok)) {
+        let (serial_number, crl_entry_extensions) = (serial_number?, crl_entry_extensions.clone());
+        if listed.insert(serial_number.as_bytes().to_vec()) {
+            entries.push(RevokedCert { serial_number, revocation_date: this_update, crl_entry_extensions });
+        }
+    }
+
+    let (key, expiry_s) = (key_info(issuer.public_key)?, issuer.expiry_s(args.valid_for, VALIDITY)?);
+    let extensions = || -> der::Result<_> {
+        let authority_id = authority_key_id(Some(authority), der::referenced::OwnedToRef::owned_to_ref(&key))?;
+        let number = CrlNumber(Uint::new(&number.to_be_bytes())?);
+        Ok(vec![(false, &authority_id).to_extension(name, &[])?, (false, &number).to_extension(name, &[])?])
+    };
+    context.out.note(&format!("list {number} of `{name}`; revoked certificates: {}", entries.len()));
+    let list: TbsCertList = TbsCertList {
+        version: Version::V2,
+        signature: key.algorithm.clone(),
+        issuer: name.clone(),
+        this_update,
+        next_update: Some(time(expiry_s)?),
+        revoked_certificates: (!entries.is_empty()).then_some(entries),
+        crl_extensions: Some(extensions().map_err(unencodable)?),
+    };
+    let (signed, signature) = issuer.sign(&list.to_der().map_err(unencodable)?, Some(expiry_s)).await?;
+    let signature = BitString::from_bytes(&signature).map_err(unencodable)?;
+    let list = CertificateList { tbs_cert_list: list, signature_algorithm: key.algorithm, signature };
+    let pem = list.to_pem(LineEnding::LF).map_err(unencodable)?;
+    issuer.deliver(&signed, json::Document::new(&pem, Some(format!("{number:02x}")), Some(expiry_s)))
+}
+
+/// The next list's number, and the entries so far.
+fn read_previous(issuer: &Issuer<'_>, authority: &TbsCertificate, path: &Path) -> Done<(u64, Vec<RevokedCert>)> {
+    let blocks = read_der(path, "X509 CRL", 2 * MESSAGE_BYTES)?;
+    let [der] = blocks.as_slice() else { return Err(invalid(path, "exactly one revocation list is expected")) };
+    let list: CertificateList =
+        CertificateList::from_der(der).map_err(|e| invalid(path, format!("not a revocation list: {e}")))?;
+    if list.tbs_cert_list.issuer != *authority.subject() || !is_signed(issuer, &list.tbs_cert_list, &list.signature) {
+        return Err(invalid(path, "this CA did not sign it"));
+    }
+    let mut extensions = list.tbs_cert_list.crl_extensions.iter().flatten();
+    let number = extensions.find(|extension| extension.extn_id == CrlNumber::OID);
+    let next = number.map_or(Some(1), |number| u64::from_der(number.extn_value.as_bytes()).ok()?.checked_add(1));
+    let next = next.ok_or_else(|| invalid(path, "its CRL number exceeds 64 bits"))?;
+    Ok((next, list.tbs_cert_list.revoked_certificates.unwrap_or_default()))
+}
+
+fn serial_of(issuer: &Issuer<'_>, path: &Path) -> Done<SerialNumber> {
+    let first = read_certificates(path)?.into_iter().next();
+    let own = first.filter(|one| is_signed(issuer, one.tbs_certificate(), one.signature()));
+    Ok(own.ok_or_else(|| invalid(path, "this CA did not issue it"))?.tbs_certificate().serial_number().clone())
+}
+
+fn is_signed(issuer: &Issuer<'_>, content: &impl Encode, signature: &BitString) -> bool {
+    let signature = signature.raw_bytes().try_into().ok().map(Signature::from_bytes);
+    content
+        .to_der()
+        .ok()
+        .zip(signature)
+        .is_some_and(|(content, signature)| issuer.public_key.verifies_raw(&content, &signature))
+}

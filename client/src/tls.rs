@@ -1,0 +1,166 @@
+//! A TLS 1.3 server key that exists on no machine: the cluster signs each handshake (`docs/tls.md`).
+//!
+//! ```no_run
+//! # async fn example(client: symbolon_client::Client) -> Result<(), Box<dyn std::error::Error>> {
+//! use rustls::pki_types::{CertificateDer, pem::PemObject};
+//!
+//! let chain = CertificateDer::pem_file_iter("www.crt")?.collect::<Result<_, _>>()?;
+//! let key = symbolon_client::tls::ServerKey::new(&client, &"www".parse()?, chain)?;
+//! key.check().await?;
+//! let config: rustls::ServerConfig = key.server_config()?;
+//! # Ok(())
+//! # }
+//! ```
+
+use std::fmt;
+use std::sync::{Arc, mpsc};
+
+use rustls::crypto::aws_lc_rs;
+use rustls::pki_types::{CertificateDer, SubjectPublicKeyInfoDer};
+use rustls::server::NoServerSessionStorage;
+use rustls::sign::{CertifiedKey, Signer, SigningKey, SingleCertAndKey};
+use rustls::{OtherError, ServerConfig, SignatureAlgorithm, SignatureScheme};
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::Name;
+use symbolon_protocol::identity::PublicKey;
+use symbolon_protocol::payload::ContentRule;
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::sync::Semaphore;
+
+use crate::client::Client;
+use crate::error::Error;
+use crate::format::public::to_spki_der;
+
+/// Handshakes that may wait for a signature at once, per key. Each blocks a thread; further ones fail.
+pub const MAX_HANDSHAKES: usize = 256;
+
+/// A [`SigningKey`] for rustls, with its certificate chain.
+///
+/// rustls signs synchronously, so a handshake blocks its thread until the cluster answers. Tokio's other tasks move to another
+/// thread meanwhile. Tasks in a `LocalSet` cannot, and tokio panics there.
+#[derive(Clone)]
+pub struct ServerKey(Arc<Inner>);
+
+struct Inner {
+    client: Client,
+    name: Name,
+    chain: Vec<CertificateDer<'static>>,
+    public_key: SubjectPublicKeyInfoDer<'static>,
+    runtime: Handle,
+    handshakes: Semaphore,
+}
+
+impl ServerKey {
+    /// `chain` starts with the key's own certificate. This does not contact the cluster.
+    ///
+    /// # Errors
+    /// `invalid_argument` if that certificate is unreadable, or outside a multi-threaded tokio runtime.
+    pub fn new(client: &Client, name: &Name, chain: Vec<CertificateDer<'static>>) -> Result<Self, Error> {
+        let invalid = |message: &str| Error::new(ErrorCode::InvalidArgument, message);
+        let runtime = Handle::try_current().ok().filter(is_multi_threaded);
+        let runtime = runtime.ok_or_else(|| invalid("a TLS key needs tokio's multi-threaded runtime"))?;
+        let leaf = chain.first().and_then(|leaf| webpki::EndEntityCert::try_from(leaf).ok());
+        let public_key = leaf
+            .ok_or_else(|| invalid("the chain does not start with an X.509 certificate"))?
+            .subject_public_key_info();
+        let (client, handshakes) = (client.without_proposals(), Semaphore::new(MAX_HANDSHAKES));
+        Ok(Self(Arc::new(Inner { client, name: name.clone(), chain, public_key, runtime, handshakes })))
+    }
+
+    /// Checks that the certificate is that of the key's current version, and that the key's payload rule allows handshakes.
+    ///
+    /// # Errors
+    /// As [`Client::show_key`], and `invalid_argument` for a mismatch.
+    pub async fn check(&self) -> Result<(), Error> {
+        let (key, name) = (self.0.client.show_key(&self.0.name).await?, &self.0.name);
+        let rule = &key.view.policy.content;
+        if key.purpose().protects_data() || !(rule.is_tls13_server() || *rule == ContentRule::Raw) {
+            let error = Error::new(ErrorCode::InvalidArgument, format!("key `{name}` does not sign TLS handshakes"));
+            return Err(error.with_hint("create one with `symbolon key create NAME --payload tls13-server`"));
+        }
+        let current =
+            key.current().ok_or_else(|| Error::new(ErrorCode::WrongState, format!("key `{name}` has no version")))?;
+        self.check_certified(&current.public_key)
+    }
+
+    /// For a certificate resolver of your own. Restrict its configuration to TLS 1.3.
+    #[must_use]
+    pub fn certified_key(&self) -> CertifiedKey {
+        CertifiedKey::new(self.0.chain.clone(), Arc::new(self.clone()))
+    }
+
+    /// TLS 1.3 without client certificates. Sessions are not resumed, so every connection needs the cluster's consent.
+    ///
+    /// # Errors
+    /// `internal` if rustls lacks TLS 1.3.
+    pub fn server_config(&self) -> Result<ServerConfig, Error> {
+        let mut config = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
+            .with_protocol_versions(&[&rustls::version::TLS13])
+            .map_err(|error| Error::new(ErrorCode::Internal, error.to_string()))?
+            .with_no_client_auth()
+            .with_cert_resolver(Arc::new(SingleCertAndKey::from(self.certified_key())));
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
+        Ok(config)
+    }
+
+    fn check_certified(&self, key: &PublicKey) -> Result<(), Error> {
+        if self.0.public_key.as_ref() == to_spki_der(key.as_bytes()).as_slice() {
+            return Ok(());
+        }
+        let message = format!("the certificate is not for the current version of key `{}`", self.0.name);
+        Err(Error::new(ErrorCode::InvalidArgument, message)
+            .with_hint("issue one with `symbolon x509 issue --subject-key`; a rotated key needs a new certificate"))
+    }
+
+    fn sign_blocking(&self, message: &[u8]) -> Result<Vec<u8>, Error> {
+        let busy = |_| Error::new(ErrorCode::Overloaded, format!("{MAX_HANDSHAKES} handshakes wait for a signature"));
+        let _permit = self.0.handshakes.try_acquire().map_err(busy)?;
+        let (key, message, (reply, result)) = (Arc::clone(&self.0), message.to_vec(), mpsc::channel());
+        let wait = move || {
+            // Spawned once this thread has given up its queue of tasks, where this one would be stuck.
+            self.0.runtime.spawn(async move { drop(reply.send(key.client.sign(&key.name, &message).await)) });
+            result.recv()
+        };
+        let is_worker = Handle::try_current().is_ok_and(|current| is_multi_threaded(&current));
+        let signed = if is_worker { tokio::task::block_in_place(wait) } else { wait() };
+        let signed = signed.map_err(|_| Error::new(ErrorCode::Internal, "the runtime has shut down"))??;
+        self.check_certified(&signed.public_key)?;
+        Ok(signed.signatures.iter().flat_map(|signature| *signature.as_bytes()).collect())
+    }
+}
+
+fn is_multi_threaded(runtime: &Handle) -> bool {
+    runtime.runtime_flavor() == RuntimeFlavor::MultiThread
+}
+
+impl fmt::Debug for ServerKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("ServerKey").field(&self.0.name).finish()
+    }
+}
+
+impl SigningKey for ServerKey {
+    fn choose_scheme(&self, offered: &[SignatureScheme]) -> Option<Box<dyn Signer>> {
+        offered.contains(&self.scheme()).then(|| Box::new(self.clone()) as Box<dyn Signer>)
+    }
+
+    fn public_key(&self) -> Option<SubjectPublicKeyInfoDer<'_>> {
+        Some(self.0.public_key.clone())
+    }
+
+    fn algorithm(&self) -> SignatureAlgorithm {
+        SignatureAlgorithm::ED25519
+    }
+}
+
+impl Signer for ServerKey {
+    /// A failure is [`rustls::Error::Other`] with an [`Error`].
+    fn sign(&self, message: &[u8]) -> Result<Vec<u8>, rustls::Error> {
+        self.sign_blocking(message).map_err(|error| OtherError(Arc::new(error)).into())
+    }
+
+    fn scheme(&self) -> SignatureScheme {
+        SignatureScheme::ED25519
+    }
+}

@@ -1,0 +1,91 @@
+//! The flags that choose a seal, for `symbolond init` and `symbolond seal migrate`.
+
+use std::path::{Path, PathBuf};
+
+use symbolon_files::secret::{NO_SUCH_SECRET_FILE, is_anchored};
+
+use super::pkcs11::DEFAULT_KEY_LABEL;
+use super::tpm::DEFAULT_TCTI;
+use super::{PassphraseSource, Pkcs11, Seal, Tpm};
+
+/// At most one method, with its settings.
+#[derive(Debug, clap::Args)]
+#[command(next_help_heading = "Sealing")]
+pub struct SealArgs {
+    /// Seal with a key file in the node's directory (the default of init)
+    #[arg(long, group = "method")]
+    key_file: bool,
+    /// Seal with the passphrase in this file
+    #[arg(long, value_name = "FILE", group = "method")]
+    passphrase_file: Option<PathBuf>,
+    /// Seal with a passphrase entered at the terminal, now and at every start
+    #[arg(long, group = "method")]
+    passphrase: bool,
+    /// Seal with a PKCS#11 token, through this shared library
+    #[arg(long, value_name = "MODULE", group = "method", requires = "pkcs11_token")]
+    pkcs11: Option<PathBuf>,
+    /// Label of the token
+    #[arg(long, value_name = "LABEL")]
+    pkcs11_token: Option<String>,
+    /// Label of the token's AES key, which is generated if it is missing [default: symbolon-seal]
+    #[arg(long, value_name = "LABEL")]
+    pkcs11_key: Option<String>,
+    /// File with the token's user PIN [default: ask at the terminal, now and at every start]
+    #[arg(long, value_name = "FILE")]
+    pin_file: Option<PathBuf>,
+    /// Seal with this machine's TPM 2.0; needs tpm2-tools
+    #[arg(long, group = "method")]
+    tpm: bool,
+    /// How the TPM is reached [default: device:/dev/tpmrm0]
+    #[arg(long, value_name = "TCTI")]
+    tpm_tcti: Option<String>,
+    /// Unseal only while these PCRs have their present values, such as 7 for the Secure Boot state
+    #[arg(long, value_name = "N,...", value_delimiter = ',', value_parser = clap::value_parser!(u8).range(..24))]
+    tpm_pcrs: Vec<u8>,
+}
+
+impl SealArgs {
+    /// The seal that was asked for, if any. What is probably a mistake goes to `warn`.
+    ///
+    /// # Errors
+    /// When a flag belongs to another method, or a secret stands in place of its file.
+    pub fn seal(self, warn: impl Fn(&str)) -> Result<Option<Seal>, String> {
+        if self.pkcs11.is_none()
+            && (self.pkcs11_token.is_some() || self.pkcs11_key.is_some() || self.pin_file.is_some())
+        {
+            return Err("--pkcs11-token, --pkcs11-key and --pin-file need --pkcs11 MODULE".to_owned());
+        }
+        if !self.tpm && (self.tpm_tcti.is_some() || !self.tpm_pcrs.is_empty()) {
+            return Err("--tpm-tcti and --tpm-pcrs need --tpm".to_owned());
+        }
+        Ok(if let Some(file) = &self.passphrase_file {
+            let source = PassphraseSource::File(secret_file("--passphrase-file", file)?);
+            if let Some(stray) = source.stray_bytes() {
+                warn(&format!("{stray}; the passphrase will not unseal this node without them"));
+            }
+            Some(Seal::Passphrase(source))
+        } else if let Some(module) = &self.pkcs11 {
+            Some(Seal::Pkcs11(Pkcs11 {
+                module: absolute(module),
+                token: self.pkcs11_token.unwrap_or_default(),
+                key: self.pkcs11_key.unwrap_or_else(|| DEFAULT_KEY_LABEL.to_owned()),
+                pin_file: self.pin_file.map(|file| secret_file("--pin-file", &file)).transpose()?,
+            }))
+        } else if self.tpm {
+            let tcti = self.tpm_tcti.unwrap_or_else(|| DEFAULT_TCTI.to_owned());
+            Some(Seal::Tpm(Tpm { tcti, pcrs: self.tpm_pcrs.into_iter().collect() }))
+        } else if self.passphrase {
+            Some(Seal::Passphrase(PassphraseSource::Terminal))
+        } else {
+            self.key_file.then_some(Seal::KeyFile)
+        })
+    }
+}
+
+fn secret_file(flag: &str, path: &Path) -> Result<PathBuf, String> {
+    if is_anchored(path) { Ok(absolute(path)) } else { Err(format!("{flag}: {NO_SUCH_SECRET_FILE}")) }
+}
+
+fn absolute(path: &Path) -> PathBuf {
+    std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
+}

@@ -1,0 +1,111 @@
+//! `symbolond seal migrate`: puts a stopped node under a new seal key. Shares keep their own keys, so the store is not touched.
+
+use std::path::Path;
+
+use symbolon_files::input::{CONFIG_BYTES, read_text};
+use symbolon_files::output::Output;
+use toml_edit::DocumentMut;
+
+use super::staging::{DirectoryLock, Staging, staged};
+use super::{IdentityFile, Seal, SlotFile};
+use crate::account::as_owner;
+use crate::config::Config;
+use crate::harden::harden_process;
+use crate::load::{open_identity, read_membership};
+use crate::store::rocks;
+
+/// The settings that describe a seal.
+const SETTINGS: [&str; 5] = ["seal", "seal_key", "passphrase_file", "pkcs11", "tpm"];
+
+/// Seals the node of a configuration file with a new key and `target`'s method, and rewrites the file.
+///
+/// # Errors
+/// A message for the operator, which says whether anything was changed.
+pub fn migrate(config_path: &Path, target: &Seal) -> Result<String, String> {
+    // Unlike a node, this has no log for what could not be hardened.
+    drop(harden_process());
+    let data = Config::load(config_path).map_err(|error| error.to_string())?.data;
+    as_owner(&data, || migrate_as_owner(config_path, target))
+}
+
+fn migrate_as_owner(config_path: &Path, target: &Seal) -> Result<String, String> {
+    let load = || Config::load(config_path).map_err(|error| error.to_string());
+    let lock = DirectoryLock::exclusive(&load()?.data)?;
+    Staging { config_path, config: &load()? }.settle(&lock)?;
+
+    let config = load()?;
+    let staging = Staging { config_path, config: &config };
+    let old_file = config.seal_file();
+    // Both slot files stay locked to the end, which also keeps out a release that does not lock the directory.
+    let staged = stage(&staging, target).map_err(|why| format!("{}. Nothing was changed", why.trim_end_matches('.')));
+    let committed = staged.and_then(|(text, slots)| staging.commit(&text).map(|()| slots));
+    staging.settle(&lock)?;
+    committed?;
+
+    let new_file = config.data.join(target.method().file_name());
+    let mut report = format!("sealed with {}; keep a copy of {}", target.method().name(), new_file.display());
+    if !staging.owns(&old_file) {
+        report
+            .push_str(&format!("\nthis node no longer needs {}: destroy it if nothing else does", old_file.display()));
+    }
+    Ok(report)
+}
+
+/// Writes the new files beside the old ones. Returns the new configuration, and the slot files.
+fn stage(staging: &Staging<'_>, target: &Seal) -> Result<(String, Vec<SlotFile>), String> {
+    let Staging { config_path, config } = *staging;
+    let text = edit(config_path, config, target)?;
+    let new_file = config.data.join(target.method().file_name());
+    let is_replaceable =
+        staging.owns(&new_file) && new_file.canonicalize().ok() == config.seal_file().canonicalize().ok();
+    if new_file.exists() && !is_replaceable {
+        return Err(format!("{} is in the way, and may be needed elsewhere: move it", new_file.display()));
+    }
+    let old_key = config.open_seal()?;
+    let identity = open_identity(config, IdentityFile::read(&config.identity)?, &old_key)?;
+    let mut slots = Vec::new();
+    if config.slots().exists() {
+        let (genesis, me, _) = read_membership(config, &identity.public(), None)?;
+        let opened = SlotFile::open(&config.slots(), &old_key, *genesis.cluster_id().as_bytes(), me.get());
+        slots.push(opened.map_err(|error| error.to_string())?);
+    } else if rocks::directory(&config.data).exists() || !config.data.join(crate::setup::STORE_ID).exists() {
+        return Err(format!("{} is missing. Is its file system mounted?", config.slots().display()));
+    }
+
+    let new_key = target.create(&staged(&new_file))?;
+    if target.is_hardware() || matches!(IdentityFile::read(&config.identity)?, IdentityFile::Sealed(_)) {
+        IdentityFile::create(&staged(&config.identity), &identity, target.is_hardware().then_some(&new_key))?;
+    }
+    let resealed = slots.first().map(|old| old.resealed(&staged(&config.slots()), &new_key));
+    slots.extend(resealed.transpose().map_err(|error| error.to_string())?);
+    Ok((text, slots))
+}
+
+/// The configuration with another seal. Other settings and comments stay.
+fn edit(path: &Path, config: &Config, target: &Seal) -> Result<String, String> {
+    let failed = |why: String| format!("cannot rewrite {}: {why}", path.display());
+    Output::new(path).map_err(|error| failed(error.to_string()))?;
+    let parse = |text: &str| text.parse::<DocumentMut>().map_err(|error| failed(error.message().to_owned()));
+    let mut document = parse(&read_text(path, CONFIG_BYTES).map_err(|error| failed(error.to_string()))?)?;
+    let data = document.get("data").and_then(|data| data.as_str()).unwrap_or_default();
+    let mut changed = config.clone();
+    changed.data = data.into();
+    changed.set_seal(target);
+    let settings = parse(&changed.to_toml())?;
+    for key in SETTINGS {
+        match settings.get(key).cloned() {
+            Some(mut item) => {
+                if let Some(table) = item.as_table_mut() {
+                    table.set_position(Some(isize::MAX));
+                }
+                *document.entry(key).or_insert(toml_edit::Item::None) = item;
+            }
+            None => drop(document.remove(key)),
+        }
+    }
+    let text = document.to_string();
+    match toml::from_str::<Config>(&text) {
+        Ok(read) if read.seal == target.method() => Ok(text),
+        _ => Err(failed("a path is not valid UTF-8".to_owned())),
+    }
+}

@@ -1,0 +1,145 @@
+//! Replaces a node's seal file, key slots, identity and configuration together.
+//!
+//! Each new file is first written beside the one that it replaces. The new configuration comes last, and is the commit record:
+//! after a crash, the next command completes the replacement if that file exists, and discards the others if it does not.
+
+use std::fs::{self, File, OpenOptions, TryLockError};
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
+
+use symbolon_files::config::read_toml;
+use symbolon_files::output::{self, Output};
+
+use super::files::sync_parent;
+use crate::config::{Config, SealMethod};
+
+const SUFFIX: &str = ".migrating";
+const COMMIT_RECORD: &str = "symbolond.toml.migrating";
+
+/// A lock on the data directory: shared among ordinary commands, and exclusive for a migration.
+pub(crate) struct DirectoryLock {
+    _directory: Option<File>,
+}
+
+impl DirectoryLock {
+    /// Also succeeds where the directory is missing or cannot be locked, since no migration can run there.
+    pub(crate) fn shared(directory: &Path) -> Result<Self, String> {
+        let opened = File::open(directory).ok();
+        if matches!(opened.as_ref().map(File::try_lock_shared), Some(Err(TryLockError::WouldBlock))) {
+            return Err(format!("`symbolond seal migrate` is working on {}: wait for it", directory.display()));
+        }
+        Ok(Self { _directory: opened })
+    }
+
+    pub(crate) fn exclusive(directory: &Path) -> Result<Self, String> {
+        let shown = directory.display();
+        let opened = File::open(directory).map_err(|error| format!("{shown}: {error}"))?;
+        match opened.try_lock() {
+            Ok(()) => Ok(Self { _directory: Some(opened) }),
+            Err(TryLockError::WouldBlock) => Err(format!("another symbolond uses {shown}: stop the node first")),
+            Err(TryLockError::Error(error)) => Err(format!("cannot lock {shown}: {error}")),
+        }
+    }
+}
+
+/// Where the replacement of a file is written. A symbolic link stays, and its target is replaced.
+pub(crate) fn staged(path: &Path) -> PathBuf {
+    let mut name = resolved(path).into_os_string();
+    name.push(SUFFIX);
+    name.into()
+}
+
+fn resolved(path: &Path) -> PathBuf {
+    path.canonicalize().unwrap_or_else(|_| path.to_owned())
+}
+
+/// The files of one node that a migration may replace.
+pub(crate) struct Staging<'a> {
+    pub(crate) config_path: &'a Path,
+    pub(crate) config: &'a Config,
+}
+
+impl Staging<'_> {
+    fn replaceable(&self) -> Vec<PathBuf> {
+        let seal_files = SealMethod::ALL.map(|method| self.config.data.join(method.file_name()));
+        [self.config.slots(), self.config.identity.clone()].into_iter().chain(seal_files).collect()
+    }
+
+    fn commit_record(&self) -> PathBuf {
+        self.config.data.join(COMMIT_RECORD)
+    }
+
+    /// Whether a migration has left anything.
+    pub(crate) fn is_pending(&self) -> bool {
+        self.commit_record().exists() || self.replaceable().iter().any(|path| staged(path).exists())
+    }
+
+    /// From here on the staged files are the node's.
+    pub(crate) fn commit(&self, new_config: &str) -> Result<(), String> {
+        let path = self.commit_record();
+        output::create_new(&path, output::PRIVATE, new_config.as_bytes())
+            .map_err(|e| format!("{}: {e}", path.display()))
+    }
+
+    /// Completes a committed migration, or discards an uncommitted one. It can be interrupted and repeated.
+    pub(crate) fn settle(&self, _exclusive: &DirectoryLock) -> Result<(), String> {
+        let record = self.commit_record();
+        if record.try_exists().map_err(failed(&record))? {
+            return self.complete(&record).map_err(|why| {
+                format!("{why}. The seal migration is committed: correct this, and `symbolond check` will complete it")
+            });
+        }
+        self.replaceable().iter().try_for_each(|path| erase(&staged(path)))
+    }
+
+    fn complete(&self, record: &Path) -> Result<(), String> {
+        let new: Config = read_toml(record).map_err(failed(record))?;
+        for path in self.replaceable() {
+            let (replacement, path) = (staged(&path), resolved(&path));
+            if replacement.try_exists().map_err(failed(&replacement))? {
+                overwrite(&path).and_then(|()| fs::rename(&replacement, &path)).map_err(failed(&path))?;
+                sync_parent(&path).map_err(|error| error.to_string())?;
+            }
+        }
+        let old_file = self.config.seal_file();
+        if self.owns(&old_file) && resolved(&old_file) != resolved(&self.config.data.join(new.seal.file_name())) {
+            erase(&old_file)?;
+        }
+        let text = fs::read(record).map_err(failed(record))?;
+        Output::new(self.config_path).and_then(|file| file.write(&text)).map_err(failed(self.config_path))?;
+        fs::remove_file(record).map_err(failed(record))?;
+        sync_parent(record).map_err(|error| error.to_string())
+    }
+
+    /// Whether a seal file is this node's alone. One that lies elsewhere may seal other nodes, or be read-only.
+    pub(crate) fn owns(&self, seal_file: &Path) -> bool {
+        resolved(seal_file).parent() == Some(&resolved(&self.config.data))
+    }
+}
+
+fn failed(path: &Path) -> impl FnOnce(io::Error) -> String {
+    move |error| format!("{}: {error}", path.display())
+}
+
+/// Zeroes a file in place, if it exists: unlinking alone would leave its blocks on the disk.
+fn overwrite(path: &Path) -> io::Result<()> {
+    let mut permissions = match fs::metadata(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        found => found?.permissions(),
+    };
+    if permissions.readonly() {
+        std::os::unix::fs::PermissionsExt::set_mode(&mut permissions, output::PRIVATE);
+        fs::set_permissions(path, permissions)?;
+    }
+    let mut file = OpenOptions::new().write(true).open(path)?;
+    io::copy(&mut io::repeat(0).take(file.metadata()?.len()), &mut file)?;
+    file.sync_data()
+}
+
+fn erase(path: &Path) -> Result<(), String> {
+    if !path.exists() {
+        return Ok(());
+    }
+    overwrite(path).and_then(|()| fs::remove_file(path)).map_err(failed(path))?;
+    sync_parent(path).map_err(|error| error.to_string())
+}
