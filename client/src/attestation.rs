@@ -1,6 +1,6 @@
 //! Evidence of where a key's shares are: its certificate, and a TPM quote from each holder (`docs/operating/sealing.md`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
 use rustls::pki_types::SubjectPublicKeyInfoDer;
@@ -84,7 +84,7 @@ pub fn verify(attestation: &Attestation, genesis: &Genesis, challenge: &str) -> 
     let members = |version| followed.at(version).map(|membership| &membership.members);
     attestation.certificate.verify_under(&genesis.cluster_id(), members).map_err(|why| failed(why.to_string()))?;
     let core = &attestation.certificate.core;
-    let holders = core.holders.iter().map(|node| {
+    let holders = BTreeSet::from_iter(&core.holders).into_iter().map(|node| {
         let member = followed.member(*node).ok_or_else(|| failed(format!("holder {node} is no member")))?;
         let signed = attestation.quotes.get(node);
         signed.iter().try_for_each(|signed| check_quote(signed, core, member, challenge))?;

@@ -88,7 +88,7 @@ def test_clients_connect_until_the_key_is_revoked(site):
         with site.connect() as first, site.connect() as established:
             large = bytes(range(256)) * 16_384
             assert echo(first, large) == large
-            site.cluster.cli("key", "revoke", site.key, "--reason", "test", "--yes")
+            site.cluster.cli("key", "revoke", site.key, "--reason", "test")
             assert site.curl().returncode != 0
             with pytest.raises(OSError):
                 site.connect(first.session)

@@ -149,6 +149,30 @@ def test_the_cluster_enforces_a_minimum_version_and_a_deletion(cluster, transit,
 
 
 @pytest.mark.long
+def test_a_minimum_version_cannot_lock_secrets_away(cluster, transit, name):
+    transit.create_key(name)
+    cluster.cli("secret", "put", name, "--key", name, input="value")
+    transit.rotate_key(name)
+    with pytest.raises(InvalidRequest, match="protects secrets"):
+        transit.update_key_configuration(name, min_decryption_version=2)
+    assert cluster.cli("secret", "get", name) == "value"
+
+
+def test_a_mount_is_no_folder_of_the_default_mount(kv, name):
+    kv.create_or_update_secret("db", {"in": "mount"}, mount_point=name)
+    kv.create_or_update_secret(f"{name}/db", {"in": "folder"})
+    assert [read(kv, "db", mount_point=name), read(kv, f"{name}/db")] == [{"in": "mount"}, {"in": "folder"}]
+
+
+def test_removing_a_catalog_entry_clears_its_labels(cluster, transit, name):
+    transit.create_key(name)
+    transit.update_key_configuration(name, deletion_allowed=True)
+    assert name in cluster.cli("catalog", "list")
+    cluster.cli("catalog", "remove", name)
+    with pytest.raises(InvalidRequest):
+        transit.delete_key(name)
+
+
 def test_a_suspension_by_the_command_stops_the_agent(cluster, transit, name):
     ciphertext, hmac = encrypt(transit, name), mac(transit, name)
     cluster.cli("key", "suspend", name)

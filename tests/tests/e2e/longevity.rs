@@ -192,6 +192,15 @@ async fn the_frozen_backup_of_data_keys_opens_what_they_protected() {
     let (cluster, sh) = restore(&files);
     sh.ok("symbolon restore confirm --all");
     assert_eq!(open(&cluster.cli().library().await, &sh).await, [Ok(()); 5]);
+    sh.ok(&format!(
+        "tar -xzf {}
+         symbolon decrypt report.age --context tenant=a | cmp - plain
+         symbolon decrypt armored.age | cmp - plain
+         symbolon decrypt stock.age --key inbox | cmp - plain
+         symbolon datakey unwrap data.key | cmp - data.plain
+         symbolon datakey open for-device --private-key device | cmp - data.plain",
+        workspace().join("tests/fixtures/encrypted-v1.tar.gz").display()
+    ));
     // Its share of the secret has run out.
     assert_eq!(open(&app(cluster.cli(), &sh).await, &sh).await[..4], [Ok(()); 4]);
 }
