@@ -3,14 +3,12 @@
 # and 64 clients. Each connection also carries one HTTP request to an upstream server, which is the agent's own health check.
 #
 #   scripts/bench-tls.sh [SECONDS] [ROUNDS]   by default 5 seconds for each measurement, and 3 rounds
-#
-# Exits with 77 if wrk or jq is missing.
 set -euo pipefail
 # shellcheck source=scripts/cluster.sh
 . "$(dirname "${BASH_SOURCE[0]}")/cluster.sh"
 seconds=${1:-5} rounds=${2:-3}
 [[ $seconds =~ ^[1-9][0-9]*$ && $rounds =~ ^[1-9][0-9]*$ ]] || fail 'usage: scripts/bench-tls.sh [SECONDS] [ROUNDS]'
-hash wrk jq || { printf 'SKIPPED the TLS benchmark\n' >&2 && exit 77; }
+command -v jq >/dev/null || fail "this script reads JSON with jq: install it"
 
 export LC_ALL=C
 start_cluster 3
@@ -21,7 +19,7 @@ port=$(($(free_base_port 1) + 10))
   symbolon x509 root raw --subject CN=Root --out "$WORK/root.crt"
   symbolon x509 issue raw --issuer "$WORK/root.crt" --subject-key www --subject CN=localhost --out "$WORK/www.crt"
   "$BIN/symbolon-agent" --init "$WORK/agent"
-} >/dev/null
+} &>"$WORK/notes"
 "$BIN/symbolon-agent" --tls "127.0.0.1:$port" --key www --cert "$WORK/www.crt" --upstream "127.0.0.1:$((port + 1))" \
   --vault "127.0.0.1:$((port + 1))" --token-file "$WORK/agent/token" 2>"$WORK/agent.log" </dev/null &
 RESTARTED+=($!)
@@ -29,10 +27,7 @@ wait_for 'the agent to listen' 60 grep -q 'listening: --tls' "$WORK/agent.log"
 
 printf '%15s%15s%8s\n' handshakes/s signatures/s ratio
 for ((round = 0; round < rounds; round++)); do
-  wrk --threads 1 --connections 64 --duration "$seconds" --timeout 30 --header 'Connection: close' \
-    "https://127.0.0.1:$port/v1/sys/health" >"$WORK/wrk"
-  ! grep -E 'Non-2xx|connect [1-9]' "$WORK/wrk" || fail "$(tail -n 5 "$WORK/agent.log")"
-  handshakes=$(awk '/^Requests\/sec/ { print $2 }' "$WORK/wrk")
+  handshakes=$("$BIN/handshakes" "$port" "$WORK/root.crt" 64 "$seconds") || fail "$(tail -n 5 "$WORK/agent.log")"
   signatures=$(symbolon bench sign --key raw --clients 64 --seconds "$seconds" -o json | jq .signatures_per_second)
   awk -v h="$handshakes" -v s="$signatures" 'BEGIN { printf "%15.0f%15.0f%8.2f\n", h, s, h / s }'
 done

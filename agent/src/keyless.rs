@@ -3,6 +3,7 @@
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use rustls::ServerConfig;
@@ -12,7 +13,7 @@ use symbolon_client::{Client, Error, Name};
 use symbolon_files::config::address;
 use symbolon_files::escape;
 use symbolon_protocol::error::Fault;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -26,8 +27,9 @@ use crate::{misconfigured, socket};
 const MAX_CONNECTIONS: usize = 4096;
 /// For the client's part of a handshake, and for connecting upstream.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// For the rest of the response, once the client has stopped sending.
-const LINGER: Duration = Duration::from_secs(300);
+/// For a side that reads nothing, or that sends nothing after the other has finished.
+const STALL_TIMEOUT: Duration = Duration::from_secs(120);
+const BUFFER_BYTES: usize = 16 * 1024;
 
 pub(crate) struct Proxy {
     config: Arc<ServerConfig>,
@@ -39,7 +41,8 @@ pub(crate) struct Proxy {
 
 impl Proxy {
     pub(crate) async fn new(client: &Client, key: &Name, certificate: &Path, upstream: &str) -> Result<Self, Error> {
-        let upstream = address(upstream).map_err(|why| misconfigured(format!("--upstream: {why}"), "correct it"))?;
+        let upstream = address(upstream)
+            .map_err(|_| misconfigured("--upstream is no HOST:PORT", "give one such as 127.0.0.1:8080"))?;
         let key = ServerKey::new(client, key, read_chain(certificate)?)?;
         match key.check().await {
             Err(error) if error.code().row().fault == Fault::Caller => return Err(error),
@@ -70,16 +73,20 @@ impl Proxy {
             connected.map_err(|error| io::Error::other(format!("--upstream {}: {error}", self.upstream)))?;
         upstream.set_nodelay(true)?;
 
-        let ((from_client, to_client), (from_upstream, to_upstream)) = (tokio::io::split(client), upstream.split());
-        let (requests, mut responses) =
-            (pipe(from_client, to_upstream), std::pin::pin!(pipe(from_upstream, to_client)));
-        let ended = tokio::select! {
-            ended = &mut responses => ended,
-            ended = requests => match ended {
-                Ok(()) => timeout(LINGER, responses).await?,
-                failed => failed,
-            },
+        let ((from_client, mut to_client), (from_upstream, mut to_upstream)) =
+            (tokio::io::split(client), upstream.split());
+        let is_half_closed = AtomicBool::new(false);
+        // The response may still come when the request has failed. A failed response ends without `close_notify`.
+        let requests = async {
+            let _ = pipe(from_client, &mut to_upstream, &is_half_closed).await;
+            let _ = to_upstream.shutdown().await;
+            Ok(())
         };
+        let responses = async {
+            pipe(from_upstream, &mut to_client, &is_half_closed).await?;
+            timeout(STALL_TIMEOUT, to_client.shutdown()).await?
+        };
+        let ended = tokio::try_join!(requests, responses).map(drop);
         ended.or_else(|error| if is_hang_up(&error) { Ok(()) } else { Err(error) })
     }
 
@@ -93,9 +100,30 @@ impl Proxy {
     }
 }
 
-async fn pipe(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {
-    tokio::io::copy(&mut from, &mut to).await?;
-    to.shutdown().await
+/// Copies one direction of a connection to its end.
+async fn pipe(
+    mut from: impl AsyncRead + Unpin,
+    mut to: impl AsyncWrite + Unpin,
+    is_half_closed: &AtomicBool,
+) -> io::Result<()> {
+    let mut buffer = Vec::with_capacity(BUFFER_BYTES);
+    let copy = async {
+        loop {
+            buffer.clear();
+            let was_half_closed = is_half_closed.load(Ordering::Relaxed);
+            match timeout(STALL_TIMEOUT, from.read_buf(&mut buffer)).await {
+                Err(_) if !was_half_closed => {}
+                Ok(Ok(0)) => return Ok(()),
+                read => {
+                    read??;
+                    timeout(STALL_TIMEOUT, async { to.write_all(&buffer).await.and(to.flush().await) }).await??;
+                }
+            }
+        }
+    };
+    let result = copy.await;
+    is_half_closed.store(true, Ordering::Relaxed);
+    result
 }
 
 /// Health checks and impatient clients, which are not worth a line in the log.
@@ -107,6 +135,9 @@ fn is_hang_up(error: &io::Error) -> bool {
 fn explain(error: io::Error) -> io::Error {
     match error.get_ref().and_then(|inner| inner.downcast_ref()) {
         Some(rustls::Error::Other(refusal)) => io::Error::other(format!("handshake not signed: {refusal}")),
-        _ => io::Error::other(format!("handshake failed; clients need TLS 1.3 and Ed25519: {error}")),
+        Some(rustls::Error::PeerIncompatible(_)) => {
+            io::Error::other(format!("clients need TLS 1.3 and Ed25519: {error}"))
+        }
+        _ => io::Error::other(format!("handshake failed: {error}")),
     }
 }

@@ -57,6 +57,9 @@ pub(crate) async fn bind(args: &Args, connection: &Connection) -> Result<Vec<Loc
         listeners.push(plugin.serve(socket(path)?).boxed_local());
     } else if let (Some(address), Some(upstream), Some(certificate)) = (&args.tls, &args.upstream, &args.cert) {
         let (key, address) = (only_key(args, "--tls")?, socket::resolve("tls", address).await?);
+        if socket::resolve("upstream", upstream).await.is_ok_and(|upstream| upstream == address) {
+            return Err(misconfigured("--upstream is the address of --tls", "give the address of the application"));
+        }
         let proxy = keyless::Proxy::new(identities.own().await?.client(), key, certificate, upstream).await?;
         listeners.push(proxy.serve(socket::listen(address).await?).boxed_local());
     } else if let Some(path) = &args.ssh {

@@ -95,6 +95,8 @@ fn run() -> Result<(), Error> {
     let matches = Args::command().try_get_matches().unwrap_or_else(|error| escape::usage_error(error).exit());
     let args = Args::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     tracing_subscriber::fmt()
+        // rustls warns of what any TLS client may send, such as an address for a host name.
+        .with_env_filter("info,rustls=error")
         .with_writer(io::stderr)
         .with_ansi(false)
         .with_target(false)

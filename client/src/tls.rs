@@ -26,6 +26,10 @@ use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::payload::ContentRule;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Semaphore;
+use x509_cert::Certificate;
+use x509_cert::der::Decode as _;
+use x509_cert::der::oid::db::rfc5280::ID_KP_SERVER_AUTH;
+use x509_cert::ext::pkix::ExtendedKeyUsage;
 
 use crate::client::Client;
 use crate::error::Error;
@@ -68,10 +72,12 @@ impl ServerKey {
     }
 
     /// Checks that the certificate is that of the key's current version, and that the key's payload rule allows handshakes.
+    /// Also that the certificate is for a server, and has not expired.
     ///
     /// # Errors
     /// As [`Client::show_key`], and `invalid_argument` for a mismatch.
     pub async fn check(&self) -> Result<(), Error> {
+        self.check_certificate()?;
         let (key, name) = (self.0.client.show_key(&self.0.name).await?, &self.0.name);
         let rule = &key.view.policy.content;
         if key.purpose().protects_data() || !(rule.is_tls13_server() || *rule == ContentRule::Raw) {
@@ -104,13 +110,29 @@ impl ServerKey {
         Ok(config)
     }
 
+    fn check_certificate(&self) -> Result<(), Error> {
+        let Some(leaf) = self.0.chain.first().and_then(|leaf| Certificate::from_der(leaf).ok()) else { return Ok(()) };
+        let leaf = leaf.tbs_certificate();
+        let (expiry, usages) = (leaf.validity().not_after, leaf.get_extension::<ExtendedKeyUsage>().ok().flatten());
+        let problem = if expiry.to_unix_duration().as_secs() < crate::now_ms() / 1000 {
+            format!("expired at {expiry}")
+        } else if usages.is_some_and(|(_, usages)| !usages.0.contains(&ID_KP_SERVER_AUTH)) {
+            "is not for a TLS server".to_owned()
+        } else {
+            return Ok(());
+        };
+        let message = format!("the first certificate, of `{}`, {problem}", leaf.subject());
+        Err(Error::new(ErrorCode::InvalidArgument, message)
+            .with_hint("issue a new one with `symbolon x509 issue --subject-key`"))
+    }
+
     fn check_certified(&self, key: &PublicKey) -> Result<(), Error> {
         if self.0.public_key.as_ref() == to_spki_der(key.as_bytes()).as_slice() {
             return Ok(());
         }
-        let message = format!("the certificate is not for the current version of key `{}`", self.0.name);
+        let message = format!("the first certificate is not for the current version of key `{}`", self.0.name);
         Err(Error::new(ErrorCode::InvalidArgument, message)
-            .with_hint("issue one with `symbolon x509 issue --subject-key`; a rotated key needs a new certificate"))
+            .with_hint("put the key's own certificate before its issuers; a rotated key needs a new one"))
     }
 
     fn sign_blocking(&self, message: &[u8]) -> Result<Vec<u8>, Error> {

@@ -114,11 +114,6 @@ impl<'a> Reader<'a> {
     /// [`WireError`] when nothing remains, or the state version that is being decoded lacks the tag.
     pub fn tag(&mut self, name: &str) -> Result<u8, WireError> {
         let tag = u8::take(self)?;
-        self.admit(name, tag)
-    }
-
-    /// Refuses a tag that the state version lacks.
-    pub(crate) fn admit(&self, name: &str, tag: u8) -> Result<u8, WireError> {
         let Some(lists) = self.tags else { return Ok(tag) };
         let mut ranges = lists.iter().copied().flatten().filter(|(of, _)| *of == name).flat_map(|(_, tags)| *tags);
         if ranges.any(|range| range.contains(&tag)) { Ok(tag) } else { Err(WireError::Invalid("a tag")) }

@@ -1,6 +1,7 @@
 //! Concurrent calls with one key and context share a request, whose signature, proofs and log record cost more than a further item does.
 //!
-//! No call waits for company: a batch forms only from those that arrive while others are under way.
+//! A call to an idle lane goes at once. Under load, calls go in two batches of equal size, so that one is prepared while the cluster
+//! works on the other.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,9 +16,6 @@ use symbolon_protocol::limits::{MESSAGES_BYTES, MESSAGES_PER_REQUEST};
 use tokio::sync::oneshot;
 
 use crate::fields::Bytes;
-
-/// Requests under way in one lane before calls queue. Each full batch in the queue adds one.
-const WORKERS: usize = 2;
 
 type Lane = (Name, EncryptionContext);
 type Results<O> = Vec<Result<<O as Operation>::Output, Error>>;
@@ -109,7 +107,30 @@ struct Call<O: Operation> {
 
 struct Queue<O: Operation> {
     calls: VecDeque<Call<O>>,
-    workers: usize,
+    /// Calls whose request is under way.
+    sent: usize,
+    /// The most calls that were recently queued or under way together.
+    peak: usize,
+}
+
+impl<O: Operation> Queue<O> {
+    /// The next batch, if one is due.
+    fn next_batch(&mut self) -> Option<Vec<Call<O>>> {
+        self.calls.retain(|call| !call.reply.is_closed());
+        self.peak = self.peak.max(self.sent + self.calls.len());
+        let size = (self.peak / 2).clamp(1, MESSAGES_PER_REQUEST);
+        if self.calls.is_empty() || (self.sent > 0 && self.calls.len() < size) {
+            return None;
+        }
+        let mut bytes = 0;
+        let fitting = self.calls.iter().take(size).take_while(|call| {
+            bytes += O::bytes(&call.input);
+            bytes <= MESSAGES_BYTES
+        });
+        let count = fitting.count().max(1);
+        self.sent += count;
+        Some(self.calls.drain(..count).collect())
+    }
 }
 
 pub(super) struct Batcher<O: Operation> {
@@ -128,49 +149,37 @@ impl<O: Operation> Batcher<O> {
 
     pub(super) async fn submit(self: &Arc<Self>, key: &Name, input: O::Input) -> Result<O::Output, Error> {
         let ((reply, result), lane) = (oneshot::channel(), (key.clone(), O::context(&input)));
-        {
-            let mut queues = self.queues();
-            let queue = queues.entry(lane.clone()).or_insert_with(|| Queue { calls: VecDeque::new(), workers: 0 });
-            queue.calls.push_back(Call { input, reply });
-            if queue.workers < WORKERS || queue.calls.len().is_multiple_of(MESSAGES_PER_REQUEST) {
-                queue.workers += 1;
-                tokio::spawn(Arc::clone(self).work(lane));
-            }
-        }
+        self.dispatch(lane, |queue| queue.calls.push_back(Call { input, reply }));
         // A little longer than a request, whose own error says more.
         let waited = tokio::time::timeout(self.client.deadline().mul_f32(1.2), result).await;
         let late = || Err(Error::new(ErrorCode::DeadlineExceeded, "the cluster did not answer in time"));
         waited.ok().and_then(Result::ok).unwrap_or_else(late)
     }
 
-    async fn work(self: Arc<Self>, lane: Lane) {
-        while let Some(calls) = self.next_batch(&lane) {
-            let results = self.run(&lane.0, calls.iter().map(|call| &call.input).collect()).await;
-            for (call, result) in calls.into_iter().zip(results) {
-                let _ = call.reply.send(result);
-            }
+    /// Changes a lane's queue, and sends the batches that are then due.
+    fn dispatch(self: &Arc<Self>, lane: Lane, change: impl FnOnce(&mut Queue<O>)) {
+        let mut queues = self.queues();
+        let queue = queues.entry(lane.clone()).or_insert_with(|| Queue { calls: VecDeque::new(), sent: 0, peak: 0 });
+        change(queue);
+        while let Some(calls) = queue.next_batch() {
+            tokio::spawn(Arc::clone(self).send(lane.clone(), calls));
+        }
+        if queue.sent == 0 {
+            queues.remove(&lane);
         }
     }
 
-    /// None ends the worker.
-    fn next_batch(&self, lane: &Lane) -> Option<Vec<Call<O>>> {
-        let mut queues = self.queues();
-        let queue = queues.get_mut(lane)?;
-        queue.calls.retain(|call| !call.reply.is_closed());
-        if queue.calls.is_empty() {
-            queue.workers -= 1;
-            if queue.workers == 0 {
-                queues.remove(lane);
-            }
-            return None;
+    async fn send(self: Arc<Self>, lane: Lane, calls: Vec<Call<O>>) {
+        let (count, results) = (calls.len(), self.run(&lane.0, calls.iter().map(|call| &call.input).collect()).await);
+        for (call, result) in calls.into_iter().zip(results) {
+            let _ = call.reply.send(result);
         }
-        let mut bytes = 0;
-        let fitting = queue.calls.iter().take(MESSAGES_PER_REQUEST).take_while(|call| {
-            bytes += O::bytes(&call.input);
-            bytes <= MESSAGES_BYTES
+        self.dispatch(lane, |queue| {
+            queue.sent -= count;
+            if queue.sent == 0 {
+                queue.peak -= queue.peak.div_ceil(4);
+            }
         });
-        let count = fitting.count().max(1);
-        Some(queue.calls.drain(..count).collect())
     }
 
     async fn run(&self, key: &Name, inputs: Vec<&O::Input>) -> Results<O> {

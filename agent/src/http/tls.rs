@@ -8,9 +8,9 @@ use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use symbolon_client::Error;
-use symbolon_files::input::{SMALL_BYTES, read_lines};
+use symbolon_files::input::{self, SMALL_BYTES};
 use symbolon_files::secret::show_path;
-use symbolon_files::text::tidy;
+use symbolon_files::text::{decode, tidy};
 use symbolon_protocol::error::ErrorCode;
 use tokio_rustls::TlsAcceptor;
 use zeroize::Zeroizing;
@@ -19,11 +19,12 @@ use crate::config::Tls;
 use crate::credentials::read_secret;
 
 pub(crate) fn read_chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
-    let text = read_lines(path, SMALL_BYTES).map_err(|error| Error::file("read", path, &error))?;
+    let bytes = input::read(path, SMALL_BYTES).map_err(|error| Error::file("read", path, &error))?;
+    let text = tidy(&decode(&bytes).unwrap_or_default());
     let chain = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>().ok();
     chain.filter(|chain| !chain.is_empty()).ok_or_else(|| {
         Error::new(ErrorCode::LocalFile, format!("{} holds no certificate", show_path(path)))
-            .with_hint("give a PEM file with the server's certificate, followed by its intermediates")
+            .with_hint("give a PEM file with the server's certificate, then its intermediates; `openssl x509 -inform DER` converts")
     })
 }
 

@@ -58,6 +58,9 @@ impl SealArgs {
         if !self.tpm && (self.tpm_tcti.is_some() || !self.tpm_pcrs.is_empty()) {
             return Err("--tpm-tcti and --tpm-pcrs need --tpm".to_owned());
         }
+        if self.tpm_pcrs.contains(&10) {
+            return Err("--tpm-pcrs: Linux keeps extending PCR 10, so the node would never unseal again".to_owned());
+        }
         Ok(if let Some(file) = &self.passphrase_file {
             let source = PassphraseSource::File(secret_file("--passphrase-file", file)?);
             if let Some(stray) = source.stray_bytes() {

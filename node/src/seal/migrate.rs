@@ -1,12 +1,13 @@
 //! `symbolond seal migrate`: puts a stopped node under a new seal key. Shares keep their own keys, so the store is not touched.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use symbolon_files::input::{CONFIG_BYTES, read_text};
 use symbolon_files::output::Output;
 use toml_edit::DocumentMut;
 
-use super::staging::{DirectoryLock, Staging, staged};
+use super::staging::{DirectoryLock, Staging, resolved, staged};
 use super::{IdentityFile, Seal, SlotFile};
 use crate::account::as_owner;
 use crate::config::Config;
@@ -35,16 +36,20 @@ fn migrate_as_owner(config_path: &Path, target: &Seal) -> Result<String, String>
 
     let config = load()?;
     let staging = Staging { config_path, config: &config };
-    let old_file = config.seal_file();
+    let old_file = resolved(&config.seal_file());
+    let is_old_file_kept = !staging.owns(&old_file);
     // Both slot files stay locked to the end, which also keeps out a release that does not lock the directory.
     let staged = stage(&staging, target).map_err(|why| format!("{}. Nothing was changed", why.trim_end_matches('.')));
     let committed = staged.and_then(|(text, slots)| staging.commit(&text).map(|()| slots));
     staging.settle(&lock)?;
     committed?;
 
-    let new_file = config.data.join(target.method().file_name());
+    let new_file = resolved(&config.data.join(target.method().file_name()));
     let mut report = format!("sealed with {}; keep a copy of {}", target.method().name(), new_file.display());
-    if !staging.owns(&old_file) {
+    if *target == Seal::KeyFile {
+        report.push_str("\nit lies beside the store: move it to another device, and update seal_key");
+    }
+    if is_old_file_kept {
         report
             .push_str(&format!("\nthis node no longer needs {}: destroy it if nothing else does", old_file.display()));
     }
@@ -61,6 +66,15 @@ fn stage(staging: &Staging<'_>, target: &Seal) -> Result<(String, Vec<SlotFile>)
     if new_file.exists() && !is_replaceable {
         return Err(format!("{} is in the way, and may be needed elsewhere: move it", new_file.display()));
     }
+    let own_seal = Some(config.seal_file()).filter(|file| staging.owns(file));
+    for path in [config.slots(), config.identity.clone()].into_iter().chain(own_seal) {
+        if path.metadata().is_ok_and(|found| found.nlink() > 1) {
+            return Err(format!(
+                "{} has other hard links, which would be overwritten too: replace it by a copy",
+                path.display()
+            ));
+        }
+    }
     let old_key = config.open_seal()?;
     let identity = open_identity(config, IdentityFile::read(&config.identity)?, &old_key)?;
     let mut slots = Vec::new();
@@ -75,6 +89,7 @@ fn stage(staging: &Staging<'_>, target: &Seal) -> Result<(String, Vec<SlotFile>)
     let new_key = target.create(&staged(&new_file))?;
     if target.is_hardware() || matches!(IdentityFile::read(&config.identity)?, IdentityFile::Sealed(_)) {
         IdentityFile::create(&staged(&config.identity), &identity, target.is_hardware().then_some(&new_key))?;
+        open_identity(config, IdentityFile::read(&staged(&config.identity))?, &new_key)?;
     }
     let resealed = slots.first().map(|old| old.resealed(&staged(&config.slots()), &new_key));
     slots.extend(resealed.transpose().map_err(|error| error.to_string())?);

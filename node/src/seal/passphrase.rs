@@ -224,7 +224,7 @@ fn ask(prompt: &str) -> Result<Zeroizing<Vec<u8>>, SealError> {
 }
 
 /// Takes one newline (`\n` or `\r\n`) off the end.
-pub(super) fn without_newline(mut text: Zeroizing<Vec<u8>>) -> Zeroizing<Vec<u8>> {
+fn without_newline(mut text: Zeroizing<Vec<u8>>) -> Zeroizing<Vec<u8>> {
     let kept = match text.as_slice() {
         [kept @ .., b'\r', b'\n'] | [kept @ .., b'\n'] => kept.len(),
         all => all.len(),

@@ -19,7 +19,6 @@ use zeroize::Zeroizing;
 
 use super::files::{random, read_private};
 use super::method::{Device, Hex};
-use super::passphrase::without_newline;
 use super::record::NONCE_LEN;
 use super::secret::Secret32;
 
@@ -60,7 +59,7 @@ impl Device for Pkcs11 {
     type Wrapped = Wrapped;
 
     fn wrap(&self, root: &Secret32) -> Result<Wrapped, String> {
-        self.with_session(Module::open_rw_session, |session| {
+        self.with_session(Module::open_rw_session, "seal", |session| {
             let key = self.find_key(session)?.map_or_else(|| self.generate_key(session), Ok)?;
             self.check_confined(session, key)?;
             let mut nonce = vec![0; NONCE_LEN];
@@ -73,7 +72,7 @@ impl Device for Pkcs11 {
     }
 
     fn unwrap_key(&self, wrapped: &Wrapped) -> Result<Secret32, String> {
-        self.with_session(Module::open_ro_session, |session| {
+        self.with_session(Module::open_ro_session, "unseal", |session| {
             let (token, label) = (excerpt(&self.token), excerpt(&self.key));
             let key = self.find_key(session)?.ok_or_else(|| format!("token `{token}` has no AES key `{label}`"))?;
             let mut nonce = wrapped.nonce.0.clone();
@@ -86,6 +85,11 @@ impl Device for Pkcs11 {
     }
 }
 
+/// What an editor adds to a PIN file would use up one of the token's attempts.
+fn trimmed(text: Zeroizing<Vec<u8>>) -> Zeroizing<Vec<u8>> {
+    Zeroizing::new(text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&text).trim_ascii().to_vec())
+}
+
 fn gcm(nonce: &mut [u8]) -> Result<Mechanism<'_>, Error> {
     GcmParams::new(nonce, ASSOCIATED_DATA, TAG_BITS.into()).map(Mechanism::AesGcm)
 }
@@ -95,12 +99,13 @@ impl Pkcs11 {
     fn with_session<T>(
         &self,
         open: fn(&Module, Slot) -> Result<Session, Error>,
+        purpose: &str,
         work: impl FnOnce(&Session) -> Result<T, String>,
     ) -> Result<T, String> {
         let module = self.load()?;
         let result = self.find_token(&module).and_then(|slot| {
             let session = open(&module, slot).map_err(|error| self.failed("open a session", &error))?;
-            session.login_with_raw(UserType::User, &self.pin()?).map_err(|error| match error {
+            session.login_with_raw(UserType::User, &self.pin(purpose)?).map_err(|error| match error {
                 Error::Pkcs11(RvError::PinIncorrect | RvError::PinInvalid | RvError::PinLenRange, _) => {
                     format!("wrong PIN for token `{}`", excerpt(&self.token))
                 }
@@ -148,22 +153,23 @@ impl Pkcs11 {
         }
     }
 
-    fn pin(&self) -> Result<RawAuthPin, String> {
+    fn pin(&self, purpose: &str) -> Result<RawAuthPin, String> {
         let pin = match &self.pin_file {
             Some(path) if matches!(path.try_exists(), Ok(false)) => {
                 return Err(format!("pin_file: {NO_SUCH_SECRET_FILE}"));
             }
-            Some(path) => {
-                read_private(path, "PIN file", MAX_PIN_BYTES).map_err(|e| e.to_string())?.map(without_newline)
-            }
+            Some(path) => read_private(path, "PIN file", MAX_PIN_BYTES).map_err(|e| e.to_string())?.map(trimmed),
             None => {
-                let typed = rpassword::prompt_password(format!("PIN of token `{}`: ", excerpt(&self.token)));
+                let typed =
+                    rpassword::prompt_password(format!("PIN of token `{}`, to {purpose}: ", excerpt(&self.token)));
                 let typed =
                     typed.map_err(|e| format!("cannot read the PIN from the terminal ({e}): give a PIN file"))?;
                 Some(Zeroizing::new(typed.into_bytes()))
             }
         };
-        let pin = pin.filter(|pin| !pin.is_empty()).ok_or(format!("a PIN has 1 to {MAX_PIN_BYTES} bytes"))?;
+        let pin = pin
+            .filter(|pin| !pin.is_empty())
+            .ok_or(format!("the PIN or its file is empty, or exceeds {MAX_PIN_BYTES} bytes"))?;
         Ok(RawAuthPin::new(Box::new(pin.to_vec())))
     }
 

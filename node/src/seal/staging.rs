@@ -1,20 +1,30 @@
 //! Replaces a node's seal file, key slots, identity and configuration together.
 //!
-//! Each new file is first written beside the one that it replaces. The new configuration comes last, and is the commit record:
+//! Each new file is first written beside the one that it replaces. A commit record comes last:
 //! after a crash, the next command completes the replacement if that file exists, and discards the others if it does not.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
-use symbolon_files::config::read_toml;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+use symbolon_files::input::{self, CONFIG_BYTES};
 use symbolon_files::output::{self, Output};
 
 use super::files::sync_parent;
 use crate::config::{Config, SealMethod};
 
 const SUFFIX: &str = ".migrating";
-const COMMIT_RECORD: &str = "symbolond.toml.migrating";
+const COMMIT_RECORD: &str = "migration.json";
+
+#[derive(Serialize, Deserialize)]
+struct CommitRecord {
+    config: String,
+    /// The SHA-256 of each new file, by its role.
+    files: BTreeMap<String, String>,
+}
 
 /// A lock on the data directory: shared among ordinary commands, and exclusive for a migration.
 pub(crate) struct DirectoryLock {
@@ -49,7 +59,7 @@ pub(crate) fn staged(path: &Path) -> PathBuf {
     name.into()
 }
 
-fn resolved(path: &Path) -> PathBuf {
+pub(crate) fn resolved(path: &Path) -> PathBuf {
     path.canonicalize().unwrap_or_else(|_| path.to_owned())
 }
 
@@ -60,9 +70,13 @@ pub(crate) struct Staging<'a> {
 }
 
 impl Staging<'_> {
-    fn replaceable(&self) -> Vec<PathBuf> {
-        let seal_files = SealMethod::ALL.map(|method| self.config.data.join(method.file_name()));
-        [self.config.slots(), self.config.identity.clone()].into_iter().chain(seal_files).collect()
+    /// By role.
+    fn replaceable(&self) -> BTreeMap<&'static str, PathBuf> {
+        let seal_files = SealMethod::ALL.map(|method| (method.file_name(), self.config.data.join(method.file_name())));
+        [("slots", self.config.slots()), ("identity", self.config.identity.clone())]
+            .into_iter()
+            .chain(seal_files)
+            .collect()
     }
 
     fn commit_record(&self) -> PathBuf {
@@ -71,14 +85,17 @@ impl Staging<'_> {
 
     /// Whether a migration has left anything.
     pub(crate) fn is_pending(&self) -> bool {
-        self.commit_record().exists() || self.replaceable().iter().any(|path| staged(path).exists())
+        self.commit_record().exists() || self.replaceable().values().any(|path| staged(path).exists())
     }
 
     /// From here on the staged files are the node's.
     pub(crate) fn commit(&self, new_config: &str) -> Result<(), String> {
-        let path = self.commit_record();
-        output::create_new(&path, output::PRIVATE, new_config.as_bytes())
-            .map_err(|e| format!("{}: {e}", path.display()))
+        let mut record = CommitRecord { config: new_config.to_owned(), files: BTreeMap::new() };
+        for (role, path) in self.replaceable().into_iter().filter(|(_, path)| staged(path).exists()) {
+            record.files.insert(role.to_owned(), digest(&staged(&path)).map_err(failed(&path))?);
+        }
+        let (path, bytes) = (self.commit_record(), serde_json::to_vec(&record).map_err(|error| error.to_string())?);
+        output::create_new(&path, output::PRIVATE, &bytes).map_err(failed(&path))
     }
 
     /// Completes a committed migration, or discards an uncommitted one. It can be interrupted and repeated.
@@ -86,27 +103,39 @@ impl Staging<'_> {
         let record = self.commit_record();
         if record.try_exists().map_err(failed(&record))? {
             return self.complete(&record).map_err(|why| {
-                format!("{why}. The seal migration is committed: correct this, and `symbolond check` will complete it")
+                format!("{why}\nThe seal migration is committed: correct this, and `symbolond check` will complete it")
             });
         }
-        self.replaceable().iter().try_for_each(|path| erase(&staged(path)))
+        self.replaceable().values().try_for_each(|path| erase(&staged(path)))
     }
 
     fn complete(&self, record: &Path) -> Result<(), String> {
-        let new: Config = read_toml(record).map_err(failed(record))?;
-        for path in self.replaceable() {
-            let (replacement, path) = (staged(&path), resolved(&path));
-            if replacement.try_exists().map_err(failed(&replacement))? {
-                overwrite(&path).and_then(|()| fs::rename(&replacement, &path)).map_err(failed(&path))?;
-                sync_parent(&path).map_err(|error| error.to_string())?;
+        let bytes = input::read(record, 2 * CONFIG_BYTES).map_err(failed(record))?;
+        let CommitRecord { config, files } =
+            serde_json::from_slice(&bytes).map_err(|error| failed(record)(error.into()))?;
+        let mut replaced = self.replaceable();
+        replaced.retain(|role, _| files.contains_key(*role));
+        // Nothing old is erased before everything new is found: its file system may not be mounted.
+        let mut pending = Vec::new();
+        for (role, path) in &replaced {
+            let is_new = |path: &Path| digest(path).ok().as_ref() == files.get(*role);
+            if is_new(&staged(path)) {
+                pending.push((staged(path), resolved(path)));
+            } else if !is_new(path) {
+                return Err(format!("{} is missing or damaged. Is its file system mounted?", staged(path).display()));
             }
         }
+        for (replacement, path) in pending {
+            overwrite(&path).and_then(|()| fs::rename(&replacement, &path)).map_err(failed(&path))?;
+            sync_parent(&path).map_err(|error| error.to_string())?;
+        }
         let old_file = self.config.seal_file();
-        if self.owns(&old_file) && resolved(&old_file) != resolved(&self.config.data.join(new.seal.file_name())) {
+        if self.owns(&old_file) && !replaced.values().any(|path| resolved(path) == resolved(&old_file)) {
             erase(&old_file)?;
         }
-        let text = fs::read(record).map_err(failed(record))?;
-        Output::new(self.config_path).and_then(|file| file.write(&text)).map_err(failed(self.config_path))?;
+        Output::new(self.config_path)
+            .and_then(|file| file.write(config.as_bytes()))
+            .map_err(failed(self.config_path))?;
         fs::remove_file(record).map_err(failed(record))?;
         sync_parent(record).map_err(|error| error.to_string())
     }
@@ -119,6 +148,12 @@ impl Staging<'_> {
 
 fn failed(path: &Path) -> impl FnOnce(io::Error) -> String {
     move |error| format!("{}: {error}", path.display())
+}
+
+fn digest(path: &Path) -> io::Result<String> {
+    let mut hash = Sha256::new();
+    io::copy(&mut File::open(path)?, &mut hash)?;
+    Ok(hex::encode(hash.finalize()))
 }
 
 /// Zeroes a file in place, if it exists: unlinking alone would leave its blocks on the disk.

@@ -22,8 +22,6 @@ use super::secret::Secret32;
 /// The kernel's resource manager.
 pub(super) const DEFAULT_TCTI: &str = "device:/dev/tpmrm0";
 
-/// Other kinds of TCTI run a command or load a library that the configuration names.
-const TCTI_KINDS: [&str; 4] = ["device", "tabrmd", "swtpm", "mssim"];
 const PCR_COUNT: u8 = 24;
 /// Firmware, boot loader and kernel. IMA extends PCR 10 all the time.
 const QUOTED_PCRS: [u8; 14] = [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 11, 12, 13, 14];
@@ -133,6 +131,16 @@ impl Device for Tpm {
     }
 }
 
+/// Other TCTIs would have root run a command, load a library or write to a file that the node's user chose.
+fn is_supported(tcti: &str) -> bool {
+    match tcti.split_once(':').unwrap_or((tcti, "")) {
+        ("device", path) => {
+            path.strip_prefix("/dev/tpm").is_some_and(|rest| rest.bytes().all(|byte| byte.is_ascii_alphanumeric()))
+        }
+        (kind, _) => ["tabrmd", "swtpm", "mssim"].contains(&kind),
+    }
+}
+
 fn selection(pcrs: &BTreeSet<u8>) -> String {
     format!("sha256:{}", pcrs.iter().map(u8::to_string).collect::<Vec<_>>().join(","))
 }
@@ -145,16 +153,17 @@ struct Tools<'a> {
 
 impl<'a> Tools<'a> {
     fn new(tpm: &'a Tpm) -> Result<Self, String> {
-        if !tpm.tcti.split(':').next().is_some_and(|kind| TCTI_KINDS.contains(&kind)) {
-            let (tcti, kinds) = (excerpt(&tpm.tcti), TCTI_KINDS.join(", "));
-            return Err(format!("`{tcti}` is not a TCTI such as {DEFAULT_TCTI}; the supported kinds are {kinds}"));
+        if !is_supported(&tpm.tcti) {
+            let tcti = excerpt(&tpm.tcti);
+            return Err(format!("`{tcti}` is not a TCTI such as {DEFAULT_TCTI}, tabrmd or swtpm:host=HOST,port=PORT"));
         }
         let mut builder = tempfile::Builder::new();
         let directory = builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700)).tempdir();
         let directory = directory.map_err(|error| format!("cannot create a temporary directory: {error}"))?;
         let tools = Self { tcti: &tpm.tcti, directory };
         // Without a resource manager, what a killed process left behind fills the TPM's few slots.
-        tools.run("flushcontext --loaded-session").map_err(|why| format!("cannot use the TPM: {why}"))?;
+        let flushed = tools.run("flushcontext --loaded-session");
+        flushed.map_err(|why| format!("cannot use the TPM; is it there, and open to this user? ({why})"))?;
         Ok(tools)
     }
 

@@ -4,7 +4,6 @@
 use super::json::{self, Json, Object};
 use super::pattern::{allow, demand};
 use super::{Checked, Patterns, Signer, Typed, Wrong};
-use crate::wire::{Reader, Wire, WireError, Writer};
 
 /// The payload type of in-toto statements.
 const STATEMENT: &str = "application/vnd.in-toto+json";
@@ -21,20 +20,7 @@ pub struct Dsse {
     /// Types of predicates in in-toto statements; none without one.
     pub predicate_types: Patterns,
 }
-
-impl Wire for Dsse {
-    fn put(&self, w: &mut Writer) {
-        self.payload_types.put(w);
-        self.predicate_types.put(w);
-    }
-    fn take(r: &mut Reader<'_>) -> Result<Self, WireError> {
-        let rule = Self { payload_types: Wire::take(r)?, predicate_types: Wire::take(r)? };
-        if super::tls::is_reserved(&rule) {
-            r.admit("ReservedRule", 1)?;
-        }
-        Ok(rule)
-    }
-}
+crate::wire_struct!(Dsse { payload_types, predicate_types });
 
 /// Takes a length and a space, and then so many bytes.
 fn counted<'a>(rest: &mut &'a [u8], what: &str) -> Checked<&'a [u8]> {

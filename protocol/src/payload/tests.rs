@@ -156,13 +156,8 @@ fn every_type_has_its_name_and_one_encoding() {
 }
 
 #[test]
-fn the_handshake_rule_is_new_in_version_2_and_signs_for_no_client() {
-    use crate::state::rules::{FIRST, NEWEST};
+fn the_handshake_rule_signs_for_no_client() {
     let rule = ContentRule::tls13_server();
-    assert!(
-        FIRST.decode::<ContentRule>(&encode(&rule)).is_err_and(|refusal| refusal.message.contains("cluster upgrade"))
-    );
-    assert_eq!(NEWEST.decode(&encode(&rule)), Ok(rule.clone()));
     let handshake = |side: &str| format!("{:64}TLS 1.3, {side} CertificateVerify\0{:48}", "", "").into_bytes();
     assert_eq!(admit(&rule, &handshake("server")), Ok(()));
     assert!(admit(&rule, &handshake("client")).is_err());

@@ -3,6 +3,7 @@
 mod names;
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use x509_cert::TbsCertificate;
 use x509_cert::attr::AttributeTypeAndValue;
@@ -11,6 +12,7 @@ use x509_cert::crl::TbsCertList;
 use x509_cert::der::asn1::{Any, Ia5StringRef, ObjectIdentifier, PrintableStringRef, Utf8StringRef};
 use x509_cert::der::oid::AssociatedOid;
 use x509_cert::der::{self, Decode, Encode};
+use x509_cert::ext::pkix::name::GeneralName;
 use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage, SubjectAltName};
 use x509_cert::request::CertReqInfo;
 use x509_cert::spki::AlgorithmIdentifierOwned;
@@ -164,18 +166,22 @@ impl X509 {
         }
         let names: Option<SubjectAltName> = extension(certificate, "the list of alternative names")?;
         let names = names.map(|names| names.0).unwrap_or_default();
-        if names.is_empty() && !self.dns_names.is_empty() && !is_authority {
+        let has_dns_name = names.iter().any(|name| matches!(name, GeneralName::DnsName(_)));
+        if !has_dns_name && !self.dns_names.is_empty() && !is_authority {
             self.admit_common_names(certificate)?;
         }
         names.iter().try_for_each(|name| admit_alternative_name(self, name))
     }
 
-    /// Without alternative names, TLS clients match the host against the common name (RFC 6125, section 6.4.4).
+    /// Without a DNS name, TLS clients match the host against the common name (RFC 6125, section 6.4.4).
     fn admit_common_names(&self, certificate: &TbsCertificate) -> Checked {
         for one in certificate.subject().iter() {
             // A name with an inner space, such as a person's, matches no host.
             if let Some(name) = attribute(one)?.strip_prefix("CN=").filter(|name| !name.trim().contains(' ')) {
-                allow_any_case(&self.dns_names, "DNS name (a common name without subjectAltName)", name)?;
+                if name.parse::<IpAddr>().is_ok_and(|address| admit_alternative_name(self, &address.into()).is_ok()) {
+                    continue;
+                }
+                allow_any_case(&self.dns_names, "DNS name (a common name without a DNS subjectAltName)", name)?;
             }
         }
         Ok(())

@@ -10,7 +10,7 @@ use crate::id::NodeId;
 use crate::{limits, payload};
 
 /// Rules of the body that the codec cannot express.
-pub(super) fn check_body(body: &RequestBody<impl AsCommand>) -> Result<(), Refusal> {
+pub(super) fn check_body(body: &RequestBody<impl AsCommand>, is_in_log: bool) -> Result<(), Refusal> {
     let invalid = |message: &str| Err(Refusal::new(ErrorCode::InvalidArgument, message));
     match body.expires_ms.checked_sub(body.not_before_ms) {
         None | Some(0) => return invalid("the request expires before it becomes valid"),
@@ -19,8 +19,9 @@ pub(super) fn check_body(body: &RequestBody<impl AsCommand>) -> Result<(), Refus
     }
     let is_sign = body.action.as_action().is_some_and(Action::names_messages);
     let types = if is_sign { &payload::TYPES[..] } else { &[payload::RAW] };
-    // Only a request that is never ordered may name it, because state version 1 refuses the name.
-    let is_handshake = body.payload_type == payload::TLS13_SERVER && body.action.as_action() == Some(&Action::Sign);
+    // Handshakes never enter the log, where state version 1 must refuse the name as release 0.1.0 does.
+    let is_direct = !is_in_log && body.action.as_action() == Some(&Action::Sign);
+    let is_handshake = is_direct && body.payload_type == payload::TLS13_SERVER;
     if !is_handshake && !types.contains(&body.payload_type.as_str()) {
         let (named, known) = (&body.payload_type, types.join(", "));
         let message = format!("payload type `{named}` is not supported by this version for this; known: {known}");

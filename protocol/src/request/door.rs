@@ -17,6 +17,7 @@ struct Read<'a, A> {
     /// Said to be by the client that the body names.
     signature: &'a Signature,
     factor: Option<RequestSignature>,
+    is_in_log: bool,
 }
 
 fn bad<T>(message: &str) -> Result<T, Refusal> {
@@ -49,9 +50,12 @@ impl SignedRequest {
     }
 
     fn verify_as<A: AsCommand>(&self, cluster: &ClusterId) -> Result<VerifiedRequest<A>, Refusal> {
-        let read = self.read(cluster)?;
-        let is_signed = read.body.client.verifies(Domain::Request, cluster, &self.body.0, read.signature);
-        read.finish(is_signed)
+        self.read(cluster)?.verify()
+    }
+
+    /// For `apply`.
+    pub(crate) fn verify_ordered(&self, cluster: &ClusterId) -> Result<VerifiedRequest<Command>, Refusal> {
+        Read { is_in_log: true, ..self.read(cluster)? }.verify()
     }
 
     /// What [`SignedRequest::verify`] says of each, in their order, for less. Not for `apply` or blame.
@@ -116,14 +120,20 @@ impl SignedRequest {
         if signature.role != SignatureRole::Requester || signature.signer != body.client {
             return bad("the request was not signed by the client that it names");
         }
-        Ok(Read { request: self, body, signature: &signature.signature, factor })
+        Ok(Read { request: self, body, signature: &signature.signature, factor, is_in_log: false })
     }
 }
 
 impl<A: AsCommand> Read<'_, A> {
+    fn verify(self) -> Result<VerifiedRequest<A>, Refusal> {
+        let is_signed =
+            self.body.client.verifies(Domain::Request, &self.body.cluster, &self.request.body.0, self.signature);
+        self.finish(is_signed)
+    }
+
     /// Goes on with the verdict on the signature of the requester.
     fn finish(self, is_signed: bool) -> Result<VerifiedRequest<A>, Refusal> {
-        let Self { request, body, factor, .. } = self;
+        let Self { request, body, factor, is_in_log, .. } = self;
         if !is_signed {
             return bad("the signature over the request does not verify");
         }
@@ -134,7 +144,7 @@ impl<A: AsCommand> Read<'_, A> {
             }
             factor.check_factor(&body.cluster, &request.body.0, &digest)?;
         }
-        check::check_body(&body)?;
+        check::check_body(&body, is_in_log)?;
         Ok(VerifiedRequest::new(body, digest, factor))
     }
 }

@@ -272,7 +272,8 @@ fn apply_request<T: Tables>(
     if let Err(refusal) = decoded {
         return Ok(Outcome::Refused(refusal));
     }
-    let verified = match request.verify_command(&cluster.cluster) {
+    let verified = request.verify_ordered(&cluster.cluster);
+    let verified = match verified.and_then(|verified| rules.admit(&verified.body().action).map(|()| verified)) {
         Ok(verified) => verified,
         Err(refusal) => return Ok(Outcome::Refused(refusal)),
     };

@@ -263,8 +263,9 @@ pub(crate) fn told<T>(result: Result<T, Stop>) -> Result<Result<T, Refusal>, Sto
 /// Refuses a request that needs a later state version. Outside of `apply` this comes before the policies, which would deny it
 /// without naming the reason.
 pub(crate) fn check_version(tables: &impl Tables, body: &RequestBody<impl AsCommand>) -> Result<(), Stop> {
-    Rules::in_force(tables)?.decode::<RequestBody<Command>>(&encode(body))?;
-    Ok(())
+    let rules = Rules::in_force(tables)?;
+    rules.decode::<RequestBody<Command>>(&encode(body))?;
+    Ok(rules.admit(&body.action)?)
 }
 
 /// What policies say of a client and requests like this one.

@@ -91,7 +91,8 @@ def test_a_missing_token_or_wrong_pin_changes_nothing(config, token, tmp_path):
     migrate(config, *token.flags)
     private_file(token.pin_file, "another")
     refuses("wrong PIN", node, "run", "--config", config)
-    private_file(token.pin_file, PIN)
+    private_file(token.pin_file, f"\ufeff{PIN} \r\n\n")
+    symbolond("check", "--config", config)
     token.directory.rename(tmp_path / "unplugged")
     token.directory.mkdir()
     refuses("no token `seals`; present: none", node, "run", "--config", config)
@@ -146,13 +147,36 @@ def test_a_migration_survives_being_killed_at_every_write(is_sealed, config, tok
             done = run(*kill, BIN / "symbolond", "seal", "migrate", "--config", node / config.name, *flags, check=False)
             assert done.returncode in (0, -9), done.stderr
             symbolond("check", "--store", "--config", node / config.name)
-            left = [name for name in snapshot(node) if name.startswith("seal") or name.endswith("migrating")]
+            left = [name for name in snapshot(node) if re.search(r"^seal|^migration|migrating$", name)]
             assert left in (["seal.key"], ["seal.pkcs11"]), (call, count)
             shutil.rmtree(node)
             if done.returncode == 0:
                 break
             outcomes.update(left)
     assert len(outcomes) == 2
+
+
+def test_recovery_waits_for_a_file_system_that_is_not_mounted(config, token, require, tmp_path):
+    require("strace")
+    node, volume = config.parent, tmp_path / "volume"
+    volume.mkdir()
+    (node / "slots").symlink_to((node / "slots").rename(volume / "slots"))
+    for count in range(1, 20):
+        kill = ["strace", "-o", "/dev/null", "-e", f"inject=fsync:signal=KILL:when={count}"]
+        run(*kill, BIN / "symbolond", "seal", "migrate", "--config", config, *token.flags, check=False)
+        if (node / "migration.json").exists():
+            break
+    assert (volume / "slots.migrating").exists()
+    volume.rename(tmp_path / "unmounted")
+    refuses("Is its file system mounted?", node, "check", "--config", config)
+    (tmp_path / "unmounted").rename(volume)
+    symbolond("check", "--store", "--config", config)
+    assert (node / "slots").is_symlink() and not (node / "seal.key").exists()
+
+
+def test_a_hard_linked_copy_is_not_overwritten(config, tmp_path):
+    (tmp_path / "copy").hardlink_to(config.with_name("seal.key"))
+    refuses("hard links", config.parent, "seal", "migrate", "--config", config, "--key-file")
 
 
 def test_frozen_seals_open(softhsm, start_tpm, tmp_path):
@@ -166,4 +190,4 @@ def test_frozen_seals_open(softhsm, start_tpm, tmp_path):
         migrate(config, "--key-file")
     pins = (tmp_path / "verify").read_text().split()
     verify = ["key", "verify-attestation", tmp_path / "attestation", *pins, "--genesis", tmp_path / "node1/genesis"]
-    assert "2 of 3 holders" in run(BIN / "symbolon", *verify).stdout
+    assert "verified 1 of the 3 holders" in run(BIN / "symbolon", *verify).stdout

@@ -1,5 +1,6 @@
 """`symbolon-agent --tls`, with curl and Python's OpenSSL as clients."""
 
+import queue
 import re
 import socket
 import socketserver
@@ -12,9 +13,11 @@ import pytest
 
 from harness import BIN, PATIENCE_SECONDS, Process, run
 
+UPLOADS = queue.Queue()
+
 
 class Upstream(socketserver.StreamRequestHandler):
-    """Answers HTTP with a greeting. Returns anything else once the client has finished."""
+    """Answers HTTP with a greeting, counts an upload, or echoes as many bytes as the first line says."""
 
     def handle(self):
         first = self.rfile.readline()
@@ -22,6 +25,9 @@ class Upstream(socketserver.StreamRequestHandler):
             while self.rfile.readline().strip():
                 pass
             self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhello")
+        elif first == b"upload\n":
+            self.connection.shutdown(socket.SHUT_WR)
+            UPLOADS.put(len(self.rfile.read()))
         elif first:
             self.wfile.write(self.rfile.read(int(first)))
 
@@ -105,6 +111,15 @@ def test_a_burst_of_handshakes_waits_its_turn(site):
         assert list(clients.map(call, range(300))) == list(range(300))
 
 
+def test_an_upload_continues_after_the_response_has_ended(site):
+    with site.serve(), site.connect() as connection:
+        connection.sendall(b"upload\n")
+        assert connection.recv(1) == b""
+        connection.sendall(bytes(1_000_000))
+        connection.unwrap()
+        assert UPLOADS.get(timeout=PATIENCE_SECONDS) == 1_000_000
+
+
 def test_the_key_signs_nothing_else(site):
     handshake = f"{'':64}TLS 1.3, server CertificateVerify\0{'':32}"
     site.cluster.cli("sign", site.key, "-", input=handshake)
@@ -115,11 +130,11 @@ def test_the_key_signs_nothing_else(site):
 
 def test_a_certificate_of_another_key_or_version_is_named(site):
     other = run(*site.command, "--key", f"{site.key}-ca", env=site.cluster.env(), check=False)
-    assert other.returncode == 2 and "the certificate is not for the current version" in other.stderr
+    assert other.returncode == 2 and "certificate is not for the current version" in other.stderr
     with site.serve():
         site.cluster.cli("key", "rotate", site.key)
         assert site.curl().returncode != 0
-        site.agent.wait_for("the reason", lambda: "the certificate is not for the current version" in site.agent.log())
+        site.agent.wait_for("the reason", lambda: "certificate is not for the current version" in site.agent.log())
 
 
 def test_handshakes_outlast_the_loss_of_a_node(own_cluster, tmp_path, upstream):

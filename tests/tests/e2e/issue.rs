@@ -151,6 +151,9 @@ fn openssl_honours_revocation_lists_and_answers_requests() {
     ));
     let issue = "symbolon x509 issue ca leaf.csr --issuer ca.crt";
     sh.fails(3, "IP address 11.0.0.1", &format!("{issue} --ip 11.0.0.1"));
+    sh.ok(&format!("symbolon key policy ca {rule} --subject 'CN=*'; {issue} --ip 10.0.0.1 --subject CN=10.0.0.1"));
+    sh.fails(3, "bank.test", &format!("{issue} --ip 10.0.0.1 --subject CN=bank.test"));
+    sh.ok(&format!("symbolon key policy ca {rule}"));
     sh.fails(3, "URI", &format!("{issue} --uri spiffe://example.com/web"));
     sh.ok(&format!(
         "{issue} --out 1.crt; {issue} --out 3.crt
@@ -165,7 +168,8 @@ fn openssl_honours_revocation_lists_and_answers_requests() {
     sh.fails(3, "--allow-crl", &format!("{crl} --first"));
     sh.ok(&format!("symbolon key policy ca {rule} --allow-crl; {crl} --first; {}", verify("1.crt")));
     sh.ok(&format!(
-        "{crl} --previous ca.crl --revoke 1.crt --reason key-compromise
+        "cp ca.crl old.crl
+         {crl} --previous ca.crl --revoke 1.crt --reason key-compromise
          {crl} --previous ca.crl --revoke 1.crt --serial $(openssl x509 -in 2.crt -noout -serial)
          {}",
         verify("3.crt")
@@ -183,10 +187,13 @@ fn openssl_honours_revocation_lists_and_answers_requests() {
         (2, "--previous", ""),
         (2, "did not issue it", "--previous ca.crl --revoke other.crt"),
         (2, "did not sign it", "--previous other.crl"),
-        (2, "--first", "--first"),
+        (2, "would be lost", "--first"),
+        (2, "would be lost", "--previous old.crl"),
+        (2, "--revoke", "--previous ca.crl --reason superseded"),
         (3, "allowed: 2592000 s", "--previous ca.crl --valid-for 31d"),
     ] {
         sh.fails(code, cause, &format!("{crl} {arguments}"));
     }
+    sh.fails(2, "would be lost", &format!("{issue} --out ca.crl"));
     assert_eq!(sh.read("ca.crl"), before);
 }

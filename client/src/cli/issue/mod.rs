@@ -70,6 +70,12 @@ struct Issuer<'a> {
 impl<'a> Issuer<'a> {
     /// Checks the outputs against `inputs`, and looks the key up.
     async fn new(context: &'a Context, args: &'a Common, inputs: &[&Path]) -> Done<Self> {
+        x509_crl::check_nothing_is_lost(args, |_| false)?;
+        Self::replacing(context, args, inputs).await
+    }
+
+    /// The same, where the output may be a revocation list.
+    async fn replacing(context: &'a Context, args: &'a Common, inputs: &[&Path]) -> Done<Self> {
         if inputs.iter().filter(|path| is_stdio(path)).count() > 1 {
             return usage("standard input (-) can be read only once", "give the other inputs as files");
         }

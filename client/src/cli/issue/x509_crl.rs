@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use clap::ArgGroup;
+use symbolon_files::is_stdio;
 use symbolon_protocol::identity::Signature;
 use symbolon_protocol::limits::MESSAGE_BYTES;
 use x509_cert::crl::{CertificateList, RevokedCert, TbsCertList};
@@ -27,7 +29,7 @@ use crate::cli::{json, parse};
 const VALIDITY: Duration = Duration::from_hours(7 * 24);
 
 #[derive(Debug, clap::Args)]
-#[command(group = clap::ArgGroup::new("base").required(true))]
+#[command(group = ArgGroup::new("base").required(true), group = ArgGroup::new("revoked").multiple(true))]
 pub(crate) struct Args {
     #[command(flatten)]
     common: Common,
@@ -41,13 +43,13 @@ pub(crate) struct Args {
     #[arg(long, group = "base")]
     first: bool,
     /// Revoke the first certificate in this file; may be repeated
-    #[arg(long = "revoke", value_name = "FILE")]
+    #[arg(long = "revoke", value_name = "FILE", group = "revoked")]
     certificates: Vec<PathBuf>,
     /// Revoke by serial number, in hexadecimal
-    #[arg(long = "serial", value_name = "HEX,...", value_delimiter = ',', value_parser = serial)]
+    #[arg(long = "serial", value_name = "HEX,...", value_delimiter = ',', value_parser = serial, group = "revoked")]
     serials: Vec<SerialNumber>,
     /// Why these are revoked [default: not stated]
-    #[arg(long)]
+    #[arg(long, requires = "revoked")]
     reason: Option<Reason>,
     /// Time until the next list is due [default: 7d, or the key's --max-validity if that is shorter]
     #[arg(long, value_name = "TIME", value_parser = parse::duration)]
@@ -86,11 +88,8 @@ fn serial(text: &str) -> Result<SerialNumber, &'static str> {
 }
 
 pub(super) async fn run(context: &Context, args: Args) -> Done {
-    if args.first && args.common.out.as_deref().is_some_and(|out| out.metadata().is_ok_and(|found| found.len() > 0)) {
-        return usage("--first would replace the file of --out, and forget its revocations", "give it as --previous");
-    }
     let inputs: Vec<&Path> = args.certificates.iter().chain([&args.issuer]).map(PathBuf::as_path).collect();
-    let issuer = Issuer::new(context, &args.common, &inputs).await?;
+    let issuer = Issuer::replacing(context, &args.common, &inputs).await?;
     let certificates = read_certificates(&args.issuer)?;
     let authority = own_certificate(&issuer, &args.issuer, &certificates)?;
     let usage = authority.get_extension::<KeyUsage>().map_err(|error| invalid(&args.issuer, error))?;
@@ -111,6 +110,8 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
             entries.push(RevokedCert { serial_number, revocation_date: this_update, crl_entry_extensions });
         }
     }
+
+    check_nothing_is_lost(&args.common, |serial| listed.contains(serial))?;
 
     let (key, expiry_s) = (key_info(issuer.public_key)?, issuer.expiry_s(args.valid_for, VALIDITY)?);
     let extensions = || -> der::Result<_> {
@@ -135,12 +136,28 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
     issuer.deliver(&signed, json::Document::new(&pem, Some(format!("{number:02x}")), Some(expiry_s)))
 }
 
+/// Refuses an `--out` that holds a revocation list, unless the new document keeps all its serial numbers.
+pub(super) fn check_nothing_is_lost(args: &Common, is_kept: impl Fn(&[u8]) -> bool) -> Done {
+    let Some(path) = args.out.as_deref().filter(|path| !is_stdio(path) && path.is_file()) else { return Ok(()) };
+    let entries = read_list(path).ok().and_then(|list| list.tbs_cert_list.revoked_certificates).unwrap_or_default();
+    if entries.iter().all(|entry| is_kept(entry.serial_number.as_bytes())) {
+        return Ok(());
+    }
+    usage(
+        format!("{} lists revocations that would be lost", path.display()),
+        "name another file, or pass this one to `x509 crl --previous`",
+    )
+}
+
+fn read_list(path: &Path) -> Done<CertificateList> {
+    let blocks = read_der(path, "CRL", 2 * MESSAGE_BYTES)?;
+    let [der] = blocks.as_slice() else { return Err(invalid(path, "exactly one revocation list is expected")) };
+    CertificateList::from_der(der).map_err(|error| invalid(path, format!("not a revocation list: {error}")))
+}
+
 /// The next list's number, and the entries so far.
 fn read_previous(issuer: &Issuer<'_>, authority: &TbsCertificate, path: &Path) -> Done<(u64, Vec<RevokedCert>)> {
-    let blocks = read_der(path, "X509 CRL", 2 * MESSAGE_BYTES)?;
-    let [der] = blocks.as_slice() else { return Err(invalid(path, "exactly one revocation list is expected")) };
-    let list: CertificateList =
-        CertificateList::from_der(der).map_err(|e| invalid(path, format!("not a revocation list: {e}")))?;
+    let list = read_list(path)?;
     if list.tbs_cert_list.issuer != *authority.subject() || !is_signed(issuer, &list.tbs_cert_list, &list.signature) {
         return Err(invalid(path, "this CA did not sign it"));
     }

@@ -7,6 +7,7 @@ use symbolon_client::attestation::{Attestation, AttestedHolder, verify};
 use symbolon_client::{Error, Name};
 use symbolon_files::input;
 use symbolon_files::secret::show_path;
+use symbolon_protocol::attestation::CHALLENGE_BYTES;
 use symbolon_protocol::backup::file::File as _;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{Digest, KeyVersion};
@@ -28,7 +29,7 @@ pub(crate) struct Attest {
     #[arg(long, value_parser = parse::version)]
     version: Option<KeyVersion>,
     /// An unpredictable text from the verifier, which shows that the quotes are fresh [default: random]
-    #[arg(long, value_name = "TEXT")]
+    #[arg(long, value_name = "TEXT", value_parser = challenge)]
     challenge: Option<String>,
     /// Accept holders that give no quote
     #[arg(long)]
@@ -46,7 +47,7 @@ pub(crate) struct Verify {
     #[arg(long, value_parser = parse::name)]
     key: Name,
     /// The challenge that it must answer
-    #[arg(long, value_name = "TEXT")]
+    #[arg(long, value_name = "TEXT", value_parser = challenge)]
     challenge: String,
     /// The fingerprint that `symbolond seal show` printed on a holder; repeat for each
     #[arg(long = "tpm-key", value_name = "NODE=FINGERPRINT", required = true, value_parser = pinned::<Name>)]
@@ -57,6 +58,11 @@ pub(crate) struct Verify {
     /// Accept holders that have no --tpm-key
     #[arg(long)]
     partial: bool,
+}
+
+fn challenge(text: &str) -> Result<String, String> {
+    let fits = (1..=CHALLENGE_BYTES).contains(&text.len());
+    fits.then(|| text.to_owned()).ok_or_else(|| format!("a challenge has 1 to {CHALLENGE_BYTES} bytes"))
 }
 
 fn pinned<T: std::str::FromStr>(text: &str) -> Result<(T, Digest), &'static str> {
@@ -81,7 +87,7 @@ pub(super) async fn attest(context: &Context, args: Attest) -> Done {
     }
     let holders = verify(&attestation, client.trust().genesis(), &challenge)?;
     out.write(&attestation.to_file())?;
-    report(context, &attestation, &holders)
+    report(context, "quoted", &attestation, &holders)
 }
 
 pub(super) fn verify_file(context: &Context, args: &Verify) -> Done {
@@ -105,7 +111,7 @@ pub(super) fn verify_file(context: &Context, args: &Verify) -> Done {
     if holders.iter().all(|holder| holder.tpm_key.is_none()) {
         return Err(failed("no --tpm-key names a holder".to_owned()).into());
     }
-    report(context, &attestation, &holders)
+    report(context, "verified", &attestation, &holders)
 }
 
 /// Compares a holder with what is pinned. The quote of one that is not pinned is dropped, since it proves nothing.
@@ -121,6 +127,7 @@ fn check_holder(args: &Verify, holder: &mut AttestedHolder) -> Result<(), String
         (_, None) => Err("gave no quote".to_owned()),
         (pinned, found) if pinned != found => Err("has another TPM than --tpm-key names".to_owned()),
         _ => match args.pcrs.iter().find(|(pcr, value)| holder.pcrs.get(pcr) != Some(value)) {
+            Some((pcr, _)) if !holder.pcrs.contains_key(pcr) => Err(format!("does not quote PCR {pcr}")),
             Some((pcr, _)) => Err(format!("does not show the expected value in PCR {pcr}")),
             None => Ok(()),
         },
@@ -131,13 +138,15 @@ fn failed(message: String) -> Error {
     Error::new(ErrorCode::VerificationFailed, message).with_hint("do not rely on this attestation")
 }
 
-fn report(context: &Context, attestation: &Attestation, holders: &[AttestedHolder]) -> Done {
+fn report(context: &Context, verb: &str, attestation: &Attestation, holders: &[AttestedHolder]) -> Done {
     if context.out.is_json() {
         return context.out.json(&json::Attested::new(attestation, holders));
     }
     let core = &attestation.certificate.core;
     let (key, threshold) = (versioned(&core.name, core.version), core.threshold);
-    context.out.line(&format!("{key}, epoch {}: {threshold} of {} holders", core.epoch, holders.len()))?;
+    let attested = holders.iter().filter(|holder| holder.tpm_key.is_some()).count();
+    context.out.line(&format!("{verb} {attested} of the {} holders of {key}", holders.len()))?;
+    context.out.line(&format!("threshold {threshold}, epoch {}", core.epoch))?;
     context.out.line(&format!("public key {}", hex::encode(core.public_key)))?;
     context.out.line(&format!("challenge {}", attestation.challenge))?;
     let row = |holder: &AttestedHolder| {

@@ -12,6 +12,7 @@ mod v2;
 use super::records;
 use crate::error::{ErrorCode, Refusal};
 use crate::policy::Dialect;
+use crate::request::{Action, AsCommand};
 use crate::table::{StoreFault, Tables};
 use crate::wire::{Tags, Wire, decode, decode_within};
 
@@ -48,6 +49,8 @@ pub(crate) struct Rules {
     pub(crate) tracks_time: bool,
     /// Whether the attribute [`crate::backup::ATTRIBUTE`] includes a new key in backups.
     pub(crate) has_backups: bool,
+    /// Whether a key can have the payload rule `tls13-server`.
+    pub(crate) has_handshake_keys: bool,
 }
 
 /// How many records `apply` lets the state hold. [`crate::limits`] describes each quota and has its newest value. Table scans are
@@ -87,6 +90,18 @@ impl Rules {
     pub(crate) fn decode<T: Wire>(&self, bytes: &[u8]) -> Result<T, Refusal> {
         decode_within(bytes, self.tags)
             .map_err(|error| if decode::<T>(bytes).is_ok() { self.needs_upgrade() } else { error.into() })
+    }
+
+    /// Refuses a later feature that earlier releases decode, and then find invalid.
+    pub(crate) fn admit(&self, command: &impl AsCommand) -> Result<(), Refusal> {
+        match command.as_action() {
+            Some(Action::CreateKey { policy, .. } | Action::SetKeyPolicy { policy })
+                if policy.content.is_tls13_server() && !self.has_handshake_keys =>
+            {
+                Err(self.needs_upgrade())
+            }
+            _ => Ok(()),
+        }
     }
 
     /// The refusal of a later version's feature. Only its message, which is not hashed, differs from that of malformed input.

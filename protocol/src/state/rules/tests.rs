@@ -272,3 +272,35 @@ fn words_are_no_part_of_what_is_stored_or_hashed() {
     let record: Option<RequestRecord> = read(&world.tables, &schema::request(&body.client, &body.request_id)).unwrap();
     assert_eq!(record.map(|record| record.outcome), Some(outcome.without_words()));
 }
+
+#[test]
+fn version_1_refuses_handshakes_as_its_release_does() {
+    use crate::error::ErrorCode::{BadSignature, InvalidArgument, NotFound, Unsupported};
+    use crate::request::{KeyPolicy, MessageDigest, RequestBody, SignedRequest};
+
+    let key = crate::id::KeyId::from_bytes([1; 32]);
+    let policy = KeyPolicy { content: ContentRule::tls13_server(), ..KeyPolicy::default() };
+    let refusal = |world: &World, request: SignedRequest| match applied(
+        world,
+        &encode(&Entry { time_ms: 2_000, payload: Payload::Request(request) }),
+    ) {
+        (Outcome::Refused(refusal), writes) => (refusal.code, writes.len()),
+        other => unreachable!("{other:?}"),
+    };
+    let mut world = World::at(1, 1);
+    let set = world.signed_about(100, key, Action::SetKeyPolicy { policy: policy.clone() });
+    assert_eq!(refusal(&world, set.clone()), (InvalidArgument, 1));
+    let other = world.signed(100, Action::Status);
+    assert_eq!(refusal(&world, SignedRequest { signatures: other.signatures, ..set }), (BadSignature, 1));
+
+    let mut sign: RequestBody = decode(&world.signed_about(100, key, Action::Sign).body.0).unwrap();
+    (sign.payload_type, sign.version) = (payload::TLS13_SERVER.to_owned(), VersionSelector::Active);
+    sign.messages = vec![MessageDigest::of(b"handshake")];
+    let sign = SignedRequest::sign(&sign, &identity(100));
+    assert!(sign.verify(&world.genesis.cluster_id()).is_ok());
+    assert_eq!(refusal(&world, sign), (Unsupported, 1));
+
+    let mut world = World::new(1);
+    let set = world.signed_about(100, key, Action::SetKeyPolicy { policy });
+    assert_eq!(refusal(&world, set).0, NotFound);
+}

@@ -26,6 +26,7 @@ pub(super) const RULES: Rules = Rules {
     degraded_operations: false,
     tracks_time: false,
     has_backups: false,
+    has_handshake_keys: false,
 };
 
 static POLICIES: Dialect = Dialect::new(include_str!("v1.cedarschema"), include_str!("v1.cedar"));

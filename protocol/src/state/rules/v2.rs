@@ -14,6 +14,7 @@ pub(super) const RULES: Rules = Rules {
     degraded_operations: true,
     tracks_time: true,
     has_backups: true,
+    has_handshake_keys: true,
     ..v1::RULES
 };
 
@@ -37,8 +38,6 @@ const TAGS: Tags = &[
     ("CatalogCommand", &[1..=4]),
     ("GrantCommand", &[1..=2]),
     ("DataRole", &[1..=6]),
-    // Not on the wire: see `payload/tls.rs`.
-    ("ReservedRule", &[1..=1]),
     // In the snapshot of a restore.
     ("KeyState", &[1..=9]),
 ];
