@@ -216,7 +216,7 @@ impl fmt::Display for SealError {
             ),
             Self::WrongSealKey { path } => write!(
                 f,
-                "{} was sealed under another seal key: configure the seal that this \
+                "{} was sealed under another seal key: configure the key file or passphrase, or the device, that this \
                  node was last sealed with (if it is surely that one, the header is damaged); nothing was changed",
                 path.display()
             ),
