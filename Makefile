@@ -70,6 +70,7 @@ lint: setup ## formatting and clippy
 
 bench: setup ## measure clusters on loopback
 	@cargo build --release $(SHIPPED) -p symbolon-tests
+	@scripts/interop.sh --install
 	@scripts/bench.sh
 
 doc: setup ## the documentation of the crates, into target/doc

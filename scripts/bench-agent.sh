@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Transit's sign and decrypt under wrk with 64 connections: the agent in front of three nodes with 2-of-3 keys, against a Vault
-# dev server with its file audit device. Both get the same calls over plain HTTP on loopback, in turns.
+# dev server with its file audit device. Both get the same calls over plain HTTP on loopback, in turns. `symbolon bench` takes a turn
+# too, with the same keys and without the agent.
 #
 #   scripts/bench-agent.sh [SECONDS] [ROUNDS]   by default 5 seconds for each measurement, and 3 rounds
 #
@@ -78,20 +79,25 @@ measure() {
   fi
 }
 
-# median FILE COLUMN
-median() { cut -d' ' -f"$2" "$1" | sort -g | awk '{ at[NR] = $1 } END { print (at[int((NR + 1) / 2)] + at[int(NR / 2) + 1]) / 2 }'; }
+# measure_library OPERATION : the same for 64 clients of the library, one message or ciphertext in each request.
+measure_library() {
+  bench "$1" --key "$1" --clients "$CONNECTIONS" --seconds "$seconds"
+  echo "$(figure "$([[ $1 == sign ]] && echo signatures_)per_second") $(figure p50_ms) $(figure p99_ms)" >>"$WORK/library.$1.results"
+}
 
-report() {
+print_results() {
   local operation server results
   printf '%-52s%11s%10s%10s\n' "$CONNECTIONS connections, median of $rounds x $seconds s" 'per second' 'p50 ms' 'p99 ms'
   for operation in sign decrypt; do
-    for server in agent vault; do
+    for server in library agent vault; do
       results=$WORK/$server.$operation.results
       printf '%-52s%11.0f%10.1f%10.1f  rounds: %s\n' "$operation, $server" \
         "$(median "$results" 1)" "$(median "$results" 2)" "$(median "$results" 3)" "$(cut -d' ' -f1 "$results" | paste -sd' ')"
     done
-    paste -d' ' "$WORK"/{agent,vault}."$operation".results | awk '{ print $1 / $4 }' >"$WORK/ratios"
-    printf '%-52s%11.2f\n' "$operation, agent / vault" "$(median "$WORK/ratios" 1)"
+    for server in library agent; do
+      paste -d' ' "$WORK"/{"$server",vault}."$operation".results | awk '{ print $1 / $4 }' >"$WORK/ratios"
+      printf '%-52s%11.2f\n' "$operation, $server / vault" "$(median "$WORK/ratios" 1)"
+    done
   done
   awk '/^VmHWM/ { printf "%-52s%11.0f MB\n", "peak resident memory of the agent", $2 * 1024 / 1e6 }' "/proc/${pid[agent]}/status"
   "$VAULT" version
@@ -108,7 +114,8 @@ for server in "${servers[@]}"; do prepare "$server"; done
 for ((round = 0; round < rounds; round++)); do
   for operation in sign decrypt; do
     for server in "${servers[@]}"; do measure "$server" "$operation"; done
+    measure_library "$operation"
   done
   servers=("${servers[1]}" "${servers[0]}")
 done
-report
+print_results

@@ -5,6 +5,7 @@ ROOT=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 BIN=${SYMBOLON_BIN:-$ROOT/target/release}
 WORK=''    # directory of this run
 CLUSTER='' # WORK/cluster
+report=''  # of the last `bench`
 DEV=''     # process id of `symbolond dev`
 RESTARTED=() # process ids of nodes that were started again, and of the slow network
 
@@ -161,4 +162,28 @@ timed() {
   shift
   "$@" >/dev/null 2>"$WORK/notes" || fail "$what: $(<"$WORK/notes")"
   printf '%-44s%8d ms\n' "$what" $(((${EPOCHREALTIME/[.,]/} - begun) / 1000))
+}
+
+# median FILE COLUMN
+median() { cut -d' ' -f"$2" "$1" | sort -g | awk '{ at[NR] = $1 } END { print (at[int((NR + 1) / 2)] + at[int(NR / 2) + 1]) / 2 }'; }
+
+# bench BENCHMARK ARGUMENTS... : keeps its report in $report, without white space.
+bench() {
+  local notes=$WORK/notes
+  report=$(symbolon bench "$@" -o json 2>"$notes" | tr -d ' \n') || { cat "$notes" >&2; fail "symbolon bench $*"; }
+}
+quietly() { symbolon "$@" >"$WORK/notes" 2>&1 || { cat "$WORK/notes" >&2; fail "symbolon $*"; }; }
+# figure NAME [OBJECT] : a number of the report, or of an object in it.
+figure() {
+  local text=$report
+  [[ -z ${2:-} ]] || text=${report#*\""$2"\":\{}
+  grep -o "\"$1\":[0-9.]*" <<<"$text" | sed -n 1p | cut -d: -f2
+}
+# ratio A B
+ratio() { awk -v a="$1" -v b="$2" 'BEGIN { printf "%.2f\n", a / b }'; }
+
+# memory K WHEN
+memory() {
+  awk -v what="memory of node$1 $2" '/^VmHWM/ { most = $2 } /^VmRSS/ { printf "%-44s%8d MiB, at most %d\n", what, $2 / 1024, most / 1024 }' \
+    "/proc/$(node_pid "$1")/status"
 }

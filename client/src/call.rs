@@ -196,7 +196,9 @@ impl<'a> Failover<'a> {
     ) -> Result<T, Refusal> {
         let reply = self.client.attempt(link, rpc, budget).await?;
         let checked = match check(reply.clone()) {
-            Err(refusal) if is_newer(&refusal) => self.client.follow_at(link, budget).await.and_then(|_| check(reply)),
+            Err(refusal) if is_newer(&refusal) => {
+                Box::pin(self.client.follow_at(link, budget)).await.and_then(|_| check(reply))
+            }
             checked => checked,
         };
         // A node that replies to a change claims to have committed it, whatever is wrong with the reply.

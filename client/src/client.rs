@@ -15,8 +15,9 @@ use symbolon_protocol::id::{NodeId, RequestId};
 use symbolon_protocol::identity::{Identity, PublicKey};
 use symbolon_protocol::limits;
 use symbolon_rpc::serve::STREAMED;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::SemaphorePermit;
 
+use crate::admission::Admission;
 use crate::error::Error;
 use crate::factor::SecondFactor;
 use crate::key_cache::KeyCache;
@@ -32,8 +33,6 @@ pub(crate) const DEADLINE: Duration = Duration::from_secs(10);
 
 /// Requests for signatures that are under way at once, or as many as all endpoints work on.
 const SIGNING: usize = 256;
-/// Another one waits for a permit for its deadline divided by this.
-const QUEUED: u32 = 10;
 
 /// What a client is made from.
 pub struct Config {
@@ -107,7 +106,7 @@ struct Shared {
     report: Option<Report>,
     keys: KeyCache,
     /// Limits concurrent requests that use shares.
-    signing: Semaphore,
+    signing: Admission,
     committed: Mutex<Option<RequestId>>,
     /// Held while a use is proposed, so that concurrent calls make one proposal.
     proposing: tokio::sync::Mutex<()>,
@@ -148,7 +147,7 @@ impl Client {
         } else {
             (config.endpoints, 0)
         };
-        let signing = Semaphore::new(SIGNING.max(STREAMED.saturating_mul(endpoints.len())));
+        let signing = Admission::new(SIGNING.max(STREAMED.saturating_mul(endpoints.len())));
         let links = endpoints.into_iter().map(|address| Link::new(address, &trust).map(Arc::new));
         let links = Mutex::new(Arc::new(links.collect::<Result<Vec<_>, Error>>()?));
         let Config { identity, second_factor, report, .. } = config;
@@ -294,12 +293,9 @@ impl Client {
         links.get(preferred).map(|link| link.name(self.trust())).unwrap_or_default()
     }
 
-    /// Admits a request that uses shares, or sheds it before any work is done. In an unbounded queue every request would reach the
-    /// front just before its deadline, and none would succeed.
+    /// Admits a request that uses shares, or sheds it.
     pub(crate) async fn signing_permit(&self) -> Result<SemaphorePermit<'_>, Error> {
-        let permit = tokio::time::timeout(self.deadline / QUEUED, self.shared.signing.acquire()).await;
-        let message = "this client asks for more than the cluster can do";
-        permit.ok().and_then(Result::ok).ok_or_else(|| Error::new(ErrorCode::Overloaded, message))
+        self.shared.signing.admit(self.deadline).await
     }
 }
 

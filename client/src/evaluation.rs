@@ -16,6 +16,7 @@ use tonic::Status;
 
 use crate::client::Client;
 use crate::error::{Error, waits};
+use crate::key_cache::USE_TTL;
 use crate::keys::selector;
 use crate::link::Link;
 use crate::rpc::{Rpc, Sign};
@@ -45,7 +46,7 @@ impl Evaluated {
 impl Client {
     /// The certified id of a key that serves an operation.
     pub(crate) async fn key_for(&self, name: &Name, operation: &Operation) -> Result<KeyId, Error> {
-        let id = Trust::certified_id(&*self.look_up(name).await?)?;
+        let id = Trust::certified_id(&*self.look_up_within(name, USE_TTL).await?)?;
         operation.check_key(&id, name)?;
         Ok(id)
     }
@@ -136,7 +137,7 @@ impl Rpc for Exchange<'_> {
             let mut checked = self.check(call.send(link, budget).await?, &call.0.excluded);
             if let Err((refusal, reply)) = &checked
                 && crate::trust::is_newer(refusal)
-                && self.client.follow_at(link, budget).await.is_ok()
+                && Box::pin(self.client.follow_at(link, budget)).await.is_ok()
             {
                 checked = self.check(reply.as_ref().clone(), &call.0.excluded);
             }

@@ -9,7 +9,10 @@ use symbolon_protocol::id::{KeyId, KeyVersion, Name};
 use crate::lock;
 use crate::trust::{AnyCertified, Certified, VerifiedKey};
 
-const TTL: Duration = Duration::from_secs(10);
+/// The lifetime of an entry for callers that go by its versions or their states.
+pub(crate) const VIEW_TTL: Duration = Duration::from_secs(10);
+/// Its lifetime for a request to the holders. They decide by their own state, and their reply brings any newer certificate.
+pub(crate) const USE_TTL: Duration = Duration::from_mins(15);
 /// Beyond this many keys, an arbitrary one is evicted.
 const CAPACITY: usize = 16_384;
 
@@ -21,8 +24,8 @@ pub(crate) struct KeyCache {
 }
 
 impl KeyCache {
-    pub(crate) fn get(&self, name: &Name) -> Option<Arc<VerifiedKey>> {
-        lock(&self.by_name).get(name).filter(|(at, _)| at.elapsed() < TTL).map(|(_, key)| Arc::clone(key))
+    pub(crate) fn get(&self, name: &Name, ttl: Duration) -> Option<Arc<VerifiedKey>> {
+        lock(&self.by_name).get(name).filter(|(at, _)| at.elapsed() < ttl).map(|(_, key)| Arc::clone(key))
     }
 
     pub(crate) fn insert(&self, name: &Name, key: &Arc<VerifiedKey>) {

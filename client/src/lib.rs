@@ -64,6 +64,7 @@ pub mod x509;
 
 // Each of these uses only those before it: `stub`, `pipeline`, `load`, `link`, `rpc`, `key_cache`, `client`, `request`, `discovery`,
 // `retry`, `call`. The others add one area of the API each to `Client`.
+mod admission;
 mod approvals;
 mod blame;
 mod call;

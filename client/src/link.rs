@@ -157,8 +157,10 @@ impl Link {
             return Ok(());
         }
         let before = now_ms();
-        let reply =
-            catch_panic(self.stub().hello(HELLO)).await.map_err(|status| convert::from_status(&status))?.into_inner();
+        let reply = Box::pin(catch_panic(self.stub().hello(HELLO)))
+            .await
+            .map_err(|status| convert::from_status(&status))?
+            .into_inner();
         let here = before.midpoint(now_ms());
         if negotiate(reply.oldest, reply.newest).is_none() {
             let theirs =

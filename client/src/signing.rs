@@ -16,6 +16,7 @@ use symbolon_rpc::v1;
 use crate::call::Failover;
 use crate::client::{Client, DEADLINE};
 use crate::error::Error;
+use crate::key_cache::{USE_TTL, VIEW_TTL};
 use crate::rpc::Sign;
 use crate::trust::{AnyCertified, Trust, VerifiedKey, bad, not_ed25519, read};
 
@@ -76,8 +77,8 @@ impl Client {
     ///
     /// # Errors
     /// Any code of the error table; `bad_certificate` when every node answers with something that does not verify; `approval_needed`
-    /// when others have to approve it first, for whom there is [`Client::sign_approved`]; `overloaded` when so many calls of this
-    /// client are under way that this one waited for a tenth of its deadline.
+    /// when others have to approve it first, for whom there is [`Client::sign_approved`]; `overloaded` when this client's calls keep
+    /// arriving faster than they finish, or this one waited behind the others for a tenth of its deadline.
     pub async fn sign(&self, key: &Name, message: &[u8]) -> Result<SignOutcome, Error> {
         self.sign_batch(key, vec![message.to_vec()]).await
     }
@@ -117,7 +118,7 @@ impl Client {
         check_sizes(&messages)?;
         let _permit = self.signing_permit().await?;
         let messages: Vec<Bytes> = messages.into_iter().map(Bytes::from).collect();
-        let view = self.look_up(key).await?;
+        let view = self.look_up_within(key, USE_TTL).await?;
         match self.sign_with(wanted, &view, &messages).await {
             Err(error)
                 if matches!(error.code(), ErrorCode::NotFound | ErrorCode::WrongState | ErrorCode::PayloadRefused) =>
@@ -141,15 +142,21 @@ impl Client {
     /// # Errors
     /// As [`Client::show_key`].
     pub async fn suite_of(&self, key: &Name) -> Result<KeySuite, Error> {
-        Ok(self.look_up(key).await?.suite())
+        Ok(self.look_up_within(key, USE_TTL).await?.suite())
     }
 
     /// The key with a name, from a moment ago or anew.
     pub(crate) async fn look_up(&self, name: &Name) -> Result<Arc<VerifiedKey>, Error> {
-        if let Some(key) = self.key_cache().get(name) {
+        self.look_up_within(name, VIEW_TTL).await
+    }
+
+    /// The key with a name, from the cache if it was fetched within `ttl`.
+    pub(crate) async fn look_up_within(&self, name: &Name, ttl: Duration) -> Result<Arc<VerifiedKey>, Error> {
+        if let Some(key) = self.key_cache().get(name, ttl) {
             return Ok(key);
         }
-        let key = Arc::new(self.show_key(name).await?);
+        // Boxed, so that the future of every signature does not have its size.
+        let key = Arc::new(Box::pin(self.show_key(name)).await?);
         self.key_cache().insert(name, &key);
         Ok(key)
     }

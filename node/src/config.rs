@@ -16,49 +16,12 @@ use symbolon_protocol::sign::arithmetic::Backend;
 
 use crate::core::audit::Auditing;
 use crate::core::types::Timing;
-use crate::seal::{PassphraseSource, Pkcs11, SEAL_PARAMS_FILE, Seal, SealKey, Tpm};
+pub use crate::seal::SealMethod;
+use crate::seal::{PassphraseSource, Pkcs11, Seal, SealKey, Tpm};
 use crate::webhook::config::WebhookConfig;
 
-/// How shares are sealed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
-#[serde(rename_all = "kebab-case")]
-pub enum SealMethod {
-    /// A file of 32 random bytes, readable by the node alone.
-    KeyFile,
-    /// A passphrase, from a file or typed at start.
-    Passphrase,
-    /// A key in a hardware security module.
-    Pkcs11,
-    /// This machine's TPM 2.0.
-    Tpm,
-}
-
-impl SealMethod {
-    /// Every method.
-    pub const ALL: [Self; 4] = [Self::KeyFile, Self::Passphrase, Self::Pkcs11, Self::Tpm];
-
-    /// Its name in the configuration.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::KeyFile => "key-file",
-            Self::Passphrase => "passphrase",
-            Self::Pkcs11 => "pkcs11",
-            Self::Tpm => "tpm",
-        }
-    }
-
-    /// Its file in the data directory.
-    #[must_use]
-    pub const fn file_name(self) -> &'static str {
-        match self {
-            Self::KeyFile => "seal.key",
-            Self::Passphrase => SEAL_PARAMS_FILE,
-            Self::Pkcs11 => "seal.pkcs11",
-            Self::Tpm => "seal.tpm",
-        }
-    }
-}
+/// The limit of `worker_threads`.
+const MAX_WORKER_THREADS: usize = 256;
 
 /// Form of the logs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -184,6 +147,9 @@ pub struct Config {
     /// Requests of clients that are worked on at the same time; more are told to try later.
     #[serde(default = "default_max_requests")]
     pub max_requests: usize,
+    /// Threads that serve connections, sign and evaluate; by default one fewer than there are cores.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub worker_threads: Option<usize>,
     /// Size at which the usage log stops this node from signing, MiB.
     #[serde(default = "default_usage_mib")]
     pub usage_log_max_mib: u64,
@@ -291,6 +257,11 @@ impl Config {
             if number == 0 {
                 return Err(fail(format!("{key} = 0 is invalid: it must be at least 1")));
             }
+        }
+        if let Some(threads) = config.worker_threads.filter(|threads| !(1..=MAX_WORKER_THREADS).contains(threads)) {
+            return Err(fail(format!(
+                "worker_threads = {threads} is invalid: it must be from 1 to {MAX_WORKER_THREADS}"
+            )));
         }
         if let Some(ms) = config.max_round_trip_ms.filter(|ms| !Timing::ROUND_TRIP_MS.contains(ms)) {
             let (least, most) = Timing::ROUND_TRIP_MS.into_inner();
@@ -403,6 +374,13 @@ impl Config {
         required.into_iter().chain(optional).chain(token).chain(self.webhook.iter_mut().flat_map(WebhookConfig::paths))
     }
 
+    /// The number of worker threads. The default leaves a core to the control thread and the disk's threads.
+    #[must_use]
+    pub fn worker_threads(&self) -> usize {
+        let cores = || std::thread::available_parallelism().map_or(1, usize::from);
+        self.worker_threads.unwrap_or_else(|| (cores() - 1).clamp(1, MAX_WORKER_THREADS))
+    }
+
     /// The timeouts for the configured round trip.
     #[must_use]
     pub fn timing(&self) -> Timing {
@@ -442,92 +420,4 @@ impl Config {
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "tests")]
-mod tests {
-    use super::*;
-
-    fn load(text: &str) -> Result<Config, ConfigError> {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("symbolond.toml");
-        std::fs::write(&path, text).unwrap();
-        Config::load(&path)
-    }
-
-    const GOOD: &str = "genesis = \"genesis\"\nidentity = \"identity\"\ndata = \".\"\npeer_bind = \"127.0.0.1:1\"\n\
-                        client_bind = \"127.0.0.1:2\"\nseal_key = \"seal.key\"\n";
-
-    #[test]
-    fn paths_are_relative_to_the_file() {
-        let config = load(GOOD).unwrap();
-        assert!(config.genesis.is_absolute() && config.genesis.ends_with("genesis"));
-        assert_eq!(config.log_format, LogFormat::Text);
-    }
-
-    #[test]
-    fn unknown_keys_are_refused_by_name() {
-        let error = load(&format!("{GOOD}speed = 3\n")).unwrap_err().to_string();
-        assert!(error.contains("speed"), "{error}");
-    }
-
-    #[test]
-    fn the_round_trip_sets_the_election_timeout_within_limits() {
-        let election = |line: &str| load(&format!("{GOOD}{line}\n")).map(|config| config.timing().election.as_millis());
-        assert_eq!((election("").unwrap(), election("max_round_trip_ms = 600").unwrap()), (600, 900));
-        for wrong in ["199", "601", "-1", "\"1s\""] {
-            let error = election(&format!("max_round_trip_ms = {wrong}")).unwrap_err().to_string();
-            assert!(error.contains("max_round_trip_ms") || error.contains("line 7"), "{error}");
-        }
-    }
-
-    #[test]
-    fn metrics_are_off_until_they_are_asked_for() {
-        let config = load(GOOD).unwrap();
-        assert_eq!(config.metrics, MetricsConfig { listen: None, key_series: 100 });
-        assert!(!config.to_toml().contains("metrics"), "{}", config.to_toml());
-        let config = load(&format!("{GOOD}[metrics]\nlisten = \"127.0.0.1:3\"\nkey_series = 5\n")).unwrap();
-        assert_eq!(config.metrics, MetricsConfig { listen: Some("127.0.0.1:3".to_owned()), key_series: 5 });
-        assert_eq!(toml::from_str::<Config>(&config.to_toml()).unwrap(), config);
-        for (wrong, named) in
-            [("listen = \"all\"", "all"), ("listen = \"127.0.0.1:2\"", "client_bind"), ("port = 3", "port")]
-        {
-            let error = load(&format!("{GOOD}[metrics]\n{wrong}\n")).unwrap_err().to_string();
-            assert!(error.contains(named), "{error}");
-        }
-    }
-
-    #[test]
-    fn the_fast_arithmetic_signs_unless_another_is_chosen() {
-        let config = load(GOOD).unwrap();
-        assert_eq!(Backend::from(config.signing.backend), Backend::Fast);
-        assert!(!config.to_toml().contains("signing"), "{}", config.to_toml());
-        let config = load(&format!("{GOOD}signing.backend = \"frost-core\"\n")).unwrap();
-        assert_eq!(Backend::from(config.signing.backend), Backend::FrostCore);
-        assert_eq!(toml::from_str::<Config>(&config.to_toml()).unwrap(), config);
-        assert_eq!(load(&format!("{GOOD}[signing]\nbackend = \"fast\"\n")).unwrap().signing, SigningConfig::default());
-        let error = load(&format!("{GOOD}[signing]\nbackend = \"quick\"\n")).unwrap_err().to_string();
-        assert!(error.contains("quick") && error.contains("frost-core"), "{error}");
-    }
-
-    #[test]
-    fn peer_addresses_are_validated() {
-        let with = |lines: &str| load(&format!("{GOOD}[peer_addresses]\n{lines}\n"));
-        let config = with("node2 = \" kms2.test:7400\"\nnode3 = \"[::1]:7400\"").unwrap();
-        assert_eq!(config.peer_addresses.get("node2").unwrap(), "kms2.test:7400");
-        assert_eq!(toml::from_str::<Config>(&config.to_toml()).unwrap(), config);
-        for (wrong, named) in [
-            ("node2 = \"kms2.test\"", "peer_addresses.node2: `kms2.test` is not an address"),
-            ("node2 = \"https://kms2.test:7400\"", "is a URL"),
-            ("\"node 2\" = \"kms2.test:7400\"", "peer_addresses.node 2"),
-            ("node2 = \"a:1\"\nnode3 = \"a:1\"", "node2 has the same address"),
-        ] {
-            let error = with(wrong).unwrap_err().to_string();
-            assert!(error.contains(named), "{error}");
-        }
-    }
-
-    #[test]
-    fn a_bad_address_is_refused_with_its_key() {
-        let error = load(&GOOD.replace("127.0.0.1:2", "localhost")).unwrap_err().to_string();
-        assert!(error.contains("client_bind") && error.contains("localhost"), "{error}");
-        assert!(load(&GOOD.replace("seal_key = \"seal.key\"\n", "")).is_err());
-    }
-}
+mod tests;

@@ -1,13 +1,15 @@
 //! symbolond as a process: files, hardening, listeners, signals; and `dev`, which runs several of them.
 
 mod check;
+mod cpu;
 mod data;
 mod dev;
 pub mod handover;
 mod overrides;
+mod threads;
 
 use std::collections::BTreeMap;
-use std::future::{Ready, ready};
+use std::future::{Ready, pending, ready};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -23,9 +25,11 @@ use symbolon_protocol::id::{Digest, NodeId};
 use symbolon_protocol::state::records::STATE_VERSION;
 use symbolon_protocol::state::view::Check;
 use symbolon_rpc::anonymous::Meter;
+use symbolon_rpc::dispatch::{Dispatch, run_on};
 use symbolon_rpc::serve::{AcceptLimits, incoming, incoming_anonymous};
 use symbolon_rpc::{serve as rpc_serve, tls};
 use tokio::net::TcpListener;
+use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_rustls::TlsAcceptor;
 
@@ -33,15 +37,16 @@ pub use self::check::{check, repair, show_seal};
 use self::data::DataDirectory;
 pub use self::dev::dev_run;
 use self::overrides::AddressOverrides;
+pub use self::threads::Node;
 use crate::config::{Config, LogFormat};
 use crate::core::consensus::boots::{Arrival, PeerBoots};
 use crate::core::consensus::store_identity::{last_boot, open_store};
-use crate::core::types::{EntryBytes, Lane, LeaderId, OutcomeBytes, Priority, Surroundings, no_tpm};
+use crate::core::types::{EntryBytes, LeaderId, OutcomeBytes, Priority, Surroundings, no_tpm};
 use crate::core::{Core, Parts};
 use crate::harden::harden_process;
 use crate::host::Host;
 use crate::link::Peers;
-use crate::link::inbound::{Answering, PeerService};
+use crate::link::inbound::PeerService;
 use crate::link::outbound::Links;
 use crate::load::{Loaded, load};
 use crate::ports::ports;
@@ -61,13 +66,11 @@ openraft::declare_raft_types!(
 /// Connections of peers at once.
 const PEER_CONNECTIONS: usize = 1024;
 
-/// After so many turns of tasks a busy node looks whether something came from the network.
-const TURNS_TO_NETWORK: u32 = 8;
-/// After so many it looks which writes the disk has finished.
-const TURNS_TO_DISK: u32 = 4;
-
 /// The core as symbolond runs it.
 pub type Daemon = Core<TokioTypes, Links, RocksStore, System>;
+
+/// See [`run_until`].
+pub type Task = fn(Node) -> BoxFuture<'static, Result<(), String>>;
 
 /// The system's clock and entropy, and the machine.
 #[derive(Debug, Clone)]
@@ -122,7 +125,7 @@ impl Surroundings for System {
         };
         // The stack holds expanded ML-DSA keys.
         let spawned =
-            std::thread::Builder::new().name("signing-worker".to_owned()).stack_size(8 << 20).spawn(move || {
+            std::thread::Builder::new().name("signing-session".to_owned()).stack_size(8 << 20).spawn(move || {
                 // On Linux this affects the calling thread only.
                 let _ = rustix::process::nice(niceness);
                 work();
@@ -146,15 +149,6 @@ impl Surroundings for System {
 
     fn disk_free(&self) -> u64 {
         self.host.disk_free()
-    }
-}
-
-impl Answering for Daemon {
-    async fn greet(&self, from: NodeId, arrival: Arrival) -> Result<(), Refusal> {
-        self.greeted(from, arrival).await
-    }
-    async fn answer(&self, from: NodeId, lane: Lane, call: Vec<u8>) -> Vec<u8> {
-        self.answer_peer(from, lane, call).await
     }
 }
 
@@ -212,6 +206,14 @@ fn start_logs(config: &Config) -> Result<(), String> {
 /// # Errors
 /// Why it did not start, or why it stopped on purpose.
 pub fn run(path: &Path, ticket: Option<&Path>) -> Result<(), String> {
+    run_until(path, ticket, |_| Box::pin(pending()))
+}
+
+/// Like [`run`], but the node also stops when a task that is given the node ends. Benchmarks drive a node this way.
+///
+/// # Errors
+/// As [`run`], or the task's.
+pub fn run_until(path: &Path, ticket: Option<&Path>, task: Task) -> Result<(), String> {
     let protections = harden_process();
     let data = DataDirectory::inspect(path)?;
     let loaded = load(path, ticket)?;
@@ -232,15 +234,13 @@ pub fn run(path: &Path, ticket: Option<&Path>) -> Result<(), String> {
         },
         free: Default::default(),
     };
-    // One thread: on small machines a node spends half of the time that two workers would. A turn may take as long as a few signatures
-    // do, so it looks for what came from the network and from the disk after fewer turns than others need.
-    let mut runtime = tokio::runtime::Builder::new_current_thread();
-    runtime.enable_all().event_interval(TURNS_TO_NETWORK).global_queue_interval(TURNS_TO_DISK);
-    let runtime = runtime.build().map_err(|e| e.to_string())?;
+    let no_threads = |error| format!("cannot start threads: {error}");
+    let control = threads::control().map_err(no_threads)?;
+    let workers = threads::workers(loaded.config.worker_threads()).map_err(no_threads)?;
     let mut closing = None;
-    let result = runtime.block_on(serve(loaded, &data, host, &mut closing));
+    let result = control.block_on(serve(loaded, &data, host, (workers.handle(), task), &mut closing));
     // Every task goes, and with the last of them the store.
-    drop(runtime);
+    drop((workers, control));
     if let Some(closing) = closing {
         closing.wait();
     }
@@ -263,7 +263,13 @@ async fn open_core(loaded: &Loaded, data: &DataDirectory) -> Result<(RocksStore,
     Ok((store, FileVault::new(slots).map_err(|e| e.to_string())?, arrival))
 }
 
-async fn serve(loaded: Loaded, data: &DataDirectory, host: Host, closing: &mut Option<Closing>) -> Result<(), String> {
+async fn serve(
+    loaded: Loaded,
+    data: &DataDirectory,
+    host: Host,
+    (workers, task): (&Handle, Task),
+    closing: &mut Option<Closing>,
+) -> Result<(), String> {
     ClockId::CLOCK_BOOTTIME.now().map_err(|e| format!("this system has no CLOCK_BOOTTIME: {e}"))?;
     let hooks = open_all(&loaded.config.webhook)?;
     let (store, vault, arrival) = open_core(&loaded, data).await?;
@@ -273,21 +279,23 @@ async fn serve(loaded: Loaded, data: &DataDirectory, host: Host, closing: &mut O
     let genesis = Arc::new(genesis);
     let cluster = genesis.cluster_id();
     tracing::info!(node = %me, %cluster, name = %genesis.name, boot = boot.counter, "symbolond starting");
+    tracing::info!(worker_threads = config.worker_threads(), curve_backend = cpu::curve_backend(), "using the CPU");
     if genesis.administrators.len() < 2 {
         tracing::warn!("the genesis file has only one administrator: register a second in case that identity is lost");
     }
     std::fs::write(config.data.join("pid"), std::process::id().to_string()).map_err(|e| e.to_string())?;
-    let peers = bind(&config.peer_bind).await?;
-    let clients = bind(&config.client_bind).await?;
+    let peers = run_on(workers, bind(config.peer_bind.clone())).await?;
+    let clients = run_on(workers, bind(config.client_bind.clone())).await?;
     let asked = match &config.metrics.listen {
-        Some(address) => Some(bind(address).await?),
+        Some(address) => Some(bind(address.clone()).await?),
         None => None,
     };
     // Nobody is a peer before the core has looked who is a member.
     let known = Peers::new(BTreeMap::new());
     let peer_tls = tls::peer_server_config(&identity, known.allowed()).map_err(|e| e.to_string())?;
     let client_tls = tls::client_server_config(&identity).map_err(|e| e.to_string())?;
-    let transport = Links::new(&identity, cluster, arrival, PeerBoots::new(store.clone()), known.clone());
+    let transport =
+        Links::new(&identity, cluster, arrival, PeerBoots::new(store.clone()), known.clone(), workers.clone());
     let transport = transport.map_err(|e| e.to_string())?;
     let overrides = Arc::new(AddressOverrides::new(config.peer_addresses.clone()));
     let parts = Parts {
@@ -310,23 +318,24 @@ async fn serve(loaded: Loaded, data: &DataDirectory, host: Host, closing: &mut O
     core.join(followed).map_err(|e| e.to_string())?;
     let limits =
         AcceptLimits { max_connections: PEER_CONNECTIONS, max_per_ip: 256, handshake_timeout: Duration::from_secs(5) };
-    let peer_service = PeerService::server(known, cluster, arrival, core.clone());
-    let peer_server = rpc_serve::server().add_service(peer_service).serve_with_incoming(incoming(
-        peers,
-        TlsAcceptor::from(peer_tls),
-        limits,
-    ));
+    let node = Node { core: core.clone(), control: Handle::current(), workers: workers.clone() };
+    let peer_service = PeerService::server(known, cluster, arrival, node.clone());
+    let peer_server = run_on(workers, async move {
+        let connections = incoming(peers, TlsAcceptor::from(peer_tls), limits);
+        rpc_serve::server().add_service(peer_service).serve_with_incoming(connections).await
+    });
     let limits = AcceptLimits {
         max_connections: config.max_connections,
         max_per_ip: config.max_connections_per_address,
         handshake_timeout: Duration::from_secs(5),
     };
     let (_, grpc_health) = tonic_health::server::health_reporter();
-    let client_server = rpc_serve::server()
-        .layer(Meter)
-        .add_service(ClientService::server(core.clone(), config.max_requests))
-        .add_service(grpc_health)
-        .serve_with_incoming(incoming_anonymous(clients, TlsAcceptor::from(client_tls), limits));
+    let client_service = ClientService::server(core.clone(), config.max_requests, Handle::current());
+    let mut server = rpc_serve::server().layer(Meter).layer(Dispatch(Handle::current()));
+    let client_server = run_on(workers, async move {
+        let connections = incoming_anonymous(clients, TlsAcceptor::from(client_tls), limits);
+        server.add_service(client_service).add_service(grpc_health).serve_with_incoming(connections).await
+    });
     health::serve(config.health_socket.clone(), health_of(core.clone()))
         .map_err(|e| format!("{}: {e}", config.health_socket.display()))?;
     let ready_socket = health::ready_socket(&config.health_socket);
@@ -345,6 +354,7 @@ async fn serve(loaded: Loaded, data: &DataDirectory, host: Host, closing: &mut O
         served = peer_server => served.map_err(|e| format!("the peer listener failed: {e}")),
         served = client_server => served.map_err(|e| format!("the client listener failed: {e}")),
         reason = core.failed() => Err(reason),
+        ended = task(node) => ended,
         _ = terminate.recv() => Ok(()),
         _ = interrupt.recv() => Ok(()),
     };
@@ -375,8 +385,8 @@ fn serve_metrics(listener: TcpListener, core: Daemon, key_series: usize) -> Resu
     Ok(())
 }
 
-async fn bind(address: &str) -> Result<TcpListener, String> {
-    TcpListener::bind(address).await.map_err(|e| format!("{address}: {e}"))
+async fn bind(address: String) -> Result<TcpListener, String> {
+    TcpListener::bind(&address).await.map_err(|e| format!("{address}: {e}"))
 }
 
 fn health_of(core: Daemon) -> impl Fn() -> Ready<health::Answer> + Send + 'static {

@@ -35,6 +35,8 @@ pub struct Counters {
     pub(crate) requests_open: Gauge,
     /// Signatures for clients, and shares for peers, that are under way.
     pub(crate) signing_open: Gauge,
+    /// Contributions and signatures so far. Background work slows down while it rises.
+    pub(crate) uses: AtomicU64,
     /// Sets of holders that were tried for a signature that came about.
     pub(crate) sign_sessions: Histogram,
     /// Shares asked of this node as a holder: given, or why not.
@@ -74,6 +76,7 @@ impl Counters {
             usage_steps: AtomicU64::new(0),
             requests_open: Gauge::default(),
             signing_open: Gauge::default(),
+            uses: AtomicU64::new(0),
             sign_sessions: Histogram::new(SIGN_SESSIONS, 1),
             shares: Tally::default(),
             blame: Tally::default(),
@@ -91,6 +94,7 @@ impl Counters {
 
     /// A signature came about, coordinated here.
     pub fn signed(&self, sessions: u32) {
+        self.uses.fetch_add(1, Ordering::Relaxed);
         self.sign_sessions.observe(sessions.into());
     }
 
@@ -108,6 +112,7 @@ impl Counters {
 
     /// A holder was asked for a share.
     pub(crate) fn share<R>(&self, result: &Result<R, Refusal>) {
+        self.uses.fetch_add(result.is_ok().into(), Ordering::Relaxed);
         self.shares.count(code_of(result));
     }
 

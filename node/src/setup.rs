@@ -158,6 +158,7 @@ pub fn init(init: &Init<'_>) -> Result<String, String> {
         max_connections: 4096,
         max_connections_per_address: 1024,
         max_requests: 1024,
+        worker_threads: None,
         usage_log_max_mib: 16 * 1024,
         log_format: LogFormat::Text,
         log_filter: "info".to_owned(),

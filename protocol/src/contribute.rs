@@ -273,6 +273,12 @@ impl Standing {
         &self.core
     }
 
+    /// The state time at which its epoch was committed.
+    #[must_use]
+    pub fn committed_ms(&self) -> u64 {
+        self.version.committed_ms
+    }
+
     /// Whether nonces are made for each request, in two rounds, and never ahead.
     #[must_use]
     pub fn two_rounds(&self) -> bool {

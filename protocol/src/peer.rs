@@ -181,6 +181,14 @@ const TICK: u8 = 51;
 const MULTIPARTY: u8 = 52;
 const SESSION: u8 = 53;
 
+impl PeerCall {
+    /// Whether an encoded call is a FROST round, a request for a nonce batch or an evaluation.
+    #[must_use]
+    pub fn is_holder_call(encoded: &[u8]) -> bool {
+        matches!(encoded, [_, 8 | 9 | 13 | 14 | EVALUATE, ..])
+    }
+}
+
 impl Wire for PeerCall {
     fn put(&self, w: &mut Writer) {
         match self {

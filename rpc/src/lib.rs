@@ -6,6 +6,7 @@
 //! - [`anonymous`]: the memory budget of connections that have not authenticated.
 //! - [`connect`]: name resolution, and the channel for clients and peers.
 //! - [`stream`]: many requests for signatures in one call, as a server takes them.
+//! - [`dispatch`]: calls that run on another runtime than their connection.
 //! - [`http`]: metrics and webhooks.
 //! - [`convert`]: a [`Refusal`](symbolon_protocol::error::Refusal) as a gRPC status and back.
 //!
@@ -30,6 +31,7 @@ pub mod anonymous;
 mod codec;
 pub mod connect;
 pub mod convert;
+pub mod dispatch;
 pub mod http;
 pub mod serve;
 pub mod stream;

@@ -147,7 +147,7 @@ pub(crate) struct Node {
     released: BTreeSet<(Digest, Vec<[u8; 32]>)>,
     /// Commitments of others for requests to come.
     stock: Stock,
-    refills: BTreeMap<u64, lots::Refill>,
+    refills: BTreeMap<u64, NodeId>,
     jobs: BTreeMap<u64, coordinate::Job>,
     calls: BTreeMap<u64, coordinate::Call>,
     keeper: fresh::Keeper,

@@ -14,6 +14,8 @@
 //! | `health` | Status, `doctor`, metrics, events |
 //! | `api` | Admission and routing of client and peer calls |
 //!
+//! Signing with FROST and evaluation may run on any number of threads. Everything else runs on one (`docs/spec/node.md`).
+//!
 //! `components` wires them together, and [`Core`] is their public face.
 
 mod api;
@@ -223,6 +225,11 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
     ) -> Result<Evaluated, Refusal> {
         let verified = self.coordinator().verify_arrival(&request).await?;
         self.evaluations().coordinate((request, verified), items, excluded).await
+    }
+
+    /// Refuses with `not_fresh` while this node is too far behind the log to coordinate.
+    pub(crate) fn check_not_far_behind(&self) -> Result<(), Refusal> {
+        self.0.consensus.replica.check_not_far_behind()
     }
 
     /// The coordinator of signatures with other suites than Ed25519.

@@ -11,6 +11,7 @@ use symbolon_rpc::convert::to_status;
 use symbolon_rpc::serve::PeerInfo;
 use symbolon_rpc::v1::peer_server::{Peer, PeerServer};
 use symbolon_rpc::v1::{Frame, Item};
+use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
@@ -36,6 +37,11 @@ pub trait Answering: Clone + Send + Sync + 'static {
     /// # Errors
     /// [`Refusal`] when its store is older than what this node saw of it.
     fn greet(&self, from: NodeId, arrival: Arrival) -> impl Future<Output = Result<(), Refusal>> + Send;
+
+    /// The runtime on which a call is answered.
+    fn runtime_for(&self, _lane: Lane, _call: &[u8]) -> Handle {
+        Handle::current()
+    }
 
     /// Answers a call.
     fn answer(&self, from: NodeId, lane: Lane, call: Vec<u8>) -> impl Future<Output = Vec<u8>> + Send;
@@ -171,7 +177,7 @@ impl<A: Answering> Serving<A> {
                 let Ok(mut permit) = Arc::clone(&self.room).acquire_owned().await else { return };
                 let (answering, answers, from, lane) = (self.answering.clone(), answers.clone(), self.from, self.lane);
                 let room = Arc::clone(&self.room);
-                tokio::spawn(async move {
+                self.answering.runtime_for(lane, &item.payload).spawn(async move {
                     let payload = answering.answer(from, lane, item.payload.to_vec()).await;
                     // Who asks for much and does not read it gets no more: else it could fill the memory of this node.
                     let more = u32::try_from(payload.len() / ROOM_BYTES).unwrap_or(u32::MAX);

@@ -13,6 +13,7 @@ use symbolon_protocol::identity::Identity;
 use symbolon_rpc::v1::peer_client::PeerClient;
 use symbolon_rpc::v1::{Frame, Item};
 use symbolon_rpc::{connect, tls};
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
 use tokio_stream::wrappers::ReceiverStream;
@@ -77,7 +78,8 @@ struct Dialler<S> {
 }
 
 impl Links {
-    /// Dials nobody yet: whom, it is told ([`Transport::follow`]), and `peers` with it.
+    /// Dials nobody yet: whom, it is told ([`Transport::follow`]), and `peers` with it. The work lane runs on `workers`, and
+    /// the Raft lane on the caller's runtime.
     ///
     /// # Errors
     /// When the identity makes no TLS configuration.
@@ -87,9 +89,11 @@ impl Links {
         arrival: Arrival,
         boots: PeerBoots<S>,
         peers: Peers,
+        workers: Handle,
     ) -> Result<Self, tls::TlsError> {
-        let credentials = tls::PeerCredentials::new(identity)?;
+        let (credentials, control) = (tls::PeerCredentials::new(identity)?, Handle::current());
         let dial = move |peer: NodeId, member: &Member, lane: Lane| -> Result<Wire, tls::TlsError> {
+            let _runtime = if lane == Lane::Work { &workers } else { &control }.enter();
             let address = member.peer_address.clone();
             let channel = connect::channel(address.clone(), credentials.to(member.key)?, CONNECT_TIMEOUT);
             let (up, quarantined) = (Arc::default(), Arc::default());

@@ -3,18 +3,58 @@
 use std::path::Path;
 
 use rand_core::OsRng;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use symbolon_files::input::SMALL_BYTES;
 use symbolon_files::secret::NO_SUCH_SECRET_FILE;
 
 use super::files::{read_public, write_new};
 use super::secret::Secret32;
-use super::{KeyFile, PassphraseSource, Pkcs11, SealKey, Tpm};
-use crate::config::SealMethod;
+use super::{KeyFile, PassphraseSource, Pkcs11, SEAL_PARAMS_FILE, SealKey, Tpm};
 
 /// Version of the files that hold a wrapped seal key.
 const FORMAT: u16 = 1;
+
+/// How shares are sealed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub enum SealMethod {
+    /// A file of 32 random bytes, readable by the node alone.
+    KeyFile,
+    /// A passphrase, from a file or typed at start.
+    Passphrase,
+    /// A key in a hardware security module.
+    Pkcs11,
+    /// This machine's TPM 2.0.
+    Tpm,
+}
+
+impl SealMethod {
+    /// Every method.
+    pub const ALL: [Self; 4] = [Self::KeyFile, Self::Passphrase, Self::Pkcs11, Self::Tpm];
+
+    /// Its name in the configuration.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::KeyFile => "key-file",
+            Self::Passphrase => "passphrase",
+            Self::Pkcs11 => "pkcs11",
+            Self::Tpm => "tpm",
+        }
+    }
+
+    /// Its file in the data directory.
+    #[must_use]
+    pub const fn file_name(self) -> &'static str {
+        match self {
+            Self::KeyFile => "seal.key",
+            Self::Passphrase => SEAL_PARAMS_FILE,
+            Self::Pkcs11 => "seal.pkcs11",
+            Self::Tpm => "seal.tpm",
+        }
+    }
+}
 
 /// A sealing method with its settings.
 #[derive(Debug, Clone, PartialEq, Eq)]

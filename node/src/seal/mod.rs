@@ -52,7 +52,7 @@ pub use args::SealArgs;
 pub use error::SealError;
 pub(crate) use files::read_private;
 pub use identity::{IdentityFile, SealedIdentity};
-pub use method::Seal;
+pub use method::{Seal, SealMethod};
 #[cfg(feature = "rocksdb")]
 pub use migrate::migrate;
 pub use passphrase::{PassphraseSource, SEAL_PARAMS_FILE};

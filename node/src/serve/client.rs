@@ -16,6 +16,7 @@ use symbolon_protocol::suite::KeySuite;
 use symbolon_protocol::wire::{Bytes, Wire, encode};
 use symbolon_rpc::anonymous::Account;
 use symbolon_rpc::convert::to_status;
+use symbolon_rpc::dispatch::run_on;
 use symbolon_rpc::serve::PeerInfo;
 use symbolon_rpc::stream::{self, Replies};
 use symbolon_rpc::v1::symbolon_server::{Symbolon, SymbolonServer};
@@ -25,6 +26,7 @@ use symbolon_rpc::v1::{
     QueryCall, QueryReply, SignCall, SignReply, StatusReply,
 };
 use symbolon_rpc::{PROTOCOL_VERSION_NEWEST, PROTOCOL_VERSION_OLDEST, negotiate};
+use tokio::runtime::Handle;
 use tokio::sync::SemaphorePermit;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -43,6 +45,8 @@ pub const CALL_BYTES: usize = limits::MESSAGES_BYTES + 64 * 1024;
 pub struct ClientService<C: NodeTypes, T: Transport, S: Store, E: Surroundings> {
     core: Core<C, T, S, E>,
     room: Arc<Room>,
+    /// The runtime of the core's own tasks.
+    control: Handle,
 }
 
 /// So many places must be free for questions that wait.
@@ -57,8 +61,11 @@ struct Place<'a> {
 
 impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> ClientService<C, T, S, E> {
     /// The service, ready to be served; at most `requests` are worked on at the same time.
-    pub fn server(core: Core<C, T, S, E>, requests: usize) -> SymbolonServer<Self> {
-        SymbolonServer::new(Self { core, room: Arc::new(Room::new(requests)) }).max_decoding_message_size(CALL_BYTES)
+    /// If it is served on another runtime than `control`, which started the core, it needs the layer
+    /// [`Dispatch`](symbolon_rpc::dispatch::Dispatch).
+    pub fn server(core: Core<C, T, S, E>, requests: usize, control: Handle) -> SymbolonServer<Self> {
+        SymbolonServer::new(Self { core, room: Arc::new(Room::new(requests)), control })
+            .max_decoding_message_size(CALL_BYTES)
     }
 
     /// A place to work, or "try later" before queues grow.
@@ -112,6 +119,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> ClientService<C, T, 
         let SignCall { call, messages, known_certificate, excluded } = call;
         // Where there is no room, nothing is verified. And a request has no place while it waits for that: anybody can name a client.
         drop(self.enter()?);
+        self.core.check_not_far_behind().map_err(|refusal| to_status(&refusal))?;
         let request = take_request(call.unwrap_or_default())?;
         self.authenticate(account, &request);
         let verified = self.core.coordinator().verify_arrival(&request).await;
@@ -122,7 +130,9 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> ClientService<C, T, 
         let messages: Vec<Bytes> = messages.into_iter().map(|message| Bytes(message.to_vec())).collect();
         match verified.into_action() {
             Ok(verified) if verified.body().key.is_some_and(|key| key.suite() != KeySuite::Ed25519) => {
-                let signed = self.core.multiparty().coordinate(&request, verified, &messages).await;
+                let (core, own) = (self.core.clone(), request.clone());
+                let signing = async move { core.multiparty().coordinate(&own, verified, &messages).await };
+                let signed = run_on(&self.control, signing).await;
                 let Signatures { signatures, core, holders, attempts } = self.note(&place, "sign", &request, signed)?;
                 self.core.counters().signed(attempts);
                 let reply = self.reply_under(&core, holders.into_iter(), &known_certificate);
@@ -283,7 +293,8 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Symbolon for ClientS
     type SignStreamStream = Replies;
 
     async fn sign_stream(&self, request: Request<Streaming<NumberedCall>>) -> Result<Response<Replies>, Status> {
-        let service = Arc::new(Self { core: self.core.clone(), room: Arc::clone(&self.room) });
+        let service =
+            Arc::new(Self { core: self.core.clone(), room: Arc::clone(&self.room), control: self.control.clone() });
         let account = account_of(&request);
         stream::answer(request, move |call| {
             let (service, account) = (Arc::clone(&service), account.clone());

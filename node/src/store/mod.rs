@@ -139,6 +139,11 @@ pub trait Store: Clone + Send + Sync + 'static {
     /// Takes a view.
     fn view(&self) -> Self::View;
 
+    /// Runs writes that replace the replicated tables, and must not read them. Other threads that read them wait until it returns.
+    fn replace_state<R>(&self, replace: impl FnOnce() -> R) -> R {
+        replace()
+    }
+
     /// Reads and decodes a value. A damaged record is a fault.
     fn read<V: Wire>(&self, column: Column, key: &[u8]) -> Result<Option<V>, StoreFault> {
         Ok(self.get(column, key)?.map(|bytes| decode(&bytes)).transpose()?)

@@ -8,7 +8,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
 use std::thread::JoinHandle;
 
 use rocksdb::{
@@ -34,6 +34,8 @@ pub struct RocksStore {
     db: Arc<DB>,
     queues: Arc<Queues>,
     recent: Arc<Recent>,
+    /// Held exclusively while the replicated tables are replaced.
+    replacing: Arc<RwLock<()>>,
     flusher: mpsc::Sender<Waiter>,
     // Dropped after `flusher`, whose last clone ends the thread.
     thread: Arc<FlushThread>,
@@ -111,6 +113,13 @@ const READ_BYTES: usize = 32 << 20;
 /// The same of what was written and is not in its place yet. In the log it is on the disk already.
 const WRITTEN_BYTES: usize = 32 << 20;
 
+/// The write-ahead log, all of which a start reads.
+const WAL_BYTES: u64 = 12 << 20;
+/// The usage log's memtable, which a start after a crash rebuilds.
+const USAGE_MEMTABLE_BYTES: usize = 3 << 20;
+/// Table files are written back in steps of this size. A whole one at once would hold up the sync of usage records.
+const WRITEBACK_BYTES: u64 = 1 << 20;
+
 /// Of the filters that tell which files lack a key: one in a hundred is read in vain.
 const BITS_PER_KEY: f64 = 10.0;
 
@@ -131,6 +140,14 @@ fn columns() -> impl Iterator<Item = ColumnFamilyDescriptor> {
             tables.set_bloom_filter(BITS_PER_KEY, false);
             options.set_memtable_whole_key_filtering(true);
             options.set_memtable_prefix_bloom_ratio(FILTER_PART);
+        }
+        if *column == Column::Usage {
+            options.set_write_buffer_size(USAGE_MEMTABLE_BYTES);
+            options.set_max_write_buffer_number(4);
+            // Each flushed file spans the whole key range, so the level that they are merged into must be small too.
+            options.set_max_bytes_for_level_base(8 * USAGE_MEMTABLE_BYTES as u64);
+            // The index of every file stays in memory.
+            tables.set_block_size(16 << 10);
         }
         options.set_block_based_table_factory(&tables);
         ColumnFamilyDescriptor::new(*name, options)
@@ -185,8 +202,8 @@ fn options(is_new: bool) -> Options {
     options.set_max_log_file_size(INFO_LOG_BYTES);
     options.set_keep_log_file_num(2);
     options.set_db_write_buffer_size(WRITTEN_BYTES);
-    // A start reads all of the log.
-    options.set_max_total_wal_size(64 << 20);
+    options.set_max_total_wal_size(WAL_BYTES);
+    options.set_bytes_per_sync(WRITEBACK_BYTES);
     options
 }
 
@@ -214,6 +231,7 @@ impl RocksStore {
             db,
             queues,
             recent: Arc::default(),
+            replacing: Arc::default(),
             flusher,
             thread: Arc::new(FlushThread(Mutex::new(Some(thread)))),
         })
@@ -231,13 +249,25 @@ impl RocksStore {
         check_tail(&db, synced)?;
         // Nobody waits at the other end: what syncs is refused.
         let (flusher, _) = mpsc::channel();
-        Ok(Self { queues: queues_of(&db)?, recent: Arc::default(), db: Arc::new(db), flusher, thread: Arc::default() })
+        Ok(Self {
+            queues: queues_of(&db)?,
+            recent: Arc::default(),
+            replacing: Arc::default(),
+            db: Arc::new(db),
+            flusher,
+            thread: Arc::default(),
+        })
     }
 
     /// What to wait for at the end of the process.
     #[must_use]
     pub fn closing(&self) -> Closing {
         Closing(Arc::clone(&self.thread))
+    }
+
+    /// Keeps the replicated tables from being replaced during a read of them.
+    fn reading(&self, column: Column) -> Option<RwLockReadGuard<'_, ()>> {
+        (column == Column::State).then(|| self.replacing.read().unwrap_or_else(PoisonError::into_inner))
     }
 
     fn column(&self, column: Column) -> Result<&ColumnFamily, StoreFault> {
@@ -341,15 +371,18 @@ fn scan_with(
 
 impl Store for RocksStore {
     fn get(&self, column: Column, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
+        let _reading = self.reading(column);
         self.recent.get(column, key, || self.db.get_cf(self.column(column)?, key).map_err(|e| fault(&e)))
     }
 
     fn scan(&self, column: Column, prefix: &[u8], after: &[u8], limit: usize) -> Result<Vec<Pair>, StoreFault> {
+        let _reading = self.reading(column);
         let scan = || scan_with(&self.db, column, ReadOptions::default(), prefix, after, limit);
         self.queues.scan(column, prefix, after, limit).unwrap_or_else(scan)
     }
 
     fn last(&self, column: Column, prefix: &[u8]) -> Result<Option<Pair>, StoreFault> {
+        let _reading = self.reading(column);
         // Keys are shorter than this run of 0xff, so that the last key with the prefix lies just below.
         let mut end = prefix.to_vec();
         end.extend_from_slice(&[0xff; 80]);
@@ -383,6 +416,11 @@ impl Store for RocksStore {
             sent.map_err(|_| gone())?;
             done.await.map_err(|_| gone())?
         }
+    }
+
+    fn replace_state<R>(&self, replace: impl FnOnce() -> R) -> R {
+        let _exclusive = self.replacing.write().unwrap_or_else(PoisonError::into_inner);
+        replace()
     }
 
     type View = RocksView;

@@ -74,7 +74,7 @@ impl Scheme for Evaluator {
             let message = format!("key `{}` is at version {} epoch {} here", core.name, core.version, core.epoch);
             return Err(Refusal::new(ErrorCode::EpochChanged, message));
         }
-        let key = self.0.load(context.host, core, || ())?;
+        let key = self.0.load(context.host, core)?;
         key.share()?;
         let points = request.operation().points(&core.public_key, &request.digest(), request.items())?;
         Ok(Validated::New(Job { call: Arc::clone(call), key, points }))

@@ -87,11 +87,12 @@ impl Gate {
 
     /// Authorises a request by this node's own state, provided that a lease shows it to be current.
     fn permit(&self, host: &dyn Host, request: &impl UseRequest) -> Result<Permit, Refusal> {
-        // Taken first, so that the state read below is at least as new as the evidence.
-        let evidence = host.evidence();
+        // Both come first, so that the state read below is at least as new: a pending withdrawal is dropped once it is applied.
+        let (evidence, veto) = (host.evidence(), host.veto(request.use_body()));
         let standing = request.standing(self, host)?;
         let clocks = self.clocks(host)?;
-        host.veto(request.use_body())?;
+        veto?;
+        host.check_statement(request.use_body())?;
         request.permit(&standing, (self.me, clocks), |staleness_ms| {
             let fresh = evidence.and_then(|evidence| evidence.fresh(host.boot_ms(), staleness_ms));
             fresh.ok_or_else(|| host.not_fresh(staleness_ms))
@@ -105,6 +106,11 @@ impl Gate {
         caller: &'a Caller<R>,
     ) -> Result<(Context<'a, R>, Use), Refusal> {
         let used = Use::of(caller.request.verified());
+        if lock(&self.replays).may_lack(used) {
+            let records = host.records_of(&caller.request.verified().body().request_id)?;
+            let clocks = self.clocks(host)?;
+            lock(&self.replays).recall(&records, clocks);
+        }
         lock(&self.replays).check(used)?;
         Ok((Context { host, caller, permit: self.permit(host, &*caller.request)? }, used))
     }

@@ -11,11 +11,11 @@ use crate::certificate::CertificateCore;
 use crate::contribute::{Clocks, Permit, Standing};
 use crate::error::Refusal;
 use crate::fresh::{Evidence, Fresh};
-use crate::id::{NodeId, SigningSession};
+use crate::id::{NodeId, RequestId, SigningSession};
 use crate::identity::{Identity, PublicKey};
 use crate::request::{Action, AsCommand, Command, RequestBody, SignedRequest, VerifiedRequest};
 use crate::table::{StoreFault, Tables};
-use crate::usage::Decision;
+use crate::usage::{Decision, UsageRecord};
 
 /// The node on which a holder runs. It reports facts and stores records; it cannot grant anything.
 pub trait Host {
@@ -34,6 +34,18 @@ pub trait Host {
     /// # Errors
     /// The objection: for example, a revocation is on its way to the log.
     fn veto(&self, body: Body<'_>) -> Result<(), Refusal>;
+    /// Compares what a permitted request asks the log key to sign with this node's own history.
+    ///
+    /// # Errors
+    /// They differ.
+    fn check_statement(&self, _body: Body<'_>) -> Result<(), Refusal> {
+        Ok(())
+    }
+    /// All usage records with a request id, for as long as the [`ReplayWindow`](super::ReplayWindow) is incomplete.
+    ///
+    /// # Errors
+    /// They cannot be read, or are too many.
+    fn records_of(&self, request: &RequestId) -> Result<Vec<UsageRecord>, Refusal>;
     /// This node's identity.
     fn identity(&self) -> &Identity;
     /// The identity key of a member.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use super::{Host, UseRequest as _};
 use crate::contribute::{Standing, additional_action};
@@ -45,7 +45,8 @@ impl<S> Cache<S> {
         if let Some((_, known)) = lock(&self.0).get(&subject).filter(|(at, _)| *at == revision) {
             return Ok(Arc::clone(known));
         }
-        let standing = Arc::new(look_up()?);
+        let (revision, standing) = revisions.read(|| (revisions.of(body.key), look_up()));
+        let standing = Arc::new(standing?);
         let mut standings = lock(&self.0);
         if standings.len() >= CAPACITY {
             standings.clear();
@@ -86,7 +87,7 @@ impl Permissions {
         let look_up =
             || request.look_up(&host.tables(), self.state_ms(host)?.max(host.now_ms())).map_err(|e| host.fail(&e))?;
         match request.operation().secret() {
-            Some(_) => look_up().map(Arc::new),
+            Some(_) => self.revisions.read(look_up).map(Arc::new),
             None => self.evaluation.get_or_look_up(request.verified().body(), &self.revisions, look_up),
         }
     }
@@ -104,17 +105,21 @@ impl Permissions {
 }
 
 /// Counters that are raised before and after each write to the tables. A lookup stays valid while its counters are unchanged.
-pub struct Revisions([AtomicU64; ANY + 1]);
+pub struct Revisions {
+    counters: [AtomicU64; ANY + 1],
+    /// Held exclusively during a write.
+    tables: RwLock<()>,
+}
 
 impl Default for Revisions {
     fn default() -> Self {
-        Self(std::array::from_fn(|_| AtomicU64::new(0)))
+        Self { counters: std::array::from_fn(|_| AtomicU64::new(0)), tables: RwLock::default() }
     }
 }
 
 impl Revisions {
     fn get(&self, index: usize) -> u64 {
-        self.0.get(index).map_or(0, |counter| counter.load(Ordering::Acquire))
+        self.counters.get(index).map_or(0, |counter| counter.load(Ordering::Acquire))
     }
 
     /// The revision of everything that a request with this key depends on. Counters only grow, so the sum changes if either does.
@@ -135,6 +140,12 @@ impl Revisions {
         (0..=RIGHTS).map(|index| self.get(index)).sum()
     }
 
+    /// Runs a lookup of several rows, which then all come from one state, even while another thread applies entries. Calls must not nest.
+    pub fn read<R>(&self, look_up: impl FnOnce() -> R) -> R {
+        let _shared = self.tables.read().unwrap_or_else(PoisonError::into_inner);
+        look_up()
+    }
+
     /// Runs a write that replaces the tables.
     pub fn replace<R>(&self, write: impl FnOnce() -> R) -> R {
         self.change(&Touched::all(), write)
@@ -143,10 +154,11 @@ impl Revisions {
     /// Runs a write that changes the `touched` rows.
     pub fn change<R>(&self, touched: &Touched, write: impl FnOnce() -> R) -> R {
         let raise = || {
-            for counter in touched.0.iter().chain(&[ANY]).filter_map(|index| self.0.get(*index)) {
+            for counter in touched.0.iter().chain(&[ANY]).filter_map(|index| self.counters.get(*index)) {
                 counter.fetch_add(1, Ordering::AcqRel);
             }
         };
+        let _exclusive = self.tables.write().unwrap_or_else(PoisonError::into_inner);
         raise();
         let written = write();
         raise();
@@ -194,6 +206,25 @@ mod tests {
     use super::*;
     use crate::id::Digest;
     use crate::identity::Identity;
+
+    #[test]
+    fn a_lookup_never_sees_half_of_a_write() {
+        let (revisions, rows) = (Revisions::default(), [0, 0].map(AtomicU64::new));
+        let each_row = |act: fn(&AtomicU64) -> u64| {
+            rows.each_ref().map(|row| {
+                std::thread::yield_now();
+                act(row)
+            })
+        };
+        std::thread::scope(|scope| {
+            let write = || revisions.change(&Touched::default(), || each_row(|row| row.fetch_add(1, Ordering::SeqCst)));
+            let writer = scope.spawn(move || (0..500).for_each(|_| _ = write()));
+            while !writer.is_finished() {
+                let [first, second] = revisions.read(|| each_row(|row| row.load(Ordering::SeqCst)));
+                assert_eq!(first, second);
+            }
+        });
+    }
 
     #[test]
     fn only_what_an_entry_touched_is_looked_up_again() {

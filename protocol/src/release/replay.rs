@@ -8,7 +8,7 @@ use crate::error::{ErrorCode, Refusal};
 use crate::id::Digest;
 use crate::identity::tagged_hash;
 use crate::limits::{REQUEST_LIFETIME_MS, SEEN_REQUESTS, STATE_BEHIND_MS};
-use crate::request::{AsCommand, RequestBody, VerifiedRequest};
+use crate::request::{AsCommand, Command, RequestBody, VerifiedRequest};
 use crate::table::StoreFault;
 use crate::usage::UsageRecord;
 use crate::wire::encode;
@@ -40,10 +40,13 @@ impl Use {
 pub struct ReplayWindow {
     bodies: BTreeMap<Name, Digest>,
     expiries: BTreeSet<(u64, Name)>,
+    /// Set if grants from before the restart were left unread: the time by which all of them have expired.
+    incomplete_until_ms: Option<u64>,
 }
 
 impl ReplayWindow {
-    /// Rebuilds the window from the usage log, as of its last grant.
+    /// Rebuilds the window from the usage log, as of its last grant. It reads at most `most` grants, so that a busy node restarts as
+    /// fast as an idle one. The gate looks up the others by request id until they have expired.
     ///
     /// Only grants date the log. A holder grants only while its clock is near state time, which never admits a request
     /// again once it has expired, whereas a refusal may have been logged under any clock.
@@ -52,8 +55,9 @@ impl ReplayWindow {
     /// The first fault among the records read.
     pub fn restore(
         newest_first: impl IntoIterator<Item = Result<UsageRecord, StoreFault>>,
+        most: usize,
     ) -> Result<Self, StoreFault> {
-        let (mut window, mut state_ms, mut refusals) = (Self::default(), None, 0);
+        let (mut window, mut state_ms, mut grants, mut refusals) = (Self::default(), None, 0, 0);
         for record in newest_first {
             let record = record?;
             let Some(body) = record.refused.is_none().then(|| record.command()).flatten() else {
@@ -69,12 +73,35 @@ impl ReplayWindow {
             if body.expires_ms.saturating_add(REQUEST_LIFETIME_MS + STATE_BEHIND_MS) <= state_ms {
                 break;
             }
-            // Grants from before state time was set back would stay until their date.
-            if body.expires_ms > state_ms && body.expires_ms - state_ms <= 3 * REQUEST_LIFETIME_MS {
-                window.insert(Use::new(&body, record.request.digest()), body.expires_ms);
+            if grants == most {
+                window.incomplete_until_ms = Some(state_ms.saturating_add(REQUEST_LIFETIME_MS + 2 * STATE_BEHIND_MS));
+                break;
             }
+            grants += 1;
+            window.insert_unexpired(&body, &record, state_ms);
         }
         Ok(window)
+    }
+
+    /// Whether the usage log may have a grant of this request id that the window lacks.
+    pub(super) fn may_lack(&self, used: Use) -> bool {
+        self.incomplete_until_ms.is_some() && !self.bodies.contains_key(&used.name)
+    }
+
+    /// Adds the grants among these records.
+    pub(super) fn recall(&mut self, records: &[UsageRecord], clocks: Clocks) {
+        for record in records.iter().filter(|record| record.refused.is_none()) {
+            if let Some(body) = record.command() {
+                self.insert_unexpired(&body, record, clocks.now_ms.min(clocks.state_ms));
+            }
+        }
+    }
+
+    fn insert_unexpired(&mut self, body: &RequestBody<Command>, record: &UsageRecord, past_ms: u64) {
+        // Grants from before state time was set back would stay until their date.
+        if body.expires_ms > past_ms && body.expires_ms - past_ms <= 3 * REQUEST_LIFETIME_MS {
+            self.insert(Use::new(body, record.request.digest()), body.expires_ms);
+        }
     }
 
     /// How many requests it holds.
@@ -99,6 +126,7 @@ impl ReplayWindow {
     /// Remembers a grant, and forgets those that have expired by both clocks: the node's own may yet be set back.
     pub(super) fn grant(&mut self, used: Use, expires_ms: u64, clocks: Clocks) {
         let past_ms = clocks.now_ms.min(clocks.state_ms);
+        self.incomplete_until_ms.take_if(|until_ms| *until_ms <= past_ms);
         while let Some((_, name)) = self.expiries.first().copied().filter(|(expires_ms, _)| *expires_ms <= past_ms) {
             self.expiries.pop_first();
             self.bodies.remove(&name);
@@ -150,7 +178,7 @@ mod tests {
         };
         let refusal = Refusal::new(ErrorCode::PermissionDenied, "no");
         let log = [record(2, EXPIRES - 1, Some(&refusal)), record(1, EXPIRES - 2, None)];
-        let mut window = ReplayWindow::restore(log.clone()).unwrap();
+        let mut window = ReplayWindow::restore(log.clone(), 9).unwrap();
         assert!(window.check(used(1, "raw")).is_ok() && window.is_repeat(used(1, "raw")));
         assert_eq!(window.check(used(1, "other")).err().map(|e| e.code), Some(ErrorCode::RequestReplayed));
         assert!(window.check(used(2, "other")).is_ok() && !window.is_repeat(used(2, "raw")), "a refusal claims no id");
@@ -159,10 +187,24 @@ mod tests {
         window.grant(used(3, "raw"), EXPIRES + 1, Clocks { now_ms: EXPIRES, state_ms: EXPIRES });
         assert!(window.check(used(1, "other")).is_ok() && window.check(used(3, "other")).is_err());
         for wrong_ms in [0, 2 * EXPIRES] {
-            let window = ReplayWindow::restore([record(5, wrong_ms, Some(&refusal))].into_iter().chain(log.clone()));
+            let window = ReplayWindow::restore([record(5, wrong_ms, Some(&refusal))].into_iter().chain(log.clone()), 9);
             assert!(window.unwrap().is_repeat(used(1, "raw")), "after a refusal logged at {wrong_ms}");
         }
-        let later = ReplayWindow::restore([record(3, EXPIRES + STATE_BEHIND_MS, None)].into_iter().chain(log)).unwrap();
+        let later =
+            ReplayWindow::restore([record(3, EXPIRES + STATE_BEHIND_MS, None)].into_iter().chain(log), 9).unwrap();
         assert_eq!(later.granted(), 0, "expired requests take no memory");
+
+        let [newer, older] = [2, 1].map(|id| record(id, EXPIRES - 2, None));
+        let mut short = ReplayWindow::restore([newer, older.clone()], 1).unwrap();
+        assert!(short.may_lack(used(1, "other")) && !short.may_lack(used(2, "other")));
+        let at = |ms| Clocks { now_ms: ms, state_ms: ms };
+        short.recall(&[record(3, EXPIRES - 2, Some(&refusal)).unwrap(), older.unwrap()], at(EXPIRES - 1));
+        assert!(short.check(used(1, "other")).is_err() && short.check(used(3, "other")).is_ok());
+        for (now_ms, is_incomplete) in
+            [(EXPIRES + REQUEST_LIFETIME_MS, true), (EXPIRES + 2 * REQUEST_LIFETIME_MS, false)]
+        {
+            short.grant(used(4, "raw"), now_ms + 1, at(now_ms));
+            assert_eq!(short.may_lack(used(5, "raw")), is_incomplete);
+        }
     }
 }

@@ -9,17 +9,15 @@ use super::coordinator::Answer;
 use super::holder::{self, Holder, Lookup, Met, SignRefusal, Taken};
 use super::keyring::Keyring;
 pub use super::keyring::LoadedKey;
-use super::lot::{Drawn, Lot, Making};
-use super::{CheckedSigners, Commitments, HolderShare, Round1, Shares, Signers};
+use super::lot::{Drawn, Label, Lot, Making};
+use super::{CheckedSigners, Commitments, Round1, Shares, Signers};
 use crate::certificate::CertificateCore;
 use crate::error::{ErrorCode, Refusal};
-use crate::id::{BootId, Epoch, KeyId, KeyVersion, NodeId, SigningSession};
+use crate::id::{BootId, ClusterId, Epoch, KeyId, KeyVersion, NodeId, SigningSession};
+use crate::identity::Identity;
 use crate::memo::lock;
 use crate::release::{Caller, Context, Gate, Host, Scheme, Validated};
 use crate::request::{SignedRequest, VerifiedRequest};
-use crate::schema::replicated as schema;
-use crate::state::records::{KeyRecord, VersionRecord};
-use crate::table::read;
 
 impl LoadedKey {
     fn context<'a>(&'a self, context: &'a Context<'_>) -> Result<holder::Context<'a>, Refusal> {
@@ -61,6 +59,7 @@ impl Package {
 /// The signing state of one node. Nothing in it survives a restart.
 pub struct Frost {
     me: NodeId,
+    backend: Backend,
     holder: Mutex<Holder>,
     keys: Arc<Keyring>,
 }
@@ -69,7 +68,7 @@ impl Frost {
     /// Starts with no nonces and no keys.
     #[must_use]
     pub fn new(me: NodeId, boot: BootId, backend: Backend) -> Self {
-        Self { me, holder: Mutex::new(Holder::new(boot)), keys: Arc::new(Keyring::new(me, backend)) }
+        Self { me, backend, holder: Mutex::new(Holder::new(boot)), keys: Arc::new(Keyring::new(me, backend)) }
     }
 
     /// Decodes a key and unseals this node's share, unless both are cached.
@@ -77,7 +76,7 @@ impl Frost {
     /// # Errors
     /// `bad_certificate`.
     pub fn key(&self, host: &dyn Host, core: &CertificateCore) -> Result<Arc<LoadedKey>, Refusal> {
-        self.keys.load(host, core, || lock(&self.holder).shares_changed(core))
+        self.keys.load(host, core)
     }
 
     /// The cache of shares, which other schemes use too.
@@ -143,44 +142,38 @@ impl Frost {
         request.ok_or_else(|| Refusal::new(ErrorCode::DeadlineExceeded, "the nonces of this session are gone"))
     }
 
-    /// The key for which a coordinator requests a nonce batch.
-    ///
-    /// # Errors
-    /// `not_found`; `wrong_state` if its policy demands two rounds; `epoch_changed` unless this node holds exactly these shares.
-    pub fn batch_key(
-        &self,
-        host: &dyn Host,
-        (id, version, epoch): (KeyId, KeyVersion, Epoch),
-    ) -> Result<Arc<LoadedKey>, Refusal> {
-        let (tables, unknown) = (host.tables(), || Refusal::new(ErrorCode::NotFound, "this node knows of no such key"));
-        let key: KeyRecord = read(&tables, &schema::key_record(&id)).map_err(|e| host.fail(&e))?.ok_or_else(unknown)?;
-        if key.policy.two_rounds {
-            return Err(Refusal::new(ErrorCode::WrongState, "nonces for this key are made for each request"));
-        }
-        let current = schema::version(&id, key.current.ok_or_else(unknown)?);
-        let current: Option<VersionRecord> = read(&tables, &current).map_err(|e| host.fail(&e))?;
-        let key = self.key(host, current.as_ref().and_then(VersionRecord::core).ok_or_else(unknown)?)?;
-        key.share()?;
-        if (key.core().version, key.core().epoch) != (version, epoch) {
-            return Err(Refusal::new(ErrorCode::EpochChanged, "this node holds other shares of the key"));
-        }
-        Ok(key)
+    /// To be called before a new share is stored. See [`Holder::share_stored`].
+    pub fn share_stored(&self, share: (KeyId, KeyVersion, Epoch)) {
+        lock(&self.holder).share_stored(share);
     }
 
-    /// Reserves room for a nonce batch. The driver fills it at its own pace, with [`Making::go_on`].
+    /// Reserves room for a nonce batch. The driver fills it at its own pace, with [`Frost::fill_batch`].
     ///
     /// # Errors
     /// `overloaded`.
     pub fn begin_batch(&self, coordinator: NodeId, pairs: usize, now_ms: u64) -> Result<Making, Refusal> {
-        lock(&self.holder).begin_lot(coordinator, pairs, now_ms)
+        lock(&self.holder).begin_lot((coordinator, self.me), pairs, now_ms)
+    }
+
+    /// Makes at most `some` more pairs of a batch, and returns whether more are missing.
+    ///
+    /// # Errors
+    /// As [`Making::go_on`].
+    pub fn fill_batch(
+        &self,
+        identity: &Identity,
+        making: &mut Making,
+        some: usize,
+        rng: &mut (impl RngCore + CryptoRng),
+    ) -> Result<bool, Refusal> {
+        making.go_on((self.backend, identity), some, rng)
     }
 
     /// Keeps the nonces of a filled batch, and returns the signed commitments.
     #[must_use]
-    pub fn finish_batch(&self, host: &dyn Host, making: Making, share: &HolderShare) -> Lot {
-        let core = share.group().core();
-        let lot = making.lot(share, host.identity(), &core.cluster);
-        lock(&self.holder).keep_lot(making, core, host.now_ms());
+    pub fn finish_batch(&self, host: &dyn Host, making: Making, label: Label, cluster: &ClusterId) -> Lot {
+        let lot = making.lot(label, host.identity(), cluster);
+        lock(&self.holder).keep_lot(making, host.now_ms());
         lot
     }
 
@@ -196,15 +189,15 @@ impl Frost {
     /// `overloaded`.
     pub fn draw_own(
         &self,
-        share: &HolderShare,
+        identity: &Identity,
         pairs: usize,
         now_ms: u64,
         rng: &mut (impl RngCore + CryptoRng),
     ) -> Result<Drawn, Refusal> {
         let mut making = self.begin_batch(self.me, pairs, now_ms)?;
-        making.go_on(share, pairs, rng)?;
-        let drawn = making.drawn(share);
-        lock(&self.holder).keep_lot(making, share.group().core(), now_ms);
+        self.fill_batch(identity, &mut making, pairs, rng)?;
+        let drawn = making.drawn();
+        lock(&self.holder).keep_lot(making, now_ms);
         Ok(drawn)
     }
 }

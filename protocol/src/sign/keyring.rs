@@ -24,6 +24,7 @@ pub struct LoadedKey {
     pub members: Arc<BTreeMap<NodeId, PublicKey>>,
     /// This node's share, or why it has none. It can coordinate either way.
     pub share: Result<HolderShare, Refusal>,
+    loaded_ms: u64,
 }
 
 impl LoadedKey {
@@ -31,6 +32,13 @@ impl LoadedKey {
     #[must_use]
     pub fn core(&self) -> &CertificateCore {
         self.group.core()
+    }
+
+    /// By this node's clock, a time from which nonces are younger than the holders' shares. `committed_ms` is the state time at
+    /// which the epoch was committed; the time of loading corrects for a leader whose clock is ahead.
+    #[must_use]
+    pub fn nonces_since_ms(&self, committed_ms: u64) -> u64 {
+        self.loaded_ms.min(committed_ms)
     }
 
     /// This node's share.
@@ -46,23 +54,28 @@ impl LoadedKey {
 pub struct Keyring {
     me: NodeId,
     backend: Backend,
-    keys: Mutex<BTreeMap<(KeyId, KeyVersion), Arc<LoadedKey>>>,
+    cache: Mutex<Cache>,
+}
+
+#[derive(Default)]
+struct Cache {
+    keys: BTreeMap<(KeyId, KeyVersion), Arc<LoadedKey>>,
+    /// Counts calls of [`Keyring::unload`].
+    unloads: u64,
 }
 
 impl Keyring {
     pub(super) fn new(me: NodeId, backend: Backend) -> Self {
-        Self { me, backend, keys: Mutex::default() }
+        Self { me, backend, cache: Mutex::default() }
     }
 
-    /// Decodes a key and unseals this node's share, unless both are cached. `on_load` runs if they were not.
-    pub(crate) fn load(
-        &self,
-        host: &dyn Host,
-        core: &CertificateCore,
-        on_load: impl FnOnce(),
-    ) -> Result<Arc<LoadedKey>, Refusal> {
+    /// Decodes a key and unseals this node's share, unless both are cached.
+    pub(crate) fn load(&self, host: &dyn Host, core: &CertificateCore) -> Result<Arc<LoadedKey>, Refusal> {
         let id = (core.key, core.version);
-        let known = lock(&self.keys).get(&id).cloned();
+        let (known, unloads) = {
+            let cache = lock(&self.cache);
+            (cache.keys.get(&id).cloned(), cache.unloads)
+        };
         if let Some(known) = known.filter(|known| known.core() == core) {
             return Ok(known);
         }
@@ -73,10 +86,14 @@ impl Keyring {
             let message = format!("node {} holds no share of key `{}`", self.me, core.name);
             Err(Refusal::new(ErrorCode::EpochChanged, message))
         };
-        on_load();
         let members = core.roster.iter().filter_map(|node| Some((*node, host.member_key(*node)?))).collect();
-        let loaded = Arc::new(LoadedKey { group, members: Arc::new(members), share });
-        let mut keys = lock(&self.keys);
+        let loaded = Arc::new(LoadedKey { group, members: Arc::new(members), share, loaded_ms: host.now_ms() });
+        let mut cache = lock(&self.cache);
+        // Another thread may have erased this share meanwhile, and then it must not stay in memory.
+        if cache.unloads != unloads {
+            return Ok(loaded);
+        }
+        let keys = &mut cache.keys;
         if keys.len() >= LOADED {
             // Ids are random, so evicting the next one is random eviction.
             let next = keys.range(id..).next().or_else(|| keys.first_key_value()).map(|(key, _)| *key);
@@ -88,7 +105,8 @@ impl Keyring {
 
     /// Drops every version of a key with its unsealed share; with `None`, of all keys.
     pub(super) fn unload(&self, key: Option<&KeyId>) {
-        let mut keys = lock(&self.keys);
+        let Cache { keys, unloads } = &mut *lock(&self.cache);
+        *unloads = unloads.wrapping_add(1);
         let Some(key) = key else { return keys.clear() };
         while let Some(id) = keys.range((*key, KeyVersion::FIRST)..).next().map(|(id, _)| *id).filter(|id| id.0 == *key)
         {

@@ -1,26 +1,34 @@
-//! Lots: nonces that a holder makes for a coordinator ahead of any request, so that a signature takes one round.
+//! Nonce batches ([`Lot`]): nonces that a holder makes for a coordinator ahead of any request, so that a signature takes one round.
 //!
-//! A holder keeps the nonces (`Lots`) and gives the commitments to them away ([`Lot`]); the coordinator keeps these in its stock
-//! ([`super::stock`]) and names them in a package ([`super::drawn`]). As all nonces they live in memory only, belong to one start,
-//! one coordinator and one epoch of a key, end after a while, and are taken out before anything is computed.
+//! The holder keeps the nonces (`Lots`). The coordinator keeps their commitments ([`super::stock`]) and names them in a package
+//! ([`super::drawn`]). A nonce lives in memory for seconds, belongs to one boot and one coordinator, and is removed before anything
+//! is computed with it. It can sign with any key whose share is older than it, so all keys share the same batches.
 
 use std::collections::BTreeMap;
 
+use curve25519_dalek_5::Scalar;
 use rand_core::{CryptoRng, RngCore};
+use sha2::{Digest as _, Sha512};
+use zeroize::Zeroizing;
 
-use super::arithmetic::{Commitment, Nonces, SentPair};
+use super::arithmetic::{Backend, Commitment, Nonces, SentPair};
 use super::batch::DecodedPairs;
 use super::drawn::{DrawnPair, DrawnSigner};
 use super::holder::SignRefusal;
-use super::key::HolderShare;
 use super::nonce::{OneShotNonces, Slot};
 use super::{UNSIGNED, misbehaved};
-use crate::certificate::CertificateCore;
 use crate::error::{ErrorCode, Refusal};
 use crate::id::{BootId, ClusterId, Epoch, KeyId, KeyVersion, NodeId};
 use crate::identity::{Domain, Identity, PublicKey, Signature};
 use crate::limits;
+use crate::peer::WorkCall;
 use crate::wire::{Wire, joined};
+
+/// The key, version and epoch that a coordinator names when it requests a batch. The holder only repeats them in its answer.
+pub type Label = (KeyId, KeyVersion, Epoch);
+
+/// The label that this release sends. Release 0.1.0 binds a batch to the key that is named, so it refuses this one as unknown.
+pub const ANY_KEY: Label = (KeyId::from_bytes([0; 32]), KeyVersion::FIRST, Epoch::FIRST);
 
 /// Commitments to nonce pairs with consecutive numbers; 144 bytes and 64 for each pair.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,11 +39,11 @@ pub struct Lot {
     pub node: NodeId,
     /// The start of the holder in which the nonces live.
     pub boot: BootId,
-    /// The key.
+    /// Of the [`Label`].
     pub key: KeyId,
-    /// The version.
+    /// Of the [`Label`].
     pub version: KeyVersion,
-    /// The epoch of the share.
+    /// Of the [`Label`].
     pub epoch: Epoch,
     /// Number of the first pair in this start of the holder.
     pub first_sequence: u64,
@@ -47,12 +55,19 @@ pub struct Lot {
 crate::wire_struct!(Lot { coordinator, node, boot, key, version, epoch, first_sequence, pairs, signature });
 
 impl Lot {
+    /// The call that requests a batch.
+    #[must_use]
+    pub fn call(pairs: usize) -> WorkCall {
+        let (key, version, epoch) = ANY_KEY;
+        WorkCall::Lot { key, version, epoch, pairs: pairs.try_into().unwrap_or(u16::MAX) }
+    }
+
     fn payload(&self) -> Vec<u8> {
         let Self { coordinator, node, boot, key, version, epoch, first_sequence, pairs, signature: _ } = self;
         joined!(coordinator, node, boot, key, version, epoch, first_sequence, pairs)
     }
 
-    /// Checks everything but the points: that the lot is the holder's own word, for this coordinator and these shares of the key.
+    /// Checks everything but the points: the holder signed the batch, for this coordinator and for any key.
     ///
     /// # Errors
     /// `peer_misbehaved`, naming the holder.
@@ -60,16 +75,16 @@ impl Lot {
         &self,
         from: NodeId,
         coordinator: NodeId,
-        core: &CertificateCore,
+        cluster: &ClusterId,
         key: &PublicKey,
     ) -> Result<(), Refusal> {
-        let asked = (coordinator, from, core.key, core.version, core.epoch);
-        let given = (self.coordinator, self.node, self.key, self.version, self.epoch);
+        let asked = (coordinator, from, ANY_KEY);
+        let given = (self.coordinator, self.node, (self.key, self.version, self.epoch));
         let numbers = u64::try_from(self.pairs.len()).ok().and_then(|count| self.first_sequence.checked_add(count));
         if asked != given || self.pairs.len() > limits::LOT_PAIRS || numbers.is_none() {
             return Err(misbehaved(from, "gave a lot of nonces that nobody asked for"));
         }
-        if !key.verifies(Domain::Lot, &core.cluster, &self.payload(), &self.signature) {
+        if !key.verifies(Domain::Lot, cluster, &self.payload(), &self.signature) {
             return Err(misbehaved(from, "did not sign the lot of nonces that it gave"));
         }
         Ok(())
@@ -85,9 +100,10 @@ impl Lot {
     }
 }
 
-/// Nonces while they are made: outside of any lock, a few at a time.
+/// A nonce batch in the making. It is filled outside any lock, a few pairs at a time.
 pub struct Making {
     coordinator: NodeId,
+    node: NodeId,
     boot: BootId,
     first_sequence: u64,
     count: usize,
@@ -95,40 +111,41 @@ pub struct Making {
 }
 
 impl Making {
-    pub(super) fn new(coordinator: NodeId, boot: BootId, first_sequence: u64, count: usize) -> Self {
-        Self { coordinator, boot, first_sequence, count, nonces: Vec::with_capacity(count) }
+    pub(super) fn new((coordinator, node): (NodeId, NodeId), boot: BootId, first_sequence: u64, count: usize) -> Self {
+        Self { coordinator, node, boot, first_sequence, count, nonces: Vec::with_capacity(count) }
     }
 
-    /// Makes at most `some` more pairs; whether more are missing.
+    /// Makes at most `some` more pairs, and returns whether more are missing.
     ///
     /// # Errors
     /// `internal`, with negligible probability.
     pub fn go_on(
         &mut self,
-        share: &HolderShare,
+        (backend, identity): (Backend, &Identity),
         some: usize,
         rng: &mut (impl RngCore + CryptoRng),
     ) -> Result<bool, Refusal> {
         let some = some.min(self.count - self.nonces.len());
-        self.nonces.extend(share.group().backend().commit_some(share, some, rng)?);
+        self.nonces.extend(backend.commit_hedged(&self.hedge(identity), some, rng)?);
         Ok(self.nonces.len() < self.count)
     }
 
-    /// The commitments, signed.
+    /// The secret that stands in for the key share in RFC 9591's `nonce_generate`. It differs in every step of every boot, so even a
+    /// generator that repeats itself yields no nonce twice.
+    fn hedge(&self, identity: &Identity) -> Zeroizing<Scalar> {
+        let step = joined!(self.boot, self.first_sequence.saturating_add(self.nonces.len() as u64));
+        let hash = Sha512::new().chain_update("symbolon/nonce-hedge/v1").chain_update(identity.expose_seed());
+        let mut wide = Zeroizing::new([0; 64]);
+        hash.chain_update(step).finalize_into((&mut *wide).into());
+        Zeroizing::new(Scalar::from_bytes_mod_order_wide(&wide))
+    }
+
+    /// The signed commitments.
     #[must_use]
-    pub fn lot(&self, share: &HolderShare, identity: &Identity, cluster: &ClusterId) -> Lot {
-        let core = share.group().core();
-        let mut lot = Lot {
-            coordinator: self.coordinator,
-            node: share.node(),
-            boot: self.boot,
-            key: core.key,
-            version: core.version,
-            epoch: core.epoch,
-            first_sequence: self.first_sequence,
-            pairs: self.nonces.iter().map(Nonces::sent).collect(),
-            signature: UNSIGNED,
-        };
+    pub fn lot(&self, (key, version, epoch): Label, identity: &Identity, cluster: &ClusterId) -> Lot {
+        let Self { coordinator, node, boot, first_sequence, .. } = *self;
+        let pairs = self.nonces.iter().map(Nonces::sent).collect();
+        let mut lot = Lot { coordinator, node, boot, key, version, epoch, first_sequence, pairs, signature: UNSIGNED };
         lot.signature = identity.sign(Domain::Lot, cluster, &lot.payload());
         lot
     }
@@ -141,11 +158,11 @@ impl Making {
 
     /// The same, all for one request.
     #[must_use]
-    pub fn drawn(&self, share: &HolderShare) -> Drawn {
+    pub fn drawn(&self) -> Drawn {
         let numbered = (self.first_sequence..).zip(&self.nonces);
         let pairs = numbered.map(|(sequence, nonces)| DrawnPair { sequence, sent: nonces.sent() }).collect();
         let decoded = DecodedPairs(self.commitments());
-        Drawn { signer: DrawnSigner { node: share.node(), boot: self.boot, pairs }, decoded }
+        Drawn { signer: DrawnSigner { node: self.node, boot: self.boot, pairs }, decoded }
     }
 }
 
@@ -161,7 +178,6 @@ pub struct Drawn {
 #[derive(Debug)]
 struct Waiting {
     coordinator: NodeId,
-    shares: (KeyId, KeyVersion, Epoch),
     made_ms: u64,
     nonces: Nonces,
 }
@@ -183,6 +199,8 @@ pub(super) struct Lots {
     making: BTreeMap<u64, (NodeId, usize, u64)>,
     /// Numbers of nonces that were used, for as long as they could have waited.
     used: BTreeMap<u64, Used>,
+    /// For each recently stored share: the number of the first nonce that is younger.
+    floors: BTreeMap<(KeyId, KeyVersion, Epoch), u64>,
 }
 
 /// The one use of a nonce pair.
@@ -218,13 +236,15 @@ impl Lots {
         self.making.insert(making.first_sequence, (making.coordinator, making.count, now_ms));
     }
 
-    pub(super) fn put(&mut self, making: Making, core: &CertificateCore, now_ms: u64) {
+    /// Keeps the nonces of a batch, unless it took so long that it was given up.
+    pub(super) fn put(&mut self, making: Making, now_ms: u64) {
         let Making { coordinator, first_sequence, nonces, .. } = making;
-        self.making.remove(&first_sequence);
+        if self.making.remove(&first_sequence).is_none() {
+            return;
+        }
         *self.of.entry(coordinator).or_default() += nonces.len();
-        let shares = (core.key, core.version, core.epoch);
         for (sequence, nonces) in (first_sequence..).zip(nonces) {
-            self.waiting.insert(sequence, Waiting { coordinator, shares, made_ms: now_ms, nonces });
+            self.waiting.insert(sequence, Waiting { coordinator, made_ms: now_ms, nonces });
         }
     }
 
@@ -236,7 +256,7 @@ impl Lots {
     pub(super) fn find(
         &self,
         slot: &Slot,
-        shares: (KeyId, KeyVersion, Epoch),
+        share: (KeyId, KeyVersion, Epoch),
         pairs: &[DrawnPair],
         now_ms: u64,
     ) -> Result<DecodedPairs, SignRefusal> {
@@ -249,9 +269,10 @@ impl Lots {
             let refusal = misbehaved(coordinator, "attempted nonce reuse: it named a nonce in two sessions");
             return Err(SignRefusal { refusal, alarm: true, blames: Vec::new() });
         }
+        let floor = self.floors.get(&share).copied().unwrap_or(0);
         let find = |pair: &DrawnPair| {
             let found = self.waiting.get(&pair.sequence).filter(|waiting| !waiting.is_old(now_ms));
-            let found = found.filter(|waiting| waiting.coordinator == coordinator && waiting.shares == shares);
+            let found = found.filter(|waiting| waiting.coordinator == coordinator && pair.sequence >= floor);
             let nonces = &found.ok_or_else(gone)?.nonces;
             if nonces.sent() != pair.sent {
                 return Err(misbehaved(coordinator, "changed the commitments of this node"));
@@ -289,14 +310,12 @@ impl Lots {
         }
     }
 
-    /// Wipes the nonces for a key but for those of its newest shares.
-    pub(super) fn keep_only(&mut self, core: &CertificateCore) {
-        let newest = (core.key, core.version, core.epoch);
-        let is_past = |waiting: &Waiting| waiting.shares.0 == core.key && waiting.shares != newest;
-        let past: Vec<u64> = self.waiting.iter().filter(|(_, waiting)| is_past(waiting)).map(|(n, _)| *n).collect();
-        for sequence in past {
-            self.remove(sequence);
-        }
+    /// Bars nonces numbered below `floor` from signing with a share. Whoever read one from memory before that share existed
+    /// would otherwise learn the share from a signature.
+    pub(super) fn bar_older(&mut self, share: (KeyId, KeyVersion, Epoch), floor: u64) {
+        let oldest = [self.waiting.keys().next(), self.making.keys().next()].into_iter().flatten().min().copied();
+        self.floors.insert(share, floor);
+        self.floors.retain(|_, floor| oldest.is_some_and(|oldest| oldest < *floor));
     }
 }
 

@@ -117,7 +117,7 @@ pub struct NoncePool {
     message_bytes: usize,
     /// Nonces that no session uses yet.
     pub(super) lots: Lots,
-    next_sequence: u64,
+    pub(super) next_sequence: u64,
     answers: BTreeMap<Slot, Box<Answer>>,
     answer_pairs: usize,
     /// Exactly the keys of `answers`, the oldest first.

@@ -1,70 +1,74 @@
-//! The commitments that holders gave this node ahead of any request ([`super::lot`]).
+//! A coordinator's commitment pool: what holders committed to ahead of any request ([`super::lot`]), for all keys together.
 //!
-//! What is taken out is not put back: a nonce is named in one package only. How much is asked for follows what is used: a shelf that
-//! runs low within a second of its last lot gets twice as much, one on which commitments grew old half of it. What a request did not find is
-//! asked for earlier from then on, in several lots at once if need be: so a shelf lasts for as long as a lot takes. A key that is used once in a while
-//! has none: what was made for it would only grow old.
+//! A commitment is drawn once and never put back. Batch sizes follow demand: they double when a batch is used up within a second, and
+//! halve when commitments expire. After a shortfall, refills start earlier and overlap, so that the pool outlasts a round trip. An idle
+//! coordinator requests nothing.
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::arithmetic::{Commitment, SentPair};
+use super::arithmetic::Commitment;
 use super::batch::DecodedPairs;
 use super::drawn::{DrawnPair, DrawnSigner};
 use super::lot::{Drawn, Lot};
-use crate::certificate::CertificateCore;
-use crate::id::{BootId, Epoch, KeyId, KeyVersion, NodeId};
+use crate::id::{BootId, NodeId};
 use crate::limits;
 
-/// Pairs in the first lot of a shelf.
+/// Pairs in the first batch from a holder.
 const FIRST_PAIRS: usize = 8;
-/// A lot that is used up in less time is followed by a larger one, milliseconds.
+/// A batch that is used up in less time is followed by a larger one, milliseconds.
 const QUICK_MS: u64 = 1_000;
-/// What may still be used must live on for so long at its holder, milliseconds.
+/// A commitment is drawn only if its nonces will live at least this much longer, milliseconds.
 const MARGIN_MS: u64 = 2_000;
-/// Lots that one shelf waits for at a time.
+/// Batches in flight from one holder.
 const LOTS_AT_ONCE: usize = 4;
-/// Shelves of all keys and holders together.
-const SHELVES: usize = 16_384;
 
-/// A commitment pair in stock.
+/// What a request needs from each of its signers.
+#[derive(Debug, Clone, Copy)]
+pub struct Demand {
+    /// One pair for each message.
+    pub pairs: usize,
+    /// Holders refuse nonces that are older than their shares, so only batches requested from this time on will do.
+    pub since_ms: u64,
+    /// The node's clock, milliseconds since 1970.
+    pub now_ms: u64,
+}
+
+/// A commitment pair in the pool.
 struct Stocked {
     boot: BootId,
     pair: DrawnPair,
     commitment: Commitment,
-    came_ms: u64,
+    /// When its batch was requested.
+    asked_ms: u64,
 }
 
-impl Stocked {
-    fn is_old(&self, now_ms: u64) -> bool {
-        now_ms.abs_diff(self.came_ms) > limits::LOT_MS - MARGIN_MS
-    }
-}
-
-/// What is there of one holder for one key.
+/// The commitments of one holder.
 struct Shelf {
-    shares: (KeyVersion, Epoch),
+    /// The oldest first.
     stocked: VecDeque<Stocked>,
-    /// Pairs in the next lot.
+    /// Pairs in the next batch.
     next: usize,
-    /// When something was wanted last.
+    /// The time of the last demand.
     wanted_ms: Option<u64>,
-    /// Pairs that requests did not find: so many more are kept ahead.
+    /// The shortfall so far: this many more pairs are kept ahead.
     reserve: usize,
-    /// Lots that have not come: when each was asked for, and its pairs.
+    /// Batches in flight: when each was requested, and its size.
     asked: VecDeque<(u64, usize)>,
     came_ms: u64,
 }
 
-impl Shelf {
-    fn new(core: &CertificateCore) -> Self {
-        let shares = (core.version, core.epoch);
+impl Default for Shelf {
+    fn default() -> Self {
         let (stocked, asked) = (VecDeque::new(), VecDeque::new());
-        Self { shares, stocked, next: FIRST_PAIRS, wanted_ms: None, reserve: 0, asked, came_ms: 0 }
+        Self { stocked, next: FIRST_PAIRS, wanted_ms: None, reserve: 0, asked, came_ms: 0 }
     }
+}
 
-    fn throw_old_away(&mut self, now_ms: u64) {
+impl Shelf {
+    fn drop_expired(&mut self, now_ms: u64) {
         let before = self.stocked.len();
-        while self.stocked.front().is_some_and(|stocked| stocked.is_old(now_ms)) {
+        let is_expired = |stocked: &Stocked| now_ms.abs_diff(stocked.asked_ms) > limits::LOT_MS - MARGIN_MS;
+        while self.stocked.front().is_some_and(is_expired) {
             self.stocked.pop_front();
         }
         if self.stocked.len() < before {
@@ -76,15 +80,32 @@ impl Shelf {
         (self.next, self.reserve) = ((self.next / 2).max(FIRST_PAIRS), self.reserve / 2);
     }
 
-    /// How many pairs to ask for now, if any.
-    fn refill(&mut self, count: usize, now_ms: u64) -> Option<usize> {
+    /// How many pairs are recent enough for a demand. They are the last ones.
+    fn usable(&self, demand: Demand) -> usize {
+        self.stocked.len() - self.stocked.partition_point(|stocked| stocked.asked_ms < demand.since_ms)
+    }
+
+    fn take(&mut self, node: NodeId, demand: Demand) -> Option<Drawn> {
+        let usable = self.usable(demand);
+        let first = self.stocked.len() - usable;
+        let mut taken: Vec<Stocked> = self.stocked.drain(first..first + demand.pairs.min(usable)).collect();
+        let boot = taken.first()?.boot;
+        // Batches may overtake each other.
+        taken.sort_unstable_by_key(|stocked| stocked.pair.sequence);
+        let (pairs, decoded) = taken.into_iter().map(|stocked| (stocked.pair, stocked.commitment)).unzip();
+        Some(Drawn { signer: DrawnSigner { node, boot, pairs }, decoded: DecodedPairs(decoded) })
+    }
+
+    /// How many pairs to request now, if any.
+    fn refill(&mut self, demand: Demand) -> Option<usize> {
+        let Demand { pairs: count, now_ms, .. } = demand;
         let lately = self.wanted_ms.replace(now_ms).is_some_and(|at| now_ms.abs_diff(at) < limits::LOT_MS);
         self.asked.retain(|(at, _)| now_ms.abs_diff(*at) < QUICK_MS);
         let coming: usize = self.asked.iter().map(|(_, pairs)| pairs).sum();
         if coming > 0 && self.stocked.len() < count {
             self.reserve = self.reserve.saturating_add(count).min(LOTS_AT_ONCE * limits::LOT_PAIRS);
         }
-        let is_enough = self.stocked.len() + coming > (self.next / 2).max(count) + self.reserve;
+        let is_enough = self.usable(demand) + coming > (self.next / 2).max(count) + self.reserve;
         if !lately || is_enough || self.asked.len() >= LOTS_AT_ONCE {
             return None;
         }
@@ -97,97 +118,70 @@ impl Shelf {
     }
 }
 
-/// Commitments of holders, by key and holder.
+/// Commitments by holder.
 #[derive(Default)]
-pub struct Stock(BTreeMap<(KeyId, NodeId), Shelf>);
+pub struct Stock(BTreeMap<NodeId, Shelf>);
 
 impl Stock {
-    /// Takes commitments of `needed` of these holders out, `count` pairs of each; nobody's when there are not enough. Beside them, whom
-    /// to ask for how many more.
+    /// Draws commitments of the first `needed` of these holders that have enough, or of nobody. Also returns the batches to request.
     pub fn draw(
         &mut self,
-        core: &CertificateCore,
         holders: &[NodeId],
         needed: usize,
-        count: usize,
-        now_ms: u64,
+        demand: Demand,
     ) -> (Option<Vec<Drawn>>, Vec<(NodeId, usize)>) {
-        if self.0.len() >= SHELVES && !holders.iter().any(|node| self.0.contains_key(&(core.key, *node))) {
-            return (None, Vec::new());
-        }
         let mut chosen = Vec::with_capacity(needed);
         for node in holders {
-            let shelf = self.0.entry((core.key, *node)).or_insert_with(|| Shelf::new(core));
-            if shelf.shares != (core.version, core.epoch) {
-                *shelf = Shelf::new(core);
-            }
-            shelf.throw_old_away(now_ms);
-            // Pairs of an earlier start are worth nothing once there are some of a later one.
-            if chosen.len() < needed && shelf.stocked.len() >= count {
+            let shelf = self.0.entry(*node).or_default();
+            shelf.drop_expired(demand.now_ms);
+            if chosen.len() < needed && shelf.usable(demand) >= demand.pairs {
                 chosen.push(*node);
             }
         }
         let enough = chosen.len() == needed;
-        let asked: Vec<NodeId> = if enough { chosen.clone() } else { holders.iter().take(needed).copied().collect() };
-        let drawn = enough.then(|| chosen.iter().filter_map(|node| self.take(core.key, *node, count)).collect());
-        let mut refills = Vec::new();
-        for node in asked {
-            let shelf = self.0.get_mut(&(core.key, node));
-            refills.extend(shelf.and_then(|shelf| shelf.refill(count, now_ms)).map(|pairs| (node, pairs)));
-        }
-        (drawn.filter(|drawn: &Vec<Drawn>| drawn.len() == needed), refills)
+        let drawn = enough.then(|| chosen.iter().map(|node| self.0.get_mut(node)?.take(*node, demand)).collect());
+        let asked = if enough { &chosen } else { holders };
+        let refill = |node: &NodeId| Some((*node, self.0.get_mut(node)?.refill(demand)?));
+        (drawn.flatten(), asked.iter().take(needed).filter_map(refill).collect())
     }
 
-    fn take(&mut self, key: KeyId, node: NodeId, count: usize) -> Option<Drawn> {
-        let shelf = self.0.get_mut(&(key, node))?;
-        let boot = shelf.stocked.front()?.boot;
-        let mut taken: Vec<Stocked> = shelf.stocked.drain(..count.min(shelf.stocked.len())).collect();
-        // Lots may overtake each other.
-        taken.sort_unstable_by_key(|stocked| stocked.pair.sequence);
-        let (pairs, decoded) = taken.into_iter().map(|stocked| (stocked.pair, stocked.commitment)).unzip();
-        Some(Drawn { signer: DrawnSigner { node, boot, pairs }, decoded: DecodedPairs(decoded) })
-    }
-
-    /// Takes a lot that was checked ([`Lot::check`]) and decoded ([`Lot::decode`]).
+    /// Adds a batch that was checked ([`Lot::check`]) and decoded ([`Lot::decode`]).
     pub fn put(&mut self, lot: &Lot, commitments: Vec<Commitment>, now_ms: u64) {
-        let Some(shelf) = self.0.get_mut(&(lot.key, lot.node)) else { return };
-        if shelf.shares != (lot.version, lot.epoch) || shelf.asked.pop_front().is_none() {
-            return;
-        }
+        let Some(shelf) = self.0.get_mut(&lot.node) else { return };
+        let Some((asked_ms, _)) = shelf.asked.pop_front() else { return };
         shelf.came_ms = now_ms;
         if shelf.stocked.front().is_some_and(|stocked| stocked.boot != lot.boot) {
             shelf.stocked.clear();
         }
-        let sequences = lot.first_sequence..;
-        for ((sequence, sent), commitment) in sequences.zip(&lot.pairs).zip(commitments) {
-            let pair = DrawnPair { sequence, sent: SentPair(sent.0) };
-            shelf.stocked.push_back(Stocked { boot: lot.boot, pair, commitment, came_ms: now_ms });
+        for ((sequence, sent), commitment) in (lot.first_sequence..).zip(&lot.pairs).zip(commitments) {
+            let pair = DrawnPair { sequence, sent: *sent };
+            shelf.stocked.push_back(Stocked { boot: lot.boot, pair, commitment, asked_ms });
         }
     }
 
-    /// A lot will not come, perhaps because its holder keeps as many nonces as it may: the shelf leaves more of them to other keys.
-    pub fn refused(&mut self, key: KeyId, node: NodeId) {
-        let Some(shelf) = self.0.get_mut(&(key, node)) else { return };
+    /// A batch will not come, perhaps because its holder keeps as many nonces as it may.
+    pub fn refused(&mut self, node: NodeId) {
+        let Some(shelf) = self.0.get_mut(&node) else { return };
         shelf.want_less();
-        // It still counts as asked for, so that nobody is asked again and again.
+        // It still counts as in flight, which limits the rate of requests.
         shelf.asked.iter_mut().filter(|(_, pairs)| *pairs > 0).take(1).for_each(|(_, pairs)| *pairs = 0);
     }
 
-    /// Clears the shelves of keys that nobody used for as long as a lot lives; to be called now and then.
+    /// Drops the commitments of holders that were not needed for as long as a batch lives. To be called periodically.
     pub fn expire(&mut self, now_ms: u64) {
         self.0.retain(|_, shelf| shelf.wanted_ms.is_some_and(|at| now_ms.abs_diff(at) < limits::LOT_MS));
     }
 
-    /// Forgets what a holder gave for a key: it said that the nonces are gone.
-    pub fn forget(&mut self, key: KeyId, node: NodeId) {
-        self.0.remove(&(key, node));
+    /// Drops the commitments of a holder that has lost their nonces.
+    pub fn forget(&mut self, node: NodeId) {
+        self.0.remove(&node);
     }
 
-    /// Commitment pairs in stock.
+    /// Commitment pairs in the pool.
     #[must_use]
     pub fn pairs(&self) -> usize {
         self.0.values().map(|shelf| shelf.stocked.len()).sum()
     }
 }
 
-impl_fmt!(Debug for Stock, |this| "Stock({} shelves, {} pairs)", this.0.len(), this.pairs());
+impl_fmt!(Debug for Stock, |this| "Stock({} holders, {} pairs)", this.0.len(), this.pairs());

@@ -15,6 +15,7 @@ use symbolon_protocol::request::{SignedRequest, VerifiedRequest};
 use symbolon_protocol::sign::coordinator::{Answer, Coordinator, Effect, Input, Patience, Plan};
 use symbolon_protocol::sign::frost::{LoadedKey, Package};
 use symbolon_protocol::sign::sessions_allowed;
+use symbolon_protocol::sign::stock::Demand;
 use symbolon_protocol::state::serials_of;
 use symbolon_protocol::wire::{Bytes, decode, encode};
 
@@ -143,7 +144,9 @@ impl Node {
         if before.is_none() && !standing.two_rounds() {
             let is_other = |node: &&NodeId| **node != self.me && !self.is_silent(**node, env.boot_ms);
             let others: Vec<NodeId> = plan.preference.iter().filter(is_other).copied().collect();
-            plan.drawn = self.draw(env, &loaded, &others, wanted.messages.len());
+            let since_ms = loaded.nonces_since_ms(standing.committed_ms());
+            let demand = Demand { pairs: wanted.messages.len(), since_ms, now_ms: env.now_ms };
+            plan.drawn = self.draw(env, &loaded, &others, demand);
         }
         if let Some(before) = before {
             plan.excluded.clone_from(&before.excluded);
@@ -357,7 +360,7 @@ impl Node {
             && refusal.code == ErrorCode::DeadlineExceeded
         {
             // Its nonces are gone: what is in stock of it may be of an earlier start.
-            self.stock.forget(job.loaded.core().key, from);
+            self.stock.forget(from);
         }
         let answer = match (said, second) {
             (Ok(WorkAnswer::Commitments(commitments)), false) => Answer::Commitments(commitments),

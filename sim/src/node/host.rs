@@ -8,7 +8,7 @@ use symbolon_protocol::blame::Blame;
 use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::fresh::Evidence;
-use symbolon_protocol::id::{Digest, NodeId};
+use symbolon_protocol::id::{Digest, NodeId, RequestId};
 use symbolon_protocol::identity::{Identity, PublicKey};
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::release::{Body, Host, ReplayWindow, Touched};
@@ -27,6 +27,9 @@ use crate::draw;
 
 pub(super) const DISK_FULL: &str = "the disk is full: a share needs its record";
 
+/// Few, so that replays after a restart meet both the window and the lookup in the log.
+const RESTORED_GRANTS: usize = 2;
+
 /// Reads the usage log of earlier starts, which must be an unbroken chain. Returns its end and the replay window.
 pub(super) fn open_usage_log(log: &Map) -> Result<((u64, Digest), ReplayWindow), Halt> {
     let records = log.values().map(|bytes| decode(bytes)).collect::<Result<Vec<UsageRecord>, _>>()?;
@@ -34,7 +37,7 @@ pub(super) fn open_usage_log(log: &Map) -> Result<((u64, Digest), ReplayWindow),
         ((record.sequence, record.previous) == (sequence + 1, digest)).then(|| (record.sequence, record.digest()))
     });
     let end = end.ok_or_else(|| Halt::Fault("the usage log has a gap".to_owned()))?;
-    Ok((end, ReplayWindow::restore(records.into_iter().rev().map(Ok))?))
+    Ok((end, ReplayWindow::restore(records.into_iter().rev().map(Ok), RESTORED_GRANTS)?))
 }
 
 /// The node during one call into the release path.
@@ -123,6 +126,11 @@ impl Host for View<'_> {
             return Err(Refusal::new(ErrorCode::NotFresh, "a request that takes this right away is on its way"));
         }
         Ok(())
+    }
+    fn records_of(&self, request: &RequestId) -> Result<Vec<UsageRecord>, Refusal> {
+        let rows = self.node.disk.live(Column::Usage).values();
+        let has_id = |bytes: &&Vec<u8>| bytes.windows(16).any(|window| window == request.as_bytes());
+        Ok(rows.filter(has_id).map(|bytes| decode(bytes)).collect::<Result<_, _>>()?)
     }
     fn identity(&self) -> &Identity {
         &self.node.identity

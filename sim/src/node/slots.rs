@@ -97,6 +97,7 @@ impl Node {
         }
         self.persist(env, batch, sync)?;
         let (key, version, epoch) = (core.key, core.version, core.epoch);
+        self.frost.share_stored((key, version, epoch));
         env.saw(Seen::Staged { key, version, epoch, share: *secret.expose() });
         env.crash_point(situation::STAGED)?;
         if env.has(Bug::ActivatedEarly) {

@@ -47,6 +47,7 @@ mod ssh;
 mod startup;
 mod story;
 mod suites;
+mod threads;
 mod tour;
 mod usage_log;
 mod webhooks;

@@ -41,9 +41,13 @@ pub(crate) async fn run(context: &Context, args: Audit) -> Done {
     let times = Times::new(times);
     let Audit { clients, seconds, .. } = args;
     let signing = match args.key {
-        Some(key) => {
-            Some(load::cost(&client, &Sign { key, clients, seconds, messages: 1, rate: None, also: Vec::new() }).await?)
-        }
+        Some(key) => Some(
+            load::cost(
+                &client,
+                &Sign { key: Some(key), prefix: None, clients, seconds, messages: 1, rate: None, also: Vec::new() },
+            )
+            .await?,
+        ),
         None => None,
     };
     let report = Report {

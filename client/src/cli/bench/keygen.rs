@@ -7,10 +7,13 @@ use std::time::{Duration, Instant};
 use futures::stream::{self, StreamExt as _};
 use rand_core::{OsRng, RngCore as _};
 use serde::Serialize;
-use symbolon_client::{Client, Error, Name, NewKey, PlanOptions};
+use symbolon_client::{Client, Error, Name, NewKey, PlanOptions, VerifiedKey};
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::lifecycle::KeyState;
 
 use super::super::context::{Context, KEY_DEADLINE};
-use super::super::out::Done;
+use super::super::keys;
+use super::super::out::{Done, fail};
 use super::figures::{Times, rounded};
 use super::load::{Limit, measured};
 use super::tally::Tally;
@@ -124,6 +127,24 @@ pub(super) async fn make(
     let started = Instant::now();
     client.create_key(&name, NewKey::new(plan)).await?;
     Ok((name, started.elapsed(), shape))
+}
+
+/// Active keys whose names begin with a prefix, by name.
+pub(super) async fn existing(
+    client: &Client,
+    prefix: &str,
+    suits: impl Fn(&VerifiedKey) -> bool,
+    most: usize,
+) -> Done<Vec<Name>> {
+    let is_wanted = |key: &VerifiedKey| {
+        let state = key.view.current.and_then(|current| key.view.version(current)).map(|version| version.state);
+        key.view.name.as_str().starts_with(prefix) && state == Some(KeyState::Active) && suits(key)
+    };
+    let found = keys::some(client, &BTreeMap::new(), is_wanted, (None, Some(most))).await?;
+    if found.is_empty() {
+        return fail(ErrorCode::NotFound, format!("there is no active key whose name begins with `{prefix}`"));
+    }
+    Ok(found.into_iter().map(|key| key.view.name).collect())
 }
 
 /// Does something for each item, so many at a time, each time with a client that begins at another node. The results come as they are

@@ -2,22 +2,27 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use futures::TryStreamExt as _;
 use rand_core::{OsRng, RngCore as _};
 use serde::Serialize;
 use symbolon_client::{Client, Name};
 use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::suite::KeySuite;
 
 use super::super::context::{Context, DEADLINE, node_names};
 use super::super::out::{Done, fail};
 use super::figures::{Times, rounded};
+use super::keygen::existing;
 use super::tally::Tally;
 use super::{Sign, arithmetic, cores, limit};
 
 /// Bytes of each message.
 const MESSAGE_BYTES: usize = 32;
+/// Concurrent calls while warming up.
+const WARM_UP_CALLS: usize = 32;
 
 /// What was measured.
 #[derive(Debug, Serialize)]
@@ -39,7 +44,10 @@ struct Report {
     limit: Limit,
     /// What arithmetic leaves room for, in its fastest form.
     arithmetic: Limit,
+    /// The first key.
     key: String,
+    /// The number of keys.
+    keys: usize,
     clients: u32,
     /// As measured.
     seconds: f64,
@@ -78,27 +86,27 @@ impl Limit {
 
 pub(crate) async fn run(context: &Context, args: Sign) -> Done {
     let client = context.client(DEADLINE).await?;
-    let key = client.show_key(&args.key).await?;
-    if key.suite() != symbolon_protocol::suite::KeySuite::Ed25519 {
+    let keys = keys_of(&client, &args).await?;
+    let Some(name) = keys.first() else { return fail(ErrorCode::InvalidArgument, "there is no key to sign with") };
+    let key = client.show_key(name).await?;
+    if key.suite() != KeySuite::Ed25519 {
         return fail(
             ErrorCode::InvalidArgument,
-            format!("this benchmark takes an ed25519 key, and `{}` is {}", args.key, key.suite()),
+            format!("this benchmark takes an ed25519 key, and `{name}` is {}", key.suite()),
         );
     }
     let Some(core) = key.current().map(|certified| certified.core.clone()) else {
-        return fail(ErrorCode::WrongState, format!("key `{}` has no active version", args.key));
+        return fail(ErrorCode::WrongState, format!("key `{name}` has no active version"));
     };
     let (t, n) = (u16::try_from(core.threshold.get()), u16::try_from(core.roster.len()));
     let (Ok(t), Ok(n)) = (t, n) else { return fail(ErrorCode::Internal, "the roster is too large") };
-    for other in &args.also {
-        client.show_key(other).await?;
-    }
+    warm_up(&client, &keys).await?;
     let methods = (limit::METHOD, arithmetic::METHOD);
     context.out.note(&format!("measuring the limits ({}, {}; {t} of {n}, {} cores)", methods.0, methods.1, cores()));
     let limit = measured(move || limit::per_second(t, n).map_err(|error| error.to_string())).await?;
     let arithmetic = measured(move || arithmetic::per_second(t, n).map_err(|error| error.to_string())).await?;
     context.out.note(&format!("signing with {} clients for {} s", args.clients, args.seconds));
-    let (tally, seconds) = load(&client, &args).await?;
+    let (tally, seconds) = load(&client, &keys, &args).await?;
     let signatures = signatures_in(&tally, &args);
     let times = Times::new(tally.times);
     let rate = signatures as f64 / seconds;
@@ -112,7 +120,8 @@ pub(crate) async fn run(context: &Context, args: Sign) -> Done {
         error_codes: tally.errors,
         limit: Limit::new(limit::METHOD, limit, rate),
         arithmetic: Limit::new(arithmetic::METHOD, arithmetic, rate),
-        key: args.key.to_string(),
+        key: name.to_string(),
+        keys: keys.len(),
         clients: args.clients,
         seconds: rounded(seconds),
         threshold: core.threshold.get(),
@@ -147,8 +156,10 @@ pub(super) struct Cost {
 
 /// Signs, and asks the nodes what it cost them.
 pub(super) async fn cost(client: &Client, args: &Sign) -> Done<Cost> {
+    let keys = keys_of(client, args).await?;
+    warm_up(client, &keys).await?;
     let before = spent(client).await?;
-    let (tally, seconds) = load(client, args).await?;
+    let (tally, seconds) = load(client, &keys, args).await?;
     let (after, signatures) = (spent(client).await?, signatures_in(&tally, args) as f64);
     let (all_us, records_us) = (after.0 - before.0, after.1 - before.1);
     Ok(Cost {
@@ -172,15 +183,35 @@ fn signatures_in(tally: &Tally, args: &Sign) -> u64 {
     tally.times.len() as u64 * u64::from(args.messages)
 }
 
-/// Runs all clients; each begins at another node, over the same connections.
-async fn load(client: &Client, args: &Sign) -> Done<(Tally, f64)> {
-    let keys = std::iter::once(&args.key).chain(&args.also);
-    // Connections and certificates first: they are not what is measured.
-    for node in 0..client.trust().membership().members.len() {
-        for key in keys.clone() {
+async fn keys_of(client: &Client, args: &Sign) -> Done<Vec<Name>> {
+    match &args.prefix {
+        Some(prefix) => {
+            existing(
+                client,
+                prefix,
+                |key| key.suite() == KeySuite::Ed25519 && !key.purpose().protects_data(),
+                usize::MAX,
+            )
+            .await
+        }
+        None => Ok(args.key.iter().chain(&args.also).cloned().collect()),
+    }
+}
+
+/// Signs once with each key through each node, so that connections and caches are not what is measured.
+pub(super) async fn warm_up(client: &Client, keys: &[Name]) -> Done {
+    let nodes = client.trust().membership().members.len();
+    let sign = |key| async move {
+        for node in 0..nodes {
             client.starting_at(node).sign(key, &random_message()).await?;
         }
-    }
+        Ok::<(), symbolon_client::Error>(())
+    };
+    Ok(futures::stream::iter(keys.iter().map(Ok)).try_for_each_concurrent(WARM_UP_CALLS, sign).await?)
+}
+
+/// Runs all clients; each begins at another node, over the same connections.
+async fn load(client: &Client, keys: &[Name], args: &Sign) -> Done<(Tally, f64)> {
     let started = Instant::now();
     let schedule = Arc::new(Schedule {
         started,
@@ -189,9 +220,12 @@ async fn load(client: &Client, args: &Sign) -> Done<(Tally, f64)> {
         begun: AtomicU32::new(0),
     });
     let mut tasks = tokio::task::JoinSet::new();
-    for (number, key) in (0..args.clients).zip(keys.cycle()) {
+    let all = Arc::new(Keys::new(keys));
+    for (number, key) in (0..args.clients).zip(keys.iter().cycle()) {
+        let keys =
+            if args.prefix.is_some() { Arc::clone(&all) } else { Arc::new(Keys::new(std::slice::from_ref(key))) };
         let client = client.starting_at(usize::try_from(number).unwrap_or(0));
-        tasks.spawn(one_client(client, key.clone(), args.messages, Arc::clone(&schedule)));
+        tasks.spawn(one_client(client, keys, args.messages, Arc::clone(&schedule)));
     }
     let all = Tally::sum(tasks).await?.any_succeeded()?;
     // At a low rate the last request ends before its part of the time does.
@@ -228,11 +262,29 @@ impl Schedule {
     }
 }
 
-async fn one_client(client: Client, key: Name, messages: u32, schedule: Arc<Schedule>) -> Tally {
+/// Keys that are used in turn.
+struct Keys {
+    names: Vec<Name>,
+    used: AtomicUsize,
+}
+
+impl Keys {
+    fn new(names: &[Name]) -> Self {
+        Self { names: names.to_vec(), used: AtomicUsize::new(0) }
+    }
+
+    fn next(&self) -> Option<&Name> {
+        self.names.get(self.used.fetch_add(1, Ordering::Relaxed).checked_rem(self.names.len())?)
+    }
+}
+
+async fn one_client(client: Client, keys: Arc<Keys>, messages: u32, schedule: Arc<Schedule>) -> Tally {
     let mut tally = Tally::default();
-    while let Some(asked) = schedule.next().await {
+    while let Some(asked) = schedule.next().await
+        && let Some(key) = keys.next()
+    {
         let batch = (0..messages).map(|_| random_message()).collect();
-        tally.note_and_back_off(asked, client.sign_batch(&key, batch).await).await;
+        tally.note_and_back_off(asked, client.sign_batch(key, batch).await).await;
     }
     tally
 }

@@ -7,18 +7,16 @@ use std::time::{Duration, Instant};
 
 use rand_core::{OsRng, RngCore as _};
 use serde::Serialize;
-use symbolon_client::{Client, Error, Name, PlanOptions, VerifiedKey};
+use symbolon_client::{Client, Error, Name, PlanOptions};
 use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::lifecycle::KeyState;
 use tokio::task::JoinSet;
 
 use super::super::context::{Context, DEADLINE, KEY_DEADLINE};
-use super::super::keys;
 use super::super::out::{Done, fail};
 use super::Refresh;
 use super::figures::{Times, rounded};
-use super::keygen::{clean_up, for_each, make};
-use super::load::random_message;
+use super::keygen::{clean_up, existing, for_each, make};
+use super::load::{random_message, warm_up};
 use super::tally::Tally;
 
 /// What was measured.
@@ -69,7 +67,7 @@ pub(crate) async fn run(context: &Context, args: Refresh) -> Done {
     let wanted = usize::try_from(args.keys).unwrap_or(usize::MAX);
     let prefix = args.prefix.clone().unwrap_or_else(|| format!("bench-{:08x}", OsRng.next_u32()));
     let made = if args.prefix.is_some() {
-        existing(&client, &prefix, wanted).await?
+        existing(&client, &prefix, |_| true, wanted).await?
     } else {
         context.out.note(&format!("creating {wanted} keys"));
         new_keys(&client, &prefix, &args, wanted).await?
@@ -85,11 +83,7 @@ async fn measure(context: &Context, client: &Client, args: &Refresh, made: Vec<N
     let shape = shape(client, &made).await?;
     let keys = Arc::new(made);
     context.out.note(&format!("signing with {} clients for {} s, without refreshes", args.clients, args.seconds));
-    // Connections and certificates first: they are not what is measured.
-    let once = keys.len().max(client.trust().membership().members.len());
-    for (node, key) in keys.iter().cycle().take(once).enumerate() {
-        client.starting_at(node).sign(key, &random_message()).await?;
-    }
+    warm_up(client, &keys).await?;
     let started = Signers::start(client, &keys, args.clients);
     tokio::time::sleep(Duration::from_secs(args.seconds.into())).await;
     let without = started.stop().await?;
@@ -121,19 +115,6 @@ async fn measure(context: &Context, client: &Client, args: &Refresh, made: Vec<N
         kept: args.prefix.is_some() || args.keep,
         release: env!("CARGO_PKG_VERSION"),
     })
-}
-
-/// Active keys whose names begin with a prefix, by name.
-async fn existing(client: &Client, prefix: &str, most: usize) -> Done<Vec<Name>> {
-    let is_wanted = |key: &VerifiedKey| {
-        let state = key.view.current.and_then(|current| key.view.version(current)).map(|version| version.state);
-        key.view.name.as_str().starts_with(prefix) && state == Some(KeyState::Active)
-    };
-    let found = keys::some(client, &BTreeMap::new(), is_wanted, (None, Some(most))).await?;
-    if found.is_empty() {
-        return fail(ErrorCode::NotFound, format!("there is no active key whose name begins with `{prefix}`"));
-    }
-    Ok(found.into_iter().map(|key| key.view.name).collect())
 }
 
 async fn new_keys(client: &Client, prefix: &str, args: &Refresh, count: usize) -> Done<Vec<Name>> {

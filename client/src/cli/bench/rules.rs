@@ -90,7 +90,8 @@ pub(crate) async fn run(context: &Context, args: Rules) -> Done {
 
 fn signing(args: &Rules) -> Sign {
     Sign {
-        key: args.key.clone(),
+        key: Some(args.key.clone()),
+        prefix: None,
         clients: args.clients,
         seconds: args.seconds,
         messages: 1,

@@ -126,6 +126,9 @@ impl<P: Platform> PeerRouter<P> {
     async fn answer_call(&self, from: NodeId, call: &[u8]) -> Result<Vec<u8>, Refusal> {
         let _open = self.cx.counters.answers_open.enter();
         self.peers.check_not_quarantined(from)?;
+        if PeerCall::is_holder_call(call) {
+            self.replica.check_not_far_behind()?;
+        }
         let charge = |per_second| lock(&self.limiter).charge((from, Lane::Work), self.cx.boot_ms(), per_second);
         match decode::<PeerCall>(call)? {
             PeerCall::Work(work) => Ok(encode(&self.answer_work(from, work, call.len()).await?)),

@@ -275,8 +275,10 @@ impl<P: Platform> Reads<P> {
 
     /// Certificates are public, so this needs no request.
     pub(crate) fn certificate(&self, core: &CertificateCore) -> Option<Vec<u8>> {
-        let version = self.cx.version_record(&core.key, core.version).ok()??;
-        Some(encode(&records::shown_certificate(&self.cx.tables(), &core.key, &version).ok()??))
+        self.cx.revisions.read(|| {
+            let version = self.cx.version_record(&core.key, core.version).ok()??;
+            Some(encode(&records::shown_certificate(&self.cx.tables(), &core.key, &version).ok()??))
+        })
     }
 
     async fn admit(&self, request: &SignedRequest) -> Result<Admitted, Refusal> {

@@ -9,7 +9,7 @@ use symbolon_protocol::entry::Payload;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::history::root_of;
 use symbolon_protocol::limits;
-use symbolon_protocol::request::{MessageDigest, Purpose, RequestBody};
+use symbolon_protocol::request::{MessageDigest, RequestBody};
 use symbolon_protocol::state::log_key::{LOG_KEY, log_key};
 use symbolon_protocol::state::{records, revocations};
 use symbolon_protocol::table::StoreFault;
@@ -121,11 +121,7 @@ impl<P: Platform> History<P> {
 
 impl<P: Platform> StatementCheck for History<P> {
     /// Accepts a statement only if it follows from this node's own tables, and those extend what it signed before.
-    /// Requests for keys other than the log key pass.
     fn check(&self, body: &RequestBody) -> Result<(), Refusal> {
-        if body.purpose != Purpose::Checkpoint {
-            return Ok(());
-        }
         let statement = Statement::from_context(&body.context)?;
         let text = self.text_of(statement)?;
         let matches_local = body.messages == [MessageDigest::of(text.as_bytes())];

@@ -125,6 +125,11 @@ impl<P: Platform> Peers<P> {
         applied.into_iter().nth_back(voters.len() / 2)
     }
 
+    /// The index that a peer last reported as applied.
+    pub(crate) fn applied_by(&self, node: NodeId) -> Option<u64> {
+        Some(lock(&self.reports).get(&node)?.status.applied_index)
+    }
+
     pub(crate) fn last_report(&self, node: NodeId) -> Option<StatusReport<P::Raft>> {
         lock(&self.reports).get(&node).cloned()
     }

@@ -24,7 +24,7 @@ use super::boots::PeerBoots;
 use super::election::Elections;
 use super::raft_log::{pack, unpack};
 use super::raft_state::SnapshotHandle;
-use super::snapshot::SnapshotStore;
+use super::snapshot::{CHUNK_PAUSE, SnapshotStore};
 use super::{node_id, raft_id};
 use crate::core::lock;
 use crate::core::timing::RoundTrips;
@@ -167,6 +167,9 @@ impl<T: Transport, S: Store> RaftPeer<T, S> {
             return self.installed::<C>(&bytes, &vote);
         }
         for number in 0..snapshot.chunks {
+            if number > 0 {
+                C::sleep(CHUNK_PAUSE).await;
+            }
             let chunk = self.network.snapshots.chunk(slot, index, number).map_err(failed)?;
             self.exchange::<C>(RaftCall::SnapshotChunk { index, number, pairs: chunk }, timeout).await?;
         }

@@ -27,7 +27,7 @@ use tokio::sync::mpsc::UnboundedSender;
 use super::node_id;
 use super::raft_log::{io_fault, pack, unpack};
 use super::records::Records;
-use super::snapshot::{self, Snapshot, SnapshotSlot, SnapshotStore};
+use super::snapshot::{self, Snapshot, SnapshotSlot, SnapshotStore, Written};
 use crate::core::lock;
 use crate::core::types::{NodeTypes, OutcomeBytes, RaftEntry, RaftLogId, RaftMembership};
 use crate::store::{Batch, Change, Column, StateTables, Store};
@@ -296,7 +296,7 @@ impl<C: NodeTypes, S: Store> RaftStateMachine<C> for StateMachine<S> {
         // The skipped entries have no audit records yet; those are fetched later.
         let mut extra = Batch(vec![self.position()?]);
         Records::<S>::add_gap(&mut extra, before.map_or(0, |id| id.index.saturating_add(1)), index.saturating_add(1));
-        self.revisions.replace(|| snapshots.install(&snapshot, extra))?;
+        self.revisions.replace(|| self.store.replace_state(|| snapshots.install(&snapshot, extra)))?;
         snapshots.clear_incoming().map_err(io_fault)?;
         self.store.sync().await.map_err(io_fault)?;
         self.emit(Event::Installed { index });
@@ -319,8 +319,28 @@ pub struct Builder<S: Store> {
 impl<S: Store> DueSnapshot<S> {
     /// Writes the chunks, without making the snapshot current.
     fn write(&self, store: S) -> Result<(Snapshot, Head), StoreFault> {
+        self.describe(SnapshotStore::new(store).write(&self.view, self.last_log_id.index)?)
+    }
+
+    /// The same on a running node: off its threads, and with a pause after each chunk.
+    async fn write_paced<C: NodeTypes>(mut self, store: &S) -> io::Result<(Snapshot, Head)> {
+        let mut written = Written::default();
+        loop {
+            let snapshots = SnapshotStore::new(store.clone());
+            let step = move || (snapshots.write_chunk(&self.view, self.last_log_id.index, &mut written), self, written);
+            let has_more;
+            (has_more, self, written) = C::spawn_blocking(step).await?;
+            if !has_more.map_err(io_fault)? {
+                return self.describe(written.finish()).map_err(io_fault);
+            }
+            // Otherwise the chunks would pile up for the next sync of a usage record.
+            store.sync().await.map_err(io_fault)?;
+            C::sleep(snapshot::CHUNK_PAUSE).await;
+        }
+    }
+
+    fn describe(&self, (digest, chunks): (Digest, u64)) -> Result<(Snapshot, Head), StoreFault> {
         let index = self.last_log_id.index;
-        let (digest, chunks) = SnapshotStore::new(store).write(&self.view, index)?;
         let membership = records::cluster(&self.view)?.membership;
         let head = Head { index, root: self.root, membership, state: Some(digest) };
         Ok((Snapshot::new(self.last_log_id, self.membership.clone(), &head, chunks), head))
@@ -340,9 +360,7 @@ impl<C: NodeTypes, S: Store> RaftSnapshotBuilder<C> for Builder<S> {
         let snapshots = SnapshotStore::new(self.store.clone());
         // Another snapshot may fall due while one is written.
         while let Some(due) = self.take_due() {
-            // With many keys this takes seconds, and a node that blocks for one loses its leadership and its lease.
-            let store = self.store.clone();
-            let (snapshot, head) = C::spawn_blocking(move || due.write(store)).await?.map_err(io_fault)?;
+            let (snapshot, head) = due.write_paced::<C>(&self.store).await?;
             // A newer snapshot may have been installed meanwhile.
             if snapshots.current()?.is_none_or(|current| current.last_log_id.index < head.index) {
                 snapshots.set_current(&snapshot)?;

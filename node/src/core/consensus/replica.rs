@@ -33,6 +33,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 const LEADER_ROUND_TRIPS: u32 = 4;
 /// The minimum interval between catch-ups triggered by unknown clients.
 const UNKNOWN_CLIENT_INTERVAL_MS: u64 = 100;
+/// A node that lacks more entries than this does not catch up while a request waits.
+const FAR_BEHIND: u64 = 1_024;
 
 /// The Raft instance and the progress of its state machine.
 pub(crate) struct Replica<P: Platform> {
@@ -256,6 +258,21 @@ impl<P: Platform> Replica<P> {
         self.cx.round_trips.extend(timeout, LEADER_ROUND_TRIPS)
     }
 
+    /// Whether a node that has applied the log up to `applied` is too far behind to be waited for.
+    pub(crate) fn is_far_behind(&self, applied: u64) -> bool {
+        self.peers.applied_by_majority().is_some_and(|majority| majority.saturating_sub(applied) > FAR_BEHIND)
+    }
+
+    /// Refuses at once to use shares while this node is far behind, so that the request goes to another. It reads no table, because a
+    /// snapshot may be replacing them.
+    pub(crate) fn check_not_far_behind(&self) -> Result<(), Refusal> {
+        if !self.is_far_behind(self.applied_index().unwrap_or(0)) {
+            return Ok(());
+        }
+        let message = format!("{} is catching up with the log", self.members.name_of(self.cx.me));
+        Err(Refusal::new(ErrorCode::NotFresh, message))
+    }
+
     /// Downgrades a refusal to `not_fresh`, because the state that it was based on may be stale.
     pub(crate) fn stale_refusal(&self, refusal: &Refusal) -> Refusal {
         let me = self.members.name_of(self.cx.me);
@@ -266,10 +283,11 @@ impl<P: Platform> Replica<P> {
     /// Applies a payload without writing, to keep refused and redundant entries out of the permanent log.
     pub(crate) fn dry_run(&self, payload: &Payload) -> Result<(), Refusal> {
         let entry = Entry { time_ms: self.cx.now_ms(), payload: payload.clone() };
-        match state::rehearse(&self.cx.tables(), &self.cx.genesis, self.history_size(), entry) {
+        let rehearse = || state::rehearse(&self.cx.tables(), &self.cx.genesis, self.history_size(), entry);
+        match self.cx.revisions.read(rehearse) {
             Ok(Err(refusal)) => Err(refusal),
             Ok(Ok(false)) => Err(Refusal::new(ErrorCode::WrongState, "this says nothing that the log does not have")),
-            // A dry run may see a half-applied entry, so a fault is inconclusive: let the log decide.
+            // The tables may be ahead of the applied index, so a fault is inconclusive: let the log decide.
             Ok(Ok(true)) | Err(_) => Ok(()),
         }
     }

@@ -1,11 +1,12 @@
 //! Entries that the cluster proposes by itself when they are due.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use symbolon_protocol::entry::Payload;
 use symbolon_protocol::error::{ErrorCode, Refusal};
-use symbolon_protocol::id::OperationId;
+use symbolon_protocol::id::{KeyId, KeyVersion, OperationId};
 use symbolon_protocol::limits;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::state::{
@@ -25,18 +26,47 @@ const SCHEDULES: usize = 64;
 /// Attempts checked for expiry in one round.
 const ATTEMPTS: usize = 256;
 
+/// While keys are in use, scheduled refreshes start one at a time and this far apart, milliseconds.
+const REFRESH_SPACING_MS: u64 = 100;
+/// Keys count as in use for this long after the last use, milliseconds.
+const IN_USE_MS: u64 = 2_000;
+
+/// Spreads scheduled refreshes out, so that they do not delay signing.
+#[derive(Default)]
+struct Pacer {
+    uses: u64,
+    /// Boot times.
+    in_use_until_ms: u64,
+    next_ms: u64,
+}
+
+impl Pacer {
+    /// How many refreshes may start now, given the node's count of uses.
+    fn allowance(&mut self, uses: u64, now_ms: u64) -> usize {
+        if std::mem::replace(&mut self.uses, uses) != uses {
+            self.in_use_until_ms = now_ms.saturating_add(IN_USE_MS);
+        }
+        if now_ms < self.in_use_until_ms { (now_ms >= self.next_ms).into() } else { limits::SCHEDULED_AT_ONCE }
+    }
+
+    fn started(&mut self, now_ms: u64) {
+        self.next_ms = now_ms.saturating_add(REFRESH_SPACING_MS);
+    }
+}
+
 /// Starts scheduled operations, expires attempts and advances state time.
 pub(crate) struct Scheduler<P: Platform> {
     cx: Arc<NodeContext<P>>,
     replica: Arc<Replica<P>>,
     /// Where the search for expired attempts continues.
     expired: Mutex<Option<OperationId>>,
+    pacer: Mutex<Pacer>,
 }
 
 impl<P: Platform> Scheduler<P> {
     pub(super) fn new(consensus: &Consensus<P>) -> Arc<Self> {
         let Consensus { cx, replica, .. } = consensus.clone();
-        Arc::new(Self { cx, replica, expired: Mutex::default() })
+        Arc::new(Self { cx, replica, expired: Mutex::default(), pacer: Mutex::default() })
     }
 
     /// Starts what is due by schedule: the leader at once, the others when it does not.
@@ -44,7 +74,7 @@ impl<P: Platform> Scheduler<P> {
         let tables = self.cx.tables();
         let patience = if self.replica.is_leader() { 0 } else { LEADER_FIRST_MS };
         let now = self.cx.now_ms().saturating_sub(patience);
-        let refreshes = due_refreshes(&tables, now, limits::SCHEDULED_AT_ONCE).or_stop(&self.cx)?;
+        let refreshes = self.paced_refreshes(now)?;
         let refreshes = refreshes.into_iter().map(|(key, version)| ("refresh", key, Payload::Refresh { key, version }));
         let rotations = due_rotations(&tables, now).or_stop(&self.cx)?;
         let rotations = rotations.into_iter().map(|(key, version)| ("rotation", key, Payload::Rotate { key, version }));
@@ -61,6 +91,22 @@ impl<P: Platform> Scheduler<P> {
             }
         }
         Ok(())
+    }
+
+    /// The refreshes that are due by `now_ms` and whose turn it is.
+    fn paced_refreshes(&self, now_ms: u64) -> Result<Vec<(KeyId, KeyVersion)>, Refusal> {
+        let (mut pacer, boot_ms) = (lock(&self.pacer), self.cx.boot_ms());
+        let allowance = pacer.allowance(self.cx.counters.uses.load(Ordering::Relaxed), boot_ms);
+        let due = due_refreshes(&self.cx.tables(), now_ms, allowance).or_stop(&self.cx)?;
+        if !due.is_empty() {
+            pacer.started(boot_ms);
+            let cx = Arc::clone(&self.cx);
+            P::spawn(async move {
+                P::sleep(Duration::from_millis(REFRESH_SPACING_MS)).await;
+                cx.wake.notify_one();
+            });
+        }
+        Ok(due)
     }
 
     /// As the leader, expires overdue attempts and advances state time.
@@ -82,5 +128,19 @@ impl<P: Platform> Scheduler<P> {
             let _ = self.replica.propose_as_leader(&Payload::Tick).await;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refreshes_are_spread_out_only_while_keys_are_in_use() {
+        let mut pacer = Pacer::default();
+        assert_eq!([pacer.allowance(0, 5), pacer.allowance(1, 5)], [limits::SCHEDULED_AT_ONCE, 1]);
+        pacer.started(5);
+        let later = [REFRESH_SPACING_MS - 1, REFRESH_SPACING_MS, IN_USE_MS].map(|ms| pacer.allowance(1, 5 + ms));
+        assert_eq!(later, [0, 1, limits::SCHEDULED_AT_ONCE]);
     }
 }

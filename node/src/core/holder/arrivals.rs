@@ -8,11 +8,10 @@ use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::ClusterId;
 use symbolon_protocol::request::{Command, SignedRequest, VerifiedRequest};
 use tokio::sync::oneshot;
-use tokio::sync::oneshot::error::TryRecvError;
 
 use crate::core::lock;
 
-/// The largest batch. Nothing else runs while it is verified.
+/// The largest batch. Nothing else runs on its thread while it is verified.
 const BATCH: usize = 32;
 
 type Verdict = Result<VerifiedRequest<Command>, Refusal>;
@@ -37,26 +36,25 @@ impl Arrivals {
 
     /// Equivalent to [`SignedRequest::verify_command`].
     pub(super) async fn verify(&self, request: &SignedRequest) -> Verdict {
-        let (sender, mut receiver) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         lock(&self.waiting).push_back((request.clone(), sender));
         requeue().await;
-        loop {
-            match receiver.try_recv() {
-                Ok(verdict) => return verdict,
-                Err(TryRecvError::Empty) => self.verify_oldest(),
-                Err(TryRecvError::Closed) => return Err(Refusal::new(ErrorCode::Internal, "a request got no verdict")),
-            }
-        }
+        // If none is left, another thread is verifying this one.
+        while receiver.is_empty() && self.verify_oldest() {}
+        receiver.await.map_err(|_| Refusal::new(ErrorCode::Internal, "a request got no verdict"))?
     }
 
-    fn verify_oldest(&self) {
-        let mut waiting = lock(&self.waiting);
-        let wanted = std::iter::from_fn(|| waiting.pop_front()).filter(|(_, sender)| !sender.is_closed());
-        let (requests, sender): (Vec<_>, Vec<_>) = wanted.take(BATCH).unzip();
+    /// Returns whether there were any.
+    fn verify_oldest(&self) -> bool {
+        let (requests, sender): (Vec<_>, Vec<_>) = {
+            let mut waiting = lock(&self.waiting);
+            std::iter::from_fn(|| waiting.pop_front()).filter(|(_, sender)| !sender.is_closed()).take(BATCH).unzip()
+        };
         for (verdict, sender) in SignedRequest::verify_all(&requests, &self.cluster).into_iter().zip(sender) {
             // The caller may have gone.
             let _ = sender.send(verdict);
         }
+        !requests.is_empty()
     }
 }
 

@@ -160,7 +160,7 @@ impl<P: Platform> Coordination<P> {
     }
 
     /// The other reachable holders, rotated at random to spread the load. A busy node rotates by time instead, so that its calls
-    /// share packets; as each node counts from its own position, they pick different holders.
+    /// share packets; as each node counts from its own position, they pick different holders. Those far behind come last.
     pub(super) fn other_holders(&self, core: &CertificateCore, chance: u8) -> Vec<NodeId> {
         let (before, after) =
             core.holders.split_at(core.holders.iter().position(|node| *node == self.cx.me).unwrap_or(0));
@@ -170,6 +170,7 @@ impl<P: Platform> Coordination<P> {
         let [moment, ..] = (self.cx.now_ms() / AFFINITY_MS).to_le_bytes();
         let place = usize::from(if self.usage.is_busy() { moment } else { chance }) % others.len().max(1);
         others.rotate_left(place);
+        others.sort_by_key(|node| self.peers.applied_by(*node).is_some_and(|at| self.replica.is_far_behind(at)));
         others
     }
 

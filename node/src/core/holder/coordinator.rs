@@ -17,6 +17,7 @@ use symbolon_protocol::release::Caller;
 use symbolon_protocol::request::{Command, SignedRequest, VerifiedRequest};
 use symbolon_protocol::sign::coordinator::{Answer, Coordinator, Effect, Input, Plan};
 use symbolon_protocol::sign::frost::{LoadedKey, Package};
+use symbolon_protocol::sign::stock::Demand;
 use symbolon_protocol::sign::{CheckedSigners, Round1, sessions_allowed};
 use symbolon_protocol::wire::Bytes;
 
@@ -124,7 +125,7 @@ impl<P: Platform> SigningCoordinator<P> {
             let admitted = self.admit_job(&mut job).await;
             let standing = admitted.map_err(|refusal| self.shared.turn_down(&job.caller, &job.request, refusal))?;
             let key = self.signer.frost.key(&self.signer.host, standing.core())?;
-            match self.run(&mut job, &key, standing.two_rounds()).await {
+            match self.run(&mut job, &key, &standing).await {
                 Ok(signed) => {
                     let Signed { holders, attempts, .. } = &signed;
                     tracing::debug!(request = %job.caller.request.body().request_id, key = %key.core().name, ?holders, attempts, "signed");
@@ -148,7 +149,7 @@ impl<P: Platform> SigningCoordinator<P> {
     }
 
     /// Plans the sessions. This node is preferred if it holds a share.
-    fn plan(&self, job: &Job, key: &Arc<LoadedKey>, two_rounds: bool) -> Plan {
+    fn plan(&self, job: &Job, key: &LoadedKey, standing: &Standing) -> Plan {
         let core = key.core();
         let mut random = vec![[0; 16]; sessions_allowed(core) + 1];
         self.cx.surroundings.rng().fill_bytes(random.as_flattened_mut());
@@ -158,8 +159,10 @@ impl<P: Platform> SigningCoordinator<P> {
             _ => random.into_iter().map(|random| job.claim.session(random)).collect(),
         };
         // A retry takes two rounds.
-        let ahead = !two_rounds && job.left.is_none() && job.excluded.is_empty();
-        let drawn = if ahead { self.pool.draw(key, &others, job.messages.len()) } else { None };
+        let ahead = !standing.two_rounds() && job.left.is_none() && job.excluded.is_empty();
+        let since_ms = key.nonces_since_ms(standing.committed_ms());
+        let demand = Demand { pairs: job.messages.len(), since_ms, now_ms: self.cx.now_ms() };
+        let drawn = if ahead { self.pool.draw(key, &others, demand) } else { None };
         let own = core.holders.contains(&self.cx.me).then_some(self.cx.me);
         Plan {
             coordinator: self.cx.me,
@@ -176,8 +179,8 @@ impl<P: Platform> SigningCoordinator<P> {
     }
 
     /// Drives the state machine for one epoch. Calls still open at the end are dropped, and their nonces expire.
-    async fn run(self: &Arc<Self>, job: &mut Job, key: &Arc<LoadedKey>, two_rounds: bool) -> Result<Signed, Refusal> {
-        let (mut coordinator, mut effects) = Coordinator::new(self.plan(job, key, two_rounds));
+    async fn run(self: &Arc<Self>, job: &mut Job, key: &LoadedKey, standing: &Standing) -> Result<Signed, Refusal> {
+        let (mut coordinator, mut effects) = Coordinator::new(self.plan(job, key, standing));
         let mut inputs = Inputs::new();
         loop {
             for effect in effects {
@@ -235,7 +238,7 @@ impl<P: Platform> SigningCoordinator<P> {
     }
 
     async fn finish(self: Arc<Self>, node: NodeId, signers: Arc<CheckedSigners>, caller: Caller) -> Input {
-        let (session, key) = (signers.session(), signers.key());
+        let session = signers.session();
         let answer = if node == self.cx.me {
             // Let the calls to peers leave before computing.
             tokio::task::yield_now().await;
@@ -252,7 +255,7 @@ impl<P: Platform> SigningCoordinator<P> {
         };
         if matches!(&answer, Answer::Refused(refusal) if refusal.code == ErrorCode::DeadlineExceeded) {
             // The holder has lost its nonces, probably in a restart.
-            self.pool.forget(key, node);
+            self.pool.forget(node);
         }
         Input::Answer { from: node, session, answer }
     }

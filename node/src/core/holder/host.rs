@@ -6,14 +6,15 @@ use symbolon_protocol::blame::{Blame, BlameRecord};
 use symbolon_protocol::certificate::{CertificateCore, Ready};
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::fresh::Evidence;
-use symbolon_protocol::id::NodeId;
+use symbolon_protocol::id::{NodeId, RequestId};
 use symbolon_protocol::identity::{Identity, PublicKey};
 use symbolon_protocol::readiness::CAUSE;
 use symbolon_protocol::release::{Body, Host};
+use symbolon_protocol::request::Purpose;
 use symbolon_protocol::schema::replicated;
 use symbolon_protocol::state::records::{self, VersionRecord};
 use symbolon_protocol::table::{StoreFault, Tables, read};
-use symbolon_protocol::usage::Decision;
+use symbolon_protocol::usage::{Decision, UsageRecord};
 use zeroize::Zeroizing;
 
 use super::StatementCheck;
@@ -23,9 +24,12 @@ use super::shares::ShareStore;
 use crate::core::consensus::diagnosis::clock_jump;
 use crate::core::consensus::lease::LeaseKeeper;
 use crate::core::consensus::members::Members;
-use crate::core::context::NodeContext;
+use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::types::Platform;
 use crate::store::StateTables;
+
+/// The most usage records with one request id that are read for a replay check.
+const RECORDS_PER_ID: usize = 1024;
 
 /// The node's implementation of [`Host`].
 pub(super) struct NodeHost<P: Platform> {
@@ -80,9 +84,24 @@ impl<P: Platform> Host for NodeHost<P> {
             return Err(Refusal::new(ErrorCode::NotFresh, cause.to_string()).with(CAUSE, Detail::Text(cause.code)));
         }
         match body {
-            Body::Sign(body) => self.lease.check_withdrawn(body).and_then(|()| self.statements.check(body)),
+            Body::Sign(body) => self.lease.check_withdrawn(body),
             Body::Evaluate(body) => self.lease.check_withdrawn(body),
         }
+    }
+    fn check_statement(&self, body: Body<'_>) -> Result<(), Refusal> {
+        match body {
+            Body::Sign(body) if body.purpose == Purpose::Checkpoint => {
+                self.cx.revisions.read(|| self.statements.check(body))
+            }
+            Body::Sign(_) | Body::Evaluate(_) => Ok(()),
+        }
+    }
+    fn records_of(&self, request: &RequestId) -> Result<Vec<UsageRecord>, Refusal> {
+        let records = self.usage.log().records_of(request, RECORDS_PER_ID).or_stop(&self.cx)?;
+        if records.len() < RECORDS_PER_ID {
+            return Ok(records);
+        }
+        Err(Refusal::new(ErrorCode::RequestReplayed, "this request id was used too often"))
     }
     fn identity(&self) -> &Identity {
         &self.cx.identity

@@ -43,7 +43,7 @@ const CATCH_UP: Duration = Duration::from_millis(800);
 
 /// Checks what a member asks the log key to sign against this node's own history.
 pub(crate) trait StatementCheck: Send + Sync {
-    /// Requests for other keys pass.
+    /// Only for requests with the purpose `Checkpoint`.
     fn check(&self, body: &RequestBody) -> Result<(), Refusal>;
 }
 

@@ -4,16 +4,15 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use symbolon_protocol::error::Refusal;
-use symbolon_protocol::id::{KeyId, NodeId};
-use symbolon_protocol::peer::{WorkAnswer, WorkCall};
+use symbolon_protocol::id::NodeId;
+use symbolon_protocol::peer::WorkAnswer;
 use symbolon_protocol::sign::arithmetic::Commitment;
 use symbolon_protocol::sign::frost::LoadedKey;
 use symbolon_protocol::sign::lot::{Drawn, Lot};
-use symbolon_protocol::sign::stock::Stock;
+use symbolon_protocol::sign::stock::{Demand, Stock};
 
 use super::signer::Signer;
-use crate::core::consensus::Consensus;
-use crate::core::consensus::peers::Peers;
+use crate::core::consensus::{Consensus, Members, Peers};
 use crate::core::context::NodeContext;
 use crate::core::lock;
 use crate::core::types::{Platform, REST, Surroundings as _};
@@ -23,9 +22,10 @@ const SWEEP: Duration = Duration::from_secs(5);
 /// The timeout for fetching a nonce batch.
 const REFILL: Duration = Duration::from_secs(1);
 
-/// Commitments of holders, by key.
+/// Commitments by holder, for all keys.
 pub(crate) struct CommitmentPool<P: Platform> {
     cx: Arc<NodeContext<P>>,
+    members: Arc<Members<P>>,
     peers: Arc<Peers<P>>,
     signer: Arc<Signer<P>>,
     stock: Mutex<Stock>,
@@ -33,32 +33,27 @@ pub(crate) struct CommitmentPool<P: Platform> {
 
 impl<P: Platform> CommitmentPool<P> {
     pub(super) fn new(consensus: &Consensus<P>, signer: Arc<Signer<P>>) -> Arc<Self> {
-        let Consensus { cx, peers, .. } = consensus.clone();
-        Arc::new(Self { cx, peers, signer, stock: Mutex::default() })
+        let Consensus { cx, members, peers, .. } = consensus.clone();
+        Arc::new(Self { cx, members, peers, signer, stock: Mutex::default() })
     }
 
     /// Takes commitments of t holders, including this node if it is one, and starts refills.
-    pub(super) fn draw(
-        self: &Arc<Self>,
-        key: &Arc<LoadedKey>,
-        others: &[NodeId],
-        messages: usize,
-    ) -> Option<Vec<Drawn>> {
+    pub(super) fn draw(self: &Arc<Self>, key: &LoadedKey, others: &[NodeId], demand: Demand) -> Option<Vec<Drawn>> {
         let needed = key.core().threshold.get() - usize::from(key.share.is_ok());
         let from_stock = |holders: &[NodeId], needed| {
-            let (drawn, refills) = lock(&self.stock).draw(key.core(), holders, needed, messages, self.cx.now_ms());
+            let (drawn, refills) = lock(&self.stock).draw(holders, needed, demand);
             for (node, pairs) in refills {
-                P::spawn(Arc::clone(self).refill(node, Arc::clone(key), pairs));
+                P::spawn(Arc::clone(self).refill(node, pairs));
             }
             drawn
         };
         let mut drawn = from_stock(others, needed)?;
-        if let Ok(share) = &key.share {
+        if key.share.is_ok() {
             match from_stock(&[self.cx.me], 1) {
                 Some(own) => drawn.extend(own),
                 None => {
-                    let mut rng = self.cx.surroundings.rng();
-                    drawn.push(self.signer.frost.draw_own(share, messages, self.cx.now_ms(), &mut rng).ok()?);
+                    let (frost, mut rng) = (&self.signer.frost, self.cx.surroundings.rng());
+                    drawn.push(frost.draw_own(&self.cx.identity, demand.pairs, demand.now_ms, &mut rng).ok()?);
                 }
             }
         }
@@ -66,28 +61,22 @@ impl<P: Platform> CommitmentPool<P> {
     }
 
     /// Fetches a nonce batch. A failure is not reported: later requests just take two rounds.
-    async fn refill(self: Arc<Self>, node: NodeId, key: Arc<LoadedKey>, pairs: usize) {
-        let got = if node == self.cx.me {
-            self.signer.own_batch(&key, pairs).await
-        } else {
-            self.fetch_batch(node, &key, pairs).await
-        };
+    async fn refill(self: Arc<Self>, node: NodeId, pairs: usize) {
+        let got =
+            if node == self.cx.me { self.signer.own_batch(pairs).await } else { self.fetch_batch(node, pairs).await };
         match got {
             Some((lot, commitments)) => lock(&self.stock).put(&lot, commitments, self.cx.now_ms()),
-            None => lock(&self.stock).refused(key.core().key, node),
+            None => lock(&self.stock).refused(node),
         }
     }
 
-    async fn fetch_batch(&self, node: NodeId, key: &LoadedKey, pairs: usize) -> Option<(Lot, Vec<Commitment>)> {
-        let core = key.core();
-        let call =
-            WorkCall::Lot { key: core.key, version: core.version, epoch: core.epoch, pairs: pairs.try_into().ok()? };
-        let Ok(WorkAnswer::Lot(lot)) = self.peers.call(node, &call, REFILL).await else { return None };
+    async fn fetch_batch(&self, node: NodeId, pairs: usize) -> Option<(Lot, Vec<Commitment>)> {
+        let Ok(WorkAnswer::Lot(lot)) = self.peers.call(node, &Lot::call(pairs), REFILL).await else { return None };
         let thrown_away = |refusal: Refusal| {
             tracing::error!(peer = %node, %refusal, "discarded nonce batch");
             self.cx.counters.blame.count(node);
         };
-        lot.check(node, self.cx.me, core, key.members.get(&node)?).map_err(thrown_away).ok()?;
+        lot.check(node, self.cx.me, &self.cx.cluster, &self.members.key_of(node)?).map_err(thrown_away).ok()?;
         let mut commitments = Vec::with_capacity(lot.pairs.len());
         // Checking a pair takes a quarter of the time of making one.
         for some in lot.pairs.chunks(self.signer.step(lot.pairs.len()).saturating_mul(4)) {
@@ -107,7 +96,7 @@ impl<P: Platform> CommitmentPool<P> {
     }
 
     /// Drops a holder's commitments, whose nonces it no longer has.
-    pub(super) fn forget(&self, key: KeyId, holder: NodeId) {
-        lock(&self.stock).forget(key, holder);
+    pub(super) fn forget(&self, holder: NodeId) {
+        lock(&self.stock).forget(holder);
     }
 }

@@ -30,7 +30,7 @@ const TIMED: u32 = 31;
 /// With this many signatures in flight, each queues for longer than a group commit delays it.
 const BUSY: u64 = 8;
 /// A group commit waits a millisecond per [`BUSY`] signatures in flight, up to this.
-const MAX_DELAY_MS: u64 = 4;
+const MAX_DELAY_MS: u64 = 2;
 
 type Flush = Shared<BoxFuture<'static, Result<(), StoreFault>>>;
 

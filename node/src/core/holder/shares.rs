@@ -136,6 +136,7 @@ impl<P: Platform> ShareStore<P> {
             self.cx.stop(format!("the key slots cannot be written: {what}"));
             failed(what)
         };
+        self.frost.share_stored((key, version, epoch));
         // An earlier try may have left a slot, which must be gone from the disk before another names this record.
         self.vault.erase(id).map_err(failed)?;
         self.vault.synced().await.map_err(broken)?;
@@ -182,8 +183,11 @@ impl<P: Platform> ShareStore<P> {
     }
 
     async fn finish_erasure(&self, intent: &[u8], record: &[u8], id: [u8; 32]) -> Result<(), Refusal> {
-        self.frost.unload(Some(&ShareId::from_record_key(record)?.key));
-        let erased = match self.vault.erase(id) {
+        let key = ShareId::from_record_key(record)?.key;
+        // In this order, so that no worker thread unseals the share again in between.
+        let erased = self.vault.erase(id);
+        self.frost.unload(Some(&key));
+        let erased = match erased {
             Ok(()) => self.vault.synced().await,
             Err(what) => Err(what),
         };

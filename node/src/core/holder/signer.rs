@@ -5,14 +5,14 @@ use std::sync::Arc;
 use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::contribute::UseLimits;
 use symbolon_protocol::error::Refusal;
-use symbolon_protocol::id::{Epoch, KeyId, KeyVersion, NodeId, SigningSession};
+use symbolon_protocol::id::{NodeId, SigningSession};
 use symbolon_protocol::limits::LOT_PAIRS_OPEN;
 use symbolon_protocol::release::{Begun, Caller, Gate, Scheme, UseRequest};
 use symbolon_protocol::sign::arithmetic::Commitment;
 use symbolon_protocol::sign::coordinator::Answer;
-use symbolon_protocol::sign::frost::{Frost, LoadedKey, Package};
-use symbolon_protocol::sign::lot::{Lot, Making};
-use symbolon_protocol::sign::{Commitments, HolderShare, OneRound, Round1, Round2, Shares, Signers};
+use symbolon_protocol::sign::frost::{Frost, Package};
+use symbolon_protocol::sign::lot::{ANY_KEY, Label, Lot, Making};
+use symbolon_protocol::sign::{Commitments, OneRound, Round1, Round2, Shares, Signers};
 use symbolon_protocol::state::{Serials, serials_of};
 
 use super::CATCH_UP;
@@ -134,30 +134,26 @@ impl<P: Platform> Signer<P> {
     }
 
     /// Makes a nonce batch for a peer.
-    pub(crate) async fn nonce_batch(
-        &self,
-        coordinator: NodeId,
-        shares: (KeyId, KeyVersion, Epoch),
-        pairs: u16,
-    ) -> Result<Lot, Refusal> {
-        let key = self.frost.batch_key(&self.host, shares)?;
-        let making = self.make_batch(coordinator, key.share()?, pairs.into()).await?;
-        Ok(self.frost.finish_batch(&self.host, making, key.share()?))
+    pub(crate) async fn nonce_batch(&self, coordinator: NodeId, label: Label, pairs: u16) -> Result<Lot, Refusal> {
+        let making = self.make_batch(coordinator, pairs.into()).await?;
+        Ok(self.frost.finish_batch(&self.host, making, label, &self.cx.cluster))
     }
 
     /// Makes a nonce batch for this node's own coordinator, which gets the commitments decoded.
-    pub(super) async fn own_batch(&self, key: &LoadedKey, pairs: usize) -> Option<(Lot, Vec<Commitment>)> {
+    pub(super) async fn own_batch(&self, pairs: usize) -> Option<(Lot, Vec<Commitment>)> {
         // Half of the room is left for nonces that are made on the spot.
-        let share = key.share.as_ref().ok().filter(|_| self.frost.batched_for(self.cx.me) < LOT_PAIRS_OPEN / 2)?;
-        let making = self.make_batch(self.cx.me, share, pairs).await.ok()?;
+        if self.frost.batched_for(self.cx.me) >= LOT_PAIRS_OPEN / 2 {
+            return None;
+        }
+        let making = self.make_batch(self.cx.me, pairs).await.ok()?;
         let commitments = making.commitments();
-        Some((self.frost.finish_batch(&self.host, making, share), commitments))
+        Some((self.frost.finish_batch(&self.host, making, ANY_KEY, &self.cx.cluster), commitments))
     }
 
-    async fn make_batch(&self, coordinator: NodeId, share: &HolderShare, pairs: usize) -> Result<Making, Refusal> {
+    async fn make_batch(&self, coordinator: NodeId, pairs: usize) -> Result<Making, Refusal> {
         let mut rng = self.cx.surroundings.rng();
         let mut making = self.frost.begin_batch(coordinator, pairs, self.cx.now_ms())?;
-        while making.go_on(share, self.step(pairs), &mut rng)? {
+        while self.frost.fill_batch(&self.cx.identity, &mut making, self.step(pairs), &mut rng)? {
             P::sleep(REST).await;
         }
         Ok(making)

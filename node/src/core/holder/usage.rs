@@ -21,7 +21,7 @@ use crate::store::{Batch, Column, Store, paged};
 
 pub(crate) const RECORD: u8 = b'u';
 const BY_REQUEST: u8 = b'q';
-/// Records that were removed while their requests could still be replayed. They only serve to rebuild the replay window.
+/// Records that were removed while their requests could still be replayed. They keep their index rows, and only serve the replay check.
 const RECENT: u8 = b'r';
 /// Key of the size of all records, bytes (u64, big-endian).
 pub(crate) const SIZE: &[u8] = b"t";
@@ -29,6 +29,8 @@ pub(crate) const SIZE: &[u8] = b"t";
 const REMOVED: &[u8] = b"k";
 /// Records that are read at once.
 const PAGE: usize = 256;
+/// Grants that a start reads into the replay window.
+const RESTORED_GRANTS: usize = 2_048;
 
 /// How far the log key may fill the log beyond its limit, so that revocation lists and checkpoints can still be signed.
 const LOG_KEY_RESERVE_BYTES: u64 = 64 << 20;
@@ -74,15 +76,21 @@ struct Tail {
     bytes: u64,
     /// Records and index rows not yet written.
     unwritten: [Batch; 2],
-    /// The last record in the store.
-    written: End,
     /// Recorded refusals by expiry. Until then anyone who saw the request can repeat it.
     refused: BTreeSet<(u64, Digest)>,
+}
+
+/// What is in the store.
+struct Stored {
+    end: End,
+    bytes: u64,
 }
 
 /// The usage log in a store.
 pub struct UsageLog<S> {
     store: S,
+    /// Held while the store is written, and taken before `tail`. Other threads go on adding records meanwhile.
+    stored: Mutex<Stored>,
     tail: Mutex<Tail>,
     bytes_max: u64,
 }
@@ -104,8 +112,9 @@ impl<S: Store> UsageLog<S> {
         if bytes >= bytes_max {
             log_full(bytes_max);
         }
-        let tail = Tail { added: end, bytes, unwritten: Default::default(), written: end, refused: BTreeSet::new() };
-        Ok(Self { store, tail: Mutex::new(tail), bytes_max })
+        let tail = Tail { added: end, bytes, unwritten: Default::default(), refused: BTreeSet::new() };
+        index_recent(&store)?;
+        Ok(Self { store, stored: Mutex::new(Stored { end, bytes }), tail: Mutex::new(tail), bytes_max })
     }
 
     /// The size of the log and its limit, in bytes.
@@ -115,7 +124,7 @@ impl<S: Store> UsageLog<S> {
 
     /// Number and hash of the last record in the store; zeros for an empty log.
     pub(crate) fn end(&self) -> End {
-        lock(&self.tail).written
+        lock(&self.stored).end
     }
 
     pub(crate) fn record(&self, sequence: u64) -> Result<Option<UsageRecord>, StoreFault> {
@@ -129,7 +138,7 @@ impl<S: Store> UsageLog<S> {
         let oldest_recent = recent.first().and_then(|(key, _)| key.last_chunk().copied()).map(u64::from_be_bytes);
         let before_recent = oldest_recent.map_or(removed, |oldest| oldest.saturating_sub(1));
         let records = self.newest_first(RECORD, removed, last);
-        ReplayWindow::restore(records.chain(self.newest_first(RECENT, before_recent, removed)))
+        ReplayWindow::restore(records.chain(self.newest_first(RECENT, before_recent, removed)), RESTORED_GRANTS)
     }
 
     /// The records under a prefix, from number `last` down to the one after `after`.
@@ -155,7 +164,26 @@ impl<S: Store> UsageLog<S> {
 
     /// Writes the added records in one batch.
     pub(crate) fn write(&self) -> Result<(), StoreFault> {
-        lock(&self.tail).write(&self.store)
+        self.write_locked(&mut lock(&self.stored))
+    }
+
+    fn write_locked(&self, stored: &mut Stored) -> Result<(), StoreFault> {
+        let (end, bytes, [mut batch, index]) = {
+            let mut tail = lock(&self.tail);
+            (tail.added, tail.bytes, std::mem::take(&mut tail.unwritten))
+        };
+        if stored.end == end {
+            return Ok(());
+        }
+        if batch.0.len() as u64 != end.0 - stored.end.0 {
+            return Err(StoreFault("records of the usage log were lost in a write that failed".to_owned()));
+        }
+        // Adjacent keys are the fastest to insert.
+        batch.0.extend(index.0);
+        batch.put(Column::Usage, SIZE.to_vec(), bytes.to_be_bytes().to_vec());
+        self.store.write(batch)?;
+        *stored = Stored { end, bytes };
+        Ok(())
     }
 
     /// Adds a record in memory, or refuses if the log is full.
@@ -187,44 +215,46 @@ impl<S: Store> UsageLog<S> {
 
     /// Removes a page of the oldest records, as far as `retention` allows, and returns their number.
     pub(crate) fn prune(&self, retention: &Retention, now_ms: u64) -> Result<usize, StoreFault> {
-        let mut tail = lock(&self.tail);
-        tail.write(&self.store)?;
-        let mut removed = removed_in(&self.store)?;
+        let mut stored = lock(&self.stored);
+        self.write_locked(&mut stored)?;
+        let (mut removed, mut left) = (removed_in(&self.store)?, stored.bytes);
         let (mut batch, mut count) = (Batch::default(), 0);
         for (key, bytes) in self.store.scan(Column::Usage, &[RECORD], &record_key(removed.end().0), PAGE)? {
             let record: UsageRecord = decode(&bytes)?;
-            if !retention.allows(&record, tail.bytes.saturating_sub(bytes.len() as u64)) {
+            if !retention.allows(&record, left.saturating_sub(bytes.len() as u64)) {
                 break;
             }
             if is_recent(&record, now_ms) {
                 batch.put(Column::Usage, numbered_key(RECENT, record.sequence), bytes.clone());
+            } else if let Some(row) = index_row(&record) {
+                batch.remove(Column::Usage, row);
             }
             batch.remove(Column::Usage, key);
-            if let Some(body) = record.command() {
-                batch.remove(Column::Usage, request_key(&body.request_id, record.sequence));
-            }
-            tail.bytes = tail.bytes.saturating_sub(bytes.len() as u64);
+            left = left.saturating_sub(bytes.len() as u64);
             removed = Removed { bytes: removed.bytes + bytes.len() as u64, last: Some(record) };
             count += 1;
         }
         if count > 0 {
-            batch.put(Column::Usage, SIZE.to_vec(), tail.bytes.to_be_bytes().to_vec());
+            batch.put(Column::Usage, SIZE.to_vec(), left.to_be_bytes().to_vec());
             batch.put(Column::Usage, REMOVED.to_vec(), encode(&removed));
             self.store.write(batch)?;
+            lock(&self.tail).bytes -= stored.bytes - left;
+            stored.bytes = left;
         }
         Ok(count)
     }
 
     /// Drops a page of the removed records that the replay window no longer needs, and returns their number.
     pub(crate) fn forget_recent(&self, now_ms: u64) -> Result<usize, StoreFault> {
-        let mut batch = Batch::default();
+        let (mut batch, mut count) = (Batch::default(), 0);
         for (key, bytes) in self.store.scan(Column::Usage, &[RECENT], b"", PAGE)? {
-            if is_recent(&decode(&bytes)?, now_ms) {
+            let record = decode(&bytes)?;
+            if is_recent(&record, now_ms) {
                 break;
             }
-            batch.remove(Column::Usage, key);
+            [key].into_iter().chain(index_row(&record)).for_each(|key| batch.remove(Column::Usage, key));
+            count += 1;
         }
-        let count = batch.0.len();
         if count > 0 {
             self.store.write(batch)?;
         }
@@ -235,20 +265,43 @@ impl<S: Store> UsageLog<S> {
         removed_in(&self.store)
     }
 
-    /// The records of a request, in order.
+    /// The first records of a request that are still in the log, in order.
     pub(crate) fn explain(&self, request: &RequestId) -> Result<Vec<UsageRecord>, StoreFault> {
-        let mut prefix = vec![BY_REQUEST];
-        prefix.extend_from_slice(request.as_bytes());
+        self.find(request, 64, &[RECORD])
+    }
+
+    /// The first `limit` records with a request id, including those that were removed while their requests were valid.
+    pub(crate) fn records_of(&self, request: &RequestId, limit: usize) -> Result<Vec<UsageRecord>, StoreFault> {
+        // In the order in which pruning moves a record.
+        self.find(request, limit, &[RECORD, RECENT])
+    }
+
+    fn find(&self, request: &RequestId, limit: usize, prefixes: &[u8]) -> Result<Vec<UsageRecord>, StoreFault> {
         let mut records = Vec::new();
-        for (key, _) in self.store.scan(Column::Usage, &prefix, b"", 64)? {
-            let sequence = key.get(17..).and_then(|s| s.try_into().ok()).map(u64::from_be_bytes);
-            let Some(sequence) = sequence else { continue };
-            if let Some(bytes) = self.store.get(Column::Usage, &record_key(sequence))? {
-                records.push(decode(&bytes)?);
-            }
+        for (key, _) in self.store.scan(Column::Usage, &[&[BY_REQUEST][..], request.as_bytes()].concat(), b"", limit)? {
+            let Some(sequence) = key.last_chunk().copied().map(u64::from_be_bytes) else { continue };
+            let read = |prefix: &u8| self.store.read(Column::Usage, &numbered_key(*prefix, sequence)).transpose();
+            records.extend(prefixes.iter().find_map(read).transpose()?);
         }
         Ok(records)
     }
+}
+
+fn index_row(record: &UsageRecord) -> Option<Vec<u8>> {
+    record.command().map(|body| request_key(&body.request_id, record.sequence))
+}
+
+/// Adds the index rows of recently removed records, which earlier releases did not keep.
+fn index_recent<S: Store>(store: &S) -> Result<(), StoreFault> {
+    let mut batch = Batch::default();
+    for row in paged(|after| store.scan(Column::Usage, &[RECENT], after, PAGE)) {
+        let Some(index) = index_row(&decode(&row?.1)?) else { continue };
+        if store.get(Column::Usage, &index)?.is_some() {
+            break;
+        }
+        batch.put(Column::Usage, index, Vec::new());
+    }
+    if batch.0.is_empty() { Ok(()) } else { store.write(batch) }
 }
 
 /// Whether the request of a record may still be valid.
@@ -283,22 +336,6 @@ pub fn check_chain<S: Store>(store: &S) -> Result<u64, StoreFault> {
 }
 
 impl Tail {
-    fn write<S: Store>(&mut self, store: &S) -> Result<(), StoreFault> {
-        if self.written == self.added {
-            return Ok(());
-        }
-        // Adjacent keys are the fastest to insert.
-        let [mut batch, index] = std::mem::take(&mut self.unwritten);
-        if batch.0.len() as u64 != self.added.0 - self.written.0 {
-            return Err(StoreFault("records of the usage log were lost in a write that failed".to_owned()));
-        }
-        batch.0.extend(index.0);
-        batch.put(Column::Usage, SIZE.to_vec(), self.bytes.to_be_bytes().to_vec());
-        store.write(batch)?;
-        self.written = self.added;
-        Ok(())
-    }
-
     /// Whether this is the first refusal of a request with this code.
     fn is_new(&mut self, body: &RequestBody<impl AsCommand>, decision: &Decision<'_>, code: ErrorCode) -> bool {
         while self.refused.first().is_some_and(|(expires_ms, _)| *expires_ms <= decision.now_ms) {

@@ -101,9 +101,19 @@ impl Backend {
         count: usize,
         rng: &mut (impl RngCore + CryptoRng),
     ) -> Result<Vec<Nonces>, Refusal> {
+        self.commit_hedged(share.secret(), count, rng)
+    }
+
+    /// Makes nonce pairs that are hedged with any secret.
+    pub(super) fn commit_hedged(
+        self,
+        secret: &Scalar,
+        count: usize,
+        rng: &mut (impl RngCore + CryptoRng),
+    ) -> Result<Vec<Nonces>, Refusal> {
         match self {
-            Self::Fast => Nonces::generate(share.secret(), count, rng),
-            Self::FrostCore => reference::commit(share, count, rng),
+            Self::Fast => Nonces::generate(secret, count, rng),
+            Self::FrostCore => reference::commit(secret, count, rng),
         }
         .ok_or_else(|| internal("no nonces could be made"))
     }

@@ -46,13 +46,13 @@ pub(super) fn is_good_pair(pair: &CommitmentPair) -> bool {
     decode(pair).is_some()
 }
 
-fn signing_share(share: &HolderShare) -> Option<SigningShare<C>> {
-    SigningShare::deserialize(share.secret().as_bytes()).ok()
+fn signing_share(secret: &Scalar) -> Option<SigningShare<C>> {
+    SigningShare::deserialize(secret.as_bytes()).ok()
 }
 
 /// So many nonces as frost-core makes them.
-pub(super) fn commit(share: &HolderShare, count: usize, rng: &mut (impl RngCore + CryptoRng)) -> Option<Vec<Nonces>> {
-    let mut signing_share = signing_share(share)?;
+pub(super) fn commit(secret: &Scalar, count: usize, rng: &mut (impl RngCore + CryptoRng)) -> Option<Vec<Nonces>> {
+    let mut signing_share = signing_share(secret)?;
     let pair = |_| {
         let (nonces, _) = round1::commit(&signing_share, rng);
         let mut secret = Box::new(Zeroizing::new([Scalar::ZERO; 2]));
@@ -94,7 +94,7 @@ impl ReferencePackage {
     }
 
     fn key_package(&self, share: &HolderShare) -> Option<KeyPackage<C>> {
-        let mut secret = signing_share(share)?;
+        let mut secret = signing_share(share.secret())?;
         let package = KeyPackage::new(
             identifier(share.node())?,
             secret,

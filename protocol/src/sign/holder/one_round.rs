@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use super::{Context, Holder, SignRefusal, Taken, check_request};
-use crate::certificate::CertificateCore;
 use crate::error::{ErrorCode, Refusal};
-use crate::id::NodeId;
+use crate::id::{Epoch, KeyId, KeyVersion, NodeId};
 use crate::request::VerifiedRequest;
 use crate::sign::batch::DecodedPairs;
 use crate::sign::drawn::DrawnSigner;
@@ -30,10 +29,15 @@ impl Holder {
     ///
     /// # Errors
     /// `overloaded`.
-    pub fn begin_lot(&mut self, coordinator: NodeId, count: usize, now_ms: u64) -> Result<Making, Refusal> {
+    pub fn begin_lot(
+        &mut self,
+        (coordinator, me): (NodeId, NodeId),
+        count: usize,
+        now_ms: u64,
+    ) -> Result<Making, Refusal> {
         self.pool.lots.expire(now_ms);
         self.pool.lots.check_room(coordinator, count)?;
-        let making = Making::new(coordinator, self.boot, self.pool.reserve(count)?, count);
+        let making = Making::new((coordinator, me), self.boot, self.pool.reserve(count)?, count);
         self.pool.lots.begin(&making, now_ms);
         Ok(making)
     }
@@ -45,13 +49,13 @@ impl Holder {
     }
 
     /// Keeps the nonces of a lot, before anybody is told of them.
-    pub fn keep_lot(&mut self, making: Making, core: &CertificateCore, now_ms: u64) {
-        self.pool.lots.put(making, core, now_ms);
+    pub fn keep_lot(&mut self, making: Making, now_ms: u64) {
+        self.pool.lots.put(making, now_ms);
     }
 
-    /// Wipes the nonces that were made for earlier shares of a key.
-    pub fn shares_changed(&mut self, core: &CertificateCore) {
-        self.pool.lots.keep_only(core);
+    /// A new share is about to be stored. No batch that was begun earlier will sign with it.
+    pub fn share_stored(&mut self, share: (KeyId, KeyVersion, Epoch)) {
+        self.pool.lots.bar_older(share, self.pool.next_sequence);
     }
 
     /// Finds the nonces of a package, or the answer that the same package got before. `verified` is its request.
@@ -76,8 +80,8 @@ impl Holder {
         }
         self.served.check(&slot, round1.epoch, verified, sessions_served(context.core()))?;
         let own = self.own_of(context, one)?;
-        let shares = (round1.key, round1.version, round1.epoch);
-        Ok(Met::Open(OwnDrawn(self.pool.lots.find(&slot, shares, &own.pairs, context.now_ms)?)))
+        let share = (round1.key, round1.version, round1.epoch);
+        Ok(Met::Open(OwnDrawn(self.pool.lots.find(&slot, share, &own.pairs, context.now_ms)?)))
     }
 
     fn own_of<'a>(&self, context: &Context<'_>, one: &'a OneRound) -> Result<&'a DrawnSigner, Refusal> {

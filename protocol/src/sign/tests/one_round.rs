@@ -4,16 +4,20 @@ use super::*;
 use crate::blame::SignedPackage;
 use crate::sign::drawn::{DrawnPackage, DrawnPair};
 use crate::sign::holder::Met;
-use crate::sign::lot::{Drawn, Lot};
-use crate::sign::stock::Stock;
+use crate::sign::lot::{ANY_KEY, Drawn, Lot};
+use crate::sign::stock::{Demand, Stock};
+
+fn demand(pairs: usize, now_ms: u64) -> Demand {
+    Demand { pairs, since_ms: 0, now_ms }
+}
 
 impl World {
     fn lot(&mut self, node: u16, pairs: usize) -> Lot {
         let Node { holder, share, identity } = self.nodes.get_mut(&id(node)).unwrap();
-        let mut making = holder.begin_lot(id(1), pairs, NOW).unwrap();
-        while making.go_on(&*share, 2, &mut self.rng).unwrap() {}
-        let lot = making.lot(&*share, &*identity, &CLUSTER);
-        holder.keep_lot(making, &self.core, NOW);
+        let mut making = holder.begin_lot((id(1), id(node)), pairs, NOW).unwrap();
+        while making.go_on((share.group().backend(), identity), 2, &mut self.rng).unwrap() {}
+        let lot = making.lot(ANY_KEY, identity, &CLUSTER);
+        holder.keep_lot(making, NOW);
         lot
     }
 
@@ -21,15 +25,15 @@ impl World {
     pub(super) fn drawn(&mut self, nodes: &[u16]) -> Vec<Drawn> {
         let mut stock = Stock::default();
         let (holders, count) = (nodes.iter().copied().map(id).collect::<Vec<_>>(), self.messages.len());
-        assert!(stock.draw(&self.core, &holders, nodes.len(), count, NOW).1.is_empty(), "who asks once gets no lots");
-        let (none, refills) = stock.draw(&self.core, &holders, nodes.len(), count, NOW);
+        assert!(stock.draw(&holders, nodes.len(), demand(count, NOW)).1.is_empty(), "who asks once gets no lots");
+        let (none, refills) = stock.draw(&holders, nodes.len(), demand(count, NOW));
         assert!(none.is_none() && refills.len() == nodes.len(), "an empty stock is refilled");
         for (node, pairs) in refills {
             let lot = self.lot(node.get(), pairs);
-            lot.check(node, id(1), &self.core, &self.members[&node]).unwrap();
+            lot.check(node, id(1), &CLUSTER, &self.members[&node]).unwrap();
             stock.put(&lot, lot.decode(&lot.pairs).unwrap(), NOW);
         }
-        stock.draw(&self.core, &holders, nodes.len(), count, NOW).0.unwrap()
+        stock.draw(&holders, nodes.len(), demand(count, NOW)).0.unwrap()
     }
 
     pub(super) fn at_once(&mut self, node: u16, one: &OneRound, now_ms: u64) -> Result<Shares, SignRefusal> {
@@ -164,15 +168,9 @@ fn nonces_of_lots_end() {
     let mut world = World::new(&[b"one"]);
     let one = package(&mut world, &[2, 3, 4]);
     assert_gone(world.at_once(2, &one, NOW + limits::LOT_MS + 1));
-    // Also when the clock went back, with the next epoch, and with the start of their holder.
+    // Also when the clock went back, with a new share, and with the start of their holder.
     assert_gone(world.at_once(3, &one, NOW - limits::LOT_MS - 1));
-    let next = CertificateCore { epoch: Epoch::new(5).unwrap(), ..world.core.clone() };
-    let holder = &mut world.nodes.get_mut(&id(4)).unwrap().holder;
-    let before = holder.pool().open_pairs();
-    holder.shares_changed(&world.core);
-    assert_eq!(holder.pool().open_pairs(), before);
-    holder.shares_changed(&next);
-    assert_eq!(holder.pool().open_pairs(), 0);
+    world.nodes.get_mut(&id(4)).unwrap().holder.share_stored((KEY, world.core.version, world.core.epoch));
     assert_gone(world.at_once(4, &one, NOW));
 
     let one = package(&mut world, &[2, 3, 4]);
@@ -253,42 +251,81 @@ fn a_lying_coordinator_cannot_frame_a_holder() {
 fn a_coordinator_gets_so_many_nonces_and_no_more() {
     let mut world = World::new(&[b"one"]);
     let holder = &mut world.nodes.get_mut(&id(2)).unwrap().holder;
-    assert_eq!(holder.begin_lot(id(1), limits::LOT_PAIRS + 1, NOW).unwrap_err().code, ErrorCode::Overloaded);
+    assert_eq!(holder.begin_lot((id(1), id(2)), limits::LOT_PAIRS + 1, NOW).unwrap_err().code, ErrorCode::Overloaded);
     // Those that are only begun count: else they could all be begun at once.
-    holder.begin_lot(id(1), limits::LOT_PAIRS, NOW).unwrap();
+    holder.begin_lot((id(1), id(2)), limits::LOT_PAIRS, NOW).unwrap();
     for _ in 1..limits::LOT_PAIRS_OPEN / limits::LOT_PAIRS {
         world.lot(2, limits::LOT_PAIRS);
     }
     let holder = &mut world.nodes.get_mut(&id(2)).unwrap().holder;
-    assert_eq!(holder.begin_lot(id(1), 1, NOW).unwrap_err().code, ErrorCode::Overloaded);
-    assert!(holder.begin_lot(id(3), 1, NOW).is_ok(), "others have room of their own");
-    assert!(holder.begin_lot(id(1), 1, NOW + limits::LOT_MS + 1).is_ok(), "and it comes back");
+    assert_eq!(holder.begin_lot((id(1), id(2)), 1, NOW).unwrap_err().code, ErrorCode::Overloaded);
+    assert!(holder.begin_lot((id(3), id(2)), 1, NOW).is_ok(), "others have room of their own");
+    assert!(holder.begin_lot((id(1), id(2)), 1, NOW + limits::LOT_MS + 1).is_ok(), "and it comes back");
 }
 
 #[test]
-fn a_lot_is_its_holders_word_for_one_coordinator_and_one_epoch() {
+fn a_batch_is_signed_for_one_coordinator_and_any_key() {
     let mut world = World::new(&[b"one"]);
     let lot = world.lot(2, 2);
-    let check =
-        |world: &World, lot: &Lot, from, to| lot.check(id(from), id(to), &world.core, &world.members[&id(from)]);
+    let check = |world: &World, lot: &Lot, from, to| lot.check(id(from), id(to), &CLUSTER, &world.members[&id(from)]);
     assert_eq!(check(&world, &lot, 2, 1), Ok(()));
     assert!(check(&world, &lot, 3, 1).is_err() && check(&world, &lot, 2, 3).is_err());
     assert!(check(&world, &Lot { first_sequence: 1, ..lot.clone() }, 2, 1).is_err());
     assert!(check(&world, &Lot { first_sequence: u64::MAX, ..lot.clone() }, 2, 1).is_err());
     let pairs = vec![lot.pairs[0], SentPair(CommitmentPair { hiding: [0xff; 32], ..lot.pairs[1].0 })];
     assert!(lot.decode(&pairs[..1]).is_ok() && lot.decode(&pairs).is_err());
-    world.core.epoch = Epoch::new(5).unwrap();
-    assert!(check(&world, &lot, 2, 1).is_err());
+    let Node { holder, identity, .. } = world.nodes.get_mut(&id(2)).unwrap();
+    let label = (world.core.key, world.core.version, world.core.epoch);
+    let for_one_key = holder.begin_lot((id(1), id(2)), 0, NOW).unwrap().lot(label, identity, &CLUSTER);
+    assert!(check(&world, &for_one_key, 2, 1).is_err());
+}
+
+#[test]
+fn a_nonce_signs_only_with_shares_that_are_older() {
+    let mut world = World::new(&[b"one"]);
+    let [own, other] = [world.core.epoch, Epoch::new(99).unwrap()].map(|epoch| (KEY, world.core.version, epoch));
+    let before = package(&mut world, &[2, 3, 4]);
+    world.nodes.get_mut(&id(2)).unwrap().holder.share_stored(other);
+    // The second call drops the floors that are no longer needed.
+    [own, other].into_iter().for_each(|share| world.nodes.get_mut(&id(3)).unwrap().holder.share_stored(share));
+    assert!(world.at_once(2, &before, NOW).is_ok(), "the old share signs on while the next one is staged");
+    assert_gone(world.at_once(3, &before, NOW));
+    let after = package(&mut world, &[2, 3, 4]);
+    assert!(world.at_once(3, &after, NOW).is_ok());
+}
+
+#[test]
+fn a_generator_that_repeats_itself_yields_no_batched_nonce_twice() {
+    let mut world = World::new(&[b"one"]);
+    let rng = world.rng.clone();
+    let first = world.lot(2, 2);
+    world.rng = rng;
+    assert_ne!(first.pairs, world.lot(2, 2).pairs);
+}
+
+#[test]
+fn a_new_share_gets_new_commitments_and_leaves_the_others_to_other_keys() {
+    let (mut world, mut stock) = (World::new(&[b"one"]), Stock::default());
+    let mut draw = |since_ms, now_ms| {
+        let (drawn, refills) = stock.draw(&[id(2)], 1, Demand { pairs: 1, since_ms, now_ms });
+        for (node, pairs) in refills {
+            let lot = world.lot(node.get(), pairs);
+            stock.put(&lot, lot.decode(&lot.pairs).unwrap(), now_ms);
+        }
+        drawn.map(|drawn| drawn[0].signer.pairs[0].sequence)
+    };
+    assert_eq!([draw(0, NOW), draw(0, NOW), draw(0, NOW)], [None, None, Some(0)]);
+    assert_eq!([draw(NOW + 1, NOW + 2), draw(NOW + 1, NOW + 2), draw(0, NOW + 2)], [None, Some(8), Some(1)]);
 }
 
 #[test]
 fn a_stock_gives_each_pair_once_and_follows_demand() {
     let mut world = World::new(&[b"one"]);
-    let (core, holders) = (world.core.clone(), [id(2), id(3)]);
+    let holders = [id(2), id(3)];
     let mut stock = Stock::default();
     let (mut seen, mut sizes, mut now) = (std::collections::BTreeSet::new(), Vec::new(), NOW);
     for _ in 0..200 {
-        let (drawn, refills) = stock.draw(&core, &holders, 1, 1, now);
+        let (drawn, refills) = stock.draw(&holders, 1, demand(1, now));
         for Drawn { signer, .. } in drawn.into_iter().flatten() {
             assert!(seen.insert((signer.node, signer.pairs[0].sequence)), "a pair was drawn twice");
         }
@@ -302,7 +339,7 @@ fn a_stock_gives_each_pair_once_and_follows_demand() {
     assert!(seen.len() > 190 && sizes.first() == Some(&8), "{} drawn, lots of {sizes:?}", seen.len());
     assert!(sizes.last() > sizes.first() && sizes.iter().all(|size| *size <= limits::LOT_PAIRS), "{sizes:?}");
     // What grew old is not drawn, and less is asked for.
-    let (drawn, refills) = stock.draw(&core, &holders, 1, 1, now + limits::LOT_MS);
+    let (drawn, refills) = stock.draw(&holders, 1, demand(1, now + limits::LOT_MS));
     assert!(drawn.is_none() && refills.iter().all(|(_, pairs)| pairs < sizes.last().unwrap()), "{refills:?}");
 }
 
@@ -311,10 +348,10 @@ fn a_stock_gives_each_pair_once_and_follows_demand() {
 fn a_stock_lasts_for_as_long_as_lots_take_and_is_gone_with_the_demand() {
     const PAIRS: usize = 48;
     let mut world = World::new(&[b"one"]);
-    let (core, mut stock) = (world.core.clone(), Stock::default());
+    let mut stock = Stock::default();
     let (mut coming, mut missed) = (Vec::new(), Vec::new());
     for turn in 0..60 {
-        let (drawn, refills) = stock.draw(&core, &[id(2)], 1, PAIRS, NOW + turn);
+        let (drawn, refills) = stock.draw(&[id(2)], 1, demand(PAIRS, NOW + turn));
         missed.extend(drawn.is_none().then_some(turn));
         assert!(drawn.iter().flatten().all(|drawn| drawn.signer.pairs.is_sorted_by_key(|pair| pair.sequence)));
         coming.extend(refills.into_iter().map(|(node, pairs)| world.lot(node.get(), pairs)));

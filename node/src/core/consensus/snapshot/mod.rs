@@ -8,6 +8,7 @@ pub(crate) mod transfer;
 
 use std::collections::BTreeMap;
 use std::io;
+use std::time::Duration;
 
 use openraft::alias::SnapshotMetaOf;
 use serde::{Deserialize, Serialize};
@@ -29,6 +30,11 @@ const INCOMING: &[u8] = b"i";
 const INSTALLING: &[u8] = b"t";
 const CHUNK: &[u8] = b"c";
 const SIGNATURES: &[u8] = b"h";
+
+/// Rows that are read at a time.
+const ROWS: usize = 128;
+/// The pause between two chunks that are written or sent. It leaves the disk and the cores to signing most of the time.
+pub(super) const CHUNK_PAUSE: Duration = Duration::from_millis(10);
 
 /// The largest snapshot interval, as a multiple of the genesis interval.
 const MAX_SPACING: u64 = 4;
@@ -84,6 +90,22 @@ fn signatures_key(index: u64) -> Vec<u8> {
     [SIGNATURES, &index.to_be_bytes()].concat()
 }
 
+/// The progress of writing a snapshot.
+#[derive(Default)]
+pub(super) struct Written {
+    digest: StreamDigest,
+    /// The key of the last row.
+    last: Vec<u8>,
+    chunks: u64,
+}
+
+impl Written {
+    /// The state digest and the number of chunks.
+    pub(super) fn finish(self) -> (Digest, u64) {
+        (self.digest.finish(), self.chunks)
+    }
+}
+
 #[derive(Clone)]
 pub(crate) struct SnapshotStore<S> {
     store: S,
@@ -102,26 +124,35 @@ impl<S: Store> SnapshotStore<S> {
         self.store.get(Column::Snapshot, CURRENT).map_err(io_fault)?.map(|bytes| unpack(&bytes)).transpose()
     }
 
-    /// Writes a view as chunks into the current slot. Returns the state digest and the number of chunks.
-    pub(crate) fn write(&self, view: &impl Tables, index: u64) -> Result<(Digest, u64), StoreFault> {
-        let mut digest = StreamDigest::default();
-        let mut chunk: Chunk = Vec::new();
-        let (mut bytes, mut number) = (0, 0);
-        for row in paged(|after| view.scan(b"", after, 512)) {
-            let (key, value) = row?;
-            digest.add(&key, &value);
+    /// Writes the next chunk of a view into the current slot. Returns whether there may be more.
+    pub(super) fn write_chunk(
+        &self,
+        view: &impl Tables,
+        index: u64,
+        written: &mut Written,
+    ) -> Result<bool, StoreFault> {
+        let (mut chunk, mut bytes): (Chunk, _) = (Vec::new(), 0);
+        let mut rows = paged(|after| view.scan(b"", after.max(&written.last), ROWS));
+        while bytes < limits::SNAPSHOT_CHUNK_BYTES / 2
+            && let Some((key, value)) = rows.next().transpose()?
+        {
+            written.digest.add(&key, &value);
             bytes += key.len() + value.len() + 8;
             chunk.push((Bytes(key), Bytes(value)));
-            if bytes >= limits::SNAPSHOT_CHUNK_BYTES / 2 {
-                self.put_chunk(SnapshotSlot::Current, index, number, &std::mem::take(&mut chunk))?;
-                (bytes, number) = (0, number + 1);
-            }
         }
-        if !chunk.is_empty() {
-            self.put_chunk(SnapshotSlot::Current, index, number, &chunk)?;
-            number += 1;
-        }
-        Ok((digest.finish(), number))
+        drop(rows);
+        let Some((last, _)) = chunk.last() else { return Ok(false) };
+        written.last.clone_from(&last.0);
+        self.put_chunk(SnapshotSlot::Current, index, written.chunks, &chunk)?;
+        written.chunks += 1;
+        Ok(bytes >= limits::SNAPSHOT_CHUNK_BYTES / 2)
+    }
+
+    /// Writes all chunks of a view without a pause. Returns the state digest and the number of chunks.
+    pub(crate) fn write(&self, view: &impl Tables, index: u64) -> Result<(Digest, u64), StoreFault> {
+        let mut written = Written::default();
+        while self.write_chunk(view, index, &mut written)? {}
+        Ok(written.finish())
     }
 
     /// Makes a snapshot current. The previous one is kept, since a peer may be receiving it; older ones are removed.

@@ -67,9 +67,16 @@ fn archived_requests_stay_in_the_replay_window_until_they_expire() {
         assert_eq!(log.forget_recent(NOW_MS + REQUEST_LIFETIME_MS - 1), Ok(0));
         assert_eq!(reopened().replay_window().unwrap().granted(), 300);
     }
+    let id = request(7).0.request_id;
+    let found = || reopened().records_of(&id, 9).unwrap().len();
+    assert_eq!((found(), log.explain(&id).unwrap().len()), (1, 0));
+    // As an earlier release left it.
+    store.write(Batch(vec![Change::RemoveRange(Column::Usage, vec![BY_REQUEST], vec![BY_REQUEST + 1])])).unwrap();
+    assert_eq!(found(), 1);
     assert_eq!((reopened().end(), reopened().fill().0, check_chain(&store)), (log.end(), 0, Ok(0)));
     while log.forget_recent(NOW_MS + REQUEST_LIFETIME_MS).unwrap() > 0 {}
     assert_eq!(reopened().replay_window().unwrap().granted(), 0);
+    assert!(store.scan(Column::Usage, &[BY_REQUEST], b"", 1).unwrap().is_empty());
 }
 
 #[test]

@@ -1,0 +1,125 @@
+//! Load shedding for calls that use shares.
+//!
+//! A burst, or a fixed number of callers, waits in a queue. Calls that keep arriving faster than they finish would only make that queue
+//! longer for everyone, so then the excess is refused at once.
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use symbolon_protocol::error::ErrorCode;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::{Instant, timeout};
+
+use crate::error::Error;
+use crate::lock;
+
+/// A call waits for at most its deadline divided by this.
+const WAIT_DIVISOR: u32 = 10;
+/// It does not wait at all once the backlog has grown for its deadline divided by this.
+const GROWTH_DIVISOR: u32 = 64;
+/// The backlog is sampled at this interval.
+const WINDOW: Duration = Duration::from_millis(52);
+/// Less growth in a window is noise.
+const NOISE: usize = 16;
+
+/// Limits the calls in flight.
+pub(crate) struct Admission {
+    permits: Semaphore,
+    backlog: Mutex<Backlog>,
+}
+
+/// The calls that found no free permit.
+struct Backlog {
+    waiting: usize,
+    window_start: Instant,
+    waiting_at_start: usize,
+    shed_in_window: usize,
+    /// For how long more calls have arrived than finished, in every window.
+    growing: Duration,
+}
+
+impl Backlog {
+    /// Queues a call, unless the backlog has grown for at least `patience`.
+    fn join(&mut self, now: Instant, patience: Duration) -> bool {
+        let elapsed = now.saturating_duration_since(self.window_start);
+        if elapsed >= WINDOW {
+            let has_grown = self.waiting + self.shed_in_window > self.waiting_at_start + NOISE;
+            // A much longer window had a time in which every call found a permit.
+            self.growing = if has_grown && elapsed < 2 * WINDOW { self.growing + elapsed } else { Duration::ZERO };
+            (self.window_start, self.waiting_at_start, self.shed_in_window) = (now, self.waiting, 0);
+        }
+        let joins = self.growing < patience.max(3 * WINDOW);
+        *if joins { &mut self.waiting } else { &mut self.shed_in_window } += 1;
+        joins
+    }
+}
+
+/// Leaves the queue when dropped.
+struct Waiting<'a>(&'a Mutex<Backlog>);
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        lock(self.0).waiting -= 1;
+    }
+}
+
+impl Admission {
+    pub(crate) fn new(permits: usize) -> Self {
+        let (window_start, growing) = (Instant::now(), Duration::ZERO);
+        let backlog = Backlog { waiting: 0, window_start, waiting_at_start: 0, shed_in_window: 0, growing };
+        Self { permits: Semaphore::new(permits), backlog: Mutex::new(backlog) }
+    }
+
+    /// Admits a call with this deadline, or sheds it before any work is done.
+    pub(crate) async fn admit(&self, deadline: Duration) -> Result<SemaphorePermit<'_>, Error> {
+        let overloaded = || Error::new(ErrorCode::Overloaded, "this client asks for more than the cluster can do");
+        if let Ok(permit) = self.permits.try_acquire() {
+            return Ok(permit);
+        }
+        if !lock(&self.backlog).join(Instant::now(), deadline / GROWTH_DIVISOR) {
+            return Err(overloaded());
+        }
+        let _waiting = Waiting(&self.backlog);
+        timeout(deadline / WAIT_DIVISOR, self.permits.acquire()).await.ok().and_then(Result::ok).ok_or_else(overloaded)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PATIENCE: Duration = Duration::from_millis(156);
+
+    /// Runs a queue that serves three calls a millisecond, and returns the milliseconds in which calls were shed.
+    fn shed_at(patience: Duration, arrivals: impl Fn(u32) -> usize) -> Vec<u32> {
+        let admission = Admission::new(0);
+        let mut backlog = lock(&admission.backlog);
+        let start = backlog.window_start;
+        let sheds = |ms: &u32| {
+            let mut free = 3_usize.saturating_sub(backlog.waiting);
+            backlog.waiting = backlog.waiting.saturating_sub(3);
+            let now = start + Duration::from_millis((*ms).into());
+            let mut is_admitted =
+                || free.checked_sub(1).map(|left| free = left).is_some() || backlog.join(now, patience);
+            (0..arrivals(*ms)).filter(|_| !is_admitted()).count() > 0
+        };
+        (0..2_000).filter(sheds).collect()
+    }
+
+    #[test]
+    fn bursts_and_a_fixed_number_of_callers_only_wait() {
+        assert_eq!(shed_at(PATIENCE, |ms| if ms % 500 == 50 { 1_200 } else { 0 }), []);
+        assert_eq!(shed_at(PATIENCE, |ms| if ms < 60 { 40 } else { 3 }), []);
+    }
+
+    #[test]
+    fn sustained_excess_is_shed_for_as_long_as_it_lasts() {
+        let load = |ms| match ms {
+            0..1_000 => 6,
+            1_500 => 500,
+            _ => 2,
+        };
+        assert_eq!(shed_at(PATIENCE, load), Vec::from_iter(156..1_000));
+        assert_eq!(shed_at(Duration::from_secs(2), load), [], "a long deadline is more patient");
+    }
+}
