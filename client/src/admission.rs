@@ -1,14 +1,14 @@
 //! Load shedding for calls that use shares.
 //!
-//! A burst, or a fixed number of callers, waits in a queue. Calls that keep arriving faster than they finish would only make that queue
-//! longer for everyone, so then the excess is refused at once.
+//! A burst waits in a queue, as do callers that start together and each wait for their answer. Calls that keep arriving faster than they
+//! finish would only make that queue longer for everyone, so then the excess is refused at once. Retries count as arrivals.
 
 use std::sync::Mutex;
 use std::time::Duration;
 
 use symbolon_protocol::error::ErrorCode;
 use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::Error;
 use crate::lock;
@@ -19,6 +19,8 @@ const WAIT_DIVISOR: u32 = 10;
 const GROWTH_DIVISOR: u32 = 64;
 /// The backlog is sampled at this interval.
 const WINDOW: Duration = Duration::from_millis(52);
+/// Keeps a caller that retries in a loop from taking the thread of the calls in flight.
+const REFUSAL_PAUSE: Duration = Duration::from_millis(1);
 /// Less growth in a window is noise.
 const NOISE: usize = 16;
 
@@ -77,6 +79,7 @@ impl Admission {
             return Ok(permit);
         }
         if !lock(&self.backlog).join(Instant::now(), deadline / GROWTH_DIVISOR) {
+            sleep(REFUSAL_PAUSE).await;
             return Err(overloaded());
         }
         let _waiting = Waiting(&self.backlog);
@@ -108,8 +111,8 @@ mod tests {
 
     #[test]
     fn bursts_and_a_fixed_number_of_callers_only_wait() {
-        assert_eq!(shed_at(PATIENCE, |ms| if ms % 500 == 50 { 1_200 } else { 0 }), []);
-        assert_eq!(shed_at(PATIENCE, |ms| if ms < 60 { 40 } else { 3 }), []);
+        assert_eq!(shed_at(PATIENCE, |ms| if ms % 500 == 50 { 1_200 } else { 0 }), [0; 0]);
+        assert_eq!(shed_at(PATIENCE, |ms| if ms < 60 { 40 } else { 3 }), [0; 0]);
     }
 
     #[test]
@@ -120,6 +123,6 @@ mod tests {
             _ => 2,
         };
         assert_eq!(shed_at(PATIENCE, load), Vec::from_iter(156..1_000));
-        assert_eq!(shed_at(Duration::from_secs(2), load), [], "a long deadline is more patient");
+        assert_eq!(shed_at(Duration::from_secs(2), load), [0; 0], "a long deadline is more patient");
     }
 }

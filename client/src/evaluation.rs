@@ -16,7 +16,7 @@ use tonic::Status;
 
 use crate::client::Client;
 use crate::error::{Error, waits};
-use crate::key_cache::USE_TTL;
+use crate::key_cache::Need;
 use crate::keys::selector;
 use crate::link::Link;
 use crate::rpc::{Rpc, Sign};
@@ -46,7 +46,7 @@ impl Evaluated {
 impl Client {
     /// The certified id of a key that serves an operation.
     pub(crate) async fn key_for(&self, name: &Name, operation: &Operation) -> Result<KeyId, Error> {
-        let id = Trust::certified_id(&*self.look_up_within(name, USE_TTL).await?)?;
+        let id = Trust::certified_id(&*self.look_up_for(name, Need::Use).await?)?;
         operation.check_key(&id, name)?;
         Ok(id)
     }

@@ -9,12 +9,30 @@ use symbolon_protocol::id::{KeyId, KeyVersion, Name};
 use crate::lock;
 use crate::trust::{AnyCertified, Certified, VerifiedKey};
 
-/// The lifetime of an entry for callers that go by its versions or their states.
-pub(crate) const VIEW_TTL: Duration = Duration::from_secs(10);
-/// Its lifetime for a request to the holders. They decide by their own state, and their reply brings any newer certificate.
-pub(crate) const USE_TTL: Duration = Duration::from_mins(15);
+const TTL: Duration = Duration::from_secs(10);
+/// With many keys, a request to the holders takes an older entry: each cached key adds this much, so that lookups stay few.
+const TTL_PER_KEY: Duration = Duration::from_millis(100);
+const LONGEST_TTL: Duration = Duration::from_mins(15);
 /// Beyond this many keys, an arbitrary one is evicted.
 const CAPACITY: usize = 16_384;
+
+/// What a key is looked up for.
+#[derive(Clone, Copy)]
+pub(crate) enum Need {
+    /// Its versions or their states.
+    View,
+    /// A request to the holders, who decide by their own state.
+    Use,
+}
+
+impl Need {
+    fn ttl(self, cached_keys: usize) -> Duration {
+        match self {
+            Self::View => TTL,
+            Self::Use => TTL_PER_KEY.saturating_mul(cached_keys.try_into().unwrap_or(u32::MAX)).clamp(TTL, LONGEST_TTL),
+        }
+    }
+}
 
 #[derive(Default)]
 pub(crate) struct KeyCache {
@@ -24,8 +42,9 @@ pub(crate) struct KeyCache {
 }
 
 impl KeyCache {
-    pub(crate) fn get(&self, name: &Name, ttl: Duration) -> Option<Arc<VerifiedKey>> {
-        lock(&self.by_name).get(name).filter(|(at, _)| at.elapsed() < ttl).map(|(_, key)| Arc::clone(key))
+    pub(crate) fn get(&self, name: &Name, need: Need) -> Option<Arc<VerifiedKey>> {
+        let keys = lock(&self.by_name);
+        keys.get(name).filter(|(at, _)| at.elapsed() < need.ttl(keys.len())).map(|(_, key)| Arc::clone(key))
     }
 
     pub(crate) fn insert(&self, name: &Name, key: &Arc<VerifiedKey>) {
@@ -69,5 +88,16 @@ impl KeyCache {
 
     pub(crate) fn remove(&self, name: &Name) {
         lock(&self.by_name).remove(name);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_uses_of_more_than_a_hundred_keys_take_older_entries() {
+        let seconds = |need: Need| [1, 100, 1_000, CAPACITY].map(|keys| need.ttl(keys).as_secs());
+        assert_eq!((seconds(Need::View), seconds(Need::Use)), ([10; 4], [10, 10, 100, 900]));
     }
 }

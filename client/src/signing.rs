@@ -16,7 +16,7 @@ use symbolon_rpc::v1;
 use crate::call::Failover;
 use crate::client::{Client, DEADLINE};
 use crate::error::Error;
-use crate::key_cache::{USE_TTL, VIEW_TTL};
+use crate::key_cache::Need;
 use crate::rpc::Sign;
 use crate::trust::{AnyCertified, Trust, VerifiedKey, bad, not_ed25519, read};
 
@@ -118,7 +118,7 @@ impl Client {
         check_sizes(&messages)?;
         let _permit = self.signing_permit().await?;
         let messages: Vec<Bytes> = messages.into_iter().map(Bytes::from).collect();
-        let view = self.look_up_within(key, USE_TTL).await?;
+        let view = self.look_up_for(key, Need::Use).await?;
         match self.sign_with(wanted, &view, &messages).await {
             Err(error)
                 if matches!(error.code(), ErrorCode::NotFound | ErrorCode::WrongState | ErrorCode::PayloadRefused) =>
@@ -142,22 +142,25 @@ impl Client {
     /// # Errors
     /// As [`Client::show_key`].
     pub async fn suite_of(&self, key: &Name) -> Result<KeySuite, Error> {
-        Ok(self.look_up_within(key, USE_TTL).await?.suite())
+        Ok(self.look_up_for(key, Need::Use).await?.suite())
     }
 
     /// The key with a name, from a moment ago or anew.
     pub(crate) async fn look_up(&self, name: &Name) -> Result<Arc<VerifiedKey>, Error> {
-        self.look_up_within(name, VIEW_TTL).await
+        self.look_up_for(name, Need::View).await
     }
 
-    /// The key with a name, from the cache if it was fetched within `ttl`.
-    pub(crate) async fn look_up_within(&self, name: &Name, ttl: Duration) -> Result<Arc<VerifiedKey>, Error> {
-        if let Some(key) = self.key_cache().get(name, ttl) {
+    /// The key with a name, from the cache if it is recent enough.
+    pub(crate) async fn look_up_for(&self, name: &Name, need: Need) -> Result<Arc<VerifiedKey>, Error> {
+        if let Some(key) = self.key_cache().get(name, need) {
             return Ok(key);
         }
         // Boxed, so that the future of every signature does not have its size.
         let key = Arc::new(Box::pin(self.show_key(name)).await?);
-        self.key_cache().insert(name, &key);
+        // A key that is still being generated is about to change.
+        if Trust::certified_id(&key).is_ok() {
+            self.key_cache().insert(name, &key);
+        }
         Ok(key)
     }
 

@@ -4,6 +4,13 @@ use std::time::Duration;
 
 use x509_cert::der::DateTime;
 
+/// A minute in milliseconds.
+pub const MINUTE_MS: u64 = 60_000;
+/// An hour in milliseconds.
+pub const HOUR_MS: u64 = 60 * MINUTE_MS;
+/// A day in milliseconds.
+pub const DAY_MS: u64 = 24 * HOUR_MS;
+
 /// A time in milliseconds since 1970, to the second; the number itself where no calendar reaches.
 #[must_use]
 pub fn rfc3339(ms: u64) -> String {

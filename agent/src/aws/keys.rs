@@ -7,10 +7,11 @@ use symbolon_client::KeyPurpose;
 use symbolon_client::catalog::EntryChange;
 use symbolon_files::escape::excerpt;
 
-use super::metadata::{self, DAY_MS, DESCRIPTION, SIGNING_SPECS, SYMMETRIC, usage_of};
+use super::metadata::{self, DESCRIPTION, SIGNING_SPECS, SYMMETRIC, usage_of};
 use super::{Call, Error, PREFIX, Result, Target, invalid, tags, timestamp, unsupported};
 use crate::backend::mac::{BITS_TAG, Hash};
 use crate::backend::{Template, fit, random_uuid};
+use symbolon_protocol::date::DAY_MS;
 
 const DESCRIPTION_CHARS: usize = 8192;
 

@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use symbolon_client::format::any::to_spki_der;
 use symbolon_client::{KeyPurpose, KeySuite};
+use symbolon_protocol::date::DAY_MS;
 use symbolon_protocol::id::KeyVersion;
 
 use super::{Call, Error, Result, Target, invalid, key_id, page, page_of, timestamp, unsupported};
@@ -18,7 +19,6 @@ pub(super) const SIGNING_SPECS: [(&str, KeySuite); 3] = [
     ("ECC_SECG_P256K1", KeySuite::EcdsaSecp256k1),
 ];
 pub(super) const DESCRIPTION: &str = "description";
-pub(super) const DAY_MS: u64 = 86_400_000;
 
 pub(super) fn usage(key: &Key) -> &'static str {
     usage_of(key.purpose())

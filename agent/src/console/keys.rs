@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use symbolon_client::{Client, Error, Name, VerifiedKey, now_ms};
 use symbolon_protocol::audit::event::Filter;
-use symbolon_protocol::date::rfc3339;
+use symbolon_protocol::date::{DAY_MS, rfc3339};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::readiness::span;
@@ -15,11 +15,14 @@ use super::page::{self, Cell, Page, Query, Section, Tone, code, date, key_link, 
 
 const KEYS_SHOWN: u32 = 50;
 const VERSIONS_SHOWN: usize = 100;
-const DAY_MS: u64 = 86_400_000;
 /// Pages of each node's usage log that a chart reads.
 const USAGE_PAGES: usize = 4;
 
-pub(super) async fn list(client: &Client, query: &Query) -> Page {
+pub(super) async fn list(
+    client: &Client,
+    query: &Query,
+    status: impl Future<Output = Result<StatusView, Error>>,
+) -> Page {
     let read = async {
         let tag = query.parsed("tag", "NAME=VALUE", |tag| {
             tag.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned()))
@@ -33,7 +36,7 @@ pub(super) async fn list(client: &Client, query: &Query) -> Page {
             )
             .await
     };
-    let (keys, status) = tokio::join!(read, client.node_status());
+    let (keys, status) = tokio::join!(read, status);
     let sections = vec![Section::of("Keys", keys, |heading, page| {
         let columns = &["Key", "Margin", "Kind", "State", "Version", "Class", "Expires", "Tags"];
         let rows = page.keys.iter().map(|key| row(key, status.as_ref().ok()));
@@ -92,7 +95,11 @@ fn margin(version: &VersionView, status: Option<&StatusView>) -> Cell {
         .map_or_else(|| text("-"), |status| page::margin(usable(version, status), version.threshold.get()))
 }
 
-pub(super) async fn one(client: &Client, query: &Query) -> Page {
+pub(super) async fn one(
+    client: &Client,
+    query: &Query,
+    status: impl Future<Output = Result<StatusView, Error>>,
+) -> Page {
     let name = match query
         .name("name")
         .and_then(|name| name.ok_or_else(|| Error::new(ErrorCode::InvalidArgument, "no key is named")))
@@ -100,7 +107,7 @@ pub(super) async fn one(client: &Client, query: &Query) -> Page {
         Ok(name) => name,
         Err(error) => return Page::new(client, "Key", vec![Section::of("Key", Err(error), |_, section| section)]),
     };
-    let (key, status, usage) = tokio::join!(client.peek_key(&name), client.node_status(), usage(client, &name));
+    let (key, status, usage) = tokio::join!(client.peek_key(&name), status, usage(client, &name));
     let versions = key.as_ref().ok().map(|key| versions(client, key, status.as_ref().ok()));
     let sections = [Section::of("Rules", key, |heading, key| rules(heading, &key)), usage].into_iter().chain(versions);
     Page::new(client, &format!("Key {name}"), sections.collect())

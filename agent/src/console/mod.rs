@@ -12,8 +12,10 @@ use std::time::Duration;
 use askama::Template as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use futures::FutureExt as _;
 use hyper::header::HeaderValue;
-use symbolon_client::Client;
+use symbolon_client::{Client, Error};
+use symbolon_protocol::state::view::StatusView;
 use zeroize::Zeroizing;
 
 use self::page::{Page, Query};
@@ -76,7 +78,8 @@ impl http::Api for Api {
             .authenticate(request)
             .ok_or_else(|| Failure::new(401, "give a token as the password, with any user name"))?;
         let query = &Query::parse(request.uri().query().unwrap_or_default());
-        let (page, status) = tokio::join!(page(client, request.path(), query), client.node_status());
+        let status = client.node_status().shared();
+        let (page, status) = tokio::join!(page(client, request.path(), query, status.clone()), status);
         let mut page = page.ok_or_else(|| Failure::new(404, "there is no such page"))?;
         if page.verdict.is_none() && status.is_ok_and(|status| !status.causes().is_empty()) {
             page.notice =
@@ -87,11 +90,16 @@ impl http::Api for Api {
     }
 }
 
-async fn page(client: &Client, path: &str, query: &Query) -> Option<Page> {
+async fn page(
+    client: &Client,
+    path: &str,
+    query: &Query,
+    status: impl Future<Output = Result<StatusView, Error>>,
+) -> Option<Page> {
     Some(match path {
         "/" => overview::page(client).await,
-        "/keys" => keys::list(client, query).await,
-        "/key" => keys::one(client, query).await,
+        "/keys" => keys::list(client, query, status).await,
+        "/key" => keys::one(client, query, status).await,
         "/backups" => activity::backups(client).await,
         "/events" => activity::events(client, query).await,
         "/audit" => activity::audit(client, query).await,

@@ -133,7 +133,10 @@ impl<P: Platform> Components<P> {
     }
 
     fn on_outcome(&self, outcome: &Outcome) -> Result<(), StoreFault> {
-        let Dealing { attempts, reconciler, .. } = &self.dealing;
+        let Dealing { attempts, reconciler, scheduler, .. } = &self.dealing;
+        if matches!(outcome, Outcome::Redistributing { .. }) {
+            scheduler.on_redistributing();
+        }
         match outcome {
             Outcome::Noted
             | Outcome::Started

@@ -10,6 +10,7 @@ use futures::FutureExt as _;
 use symbolon_protocol::genesis::Member;
 use symbolon_protocol::id::{ClusterId, NodeId};
 use symbolon_protocol::identity::Identity;
+use symbolon_rpc::dispatch::run_on;
 use symbolon_rpc::v1::peer_client::PeerClient;
 use symbolon_rpc::v1::{Frame, Item};
 use symbolon_rpc::{connect, tls};
@@ -66,6 +67,8 @@ pub struct Links {
 /// What every dialling task needs.
 struct Dialler<S> {
     boots: PeerBoots<S>,
+    /// The only runtime that may change `boots`.
+    control: Handle,
     cluster: ClusterId,
     arrival: Arrival,
     peer: NodeId,
@@ -100,6 +103,7 @@ impl Links {
             let (calls, queue) = mpsc::channel(CALLS_OPEN);
             let dialler = Dialler {
                 boots: boots.clone(),
+                control: control.clone(),
                 cluster,
                 arrival,
                 peer,
@@ -225,7 +229,10 @@ impl<S: Store> Dialler<S> {
         let theirs = first.and_then(|frame| frame.hello).ok_or("the peer did not say hello")?;
         let arrival = check_hello(&self.cluster, &theirs).map_err(|refusal| refusal.to_string())?;
         // Dialled or dialling: a peer that went back in time gets nothing of this node.
-        self.boots.was_dialled(self.peer, arrival, before).await.map_err(|refused| refused.to_string())?;
+        let (boots, peer) = (self.boots.clone(), self.peer);
+        run_on(&self.control, async move { boots.was_dialled(peer, arrival, before).await })
+            .await
+            .map_err(|refused| refused.to_string())?;
         Ok((frames, answers))
     }
 }

@@ -218,8 +218,8 @@ mod tests {
         };
         std::thread::scope(|scope| {
             let write = || revisions.change(&Touched::default(), || each_row(|row| row.fetch_add(1, Ordering::SeqCst)));
-            let writer = scope.spawn(move || (0..500).for_each(|_| _ = write()));
-            while !writer.is_finished() {
+            scope.spawn(move || (0..500).for_each(|_| _ = write()));
+            for _ in 0..500 {
                 let [first, second] = revisions.read(|| each_row(|row| row.load(Ordering::SeqCst)));
                 assert_eq!(first, second);
             }

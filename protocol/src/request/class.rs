@@ -4,8 +4,7 @@ mod rules;
 
 pub use self::rules::{ClassRules, Quorum};
 use super::KeyPolicy;
-
-const DAY_MS: u64 = 24 * 3_600_000;
+use crate::date::DAY_MS;
 
 /// What a key is kept for. Its values are those of [`KeyClass::policy`], or the cluster's own ([`ClassRules`]), when the key is
 /// made, and stand in the key from then on.

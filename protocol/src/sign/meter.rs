@@ -3,13 +3,12 @@
 
 use std::collections::BTreeMap;
 
+use crate::date::MINUTE_MS;
 use crate::error::{Detail, ErrorCode, Refusal};
 use crate::id::{Digest, Epoch, KeyId, KeyVersion, NodeId};
 use crate::identity::PublicKey;
 use crate::limits;
 use crate::state::Serials;
-
-const MINUTE_MS: u64 = 60_000;
 
 /// Counters of one holder in one start.
 #[derive(Debug, Default)]
@@ -52,6 +51,8 @@ fn parts(signatures: u64, of: u64) -> i64 {
 struct Block {
     version: KeyVersion,
     first: u64,
+    /// The entry that granted it.
+    index: u64,
     seen: Vec<bool>,
     /// With which request, until it expires: further sessions of a request have the same.
     requests: BTreeMap<u64, (Digest, u64)>,
@@ -148,6 +149,10 @@ impl Meter {
             return refuse("it was given before this holder started, which does not know what was used then");
         }
         let block = self.blocks.get(&(used.key, used.coordinator));
+        // Another thread may have seen a later block since `given` was read. Going back would forget what was used of both.
+        if block.is_some_and(|block| block.index > given.index) {
+            return refuse("a later block has replaced its own");
+        }
         let is_same = |block: &&Block| (block.version, block.first) == (used.version, given.first);
         let Some(block) = block.filter(is_same) else { return Ok(()) };
         let is_other = |serial: u64| {
@@ -168,6 +173,7 @@ impl Meter {
         let new = || Block {
             version: used.version,
             first: given.first,
+            index: given.index,
             seen: vec![false; usize::try_from(limits::SERIALS).unwrap_or(0)],
             requests: BTreeMap::new(),
         };
@@ -261,5 +267,6 @@ mod tests {
         meter.spend(&numbered(10, 1), Some(&given(10, 8)), 7, 0).unwrap();
         meter.spend(&numbered(20, 1), Some(&given(20, 9)), 7, 0).unwrap();
         assert!(meter.takes(&numbered(10, 2), Some(&given(20, 9)), 7).is_err());
+        assert!(meter.spend(&numbered(10, 2), Some(&given(10, 8)), 7, 0).is_err(), "read before the next was granted");
     }
 }

@@ -356,7 +356,8 @@ impl Node {
         let (job, session, second) = asked;
         self.calls.remove(&number);
         self.silent.remove(&from);
-        if let (Some(job), Ok(WorkAnswer::Refused(refusal))) = (self.jobs.get(&job), &said)
+        if let Ok(WorkAnswer::Refused(refusal)) = &said
+            && self.jobs.contains_key(&job)
             && refusal.code == ErrorCode::DeadlineExceeded
         {
             // Its nonces are gone: what is in stock of it may be of an earlier start.

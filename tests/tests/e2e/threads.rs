@@ -38,7 +38,7 @@ fn workers_follow_refreshes_and_suspensions_and_keep_one_usage_log() {
         let _done = Done(&done);
         scope.spawn(|| {
             while !done.load(Ordering::Relaxed) {
-                let encrypted = cli.feed(b"plaintext", &["encrypt", "--key", "data"]).exits(0);
+                let encrypted = cli.feed(b"plaintext", &["encrypt", "data"]).exits(0);
                 assert_eq!(cli.feed(&encrypted.stdout, &["decrypt"]).exits(0).stdout, b"plaintext");
             }
         });

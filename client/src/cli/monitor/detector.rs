@@ -3,12 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use symbolon_protocol::date::{HOUR_MS, MINUTE_MS};
 use symbolon_protocol::readiness::span;
 
 use crate::cli::parse;
 
-pub(super) const MINUTE_MS: u64 = 60_000;
-pub(super) const HOUR_MS: u64 = 60 * MINUTE_MS;
 /// A key's baseline halves in this many hours without traffic.
 const HALF_LIFE_HOURS: f64 = 7.0 * 24.0;
 /// A client's refusals are reported at most once in this time.

@@ -6,10 +6,10 @@ use clap::{Args as _, FromArgMatches as _};
 use rand_chacha::ChaCha20Rng;
 use rand_core::{RngCore as _, SeedableRng as _};
 
-use super::detector::{Detector, HOUR_MS, Kind, MINUTE_MS, Thresholds, Use};
+use super::detector::{Detector, Kind, Thresholds, Use};
 use super::state::State;
+use symbolon_protocol::date::{DAY_MS, HOUR_MS, MINUTE_MS};
 
-const DAY_MS: u64 = 24 * HOUR_MS;
 const START_MS: u64 = 20_000 * DAY_MS;
 /// Nothing is reported during the first week.
 const LEARNED_MS: u64 = 7 * DAY_MS;

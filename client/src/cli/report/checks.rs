@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use symbolon_client::KeySuite;
+use symbolon_protocol::date::DAY_MS;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::state::view::Safeguards;
 
@@ -12,7 +13,6 @@ use super::inventory::{Key, Version};
 
 /// The name of [`Check::Procedure`].
 pub(super) const PROCEDURE: &str = "procedure";
-const DAY_MS: u64 = 86_400_000;
 /// How long erasure may take before it counts as overdue.
 const ERASURE_MS: u64 = 60_000;
 

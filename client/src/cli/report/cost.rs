@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use symbolon_client::{Client, Error, now_ms};
 use symbolon_files::config::read_toml;
 use symbolon_protocol::audit::event::Filter;
+use symbolon_protocol::date::HOUR_MS;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::readiness::span;
 use symbolon_protocol::state::log_key::LOG_KEY;
@@ -18,7 +19,6 @@ use crate::cli::context::Context;
 use crate::cli::out::{Done, Out, fail, usage};
 
 const PRICES: &str = include_str!("../../../templates/prices.toml");
-const HOUR_MS: u64 = 3_600_000;
 const MONTH_MS: u64 = 730 * HOUR_MS;
 const MONTHS: f64 = 36.0;
 /// Pages of each node's usage log that are read.

@@ -114,7 +114,26 @@ impl<P: Platform> PeerMonitor<P> {
 
 #[cfg(test)]
 mod tests {
-    use super::clock_difference;
+    use symbolon_protocol::peer::PeerStatus;
+
+    use super::*;
+    use crate::core::testing::{node, voter};
+
+    #[tokio::test]
+    async fn a_node_refuses_at_once_only_when_a_majority_is_far_ahead() {
+        let voter = voter(1).await;
+        let (replica, peers) = (&voter.0.consensus.replica, &voter.0.consensus.peers);
+        let after_report = |from, applied_index| {
+            let status = PeerStatus { applied_index, ..replica.status() };
+            peers.record_report(
+                node(from),
+                StatusReport { status, at: openraft::async_runtime::Instant::now(), ahead_ms: 0 },
+            );
+            replica.check_not_far_behind().map_err(|refusal| refusal.code)
+        };
+        assert_eq!([after_report(2, u64::MAX), after_report(3, 1_024)], [Ok(()); 2]);
+        assert_eq!(after_report(3, 1_025), Err(ErrorCode::NotFresh));
+    }
 
     #[test]
     fn latency_is_not_clock_skew() {

@@ -30,27 +30,38 @@ const ATTEMPTS: usize = 256;
 const REFRESH_SPACING_MS: u64 = 100;
 /// Keys count as in use for this long after the last use, milliseconds.
 const IN_USE_MS: u64 = 2_000;
+/// The leader counts as working through a backlog for this long after a redistribution began, milliseconds.
+const UNDER_WAY_MS: u64 = 1_000;
+/// Meanwhile a follower starts only the most overdue refresh, this often, in case the leader withholds it. Milliseconds.
+const FOLLOWER_SPACING_MS: u64 = 5_000;
 
 /// Spreads scheduled refreshes out, so that they do not delay signing.
 #[derive(Default)]
 struct Pacer {
     uses: u64,
-    /// Boot times.
+    /// These are boot times.
     in_use_until_ms: u64,
-    next_ms: u64,
+    /// When this node last started a refresh.
+    started_ms: Option<u64>,
+    /// When any redistribution last began.
+    seen_ms: Option<u64>,
 }
 
 impl Pacer {
     /// How many refreshes may start now, given the node's count of uses.
-    fn allowance(&mut self, uses: u64, now_ms: u64) -> usize {
+    fn allowance(&mut self, is_leader: bool, uses: u64, now_ms: u64) -> usize {
         if std::mem::replace(&mut self.uses, uses) != uses {
             self.in_use_until_ms = now_ms.saturating_add(IN_USE_MS);
         }
-        if now_ms < self.in_use_until_ms { (now_ms >= self.next_ms).into() } else { limits::SCHEDULED_AT_ONCE }
-    }
-
-    fn started(&mut self, now_ms: u64) {
-        self.next_ms = now_ms.saturating_add(REFRESH_SPACING_MS);
+        let is_within = |at_ms: Option<u64>, span_ms| at_ms.is_some_and(|at_ms| now_ms.saturating_sub(at_ms) < span_ms);
+        let spacing_ms = if !is_leader && is_within(self.seen_ms, UNDER_WAY_MS) {
+            FOLLOWER_SPACING_MS
+        } else if now_ms < self.in_use_until_ms {
+            REFRESH_SPACING_MS
+        } else {
+            return limits::SCHEDULED_AT_ONCE;
+        };
+        usize::from(!is_within(self.started_ms, spacing_ms))
     }
 }
 
@@ -93,13 +104,19 @@ impl<P: Platform> Scheduler<P> {
         Ok(())
     }
 
+    /// A redistribution has begun.
+    pub(crate) fn on_redistributing(&self) {
+        lock(&self.pacer).seen_ms = Some(self.cx.boot_ms());
+    }
+
     /// The refreshes that are due by `now_ms` and whose turn it is.
     fn paced_refreshes(&self, now_ms: u64) -> Result<Vec<(KeyId, KeyVersion)>, Refusal> {
         let (mut pacer, boot_ms) = (lock(&self.pacer), self.cx.boot_ms());
-        let allowance = pacer.allowance(self.cx.counters.uses.load(Ordering::Relaxed), boot_ms);
+        let allowance =
+            pacer.allowance(self.replica.is_leader(), self.cx.counters.uses.load(Ordering::Relaxed), boot_ms);
         let due = due_refreshes(&self.cx.tables(), now_ms, allowance).or_stop(&self.cx)?;
         if !due.is_empty() {
-            pacer.started(boot_ms);
+            pacer.started_ms = Some(boot_ms);
             let cx = Arc::clone(&self.cx);
             P::spawn(async move {
                 P::sleep(Duration::from_millis(REFRESH_SPACING_MS)).await;
@@ -138,9 +155,18 @@ mod tests {
     #[test]
     fn refreshes_are_spread_out_only_while_keys_are_in_use() {
         let mut pacer = Pacer::default();
-        assert_eq!([pacer.allowance(0, 5), pacer.allowance(1, 5)], [limits::SCHEDULED_AT_ONCE, 1]);
-        pacer.started(5);
-        let later = [REFRESH_SPACING_MS - 1, REFRESH_SPACING_MS, IN_USE_MS].map(|ms| pacer.allowance(1, 5 + ms));
+        assert_eq!([0, 1].map(|uses| pacer.allowance(true, uses, 5)), [limits::SCHEDULED_AT_ONCE, 1]);
+        pacer.started_ms = Some(5);
+        let later = [REFRESH_SPACING_MS - 1, REFRESH_SPACING_MS, IN_USE_MS].map(|ms| pacer.allowance(true, 1, 5 + ms));
         assert_eq!(later, [0, 1, limits::SCHEDULED_AT_ONCE]);
+    }
+
+    #[test]
+    fn a_follower_adds_little_while_refreshes_are_under_way() {
+        let allowance = |seen_ms, now_ms| {
+            Pacer { started_ms: Some(0), seen_ms: Some(seen_ms), ..Pacer::default() }.allowance(false, 0, now_ms)
+        };
+        assert_eq!([FOLLOWER_SPACING_MS - 1, FOLLOWER_SPACING_MS].map(|ms| allowance(ms, ms)), [0, 1]);
+        assert_eq!(allowance(0, UNDER_WAY_MS), limits::SCHEDULED_AT_ONCE);
     }
 }

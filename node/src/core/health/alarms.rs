@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use symbolon_protocol::date::DAY_MS;
 use symbolon_protocol::error::Refusal;
 use symbolon_protocol::events::alarm::{Alarm, Alarms};
 use symbolon_protocol::events::{Event, Kind, Severity};
@@ -29,7 +30,6 @@ use crate::core::types::Platform;
 
 const WARNING_INTERVAL_MS: u64 = 60_000;
 const INTERVAL: Duration = Duration::from_secs(10);
-const DAY_MS: u64 = 24 * 3_600_000;
 
 /// The key warnings already logged, and the boot time of the last check.
 #[derive(Default)]

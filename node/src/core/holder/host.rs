@@ -47,7 +47,7 @@ impl<P: Platform> NodeHost<P> {
     /// Stores a blame that has been verified against `core`.
     pub(super) fn keep_blame(&self, core: &CertificateCore, blame: Blame) {
         tracing::error!(peer = %blame.accused, kind = %blame.kind(), "obtained proof of a protocol violation");
-        let ready = self.ready_of(core, blame.accused);
+        let ready = self.cx.revisions.read(|| self.ready_of(core, blame.accused));
         if let Err(fault) = self.blames.keep(&BlameRecord { time_ms: self.now_ms(), core: core.clone(), blame, ready })
         {
             self.fail(&fault);

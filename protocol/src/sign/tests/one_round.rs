@@ -366,3 +366,17 @@ fn a_stock_lasts_for_as_long_as_lots_take_and_is_gone_with_the_demand() {
     stock.expire(NOW + 60 + limits::LOT_MS);
     assert_eq!(stock.pairs(), 0);
 }
+
+#[test]
+fn rounds_and_batches_are_told_from_other_calls_by_their_encoding() {
+    use crate::peer::PeerCall;
+    let one = package(&mut World::new(&[b"one"]), &[2, 3, 4]);
+    let round2 = Arc::new(Round2 { session: session(1), signers: Vec::new() });
+    let round1 = WorkCall::SignRound1(Arc::clone(&one.round1));
+    for call in [round1, WorkCall::SignRound2(round2), WorkCall::SignOneRound(one), Lot::call(1)] {
+        assert!(PeerCall::is_holder_call(&encode(&call)), "{call:?}");
+    }
+    for call in [PeerCall::Tick, PeerCall::Work(WorkCall::Status), PeerCall::Work(WorkCall::Records(8, 9))] {
+        assert!(!PeerCall::is_holder_call(&encode(&call)), "{call:?}");
+    }
+}

@@ -1,5 +1,6 @@
 //! What is about to happen to a key by itself: the one place from which warnings are read, for `status`, logs and events.
 
+use crate::date::{DAY_MS, HOUR_MS, MINUTE_MS};
 use crate::id::{KeyId, Name};
 use crate::lifecycle::KeyState;
 use crate::request::{KeyPolicy, Planned};
@@ -9,10 +10,6 @@ use crate::state::serials;
 use crate::table::{StoreFault, Tables, read};
 
 use super::{KeyView, VersionView};
-
-const MINUTE_MS: u64 = 60_000;
-const HOUR_MS: u64 = 60 * MINUTE_MS;
-const DAY_MS: u64 = 24 * HOUR_MS;
 
 /// What comes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
