@@ -29,8 +29,6 @@ pub struct Counters {
     pub(crate) turned_away: AtomicU64,
     /// Processor time of making usage records, nanoseconds.
     pub(crate) usage_ns: AtomicU64,
-    /// The steps that took it.
-    pub(crate) usage_steps: AtomicU64,
     /// Requests that are worked on now.
     pub(crate) requests_open: Gauge,
     /// Signatures for clients, and shares for peers, that are under way.
@@ -73,7 +71,6 @@ impl Counters {
             requests: Histograms::new(REQUEST_TIME, 1_000_000),
             turned_away: AtomicU64::new(0),
             usage_ns: AtomicU64::new(0),
-            usage_steps: AtomicU64::new(0),
             requests_open: Gauge::default(),
             signing_open: Gauge::default(),
             uses: AtomicU64::new(0),

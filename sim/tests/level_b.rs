@@ -238,12 +238,12 @@ fn clocks_that_are_too_slow_are_found() {
     is_caught(Scenario::SlowClocks, 3);
 }
 
-/// One seed signs in one round, the other in two.
+/// Of two seeds, one signs in one round and the other in two.
 #[test]
 fn faulty_hardware_breaks_the_share_invariants() {
-    for scenario in [Scenario::EarlySync, Scenario::EarlyOwnSync, Scenario::StuckEntropy] {
-        is_caught(scenario, 2);
-    }
+    is_caught(Scenario::EarlySync, 2);
+    is_caught(Scenario::EarlyOwnSync, 2);
+    is_caught(Scenario::StuckEntropy, 1);
 }
 
 #[test]

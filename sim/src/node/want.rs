@@ -182,7 +182,12 @@ impl Node {
         let shares = self.hosting(env, |host| {
             let Node { gate, frost, revisions, .. } = host.node;
             match &stale {
-                Some(tables) => revisions.replace(|| withheld.release(gate, &host.showing(tables), frost, receipt)),
+                Some(tables) => {
+                    // The permission cache must not mix the two states.
+                    revisions.replace(|| ());
+                    let released = withheld.release(gate, &host.showing(tables), frost, receipt);
+                    revisions.replace(|| released)
+                }
                 None => withheld.release(gate, &host, frost, receipt),
             }
         });

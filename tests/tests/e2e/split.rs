@@ -67,6 +67,10 @@ impl Twins {
                 let directory = cluster.node_directory(node);
                 fs::remove_dir_all(&directory).unwrap();
                 copy(&before.join(directory.file_name().unwrap()), &directory);
+                // The shortest election timeout for the leader, and the longest for the others.
+                let (config, round_trip_ms) = (cluster.config(node), if node == *leader { 200 } else { 600 });
+                let text = fs::read_to_string(&config).unwrap();
+                fs::write(config, format!("max_round_trip_ms = {round_trip_ms}\n{text}")).unwrap();
             }
             nodes.iter().for_each(|node| cluster.start_node(*node));
             cluster.wait_ready();

@@ -76,7 +76,7 @@ fn a_request_id_stays_taken_when_a_restart_reads_only_the_end_of_the_usage_log()
     let mut cluster = cluster();
     let (cli, admin) = (cluster.cli().clone(), cluster.administrator());
     let public = cli.create_key("release", &["--threshold", "3"]);
-    let key: KeyId = cli.json(&["key", "show", "release"])["key_id"].as_str().unwrap().parse().unwrap();
+    let key: KeyId = cli.sign("release", b"first").json()["key_id"].as_str().unwrap().parse().unwrap();
     let mut first = sign_body(cluster.genesis(), &admin, key, b"once");
     first.expires_ms = first.not_before_ms + 290_000;
     let second = RequestBody { messages: vec![MessageDigest::of(b"twice")], ..first.clone() };

@@ -25,8 +25,6 @@ use crate::core::lock;
 use crate::core::types::{DISK_RESERVE_BYTES, Platform, Surroundings};
 use crate::store::Store;
 
-/// One step in this many is timed: reading the thread's clock is a system call.
-const TIMED: u32 = 31;
 /// With this many signatures in flight, each queues for longer than a group commit delays it.
 const BUSY: u64 = 8;
 /// A group commit waits a millisecond per [`BUSY`] signatures in flight, up to this.
@@ -114,15 +112,11 @@ impl<P: Platform> UsageRecorder<P> {
         }
     }
 
-    /// Samples the CPU time spent on the usage log.
+    /// Counts the CPU time spent on the usage log.
     fn timed<R>(&self, work: impl FnOnce() -> R) -> R {
-        let (counters, clock) = (&self.cx.counters, || self.cx.surroundings.thread_time());
-        let begun = counters.usage_steps.fetch_add(1, Ordering::Relaxed).is_multiple_of(TIMED.into()).then(clock);
-        let done = work();
-        if let Some(begun) = begun {
-            let took = clock().saturating_sub(begun).saturating_mul(TIMED);
-            counters.usage_ns.fetch_add(u64::try_from(took.as_nanos()).unwrap_or(0), Ordering::Relaxed);
-        }
+        let (begun, done) = (self.cx.surroundings.thread_time(), work());
+        let took = self.cx.surroundings.thread_time().saturating_sub(begun);
+        self.cx.counters.usage_ns.fetch_add(u64::try_from(took.as_nanos()).unwrap_or(0), Ordering::Relaxed);
         done
     }
 

@@ -23,11 +23,12 @@ pub(super) enum Fault {
     StuckEntropy,
 }
 
-/// Even seeds sign in one round while nonce batches last. Odd seeds always sign in two.
+/// Even seeds sign in one round while nonce batches last. Odd seeds always sign in two, and so does every seed with stuck entropy:
+/// batched nonces are hedged with a counter, and would not repeat.
 pub(super) async fn play(seed: u64, fault: Fault) -> Result<String, String> {
     let World { client, cluster, .. } = &World::found(seed, Shape::of(3))?.start().await?;
     let coordinator = cluster.leader()?;
-    let policy = KeyPolicy { two_rounds: seed % 2 == 1, ..KeyPolicy::default() };
+    let policy = KeyPolicy { two_rounds: seed % 2 == 1 || matches!(fault, Fault::StuckEntropy), ..KeyPolicy::default() };
     let key = client.create_key(coordinator, "release", 2, policy).await?;
     cluster.settle().await?;
     for number in 0..WARM_UP {
