@@ -15,9 +15,8 @@ use symbolon_protocol::id::{NodeId, RequestId};
 use symbolon_protocol::identity::{Identity, PublicKey};
 use symbolon_protocol::limits;
 use symbolon_rpc::serve::STREAMED;
-use tokio::sync::SemaphorePermit;
 
-use crate::admission::Admission;
+use crate::admission::{Admission, Admitted};
 use crate::error::Error;
 use crate::factor::SecondFactor;
 use crate::key_cache::KeyCache;
@@ -294,7 +293,7 @@ impl Client {
     }
 
     /// Admits a request that uses shares, or sheds it.
-    pub(crate) async fn signing_permit(&self) -> Result<SemaphorePermit<'_>, Error> {
+    pub(crate) async fn signing_permit(&self) -> Result<Admitted<'_>, Error> {
         self.shared.signing.admit(self.deadline).await
     }
 }

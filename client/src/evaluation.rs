@@ -84,7 +84,7 @@ impl Client {
         messages: Vec<Bytes>,
         digests: Vec<MessageDigest>,
     ) -> Result<Evaluated, Error> {
-        let _permit = self.signing_permit().await?;
+        let permit = self.signing_permit().await?;
         let prepared = self.prepare_as(
             payload::RAW,
             session.command(),
@@ -99,7 +99,7 @@ impl Client {
         let exchange = Exchange { client: self, session, call, request, key, version, known: known.clone() };
         let holders = known.as_ref().map(|known| known.core.holders.as_slice());
         let evaluated = self.call_preferring(exchange, holders.unwrap_or_default(), |checked| checked).await;
-        evaluated.map_err(|refusal| Error::from(refusal).of_request(request.0))
+        evaluated.inspect(|_| permit.succeeded()).map_err(|refusal| Error::from(refusal).of_request(request.0))
     }
 }
 

@@ -116,7 +116,7 @@ impl Client {
 
     pub(crate) async fn sign_as(&self, wanted: Wanted, key: &Name, messages: Vec<Vec<u8>>) -> Result<Signed, Error> {
         check_sizes(&messages)?;
-        let _permit = self.signing_permit().await?;
+        let permit = self.signing_permit().await?;
         let messages: Vec<Bytes> = messages.into_iter().map(Bytes::from).collect();
         let view = self.look_up_for(key, Need::Use).await?;
         match self.sign_with(wanted, &view, &messages).await {
@@ -133,7 +133,7 @@ impl Client {
                 }
                 self.sign_with(wanted, &now, &messages).await
             }
-            result => result,
+            result => result.inspect(|_| permit.succeeded()),
         }
     }
 

@@ -143,6 +143,10 @@ impl Surroundings for System {
         ClockId::CLOCK_THREAD_CPUTIME_ID.now().map(Duration::from).unwrap_or_default()
     }
 
+    fn storage_time(&self) -> Duration {
+        cpu::time_of_threads(|name| name == "wal-flush" || name.starts_with("rocksdb"))
+    }
+
     fn process_time(&self) -> Duration {
         ClockId::CLOCK_PROCESS_CPUTIME_ID.now().map(Duration::from).unwrap_or_default()
     }

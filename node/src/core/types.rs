@@ -196,6 +196,11 @@ pub trait Surroundings: Clone + Send + Sync + 'static {
         Duration::ZERO
     }
 
+    /// CPU time of the store's own threads; zero if unknown.
+    fn storage_time(&self) -> Duration {
+        Duration::ZERO
+    }
+
     /// CPU time of the process; zero if unknown.
     fn process_time(&self) -> Duration {
         Duration::ZERO

@@ -117,7 +117,7 @@ fn benchmarks_tell_what_rules_and_the_audit_log_cost_and_leave_nothing() {
     assert!(["client", "policy"].iter().all(|what| !cli.ok(&[what, "list"]).text().contains("bench-")));
     let audit = cli.json(&[&["bench", "audit", "--proofs", "9"][..], &few].concat());
     let part = audit["signing"]["usage_log_percent"].as_f64().unwrap();
-    assert!(0.0 < part && part < 100.0, "{audit}");
+    assert!(0.0 < part && part < 75.0, "{audit}");
 }
 
 /// One node computes with the reference, and each key is on some of the nodes.

@@ -63,10 +63,10 @@ impl<P: Platform> Doctor<P> {
         Ok(DoctorView { node: self.cx.me, checks, spent: self.spent() })
     }
 
-    /// CPU time. The core runs on one thread, so the time of all others counts as storage.
+    /// CPU time.
     fn spent(&self) -> Spent {
-        let (own, all) = (self.cx.surroundings.thread_time(), self.cx.surroundings.process_time());
-        let records = all.saturating_sub(own) + Duration::from_nanos(self.cx.counters.usage_ns.load(Ordering::Relaxed));
+        let (storage, all) = (self.cx.surroundings.storage_time(), self.cx.surroundings.process_time());
+        let records = storage + Duration::from_nanos(self.cx.counters.usage_ns.load(Ordering::Relaxed));
         let us = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         Spent { all_us: us(all), records_us: us(records) }
     }

@@ -28,7 +28,8 @@ pub(super) enum Fault {
 pub(super) async fn play(seed: u64, fault: Fault) -> Result<String, String> {
     let World { client, cluster, .. } = &World::found(seed, Shape::of(3))?.start().await?;
     let coordinator = cluster.leader()?;
-    let policy = KeyPolicy { two_rounds: seed % 2 == 1 || matches!(fault, Fault::StuckEntropy), ..KeyPolicy::default() };
+    let policy =
+        KeyPolicy { two_rounds: seed % 2 == 1 || matches!(fault, Fault::StuckEntropy), ..KeyPolicy::default() };
     let key = client.create_key(coordinator, "release", 2, policy).await?;
     cluster.settle().await?;
     for number in 0..WARM_UP {
