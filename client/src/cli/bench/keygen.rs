@@ -142,7 +142,10 @@ pub(super) async fn existing(
     };
     let found = keys::some(client, &BTreeMap::new(), is_wanted, (None, Some(most))).await?;
     if found.is_empty() {
-        return fail(ErrorCode::NotFound, format!("there is no active key whose name begins with `{prefix}`"));
+        return fail(
+            ErrorCode::NotFound,
+            format!("there is no active key for this benchmark whose name begins with `{prefix}`"),
+        );
     }
     Ok(found.into_iter().map(|key| key.view.name).collect())
 }

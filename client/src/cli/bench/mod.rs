@@ -56,11 +56,11 @@ pub(crate) enum Command {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Sign {
-    /// Name of the key
+    /// Name of the key; required without --prefix
     #[arg(long, value_parser = parse::name, required_unless_present = "prefix")]
     key: Option<Name>,
-    /// Sign with all active Ed25519 keys whose names begin with this text, one after the other
-    #[arg(long, value_name = "TEXT", conflicts_with_all = ["key", "also"])]
+    /// Sign with all active Ed25519 signing keys whose names begin with this text, in turn
+    #[arg(long, value_name = "TEXT", value_parser = clap::builder::NonEmptyStringValueParser::new(), conflicts_with_all = ["key", "also"])]
     prefix: Option<String>,
     /// Additional keys, comma-separated; each client signs with one key. Limits are computed for the first key
     #[arg(long, value_name = "KEYS", value_delimiter = ',', value_parser = parse::name)]

@@ -14,10 +14,10 @@ use crate::cli::out::Done;
 /// Pause between two looks at a key that another client is creating.
 const POLL: Duration = Duration::from_millis(200);
 
-/// Whether the key that a write would use does not exist, or has no version yet.
+/// Whether the key that a write would use does not exist, or has no certified version yet.
 pub(super) async fn is_missing(client: &Client, path: &SecretPath, key: Option<&Name>) -> bool {
     match client.secret_key(path, key).await {
-        Ok(key) => key.view.current.is_none(),
+        Ok(key) => key.view.current.is_none() || key.any_current().is_none(),
         Err(error) => error.code() == ErrorCode::NotFound,
     }
 }

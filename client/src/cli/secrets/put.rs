@@ -56,10 +56,11 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
     let value = read(context, args.from.as_deref().unwrap_or(Path::new("-")))?;
 
     let (mut result, mut created_key) = (client.put_secret(path, &value, &options).await, None);
-    if result.as_ref().is_err_and(|error| may_lack_default_key(error, &options))
-        && default_key::is_missing(&client, path, options.key.as_ref()).await
-    {
-        created_key = default_key::provide(context, path).await?;
+    if result.as_ref().is_err_and(|error| may_lack_default_key(error, &options)) {
+        // If it is there now, another writer may just have created it.
+        if default_key::is_missing(&client, path, options.key.as_ref()).await {
+            created_key = default_key::provide(context, path).await?;
+        }
         // With a new client, an error of the write is not reported as following a committed change.
         client = context.client(deadline).await?;
         result = client.put_secret(path, &value, &options).await;
