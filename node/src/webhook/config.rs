@@ -98,8 +98,7 @@ impl WebhookConfig {
             (None, Some(file)) => read_secret(file).map_err(named)?,
             _ => return Err(named("either url or url_file is needed".to_owned())),
         };
-        let receiver = Receiver::new(url.trim(), self.ca_file.as_deref(), self.allow_http)
-            .map_err(|error| named(error.to_string()))?;
+        let receiver = Receiver::new(url.trim(), self.ca_file.as_deref(), self.allow_http).map_err(named)?;
         let secrets = match &self.secret_file {
             Some(file) => read_secrets(file).map_err(named)?,
             None => Vec::new(),

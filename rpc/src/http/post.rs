@@ -78,11 +78,19 @@ impl fmt::Debug for Receiver {
 }
 
 impl Receiver {
-    /// Reads a URL, and for HTTPS the authorities that are trusted: those in a file, else those of the machine.
+    /// [`Receiver::parse`], with the error as text.
     ///
     /// # Errors
     /// What is wrong, without the URL.
-    pub fn new(url: &str, authorities: Option<&Path>, allow_http: bool) -> Result<Self, ReceiverError> {
+    pub fn new(url: &str, authorities: Option<&Path>, allow_http: bool) -> Result<Self, String> {
+        Self::parse(url, authorities, allow_http).map_err(|error| error.to_string())
+    }
+
+    /// Parses a URL. For HTTPS it loads the trusted authorities from the given file, or else from the system.
+    ///
+    /// # Errors
+    /// What is wrong, without the URL.
+    pub fn parse(url: &str, authorities: Option<&Path>, allow_http: bool) -> Result<Self, ReceiverError> {
         use ReceiverError::{Invalid, Unencrypted};
         let wrong = || Invalid("the URL must begin with https:// and name a host".to_owned());
         let uri: Uri = url.parse().map_err(|_| wrong())?;

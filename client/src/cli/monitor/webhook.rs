@@ -51,7 +51,7 @@ impl Args {
     pub(super) fn start(&self, out: &Arc<Out>, metrics: &Metrics) -> Done<Option<Webhook>> {
         let Some(path) = &self.webhook_url_file else { return Ok(None) };
         let url = Zeroizing::new(files::read_lines(path, ErrorCode::LocalFile)?);
-        let receiver = Receiver::new(url.trim(), self.webhook_ca_file.as_deref(), false).map_err(|error| {
+        let receiver = Receiver::parse(url.trim(), self.webhook_ca_file.as_deref(), false).map_err(|error| {
             let why = match error {
                 ReceiverError::Unencrypted => "http is for loopback only".to_owned(),
                 other => other.to_string(),
