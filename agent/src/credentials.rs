@@ -73,13 +73,15 @@ impl Credentials {
 
     fn add_access_keys(&mut self, text: &str, backend: &Arc<Backend>) -> Result<(), String> {
         for (number, key) in aws::parse(text)? {
-            let (id, same) = (key.credentials.access_key_id().to_owned(), key.clone());
-            let before = self.access_keys.insert(id, (key, Arc::clone(backend)));
-            if before.is_some_and(|(key, before)| key != same || !Arc::ptr_eq(&before, backend)) {
-                return Err(format!(
-                    "the access key id of line {number} is given twice, with another secret, account or identity"
-                ));
-            }
+            let id = key.credentials.access_key_id().to_owned();
+            let merged = match self.access_keys.remove(&id) {
+                Some((earlier, owner)) => earlier.merge(key).filter(|_| Arc::ptr_eq(&owner, backend)),
+                None => Some(key),
+            };
+            let key = merged.ok_or_else(|| {
+                format!("the access key id of line {number} is given twice, with another secret, account or identity")
+            })?;
+            self.access_keys.insert(id, (key, Arc::clone(backend)));
         }
         Ok(())
     }

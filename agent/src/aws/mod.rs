@@ -54,7 +54,7 @@ impl http::Api for Api {
         let body = request.body(BODY_BYTES).await?;
         claim.verify(request, &body, &access_key.credentials, now_ms())?;
         let target = request.header("x-amz-target").filter(|_| request.method() == "POST").unwrap_or_default();
-        let arn = format!("arn:aws:kms:{}:{}:", claim.region, access_key.account);
+        let arn = format!("arn:aws:kms:{}:{}:", claim.region, access_key.account());
         let call = Call { backend, fields: Fields::parse(&body)?, arn };
         Ok(respond(200, &dispatch(&call, target.strip_prefix("TrentService.").unwrap_or_default()).await?))
     }

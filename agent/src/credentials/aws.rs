@@ -14,10 +14,23 @@ const ACCOUNT: &str = "aws_account_id";
 const DEFAULT_ACCOUNT: &str = "000000000000";
 
 /// One profile of an AWS credentials file.
-#[derive(Clone, PartialEq)]
 pub(crate) struct AccessKey {
     pub(crate) credentials: aws_credential_types::Credentials,
-    pub(crate) account: String,
+    account: Option<String>,
+}
+
+impl AccessKey {
+    /// The account in ARNs.
+    pub(crate) fn account(&self) -> &str {
+        self.account.as_deref().unwrap_or(DEFAULT_ACCOUNT)
+    }
+
+    /// Combines two profiles with the same access key id, unless they contradict each other.
+    pub(super) fn merge(self, other: Self) -> Option<Self> {
+        let accounts_agree = self.account.as_ref().zip(other.account.as_ref()).is_none_or(|(one, other)| one == other);
+        (self.credentials == other.credentials && accounts_agree)
+            .then(|| Self { credentials: self.credentials, account: self.account.or(other.account) })
+    }
 }
 
 /// The settings that the agent reads, each with its line number.
@@ -85,10 +98,7 @@ fn access_key(profile: &Profile) -> Result<Option<(usize, AccessKey)>, String> {
     let value = |name: &str| profile.get(name).map(|(_, value)| value.as_str().to_owned());
     let credentials =
         aws_credential_types::Credentials::new(id.as_str(), secret.as_str(), value(SESSION_TOKEN), None, "file");
-    Ok(Some((
-        *number,
-        AccessKey { credentials, account: value(ACCOUNT).unwrap_or_else(|| DEFAULT_ACCOUNT.to_owned()) },
-    )))
+    Ok(Some((*number, AccessKey { credentials, account: value(ACCOUNT) })))
 }
 
 #[cfg(test)]
@@ -103,8 +113,21 @@ mod tests {
             [other]\naws_access_key_id = C\naws_access_key_id = C\naws_secret_access_key = c\ns3 =\n  x = 1\n  x = 2";
         let keys = parse(file).unwrap();
         let found: Vec<_> =
-            keys.iter().map(|(line, key)| (*line, key.credentials.secret_access_key(), key.account.as_str())).collect();
+            keys.iter().map(|(line, key)| (*line, key.credentials.secret_access_key(), key.account())).collect();
         assert_eq!(found, [(3, "a+/=", DEFAULT_ACCOUNT), (9, "b", "123456789012"), (14, "c", DEFAULT_ACCOUNT)]);
+    }
+
+    #[test]
+    fn profiles_of_one_access_key_are_merged_unless_they_disagree() {
+        let key = |secret: &str, account: &str| {
+            parse(&format!("{ID} = A\n{SECRET} = {secret}\n{ACCOUNT} = {account}")).unwrap().remove(0).1
+        };
+        let account = |one: AccessKey, other| one.merge(other).map(|merged| merged.account().to_owned());
+        let (one, other) = ("111111111111", "222222222222");
+        assert_eq!(account(key("a", ""), key("a", one)).unwrap(), one);
+        assert_eq!(account(key("a", one), key("a", "")).unwrap(), one);
+        assert_eq!(account(key("a", one), key("a", other)), None);
+        assert_eq!(account(key("a", one), key("b", one)), None);
     }
 
     #[test]

@@ -30,6 +30,8 @@ const CREDENTIAL_NAMES: [&str; 4] = ["token", "secret", "password", "key"];
 /// A shorter name in capitals is too likely at the start of a password.
 const VARIABLE_BYTES: usize = 4;
 const PASSWORD_BYTES: usize = 12;
+/// From this length on, text with a digit is taken for random rather than for a name.
+const RANDOM_BYTES: usize = 20;
 const SETTING: &str = "a setting; write a token without a name";
 
 /// A line that is accepted as a token.
@@ -108,9 +110,12 @@ fn resemblance(line: &str) -> Option<&'static str> {
 
 /// Whether a line has the mix of characters that password generators produce.
 fn is_password(line: &str) -> bool {
+    // The capitals of a name such as `logLevel` are no evidence.
+    let is_word = |name: &&str| name.chars().all(|c| c.is_ascii_alphabetic() || matches!(c, '_' | '-' | '.'));
+    let value = line.split_once('=').filter(|(name, _)| is_word(name)).map_or(line, |(_, value)| value);
     line.len() >= PASSWORD_BYTES
-        && line.contains(|c: char| c.is_ascii_lowercase())
-        && line.contains(|c: char| c.is_ascii_uppercase())
+        && value.contains(|c: char| c.is_ascii_lowercase())
+        && value.contains(|c: char| c.is_ascii_uppercase())
         && line.contains(|c: char| c.is_ascii_digit() || "!#$%&()*<>?^`{|}".contains(c))
 }
 
@@ -125,20 +130,26 @@ pub(super) fn is_placeholder(value: &str) -> bool {
 /// The name in `NAME=VALUE`, `NAME=` or `NAME:`.
 fn setting_name(line: &str) -> Option<&str> {
     let (name, value) = line.split_once('=').or_else(|| Some((line.strip_suffix(':')?, "")))?;
-    let is_one_case = is_name(name, char::is_ascii_uppercase) || is_name(name, char::is_ascii_lowercase);
-    // Base64 and base32 are padded with `=` to a multiple of 4 characters.
-    let is_padding = line.ends_with('=')
-        && line.len().is_multiple_of(4)
-        && value.bytes().all(|byte| byte == b'=')
-        && !(is_one_case && name.contains('_'));
+    let is_padding = line.ends_with('=') && value.bytes().all(|byte| byte == b'=') && is_encoded(name, value.len() + 1);
     Some(name.trim_end()).filter(|name| is_name(name, char::is_ascii_alphabetic) && !is_padding)
+}
+
+/// Whether text before `padding` equals signs is base64 or base32, possibly after a prefix, rather than an empty setting's name.
+fn is_encoded(text: &str, padding: usize) -> bool {
+    let is_one_case = is_name(text, char::is_ascii_uppercase) || is_name(text, char::is_ascii_lowercase);
+    let is_random = text.len() >= RANDOM_BYTES && text.contains(|c: char| c.is_ascii_digit());
+    let is_aligned = (text.len() + padding).is_multiple_of(4);
+    !(is_one_case && text.contains('_')) && (is_random || (is_aligned && !text.contains('.') && !is_credential(text)))
 }
 
 /// Whether a setting's name is that of an environment variable or of a credential.
 fn is_evident_name(name: &str) -> bool {
+    (name.len() >= VARIABLE_BYTES && is_name(name, char::is_ascii_uppercase)) || is_credential(name)
+}
+
+fn is_credential(name: &str) -> bool {
     let lowercase = Zeroizing::new(name.to_ascii_lowercase());
-    (name.len() >= VARIABLE_BYTES && is_name(name, char::is_ascii_uppercase))
-        || CREDENTIAL_NAMES.iter().any(|word| lowercase.ends_with(word))
+    CREDENTIAL_NAMES.iter().any(|word| lowercase.ends_with(word))
 }
 
 fn is_name(text: &str, is_letter: fn(&char) -> bool) -> bool {
@@ -173,6 +184,8 @@ mod tests {
             "q0Zp+7w/Lk3u9XvB1n5T8g==",
             "/0Zp+7w/Lk3u9XvB1n5T8gQ=",
             "q0Zp-7w_Lk3u9XvB1n5T8gQ=",
+            "prod-q0Zp-7w_Lk3u9XvB1n5T8gQ=",
+            "prod.q0Zp-7w_Lk3u9XvB1n5TkeY=",
             "MFRGGZDFMZTWQ2LKNM======",
             "eyJhbGciOiJFZERTQSJ9.eyJzdWIiOiJhIn0.c2ln_-",
             "3f2504e0-4f89-41d3-9a0c-0305e82c3301",
@@ -241,7 +254,16 @@ mod tests {
             ("VAULT_TOKEN=", "setting"),
             ("TOKEN=", "setting"),
             ("api_key=", "setting"),
+            ("api-key=", "setting"),
+            ("KEY=", "setting"),
+            ("accessToken=", "setting"),
+            ("vault.token=", "setting"),
+            ("s3.endpoint=", "setting"),
+            ("productionVaultAccessToken=", "setting"),
             ("logLevel=debug", "setting"),
+            ("apiVersion=v1", "setting"),
+            ("maxConnections=100", "setting"),
+            ("DB=postgres:5432", "setting"),
             ("DATABASE=Hunter2Zp7wLk3u", "setting"),
             ("apiToken=Hunter2Zp7wLk3u", "setting"),
             ("root:x:0:0:root:/root:/bin/sh", "table"),
