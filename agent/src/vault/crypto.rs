@@ -140,10 +140,7 @@ pub(super) async fn rewrap(call: &Call<'_>, named: &Named<'_>) -> Result<Reply> 
     .await
 }
 
-pub(super) async fn data_key(call: &Call<'_>, named: &Named<'_>, kind: &str) -> Result<Reply> {
-    if !matches!(kind, "plaintext" | "wrapped") {
-        return bad("Invalid path, must be 'plaintext' or 'wrapped'");
-    }
+pub(super) async fn data_key(call: &Call<'_>, named: &Named<'_>, with_plaintext: bool) -> Result<Reply> {
     let plaintext = match call.fields.integer("bits")?.unwrap_or(256) {
         128 => random(16),
         256 => random(32),
@@ -152,7 +149,7 @@ pub(super) async fn data_key(call: &Call<'_>, named: &Named<'_>, kind: &str) -> 
     };
     let key = encrypting(named.find(Age::Recent).await?, "encryption")?;
     let mut result = seal(call.backend, &key, &call.fields, plaintext.clone()).await?;
-    if kind == "plaintext" {
+    if with_plaintext {
         extend(&mut result, json!({"plaintext": base64(plaintext)}));
     }
     data(result)

@@ -220,7 +220,7 @@ async fn use_key(call: &Call<'_>, key: &keys::Named<'_>, action: KeyAction<'_>) 
         KeyAction::Encrypt => Box::pin(crypto::encrypt(call, key)).await,
         KeyAction::Decrypt => Box::pin(crypto::decrypt(call, key)).await,
         KeyAction::Rewrap => Box::pin(crypto::rewrap(call, key)).await,
-        KeyAction::DataKey { kind } => Box::pin(crypto::data_key(call, key, kind)).await,
+        KeyAction::DataKey { with_plaintext } => Box::pin(crypto::data_key(call, key, with_plaintext)).await,
         KeyAction::Sign(hash) => Box::pin(signing::sign(call, key, hash)).await,
         KeyAction::Hmac(hash) => Box::pin(signing::hmac(call, key, hash)).await,
         KeyAction::Verify(hash) => Box::pin(signing::verify(call, key, hash)).await,

@@ -98,7 +98,7 @@ pub(super) enum KeyAction<'a> {
     Encrypt,
     Decrypt,
     Rewrap,
-    DataKey { kind: &'a str },
+    DataKey { with_plaintext: bool },
     Sign(Segments<'a>),
     Hmac(Segments<'a>),
     Verify(Segments<'a>),
@@ -113,14 +113,16 @@ impl<'a> Endpoint<'a> {
             (Write, ["encrypt", id]) => Self::Key(id, KeyAction::Encrypt),
             (Write, ["decrypt", id]) => Self::Key(id, KeyAction::Decrypt),
             (Write, ["rewrap", id]) => Self::Key(id, KeyAction::Rewrap),
-            (Write, ["datakey", kind, id]) => Self::Key(id, KeyAction::DataKey { kind }),
+            (Write, ["datakey", "plaintext", id]) => Self::Key(id, KeyAction::DataKey { with_plaintext: true }),
+            (Write, ["datakey", "wrapped", id]) => Self::Key(id, KeyAction::DataKey { with_plaintext: false }),
+            (Write, ["datakey", _, _]) => return bad("Invalid path, must be 'plaintext' or 'wrapped'"),
             (Write, ["sign" | "hmac" | "verify", _, hash, ..] | ["hash", hash, ..]) if !is_hash_name(hash) => {
                 return bad(format!("unsupported algorithm {}", excerpt(hash)));
             }
             (Write, ["sign", id, hash @ ..]) => Self::Key(id, KeyAction::Sign(hash)),
             (Write, ["hmac", id, hash @ ..]) => Self::Key(id, KeyAction::Hmac(hash)),
             (Write, ["verify", id, hash @ ..]) => Self::Key(id, KeyAction::Verify(hash)),
-            (Write, ["random", rest @ ..]) if !rest.first().is_some_and(is_word) => Self::Random(rest),
+            (Write, ["random", rest @ ..]) if !rest.iter().any(is_word) => Self::Random(rest),
             (Write, ["hash", rest @ ..]) => Self::Hash(rest),
             (List, ["keys"]) => Self::ListKeys,
             (Read, ["keys", id]) => Self::Key(id, KeyAction::Read),
@@ -202,8 +204,8 @@ impl<'a> Route<'a> {
                 *path.get_mut(at)? = "data";
                 Some(secret_path(self.mount, &path))
             }
-            // `secret/app/data/db` may be the secret `app/data/db`, addressed as in KV version 1.
-            (_, _, ["secret", folders @ ..]) if !folders.is_empty() => {
+            // `kv/app/data/db` may be the secret `app/data/db` in the mount `kv`, addressed as in KV version 1.
+            (_, _, [_, folders @ ..]) if !folders.is_empty() => {
                 Some(secret_path(self.mount.strip_suffix(folders)?, &[folders, &[word], path].concat()))
             }
             _ => None,
@@ -263,6 +265,9 @@ mod tests {
             (List, "team/keys/keys", "team/keys", ListKeys),
             (Write, "app/config/data/a", "app/config", Kv("data", &["a"])),
             (Write, "app/random/data/a", "app/random", Kv("data", &["a"])),
+            (Write, "app/random/kv/data/a", "app/random/kv", Kv("data", &["a"])),
+            (Write, "app/datakey/data/a", "app/datakey", Kv("data", &["a"])),
+            (Write, "app/datakey/keys/k", "app/datakey", Key("k", Create)),
             (Write, "app/random/keys/k", "app/random", Key("k", Create)),
             (Delete, "app/backup/metadata/a", "app/backup", Kv("metadata", &["a"])),
             (Write, "org/keys secret/data/a", "org/keys/secret", Kv("data", &["a"])),
@@ -287,6 +292,7 @@ mod tests {
             (Write, "transit/keys/a/keys/b", 404, "unsupported path"),
             (Delete, "kv/metadata", 404, "unsupported path"),
             (Read, "shop/backup/config", 400, NO_EXPORT),
+            (Write, "shop/datakey/both/k", 400, "Invalid path, must be 'plaintext' or 'wrapped'"),
             (Read, "shop/encrypt/k", 405, "unsupported operation"),
             (Write, "shop/nothing", 404, r#"no handler for route "shop/nothing""#),
         ] {
@@ -310,6 +316,7 @@ mod tests {
             ("app/data/x/metadata/a/b", Some("@app/x/data/a/b")),
             ("secret/data/metadata/a", Some("data/a")),
             ("secret/app/data/a", Some("app/data/a")),
+            ("kv/app/data/a", Some("@kv/app/data/a")),
             ("team secret/app/metadata/a", Some("@team/secret/app/metadata/a")),
             ("app/data/data/a", None),
             ("app/data/a/metadata", None),
