@@ -96,12 +96,14 @@ use_agent() {
 
 # The released programs and today's each use all that they and the cluster's state version have.
 exercise() {
-  local BIN
+  local BIN=$NEW current
   printf '\n== %s\n' "$1"
+  current=$(state_version)
+  [[ -n $current ]] || fail "the cluster does not report its state version"
   for BIN in "$OLD" "$NEW"; do
     ((++round))
     use_signing_keys
-    if [[ -x $BIN/symbolon-agent ]] && (($(state_version) >= 2)); then
+    if [[ -x $BIN/symbolon-agent ]] && ((current >= 2)); then
       use_data_keys
       use_agent
     fi
