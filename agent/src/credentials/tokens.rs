@@ -5,9 +5,13 @@
 
 use std::path::Path;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use symbolon_files::config::address;
 use symbolon_files::secret::{IDENTITY_HEADER, SEALED_IDENTITY_HEADER, is_anchored};
 use zeroize::Zeroizing;
+
+use super::SHORT_TOKEN;
 
 /// How the lines of other files start, and what they are.
 const PREFIXES: [(&str, &str); 11] = [
@@ -32,6 +36,9 @@ const VARIABLE_BYTES: usize = 4;
 const PASSWORD_BYTES: usize = 12;
 /// From this length on, text with a digit is taken for random rather than for a name.
 const RANDOM_BYTES: usize = 20;
+/// Where PEM and MIME wrap base64.
+const BASE64_LINE_BYTES: [usize; 2] = [64, 76];
+const WRAPPED: &str = "the end of wrapped base64; write a token on one line";
 const SETTING: &str = "a setting; write a token without a name";
 
 /// A line that is accepted as a token.
@@ -44,7 +51,7 @@ pub(super) struct Token<'a> {
 }
 
 pub(super) fn parse(text: &str) -> Result<Vec<Token<'_>>, String> {
-    let tokens: Vec<_> =
+    let mut tokens: Vec<_> =
         super::numbered_lines(text).map(|(line, text)| Token { line, text, resembles: resemblance(text) }).collect();
     let refuse =
         |token: &Token<'_>, kind: &str| Err(format!("line {} is not a token: it looks like {kind}", token.line));
@@ -52,6 +59,16 @@ pub(super) fn parse(text: &str) -> Result<Vec<Token<'_>>, String> {
         if let Some(kind) = other_content(token.text).or_else(|| token.resembles.filter(|_| !is_password(token.text))) {
             return refuse(token, kind);
         }
+    }
+    let mut previous: Option<(usize, &str)> = None;
+    for token in &mut tokens {
+        if previous.is_some_and(|(line, text)| line + 1 == token.line && is_wrapped_base64(text, token.text)) {
+            if token.text.len() < SHORT_TOKEN {
+                return refuse(token, WRAPPED);
+            }
+            token.resembles = Some(WRAPPED);
+        }
+        previous = Some((token.line, token.text));
     }
     match tokens.as_slice() {
         [] => Err("it has no token".to_owned()),
@@ -106,6 +123,14 @@ fn resemblance(line: &str) -> Option<&'static str> {
         _ if is_list || line.contains(":/") => "a list or a table; write one token on each line",
         _ => return None,
     })
+}
+
+/// Whether two lines are the end of base64 text that was wrapped, as `openssl` and `base64` do. Each would be a token by itself.
+fn is_wrapped_base64(line: &str, next: &str) -> bool {
+    BASE64_LINE_BYTES.contains(&line.len())
+        && next.len() < line.len()
+        && !line.bytes().all(|byte| byte.is_ascii_hexdigit())
+        && STANDARD.decode(Zeroizing::new([line, next].concat())).map(Zeroizing::new).is_ok()
 }
 
 /// Whether a line has the mix of characters that password generators produce.
@@ -219,6 +244,18 @@ mod tests {
                 "{tokens:?}"
             );
         }
+    }
+
+    #[test]
+    fn a_short_end_of_wrapped_base64_is_refused_and_a_long_one_draws_a_warning() {
+        for width in BASE64_LINE_BYTES {
+            let line = "q0Z+".repeat(width / 4);
+            let problem = parse(&format!("{line}\nXvA=\n")).unwrap_err();
+            assert_eq!(problem, format!("line 2 is not a token: it looks like {WRAPPED}"));
+            assert_eq!(parse(&format!("{line}\nq0Zp+7w/Lk3u9XvB1n5T8g==")).unwrap()[1].resembles, Some(WRAPPED));
+            assert_eq!(parse(&format!("{line}\n\nroot")).unwrap()[1], plain(3, "root"));
+        }
+        assert_eq!(parse(&format!("{}\nroot", "9d61".repeat(16))).unwrap()[1], plain(2, "root"));
     }
 
     #[test]
