@@ -10,7 +10,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 if [[ ${1:-} == --plan ]]; then
   printf 'This will\n'
   scripts/setup.sh --plan | sed 's/^/  - /'
-  printf '  - build the programs into target/debug; README.md says how long the first build takes\n'
+  printf '  - build the programs into target/debug; docs/install.md says how long the first build takes\n'
   printf '  - start five nodes on this machine, make a 3-of-5 key named "release", sign Cargo.lock and the symbolon program with it,\n'
   printf '    check the signatures with OpenSSL and OpenSSH, encrypt a file, kill nodes, sign and decrypt again, sign a git commit,\n'
   printf '    and clean up\n\n'

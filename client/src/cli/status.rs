@@ -53,7 +53,7 @@ fn show(out: &Out, client: &Client, (status, lease): (&StatusView, &LeaseView), 
         let age = lease.age_ms.map_or_else(|| "none".to_owned(), |age| format!("{age} ms old"));
         let counted = node_names(client, &lease.counted.iter().copied().collect::<Vec<_>>()).join(", ");
         let fresh = if lease.fresh { "fresh" } else { "not fresh" };
-        out.line(&format!("{asked} is {fresh}: evidence {age}, counting {counted}; {} needed", lease.needed))?;
+        out.line(&format!("{asked} is {fresh}: lease {age}, confirmed by {counted}; {} needed", lease.needed))?;
     }
     out.line("")?;
     let dash = || "-".to_owned();

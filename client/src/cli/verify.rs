@@ -45,7 +45,7 @@ impl GivenKey {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Name of the key
+    /// Name of the key; with --public-key, any name will do
     #[arg(value_parser = parse::name)]
     key: Name,
     /// File that was signed; - for standard input

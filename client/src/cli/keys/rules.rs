@@ -175,7 +175,7 @@ pub(super) const fn counted(purpose: KeyPurpose) -> &'static str {
 /// A policy in words.
 pub(crate) fn kept(policy: &KeyPolicy, purpose: KeyPurpose) -> String {
     let signs = !purpose.protects_data();
-    let (go_on, calls) = if signs { ("sign on", "signatures") } else { ("serve it", "uses") };
+    let (go_on, calls) = if signs { ("keep signing", "signatures") } else { ("keep serving it", "uses") };
     let refreshed = match policy.refresh_every_ms {
         Some(every) => format!("shares are renewed every {}", parse::span(every)),
         None => "shares are never renewed by schedule".to_owned(),
@@ -266,7 +266,7 @@ mod tests {
         let kept = |policy: &KeyPolicy| kept(policy, KeyPurpose::Sign);
         let often = KeyPolicy { max_staleness_ms: 300, refresh_every_ms: Some(129_600_000), ..KeyPolicy::default() };
         let text = kept(&often);
-        assert_eq!(text, "shares are renewed every 1d12h, holders sign on for 300ms without a majority");
+        assert_eq!(text, "shares are renewed every 1d12h, holders keep signing for 300ms without a majority");
         assert!(kept(&KeyPolicy { two_rounds: true, ..KeyPolicy::default() }).ends_with(", in two rounds"));
         let rotated = KeyPolicy { rotate_every_ms: Some(7_776_000_000), ..KeyPolicy::default() };
         assert!(kept(&rotated).ends_with(", a new version every 90d"));

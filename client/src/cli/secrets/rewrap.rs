@@ -221,7 +221,7 @@ fn report(context: &Context, steps: Vec<(Rewrap, Step)>) -> Done {
             context.out.table(&["PATH", "VERSION", "FROM", "TO", "REWRAP", "REASON"], rows.collect())?;
         }
         context.out.line(&format!(
-            "{done} done, {up_to_date} up to date, {pending} pending, {waiting} waiting for approvals, {failed} failed"
+            "versions: {done} done, {up_to_date} up to date, {pending} pending, {waiting} waiting for approvals, {failed} failed"
         ))?;
     }
     let Some(code) = failure.or((waiting > 0).then_some(ErrorCode::ApprovalNeeded)) else { return Ok(()) };
