@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use memchr::memmem;
 use openraft::raft::AppendEntriesRequest;
 use openraft::{EmptyNode, EntryPayload, Membership};
 use symbolon_node::core::raft_log::{pack, unpack};
@@ -46,7 +47,7 @@ pub(super) fn append_of(rpc: &AppendEntriesRequest<SimTypes>, grants: Grants) ->
 
 /// Whether an entry, as Raft carries it, has these bytes in it.
 fn carries(entry: &[u8], body: &[u8]) -> bool {
-    entry.windows(body.len()).any(|part| part == body)
+    memmem::find(entry, body).is_some()
 }
 
 /// Signs something else of where this node is than it answered; none in an answer that says nothing of it.

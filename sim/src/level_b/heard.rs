@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::{Arc, Mutex};
 
+use memchr::memmem;
 use tracing::Level;
 use tracing::subscriber::{DefaultGuard, set_default};
 
@@ -62,7 +63,7 @@ pub(crate) fn spellings(secret: &[u8; 32]) -> [Vec<u8>; 4] {
 
 /// Whether bytes contain a secret in any of its spellings.
 pub(crate) fn spells(bytes: &[u8], secret: &[u8; 32]) -> bool {
-    spellings(secret).iter().any(|spelling| bytes.windows(spelling.len()).any(|part| part == spelling))
+    spellings(secret).iter().any(|spelling| memmem::find(bytes, spelling).is_some())
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
+use memchr::memmem;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::request::SignedRequest;
 
@@ -162,8 +163,7 @@ impl LogOrder {
 
 /// The first entry with a request in it.
 fn place_of(log: &BTreeMap<u64, Vec<u8>>, body: &[u8]) -> Option<u64> {
-    let carries = |entry: &[u8]| entry.windows(body.len()).any(|part| part == body);
-    log.iter().find(|(_, entry)| carries(entry)).map(|(index, _)| *index)
+    log.iter().find(|(_, entry)| memmem::find(entry, body).is_some()).map(|(index, _)| *index)
 }
 
 /// What was answered before something else was asked for lies before it.

@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 
+use memchr::memmem;
 use rand_chacha::ChaCha20Rng;
 use rand_core::RngCore as _;
 use symbolon_protocol::blame::Blame;
@@ -129,7 +130,7 @@ impl Host for View<'_> {
     }
     fn records_of(&self, request: &RequestId) -> Result<Vec<UsageRecord>, Refusal> {
         let rows = self.node.disk.live(Column::Usage).values();
-        let has_id = |bytes: &&Vec<u8>| bytes.windows(16).any(|window| window == request.as_bytes());
+        let has_id = |bytes: &&Vec<u8>| memmem::find(bytes, request.as_bytes()).is_some();
         Ok(rows.filter(has_id).map(|bytes| decode(bytes)).collect::<Result<_, _>>()?)
     }
     fn identity(&self) -> &Identity {

@@ -7,6 +7,7 @@ use std::thread::scope;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
+use memchr::memmem;
 use serde_json::Value;
 use symbolon_tests::metrics::{ask, serve_metrics};
 use symbolon_tests::{Cluster, PATIENCE, assert_signs, eventually, public_key, wait_until};
@@ -316,8 +317,7 @@ fn secrets_are_in_their_own_files_and_nowhere_else() {
     assert!(looked_at.len() > 12 && cluster.log(1).contains("TRACE"), "{} files", looked_at.len());
     for spelling in secrets.iter().flat_map(|secret| spellings(secret)) {
         for (name, bytes) in &looked_at {
-            let is_there = bytes.windows(spelling.len()).any(|part| part == spelling);
-            assert!(!is_there, "{name} has a secret in it");
+            assert!(memmem::find(bytes, &spelling).is_none(), "{name} has a secret in it");
         }
     }
 }
