@@ -1,5 +1,6 @@
 //! Clients that go on signing while something else happens.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::{JoinHandle, spawn};
@@ -14,6 +15,20 @@ use crate::Cli;
 
 /// Pause after a request that failed: a node that refuses at once is not asked in a circle.
 const AFTER_ERROR: Duration = Duration::from_millis(20);
+
+/// What each client of a [`Load`] sends.
+#[derive(Debug, Clone, Default)]
+pub struct Traffic {
+    /// The pause after each signature.
+    pub pause: Duration,
+    /// The attributes of each request.
+    pub attributes: BTreeMap<String, String>,
+}
+
+impl Traffic {
+    /// For tests that need signatures throughout, but not a busy cluster.
+    pub const LIGHT: Self = Self { pause: Duration::from_millis(20), attributes: BTreeMap::new() };
+}
 
 /// A request that was answered well.
 #[derive(Debug, Clone, Copy)]
@@ -59,7 +74,7 @@ impl Load {
     /// # Panics
     /// When the identity or genesis cannot be read.
     #[must_use]
-    pub fn start(cli: &Cli, key: &str, public: &PublicKey, clients: usize) -> Self {
+    pub fn start(cli: &Cli, key: &str, public: &PublicKey, clients: usize, traffic: &Traffic) -> Self {
         let seen = Arc::<Seen>::default();
         let threads = (0..clients).map(|client| {
             let (seen, public, key) = (Arc::clone(&seen), *public, Name::new(key).expect("the name of a key"));
@@ -68,14 +83,15 @@ impl Load {
             config.endpoints = cli.path("SYMBOLON_ENDPOINTS").to_string_lossy().split(',').map(str::to_owned).collect();
             let first = client % config.endpoints.len().max(1);
             config.endpoints.rotate_left(first);
-            let heard = Arc::clone(&seen);
+            config.context.clone_from(&traffic.attributes);
+            let (heard, pause) = (Arc::clone(&seen), traffic.pause);
             config.report = Some(Arc::new(move |refusal: &Refusal| {
                 // Whoever hangs is told of too, and may: some of these tests see to it.
                 if !matches!(refusal.code, ErrorCode::Unreachable | ErrorCode::DeadlineExceeded) {
                     heard.accused.lock().expect("a sound list").push(refusal.to_string());
                 }
             }));
-            spawn(move || sign_on(config, client, &key, &public, &seen))
+            spawn(move || sign_on(config, client, &key, &public, pause, &seen))
         });
         Self { threads: threads.collect(), seen }
     }
@@ -127,7 +143,7 @@ impl Drop for Load {
     }
 }
 
-fn sign_on(config: Config, number: usize, key: &Name, public: &PublicKey, seen: &Seen) {
+fn sign_on(config: Config, number: usize, key: &Name, public: &PublicKey, pause: Duration, seen: &Seen) {
     Builder::new_current_thread().enable_all().build().expect("a runtime").block_on(async {
         let client = Client::connect(config).await.expect("a client");
         for count in 0_u64.. {
@@ -142,6 +158,9 @@ fn sign_on(config: Config, number: usize, key: &Name, public: &PublicKey, seen: 
                     seen.signed.fetch_add(1, Ordering::Relaxed);
                     let answered = Answered { client: number, asked, had: Instant::now() };
                     seen.answered.lock().expect("a sound list").push(answered);
+                    if !pause.is_zero() {
+                        tokio::time::sleep(pause).await;
+                    }
                 }
                 Err(error) => {
                     seen.failed.lock().expect("a sound list").push(error);

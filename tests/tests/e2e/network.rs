@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use symbolon_protocol::identity::PublicKey;
-use symbolon_tests::load::Load;
+use symbolon_tests::load::{Load, Traffic};
 use symbolon_tests::network::Network;
 use symbolon_tests::proxy::{Flow, Line};
 use symbolon_tests::{Cli, Cluster, PATIENCE, Random, assert_signs, eventually, say, wait_until};
@@ -131,7 +131,7 @@ fn links_that_say_nothing_are_given_up_and_dialled_again_while_the_others_sign()
     let public = new_key(&cluster, "release", "3");
     let whole = new_key(&cluster, "whole", "5");
     for (silent, flow) in [(2, Flow::Stalled), (4, Flow::Lost)] {
-        let load = Load::start(&without(&cluster, silent), "release", &public, 2);
+        let load = Load::start(&without(&cluster, silent), "release", &public, 2, &Traffic::default());
         wait_until("some signatures", PATIENCE, || load.signed() > 20);
         let (streams, memory) = (given_up(&cluster, silent), everybody().map(|node| memory_kb(&cluster, node)));
         let memory: Vec<u64> = memory.collect();
@@ -209,7 +209,7 @@ fn links_that_come_and_go_cost_time_and_nothing_else() {
     let mut random = Random::from_environment("links that come and go");
     let public = new_key(&cluster, "release", "3");
     let whole = new_key(&cluster, "whole", "5");
-    let load = Load::start(cluster.cli(), "release", &public, 3);
+    let load = Load::start(cluster.cli(), "release", &public, 3, &Traffic::LIGHT);
     let (mut refused, mut refreshed) = (0, 0);
     for _ in 0..ROUNDS {
         std::thread::scope(|threads| {
@@ -253,7 +253,7 @@ fn a_leader_that_stood_still_does_nothing_wrong_when_it_goes_on() {
     const ROUNDS: usize = 3;
     let mut cluster = Cluster::start(NODES);
     let public = new_key(&cluster, "release", "3");
-    let load = Load::start(cluster.cli(), "release", &public, 3);
+    let load = Load::start(cluster.cli(), "release", &public, 3, &Traffic::LIGHT);
     for round in 0..ROUNDS {
         let doomed = format!("doomed-{round}");
         new_key(&cluster, &doomed, "2");

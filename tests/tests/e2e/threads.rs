@@ -8,7 +8,7 @@ use std::time::Instant;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyId;
 use symbolon_protocol::request::{MessageDigest, RequestBody, SignedRequest};
-use symbolon_tests::load::{Done, Load};
+use symbolon_tests::load::{Done, Load, Traffic};
 use symbolon_tests::{Cluster, PATIENCE, Raw, sign_body, wait_until};
 
 fn cluster() -> Cluster {
@@ -33,7 +33,7 @@ fn workers_follow_refreshes_and_suspensions_and_keep_one_usage_log() {
     cli.ok(&["audit", "init"]);
     let public = cli.create_key("release", &["--threshold", "2"]);
     cli.ok(&["key", "create", "data", "--purpose", "encrypt", "--threshold", "2"]);
-    let (load, done) = (Load::start(cli, "release", &public, 12), AtomicBool::new(false));
+    let (load, done) = (Load::start(cli, "release", &public, 12, &Traffic::default()), AtomicBool::new(false));
     scope(|scope| {
         let _done = Done(&done);
         scope.spawn(|| {
@@ -86,7 +86,7 @@ fn a_request_id_stays_taken_when_a_restart_reads_only_the_end_of_the_usage_log()
         signed.map(drop).map_err(|refusal| refusal.code)
     };
     assert_eq!(sign(&cluster, &first, b"once"), Ok(()));
-    let load = Load::start(&cli, "release", &public, 12);
+    let load = Load::start(&cli, "release", &public, 12, &Traffic::default());
     // More than a start reads.
     await_more(&load, 2_100);
     load.stop();

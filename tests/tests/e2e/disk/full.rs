@@ -2,7 +2,9 @@
 
 use std::fs;
 
+use symbolon_protocol::limits;
 use symbolon_tests::hurt::{Disk, Memory};
+use symbolon_tests::load::{Load, Traffic};
 use symbolon_tests::{Cluster, PATIENCE, assert_signs, eventually, public_key, skip, wait_until};
 
 use super::{assert_others_sign, doctor};
@@ -122,11 +124,12 @@ fn a_client_that_fills_the_usage_log_stops_signatures_and_nothing_else() {
         let output = greedy.sign("three", message);
         output.code == 4 && output.error_code() == "storage_failed" && output.stderr.contains("usage log")
     };
-    wait_until("the usage log to be full", 3 * PATIENCE, || {
-        let load = ["bench", "sign", "--key", "three", "--clients", "16", "--seconds", "10", "--messages", "64"];
-        let _ = greedy.call(&load);
-        full(b"x")
-    });
+    // The log holds each request whole, so the largest attributes fill it with the fewest signatures.
+    let attributes = (0..limits::CONTEXT).map(|number| (format!("{number:a>64}"), "b".repeat(limits::TAG_BYTES)));
+    let traffic = Traffic { attributes: attributes.collect(), ..Traffic::default() };
+    let load = Load::start(&greedy, "three", &public, 8, &traffic);
+    wait_until("the usage log to be full", 3 * PATIENCE, || full(b"x"));
+    drop(load);
     let log = doctor(&cluster, 2, "usage_log").unwrap();
     assert!(log["level"] == "failure", "{log}");
 
