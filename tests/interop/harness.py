@@ -139,7 +139,6 @@ class Cluster:
         run(BIN / "symbolond", "dev", "init", "--nodes", str(count), "--dir", directory, "--base-port", base_port)
         try:
             self.start(*self.NODES)
-            self._wait_until_connected()
         except BaseException:
             self.__exit__()
             raise
@@ -176,7 +175,7 @@ class Cluster:
             self._nodes.pop(node).kill()
 
     def start(self, *nodes: int) -> None:
-        """Starts the nodes and, if a majority then runs, waits until they are ready."""
+        """Starts the nodes and, if a majority then runs, waits until they are ready; if all run, until they are linked."""
         for node in nodes:
             config = self.config(node)
             command: list[Argument] = [*self.launcher(node), BIN / "symbolond", "run", "--config", config]
@@ -184,6 +183,8 @@ class Cluster:
         if 2 * len(self._nodes) > len(self.NODES):
             for node in nodes:
                 self._wait_until_ready(node)
+        if len(self._nodes) == len(self.NODES):
+            self._wait_until_connected()
 
     def launcher(self, node: int) -> Sequence[str]:
         """The command that a node is started under, if any."""
@@ -195,7 +196,6 @@ class Cluster:
         for node, count in counts.items():
             run(ROOT / "target/debug/seed-primes", self.config(node), str(count))
         self.start(*counts)
-        self._wait_until_connected()
 
     def _wait_until_ready(self, node: int) -> None:
         ready: list[Argument] = [BIN / "symbolond", "ready", "--config", self.config(node)]

@@ -52,7 +52,9 @@ impl Shell {
     #[must_use]
     pub fn command(&self, script: &str) -> Command {
         let mut command = Command::new("bash");
-        command.args(["-euo", "pipefail", "-c", script]).current_dir(self.directory.path());
+        // Under libfaketime, programs would share the shell's semaphore, which the first subshell to exit removes.
+        let script = format!("unset FAKETIME_SHARED; {script}");
+        command.args(["-euo", "pipefail", "-c", &script]).current_dir(self.directory.path());
         self.cli.configure(&mut command);
         command.env("PATH", format!("{}:{}", programs().display(), std::env::var("PATH").unwrap()));
         command
