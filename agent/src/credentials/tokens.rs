@@ -135,13 +135,14 @@ fn is_wrapped_base64(line: &str, next: &str) -> bool {
 
 /// Whether a line has the mix of characters that password generators produce.
 fn is_password(line: &str) -> bool {
+    let has_symbol = line.contains(|c: char| "!#$%&()*<>?^`{|}".contains(c));
     // The capitals of a name such as `logLevel` are no evidence.
     let is_word = |name: &&str| name.chars().all(|c| c.is_ascii_alphabetic() || matches!(c, '_' | '-' | '.'));
-    let value = line.split_once('=').filter(|(name, _)| is_word(name)).map_or(line, |(_, value)| value);
+    let value = line.split_once('=').filter(|(name, _)| is_word(name) && !has_symbol).map_or(line, |(_, value)| value);
     line.len() >= PASSWORD_BYTES
         && value.contains(|c: char| c.is_ascii_lowercase())
         && value.contains(|c: char| c.is_ascii_uppercase())
-        && line.contains(|c: char| c.is_ascii_digit() || "!#$%&()*<>?^`{|}".contains(c))
+        && (has_symbol || line.contains(|c: char| c.is_ascii_digit()))
 }
 
 /// What a template or a failed command leaves in place of a secret.
