@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use symbolon_client::{Client, Config, Name};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::request::{Grant, Role};
-use symbolon_tests::load::{Answered, Load};
+use symbolon_tests::load::{Answered, Load, Traffic};
 use symbolon_tests::{Cluster, PATIENCE, say, wait_until};
 use tokio::runtime::Builder;
 
@@ -63,7 +63,7 @@ fn main() {
     let mut cluster = Cluster::start(NODES);
     let cli = cluster.cli().clone();
     let public = cli.create_key("release", &["--threshold", "3"]);
-    let load = Load::start(&cli, "release", &public, CLIENTS);
+    let load = Load::start(&cli, "release", &public, CLIENTS, &Traffic::default());
     let config = Config::load(&cli.path("SYMBOLON_GENESIS"), &cli.path("SYMBOLON_IDENTITY")).unwrap();
     let runtime = Builder::new_current_thread().enable_all().build().unwrap();
     let writer = runtime.block_on(Client::connect(config)).unwrap();
