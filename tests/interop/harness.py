@@ -175,7 +175,7 @@ class Cluster:
             self._nodes.pop(node).kill()
 
     def start(self, *nodes: int) -> None:
-        """Starts the nodes and, if a majority then runs, waits until they are ready; if all run, until they are linked."""
+        """Starts the nodes. Waits until they are ready if a majority then runs, and linked if all do."""
         for node in nodes:
             config = self.config(node)
             command: list[Argument] = [*self.launcher(node), BIN / "symbolond", "run", "--config", config]
