@@ -253,10 +253,10 @@ mod tests {
             let line = "q0Z+".repeat(width / 4);
             let problem = parse(&format!("{line}\nXvA=\n")).unwrap_err();
             assert_eq!(problem, format!("line 2 is not a token: it looks like {WRAPPED}"));
-            assert_eq!(parse(&format!("{line}\nq0Zp+7w/Lk3u9XvB1n5T8g==")).unwrap()[1].resembles, Some(WRAPPED));
-            assert_eq!(parse(&format!("{line}\n\nroot")).unwrap()[1], plain(3, "root"));
+            assert_eq!(parse(&format!("{line}\nq0Zp+7w/Lk3u9XvB1n5T8g==")).unwrap().remove(1).resembles, Some(WRAPPED));
+            assert_eq!(parse(&format!("{line}\n\nroot")).unwrap().remove(1), plain(3, "root"));
         }
-        assert_eq!(parse(&format!("{}\nroot", "9d61".repeat(16))).unwrap()[1], plain(2, "root"));
+        assert_eq!(parse(&format!("{}\nroot", "9d61".repeat(16))).unwrap().remove(1), plain(2, "root"));
     }
 
     #[test]
