@@ -34,7 +34,7 @@ const CREDENTIAL_NAMES: [&str; 4] = ["token", "secret", "password", "key"];
 /// A shorter name in capitals is too likely at the start of a password.
 const VARIABLE_BYTES: usize = 4;
 const PASSWORD_BYTES: usize = 12;
-/// From this length on, text with a digit is taken for random rather than for a name.
+/// From this length on, text with a digit and both cases is taken for random rather than for a name.
 const RANDOM_BYTES: usize = 20;
 /// Where PEM and MIME wrap base64.
 const BASE64_LINE_BYTES: [usize; 2] = [64, 76];
@@ -163,7 +163,7 @@ fn setting_name(line: &str) -> Option<&str> {
 /// Whether text before `padding` equals signs is base64 or base32, possibly after a prefix, rather than an empty setting's name.
 fn is_encoded(text: &str, padding: usize) -> bool {
     let is_one_case = is_name(text, char::is_ascii_uppercase) || is_name(text, char::is_ascii_lowercase);
-    let is_random = text.len() >= RANDOM_BYTES && text.contains(|c: char| c.is_ascii_digit());
+    let is_random = !is_one_case && text.len() >= RANDOM_BYTES && text.contains(|c: char| c.is_ascii_digit());
     let is_aligned = (text.len() + padding).is_multiple_of(4);
     !(is_one_case && text.contains('_')) && (is_random || (is_aligned && !text.contains('.') && !is_credential(text)))
 }
@@ -297,6 +297,7 @@ mod tests {
             ("accessToken=", "setting"),
             ("vault.token=", "setting"),
             ("s3.endpoint=", "setting"),
+            ("app.oauth2.client.secret=", "setting"),
             ("productionVaultAccessToken=", "setting"),
             ("logLevel=debug", "setting"),
             ("apiVersion=v1", "setting"),
