@@ -22,7 +22,7 @@ CRATE ?= protocol
 MINUTES ?= 60
 FUZZ_SECONDS ?= 180
 
-.PHONY: help setup demo build quick test interop ci soak fuzz compat lint bench doc dist install uninstall clean
+.PHONY: help setup demo build quick test long interop ci soak fuzz compat lint bench doc dist install uninstall clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z]+:.*## / { printf "  make %-10s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
@@ -43,8 +43,11 @@ quick: setup ## one crate's unit tests: CRATE=protocol, and TESTS=FILTER to narr
 	@cargo test --locked -p symbolon-features -p $(if $(filter sim,$(CRATE)),sim,symbolon-$(CRATE)) \
 	  $(if $(filter agent,$(CRATE)),--bin symbolon-agent,--lib) $(if $(filter client,$(CRATE)),--bin symbolon) $(TESTS)
 
-test: ## every test but the long ones of interop; TESTS="--test e2e shares::" selects some
+test: ## every test but the long ones; TESTS="--test e2e shares::" selects some
 	@scripts/test.sh $(TESTS)
+
+long: ## the long tests: containers, ECDSA, outside test suites, heavy simulations
+	@SYMBOLON_REQUIRE=$${SYMBOLON_REQUIRE-docker,interop} scripts/test.sh --long
 
 interop: setup ## the agent with real clients, Vault and Kubernetes; TESTS="-k kubernetes" selects some
 	@cargo build $(DEVELOPMENT) $(PROGRAMS) --bin seed-primes

@@ -1,23 +1,21 @@
 #!/usr/bin/env bash
-# Runs every test of the workspace but the long ones of tests/interop, or those that the arguments of `cargo test` select.
+# Runs the tests of the workspace and of tests/interop.
 #
-#   scripts/test.sh [--test e2e shares::]
+#   scripts/test.sh                       all but the long tests
+#   scripts/test.sh --checks              those, with the linters and the API check
+#   scripts/test.sh --long                the long tests
+#   scripts/test.sh --test e2e shares::   whatever these arguments of `cargo test` select
 #
 # SYMBOLON_REQUIRE=docker,disk,clock,interop,memory fails the tests that would be skipped for lack of these.
-# .ci/run sources this file for its functions. `part` turns errexit off in them, so they chain their commands.
+# `part` turns errexit off in the functions that it calls, so they chain their commands.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 unset RUSTFLAGS RUSTDOCFLAGS CARGO_ENCODED_RUSTFLAGS CARGO_ENCODED_RUSTDOCFLAGS CARGO_TARGET_DIR CARGO_BUILD_BUILD_DIR
 ALL=(--locked --workspace)
-
-if [[ ${BASH_SOURCE[0]} == "$0" ]] && (($#)); then
-  scripts/setup.sh --tests
-  cargo build "${ALL[@]}"
-  # As many threads as the harness has cluster slots.
-  RUST_TEST_THREADS=${RUST_TEST_THREADS:-4} exec cargo test "${ALL[@]}" --no-fail-fast "$@"
-fi
-
-source scripts/parts.sh
+# A nextest filter for the tests that .config/long-tests.txt names.
+LONG="test(/^($(grep -v '^#\|^$' .config/long-tests.txt | paste -s -d '|'))\$/)"
+# A container engine is very slow on a busy machine, so this test runs alone.
+DOCKER='test(/^docker::/)'
 
 # Lists the test executables too, so that the queues need not wait for cargo's lock.
 build() {
@@ -26,28 +24,69 @@ build() {
     scripts/tool.sh nextest list "${ALL[@]}" --list-type binaries-only --message-format json >"$RESULTS/binaries.json"
 }
 
-# queue PROFILE : of .config/nextest.toml.
-queue() {
-  local report=target/nextest/$1/junit.xml status=0
+# nextest PART PROFILE FILTER
+nextest() {
+  local report=target/nextest/$2/junit.xml status=0
   rm -f "$report"
-  scripts/tool.sh nextest run --profile "$1" \
+  scripts/tool.sh nextest run --profile "$2" --filterset "$3" \
     --cargo-metadata "$RESULTS/metadata.json" --binaries-metadata "$RESULTS/binaries.json" || status=$?
   cp "$report" "$RESULTS/$1.xml" && return "$status"
 }
 
+# queue PART PROFILE FILTER : the tests of a profile of .config/nextest.toml that the filter selects.
+queue() { part "$1" nextest "$@"; }
+
 doctests() { part doctests cargo test "${ALL[@]}" --no-fail-fast --doc; }
 
-# run_tests CHECKS [INTEROP OPTION] : CHECKS is a function whose parts call cargo. It runs while the clusters wait.
+# interop PART MARKERS WORKERS : the tests of tests/interop that the marker expression selects.
+interop() { part "$1" scripts/interop.sh --all -m "$2" --quiet --numprocesses "$3" --junit-xml "$RESULTS/$1.xml"; }
+
+# run_tests FILTER MARKERS : runs the three queues side by side, and waits for every lane.
 run_tests() {
-  beside part interop scripts/interop.sh "${@:2}" --quiet --numprocesses 3 --junit-xml "$RESULTS/interop.xml"
-  beside idle part pure queue pure
-  beside idle "$1"
-  part real-time queue real-time
+  beside interop interop "$2" 3
+  beside idle queue pure pure "$1"
+  queue real-time real-time "$1 and not $DOCKER"
   join_lanes
 }
 
-if [[ ${BASH_SOURCE[0]} == "$0" ]]; then
-  part setup scripts/setup.sh --tests && nothing_failed || exit
-  part build build && nothing_failed || exit
-  run_tests doctests
-fi
+# prepare [COMMAND] : sets up and builds, with the command beside the build. Exits if anything has failed.
+prepare() {
+  part setup scripts/setup.sh --tests
+  nothing_failed || exit
+  beside "${1:-true}"
+  part build build
+  join_lanes
+  nothing_failed || exit
+}
+
+case ${1:-} in
+  '')
+    source scripts/parts.sh
+    prepare
+    beside idle doctests
+    run_tests "not $LONG" 'not long and not ecdsa'
+    ;;
+  --checks)
+    source scripts/parts.sh
+    source scripts/checks.sh
+    part tree clean_tree
+    prepare source_checks
+    beside idle cargo_checks
+    run_tests "not $LONG" 'not long and not ecdsa'
+    part clean same_tree
+    ;;
+  --long)
+    source scripts/parts.sh
+    prepare
+    queue docker real-time "$DOCKER"
+    run_tests "$LONG" 'long and not ecdsa'
+    # Paillier arithmetic takes both cores: beside the other clusters, either it or they would time out.
+    interop ecdsa ecdsa 0
+    ;;
+  *)
+    scripts/setup.sh --tests
+    cargo build "${ALL[@]}"
+    # As many threads as the harness has cluster slots.
+    RUST_TEST_THREADS=${RUST_TEST_THREADS:-4} exec cargo test "${ALL[@]}" --no-fail-fast "$@"
+    ;;
+esac

@@ -30,12 +30,17 @@ def pytest_configure() -> None:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
 
 
+def pytest_itemcollected(item: pytest.Function) -> None:
+    if "unprepared_cluster" in item.fixturenames:
+        item.add_marker(pytest.mark.ecdsa)
+
+
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
     """Groups the tests for pytest-xdist: those that share the ECDSA cluster, and the rest by file."""
 
     def group(item: pytest.Function) -> str:
-        return "ecdsa" if "unprepared_cluster" in item.fixturenames else item.path.stem
+        return "ecdsa" if item.get_closest_marker("ecdsa") else item.path.stem
 
     for item in items:
         item.add_marker(pytest.mark.xdist_group(group(item)))

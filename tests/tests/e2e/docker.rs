@@ -89,9 +89,12 @@ impl Compose {
         assert!(!id.is_empty(), "no container of {service}");
         id
     }
-    fn is_healthy(&self, node: usize) -> bool {
-        let id = self.container(&format!("node{node}"));
-        docker(&["inspect", "-f", "{{.State.Health.Status}}", &id]).text() == "healthy"
+    /// Polls the engine itself, since each call of Compose v1 starts a Python interpreter.
+    fn wait_until_healthy(&self) {
+        let ids: Vec<String> = (1..=NODES).map(|node| self.container(&format!("node{node}"))).collect();
+        let mut inspect = vec!["inspect", "-f", "{{.State.Health.Status}}"];
+        inspect.extend(ids.iter().map(String::as_str));
+        wait_until("five healthy containers", HEALTHY, || docker(&inspect).text().lines().eq(["healthy"; NODES]));
     }
     fn network(&self, name: &str) -> String {
         format!("{}_{name}", self.project)
@@ -147,7 +150,7 @@ fn five_containers_sign_and_one_is_cut_off() {
     let compose = Compose::new(words);
     compose.build_image();
     compose.compose(&["up", "-d", "--no-build"]).exits(0);
-    wait_until("five healthy containers", HEALTHY, || (1..=NODES).all(|node| compose.is_healthy(node)));
+    compose.wait_until_healthy();
     containers_are_confined(&compose);
 
     // From a container on the network of the clients, and from the host.

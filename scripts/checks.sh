@@ -1,0 +1,63 @@
+# shellcheck shell=bash
+# The checks that CI runs beside the tests. Sourced by scripts/test.sh.
+
+status_before=$(git status --porcelain)
+clean_tree() {
+  [[ -z ${CI:-} || -z $status_before ]] || { printf 'the tree is not clean at the start:\n%s\n' "$status_before"; return 1; }
+}
+same_tree() {
+  local now
+  now=$(git status --porcelain)
+  [[ $now == "$status_before" ]] || { printf 'this run left traces in the tree:\n%s\n' "$now"; return 1; }
+}
+
+# The flag is added on the command line, so that only the documentation itself is made anew.
+# The pages stay in the shared build directory, so that a checkout without target/ documents only the crates that changed.
+documentation() {
+  cargo doc "${ALL[@]}" --no-deps --target-dir "${CARGO_HOME:-$HOME/.cargo}/symbolon-build/checked-docs" \
+    --config 'build.rustdocflags=["--cfg", "tokio_unstable", "-D", "warnings"]'
+}
+
+# Where the build scripts of RocksDB put their output, as cargo tells for each kind of call: all must name one place.
+one_rocksdb() {
+  local -a outputs=()
+  local output
+  mapfile -t outputs < <(
+    {
+      cargo clippy "${ALL[@]}" --quiet --message-format=json --all-targets -- -D warnings
+      cargo test "${ALL[@]}" --quiet --message-format=json --no-run
+    } | grep '"reason":"build-script-executed"' | grep 'librocksdb-sys' | sed 's/.*"out_dir":"\([^"]*\)".*/\1/' | sort -u
+  )
+  for output in "${outputs[@]}"; do printf '%s\n' "$output"; done
+  ((${#outputs[@]} == 1)) || { printf 'RocksDB is built %d times: profiles, flags or features differ between the calls\n' "${#outputs[@]}"; return 1; }
+}
+
+# Users of the library must not have to build RocksDB.
+light_client() {
+  local tree
+  tree=$(cargo tree --locked --package symbolon-client --edges normal,build) || return
+  [[ $tree != *rocksdb* ]] || { printf 'symbolon-client depends on RocksDB\n'; return 1; }
+  tree=$(cargo tree --locked --package symbolon-client --edges normal,build --no-default-features --prefix none) || return
+  ! grep -E '^(askama|clap|comfy-table|indicatif)' <<<"$tree" || { printf 'symbolon-client needs these without the feature cli\n'; return 1; }
+}
+
+lint_scripts() { git ls-files -z .ci/run '*.sh' deploy/debian/postinst | xargs -0 shellcheck -x -S warning; }
+
+# These compile nothing, so they run beside the build.
+source_checks() {
+  part format cargo fmt --all --check
+  part shellcheck lint_scripts
+  part python scripts/lint-python.sh
+  part deny scripts/tool.sh deny --locked check licenses bans sources
+  part client light_client
+  part tools scripts/interop.sh --install
+}
+
+# These take turns at cargo's lock.
+cargo_checks() {
+  part clippy cargo clippy "${ALL[@]}" --all-targets -- -D warnings
+  part doc documentation
+  doctests
+  part api scripts/api.sh
+  part rocksdb one_rocksdb
+}
