@@ -349,12 +349,11 @@ fn back_to_yesterday(mut cluster: Cluster, cli: &Cli) {
     copy(&live, &yesterday);
     cluster.rejoin(3);
     cli.sign("release", b"since then").exits(0);
-    let newest = || cli.ok(&["audit", "checkpoint"]).text();
-    let before = size(&newest());
-    cli.ok(&["client", "remove", "builder"]);
+    // Checkpoints lag, so a merely newer one may still lie within the copy. This entry does not.
+    let index = cli.json(&["key", "suspend", "release"])["index"].as_u64().unwrap();
     wait_until("a later checkpoint with a cosignature of node3", PATIENCE, || {
-        let newest = newest();
-        size(&newest) > before && newest.contains("/node3 ")
+        let newest = cli.ok(&["audit", "checkpoint"]).text();
+        size(&newest) > index && newest.contains("/node3 ")
     });
     cluster.stop(3);
     restore(&yesterday, &live);

@@ -45,6 +45,13 @@ fn a_key_is_not_refused_after_the_asked_node_died() {
     let others = [2, 3].map(|node| cluster.cli_at(node));
     wait_until("the key", PATIENCE, || others.iter().all(|cli| cli.call(&["key", "export-public", "made"]).code == 0));
     cluster.kill(1);
+    // A survivor that has not noticed yet would accept the repeated request.
+    wait_until("both survivors to miss node1", PATIENCE, || {
+        others.iter().all(|cli| {
+            let status = cli.call(&["status", "-o", "json"]);
+            !status.stdout.is_empty() && status.json()["nodes"][0]["reachable"] == false
+        })
+    });
     let roster = ["key", "create", "refused", "--roster", "node1,node2,node3"];
     let refused = others[0].refused(4, "roster_unreachable", &roster).error();
     assert!(refused["details"].get("outcome").is_none(), "{refused}");

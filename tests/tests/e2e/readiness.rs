@@ -26,10 +26,15 @@ pub(crate) fn assert_not_ready(cluster: &Cluster, node: usize, cause: &str) {
         let answer = ready(cluster, node);
         answer.code == 1 && answer.to_string().contains(&line)
     });
-    let status = cli.call(&["status", "-o", "json"]).exits(4).json();
-    assert!(status["not_ready"].as_array().unwrap().contains(&cause.into()), "{status}");
-    let doctor = cli.call(&["doctor"]).exits(4).text();
-    assert!(doctor.contains(&format!("{cause}: ")), "{doctor}");
+    // Over slow links a majority answers in time now and then, so a cause can lapse between two commands.
+    wait_until("`status` to fail with that cause", PATIENCE, || {
+        let status = cli.call(&["status", "-o", "json"]);
+        status.code == 4 && status.json()["not_ready"].as_array().is_some_and(|causes| causes.contains(&cause.into()))
+    });
+    wait_until("`doctor` to fail with that cause", PATIENCE, || {
+        let doctor = cli.call(&["doctor"]);
+        doctor.code == 4 && doctor.text().contains(&format!("{cause}: "))
+    });
 }
 
 #[test]

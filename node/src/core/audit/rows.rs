@@ -51,12 +51,14 @@ impl<S: Store, V: Vault + ?Sized> Examiner<'_, S, V> {
     /// Checks every record against its leaf.
     pub(super) fn history(&self, size: u64, from: u64) -> Part {
         let (tables, records) = (self.tables(), self.records());
-        let (kept_from, gaps) = (records.kept_from()?, records.gaps()?);
+        let gaps = records.gaps()?;
         let end = size.min(from.saturating_add(PART_RECORDS as u64));
         let mut findings = Vec::from_iter(self.check_pruned()?.filter(|_| from == 0));
         let mut no_leaf = Run { kind: LEAF, what: "the tree lacks the leaf: it was cut off or taken out", open: None };
         let mut no_record = Run { kind: RECORD, what: "the record is missing", open: None };
         let mut page = records.page(from, PART_RECORDS)?.into_iter().peekable();
+        // Records may be pruned meanwhile, so whatever excuses a missing row is read after that row.
+        let kept_from = records.kept_from()?;
         for index in from..end {
             let leaf: Option<Digest> = read(&tables, &schema::tree(0, index))?;
             let record = page.next_if(|(at, _)| *at == index);
@@ -75,6 +77,7 @@ impl<S: Store, V: Vault + ?Sized> Examiner<'_, S, V> {
                 Ok(record) if record.index == index && record.leaf().hash() == leaf => {
                     if let Some(request) = record.request_id()
                         && self.store.get(Column::Audit, &request_row(&request, index))?.is_none()
+                        && index >= records.kept_from()?
                     {
                         findings.push(Finding::new(RECORD, name, "is not found by its request any more"));
                     }
