@@ -1,10 +1,6 @@
 //! Labels and aliases that clients keep in the cluster. `symbolon-agent` stores there what other services' keys have and
 //! Symbolon's do not. Policies never see them, and an alias grants no right to its target.
 
-use futures::StreamExt as _;
-use futures::stream::FuturesUnordered;
-use symbolon_protocol::error::{ErrorCode, Fault};
-use symbolon_protocol::genesis::MemberRole;
 use symbolon_protocol::id::{Name, RequestId};
 use symbolon_protocol::request::CatalogCommand;
 pub use symbolon_protocol::request::EntryChange;
@@ -30,38 +26,12 @@ impl Client {
     /// # Errors
     /// `no_quorum` without such a majority; otherwise as [`Client::catalog_entry`].
     pub async fn resolve_alias(&self, alias: &Name) -> Result<Option<Name>, Error> {
-        if let Some(agreed) = self.ask_voters(alias).await {
-            return agreed;
-        }
-        // The alias may have moved meanwhile, or this client may not know today's voters.
-        self.list_members().await?;
-        let split = || Error::new(ErrorCode::NoQuorum, format!("no majority of the voters agrees on alias `{alias}`"));
-        self.ask_voters(alias).await.unwrap_or_else(|| Err(split()))
-    }
-
-    async fn ask_voters(&self, alias: &Name) -> Option<Result<Option<Name>, Error>> {
-        let (membership, quick) = (self.trust().membership(), &self.with_deadline(self.deadline() / 3));
-        let ask = async |node: Name| {
-            let request = quick.prepare(CatalogCommand::Show(alias.clone()))?;
-            let entry: Option<Entry> = quick.query_node(&node, ENTRY, request, Vec::new()).await?;
-            Ok::<_, Error>(entry.and_then(|entry| entry.target))
+        let ask = |client: Self, node: Name| async move {
+            let request = client.prepare(CatalogCommand::Show(alias.clone()))?;
+            let entry: Option<Entry> = client.query_node(&node, ENTRY, request, Vec::new()).await?;
+            Ok(entry.and_then(|entry| entry.target))
         };
-        let mut replies = FuturesUnordered::new();
-        for member in membership.members.values().filter(|member| member.role == MemberRole::Voter) {
-            replies.push(ask(member.name.clone()));
-        }
-        let (majority, mut votes) = (replies.len() / 2 + 1, Vec::new());
-        while let Some(reply) = replies.next().await {
-            let vote = reply.clone().map_err(|error| error.code());
-            if vote.as_ref().is_err_and(|code| code.row().fault != Fault::Caller) {
-                continue;
-            }
-            if votes.iter().filter(|other| **other == vote).count() + 1 >= majority {
-                return Some(reply);
-            }
-            votes.push(vote);
-        }
-        None
+        self.ask_majority(&format!("alias `{alias}`"), ask).await
     }
 
     /// A page of the entries that this client may see and whose names start with `prefix`, by one node's word.

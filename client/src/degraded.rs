@@ -127,7 +127,7 @@ impl Client {
         self.declaring(&awaited).await?.reshare_key(name, version, plan, None).await
     }
 
-    async fn for_generation(&self, plan: &RosterPlan, absent: Option<&[NodeId]>) -> Result<Self, Error> {
+    pub(crate) async fn for_generation(&self, plan: &RosterPlan, absent: Option<&[NodeId]>) -> Result<Self, Error> {
         let absent: BTreeSet<NodeId> = self.absent(absent, &plan.roster).await?.into_iter().collect();
         if absent.is_empty() {
             return Ok(self.twin());

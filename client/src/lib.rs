@@ -47,6 +47,7 @@ pub mod ceremony;
 pub mod connection;
 pub mod datakey;
 pub mod degraded;
+pub mod deletion;
 pub mod derivation;
 pub mod encryption;
 pub mod error;
@@ -55,6 +56,8 @@ pub mod file;
 pub mod format;
 pub mod keyfile;
 pub mod migration;
+#[doc(hidden)]
+pub mod names;
 pub mod profiles;
 pub mod rewrap;
 pub mod roster;
@@ -107,7 +110,7 @@ pub use client::{Client, Config, Report, load_genesis};
 pub use error::Error;
 pub use events::EventStream;
 pub use factor::SecondFactor;
-pub use keys::{Created, KeyChange, KeyKind, KeyPage, NewKey};
+pub use keys::{CreateOptions, Created, KeyChange, KeyKind, KeyPage, NewKey};
 pub use many::{ManySigned, in_requests, in_requests_for, verify_many};
 pub use members::MembershipChange;
 pub use policies::{AccessChange, Question};
@@ -132,8 +135,14 @@ struct LibraryGuide;
 /// This machine's clock, milliseconds since 1970.
 #[must_use]
 pub fn now_ms() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+    millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
+}
+
+/// A duration in milliseconds, saturating.
+#[doc(hidden)]
+#[must_use]
+pub fn millis(duration: std::time::Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Nothing here leaves a half-made change behind when it panics, so a poisoned lock is as good as any.

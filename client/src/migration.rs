@@ -8,6 +8,7 @@ pub use symbolon_protocol::suite::migration::{Party, Statement};
 use symbolon_protocol::suite::{KeySuite, migration};
 
 use crate::catalog::EntryChange;
+use crate::millis;
 use crate::{Client, Error, Name, NewKey, PlanOptions, Planned, VerifiedKey};
 
 /// The successor's tag that names the old key.
@@ -58,7 +59,7 @@ impl Client {
                 .with_hint("migrate that successor instead, or cancel the suspension with `symbolon key schedule`"));
         }
         let new = self.successor(&old, successor, suite).await?;
-        let overlap_ends_ms = new.view.created_ms.saturating_add(overlap.as_millis().try_into().unwrap_or(u64::MAX));
+        let overlap_ends_ms = new.view.created_ms.saturating_add(millis(overlap));
         if suspension.is_some_and(|at_ms| at_ms < overlap_ends_ms) {
             let message = format!("key `{name}` is scheduled to be suspended before the overlap would end");
             return Err(Error::new(ErrorCode::WrongState, message)

@@ -2,8 +2,11 @@
 
 use std::sync::Arc;
 
+use futures::StreamExt as _;
 use futures::future::join_all;
-use symbolon_protocol::error::ErrorCode;
+use futures::stream::FuturesUnordered;
+use symbolon_protocol::error::{ErrorCode, Fault};
+use symbolon_protocol::genesis::MemberRole;
 use symbolon_protocol::id::Name;
 use symbolon_protocol::wire::Wire;
 use symbolon_rpc::{convert, v1};
@@ -34,6 +37,43 @@ impl Client {
         let rpc = Query(v1::QueryCall { call: Some(request.call), attachment: attachment.into() });
         let answer = self.attempt(&link, &rpc, self.deadline()).await.and_then(|reply| read(what, &reply.answer));
         answer.map_err(|refusal| Error::from(convert::bounded(refusal)).of_request(request.id))
+    }
+
+    /// The answer, or the refusal, on which a majority of the voters agree. `what` names the question in errors.
+    pub(crate) async fn ask_majority<A: Clone + PartialEq, F: Future<Output = Result<A, Error>>>(
+        &self,
+        what: &str,
+        ask: impl Fn(Self, Name) -> F,
+    ) -> Result<A, Error> {
+        if let Some(agreed) = self.ask_voters(&ask).await {
+            return agreed;
+        }
+        // The answer may have changed meanwhile, or this client may not know today's voters.
+        self.list_members().await?;
+        let split = || Error::new(ErrorCode::NoQuorum, format!("no majority of the voters agrees on {what}"));
+        self.ask_voters(&ask).await.unwrap_or_else(|| Err(split()))
+    }
+
+    async fn ask_voters<A: Clone + PartialEq, F: Future<Output = Result<A, Error>>>(
+        &self,
+        ask: &impl Fn(Self, Name) -> F,
+    ) -> Option<Result<A, Error>> {
+        let (membership, mut replies) = (self.trust().membership(), FuturesUnordered::new());
+        for member in membership.members.values().filter(|member| member.role == MemberRole::Voter) {
+            replies.push(ask(self.with_deadline(self.deadline() / 3), member.name.clone()));
+        }
+        let (majority, mut votes) = (replies.len() / 2 + 1, Vec::new());
+        while let Some(reply) = replies.next().await {
+            let vote = reply.clone().map_err(|error| error.code());
+            if vote.as_ref().is_err_and(|code| code.row().fault != Fault::Caller) {
+                continue;
+            }
+            if votes.iter().filter(|other| **other == vote).count() + 1 >= majority {
+                return Some(reply);
+            }
+            votes.push(vote);
+        }
+        None
     }
 
     /// A link to one member: the endpoint at which it answers, or else its address in the membership.

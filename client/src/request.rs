@@ -14,6 +14,7 @@ use symbolon_rpc::v1;
 use crate::barrier::Withdrawal;
 use crate::client::Client;
 use crate::error::Error;
+use crate::millis;
 use crate::now_ms;
 
 /// A request is valid this long before it is made: the node's clock may be behind.
@@ -104,7 +105,7 @@ impl Client {
             _ => Purpose::Sign,
         };
         let now = now_ms();
-        let deadline_ms = u64::try_from(self.deadline().as_millis()).unwrap_or(u64::MAX);
+        let deadline_ms = millis(self.deadline());
         let factor = second_factor.filter(|_| action.path() != Path::Read);
         let valid_ms = match factor {
             // Nobody knows how long it takes.

@@ -20,6 +20,7 @@ use rand_core::OsRng;
 use symbolon_protocol::error::{ErrorCode, Fault};
 use symbolon_protocol::evaluate::{Ciphertext, EncryptionContext, Operation, Seed, Unwrapped};
 use symbolon_protocol::id::{KeyId, Name, RequestId};
+use symbolon_protocol::internal::SHORTEST_GAP;
 use symbolon_protocol::limits;
 pub use symbolon_protocol::request::{Availability, SecretPath};
 use symbolon_protocol::request::{SecretCommand, SecretId, VersionSelector};
@@ -34,6 +35,7 @@ use crate::barrier::Enforcement;
 use crate::client::Client;
 use crate::error::Error;
 use crate::keys::page_end;
+use crate::millis;
 use crate::request::Prepared;
 use crate::rpc::Query;
 use crate::trust::{Trust, VerifiedKey, bad, read};
@@ -136,10 +138,26 @@ impl Client {
         }
     }
 
+    /// Whether only numbers that a restore skipped lie between a version and the highest. The write cannot state that
+    /// condition, so a majority must confirm it.
+    async fn precedes_gap(&self, path: &SecretPath, version: u32, latest: u32) -> Result<bool, Error> {
+        if latest.saturating_sub(version) < SHORTEST_GAP {
+            return Ok(false);
+        }
+        let ask = |client: Self, node: Name| async move {
+            let request = client.prepare(SecretCommand::Show(path.clone()))?;
+            let SecretView { record, .. } = client.query_node(&node, "secret", request, Vec::new()).await?;
+            Ok(record.latest == latest && record.is_latest(version))
+        };
+        self.ask_majority(&format!("the versions of secret `{path}`"), ask).await
+    }
+
     async fn try_put(&self, path: &SecretPath, value: &[u8], options: &PutOptions) -> Result<SecretChange, Error> {
         let (secret, key) = self.next_secret(path, options.key.as_ref()).await?;
         let latest = secret.version.saturating_sub(1);
-        if options.if_latest.is_some_and(|expected| expected != latest) {
+        if let Some(expected) = options.if_latest.filter(|expected| *expected != latest)
+            && !Box::pin(self.precedes_gap(path, expected, latest)).await?
+        {
             return Err(Error::new(
                 ErrorCode::AlreadyExists,
                 format!("the highest version of secret `{path}` is {latest}"),
@@ -335,10 +353,6 @@ impl Client {
         let request_id = prepared.id;
         Ok(SecretChange { version, request_id, enforcement: self.order(prepared, None, None).await?.enforcement })
     }
-}
-
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 fn is_conflict(error: &Error) -> bool {

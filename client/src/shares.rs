@@ -415,7 +415,7 @@ fn look(key: &VerifiedKey, begun: &ShareMove, trust: &Trust) -> Result<Look, Err
         return Ok(Look::Nothing);
     }
     let what = format!("version {} of key `{}`", begun.version, begun.key);
-    if !begun.key_id.purpose().redistributes(version.state) {
+    if !begun.key_id.purpose().redistributes(version.state) && !crate::deletion::is_pending(version, key.time_ms) {
         let message = format!("{what} is {}: its shares are no longer moved", version.state);
         return Err(Error::new(ErrorCode::WrongState, message));
     }

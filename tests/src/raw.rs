@@ -137,6 +137,7 @@ fn call(request: &SignedRequest) -> v1::Call {
         without_keys: false,
         signing_only: false,
         all_commands: false,
+        state_version: 0,
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use symbolon_client::KeyPurpose;
 use symbolon_client::catalog::EntryChange;
+use symbolon_client::deletion::scheduled_steps;
 use symbolon_files::escape::excerpt;
 
 use super::metadata::{self, DESCRIPTION, SIGNING_SPECS, SYMMETRIC, usage_of};
@@ -14,6 +15,7 @@ use crate::backend::{Template, fit, random_uuid};
 use symbolon_protocol::date::DAY_MS;
 
 const DESCRIPTION_CHARS: usize = 8192;
+const MIN_PENDING_WINDOW: Duration = Duration::from_millis(7 * DAY_MS);
 
 fn template(call: &Call<'_>) -> Result<Template> {
     if call.fields.is_set("Policy") {
@@ -29,6 +31,7 @@ fn template(call: &Call<'_>) -> Result<Template> {
         (spec, old) => spec.or(old).unwrap_or(SYMMETRIC),
     };
     let mut template = Template::new(KeyPurpose::Encrypt);
+    template.set_min_deletion_wait(MIN_PENDING_WINDOW);
     match (spec, spec.strip_prefix("HMAC_")) {
         (SYMMETRIC, _) => {}
         _ if let Some((_, suite)) = SIGNING_SPECS.into_iter().find(|(name, _)| *name == spec) => {
@@ -104,9 +107,8 @@ pub(super) async fn set_enabled(call: &Call<'_>, enabled: bool) -> Result<Value>
 
 pub(super) async fn schedule_deletion(call: &Call<'_>) -> Result<Value> {
     let days = call.number("PendingWindowInDays", 7..=30)?.unwrap_or(30);
-    let (Target { key, arn }, lifecycle) = (changeable(call, "KeyId").await?, &call.backend.lifecycle);
-    let wait = Duration::from_millis(days as u64 * DAY_MS);
-    let at_ms = lifecycle.schedule_deletion((&key, None), wait, lifecycle.set_enabled(&key, false)).await?;
+    let Target { key, arn } = changeable(call, "KeyId").await?;
+    let at_ms = call.backend.lifecycle.delete(&key, Duration::from_millis(days as u64 * DAY_MS)).await?;
     Ok(
         json!({"KeyId": arn, "DeletionDate": timestamp(at_ms), "KeyState": "PendingDeletion", "PendingWindowInDays": days}),
     )
@@ -114,10 +116,11 @@ pub(super) async fn schedule_deletion(call: &Call<'_>) -> Result<Value> {
 
 pub(super) async fn cancel_deletion(call: &Call<'_>) -> Result<Value> {
     let Target { key, arn } = call.managed_key("KeyId").await?;
-    if !key.is_deleted() {
+    // An interrupted deletion may have left a scheduled step on a key that is in use.
+    if !key.is_deleted() && scheduled_steps(&key.view, None).next().is_none() {
         return Err(Error::new("KMSInvalidStateException", format!("{arn} is not pending deletion.")));
     }
-    call.backend.lifecycle.cancel_deletion(&key, None).await?;
+    call.backend.lifecycle.undelete(&key, None).await?;
     Ok(json!({"KeyId": arn}))
 }
 

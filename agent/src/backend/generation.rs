@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
-use symbolon_client::{Client, Error, KeyKind, KeyPurpose, KeySuite, Name, NewKey, PlanOptions};
+use symbolon_client::deletion::DeletionRules;
+use symbolon_client::{Client, CreateOptions, Error, KeyKind, KeyPurpose, KeySuite, Name, NewKey, PlanOptions, millis};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
+use symbolon_protocol::internal::{COMPANION_SUFFIX, is_beyond_gap};
 use tokio::sync::Mutex;
 
 use super::Key;
@@ -27,11 +29,18 @@ pub(crate) struct Template {
     pub(crate) suite: KeySuite,
     pub(crate) tags: BTreeMap<String, String>,
     pub(crate) rotate_every_ms: Option<u64>,
+    /// They apply from state version 3 on.
+    pub(crate) deletion: DeletionRules,
 }
 
 impl Template {
-    pub(crate) const fn new(purpose: KeyPurpose) -> Self {
-        Self { purpose, suite: KeySuite::Ed25519, tags: BTreeMap::new(), rotate_every_ms: None }
+    pub(crate) fn new(purpose: KeyPurpose) -> Self {
+        let deletion = DeletionRules::default();
+        Self { purpose, suite: KeySuite::Ed25519, tags: BTreeMap::new(), rotate_every_ms: None, deletion }
+    }
+
+    pub(crate) fn set_min_deletion_wait(&mut self, wait: Duration) {
+        self.deletion.min_wait_ms = millis(wait);
     }
 
     pub(crate) fn tag(&mut self, name: &str, value: impl ToString) {
@@ -64,10 +73,12 @@ impl Generator {
         }
         let client = backed_up.as_ref().unwrap_or(&self.client);
         let kind = KeyKind::new(template.purpose, template.suite);
-        let created = match allow_degraded {
-            true => changing(client.create_key_degraded_for(name, kind, new, None)).await?,
-            false => changing(client.create_key_for(name, kind, new)).await?,
-        };
+        let mut options = CreateOptions::default();
+        options.allow_degraded = allow_degraded;
+        if self.client.supports_deletion().await? {
+            options.deletion = template.deletion;
+        }
+        let created = changing(client.create_key_with(name, kind, new, options)).await?;
         let note = if backed_up.is_some() { "included in backups" } else { "not backed up" };
         tracing::info!(request = %created.request_id, "created key `{name}`, {note}");
         usable(created.key)
@@ -114,6 +125,11 @@ impl Generator {
     pub(crate) async fn follow(&self, name: &Name, version: KeyVersion) -> Result<(), Error> {
         let _turn = self.turn().await?;
         let Some(mut key) = Key::fetch(&self.client, name).await? else { return Ok(()) };
+        // The cluster carries a companion across the gap of a restore only if its name was not shortened.
+        if is_beyond_gap(key.current, version) && !name.as_str().ends_with(COMPANION_SUFFIX) {
+            self.note_failure(name);
+            return Ok(());
+        }
         for _ in 0..CATCH_UP {
             if key.current < version {
                 key = self.rotate(&key).await.inspect_err(|_| self.note_failure(name))?;

@@ -119,9 +119,10 @@ impl Key {
         ordered.or(scheduled.map(|one| one.at_ms))
     }
 
-    /// Whether it is out of use, and its destruction is scheduled or over.
+    /// Whether it is out of use, and its destruction is pending, scheduled or over.
     pub(crate) fn is_deleted(&self) -> bool {
-        self.is_destroyed() || (!self.is_enabled() && self.deletion_ms(None).is_some())
+        self.versions().all(|version| matches!(version.state, KeyState::Destroying | KeyState::Destroyed))
+            || (!self.is_enabled() && self.deletion_ms(None).is_some())
     }
 
     /// When the next version is due.

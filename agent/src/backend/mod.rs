@@ -2,6 +2,7 @@
 
 mod batch;
 mod cache;
+mod deletion;
 mod failure;
 mod generation;
 mod key;

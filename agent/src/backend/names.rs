@@ -1,31 +1,15 @@
 //! Symbolon's names for keys that other services name differently.
 
-use sha2::{Digest as _, Sha256};
+pub(crate) use symbolon_client::names::fit_name as fit;
+use symbolon_client::names::name_prefix;
 use symbolon_client::{Error, Name};
-use symbolon_protocol::error::{ErrorCode, Refusal};
-use symbolon_protocol::limits::{NAME_BYTES, TAG_BYTES};
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::limits::TAG_BYTES;
 
 use super::{Key, Template};
 
-const HASH_DIGITS: usize = 24;
-/// What a shortened name keeps of the original.
-const KEPT: usize = NAME_BYTES - HASH_DIGITS - 1;
 const SCOPE_TAG: &str = "agent.scope";
 const ID_TAG: &str = "agent.id";
-
-/// The text itself if it is a valid name; otherwise its beginning and a hash of all of it.
-pub(crate) fn fit(text: &str) -> Result<Name, Error> {
-    let shortened = |_| {
-        let hash: String = hex::encode(Sha256::digest(text)).chars().take(HASH_DIGITS).collect();
-        Name::new(&format!("{}.{hash}", beginning(text)))
-    };
-    Ok(Name::new(text).or_else(shortened).map_err(Refusal::from)?)
-}
-
-fn beginning(text: &str) -> String {
-    let is_kept = |at: usize, c: char| c.is_ascii_alphanumeric() || (at > 0 && "._-/".contains(c));
-    text.chars().take(KEPT).enumerate().map(|(at, c)| if is_kept(at, c) { c } else { 'x' }).collect()
-}
 
 /// A Vault mount or a Google key ring: the part of a key's name up to its last slash. The default one has no such part.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,7 +37,7 @@ impl Scope {
 
     /// What the names of all its keys start with, shortened ones too.
     pub(crate) fn listed_prefix(&self) -> String {
-        beginning(&self.0)
+        name_prefix(&self.0)
     }
 
     pub(crate) fn name(&self, id: &str) -> Result<Name, Error> {

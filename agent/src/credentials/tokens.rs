@@ -34,8 +34,10 @@ const CREDENTIAL_NAMES: [&str; 4] = ["token", "secret", "password", "key"];
 /// A shorter name in capitals is too likely at the start of a password.
 const VARIABLE_BYTES: usize = 4;
 const PASSWORD_BYTES: usize = 12;
-/// From this length on, text with a digit and both cases is taken for random rather than for a name.
+/// How much of its end decides whether text is random, so that a prefix does not count.
 const RANDOM_BYTES: usize = 20;
+/// Random base64 has 12 capitals and digits in `RANDOM_BYTES` on average. A name in camel case has one for each word.
+const RANDOM_CAPITALS_AND_DIGITS: usize = 5;
 /// Where PEM and MIME wrap base64.
 const BASE64_LINE_BYTES: [usize; 2] = [64, 76];
 const WRAPPED: &str = "the end of wrapped base64; write a token on one line";
@@ -137,7 +139,10 @@ fn is_wrapped_base64(line: &str, next: &str) -> bool {
 fn is_password(line: &str) -> bool {
     let has_symbol = line.contains(|c: char| "!#$%&()*<>?^`{|}".contains(c));
     // The capitals of a name such as `logLevel` are no evidence.
-    let is_word = |name: &&str| name.chars().all(|c| c.is_ascii_alphabetic() || matches!(c, '_' | '-' | '.'));
+    let is_word = |name: &&str| {
+        name.chars().all(|c| c.is_ascii_alphabetic() || matches!(c, '_' | '-' | '.'))
+            || (name.len() >= RANDOM_BYTES && is_name(name, char::is_ascii_alphabetic) && !ends_randomly(name))
+    };
     let value = line.split_once('=').filter(|(name, _)| is_word(name) && !has_symbol).map_or(line, |(_, value)| value);
     line.len() >= PASSWORD_BYTES
         && value.contains(|c: char| c.is_ascii_lowercase())
@@ -163,9 +168,17 @@ fn setting_name(line: &str) -> Option<&str> {
 /// Whether text before `padding` equals signs is base64 or base32, possibly after a prefix, rather than an empty setting's name.
 fn is_encoded(text: &str, padding: usize) -> bool {
     let is_one_case = is_name(text, char::is_ascii_uppercase) || is_name(text, char::is_ascii_lowercase);
-    let is_random = !is_one_case && text.len() >= RANDOM_BYTES && text.contains(|c: char| c.is_ascii_digit());
     let is_aligned = (text.len() + padding).is_multiple_of(4);
-    !(is_one_case && text.contains('_')) && (is_random || (is_aligned && !text.contains('.') && !is_credential(text)))
+    let is_evident_setting = (is_one_case && text.contains('_')) || text.contains('.') || is_credential(text);
+    (!is_one_case && ends_randomly(text)) || (is_aligned && !is_evident_setting)
+}
+
+fn ends_randomly(text: &str) -> bool {
+    let Some(end) = text.as_bytes().last_chunk::<RANDOM_BYTES>() else { return false };
+    let capitals_and_digits = end.iter().filter(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit()).count();
+    // A word ends in lower case: `Key`, but not `keY`.
+    let ends_with_word = is_credential(text) && text.ends_with(|c: char| c.is_ascii_lowercase());
+    capitals_and_digits >= RANDOM_CAPITALS_AND_DIGITS && text.contains(|c: char| c.is_ascii_digit()) && !ends_with_word
 }
 
 /// Whether a setting's name is that of an environment variable or of a credential.
@@ -299,6 +312,9 @@ mod tests {
             ("s3.endpoint=", "setting"),
             ("app.oauth2.client.secret=", "setting"),
             ("productionVaultAccessToken=", "setting"),
+            ("oauth2ClientAccessToken=", "setting"),
+            ("s3ClientAPIAccessToken=", "setting"),
+            ("oauth2ClientRedirectHosts=", "setting"),
             ("logLevel=debug", "setting"),
             ("apiVersion=v1", "setting"),
             ("maxConnections=100", "setting"),

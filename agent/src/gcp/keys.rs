@@ -39,6 +39,7 @@ const ALGORITHMS: [(i64, &str); 8] = [
 const LABEL: &str = "gcp.label:";
 const DESTROY_AFTER_TAG: &str = "gcp.destroy-after";
 const DAY: u64 = 86_400;
+const DEFAULT_DESTROY_AFTER: u64 = 30 * DAY;
 /// Keys of a page that are looked up at once.
 const CONCURRENCY: usize = 16;
 
@@ -62,7 +63,7 @@ pub(super) const fn purpose_name(purpose: KeyPurpose) -> &'static str {
 
 pub(super) fn destroy_after(key: &Key) -> Duration {
     Duration::from_secs(
-        key.tag(DESTROY_AFTER_TAG).and_then(|seconds| seconds.parse().ok()).unwrap_or(30 * DAY).max(DAY),
+        key.tag(DESTROY_AFTER_TAG).and_then(|seconds| seconds.parse().ok()).unwrap_or(DEFAULT_DESTROY_AFTER).max(DAY),
     )
 }
 
@@ -137,9 +138,11 @@ fn template(call: &Call<'_>) -> Result<Template> {
     if named != Some(purpose_name(template.purpose)) {
         return invalid("`purpose` is required, and `versionTemplate.algorithm` must fit it");
     }
-    if let Some(seconds) = seconds(&call.body, "destroyScheduledDuration", 120)? {
+    let destroy_after = seconds(&call.body, "destroyScheduledDuration", 120)?;
+    if let Some(seconds) = destroy_after {
         template.tag(DESTROY_AFTER_TAG, seconds);
     }
+    template.set_min_deletion_wait(Duration::from_secs(destroy_after.unwrap_or(DEFAULT_DESTROY_AFTER)));
     Ok(template)
 }
 

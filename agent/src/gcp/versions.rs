@@ -4,6 +4,7 @@
 
 use serde_json::{Value, json};
 use symbolon_client::KeyPurpose;
+use symbolon_client::deletion::scheduled_steps;
 use symbolon_protocol::date::rfc3339_ms;
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::lifecycle::KeyState;
@@ -31,6 +32,7 @@ fn is_usable(key: &Key, controls: Controls, version: KeyVersion) -> bool {
 fn state(key: &Key, controls: Controls, version: KeyVersion) -> &'static str {
     match key.state(version) {
         Some(KeyState::Destroyed) => "DESTROYED",
+        Some(KeyState::Destroying) => DESTROY_SCHEDULED,
         _ if is_usable(key, controls, version) => ENABLED,
         _ if key.deletion_ms(Some(version)).is_some() => DESTROY_SCHEDULED,
         _ => DISABLED,
@@ -133,6 +135,9 @@ async fn enable(call: &Call<'_>, key: &Key, controls: Controls, version: KeyVers
     if version < key.current && (controls.suspended || key.versions().any(would_enable)) {
         return precondition("enable the newer versions first");
     }
+    if version < key.current {
+        lifecycle.clear_deletion(key).await?;
+    }
     if key.state(version) == Some(KeyState::Revoked) {
         lifecycle.reopen(key, version).await?;
     }
@@ -161,7 +166,6 @@ pub(super) async fn update(call: &Call<'_>, crypto_key: &CryptoKey, version: Key
     get(call, &crypto_key.reloaded(call).await?, version).await
 }
 
-/// A version that cannot be disabled alone is revoked at once. After a restore, enabling that one takes an approval.
 pub(super) async fn destroy(call: &Call<'_>, crypto_key: &CryptoKey, version: KeyVersion) -> Result<Value> {
     let (key, lifecycle) = (&crypto_key.key, &call.backend.lifecycle);
     let controls = lifecycle.controls(key).await?;
@@ -179,15 +183,29 @@ pub(super) async fn destroy(call: &Call<'_>, crypto_key: &CryptoKey, version: Ke
             _ => lifecycle.revoke(key, version).await,
         }
     };
-    lifecycle.schedule_deletion((key, Some(version)), destroy_after(key), stop).await?;
+    lifecycle.delete_version((key, version), destroy_after(key), stop).await?;
     get(call, &crypto_key.reloaded(call).await?, version).await
 }
 
+/// The version comes back disabled. One that cannot be disabled alone is revoked, and enabling it takes an approval.
 pub(super) async fn restore(call: &Call<'_>, crypto_key: &CryptoKey, version: KeyVersion) -> Result<Value> {
-    if crypto_key.key.deletion_ms(Some(version)).is_none() || crypto_key.key.state(version) == Some(KeyState::Destroyed)
+    let (key, lifecycle) = (&crypto_key.key, &call.backend.lifecycle);
+    let controls = lifecycle.controls(key).await?;
+    // An interrupted deletion may have left a scheduled step on a version that is in use.
+    if state(key, controls, version) != DESTROY_SCHEDULED && scheduled_steps(&key.view, Some(version)).next().is_none()
     {
         return precondition(format!("{} is not scheduled for destruction", crypto_key.version_resource(version)));
     }
-    call.backend.lifecycle.cancel_deletion(&crypto_key.key, Some(version)).await?;
+    let would_open = key.purpose().protects_data()
+        && (controls.min_version..key.current).contains(&version)
+        && !controls.suspended
+        && key.view.version(version).is_some_and(|one| one.state == KeyState::Destroying && one.reason.is_none());
+    // The deletion is cancelled first, since that matters more than the state afterwards.
+    lifecycle.undelete(key, Some(version)).await?;
+    if would_open && can_disable(key, controls, version) {
+        disable(call, key, controls, version).await?;
+    } else if would_open {
+        lifecycle.revoke(key, version).await?;
+    }
     get(call, &crypto_key.reloaded(call).await?, version).await
 }

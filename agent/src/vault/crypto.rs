@@ -7,7 +7,7 @@ use symbolon_client::encryption::{Ciphertext, EncryptionContext};
 use symbolon_protocol::id::KeyVersion;
 
 use super::batch::{self, OnFailure};
-use super::keys::{Named, check_newest, is_derived, type_of};
+use super::keys::{Creation, Named, check_newest, is_derived, type_of};
 use super::{Call, Error, Reply, Result, bad, data};
 use crate::backend::{Age, Backend, Key, random, version};
 use crate::fields::{Bytes, Fields, PADDED, base64, decode, extend};
@@ -118,7 +118,7 @@ async fn upsert(fields: &Fields, named: &Named<'_>) -> Result<Key> {
     }
     let mut options = fields.clone();
     options.set("derived", first.is_set("context"));
-    named.provide(&options).await
+    named.provide(&options, Creation::OnFirstUse).await
 }
 
 pub(super) async fn decrypt(call: &Call<'_>, named: &Named<'_>) -> Result<Reply> {

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 use symbolon_client::catalog::EntryChange;
+use symbolon_client::deletion::DeletionRules;
 use symbolon_client::format::any::to_pem;
+use symbolon_client::names::COMPANION_TAG;
 use symbolon_client::{KeyPurpose, KeySuite, Name, VerifyingKey};
 use symbolon_files::escape::excerpt;
 use symbolon_protocol::date::rfc3339_ms;
@@ -17,12 +19,11 @@ use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::state::view::VersionView;
 
 use super::{Call, Error, NO_EXPORT, Reply, Result, bad, data, listing, no_content};
-use crate::backend::{Age, Backend, Failure, Key, Scope, SigningAlgorithm, Template, fit, version};
+use crate::backend::{Age, Backend, Key, Scope, SigningAlgorithm, Template, fit, version};
 use crate::fields::{Fields, base64, extend, integer};
 
 const TYPE: &str = "vault.type";
 const DERIVED: &str = "vault.derived";
-const COMPANION: &str = "vault.companion";
 const DELETION_ALLOWED: &str = "vault.deletion_allowed";
 const MIN_ENCRYPTION: &str = "vault.min_encryption_version";
 /// Only for signing keys: the holders enforce the minimum of any other.
@@ -57,17 +58,14 @@ pub(super) fn is_derived(key: &Key) -> bool {
     key.tag(DERIVED).is_some()
 }
 
-pub(super) fn companion_name(key: &Key) -> Result<Name> {
-    Ok(fit(&format!("{}/hmac", key.name()))?)
-}
-
 pub(super) fn is_companion(key: &Key) -> bool {
-    key.tag(COMPANION).is_some()
+    key.tag(COMPANION_TAG).is_some()
 }
 
-pub(super) fn companion_template() -> Template {
-    let mut template = Template::new(KeyPurpose::Derive);
-    template.tag(COMPANION, true);
+/// A companion has the deletion rules of its key.
+pub(super) fn companion_template(deletion: DeletionRules) -> Template {
+    let mut template = Template { deletion, ..Template::new(KeyPurpose::Derive) };
+    template.tag(COMPANION_TAG, true);
     template
 }
 
@@ -150,6 +148,12 @@ impl Config {
     }
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Creation {
+    Explicit,
+    OnFirstUse,
+}
+
 /// A key as a request names it. It need not exist.
 pub(super) struct Named<'a> {
     backend: &'a Backend,
@@ -191,10 +195,17 @@ impl<'a> Named<'a> {
     }
 
     /// Every agent picks the same name for the next key, so a race makes only one.
-    pub(super) async fn provide(&self, options: &Fields) -> Result<Key> {
+    pub(super) async fn provide(&self, options: &Fields, creation: Creation) -> Result<Key> {
         let mut template = template(options)?;
         let name = match self.last(Age::Fresh).await? {
             Some(key) if !key.is_deleted() => return Ok(key),
+            // With a successor, undeleting the key would no longer bring its data back under this name.
+            Some(key) if creation == Creation::OnFirstUse && !key.is_destroyed() => {
+                return bad(format!(
+                    "encryption key not found: it is pending deletion; run `symbolon key undelete {}`, or create a new key by this name",
+                    key.name()
+                ));
+            }
             Some(deleted) => fit(&format!("{}/{:.8}", self.name, deleted.view.id.to_string()))?,
             None => self.name.clone(),
         };
@@ -207,7 +218,7 @@ impl<'a> Named<'a> {
     }
 
     pub(super) async fn create(&self, options: &Fields) -> Result<Reply> {
-        let key = self.provide(options).await?;
+        let key = self.provide(options, Creation::Explicit).await?;
         let one_cipher = "every type of encryption key uses Symbolon's one cipher, which is built on AES-256-GCM";
         let warnings = Vec::from_iter(key.tag(TYPE).map(|_| one_cipher.to_owned()));
         Ok(Reply { warnings, ..Reply::new(self.describe(&key).await?) })
@@ -237,6 +248,7 @@ impl<'a> Named<'a> {
 
     async fn describe(&self, key: &Key) -> Result<Value> {
         let (config, mut versions) = (Config::of(self.backend, key).await?, Map::new());
+        let deletion_allowed = config.deletion_allowed && !self.backend.lifecycle.deletion_rules(key).await?.locked;
         let (encrypts, signs) = (key.purpose() == KeyPurpose::Encrypt, key.purpose() == KeyPurpose::Sign);
         for one in shown_versions(key, config.min_decryption) {
             let shown = match key.verifying_key(one.number) {
@@ -252,7 +264,7 @@ impl<'a> Named<'a> {
         let mut shown = json!({
             "name": self.id, "type": type_of(key), "derived": is_derived(key), "latest_version": key.current.get(),
             "min_decryption_version": config.min_decryption.get(), "min_encryption_version": config.min_encryption,
-            "min_available_version": config.min_available, "deletion_allowed": config.deletion_allowed,
+            "min_available_version": config.min_available, "deletion_allowed": deletion_allowed,
             "auto_rotate_period": key.view.policy.rotate_every_ms.unwrap_or(0) / 1000,
             "exportable": false, "allow_plaintext_backup": false, "imported_key": false, "supports_encryption": encrypts,
             "supports_decryption": encrypts, "supports_derivation": encrypts, "supports_signing": signs,
@@ -277,6 +289,9 @@ impl<'a> Named<'a> {
         if new.min_encryption != old.min_encryption {
             change = change.with_label(MIN_ENCRYPTION, new.min_encryption.to_string());
         }
+        if fields.flag("deletion_allowed")?.is_some() {
+            lifecycle.set_deletion_lock(&key, !new.deletion_allowed).await?;
+        }
         if new.deletion_allowed != old.deletion_allowed {
             change = change.with_label(DELETION_ALLOWED, new.deletion_allowed.to_string());
         }
@@ -291,8 +306,8 @@ impl<'a> Named<'a> {
         let key = self.find(Age::Fresh).await?.ok_or_else(|| Error::bad("key not found"))?;
         let key = self.backend.generator.rotate(&key).await?;
         // A failure must not make the client rotate again. The companion also catches up at its next use.
-        if let Ok(Some(companion)) = self.companion(&key).await {
-            let _ = self.backend.generator.follow(companion.name(), key.current).await;
+        if let Ok(Some(companion)) = self.backend.client().companion_of(key.name()).await {
+            let _ = self.backend.generator.follow(&companion.view.name, key.current).await;
         }
         data(self.describe(&key).await?)
     }
@@ -312,7 +327,7 @@ impl<'a> Named<'a> {
         let is_left = |state| !matches!(state, KeyState::Destroying | KeyState::Destroyed);
         let trimmed = key.versions().filter(|one| i64::from(one.number.get()) < wanted && is_left(one.state));
         for number in trimmed.map(|one| one.number).collect::<Vec<_>>() {
-            self.backend.lifecycle.destroy(&key, number, DESTRUCTION_WAIT).await?;
+            self.backend.lifecycle.trim(&key, number, DESTRUCTION_WAIT).await?;
         }
         self.backend
             .lifecycle
@@ -327,20 +342,8 @@ impl<'a> Named<'a> {
         if !Config::of(self.backend, &key).await?.deletion_allowed {
             return Err(refused("deletion is not allowed for this key"));
         }
-        let (companion, lifecycle) = (self.companion(&key).await?, &self.backend.lifecycle);
-        // The key last, since a repeated call must still find it.
-        for key in [companion, Some(key)].into_iter().flatten() {
-            lifecycle.schedule_deletion((&key, None), DESTRUCTION_WAIT, lifecycle.set_enabled(&key, false)).await?;
-        }
+        self.backend.lifecycle.delete(&key, DESTRUCTION_WAIT).await?;
         no_content()
-    }
-
-    /// Only one that an agent created, and that this identity may see.
-    async fn companion(&self, key: &Key) -> Result<Option<Key>> {
-        match self.backend.key(&companion_name(key)?, Age::Fresh).await {
-            Err(error) if Failure::of(&error) == Failure::Denied => Ok(None),
-            found => Ok(found?.filter(|companion| is_companion(companion) && !companion.is_deleted())),
-        }
     }
 }
 
@@ -390,7 +393,9 @@ fn template(options: &Fields) -> Result<Template> {
         suite: kind.parse().unwrap_or_default(),
         tags: BTreeMap::new(),
         rotate_every_ms: rotation_period(options)?,
+        deletion: DeletionRules::default().with_lock(true),
     };
+    template.set_min_deletion_wait(DESTRUCTION_WAIT);
     if purpose == KeyPurpose::Encrypt && kind != DEFAULT_TYPE {
         template.tag(TYPE, kind);
     }

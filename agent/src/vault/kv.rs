@@ -20,7 +20,7 @@ use crate::fields::{base64, extend, integer};
 /// In Vault every reader gets old versions, so they have the longest grace period that there is.
 const GRACE: Duration = Duration::from_millis(limits::SECRET_GRANT_MS);
 const LISTED: usize = 100_000;
-/// Versions that metadata shows, with those that are gone.
+/// The widest range of versions for which metadata also lists those that are gone.
 const SHOWN_VERSIONS: u32 = 256;
 /// How often a patch starts over because the secret changed.
 const PATCH_ATTEMPTS: usize = 8;
@@ -312,9 +312,13 @@ fn numbered_metadata(record: &SecretRecord, number: u32) -> Value {
 fn metadata(record: &SecretRecord) -> Value {
     let kept = u32::try_from(limits::SECRET_VERSIONS).unwrap_or(u32::MAX);
     let first_kept = record.versions.keys().next().copied().unwrap_or(1);
-    let oldest = if record.latest > kept { first_kept.max(record.latest.saturating_sub(SHOWN_VERSIONS)) } else { 0 };
+    let oldest = if record.latest > kept { first_kept } else { 0 };
+    // A restore skips many numbers, and those are not listed.
+    let is_dense = record.latest.saturating_sub(oldest) <= SHOWN_VERSIONS;
+    let numbers: Vec<u32> =
+        if is_dense { (oldest.max(1)..=record.latest).collect() } else { record.versions.keys().copied().collect() };
     let versions: Map<_, _> =
-        (oldest.max(1)..=record.latest).map(|number| (number.to_string(), version_metadata(record, number))).collect();
+        numbers.into_iter().map(|number| (number.to_string(), version_metadata(record, number))).collect();
     let times = || record.versions.values().map(|version| version.created_ms);
     json!({
         "current_version": record.current, "oldest_version": oldest, "versions": versions,

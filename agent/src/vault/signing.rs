@@ -4,12 +4,13 @@ use base64::Engine as _;
 use base64::engine::GeneralPurpose;
 use serde_json::json;
 use symbolon_client::KeyPurpose;
+use symbolon_client::names::companion_name;
 use symbolon_protocol::id::KeyVersion;
 
 use super::batch::{self, OnFailure};
 use super::crypto::{split, versioned};
 use super::keys::{
-    Named, check_newest, companion_name, companion_template, is_companion, mac_version, min_decryption_version, type_of,
+    Named, check_newest, companion_template, is_companion, mac_version, min_decryption_version, type_of,
 };
 use super::{Call, Error, Reply, Result, bad, tools};
 use crate::backend::mac::{self, Hash};
@@ -100,7 +101,7 @@ async fn mac_key(backend: &Backend, key: &Key, may_create: bool) -> Result<Optio
     if !key.is_enabled() {
         return bad(format!("key `{}` is suspended or revoked", key.name()));
     }
-    let name = companion_name(key)?;
+    let name = companion_name(key.name())?;
     let found = backend.key(&name, Age::Recent).await?;
     let is_settled = |companion: &Key| {
         companion.current >= key.current || !is_companion(companion) || backend.generator.gave_up_on(&name)
@@ -109,7 +110,8 @@ async fn mac_key(backend: &Backend, key: &Key, may_create: bool) -> Result<Optio
         return Ok(found);
     }
     let catch_up = async {
-        let companion = backend.generator.provide(&name, companion_template()).await?;
+        let template = companion_template(backend.lifecycle.deletion_rules(key).await?);
+        let companion = backend.generator.provide(&name, template).await?;
         if is_companion(&companion) {
             backend.generator.follow(&name, key.current).await?;
         }
@@ -131,10 +133,14 @@ pub(super) async fn hmac(call: &Call<'_>, named: &Named<'_>, hash: &[&str]) -> R
     let hash = tools::hash_of(&call.fields, hash, "algorithm")?;
     let key = named.find(Age::Recent).await?.ok_or_else(missing)?;
     let wanted = mac_version(call, &key).await?;
-    let key = &mac_key(call.backend, &key, true).await?.ok_or_else(missing)?;
+    let maker = &mac_key(call.backend, &key, true).await?.ok_or_else(missing)?;
+    // A companion that lags behind its key must not make a MAC that `verify` refuses as too old.
+    if maker.current < key.current && maker.current < min_decryption_version(call.backend, &key).await? {
+        return bad(format!("cannot generate HMAC: version is too old; run `symbolon key rotate {}`", maker.name()));
+    }
     batch::run(call, on_failure(json!({"valid": false})), |item| async move {
         let input = item.bytes("input")?.ok_or_else(|| Error::bad("missing input for HMAC"))?;
-        let (used, tag) = mac::compute(call.backend.client(), (key, wanted), hash, &input).await?;
+        let (used, tag) = mac::compute(call.backend.client(), (maker, wanted), hash, &input).await?;
         let hmac = versioned(used, &base64(tag));
         // Vault's batches have one type of result for making and for verifying.
         Ok(if batch::is_batch(call) { json!({"hmac": hmac, "valid": false}) } else { json!({"hmac": hmac}) })

@@ -14,6 +14,7 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{Digest, Name, Threshold};
 use symbolon_protocol::request::{BackupCommand, Command, VersionSelector};
 pub use symbolon_protocol::state::backups::view::{Coverage, Overview};
+use symbolon_protocol::state::custody::CustodyRecord;
 
 pub use self::create::{BackupOptions, CreatedBackup};
 pub use self::evidence::Evidence;
@@ -21,14 +22,16 @@ pub use self::restore::{Confirmation, Imported, Missing};
 use crate::barrier::Enforcement;
 use crate::client::Client;
 use crate::error::Error;
+use crate::millis;
 use crate::trust::{Trust, bad};
 
 /// Is told a step's name, and how many of its items are done and due.
 pub type Progress<'a> = &'a (dyn Fn(&'static str, usize, usize) + Send + Sync);
 
 impl Client {
-    /// The custodians, the recent backups, and whether each key that this client may see is backed up, according to one
-    /// node. Reading stops after about `limit` keys; [`Overview::next`] then says so.
+    /// The custodians, the recent backups, and whether each key is backed up, according to one node. It lists the keys
+    /// that this client may see, or all if it may collect backups.
+    /// Reading stops after about `limit` keys; [`Overview::next`] then says so.
     ///
     /// # Errors
     /// `invalid_argument` before state version 2, and what the table has for reads.
@@ -70,11 +73,7 @@ impl Client {
             return Err(Error::new(ErrorCode::InvalidArgument, message));
         };
         let named = custodians.iter().map(|custodian| (custodian.name.clone(), custodian.fingerprint()));
-        let mut custody = Custody {
-            threshold,
-            custodians: named.collect(),
-            delay_ms: u64::try_from(delay.as_millis()).unwrap_or(u64::MAX),
-        };
+        let mut custody = Custody { threshold, custodians: named.collect(), delay_ms: millis(delay) };
         custody.custodians.sort();
         custody.check()?;
         for custodian in custodians {
@@ -91,14 +90,23 @@ impl Client {
         self.order_command(BackupCommand::CancelCustodians).await.map(drop)
     }
 
-    /// A handle whose new keys are included in backups from the start, and the custodians who will hold them.
+    /// A handle whose new keys are included in backups from the start, and the custodians who will hold them. If a change of
+    /// the custodians is pending, the keys go to the new ones too; below state version 3 no key can be included then.
     ///
     /// # Errors
     /// `wrong_state` without custodians, and as [`Client::backups`].
     pub async fn with_backup(&self) -> Result<(Self, Custody), Error> {
-        let (custody, mut context) = (self.custody().await?, self.context().clone());
-        context.insert(ATTRIBUTE.to_owned(), custody.digest().to_string());
-        Ok((self.with_context(context), custody))
+        self.with_backup_recipients().await.map(|(client, record)| (client, record.current))
+    }
+
+    /// Like [`Client::with_backup`], but also returns the custodians of a pending change.
+    ///
+    /// # Errors
+    /// As [`Client::with_backup`].
+    pub async fn with_backup_recipients(&self) -> Result<(Self, CustodyRecord), Error> {
+        let (record, mut context) = (self.custody_record().await?, self.context().clone());
+        context.insert(ATTRIBUTE.to_owned(), record.recipients_digest().to_string());
+        Ok((self.with_context(context), record))
     }
 
     /// Includes an existing key in backups, with its approvals and after a delay.
@@ -138,7 +146,11 @@ impl Client {
     }
 
     async fn custody(&self) -> Result<Custody, Error> {
-        self.backups(0).await?.custody.map(|record| record.current).ok_or_else(|| {
+        Ok(self.custody_record().await?.current)
+    }
+
+    async fn custody_record(&self) -> Result<CustodyRecord, Error> {
+        self.backups(0).await?.custody.ok_or_else(|| {
             Error::new(ErrorCode::WrongState, "the cluster has no custodians")
                 .with_hint("run `symbolon custodian set` first")
         })

@@ -7,11 +7,12 @@ use futures::future::try_join_all;
 use symbolon_protocol::backup::dealing::{Staged, Target};
 use symbolon_protocol::backup::handover::{Handover, Invitation, Source, Terms};
 use symbolon_protocol::backup::plan::{Choice, Dealers, Shortfall, newest};
-use symbolon_protocol::backup::snapshot::{Origin, Snapshot, is_kept};
+use symbolon_protocol::backup::snapshot::{Origin, Snapshot};
 use symbolon_protocol::backup::{BATCH, CHUNK_BYTES, SNAPSHOT_BYTES};
 use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{Digest, KeyId, KeyVersion, Name, NodeId};
+use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::request::{MessageDigest, RestoreCommand, SecretId};
 use symbolon_protocol::state::restore::Stage;
 use symbolon_protocol::state::restore::view::RestoreView;
@@ -155,10 +156,11 @@ impl Client {
             warnings.push(message.to_owned());
         }
 
+        let restores_deletions = self.supports_deletion().await?;
         let (mut dealers, mut missing) = (Dealers::new(&handovers), Vec::new());
         while view.record.stage == Stage::Importing {
             let choices;
-            (choices, missing) = choose(&snapshot, fixed.is_some(), &view, &dealers);
+            (choices, missing) = choose((&snapshot, restores_deletions), fixed.is_some(), &view, &dealers);
             if choices.is_empty() {
                 break;
             }
@@ -193,6 +195,7 @@ impl Client {
         let restored: BTreeSet<_> =
             view.keys.iter().flat_map(|key| key.restored.iter().map(|version| (key.id, *version))).collect();
         let unreadable_secrets = snapshot.secrets.unreadable(|version| restored.contains(version));
+        warnings.extend(pending_deletions(&snapshot, &restored));
         Ok(Imported { view, missing, updates, warnings, unreadable_secrets })
     }
 
@@ -348,7 +351,7 @@ impl Client {
 /// The dealers of each version that is not restored yet, and the versions without enough. If the cluster's snapshot
 /// `is_fixed`, only versions that it awaits count.
 fn choose(
-    snapshot: &Snapshot,
+    (snapshot, restores_deletions): (&Snapshot, bool),
     is_fixed: bool,
     view: &RestoreView,
     dealers: &Dealers<'_>,
@@ -357,7 +360,7 @@ fn choose(
     let (mut choices, mut missing) = (Vec::new(), Vec::new());
     for key in &snapshot.keys {
         let known = known.get(&key.record.id);
-        for (version, _) in key.versions.iter().filter(|(_, saved)| is_kept(saved.state)) {
+        for (version, _) in key.versions.iter().filter(|(_, saved)| saved.is_restorable(restores_deletions)) {
             let is_awaited = known.is_some_and(|known| known.missing.contains(version));
             if known.is_some_and(|known| known.restored.contains(version)) || (is_fixed && !is_awaited) {
                 continue;
@@ -369,6 +372,30 @@ fn choose(
         }
     }
     (choices, missing)
+}
+
+/// A warning for each key with versions that were being deleted.
+fn pending_deletions(snapshot: &Snapshot, restored: &BTreeSet<(KeyId, KeyVersion)>) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for key in &snapshot.keys {
+        let (id, name) = (key.record.id, &key.record.name);
+        let deleted =
+            key.versions.iter().filter(|(_, saved)| saved.state == KeyState::Destroying).map(|(number, _)| *number);
+        let (back, lost): (Vec<_>, Vec<_>) = deleted.partition(|number| restored.contains(&(id, *number)));
+        let list = |numbers: &[KeyVersion]| numbers.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        if !back.is_empty() {
+            warnings.push(format!(
+                "key `{name}` is pending deletion without a date (versions: {}): `symbolon key delete` confirms that, \
+                 and `symbolon key undelete` cancels it",
+                list(&back)
+            ));
+        }
+        if !lost.is_empty() {
+            warnings
+                .push(format!("key `{name}` was pending deletion, and is not restored (versions: {})", list(&lost)));
+        }
+    }
+    warnings
 }
 
 /// A restore may break class rules, since the alternative could be no key at all. The administrator is told.

@@ -18,6 +18,9 @@ use super::{json, keys, parse};
 /// Deadline where a right is taken away, unless the user set one: its end is waited for.
 pub(crate) const BARRIER_DEADLINE: Duration = Duration::from_secs(30);
 
+/// How far a node's clock may lag behind state time.
+const CLOCK_SLACK: Duration = Duration::from_secs(60);
+
 /// A key, or one version of it.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Target {
@@ -69,6 +72,7 @@ pub(crate) async fn suspend(context: &Context, target: Target) -> Done {
 
 pub(crate) async fn resume(context: &Context, target: Target) -> Done {
     let client = context.client(DEADLINE).await?;
+    keys::check_not_scheduled(&client, &target.key).await?;
     let change = client.resume_key(&target.key, target.version).await?;
     print_change(context, &client, &target.key, &change, None)
 }
@@ -90,33 +94,61 @@ pub(crate) async fn revoke(context: &Context, args: Revoke) -> Done {
 
 pub(crate) async fn destroy(context: &Context, args: Destroy) -> Done {
     let client = context.client(BARRIER_DEADLINE).await?;
-    let mut known = None;
-    let change = if args.cancel {
-        client.cancel_destroy_key(&args.key, args.version).await?
-    } else {
-        let Some(confirm) = args.confirm else {
-            return usage("the destruction is not confirmed", "type the name of the key with --confirm KEY");
-        };
-        // Said first, because the request may wait for approvals.
-        let key = client.peek_key(&args.key).await?;
-        known = keys::controls(context, &client, &key).await;
-        known.iter().for_each(|known| warn_of_loss(&context.out, &key, args.version, known));
-        let destroy = client.destroy_key(&args.key, args.version, &confirm, args.wait.unwrap_or_default());
-        let change =
-            context.patiently(destroy).await.map_err(|error| match error.details().contains_key("secrets") {
-                true => error.with_hint(
-                    "`symbolon secret rewrap --all` moves them, after `symbolon key reopen` if it is revoked",
-                ),
-                false => error,
-            })?;
-        if coverage::of_key(&client, &args.key).await.is_some_and(|key| key.exported) {
-            context
-                .out
-                .warn("this does not reach backups of the key: destroy those files too, or custodians can restore it");
-        }
-        change
+    if args.cancel {
+        let change = client.cancel_destroy_key(&args.key, args.version).await?;
+        return print_change(context, &client, &args.key, &change, None);
+    }
+    let Some(confirm) = args.confirm else {
+        return usage("the destruction is not confirmed", "type the name of the key with --confirm KEY");
     };
-    print_change(context, &client, &args.key, &change, known.as_ref())
+    let wait = args.wait.unwrap_or_default();
+    let request = client.destroy_key(&args.key, args.version, &confirm, wait);
+    destroy_with(context, &client, (&args.key, args.version), wait, request).await
+}
+
+/// Sends a request that destroys a key or one version, and says what that costs and when it happens.
+pub(super) async fn destroy_with(
+    context: &Context,
+    client: &Client,
+    (name, version): (&Name, Option<KeyVersion>),
+    wait: Duration,
+    request: impl Future<Output = Result<KeyChange, Error>>,
+) -> Done {
+    // Said first, because the request may wait for approvals.
+    let key = client.peek_key(name).await?;
+    let known = keys::controls(context, client, &key).await;
+    known.iter().for_each(|known| warn_of_loss(&context.out, &key, version, known));
+    let change = context.patiently(request).await.map_err(|error| match error.details().contains_key("secrets") {
+        true => {
+            error.with_hint("`symbolon secret rewrap --all` moves them, after `symbolon key reopen` if it is revoked")
+        }
+        false => error,
+    })?;
+    if coverage::of_key(client, name).await.is_some_and(|key| key.exported) {
+        context
+            .out
+            .warn("this does not reach backups of the key: destroy those files too, or custodians can restore it");
+    }
+    let shown = client.peek_key(name).await.ok();
+    let erases = shown.as_ref().and_then(|key| {
+        let changed = change.versions.iter().filter_map(|(number, _)| key.view.version(*number));
+        Some((changed.filter_map(|version| version.destroy_ms).min()?, key.time_ms))
+    });
+    if let Some((at_ms, now_ms)) = erases.filter(|(at_ms, now_ms)| at_ms > now_ms) {
+        let only = version.map(|version| format!(" --version {version}")).unwrap_or_default();
+        let is_longer = Duration::from_millis(at_ms - now_ms) > wait.saturating_add(CLOCK_SLACK);
+        let (at, why) = (parse::rfc3339(at_ms), if is_longer { ", after the key's minimum waiting time" } else { "" });
+        let undo = format!("`symbolon key undelete {name}{only}`");
+        context.out.note(&format!("shares are erased at {at}{why}; until then {undo} cancels that"));
+    }
+    let destruction = Destruction { known, erases_ms: erases.map(|(at_ms, _)| at_ms) };
+    print_change(context, client, name, &change, Some(&destruction))
+}
+
+/// What is reported of a destruction besides the new states.
+pub(super) struct Destruction {
+    known: Option<ControlsView>,
+    erases_ms: Option<u64>,
 }
 
 /// Says what destroying each version costs, and when it was last needed.
@@ -137,14 +169,15 @@ pub(super) fn print_change(
     client: &Client,
     key: &Name,
     change: &KeyChange,
-    known: Option<&ControlsView>,
+    destruction: Option<&Destruction>,
 ) -> Done {
-    let enforcement = change.enforcement.as_ref();
+    let (enforcement, known) = (change.enforcement.as_ref(), destruction.and_then(|one| one.known.as_ref()));
     if context.out.is_json() {
         let state = |(version, state): &(KeyVersion, KeyState)| json::VersionState {
             version: version.get(),
             state: state.name(),
             last_used: known.and_then(|known| known.last_used.get(version)).copied().map(parse::rfc3339),
+            erases_at: destruction.and_then(|one| one.erases_ms).map(parse::rfc3339),
         };
         context.out.json(&json::Changed {
             key: key.to_string(),

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use symbolon_client::degraded::awaited;
 use symbolon_client::roster::{self, Holders};
-use symbolon_client::{Client, Error, MembershipChange, Name, PlanOptions, ShareMove};
+use symbolon_client::{Client, Error, MembershipChange, Name, PlanOptions, ShareMove, deletion};
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::genesis::Member;
 use symbolon_protocol::id::{KeyVersion, NodeId, Threshold};
@@ -80,10 +80,15 @@ impl Drain<'_> {
         let stays = members.iter().any(|member| member.id == self.from);
         let reachable = members.iter().filter(|member| member.reachable).map(|member| member.id).collect();
         let (mut held, mut stuck, mut has_data) = (Vec::new(), Vec::new(), false);
+        let moves_deleted = self.client.supports_deletion().await?;
         for key in keys::all(self.client, &BTreeMap::new(), None).await? {
             let (name, purpose) = (&key.view.name, key.purpose());
             for version in &key.view.versions {
-                if is_held(purpose, version, self.from) {
+                // A signing version that was revoked before its deletion is not moved.
+                let is_kept = moves_deleted
+                    && deletion::is_pending(version, key.time_ms)
+                    && (purpose.protects_data() || version.reason.is_none());
+                if is_held(purpose, version, self.from) || (is_kept && version.roster.contains(&self.from)) {
                     let holders = Holders { roster: version.roster.clone(), threshold: version.threshold };
                     if stays {
                         self.plan(name, version.number, &holders, &reachable)?;
@@ -91,7 +96,11 @@ impl Drain<'_> {
                     held.push((name.clone(), version.number));
                 } else if self.replaces_awaited(purpose, version) {
                     held.push((name.clone(), version.number));
-                } else if stays && !purpose.redistributes(version.state) && is_stuck(version, self.from, key.time_ms) {
+                } else if stays
+                    && !is_kept
+                    && !purpose.redistributes(version.state)
+                    && is_stuck(version, self.from, key.time_ms)
+                {
                     stuck.push(format!("{name} version {} ({})", version.number, version.state));
                     has_data |= purpose.protects_data();
                 }
@@ -275,8 +284,7 @@ fn is_held(purpose: KeyPurpose, version: &VersionView, node: NodeId) -> bool {
 fn is_stuck(version: &VersionView, node: NodeId, now_ms: u64) -> bool {
     let waits = match version.state {
         KeyState::Revoked => true,
-        KeyState::Destroying => version.destroy_ms.is_some_and(|at_ms| at_ms > now_ms),
-        _ => false,
+        _ => deletion::is_pending(version, now_ms),
     };
     let counts = version
         .shares

@@ -2,6 +2,7 @@
 
 mod attest;
 mod create;
+mod deletion;
 mod list;
 mod migrate;
 mod policy;
@@ -11,13 +12,14 @@ mod show;
 use std::collections::BTreeMap;
 
 use clap::Subcommand;
-use symbolon_client::{Client, Error, KeyPolicy, KeyPurpose, KeySuite, Name, VerifiedKey};
+use symbolon_client::{Client, CreateOptions, Error, KeyPolicy, KeyPurpose, KeySuite, Name, VerifiedKey};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::request::RosterPlan;
 use symbolon_protocol::state::controls::ControlsView;
 
 pub(super) use self::create::{Create, Holders, next_step, planned, warn_left_behind};
+pub(super) use self::deletion::check_not_scheduled;
 pub(super) use self::list::{all, some};
 pub(super) use self::rules::{RuleOptions, kept, serves};
 use super::context::Context;
@@ -41,6 +43,8 @@ pub(crate) enum Command {
         suite: KeySuite,
         #[command(flatten)]
         degraded: Degraded,
+        #[command(flatten)]
+        deletion: deletion::DeletionOptions,
     },
     /// List keys
     List(list::List),
@@ -70,7 +74,7 @@ pub(crate) enum Command {
     ///
     /// The current holders deal new shares to the new roster, as in a refresh. The key stays in use during resharing.
     Reshare(shares::Reshare),
-    /// Show or change a key's lifecycle rules, limits, allowed payloads and minimum version
+    /// Show or change a key's lifecycle rules, limits, allowed payloads, minimum version and deletion rules
     Policy(policy::Policy),
     /// Schedule an action on a key, or list or cancel scheduled actions
     ///
@@ -85,6 +89,13 @@ pub(crate) enum Command {
     Revoke(change::Revoke),
     /// Let a revoked version decrypt or derive again; requires approval by another client in the group `custodians`
     Reopen(policy::Reopen),
+    /// Stop every use of a key now, and erase its shares after a waiting time
+    ///
+    /// Until then its shares are refreshed, healed and backed up, and `key undelete` cancels the deletion. Afterwards, data
+    /// encrypted under it is unreadable.
+    Delete(deletion::Delete),
+    /// Cancel a pending deletion; the key stays suspended until it is resumed
+    Undelete(deletion::Undelete),
     /// Erase every share of a revoked or expired key; data encrypted under it becomes unreadable
     Destroy(change::Destroy),
     /// Print the public key for other tools
@@ -104,8 +115,10 @@ pub(crate) enum Command {
 
 pub(crate) async fn run(context: &Context, command: Command) -> Done {
     match command {
-        Command::Create { key, purpose, suite, degraded } => {
-            create::create(context, key, (purpose, suite), degraded).await
+        Command::Create { key, purpose, suite, degraded, deletion } => {
+            let mut options = CreateOptions::default();
+            (options.deletion, options.allow_degraded) = (deletion.rules(), degraded.allow_degraded);
+            create::create(context, key, (purpose, suite), options).await
         }
         Command::List(args) => list::list(context, args).await,
         Command::Show { key, version } => show::show(context, &key, version).await,
@@ -118,6 +131,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
         Command::Suspend(target) => change::suspend(context, target).await,
         Command::Resume(target) => change::resume(context, target).await,
         Command::Revoke(args) => change::revoke(context, args).await,
+        Command::Delete(args) => deletion::delete(context, args).await,
+        Command::Undelete(args) => deletion::undelete(context, args).await,
         Command::Destroy(args) => change::destroy(context, args).await,
         Command::Migrate(args) => migrate::migrate(context, args).await,
         Command::VerifyMigration(args) => migrate::verify(context, &args),

@@ -7,6 +7,7 @@ use jiff::SignedDuration;
 use jiff::civil::DateTime;
 use jiff::fmt::temporal::Pieces;
 use symbolon_client::Name;
+use symbolon_client::millis;
 use symbolon_client::{DataRole, KeyPurpose};
 use symbolon_protocol::id::{Digest, KeyVersion, NodeId, RequestId};
 use symbolon_protocol::request::{KeyClass, Quorum, Role};
@@ -120,7 +121,7 @@ impl When {
     pub(crate) fn before_ms(self, now_ms: u64) -> u64 {
         match self {
             Self::At(ms) => ms,
-            Self::In(ago) => now_ms.saturating_sub(u64::try_from(ago.as_millis()).unwrap_or(u64::MAX)),
+            Self::In(ago) => now_ms.saturating_sub(millis(ago)),
         }
     }
 
@@ -128,7 +129,7 @@ impl When {
     pub(crate) fn at_ms(self, now_ms: u64) -> u64 {
         match self {
             Self::At(ms) => ms,
-            Self::In(duration) => now_ms.saturating_add(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)),
+            Self::In(duration) => now_ms.saturating_add(millis(duration)),
         }
     }
 }
@@ -172,7 +173,7 @@ pub(crate) fn every(text: &str) -> Result<Every, String> {
         return Ok(Every(None));
     }
     let span = duration(text).map_err(|wrong| format!("{wrong}, or is `never`"))?;
-    Ok(Every(Some(u64::try_from(span.as_millis()).unwrap_or(u64::MAX))))
+    Ok(Every(Some(millis(span))))
 }
 
 /// A class of keys.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::builder::PossibleValuesParser;
 use serde_json::Value;
 use symbolon_client::KeyPolicy;
+use symbolon_client::millis;
 use symbolon_protocol::payload::{
     CertificateKind, Checkpoint, ContentRule, Dsse, IpNetwork, Jws, Pattern, Patterns, SshCertificate, SshUserauth,
     Sshsig, TLS13_SERVER, TYPES, X509,
@@ -215,7 +216,7 @@ impl PayloadOptions {
 
     /// Zero where nothing is said: the rule itself refuses that.
     fn max_validity_ms(&mut self) -> u64 {
-        self.max_validity.take().map_or(0, |time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
+        self.max_validity.take().map_or(0, millis)
     }
 }
 

@@ -107,6 +107,10 @@ fn seal_x25519(public_key: &[u8; 32], file_key: &FileKey) -> Option<Stanza> {
 /// The version and public key that senders should use.
 pub(super) fn active_x25519(key: &VerifiedKey) -> Result<(KeyVersion, [u8; 32]), Error> {
     let version = key.active().map(|active| active.core.version);
+    x25519_of(key, version)
+}
+
+fn x25519_of(key: &VerifiedKey, version: Option<KeyVersion>) -> Result<(KeyVersion, [u8; 32]), Error> {
     version.and_then(|version| Some((version, key.x25519_public_key(version)?))).ok_or_else(|| {
         Error::new(ErrorCode::WrongState, format!("key `{}` has no active version to encrypt to", key.view.name))
     })
@@ -139,12 +143,22 @@ impl Client {
         let key = self.look_up(name).await?;
         check_target(&key, options)?;
         if key.purpose() == KeyPurpose::Agree {
-            let (version, public_key) = active_x25519(&key)?;
+            let (version, public_key) = Box::pin(self.agreed_x25519(&key)).await?;
             let stanza = seal_x25519(&public_key, file_key);
             return Ok((stanza.ok_or_else(|| Error::new(ErrorCode::Internal, "age refuses a public key"))?, version));
         }
         let wrapped = self.wrap(name, file_key.expose_secret(), options).await?;
         Ok((Stanza { tag: SYMBOLON.to_owned(), args: vec![name.to_string()], body: wrapped.body() }, wrapped.version()))
+    }
+
+    /// The active version and public key of an `agree` key. No holder takes part in encrypting to it, so none would
+    /// refuse a version that a single node names wrongly.
+    async fn agreed_x25519(&self, key: &VerifiedKey) -> Result<(KeyVersion, [u8; 32]), Error> {
+        let active = self.agreed_active_version(key).await?;
+        match active.filter(|version| key.x25519_public_key(*version).is_none()) {
+            Some(newer) => x25519_of(&self.show_version(&key.view.name, newer).await?, active),
+            None => x25519_of(key, active),
+        }
     }
 
     /// Opens the first stanza that is as expected and that the cluster allows.

@@ -1,13 +1,20 @@
 //! Replies about keys: which are taken, and what is told of them.
 
+use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::generate::FaultKind;
-use symbolon_protocol::id::{Digest, Epoch};
+use symbolon_protocol::id::{Digest, Epoch, KeyId, KeyVersion, NodeId};
+use symbolon_protocol::lifecycle::KeyState;
+use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::state::records::{AttemptRecord, Trigger};
 use symbolon_protocol::wire::encode;
+use symbolon_rpc::v1;
 
+use super::create::is_certified;
 use super::*;
+use crate::error::Error;
 use crate::order::check_outcome;
 use crate::request::Proposed;
+use crate::trust::Trust;
 use crate::trust::tests::{genesis, name, verified};
 
 #[test]

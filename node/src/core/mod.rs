@@ -284,12 +284,16 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
 
     /// The applied index, and the encoded answer to a query about policies, groups, classes, approvals or ceremonies.
     pub async fn read_policies(&self, request: &SignedRequest) -> Result<(u64, Vec<u8>), Refusal> {
-        self.policies_answer(request, false).await
+        self.policies_answer(request, 1).await
     }
 
-    /// The same, optionally with proposals that a released client cannot decode.
-    pub(crate) async fn policies_answer(&self, request: &SignedRequest, all: bool) -> Result<(u64, Vec<u8>), Refusal> {
-        self.0.api.reads.read_policies(request, all).await
+    /// The same, with the proposals that a client of this state version can decode.
+    pub(crate) async fn policies_answer(
+        &self,
+        request: &SignedRequest,
+        known_version: u32,
+    ) -> Result<(u64, Vec<u8>), Refusal> {
+        self.0.api.reads.read_policies(request, known_version).await
     }
 
     /// The encoded answer to a command that this node answers itself and that has no method of its own.

@@ -54,7 +54,9 @@ pub fn deal(config: &Path, invitation: &Path, fingerprint: &ClusterId, out: &Pat
     for key in &source.snapshot.keys {
         let versions = records::versions(&tables, &key.record.id).map_err(damaged)?;
         // Around a refresh a node has two epochs, and other directories may have either.
-        let kept = versions.into_iter().filter(|version| is_kept(version.state));
+        let kept = versions
+            .into_iter()
+            .filter(|version| is_kept(version.state) || version.is_pending_deletion(source.origin.time_ms));
         for core in kept.flat_map(|version| [version.certificate, version.retiring]).flatten().map(|stored| stored.core)
         {
             let row = private::share(&core.key, core.version, core.epoch);

@@ -395,10 +395,11 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Symbolon for ClientS
 
     async fn read_policies(&self, request: Request<Call>) -> Result<Response<PoliciesReply>, Status> {
         let place = self.enter()?;
-        let all_commands = request.get_ref().all_commands;
+        let call = request.get_ref();
+        let known_version = if call.all_commands { call.state_version.max(2) } else { 1 };
         let (request, _share) = self.take(request)?;
         let (index, answer) =
-            self.note(&place, "read policies", &request, self.core.policies_answer(&request, all_commands).await)?;
+            self.note(&place, "read policies", &request, self.core.policies_answer(&request, known_version).await)?;
         Ok(Response::new(PoliciesReply { index, answer: answer.into() }))
     }
     async fn audit(&self, request: Request<Call>) -> Result<Response<AuditReply>, Status> {

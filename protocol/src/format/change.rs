@@ -16,6 +16,7 @@ impl From<Change> for Outcome {
             Change::KeyStates { key, versions } => Self::KeyChanged { key, versions },
             Change::KeyPolicy { key }
             | Change::MinVersion { key }
+            | Change::DeletionRules { key }
             | Change::ScheduleCancelled { key }
             | Change::BackupInclusion { key } => Self::PolicyChanged { key },
             Change::Scheduled { key, number } => Self::Scheduled { key, number },

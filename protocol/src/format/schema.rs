@@ -142,10 +142,14 @@ pub mod replicated {
         RESTORED_KEYS = b'N', restored_key(id: &KeyId => id.as_bytes());
         /// A client of that snapshot, until it is confirmed.
         RESTORED_CLIENTS = b'Y', restored_client(name: &Name => name.as_str().as_bytes());
+        /// The lowest number that a later version of a restored key may have.
+        VERSION_FLOORS = b'^', version_floor(id: &KeyId => id.as_bytes());
         /// A client's roles for encryption, derivation and secrets, by its name.
         DATA_GRANTS = b'7', data_grants(client: &Name => client.as_str().as_bytes());
         /// The suspension and minimum version of a key that protects data.
         KEY_CONTROLS = b'8', key_controls(id: &KeyId => id.as_bytes());
+        /// A key's deletion rules, and whether it is deleted as a whole.
+        DELETIONS = b'-', deletion(id: &KeyId => id.as_bytes());
         /// A secret's versions and the clients that it is shared with, by path.
         SECRETS = b'Z', secret(path: &SecretPath => path.as_str().as_bytes());
         /// The ciphertext of one version of a secret.

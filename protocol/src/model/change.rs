@@ -29,6 +29,9 @@ pub(crate) enum Change {
     MinVersion {
         key: KeyId,
     },
+    DeletionRules {
+        key: KeyId,
+    },
     Class(KeyClass),
     Scheduled {
         key: KeyId,

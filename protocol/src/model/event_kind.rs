@@ -83,7 +83,7 @@ kinds! {
     /// A version was revoked permanently.
     KeyRevoked = 6, "key.revoked", Warning, "tell whoever verifies: `symbolon revocations` prints the signed list";
     /// A version's shares are to be erased.
-    KeyDestroying = 7, "key.destroying", Warning, "while it waits it can be called off: `symbolon key destroy KEY --cancel`";
+    KeyDestroying = 7, "key.destroying", Warning, "during its waiting time, `symbolon key undelete KEY` cancels it";
     /// A destruction was cancelled.
     KeyDestructionCancelled = 8, "key.destruction-cancelled", Info, "nothing to do";
     /// A version was destroyed.

@@ -7,6 +7,7 @@ use super::{Stop, refuse, split_stop};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::table::{Overlay, StoreFault, Tables};
 use crate::command::request::{Command, RequestBody, SignedRequest, VerifiedRequest, in_area};
+use crate::format::v1::outcome::Outcome;
 use crate::model::change::Change;
 
 /// The commands of one area. No method has a default and no implementation has a wildcard arm, so a new command does
@@ -91,6 +92,7 @@ pub(crate) struct Executed<'a> {
     pub(crate) body: &'a RequestBody<Command>,
     /// The time of its entry, in milliseconds since 1970.
     pub(crate) time_ms: u64,
+    pub(crate) outcome: &'a Outcome,
 }
 
 impl Executed<'_> {

@@ -34,7 +34,7 @@ pub use self::keys::rotations::due_rotations;
 pub use self::keys::schedules::due_schedules;
 pub(crate) use self::keys::select as select_versions;
 pub use self::keys::serials::{Serials, serials_of};
-pub use self::keys::{ceremonies, classes, controls, degraded};
+pub use self::keys::{ceremonies, classes, controls, degraded, deletion};
 use self::keys::{rotations, schedules, serials};
 use self::records::{ClusterRecord, RequestRecord, VersionRecord};
 use self::rules::Rules;

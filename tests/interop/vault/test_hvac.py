@@ -335,8 +335,9 @@ def at_once(cluster, agent, start_agent):
 
 @pytest.mark.long
 def test_concurrent_first_uses_create_one_key(transit, at_once, name):
-    # The second round takes the name of a deleted key.
-    for _ in range(2):
+    for is_deleted in False, True:
+        if is_deleted:
+            at_once(lambda client, _: client.secrets.transit.create_key(name))
         ciphertexts = at_once(lambda client, _: encrypt(client.secrets.transit, name))
         assert {decrypt(transit, name, ciphertext) for ciphertext in ciphertexts} == {MESSAGE}
         assert len(set(at_once(lambda client, _: mac(client.secrets.transit, name)))) == 1

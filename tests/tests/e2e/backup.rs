@@ -145,6 +145,49 @@ fn status_follows_backups_and_bad_files_are_named() {
         .says("does not reach backups");
 }
 
+const GOOD_BACKUP: &str = "rm -f keys.backup *.receipt; symbolon backup create --out keys.backup
+    for name in alice bob carol; do symbolon backup verify keys.backup --key $name.key --out $name.receipt; done
+    symbolon backup confirm *.receipt";
+
+#[test]
+fn data_stays_within_reach_of_a_backup_and_a_lost_version_is_never_reused() {
+    let old = Cluster::start(3);
+    let sh = with_custodians(&old);
+    sh.ok("symbolon key create loose --purpose encrypt").says("not included in backups");
+    sh.ok(
+        r#"symbolon key create data --purpose encrypt --backup; symbolon key create tenants --purpose derive --backup
+             echo text >plain; for file in kept lost; do symbolon encrypt data plain --out $file; done; cp kept before
+             symbolon datakey new data --no-plaintext >wrapped; echo one | symbolon secret put db --key data
+             symbolon identity new --file app; symbolon client add app --public-key app.pub --role decrypter --key '*'
+             symbolon identity new --file job; symbolon client add job --public-key job.pub --role signer --key none
+             echo 'permit (principal == Client::"job", action in Action::"backups", resource);' >job.cedar
+             symbolon policy put job job.cedar"#,
+    );
+    sh.fails(5, "no good backup of data, tenants", "symbolon backup status --check --identity job");
+    sh.ok(&format!("{GOOD_BACKUP}; symbolon key rotate data"));
+    for arguments in ["kept", "kept --dry-run", "wrapped", "kept --to loose"] {
+        sh.run(&format!("symbolon rewrap {arguments}")).exits(5).prints("has no good backup");
+    }
+    sh.ok(&format!("cmp kept before; {GOOD_BACKUP}; symbolon rewrap kept wrapped; ! cmp -s kept before"));
+    sh.ok("symbolon key rotate data; symbolon rewrap lost --without-backup
+           symbolon key rotate tenants; symbolon derive tenants disk --version 2; echo two | symbolon secret put db");
+
+    sh.ok("symbolon custodian new dave; symbolon custodian set --threshold 2 alice.custodian dave.custodian");
+    sh.ok("symbolon key create during --purpose encrypt --backup").says("they go to 2 of alice, dave");
+    drop(old);
+
+    let (_new, sh) = crate::longevity::restore(&sh);
+    sh.ok("symbolon restore confirm --all; symbolon key rotate data; symbolon key rotate tenants
+           echo three | symbolon secret put db --if-latest 1; symbolon decrypt kept | cmp - plain");
+    sh.run("symbolon rewrap kept").exits(5).prints("has no good backup");
+    sh.ok("symbolon rewrap kept --without-backup; symbolon decrypt kept | cmp - plain");
+    assert!(version(&sh, "tenants")["version"].as_u64().unwrap() > 1_000_000);
+    sh.fails(5, "has no version 2", "symbolon derive tenants disk --version 2");
+    sh.fails(5, "has no version 3", "symbolon decrypt lost");
+    sh.fails(5, "version 2 of secret `db`", "symbolon secret get db --version 2");
+    assert_eq!(sh.ok("symbolon secret get db").text(), "three");
+}
+
 #[test]
 fn a_backup_of_a_master_key_waits_for_approval() {
     let cluster = Cluster::start(3);
@@ -184,8 +227,9 @@ fn an_interrupted_restore_is_repeated_past_a_bad_dealer_and_applies_later_withdr
     sh.ok("symbolon audit init; symbolon key rotate kept; symbolon key export-public kept --out kept.pem
            symbolon backup create --out keys.backup; symbolon audit checkpoint --out stale
            symbolon key revoke revoked --reason leaked; symbolon client remove gone
-           symbolon key revoke destroyed --reason old; symbolon key destroy destroyed --confirm destroyed
-           symbolon backup exclude kept; symbolon custodian set --threshold 3 *.custodian
+           symbolon key revoke destroyed --reason old; symbolon key destroy destroyed --confirm destroyed");
+    wait_until("the key to be destroyed", PATIENCE, || old.cli().state("destroyed", 1) == "destroyed");
+    sh.ok("symbolon backup exclude kept; symbolon custodian set --threshold 3 *.custodian
            symbolon audit export --out history
            symbolon key revoke late --reason stolen; symbolon revocations --out revocations");
 

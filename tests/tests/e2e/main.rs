@@ -10,6 +10,7 @@ mod cli;
 mod clock_jump;
 mod connections;
 mod degraded;
+mod deletion;
 mod disk;
 mod dkg_crash;
 mod docker;

@@ -52,7 +52,8 @@ fn shape(line: &str) -> String {
             words.push(shape);
         }
     }
-    words.join(" ")
+    // On a busy machine a signature may take a second attempt.
+    words.join(" ").replace(" attempt 0; request", " request")
 }
 
 /// Compares what was said with what the page says; `...` stands for the rest.

@@ -2,7 +2,7 @@
 
 use symbolon_protocol::evaluate::Operation;
 use symbolon_protocol::limits;
-use symbolon_protocol::request::{Command, EvaluateCommand, GrantCommand, KeyCommand, SecretCommand};
+use symbolon_protocol::request::{Command, DeletionCommand, EvaluateCommand, GrantCommand, KeyCommand, SecretCommand};
 
 use crate::cli::parse;
 
@@ -28,9 +28,34 @@ pub(super) fn describe(command: &Command, key: &str, version: &str) -> Option<St
             let what = if role.is_for_secrets() { "secrets" } else { "keys" };
             format!("give client `{name}` with public key {key} the role `{role}` on the {what} {pattern:?}")
         }
+        Command::Deletion(command) => deletion(command, key, version)?,
         Command::Catalog(_) => format!("{}: {}", command.name(), command.arguments()),
         _ => return None,
     })
+}
+
+fn deletion(command: &DeletionCommand, key: &str, version: &str) -> Option<String> {
+    let text = match *command {
+        DeletionCommand::Delete { wait_ms, .. } => {
+            format!(
+                "delete {version}: use stops at once, and shares are erased for good {} later",
+                parse::span(wait_ms)
+            )
+        }
+        DeletionCommand::Undelete { .. } => format!("cancel the deletion of {version}"),
+        DeletionCommand::SetRules { locked, min_wait_ms, .. } => {
+            format!("change the deletion rules of {key}: {}", deletion_rules(locked, min_wait_ms))
+        }
+        _ => return None,
+    };
+    let companion = command.companion().map(|id| format!("; the same for its companion, the key with id {id}"));
+    Some(text + &companion.unwrap_or_default())
+}
+
+pub(super) fn deletion_rules(locked: Option<bool>, min_wait_ms: Option<u64>) -> String {
+    let lock = locked.map(|locked| format!("deletion lock {}", if locked { "on" } else { "off" }));
+    let wait = min_wait_ms.map(|ms| format!("a deletion waits at least {}", parse::span(ms)));
+    lock.into_iter().chain(wait).collect::<Vec<_>>().join(", ")
 }
 
 fn usage(operation: &Operation) -> Option<String> {

@@ -9,8 +9,8 @@ use symbolon_protocol::genesis::{Member, MemberRole};
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::limits;
 use symbolon_protocol::request::{
-    Action, AsCommand as _, Command, KeyCeremony, KeyPolicy, MessageDigest, Participant, Planned, RequestBody,
-    RosterPlan, VersionSelector,
+    Action, AsCommand as _, Command, KeyCeremony, KeyCommand, KeyPolicy, MessageDigest, Participant, Planned,
+    RequestBody, RosterPlan, VersionSelector,
 };
 use symbolon_protocol::state::degraded;
 use symbolon_protocol::suite::KeySuite;
@@ -30,6 +30,9 @@ pub(super) fn describe_request(client: &Client, body: &RequestBody<Command>, key
         let about = body.key.map(|_| format!(" ({what})")).unwrap_or_default();
         format!("{}{about}: {}", body.action.name(), body.action.arguments())
     });
+    if let Command::Key(KeyCommand::CreateWithRules { rules, .. }) = &body.action {
+        text.push_str(&format!("\n{}", data::deletion_rules(Some(rules.locked), Some(rules.min_wait_ms))));
+    }
     for MessageDigest { length, digest } in &body.messages {
         match &body.action {
             Command::Evaluate(command) if matches!(command.operation(), Operation::Decrypt | Operation::Agree) => {

@@ -3,7 +3,9 @@
 mod age;
 mod datakey;
 mod decrypt;
+mod embedded;
 mod encrypt;
+mod reach;
 mod recipient;
 mod rewrap;
 mod transfer;

@@ -1,5 +1,6 @@
 //! `symbolon rewrap`.
 
+use std::fs::File;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
@@ -8,12 +9,15 @@ use symbolon_client::rewrap::{Move, Place, RewrapOptions};
 use symbolon_client::{Client, Error, KeyPurpose, Name};
 use symbolon_protocol::error::ErrorCode;
 
-use super::transfer;
+use super::reach::BackupReach;
 use super::walk::{Found, inspect, walk};
+use super::{embedded, transfer, unreadable};
 use crate::cli::context::{Context, is_outage};
 use crate::cli::json::encryption as json;
 use crate::cli::out::{Done, Stop};
 use crate::cli::parse;
+
+const OTHER_KEY: &str = "not under the key that --key names";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -29,6 +33,9 @@ pub(crate) struct Args {
     /// Show what would be rewrapped, without changing anything
     #[arg(long)]
     dry_run: bool,
+    /// Also move files from a key that was backed up to a version that has no good backup
+    #[arg(long)]
+    without_backup: bool,
     /// Number of files to rewrap concurrently, 1 to 64
     #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u8).range(1..=64))]
     parallel: u8,
@@ -55,11 +62,12 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
         }
     }
 
+    let reach = (!args.without_backup).then(|| BackupReach::new(client));
     let mut report =
         Report { context, document: json::Rewrap { dry_run: args.dry_run, ..Default::default() }, exit: None };
     let ended = transfer::interruptible(async {
         let work = stream::iter(walk(&args.paths)).map(async |entry| match entry {
-            Ok(path) => (rewrap(client, &path, options).await, path),
+            Ok(path) => (rewrap(client, &path, args.paths.contains(&path), options, reach.as_ref()).await, path),
             Err((path, error)) => (Err(Error::file("read", &path, &error)), path),
         });
         let mut results = work.buffer_unordered(args.parallel.into());
@@ -79,12 +87,35 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
     report.finish(ended)
 }
 
-async fn rewrap(client: &Client, path: &Path, options: &RewrapOptions) -> Result<Outcome, Error> {
+/// A ciphertext among other data cannot be replaced, and skipping it would invite the destruction of its key version.
+async fn check_container(path: &Path, file: File, options: &RewrapOptions) -> Result<Outcome, Error> {
+    let keys = transfer::on_thread(move || embedded::keys(file)).await?.map_err(|error| unreadable(path, &error))?;
+    let Some(key) = keys.iter().find(|key| options.from.as_ref().is_none_or(|from| from == *key)) else {
+        return Ok(Outcome::Skipped(if keys.is_empty() { "not an age file or wrapped data key" } else { OTHER_KEY }));
+    };
+    let error =
+        Error::new(ErrorCode::InvalidArgument, format!("it holds a ciphertext under key `{key}` among other data"));
+    Err(error.with_hint("put the ciphertext into a file of its own, and rewrap that"))
+}
+
+async fn rewrap(
+    client: &Client,
+    path: &Path,
+    is_named: bool,
+    options: &RewrapOptions,
+    reach: Option<&BackupReach<'_>>,
+) -> Result<Outcome, Error> {
+    let check_reach = async |moves: &[Move]| match reach {
+        Some(reach) => reach.check(moves).await,
+        None => Ok(()),
+    };
     let is_due = |moves: &[Move]| moves.iter().any(|one| one.to.is_some());
     let moves = match inspect(path)? {
         Found::Other(reason) => return Ok(Outcome::Skipped(reason)),
+        Found::Container(file) => return check_container(path, file, options).await,
         Found::DataKey(original, wrapped) => {
             let rewrapped = client.rewrap_data_key(&wrapped, options).await?;
+            check_reach(&rewrapped.moves).await?;
             if is_due(&rewrapped.moves) {
                 original.check_replaceable()?;
             }
@@ -95,6 +126,7 @@ async fn rewrap(client: &Client, path: &Path, options: &RewrapOptions) -> Result
         }
         Found::File(original, file) => {
             let rewrapped = client.rewrap_file(file.header(), options).await?;
+            check_reach(&rewrapped.moves).await?;
             if is_due(&rewrapped.moves) {
                 original.check_replaceable()?;
             }
@@ -106,7 +138,11 @@ async fn rewrap(client: &Client, path: &Path, options: &RewrapOptions) -> Result
     };
     Ok(match (moves.is_empty(), &options.from) {
         (false, _) => Outcome::Moves(moves),
-        (true, Some(_)) => Outcome::Skipped("not under the key that --key names"),
+        (true, Some(_)) => Outcome::Skipped(OTHER_KEY),
+        (true, None) if is_named => {
+            let error = Error::new(ErrorCode::InvalidArgument, "it is an age file that names no key of a cluster");
+            return Err(error.with_hint("name its `agree` key with --key"));
+        }
         (true, None) => Outcome::Skipped("an age file for another recipient; name an `agree` key with --key"),
     })
 }

@@ -43,6 +43,8 @@ pub(super) fn walk(roots: &[PathBuf]) -> impl Iterator<Item = Result<PathBuf, (P
 pub(super) enum Found {
     File(Original, EncryptedFile<'static>),
     DataKey(Original, WrappedKey),
+    /// A regular file of another kind, which may still contain ciphertexts.
+    Container(File),
     /// Nothing to rewrap, for this reason.
     Other(&'static str),
 }
@@ -67,7 +69,7 @@ pub(super) fn inspect(path: &Path) -> Result<Found, Error> {
         let text = input::read_open(&file, SMALL_BYTES).and_then(|bytes| text::decode(&bytes)).map_err(unreadable)?;
         return Ok(Found::DataKey(original, text.parse()?));
     }
-    Ok(Found::Other("not an age file or wrapped data key"))
+    Ok(Found::Container(file))
 }
 
 /// A file as it was before it was read.

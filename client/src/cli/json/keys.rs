@@ -32,6 +32,8 @@ pub(crate) struct Key {
     suspended: Option<bool>,
     /// Earlier versions are refused.
     min_version: Option<u32>,
+    /// Null in a list.
+    deletion: Option<Deletion>,
     policy: Policy,
     /// Ascending.
     versions: Vec<Version>,
@@ -39,6 +41,17 @@ pub(crate) struct Key {
     scheduled: Vec<ScheduledAction>,
     /// Index of the state that this was read from.
     index: u64,
+}
+
+/// A key's deletion rules, and its deletion as a whole.
+#[derive(Debug, Serialize)]
+pub(crate) struct Deletion {
+    pub(crate) locked: bool,
+    pub(crate) min_wait_seconds: u64,
+    /// Whether the whole key is deleted, and that can still be cancelled.
+    pub(crate) pending: bool,
+    /// Null also for a restored deletion that is not confirmed yet.
+    pub(crate) erases_at: Option<String>,
 }
 
 /// A version of a key.
@@ -106,6 +119,10 @@ struct Running {
 }
 
 impl Key {
+    pub(crate) fn with_deletion(self, deletion: Option<Deletion>) -> Self {
+        Self { deletion, ..self }
+    }
+
     pub(crate) fn new(client: &Client, key: &VerifiedKey, known: Option<&ControlsView>) -> Self {
         let view = &key.view;
         Self {
@@ -118,6 +135,7 @@ impl Key {
             created_by: view.created_by.to_string(),
             current: view.current.map(|version| version.get()),
             suspended: known.map(|known| known.controls.suspended),
+            deletion: None,
             min_version: known.map(|known| known.controls.min_version.get()),
             policy: (&view.policy).into(),
             versions: view.versions.iter().map(|version| Version::new(client, key, version, known)).collect(),
@@ -237,7 +255,7 @@ pub(crate) struct Planned {
     pub(crate) reason: Option<String>,
 }
 
-/// `key suspend`, `resume`, `revoke` and `destroy`.
+/// `key suspend`, `resume`, `revoke`, `delete`, `undelete` and `destroy`.
 #[derive(Debug, Serialize)]
 pub(crate) struct Changed {
     pub(crate) key: String,
@@ -275,8 +293,10 @@ impl Enforcement {
 pub(crate) struct VersionState {
     pub(crate) version: u32,
     pub(crate) state: &'static str,
-    /// For `destroy`: when it last decrypted or derived, as far as the reachable members know.
+    /// For `delete` and `destroy`: when it last decrypted or derived, as far as the reachable members know.
     pub(crate) last_used: Option<String>,
+    /// For `delete` and `destroy`: when its shares are erased.
+    pub(crate) erases_at: Option<String>,
 }
 
 /// `key export-public`.

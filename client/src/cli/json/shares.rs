@@ -93,6 +93,7 @@ pub(crate) struct KeptBy {
     pub(crate) policy: Policy,
     /// Earlier versions are refused; null for a signing key.
     pub(crate) min_version: Option<u32>,
+    pub(crate) deletion: Option<super::Deletion>,
     /// Null when nothing was changed.
     pub(crate) request_id: Option<String>,
     #[serde(flatten)]

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use indicatif::{ProgressBar, ProgressStyle};
 use symbolon_client::degraded::awaited;
 use symbolon_client::{
-    Client, Created, Error, KeyClass, KeyKind, KeyPolicy, KeyPurpose, KeySuite, Name, NewKey, PlanOptions, VerifiedKey,
-    now_ms,
+    Client, CreateOptions, Created, Error, KeyClass, KeyKind, KeyPolicy, KeyPurpose, KeySuite, Name, NewKey,
+    PlanOptions, VerifiedKey, now_ms,
 };
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
@@ -97,8 +97,11 @@ pub(crate) async fn planned(context: &Context, args: Create, purpose: KeyPurpose
     let mut client = context.client(KEY_DEADLINE).await?;
     if args.backup {
         let custody;
-        (client, custody) = client.with_backup().await?;
-        context.out.note(&format!("backups of this key go to {custody}"));
+        (client, custody) = client.with_backup_recipients().await?;
+        context.out.note(&format!("backups of this key go to {}", custody.current));
+        if let Some((from_ms, next)) = custody.next {
+            context.out.note(&format!("from {} they go to {next}", parse::rfc3339(from_ms)));
+        }
     }
     let class_rules = args.policy.class_rules(&client).await?;
     let options = PlanOptions { quorum: args.policy.quorum(class_rules.as_ref()), ..args.holders.into() };
@@ -116,26 +119,25 @@ pub(super) async fn create(
     context: &Context,
     args: Create,
     (purpose, suite): (KeyPurpose, KeySuite),
-    degraded: Degraded,
+    options: CreateOptions,
 ) -> Done {
     if purpose.protects_data() && suite != KeySuite::Ed25519 {
         return usage(format!("a key with purpose `{purpose}` has no suite"), "leave --suite out");
     }
     let kind = KeyKind::new(purpose, suite);
+    let lacks_backup = purpose.protects_data() && !args.backup;
     let (client, name, key) = planned(context, args, purpose).await?;
     if let Some(class @ (KeyClass::Kek | KeyClass::Dek)) = key.policy.class.filter(|_| !purpose.protects_data()) {
         context.out.note(&format!("class `{class}` sets rules only: without --purpose encrypt, this key signs"));
     }
     let started = Instant::now();
-    let made = async {
-        if degraded.allow_degraded {
-            client.create_key_degraded_for(&name, kind, key, None).await
-        } else {
-            client.create_key_for(&name, kind, key).await
-        }
-    };
-    let created = watched(context, &client, &name, made).await?;
+    let created = watched(context, &client, &name, client.create_key_with(&name, kind, key, options)).await?;
     print_created(context, &client, &created, started)?;
+    if lacks_backup {
+        context.out.note(&format!(
+            "key `{name}` is not included in backups, so its data is lost with the cluster: see `symbolon backup include`"
+        ));
+    }
     if let Some(notice) = suite.spec().preview {
         context.out.note(notice);
     }
@@ -170,8 +172,8 @@ pub(super) async fn rotate(context: &Context, args: Rotate) -> Done {
 pub(crate) fn next_step(name: &Name, purpose: KeyPurpose) -> Option<String> {
     match purpose {
         KeyPurpose::Encrypt => Some(format!(
-            "earlier versions of `{name}` still decrypt: move files to the new one with `symbolon rewrap`, and secrets with \
-             `symbolon secret rewrap`"
+            "earlier versions of `{name}` still decrypt: back up the new one, then move files to it with `symbolon rewrap`, \
+             and secrets with `symbolon secret rewrap`"
         )),
         KeyPurpose::Agree => Some(format!(
             "earlier versions of `{name}` still decrypt: give senders `symbolon key export-public {name} --format age`"

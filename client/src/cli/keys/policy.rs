@@ -4,6 +4,7 @@ use symbolon_client::{Client, Enforcement, Error, Name, VerifiedKey};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{KeyVersion, RequestId};
 
+use super::deletion::{DeletionOptions, Summary};
 use super::rules::{self, PolicyOptions};
 use super::{controls, secrets, warn_if_inexact};
 use crate::cli::context::{Context, DEADLINE};
@@ -26,6 +27,8 @@ pub(crate) struct Policy {
     change: PolicyOptions,
     #[command(flatten)]
     payload: PayloadOptions,
+    #[command(flatten)]
+    deletion: DeletionOptions,
 }
 
 #[derive(Debug, clap::Args)]
@@ -44,6 +47,9 @@ pub(super) async fn policy(context: &Context, args: Policy) -> Done {
     // They are two requests, of which only one might be carried out.
     if is_change && args.min_version.is_some() {
         return usage("--min-version cannot be combined with other changes", "run two commands");
+    }
+    if !args.deletion.is_empty() && (is_change || args.min_version.is_some()) {
+        return usage("deletion rules cannot be combined with other changes", "run two commands");
     }
     let client = context.client(change::BARRIER_DEADLINE).await?;
     let key = client.peek_key(&args.key).await?;
@@ -65,8 +71,10 @@ pub(super) async fn policy(context: &Context, args: Policy) -> Done {
             let changed = client.set_key_policy(&args.key, policy.clone()).await?;
             Some((changed.request_id, changed.enforcement))
         }
+        None if !args.deletion.is_empty() => Some((args.deletion.apply(&client, &args.key).await?.request_id, None)),
         None => None,
     };
+    let deletion = Summary::of(context, &client, &key).await;
     let min_version = args.min_version.or(known.map(|known| known.controls.min_version));
     let enforcement = changed.as_ref().and_then(|(_, enforcement)| enforcement.as_ref());
     if context.out.is_json() {
@@ -75,6 +83,7 @@ pub(super) async fn policy(context: &Context, args: Policy) -> Done {
             key_id: key.view.id.to_string(),
             policy: (&policy).into(),
             min_version: min_version.map(|version| version.get()),
+            deletion: deletion.as_ref().map(Summary::json),
             request_id: changed.as_ref().map(|(request_id, _)| request_id.to_string()),
             enforcement: json::Enforcement::new(&client, enforcement),
         })?;
@@ -82,6 +91,7 @@ pub(super) async fn policy(context: &Context, args: Policy) -> Done {
         context.out.line(&format!("key {}: {}", args.key, rules::kept(&policy, purpose)))?;
         context.out.line(&rules::serves(&policy, purpose))?;
         min_version.iter().try_for_each(|version| context.out.line(&format!("minimum version {version}")))?;
+        deletion.iter().flat_map(Summary::lines).try_for_each(|line| context.out.line(&line))?;
     }
     if policy.max_staleness_ms < before_ms {
         let old = parse::span(before_ms.into());

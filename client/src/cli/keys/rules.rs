@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use symbolon_client::millis;
 use symbolon_client::{ClassRules, Client, Error, KeyClass, KeyPolicy, KeyPurpose, Quorum};
 
 use crate::cli::context::Context;
@@ -67,7 +68,7 @@ impl RuleOptions {
     /// A policy with what the options say in the place of what it said.
     pub(crate) fn over(self, before: KeyPolicy) -> KeyPolicy {
         let staleness = self.max_staleness.map(|time| u32::try_from(time.as_millis()).unwrap_or(u32::MAX));
-        let warn_ms = self.warn.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
+        let warn_ms = self.warn.map(millis);
         KeyPolicy {
             max_staleness_ms: staleness.unwrap_or(before.max_staleness_ms),
             refresh_every_ms: self.refresh_every.map_or(before.refresh_every_ms, Every::milliseconds),

@@ -5,6 +5,7 @@ use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::state::controls::ControlsView;
 use symbolon_protocol::state::view::Due;
 
+use super::deletion::Summary;
 use super::{controls, kind, last_use, rules, secrets};
 use crate::cli::backup::coverage;
 use crate::cli::context::{Context, DEADLINE, node_names};
@@ -18,19 +19,27 @@ pub(super) async fn show(context: &Context, name: &Name, version: Option<KeyVers
         // What is being made is shown too, with or without a certificate.
         None => client.peek_key(name).await?,
     };
+    let deletion = Summary::of(context, &client, &key).await;
     if let Some(version) = version {
         key.view.versions.retain(|shown| shown.number == version);
     }
     let (backup, known) = tokio::join!(coverage::of_key(&client, name), controls(context, &client, &key));
     if context.out.is_json() {
-        let document = &json::Key::new(&client, &key, known.as_ref());
+        let document =
+            &json::Key::new(&client, &key, known.as_ref()).with_deletion(deletion.as_ref().map(Summary::json));
         return context.out.json(&json::backup::With { document, backup });
     }
-    print_key(context, &client, &key, known.as_ref())?;
+    print_key(context, &client, &key, known.as_ref(), deletion.as_ref())?;
     backup.iter().flat_map(coverage::key_lines).try_for_each(|line| context.out.line(&line))
 }
 
-fn print_key(context: &Context, client: &Client, key: &VerifiedKey, known: Option<&ControlsView>) -> Done {
+fn print_key(
+    context: &Context,
+    client: &Client,
+    key: &VerifiedKey,
+    known: Option<&ControlsView>,
+    deletion: Option<&Summary>,
+) -> Done {
     let (out, view, purpose) = (&context.out, &key.view, key.purpose());
     let tags: Vec<String> = view.tags.iter().map(|(name, value)| format!("{name}={value}")).collect();
     out.line(&format!(
@@ -48,10 +57,11 @@ fn print_key(context: &Context, client: &Client, key: &VerifiedKey, known: Optio
     out.line(&rules::kept(&view.policy, purpose))?;
     if let Some(known) = known {
         out.line(&format!("minimum version {}", known.controls.min_version))?;
-        if known.controls.suspended {
+        if known.controls.suspended && !deletion.is_some_and(Summary::is_deleted) {
             out.line("suspended: every version is refused until `symbolon key resume`")?;
         }
     }
+    deletion.into_iter().flat_map(Summary::lines).try_for_each(|line| out.line(&line))?;
     for action in &view.schedules {
         out.line(&format!("scheduled: {}", schedule::describe(action)))?;
     }

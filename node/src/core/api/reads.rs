@@ -10,17 +10,16 @@ use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::events::Event;
 use symbolon_protocol::events::question::{EventPage, Reader};
 use symbolon_protocol::id::{KeyId, KeyVersion};
-use symbolon_protocol::internal::Query;
+use symbolon_protocol::internal::{Query, is_known_at};
 use symbolon_protocol::request::{
-    Action, BackupCommand, CatalogCommand, Command, KeyCommand, Path, RequestBody, SecretCommand, SignedRequest,
-    UsageCommand,
+    Action, BackupCommand, CatalogCommand, Command, KeyCommand, Path, SecretCommand, SignedRequest, UsageCommand,
 };
 use symbolon_protocol::state::records::ClientRecord;
 use symbolon_protocol::state::view::{DoctorView, ExplainView, KeyView, MembersView, OperationView, StatusView};
 use symbolon_protocol::state::{
     Viewer, ceremonies, classes, controls, foresee, policies, proposals, records, unknown_client, view,
 };
-use symbolon_protocol::wire::{decode, encode};
+use symbolon_protocol::wire::encode;
 
 use super::admission::{Admission, Admitted};
 use super::backups::BackupQueries;
@@ -145,7 +144,7 @@ impl<P: Platform> Reads<P> {
     pub(crate) async fn read_policies(
         &self,
         request: &SignedRequest,
-        all_commands: bool,
+        known_version: u32,
     ) -> Result<(u64, Vec<u8>), Refusal> {
         let (query, tables) = (self.admit(request).await?, self.cx.tables());
         let answer = match query.action().ok_or_else(wrong_call)? {
@@ -158,7 +157,7 @@ impl<P: Platform> Reads<P> {
             Action::ListProposals => {
                 let is_auditor = self.viewer(&query)?.audits().or_stop(&self.cx)?;
                 let mut views = proposals::list(&tables, &query.client, is_auditor).or_stop(&self.cx)?;
-                views.retain(|view| all_commands || decode::<RequestBody>(&view.request.body.0).is_ok());
+                views.retain(|view| is_known_at(known_version, &view.request));
                 encode(&views)
             }
             Action::ShowCeremony { name } => encode(&ceremonies::show(&tables, name).or_stop(&self.cx)??),

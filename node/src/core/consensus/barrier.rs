@@ -12,7 +12,7 @@ use symbolon_protocol::fresh::{
     Barrier, Enforced, Holders, Placed, Progress, Question, Report, SignedPosition, holders_of_change,
     holders_of_rotation,
 };
-use symbolon_protocol::id::{Digest, NodeId};
+use symbolon_protocol::id::{Digest, KeyId, NodeId};
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::peer::{WorkAnswer, WorkCall};
@@ -20,6 +20,7 @@ use symbolon_protocol::request::{Action, AsCommand as _, Command, SignedRequest,
 use symbolon_protocol::schema::replicated;
 use symbolon_protocol::state::links;
 use symbolon_protocol::state::members::DepartedRecord;
+use symbolon_protocol::state::proposals::ProposalRecord;
 use symbolon_protocol::state::view::KeyView;
 use symbolon_protocol::table::{StoreFault, read};
 use symbolon_protocol::{history, limits};
@@ -181,9 +182,17 @@ impl<P: Platform> Barriers<P> {
         }
         let Some(entry) = self.placed(request.digest()).await else { return Ok(None) };
         let (this, outcome) = (Arc::clone(self), ordered.outcome.clone());
+        let companion = self.companion(request)?.map(|key| Outcome::KeyChanged { key, versions: Vec::new() });
         let find = move || {
             let members: Vec<_> = this.members.current().members.keys().copied().collect();
-            holders_of_change(&this.cx.store.view(), &outcome, members, |node| this.applied_by(node))
+            let of = |outcome| {
+                holders_of_change(&this.cx.store.view(), outcome, members.clone(), |node| this.applied_by(node))
+            };
+            let mut holders = of(&outcome)?;
+            for (node, staleness_ms) in companion.as_ref().map(of).transpose()?.unwrap_or_default() {
+                holders.entry(node).and_modify(|known| *known = staleness_ms.max(*known)).or_insert(staleness_ms);
+            }
+            Ok::<_, StoreFault>(holders)
         };
         if matches!(ordered.outcome, Outcome::KeyChanged { .. } | Outcome::PolicyChanged { .. }) {
             return Ok(Some(Scope { entry, began: None, holders: find()? }));
@@ -192,6 +201,18 @@ impl<P: Platform> Barriers<P> {
         let guard = Arc::clone(&self.scan).lock_owned().await;
         let Ok((holders, _)) = P::spawn_blocking(move || (find(), guard)).await else { return Ok(None) };
         Ok(Some(Scope { entry, began: None, holders: holders? }))
+    }
+
+    /// The second key that a deletion covers, which its outcome does not name. The request may be the last approval.
+    fn companion(&self, request: &VerifiedRequest<Command>) -> Result<Option<KeyId>, StoreFault> {
+        let command = &request.body().action;
+        let proposal =
+            command.proposal().map(|digest| read::<ProposalRecord>(&self.cx.tables(), &replicated::proposal(&digest)));
+        let proposed = proposal.transpose()?.flatten().map(|record| record.request.unverified_body()).transpose()?;
+        Ok(match proposed.as_ref().map_or(command, |body| &body.action) {
+            Command::Deletion(command) => command.companion(),
+            _ => None,
+        })
     }
 
     /// Earlier versions stop signing at the entry that activates the new one.

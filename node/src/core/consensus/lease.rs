@@ -406,8 +406,11 @@ impl<P: Platform> LeaseKeeper<P> {
             Some(current) => Vec::from_iter(read(&tables, &replicated::version(&key.id, current))?),
             None => Vec::new(),
         };
-        let is_used =
-            |version: &&VersionRecord| key.current == Some(version.number) || purpose.maintains(version.state);
+        let is_used = |version: &&VersionRecord| {
+            key.current == Some(version.number)
+                || purpose.maintains(version.state)
+                || version.is_pending_deletion(self.cx.now_ms())
+        };
         if versions.iter().filter(is_used).any(|version| version.roster.contains(&self.cx.me)) {
             self.track_staleness(key);
         }

@@ -99,7 +99,8 @@ impl<P: Platform> Reconciler<P> {
             if reconcile::missing_share(&*self.host, &version).is_some() {
                 self.shares.note_need(key, number);
             }
-            let opens_data = key.purpose().protects_data() && key.purpose().maintains(version.state);
+            let may_open = key.purpose().maintains(version.state) || version.is_pending_deletion(self.cx.now_ms());
+            let opens_data = key.purpose().protects_data() && may_open;
             if let Some(record) =
                 self.cx.key_record(&key)?.filter(|record| opens_data || record.current == Some(number))
             {

@@ -9,6 +9,7 @@ use symbolon_protocol::error::Refusal;
 use symbolon_protocol::events::alarm::{Alarm, Alarms};
 use symbolon_protocol::events::{Event, Kind, Severity};
 use symbolon_protocol::id::KeyId;
+use symbolon_protocol::limits::SCHEDULED_VERSIONS;
 use symbolon_protocol::readiness::Cause;
 use symbolon_protocol::state::clock::ClockRecord;
 use symbolon_protocol::state::{members, proposals};
@@ -161,6 +162,7 @@ impl<P: Platform> AlarmMonitor<P> {
         let summaries = self.inventory.keys().await?;
         alarms.extend(margin_alarms(&self.inventory.margins(summaries.in_use(self.cx.now_ms()))));
         alarms.extend(summaries.keys.iter().flat_map(|key| date_alarms(key, self.cx.now_ms())));
+        alarms.extend(rotation_alarm(summaries.in_use(self.cx.now_ms())));
         alarms.extend(proposal_alarms(&self.cx.tables()).or_stop(&self.cx)?);
         Ok(alarms)
     }
@@ -219,6 +221,13 @@ pub(super) fn margin_alarms(margins: &[Margin]) -> Vec<Alarm> {
     let below = Alarm::new(Kind::KeyBelowThreshold, "", "too few holders can be reached: the key cannot be used");
     let all = [Alarm { keys: with(|margin| margin == 0), ..at }, Alarm { keys: with(|margin| margin < 0), ..below }];
     all.into_iter().filter(|alarm| !alarm.keys.is_empty()).collect()
+}
+
+/// One alarm for all keys that have too many versions to be rotated automatically.
+fn rotation_alarm<'a>(keys: impl Iterator<Item = &'a KeySummary>) -> Option<Alarm> {
+    let keys: BTreeSet<_> = keys.filter(|key| key.has_stopped_rotating).map(|key| key.name.clone()).collect();
+    let text = format!("automatic rotation has stopped at {SCHEDULED_VERSIONS} versions: move to a new key");
+    (!keys.is_empty()).then(|| Alarm { keys, ..Alarm::new(Kind::ClusterWarning, "rotation-stopped", text) })
 }
 
 /// One alarm per upcoming date of a key, raised again on the last day, and one for a day after the key expires.

@@ -61,6 +61,8 @@ pub(crate) struct KeySummary {
     pub(crate) expires_ms: Option<u64>,
     /// Whether the key has a refresh interval.
     pub(crate) refreshes: bool,
+    /// Whether its current version is active and has a rotation interval, but no rotation is scheduled.
+    pub(crate) has_stopped_rotating: bool,
 }
 
 impl KeySummary {
@@ -219,7 +221,20 @@ impl<P: Platform> KeyInventory<P> {
         let is_live = key.current.is_some() && matches!(record.state, KeyState::Active | KeyState::Suspended);
         let expires_ms = record.expires_ms.filter(|_| is_live);
         let refreshes = key.policy.refresh_every_ms.is_some();
+        let has_stopped_rotating =
+            state == KeyState::Active && key.policy.rotate_every_ms.is_some() && record.rotate_ms.is_none();
         let facts = KeyFacts::with(key, &record);
-        Ok(Some(KeySummary { id, version, name, facts, is_maintained, sharings, due, expires_ms, refreshes }))
+        Ok(Some(KeySummary {
+            id,
+            version,
+            name,
+            facts,
+            is_maintained,
+            sharings,
+            due,
+            expires_ms,
+            refreshes,
+            has_stopped_rotating,
+        }))
     }
 }

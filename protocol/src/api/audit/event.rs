@@ -177,7 +177,12 @@ fn key_of_outcome(outcome: &Outcome) -> Option<KeyId> {
 pub fn data_detail(command: &Command, attributes: &BTreeMap<String, String>) -> Option<String> {
     if !matches!(
         command,
-        Command::Key(_) | Command::Evaluate(_) | Command::Secret(_) | Command::Grant(_) | Command::Catalog(_)
+        Command::Key(_)
+            | Command::Evaluate(_)
+            | Command::Secret(_)
+            | Command::Grant(_)
+            | Command::Catalog(_)
+            | Command::Deletion(_)
     ) {
         return None;
     }

@@ -9,7 +9,7 @@ use crate::format::v1::certificate::CertificateCore;
 use crate::format::v2::backup::VersionId;
 use crate::model::lifecycle::KeyState;
 use crate::sharing::escrow::dealing::{Dealing, Resharing};
-use crate::state::backup::snapshot::{SavedKey, Snapshot, is_kept};
+use crate::state::backup::snapshot::{SavedKey, Snapshot};
 
 /// One dealer's dealing, and the position of the handover that it is in.
 type Offer<'a> = (usize, &'a Dealing);
@@ -72,17 +72,23 @@ pub fn newest(handovers: &[Handover], names: &[String]) -> Option<(Source, Vec<S
         let included: BTreeSet<_> = snapshot.keys.iter().filter(|key| key.included).map(|key| key.record.id).collect();
         chosen.snapshot.keys.iter_mut().for_each(|key| key.included &= included.contains(&key.record.id));
     }
-    // A version that was not dealt counts as missing only if the manifest lists it as omitted. Otherwise it is marked
-    // destroyed.
+    // A version that was not dealt is marked destroyed, unless it counts as missing: because the manifest lists it as
+    // omitted, or because a directory should have had it.
     let dealt = handovers.iter().flat_map(|handover| &handover.content.dealings);
     let dealt: BTreeSet<VersionId> = dealt.map(|(base, _)| (base.key, base.version)).collect();
-    let Some(signed) = &source.backup else { return Some((chosen, notes)) };
     for SavedKey { record, versions, .. } in &mut chosen.snapshot.keys {
-        for (number, saved) in versions.iter_mut().filter(|(_, saved)| is_kept(saved.state)) {
-            if !dealt.contains(&(record.id, *number)) && !signed.manifest.omitted.contains(&(record.id, *number)) {
-                saved.state = KeyState::Destroyed;
-                notes.push(format!("version {number} of key `{}` is not in the backup", record.name));
-            }
+        for (number, saved) in versions.iter_mut().filter(|(_, saved)| saved.is_restorable(true)) {
+            let (id, name) = ((record.id, *number), &record.name);
+            notes.push(match &source.backup {
+                _ if dealt.contains(&id) => continue,
+                Some(signed) if signed.manifest.omitted.contains(&id) => continue,
+                _ if saved.state == KeyState::Destroying => {
+                    format!("version {number} of key `{name}` was being destroyed, and no share of it was dealt")
+                }
+                Some(_) => format!("version {number} of key `{name}` is not in the backup"),
+                None => continue,
+            });
+            saved.state = KeyState::Destroyed;
         }
     }
     Some((chosen, notes))

@@ -224,7 +224,9 @@ fn classify_key_change(action: Option<&Action>, state: Option<KeyState>) -> (Kin
         (Some(Action::CancelDestroyKey), _) => (Kind::KeyDestructionCancelled, "its destruction was called off"),
         (Some(Action::ResumeKey), _) | (_, Some(KeyState::Active)) => (Kind::KeyResumed, "resumed"),
         (Some(Action::SuspendKey), _) | (_, Some(KeyState::Suspended)) => (Kind::KeySuspended, "suspended"),
-        (_, Some(KeyState::Revoked)) => (Kind::KeyRevoked, "revoked"),
+        (Some(Action::RevokeKey { .. }), Some(KeyState::Destroying)) | (_, Some(KeyState::Revoked)) => {
+            (Kind::KeyRevoked, "revoked")
+        }
         (_, Some(KeyState::Destroying)) => (Kind::KeyDestroying, "its destruction was ordered"),
         (_, Some(KeyState::Destroyed)) => (Kind::KeyDestroyed, "destroyed"),
         _ => (Kind::KeyChanged, "changed"),

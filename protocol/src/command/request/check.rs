@@ -9,7 +9,7 @@ use crate::base::limits;
 use crate::command::statement::Statement;
 use crate::format::v1::genesis::valid_address;
 use crate::format::v1::key::Purpose;
-use crate::model::payload;
+use crate::model::{deletion, payload};
 
 /// Validates a request body. `is_in_log` is set when the request is applied from a log entry.
 pub(super) fn check_body(body: &RequestBody<impl AsCommand>, is_in_log: bool) -> Result<(), Refusal> {
@@ -87,9 +87,7 @@ pub(super) fn check_action(action: &Action) -> Result<(), Refusal> {
         {
             invalid(format!("a reason of 1 to {} bytes is needed", limits::REASON_BYTES))
         }
-        Action::DestroyKey { wait_ms, .. } if *wait_ms > limits::DESTROY_WAIT_MS => {
-            invalid("a destruction waits at most 365 days".to_owned())
-        }
+        Action::DestroyKey { wait_ms, .. } => deletion::check_wait(*wait_ms),
         Action::AddClient { grant: Grant { role, keys }, .. } if role.is_steward() && keys != "*" => {
             invalid(format!("the role `{role}` is for the whole cluster: it is given on `*`, not on `{keys}`"))
         }
@@ -121,7 +119,6 @@ pub(super) fn check_action(action: &Action) -> Result<(), Refusal> {
         Action::AddCredential { kind, .. } => kind.check(),
         Action::SetClass { class, rules: Some(rules) } => rules.check(*class),
         Action::RevokeKey { .. }
-        | Action::DestroyKey { .. }
         | Action::SuspendKey
         | Action::ResumeKey
         | Action::CancelDestroyKey

@@ -5,8 +5,8 @@ use std::borrow::Cow;
 
 use super::properties::{About, Effect, Properties};
 use super::{
-    Action, BackupCommand, CatalogCommand, Description, EvaluateCommand, GrantCommand, KeyCommand, Path,
-    RestoreCommand, SecretCommand,
+    Action, BackupCommand, CatalogCommand, DeletionCommand, Description, EvaluateCommand, GrantCommand, KeyCommand,
+    Path, RestoreCommand, SecretCommand,
 };
 use crate::base::error::Refusal;
 use crate::base::id::{Digest, KeyId};
@@ -42,6 +42,8 @@ pub enum Command {
     Grant(GrantCommand),
     /// Labels and aliases.
     Catalog(CatalogCommand),
+    /// Deleting keys, and the rules for that.
+    Deletion(DeletionCommand),
 }
 
 /// Classifies, validates and describes the commands of one area. `state::handler::Handler` executes them.
@@ -101,6 +103,7 @@ areas! {
     127 => Secret,
     128 => Grant,
     129 => Catalog,
+    130 => Deletion,
 }
 
 impl Command {
@@ -199,7 +202,8 @@ from_areas!(
     Evaluate(EvaluateCommand),
     Secret(SecretCommand),
     Grant(GrantCommand),
-    Catalog(CatalogCommand)
+    Catalog(CatalogCommand),
+    Deletion(DeletionCommand)
 );
 
 mod sealed {

@@ -3,11 +3,13 @@
 
 use std::collections::BTreeMap;
 
+use super::deletion::describe_rules;
 use super::properties::{About, Access, Effect, Properties, row};
 use super::{Action, Area, Command, Description, KeyCeremony, KeyPolicy, Path, Role};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{KeyVersion, Name};
 use crate::base::limits::CHALLENGE_BYTES;
+use crate::model::deletion::{DeletionRules, check_wait};
 use crate::model::event_kind::Kind;
 use crate::model::kind::KeyKind;
 use crate::model::purpose::KeyPurpose;
@@ -45,6 +47,17 @@ pub enum KeyCommand {
         /// An [`Action::CreateKey`].
         action: Action,
     },
+    /// Creates a key of any kind that has deletion rules from the start.
+    CreateWithRules {
+        /// Its purpose.
+        purpose: KeyPurpose,
+        /// Its suite, which is [`KeySuite::Ed25519`] unless it signs.
+        suite: KeySuite,
+        /// Its deletion rules.
+        rules: DeletionRules,
+        /// An [`Action::CreateKey`].
+        action: Action,
+    },
 }
 crate::wire_enum!(KeyCommand {
     1 => Create { purpose, action },
@@ -53,9 +66,10 @@ crate::wire_enum!(KeyCommand {
     4 => ShowControls,
     5 => Attest { version, challenge },
     6 => CreateWithSuite { suite, action },
+    7 => CreateWithRules { purpose, suite, rules, action },
 });
 
-/// The one operation behind the three commands that create a key.
+/// The one operation behind the commands that create a key.
 #[derive(Clone, Copy)]
 pub(crate) struct CreateKey<'a> {
     pub(crate) name: &'a Name,
@@ -65,6 +79,7 @@ pub(crate) struct CreateKey<'a> {
     pub(crate) expires_ms: Option<u64>,
     pub(crate) policy: &'a KeyPolicy,
     pub(crate) ceremony: Option<&'a KeyCeremony>,
+    pub(crate) deletion: DeletionRules,
 }
 
 impl Command {
@@ -78,7 +93,12 @@ impl Command {
         let Action::CreateKey { name, suite: _, plan, tags, expires_ms, policy, ceremony } = action else {
             return None;
         };
-        Some(CreateKey { name, kind, plan, tags, expires_ms: *expires_ms, policy, ceremony: ceremony.as_ref() })
+        let deletion = match self {
+            Self::Key(KeyCommand::CreateWithRules { rules, .. }) => *rules,
+            _ => DeletionRules::default(),
+        };
+        let (expires_ms, ceremony) = (*expires_ms, ceremony.as_ref());
+        Some(CreateKey { name, kind, plan, tags, expires_ms, policy, ceremony, deletion })
     }
 }
 
@@ -88,6 +108,8 @@ impl KeyCommand {
         match self {
             Self::Create { purpose, action } => Some(((*purpose).into(), action)),
             Self::CreateWithSuite { suite, action } => Some(((*suite).into(), action)),
+            Self::CreateWithRules { purpose: KeyPurpose::Sign, suite, action, .. } => Some(((*suite).into(), action)),
+            Self::CreateWithRules { purpose, action, .. } => Some(((*purpose).into(), action)),
             Self::SetMinVersion(_) | Self::Reopen(_) | Self::ShowControls | Self::Attest { .. } => None,
         }
     }
@@ -112,7 +134,7 @@ impl Area for KeyCommand {
         use Path::{Ordered, Read};
         const KEY_ADMIN: Access = Access::Roles(&[Role::KeyAdmin]);
         match self {
-            Self::Create { .. } | Self::CreateWithSuite { .. } => {
+            Self::Create { .. } | Self::CreateWithSuite { .. } | Self::CreateWithRules { .. } => {
                 row("create key", Ordered, About::KeyName, Neutral, KEY_ADMIN)
             }
             Self::SetMinVersion(_) => {
@@ -136,7 +158,15 @@ impl Area for KeyCommand {
         let Some((kind, action)) = self.wrapped() else { return Ok(()) };
         match action {
             Action::CreateKey { ceremony: Some(_), .. } => {
-                invalid("only signing keys are created in a ceremony, with suite ed25519")
+                invalid("only signing keys are created in a ceremony, with suite ed25519 and without deletion rules")
+            }
+            Action::CreateKey { policy, .. } if let Self::CreateWithRules { suite, rules, .. } = self => {
+                if kind.suite() != *suite {
+                    return invalid("only a signing key has a suite");
+                }
+                check_wait(rules.min_wait_ms)?;
+                policy.check_for(kind)?;
+                action.check()
             }
             Action::CreateKey { policy, .. } if kind != KeyKind::ED25519 => {
                 policy.check_for(kind)?;
@@ -150,6 +180,14 @@ impl Area for KeyCommand {
         match self {
             Self::Create { purpose, action } => action.describe().after(format_args!("purpose {purpose}")),
             Self::CreateWithSuite { suite, action } => action.describe().after(format_args!("suite {suite}")),
+            Self::CreateWithRules { purpose, suite, rules, action } => {
+                let kind =
+                    if purpose.protects_data() { format!("purpose {purpose}") } else { format!("suite {suite}") };
+                action
+                    .describe()
+                    .after(describe_rules(Some(rules.locked), Some(rules.min_wait_ms)).join(", "))
+                    .after(kind)
+            }
             Self::SetMinVersion(version) | Self::Reopen(version) | Self::Attest { version, .. } => {
                 Description::new(format!("version {version}"))
             }
@@ -160,7 +198,8 @@ impl Area for KeyCommand {
     fn event(&self) -> Option<Kind> {
         match self {
             Self::SetMinVersion(_) | Self::Reopen(_) => Some(Kind::KeyChanged),
-            Self::Create { .. } | Self::CreateWithSuite { .. } | Self::ShowControls | Self::Attest { .. } => None,
+            Self::Create { .. } | Self::CreateWithSuite { .. } | Self::CreateWithRules { .. } => None,
+            Self::ShowControls | Self::Attest { .. } => None,
         }
     }
 }

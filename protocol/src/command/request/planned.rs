@@ -2,6 +2,7 @@
 
 use super::Action;
 use crate::base::id::Name;
+use crate::model::deletion::SCHEDULED_DELETION_REASON;
 
 /// A scheduled action on a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,6 +64,12 @@ impl Planned {
             Self::Revoke { reason } => Some(reason),
             Self::Rotate | Self::Refresh | Self::Suspend | Self::Destroy { .. } => None,
         }
+    }
+
+    /// Whether undeleting a key cancels it: a destruction, or the revocation that the agent schedules before one.
+    #[must_use]
+    pub fn is_deletion_step(&self) -> bool {
+        matches!(self, Self::Destroy { .. }) || self.reason() == Some(SCHEDULED_DELETION_REASON)
     }
 
     /// The equivalent [`Action`]. `None` for a rotation, whose holders are known only when it is due.

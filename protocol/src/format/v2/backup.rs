@@ -42,7 +42,7 @@ pub const PAGE_BYTES: usize = 16 << 20;
 pub const CHUNK_BYTES: usize = 2_560;
 
 /// The request attribute that includes a new key in backups. Its value is
-/// [`Custody::digest`](crate::backup::custodian::Custody::digest) in hexadecimal.
+/// [`CustodyRecord::recipients_digest`](crate::state::custody::CustodyRecord::recipients_digest) in hexadecimal.
 pub const ATTRIBUTE: &str = "symbolon.backup";
 
 pub(crate) fn unverified<T>(message: impl Into<String>) -> Result<T, Refusal> {

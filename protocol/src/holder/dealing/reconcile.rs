@@ -129,11 +129,14 @@ pub(super) fn is_abandoned(state: &impl Tables, me: NodeId, share: ShareId) -> R
 /// maintained.
 pub fn missing_share(host: &impl Host, record: &VersionRecord) -> Option<Epoch> {
     let purpose = record.core()?.key.purpose();
+    let state = match record.state {
+        KeyState::Destroying => record.upkeep_state(&records::cluster(&host.state()).ok()?),
+        state => state,
+    };
     // Without a spare holder, a version that only verifies could not be moved off a lost node.
-    let is_awaited = record.awaits(host.me()) && purpose.redistributes(record.state);
-    let core = record
-        .core()
-        .filter(|core| is_awaited || (purpose.maintains(record.state) && core.roster.contains(&host.me())))?;
+    let is_awaited = record.awaits(host.me()) && purpose.redistributes(state);
+    let core =
+        record.core().filter(|core| is_awaited || (purpose.maintains(state) && core.roster.contains(&host.me())))?;
     (!core.holders.contains(&host.me()) || host.share(core).is_err()).then_some(core.epoch)
 }
 

@@ -59,6 +59,10 @@ pub(crate) fn commands() -> Vec<Command> {
         CatalogCommand::List { prefix: String::new(), after: String::new() }.into(),
         CatalogCommand::Change(name("team/one"), EntryChange::default()).into(),
         CatalogCommand::Remove(name("team/one")).into(),
+        DeletionCommand::Delete { confirm: name("team/one"), wait_ms: 0, companion: None }.into(),
+        DeletionCommand::Undelete { companion: None }.into(),
+        DeletionCommand::SetRules { locked: None, min_wait_ms: None, companion: None }.into(),
+        DeletionCommand::Show.into(),
     ]
 }
 

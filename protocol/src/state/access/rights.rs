@@ -22,7 +22,7 @@ use crate::format::v1::key::Suite;
 use crate::model::secret::SecretPath;
 use crate::state::audit::log_key::LOG_KEY;
 use crate::state::backup::backups;
-use crate::state::keys::ceremonies;
+use crate::state::keys::{ceremonies, deletion};
 use crate::state::records::{self, ClientRecord, KeyRecord};
 use crate::state::rules::Rules;
 use crate::state::secrets::{self, SecretRecord};
@@ -108,6 +108,17 @@ fn find_cases(
     }
     if backups::requested(tables, body)?.is_some() {
         cases.push(find_case(tables, client, body, "include in backups", time_ms)?);
+    }
+    if let Command::Deletion(command) = &body.action {
+        let principal = Principal::of(tables, client)?;
+        for id in body.key.into_iter().chain(command.companion()) {
+            let key = key_of(tables, Some(id))?;
+            let verbs = deletion::verbs(command, &key, body.version);
+            let subject = Subject::Key(KeyFacts::of(tables, key)?);
+            for verb in verbs.iter().chain((Some(id) != body.key).then_some(&verb)) {
+                cases.push(principal.case_on_key(verb, &subject)?);
+            }
+        }
     }
     // A change to a secret must pass the rules of every key that protects a version of it, whichever key the request
     // names.
@@ -454,6 +465,11 @@ impl<'a> Viewer<'a> {
     /// [`StoreFault`] when the store fails.
     pub fn examines(&self) -> Result<bool, StoreFault> {
         self.may("examine nodes", &Subject::Cluster(self.cluster.clone()))
+    }
+
+    /// Whether it may collect backups.
+    pub(crate) fn reads_backups(&self) -> Result<bool, StoreFault> {
+        self.may("read backup", &Subject::Cluster(self.cluster.clone()))
     }
 
     /// Whether it may read the audit log.

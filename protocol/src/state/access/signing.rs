@@ -259,7 +259,11 @@ impl Standing {
         }
         let state = self.version.state_at(time_ms);
         if decide(state, Event::Sign) == Verdict::No {
-            return Err(Refusal::new(ErrorCode::WrongState, format!("key `{name}` is {state}: it does not sign")));
+            let mut message = format!("key `{name}` is {state}: it does not sign");
+            if self.version.is_pending_deletion(time_ms) {
+                message.push_str(&format!("; `symbolon key undelete {name}` cancels that during its waiting time"));
+            }
+            return Err(Refusal::new(ErrorCode::WrongState, message));
         }
         // A payload rule cannot be checked against a digest.
         let takes_digests = self.core.key.suite().spec().signs_digests && *self.content == ContentRule::Raw;

@@ -46,22 +46,29 @@ pub(crate) fn admit(tables: &impl Tables, client: &ClientRecord, body: &RequestB
         check_no_expiry(expires_ms)?;
         return check_administrator(client).and_then(|()| check_plan(plan));
     }
-    let Command::Action(action) = &body.action else { return Ok(()) };
+    let action = match &body.action {
+        Command::Action(action) => action,
+        Command::Deletion(_) if is_log_key(tables, body.key)? => return refuse_withdrawal(),
+        _ => return Ok(()),
+    };
     let plan = match action {
         _ if !is_log_key(tables, body.key)? => return Ok(()),
         Action::RotateKey { plan, expires_ms } => check_no_expiry(*expires_ms).map(|()| Some(plan))?,
         Action::ReshareKey { plan, .. } => Some(plan),
         Action::ScheduleKey { planned: Planned::Refresh, .. } => return Ok(()),
         Action::SuspendKey | Action::RevokeKey { .. } | Action::DestroyKey { .. } | Action::ScheduleKey { .. } => {
-            let message =
-                "the key that signs the history is not taken away: `symbolon key rotate` puts another in its place";
-            return refuse(ErrorCode::WrongState, message);
+            return refuse_withdrawal();
         }
         Action::SetKeyPolicy { policy } => check_policy(policy).map(|()| None)?,
         _ => return Ok(()),
     };
     check_administrator(client)?;
     plan.map_or(Ok(()), check_plan)
+}
+
+fn refuse_withdrawal() -> Result<(), Stop> {
+    let message = "the key that signs the history is not taken away: `symbolon key rotate` puts another in its place";
+    refuse(ErrorCode::WrongState, message)
 }
 
 fn check_administrator(client: &ClientRecord) -> Result<(), Stop> {

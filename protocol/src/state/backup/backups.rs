@@ -127,9 +127,9 @@ pub(crate) fn by_key<V: Wire>(tables: &impl Tables, prefix: &[u8]) -> Result<Vec
 
 /// The versions of a key that a backup should hold: not destroyed, and with enough holders left to deal them.
 fn due_versions(tables: &impl Tables, key: &KeyId) -> Result<BTreeSet<KeyVersion>, StoreFault> {
-    let mut due = BTreeSet::new();
+    let (cluster, mut due) = (records::cluster(tables)?, BTreeSet::new());
     for version in records::versions(tables, key)? {
-        let Some(core) = version.core().filter(|_| is_kept(version.state)) else { continue };
+        let Some(core) = version.core().filter(|_| is_kept(version.upkeep_state(&cluster))) else { continue };
         let left = records::left(tables, &version)?;
         if core.holders.iter().filter(|node| !left.contains(node)).count() >= core.threshold.get() {
             due.insert(version.number);
@@ -305,7 +305,7 @@ pub(crate) fn include_new<T: Tables>(
     let Some(named) = requested(tables, body)? else { return Ok(()) };
     clock::check_no_gap(tables, cluster)?;
     check_includable(body.purpose)?;
-    custody::check_settled(tables, cluster.time_ms, named.parse().ok())?;
+    custody::check_recipients(tables, cluster.time_ms, named.parse().ok())?;
     tables.put(schema::inclusion(key), &Inclusion { from_ms: Some(0), ..Inclusion::default() });
     Ok(())
 }

@@ -5,12 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::base::date::rfc3339;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::Digest;
+use crate::base::identity::tagged_hash;
 use crate::base::table::{Overlay, StoreFault, Tables, read, rows};
-use crate::base::wire::decode;
+use crate::base::wire::{decode, encode};
 use crate::format::schema::replicated as schema;
 use crate::format::v2::backup::DELAY_MS;
 use crate::sharing::escrow::custodian::{Custodian, Custody};
 use crate::state::records::ClusterRecord;
+use crate::state::rules::Rules;
 use crate::state::{Stop, refuse};
 
 /// The number of registered custodians at which those outside the current and pending custody are evicted.
@@ -34,6 +36,16 @@ impl CustodyRecord {
     #[must_use]
     pub fn delay_for(&self, created_ms: u64) -> u64 {
         if created_ms > self.since_ms { self.current.delay_ms } else { self.current.delay_ms.max(DELAY_MS) }
+    }
+
+    /// The digest with which a create request names everybody who will get its key: the custodians in force, and those
+    /// of a pending change.
+    #[must_use]
+    pub fn recipients_digest(&self) -> Digest {
+        let current = self.current.digest();
+        self.next
+            .as_ref()
+            .map_or(current, |(_, next)| tagged_hash("symbolon/custody-change/v1", &encode(&(current, next.digest()))))
     }
 }
 
@@ -65,12 +77,22 @@ pub(crate) fn required(tables: &impl Tables, time_ms: u64) -> Result<CustodyReco
 pub(crate) fn check_settled(tables: &impl Tables, time_ms: u64, named: Option<Digest>) -> Result<CustodyRecord, Stop> {
     match required(tables, time_ms)? {
         CustodyRecord { next: Some((from_ms, _)), .. } => {
-            let message = format!("the custodians change at {}: no key is included until then", rfc3339(from_ms));
+            let message =
+                format!("the custodians change at {}: this request cannot include a key until then", rfc3339(from_ms));
             refuse(ErrorCode::WrongState, message)
         }
         record if named == Some(record.current.digest()) => Ok(record),
         _ => refuse(ErrorCode::WrongState, "the request names other custodians than the cluster has: ask again"),
     }
+}
+
+/// Like [`check_settled`], for a new key. Its request may instead name both sides of a pending change.
+pub(crate) fn check_recipients(tables: &impl Tables, time_ms: u64, named: Option<Digest>) -> Result<(), Stop> {
+    let is_named = named == Some(required(tables, time_ms)?.recipients_digest());
+    if is_named && Rules::in_force(tables)?.includes_during_custody_change {
+        return Ok(());
+    }
+    check_settled(tables, time_ms, named).map(drop)
 }
 
 pub(crate) fn custodians(tables: &impl Tables, custody: &Custody) -> Result<Vec<Custodian>, StoreFault> {

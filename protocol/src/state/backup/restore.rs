@@ -4,6 +4,7 @@
 //! created until it is finished. Restored keys and clients wait in tables of their own until they are activated or
 //! confirmed.
 
+pub(crate) mod gap;
 mod import;
 mod secrets;
 pub mod view;
@@ -27,6 +28,7 @@ use crate::model::roster::RosterPlan;
 use crate::state::access::policies;
 use crate::state::handler::{Executed, Execution, Handler, Query};
 use crate::state::keys::controls::Controls;
+use crate::state::keys::deletion::DeletionStatus;
 use crate::state::keys::{self, rotations};
 use crate::state::records::{self, ClientRecord, ClusterRecord, KeyRecord, VersionRecord};
 use crate::state::secrets::{store, unshare_all};
@@ -265,6 +267,9 @@ fn schedule_refreshes<T: Tables>(tables: &mut Overlay<'_, T>, cluster: &ClusterR
 /// Whether a key with this current version is suspended only because it was restored.
 fn awaits_confirmation(tables: &impl Tables, saved: &SavedKey, version: &VersionRecord) -> Result<bool, StoreFault> {
     let (id, was) = (&saved.record.id, saved.versions.get(&version.number).map(|saved| saved.state));
+    if DeletionStatus::of(tables, id)?.deleted.is_some() {
+        return Ok(false);
+    }
     if id.purpose().protects_data() {
         return Ok(!saved.controls.suspended
             && was != Some(KeyState::Suspended)

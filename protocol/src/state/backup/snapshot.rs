@@ -27,8 +27,8 @@ use crate::state::audit::log_key;
 use crate::state::audit::revocations::{self, Revocation};
 use crate::state::catalog;
 use crate::state::cluster::links;
-use crate::state::keys::classes;
 use crate::state::keys::controls::Controls;
+use crate::state::keys::{classes, deletion};
 use crate::state::records::{self, ClientRecord, KeyRecord, Schedules, VersionRecord};
 
 /// A cluster's genesis and its changes of membership, which prove who its nodes are.
@@ -93,6 +93,12 @@ pub struct SavedVersion {
 crate::wire_struct!(SavedVersion { public_key, state, created_ms, expires_ms, reason, ends_ms, grace_ends_ms, uses });
 
 impl SavedVersion {
+    /// Whether a restore brings it back, given enough shares. One that is pending deletion needs state version 3.
+    #[must_use]
+    pub fn is_restorable(&self, has_pending_deletion: bool) -> bool {
+        is_kept(self.state) || (has_pending_deletion && self.state == KeyState::Destroying)
+    }
+
     fn of(version: VersionRecord) -> Option<(KeyVersion, Self)> {
         let public_key = version.core()?.public_key;
         let VersionRecord { number, state, created_ms, expires_ms, reason, ends_ms, grace_ends_ms, uses, .. } = version;
@@ -100,7 +106,8 @@ impl SavedVersion {
     }
 }
 
-/// Whether versions in this state are backed up and restored. An order to destroy counts from when it was given.
+/// Whether versions in this state are always backed up and restored. From state version 3 on, so are those that are
+/// pending deletion.
 #[must_use]
 pub const fn is_kept(state: KeyState) -> bool {
     matches!(state, KeyState::Active | KeyState::Suspended | KeyState::Rotated | KeyState::Expired | KeyState::Revoked)
@@ -193,15 +200,23 @@ impl Snapshot {
     /// # Errors
     /// [`StoreFault`] when the tables cannot be read.
     pub fn of(tables: &impl Tables, ids: impl IntoIterator<Item = KeyId>) -> Result<Self, StoreFault> {
-        let time_ms = records::cluster(tables)?.time_ms;
-        let mut keys = Vec::new();
+        let cluster = records::cluster(tables)?;
+        let (time_ms, mut keys) = (cluster.time_ms, Vec::new());
         for id in ids {
             let record = read::<KeyRecord>(tables, &schema::key_record(&id))?;
             let Some(record) = record.filter(|record| record.purpose != Purpose::Checkpoint) else { continue };
+            let mut versions: BTreeMap<_, _> =
+                records::versions(tables, &id)?.into_iter().filter_map(SavedVersion::of).collect();
+            // Schedules are not saved, so a deletion that consists of them is saved as a pending one.
+            for (number, version) in versions.iter_mut().filter(|(_, version)| is_kept(version.state)) {
+                if cluster.has_pending_deletion() && deletion::scheduled::covers(tables, &record, *number)? {
+                    version.state = KeyState::Destroying;
+                }
+            }
             keys.push(SavedKey {
                 record: KeyRecord { lowered: None, schedules: Schedules::default(), ..record },
                 included: backups::inclusion(tables, &id)?.is_effective(time_ms),
-                versions: records::versions(tables, &id)?.into_iter().filter_map(SavedVersion::of).collect(),
+                versions,
                 controls: Controls::of(tables, &id)?,
             });
         }

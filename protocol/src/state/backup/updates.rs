@@ -6,7 +6,8 @@ use super::snapshot::{SavedKey, SavedVersion, Snapshot, is_kept};
 use crate::base::id::{Digest, KeyId, KeyVersion};
 use crate::command::entry::{Entry, Payload};
 use crate::command::record::Record;
-use crate::command::request::{Action, Command, RequestBody};
+use crate::command::request::{Action, Command, GrantCommand, RequestBody};
+use crate::format::v1::key::Purpose;
 use crate::format::v1::outcome::Outcome;
 use crate::model::lifecycle::KeyState;
 use crate::state::audit::revocations::Revocation;
@@ -38,9 +39,12 @@ impl<'a> Updater<'a> {
         let Revocation { key, version, .. } = revocation;
         self.supersede(&key, version);
         let mut was_open = false;
-        if let Some(saved) = self.version(&key, version).filter(|saved| is_kept(saved.state)) {
-            was_open = saved.state != KeyState::Revoked;
-            saved.state = KeyState::Revoked;
+        if let Some(saved) = self.version(&key, version).filter(|saved| saved.is_restorable(true)) {
+            // A deletion stays pending. The reason keeps the version revoked if that is cancelled.
+            if saved.state != KeyState::Destroying {
+                was_open = saved.state != KeyState::Revoked;
+                saved.state = KeyState::Revoked;
+            }
             saved.reason.get_or_insert_with(|| revocation.reason.clone());
         }
         if !self.snapshot.revocations.iter().any(|known| (known.key, known.version) == (key, version)) {
@@ -92,8 +96,27 @@ impl<'a> Updater<'a> {
             }
             self.follow_versions(&record.outcome, time_ms, done.map(|body| &body.action));
             if let Some(body) = done {
-                Executed { body, time_ms }.replay(self);
+                self.report_losses(body, &record.outcome);
+                Executed { body, time_ms, outcome: &record.outcome }.replay(self);
             }
+        }
+    }
+
+    /// Reports what was added after the snapshot, since a restore does not bring that back.
+    fn report_losses(&mut self, body: &RequestBody<Command>, outcome: &Outcome) {
+        if let Some(create) = body.action.creates_key().filter(|_| body.purpose != Purpose::Checkpoint) {
+            self.report_once(format!("key `{}` was created, and is lost with all that it protects", create.name));
+        }
+        if let Command::Action(Action::AddClient { name, .. }) | Command::Grant(GrantCommand::Add { name, .. }) =
+            &body.action
+        {
+            self.report_once(format!("client `{name}` was given a role, which is not restored"));
+        }
+        if let (Outcome::Scheduled { key, .. }, Command::Action(Action::ScheduleKey { planned, .. })) =
+            (outcome, &body.action)
+            && let Some(name) = self.key(key).map(|saved| saved.record.name.clone())
+        {
+            self.report_once(format!("key `{name}` got a scheduled action, {}, which is not restored", planned.name()));
         }
     }
 
@@ -122,8 +145,8 @@ impl<'a> Updater<'a> {
         }
         if let Outcome::KeyChanged { key, versions } = outcome {
             let reason = match command {
-                Some(Command::Action(Action::RevokeKey { reason })) => reason,
-                _ => "revoked after the backup",
+                Some(Command::Action(Action::RevokeKey { reason })) => Some(reason.as_str()),
+                _ => None,
             };
             versions.iter().for_each(|&(version, state)| self.set_state(key, version, state, time_ms, reason));
         }
@@ -139,15 +162,16 @@ impl<'a> Updater<'a> {
         self.changes.push(change);
     }
 
-    fn set_state(&mut self, key: &KeyId, version: KeyVersion, state: KeyState, time_ms: u64, reason: &str) {
+    fn set_state(&mut self, key: &KeyId, version: KeyVersion, state: KeyState, time_ms: u64, reason: Option<&str>) {
         let Some(name) = self.key(key).map(|saved| saved.record.name.clone()) else { return };
         let Some(saved) = self.version(key, version) else { return };
         // A version that the backup lacks counts as destroyed, and stays so.
         if saved.state != KeyState::Destroyed {
             saved.state = state;
         }
-        if state == KeyState::Revoked {
-            let (key, public_key, reason) = (*key, saved.public_key, reason.to_owned());
+        if state == KeyState::Revoked || (state == KeyState::Destroying && reason.is_some()) {
+            let reason = reason.unwrap_or("revoked after the backup").to_owned();
+            let (key, public_key) = (*key, saved.public_key);
             return self.revoke(Revocation { index: 0, time_ms, key, name, version, public_key, reason });
         }
         self.changes.push(format!("version {version} of key `{name}` became {state}"));

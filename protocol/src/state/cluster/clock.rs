@@ -7,6 +7,7 @@ mod forgotten;
 mod rewind;
 
 use self::forgotten::Forgotten;
+pub(crate) use self::rewind::move_destruction;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::limits::{CLOCK_STEP_MS, ENTRY_AHEAD_MS};
 use crate::base::table::{Overlay, StoreFault, Tables, read};
@@ -102,6 +103,11 @@ fn gap_ms(before: &ClusterRecord, time_ms: u64) -> u64 {
     if before.started && before.time_ms > 0 && advance_ms > CLOCK_STEP_MS { advance_ms } else { 0 }
 }
 
+/// The state time from which the rest of a stored delay is measured. The entry that ends a gap has not shifted it yet.
+pub(crate) fn before_gap_ms(tables: &impl Tables, cluster: &ClusterRecord) -> Result<u64, StoreFault> {
+    Ok(cluster.time_ms.saturating_sub(gap_ms(&records::cluster(tables)?, cluster.time_ms)))
+}
+
 /// Refuses a request in the entry that ends a gap, where every delay would appear to have elapsed.
 pub(crate) fn check_no_gap(tables: &impl Tables, cluster: &ClusterRecord) -> Result<(), Stop> {
     if gap_ms(&records::cluster(tables)?, cluster.time_ms) > 0 {
@@ -184,6 +190,7 @@ impl Advance {
                 rewind::move_destruction(tables, destruction, shift.apply(destruction.0))?;
             }
             crate::state::backup::backups::retime(tables, shift)?;
+            crate::state::keys::deletion::retime(tables, shift)?;
         }
         // Only `TimeCommand::Set` writes this row during an entry.
         if !tables.written(schema::CLUSTER).is_empty() {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{generation, rotations};
+use super::{deletion, generation, rotations};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{KeyId, KeyVersion};
 use crate::base::table::{Overlay, StoreFault, Tables, read};
@@ -54,7 +54,12 @@ impl Controls {
         let (name, number) = (&key.name, version.number);
         let message = match version.state {
             _ if self.opens(version) => return Ok(()),
-            _ if self.suspended => format!("key `{name}` is suspended: `symbolon key resume {name}` lifts that"),
+            KeyState::Destroying => format!(
+                "version {number} of key `{name}` is destroying: `symbolon key undelete {name}` cancels that during its waiting time"
+            ),
+            _ if self.suspended && version.state != KeyState::Destroyed => {
+                format!("key `{name}` is suspended: `symbolon key resume {name}` lifts that")
+            }
             KeyState::Active | KeyState::Rotated | KeyState::Expired => {
                 format!(
                     "version {number} of key `{name}` is below its minimum version, {}: `symbolon key policy {name} --min-version {number}` lowers that",
@@ -100,7 +105,9 @@ pub fn view(
 impl Handler for KeyCommand {
     fn execute<T: Tables>(&self, tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
         match *self {
-            Self::Create { .. } | Self::CreateWithSuite { .. } => generation::create(tables, cx),
+            Self::Create { .. } | Self::CreateWithSuite { .. } | Self::CreateWithRules { .. } => {
+                generation::create(tables, cx)
+            }
             Self::SetMinVersion(version) => set_min_version(tables, &data_key(tables, cx.body().key)?, version),
             Self::Reopen(version) => reopen(tables, cx.cluster, &data_key(tables, cx.body().key)?, version),
             // State version 2 checks the key first, and the history records which refusal that gives.
@@ -112,9 +119,11 @@ impl Handler for KeyCommand {
         match self {
             // The node adds when it last used each version, or its own attestation.
             Self::ShowControls | Self::Attest { .. } => cx.not_from_tables(),
-            Self::Create { .. } | Self::CreateWithSuite { .. } | Self::SetMinVersion(_) | Self::Reopen(_) => {
-                cx.not_from_tables()
-            }
+            Self::Create { .. }
+            | Self::CreateWithSuite { .. }
+            | Self::CreateWithRules { .. }
+            | Self::SetMinVersion(_)
+            | Self::Reopen(_) => cx.not_from_tables(),
         }
     }
 
@@ -125,7 +134,7 @@ impl Handler for KeyCommand {
                 format!("the minimum version of key `{}` became {version}", saved.record.name)
             }),
             // A later key is not in the backup, and the outcome of a reopening states the new state of its version.
-            Self::Create { .. } | Self::CreateWithSuite { .. } | Self::Reopen(_) => {}
+            Self::Create { .. } | Self::CreateWithSuite { .. } | Self::CreateWithRules { .. } | Self::Reopen(_) => {}
             Self::ShowControls | Self::Attest { .. } => {}
         }
     }
@@ -149,8 +158,11 @@ fn set_min_version<T: Tables>(
         let message = format!("the minimum cannot exceed the current version of key `{}`", key.name);
         return refuse(ErrorCode::InvalidArgument, message);
     }
-    let controls = Controls { min_version, ..Controls::of(tables, &key.id)? };
-    tables.put(schema::key_controls(&key.id), &controls);
+    let controls = Controls::of(tables, &key.id)?;
+    if min_version < controls.min_version {
+        deletion::check_not_deleted(tables, key)?;
+    }
+    tables.put(schema::key_controls(&key.id), &Controls { min_version, ..controls });
     Ok(Change::MinVersion { key: key.id })
 }
 

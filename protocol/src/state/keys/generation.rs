@@ -2,6 +2,7 @@
 
 use super::controls::Controls;
 use super::degraded::{self, Placement};
+use super::deletion::{self, DeletionStatus};
 use super::{ceremonies, check_members, classes, current};
 use crate::base::error::ErrorCode;
 use crate::base::id::{KeyVersion, Name};
@@ -13,7 +14,8 @@ use crate::model::change::Change;
 use crate::model::lifecycle::KeyState;
 use crate::model::roster::RosterPlan;
 use crate::state::access::policies;
-use crate::state::backup::{backups, restore};
+use crate::state::backup::backups;
+use crate::state::backup::restore::{self, gap};
 use crate::state::handler::Execution;
 use crate::state::records::{self, ClusterRecord, KeyRecord, Schedules, VersionRecord};
 use crate::state::shares::{operations, turns};
@@ -22,7 +24,9 @@ use crate::state::{Stop, key_of, operation_id, refuse};
 /// Creates a key and begins the generation of its first version.
 pub(crate) fn create<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
     let (cluster, body, id) = (cx.cluster, cx.body(), cx.request.key_id());
-    let Some(CreateKey { name, plan, tags, expires_ms, policy, ceremony, .. }) = body.action.creates_key() else {
+    let Some(CreateKey { name, plan, tags, expires_ms, policy, ceremony, deletion: rules, .. }) =
+        body.action.creates_key()
+    else {
         return refuse(ErrorCode::Internal, "the request creates no key");
     };
     if let Some(other) = records::key_named(tables, name)? {
@@ -59,6 +63,7 @@ pub(crate) fn create<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>)
         schedules: Schedules::default(),
     };
     tables.put(schema::key_name(name), &id);
+    DeletionStatus::update(tables, &id, |status| status.rules = rules)?;
     let change = begin(tables, cluster, &key, placement, expires_ms)?;
     policies::check_lockout(tables, cluster)?;
     restore::admit_new_key(tables, body.purpose)?;
@@ -106,6 +111,7 @@ fn begin_successor<T: Tables>(
 ) -> Result<Change, Stop> {
     check_expiry(cluster, expires_ms)?;
     check_members(tables, plan)?;
+    deletion::check_not_deleted(tables, &key)?;
     if pending(tables, &key)? {
         return refuse(
             ErrorCode::OperationRunning,
@@ -118,14 +124,16 @@ fn begin_successor<T: Tables>(
     if Controls::of(tables, &key.id)?.suspended {
         return refuse(ErrorCode::WrongState, format!("key `{}` is suspended: resume it first", key.name));
     }
-    let state = before.state_at(cluster.time_ms);
+    // A key outlives the deletion of its current version if it gets a successor in time.
+    let deleted_in_use = before.pending_state(cluster).filter(|state| *state == KeyState::Suspended);
+    let state = deleted_in_use.unwrap_or_else(|| before.state_at(cluster.time_ms));
     // The current version is rotated if it was reopened, or if its successor could not be restored.
     if !matches!(state, KeyState::Active | KeyState::Suspended | KeyState::Expired | KeyState::Rotated) {
         return refuse(ErrorCode::WrongState, format!("key `{}` is {state}: it is not rotated", key.name));
     }
     let placement = place(&before)?;
     classes::check_plan(tables, &key, &placement, &before)?;
-    let Some(latest) = key.latest.next() else {
+    let Some(latest) = gap::next_version(tables, &key)? else {
         return refuse(ErrorCode::WrongState, "the version numbers of this key are used up");
     };
     key.latest = latest;

@@ -4,6 +4,7 @@ pub mod ceremonies;
 pub mod classes;
 pub mod controls;
 pub mod degraded;
+pub mod deletion;
 pub(crate) mod generation;
 pub(crate) mod rotations;
 pub(crate) mod schedules;
@@ -14,7 +15,7 @@ use std::collections::BTreeSet;
 use super::audit::revocations;
 use super::records::{self, ClusterRecord, DestructionRecord, KeyRecord, VersionRecord};
 use super::shares::{self, OwedErasure, redistributions, upkeep};
-use super::{Stop, key_of, refuse, secrets};
+use super::{Stop, key_of, refuse};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{KeyId, KeyVersion, Name, NodeId};
 use crate::base::table::{Overlay, StoreFault, Tables, read, rows};
@@ -59,13 +60,20 @@ pub(crate) fn change<T: Tables>(
         Action::CancelDestroyKey => Event::CancelDestroy,
         _ => return refuse(ErrorCode::Internal, "not a change of state"),
     };
+    if event == Event::Resume {
+        deletion::check_not_deleted(tables, &key)?;
+    }
     if key.id.purpose().protects_data() && matches!(event, Event::Suspend | Event::Resume) {
         return controls::set_suspended(tables, cluster, &key, body.version, event == Event::Suspend);
     }
     if let Action::DestroyKey { confirm, .. } = action {
         check_confirmation(&key.name, confirm)?;
+        deletion::check_unlocked(tables, &key, body.version)?;
     }
     let selected = select(tables, &key, body.version)?;
+    if event == Event::CancelDestroy {
+        deletion::check_separate(tables, &key, &selected)?;
+    }
     let mut changed = Vec::new();
     let mut refused = None;
     for mut version in selected {
@@ -79,6 +87,9 @@ pub(crate) fn change<T: Tables>(
     }
     if event == Event::Suspend && !changed.is_empty() {
         fail_successor(tables, cluster, &key)?;
+    }
+    if event == Event::CancelDestroy {
+        deletion::note_cancelled(tables, &key.id, &changed)?;
     }
     match (changed.is_empty(), refused) {
         (true, Some(refusal)) => Err(Stop::Refused(refusal)),
@@ -150,28 +161,34 @@ fn change_version<T: Tables>(
         let message = format!("version {} of key `{}` is {state}: `{what}` is refused", version.number, key.name);
         Ok(Err(Refusal::new(ErrorCode::WrongState, message)))
     };
-    let to = match (decide(state, event), &version.destruction) {
-        (Verdict::No, _) => return wrong(action.name()),
-        (Verdict::To(to), _) => to,
-        (Verdict::Back, Some(destruction)) if destruction.at_ms > cluster.time_ms => destruction.before,
-        (Verdict::Back, _) => return wrong("cancel destruction"),
+    let to = match decide(state, event) {
+        Verdict::To(to) => to,
+        // The deletion stays pending, and cancelling it no longer brings back a usable version.
+        Verdict::No
+            if event == Event::Revoke
+                && version.pending_state(cluster).is_some_and(|state| state != KeyState::Revoked) =>
+        {
+            version.destruction.iter_mut().for_each(|destruction| destruction.before = KeyState::Revoked);
+            state
+        }
+        Verdict::No => return wrong(action.name()),
+        Verdict::Back if version.is_pending_deletion(cluster.time_ms) => deletion::state_after_cancel(key, version),
+        Verdict::Back => return wrong("cancel destruction"),
     };
     match action {
         Action::RevokeKey { reason } => {
             // A repeated revocation keeps the first reason.
             version.reason.get_or_insert_with(|| reason.clone());
-            if !key.id.purpose().maintains(to) {
+            if !key.id.purpose().maintains(version.pending_state(cluster).unwrap_or(to)) {
                 redistributions::withdraw(tables, cluster, &key.id, version)?;
             }
         }
         Action::DestroyKey { wait_ms, .. } => {
-            if let Err(refusal) = secrets::check_unused(tables, key, version.number)? {
+            let wait_ms = deletion::min_wait_ms(tables, cluster, &key.id)?.max(*wait_ms);
+            let destruction = DestructionRecord { at_ms: cluster.time_ms.saturating_add(wait_ms), before: state };
+            if let Err(refusal) = deletion::order_destruction(tables, cluster, key, version, destruction)? {
                 return Ok(Err(refusal));
             }
-            let at_ms = cluster.time_ms.saturating_add(*wait_ms);
-            redistributions::withdraw(tables, cluster, &key.id, version)?;
-            version.destruction = Some(DestructionRecord { at_ms, before: state });
-            tables.put(schema::destruction(at_ms, &key.id, version.number), &true);
         }
         Action::CancelDestroyKey => {
             if let Some(destruction) = version.destruction.take() {
@@ -181,7 +198,7 @@ fn change_version<T: Tables>(
         _ => {}
     }
     version.state = to;
-    if event == Event::CancelDestroy && key.id.purpose().protects_data() {
+    if event == Event::CancelDestroy && key.id.purpose().maintains(to) {
         upkeep::plan(tables, cluster, key, version);
     }
     rotations::plan(tables, cluster, key, version);

@@ -9,7 +9,9 @@ use crate::format::schema::replicated as schema;
 use crate::format::v1::outcome::Outcome;
 use crate::model::lifecycle::KeyState;
 use crate::model::roster::RosterPlan;
+use crate::state::backup::restore::gap;
 use crate::state::records::{ClusterRecord, KeyRecord, VersionRecord};
+use crate::state::rules::Rules;
 use crate::state::shares::{turns, upkeep};
 use crate::state::{Stop, key_of, keys, refuse};
 
@@ -39,7 +41,9 @@ pub(crate) fn plan<T: Tables>(
     key: &KeyRecord,
     version: &mut VersionRecord,
 ) {
-    let room = usize::try_from(key.latest.get()).is_ok_and(|versions| versions < limits::SCHEDULED_VERSIONS);
+    // Where numbers have gaps, the versions are counted when the rotation is due.
+    let room = Rules::of(cluster.state_version).is_ok_and(|rules| rules.has_number_gaps)
+        || usize::try_from(key.latest.get()).is_ok_and(|versions| versions < limits::SCHEDULED_VERSIONS);
     let every = key.policy.rotate_every_ms.filter(|_| room && is_current_and_active(key, version, cluster.time_ms));
     let every = every.map(|every| if serials::few_uses_left(key, version) { 0 } else { every });
     let due = every.map(|every| version.created_ms.saturating_add(every).max(cluster.time_ms));
@@ -57,10 +61,17 @@ fn schedule<T: Tables>(tables: &mut Overlay<'_, T>, key: &KeyId, version: &mut V
 }
 
 /// The delay from the start of an automatic rotation until it is retried, should it fail.
-pub(crate) fn retry_delay_ms(key: &KeyRecord) -> u64 {
+pub(crate) fn retry_delay_ms(tables: &impl Tables, key: &KeyRecord) -> Result<u64, StoreFault> {
     // Each version after the current one counts as a failure.
+    let skipped = gap::floor(tables, &key.id)?.map_or(0, |floor| floor.get().saturating_sub(1));
     let current = key.current.map_or(0, KeyVersion::get);
-    upkeep::retry_delay_ms(key.latest.get().saturating_sub(current))
+    Ok(upkeep::retry_delay_ms(key.latest.get().saturating_sub(current.max(skipped))))
+}
+
+/// Whether a key has too many versions to be rotated automatically.
+fn is_full(tables: &impl Tables, key: &KeyId) -> Result<bool, StoreFault> {
+    let most = limits::SCHEDULED_VERSIONS;
+    Ok(Rules::in_force(tables)?.has_number_gaps && tables.scan(&schema::versions_of(key), b"", most)?.len() >= most)
 }
 
 /// Starts an automatic rotation if one is due. The first entry postpones the due time, so a duplicate is refused.
@@ -75,8 +86,8 @@ pub(crate) fn start_due_rotation<T: Tables>(
     if version.rotate_ms.is_none_or(|due| due > cluster.time_ms) {
         return refuse(ErrorCode::WrongState, "this rotation is not due");
     }
-    let again = cluster.time_ms.saturating_add(retry_delay_ms(&key));
-    let next = is_current_and_active(&key, &version, cluster.time_ms).then_some(again);
+    let again = cluster.time_ms.saturating_add(retry_delay_ms(tables, &key)?);
+    let next = (is_current_and_active(&key, &version, cluster.time_ms) && !is_full(tables, id)?).then_some(again);
     schedule(tables, id, &mut version, next);
     tables.put(schema::version(id, number), &version);
     if next.is_none() {

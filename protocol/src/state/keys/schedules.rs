@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{controls, generation, rotations};
+use super::{controls, deletion, generation, rotations};
 use crate::base::error::ErrorCode;
 use crate::base::id::{KeyId, KeyVersion, Name, RequestId};
 use crate::base::identity::PublicKey;
@@ -109,6 +109,7 @@ pub(crate) fn schedule<T: Tables>(
     }
     if let Planned::Destroy { confirm } = planned {
         keys::check_confirmation(&key.name, confirm)?;
+        deletion::check_unlocked(tables, &key, body.version)?;
     }
     if matches!(planned, Planned::Suspend) && key.id.purpose().protects_data() {
         controls::check_whole(&key, body.version)?;
@@ -182,6 +183,9 @@ pub(crate) fn execute_due<T: Tables>(
         Err(Stop::Refused(refusal)) => {
             tables.discard_entry();
             let again = early_ms > 0 || (is_transient(refusal.code) && !scheduled.is_late(cluster.time_ms));
+            if !again && cluster.has_pending_deletion() {
+                deletion::scheduled::lapse(tables, &key, &scheduled)?;
+            }
             Outcome::Missed { key: *id, number, why: refusal.code, again }
         }
     };
@@ -189,7 +193,7 @@ pub(crate) fn execute_due<T: Tables>(
         // A rotation stays on the list until the new version is active, because the generation may fail.
         Outcome::Generating { version, .. } => {
             tables.put(schema::appointed(id, *version), &number);
-            Some(rotations::retry_delay_ms(&key))
+            Some(rotations::retry_delay_ms(tables, &key)?)
         }
         // So does a refresh until it commits, but only during the retry period.
         Outcome::Redistributing { version, .. } if !scheduled.is_late(cluster.time_ms) => {
@@ -299,6 +303,9 @@ fn execute<T: Tables>(
         return refuse(ErrorCode::ApprovalNeeded, "this takes approvals that it has not had");
     }
     log_key::admit(tables, &client, &body)?;
+    if cluster.has_pending_deletion() {
+        deletion::scheduled::check_revocation(tables, key, scheduled)?;
+    }
     match &action {
         Action::RotateKey { plan, expires_ms } => {
             rotations::check_active(tables, cluster, key)?;

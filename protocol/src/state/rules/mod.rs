@@ -17,7 +17,7 @@ use crate::base::limits;
 use crate::base::table::{StoreFault, Tables};
 use crate::base::wire::{Tags, Wire, decode, decode_within};
 use crate::command::membership::MembershipRules;
-use crate::command::request::{Action, Command};
+use crate::command::request::{Action, Command, RequestBody, SignedRequest};
 use crate::format::STATE_VERSION;
 
 /// The rules of the newest version that this release supports.
@@ -58,6 +58,15 @@ pub(crate) struct Rules {
     pub(crate) has_handshake_keys: bool,
     /// Whether a request can be for a digest, or for a statement that names a successor of another suite.
     pub(crate) has_suites: bool,
+    /// Whether a version that awaits its destruction is maintained, backed up and restored, and a deletion that the
+    /// agent scheduled binds other requests.
+    pub(crate) has_pending_deletion: bool,
+    /// Whether a disabled or destroyed version of a secret can be rewrapped.
+    pub(crate) rewraps_closed_secrets: bool,
+    /// Whether a restore leaves a gap in the numbers of key versions and secrets, so that limits must count versions.
+    pub(crate) has_number_gaps: bool,
+    /// Whether a new key can be included in backups while a change of the custodians is pending.
+    pub(crate) includes_during_custody_change: bool,
 }
 
 /// The maximum numbers of records that `apply` allows. [`crate::limits`] describes each quota and has its newest value.
@@ -103,6 +112,13 @@ const _: () = {
     assert!(NEWEST.request_bytes == limits::SECRET_REQUEST_BYTES);
     assert!(NEWEST.version == STATE_VERSION);
 };
+
+/// Whether a release whose newest state version is `version` can decode a request.
+#[must_use]
+pub fn is_known_at(version: u32, request: &SignedRequest) -> bool {
+    Rules::of(version.min(STATE_VERSION))
+        .is_ok_and(|rules| rules.decode::<RequestBody<Command>>(&request.body.0).is_ok())
+}
 
 impl Rules {
     /// The rules of a version. A node that lacks them must stop.

@@ -10,9 +10,9 @@ use crate::command::entry::{Entry, LogEntry, Payload};
 use crate::command::operation::Operation;
 use crate::command::query::{Question, Target};
 use crate::command::request::{
-    Action, Availability, BackupCommand, CatalogCommand, Command, CredentialKind, DataRole, EvaluateCommand, Grant,
-    GrantCommand, KeyCommand, Planned, Quorum, RestoreCommand, Role, SecretCommand, SignatureRole, TimeCommand,
-    UsageCommand, VersionSelector,
+    Action, Availability, BackupCommand, CatalogCommand, Command, CredentialKind, DataRole, DeletionCommand,
+    EvaluateCommand, Grant, GrantCommand, KeyCommand, Planned, Quorum, RestoreCommand, Role, SecretCommand,
+    SignatureRole, TimeCommand, UsageCommand, VersionSelector,
 };
 use crate::format::schema::replicated as schema;
 use crate::format::v1::genesis::{MemberRole, StartCertificate};
@@ -144,7 +144,7 @@ fn the_newest_version_lists_exactly_the_tags_that_this_release_reads() {
         Payload, SignatureRole, Vote, FaultKind, Kind, DealingVote, Suite, Command, VersionSelector, Purpose, ContentRule,
         CertificateKind, KeyClass, Quorum, Planned, Role, CredentialKind, MemberRole, Question, Target, Severity,
         BackupCommand, RestoreCommand, TimeCommand, UsageCommand, KeyCommand, KeyPurpose, EvaluateCommand, Operation,
-        SecretCommand, GrantCommand, DataRole, CatalogCommand, Availability, KeySuite, KeyState,
+        SecretCommand, GrantCommand, DataRole, CatalogCommand, Availability, KeySuite, KeyState, DeletionCommand,
     }
 }
 

@@ -29,6 +29,10 @@ pub(super) const RULES: Rules = Rules {
     has_backups: false,
     has_handshake_keys: false,
     has_suites: false,
+    has_pending_deletion: false,
+    rewraps_closed_secrets: true,
+    has_number_gaps: false,
+    includes_during_custody_change: false,
 };
 
 static POLICIES: Dialect = Dialect::new(include_str!("v1.cedarschema"), include_str!("v1.cedar"));

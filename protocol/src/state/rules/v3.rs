@@ -9,6 +9,10 @@ pub(super) const RULES: Rules = Rules {
     previous: Some(&v2::RULES),
     tags: &[v1::TAGS, v2::TAGS, TAGS],
     policies: &POLICIES,
+    has_pending_deletion: true,
+    rewraps_closed_secrets: false,
+    has_number_gaps: true,
+    includes_during_custody_change: true,
     ..v2::RULES
 };
 
@@ -17,4 +21,4 @@ static POLICIES: Dialect = Dialect::new(
     concat!(include_str!("v1.cedar"), include_str!("v2.cedar")),
 );
 
-const TAGS: Tags = &[];
+const TAGS: Tags = &[("Action", &[130..=130]), ("DeletionCommand", &[1..=4]), ("KeyCommand", &[7..=7])];

@@ -23,9 +23,11 @@ use crate::model::change::Change;
 use crate::model::secret::{SecretId, SecretPath};
 use crate::state::access::policy::KeyFacts;
 use crate::state::access::{clients, proposals};
+use crate::state::backup::restore::gap;
 use crate::state::backup::updates::Updater;
 use crate::state::handler::{Executed, Execution, Handler, Query};
 use crate::state::keys::controls::Controls;
+use crate::state::rules::Rules;
 use crate::state::shares::upkeep;
 
 /// The name of the key that protects a new secret, unless its writer names another.
@@ -43,7 +45,7 @@ pub struct SecretRecord {
     pub generation: u64,
     /// The version that readers get.
     pub current: u32,
-    /// The highest version so far.
+    /// The highest version number that is used up. After a restore it is far above the kept versions.
     pub latest: u32,
     /// The versions that are kept.
     pub versions: BTreeMap<u32, SecretVersion>,
@@ -92,6 +94,13 @@ impl SecretRecord {
     #[must_use]
     pub fn key(&self) -> Option<KeyId> {
         self.versions.get(&self.current).map(|version| version.key)
+    }
+
+    /// Whether a version is the highest so far, or the highest kept one with the gap of a restore above it.
+    #[must_use]
+    pub fn is_latest(&self, version: u32) -> bool {
+        let is_highest_kept = self.versions.keys().next_back() == Some(&version);
+        version == self.latest || (is_highest_kept && self.latest.saturating_sub(version) >= gap::SHORTEST_GAP)
     }
 
     /// The id of one of its versions.
@@ -294,6 +303,12 @@ fn put<T: Tables>(
 
 fn rewrap<T: Tables>(tables: &mut Overlay<'_, T>, secret: &SecretId, header: &Header) -> Result<(), Stop> {
     let mut record = existing(tables, &secret.path)?;
+    if record.generation == secret.generation
+        && record.versions.contains_key(&secret.version)
+        && !Rules::in_force(tables)?.rewraps_closed_secrets
+    {
+        record.check_enabled(secret.version)?;
+    }
     let version = record.versions.get_mut(&secret.version).filter(|_| record.generation == secret.generation);
     let Some(version) = version else { return Err(conflict(&secret.path).into()) };
     let before = remove_value(tables, &secret.path, secret.version)?;

@@ -13,6 +13,7 @@ use crate::format::schema::replicated as schema;
 use crate::format::v2::ciphertext::Ciphertext;
 use crate::model::secret::SecretPath;
 use crate::state::backup::backups;
+use crate::state::backup::restore::gap;
 use crate::state::counters::{add, counter, set_counted};
 use crate::state::{Stop, refuse};
 
@@ -54,7 +55,7 @@ pub fn size(tables: &impl Tables) -> Result<u64, StoreFault> {
 
 /// The generation of a secret that is created at this path now.
 pub(crate) fn generation(tables: &impl Tables, path: &SecretPath) -> Result<u64, StoreFault> {
-    counter(tables, &generation_row(path))
+    Ok(counter(tables, &generation_row(path))?.saturating_add(gap::length(tables)?.into()))
 }
 
 /// Every counter of deletions that is not zero.

@@ -154,6 +154,14 @@ pub(crate) fn record_erasure<T: Tables>(
     if !member.key.verifies(Domain::Erased, &cluster.cluster, &payload, signature) {
         return refuse(ErrorCode::BadSignature, "a proof of erasure that its holder did not sign");
     }
+    // The waiting time may have ended during a refresh, whose shares must be erased too.
+    if version.state == KeyState::Destroying && !version.is_pending_deletion(cluster.time_ms) {
+        let stored = version.clone();
+        redistributions::withdraw(tables, cluster, key, &mut version)?;
+        if version != stored {
+            tables.put(schema::version(key, *number), &version);
+        }
+    }
     let owed = version.shares.iter_mut().filter(|set| set.epoch < *below && set.holders.contains(node));
     let is_new = owed.map(|set| set.erased.insert(*node)).fold(false, |any, new| any | new);
     // A repeated proof can still complete a destruction, if a holder has left since.

@@ -145,7 +145,9 @@ pub(crate) fn commit<T: Tables>(
     let event = if running.moved.is_some() { Event::Redistribute } else { Event::Generated };
     version.state = match decide(version.state, event) {
         Verdict::To(state) => state,
-        _ if event == Event::Redistribute && ceremony.key.purpose().redistributes(version.state) => version.state,
+        _ if event == Event::Redistribute && ceremony.key.purpose().redistributes(version.upkeep_state(cluster)) => {
+            version.state
+        }
         _ => return refuse(ErrorCode::Internal, "an operation runs for a version whose state does not allow it"),
     };
     version.roster.clone_from(&ceremony.roster);

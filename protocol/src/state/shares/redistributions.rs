@@ -64,7 +64,8 @@ pub(crate) fn begin_requested<T: Tables>(
         Command::Action(Action::ReshareKey { plan, absent }) => {
             keys::check_members(tables, plan)?;
             let placement = Placement::reshared(plan, degraded::absent(cluster.state_version, body)?, &version)?;
-            let signs = matches!(version.state_at(cluster.time_ms), KeyState::Active | KeyState::Suspended);
+            let state = version.pending_state(cluster).unwrap_or_else(|| version.state_at(cluster.time_ms));
+            let signs = matches!(state, KeyState::Active | KeyState::Suspended);
             if key.id.suite().spec().has_holder_keys && signs && !placement.keeps(&version) {
                 let message = format!(
                     "the ML-DSA keys of key `{0}` cannot be reshared: use `symbolon key rotate {0}` to make a version with \
@@ -104,7 +105,7 @@ pub(crate) fn begin<T: Tables>(
     target: RedistributionPlan<'_>,
 ) -> Result<Change, Stop> {
     let (name, state) = (&key.name, version.state_at(cluster.time_ms));
-    if !key.id.purpose().redistributes(state) {
+    if !key.id.purpose().redistributes(version.pending_state(cluster).unwrap_or(state)) {
         return refuse(ErrorCode::WrongState, format!("key `{name}` is {state}: its shares are not moved"));
     }
     let operation = operation_id(&key.id, version.number);

@@ -16,8 +16,8 @@ use crate::state::records::{self, ClusterRecord, KeyRecord, Trigger, VersionReco
 use crate::state::{Stop, key_of, keys, refuse, shares};
 
 /// Whether a version's state allows automatic refreshes.
-fn is_maintained(key: &KeyRecord, version: &VersionRecord, now_ms: u64) -> bool {
-    key.id.purpose().maintains(version.state_at(now_ms))
+fn is_maintained(key: &KeyRecord, version: &VersionRecord, cluster: &ClusterRecord) -> bool {
+    key.id.purpose().maintains(version.pending_state(cluster).unwrap_or_else(|| version.state_at(cluster.time_ms)))
 }
 
 /// Schedules the next automatic refresh, one policy interval after the last commit. It is due at once if that time has
@@ -28,7 +28,7 @@ pub(crate) fn plan<T: Tables>(
     key: &KeyRecord,
     version: &mut VersionRecord,
 ) {
-    let every = key.policy.refresh_every_ms.filter(|_| is_maintained(key, version, cluster.time_ms));
+    let every = key.policy.refresh_every_ms.filter(|_| is_maintained(key, version, cluster));
     let due = every.map(|every| version.committed_ms.saturating_add(every).max(cluster.time_ms));
     shares::schedule(tables, &key.id, version, due);
 }
@@ -41,7 +41,7 @@ pub(crate) fn refresh_soon<T: Tables>(
     except: Option<KeyVersion>,
 ) -> Result<(), StoreFault> {
     for mut version in records::versions(tables, key)? {
-        if Some(version.number) != except && key.purpose().maintains(version.state) {
+        if Some(version.number) != except && key.purpose().maintains(version.upkeep_state(cluster)) {
             shares::schedule(tables, key, &mut version, Some(cluster.time_ms));
             tables.put(schema::version(key, version.number), &version);
         }
@@ -85,7 +85,7 @@ pub(crate) fn start_due_refresh<T: Tables>(
         return refuse(ErrorCode::WrongState, "this refresh is not due");
     }
     let again = |wait_ms: u64| Some(cluster.time_ms.saturating_add(wait_ms));
-    let later = again(limits::REFRESH_REFUSED_MS).filter(|_| is_maintained(&key, &version, cluster.time_ms));
+    let later = again(limits::REFRESH_REFUSED_MS).filter(|_| is_maintained(&key, &version, cluster));
     if later.is_some() {
         let next = again(retry_delay_ms(failed_attempts(&version)));
         shares::schedule(tables, id, &mut version, next);

@@ -83,6 +83,12 @@ impl Due {
         let dates = Dates { expires_ms: version.expiry_ms(), rotate_ms: version.rotate_ms };
         let mut due = Self::new(&key.policy, version.state, dates);
         due.schedule(key.schedules.list.iter().map(|scheduled| (scheduled.due_ms, &scheduled.planned)));
+        // The deletion of a key that was in use is announced like a scheduled destruction.
+        let deletion = version.destruction.as_ref().filter(|_| version.state == KeyState::Destroying);
+        let destroy = Planned::Destroy { confirm: key.name.clone() };
+        due.schedule(
+            deletion.iter().filter(|deletion| is_live(deletion.before)).map(|deletion| (deletion.at_ms, &destroy)),
+        );
         if serials::few_uses_left(key, version) && is_live(version.state) {
             let left = key.policy.uses.unwrap_or(0).saturating_sub(version.uses);
             due.coming.insert(0, Warning { at_ms: 0, what: Coming::FewLeft(left) });

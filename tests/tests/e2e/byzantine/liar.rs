@@ -6,8 +6,9 @@ use std::path::PathBuf;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use symbolon_protocol::certificate::{CertificateCore, KeyCertificate};
-use symbolon_protocol::id::Name;
+use symbolon_protocol::id::{KeyVersion, Name};
 use symbolon_protocol::identity::{Identity, PublicKey, Signature};
+use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::request::{Action, SignedRequest};
 use symbolon_protocol::state::view::KeyView;
 use symbolon_protocol::wire::{decode, encode};
@@ -161,6 +162,26 @@ fn shown_with(certificate: KeyCertificate) -> KeyLie {
 
 fn with_signature(reply: SignReply, signature: &[u8]) -> SignReply {
     SignReply { signatures: vec![signature.to_vec().into()], ..reply }
+}
+
+#[test]
+fn a_lying_node_cannot_have_a_file_encrypted_to_a_withdrawn_version() {
+    let scene = Lied::new();
+    let honest = scene.both.endpoints(&[scene.cluster.endpoint(1)]);
+    honest.ok(&["key", "create", "inbox", "--purpose", "agree", "--roster", "node1,node2"]);
+    honest.ok(&["key", "rotate", "inbox"]);
+    honest.ok(&["key", "revoke", "inbox", "--version", "1", "--reason", "test"]);
+    let lie = |mut view: KeyView| {
+        view.versions.truncate(1);
+        (view.current, view.versions[0].state) = (Some(KeyVersion::FIRST), KeyState::Active);
+        view
+    };
+    scene.liar.tell(Lies { key: Some(Box::new(lie)), sign: None });
+    let sealed = scene.cluster.scratch("sealed");
+    let (file, sealed) = (scene.file.to_str().unwrap(), sealed.to_str().unwrap());
+    scene.both.ok(&["encrypt", "inbox", file, "--out", sealed]);
+    assert!(scene.liar.told() > 0, "the liar was not asked");
+    assert_eq!(honest.ok(&["decrypt", sealed, "--key", "inbox"]).stdout, scene.message);
 }
 
 #[test]

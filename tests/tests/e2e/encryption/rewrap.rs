@@ -10,6 +10,19 @@ fn statuses(report: &Value) -> String {
 }
 
 #[test]
+fn a_ciphertext_that_is_left_behind_fails_the_command() {
+    let (_cluster, sh) = start();
+    sh.ok("mkdir d; symbolon -o json datakey new data --no-plaintext >d/key.json
+        symbolon encrypt data plain --out file; tar -cf d/files.tar plain file; cp plain d
+        symbolon encrypt data plain --armor | sed 's/$/\\\\n/' | tr -d '\\n' | sed 's/.*/[\"&\"]/' >d/armored.json
+        symbolon encrypt inbox plain --out tip.age; symbolon key rotate data");
+    let report = sh.run("symbolon rewrap d -o json").exits(2).json();
+    assert_eq!(statuses(&report), "d/armored.json=failed d/files.tar=failed d/key.json=failed d/plain=skipped ");
+    sh.ok("symbolon rewrap d --key inbox").says("4 skipped, 0 failed");
+    sh.run("symbolon rewrap tip.age").exits(2).prints("--key");
+}
+
+#[test]
 fn rewrapping_changes_headers_and_nothing_else() {
     let (cluster, sh) = start();
     sh.ok("mkdir -p d/sub; echo text >d/text

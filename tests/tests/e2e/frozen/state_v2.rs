@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use symbolon_protocol::state::records::STATE_VERSION;
 use symbolon_tests::{Background, Cli, Cluster, PATIENCE, Shell, clock, lock, now_ms, skip, wait_until, workspace};
 
@@ -43,9 +43,15 @@ fn source(script: &str) -> String {
 }
 
 /// Reads, decrypts, derives and signs with everything, and compares the answers with those of the release.
-fn assert_all_is_there(sh: &Shell) {
+fn assert_all_is_there(sh: &Shell, is_upgraded: bool) {
     let (frozen, now) = (sh.read("expected"), sh.ok(&source("read-state-v2.sh")).text());
-    let (frozen, now) = (answers(&frozen), answers(&now));
+    let (frozen, mut now) = (answers(&frozen), answers(&now));
+    if is_upgraded {
+        // State version 3 also backs up a version that awaits destruction.
+        let unsaved = &mut now.get_mut("key show doomed").unwrap()["backup"]["versions_without_backup"];
+        assert_eq!(std::mem::replace(unsaved, json!([])), json!([1]));
+        now.get_mut("backup status").unwrap()["keys"].as_array_mut().unwrap().retain(|key| key["name"] != "doomed");
+    }
     assert!(frozen.keys().eq(now.keys()) && frozen.len() > 90, "{:#?}", now.keys());
     frozen.iter().for_each(|(name, answer)| assert_kept(name, answer, &now[name]));
     assert_eq!(now["secret get shop/db --identity secret-reader"]["text"], "four");
@@ -70,24 +76,31 @@ fn wait_for_signatures(sh: &Shell) {
     wait_until("a signature", PATIENCE, || sh.run(everywhere).code == 0);
 }
 
-#[test]
-fn the_store_of_state_version_2_opens_and_survives_an_upgrade() {
-    let _ports = lock("state-v2-ports");
+/// The unpacked store, and the environment that sets a process's clock.
+fn thaw() -> Option<(Thawed, Vec<(&'static str, String)>)> {
     let mut thawed = Thawed::unpack("state-v2.tar.gz");
-    thawed.cluster.raise_priority();
     let frozen_at: i64 =
         fs::read_to_string(thawed.cluster.root().join("files/frozen-at")).unwrap().trim().parse().unwrap();
     let Some(environment) = clock(&format!("{:+}", frozen_at + 10 - (now_ms() / 1000).cast_signed())) else {
-        return skip("clock", "the store of state version 2", "libfaketime is not installed");
+        skip("clock", "the store of state version 2", "libfaketime is not installed");
+        return None;
     };
     thawed.cli = environment.iter().fold(thawed.cli.clone(), |cli, (name, value)| cli.with(name, value));
+    Some((thawed, environment.to_vec()))
+}
+
+#[test]
+fn the_store_of_state_version_2_opens_and_survives_an_upgrade() {
+    let _ports = lock("state-v2-ports");
+    let Some((mut thawed, environment)) = thaw() else { return };
+    thawed.cluster.raise_priority();
     let cli = thawed.cli.clone();
 
     // As it was frozen: without node 3.
     (1..NODES).for_each(|node| thawed.cluster.start_node_with(node, &environment));
     let (sh, agent) = shell_with_agent(&thawed.cluster, &cli.endpoints(&[1, 2].map(|node| thawed.endpoint(node))));
     wait_for_signatures(&sh);
-    assert_all_is_there(&sh);
+    assert_all_is_there(&sh, false);
     sh.ok("symbolon key show degraded").says("no spare holder");
     for key in ["ecdsa-p256", "ecdsa-secp256k1"] {
         let signed = sh.ok(&format!(
@@ -109,13 +122,61 @@ fn the_store_of_state_version_2_opens_and_survives_an_upgrade() {
     thawed.cluster.stop(1);
     let (sh, agent) = shell_with_agent(&thawed.cluster, &cli.endpoints(&[2, 3].map(|node| thawed.endpoint(node))));
     wait_for_signatures(&sh);
-    assert_all_is_there(&sh);
+    assert_all_is_there(&sh, true);
 
     thawed.cluster.start_node_with(1, &environment);
     thawed.wait_ready();
     what_was_pending_goes_on(&sh);
     drop((agent, thawed));
     its_backup_restores(&sh);
+}
+
+/// The agent and the command line of this release on a cluster at state version 2.
+#[test]
+fn a_deletion_at_state_version_2_is_whole_or_harmless() {
+    let _ports = lock("state-v2-ports");
+    let Some((mut thawed, environment)) = thaw() else { return };
+    (1..=NODES).for_each(|node| thawed.cluster.start_node_with(node, &environment));
+    thawed.wait_ready();
+    let (sh, _agent) = shell_with_agent(&thawed.cluster, &thawed.cli);
+    let agent = |script: &str| sh.run(&format!("{}\n{script}", source("agent.sh")));
+    let scheduled = |key: &str| thawed.cli.json(&["key", "show", key])["scheduled"].as_array().unwrap().len();
+
+    sh.fails(2, "cluster upgrade --to 3", "symbolon key delete orders --confirm orders");
+    agent(r#"vault POST transit/keys/orders/config '{"deletion_allowed":true}'"#).exits(0);
+    for action in ["suspend key", "revoke key", "destroy key"] {
+        sh.ok(&format!(
+            r#"echo 'forbid (principal, action == Action::"{action}", resource == Key::"orders");' >keep.cedar
+               symbolon policy put keep keep.cedar"#
+        ));
+        agent("vault DELETE transit/keys/orders").exits(22).prints("permission denied");
+        assert_eq!([scheduled("orders"), scheduled("orders/hmac")], [0, 0], "{action}");
+        sh.ok("symbolon encrypt orders message >/dev/null; symbolon mac orders/hmac message");
+    }
+    sh.ok("symbolon policy remove keep");
+
+    agent("vault DELETE transit/keys/orders").exits(0);
+    assert_eq!([scheduled("orders"), scheduled("orders/hmac")], [2, 2]);
+    sh.ok("symbolon key show orders").prints("pending deletion");
+    for command in ["resume", "rotate"] {
+        sh.fails(5, "symbolon key undelete orders", &format!("symbolon key {command} orders"));
+    }
+    sh.ok(crate::deletion::FORBID_STATUS);
+    sh.ok("symbolon key undelete orders; symbolon policy remove blind");
+    sh.ok("symbolon key resume orders; symbolon key resume orders/hmac");
+    assert_eq!([scheduled("orders"), scheduled("orders/hmac")], [0, 0]);
+
+    agent(
+        "gcp POST 'keyRings/default/cryptoKeys?cryptoKeyId=new' '{\"purpose\":\"ENCRYPT_DECRYPT\"}'
+           gcp POST keyRings/default/cryptoKeys/new/cryptoKeyVersions/1:destroy {}",
+    )
+    .exits(0);
+    sh.fails(5, "symbolon key undelete new --version 1", "symbolon key resume new");
+
+    // An error would say that the key is not deleted.
+    sh.ok(r#"sed -i 's|"orders"|"orders/hmac"|' keep.cedar; symbolon policy put keep keep.cedar"#);
+    agent("vault DELETE transit/keys/orders").exits(0);
+    assert_eq!([scheduled("orders"), scheduled("orders/hmac")], [2, 0]);
 }
 
 fn what_was_pending_goes_on(sh: &Shell) {

@@ -1,6 +1,8 @@
 //! Keys that protect data, and their secrets: a restore loses nothing and widens no access.
 
+mod deletion;
 mod history;
+mod numbers;
 mod upkeep;
 
 use super::journey::{import_as, invite, load};
@@ -113,6 +115,21 @@ impl Cluster {
         self.world.tables.scan(prefix, b"", usize::MAX).unwrap()
     }
 
+    fn gap(&self) -> u32 {
+        restore::gap::length(&self.world.tables).unwrap()
+    }
+
+    /// The rows of a restored cluster, with the gap taken out of each secret's highest version.
+    fn rows_before_gap(&self, prefix: &[u8]) -> Vec<(Vec<u8>, Vec<u8>)> {
+        let mut rows = self.rows(prefix);
+        for (_, value) in rows.iter_mut().filter(|_| prefix == schema::SECRETS) {
+            let mut record: SecretRecord = decode(value).unwrap();
+            record.latest -= self.gap();
+            *value = encode(&record);
+        }
+        rows
+    }
+
     fn restored(&mut self) -> Self {
         let archive = self.backup();
         import_as(&archive, &archive.snapshot)
@@ -135,7 +152,11 @@ fn secrets_grants_and_controls_come_back_and_nothing_opens_before_confirmation()
 
     let mut new = old.restored();
     for table in store::TABLES {
-        assert!(!old.rows(table).is_empty() && new.rows(table) == old.rows(table), "{}", schema::row_name(table));
+        assert!(
+            !old.rows(table).is_empty() && new.rows_before_gap(table) == old.rows(table),
+            "{}",
+            schema::row_name(table)
+        );
     }
     assert_eq!((new.open_versions(key), new.rows(schema::DATA_GRANTS)), (vec![], vec![]));
     assert!((1..=4).all(|number| new.numbered(&key, v(number)).refresh_ms == Some(new.time_ms)));
@@ -144,7 +165,9 @@ fn secrets_grants_and_controls_come_back_and_nothing_opens_before_confirmation()
     new.ask(RestoreCommand::ConfirmClients([name("app")].into())).unwrap();
     new.ask(RestoreCommand::Finish).unwrap();
     assert_eq!((new.open_versions(key), new.numbered(&key, v(4)).state), (vec![2, 4], KeyState::Active));
-    assert_eq!((new.rows(schema::DATA_GRANTS), new.secret("db")), (old.rows(schema::DATA_GRANTS), old.secret("db")));
+    for table in [schema::DATA_GRANTS, schema::SECRETS] {
+        assert_eq!(new.rows_before_gap(table), old.rows(table));
+    }
 }
 
 #[test]
@@ -203,7 +226,7 @@ fn secrets_without_their_key_are_reported_and_their_ids_are_not_used_again() {
     assert_eq!(new.secret("db").unwrap().current, 2, "readers do not get the older version instead");
 
     new.confirm(key).unwrap();
-    assert_eq!(new.put("db", key, 1).version, 3);
+    assert_eq!(new.put("db", key, 1).version, 3 + new.gap());
     new.delete("db", None);
     assert!(new.rows(schema::SECRET_COUNTS).is_empty() && new.rows(schema::SECRETS_SIZE).is_empty());
 }

@@ -9,7 +9,7 @@ use crate::model::lifecycle::KeyState;
 use crate::sharing::escrow::dealing::Target;
 use crate::sharing::escrow::envelope::OpeningKey;
 use crate::state::backup::restore;
-use crate::state::backup::snapshot::{Snapshot, is_kept};
+use crate::state::backup::snapshot::Snapshot;
 
 fn opening_key(node: NodeId) -> OpeningKey {
     OpeningKey::from_seed(identity(50 + node.get()).expose_seed())
@@ -72,7 +72,7 @@ pub(super) fn import_as(archive: &Archive, snapshot: &Snapshot) -> Cluster {
     let handovers = [200, 202].map(|custodian| deal(archive, &invitation, custodian));
     let target = load(&mut new, archive.signed.manifest.origin, snapshot).unwrap();
     for key in &snapshot.keys {
-        for (version, _) in key.versions.iter().filter(|(_, saved)| is_kept(saved.state)) {
+        for (version, _) in key.versions.iter().filter(|(_, saved)| saved.is_restorable(true)) {
             let (core, activate) = stage(&mut new, &target, &Dealers::new(&handovers).choose(key, *version).unwrap());
             new.ask(activate).unwrap();
             new.witness(&core);

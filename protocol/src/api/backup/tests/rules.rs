@@ -36,6 +36,20 @@ fn a_new_key_goes_only_to_the_custodians_that_its_request_names() {
     cluster.set_custodians(ROOT, 2, &[200, 203]).unwrap();
     let present = custody(2, &CUSTODIANS);
     assert_eq!(code(cluster.create_with("key", Some(present), KeyPolicy::default())), ErrorCode::WrongState);
+
+    let pending =
+        |cluster: &Cluster| crate::state::custody::at(&cluster.world.tables, cluster.time_ms).unwrap().unwrap();
+    let create = |cluster: &mut Cluster, named: Digest| {
+        let mut body = cluster.body(ROOT, None, create_key_with("key", plan(2, 3), KeyPolicy::default(), None));
+        body.context.insert(ATTRIBUTE.to_owned(), named.to_string());
+        cluster.submit(ROOT, &body)
+    };
+    let outdated = pending(&cluster).recipients_digest();
+    cluster.set_custodians(ROOT, 2, &[201, 203]).unwrap();
+    assert_eq!(code(create(&mut cluster, outdated)), ErrorCode::WrongState);
+    let both = pending(&cluster).recipients_digest();
+    create(&mut cluster, both).unwrap();
+    assert!(cluster.coverage("key").inclusion.is_effective(cluster.time_ms));
 }
 
 #[test]

@@ -46,7 +46,8 @@ pub struct Overview {
     pub custody: Option<CustodyRecord>,
     /// The recent backups, oldest first.
     pub backups: Vec<BackupRecord>,
-    /// Keys that the client may see, by name. A list leaves out the log key, and keys with nothing left to back up.
+    /// Keys that the client may see, by name; all keys if it may collect backups. A list leaves out the log key, and
+    /// keys with nothing left to back up.
     pub keys: Vec<Coverage>,
     /// The name to continue after.
     pub next: Option<Name>,
@@ -76,10 +77,12 @@ pub fn overview(
     }
     let next = page.last().filter(|_| page.len() == PAGE).map(|key| key.name.clone());
     let (digest, mut keys) = (custody.as_ref().map(|record| record.current.digest()), Vec::new());
+    // A backup job must learn of every key that lacks a backup, or its check would pass.
+    let sees_all = viewer.reads_backups()?;
     for key in page.into_iter().filter(|key| key.purpose != Purpose::Checkpoint) {
         let (id, name) = (key.id, key.name.clone());
         let (inclusion, due) = (inclusion(tables, &id)?, due_versions(tables, &id)?);
-        if (only.is_some() || !due.is_empty()) && viewer.sees(KeyFacts::of(tables, key)?)? {
+        if (only.is_some() || !due.is_empty()) && (sees_all || viewer.sees(KeyFacts::of(tables, key)?)?) {
             let mut secrets = BTreeMap::new();
             for version in &due {
                 secrets
@@ -179,8 +182,10 @@ impl<'a, T: Tables> OpenBackup<'a, T> {
             return Ok(None);
         }
         let record: Option<VersionRecord> = read(self.tables, &schema::version(&key, version))?;
-        let certificates =
-            record.filter(|record| is_kept(record.state)).map(|record| [record.certificate, record.retiring]);
+        let cluster = records::cluster(self.tables)?;
+        let certificates = record
+            .filter(|record| is_kept(record.upkeep_state(&cluster)))
+            .map(|record| [record.certificate, record.retiring]);
         Ok(certificates.into_iter().flatten().flatten().map(|stored| stored.core).find(|core| core.epoch == epoch))
     }
 

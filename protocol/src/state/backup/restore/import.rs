@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Loaded, RestoreRecord, clear, forget_snapshot, has_keys, secrets};
+use super::{Loaded, RestoreRecord, clear, forget_snapshot, gap, has_keys, secrets};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Digest, Epoch, NodeId, Threshold};
 use crate::base::limits;
@@ -20,10 +20,11 @@ use crate::state::audit::log_key::LOG_KEY;
 use crate::state::audit::revocations::Revocation;
 use crate::state::backup::backups::Inclusion;
 use crate::state::backup::custody;
-use crate::state::backup::snapshot::{SavedClient, SavedKey, Snapshot, is_kept};
+use crate::state::backup::snapshot::{SavedClient, SavedKey, Snapshot};
 use crate::state::handler::Execution;
 use crate::state::keys::classes;
 use crate::state::keys::controls::Controls;
+use crate::state::keys::deletion::DeletionStatus;
 use crate::state::records::{self, ClusterRecord, KeyRecord, Schedules, ShareSet, StoredCertificate, VersionRecord};
 use crate::state::rules::Rules;
 use crate::state::shares::upkeep;
@@ -50,7 +51,10 @@ pub(super) fn load<T: Tables>(
             format!("the restore was tried {ATTEMPTS} times: restore into another new cluster"),
         );
     };
-    if record.loaded.is_none_or(|loaded| loaded.snapshot != digest) {
+    let is_new = record.loaded.is_none_or(|loaded| loaded.snapshot != digest);
+    tables
+        .put(schema::restore(), &RestoreRecord { loaded: Some(Loaded { origin, snapshot: digest, epoch }), ..record });
+    if is_new {
         if has_keys(tables)? {
             return refuse(ErrorCode::WrongState, "keys were restored from another snapshot already");
         }
@@ -64,10 +68,7 @@ pub(super) fn load<T: Tables>(
         };
         import_snapshot(tables, cx, snapshot)?;
     }
-    clear(tables, &[schema::RESTORE_CHUNKS])?;
-    tables
-        .put(schema::restore(), &RestoreRecord { loaded: Some(Loaded { origin, snapshot: digest, epoch }), ..record });
-    Ok(())
+    Ok(clear(tables, &[schema::RESTORE_CHUNKS])?)
 }
 
 /// Imports a snapshot. Rules take effect at once, while keys and clients are staged. Everything is validated as if a
@@ -167,8 +168,9 @@ pub(super) fn activate<T: Tables>(
     let key = read::<SavedKey>(tables, &schema::restored_key(id))?.filter(|key| key.record.name == core.name);
     let SavedKey { record: key, included, mut versions, controls } = key.ok_or_else(unknown)?;
     let newest = versions.keys().next_back().copied().unwrap_or(number);
-    let saved = versions.remove(&number).filter(|saved| is_kept(saved.state) && saved.public_key == core.public_key);
-    let saved = saved.ok_or_else(unknown)?;
+    versions.retain(|_, saved| saved.is_restorable(cluster.has_pending_deletion()));
+    let is_deleted = versions.values().all(|saved| saved.state == KeyState::Destroying);
+    let saved = versions.remove(&number).filter(|saved| saved.public_key == core.public_key).ok_or_else(unknown)?;
     if tables.get(&schema::version(id, number))?.is_some() {
         return refuse(ErrorCode::AlreadyExists, format!("{what} is restored already"));
     }
@@ -195,6 +197,11 @@ pub(super) fn activate<T: Tables>(
     if protects_data {
         tables.put(schema::key_controls(id), &Controls { suspended: true, ..controls });
     }
+    // A version below the minimum was trimmed before the key was deleted, so undeleting the key does not cover it.
+    if is_deleted && number >= controls.min_version.min(newest) {
+        DeletionStatus::update(tables, id, |status| status.deleted.get_or_insert_default().extend([number]))?;
+    }
+    // A pending deletion comes back without a date.
     let mut version = VersionRecord {
         state,
         expires_ms: saved.expires_ms,
@@ -209,6 +216,7 @@ pub(super) fn activate<T: Tables>(
         ..VersionRecord::pending(number, core.roster.clone(), core.threshold, saved.created_ms)
     };
     upkeep::plan(tables, cluster, &key, &mut version);
+    gap::reserve(tables, &key)?;
     tables.put(schema::key_name(&key.name), id);
     tables.put(schema::key_record(id), &key);
     tables.put(schema::version(id, number), &version);

@@ -23,6 +23,7 @@ pub(super) fn import<T: Tables>(
     SavedSecrets { by_path, mut generations }: SavedSecrets,
 ) -> Result<(), Stop> {
     let (latest_ms, mut shared) = (time_ms.saturating_add(limits::SECRET_GRANT_MS), BTreeMap::new());
+    let gap = super::gap::length(tables)?;
     for (path, secret) in by_path {
         let mut may_share = |client: &PublicKey| {
             let count = shared.entry(*client).and_modify(|count| *count += 1).or_insert(1);
@@ -32,6 +33,7 @@ pub(super) fn import<T: Tables>(
             return refuse(ErrorCode::InvalidArgument, format!("the snapshot has an invalid secret `{path}`"));
         }
         let SavedSecret { mut record, values } = secret;
+        record.latest = record.latest.saturating_add(gap);
         // The old cluster's clock may have been ahead.
         record.shares.retain(|_, until_ms| *until_ms <= latest_ms);
         for (number, value) in &values {

@@ -12,7 +12,7 @@ use crate::sharing::escrow::custodian::Custody;
 use crate::state::access::policies;
 use crate::state::backup::backups::by_key;
 use crate::state::backup::custody;
-use crate::state::backup::snapshot::{SavedClient, SavedKey, is_kept};
+use crate::state::backup::snapshot::{SavedClient, SavedKey};
 use crate::state::keys::controls::Controls;
 use crate::state::records;
 use crate::state::secrets::store;
@@ -88,14 +88,16 @@ impl RestoreView {
 /// [`StoreFault`] when the tables cannot be read.
 pub fn show(tables: &impl Tables) -> Result<Option<RestoreView>, StoreFault> {
     let Some(record) = record(tables)? else { return Ok(None) };
-    let (mut keys, mut clients) = (Vec::new(), Vec::new());
+    let (cluster, mut keys, mut clients) = (records::cluster(tables)?, Vec::new(), Vec::new());
     for (id, saved) in by_key::<SavedKey>(tables, schema::RESTORED_KEYS)? {
         let (versions, current) = (records::versions(tables, &id)?, current(tables, &id)?.map(|(_, version)| version));
         let restored: BTreeSet<KeyVersion> = versions.iter().map(|version| version.number).collect();
-        let missing =
-            saved.versions.iter().filter(|(number, saved)| is_kept(saved.state) && !restored.contains(number));
+        let missing = saved.versions.iter().filter(|(number, saved)| {
+            saved.is_restorable(cluster.has_pending_deletion()) && !restored.contains(number)
+        });
         let awaits = current.as_ref().map_or(Ok(false), |version| awaits_confirmation(tables, &saved, version))?;
-        let is_suspended = Controls::of(tables, &id)?.suspended;
+        let is_deleted = current.as_ref().is_some_and(|version| version.state == KeyState::Destroying);
+        let is_suspended = Controls::of(tables, &id)?.suspended && (awaits || !is_deleted);
         keys.push(RestoredKey {
             id,
             missing: missing.map(|(number, _)| *number).collect(),
@@ -115,7 +117,6 @@ pub fn show(tables: &impl Tables) -> Result<Option<RestoreView>, StoreFault> {
     let registered =
         rows(tables, schema::CLIENT_NAMES).map(|row| Ok(decode(&row?.1)?)).collect::<Result<_, StoreFault>>()?;
     let policies = policies::all(tables)?.into_iter().map(|policy| policy.name).collect();
-    let cluster = records::cluster(tables)?;
     let custody = custody::in_force(tables, cluster.time_ms)?;
     let (membership, mut secrets, mut unreadable_secrets) = (cluster.membership, 0, 0);
     for ((key, version), count) in store::counts(tables)? {

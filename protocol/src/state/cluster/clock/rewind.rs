@@ -13,20 +13,20 @@ use crate::state::access::proposals::ProposalRecord;
 use crate::state::audit::anchors::AnchorRecord;
 use crate::state::audit::revocations::Revocation;
 use crate::state::backup::backups;
-use crate::state::keys::{self, rotations};
+use crate::state::keys::{self, deletion, rotations};
 use crate::state::records::{self, ClientRecord, ClusterRecord, KeyRecord, OperationRecord, VersionRecord};
 use crate::state::secrets::store;
 use crate::state::shares::{turns, upkeep};
 
 /// The start time of a destruction, and the key and version that it destroys.
-pub(super) type Destruction = (u64, KeyId, KeyVersion);
+pub(crate) type Destruction = (u64, KeyId, KeyVersion);
 
 pub(super) fn destructions(tables: &impl Tables) -> Result<Vec<Destruction>, StoreFault> {
     rows(tables, schema::DESTRUCTIONS).map(|row| keys::decode_time_index(&row?.0)).collect()
 }
 
 /// Changes when a destruction begins, unless it was cancelled.
-pub(super) fn move_destruction<T: Tables>(
+pub(crate) fn move_destruction<T: Tables>(
     tables: &mut Overlay<'_, T>,
     (from_ms, key, number): Destruction,
     to_ms: u64,
@@ -53,6 +53,7 @@ pub(super) fn tables<T: Tables>(
         move_destruction(tables, destruction, shift.apply(destruction.0))?;
     }
     backups::retime(tables, shift)?;
+    deletion::retime(tables, shift)?;
     rewind_secrets(tables, shift)?;
     update(tables, schema::KEYS, |key: &mut KeyRecord| clamp(&mut key.created_ms))?;
     for key in all::<KeyRecord>(tables, schema::KEYS)? {

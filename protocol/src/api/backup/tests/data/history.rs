@@ -6,7 +6,7 @@ use crate::state::backup::updates::Updater;
 
 impl Cluster {
     /// Restores a backup with the history since, and returns what that changed. The export lacks everything earlier.
-    fn replayed(&self, archive: &Archive) -> (Self, Vec<String>) {
+    pub(super) fn replayed(&self, archive: &Archive) -> (Self, Vec<String>) {
         let (mut snapshot, after) = (archive.snapshot.clone(), archive.signed.manifest.origin.index);
         let mut updater = Updater::new(&mut snapshot);
         updater.replay(self.history.iter().filter(|record| record.index > after), after);
@@ -34,7 +34,7 @@ fn later_writes_and_deletions_give_the_secrets_that_the_old_cluster_had() {
 
     let (new, changes) = old.replayed(&archive);
     for table in store::TABLES {
-        assert_eq!(new.rows(table), old.rows(table), "{}", schema::row_name(table));
+        assert_eq!(new.rows_before_gap(table), old.rows(table), "{}", schema::row_name(table));
     }
     assert_eq!(changes.iter().filter(|change| *change == "secret `db` was written").count(), 1);
 }
@@ -48,11 +48,11 @@ fn shares_end_and_never_begin_or_grow() {
     for end in ends {
         let (mut old, key) = Cluster::with_data();
         old.put("private", key, 1);
-        let (archive, before) = (old.backup(), old.secret("db"));
+        let (archive, before) = (old.backup(), old.rows(schema::SECRETS));
         old.share("db", 9 * HOUR_MS);
         old.share("private", HOUR_MS);
         let new = old.replayed(&archive).0;
-        assert_eq!((new.secret("db"), new.rows(schema::SECRET_SHARES).len()), (before, 1));
+        assert_eq!((new.rows_before_gap(schema::SECRETS), new.rows(schema::SECRET_SHARES).len()), (before, 1));
         end(&mut old);
         assert!(old.replayed(&archive).0.rows(schema::SECRET_SHARES).is_empty());
     }
@@ -74,12 +74,28 @@ fn after_a_later_rotation_the_saved_version_decrypts_and_newer_secrets_are_lost(
     new.confirm(key).unwrap();
     assert_eq!((new.open_versions(key), new.version(&key).state), (vec![1], KeyState::Rotated));
     let db = new.secret("db").unwrap();
-    assert_eq!((db.current, db.versions[&1].key_version, new.next_id("db").version), (2, v(1), 3));
+    assert_eq!((db.current, db.versions[&1].key_version, new.next_id("db").version), (2, v(1), 3 + new.gap()));
     assert_eq!(new.secret("moved").unwrap().versions.into_keys().collect::<Vec<_>>(), [2]);
     assert!(new.next_id("lost").generation > lost.generation);
     assert!(changes.iter().any(|change| change.starts_with("secret `lost` is lost")), "{changes:?}");
     new.rotate(key, None);
-    assert_eq!(new.open_versions(key), [1, 3]);
+    assert_eq!(new.open_versions(key), [1, 2 + new.gap()]);
+}
+
+#[test]
+fn later_keys_roles_and_schedules_are_reported_as_lost() {
+    let (mut old, key) = Cluster::with_data();
+    let archive = old.backup();
+    old.create_for_data("late", true);
+    let grant = DataGrant { role: DataRole::Decrypter, pattern: "late".to_owned() };
+    old.ask(GrantCommand::Add { name: name("new"), key: identity(111).public(), grant }).unwrap();
+    old.on_key(key, Action::ScheduleKey { at_ms: old.time_ms + HOUR_MS, planned: Planned::Suspend });
+    let expected = [
+        "key `late` was created, and is lost with all that it protects",
+        "client `new` was given a role, which is not restored",
+        "key `data` got a scheduled action, suspend, which is not restored",
+    ];
+    assert_eq!(old.replayed(&archive).1, expected);
 }
 
 #[test]
@@ -146,6 +162,6 @@ fn the_catalog_and_disabled_secrets_come_from_the_backup_and_the_history() {
     let new = old.replayed(&archive).0;
     assert_eq!(new.rows(schema::CATALOG).len(), 3);
     for table in [schema::CATALOG, schema::CATALOG_SIZE, schema::SECRETS] {
-        assert_eq!(new.rows(table), old.rows(table), "{}", schema::row_name(table));
+        assert_eq!(new.rows_before_gap(table), old.rows(table), "{}", schema::row_name(table));
     }
 }

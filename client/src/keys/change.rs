@@ -1,0 +1,102 @@
+//! Suspends, resumes, revokes and destroys keys.
+
+use std::time::Duration;
+
+use symbolon_protocol::id::{KeyId, KeyVersion, Name, RequestId};
+use symbolon_protocol::lifecycle::KeyState;
+use symbolon_protocol::outcome::Outcome;
+use symbolon_protocol::request::{Action, Command, VersionSelector};
+
+use crate::barrier::Enforcement;
+use crate::client::Client;
+use crate::error::Error;
+use crate::millis;
+use crate::trust::Trust;
+
+/// What a change of state did.
+#[derive(Debug, Clone)]
+pub struct KeyChange {
+    /// The key.
+    pub key_id: KeyId,
+    /// Each version that changed, with its state now.
+    pub versions: Vec<(KeyVersion, KeyState)>,
+    /// Index of the entry in the log.
+    pub index: u64,
+    /// The request.
+    pub request_id: RequestId,
+    /// If the change withdraws a permission: whether every holder enforces that.
+    pub enforcement: Option<Enforcement>,
+}
+
+impl Client {
+    /// Suspends a version until it is resumed; by default the active one.
+    ///
+    /// # Errors
+    /// `not_found`, `wrong_state`, and what the table has for ordered requests.
+    pub async fn suspend_key(&self, name: &Name, version: Option<KeyVersion>) -> Result<KeyChange, Error> {
+        self.change(name, Action::SuspendKey, selector(version, VersionSelector::Active)).await
+    }
+
+    /// Resumes a suspended version; by default the current one.
+    ///
+    /// # Errors
+    /// As [`Client::suspend_key`].
+    pub async fn resume_key(&self, name: &Name, version: Option<KeyVersion>) -> Result<KeyChange, Error> {
+        self.change(name, Action::ResumeKey, selector(version, VersionSelector::Active)).await
+    }
+
+    /// Revokes a version permanently; by default all of them.
+    ///
+    /// # Errors
+    /// As [`Client::suspend_key`].
+    pub async fn revoke_key(&self, name: &Name, version: Option<KeyVersion>, reason: &str) -> Result<KeyChange, Error> {
+        let action = Action::RevokeKey { reason: reason.to_owned() };
+        self.change(name, action, selector(version, VersionSelector::All)).await
+    }
+
+    /// Erases the shares of a version after a waiting time; by default those of all versions. `confirm` repeats the key's
+    /// name.
+    ///
+    /// # Errors
+    /// As [`Client::suspend_key`]; `invalid_argument` when the confirmation is another name.
+    pub async fn destroy_key(
+        &self,
+        name: &Name,
+        version: Option<KeyVersion>,
+        confirm: &Name,
+        wait: Duration,
+    ) -> Result<KeyChange, Error> {
+        let action = Action::DestroyKey { confirm: confirm.clone(), wait_ms: millis(wait) };
+        self.change(name, action, selector(version, VersionSelector::All)).await
+    }
+
+    /// Cancels the destruction of a version during its waiting time; by default that of all versions.
+    ///
+    /// # Errors
+    /// As [`Client::suspend_key`].
+    pub async fn cancel_destroy_key(&self, name: &Name, version: Option<KeyVersion>) -> Result<KeyChange, Error> {
+        self.change(name, Action::CancelDestroyKey, selector(version, VersionSelector::All)).await
+    }
+
+    pub(crate) async fn change(
+        &self,
+        name: &Name,
+        action: impl Into<Command>,
+        version: VersionSelector,
+    ) -> Result<KeyChange, Error> {
+        let key_id = Trust::certified_id(&self.show_key(name).await?)?;
+        let prepared = self.prepare_for(action, key_id, version)?;
+        let request_id = prepared.id;
+        let ordered = self.order(prepared, Some(key_id), None).await?;
+        self.key_cache().remove(name);
+        let versions = match ordered.outcome {
+            Outcome::KeyChanged { versions, .. } => versions,
+            _ => Vec::new(),
+        };
+        Ok(KeyChange { key_id, versions, index: ordered.index, request_id, enforcement: ordered.enforcement })
+    }
+}
+
+pub(crate) fn selector(version: Option<KeyVersion>, default: VersionSelector) -> VersionSelector {
+    version.map_or(default, VersionSelector::Number)
+}
