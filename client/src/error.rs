@@ -58,6 +58,11 @@ impl Error {
     }
     /// As the error of a request.
     #[must_use]
+    pub(crate) fn with_message(mut self, message: String) -> Self {
+        self.refusal.message = message;
+        self
+    }
+
     pub(crate) fn of_request(mut self, id: RequestId) -> Self {
         self.request = Some(id);
         self

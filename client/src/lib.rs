@@ -62,6 +62,7 @@ pub mod profiles;
 pub mod rewrap;
 pub mod roster;
 pub mod secrets;
+pub mod settings;
 pub mod tls;
 pub mod trust;
 pub mod verify;

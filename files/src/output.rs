@@ -248,9 +248,10 @@ fn holds_secret(path: &Path) -> bool {
 }
 
 fn holds_backup(path: &Path) -> bool {
-    const HEADER: &[u8] = b"symbolon backup v";
-    let mut start = [0; HEADER.len()];
-    File::open(path).and_then(|mut file| file.read_exact(&mut start)).is_ok() && start == HEADER
+    const HEADERS: [&[u8]; 3] = [b"symbolon backup v", b"symbolon backup state v", b"symbolon backup dealings v"];
+    let mut start = Vec::new();
+    let _ = File::open(path).and_then(|file| file.take(32).read_to_end(&mut start));
+    HEADERS.iter().any(|header| start.starts_with(header))
 }
 
 fn directory_of(path: &Path) -> &Path {

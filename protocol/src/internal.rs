@@ -6,5 +6,22 @@ pub use crate::model::suite::spec::{
     X509Names,
 };
 pub use crate::state::backup::restore::gap::{SHORTEST_GAP, is_beyond_gap};
+pub use crate::state::cluster::settings::enabled as enabled_settings;
 pub use crate::state::handler::Query;
 pub use crate::state::rules::is_known_at;
+
+/// The backup service, its folder, and restores from it.
+pub mod backup {
+    pub use crate::api::backup::folder::{Chain, CustodianKey, Dealings, Receipts, Seat, StateFile, complete_dealers};
+    pub use crate::api::backup::indexed::{
+        Dealer, Dealt, HEADER as HANDOVER_HEADER, HandoverWriter, INDEX_BYTES, Place, Places, verify_index,
+    };
+    pub use crate::api::backup::saved::{Provenance, SavedState, choose as choose_state};
+    pub use crate::format::v3::backup::{DealingsReceipt, IncrementManifest, WrittenDealings};
+    pub use crate::state::backup::coverage::{DealingsRecord, Exposure};
+    pub use crate::state::backup::increment::{Increment, KeyEntry, RulesEntry, SecretEntry, Secrets};
+    pub use crate::state::backup::journal::Backlog;
+    pub use crate::state::backup::restore::supplement::{KeyExtras, Supplement};
+    pub use crate::state::backup::service::{BACKUP_GROUP, BackupStatus, Changes, Offer};
+    pub use crate::state::keys::staging::refusal as staged_refusal;
+}

@@ -77,6 +77,7 @@ impl Generator {
         options.allow_degraded = allow_degraded;
         if self.client.supports_deletion().await? {
             options.deletion = template.deletion;
+            options.no_backup = !backup;
         }
         let created = changing(client.create_key_with(name, kind, new, options)).await?;
         let note = if backed_up.is_some() { "included in backups" } else { "not backed up" };
@@ -100,7 +101,8 @@ impl Generator {
                     return Key::fetch(&self.client, name).await?.ok_or_else(taken);
                 }
                 if started.elapsed() > self.client.deadline() {
-                    return Err(Error::new(ErrorCode::OperationRunning, format!("key `{name}` is being created")));
+                    let error = Error::new(ErrorCode::OperationRunning, format!("key `{name}` is being created"));
+                    return Err(self.client.explain_staged(name, error).await);
                 }
                 tokio::time::sleep(POLL).await;
                 continue;

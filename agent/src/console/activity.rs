@@ -1,9 +1,10 @@
 //! The pages of backups, events and the audit log.
 
-use symbolon_client::backup::Overview;
+use symbolon_client::backup::BackupStatus;
 use symbolon_client::{Client, Error};
 use symbolon_protocol::audit::event::{Event as Entry, Filter};
 use symbolon_protocol::audit::question::{LogLine, Page as Cursor, UsageLine};
+use symbolon_protocol::date::rfc3339;
 use symbolon_protocol::events::question::Filter as EventFilter;
 use symbolon_protocol::events::{Event, Severity};
 
@@ -13,14 +14,14 @@ const ROWS: u32 = 100;
 const KEYS_EXAMINED: usize = 1_024;
 
 pub(super) async fn backups(client: &Client) -> Page {
-    let sections = match client.backups(KEYS_EXAMINED).await {
-        Ok(overview) => vec![recent_backups(&overview), unsaved_keys(&overview)],
+    let sections = match client.backup_status(KEYS_EXAMINED).await {
+        Ok(status) => vec![recent_backups(&status), unsaved_keys(&status)],
         Err(error) => vec![Section::of("Backups", Err(error), |_, section| section)],
     };
     Page::new(client, "Backups", sections)
 }
 
-fn recent_backups(overview: &Overview) -> Section {
+fn recent_backups(BackupStatus { overview, backlog, .. }: &BackupStatus) -> Section {
     let rows = overview.backups.iter().rev().map(|backup| {
         let state =
             if backup.is_good() { text("good").toned(Tone::Good) } else { text("not verified").toned(Tone::Warning) };
@@ -34,20 +35,28 @@ fn recent_backups(overview: &Overview) -> Section {
             text(format!("Custodians: any {} of {}.", custody.current.threshold.get(), names.join(", ")))
         },
     );
+    let service = backlog.and_then(|backlog| {
+        let line = format!("The backup service last wrote at {}.", rfc3339(backlog.written_ms?));
+        Some(match backlog.changes {
+            0 => text(line),
+            changes => text(format!("{line} Changes since then: {changes}.")).toned(Tone::Warning),
+        })
+    });
     let restoring =
         overview.is_restoring.then(|| text("A restore is unfinished: `symbolon restore status`.").toned(Tone::Warning));
     Section::table("Recent backups", &["Begun", "State", "Awaits receipts of", "Id"], rows, "None has been made.")
         .with([custody])
+        .with(service)
         .with(restoring)
 }
 
-fn unsaved_keys(overview: &Overview) -> Section {
+fn unsaved_keys(BackupStatus { overview, exposures, .. }: &BackupStatus) -> Section {
     let unsaved: Vec<_> = overview.keys.iter().filter(|key| !key.unsaved.is_empty()).collect();
     let rows = unsaved.iter().take(ROWS as usize).map(|key| {
-        let step = if key.inclusion.from_ms.is_some() {
-            "symbolon backup create --out FILE".to_owned()
-        } else {
-            format!("symbolon backup include {}", key.name)
+        let step = match exposures.get(&key.name) {
+            Some(exposure) if exposure.unwritten.is_empty() => "symbolon backup verify DIR --key KEY".to_owned(),
+            _ if key.inclusion.from_ms.is_some() => "symbolon backup run --dir DIR".to_owned(),
+            _ => format!("symbolon backup include {}", key.name),
         };
         [key_link(&key.name), list(&key.unsaved), code(step)]
     });

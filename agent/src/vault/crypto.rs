@@ -3,7 +3,9 @@
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use symbolon_client::KeyPurpose;
+use symbolon_client::backup::BackupReach;
 use symbolon_client::encryption::{Ciphertext, EncryptionContext};
+use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
 
 use super::batch::{self, OnFailure};
@@ -133,6 +135,12 @@ pub(super) async fn decrypt(call: &Call<'_>, named: &Named<'_>) -> Result<Reply>
 pub(super) async fn rewrap(call: &Call<'_>, named: &Named<'_>) -> Result<Reply> {
     batch::check_contexts(call)?;
     let key = &encrypting(named.find(Age::Recent).await?, "decryption")?;
+    // The caller replaces its only ciphertext with the result.
+    match BackupReach::new(call.backend.client()).check(key.name(), key.name(), key.current).await {
+        // A policy may hide backups from this identity.
+        Err(error) if error.code() == ErrorCode::PermissionDenied => {}
+        checked => checked?,
+    }
     batch::run(call, OnFailure { fails_request: false, fields: json!({}) }, |item| async move {
         let plaintext = open(call.backend, key, &item, parse(key, &item)?).await?;
         seal(call.backend, key, &item, plaintext).await

@@ -2,11 +2,11 @@
 
 use symbolon_protocol::audit::note::VerifierKey;
 use symbolon_protocol::audit::proof::Shown;
-use symbolon_protocol::backup::handover::Source;
-use symbolon_protocol::backup::snapshot::Snapshot;
 use symbolon_protocol::backup::updates::Updater;
 use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::ClusterId;
 use symbolon_protocol::identity::PublicKey;
+use symbolon_protocol::internal::backup::SavedState;
 use symbolon_protocol::state::revocations::Revocation;
 
 use crate::audit::offline::{Verifier, is_export};
@@ -30,10 +30,10 @@ impl Evidence {
         self.revocations.is_none() && self.history.is_none()
     }
 
-    /// The source's snapshot with the evidence applied, and what that changed.
-    pub(super) fn apply(&self, source: &Source) -> Result<(Snapshot, Vec<String>), Error> {
-        let mut snapshot = source.snapshot.clone();
-        let mut updater = Updater::new(&mut snapshot);
+    /// Applies the evidence to a state, and returns what that changed.
+    pub(super) fn apply(&self, state: &mut SavedState) -> Result<Vec<String>, Error> {
+        let (origin, log_keys) = (state.origin, state.snapshot.log_keys.clone());
+        let (source, mut updater) = ((&origin.cluster, log_keys.as_slice()), Updater::new(&mut state.snapshot));
         if let Some(text) = &self.history {
             if !is_export(text) {
                 let error = Error::new(ErrorCode::InvalidArgument, "the history is not an export");
@@ -47,7 +47,7 @@ impl Evidence {
                 Shown::Record(record) => Some(record),
                 Shown::Hash(_) => None,
             });
-            let (after, last) = (source.origin.index, verifier.leaves.keys().next_back().copied().unwrap_or_default());
+            let (after, last) = (origin.index, verifier.leaves.keys().next_back().copied().unwrap_or_default());
             let later = records.clone().filter(|record| record.index > after).count();
             if u64::try_from(later).is_ok_and(|later| later < last.saturating_sub(after)) {
                 let message =
@@ -65,18 +65,22 @@ impl Evidence {
                 updater.revoke(revocation(revoked).ok_or_else(damaged)?);
             }
         }
-        let changes = updater.finish();
-        Ok((snapshot, changes))
+        state.supplement.lost_names.extend(updater.lost_names().iter().cloned());
+        Ok(updater.finish())
     }
 
     /// Tries every log key that the old cluster is known to have had.
-    fn verified<T>(&self, source: &Source, verify: impl Fn(&VerifierKey) -> Result<T, Error>) -> Result<T, Error> {
-        let saved = source.snapshot.log_keys.iter().filter_map(|key| PublicKey::from_bytes(key).ok());
+    fn verified<T>(
+        &self,
+        (cluster, log_keys): (&ClusterId, &[[u8; 32]]),
+        verify: impl Fn(&VerifierKey) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let saved = log_keys.iter().filter_map(|key| PublicKey::from_bytes(key).ok());
         let keys = saved.chain(self.log_key.iter().map(|given| given.key));
         let mut error =
             Error::new(ErrorCode::VerificationFailed, "the snapshot has no log key to verify this file with");
         for key in keys {
-            match verify(&VerifierKey::of_log(&source.origin.cluster, key)) {
+            match verify(&VerifierKey::of_log(cluster, key)) {
                 Ok(verified) => return Ok(verified),
                 Err(cause) => error = cause,
             }

@@ -1,29 +1,47 @@
 //! Custodians, backups and restores (`docs/operating/backup.md`). What custodians do offline is in
 //! [`symbolon_protocol::backup`].
 
+mod attest;
+mod collect;
 mod create;
 mod evidence;
+#[doc(hidden)] // shared with the command line
+pub mod folder;
+mod handovers;
+mod import;
+mod reach;
 mod restore;
+#[doc(hidden)] // shared with the command line
+pub mod service;
 
 use std::time::Duration;
 
 use symbolon_protocol::backup::ATTRIBUTE;
 use symbolon_protocol::backup::archive::Receipt;
 use symbolon_protocol::backup::custodian::{Custodian, Custody};
+use symbolon_protocol::backup::snapshot::Lineage;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{Digest, Name, Threshold};
-use symbolon_protocol::request::{BackupCommand, Command, VersionSelector};
+pub use symbolon_protocol::internal::backup::{Backlog, BackupStatus, Exposure};
+use symbolon_protocol::internal::backup::{DealingsReceipt, staged_refusal};
+use symbolon_protocol::request::{BackupCommand, Command, ServiceCommand, VersionSelector};
 pub use symbolon_protocol::state::backups::view::{Coverage, Overview};
 use symbolon_protocol::state::custody::CustodyRecord;
 
 pub use self::create::{BackupOptions, CreatedBackup};
 pub use self::evidence::Evidence;
-pub use self::restore::{Confirmation, Imported, Missing};
+pub use self::handovers::HandoverFile;
+pub use self::import::{Imported, Missing};
+pub use self::reach::BackupReach;
+pub use self::restore::Confirmation;
 use crate::barrier::Enforcement;
 use crate::client::Client;
 use crate::error::Error;
 use crate::millis;
 use crate::trust::{Trust, bad};
+
+/// How long the cause of a failure is looked for.
+const EXPLAIN_DEADLINE: Duration = Duration::from_secs(2);
 
 /// Is told a step's name, and how many of its items are done and due.
 pub type Progress<'a> = &'a (dyn Fn(&'static str, usize, usize) + Send + Sync);
@@ -36,19 +54,54 @@ impl Client {
     /// # Errors
     /// `invalid_argument` before state version 2, and what the table has for reads.
     pub async fn backups(&self, limit: usize) -> Result<Overview, Error> {
-        let mut all = self.show_backups(None, None).await?;
-        while let Some(after) = all.next.clone().filter(|_| all.keys.len() < limit) {
-            let mut page = self.show_backups(None, Some(after.clone())).await?;
-            if page.next.as_ref().is_some_and(|next| *next <= after) {
-                return Err(bad("shows a list of keys that does not advance").into());
-            }
-            all.keys.append(&mut page.keys);
-            all.next = page.next;
-        }
-        Ok(all)
+        let page = |after| async { self.show_backups(None, after).await.map(BackupStatus::from) };
+        Ok(pages(limit, page).await?.overview)
+    }
+
+    /// Like [`Client::backups`], with what the backup service has written.
+    ///
+    /// # Errors
+    /// As [`Client::backups`].
+    pub async fn backup_status(&self, limit: usize) -> Result<BackupStatus, Error> {
+        pages(limit, |after| self.show_backup_status(None, after)).await
     }
 
     /// The same with one key, or none if this client cannot see it.
+    ///
+    /// # Errors
+    /// As [`Client::backups`].
+    pub async fn backup_status_of(&self, key: &Name) -> Result<BackupStatus, Error> {
+        self.show_backup_status(Some(key.clone()), None).await
+    }
+
+    /// Lets a key use its staged version although that has no backup.
+    ///
+    /// # Errors
+    /// `wrong_state` if it has none, and what the table has for ordered requests.
+    pub async fn promote_staged(&self, key: &Name) -> Result<(), Error> {
+        self.order_command(ServiceCommand::Promote(key.clone())).await?;
+        self.key_cache().remove(key);
+        Ok(())
+    }
+
+    /// Records a batch of a custodian's receipt for a backup folder.
+    #[doc(hidden)]
+    pub async fn confirm_dealings(&self, receipt: DealingsReceipt) -> Result<(), Error> {
+        self.order_command(ServiceCommand::Confirm(receipt)).await.map(drop)
+    }
+
+    /// Adds the cause to an error, if that may be a version of the key that waits for its backup.
+    #[doc(hidden)]
+    pub async fn explain_staged(&self, key: &Name, error: Error) -> Error {
+        if !matches!(error.code(), ErrorCode::DeadlineExceeded | ErrorCode::OperationRunning) {
+            return error;
+        }
+        let status = self.with_deadline(EXPLAIN_DEADLINE).backup_status_of(key).await;
+        let Some(version) = status.ok().and_then(|status| status.exposures.get(key)?.staged) else { return error };
+        error.with_message(staged_refusal(key, version).message).with_hint("check that the backup service runs")
+    }
+
+    /// [`Client::backups`] with one key, or none if this client cannot see it.
     ///
     /// # Errors
     /// As [`Client::backups`].
@@ -145,6 +198,21 @@ impl Client {
         self.query_any("overview of backups", self.prepare(BackupCommand::Show { key, after })?).await
     }
 
+    async fn show_backup_status(&self, key: Option<Name>, after: Option<Name>) -> Result<BackupStatus, Error> {
+        let request = self.prepare(ServiceCommand::Show { key: key.clone(), after: after.clone() })?;
+        match self.query_any("status of backups", request).await {
+            // The cluster is below state version 3.
+            Err(error) if error.code() == ErrorCode::InvalidArgument => Ok(self.show_backups(key, after).await?.into()),
+            status => status,
+        }
+    }
+
+    /// The cluster's genesis, and the changes of membership that this client has verified.
+    fn lineage(&self) -> Lineage {
+        let links = self.trust().followed().links().iter().map(|link| (**link).clone()).collect();
+        Lineage { genesis: self.trust().genesis().clone(), links }
+    }
+
     async fn custody(&self) -> Result<Custody, Error> {
         Ok(self.custody_record().await?.current)
     }
@@ -164,7 +232,7 @@ impl Client {
     }
 
     /// Orders a command that is about no key, and returns the digest of its request.
-    async fn order_command(&self, command: impl Into<Command>) -> Result<Digest, Error> {
+    pub(crate) async fn order_command(&self, command: impl Into<Command>) -> Result<Digest, Error> {
         let prepared = self.prepare(command)?;
         let digest = prepared.digest();
         self.order(prepared, None, None).await.map(|_| digest)
@@ -175,4 +243,22 @@ impl Client {
         let name = self.trust().membership().members.get(&node).map(|member| member.name.clone());
         name.ok_or_else(|| Error::new(ErrorCode::NotFound, format!("{} is no longer a member", self.node_name(node))))
     }
+}
+
+/// Joins pages until they have about `limit` keys.
+async fn pages<F: Future<Output = Result<BackupStatus, Error>>>(
+    limit: usize,
+    page: impl Fn(Option<Name>) -> F,
+) -> Result<BackupStatus, Error> {
+    let mut all = page(None).await?;
+    while let Some(after) = all.overview.next.clone().filter(|_| all.overview.keys.len() < limit) {
+        let BackupStatus { mut overview, mut exposures, .. } = page(Some(after.clone())).await?;
+        if overview.next.as_ref().is_some_and(|next| *next <= after) {
+            return Err(bad("shows a list of keys that does not advance").into());
+        }
+        all.overview.keys.append(&mut overview.keys);
+        all.exposures.append(&mut exposures);
+        all.overview.next = overview.next;
+    }
+    Ok(all)
 }

@@ -5,10 +5,12 @@ use std::collections::BTreeMap;
 use clap::Subcommand;
 use symbolon_client::format::parse_public;
 use symbolon_client::{Client, DataGrant, Error, Name};
-use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::error::{ErrorCode, Refusal};
+use symbolon_protocol::id::RequestId;
 use symbolon_protocol::identity::PublicKey;
+use symbolon_protocol::internal::backup::BACKUP_GROUP;
 use symbolon_protocol::limits;
-use symbolon_protocol::request::Grant;
+use symbolon_protocol::request::{Grant, Role};
 use symbolon_protocol::state::records::ClientRecord;
 
 use super::change::{BARRIER_DEADLINE, enforced};
@@ -43,11 +45,11 @@ pub(crate) struct Add {
     #[arg(long, value_name = "KEY|FILE")]
     public_key: String,
     /// Role: admin (everything), key-admin (create and manage keys), signer (sign), auditor (read), operator (manage
-    /// nodes and shares), encrypter, decrypter, deriver (derived keys and MACs), secret-reader, secret-writer or secret-admin
+    /// nodes and shares), backup (read, and run backups), encrypter, decrypter, deriver (derived keys and MACs), secret-reader, secret-writer or secret-admin
     /// (share, roll back and delete secrets)
     #[arg(long, value_parser = parse::any_role)]
     role: AnyRole,
-    /// Keys that the role covers: a name or a pattern with * wildcards; admin and operator cover all keys
+    /// Keys that the role covers: a name or a pattern with * wildcards; admin, operator and backup cover all keys
     #[arg(long = "key", value_name = "PATTERN")]
     keys: Option<String>,
     /// Secrets that a secret-* role covers: a path or a pattern with * wildcards
@@ -76,8 +78,13 @@ async fn add(context: &Context, args: Add) -> Done {
     let (role, is_for_secrets) = match args.role {
         AnyRole::Plain(role) => (role.name(), false),
         AnyRole::Data(role) => (role.name(), role.is_for_secrets()),
+        AnyRole::Backup => ("backup", false),
     };
     let pattern = match (args.role, args.keys, args.secrets) {
+        (AnyRole::Backup, keys, None) if keys.as_ref().is_none_or(|keys| keys == "*") => "*".to_owned(),
+        (AnyRole::Backup, ..) => {
+            return usage("role `backup` is for the whole cluster", "leave --key and --secret out");
+        }
         (_, Some(pattern), _) if !is_for_secrets => pattern,
         (_, _, Some(pattern)) if is_for_secrets => pattern,
         (AnyRole::Plain(role), None, None) if role.is_steward() => "*".to_owned(),
@@ -95,8 +102,22 @@ async fn add(context: &Context, args: Add) -> Done {
     let request = match args.role {
         AnyRole::Plain(role) => client.add_client(&args.name, key, Grant { role, keys: pattern }).await?,
         AnyRole::Data(role) => client.add_data_grant(&args.name, key, DataGrant { role, pattern }).await?,
+        AnyRole::Backup => add_backup_service(&client, &args.name, key).await?,
     };
     changed(context, &args.name, &request.to_string(), &text, json::Enforcement::new(&client, None))
+}
+
+/// Takes two requests. Repeating it completes an interrupted call.
+async fn add_backup_service(client: &Client, name: &Name, key: PublicKey) -> Done<RequestId> {
+    // An earlier state version gives the group no rights, and refuses this with the hint to upgrade.
+    client.settings().await?;
+    let is_registered = |known: &ClientRecord| (&known.name, known.key) == (name, key);
+    match client.add_client(name, key, Grant { role: Role::Auditor, keys: "*".to_owned() }).await {
+        Err(error) if error.code() == ErrorCode::AlreadyExists && all(client).await?.iter().any(is_registered) => {}
+        added => _ = added?,
+    }
+    let group = Name::new(BACKUP_GROUP).map_err(Refusal::from)?;
+    Ok(client.add_to_group(&group, [name.clone()].into()).await?.request_id)
 }
 
 fn changed(context: &Context, name: &Name, request_id: &str, text: &str, enforcement: json::Enforcement) -> Done {

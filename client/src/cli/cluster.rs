@@ -11,10 +11,12 @@ use symbolon_rpc::tls::{MEMBER_NAME, trust_anchor};
 use super::context::{Context, DEADLINE};
 use super::member::Limit;
 use super::out::Done;
-use super::{json, parse, set_time};
+use super::{json, parse, set_time, settings};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
+    /// Show the cluster settings, or enable and disable them
+    Settings(settings::Args),
     /// Upgrade irreversibly to the next state version; every member must run a release that supports it
     Upgrade(Args),
     /// Set the cluster's time to this machine's clock
@@ -40,6 +42,7 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(context: &Context, command: Command) -> Done {
     match command {
+        Command::Settings(args) => settings::run(context, args).await,
         Command::Upgrade(args) => run_upgrade(context, args).await,
         Command::SetTime(args) => set_time::run(context, &args).await,
         Command::Ca => print_ca(context).await,

@@ -41,6 +41,9 @@ pub(crate) enum Command {
         /// takes seconds per signature
         #[arg(long, default_value = "ed25519", value_parser = parse::suite)]
         suite: KeySuite,
+        /// Exclude the key from backups, whatever the cluster's settings; no alarm reports it
+        #[arg(long, conflicts_with = "backup")]
+        no_backup: bool,
         #[command(flatten)]
         degraded: Degraded,
         #[command(flatten)]
@@ -115,8 +118,9 @@ pub(crate) enum Command {
 
 pub(crate) async fn run(context: &Context, command: Command) -> Done {
     match command {
-        Command::Create { key, purpose, suite, degraded, deletion } => {
+        Command::Create { key, purpose, suite, no_backup, degraded, deletion } => {
             let mut options = CreateOptions::default();
+            options.no_backup = no_backup;
             (options.deletion, options.allow_degraded) = (deletion.rules(), degraded.allow_degraded);
             create::create(context, key, (purpose, suite), options).await
         }

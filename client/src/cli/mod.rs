@@ -46,6 +46,7 @@ mod rotation;
 mod schedule;
 mod secrets;
 mod set_time;
+mod settings;
 mod shares;
 mod sign;
 mod status;
@@ -131,7 +132,7 @@ enum Command {
     /// Add, remove, replace and list the nodes of the cluster
     #[command(subcommand)]
     Member(member::Command),
-    /// Raise the state version, set the time, print CA certificates
+    /// Change settings, state version or time; print CA certificates
     #[command(subcommand)]
     Cluster(cluster::Command),
     /// Show one node's view of the members, leader and keys

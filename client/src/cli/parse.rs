@@ -82,13 +82,18 @@ pub(crate) fn role(text: &str) -> Result<Role, String> {
 pub(crate) enum AnyRole {
     Plain(Role),
     Data(DataRole),
+    /// An auditor that is in the group of backup services.
+    Backup,
 }
 
 pub(crate) fn any_role(text: &str) -> Result<AnyRole, String> {
+    if text == "backup" {
+        return Ok(AnyRole::Backup);
+    }
     text.parse()
         .map(AnyRole::Data)
         .or_else(|_| role(text).map(AnyRole::Plain))
-        .map_err(|plain| format!("{plain}, {}", DataRole::ALL.map(DataRole::name).join(", ")))
+        .map_err(|plain| format!("{plain}, backup, {}", DataRole::ALL.map(DataRole::name).join(", ")))
 }
 
 pub(crate) fn purpose(text: &str) -> Result<KeyPurpose, String> {

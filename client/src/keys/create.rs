@@ -59,6 +59,8 @@ pub struct CreateOptions {
     pub deletion: DeletionRules,
     /// Whether nodes of the roster that cannot be reached get their shares later, as in [`Client::create_key_degraded`].
     pub allow_degraded: bool,
+    /// Whether the key is excluded from backups, whatever the cluster's settings. Needs state version 3.
+    pub no_backup: bool,
 }
 
 /// What kind of key to make: a [`KeyPurpose`], or the [`KeySuite`] of a signing key.
@@ -168,7 +170,7 @@ impl Client {
     /// # Errors
     /// As [`Client::create_key`].
     pub async fn create_key_for(&self, name: &Name, kind: impl Into<KeyKind>, key: NewKey) -> Result<Created, Error> {
-        self.create(name, kind.into(), key, DeletionRules::default()).await
+        self.create(name, kind.into(), key, CreateOptions::default()).await
     }
 
     /// Like [`Client::create_key_for`], with further options.
@@ -183,7 +185,7 @@ impl Client {
         options: CreateOptions,
     ) -> Result<Created, Error> {
         let degraded = if options.allow_degraded { Some(self.for_generation(&key.plan, None).await?) } else { None };
-        degraded.as_ref().unwrap_or(self).create(name, kind.into(), key, options.deletion).await
+        degraded.as_ref().unwrap_or(self).create(name, kind.into(), key, options).await
     }
 
     async fn create(
@@ -191,21 +193,28 @@ impl Client {
         name: &Name,
         KeyKind(kind): KeyKind,
         key: NewKey,
-        rules: DeletionRules,
+        CreateOptions { deletion: rules, no_backup, .. }: CreateOptions,
     ) -> Result<Created, Error> {
         let started = Instant::now();
         let NewKey { plan, tags, expires_ms, policy, ceremony } = key;
         let (name_of, suite, may_degrade) = (name.clone(), Suite::Ed25519, ceremony.is_none());
         let action = Action::CreateKey { name: name_of, suite, plan, tags, expires_ms, policy, ceremony };
-        let command = if rules == DeletionRules::default() {
+        let command = if rules == DeletionRules::default() && !no_backup {
             kind.create_command(action)
         } else {
-            KeyCommand::CreateWithRules { purpose: kind.purpose(), suite: kind.suite(), rules, action }.into()
+            KeyCommand::CreateWithRules { purpose: kind.purpose(), suite: kind.suite(), rules, no_backup, action }
+                .into()
         };
         let prepared = self.prepare_as(payload::RAW, command, None, VersionSelector::Active, Vec::new())?;
         let (id, new_key) = (prepared.id, prepared.new_key);
-        let ordered = self.order(prepared, new_key, Some(name)).await;
-        let ordered = ordered.map_err(|error| if may_degrade { degraded::suggest(error) } else { error })?;
+        let ordered = match self.order(prepared, new_key, Some(name)).await {
+            Ok(ordered) => ordered,
+            Err(error) => {
+                return Err(self
+                    .explain_staged(name, if may_degrade { degraded::suggest(error) } else { error })
+                    .await);
+            }
+        };
         self.key_cache().remove(name);
         let created = self.generated(name, ordered, id, started).await;
         created.map(|(key, version)| Created { key, version, request_id: id, enforcement: None })
@@ -223,7 +232,10 @@ impl Client {
         let action = Action::RotateKey { plan, expires_ms };
         let prepared = self.prepare_for(action, key, VersionSelector::Active)?;
         let id = prepared.id;
-        let mut ordered = self.order(prepared, Some(key), Some(name)).await.map_err(degraded::suggest)?;
+        let mut ordered = match self.order(prepared, Some(key), Some(name)).await {
+            Ok(ordered) => ordered,
+            Err(error) => return Err(self.explain_staged(name, degraded::suggest(error)).await),
+        };
         self.key_cache().remove(name);
         let enforcement = ordered.enforcement.take();
         let created = self.generated(name, ordered, id, started).await;
@@ -265,7 +277,8 @@ impl Client {
             if left.is_zero() {
                 let message = format!("version {version} of key `{name}` is not certified yet");
                 let hint = "it may still come about: `symbolon key show` says so";
-                return Err(unfinished(Error::new(ErrorCode::DeadlineExceeded, message).with_hint(hint)));
+                let error = Error::new(ErrorCode::DeadlineExceeded, message).with_hint(hint);
+                return Err(unfinished(self.explain_staged(name, error).await));
             }
             tokio::time::sleep(POLL_INTERVAL.min(left)).await;
             seen = match self.with_deadline(left).peek_settled(name).await {
@@ -285,10 +298,10 @@ pub(super) fn is_certified(key: &VerifiedKey, version: KeyVersion, trust: &Trust
     match view.state {
         KeyState::Failed => Err(generation_failed(name, view, trust).into()),
         KeyState::Pending => Ok(false),
-        KeyState::Revoked if view.certificate.is_none() => {
+        KeyState::Revoked if view.certificate.is_none() || key.view.current < Some(version) => {
             Err(Error::new(ErrorCode::WrongState, format!("version {version} of key `{name}` was revoked meanwhile")))
         }
-        _ => Ok(key.any_certified(version).is_some()),
+        _ => Ok(key.view.current >= Some(version) && key.any_certified(version).is_some()),
     }
 }
 

@@ -1,5 +1,6 @@
 //! `symbolond restore deal`: deals the shares in a stopped node's directory to a new cluster. The store is only read.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use rand_core::OsRng;
@@ -8,13 +9,16 @@ use symbolon_files::output::{PRIVATE, create_new};
 use symbolon_protocol::backup::file::{File as _, SMALL_BYTES};
 use symbolon_protocol::backup::handover::{Invitation, Source};
 use symbolon_protocol::backup::snapshot::{Lineage, Origin, Snapshot, is_kept};
+use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::generate::ShareSecret;
-use symbolon_protocol::id::ClusterId;
+use symbolon_protocol::id::{ClusterId, KeyId};
+use symbolon_protocol::internal::backup::{Dealer, Dealt, HANDOVER_HEADER, HandoverWriter, Increment, Secrets};
 use symbolon_protocol::schema::private;
 use symbolon_protocol::state::records;
-use symbolon_protocol::table::StoreFault;
+use symbolon_protocol::table::{Overlay, StoreFault, Tables};
 
 use super::open_slots;
+use crate::core::consensus::raft_state::apply_log_tail;
 use crate::core::consensus::snapshot::SnapshotStore;
 use crate::core::holder::shares::unseal;
 use crate::load::load;
@@ -42,24 +46,19 @@ pub fn deal(config: &Path, invitation: &Path, fingerprint: &ClusterId, out: &Pat
     if SnapshotStore::new(store.clone()).is_installing().map_err(damaged)? {
         return Err("the node stopped while installing a snapshot: start it once to finish the installation".to_owned());
     }
-    let tables = StateTables(store.clone());
-    let source = Source {
-        lineage: Lineage::of(&tables, &loaded.genesis).map_err(damaged)?,
-        origin: Origin::of(&tables).map_err(damaged)?,
-        snapshot: Snapshot::whole(&tables).map_err(damaged)?,
-        backup: None,
-    };
+    let applied = StateTables(store.clone());
+    let mut tables = Overlay::new(&applied);
+    let term =
+        apply_log_tail(&store, &loaded.genesis, &mut tables).map_err(|e| format!("{}: {e}", directory.display()))?;
+    let lineage = Lineage::of(&tables, &loaded.genesis).map_err(damaged)?;
+    let (origin, snapshot) = (Origin::of(&tables).map_err(damaged)?, Snapshot::whole(&tables).map_err(damaged)?);
 
     let (mut dealings, mut report) = (Vec::new(), String::new());
-    for key in &source.snapshot.keys {
-        let versions = records::versions(&tables, &key.record.id).map_err(damaged)?;
+    for key in &snapshot.keys {
         // Around a refresh a node has two epochs, and other directories may have either.
-        let kept = versions
-            .into_iter()
-            .filter(|version| is_kept(version.state) || version.is_pending_deletion(source.origin.time_ms));
-        for core in kept.flat_map(|version| [version.certificate, version.retiring]).flatten().map(|stored| stored.core)
-        {
-            let row = private::share(&core.key, core.version, core.epoch);
+        let mut cores = sharings(&tables, &key.record.id, origin.time_ms).map_err(damaged)?;
+        cores.append(&mut sharings(&applied, &key.record.id, origin.time_ms).map_err(damaged)?);
+        for (row, core) in cores {
             let Some(record) = store.get(Column::Private, &row).map_err(damaged)? else { continue };
             let (what, threshold) = (format!("version {} of key `{}`", core.version, core.name), core.threshold);
             let dealt = unseal(&vault, &row, &record).and_then(|share| {
@@ -75,8 +74,29 @@ pub fn deal(config: &Path, invitation: &Path, fingerprint: &ClusterId, out: &Pat
     if dealings.is_empty() {
         return Err(format!("{report}this directory has no share to deal"));
     }
-    let (count, index) = (dealings.len(), source.origin.index);
-    let handover = accepted.handover(source, (loaded.me, &loaded.identity), dealings);
-    create_new(out, PRIVATE, &handover.to_file()).map_err(|e| format!("cannot create {}: {e}", out.display()))?;
+    let (count, index) = (dealings.len(), origin.index);
+    // An earlier state version has nothing that the released format lacks, and its clients may read no other.
+    let file = if records::cluster(&tables).map_err(damaged)?.has_pending_deletion() {
+        let (mut file, mut writer) = (HANDOVER_HEADER.to_vec(), HandoverWriter::default());
+        for (base, dealing) in dealings {
+            file.append(&mut writer.push(&Dealt { dealer: loaded.me, base, dealing }));
+        }
+        let state = Increment::full(&tables, Secrets::All).map_err(damaged)?;
+        let dealer = Dealer::Node { node: loaded.me, lineage, origin, term, state };
+        file.append(&mut writer.finish(&accepted, dealer, &loaded.identity));
+        file
+    } else {
+        let source = Source { lineage, origin, snapshot, backup: None };
+        accepted.handover(source, (loaded.me, &loaded.identity), dealings).to_file()
+    };
+    create_new(out, PRIVATE, &file).map_err(|e| format!("cannot create {}: {e}", out.display()))?;
     Ok(format!("{report}dealt {count} shares as of entry {index} to {}\nwrote {}", invitation.summary(), out.display()))
+}
+
+/// The sharings of a key's versions that can be restored, by the row of this node's share.
+fn sharings(tables: &impl Tables, key: &KeyId, time_ms: u64) -> Result<BTreeMap<Vec<u8>, CertificateCore>, StoreFault> {
+    let versions = records::versions(tables, key)?.into_iter();
+    let kept = versions.filter(|version| is_kept(version.state) || version.is_pending_deletion(time_ms));
+    let cores = kept.flat_map(|version| [version.certificate, version.retiring]).flatten().map(|stored| stored.core);
+    Ok(cores.map(|core| (private::share(&core.key, core.version, core.epoch), core)).collect())
 }

@@ -133,6 +133,10 @@ impl<'a, T: Tables> Overlay<'a, T> {
         let from = self.entry.range(prefix.to_vec()..);
         from.map(|(key, _)| key).take_while(|key| key.starts_with(prefix)).cloned().collect()
     }
+    /// The value that a key had before the current entry.
+    pub(crate) fn before_entry(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
+        self.batch.get(key).map_or_else(|| self.base.get(key), |written| Ok(written.clone()))
+    }
     /// SHA-256 over the writes of the current entry, in order.
     #[must_use]
     pub fn entry_digest(&self) -> Digest {

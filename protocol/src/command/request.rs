@@ -22,6 +22,8 @@ mod key_policy;
 mod planned;
 mod restore;
 mod secret;
+mod service;
+mod settings;
 #[cfg(test)]
 #[expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 mod tests;
@@ -53,6 +55,8 @@ pub use self::key_policy::KeyPolicy;
 pub use self::planned::Planned;
 pub use self::restore::RestoreCommand;
 pub use self::secret::{Availability, SecretCommand};
+pub use self::service::ServiceCommand;
+pub use self::settings::SettingsCommand;
 pub use self::time::TimeCommand;
 pub use self::usage::{UsageCommand, UsageRecords};
 use crate::base::error::{Detail, ErrorCode, Refusal};
@@ -65,6 +69,7 @@ pub use crate::model::class::KeyClass;
 pub use crate::model::deletion::DeletionRules;
 pub use crate::model::roster::RosterPlan;
 pub use crate::model::secret::{SecretId, SecretPath};
+pub use crate::model::settings::Setting;
 
 /// Selects the key versions that a request applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

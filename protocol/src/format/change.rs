@@ -39,6 +39,8 @@ impl From<Change> for Outcome {
             Change::Custodians
             | Change::BackupBegun
             | Change::BackupConfirmed
+            | Change::BackupWritten
+            | Change::Settings
             | Change::RestoreAdvanced
             | Change::AlreadyUpgraded
             | Change::TimeSet

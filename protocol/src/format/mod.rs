@@ -8,6 +8,7 @@ mod key_id;
 pub mod schema;
 pub(crate) mod v1;
 pub(crate) mod v2;
+pub(crate) mod v3;
 pub(crate) mod words;
 
 /// The highest state version that this release supports.

@@ -134,6 +134,26 @@ pub mod replicated {
         BACKUPS = b'f', backup(request: &Digest => request.as_bytes());
         /// The versions of a key that a backup is to hold, until the backup is good.
         BACKUP_KEYS = b'g', backup_key(request: &Digest => request.as_bytes(), id: &KeyId => id.as_bytes());
+        /// The sessions of backup services, by the digest of their request.
+        BACKUP_SESSIONS = b'@', backup_session(request: &Digest => request.as_bytes());
+        /// The keys that were explicitly excluded from backups.
+        EXCLUSIONS = b'!', exclusion(id: &KeyId => id.as_bytes());
+        /// The sets of dealings that backup services have written of a version.
+        DEALINGS = b'#', dealings(id: &KeyId => id.as_bytes(), number: KeyVersion => number.get().to_be_bytes());
+        /// The version of a key that waits for its backup.
+        STAGED = b'$', staged(id: &KeyId => id.as_bytes());
+        /// Where the journal of changes begins, and how far it is written (a singleton).
+        JOURNAL_HEAD = b'(', journal_head();
+        /// The items that changed, by the entry of their last change.
+        JOURNAL = b')', journal(index: u64 => index.to_be_bytes(), item: &[u8] => item);
+        /// The entry under which an item is in the journal.
+        JOURNAL_PLACES = b'*', journal_place(item: &[u8] => item);
+        /// The enabled cluster settings (a singleton).
+        SETTINGS = b'%', settings();
+        /// The names of keys that a restore did not bring back.
+        LOST_NAMES = b'~', lost_name(name: &Name => name.as_str().as_bytes());
+        /// The deletion rules and exclusions of the keys in [`RESTORED_KEYS`].
+        RESTORED_EXTRAS = b'&', restored_extras(id: &KeyId => id.as_bytes());
         /// The restore into this cluster (singleton).
         RESTORE = b'I', restore();
         /// A piece of the snapshot that is being uploaded.

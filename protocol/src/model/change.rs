@@ -87,6 +87,8 @@ pub(crate) enum Change {
     },
     BackupBegun,
     BackupConfirmed,
+    /// The backup service has written a part.
+    BackupWritten,
     /// A restore took a step other than activating a version.
     RestoreAdvanced,
     /// `core` is the digest of its certificate core.
@@ -108,6 +110,7 @@ pub(crate) enum Change {
     },
     /// The cluster had already reached the state version that was asked for.
     AlreadyUpgraded,
+    Settings,
     TimeSet,
     UsageLogTrimmed,
 }

@@ -12,4 +12,5 @@ pub(crate) mod public_shares;
 pub mod purpose;
 pub(crate) mod roster;
 pub(crate) mod secret;
+pub(crate) mod settings;
 pub mod suite;

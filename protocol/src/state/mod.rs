@@ -194,6 +194,7 @@ fn apply_normal<T: Tables>(
     }
     advance.finish(tables, cluster)?;
     members::index_holders(tables)?;
+    backup::journal::record(tables, index)?;
     Ok(outcome)
 }
 

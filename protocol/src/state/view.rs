@@ -9,6 +9,7 @@ mod safeguards;
 use std::collections::BTreeMap;
 
 use super::access::policy::KeyFacts;
+use super::keys::staging;
 use super::records::{self, AttemptRecord, ClientRecord, KeyRecord, OperationRecord, Scheduled, VersionRecord};
 use super::{Viewer, operation_id};
 use crate::base::id::{BootId, ClusterId, Epoch, KeyId, KeyVersion, Name, NodeId, RequestId, Threshold};
@@ -212,9 +213,13 @@ fn version_view(
 /// # Errors
 /// [`StoreFault`] when the store cannot be read.
 pub fn key_view(tables: &impl Tables, key: KeyRecord, now_ms: u64) -> Result<KeyView, StoreFault> {
-    let mut versions = Vec::new();
+    let (staged, mut versions) = (staging::version(tables, &key.id)?, Vec::new());
     for version in records::versions(tables, &key.id)? {
-        versions.push(version_view(tables, &key.id, version, now_ms)?);
+        let view = version_view(tables, &key.id, version, now_ms)?;
+        versions.push(match staged == Some(view.number) {
+            true => VersionView { state: KeyState::Pending, certificate: None, shares: None, ..view },
+            false => view,
+        });
     }
     let mut schedules = Vec::new();
     for Scheduled { number, at_ms, planned, version, client, .. } in key.schedules.list {

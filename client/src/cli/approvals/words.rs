@@ -30,8 +30,9 @@ pub(super) fn describe_request(client: &Client, body: &RequestBody<Command>, key
         let about = body.key.map(|_| format!(" ({what})")).unwrap_or_default();
         format!("{}{about}: {}", body.action.name(), body.action.arguments())
     });
-    if let Command::Key(KeyCommand::CreateWithRules { rules, .. }) = &body.action {
+    if let Command::Key(KeyCommand::CreateWithRules { rules, no_backup, .. }) = &body.action {
         text.push_str(&format!("\n{}", data::deletion_rules(Some(rules.locked), Some(rules.min_wait_ms))));
+        text.push_str(if *no_backup { "\nexcluded from backups" } else { "" });
     }
     for MessageDigest { length, digest } in &body.messages {
         match &body.action {

@@ -13,7 +13,7 @@ use symbolon_client::{Client, Error, Name, PlanOptions};
 use symbolon_protocol::audit::note::VerifierKey;
 use symbolon_protocol::error::ErrorCode;
 
-pub(super) use self::proofs::FILE_BYTES;
+pub(super) use self::proofs::{FILE_BYTES, current_checkpoint, write_export};
 use super::context::{Context, DEADLINE, KEY_DEADLINE};
 use super::keys::warn_if_fragile;
 use super::out::Done;

@@ -3,8 +3,9 @@
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use symbolon_client::Error;
+use symbolon_client::audit::SignedCheckpoint;
 use symbolon_client::audit::offline::{ExportHead, ExportedLeaf, Verifier, is_export};
+use symbolon_client::{Client, Error};
 use symbolon_files::escape::excerpt;
 use symbolon_files::input::read_lines;
 use symbolon_protocol::audit::Record;
@@ -18,6 +19,7 @@ use symbolon_protocol::limits;
 use super::log_key;
 use crate::cli::context::{Context, DEADLINE};
 use crate::cli::out::Done;
+use crate::cli::outputs::Output;
 use crate::cli::{files, json};
 
 /// The longest file that is verified, bytes.
@@ -178,6 +180,14 @@ pub(crate) struct Export {
 pub(crate) async fn export(context: &Context, args: Export) -> Done {
     let out = context.outputs().or_stdout(args.out.as_deref())?;
     let client = context.client(DEADLINE).await?;
+    let signed = current_checkpoint(context, &client).await?;
+    write_export(&client, &signed, args.from, &out).await?;
+    let size = signed.checkpoint.size;
+    context.out.note(&format!("{} entries under the checkpoint of size {size}", size.saturating_sub(args.from)));
+    Ok(())
+}
+
+pub(in crate::cli) async fn current_checkpoint(context: &Context, client: &Client) -> Done<SignedCheckpoint> {
     // The latest checkpoint can be a minute old, and a restore would miss what was withdrawn since.
     let size = client.audit_log(Page { from: 0, down: false, limit: 1 }, &Filter::default()).await?.size;
     let (signed, _) = match client.checkpoint_since_size(size).await {
@@ -188,26 +198,29 @@ pub(crate) async fn export(context: &Context, args: Export) -> Done {
             earlier
         }
     };
-    let (checkpoint, mut from) = (signed.checkpoint, args.from);
-    let mut file = out.open()?;
+    Ok(signed)
+}
+
+/// Writes the entries from an index up to a checkpoint.
+pub(in crate::cli) async fn write_export(
+    client: &Client,
+    signed: &SignedCheckpoint,
+    mut from: u64,
+    out: &Output,
+) -> Done {
+    let (checkpoint, mut file) = (&signed.checkpoint, out.open()?);
     let mut write = |line: serde_json::Result<String>| -> Done {
         line.map_err(Into::into).and_then(|line| writeln!(file, "{line}")).map_err(|error| out.failed(&error))
     };
     write(serde_json::to_string(&ExportHead { checkpoint: signed.note.to_string() }))?;
     while from < checkpoint.size {
-        let page = client.export(&checkpoint, from, limits::PAGE_ITEMS).await?;
+        let page = client.export(checkpoint, from, limits::PAGE_ITEMS).await?;
         for (proven, (by, key)) in page.leaves.iter().zip(&page.names) {
             let entry =
-                record(&proven.shown).map(|record| json::LogEntry::new(&client, record, by.as_ref(), key.as_ref()));
+                record(&proven.shown).map(|record| json::LogEntry::new(client, record, by.as_ref(), key.as_ref()));
             write(serde_json::to_string(&json::ExportLine { entry, leaf: ExportedLeaf::new(proven) }))?;
             from = proven.index + 1;
         }
     }
-    file.commit().map_err(|error| out.failed(&error))?;
-    context.out.note(&format!(
-        "{} entries under the checkpoint of size {}",
-        from.saturating_sub(args.from),
-        checkpoint.size
-    ));
-    Ok(())
+    file.commit().map_err(|error| out.failed(&error))
 }

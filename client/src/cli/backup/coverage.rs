@@ -1,37 +1,57 @@
 //! Which keys have a good backup: `backup status`, and the lines that other commands add.
 
-use symbolon_client::backup::Overview;
-use symbolon_client::{Client, Error, Name};
+use symbolon_client::backup::{BackupStatus, Overview};
+use symbolon_client::{Client, Error, Name, now_ms};
 use symbolon_protocol::error::ErrorCode;
 
 use super::super::context::{Context, DEADLINE};
 use super::super::json::backup as json;
 use super::super::out::Done;
+use super::super::parse::rfc3339;
 use super::some;
 
 /// Keys that `symbolon status` examines.
 const STATUS_KEYS: usize = 1_024;
+/// How far the backup service may be behind before `--check` fails, in milliseconds.
+const BEHIND_MS: u64 = 60_000;
 
-pub(super) async fn status(context: &Context, check: bool) -> Done {
-    let overview = context.client(DEADLINE).await?.backups(usize::MAX).await?;
-    let (document, out) = (json::Status::new(&overview), &context.out);
+pub(super) async fn status(context: &Context, check: bool, verified: bool) -> Done {
+    let status = context.client(DEADLINE).await?.backup_status(usize::MAX).await?;
+    let (document, out) = (json::Status::new(&status), &context.out);
     if out.is_json() {
         out.json(&document)?;
     } else {
         out.line(&document.custody.summary())?;
+        document.service.iter().try_for_each(|service| out.line(&service.summary()))?;
         document.backups.iter().try_for_each(|backup| {
             out.line(&format!("backup {} of {} {}", backup.id, backup.begun, backup.verdict()))
         })?;
         out.line("")?;
         out.table(&["KEY", "BACKUP"], document.keys.iter().map(|key| vec![key.name.clone(), key.summary()]).collect())?;
     }
-    let behind: Vec<_> =
-        document.keys.iter().filter(|key| key.included && !key.backed_up).map(|key| &key.name).collect();
-    if !check || behind.is_empty() {
+    if !check {
         return Ok(());
     }
-    let error = Error::new(ErrorCode::WrongState, format!("no good backup of {}", some(behind.iter())));
-    Err(error.with_hint("run `symbolon backup create`, and have every custodian verify the file").into())
+    let is_checked = |key: &&json::Key| key.included || (status.includes_data_keys && key.needs_backup);
+    let lacking = document.keys.iter().filter(is_checked).filter(|key| !key.written || (verified && !key.backed_up));
+    let lacking: Vec<_> = lacking.map(|key| &key.name).collect();
+    let oldest_ms = status.backlog.and_then(|backlog| backlog.oldest_ms);
+    let message = match oldest_ms.filter(|oldest_ms| oldest_ms.saturating_add(BEHIND_MS) < now_ms()) {
+        _ if !lacking.is_empty() => format!("no good backup of {}", some(lacking.iter())),
+        Some(oldest_ms) => format!("no backup holds the changes since {}", rfc3339(oldest_ms)),
+        None => return Ok(()),
+    };
+    let hint = "run `symbolon backup run`, or `symbolon backup create`, and have the custodians verify the result";
+    Err(Error::new(ErrorCode::WrongState, message).with_hint(hint).into())
+}
+
+/// Adds the option that skips the check of backups to the hint of its refusal.
+pub(in crate::cli) fn suggest_override(error: Error) -> Error {
+    if !matches!(error.code(), ErrorCode::WrongState | ErrorCode::PermissionDenied) {
+        return error;
+    }
+    let hint = format!("{}; --without-backup skips this check", error.hint());
+    error.with_hint(hint)
 }
 
 /// Reports a key's place in backups after it was changed. The change stands even if it cannot be read back.
@@ -45,13 +65,14 @@ pub(super) async fn changed(context: &Context, client: &Client, name: &Name) -> 
 
 /// None if the cluster cannot tell, as before state version 2.
 pub(in crate::cli) async fn of_key(client: &Client, name: &Name) -> Option<json::Key> {
-    json::Status::new(&client.backups_of(name).await.ok()?).keys.pop()
+    json::Status::new(&client.backup_status_of(name).await.ok()?).keys.pop()
 }
 
 /// For `symbolon status`; none if the cluster cannot tell.
 pub(in crate::cli) async fn summary(client: &Client) -> Option<json::Summary> {
-    let Overview { custody, keys, next, is_restoring, .. } = client.backups(STATUS_KEYS).await.ok()?;
-    let keys = keys.into_iter().filter(|key| !key.unsaved.is_empty()).map(|key| key.name.to_string());
+    let BackupStatus { overview, exposures, .. } = client.backup_status(STATUS_KEYS).await.ok()?;
+    let Overview { custody, next, is_restoring, .. } = overview;
+    let keys = exposures.iter().filter(|(_, key)| !key.unwritten.is_empty()).map(|(name, _)| name.to_string());
     Some(json::Summary {
         has_custodians: custody.is_some(),
         keys_without_backup: keys.collect(),

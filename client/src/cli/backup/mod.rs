@@ -2,7 +2,10 @@
 
 pub(super) mod coverage;
 pub(super) mod custodian;
+mod folder;
+mod receipts;
 pub(super) mod restore;
+mod run;
 
 use std::path::{Path, PathBuf};
 
@@ -10,22 +13,27 @@ use clap::Subcommand;
 use symbolon_client::backup::BackupOptions;
 use symbolon_client::{Error, Name};
 use symbolon_files::{identity, input};
-use symbolon_protocol::backup::archive::{Archive, Receipt, VerifiedArchive};
+use symbolon_protocol::backup::archive::{Archive, VerifiedArchive};
 use symbolon_protocol::backup::file::{File, LARGE_BYTES, SMALL_BYTES};
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{ClusterId, Digest};
 use symbolon_protocol::identity::Identity;
 
+use self::folder::Opened;
 use super::change::{BARRIER_DEADLINE, enforced};
 use super::context::{Context, DEADLINE};
 use super::json::backup as json;
 use super::meter::Meter;
-use super::out::{Done, Stop, fail};
+use super::out::{Done, Stop, fail, usage};
 use super::{files, parse};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Write a backup of the included keys and the secrets that they protect
+    /// Run the backup service: write every new key version, secret and rule to a folder within seconds
+    ///
+    /// It needs the role `backup`, and runs until it is stopped. A key that needs approvals holds up no other.
+    Run(run::Args),
+    /// Write one backup file of the included keys and the secrets that they protect
     ///
     /// Each key is reshared to the custodians, and fewer of them than their threshold cannot recover it. The backup
     /// counts as good once every custodian has verified it and `backup confirm` has recorded their receipts.
@@ -34,7 +42,7 @@ pub(crate) enum Command {
     Verify(Verify),
     /// Show what a backup holds, offline
     Inspect {
-        /// Backup file
+        /// Backup folder or file
         file: PathBuf,
     },
     /// Record custodians' receipts in the cluster
@@ -45,9 +53,19 @@ pub(crate) enum Command {
     },
     /// Show the recent backups, and which keys have a good one
     Status {
-        /// Exit 5 if an included key has a version without a good backup
+        /// Exit 5 if an included key has a version that is neither written nor in a good backup file, or if the backup
+        /// service is more than a minute behind
         #[arg(long)]
         check: bool,
+        /// With --check: also exit 5 if custodians have not verified a written version
+        #[arg(long, requires = "check")]
+        verified: bool,
+    },
+    /// Let a key use its staged version although that has no backup; for administrators
+    Promote {
+        /// Name of the key
+        #[arg(value_parser = parse::name)]
+        key: Name,
     },
     /// Include an existing key in backups, after the custodians' delay; `key create --backup` has no delay
     Include {
@@ -74,6 +92,9 @@ pub(crate) struct Create {
     /// Continue a backup whose approvals have been granted
     #[arg(long, value_name = "PROPOSAL", value_parser = parse::digest)]
     approved: Option<Digest>,
+    /// Leave out the keys that need approvals, instead of waiting for those
+    #[arg(long, conflicts_with = "approved")]
+    unattended: bool,
     /// Nodes to leave out, such as one whose shares a custodian found invalid
     #[arg(long, value_name = "NODE,...", value_delimiter = ',', value_parser = parse::name)]
     without: Vec<Name>,
@@ -81,8 +102,11 @@ pub(crate) struct Create {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Verify {
-    /// Backup file
+    /// Backup folder or file
     file: PathBuf,
+    /// With a folder: verify the state up to this log entry [default: the newest]
+    #[arg(long, value_name = "ENTRY")]
+    as_of: Option<u64>,
     /// A custodian's private key
     #[arg(long, value_name = "FILE")]
     key: Option<PathBuf>,
@@ -102,11 +126,18 @@ fn cluster_id(text: &str) -> Result<ClusterId, &'static str> {
 
 pub(crate) async fn run(context: &Context, command: Command) -> Done {
     match command {
+        Command::Run(args) => run::run(context, args).await,
         Command::Create(args) => create(context, args).await,
         Command::Verify(args) => verify(context, &args),
+        Command::Inspect { file } if file.is_dir() => Opened::new(context, &file, None, |_| ())?.verify(None, None),
         Command::Inspect { file } => inspect(context, &file),
-        Command::Confirm { receipts } => confirm(context, &receipts).await,
-        Command::Status { check } => coverage::status(context, check).await,
+        Command::Confirm { receipts } => receipts::confirm(context, &receipts).await,
+        Command::Status { check, verified } => coverage::status(context, check, verified).await,
+        Command::Promote { key } => {
+            let client = context.client(DEADLINE).await?;
+            context.patiently(client.promote_staged(&key)).await?;
+            coverage::changed(context, &client, &key).await
+        }
         Command::Include { key, cancel } => {
             let client = context.client(DEADLINE).await?;
             if cancel {
@@ -134,6 +165,14 @@ fn load<F: File>(path: &Path) -> Done<F> {
         let error = Error::new(ErrorCode::VerificationFailed, format!("{} {cause}", path.display()));
         error.with_hint("check the path, or use another copy of the file").into()
     })
+}
+
+/// Whether a path is the folder of a backup service, which some options need.
+fn is_folder(path: &Path, is_needed: bool) -> Done<bool> {
+    if is_needed && !path.is_dir() {
+        return usage(format!("{} is not a backup folder", path.display()), "leave --as-of and --without out");
+    }
+    Ok(path.is_dir())
 }
 
 fn custodian_key(path: &Path) -> Done<Identity> {
@@ -165,14 +204,15 @@ fn verified<'a>(meter: &Meter, path: &Path, archive: &'a Archive) -> Done<Verifi
 async fn create(context: &Context, args: Create) -> Done {
     let out = context.outputs().claim(&args.out)?;
     let (client, mut options) = (context.client(DEADLINE).await?, BackupOptions::default());
-    (options.approved, options.without) = (args.approved, args.without);
+    (options.approved, options.without, options.unattended) = (args.approved, args.without, args.unattended);
     let meter = Meter::new(context);
     let created = client.create_backup(&options, &|step, done, due| meter.show(step, done, due)).await;
     drop(meter);
     let created = created.map_err(|error| match error.proposal() {
-        Some(proposal) => {
-            error.with_hint(format!("once it is approved, repeat the command with --approved {proposal}"))
-        }
+        Some(proposal) => error.with_hint(format!(
+            "once it is approved, repeat the command with --approved {proposal}; --unattended backs up every key that \
+                 needs no approval, and names the others"
+        )),
         None => error,
     })?;
     out.write(&created.archive.to_file())?;
@@ -191,9 +231,10 @@ async fn create(context: &Context, args: Create) -> Done {
         let absent = overview.keys.iter().filter(|key| !held(&key.name));
         let (forbidden, others): (Vec<_>, Vec<_>) =
             absent.partition(|key| key.inclusion.is_effective(overview.time_ms));
-        for (keys, why) in
-            [(forbidden, "a policy forbids resharing them, or they are newer"), (others, "they are not included")]
-        {
+        for (keys, why) in [
+            (forbidden, "they need approvals, a policy forbids resharing them, or they are newer"),
+            (others, "they are not included"),
+        ] {
             if !keys.is_empty() {
                 let names = keys.iter().map(|key| match key.secrets.values().sum::<u64>() {
                     0 => key.name.to_string(),
@@ -232,15 +273,21 @@ fn some(items: impl ExactSizeIterator<Item = impl ToString>) -> String {
 fn verify(context: &Context, args: &Verify) -> Done {
     let out = context.outputs().reading([&args.file]).reading(&args.key).optional(args.out.as_deref())?;
     let key = args.key.as_deref().map(custodian_key).transpose()?;
+    let check_cluster = |cluster: ClusterId| match args.cluster {
+        Some(expected) if expected != cluster => {
+            fail(ErrorCode::VerificationFailed, format!("{} is a backup of cluster {cluster}", args.file.display()))
+        }
+        _ => Ok(()),
+    };
+    if is_folder(&args.file, args.as_of.is_some())? {
+        let opened = Opened::new(context, &args.file, args.as_of, |_| ())?;
+        check_cluster(opened.cluster())?;
+        return opened.verify(key.as_ref(), out);
+    }
     let (archive, meter) = (load::<Archive>(&args.file)?, Meter::new(context));
     let verified = verified(&meter, &args.file, &archive)?;
     let cluster = archive.signed.manifest.origin.cluster;
-    if args.cluster.is_some_and(|expected| expected != cluster) {
-        return fail(
-            ErrorCode::VerificationFailed,
-            format!("{} is a backup of cluster {cluster}", args.file.display()),
-        );
-    }
+    check_cluster(cluster)?;
     let mut custodian = None;
     if let Some(key) = &key {
         let receipt = verified.receipt(key, &mut meter.counter("opening", archive.parts.len()));
@@ -300,25 +347,4 @@ fn inspect(context: &Context, path: &Path) -> Done {
     backup.omitted.iter().for_each(|omitted| out.warn(&format!("too few holders dealt {omitted}")));
     warn_unreadable(context, "in this backup", &backup.unreadable_secrets);
     Ok(())
-}
-
-async fn confirm(context: &Context, paths: &[PathBuf]) -> Done {
-    let receipts: Vec<Receipt> = paths.iter().map(|path| load(path)).collect::<Done<_>>()?;
-    let client = context.client(DEADLINE).await?;
-    for (path, receipt) in paths.iter().zip(&receipts) {
-        if let Err(error) = client.confirm_backup(receipt.clone()).await {
-            context.out.note(&format!("{} was not confirmed", path.display()));
-            return Err(error.into());
-        }
-    }
-    let mut backups = client.backups(0).await.map(|overview| overview.backups).unwrap_or_else(|_| {
-        context.out.warn("the receipts are recorded, but could not be read back: run `symbolon backup status`");
-        Vec::new()
-    });
-    backups.retain(|backup| receipts.iter().any(|receipt| receipt.manifest.backup == backup.id));
-    let backups: Vec<json::Recorded> = backups.iter().map(json::Recorded::new).collect();
-    if context.out.is_json() {
-        return context.out.json(&json::Confirmed { backups });
-    }
-    backups.iter().try_for_each(|backup| context.out.line(&format!("backup {} {}", backup.id, backup.verdict())))
 }

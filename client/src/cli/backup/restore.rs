@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 use rand_core::OsRng;
-use symbolon_client::backup::{Confirmation, Evidence};
+use symbolon_client::backup::folder::Folder;
+use symbolon_client::backup::{Confirmation, Evidence, HandoverFile};
 use symbolon_client::{Error, Name, load_genesis};
 use symbolon_files::input::{read_lines, read_text};
 use symbolon_protocol::backup::archive::Archive;
@@ -13,6 +14,7 @@ use symbolon_protocol::backup::file::File as _;
 use symbolon_protocol::backup::handover::{Handover, Invitation, Terms};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{ClusterId, Threshold};
+use symbolon_protocol::internal::backup::StateFile;
 use symbolon_protocol::state::restore::Stage;
 use symbolon_protocol::state::restore::view::RestoreView;
 
@@ -22,7 +24,8 @@ use super::super::json::backup as json;
 use super::super::meter::Meter;
 use super::super::out::{Done, usage};
 use super::super::{files, parse};
-use super::{cluster_id, custodian_key, invalid, load, some, verified, warn_unreadable};
+use super::folder::Opened;
+use super::{cluster_id, custodian_key, invalid, is_folder, load, some, verified, warn_unreadable};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -38,11 +41,17 @@ pub(crate) enum Command {
     Confirm(Confirm),
     /// Show the progress of the restore and what awaits confirmation
     Status,
+    /// Let a new key take the name of one that the restore did not bring back
+    Release {
+        /// Name of the lost key
+        #[arg(value_parser = parse::name)]
+        key: Name,
+    },
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Begin {
-    /// The old cluster: a backup of it, its genesis file, or its id
+    /// The old cluster: its backup folder, a backup file, its genesis file, or its id
     #[arg(long, value_name = "FILE|ID")]
     from: String,
     /// Invitation file to write
@@ -58,7 +67,7 @@ pub(crate) struct Begin {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Deal {
-    /// Backup file; all custodians must use the same one
+    /// Backup folder, or backup file; all custodians must use the same file
     backup: PathBuf,
     /// The custodian's private key
     #[arg(long, value_name = "FILE")]
@@ -72,6 +81,12 @@ pub(crate) struct Deal {
     /// Handover file to write
     #[arg(long, value_name = "FILE")]
     out: PathBuf,
+    /// With a folder: restore the state up to this log entry [default: the newest]
+    #[arg(long, value_name = "ENTRY")]
+    as_of: Option<u64>,
+    /// With a folder: old nodes whose dealings are left out; all custodians must name the same ones
+    #[arg(long, value_name = "NODE,...", value_delimiter = ',', value_parser = parse::name)]
+    without: Vec<Name>,
 }
 
 #[derive(Debug, clap::Args)]
@@ -127,6 +142,13 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
         Command::Apply(args) => apply(context, args).await,
         Command::Confirm(args) => confirm(context, args).await,
         Command::Status => show(context, &json::Restore::new(&context.client(DEADLINE).await?.restore_status().await?)),
+        Command::Release { key } => {
+            context.client(DEADLINE).await?.release_lost_name(&key).await?;
+            match context.out.is_json() {
+                true => context.out.json(&json::Named { key: key.to_string() }),
+                false => context.out.line(&format!("a new key can be named {key}")),
+            }
+        }
     }
 }
 
@@ -134,14 +156,19 @@ fn source(from: &str) -> Done<ClusterId> {
     let path = Path::new(from);
     match cluster_id(from).ok().or_else(|| load_genesis(path).ok().map(|genesis| genesis.cluster_id())) {
         Some(id) => Ok(id),
+        None if path.is_dir() => {
+            let newest = Folder::open(path)?.chain_paths(u64::MAX)?;
+            let full = newest.first().map_or(path, |full| &full.path);
+            Ok(load::<StateFile>(full)?.lineage.genesis.cluster_id())
+        }
         None => load::<Archive>(path).map(|archive| archive.lineage.genesis.cluster_id()),
     }
 }
 
 async fn begin(context: &Context, args: Begin) -> Done {
     let out = context.outputs().reading([&args.from]).claim(&args.out)?;
-    let source =
-        source(&args.from).map_err(|stop| stop.with_hint("--from takes a backup, a genesis file or a cluster id"))?;
+    let source = source(&args.from)
+        .map_err(|stop| stop.with_hint("--from takes a backup folder or file, a genesis file or a cluster id"))?;
     let client = context.client(DEADLINE).await?;
     let members = &client.trust().genesis().members;
     known("node of the genesis file", &args.roster, members.values().map(|member| &member.name))?;
@@ -182,6 +209,11 @@ async fn begin(context: &Context, args: Begin) -> Done {
 fn deal(context: &Context, args: &Deal) -> Done {
     let out = context.outputs().reading([&args.backup, &args.key, &args.invitation]).claim(&args.out)?;
     let (key, invitation) = (custodian_key(&args.key)?, load::<Invitation>(&args.invitation)?);
+    if is_folder(&args.backup, args.as_of.is_some() || !args.without.is_empty())? {
+        let mut files = Vec::new();
+        let opened = Opened::new(context, &args.backup, args.as_of, |file| files.push(file.clone()))?;
+        return opened.deal((&invitation, &args.fingerprint), (&key, &args.without), files, &out);
+    }
     let (archive, meter) = (load::<Archive>(&args.backup)?, Meter::new(context));
     let accepted = invitation.accept(&args.fingerprint, &archive.lineage.genesis.cluster_id());
     let accepted =
@@ -194,15 +226,26 @@ fn deal(context: &Context, args: &Deal) -> Done {
     out.write(&handover.to_file())?;
     let custodian = verified.custody().name_of(handover.content.dealer).map(Name::to_string).unwrap_or_default();
     let versions = handover.content.dealings.len();
+    show_dealt(
+        context,
+        &json::Dealt { custodian, versions, cluster: args.fingerprint.to_string() },
+        &invitation,
+        &args.out,
+    )
+}
+
+pub(super) fn show_dealt(context: &Context, dealt: &json::Dealt, invitation: &Invitation, out: &Path) -> Done {
     if context.out.is_json() {
-        return context.out.json(&json::Dealt { custodian, versions, cluster: args.fingerprint.to_string() });
+        return context.out.json(dealt);
     }
+    let json::Dealt { custodian, versions, .. } = dealt;
     context.out.line(&format!("custodian {custodian} dealt {versions} shares to {}", invitation.summary()))?;
-    context.out.line(&format!("wrote {}", args.out.display()))
+    context.out.line(&format!("wrote {}", out.display()))
 }
 
 async fn apply(context: &Context, args: Apply) -> Done {
-    let handovers = args.handovers.iter().map(|path| Ok((path.display().to_string(), load::<Handover>(path)?)));
+    let open = |path: &Path| HandoverFile::open(path).map_or_else(|| load::<Handover>(path).map(Into::into), Ok);
+    let handovers = args.handovers.iter().map(|path| Ok((path.display().to_string(), open(path)?)));
     let handovers = handovers.collect::<Done<_>>()?;
     let refused = |path| files::refused(ErrorCode::VerificationFailed, path);
     let mut evidence = Evidence::default();
@@ -214,7 +257,7 @@ async fn apply(context: &Context, args: Apply) -> Done {
         evidence.log_key = Some(log_key(context, Some(given)).await?);
     }
     let (client, meter) = (context.client(KEY_DEADLINE).await?, Meter::new(context));
-    let imported = client.import(handovers, &evidence, &|step, done, due| meter.show(step, done, due)).await?;
+    let imported = client.import_files(handovers, &evidence, &|step, done, due| meter.show(step, done, due)).await?;
     drop(meter);
     imported.warnings.iter().for_each(|warning| context.out.warn(warning));
     warn_unreadable(context, "restored", &imported.unreadable_secrets);
@@ -362,6 +405,8 @@ async fn confirm(context: &Context, args: Confirm) -> Done {
             context.out.line(&format!("{what}: {}", some(names.iter())))?;
         }
     }
-    context.out.note("the old cluster is not stopped by this. Next: `symbolon audit init`, and a new backup");
+    context.out.note(
+        "the old cluster is not stopped by this. Next: `symbolon audit init`, `symbolon status`, and a new backup",
+    );
     Ok(())
 }

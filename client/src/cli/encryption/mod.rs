@@ -5,10 +5,9 @@ mod datakey;
 mod decrypt;
 mod embedded;
 mod encrypt;
-mod reach;
 mod recipient;
 mod rewrap;
-mod transfer;
+pub(super) mod transfer;
 mod walk;
 
 use std::path::Path;

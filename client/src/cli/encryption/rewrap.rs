@@ -5,13 +5,14 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use futures::{StreamExt as _, stream};
+use symbolon_client::backup::BackupReach;
 use symbolon_client::rewrap::{Move, Place, RewrapOptions};
 use symbolon_client::{Client, Error, KeyPurpose, Name};
 use symbolon_protocol::error::ErrorCode;
 
-use super::reach::BackupReach;
 use super::walk::{Found, inspect, walk};
 use super::{embedded, transfer, unreadable};
+use crate::cli::backup::coverage;
 use crate::cli::context::{Context, is_outage};
 use crate::cli::json::encryption as json;
 use crate::cli::out::{Done, Stop};
@@ -33,7 +34,7 @@ pub(crate) struct Args {
     /// Show what would be rewrapped, without changing anything
     #[arg(long)]
     dry_run: bool,
-    /// Also move files from a key that was backed up to a version that has no good backup
+    /// Also move files from a key that was backed up to a version that has no backup
     #[arg(long)]
     without_backup: bool,
     /// Number of files to rewrap concurrently, 1 to 64
@@ -105,9 +106,13 @@ async fn rewrap(
     options: &RewrapOptions,
     reach: Option<&BackupReach<'_>>,
 ) -> Result<Outcome, Error> {
-    let check_reach = async |moves: &[Move]| match reach {
-        Some(reach) => reach.check(moves).await,
-        None => Ok(()),
+    let check_reach = async |moves: &[Move]| {
+        for Move { from, to, .. } in moves {
+            if let Some((reach, to)) = reach.zip(to.as_ref()) {
+                reach.check(&from.key, &to.key, to.version).await.map_err(coverage::suggest_override)?;
+            }
+        }
+        Ok::<_, Error>(())
     };
     let is_due = |moves: &[Move]| moves.iter().any(|one| one.to.is_some());
     let moves = match inspect(path)? {

@@ -1,10 +1,15 @@
 //! `custodian`, `backup` and `restore`.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde::Serialize;
-use symbolon_client::backup::{Coverage, Overview};
+use symbolon_client::backup::service::Service;
+use symbolon_client::backup::{Backlog, BackupStatus, Coverage, Exposure};
+use symbolon_protocol::backup::VersionId;
 use symbolon_protocol::backup::archive::{Archive, Part};
 use symbolon_protocol::backup::custodian;
 use symbolon_protocol::id::{KeyVersion, NodeId};
+use symbolon_protocol::internal::backup::{Chain, SecretEntry};
 use symbolon_protocol::state::backups::BackupRecord;
 use symbolon_protocol::state::custody::CustodyRecord;
 use symbolon_protocol::state::restore::view::RestoreView;
@@ -115,7 +120,7 @@ pub(crate) struct Version {
 impl Backup {
     pub(crate) fn new(archive: &Archive, node_name: impl Fn(NodeId) -> String) -> Self {
         let (manifest, snapshot) = (&archive.signed.manifest, &archive.snapshot);
-        let keys: std::collections::BTreeMap<_, _> = snapshot.keys.iter().map(|key| (key.record.id, key)).collect();
+        let keys: BTreeMap<_, _> = snapshot.keys.iter().map(|key| (key.record.id, key)).collect();
         let versions = archive.parts.iter().filter_map(|part| {
             let core = &part.certificate.core;
             Some(Version {
@@ -130,7 +135,7 @@ impl Backup {
         });
         let mut versions: Vec<Version> = versions.collect();
         versions.sort_by(|a, b| (&a.key, a.version).cmp(&(&b.key, b.version)));
-        let held: std::collections::BTreeSet<_> = archive.parts.iter().map(Part::id).collect();
+        let held: BTreeSet<_> = archive.parts.iter().map(Part::id).collect();
         let omitted = manifest.omitted.iter().map(|(id, version)| {
             format!(
                 "version {version} of key `{}`",
@@ -200,6 +205,9 @@ impl Recorded {
 #[derive(Debug, Serialize)]
 pub(crate) struct Confirmed {
     pub(crate) backups: Vec<Recorded>,
+    /// After the receipt for a folder: the included keys with a version that too few custodians have verified.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) unverified_keys: Option<Vec<String>>,
 }
 
 /// A key's place in backups.
@@ -215,24 +223,41 @@ pub(crate) struct Key {
     last_good_backup: Option<String>,
     /// Whether a copy may exist that refresh and destruction do not reach.
     pub(crate) exported: bool,
-    /// How many versions of secrets are under `versions_without_backup`.
+    /// How many versions of secrets are under `unwritten_versions`.
     secret_versions_without_backup: u64,
     /// Whether a secret was written under it after its last good backup.
     has_newer_secrets: bool,
+    /// Whether it is included, or protects data and is not excluded.
+    pub(crate) needs_backup: bool,
+    /// Whether somebody chose to leave it out.
+    excluded: bool,
+    /// Whether every version is written, or in a good backup file.
+    pub(crate) written: bool,
+    unwritten_versions: Vec<u32>,
+    /// Those of them that too few holders have dealt.
+    degraded_versions: Vec<u32>,
+    /// The version that waits for its backup.
+    staged_version: Option<u32>,
 }
 
 impl Key {
-    fn new(Coverage { name, inclusion, unsaved, secrets }: &Coverage, time_ms: u64) -> Self {
+    fn new(Coverage { name, inclusion, unsaved, secrets }: &Coverage, exposure: &Exposure, time_ms: u64) -> Self {
         Self {
             name: name.to_string(),
             included: inclusion.is_effective(time_ms),
             included_from: inclusion.from_ms.filter(|from_ms| *from_ms > time_ms).map(rfc3339),
-            backed_up: unsaved.is_empty() && inclusion.saved.is_some(),
+            backed_up: unsaved.is_empty() && inclusion.exported,
             versions_without_backup: numbers(unsaved),
             last_good_backup: inclusion.saved.as_ref().map(|saved| rfc3339(saved.time_ms)),
             exported: inclusion.exported,
-            secret_versions_without_backup: unsaved.iter().filter_map(|version| secrets.get(version)).sum(),
-            has_newer_secrets: inclusion.has_newer_secrets(),
+            secret_versions_without_backup: exposure.unwritten.keys().filter_map(|version| secrets.get(version)).sum(),
+            has_newer_secrets: exposure.has_newer_secrets,
+            needs_backup: exposure.needs_backup,
+            excluded: exposure.is_excluded,
+            written: exposure.unwritten.is_empty() && inclusion.exported,
+            unwritten_versions: numbers(exposure.unwritten.keys()),
+            degraded_versions: numbers(&exposure.degraded),
+            staged_version: exposure.staged.map(KeyVersion::get),
         }
     }
 
@@ -240,16 +265,30 @@ impl Key {
         let place = match (&self.included_from, self.included) {
             (Some(from), _) => format!("included from {from}, unless an administrator cancels that"),
             (None, true) => "included".to_owned(),
+            (None, false) if self.excluded => "not included, by choice".to_owned(),
             (None, false) => "not included".to_owned(),
         };
-        let key = match &self.last_good_backup {
-            Some(time) if self.backed_up => format!("{place}; good backup of {time}"),
-            Some(_) => {
-                format!("{place}; no good backup of version {}", texts(&self.versions_without_backup).join(", "))
+        let list = |numbers: &[u32]| texts(numbers).join(", ");
+        let backup = match &self.last_good_backup {
+            Some(time) if self.backed_up => Some(format!("good backup of {time}")),
+            None if self.backed_up => Some("written and verified".to_owned()),
+            _ if self.written => {
+                Some(format!("written; version {} awaits verification", list(&self.versions_without_backup)))
             }
-            None if self.included => format!("{place}; no good backup yet"),
-            None => place,
+            _ if self.included && self.last_good_backup.is_none() && self.unwritten_versions == [1] => {
+                Some("no good backup yet".to_owned())
+            }
+            None if !self.included => None,
+            _ => Some(format!("no good backup of version {}", list(&self.unwritten_versions))),
         };
+        let degraded = Some(&self.degraded_versions).filter(|versions| !versions.is_empty());
+        let parts = [
+            Some(place),
+            backup,
+            degraded.map(|versions| format!("too few holders have dealt version {}", list(versions))),
+            self.staged_version.map(|version| format!("version {version} is staged")),
+        ];
+        let key = parts.into_iter().flatten().collect::<Vec<_>>().join("; ");
         match self.secret_versions_without_backup {
             0 if self.has_newer_secrets => format!("{key}; secrets written since are not backed up"),
             0 => key,
@@ -271,16 +310,148 @@ pub(crate) struct Status {
     pub(crate) custody: Custodians,
     pub(crate) backups: Vec<Recorded>,
     pub(crate) keys: Vec<Key>,
+    /// Absent unless a backup service has run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) service: Option<ServiceStatus>,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct ServiceStatus {
+    last_written: Option<String>,
+    /// Changes to keys, secrets and rules that are not written; counting stops at 1,000.
+    unwritten_changes: u64,
+    unwritten_since: Option<String>,
+}
+
+impl ServiceStatus {
+    fn new(Backlog { changes, oldest_ms, written_ms, .. }: Backlog) -> Self {
+        Self {
+            last_written: written_ms.map(rfc3339),
+            unwritten_changes: changes,
+            unwritten_since: oldest_ms.map(rfc3339),
+        }
+    }
+
+    pub(crate) fn summary(&self) -> String {
+        let last = self
+            .last_written
+            .as_ref()
+            .map_or_else(|| "has not written yet".to_owned(), |time| format!("last wrote at {time}"));
+        match &self.unwritten_since {
+            Some(since) => {
+                format!("the backup service {last}; {} changes since {since} are not written", self.unwritten_changes)
+            }
+            None => format!("the backup service {last}; no change is left"),
+        }
+    }
 }
 
 impl Status {
-    pub(crate) fn new(overview: &Overview) -> Self {
+    pub(crate) fn new(BackupStatus { overview, exposures, backlog, .. }: &BackupStatus) -> Self {
+        let key = |key: &Coverage| Some(Key::new(key, exposures.get(&key.name)?, overview.time_ms));
         Self {
+            service: backlog.map(ServiceStatus::new),
             custody: Custodians::new(overview.custody.as_ref()),
             backups: overview.backups.iter().map(Recorded::new).collect(),
-            keys: overview.keys.iter().map(|key| Key::new(key, overview.time_ms)).collect(),
+            keys: overview.keys.iter().filter_map(key).collect(),
         }
     }
+}
+
+/// `backup run --once`.
+#[derive(Debug, Serialize)]
+pub(crate) struct Run {
+    /// The entry up to which the folder holds the state.
+    pub(crate) index: u64,
+    pub(crate) left_out: Vec<LeftOut>,
+    /// Keys that protect data and are neither included nor excluded.
+    not_included: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct LeftOut {
+    pub(crate) key: String,
+    pub(crate) version: u32,
+    pub(crate) reason: String,
+}
+
+impl Run {
+    pub(crate) fn new(service: &Service<'_>) -> Self {
+        let each = service.left_out().into_iter();
+        let left_out =
+            each.map(|one| LeftOut { key: one.key.to_string(), version: one.version.get(), reason: one.reason });
+        Self { index: service.index(), left_out: left_out.collect(), not_included: texts(service.overlooked()) }
+    }
+}
+
+/// `backup verify` and `backup inspect` of a folder.
+#[derive(Debug, Serialize)]
+pub(crate) struct Folder {
+    pub(crate) cluster: String,
+    pub(crate) cluster_name: String,
+    /// The entry and time of the state.
+    pub(crate) index: u64,
+    time: String,
+    /// The entries of the full snapshots.
+    pub(crate) full_snapshots: Vec<u64>,
+    custody: Option<Custody>,
+    /// How many key versions are dealt to these custodians.
+    versions: usize,
+    secrets: usize,
+    /// Versions of included keys without dealings, in words.
+    pub(crate) missing: Vec<String>,
+    /// Versions that too few holders dealt, in words.
+    pub(crate) degraded: Vec<String>,
+    /// Versions of other keys without dealings, in words.
+    pub(crate) not_included: Vec<String>,
+    /// Whose shares were checked.
+    pub(crate) custodian: Option<String>,
+}
+
+impl Folder {
+    pub(crate) fn new(
+        chain: &Chain,
+        full_snapshots: Vec<u64>,
+        (dealt, complete): (&BTreeSet<VersionId>, &BTreeSet<VersionId>),
+        custodian: Option<String>,
+    ) -> Self {
+        let (mut missing, mut degraded, mut not_included) = (Vec::new(), Vec::new(), Vec::new());
+        for (id, key) in &chain.state.keys {
+            for (number, _) in key.live_versions().filter(|(number, _)| !complete.contains(&(*id, *number))) {
+                let list = match (dealt.contains(&(*id, number)), key.included_from_ms) {
+                    (true, _) => &mut degraded,
+                    (false, Some(_)) => &mut missing,
+                    (false, None) => &mut not_included,
+                };
+                list.push(format!("version {number} of key `{}`", key.saved.record.name));
+            }
+        }
+        Self {
+            cluster: chain.origin.cluster.to_string(),
+            cluster_name: chain.lineage.genesis.name.to_string(),
+            index: chain.origin.index,
+            time: rfc3339(chain.origin.time_ms),
+            full_snapshots,
+            custody: chain.custody().map(Custody::new),
+            versions: dealt.len(),
+            secrets: chain.state.secrets.values().filter(|secret| matches!(secret, SecretEntry::Saved(_))).count(),
+            missing,
+            degraded,
+            not_included,
+            custodian,
+        }
+    }
+
+    pub(crate) fn summary(&self) -> String {
+        let custody = self.custody.as_ref().map(Custody::summary).unwrap_or_default();
+        format!("{} key versions and {} secrets as of {}, for {custody}", self.versions, self.secrets, self.time)
+    }
+}
+
+/// `restore release`.
+#[derive(Debug, Serialize)]
+pub(crate) struct Named {
+    pub(crate) key: String,
 }
 
 /// `backup` in `symbolon status`.

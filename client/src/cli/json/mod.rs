@@ -27,6 +27,7 @@ mod payload;
 mod policies;
 mod schedules;
 pub(crate) mod secrets;
+pub(crate) mod settings;
 mod shares;
 mod signatures;
 mod status;

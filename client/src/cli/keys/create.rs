@@ -17,6 +17,7 @@ use symbolon_protocol::state::view::OperationPhase;
 
 use super::rules::{self, PolicyOptions};
 use super::{tag_map, warn_if_fragile, warn_if_inexact};
+use crate::cli::backup::coverage;
 use crate::cli::context::{Context, KEY_DEADLINE, node_names, versioned};
 use crate::cli::degraded::{self, Degraded};
 use crate::cli::out::{Done, Stop, usage};
@@ -125,7 +126,7 @@ pub(super) async fn create(
         return usage(format!("a key with purpose `{purpose}` has no suite"), "leave --suite out");
     }
     let kind = KeyKind::new(purpose, suite);
-    let lacks_backup = purpose.protects_data() && !args.backup;
+    let is_undecided = purpose.protects_data() && !args.backup && !options.no_backup;
     let (client, name, key) = planned(context, args, purpose).await?;
     if let Some(class @ (KeyClass::Kek | KeyClass::Dek)) = key.policy.class.filter(|_| !purpose.protects_data()) {
         context.out.note(&format!("class `{class}` sets rules only: without --purpose encrypt, this key signs"));
@@ -133,10 +134,13 @@ pub(super) async fn create(
     let started = Instant::now();
     let created = watched(context, &client, &name, client.create_key_with(&name, kind, key, options)).await?;
     print_created(context, &client, &created, started)?;
-    if lacks_backup {
-        context.out.note(&format!(
-            "key `{name}` is not included in backups, so its data is lost with the cluster: see `symbolon backup include`"
-        ));
+    if is_undecided {
+        context.out.note(&match coverage::of_key(&client, &name).await.is_some_and(|key| key.included) {
+            true => format!("key `{name}` is included in backups"),
+            false => format!(
+                "key `{name}` is not included in backups, so its data is lost with the cluster: see `symbolon backup include`"
+            ),
+        });
     }
     if let Some(notice) = suite.spec().preview {
         context.out.note(notice);

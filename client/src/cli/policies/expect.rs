@@ -8,10 +8,11 @@ use symbolon_client::{Client, DataGrant, Error, KeyPurpose, Name, Question, now_
 use symbolon_files::config::read_toml;
 use symbolon_files::escape::excerpt;
 use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::internal::backup::BACKUP_GROUP;
 use symbolon_protocol::lifecycle::{KeyState, STATES};
 use symbolon_protocol::payload;
 use symbolon_protocol::policy::{Asker, Circumstances, Decision, KeyFacts, Policies, Subject, is_about_key};
-use symbolon_protocol::request::Grant;
+use symbolon_protocol::request::{Grant, Role};
 use symbolon_protocol::state::policies::PolicyRecord;
 
 use super::{action, answer, describe_question, paths, read_policy};
@@ -228,16 +229,20 @@ impl Files {
 
 fn asker(name: Name, who: &Who) -> Done<(Name, (Asker, Vec<DataGrant>))> {
     let (mut grants, mut data) = (BTreeSet::new(), Vec::new());
+    let mut groups: BTreeSet<Name> = who.groups.iter().map(|group| named(group)).collect::<Done<_>>()?;
     for text in &who.roles {
         let (role, pattern) = text.split_once(' ').unwrap_or((text, "*"));
         match parse::any_role(role).or_else(wrong)? {
             AnyRole::Plain(role) => grants.extend([Grant { role, keys: pattern.to_owned() }]),
             AnyRole::Data(role) => data.push(DataGrant { role, pattern: pattern.to_owned() }),
+            AnyRole::Backup => {
+                grants.insert(Grant { role: Role::Auditor, keys: "*".to_owned() });
+                groups.insert(named(BACKUP_GROUP)?);
+            }
         }
     }
     grants.iter().try_for_each(Grant::check)?;
     data.iter().try_for_each(DataGrant::check)?;
-    let groups = who.groups.iter().map(|group| named(group)).collect::<Done<_>>()?;
     Ok((name.clone(), (Asker { name, groups, grants }, data)))
 }
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use symbolon_client::backup::BackupStatus;
 use symbolon_client::{Client, Name, Question, now_ms};
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::state::view::Safeguards;
@@ -73,9 +74,9 @@ impl Evidence {
             Safeguards::from_checks(&views.find(|view| view.node == node)?.checks)
         };
         let (without_backup, has_backups) = if status.state_version > 1 {
-            let overview = client.backups(usize::MAX).await?;
+            let BackupStatus { overview, backlog, .. } = client.backup_status(usize::MAX).await?;
             let unsaved = overview.keys.into_iter().filter(|key| !key.unsaved.is_empty());
-            (unsaved.map(|key| key.name).collect(), !overview.backups.is_empty())
+            (unsaved.map(|key| key.name).collect(), !overview.backups.is_empty() || backlog.is_some())
         } else {
             (keys.iter().map(|key| key.name.clone()).collect(), false)
         };

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use futures::stream::{self, StreamExt as _};
 use indicatif::ProgressBar;
+use symbolon_client::backup::BackupReach;
 use symbolon_client::secrets::{SecretPath, SecretRecord, SecretView};
 use symbolon_client::{Client, Error, Name};
 use symbolon_protocol::error::ErrorCode;
@@ -32,6 +33,9 @@ pub(crate) struct Args {
     /// Show what would be re-encrypted, without changing anything
     #[arg(long)]
     dry_run: bool,
+    /// Also move secrets to a key version that the backup service has not written
+    #[arg(long)]
+    without_backup: bool,
     /// Number of secrets to re-encrypt concurrently, at most 64
     #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u8).range(1..=64))]
     parallel: u8,
@@ -72,6 +76,7 @@ struct Target {
 struct Rewrapper<'a> {
     client: &'a Client,
     args: &'a Args,
+    reach: BackupReach<'a>,
     /// By the key that protects a secret now.
     targets: RefCell<BTreeMap<Option<KeyId>, Target>>,
     /// Rewraps of an earlier run that wait for approvals. Asking again would make a second proposal.
@@ -92,6 +97,7 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
     let rewrapper = Rewrapper {
         client: &client,
         args: &args,
+        reach: BackupReach::new(&client),
         targets: RefCell::default(),
         waiting: waiting.collect(),
         outage: OnceCell::new(),
@@ -136,7 +142,7 @@ impl Rewrapper<'_> {
                     ErrorCode::WrongState,
                     format!("it is {availability}: delete it, or undelete it through the agent"),
                 )),
-                Ok(target) => self.version(&record.id(*number), target).await,
+                Ok(target) => self.version(&record.id(*number), secret.keys.get(&kept.key), target).await,
                 Err(error) => Step::Failed(error.clone()),
             };
             let (state, reason) = match &step {
@@ -176,10 +182,17 @@ impl Rewrapper<'_> {
         Ok(target)
     }
 
-    async fn version(&self, id: &SecretId, target: &Target) -> Step {
+    async fn version(&self, id: &SecretId, from: Option<&Name>, target: &Target) -> Step {
         if let Some((.., digest)) = self.waiting.iter().find(|(secret, key, _)| secret == id && *key == Some(target.id))
         {
             return Step::Waiting(*digest);
+        }
+        if let Some(from) = from.filter(|_| !self.args.without_backup) {
+            match self.unless_outage(self.reach.check_secret(from, &target.name, target.version)).await {
+                // A role for secrets does not show their keys.
+                Err(error) if error.code() != ErrorCode::PermissionDenied => return Step::Failed(error),
+                Ok(()) | Err(_) => {}
+            }
         }
         if self.args.dry_run {
             return Step::Pending;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use symbolon_protocol::error::Refusal;
-use symbolon_protocol::request::{BackupCommand, RestoreCommand, SignedRequest};
+use symbolon_protocol::request::{BackupCommand, RestoreCommand, ServiceCommand, SignedRequest};
 
 use super::admission::Admitted;
 use super::reads::wrong_call;
@@ -32,6 +32,22 @@ impl<P: Platform> BackupQueries<P> {
             BackupCommand::Hold { backup, at_least } => self.escrow.hold(request, *backup, *at_least).await,
             BackupCommand::Snapshot { backup, page } => self.escrow.snapshot(request, *backup, *page).await,
             BackupCommand::Attest(manifest) => self.escrow.attest(request, manifest).await,
+            _ => Err(wrong_call()),
+        }
+    }
+
+    pub(super) async fn service(
+        &self,
+        Admitted { request, .. }: &Admitted,
+        command: &ServiceCommand,
+    ) -> Result<Vec<u8>, Refusal> {
+        match command {
+            &ServiceCommand::Increment { session, since, page } => {
+                self.escrow.increment(request, session, since, page).await
+            }
+            ServiceCommand::Attest { session, manifest } => {
+                self.escrow.attest_increment(request, *session, manifest).await
+            }
             _ => Err(wrong_call()),
         }
     }

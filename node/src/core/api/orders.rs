@@ -12,8 +12,10 @@ use symbolon_protocol::id::{KeyId, KeyVersion, NodeId};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::{Action, AsCommand as _, Command, Path, RequestBody, SignedRequest, VerifiedRequest};
+use symbolon_protocol::schema::replicated as schema;
 use symbolon_protocol::state::degraded;
 use symbolon_protocol::state::view::{self, KeyView, VersionView};
+use symbolon_protocol::table::read;
 
 use super::admission::{Admission, CATCH_UP_TIMEOUT};
 use super::refusals::RefusalMessages;
@@ -25,6 +27,7 @@ use crate::core::holder::Holder;
 use crate::core::holder::recorder::UsageRecorder;
 use crate::core::lock;
 use crate::core::types::Platform;
+use crate::store::Store as _;
 
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long a client waits for a DKG, retries included, before it is told that the DKG is still running.
@@ -198,13 +201,18 @@ impl<P: Platform> Orders<P> {
     }
 
     fn certified(&self, key: KeyId, version: KeyVersion) -> Result<Option<KeyView>, Refusal> {
-        let Some(record) = self.cx.key_record(&key).or_stop(&self.cx)? else { return Ok(None) };
-        let view = view::key_view(&self.cx.tables(), record, self.cx.now_ms()).or_stop(&self.cx)?;
+        let tables = self.cx.store.view();
+        let Some(record) = read(&tables, &schema::key_record(&key)).or_stop(&self.cx)? else { return Ok(None) };
+        let view = view::key_view(&tables, record, self.cx.now_ms()).or_stop(&self.cx)?;
         let Some(created) = view.version(version) else { return Ok(None) };
         if created.state == KeyState::Failed {
             return Err(self.dkg_failure(&view, created));
         }
         let Some(certificate) = &created.certificate else { return Ok(None) };
+        if view.current < Some(version) {
+            let message = format!("version {version} of key `{}` was revoked before it became active", view.name);
+            return Err(Refusal::new(ErrorCode::GenerationFailed, message));
+        }
         let voters = self.members.voters_of(certificate.activation.head.membership).or_stop(&self.cx)?;
         Ok(voters.is_some_and(|voters| certificate.is_complete(voters.len())).then_some(view))
     }

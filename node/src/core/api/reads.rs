@@ -12,7 +12,8 @@ use symbolon_protocol::events::question::{EventPage, Reader};
 use symbolon_protocol::id::{KeyId, KeyVersion};
 use symbolon_protocol::internal::{Query, is_known_at};
 use symbolon_protocol::request::{
-    Action, BackupCommand, CatalogCommand, Command, KeyCommand, Path, SecretCommand, SignedRequest, UsageCommand,
+    Action, BackupCommand, CatalogCommand, Command, KeyCommand, Path, SecretCommand, ServiceCommand, SignedRequest,
+    UsageCommand,
 };
 use symbolon_protocol::state::records::ClientRecord;
 use symbolon_protocol::state::view::{DoctorView, ExplainView, KeyView, MembersView, OperationView, StatusView};
@@ -219,6 +220,9 @@ impl<P: Platform> Reads<P> {
             }
             Command::Backup(command) if !matches!(command, BackupCommand::Show { .. }) => {
                 self.backups.backup(request, &query, command).await
+            }
+            Command::Service(command @ (ServiceCommand::Increment { .. } | ServiceCommand::Attest { .. })) => {
+                self.backups.service(&query, command).await
             }
             Command::Restore(command) => self.backups.restore(command, attachment).await,
             Command::Key(KeyCommand::ShowControls) => {

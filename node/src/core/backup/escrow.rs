@@ -11,11 +11,12 @@ use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::generate::ShareSecret;
 use symbolon_protocol::id::{Digest, Epoch, KeyId, Threshold};
+use symbolon_protocol::internal::backup::IncrementManifest;
 use symbolon_protocol::limits;
 use symbolon_protocol::request::{Command, SignedRequest, VerifiedRequest};
-use symbolon_protocol::state::backups::view::OpenBackup;
+use symbolon_protocol::state::backups::view::{OpenBackup, SnapshotPage};
 use symbolon_protocol::state::{decide_right, records, unknown_client};
-use symbolon_protocol::table::StoreFault;
+use symbolon_protocol::table::{Overlay, StoreFault};
 use symbolon_protocol::wire::encode;
 
 use super::in_background;
@@ -33,6 +34,7 @@ use crate::store::Store;
 const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Request = VerifiedRequest<Command>;
+type Answer<T> = Result<Result<T, Refusal>, StoreFault>;
 type View<P> = <<P as Platform>::Store as Store>::View;
 
 /// What a request may have dealt, and to whom.
@@ -79,10 +81,29 @@ impl<P: Platform> Escrow<P> {
     }
 
     pub(crate) async fn snapshot(&self, request: &Request, backup: Digest, page: u8) -> Result<Vec<u8>, Refusal> {
+        self.held_page(request, backup, move |open| open.snapshot_page(page)).await
+    }
+
+    pub(crate) async fn increment(
+        &self,
+        request: &Request,
+        session: Digest,
+        since: Option<u64>,
+        page: u8,
+    ) -> Result<Vec<u8>, Refusal> {
+        self.held_page(request, session, move |open| open.increment_page(since, page)).await
+    }
+
+    async fn held_page(
+        &self,
+        request: &Request,
+        backup: Digest,
+        page: impl FnOnce(&OpenBackup<'_, View<P>>) -> Answer<SnapshotPage> + Send + 'static,
+    ) -> Result<Vec<u8>, Refusal> {
         self.read(request, backup, |_| Ok(())).await?;
         let (held, body) = (self.views.get(&backup)?, request.body().clone());
         let work = move || match OpenBackup::of(&held.tables, &backup, &body)? {
-            Ok(open) => open.snapshot_page(page),
+            Ok(open) => page(&open),
             Err(refusal) => Ok(Err(refusal)),
         };
         Ok(encode(&in_background(&self.cx, work).await??))
@@ -90,22 +111,46 @@ impl<P: Platform> Escrow<P> {
 
     /// Signs a manifest if this node had the same state at its origin.
     pub(crate) async fn attest(&self, request: &Request, manifest: &Manifest) -> Result<Vec<u8>, Refusal> {
-        self.await_applied(manifest.origin.index).await;
-        self.read(request, manifest.backup, |_| Ok(())).await?;
-        let (held, body, copy) = (self.views.get(&manifest.backup)?, request.body().clone(), manifest.clone());
+        let copy = manifest.clone();
+        self.check_at(request, manifest.backup, manifest.origin.index, move |open| open.check(&copy)).await?;
+        Ok(encode(&manifest.sign(&self.cx.identity)))
+    }
+
+    /// Like [`Self::attest`], for the backup service.
+    pub(crate) async fn attest_increment(
+        &self,
+        request: &Request,
+        session: Digest,
+        manifest: &IncrementManifest,
+    ) -> Result<Vec<u8>, Refusal> {
+        let copy = manifest.clone();
+        self.check_at(request, session, manifest.origin.index, move |open| open.check_increment(&copy)).await?;
+        Ok(encode(&manifest.sign(&self.cx.identity)))
+    }
+
+    /// Runs a check on the state after an entry, which is rebuilt from the held view.
+    async fn check_at(
+        &self,
+        request: &Request,
+        backup: Digest,
+        index: u64,
+        check: impl FnOnce(&OpenBackup<'_, Overlay<'_, View<P>>>) -> Answer<()> + Send + 'static,
+    ) -> Result<(), Refusal> {
+        self.await_applied(index).await;
+        self.read(request, backup, |_| Ok(())).await?;
+        let (held, body) = (self.views.get(&backup)?, request.body().clone());
         let (records, genesis) = (Records::of(self.cx.store.clone()), self.cx.genesis.clone());
-        let check = move || {
-            let Some(tables) = held.advance((&records, &genesis), copy.origin.index)? else {
-                let message = format!("this node cannot rebuild its state at entry {}", copy.origin.index);
+        let work = move || {
+            let Some(tables) = held.advance((&records, &genesis), index)? else {
+                let message = format!("this node cannot rebuild its state at entry {index}");
                 return Ok(Err(Refusal::new(ErrorCode::WrongState, message)));
             };
-            match OpenBackup::of(&tables, &copy.backup, &body)? {
-                Ok(open) => open.check(&copy),
+            match OpenBackup::of(&tables, &backup, &body)? {
+                Ok(open) => check(&open),
                 Err(refusal) => Ok(Err(refusal)),
             }
         };
-        in_background(&self.cx, check).await??;
-        Ok(encode(&manifest.sign(&self.cx.identity)))
+        in_background(&self.cx, work).await?
     }
 
     async fn await_applied(&self, index: u64) {

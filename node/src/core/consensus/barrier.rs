@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
+use symbolon_protocol::backup::snapshot::Origin;
 use symbolon_protocol::error::Refusal;
 use symbolon_protocol::fresh::{
     Barrier, Enforced, Holders, Placed, Progress, Question, Report, SignedPosition, holders_of_change,
@@ -14,9 +15,10 @@ use symbolon_protocol::fresh::{
 };
 use symbolon_protocol::id::{Digest, KeyId, NodeId};
 use symbolon_protocol::identity::PublicKey;
+use symbolon_protocol::internal::enabled_settings;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::peer::{WorkAnswer, WorkCall};
-use symbolon_protocol::request::{Action, AsCommand as _, Command, SignedRequest, VerifiedRequest};
+use symbolon_protocol::request::{Action, AsCommand as _, Command, Setting, SignedRequest, VerifiedRequest};
 use symbolon_protocol::schema::replicated;
 use symbolon_protocol::state::links;
 use symbolon_protocol::state::members::DepartedRecord;
@@ -216,7 +218,11 @@ impl<P: Platform> Barriers<P> {
     }
 
     /// Earlier versions stop signing at the entry that activates the new one.
-    async fn scope_of_rotation(&self, request: Digest, ordered: &Ordered) -> Result<Option<Scope>, StoreFault> {
+    async fn scope_of_rotation(
+        self: &Arc<Self>,
+        request: Digest,
+        ordered: &Ordered,
+    ) -> Result<Option<Scope>, StoreFault> {
         let (Some(key), Outcome::Generating { version, .. }) = (&ordered.key, &ordered.outcome) else {
             return Ok(None);
         };
@@ -225,6 +231,14 @@ impl<P: Platform> Barriers<P> {
         let Some(began) = self.placed(request).await else { return Ok(None) };
         let entry = Placed { request, index: activation.head.index, time_ms: 0, writes: activation.writes };
         let holders = holders_of_rotation(&self.cx.tables(), &key.id, *version, |node| self.applied_by(node))?;
+        // If the version was staged, they stop only at its promotion. That entry is applied here, and is awaited first.
+        if enabled_settings(&self.cx.tables())?.contains(&Setting::BackupRequire) {
+            let index = Origin::of(&self.cx.store.view())?.index;
+            let promotion = Scope { entry: Placed { index, ..entry }, began: None, holders: holders.clone() };
+            if self.collect(&*self.barrier(&promotion)?).await? == Enforced::No {
+                return Ok(None);
+            }
+        }
         Ok(Some(Scope { entry, began: Some(began), holders }))
     }
 

@@ -25,7 +25,7 @@ use symbolon_protocol::wire::{Reader, Wire as _, encode};
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::node_id;
-use super::raft_log::{io_fault, pack, unpack};
+use super::raft_log::{RaftLog, io_fault, pack, unpack};
 use super::records::Records;
 use super::snapshot::{self, Snapshot, SnapshotSlot, SnapshotStore, Written};
 use crate::core::lock;
@@ -141,17 +141,11 @@ impl<S: Store> StateMachine<S> {
     /// Applies one entry, writing the tables and the applied position atomically.
     pub(crate) fn apply_entry(&mut self, entry: &RaftEntry) -> io::Result<Outcome> {
         let index = entry.log_id.index;
-        let (stored, voters);
-        let log_entry = match &entry.payload {
-            EntryPayload::Blank => LogEntry::Blank,
-            EntryPayload::Normal(bytes) => LogEntry::Normal(&bytes.0),
-            EntryPayload::Membership(membership) => {
-                self.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
-                stored = pack(membership)?;
-                voters = uniform(membership);
-                LogEntry::Membership { stored: &stored, voters: voters.as_ref() }
-            }
-        };
+        if let EntryPayload::Membership(membership) = &entry.payload {
+            self.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
+        }
+        let content = EntryContent::of(entry)?;
+        let log_entry = content.log_entry();
         let tables = StateTables(self.store.clone());
         check_version(&tables, self.max_version)?;
         let mut overlay = Overlay::new(&tables);
@@ -223,6 +217,60 @@ fn recorded(writes: &OrderedWrites) -> Option<RequestName> {
     let (key, _) = writes.iter().find(|(key, value)| value.is_some() && key.starts_with(schema::REQUESTS))?;
     let mut fields = Reader::new(key.get(schema::REQUESTS.len()..)?);
     Some((PublicKey::take(&mut fields).ok()?, RequestId::take(&mut fields).ok()?))
+}
+
+/// The content of a Raft entry, in the form that `apply` takes.
+enum EntryContent<'a> {
+    Blank,
+    Normal(&'a [u8]),
+    Membership { stored: Vec<u8>, voters: Option<BTreeSet<NodeId>> },
+}
+
+impl<'a> EntryContent<'a> {
+    fn of(entry: &'a RaftEntry) -> io::Result<Self> {
+        Ok(match &entry.payload {
+            EntryPayload::Blank => Self::Blank,
+            EntryPayload::Normal(bytes) => Self::Normal(&bytes.0),
+            EntryPayload::Membership(members) => Self::Membership { stored: pack(members)?, voters: uniform(members) },
+        })
+    }
+
+    fn log_entry(&self) -> LogEntry<'_> {
+        match self {
+            Self::Blank => LogEntry::Blank,
+            Self::Normal(bytes) => LogEntry::Normal(bytes),
+            Self::Membership { stored, voters } => LogEntry::Membership { stored, voters: voters.as_ref() },
+        }
+    }
+}
+
+/// Applies the entries that a stopped node has logged but not applied, in memory. Returns the term of the last entry.
+///
+/// The store does not say which of them were committed. Those that were not are valid requests whose clients were told
+/// that the outcome is unknown.
+pub(crate) fn apply_log_tail<S: Store, T: Tables>(
+    store: &S,
+    genesis: &Genesis,
+    tables: &mut Overlay<'_, T>,
+) -> io::Result<u64> {
+    const PAGE: usize = 256;
+    let (log, mut last) = (RaftLog::new(store.clone()), applied_state(store).map_err(io_fault)?.0);
+    loop {
+        let next = |last: Option<RaftLogId>| last.map_or(0, |id| id.index + 1);
+        let page = log.page(next(last), u64::MAX, PAGE)?;
+        let mut is_last_page = page.len() < PAGE;
+        for (index, entry) in page {
+            let Some(entry) = entry.filter(|_| index == next(last)) else {
+                is_last_page = true;
+                break;
+            };
+            state::apply(tables, genesis, index, EntryContent::of(&entry)?.log_entry()).map_err(io_fault)?;
+            last = Some(entry.log_id);
+        }
+        if is_last_page {
+            return Ok(last.map_or(0, |id| id.committed_leader_id().term));
+        }
+    }
 }
 
 pub(crate) fn applied_in<S: Store>(store: &S) -> Result<Option<u64>, StoreFault> {

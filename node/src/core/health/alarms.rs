@@ -15,6 +15,7 @@ use symbolon_protocol::state::clock::ClockRecord;
 use symbolon_protocol::state::{members, proposals};
 use symbolon_protocol::table::{StoreFault, Tables};
 
+use super::backup::BackupHealth;
 use super::doctor::unconfirmed_time;
 use super::findings::Findings;
 use super::inventory::{KeyInventory, KeySummary, Margin};
@@ -163,6 +164,9 @@ impl<P: Platform> AlarmMonitor<P> {
         alarms.extend(margin_alarms(&self.inventory.margins(summaries.in_use(self.cx.now_ms()))));
         alarms.extend(summaries.keys.iter().flat_map(|key| date_alarms(key, self.cx.now_ms())));
         alarms.extend(rotation_alarm(summaries.in_use(self.cx.now_ms())));
+        alarms.extend(encryption_alarm(summaries.all()));
+        alarms
+            .extend(BackupHealth::of(&self.cx.tables(), summaries.all(), self.cx.now_ms()).or_stop(&self.cx)?.alarm());
         alarms.extend(proposal_alarms(&self.cx.tables()).or_stop(&self.cx)?);
         Ok(alarms)
     }
@@ -228,6 +232,13 @@ fn rotation_alarm<'a>(keys: impl Iterator<Item = &'a KeySummary>) -> Option<Alar
     let keys: BTreeSet<_> = keys.filter(|key| key.has_stopped_rotating).map(|key| key.name.clone()).collect();
     let text = format!("automatic rotation has stopped at {SCHEDULED_VERSIONS} versions: move to a new key");
     (!keys.is_empty()).then(|| Alarm { keys, ..Alarm::new(Kind::ClusterWarning, "rotation-stopped", text) })
+}
+
+/// One alarm for all keys that protect data and whose current version only decrypts, as after a restore.
+pub(super) fn encryption_alarm<'a>(keys: impl Iterator<Item = &'a KeySummary>) -> Option<Alarm> {
+    let keys: BTreeSet<_> = keys.filter(|key| key.needs_rotation).map(|key| key.name.clone()).collect();
+    let text = "no version serves new data until `symbolon key rotate`";
+    (!keys.is_empty()).then(|| Alarm { keys, ..Alarm::new(Kind::ClusterWarning, "needs-rotation", text) })
 }
 
 /// One alarm per upcoming date of a key, raised again on the last day, and one for a day after the key expires.

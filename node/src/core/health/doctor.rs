@@ -53,10 +53,12 @@ impl<P: Platform> Doctor<P> {
     }
 
     pub(crate) async fn examine(&self) -> Result<DoctorView, Refusal> {
-        let mut checks = check_vitals(&self.vitals.read().await?);
+        let vitals = self.vitals.read().await?;
+        let mut checks = check_vitals(&vitals);
         checks.push(disk_sync(self.sync_latency().await?));
         checks.push(self.own_shares().await?);
         checks.push(super::refresh::check(self.inventory.keys().await?.in_use(self.cx.now_ms())));
+        checks.extend(vitals.backup.checks());
         checks.extend(secrets(store::size(&self.cx.tables()).or_stop(&self.cx)?));
         checks.extend(self.cx.surroundings.examine(self.members.current().members.get(&self.cx.me)).await);
         checks.truncate(limits::DOCTOR_CHECKS);

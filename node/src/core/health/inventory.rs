@@ -5,10 +5,12 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
 use symbolon_protocol::error::Refusal;
-use symbolon_protocol::id::{KeyId, KeyVersion, Name, NodeId};
+use symbolon_protocol::id::{Digest, KeyId, KeyVersion, Name, NodeId};
+use symbolon_protocol::internal::backup::Exposure;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::policy::KeyFacts;
 use symbolon_protocol::schema::replicated as schema;
+use symbolon_protocol::state::custody;
 use symbolon_protocol::state::records::{self, KeyRecord, VersionRecord};
 use symbolon_protocol::state::view::{Coming, Due};
 use symbolon_protocol::table::{StoreFault, Tables as _};
@@ -34,8 +36,8 @@ pub(crate) struct Sharing {
 }
 
 impl Sharing {
-    fn of(record: &VersionRecord) -> Self {
-        let core = record.core().filter(|_| has_shares(record.state));
+    fn of(record: &VersionRecord, has_shares: bool) -> Self {
+        let core = record.core().filter(|_| has_shares);
         let holds =
             |node: &NodeId| core.is_some_and(|core| core.holders.contains(node)) && !record.stale.contains(node);
         let (holders, stale) = core.iter().flat_map(|core| &core.roster).copied().partition(holds);
@@ -63,6 +65,9 @@ pub(crate) struct KeySummary {
     pub(crate) refreshes: bool,
     /// Whether its current version is active and has a rotation interval, but no rotation is scheduled.
     pub(crate) has_stopped_rotating: bool,
+    /// Whether it protects data, and its current version has been superseded by one that is lost or revoked.
+    pub(crate) needs_rotation: bool,
+    pub(crate) exposure: Exposure,
 }
 
 impl KeySummary {
@@ -81,6 +86,8 @@ impl KeySummary {
 pub(crate) struct KeySummaries {
     /// The cache revision at which they were read, if they were.
     revision: Option<u64>,
+    /// The digest of the custodians in force then. They change without an entry.
+    custody: Option<Digest>,
     /// The keys by the first byte of their id, so that only the shards that an entry touched are read again.
     shards: Vec<Arc<Shard>>,
     pub(crate) keys: Vec<Arc<KeySummary>>,
@@ -93,12 +100,16 @@ struct Shard {
 }
 
 impl KeySummaries {
+    pub(crate) fn all(&self) -> impl Iterator<Item = &KeySummary> {
+        self.keys.iter().map(|key| &**key)
+    }
+
     /// The unexpired signing keys that are active or suspended, and the keys that protect data until they are destroyed.
     pub(crate) fn in_use(&self, now_ms: u64) -> impl Iterator<Item = &KeySummary> {
         let is_over = move |key: &KeySummary| {
             !key.id.purpose().protects_data() && key.expires_ms.is_some_and(|expires_ms| expires_ms <= now_ms)
         };
-        self.keys.iter().map(|key| &**key).filter(move |key| key.is_maintained && !is_over(key))
+        self.all().filter(move |key| key.is_maintained && !is_over(key))
     }
 }
 
@@ -143,16 +154,19 @@ impl<P: Platform> KeyInventory<P> {
     /// The summaries, refreshed if an entry changed any key.
     pub(super) async fn keys(&self) -> Result<Arc<KeySummaries>, Refusal> {
         let revision = self.cx.revisions.of_all();
-        let cached = Arc::clone(&lock(&self.cache));
+        let custody = custody::at(&self.cx.tables(), self.cx.cluster_record()?.time_ms).or_stop(&self.cx)?;
+        let custody = custody.map(|record| record.current.digest());
+        let cached =
+            Some(Arc::clone(&lock(&self.cache))).filter(|cached| cached.custody == custody).unwrap_or_default();
         if cached.revision == Some(revision) {
             return Ok(cached);
         }
-        let mut summaries = KeySummaries { revision: Some(revision), ..KeySummaries::default() };
+        let mut summaries = KeySummaries { revision: Some(revision), custody, ..KeySummaries::default() };
         for first in 0..=u8::MAX {
             let revision = self.cx.revisions.of_keys(first);
             let shard = match cached.shards.get(usize::from(first)).filter(|shard| shard.revision == revision) {
                 Some(shard) => Arc::clone(shard),
-                None => Arc::new(self.read_shard(first, revision).await?),
+                None => Arc::new(self.read_shard(first, revision, custody).await?),
             };
             summaries.keys.extend(shard.keys.iter().cloned());
             summaries.shards.push(shard);
@@ -186,7 +200,7 @@ impl<P: Platform> KeyInventory<P> {
         ranked
     }
 
-    async fn read_shard(&self, first: u8, revision: u64) -> Result<Shard, Refusal> {
+    async fn read_shard(&self, first: u8, revision: u64, custody: Option<Digest>) -> Result<Shard, Refusal> {
         let prefix = [schema::KEYS, &[first]].concat();
         let (mut shard, mut after) = (Shard { revision, keys: Vec::new() }, Vec::new());
         loop {
@@ -194,27 +208,34 @@ impl<P: Platform> KeyInventory<P> {
             let Some((last, _)) = page.last() else { return Ok(shard) };
             after.clone_from(last);
             for (_, key) in page {
-                shard.keys.extend(self.summarise(decode(&key)?).or_stop(&self.cx)?.map(Arc::new));
+                shard.keys.extend(self.summarise(decode(&key)?, custody).or_stop(&self.cx)?.map(Arc::new));
             }
             tokio::task::yield_now().await;
         }
     }
 
-    fn summarise(&self, key: KeyRecord) -> Result<Option<KeySummary>, StoreFault> {
+    fn summarise(&self, key: KeyRecord, custody: Option<Digest>) -> Result<Option<KeySummary>, StoreFault> {
         let (id, name, version) = (key.id, key.name.clone(), key.current.unwrap_or(key.latest));
         let Some(record) = self.cx.version_record(&id, version)? else { return Ok(None) };
         let state = record.state_at(self.cx.now_ms());
         let (purpose, mut sharings) = (id.purpose(), Vec::new());
         if purpose.protects_data() {
             let versions = records::versions(&self.cx.tables(), &id)?;
-            sharings.extend(versions.iter().filter(|version| purpose.maintains(version.state)).map(Sharing::of));
+            // A version that is pending deletion must survive until its waiting time is over.
+            let cluster = records::cluster(&self.cx.tables())?;
+            let is_pending = |version: &VersionRecord| {
+                cluster.has_pending_deletion() && version.is_pending_deletion(cluster.time_ms)
+            };
+            for version in versions.iter().filter(|version| purpose.maintains(version.state) || is_pending(version)) {
+                sharings.push(Sharing::of(version, true));
+            }
         }
         let is_maintained = purpose.maintains(state) || !sharings.is_empty();
         if sharings.is_empty() {
             if matches!(state, KeyState::Destroyed | KeyState::Failed) {
                 return Ok(None);
             }
-            sharings.push(Sharing::of(&record));
+            sharings.push(Sharing::of(&record, has_shares(record.state)));
         }
         let due = Due::of(&key, &record);
         // Expiry takes effect without an entry, so readers compare it with their own time.
@@ -235,6 +256,8 @@ impl<P: Platform> KeyInventory<P> {
             expires_ms,
             refreshes,
             has_stopped_rotating,
+            needs_rotation: purpose.protects_data() && record.state == KeyState::Rotated,
+            exposure: Exposure::of(&self.cx.tables(), &id, custody)?,
         }))
     }
 }

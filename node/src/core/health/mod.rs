@@ -1,6 +1,7 @@
 //! Observability: readiness, status, `doctor`, metrics, alarms and events. Nothing here affects the cluster.
 
 mod alarms;
+mod backup;
 mod doctor;
 pub(crate) mod events;
 mod findings;

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 
 use symbolon_rpc::http::Exposition;
 
+use super::backup::BackupHealth;
 use super::vitals::Vitals;
 use crate::metrics::{ATTEMPT_ENDS, Counters, code_name, expose_histograms};
 
@@ -19,6 +20,7 @@ pub(crate) fn text(counters: &Counters, vitals: &Vitals, key_series: usize) -> S
     peers(&mut out, counters, vitals);
     keys(&mut out, vitals, key_series);
     operations(&mut out, counters, vitals);
+    backup(&mut out, &vitals.backup);
     out.finish()
 }
 
@@ -135,6 +137,14 @@ fn keys(out: &mut Exposition, vitals: &Vitals, key_series: usize) {
     let shown = vitals.margins.iter().take(key_series).map(|key| (vec![key.key.to_string()], key.margin));
     let help = "Holders that a key's worst version can lose and still be used. Only the lowest margins are exported, up to key_series.";
     out.many(("symbolon_key_margin", "gauge", help), &["key"], shown);
+}
+
+fn backup(out: &mut Exposition, health: &BackupHealth) {
+    let help = "Key versions that need a backup and are neither written nor in a good backup file.";
+    out.one("symbolon_backup_missing_versions", "gauge", help, health.versions);
+    let help = "Changes to secrets, keys and rules that no backup holds, up to 1,000.";
+    out.one("symbolon_backup_missing_changes", "gauge", help, health.changes);
+    out.one("symbolon_backup_staged_versions", "gauge", "Key versions that wait for their backup.", health.staged);
 }
 
 fn operations(out: &mut Exposition, counters: &Counters, vitals: &Vitals) {

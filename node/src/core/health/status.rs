@@ -12,7 +12,9 @@ use symbolon_protocol::state::view::{KeyStatus, KeyView, MembersView, NodeView, 
 use symbolon_protocol::state::{Viewer, records, view};
 use symbolon_protocol::table::StoreFault;
 
-use super::alarms::AlarmMonitor;
+use super::alarms::{AlarmMonitor, encryption_alarm};
+use super::backup::BackupHealth;
+use super::doctor::listed;
 use super::inventory::{KEYS_PER_YIELD, KeyInventory, Margin, Ranked, has_shares};
 use crate::core::consensus::{Consensus, LeaseKeeper, Members, Peers, Replica};
 use crate::core::context::{NodeContext, OrStop as _};
@@ -49,11 +51,21 @@ impl<P: Platform> StatusReporter<P> {
             self.alarms.cluster_alarms().await?.into_iter().map(|alarm| alarm.says).collect();
         let cluster = self.cx.cluster_record()?;
         let summaries = if with_keys { self.inventory.keys().await? } else { Arc::default() };
-        let (visible, all_counted) =
-            self.visible(viewer, self.inventory.by_margin(summaries.keys.iter().map(|key| &**key))).await?;
+        let (visible, all_counted) = self.visible(viewer, self.inventory.by_margin(summaries.all())).await?;
         let key_count = u64::try_from(visible.len()).unwrap_or(u64::MAX);
         let margins: Vec<Margin> = visible.iter().take(limits::STATUS_KEYS).map(Ranked::margin).collect();
         warnings.extend(due_warnings(&visible, self.cx.now_ms()));
+        if with_keys {
+            let keys = || visible.iter().map(|ranked| ranked.key);
+            warnings.extend(encryption_alarm(keys()).map(|alarm| {
+                format!(
+                    "{}: {}",
+                    listed(&Vec::from_iter(alarm.keys.iter().map(|key| format!("key `{key}`")))),
+                    alarm.says
+                )
+            }));
+            warnings.extend(BackupHealth::of(&self.cx.tables(), keys(), self.cx.now_ms()).or_stop(&self.cx)?.warning());
+        }
         Ok(StatusView {
             cluster: cluster.cluster,
             name: cluster.name,

@@ -11,6 +11,7 @@ use symbolon_protocol::readiness::Cause;
 use symbolon_protocol::state::clock::ClockRecord;
 use symbolon_protocol::state::running_operations;
 
+use super::backup::BackupHealth;
 use super::inventory::{KeyInventory, Margin};
 use super::readiness::Readiness;
 use crate::core::consensus::boots::PeerBoots;
@@ -66,6 +67,7 @@ pub(crate) struct Vitals {
     pub(crate) margins: Vec<Margin>,
     /// How many keys expire within their warning period.
     pub(crate) expiring: usize,
+    pub(crate) backup: BackupHealth,
     pub(crate) usage_bytes: u64,
     pub(crate) usage_max_bytes: u64,
     pub(crate) operations: usize,
@@ -132,6 +134,7 @@ impl<P: Platform> VitalsReader<P> {
             peers: self.other_members()?,
             margins: self.inventory.margins(summaries.in_use(self.cx.now_ms())),
             expiring: summaries.keys.iter().filter(|key| key.is_expiring(self.cx.now_ms())).count(),
+            backup: BackupHealth::of(&self.cx.tables(), summaries.all(), self.cx.now_ms()).or_stop(&self.cx)?,
             usage_bytes,
             usage_max_bytes,
             operations: operations.len(),
@@ -227,6 +230,7 @@ pub(crate) mod tests {
             peers: vec![peer(2, "leader"), peer(3, "follower")],
             margins: vec![margin("release", 1)],
             expiring: 0,
+            backup: BackupHealth::default(),
             usage_bytes: 1 << 20,
             usage_max_bytes: 1 << 30,
             operations: 0,

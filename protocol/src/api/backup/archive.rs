@@ -9,7 +9,7 @@ use crate::base::wire::encode;
 use crate::command::membership::{Followed, is_majority};
 use crate::format::v1::certificate::{CertificateCore, KeyCertificate};
 pub use crate::format::v2::backup::{Manifest, Receipt};
-use crate::format::v2::backup::{RECEIPT, SNAPSHOT_BYTES, VersionId, unverified};
+use crate::format::v2::backup::{Origin, RECEIPT, SNAPSHOT_BYTES, VersionId, unverified};
 use crate::sharing::escrow::custodian::{Custodian, Custody};
 use crate::sharing::escrow::dealing::{Dealing, Resharing, Target};
 use crate::sharing::escrow::envelope::OpeningKey;
@@ -43,15 +43,8 @@ impl SignedManifest {
     /// `verification_failed` with the cause.
     pub fn verify(&self, followed: &Followed, snapshot: &Snapshot) -> Result<(), Refusal> {
         let Self { manifest, signatures } = self;
-        let voters = followed.at(manifest.membership).map(|members| members.voters()).unwrap_or_default();
-        let is_good = |(node, key): &(&NodeId, &PublicKey)| {
-            signatures.get(node).is_some_and(|signature| manifest.is_signed_by(key, signature))
-        };
-        if followed.cluster() != manifest.origin.cluster
-            || !is_majority(voters.iter().filter(is_good).count(), voters.len())
-        {
-            return unverified("the manifest is not signed by a majority of the cluster's voters");
-        }
+        let is_signed = |key: &PublicKey, signature: &Signature| manifest.is_signed_by(key, signature);
+        check_voters(followed, (&manifest.origin, manifest.membership), signatures, is_signed)?;
         if snapshot.digest() != manifest.snapshot {
             return unverified("the keys, clients, policies or secrets differ from those that the voters signed for");
         }
@@ -59,12 +52,27 @@ impl SignedManifest {
     }
 }
 
+/// Checks that a majority of the voters of a membership signed the manifest of a snapshot.
+pub(super) fn check_voters(
+    followed: &Followed,
+    (origin, membership): (&Origin, u64),
+    signatures: &BTreeMap<NodeId, Signature>,
+    is_signed: impl Fn(&PublicKey, &Signature) -> bool,
+) -> Result<(), Refusal> {
+    let voters = followed.at(membership).map(|members| members.voters()).unwrap_or_default();
+    let signed = voters.iter().filter(|(node, key)| signatures.get(node).is_some_and(|given| is_signed(key, given)));
+    if followed.cluster() != origin.cluster || !is_majority(signed.count(), voters.len()) {
+        return unverified("the manifest is not signed by a majority of the cluster's voters");
+    }
+    Ok(())
+}
+
 /// One key version in a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Part {
     /// The epoch that was dealt.
     pub certificate: KeyCertificate,
-    /// By holder; exactly as many as its threshold.
+    /// By holder. In a backup file, they are exactly as many as its threshold.
     pub dealings: BTreeMap<NodeId, Dealing>,
 }
 crate::wire_struct!(Part { certificate, dealings });
@@ -80,7 +88,7 @@ impl Part {
         Resharing { base: self.certificate.core.clone(), dealings: self.dealings.clone() }
     }
 
-    fn label(&self) -> String {
+    pub(super) fn label(&self) -> String {
         format!("version {} of key `{}`", self.certificate.core.version, self.certificate.core.name)
     }
 }

@@ -9,6 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use sha2::{Digest as _, Sha256};
 
 use super::archive::Archive;
+use super::folder::{Dealings, Receipts, StateFile};
 use super::handover::{Handover, Invitation};
 use crate::api::attestation::Attestation;
 use crate::base::wire::{Wire, decode, encode};
@@ -72,20 +73,21 @@ pub trait File: Wire {
 
 /// The kind and format in the first line, and the rest.
 fn split_header(file: &[u8]) -> Option<((&str, &str), &[u8])> {
-    const KINDS: [&str; 6] =
-        [Attestation::KIND, Custodian::KIND, Archive::KIND, Receipt::KIND, Invitation::KIND, Handover::KIND];
     let (line, rest) = file.split_at_checked(file.iter().take(LINE_CHARS).position(|byte| *byte == b'\n')? + 1)?;
     let (kind, format) = std::str::from_utf8(line).ok()?.trim().strip_prefix("symbolon ")?.rsplit_once(' ')?;
     KINDS.contains(&kind).then_some(((kind, format), rest))
 }
 
 macro_rules! files {
-    ($($type:ty => $kind:literal, $is_text:literal;)*) => {$(
+    ($($type:ty => $kind:literal, $is_text:literal;)*) => {
+        $(
         impl File for $type {
             const KIND: &'static str = $kind;
             const IS_TEXT: bool = $is_text;
         }
-    )*};
+        )*
+        const KINDS: &[&str] = &[$($kind),*];
+    };
 }
 
 files! {
@@ -95,4 +97,7 @@ files! {
     Receipt => "backup receipt", true;
     Invitation => "restore invitation", true;
     Handover => "restore handover", false;
+    StateFile => "backup state", false;
+    Dealings => "backup dealings", false;
+    Receipts => "backup folder receipt", false;
 }

@@ -108,8 +108,8 @@ impl Invitation {
 /// An invitation that a dealer has checked.
 #[derive(Debug)]
 pub struct Accepted<'a> {
-    terms: &'a Terms,
-    recipients: Recipients,
+    pub(super) terms: &'a Terms,
+    pub(super) recipients: Recipients,
 }
 
 impl Accepted<'_> {

@@ -14,8 +14,11 @@
 
 pub mod archive;
 pub mod file;
+pub(crate) mod folder;
 pub mod handover;
+pub(crate) mod indexed;
 pub mod plan;
+pub(crate) mod saved;
 #[cfg(test)]
 #[expect(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "tests")]
 pub(crate) mod tests;

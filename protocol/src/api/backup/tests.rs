@@ -19,7 +19,10 @@ use crate::base::table::{Tables, read};
 use crate::base::wire::encode;
 use crate::command::entry::{Entry, LogEntry, Payload, Witness};
 use crate::command::record::Record;
-use crate::command::request::{Action, BackupCommand, Command, KeyPolicy, RequestBody, RestoreCommand, SignedRequest};
+use crate::command::request::{
+    Action, BackupCommand, Command, KeyPolicy, RequestBody, RestoreCommand, ServiceCommand, SettingsCommand,
+    SignedRequest,
+};
 use crate::crypto::group::Ed25519;
 use crate::format::schema::replicated as schema;
 use crate::format::v1::certificate::CertificateCore;
@@ -69,7 +72,18 @@ pub(crate) fn commands() -> Vec<Command> {
         BackupCommand::Show { key: None, after: None },
         BackupCommand::Attest(manifest),
     ];
-    backups.map(Command::Backup).into_iter().chain([RestoreCommand::Finish.into()]).collect()
+    let service = [
+        ServiceCommand::Begin,
+        ServiceCommand::Poll { session: digest, since: 0 },
+        ServiceCommand::Written { session: digest, through: 0, dealings: Vec::new() },
+        ServiceCommand::Promote(name("key")),
+        ServiceCommand::Show { key: None, after: None },
+    ];
+    let settings = [SettingsCommand::Show, SettingsCommand::Change { enable: [].into(), disable: [].into() }];
+    (backups.map(Command::Backup).into_iter().chain(service.map(Command::Service)))
+        .chain(settings.map(Command::Settings))
+        .chain([RestoreCommand::Finish.into()])
+        .collect()
 }
 
 struct Cluster {

@@ -70,6 +70,8 @@ pub enum BackupCommand {
     },
     /// Asks a voter to check a manifest against its state and sign it.
     Attest(Manifest),
+    /// Like [`Self::Begin`], but leaves out the keys that need approvals.
+    BeginUnattended,
 }
 crate::wire_enum!(BackupCommand {
     1 => Register(custodian),
@@ -86,6 +88,7 @@ crate::wire_enum!(BackupCommand {
     12 => Snapshot { backup, page },
     13 => Attest(manifest),
     14 => Hold { backup, at_least },
+    15 => BeginUnattended,
 });
 
 impl Area for BackupCommand {
@@ -105,7 +108,7 @@ impl Area for BackupCommand {
             Self::Include { .. } => row("include in backups", Ordered, KeyId, Neutral, KEY_ADMIN),
             Self::CancelInclusion => row("cancel inclusion", Ordered, KeyId, Neutral, Access::Administrator),
             Self::Exclude => row("exclude from backups", Ordered, KeyId, Effect::Withdraws, KEY_ADMIN),
-            Self::Begin => row("create backup", Ordered, Cluster, Neutral, OPERATOR),
+            Self::Begin | Self::BeginUnattended => row("create backup", Ordered, Cluster, Neutral, OPERATOR),
             Self::Confirm(_) => row("confirm backup", Ordered, Cluster, Neutral, OPERATOR),
             Self::Show { .. } => row("show backups", Read, Cluster, Neutral, Access::Anybody),
             Self::Certificates { .. } => read("list backup contents"),
@@ -132,6 +135,7 @@ impl Area for BackupCommand {
             | Self::CancelInclusion
             | Self::Exclude
             | Self::Begin
+            | Self::BeginUnattended
             | Self::Confirm(_)
             | Self::Show { .. }
             | Self::Certificates { .. }
@@ -155,6 +159,7 @@ impl Area for BackupCommand {
             }
             Self::Include { custody } => format!("the custodians with digest {custody} can restore it"),
             Self::Begin => "deals every included key to the custodians".to_owned(),
+            Self::BeginUnattended => "deals every included key that needs no approval to the custodians".to_owned(),
             Self::Confirm(receipt) => {
                 format!("custodian {} verified backup {}", receipt.custodian, receipt.manifest.backup)
             }
@@ -173,7 +178,7 @@ impl Area for BackupCommand {
     fn event(&self) -> Option<Kind> {
         match self {
             Self::SetCustodians(_) | Self::Include { .. } | Self::Exclude => Some(Kind::PolicyChanged),
-            Self::CancelCustodians | Self::CancelInclusion | Self::Begin | Self::Confirm(_) => {
+            Self::CancelCustodians | Self::CancelInclusion | Self::Begin | Self::BeginUnattended | Self::Confirm(_) => {
                 Some(Kind::ClusterChanged)
             }
             Self::Register(_)

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use super::properties::{About, Effect, Properties};
 use super::{
     Action, BackupCommand, CatalogCommand, DeletionCommand, Description, EvaluateCommand, GrantCommand, KeyCommand,
-    Path, RestoreCommand, SecretCommand,
+    Path, RestoreCommand, SecretCommand, ServiceCommand, SettingsCommand,
 };
 use crate::base::error::Refusal;
 use crate::base::id::{Digest, KeyId};
@@ -44,6 +44,10 @@ pub enum Command {
     Catalog(CatalogCommand),
     /// Deleting keys, and the rules for that.
     Deletion(DeletionCommand),
+    /// The backup service.
+    Service(ServiceCommand),
+    /// Cluster settings.
+    Settings(SettingsCommand),
 }
 
 /// Classifies, validates and describes the commands of one area. `state::handler::Handler` executes them.
@@ -104,6 +108,8 @@ areas! {
     128 => Grant,
     129 => Catalog,
     130 => Deletion,
+    131 => Service,
+    132 => Settings,
 }
 
 impl Command {
@@ -203,7 +209,9 @@ from_areas!(
     Secret(SecretCommand),
     Grant(GrantCommand),
     Catalog(CatalogCommand),
-    Deletion(DeletionCommand)
+    Deletion(DeletionCommand),
+    Service(ServiceCommand),
+    Settings(SettingsCommand)
 );
 
 mod sealed {

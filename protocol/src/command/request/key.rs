@@ -47,7 +47,7 @@ pub enum KeyCommand {
         /// An [`Action::CreateKey`].
         action: Action,
     },
-    /// Creates a key of any kind that has deletion rules from the start.
+    /// Creates a key of any kind that has deletion rules from the start, or is excluded from backups.
     CreateWithRules {
         /// Its purpose.
         purpose: KeyPurpose,
@@ -55,6 +55,8 @@ pub enum KeyCommand {
         suite: KeySuite,
         /// Its deletion rules.
         rules: DeletionRules,
+        /// Whether it is excluded from backups, whatever the cluster settings.
+        no_backup: bool,
         /// An [`Action::CreateKey`].
         action: Action,
     },
@@ -66,7 +68,7 @@ crate::wire_enum!(KeyCommand {
     4 => ShowControls,
     5 => Attest { version, challenge },
     6 => CreateWithSuite { suite, action },
-    7 => CreateWithRules { purpose, suite, rules, action },
+    7 => CreateWithRules { purpose, suite, rules, no_backup, action },
 });
 
 /// The one operation behind the commands that create a key.
@@ -80,6 +82,7 @@ pub(crate) struct CreateKey<'a> {
     pub(crate) policy: &'a KeyPolicy,
     pub(crate) ceremony: Option<&'a KeyCeremony>,
     pub(crate) deletion: DeletionRules,
+    pub(crate) no_backup: bool,
 }
 
 impl Command {
@@ -93,12 +96,12 @@ impl Command {
         let Action::CreateKey { name, suite: _, plan, tags, expires_ms, policy, ceremony } = action else {
             return None;
         };
-        let deletion = match self {
-            Self::Key(KeyCommand::CreateWithRules { rules, .. }) => *rules,
-            _ => DeletionRules::default(),
+        let (deletion, no_backup) = match self {
+            Self::Key(KeyCommand::CreateWithRules { rules, no_backup, .. }) => (*rules, *no_backup),
+            _ => (DeletionRules::default(), false),
         };
         let (expires_ms, ceremony) = (*expires_ms, ceremony.as_ref());
-        Some(CreateKey { name, kind, plan, tags, expires_ms, policy, ceremony, deletion })
+        Some(CreateKey { name, kind, plan, tags, expires_ms, policy, ceremony, deletion, no_backup })
     }
 }
 
@@ -180,13 +183,12 @@ impl Area for KeyCommand {
         match self {
             Self::Create { purpose, action } => action.describe().after(format_args!("purpose {purpose}")),
             Self::CreateWithSuite { suite, action } => action.describe().after(format_args!("suite {suite}")),
-            Self::CreateWithRules { purpose, suite, rules, action } => {
+            Self::CreateWithRules { purpose, suite, rules, no_backup, action } => {
                 let kind =
                     if purpose.protects_data() { format!("purpose {purpose}") } else { format!("suite {suite}") };
-                action
-                    .describe()
-                    .after(describe_rules(Some(rules.locked), Some(rules.min_wait_ms)).join(", "))
-                    .after(kind)
+                let mut rules = describe_rules(Some(rules.locked), Some(rules.min_wait_ms));
+                rules.extend(no_backup.then(|| "excluded from backups".to_owned()));
+                action.describe().after(rules.join(", ")).after(kind)
             }
             Self::SetMinVersion(version) | Self::Reopen(version) | Self::Attest { version, .. } => {
                 Description::new(format!("version {version}"))

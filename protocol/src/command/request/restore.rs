@@ -68,6 +68,17 @@ pub enum RestoreCommand {
     ConfirmKeys(BTreeSet<KeyId>),
     /// Closes the restore. Unconfirmed clients are forgotten, and unconfirmed keys stay suspended.
     Finish,
+    /// Like [`Self::Load`], for an upload that also holds what a released snapshot cannot.
+    LoadSupplemented {
+        /// Where the snapshot was taken.
+        origin: Origin,
+        /// The digest of the snapshot and its supplement.
+        snapshot: Digest,
+        /// The number of its pieces.
+        chunks: u32,
+    },
+    /// Lets a new key take the name of one that the restore did not bring back.
+    ReleaseName(Name),
 }
 crate::wire_enum!(RestoreCommand {
     1 => Begin(terms),
@@ -82,6 +93,8 @@ crate::wire_enum!(RestoreCommand {
     10 => ConfirmClients(names),
     11 => ConfirmKeys(ids),
     12 => Finish,
+    13 => LoadSupplemented { origin, snapshot, chunks },
+    14 => ReleaseName(name),
 });
 
 impl Area for RestoreCommand {
@@ -92,7 +105,8 @@ impl Area for RestoreCommand {
             Self::Show => ("show restore", Read),
             Self::OneTimeKey { .. } => ("read restore key", Read),
             Self::Upload { .. } => ("upload snapshot", Ordered),
-            Self::Load { .. } => ("load snapshot", Ordered),
+            Self::Load { .. } | Self::LoadSupplemented { .. } => ("load snapshot", Ordered),
+            Self::ReleaseName(_) => ("release key name", Ordered),
             Self::Stage { .. } => ("stage restored shares", Read),
             Self::Activate { .. } => ("restore key", Ordered),
             Self::EndImport => ("end import", Ordered),
@@ -111,7 +125,11 @@ impl Area for RestoreCommand {
             Self::Upload { bytes, .. } if bytes.0.len() > CHUNK_BYTES => {
                 format!("a piece has at most {CHUNK_BYTES} bytes")
             }
-            Self::Upload { number, .. } | Self::Load { chunks: number, .. } if is_beyond(*number) => {
+            Self::Upload { number, .. }
+            | Self::Load { chunks: number, .. }
+            | Self::LoadSupplemented { chunks: number, .. }
+                if is_beyond(*number) =>
+            {
                 format!("a snapshot has at most {SNAPSHOT_BYTES} bytes")
             }
             Self::ConfirmClients(names) if names.len() > BATCH => format!("a request confirms at most {BATCH} clients"),
@@ -120,6 +138,8 @@ impl Area for RestoreCommand {
             | Self::OneTimeKey { .. }
             | Self::Upload { .. }
             | Self::Load { .. }
+            | Self::LoadSupplemented { .. }
+            | Self::ReleaseName(_)
             | Self::Stage { .. }
             | Self::Activate { .. }
             | Self::EndImport
@@ -134,13 +154,13 @@ impl Area for RestoreCommand {
     fn describe(&self) -> Description {
         Description::new(match self {
             Self::Begin(terms) => format!("from cluster {}", terms.source),
-            Self::Load { origin, .. } => {
+            Self::Load { origin, .. } | Self::LoadSupplemented { origin, .. } => {
                 format!("of cluster {} at entry {}, root {}", origin.cluster, origin.index, origin.root)
             }
             Self::Activate { core, .. } => {
                 format!("version {} of `{}`, {} of {}", core.version, core.name, core.threshold, core.roster.len())
             }
-            Self::DropPolicy(name) => format!("`{name}`"),
+            Self::DropPolicy(name) | Self::ReleaseName(name) => format!("`{name}`"),
             Self::ConfirmClients(names) => names.iter().map(Name::as_str).collect::<Vec<_>>().join(", "),
             Self::ConfirmKeys(ids) => format!("{} keys", ids.len()),
             Self::Show
@@ -154,7 +174,12 @@ impl Area for RestoreCommand {
 
     fn event(&self) -> Option<Kind> {
         match self {
-            Self::Begin(_) | Self::Load { .. } | Self::EndImport | Self::Finish => Some(Kind::ClusterChanged),
+            Self::Begin(_)
+            | Self::Load { .. }
+            | Self::LoadSupplemented { .. }
+            | Self::ReleaseName(_)
+            | Self::EndImport
+            | Self::Finish => Some(Kind::ClusterChanged),
             Self::DropPolicy(_) => Some(Kind::PolicyChanged),
             Self::ConfirmClients(_) => Some(Kind::ClientChanged),
             Self::Show

@@ -187,7 +187,16 @@ impl Touched {
         if matches!(outcome, Outcome::Upgraded { .. }) {
             return Self::all();
         }
-        let of_key = [schema::KEYS, schema::VERSIONS, schema::CONSENTS, schema::KEY_CONTROLS];
+        let of_key = [
+            schema::KEYS,
+            schema::VERSIONS,
+            schema::CONSENTS,
+            schema::KEY_CONTROLS,
+            // A node's summary of keys uses these counters too.
+            schema::INCLUSIONS,
+            schema::EXCLUSIONS,
+            schema::DEALINGS,
+        ];
         let of_rights = [
             schema::CLIENTS,
             schema::CLIENT_NAMES,

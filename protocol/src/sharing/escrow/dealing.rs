@@ -68,6 +68,18 @@ impl Dealing {
         arithmetic::are_sound(&self.commitments, threshold, base, dealer)
     }
 
+    /// A recipient's subshare; `None` unless it opens and matches the commitments.
+    pub(crate) fn open(
+        &self,
+        context: &Digest,
+        (base, dealer): (&CertificateCore, NodeId),
+        (me, key): (NodeId, &OpeningKey),
+        threshold: Threshold,
+    ) -> Option<ShareSecret> {
+        let subshare = key.open(&self.binding(context, &base.digest(), dealer, me), self.subshares.get(&me)?)?;
+        arithmetic::fits(base.key.suite(), &self.commitments, threshold, me, &subshare).then_some(subshare)
+    }
+
     pub(crate) fn binding(&self, context: &Digest, base: &Digest, dealer: NodeId, recipient: NodeId) -> Digest {
         tagged_hash("symbolon/sealed-subshare/v1", &joined!(context, base, dealer, recipient, self.commitments))
     }
@@ -159,14 +171,10 @@ impl Resharing {
         me: NodeId,
         key: &OpeningKey,
     ) -> Result<(CertificateCore, ShareSecret), BadDealers> {
-        let (core, base) = (self.result(target)?, self.base.digest());
+        let core = self.result(target)?;
         let (mut good, mut bad) = (Vec::new(), Vec::new());
         for (dealer, dealing) in &self.dealings {
-            let binding = dealing.binding(&target.context, &base, *dealer, me);
-            let subshare = dealing.subshares.get(&me).and_then(|envelope| key.open(&binding, envelope));
-            match subshare
-                .filter(|value| arithmetic::fits(core.key.suite(), &dealing.commitments, core.threshold, me, value))
-            {
+            match dealing.open(&target.context, (&self.base, *dealer), (me, key), core.threshold) {
                 Some(subshare) => good.push((*dealer, subshare)),
                 None => bad.push(*dealer),
             }

@@ -18,6 +18,7 @@ use crate::format::schema::replicated as schema;
 use crate::format::v1::certificate::CertificateCore;
 use crate::model::lifecycle::KeyState;
 use crate::state::keys::controls::Controls;
+use crate::state::keys::staging;
 use crate::state::records::{self, ClientRecord, KeyRecord, VersionRecord};
 use crate::state::{
     Stop, check_version, find_case, key_of, refuse, secrets, select_versions, split_stop, unknown_client,
@@ -130,6 +131,9 @@ impl Standing {
         let Some(mut version) = select_versions(tables, &key, body.version)?.pop() else {
             return refuse(ErrorCode::Internal, "a request to evaluate names no version");
         };
+        if operation.encrypts() && body.version == VersionSelector::Active {
+            staging::check_successor(tables, &key, &version, time_ms)?;
+        }
         if let Operation::ReadSecret { secret, as_current } = operation {
             let (header, is_served) = secrets::header_to_read(tables, secret, *as_current, time_ms)?;
             if (header.key, header.version) != (key.id, version.number) {

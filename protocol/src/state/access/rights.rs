@@ -21,7 +21,7 @@ use crate::format::schema::replicated as schema;
 use crate::format::v1::key::Suite;
 use crate::model::secret::SecretPath;
 use crate::state::audit::log_key::LOG_KEY;
-use crate::state::backup::backups;
+use crate::state::backup::{backups, inclusions};
 use crate::state::keys::{ceremonies, deletion};
 use crate::state::records::{self, ClientRecord, KeyRecord};
 use crate::state::rules::Rules;
@@ -106,7 +106,7 @@ fn find_cases(
     if changes_rotation(tables, body)? {
         cases.push(find_case(tables, client, body, ROTATE, time_ms)?);
     }
-    if backups::requested(tables, body)?.is_some() {
+    if inclusions::requested(tables, body)?.is_some() {
         cases.push(find_case(tables, client, body, "include in backups", time_ms)?);
     }
     if let Command::Deletion(command) = &body.action {
@@ -252,9 +252,7 @@ fn check_policies(
     for case in find_cases(tables, client, body, circumstances.time_ms)? {
         approvals.append(&mut case.judge_at(circumstances, command.policy_path())?);
     }
-    if let Command::Backup(command) = command {
-        approvals.append(&mut backups::approvals(tables, client, command, body.key, circumstances)?);
-    }
+    approvals.append(&mut backups::approvals(tables, client, body, circumstances)?);
     Ok(approvals)
 }
 

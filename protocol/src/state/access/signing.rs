@@ -20,6 +20,7 @@ use crate::model::lifecycle::{Event, Verdict, decide};
 use crate::model::payload;
 use crate::model::suite::migration;
 use crate::state::audit::log_key::check_member;
+use crate::state::keys::staging;
 use crate::state::records::{self, VersionRecord};
 use crate::state::rules::Rules;
 use crate::state::{case_of, split_stop, unknown_client};
@@ -153,9 +154,11 @@ impl Standing {
             Some(number) => read::<VersionRecord>(tables, &schema::version(&key.id, number))?,
             None => None,
         };
-        let Some(mut version) = version else {
-            return refuse(ErrorCode::WrongState, format!("key `{}` has no active version", key.name));
-        };
+        let Some(mut version) = version else { return Ok(Err(staging::no_active_version(tables, &key)?)) };
+        let time_ms = records::cluster(tables)?.time_ms;
+        if let Err(refusal) = crate::state::split_stop(staging::check_successor(tables, &key, &version, time_ms))? {
+            return Ok(Err(refusal));
+        }
         match version.certificate.take() {
             Some(certificate) => Ok(Ok(Self {
                 core: Arc::new(certificate.core),

@@ -1,31 +1,28 @@
-//! Which keys are included in backups, which backups were authorised, and which of those are good
-//! (`docs/spec/backup.md`).
+//! Which backups were authorised, and which of those are good (`docs/spec/backup.md`).
 
 pub mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::custody;
 use super::snapshot::is_kept;
 use super::updates::Updater;
-use crate::base::date::rfc3339;
+use super::{custody, inclusions, journal, service};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Digest, KeyId, KeyVersion, NodeId};
 use crate::base::identity::PublicKey;
 use crate::base::table::{Overlay, StoreFault, Tables, read, rows};
 use crate::base::wire::{Wire, decode, encode};
-use crate::command::request::{BackupCommand, Command, RequestBody};
+use crate::command::request::{BackupCommand, Command, RequestBody, ServiceCommand};
 use crate::format::schema::replicated as schema;
-use crate::format::v1::key::Purpose;
-use crate::format::v2::backup::{ATTRIBUTE, Receipt, VERSIONS};
+use crate::format::v2::backup::{Receipt, VERSIONS};
 use crate::model::change::Change;
 use crate::model::lifecycle::KeyState;
 use crate::sharing::escrow::custodian::Custody;
 use crate::state::access::policy::{Approval, Asker, Circumstances, KeyFacts, Policies, Subject};
 use crate::state::cluster::clock;
 use crate::state::handler::{Executed, Execution, Handler, Query};
+use crate::state::keys::staging;
 use crate::state::records::{self, ClientRecord, ClusterRecord, KeyRecord, VersionRecord};
-use crate::state::rules::Rules;
 use crate::state::{Stop, key_of, refuse};
 
 /// The number of backups that are remembered. Receipts for older ones are refused.
@@ -126,16 +123,28 @@ pub(crate) fn by_key<V: Wire>(tables: &impl Tables, prefix: &[u8]) -> Result<Vec
 }
 
 /// The versions of a key that a backup should hold: not destroyed, and with enough holders left to deal them.
-fn due_versions(tables: &impl Tables, key: &KeyId) -> Result<BTreeSet<KeyVersion>, StoreFault> {
-    let (cluster, mut due) = (records::cluster(tables)?, BTreeSet::new());
+pub(super) fn due_records(tables: &impl Tables, key: &KeyId) -> Result<Vec<VersionRecord>, StoreFault> {
+    let (cluster, mut due) = (records::cluster(tables)?, Vec::new());
     for version in records::versions(tables, key)? {
-        let Some(core) = version.core().filter(|_| is_kept(version.upkeep_state(&cluster))) else { continue };
-        let left = records::left(tables, &version)?;
-        if core.holders.iter().filter(|node| !left.contains(node)).count() >= core.threshold.get() {
-            due.insert(version.number);
+        if is_due(tables, &cluster, &version)? {
+            due.push(version);
         }
     }
     Ok(due)
+}
+
+pub(super) fn is_due(
+    tables: &impl Tables,
+    cluster: &ClusterRecord,
+    version: &VersionRecord,
+) -> Result<bool, StoreFault> {
+    let Some(core) = version.core().filter(|_| is_kept(version.upkeep_state(cluster))) else { return Ok(false) };
+    let left = records::left(tables, version)?;
+    Ok(core.holders.iter().filter(|node| !left.contains(node)).count() >= core.threshold.get())
+}
+
+pub(super) fn due_versions(tables: &impl Tables, key: &KeyId) -> Result<BTreeSet<KeyVersion>, StoreFault> {
+    Ok(due_records(tables, key)?.iter().map(|version| version.number).collect())
 }
 
 /// The keys that are included by a state time and have, or are getting, a version to protect.
@@ -151,7 +160,7 @@ fn included_keys(tables: &impl Tables, time_ms: u64) -> Result<Vec<KeyRecord>, S
 }
 
 /// Applies the `forbid`s on resharing a key to a client. Returns the approvals that they require, or a refusal.
-fn reshare_approvals(
+pub(super) fn reshare_approvals(
     tables: &impl Tables,
     asker: &Asker,
     key: KeyRecord,
@@ -165,22 +174,23 @@ fn reshare_approvals(
 pub(crate) fn approvals(
     tables: &impl Tables,
     client: &ClientRecord,
-    command: &BackupCommand,
-    key: Option<KeyId>,
+    body: &RequestBody<Command>,
     circumstances: &Circumstances<'_>,
 ) -> Result<BTreeSet<Approval>, Stop> {
-    let keys = match command {
-        BackupCommand::Include { .. } => vec![key_of(tables, key)?],
-        BackupCommand::SetCustodians(_) => included_keys(tables, u64::MAX)?,
-        BackupCommand::Begin => included_keys(tables, circumstances.time_ms)?,
-        _ => Vec::new(),
+    let keys = match &body.action {
+        Command::Backup(BackupCommand::Include { .. }) => vec![key_of(tables, body.key)?],
+        Command::Backup(BackupCommand::SetCustodians(_)) => included_keys(tables, u64::MAX)?,
+        Command::Backup(BackupCommand::Begin) => included_keys(tables, circumstances.time_ms)?,
+        Command::Service(ServiceCommand::BeginFor(name)) => vec![service::key_named(tables, name)?],
+        _ => return Ok(BTreeSet::new()),
     };
+    let is_begin = body.action == Command::Backup(BackupCommand::Begin);
     let (asker, mut approvals) = (Asker::of(tables, client)?, BTreeSet::new());
     for key in keys {
         match reshare_approvals(tables, &asker, key, circumstances)? {
             Ok(mut more) => approvals.append(&mut more),
             // One forbidden key must not prevent the backup of all others: `begin` leaves it out.
-            Err(refusal) if *command == BackupCommand::Begin && refusal.code == ErrorCode::PermissionDenied => {}
+            Err(refusal) if is_begin && refusal.code == ErrorCode::PermissionDenied => {}
             Err(refusal) => return Err(refusal.into()),
         }
     }
@@ -195,15 +205,18 @@ impl Handler for BackupCommand {
             Self::Register(custodian) => custody::register(tables, custodian).map(|()| Change::Custodians),
             Self::SetCustodians(custody) => {
                 let is_relied_on = !included_keys(tables, u64::MAX)?.is_empty();
-                custody::set(tables, cluster, custody, is_relied_on).map(|()| Change::Custodians)
+                custody::set(tables, cluster, custody, is_relied_on)?;
+                inclusions::include_data_keys(tables, cx).map(|()| Change::Custodians)
             }
             Self::CancelCustodians => custody::cancel(tables, cluster).map(|()| Change::Custodians),
             Self::Include { .. } | Self::CancelInclusion | Self::Exclude => {
                 let key = key_of(tables, request.body().key)?;
-                change_inclusion(tables, cluster, &key, self)?;
+                inclusions::change(tables, cluster, &key, self)?;
                 Ok(Change::BackupInclusion { key: key.id })
             }
-            Self::Begin => begin(tables, cx).map(|()| Change::BackupBegun),
+            Self::Begin | Self::BeginUnattended => {
+                begin(tables, cx, *self == Self::BeginUnattended).map(|()| Change::BackupBegun)
+            }
             Self::Confirm(receipt) => confirm(tables, cluster, receipt).map(|()| Change::BackupConfirmed),
             Self::Show { .. }
             | Self::Certificates { .. }
@@ -232,6 +245,7 @@ impl Handler for BackupCommand {
             | Self::Include { .. }
             | Self::CancelInclusion
             | Self::Begin
+            | Self::BeginUnattended
             | Self::Confirm(_) => cx.not_from_tables(),
         }
     }
@@ -252,6 +266,7 @@ impl Handler for BackupCommand {
             | Self::Include { .. }
             | Self::CancelInclusion
             | Self::Begin
+            | Self::BeginUnattended
             | Self::Confirm(_)
             | Self::Show { .. }
             | Self::Certificates { .. }
@@ -263,22 +278,12 @@ impl Handler for BackupCommand {
     }
 }
 
-/// The digest of the custodians to whom a create request wants its key backed up.
-pub(crate) fn requested<'a>(
-    tables: &impl Tables,
-    body: &'a RequestBody<Command>,
-) -> Result<Option<&'a String>, StoreFault> {
-    match body.context.get(ATTRIBUTE).filter(|_| body.action.creates_key().is_some()) {
-        Some(named) => Ok(Rules::in_force(tables)?.has_backups.then_some(named)),
-        None => Ok(None),
-    }
-}
-
 /// Shifts the stored times when state time is changed.
 pub(crate) fn retime<T: Tables>(tables: &mut Overlay<'_, T>, shift: clock::Shift) -> Result<(), StoreFault> {
     let (from_ms, to_ms) = (shift.from_ms, shift.to_ms);
     let map = |at_ms| shift.apply(at_ms);
     custody::retime(tables, from_ms, map)?;
+    service::close_sessions(tables, |session| session.begun_ms > to_ms)?;
     for (id, stored) in by_key::<Inclusion>(tables, schema::INCLUSIONS)? {
         let saved = stored.saved.clone().map(|saved| Saved { time_ms: map(saved.time_ms), ..saved });
         let inclusion =
@@ -295,73 +300,30 @@ pub(crate) fn retime<T: Tables>(tables: &mut Overlay<'_, T>, shift: clock::Shift
     Ok(())
 }
 
-/// Includes a key that was just created, without a delay, if its request says so.
-pub(crate) fn include_new<T: Tables>(
-    tables: &mut Overlay<'_, T>,
-    cluster: &ClusterRecord,
-    body: &RequestBody<Command>,
-    key: &KeyId,
-) -> Result<(), Stop> {
-    let Some(named) = requested(tables, body)? else { return Ok(()) };
-    clock::check_no_gap(tables, cluster)?;
-    check_includable(body.purpose)?;
-    custody::check_recipients(tables, cluster.time_ms, named.parse().ok())?;
-    tables.put(schema::inclusion(key), &Inclusion { from_ms: Some(0), ..Inclusion::default() });
-    Ok(())
-}
-
-fn check_includable(purpose: Purpose) -> Result<(), Stop> {
-    if purpose == Purpose::Checkpoint {
-        return refuse(ErrorCode::InvalidArgument, "the log key is not backed up: a restored cluster creates its own");
-    }
-    Ok(())
-}
-
-fn change_inclusion<T: Tables>(
-    tables: &mut Overlay<'_, T>,
-    cluster: &ClusterRecord,
-    key: &KeyRecord,
-    command: &BackupCommand,
-) -> Result<(), Stop> {
-    let (mut inclusion, name) = (inclusion(tables, &key.id)?, &key.name);
-    let pending = inclusion.from_ms.filter(|from_ms| *from_ms > cluster.time_ms);
-    inclusion.from_ms = match (command, inclusion.from_ms) {
-        (BackupCommand::Include { custody }, None) => {
-            check_includable(key.purpose)?;
-            let record = custody::check_settled(tables, cluster.time_ms, Some(*custody))?;
-            Some(cluster.time_ms.saturating_add(record.delay_for(key.created_ms)))
-        }
-        (BackupCommand::Include { .. }, Some(_)) => {
-            let when = pending.map_or_else(|| "already".to_owned(), |from_ms| format!("from {}", rfc3339(from_ms)));
-            return refuse(ErrorCode::AlreadyExists, format!("key `{name}` is included in backups {when}"));
-        }
-        (_, None) => return refuse(ErrorCode::WrongState, format!("key `{name}` is not included in backups")),
-        (BackupCommand::CancelInclusion, Some(_)) if pending.is_none() => {
-            let message = format!("the inclusion of key `{name}` is in force: run `symbolon backup exclude`");
-            return refuse(ErrorCode::WrongState, message);
-        }
-        (_, Some(_)) => None,
-    };
-    tables.put(schema::inclusion(&key.id), &inclusion);
-    Ok(())
-}
-
-/// Begins a backup, and records the versions that holders may deal for it.
-fn begin<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<(), Stop> {
+/// Begins a backup, and records the versions that holders may deal for it. An unattended one has no key's approvals.
+fn begin<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>, is_unattended: bool) -> Result<(), Stop> {
     let &Execution { cluster, index, client, request, .. } = cx;
     let (id, custody) = (request.digest(), custody::required(tables, cluster.time_ms)?.current);
     let (asker, circumstances) =
         (Asker::of(tables, client)?, Circumstances::of_request(request, &client.credentials, cluster.time_ms));
     let (mut count, mut forbidden) = (0, None);
     for key in included_keys(tables, cluster.time_ms)? {
-        let (key_id, versions) = (key.id, due_versions(tables, &key.id)?);
-        if let Err(refusal) = reshare_approvals(tables, &asker, key, &circumstances)? {
-            forbidden = Some(refusal);
-        } else if !versions.is_empty() {
-            count += versions.len();
-            tables.put(schema::backup_key(&id, &key_id), &versions);
-            let inclusion = inclusion(tables, &key_id)?;
-            tables.put(schema::inclusion(&key_id), &Inclusion { exported: true, ..inclusion });
+        let (key_id, name, mut versions) = (key.id, key.name.clone(), due_versions(tables, &key.id)?);
+        // A snapshot of the released format cannot say that a version is staged.
+        let staged = staging::version(tables, &key_id)?;
+        versions.retain(|number| Some(*number) != staged);
+        match reshare_approvals(tables, &asker, key, &circumstances)? {
+            Err(refusal) => forbidden = Some(refusal),
+            Ok(approvals) if is_unattended && !approvals.is_empty() => {
+                let message = format!("every included key needs approvals, such as `{name}`");
+                forbidden = Some(Refusal::new(ErrorCode::WrongState, message));
+            }
+            Ok(_) if versions.is_empty() => {}
+            Ok(_) => {
+                count += versions.len();
+                tables.put(schema::backup_key(&id, &key_id), &versions);
+                mark_exported(tables, &key_id)?;
+            }
         }
     }
     if count == 0 {
@@ -390,6 +352,11 @@ fn begin<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<(
     Ok(())
 }
 
+pub(super) fn mark_exported<T: Tables>(tables: &mut Overlay<'_, T>, key: &KeyId) -> Result<(), StoreFault> {
+    tables.put(schema::inclusion(key), &Inclusion { exported: true, ..inclusion(tables, key)? });
+    Ok(())
+}
+
 fn all(tables: &impl Tables) -> Result<Vec<BackupRecord>, StoreFault> {
     rows(tables, schema::BACKUPS).map(|row| Ok(decode(&row?.1)?)).collect()
 }
@@ -400,7 +367,7 @@ fn record(tables: &impl Tables, id: &Digest) -> Result<BackupRecord, Stop> {
 }
 
 /// Removes and returns the versions that a backup was to hold.
-fn take_contents<T: Tables>(
+pub(super) fn take_contents<T: Tables>(
     tables: &mut Overlay<'_, T>,
     id: &Digest,
 ) -> Result<Vec<(KeyId, BTreeSet<KeyVersion>)>, StoreFault> {
@@ -434,6 +401,7 @@ fn confirm<T: Tables>(tables: &mut Overlay<'_, T>, cluster: &ClusterRecord, rece
     if !record.is_good() {
         return Ok(());
     }
+    journal::note_written(tables, manifest.origin.index, manifest.origin.time_ms)?;
     for (key, mut versions) in take_contents(tables, &record.id)? {
         versions.retain(|version| !manifest.omitted.contains(&(key, *version)));
         let mut inclusion = inclusion(tables, &key)?;

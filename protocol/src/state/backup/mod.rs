@@ -1,8 +1,13 @@
 //! Custodians, backups and restores.
 
 pub mod backups;
+pub(crate) mod coverage;
 pub mod custody;
+pub(crate) mod inclusions;
+pub(crate) mod increment;
+pub(crate) mod journal;
 pub mod restore;
 pub mod secrets;
+pub(crate) mod service;
 pub mod snapshot;
 pub mod updates;

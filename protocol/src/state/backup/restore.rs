@@ -6,7 +6,9 @@
 
 pub(crate) mod gap;
 mod import;
+pub(crate) mod lost_names;
 mod secrets;
+pub(crate) mod supplement;
 pub mod view;
 
 use std::collections::BTreeSet;
@@ -119,9 +121,18 @@ impl Handler for RestoreCommand {
                 at(tables, Stage::Importing)?;
                 tables.put(schema::restore_chunk(*number), bytes);
             }
-            Self::Load { origin, snapshot, chunks } => {
+            Self::Load { origin, snapshot, chunks } | Self::LoadSupplemented { origin, snapshot, chunks } => {
                 let record = at(tables, Stage::Importing)?;
-                import::load(tables, cx, record, *origin, *snapshot, *chunks)?;
+                let upload = import::Upload {
+                    digest: *snapshot,
+                    chunks: *chunks,
+                    has_supplement: matches!(self, Self::LoadSupplemented { .. }),
+                };
+                import::load(tables, cx, record, *origin, upload)?;
+            }
+            Self::ReleaseName(name) => {
+                at(tables, Stage::Finished)?;
+                lost_names::release(tables, name)?;
             }
             Self::Activate { core, ready } => {
                 let record = at(tables, Stage::Importing)?;
@@ -151,7 +162,9 @@ impl Handler for RestoreCommand {
                 for client in waiting_clients(tables)? {
                     unshare_all(tables, &client.record.key)?;
                 }
+                lost_names::reserve_missing(tables)?;
                 clear(tables, &[schema::RESTORE_CHUNKS, schema::RESTORED_KEYS, schema::RESTORED_CLIENTS])?;
+                clear(tables, &[schema::RESTORED_EXTRAS])?;
                 tables.put(schema::restore(), &RestoreRecord { stage: Stage::Finished, ..record });
             }
             Self::Show | Self::OneTimeKey { .. } | Self::Stage { .. } => {
@@ -168,6 +181,8 @@ impl Handler for RestoreCommand {
             Self::Begin(_)
             | Self::Upload { .. }
             | Self::Load { .. }
+            | Self::LoadSupplemented { .. }
+            | Self::ReleaseName(_)
             | Self::Activate { .. }
             | Self::EndImport
             | Self::DropPolicy(_)
@@ -183,6 +198,8 @@ impl Handler for RestoreCommand {
             Self::Begin(_)
             | Self::Upload { .. }
             | Self::Load { .. }
+            | Self::LoadSupplemented { .. }
+            | Self::ReleaseName(_)
             | Self::Activate { .. }
             | Self::EndImport
             | Self::DropPolicy(_)
@@ -212,6 +229,7 @@ fn clear<T: Tables>(tables: &mut Overlay<'_, T>, prefixes: &[&[u8]]) -> Result<(
 /// Removes the staged contents of a snapshot from which no key was restored.
 fn forget_snapshot<T: Tables>(tables: &mut Overlay<'_, T>) -> Result<(), StoreFault> {
     clear(tables, &[schema::RESTORED_KEYS, schema::RESTORED_CLIENTS, schema::CATALOG, schema::CATALOG_SIZE])?;
+    clear(tables, &[schema::RESTORED_EXTRAS, schema::LOST_NAMES])?;
     clear(tables, &store::TABLES)
 }
 

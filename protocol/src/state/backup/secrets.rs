@@ -49,9 +49,7 @@ impl SavedSecrets {
                 saved.retire(&record.path, record.generation);
                 continue;
             }
-            let value = |number: &u32| Ok((*number, store::value(tables, &record.path, *number)?));
-            let values = record.versions.keys().map(value).collect::<Result<_, StoreFault>>()?;
-            saved.by_path.insert(record.path.clone(), SavedSecret { record, values });
+            saved.by_path.insert(record.path.clone(), SavedSecret::of(tables, record)?);
         }
         Ok(saved)
     }
@@ -96,6 +94,12 @@ impl SavedSecrets {
 }
 
 impl SavedSecret {
+    pub(super) fn of(tables: &impl Tables, record: SecretRecord) -> Result<Self, StoreFault> {
+        let value = |number: &u32| Ok((*number, store::value(tables, &record.path, *number)?));
+        let values = record.versions.keys().map(value).collect::<Result<_, StoreFault>>()?;
+        Ok(Self { record, values })
+    }
+
     /// Adds a version as the cluster did when it executed the command in `cx`.
     pub(crate) fn put(&mut self, number: u32, value: &Ciphertext, cx: &Executed<'_>, grace_ms: u64) {
         let (by, time_ms) = (cx.body.client, cx.time_ms);

@@ -11,6 +11,7 @@ use super::{backups, custody};
 use crate::base::error::Refusal;
 use crate::base::id::{Digest, KeyId, KeyVersion, Name, NodeId};
 use crate::base::identity::tagged_hash;
+use crate::base::limits;
 use crate::base::table::{StoreFault, Tables, read, rows};
 use crate::base::wire::{Reader, Wire, WireError, Writer, decode, encode};
 use crate::command::membership::{Followed, Link};
@@ -23,13 +24,14 @@ use crate::model::class::KeyClass;
 use crate::model::lifecycle::KeyState;
 use crate::sharing::escrow::custodian::{Custodian, Custody};
 use crate::state::access::policies;
+use crate::state::audit::history::root_at;
 use crate::state::audit::log_key;
 use crate::state::audit::revocations::{self, Revocation};
 use crate::state::catalog;
 use crate::state::cluster::links;
 use crate::state::keys::controls::Controls;
-use crate::state::keys::{classes, deletion};
-use crate::state::records::{self, ClientRecord, KeyRecord, Schedules, VersionRecord};
+use crate::state::keys::{classes, deletion, staging};
+use crate::state::records::{self, ClientRecord, ClusterRecord, KeyRecord, Schedules, VersionRecord};
 
 /// A cluster's genesis and its changes of membership, which prove who its nodes are.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,11 +71,18 @@ impl Origin {
     /// # Errors
     /// [`StoreFault`] when they cannot be read or have no history.
     pub fn of(tables: &impl Tables) -> Result<Self, StoreFault> {
-        let last = rows(tables, schema::ROOTS).last().transpose()?;
-        let (row, root) = last.ok_or_else(|| StoreFault("the history is empty".to_owned()))?;
-        let index = u64::take(&mut Reader::new(row.get(schema::ROOTS.len()..).unwrap_or_default()))?;
+        let first = tables.scan(schema::ROOTS, b"", 1)?.pop();
+        let (row, root) = first.ok_or_else(|| StoreFault("the history is empty".to_owned()))?;
+        let mut index = u64::take(&mut Reader::new(row.get(schema::ROOTS.len()..).unwrap_or_default()))?;
+        let mut root = decode(&root)?;
+        // The roots are consecutive, so a binary search finds the last.
+        for step in (0..=limits::HEADS_KEPT.ilog2()).rev().map(|bit| 1 << bit) {
+            if let Some(later) = root_at(tables, index.saturating_add(step))? {
+                (index, root) = (index.saturating_add(step), later);
+            }
+        }
         let cluster = records::cluster(tables)?;
-        Ok(Self { cluster: cluster.cluster, index, root: decode(&root)?, time_ms: cluster.time_ms })
+        Ok(Self { cluster: cluster.cluster, index, root, time_ms: cluster.time_ms })
     }
 }
 
@@ -99,7 +108,7 @@ impl SavedVersion {
         is_kept(self.state) || (has_pending_deletion && self.state == KeyState::Destroying)
     }
 
-    fn of(version: VersionRecord) -> Option<(KeyVersion, Self)> {
+    pub(super) fn of(version: VersionRecord) -> Option<(KeyVersion, Self)> {
         let public_key = version.core()?.public_key;
         let VersionRecord { number, state, created_ms, expires_ms, reason, ends_ms, grace_ends_ms, uses, .. } = version;
         Some((number, Self { public_key, state, created_ms, expires_ms, reason, ends_ms, grace_ends_ms, uses }))
@@ -124,6 +133,29 @@ pub struct SavedKey {
     pub versions: BTreeMap<KeyVersion, SavedVersion>,
     /// Encoded only for a key that protects data.
     pub controls: Controls,
+}
+
+impl SavedKey {
+    /// `None` for the log key and for an unknown one. A staged version is left out.
+    pub(super) fn of(tables: &impl Tables, cluster: &ClusterRecord, id: &KeyId) -> Result<Option<Self>, StoreFault> {
+        let record = read::<KeyRecord>(tables, &schema::key_record(id))?;
+        let Some(record) = record.filter(|record| record.purpose != Purpose::Checkpoint) else { return Ok(None) };
+        let staged = staging::version(tables, id)?;
+        let versions = records::versions(tables, id)?.into_iter().filter(|version| Some(version.number) != staged);
+        let mut versions: BTreeMap<_, _> = versions.filter_map(SavedVersion::of).collect();
+        // Schedules are not saved, so a deletion that consists of them is saved as a pending one.
+        for (number, version) in versions.iter_mut().filter(|(_, version)| is_kept(version.state)) {
+            if cluster.has_pending_deletion() && deletion::scheduled::covers(tables, &record, *number)? {
+                version.state = KeyState::Destroying;
+            }
+        }
+        Ok(Some(Self {
+            record: KeyRecord { lowered: None, schedules: Schedules::default(), ..record },
+            included: backups::inclusion(tables, id)?.is_effective(cluster.time_ms),
+            versions,
+            controls: Controls::of(tables, id)?,
+        }))
+    }
 }
 
 impl Wire for SavedKey {
@@ -200,26 +232,20 @@ impl Snapshot {
     /// # Errors
     /// [`StoreFault`] when the tables cannot be read.
     pub fn of(tables: &impl Tables, ids: impl IntoIterator<Item = KeyId>) -> Result<Self, StoreFault> {
-        let cluster = records::cluster(tables)?;
-        let (time_ms, mut keys) = (cluster.time_ms, Vec::new());
+        let (cluster, mut keys) = (records::cluster(tables)?, Vec::new());
         for id in ids {
-            let record = read::<KeyRecord>(tables, &schema::key_record(&id))?;
-            let Some(record) = record.filter(|record| record.purpose != Purpose::Checkpoint) else { continue };
-            let mut versions: BTreeMap<_, _> =
-                records::versions(tables, &id)?.into_iter().filter_map(SavedVersion::of).collect();
-            // Schedules are not saved, so a deletion that consists of them is saved as a pending one.
-            for (number, version) in versions.iter_mut().filter(|(_, version)| is_kept(version.state)) {
-                if cluster.has_pending_deletion() && deletion::scheduled::covers(tables, &record, *number)? {
-                    version.state = KeyState::Destroying;
-                }
-            }
-            keys.push(SavedKey {
-                record: KeyRecord { lowered: None, schedules: Schedules::default(), ..record },
-                included: backups::inclusion(tables, &id)?.is_effective(time_ms),
-                versions,
-                controls: Controls::of(tables, &id)?,
-            });
+            keys.extend(SavedKey::of(tables, &cluster, &id)?);
         }
+        Ok(Self {
+            secrets: SavedSecrets::under(tables, &keys.iter().map(|key| key.record.id).collect())?,
+            catalog: catalog::all(tables)?,
+            keys,
+            ..Self::rules(tables)?
+        })
+    }
+
+    /// A snapshot without keys, secrets and the catalog.
+    pub(super) fn rules(tables: &impl Tables) -> Result<Self, StoreFault> {
         let mut clients = Vec::new();
         for row in rows(tables, schema::CLIENTS) {
             let record: ClientRecord = decode(&row?.1)?;
@@ -230,11 +256,11 @@ impl Snapshot {
             });
         }
         let log = log_key::log_key(tables)?.map_or(Ok(Vec::new()), |key| records::versions(tables, &key.id))?;
-        let custody = custody::in_force(tables, time_ms)?;
+        let custody = custody::in_force(tables, records::cluster(tables)?.time_ms)?;
         Ok(Self {
-            secrets: SavedSecrets::under(tables, &keys.iter().map(|key| key.record.id).collect())?,
-            catalog: catalog::all(tables)?,
-            keys,
+            secrets: SavedSecrets::default(),
+            catalog: BTreeMap::new(),
+            keys: Vec::new(),
             clients,
             policies: policies::all(tables)?.into_iter().map(|policy| (policy.name, policy.text)).collect(),
             classes: classes::all(tables)?,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::snapshot::{SavedKey, SavedVersion, Snapshot, is_kept};
-use crate::base::id::{Digest, KeyId, KeyVersion};
+use crate::base::id::{Digest, KeyId, KeyVersion, Name};
 use crate::command::entry::{Entry, Payload};
 use crate::command::record::Record;
 use crate::command::request::{Action, Command, GrantCommand, RequestBody};
@@ -20,12 +20,19 @@ pub struct Updater<'a> {
     changes: Vec<String>,
     /// The changes that are reported only once.
     reported: BTreeSet<String>,
+    lost_names: BTreeSet<Name>,
 }
 
 impl<'a> Updater<'a> {
     /// Begins with no changes.
     pub const fn new(snapshot: &'a mut Snapshot) -> Self {
-        Self { snapshot, changes: Vec::new(), reported: BTreeSet::new() }
+        Self { snapshot, changes: Vec::new(), reported: BTreeSet::new(), lost_names: BTreeSet::new() }
+    }
+
+    /// The names of the keys that were created after the snapshot.
+    #[must_use]
+    pub const fn lost_names(&self) -> &BTreeSet<Name> {
+        &self.lost_names
     }
 
     /// What was changed.
@@ -105,6 +112,7 @@ impl<'a> Updater<'a> {
     /// Reports what was added after the snapshot, since a restore does not bring that back.
     fn report_losses(&mut self, body: &RequestBody<Command>, outcome: &Outcome) {
         if let Some(create) = body.action.creates_key().filter(|_| body.purpose != Purpose::Checkpoint) {
+            self.lost_names.insert(create.name.clone());
             self.report_once(format!("key `{}` was created, and is lost with all that it protects", create.name));
         }
         if let Command::Action(Action::AddClient { name, .. }) | Command::Grant(GrantCommand::Add { name, .. }) =

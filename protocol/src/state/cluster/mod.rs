@@ -1,6 +1,7 @@
-//! The cluster itself: members, state version and time.
+//! The cluster itself: members, settings, state version and time.
 
 pub mod clock;
 pub mod links;
 pub mod members;
+pub(crate) mod settings;
 pub(crate) mod upgrade;

@@ -3,10 +3,10 @@
 use super::controls::Controls;
 use super::degraded::{self, Placement};
 use super::deletion::{self, DeletionStatus};
-use super::{ceremonies, check_members, classes, current};
+use super::{ceremonies, check_members, classes, current, staging};
 use crate::base::error::ErrorCode;
 use crate::base::id::{KeyVersion, Name};
-use crate::base::table::{Overlay, StoreFault, Tables};
+use crate::base::table::{Overlay, Tables, read};
 use crate::command::request::CreateKey;
 use crate::format::schema::replicated as schema;
 use crate::format::v1::key::Suite;
@@ -14,17 +14,18 @@ use crate::model::change::Change;
 use crate::model::lifecycle::KeyState;
 use crate::model::roster::RosterPlan;
 use crate::state::access::policies;
-use crate::state::backup::backups;
-use crate::state::backup::restore::{self, gap};
+use crate::state::backup::inclusions;
+use crate::state::backup::restore::{self, gap, lost_names};
 use crate::state::handler::Execution;
-use crate::state::records::{self, ClusterRecord, KeyRecord, Schedules, VersionRecord};
+use crate::state::records::{self, ClusterRecord, KeyRecord, OperationRecord, Schedules, VersionRecord};
+use crate::state::rules::Rules;
 use crate::state::shares::{operations, turns};
 use crate::state::{Stop, key_of, operation_id, refuse};
 
 /// Creates a key and begins the generation of its first version.
 pub(crate) fn create<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
     let (cluster, body, id) = (cx.cluster, cx.body(), cx.request.key_id());
-    let Some(CreateKey { name, plan, tags, expires_ms, policy, ceremony, deletion: rules, .. }) =
+    let Some(CreateKey { name, plan, tags, expires_ms, policy, ceremony, deletion: rules, no_backup, .. }) =
         body.action.creates_key()
     else {
         return refuse(ErrorCode::Internal, "the request creates no key");
@@ -36,6 +37,7 @@ pub(crate) fn create<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>)
             return refuse(ErrorCode::AlreadyExists, message);
         }
     }
+    lost_names::check_free(tables, name)?;
     check_expiry(cluster, expires_ms)?;
     check_members(tables, plan)?;
     classes::check_new(tables, policy, plan)?;
@@ -67,7 +69,7 @@ pub(crate) fn create<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>)
     let change = begin(tables, cluster, &key, placement, expires_ms)?;
     policies::check_lockout(tables, cluster)?;
     restore::admit_new_key(tables, body.purpose)?;
-    backups::include_new(tables, cluster, body, &id)?;
+    inclusions::include_new(tables, cx, key, no_backup)?;
     Ok(change)
 }
 
@@ -112,12 +114,7 @@ fn begin_successor<T: Tables>(
     check_expiry(cluster, expires_ms)?;
     check_members(tables, plan)?;
     deletion::check_not_deleted(tables, &key)?;
-    if pending(tables, &key)? {
-        return refuse(
-            ErrorCode::OperationRunning,
-            format!("version {} of key `{}` is being made", key.latest, key.name),
-        );
-    }
+    check_idle(tables, cluster, &key)?;
     let Some(before) = current(tables, &key)? else {
         return refuse(ErrorCode::WrongState, format!("key `{}` never had an active version", key.name));
     };
@@ -147,8 +144,21 @@ fn check_expiry(cluster: &ClusterRecord, expires_ms: Option<u64>) -> Result<(), 
     }
 }
 
-fn pending(tables: &impl Tables, key: &KeyRecord) -> Result<bool, StoreFault> {
-    Ok(tables.get(&schema::operation(&operation_id(&key.id, key.latest)))?.is_some())
+/// Refuses a rotation while the newest version is generated, staged or redistributed.
+fn check_idle(tables: &impl Tables, cluster: &ClusterRecord, key: &KeyRecord) -> Result<(), Stop> {
+    if let Some(number) = staging::version(tables, &key.id)? {
+        return refuse(ErrorCode::OperationRunning, staging::refusal(&key.name, number).message);
+    }
+    let what = match read::<OperationRecord>(tables, &schema::operation(&operation_id(&key.id, key.latest)))? {
+        None => return Ok(()),
+        Some(running) if running.moved.is_none() => "is being made",
+        // Nobody asked for this one, so it must not make a request fail.
+        Some(running) if running.trigger.is_own() && Rules::of(cluster.state_version)?.rotates_during_upkeep => {
+            return Ok(());
+        }
+        Some(_) => "is being refreshed or reshared",
+    };
+    refuse(ErrorCode::OperationRunning, format!("version {} of key `{}` {what}", key.latest, key.name))
 }
 
 fn begin<T: Tables>(

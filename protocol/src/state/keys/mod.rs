@@ -9,6 +9,7 @@ pub(crate) mod generation;
 pub(crate) mod rotations;
 pub(crate) mod schedules;
 pub(crate) mod serials;
+pub(crate) mod staging;
 
 use std::collections::BTreeSet;
 
@@ -100,12 +101,13 @@ pub(crate) fn change<T: Tables>(
     }
 }
 
-/// Aborts the generation of a pending version, which would otherwise become active in place of the suspended one.
+/// Ends a pending or staged version, which would otherwise become active in place of the suspended one.
 pub(crate) fn fail_successor<T: Tables>(
     tables: &mut Overlay<'_, T>,
     cluster: &ClusterRecord,
     key: &KeyRecord,
 ) -> Result<(), StoreFault> {
+    staging::abandon(tables, cluster, key)?;
     let newest: Option<VersionRecord> = read(tables, &schema::version(&key.id, key.latest))?;
     let Some(mut next) = newest.filter(|version| version.state == KeyState::Pending) else { return Ok(()) };
     redistributions::withdraw(tables, cluster, &key.id, &mut next)?;
@@ -130,7 +132,7 @@ pub(crate) fn select(
     match selector {
         VersionSelector::Active => match current(tables, key)? {
             Some(version) => Ok(vec![version]),
-            None => refuse(ErrorCode::WrongState, format!("key `{}` has no active version", key.name)),
+            None => Err(staging::no_active_version(tables, key)?.into()),
         },
         // `All` excludes failed and destroyed versions.
         VersionSelector::All => {
@@ -161,6 +163,12 @@ fn change_version<T: Tables>(
         let message = format!("version {} of key `{}` is {state}: `{what}` is refused", version.number, key.name);
         Ok(Err(Refusal::new(ErrorCode::WrongState, message)))
     };
+    if staging::version(tables, &key.id)? == Some(version.number) {
+        if event != Event::Revoke {
+            return Ok(Err(staging::refusal(&key.name, version.number)));
+        }
+        tables.remove(schema::staged(&key.id));
+    }
     let to = match decide(state, event) {
         Verdict::To(to) => to,
         // The deletion stays pending, and cancelling it no longer brings back a usable version.

@@ -67,6 +67,11 @@ pub(crate) struct Rules {
     pub(crate) has_number_gaps: bool,
     /// Whether a new key can be included in backups while a change of the custodians is pending.
     pub(crate) includes_during_custody_change: bool,
+    /// Whether there are cluster settings and the backup service, exclusions from backups are recorded, and a restore
+    /// reserves the names of lost keys.
+    pub(crate) has_backup_service: bool,
+    /// Whether a key can be rotated while the cluster refreshes or heals its newest version.
+    pub(crate) rotates_during_upkeep: bool,
 }
 
 /// The maximum numbers of records that `apply` allows. [`crate::limits`] describes each quota and has its newest value.

@@ -12,7 +12,7 @@ use crate::command::query::{Question, Target};
 use crate::command::request::{
     Action, Availability, BackupCommand, CatalogCommand, Command, CredentialKind, DataRole, DeletionCommand,
     EvaluateCommand, Grant, GrantCommand, KeyCommand, Planned, Quorum, RestoreCommand, Role, SecretCommand,
-    SignatureRole, TimeCommand, UsageCommand, VersionSelector,
+    ServiceCommand, Setting, SettingsCommand, SignatureRole, TimeCommand, UsageCommand, VersionSelector,
 };
 use crate::format::schema::replicated as schema;
 use crate::format::v1::genesis::{MemberRole, StartCertificate};
@@ -145,6 +145,7 @@ fn the_newest_version_lists_exactly_the_tags_that_this_release_reads() {
         CertificateKind, KeyClass, Quorum, Planned, Role, CredentialKind, MemberRole, Question, Target, Severity,
         BackupCommand, RestoreCommand, TimeCommand, UsageCommand, KeyCommand, KeyPurpose, EvaluateCommand, Operation,
         SecretCommand, GrantCommand, DataRole, CatalogCommand, Availability, KeySuite, KeyState, DeletionCommand,
+        ServiceCommand, Setting, SettingsCommand,
     }
 }
 

@@ -33,6 +33,8 @@ pub(super) const RULES: Rules = Rules {
     rewraps_closed_secrets: true,
     has_number_gaps: false,
     includes_during_custody_change: false,
+    has_backup_service: false,
+    rotates_during_upkeep: false,
 };
 
 static POLICIES: Dialect = Dialect::new(include_str!("v1.cedarschema"), include_str!("v1.cedar"));

@@ -13,12 +13,23 @@ pub(super) const RULES: Rules = Rules {
     rewraps_closed_secrets: false,
     has_number_gaps: true,
     includes_during_custody_change: true,
+    has_backup_service: true,
+    rotates_during_upkeep: true,
     ..v2::RULES
 };
 
 static POLICIES: Dialect = Dialect::new(
     concat!(include_str!("v1.cedarschema"), include_str!("v2.cedarschema"), include_str!("v3.cedarschema")),
-    concat!(include_str!("v1.cedar"), include_str!("v2.cedar")),
+    concat!(include_str!("v1.cedar"), include_str!("v2.cedar"), include_str!("v3.cedar")),
 );
 
-const TAGS: Tags = &[("Action", &[130..=130]), ("DeletionCommand", &[1..=4]), ("KeyCommand", &[7..=7])];
+const TAGS: Tags = &[
+    ("Action", &[130..=132]),
+    ("BackupCommand", &[15..=15]),
+    ("DeletionCommand", &[1..=4]),
+    ("KeyCommand", &[7..=7]),
+    ("RestoreCommand", &[13..=14]),
+    ("ServiceCommand", &[1..=11]),
+    ("Setting", &[1..=2]),
+    ("SettingsCommand", &[1..=2]),
+];

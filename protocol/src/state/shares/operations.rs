@@ -20,7 +20,7 @@ use crate::format::v1::outcome::Outcome;
 use crate::model::lifecycle::{Event, KeyState, Verdict, decide};
 use crate::model::roster::RosterPlan;
 use crate::sharing::generate::{Ceremony, FaultKind, FaultReport, Vote};
-use crate::state::keys::{self, rotations, schedules};
+use crate::state::keys::{self, rotations, schedules, staging};
 use crate::state::records::{
     AttemptRecord, ClusterRecord, KeyRecord, OperationRecord, ReadyRecord, ShareSet, StoredCertificate, Trigger,
     VersionRecord,
@@ -170,7 +170,7 @@ pub(crate) fn commit<T: Tables>(
     });
     shares::retire(tables, &ceremony.key, &mut version, before)?;
     if event == Event::Generated {
-        keys::activate(tables, cluster, &ceremony.key, &version)?;
+        staging::stage_or_activate(tables, cluster, &ceremony.key, &mut version)?;
     }
     let mut key = keys::key_of_id(tables, &ceremony.key)?;
     if event == Event::Generated {

@@ -12,11 +12,15 @@ use crate::format::schema::replicated as schema;
 use crate::format::v1::certificate::{CertificateCore, KeyCertificate};
 use crate::format::v1::key::Purpose;
 use crate::format::v2::backup::{Manifest, Origin, PAGE_BYTES, SNAPSHOT_BYTES, VersionId, WINDOW_MS};
+use crate::format::v3::backup::IncrementManifest;
+use crate::sharing::escrow::custodian::Custody;
 use crate::sharing::escrow::dealing::Recipients;
-use crate::state::access::policy::{Asker, Circumstances, KeyFacts};
+use crate::state::access::policy::{Approval, Asker, Circumstances, KeyFacts};
 use crate::state::audit::history::root_at;
 use crate::state::backup::custody::{self, CustodyRecord};
+use crate::state::backup::increment::{Increment, Secrets};
 use crate::state::backup::snapshot::{Snapshot, is_kept};
+use crate::state::backup::{coverage, journal};
 use crate::state::records::{self, KeyRecord, VersionRecord};
 use crate::state::{Stop, Viewer, key_of, refuse, secrets, split_stop};
 
@@ -30,7 +34,7 @@ pub struct Coverage {
     pub name: Name,
     /// Its backup status.
     pub inclusion: Inclusion,
-    /// Its versions that no good backup of the present custodians holds.
+    /// Its versions that the present custodians have not verified, in a backup file or in the folder of a service.
     pub unsaved: BTreeSet<KeyVersion>,
     /// How many versions of secrets each of its versions protects, where there are any.
     pub secrets: BTreeMap<KeyVersion, u64>,
@@ -79,9 +83,11 @@ pub fn overview(
     let (digest, mut keys) = (custody.as_ref().map(|record| record.current.digest()), Vec::new());
     // A backup job must learn of every key that lacks a backup, or its check would pass.
     let sees_all = viewer.reads_backups()?;
+    let has_service = journal::head(tables)?.is_some();
     for key in page.into_iter().filter(|key| key.purpose != Purpose::Checkpoint) {
         let (id, name) = (key.id, key.name.clone());
-        let (inclusion, due) = (inclusion(tables, &id)?, due_versions(tables, &id)?);
+        let (mut inclusion, due) = (inclusion(tables, &id)?, due_versions(tables, &id)?);
+        inclusion.exported |= has_service && inclusion.is_effective(time_ms);
         if (only.is_some() || !due.is_empty()) && (sees_all || viewer.sees(KeyFacts::of(tables, key)?)?) {
             let mut secrets = BTreeMap::new();
             for version in &due {
@@ -89,8 +95,10 @@ pub fn overview(
                     .extend(Some((*version, secrets::count(tables, &id, *version)?)).filter(|(_, count)| *count > 0));
             }
             let saved = inclusion.saved.as_ref().filter(|saved| Some(saved.custody) == digest);
-            let unsaved =
-                due.into_iter().filter(|due| saved.is_none_or(|saved| !saved.versions.contains(due))).collect();
+            let mut unsaved = BTreeSet::new();
+            for version in due.into_iter().filter(|due| saved.is_none_or(|saved| !saved.versions.contains(due))) {
+                unsaved.extend((!coverage::is_verified(tables, &(id, version), digest)?).then_some(version));
+            }
             keys.push(Coverage { name, inclusion, unsaved, secrets });
         }
     }
@@ -121,11 +129,12 @@ pub struct SnapshotPage {
 }
 crate::wire_struct!(SnapshotPage { origin, membership, bytes });
 
-/// A backup that a client may still collect.
+/// A backup that a client may still collect, or an open session of the backup service.
 #[derive(Debug)]
 pub struct OpenBackup<'a, T> {
     tables: &'a T,
     record: BackupRecord,
+    is_session: bool,
     time_ms: u64,
     asker: Asker,
     body: &'a RequestBody<Command>,
@@ -138,7 +147,8 @@ impl<'a, T: Tables> OpenBackup<'a, T> {
     /// Inner: the refusal. Outer: [`StoreFault`] when the tables cannot be read.
     pub fn of(tables: &'a T, id: &Digest, body: &'a RequestBody<Command>) -> Result<Result<Self, Refusal>, StoreFault> {
         let open = || -> Result<Self, Stop> {
-            let (record, time_ms) = (record(tables, id)?, records::cluster(tables)?.time_ms);
+            let (session, time_ms) = (read(tables, &schema::backup_session(id))?, records::cluster(tables)?.time_ms);
+            let (is_session, record) = (session.is_some(), session.map_or_else(|| record(tables, id), Ok)?);
             let Some(client) = records::client_of(tables, &body.client)?.filter(|client| client.key == record.client)
             else {
                 return refuse(ErrorCode::PermissionDenied, format!("another client began backup {id}"));
@@ -147,9 +157,23 @@ impl<'a, T: Tables> OpenBackup<'a, T> {
             if record.is_good() || !is_current || time_ms >= record.begun_ms.saturating_add(WINDOW_MS) {
                 return refuse(ErrorCode::WrongState, format!("backup {id} is closed: create a new one"));
             }
-            Ok(Self { tables, record, time_ms, asker: Asker::of(tables, &client)?, body })
+            Ok(Self { tables, record, is_session, time_ms, asker: Asker::of(tables, &client)?, body })
         };
         split_stop(open())
+    }
+
+    pub(crate) const fn custody(&self) -> &Custody {
+        &self.record.custody
+    }
+
+    /// The approvals that dealing a key needs, or the refusal.
+    pub(crate) fn approvals(
+        &self,
+        key: KeyRecord,
+        with_factor: bool,
+    ) -> Result<Result<BTreeSet<Approval>, Refusal>, StoreFault> {
+        let circumstances = Circumstances { with_factor, ..Circumstances::of(self.body, self.time_ms) };
+        reshare_approvals(self.tables, &self.asker, key, &circumstances)
     }
 
     /// The custodians, and their threshold.
@@ -164,21 +188,19 @@ impl<'a, T: Tables> OpenBackup<'a, T> {
     }
 
     /// The sharing of an epoch, if the backup covers its version and the key was not excluded, destroyed or forbidden
-    /// since.
+    /// since. A session also covers every version that needs no approval and no second factor.
     ///
     /// # Errors
     /// [`StoreFault`] when the tables cannot be read.
     pub fn dealable(&self, (key, version): VersionId, epoch: Epoch) -> Result<Option<CertificateCore>, StoreFault> {
         let planned: Option<BTreeSet<KeyVersion>> = read(self.tables, &schema::backup_key(&self.record.id, &key))?;
-        if !planned.is_some_and(|planned| planned.contains(&version))
-            || !inclusion(self.tables, &key)?.is_effective(self.time_ms)
-        {
+        let is_planned = planned.is_some_and(|planned| planned.contains(&version));
+        if !(is_planned || self.is_session) || !inclusion(self.tables, &key)?.is_effective(self.time_ms) {
             return Ok(None);
         }
-        // Approvals and a second factor were given when the backup was begun.
-        let circumstances = Circumstances { with_factor: true, ..Circumstances::of(self.body, self.time_ms) };
+        // A planned version got its approvals and a second factor when the backup was begun.
         let Some(stored) = read(self.tables, &schema::key_record(&key))? else { return Ok(None) };
-        if reshare_approvals(self.tables, &self.asker, stored, &circumstances)?.is_err() {
+        if !self.approvals(stored, is_planned)?.is_ok_and(|needed| is_planned || needed.is_empty()) {
             return Ok(None);
         }
         let record: Option<VersionRecord> = read(self.tables, &schema::version(&key, version))?;
@@ -223,8 +245,43 @@ impl<'a, T: Tables> OpenBackup<'a, T> {
     /// # Errors
     /// Inner: `too_large` if the snapshot is too large to restore. Outer: [`StoreFault`].
     pub fn snapshot_page(&self, page: u8) -> Result<Result<SnapshotPage, Refusal>, StoreFault> {
-        let (snapshot, (origin, membership)) = self.snapshot()?;
-        let encoded = encode(&snapshot);
+        self.page(&encode(&self.snapshot()?.0), page)
+    }
+
+    /// A page of a full snapshot for the backup service, or of the changes after an entry.
+    ///
+    /// # Errors
+    /// Inner: `too_large`, or `wrong_state` if the journal lacks those changes. Outer: [`StoreFault`].
+    pub fn increment_page(&self, since: Option<u64>, page: u8) -> Result<Result<SnapshotPage, Refusal>, StoreFault> {
+        match self.increment(since)? {
+            Some(increment) => self.page(&encode(&increment), page),
+            None => {
+                Ok(Err(Refusal::new(ErrorCode::WrongState, "the journal lacks those changes: write a full snapshot")))
+            }
+        }
+    }
+
+    /// Checks the manifest of an increment against the state at its origin.
+    ///
+    /// # Errors
+    /// Inner: `wrong_state` if they differ. Outer: [`StoreFault`].
+    pub fn check_increment(&self, manifest: &IncrementManifest) -> Result<Result<(), Refusal>, StoreFault> {
+        let agrees = manifest.origin == Origin::of(self.tables)?
+            && manifest.membership == records::cluster(self.tables)?.membership
+            && manifest.since <= Some(manifest.origin.index)
+            && self.increment(manifest.since)?.is_some_and(|increment| increment.digest() == manifest.increment);
+        Ok(agreement(agrees))
+    }
+
+    fn increment(&self, since: Option<u64>) -> Result<Option<Increment>, StoreFault> {
+        match since {
+            Some(index) => Increment::since(self.tables, index),
+            None => Increment::full(self.tables, Secrets::OfIncludedKeys).map(Some),
+        }
+    }
+
+    fn page(&self, encoded: &[u8], page: u8) -> Result<Result<SnapshotPage, Refusal>, StoreFault> {
+        let (origin, membership) = (Origin::of(self.tables)?, records::cluster(self.tables)?.membership);
         if encoded.len() > SNAPSHOT_BYTES {
             let (size, most) = (encoded.len().div_ceil(1 << 20), SNAPSHOT_BYTES >> 20);
             let message = format!("keys, clients, policies and secrets take {size} MiB, and a backup holds {most} MiB");
@@ -249,8 +306,7 @@ impl<'a, T: Tables> OpenBackup<'a, T> {
             && root_at(self.tables, origin.index)? == Some(origin.root)
             && manifest.contents == Manifest::contents_of(&held)
             && manifest.snapshot == Snapshot::of(self.tables, contents.iter().map(|(key, _)| *key))?.digest();
-        let message = "the manifest does not match this node's state: keys, clients, policies or secrets differ";
-        Ok(if agrees { Ok(()) } else { Err(Refusal::new(ErrorCode::WrongState, message)) })
+        Ok(agreement(agrees))
     }
 
     /// The shortest staleness bound among some keys, in milliseconds.
@@ -266,4 +322,9 @@ impl<'a, T: Tables> OpenBackup<'a, T> {
     fn contents(&self) -> Result<Vec<(KeyId, BTreeSet<KeyVersion>)>, StoreFault> {
         by_key(self.tables, &schema::keys_of_backup(&self.record.id))
     }
+}
+
+fn agreement(agrees: bool) -> Result<(), Refusal> {
+    let message = "the manifest does not match this node's state: keys, clients, policies or secrets differ";
+    if agrees { Ok(()) } else { Err(Refusal::new(ErrorCode::WrongState, message)) }
 }

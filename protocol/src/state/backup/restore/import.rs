@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::supplement::{KeyExtras, Supplement};
 use super::{Loaded, RestoreRecord, clear, forget_snapshot, gap, has_keys, secrets};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Digest, Epoch, NodeId, Threshold};
@@ -33,13 +34,19 @@ use crate::state::{Stop, catalog, refuse};
 /// The maximum number of attempts of one restore. Each may leave shares that must be tracked until they are erased.
 const ATTEMPTS: u32 = 32;
 
+/// The pieces that a client has uploaded.
+pub(super) struct Upload {
+    pub(super) digest: Digest,
+    pub(super) chunks: u32,
+    pub(super) has_supplement: bool,
+}
+
 pub(super) fn load<T: Tables>(
     tables: &mut Overlay<'_, T>,
     cx: &Execution<'_>,
     record: RestoreRecord,
     origin: Origin,
-    digest: Digest,
-    chunks: u32,
+    Upload { digest, chunks, has_supplement }: Upload,
 ) -> Result<(), Stop> {
     if origin.cluster != record.terms.source {
         return refuse(ErrorCode::WrongCluster, format!("the restore is from cluster {}", record.terms.source));
@@ -62,11 +69,17 @@ pub(super) fn load<T: Tables>(
         for number in 0..chunks {
             bytes.append(&mut read::<Bytes>(tables, &schema::restore_chunk(number))?.unwrap_or_default().0);
         }
-        let snapshot = Rules::of(cx.cluster.state_version)?.decode::<Snapshot>(&bytes).ok();
-        let Some(snapshot) = snapshot.filter(|snapshot| snapshot.digest() == digest) else {
+        let rules = Rules::of(cx.cluster.state_version)?;
+        let decoded: Result<(Snapshot, Supplement), _> = match has_supplement {
+            true => rules.decode(&bytes),
+            false => rules.decode(&bytes).map(|snapshot| (snapshot, Supplement::default())),
+        };
+        let Some((snapshot, supplement)) = decoded.ok().filter(|(snapshot, more)| more.digest_with(snapshot) == digest)
+        else {
             return refuse(ErrorCode::InvalidArgument, "the uploaded snapshot is incomplete or malformed");
         };
         import_snapshot(tables, cx, snapshot)?;
+        supplement.import(tables)?;
     }
     Ok(clear(tables, &[schema::RESTORE_CHUNKS])?)
 }
@@ -197,9 +210,20 @@ pub(super) fn activate<T: Tables>(
     if protects_data {
         tables.put(schema::key_controls(id), &Controls { suspended: true, ..controls });
     }
-    // A version below the minimum was trimmed before the key was deleted, so undeleting the key does not cover it.
-    if is_deleted && number >= controls.min_version.min(newest) {
-        DeletionStatus::update(tables, id, |status| status.deleted.get_or_insert_default().extend([number]))?;
+    let KeyExtras { deletion, is_excluded } = read(tables, &schema::restored_extras(id))?.unwrap_or_default();
+    let is_covered = match &deletion.deleted {
+        Some(covered) => covered.contains(&number) && state == KeyState::Destroying,
+        // A version below the minimum was trimmed before the key was deleted, so undeleting the key does not cover it.
+        None => is_deleted && number >= controls.min_version.min(newest),
+    };
+    DeletionStatus::update(tables, id, |status| {
+        (status.rules, status.earliest_ms) = (deletion.rules, deletion.earliest_ms);
+        if is_covered {
+            status.deleted.get_or_insert_default().insert(number);
+        }
+    })?;
+    if is_excluded && !included {
+        tables.put(schema::exclusion(id), &true);
     }
     // A pending deletion comes back without a date.
     let mut version = VersionRecord {

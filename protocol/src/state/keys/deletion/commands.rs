@@ -78,8 +78,10 @@ impl Handler for DeletionCommand {
                     updater.change_key(key, |key| mark_undeleted(key, cx.body.version));
                 }
             }
-            // A snapshot does not hold the rules.
-            Self::Delete { .. } | Self::SetRules { .. } | Self::Show => {}
+            Self::SetRules { .. } => updater.change_key(cx.body.key, |key| {
+                format!("the deletion rules of key `{}` were changed, which is not restored", key.record.name)
+            }),
+            Self::Delete { .. } | Self::Show => {}
         }
     }
 }

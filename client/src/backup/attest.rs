@@ -1,0 +1,145 @@
+//! Reads a snapshot from one voter, and has a majority confirm that they had the same state at that entry.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+use symbolon_protocol::backup::snapshot::Origin;
+use symbolon_protocol::backup::{PAGE_BYTES, SNAPSHOT_BYTES};
+use symbolon_protocol::error::{ErrorCode, Refusal};
+use symbolon_protocol::id::{Digest, NodeId};
+use symbolon_protocol::identity::{PublicKey, Signature};
+use symbolon_protocol::membership::is_majority;
+use symbolon_protocol::request::{BackupCommand, Command};
+use symbolon_protocol::state::backups::view::SnapshotPage;
+use symbolon_protocol::wire::Wire;
+
+use crate::client::Client;
+use crate::error::Error;
+use crate::trust::{bad, read};
+
+/// Snapshots that are tried.
+const TRIES: usize = 4;
+/// Lets a lagging node catch up.
+const RETRY_DELAY: Duration = Duration::from_millis(300);
+
+/// A kind of snapshot, with its requests.
+pub(super) trait Attestable: Sync {
+    /// What is read.
+    type Content: Wire + Send;
+    /// What voters sign for it.
+    type Manifest: Send + Sync;
+
+    fn page(&self, page: u8) -> Command;
+    fn manifest(&self, content: &Self::Content, origin: Origin, membership: u64) -> Self::Manifest;
+    fn attest(&self, manifest: &Self::Manifest) -> Command;
+    fn is_signed(manifest: &Self::Manifest, voter: &PublicKey, signature: &Signature) -> bool;
+}
+
+/// Where a snapshot is taken.
+pub(super) struct Voters<'a> {
+    /// The backup or session.
+    pub(super) backup: Digest,
+    /// An entry that the snapshot should not be older than.
+    pub(super) at_least: u64,
+    /// Voters that are not waited for at the first try.
+    pub(super) down: &'a BTreeSet<NodeId>,
+}
+
+pub(super) type Signatures = BTreeMap<NodeId, Signature>;
+
+impl Client {
+    /// A snapshot with its manifest, and the signatures of a majority of the voters.
+    pub(super) async fn attested<A: Attestable>(
+        &self,
+        kind: &A,
+        voters: &Voters<'_>,
+    ) -> Result<(A::Content, A::Manifest, Signatures), Error> {
+        let mut refusals = Vec::new();
+        for attempt in 0..TRIES {
+            self.list_members().await?;
+            let (content, origin, membership) = match self.take_snapshot(kind, voters, attempt).await {
+                Ok(taken) => taken,
+                Err(error) if attempt + 1 == TRIES => return Err(error),
+                Err(_) => continue,
+            };
+            let manifest = kind.manifest(&content, origin, membership);
+            match self.sign_manifest(kind, &manifest, membership).await {
+                Ok(signatures) => return Ok((content, manifest, signatures)),
+                Err(causes) => refusals = causes,
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+        Err(Error::new(ErrorCode::NoQuorum, format!("too few voters signed the backup: {}", refusals.join("; "))))
+    }
+
+    /// Has every voter hold a view of its state, and reads the snapshot from one that holds a later view. Each attempt
+    /// asks another, in case one lies.
+    async fn take_snapshot<A: Attestable>(
+        &self,
+        kind: &A,
+        &Voters { backup, at_least, down }: &Voters<'_>,
+        attempt: usize,
+    ) -> Result<(A::Content, Origin, u64), Error> {
+        let quick = &self.with_deadline(self.deadline() / 2);
+        let hold = |node: NodeId, at_least| async move {
+            let (name, request) = (self.member_name(node)?, self.prepare(BackupCommand::Hold { backup, at_least })?);
+            Ok::<_, Error>((node, quick.query_node::<u64>(&name, "index", request, Vec::new()).await?))
+        };
+        let mut asked: Vec<NodeId> = self.trust().membership().voters().into_keys().collect();
+        asked.retain(|node| attempt > 0 || !down.contains(node));
+        let answers = join_all(asked.into_iter().map(|node| hold(node, at_least))).await;
+        let held: Vec<(NodeId, u64)> = answers.iter().flatten().copied().collect();
+        let Some((source, _)) = held.iter().cycle().nth(attempt) else {
+            let none = || Error::new(ErrorCode::NoQuorum, "no voter answers");
+            return Err(answers.into_iter().find_map(Result::err).unwrap_or_else(none));
+        };
+        hold(*source, held.iter().map(|(_, index)| *index).max().unwrap_or_default()).await?;
+        let (name, mut encoded) = (self.member_name(*source)?, Vec::new());
+        for page in (0..).take(SNAPSHOT_BYTES / PAGE_BYTES + 1) {
+            let answer = self.query_node(&name, "snapshot", self.prepare(kind.page(page))?, Vec::new()).await;
+            let SnapshotPage { origin, membership, bytes } = answer.map_err(|error| match error.code() {
+                ErrorCode::TooLarge => error.with_hint("delete secrets, remove clients, or exclude keys from backups"),
+                _ => error,
+            })?;
+            encoded.extend_from_slice(&bytes.0);
+            if bytes.0.len() < PAGE_BYTES {
+                return Ok((read("snapshot", &encoded)?, origin, membership));
+            }
+        }
+        Err(bad("shows a snapshot that does not end").into())
+    }
+
+    /// The signatures of the first majority to answer, or each voter's refusal.
+    async fn sign_manifest<A: Attestable>(
+        &self,
+        kind: &A,
+        manifest: &A::Manifest,
+        membership: u64,
+    ) -> Result<Signatures, Vec<String>> {
+        let voters = self.trust().followed().at(membership).map(|members| members.voters()).unwrap_or_default();
+        let ask = |(node, key)| async move {
+            let signed = async {
+                let request = self.prepare(kind.attest(manifest))?;
+                let signature = self.query_node(&self.member_name(node)?, "signature", request, Vec::new()).await?;
+                let invalid = || Error::from(Refusal::new(ErrorCode::BadSignature, "its signature is invalid"));
+                A::is_signed(manifest, &key, &signature).then_some(signature).ok_or_else(invalid)
+            };
+            (node, signed.await)
+        };
+        let mut answers: FuturesUnordered<_> = voters.clone().into_iter().map(ask).collect();
+        let (mut signatures, mut refusals) = (BTreeMap::new(), Vec::new());
+        while let Some((node, answer)) = answers.next().await {
+            match answer {
+                Ok(signature) => drop(signatures.insert(node, signature)),
+                Err::<_, Error>(error) => refusals.push(format!("{}: {}", self.node_name(node), error.message())),
+            }
+            if is_majority(signatures.len(), voters.len()) {
+                return Ok(signatures);
+            }
+        }
+        Err(refusals)
+    }
+}

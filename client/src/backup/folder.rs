@@ -1,0 +1,218 @@
+//! The folder of a backup service on disk (`docs/spec/backup-service.md`).
+//!
+//! ```text
+//! state/ENTRY.full, state/ENTRY.part    the state up to a log entry
+//! dealings/KEYID-VERSION-DIGEST         one key version, dealt to the custodians
+//! ```
+//!
+//! Files appear whole and never change, so a folder can be copied while the service runs.
+
+use std::fs::{self, File, TryLockError};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use symbolon_files::{input, output};
+use symbolon_protocol::backup::VersionId;
+use symbolon_protocol::backup::file::{File as Format, LARGE_BYTES};
+use symbolon_protocol::error::{ErrorCode, Refusal};
+use symbolon_protocol::id::KeyVersion;
+use symbolon_protocol::internal::backup::{Chain, Dealings, StateFile, WrittenDealings};
+
+use crate::error::Error;
+
+const STATE: &str = "state";
+const DEALINGS: &str = "dealings";
+/// Hexadecimal digits of a digest in a file name.
+const DIGEST_DIGITS: usize = 16;
+
+/// A backup folder.
+#[derive(Debug)]
+pub struct Folder {
+    root: PathBuf,
+    /// Held by the service.
+    _lock: Option<File>,
+}
+
+/// A full snapshot or a part, as its name describes it.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct StatePath {
+    /// The entry up to which it holds the state.
+    pub index: u64,
+    /// Whether it is a full snapshot.
+    pub is_full: bool,
+    /// Its path.
+    pub path: PathBuf,
+}
+
+/// Reads a file of the folder.
+///
+/// # Errors
+/// `local_file` if it cannot be read, and `verification_failed` if it is damaged.
+pub fn read<F: Format>(path: &Path) -> Result<F, Error> {
+    let bytes = input::read(path, LARGE_BYTES).map_err(|error| Error::file("read", path, &error))?;
+    F::from_file(&bytes)
+        .map_err(|cause| Error::new(ErrorCode::VerificationFailed, format!("{} {cause}", path.display())))
+}
+
+impl Folder {
+    /// Opens a folder for reading.
+    ///
+    /// # Errors
+    /// `local_file` if it is not a backup folder.
+    pub fn open(root: &Path) -> Result<Self, Error> {
+        if root.join(STATE).is_dir() {
+            return Ok(Self { root: root.to_owned(), _lock: None });
+        }
+        let error = Error::new(ErrorCode::LocalFile, format!("{} is not a backup folder", root.display()));
+        Err(error.with_hint("give the folder that `symbolon backup run --dir` writes"))
+    }
+
+    /// Opens or creates a folder for a service, and removes what an interrupted one has left.
+    ///
+    /// # Errors
+    /// `local_file` if it cannot be written, or another service uses it.
+    pub fn lock(root: &Path) -> Result<Self, Error> {
+        let failed = |error: io::Error| Error::file("write to", root, &error);
+        for directory in [STATE, DEALINGS] {
+            fs::create_dir_all(root.join(directory)).map_err(failed)?;
+        }
+        let lock = File::open(root.join(STATE)).map_err(failed)?;
+        match lock.try_lock() {
+            Ok(()) => {}
+            Err(TryLockError::Error(error)) => return Err(failed(error)),
+            Err(TryLockError::WouldBlock) => {
+                let error = Error::new(ErrorCode::LocalFile, format!("another service writes to {}", root.display()));
+                return Err(error.with_hint("stop it, or give another --dir"));
+            }
+        }
+        File::open(root).and_then(|root| root.sync_all()).map_err(failed)?;
+        let folder = Self { root: root.to_owned(), _lock: Some(lock) };
+        for directory in [STATE, DEALINGS] {
+            folder
+                .list(directory)?
+                .iter()
+                .filter(|path| output::is_temporary(path))
+                .try_for_each(|path| remove(path))?;
+        }
+        Ok(folder)
+    }
+
+    /// Its path.
+    #[must_use]
+    pub fn root(&self) -> &Path {
+        &self.root
+    }
+
+    fn list(&self, directory: &str) -> Result<Vec<PathBuf>, Error> {
+        let directory = self.root.join(directory);
+        let paths = fs::read_dir(&directory).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+        let mut paths: Vec<PathBuf> = match paths {
+            // Some tools do not copy empty directories.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            paths => paths.map_err(|error| Error::file("read", &directory, &error))?,
+        };
+        paths.sort();
+        Ok(paths)
+    }
+
+    /// The full snapshots and parts, oldest first. Files with other names are ignored.
+    ///
+    /// # Errors
+    /// `local_file` if they cannot be listed.
+    pub fn state_paths(&self) -> Result<Vec<StatePath>, Error> {
+        let parse = |path: PathBuf| {
+            let (index, kind) = path.file_name()?.to_str()?.split_once('.')?;
+            let (index, is_full) = (index.parse().ok()?, kind == "full");
+            (is_full || kind == "part").then_some(StatePath { index, is_full, path })
+        };
+        let mut paths: Vec<_> = self.list(STATE)?.into_iter().filter_map(parse).collect();
+        paths.sort();
+        Ok(paths)
+    }
+
+    /// The newest full snapshot up to an entry, and the parts that follow it.
+    ///
+    /// # Errors
+    /// `not_found` if there is none, and as [`Self::state_paths`].
+    pub fn chain_paths(&self, as_of: u64) -> Result<Vec<StatePath>, Error> {
+        let mut paths = self.state_paths()?;
+        paths.retain(|path| path.index <= as_of);
+        let Some(full) = paths.iter().rposition(|path| path.is_full) else {
+            let when = if as_of == u64::MAX { String::new() } else { format!(" up to entry {as_of}") };
+            let error = Error::new(ErrorCode::NotFound, format!("{} has no full snapshot{when}", self.root.display()));
+            return Err(error.with_hint("check that the folder was copied whole"));
+        };
+        Ok(paths.split_off(full))
+    }
+
+    /// Verifies and merges the state up to an entry. `inspect` is given each file.
+    ///
+    /// # Errors
+    /// `verification_failed` if a file is damaged or missing: an older state is never used unasked.
+    pub fn chain(&self, as_of: u64, mut inspect: impl FnMut(&StateFile)) -> Result<Chain, Error> {
+        let mut chain: Option<Chain> = None;
+        for StatePath { index, path, .. } in self.chain_paths(as_of)? {
+            let hint = format!("use another copy, or the state before it with --as-of {}", index.saturating_sub(1));
+            let file: StateFile = read(&path).map_err(|error| error.with_hint(&hint))?;
+            inspect(&file);
+            let extended = match chain {
+                None => Chain::new(file),
+                Some(mut chain) => chain.extend(file).map(|()| chain),
+            };
+            chain = Some(extended.map_err(|refusal| in_file(&path, refusal).with_hint(hint))?);
+        }
+        chain.ok_or_else(|| Error::new(ErrorCode::Internal, "a chain has no file"))
+    }
+
+    /// Stores a full snapshot or a part. Returns its size.
+    pub(super) fn write_state(&self, file: &StateFile) -> Result<u64, Error> {
+        let kind = if file.manifest.since.is_none() { "full" } else { "part" };
+        let bytes = file.to_file();
+        write(&self.root.join(STATE).join(format!("{:020}.{kind}", file.manifest.origin.index)), &bytes)?;
+        Ok(bytes.len() as u64)
+    }
+
+    /// The files of dealings, ordered by key and version.
+    ///
+    /// # Errors
+    /// `local_file` if they cannot be listed.
+    pub fn dealings_paths(&self) -> Result<Vec<(VersionId, PathBuf)>, Error> {
+        let parse = |path: PathBuf| {
+            let [key, version, digest] = *path.file_name()?.to_str()?.split('-').collect::<Vec<_>>() else {
+                return None;
+            };
+            let id = (key.parse().ok()?, KeyVersion::new(version.parse().ok()?)?);
+            (digest.len() == DIGEST_DIGITS).then_some((id, path))
+        };
+        Ok(self.list(DEALINGS)?.into_iter().filter_map(parse).collect())
+    }
+
+    pub(super) fn dealings_path(
+        &self,
+        WrittenDealings { version: (key, version), digest, .. }: &WrittenDealings,
+    ) -> PathBuf {
+        let digest: String = digest.to_string().chars().take(DIGEST_DIGITS).collect();
+        self.root.join(DEALINGS).join(format!("{key}-{version}-{digest}"))
+    }
+
+    pub(super) fn write_dealings(&self, dealings: &Dealings) -> Result<(), Error> {
+        write(&self.dealings_path(&dealings.report()), &dealings.to_file())
+    }
+}
+
+/// A refusal that is about a file.
+#[must_use]
+pub fn in_file(path: &Path, refusal: Refusal) -> Error {
+    Refusal { message: format!("{}: {}", path.display(), refusal.message), ..refusal }.into()
+}
+
+fn write(path: &Path, bytes: &[u8]) -> Result<(), Error> {
+    output::create_new(path, output::PUBLIC, bytes).map_err(|error| Error::file("write", path, &error))
+}
+
+pub(super) fn remove(path: &Path) -> Result<(), Error> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(Error::file("remove", path, &error)),
+        _ => Ok(()),
+    }
+}

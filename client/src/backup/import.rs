@@ -1,0 +1,428 @@
+//! Imports the key versions that handovers have enough dealers for.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use futures::future::try_join_all;
+use symbolon_protocol::backup::dealing::{Staged, Target};
+use symbolon_protocol::backup::handover::Handover;
+use symbolon_protocol::backup::plan::{Choice, Dealers, Shortfall};
+use symbolon_protocol::backup::snapshot::{Origin, SavedKey, Snapshot};
+use symbolon_protocol::backup::{BATCH, CHUNK_BYTES, SNAPSHOT_BYTES, VersionId};
+use symbolon_protocol::certificate::CertificateCore;
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::{Digest, KeyId, KeyVersion, Name, NodeId};
+use symbolon_protocol::internal::backup::{Provenance, SavedState, choose_state};
+use symbolon_protocol::lifecycle::KeyState;
+use symbolon_protocol::request::{MessageDigest, RestoreCommand, SecretId};
+use symbolon_protocol::state::restore::Stage;
+use symbolon_protocol::state::restore::view::RestoreView;
+use symbolon_protocol::wire::encode;
+
+use super::handovers::{HandoverFile, Verified};
+use super::{Evidence, Progress};
+use crate::client::Client;
+use crate::error::Error;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A key version that too few dealers have dealt.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Missing {
+    /// The key.
+    pub name: Name,
+    /// The version.
+    pub version: KeyVersion,
+    /// How many dealers there are, and how many are needed.
+    pub shortfall: Shortfall,
+}
+
+impl std::fmt::Display for Missing {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "version {} of key `{}` ", self.version, self.name)?;
+        match self.shortfall {
+            Shortfall { needed: 0, .. } => write!(f, "is in none of the handovers"),
+            Shortfall { present, needed } => {
+                write!(f, "needs {needed} dealers of one backup or epoch, and has {present}")
+            }
+        }
+    }
+}
+
+/// What an import did. The import has ended unless versions are missing.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Imported {
+    /// The restore as it is now.
+    pub view: RestoreView,
+    /// The versions that could not be restored.
+    pub missing: Vec<Missing>,
+    /// What the evidence changed in the snapshot.
+    pub updates: Vec<String>,
+    /// Dealers that were left out, and other things to know.
+    pub warnings: Vec<String>,
+    /// The versions of secrets whose key version is not restored. They stay listed, and cannot be read.
+    pub unreadable_secrets: Vec<SecretId>,
+}
+
+/// A dealer whose dealing was invalid: the position of its handover, and the evidence.
+type Accusation = (usize, String);
+
+/// What is imported.
+struct Import<'a> {
+    state: SavedState,
+    handovers: Vec<Verified>,
+    /// The positions of the handovers that had an invalid dealing.
+    excluded: BTreeSet<usize>,
+    /// The origin and digest of the cluster's snapshot, once keys were restored from it.
+    fixed: Option<(Origin, Digest)>,
+    restores_deletions: bool,
+    progress: Progress<'a>,
+}
+
+/// What one attempt has found.
+#[derive(Default)]
+struct Attempt {
+    missing: Vec<Missing>,
+    accused: Vec<Accusation>,
+    class_violations: BTreeSet<String>,
+}
+
+impl Import<'_> {
+    /// The versions that are not restored yet. If the cluster's snapshot is fixed, only those that it awaits count.
+    fn awaited(&self, view: &RestoreView) -> Vec<(&SavedKey, KeyVersion)> {
+        let known: BTreeMap<KeyId, _> = view.keys.iter().map(|key| (key.id, key)).collect();
+        let mut awaited = Vec::new();
+        for key in &self.state.snapshot.keys {
+            let known = known.get(&key.record.id);
+            for (version, _) in key.versions.iter().filter(|(_, saved)| saved.is_restorable(self.restores_deletions)) {
+                let is_restored = known.is_some_and(|known| known.restored.contains(version));
+                if !is_restored && (self.fixed.is_none() || known.is_some_and(|known| known.missing.contains(version)))
+                {
+                    awaited.push((key, *version));
+                }
+            }
+        }
+        awaited
+    }
+
+    /// The dealers of each version that has enough. The others are added to `missing`.
+    fn choose(&self, versions: &[(&SavedKey, KeyVersion)], missing: &mut Vec<Missing>) -> Result<Vec<Choice>, Error> {
+        let mut choices = Vec::new();
+        for &(key, version) in versions {
+            let mut dealt = Vec::new();
+            for (position, handover) in self.handovers.iter().enumerate() {
+                dealt.extend(handover.dealings(&(key.record.id, version))?.into_iter().map(|one| (position, one)));
+            }
+            let mut dealers =
+                Dealers::of(dealt.iter().map(|(position, one)| (*position, one.dealer, &one.base, &one.dealing)));
+            self.excluded.iter().for_each(|position| _ = dealers.exclude(*position));
+            match dealers.choose(key, version) {
+                Ok(choice) => choices.push(choice),
+                Err(shortfall) => missing.push(Missing { name: key.record.name.clone(), version, shortfall }),
+            }
+        }
+        Ok(choices)
+    }
+}
+
+impl Client {
+    /// Restores every version for which the handovers have enough dealers. Each handover comes with a name for messages.
+    ///
+    /// # Errors
+    /// `verification_failed` for an invalid handover or evidence, `below_threshold` if no version has enough dealers,
+    /// `unreachable` unless the whole roster answers.
+    pub async fn import(
+        &self,
+        handovers: Vec<(String, Handover)>,
+        evidence: &Evidence,
+        progress: Progress<'_>,
+    ) -> Result<Imported, Error> {
+        let files = handovers.into_iter().map(|(label, handover)| (label, handover.into()));
+        self.import_files(files.collect(), evidence, progress).await
+    }
+
+    /// Like [`Client::import`], for handovers of either format.
+    ///
+    /// # Errors
+    /// As [`Client::import`].
+    pub async fn import_files(
+        &self,
+        files: Vec<(String, HandoverFile)>,
+        evidence: &Evidence,
+        progress: Progress<'_>,
+    ) -> Result<Imported, Error> {
+        let (mut view, restores_deletions) = (self.restore_status().await?, self.supports_deletion().await?);
+        let (handovers, mut state, mut warnings) = open(files, &view)?;
+        let updates = evidence.apply(&mut state)?;
+        match state.provenance {
+            // Below state version 3 no name is reserved, and nothing else can be supplemented.
+            Provenance::File { .. } | Provenance::Directory { term: 0 } if !restores_deletions => {
+                state.supplement.lost_names.clear();
+            }
+            Provenance::File { .. } => warnings.push(
+                "a backup file holds no schedules, deletion locks, minimum waiting times or settings: set them again"
+                    .to_owned(),
+            ),
+            Provenance::Folder | Provenance::Directory { .. } => {}
+        }
+        let is_fixed = view.record.stage != Stage::Importing || view.keys.iter().any(|key| !key.restored.is_empty());
+        let fixed = view.record.loaded.filter(|_| is_fixed).map(|loaded| (loaded.origin, loaded.snapshot));
+        if fixed.is_some_and(|(_, digest)| digest != state.supplement.digest_with(&state.snapshot)) {
+            let message =
+                "keys were restored from another snapshot already, whose keys, clients, policies and secrets stay";
+            if !evidence.is_empty() {
+                let hint = "repeat the first command, then revoke by hand what was withdrawn since";
+                return Err(Error::new(ErrorCode::WrongState, message).with_hint(hint));
+            }
+            warnings.push(message.to_owned());
+        }
+
+        let mut import = Import { state, handovers, excluded: BTreeSet::new(), fixed, restores_deletions, progress };
+        let mut missing = Vec::new();
+        while view.record.stage == Stage::Importing {
+            let attempt = self.attempt_import(&import, &view).await?;
+            (view, missing) = (self.restore_status().await?, attempt.missing);
+            warnings.extend(attempt.class_violations);
+            if attempt.accused.is_empty() {
+                break;
+            }
+            for (position, what) in
+                attempt.accused.into_iter().filter(|(position, _)| import.excluded.insert(*position))
+            {
+                let label = import.handovers.get(position).map_or("", |handover| &handover.label);
+                warnings.push(format!("{label} dealt an invalid subshare: {what}"));
+            }
+        }
+        if view.record.stage == Stage::Importing && view.keys.iter().all(|key| key.restored.is_empty()) {
+            let causes = warnings.into_iter().chain(missing.first().map(ToString::to_string));
+            let message = format!("no key can be restored: {}", causes.collect::<Vec<_>>().join("; "));
+            return Err(Error::new(ErrorCode::BelowThreshold, message).with_hint("add the handovers of more dealers"));
+        }
+        if view.record.stage == Stage::Importing {
+            self.await_activation(progress).await?;
+            if view.keys.iter().all(|key| key.missing.is_empty()) {
+                self.order_command(RestoreCommand::EndImport).await?;
+            }
+        }
+        let (view, snapshot) = (self.restore_status().await?, &import.state.snapshot);
+        let restored: BTreeSet<_> =
+            view.keys.iter().flat_map(|key| key.restored.iter().map(|version| (key.id, *version))).collect();
+        let unreadable_secrets = snapshot.secrets.unreadable(|version| restored.contains(version));
+        warnings.extend(pending_deletions(snapshot, &restored));
+        warnings.extend(lost_current_versions(snapshot, &restored));
+        Ok(Imported { view, missing, updates, warnings, unreadable_secrets })
+    }
+
+    /// One attempt, a batch at a time. It ends early at the first batch that has an invalid dealing.
+    async fn attempt_import(&self, import: &Import<'_>, view: &RestoreView) -> Result<Attempt, Error> {
+        let (awaited, mut attempt, mut begun) = (import.awaited(view), Attempt::default(), None);
+        let keys = import.state.snapshot.keys.iter().map(|key| (key.record.id, key)).collect();
+        let mut done = 0;
+        for batch in awaited.chunks(BATCH) {
+            let choices = import.choose(batch, &mut attempt.missing)?;
+            if !choices.is_empty() {
+                let target = match begun.take() {
+                    Some(target) => target,
+                    None => self.load(import, view).await?,
+                };
+                attempt.accused = self.restore_versions(&target, &choices).await?;
+                if !attempt.accused.is_empty() {
+                    break;
+                }
+                let violation = |choice| class_violation((&import.state.snapshot, &keys), choice, target.roster.len());
+                attempt.class_violations.extend(choices.iter().filter_map(violation));
+                begun = Some(target);
+            }
+            done += batch.len();
+            begun.iter().for_each(|_| (import.progress)("restoring", done, awaited.len()));
+        }
+        Ok(attempt)
+    }
+
+    /// Uploads the snapshot unless the cluster has it or another is fixed, and begins an attempt.
+    async fn load(
+        &self,
+        Import { state, fixed, progress, .. }: &Import<'_>,
+        view: &RestoreView,
+    ) -> Result<Target, Error> {
+        let SavedState { snapshot, supplement, .. } = state;
+        let (origin, digest) = fixed.unwrap_or_else(|| (state.origin, supplement.digest_with(snapshot)));
+        let bytes = match view.record.loaded {
+            Some(loaded) if loaded.snapshot == digest => Vec::new(),
+            _ if supplement.is_empty() => encode(snapshot),
+            _ => encode(&(snapshot.clone(), supplement.clone())),
+        };
+        if bytes.len() > SNAPSHOT_BYTES {
+            return Err(Error::new(ErrorCode::TooLarge, format!("a snapshot has at most {SNAPSHOT_BYTES} bytes")));
+        }
+        let (pieces, mut chunks): (Vec<_>, u32) = ((0..).zip(bytes.chunks(CHUNK_BYTES)).collect(), 0);
+        for batch in pieces.chunks(BATCH) {
+            let upload = |(number, piece): &(u32, &[u8])| RestoreCommand::Upload {
+                number: *number,
+                bytes: piece.to_vec().into(),
+            };
+            try_join_all(batch.iter().map(|piece| self.order_command(upload(piece)))).await?;
+            chunks = batch.last().map_or(chunks, |(number, _)| number + 1);
+            progress("uploading", chunks as usize, pieces.len());
+        }
+        self.order_command(match supplement.is_empty() {
+            true => RestoreCommand::Load { origin, snapshot: digest, chunks },
+            false => RestoreCommand::LoadSupplemented { origin, snapshot: digest, chunks },
+        })
+        .await?;
+        let RestoreView { record, membership, .. } = self.restore_status().await?;
+        let epoch = record.loaded.map(|loaded| loaded.epoch);
+        let epoch = epoch.ok_or_else(|| Error::new(ErrorCode::WrongState, "another restore was begun meanwhile"))?;
+        Ok(Target {
+            context: record.id,
+            cluster: self.trust().cluster(),
+            membership,
+            epoch,
+            roster: record.terms.roster,
+        })
+    }
+
+    /// Restores a batch of versions, apart from those with an invalid dealing. Returns who dealt those.
+    async fn restore_versions(&self, target: &Target, batch: &[Choice]) -> Result<Vec<Accusation>, Error> {
+        let Target { epoch, membership, .. } = *target;
+        let stage = |node: &NodeId| {
+            let attachment =
+                encode(&batch.iter().map(|choice| choice.resharing.for_recipient(*node)).collect::<Vec<_>>());
+            let command =
+                RestoreCommand::Stage { epoch, membership, attachment: MessageDigest::of(&attachment).digest };
+            self.ask_holder::<Vec<Staged>>(*node, command, attachment)
+        };
+        let answers = try_join_all(target.roster.iter().map(stage)).await?;
+        let (mut activations, mut accused) = (Vec::new(), Vec::new());
+        for (at, Choice { resharing, handovers }) in batch.iter().enumerate() {
+            let what = format!("version {} of key `{}`", resharing.base.version, resharing.base.name);
+            let (mut ready, known) = (BTreeMap::new(), accused.len());
+            for (node, (vote, blamed)) in
+                target.roster.iter().zip(&answers).filter_map(|(node, all)| Some((node, all.get(at)?)))
+            {
+                ready.extend(vote.clone().map(|vote| (*node, vote)));
+                let positions = blamed.iter().filter_map(|dealer| handovers.get(dealer));
+                accused.extend(
+                    positions
+                        .map(|position| (*position, format!("{} rejected its part of {what}", self.node_name(*node)))),
+                );
+            }
+            match resharing.result(target) {
+                Ok(core) if ready.len() == target.roster.len() => activations.push((core, ready)),
+                _ if accused.len() > known => {}
+                _ => {
+                    return Err(Error::new(
+                        ErrorCode::VerificationFailed,
+                        format!("the dealings of {what} do not fit together"),
+                    ));
+                }
+            }
+        }
+        let activate = |(core, ready): (CertificateCore, _)| async move {
+            let key = core.key;
+            self.order(self.prepare(RestoreCommand::Activate { core, ready })?, Some(key), None).await
+        };
+        try_join_all(activations.into_iter().map(activate)).await?;
+        Ok(accused)
+    }
+
+    /// Waits until every holder has activated every restored version, for as long as more of them do.
+    async fn await_activation(&self, progress: Progress<'_>) -> Result<(), Error> {
+        let (mut best, mut since) = (0, Instant::now());
+        loop {
+            let keys = self.restore_status().await?.keys;
+            let done = keys.iter().filter(|key| key.is_final).count();
+            progress("activating", done, keys.len());
+            if done == keys.len() {
+                return Ok(());
+            }
+            if done > best {
+                (best, since) = (done, Instant::now());
+            } else if since.elapsed() > self.deadline() {
+                let error =
+                    Error::new(ErrorCode::DeadlineExceeded, "not every node has activated the restored keys yet");
+                return Err(error.with_hint("start every node of the new cluster, and repeat the command"));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// Verifies handovers. Returns them with the state to restore, and with notes for the administrator.
+fn open(
+    files: Vec<(String, HandoverFile)>,
+    view: &RestoreView,
+) -> Result<(Vec<Verified>, SavedState, Vec<String>), Error> {
+    let (mut handovers, mut states, mut backups) = (Vec::new(), Vec::new(), Vec::new());
+    let backup_of = |state: &SavedState| match state.provenance {
+        Provenance::File { backup, .. } => Some(backup),
+        Provenance::Folder | Provenance::Directory { .. } => None,
+    };
+    for (label, file) in files {
+        let (handover, state) = file.verify(&label, &view.record)?;
+        backups.push(backup_of(&state));
+        states.push((handover.label.clone(), state));
+        handovers.push(handover);
+    }
+    let none = || Error::new(ErrorCode::InvalidArgument, "no handover was given");
+    let (_, state, mut notes) =
+        choose_state(states, &handovers.iter().flat_map(Verified::versions).collect()).ok_or_else(none)?;
+    let older = handovers.iter().zip(backups).filter(|(_, backup)| backup.is_some() && *backup != backup_of(&state));
+    notes.extend(
+        older.map(|(handover, _)| format!("{} dealt from an older backup than the other dealers", handover.label)),
+    );
+    Ok((handovers, state, notes))
+}
+
+/// A warning for each key with versions that were being deleted.
+fn pending_deletions(snapshot: &Snapshot, restored: &BTreeSet<VersionId>) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for key in &snapshot.keys {
+        let (id, name) = (key.record.id, &key.record.name);
+        let deleted =
+            key.versions.iter().filter(|(_, saved)| saved.state == KeyState::Destroying).map(|(number, _)| *number);
+        let (back, lost): (Vec<_>, Vec<_>) = deleted.partition(|number| restored.contains(&(id, *number)));
+        let list = |numbers: &[KeyVersion]| numbers.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        if !back.is_empty() {
+            warnings.push(format!(
+                "key `{name}` is pending deletion without a date (versions: {}): `symbolon key delete` confirms that, \
+                 and `symbolon key undelete` cancels it",
+                list(&back)
+            ));
+        }
+        if !lost.is_empty() {
+            warnings
+                .push(format!("key `{name}` was pending deletion, and is not restored (versions: {})", list(&lost)));
+        }
+    }
+    warnings
+}
+
+/// A warning for each key whose newest restored version has been superseded.
+fn lost_current_versions(snapshot: &Snapshot, restored: &BTreeSet<VersionId>) -> Vec<String> {
+    let is_superseded = |key: &&SavedKey| {
+        let newest = key.versions.iter().rfind(|(number, _)| restored.contains(&(key.record.id, **number)));
+        newest.is_some_and(|(_, saved)| saved.state == KeyState::Rotated)
+    };
+    let warning = |key: &SavedKey| {
+        format!(
+            "key `{0}` lacks its current version, and serves nothing new until `symbolon key rotate {0}`",
+            key.record.name
+        )
+    };
+    snapshot.keys.iter().filter(is_superseded).map(warning).collect()
+}
+
+/// A restore may break class rules, since the alternative could be no key at all. The administrator is told.
+fn class_violation(
+    (snapshot, keys): (&Snapshot, &BTreeMap<KeyId, &SavedKey>),
+    Choice { resharing, .. }: &Choice,
+    holders: usize,
+) -> Option<String> {
+    let rules = snapshot.classes.get(&keys.get(&resharing.base.key)?.record.policy.class?)?;
+    let threshold = resharing.dealings.values().next()?.threshold(&resharing.base, holders)?;
+    let refusal = rules.admit_threshold(threshold, holders).err()?;
+    Some(format!("reshare key `{}` to meet the rules of its class: {}", resharing.base.name, refusal.message))
+}

@@ -1,0 +1,274 @@
+//! Decides which key versions are due, and collects and stores their dealings.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use symbolon_protocol::backup::archive::Part;
+use symbolon_protocol::backup::custodian::Custody;
+use symbolon_protocol::backup::{BATCH, VersionId};
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::{Digest, KeyId, KeyVersion, Name, NodeId};
+use symbolon_protocol::internal::backup::{Dealings, Offer, WrittenDealings, complete_dealers};
+use symbolon_protocol::request::ServiceCommand;
+
+use super::Service;
+use crate::backup::collect::Collection;
+use crate::backup::folder;
+use crate::error::Error;
+use crate::now_ms;
+use crate::trust::bad;
+
+/// Versions in one step. It bounds memory, and how long a new version waits behind a backlog.
+const STEP: usize = 2 * BATCH;
+/// How often holders are asked within a step; one may not have applied the newest entries yet.
+const ROUNDS: u32 = 3;
+const ROUND_DELAY: Duration = Duration::from_millis(100);
+/// The delay before a version is tried again. It doubles up to a limit.
+const FIRST_RETRY: Duration = Duration::from_millis(125);
+const LAST_RETRY: Duration = Duration::from_secs(30);
+/// The delay for a version that waits for approval.
+const APPROVAL_RETRY: Duration = Duration::from_secs(2);
+
+/// A file of dealings.
+pub(super) struct StoredSet {
+    pub(super) report: WrittenDealings,
+    pub(super) custody: Digest,
+    pub(super) dealers: Vec<NodeId>,
+}
+
+impl From<&Dealings> for StoredSet {
+    fn from(dealings: &Dealings) -> Self {
+        let dealers = dealings.part.dealings.keys().copied().collect();
+        Self { report: dealings.report(), custody: dealings.custody.digest(), dealers }
+    }
+}
+
+/// A version that is not written yet.
+pub(super) struct Due {
+    /// When it is tried next.
+    pub(super) at: Instant,
+    delay: Duration,
+    created_ms: u64,
+    /// Why the last try failed.
+    reason: Option<String>,
+    /// The reason that the operator was told last.
+    told: Option<String>,
+}
+
+/// A version of an included key that is not written.
+#[derive(Debug, Clone)]
+pub struct LeftOut {
+    /// Its key.
+    pub key: Name,
+    /// Its number.
+    pub version: KeyVersion,
+    /// Why.
+    pub reason: String,
+}
+
+impl Service<'_> {
+    /// The versions that were tried and are not written.
+    #[must_use]
+    pub fn left_out(&self) -> Vec<LeftOut> {
+        let tried = self.due.iter().filter_map(|((id, version), due)| {
+            Some(LeftOut { key: self.keys.get(id)?.name.clone(), version: *version, reason: due.reason.clone()? })
+        });
+        tried.collect()
+    }
+
+    /// Reads every file of dealings. A damaged one is set aside, so that its version is dealt again.
+    pub(super) fn read_dealings(&mut self) -> Result<(), Error> {
+        let mut stored: BTreeMap<VersionId, Vec<StoredSet>> = BTreeMap::new();
+        for (id, path) in self.folder.dealings_paths()? {
+            let found = match folder::read::<Dealings>(&path) {
+                Ok(dealings) => {
+                    self.check_cluster(dealings.part.certificate.core.cluster)?;
+                    Some(StoredSet::from(&dealings)).filter(|set| self.folder.dealings_path(&set.report) == path)
+                }
+                Err(error) if error.code() == ErrorCode::VerificationFailed => None,
+                Err(error) => return Err(error),
+            };
+            match found {
+                Some(set) => stored.entry(id).or_default().push(set),
+                None => {
+                    let aside = path.with_extension("damaged");
+                    std::fs::rename(&path, &aside).map_err(|error| Error::file("rename", &path, &error))?;
+                    self.warn(format!("set {} aside; custodians must verify its replacement", aside.display()));
+                }
+            }
+        }
+        self.stored = stored;
+        Ok(())
+    }
+
+    /// Whether a set was dealt to these custodians, by holders that are not left out.
+    pub(super) fn is_usable(&self, set: &StoredSet, custody: Digest) -> bool {
+        set.custody == custody && set.dealers.iter().all(|dealer| !self.without.contains(dealer))
+    }
+
+    pub(super) fn best_set(&self, id: &VersionId, custody: Digest) -> Option<&StoredSet> {
+        let usable = self.stored.get(id)?.iter().filter(|set| self.is_usable(set, custody));
+        usable.max_by_key(|set| (set.report.is_complete, set.dealers.len()))
+    }
+
+    /// Makes the versions of a key due that are included and not written.
+    pub(super) fn plan(&mut self, id: &KeyId, custody: Digest) {
+        let planned = self.due.range((*id, KeyVersion::FIRST)..).map(|(version, _)| *version);
+        let planned: Vec<VersionId> = planned.take_while(|(key, _)| key == id).collect();
+        let mut before: BTreeMap<_, _> = planned.iter().filter_map(|version| self.due.remove_entry(version)).collect();
+        let Some((key, from_ms)) = self.keys.get(id).and_then(|key| Some((key, key.included_from_ms?))) else { return };
+        let at = Instant::now() + Duration::from_millis(from_ms.saturating_sub(now_ms()));
+        for (version, created_ms) in key.versions.iter().map(|(number, created_ms)| ((*id, *number), *created_ms)) {
+            if !self.best_set(&version, custody).is_some_and(|set| set.report.is_complete) {
+                let (reason, told) = before.remove(&version).map(|due| (due.reason, due.told)).unwrap_or_default();
+                self.due.insert(version, Due { at, delay: FIRST_RETRY, created_ms, reason, told });
+            }
+        }
+    }
+
+    /// Deals and stores a batch of the versions that are due, newest first.
+    pub(super) async fn deal_due(&mut self, session: Digest, custody: &Custody) -> Result<(), Error> {
+        let now = Instant::now();
+        let ready =
+            self.due.iter().filter(|(_, due)| due.at <= now).map(|(id, due)| (due.delay, Reverse(due.created_ms), *id));
+        let mut ready: Vec<_> = ready.collect();
+        if ready.is_empty() {
+            return Ok(());
+        }
+        ready.sort_unstable();
+        let versions: Vec<VersionId> = ready.into_iter().take(STEP).map(|(.., id)| id).collect();
+        let mut written = 0;
+        for mut collection in self.collections(session, custody, &versions).await? {
+            for round in 0..ROUNDS {
+                if collection.assign().is_empty() {
+                    break;
+                }
+                tokio::time::sleep(ROUND_DELAY * round).await;
+                self.client.deal_round(&mut collection, &|_, _, _| ()).await;
+                collection.excluded.extend(collection.failed.keys());
+            }
+            for (id, part) in std::mem::take(&mut collection.parts) {
+                written += usize::from(self.keep(id, part, &collection, custody)?);
+            }
+        }
+        if written > 0 {
+            self.info(format!("wrote {written} key versions; {} are left", self.due.len()));
+        }
+        Ok(())
+    }
+
+    /// Asks which versions can be dealt, and groups those by their session. The others are postponed.
+    async fn collections(
+        &mut self,
+        session: Digest,
+        custody: &Custody,
+        versions: &[VersionId],
+    ) -> Result<Vec<Collection>, Error> {
+        self.client.list_members().await?;
+        let (down, followed) = (self.client.unreachable_members().await?, self.client.trust().followed());
+        let departed = self.client.trust().membership().departed.keys().copied().collect();
+        let excluded = &(&down | &departed) | &self.without;
+        let (mut collections, mut proposed, digest) = (BTreeMap::new(), BTreeMap::new(), custody.digest());
+        for batch in versions.chunks(BATCH) {
+            let request = self.client.prepare(ServiceCommand::Offers { session, versions: batch.to_vec() })?;
+            let offers: Vec<Offer> = self.client.query_any("list of offers", request).await?;
+            if offers.len() != batch.len() {
+                return Err(bad("answers for other versions than it was asked for").into());
+            }
+            for (id, offer) in batch.iter().zip(offers) {
+                match offer {
+                    Offer::Dealable { session, certificate } => {
+                        let core = &certificate.core;
+                        let available = core.holders.iter().filter(|node| !excluded.contains(node)).count();
+                        let stored = self.best_set(id, digest).map_or(0, |set| set.dealers.len());
+                        if available <= stored && available < complete_dealers(core) {
+                            self.postpone(id, shortfall(stored, complete_dealers(core)), None);
+                            continue;
+                        }
+                        let collection = collections.entry(session).or_insert_with(|| {
+                            let mut collection = Collection::new(session, custody.threshold, complete_dealers);
+                            collection.excluded = BTreeSet::clone(&excluded);
+                            collection
+                        });
+                        collection.offer(*id, Some(certificate), &followed);
+                    }
+                    Offer::NeedsApproval { is_proposed } => {
+                        if !is_proposed && !proposed.contains_key(&id.0) {
+                            proposed.insert(id.0, self.propose(&id.0).await);
+                        }
+                        match proposed.get(&id.0) {
+                            Some(Err(reason)) => self.postpone(id, String::clone(reason), None),
+                            _ => {
+                                let reason = "it waits for approval: see `symbolon approval list`".to_owned();
+                                self.postpone(id, reason, Some(APPROVAL_RETRY));
+                            }
+                        }
+                    }
+                    Offer::Unavailable(reason) => self.postpone(id, reason, None),
+                }
+            }
+        }
+        Ok(collections.into_values().collect())
+    }
+
+    /// Asks for the approvals that a key needs.
+    async fn propose(&self, id: &KeyId) -> Result<(), String> {
+        let name = self.keys.get(id).map(|key| key.name.clone()).ok_or_else(String::new)?;
+        match self.client.order_command(ServiceCommand::BeginFor(name)).await {
+            Err(error) if error.proposal().is_none() => Err(error.message().to_owned()),
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Stores what was dealt of a version, if it can be restored and is more than the folder has. Returns whether the
+    /// version is now written.
+    fn keep(
+        &mut self,
+        id: VersionId,
+        part: Option<Part>,
+        collection: &Collection,
+        custody: &Custody,
+    ) -> Result<bool, Error> {
+        let Some(part) = part else {
+            self.postpone(&id, "its certificate is not complete yet".to_owned(), None);
+            return Ok(false);
+        };
+        let (core, dealers) = (&part.certificate.core, part.dealings.len());
+        let (wanted, can_restore) = (complete_dealers(core), dealers >= core.threshold.get());
+        let mut stored = self.best_set(&id, custody.digest()).map_or(0, |set| set.dealers.len());
+        if dealers >= wanted || (can_restore && dealers > stored) {
+            let dealings = Dealings { session: collection.backup, custody: custody.clone(), part };
+            self.folder.write_dealings(&dealings)?;
+            let set = StoredSet::from(&dealings);
+            self.unreported.push(set.report);
+            self.stored.entry(id).or_default().push(set);
+            stored = dealers;
+        }
+        if dealers >= wanted {
+            self.due.remove(&id);
+            return Ok(true);
+        }
+        let failures = collection.failed.iter().map(|(node, why)| format!("; {}: {why}", self.client.node_name(*node)));
+        self.postpone(&id, shortfall(stored, wanted) + &failures.collect::<String>(), None);
+        Ok(false)
+    }
+
+    /// Tries a version again after `delay`, or else after its own growing one. A reason that lasts is told once.
+    fn postpone(&mut self, id: &VersionId, reason: String, delay: Option<Duration>) {
+        let Some(due) = self.due.get_mut(id) else { return };
+        due.delay = delay.unwrap_or((due.delay * 2).min(LAST_RETRY));
+        (due.at, due.reason) = (Instant::now() + due.delay, Some(reason.clone()));
+        if due.delay >= APPROVAL_RETRY && due.told.replace(reason.clone()).as_ref() != Some(&reason) {
+            let name = self.keys.get(&id.0).map(|key| key.name.to_string()).unwrap_or_default();
+            self.warn(format!("version {} of key `{name}` is not written: {reason}", id.1));
+        }
+    }
+}
+
+fn shortfall(stored: usize, wanted: usize) -> String {
+    match stored {
+        0 => "too few of its holders deal".to_owned(),
+        _ => format!("it is degraded: {stored} holders have dealt it, and {wanted} should"),
+    }
+}

@@ -1,0 +1,245 @@
+//! The backup service: follows a cluster, and keeps a folder from which it can be restored
+//! (`docs/spec/backup-service.md`).
+//!
+//! Each [`Service::step`] writes the state, then dealings, and only then tells the cluster. A service that is killed
+//! anywhere finds what is left to do in its folder and in the cluster.
+
+mod dealings;
+mod prune;
+mod state;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use symbolon_protocol::backup::custodian::Custody;
+use symbolon_protocol::backup::{BATCH, VersionId, WINDOW_MS};
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::{Digest, KeyId, KeyVersion, Name, NodeId};
+use symbolon_protocol::internal::backup::{DealingsRecord, WrittenDealings};
+use symbolon_protocol::request::ServiceCommand;
+
+pub use self::dealings::LeftOut;
+use self::dealings::{Due, StoredSet};
+use self::state::Cursor;
+use super::folder::Folder;
+use crate::client::Client;
+use crate::error::Error;
+use crate::trust::bad;
+
+/// A session is renewed halfway through its life, which leaves time for approvals.
+const RENEWAL: Duration = Duration::from_millis(WINDOW_MS / 2);
+
+/// How a service runs.
+#[derive(Debug, Clone)]
+pub struct ServiceOptions {
+    /// The interval between full snapshots.
+    pub full_every: Duration,
+    /// How long earlier states stay restorable.
+    pub retention: Duration,
+    /// Holders that must not deal. Dealings that they have a part in are replaced.
+    pub without: Vec<Name>,
+}
+
+/// Something that the operator should read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Notice {
+    /// Progress.
+    Info(String),
+    /// Something that needs attention.
+    Warning(String),
+}
+
+struct Session {
+    id: Digest,
+    /// The entry that opened it; 0 if an approval did.
+    index: u64,
+    opened: Instant,
+}
+
+/// What the service remembers of a key.
+struct KnownKey {
+    name: Name,
+    /// Whether it protects data and is neither included nor excluded.
+    is_overlooked: bool,
+    included_from_ms: Option<u64>,
+    /// The versions that are not destroyed, each with the time of its creation.
+    versions: BTreeMap<KeyVersion, u64>,
+}
+
+/// A running backup service.
+pub struct Service<'a> {
+    client: &'a Client,
+    folder: Folder,
+    options: ServiceOptions,
+    notify: &'a dyn Fn(Notice),
+    without: BTreeSet<NodeId>,
+    session: Option<Session>,
+    /// The request for the next session, while it waits for approvals.
+    proposal: Option<(Digest, Instant)>,
+    /// The session under which the state was last written, and the custodians that this state names.
+    custody: Option<(Digest, Custody)>,
+    /// The end of the folder's state; `None` if the next file must be a full snapshot.
+    cursor: Option<Cursor>,
+    keys: BTreeMap<KeyId, KnownKey>,
+    stored: BTreeMap<VersionId, Vec<StoredSet>>,
+    due: BTreeMap<VersionId, Due>,
+    /// What the cluster does not know yet.
+    unreported: Vec<WrittenDealings>,
+    reported_index: u64,
+    /// Whether the folder must be compared with the cluster's records, and pruned.
+    needs_review: bool,
+    /// Counts polls, which go to each voter in turn.
+    polls: usize,
+}
+
+impl<'a> Service<'a> {
+    /// Reads what the folder holds.
+    ///
+    /// # Errors
+    /// `wrong_cluster` if it is the folder of another cluster, and `not_found` for an unknown node in the options.
+    pub async fn open(
+        client: &'a Client,
+        folder: Folder,
+        options: ServiceOptions,
+        notify: &'a dyn Fn(Notice),
+    ) -> Result<Self, Error> {
+        if !options.without.is_empty() {
+            client.list_members().await?;
+        }
+        let mut service = Self {
+            client,
+            folder,
+            without: client.member_ids(&options.without)?,
+            options,
+            notify,
+            session: None,
+            proposal: None,
+            custody: None,
+            cursor: None,
+            keys: BTreeMap::new(),
+            stored: BTreeMap::new(),
+            due: BTreeMap::new(),
+            unreported: Vec::new(),
+            reported_index: 0,
+            needs_review: true,
+            polls: 0,
+        };
+        service.read_dealings()?;
+        service.read_state()?;
+        Ok(service)
+    }
+
+    /// Writes what is new, or a batch of it. Returns how long it is until more is due, apart from new changes.
+    ///
+    /// # Errors
+    /// Any failure of the cluster or the disk. Nothing is lost, and the next step tries again.
+    pub async fn step(&mut self) -> Result<Option<Duration>, Error> {
+        let result = self.write().await;
+        // The session may be over: it has expired, or the custodians have changed.
+        let is_closed = |error: &Error| matches!(error.code(), ErrorCode::NotFound | ErrorCode::WrongState);
+        if result.as_ref().is_err_and(is_closed) {
+            self.session = None;
+        }
+        result.map(|()| self.due.values().map(|due| due.at.saturating_duration_since(Instant::now())).min())
+    }
+
+    /// The entry up to which the folder holds the state.
+    #[must_use]
+    pub fn index(&self) -> u64 {
+        self.cursor.as_ref().map_or(0, |cursor| cursor.index)
+    }
+
+    /// The keys that protect data and are neither included in backups nor excluded.
+    pub fn overlooked(&self) -> impl Iterator<Item = &Name> {
+        self.keys.values().filter(|key| key.is_overlooked && !key.versions.is_empty()).map(|key| &key.name)
+    }
+
+    async fn write(&mut self) -> Result<(), Error> {
+        let (session, opened_at) = self.session().await?;
+        let custody = self.write_state(session, opened_at).await?;
+        let dealt = self.deal_due(session, &custody).await;
+        self.report(session).await?;
+        if self.needs_review {
+            self.find_unreported(&custody).await?;
+            self.report(session).await?;
+            self.prune(&custody).await?;
+            self.needs_review = false;
+        }
+        dealt
+    }
+
+    /// The id of an open session, and the entry that opened it.
+    async fn session(&mut self) -> Result<(Digest, u64), Error> {
+        let open = self.session.as_ref().map(|session| ((session.id, session.index), session.opened.elapsed()));
+        if let Some((open, _)) = open.filter(|(_, age)| *age < RENEWAL) {
+            return Ok(open);
+        }
+        match self.begin().await {
+            Ok((id, index)) => {
+                (self.session, self.proposal) = (Some(Session { id, index, opened: Instant::now() }), None);
+                Ok((id, index))
+            }
+            Err(error) => open.map(|(open, _)| open).ok_or(error),
+        }
+    }
+
+    async fn begin(&mut self) -> Result<(Digest, u64), Error> {
+        if let Some((id, _)) = self.proposal.filter(|(_, asked)| asked.elapsed() < RENEWAL) {
+            return match self.poll(id, 0).await {
+                Err(error) if error.code() == ErrorCode::NotFound => Err(crate::error::waits(id).into()),
+                polled => polled.map(|_| (id, 0)).inspect_err(|error| {
+                    self.proposal.take_if(|_| error.code() == ErrorCode::WrongState);
+                }),
+            };
+        }
+        let request = self.client.prepare(ServiceCommand::Begin)?;
+        let id = request.digest();
+        let ordered = self.client.order(request, None, None).await;
+        self.proposal = ordered.as_ref().err().and_then(Error::proposal).map(|proposal| (proposal, Instant::now()));
+        Ok((id, ordered?.index))
+    }
+
+    /// Tells the cluster what is on disk, which promotes staged versions.
+    async fn report(&mut self, session: Digest) -> Result<(), Error> {
+        let through = self.index();
+        while self.reported_index < through || !self.unreported.is_empty() {
+            let dealings: Vec<_> = self.unreported.iter().take(BATCH).copied().collect();
+            let count = dealings.len();
+            self.client.order_command(ServiceCommand::Written { session, through, dealings }).await?;
+            self.unreported.drain(..count);
+            self.reported_index = through;
+        }
+        Ok(())
+    }
+
+    /// Finds the sets that an earlier run has written and not reported.
+    async fn find_unreported(&mut self, custody: &Custody) -> Result<(), Error> {
+        let digest = custody.digest();
+        let versions = self.stored.keys().filter(|(key, number)| self.is_live(key, *number));
+        let best: Vec<WrittenDealings> = versions.filter_map(|id| Some(self.best_set(id, digest)?.report)).collect();
+        for batch in best.chunks(BATCH) {
+            let request =
+                self.client.prepare(ServiceCommand::ShowDealings(batch.iter().map(|set| set.version).collect()))?;
+            let recorded: Vec<Vec<DealingsRecord>> = self.client.query_any("list of dealings", request).await?;
+            if recorded.len() != batch.len() {
+                return Err(bad("answers for other versions than it was asked for").into());
+            }
+            let unknown =
+                batch.iter().zip(recorded).filter(|(set, known)| known.iter().all(|one| one.digest != set.digest));
+            self.unreported.extend(unknown.map(|(set, _)| *set));
+        }
+        Ok(())
+    }
+
+    fn is_live(&self, key: &KeyId, number: KeyVersion) -> bool {
+        self.keys.get(key).is_some_and(|key| key.versions.contains_key(&number))
+    }
+
+    fn info(&self, text: String) {
+        (self.notify)(Notice::Info(text));
+    }
+
+    fn warn(&self, text: String) {
+        (self.notify)(Notice::Warning(text));
+    }
+}

@@ -1,0 +1,92 @@
+//! Removes the files that no restore within the retention time needs.
+
+use std::collections::BTreeSet;
+
+use symbolon_protocol::backup::custodian::Custody;
+use symbolon_protocol::backup::{BATCH, VersionId};
+use symbolon_protocol::id::{Digest, Name};
+use symbolon_protocol::internal::backup::{Chain, DealingsRecord, StateFile};
+use symbolon_protocol::lifecycle::KeyState;
+use symbolon_protocol::request::ServiceCommand;
+
+use super::Service;
+use super::dealings::StoredSet;
+use crate::backup::folder::{self, remove};
+use crate::client::Client;
+use crate::error::Error;
+use crate::{millis, now_ms};
+
+impl Service<'_> {
+    pub(super) async fn prune(&mut self, custody: &Custody) -> Result<(), Error> {
+        let mut removed = self.prune_state()?;
+        // Versions with one set have nothing to spare.
+        let several: Vec<VersionId> =
+            self.stored.iter().filter(|(_, sets)| sets.len() > 1).map(|(id, _)| *id).collect();
+        for batch in several.chunks(BATCH) {
+            let ask = |client: Client, node: Name| async move {
+                let request = client.prepare(ServiceCommand::ShowDealings(batch.to_vec()))?;
+                client.query_node::<Vec<Vec<DealingsRecord>>>(&node, "list of dealings", request, Vec::new()).await
+            };
+            for (id, recorded) in batch.iter().zip(self.client.ask_majority("the verified dealings", ask).await?) {
+                let superseded = self.superseded(id, &recorded, custody.digest());
+                removed += self.remove_sets(id, |set| superseded.contains(&set.report.digest))?;
+            }
+        }
+        if removed > 0 {
+            self.info(format!("pruned {removed} files"));
+        }
+        Ok(())
+    }
+
+    /// Removes the chains before the newest intact full snapshot that is older than the retention time, and the
+    /// dealings of versions that were destroyed by then. Returns the number of files.
+    fn prune_state(&mut self) -> Result<usize, Error> {
+        // Neither a wrong local clock nor a jump of state time alone shortens the retention.
+        let now_ms = now_ms().min(self.cursor.as_ref().map_or(0, |cursor| cursor.time_ms));
+        let (horizon_ms, paths) = (now_ms.saturating_sub(millis(self.options.retention)), self.folder.state_paths()?);
+        let mut oldest_needed = None;
+        for (position, path) in paths.iter().enumerate().filter(|(_, path)| path.is_full) {
+            let Ok(Ok(full)) = folder::read::<StateFile>(&path.path).map(Chain::new) else { continue };
+            if full.origin.time_ms > horizon_ms {
+                break;
+            }
+            if full.origin.cluster == self.client.trust().cluster() {
+                oldest_needed = Some((position, full.state));
+            }
+        }
+        let Some((mut removed, state)) = oldest_needed else { return Ok(0) };
+        // Parts go before their full snapshot, so that what is left always verifies.
+        paths.iter().take(removed).rev().try_for_each(|old| remove(&old.path))?;
+        for (id, key) in &state.keys {
+            for (number, _) in key.saved.versions.iter().filter(|(_, version)| version.state == KeyState::Destroyed) {
+                removed += self.remove_sets(&(*id, *number), |_| true)?;
+            }
+        }
+        Ok(removed)
+    }
+
+    /// The sets of a version that add nothing to one which is in this folder and verified by the present custodians.
+    fn superseded(&self, id: &VersionId, recorded: &[DealingsRecord], custody: Digest) -> BTreeSet<Digest> {
+        let sets = self.stored.get(id).map(Vec::as_slice).unwrap_or_default();
+        let is_verified = |set: &&StoredSet| {
+            self.is_usable(set, custody)
+                && recorded.iter().any(|one| one.digest == set.report.digest && one.is_verified)
+        };
+        let Some(verified) = sets.iter().filter(is_verified).max_by_key(|set| set.dealers.len()) else {
+            return BTreeSet::new();
+        };
+        let is_better = |set: &StoredSet| {
+            self.is_usable(set, custody)
+                && (set.report.is_complete, set.dealers.len()) > (verified.report.is_complete, verified.dealers.len())
+        };
+        let others = sets.iter().filter(|set| set.report.digest != verified.report.digest && !is_better(set));
+        others.map(|set| set.report.digest).collect()
+    }
+
+    fn remove_sets(&mut self, id: &VersionId, is_meant: impl Fn(&StoredSet) -> bool) -> Result<usize, Error> {
+        let Some(sets) = self.stored.get_mut(id) else { return Ok(0) };
+        let removed: Vec<StoredSet> = sets.extract_if(.., |set| is_meant(set)).collect();
+        removed.iter().try_for_each(|set| remove(&self.folder.dealings_path(&set.report)))?;
+        Ok(removed.len())
+    }
+}

@@ -1,0 +1,198 @@
+//! Writes full snapshots and parts.
+
+use std::time::{Duration, Instant};
+
+use symbolon_protocol::backup::custodian::Custody;
+use symbolon_protocol::backup::snapshot::Origin;
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::{ClusterId, Digest, KeyId, NodeId};
+use symbolon_protocol::identity::{PublicKey, Signature};
+use symbolon_protocol::internal::backup::{Changes, Increment, IncrementManifest, KeyEntry, StateFile};
+use symbolon_protocol::request::{Command, ServiceCommand};
+
+use super::{KnownKey, Service};
+use crate::backup::attest::{Attestable, Voters};
+use crate::error::Error;
+use crate::{millis, now_ms};
+
+/// A full snapshot follows this many bytes of parts, which bounds the work of a restore.
+const CHAIN_BYTES: u64 = 32 << 20;
+/// The pause after a part with secrets, so that a stream of writes does not make a file each.
+const PART_INTERVAL: Duration = Duration::from_secs(1);
+/// How long one voter may take to answer a poll.
+const POLL_DEADLINE: Duration = Duration::from_secs(1);
+
+/// The end of the newest chain of files.
+pub(super) struct Cursor {
+    pub(super) index: u64,
+    /// State time at `index`.
+    pub(super) time_ms: u64,
+    /// When its full snapshot was taken, in state time.
+    full_ms: u64,
+    part_bytes: u64,
+    next_part: Instant,
+}
+
+struct IncrementRequest {
+    session: Digest,
+    since: Option<u64>,
+}
+
+impl Attestable for IncrementRequest {
+    type Content = Increment;
+    type Manifest = IncrementManifest;
+
+    fn page(&self, page: u8) -> Command {
+        ServiceCommand::Increment { session: self.session, since: self.since, page }.into()
+    }
+
+    fn manifest(&self, increment: &Increment, origin: Origin, membership: u64) -> IncrementManifest {
+        IncrementManifest { since: self.since, origin, membership, increment: increment.digest() }
+    }
+
+    fn attest(&self, manifest: &IncrementManifest) -> Command {
+        ServiceCommand::Attest { session: self.session, manifest: manifest.clone() }.into()
+    }
+
+    fn is_signed(manifest: &IncrementManifest, voter: &PublicKey, signature: &Signature) -> bool {
+        manifest.is_signed_by(voter, signature)
+    }
+}
+
+impl Service<'_> {
+    /// Continues the folder's newest chain, if it is intact.
+    pub(super) fn read_state(&mut self) -> Result<(), Error> {
+        let Some((cursor, state)) = self.intact_chain()? else { return Ok(()) };
+        self.cursor = Some(cursor);
+        state.keys.into_iter().for_each(|(id, entry)| self.remember(id, &entry));
+        Ok(())
+    }
+
+    fn intact_chain(&self) -> Result<Option<(Cursor, Increment)>, Error> {
+        let (mut cluster, mut full_ms) = (None, None);
+        let chain = self.folder.chain(u64::MAX, |file| {
+            cluster.get_or_insert(file.manifest.origin.cluster);
+            full_ms.get_or_insert(file.manifest.origin.time_ms);
+        });
+        cluster.map_or(Ok(()), |cluster| self.check_cluster(cluster))?;
+        let chain = match chain {
+            Ok(chain) => chain,
+            Err(error) if error.code() == ErrorCode::NotFound => return Ok(None),
+            Err(error) => {
+                self.warn(format!("{}; a new full snapshot is written", error.message()));
+                return Ok(None);
+            }
+        };
+        let parts = self.folder.chain_paths(u64::MAX)?.into_iter().filter(|path| !path.is_full);
+        let cursor = Cursor {
+            index: chain.origin.index,
+            time_ms: chain.origin.time_ms,
+            full_ms: full_ms.unwrap_or_default(),
+            part_bytes: parts.filter_map(|part| part.path.metadata().ok()).map(|metadata| metadata.len()).sum(),
+            next_part: Instant::now(),
+        };
+        Ok(Some((cursor, chain.state)))
+    }
+
+    pub(super) fn check_cluster(&self, found: ClusterId) -> Result<(), Error> {
+        if found == self.client.trust().cluster() {
+            return Ok(());
+        }
+        let message = format!("{} holds backups of cluster {found}", self.folder.root().display());
+        Err(Error::new(ErrorCode::WrongCluster, message)
+            .with_hint("give each cluster a folder of its own, also a restored one"))
+    }
+
+    /// Writes a file if the state has changed or a full snapshot is due. Returns the custodians of the session.
+    pub(super) async fn write_state(&mut self, session: Digest, opened_at: u64) -> Result<Custody, Error> {
+        let full_every_ms = millis(self.options.full_every);
+        // A clock that was set back must not postpone the next one.
+        let continues =
+            |cursor: &&Cursor| cursor.part_bytes < CHAIN_BYTES && now_ms().abs_diff(cursor.full_ms) < full_every_ms;
+        let mut since = self.cursor.as_ref().filter(continues).map(|cursor| cursor.index);
+        let known = self.custody.clone().filter(|(of, _)| *of == session).map(|(_, custody)| custody);
+        let is_early = self.cursor.as_ref().is_some_and(|cursor| Instant::now() < cursor.next_part);
+        if let Some(index) = since {
+            match (self.poll(session, index).await?, &known) {
+                (Changes::None, Some(custody)) => return Ok(custody.clone()),
+                (Changes::Part, Some(custody)) if is_early => return Ok(custody.clone()),
+                (Changes::None | Changes::Part, _) => {}
+                (Changes::Full, _) => since = None,
+            }
+        }
+        let down = self.client.unreachable_members().await?;
+        let voters = Voters { backup: session, at_least: opened_at.max(self.index()), down: &down };
+        let (increment, manifest, signatures) =
+            self.client.attested(&IncrementRequest { session, since }, &voters).await?;
+        let file = StateFile { lineage: self.client.lineage(), manifest, signatures, increment };
+        // Opening a session counts as a change of the rules, so its first file names its custodians.
+        let named = file.increment.rules.as_ref().and_then(|rules| rules.snapshot.custody.clone());
+        let Some(custody) = named.or(known) else {
+            self.cursor = None;
+            return Err(Error::new(ErrorCode::Internal, "the state names no custodians"));
+        };
+        if file.manifest.origin.index > self.index() {
+            self.store(&file)?;
+        }
+        let before = self.custody.replace((session, custody.clone())).map(|(_, before)| before);
+        if since.is_none() || before.as_ref() != Some(&custody) {
+            // Every full snapshot checks the folder for damage. At the start, that has just been done.
+            let checked = if before.is_some() { self.read_dealings() } else { Ok(()) };
+            (self.unreported, self.needs_review) = (Vec::new(), true);
+            self.keys.keys().copied().collect::<Vec<_>>().iter().for_each(|id| self.plan(id, custody.digest()));
+            checked?;
+        } else {
+            file.increment.keys.keys().for_each(|id| self.plan(id, custody.digest()));
+        }
+        Ok(custody)
+    }
+
+    fn store(&mut self, file: &StateFile) -> Result<(), Error> {
+        file.verify()?;
+        let (bytes, Origin { index, time_ms, .. }) = (self.folder.write_state(file)?, file.manifest.origin);
+        let (full_ms, part_bytes) = match self.cursor.as_ref().filter(|_| file.manifest.since.is_some()) {
+            Some(cursor) => (cursor.full_ms, cursor.part_bytes + bytes),
+            None => {
+                let (keys, secrets) = (file.increment.keys.len(), file.increment.secrets.len());
+                self.info(format!("wrote a full snapshot of entry {index}: {keys} keys, {secrets} secrets"));
+                // State time lags behind by up to a minute.
+                (time_ms.max(now_ms()), 0)
+            }
+        };
+        let pause = if file.increment.secrets.is_empty() { Duration::ZERO } else { PART_INTERVAL };
+        self.cursor = Some(Cursor { index, time_ms, full_ms, part_bytes, next_part: Instant::now() + pause });
+        file.increment.keys.iter().for_each(|(id, entry)| self.remember(*id, entry));
+        Ok(())
+    }
+
+    fn remember(&mut self, id: KeyId, entry: &KeyEntry) {
+        let key = KnownKey {
+            name: entry.saved.record.name.clone(),
+            is_overlooked: id.purpose().protects_data()
+                && entry.included_from_ms.is_none()
+                && !entry.extras.is_excluded,
+            included_from_ms: entry.included_from_ms,
+            versions: entry.live_versions().map(|(number, version)| (number, version.created_ms)).collect(),
+        };
+        if key.is_overlooked && !key.versions.is_empty() && self.keys.get(&id).is_none_or(|known| !known.is_overlooked)
+        {
+            self.warn(format!("key `{}` is not included in backups: see `symbolon backup include`", key.name));
+        }
+        self.keys.insert(id, key);
+    }
+
+    /// Asks the voters in turn, so that one that lags or lies delays a part only briefly.
+    pub(super) async fn poll(&mut self, session: Digest, since: u64) -> Result<Changes, Error> {
+        let voters: Vec<NodeId> = self.client.trust().membership().voters().into_keys().collect();
+        let quick = self.client.with_deadline(POLL_DEADLINE.min(self.client.deadline()));
+        let request = || self.client.prepare(ServiceCommand::Poll { session, since });
+        self.polls = self.polls.wrapping_add(1);
+        if let Some(node) = voters.get(self.polls % voters.len().max(1))
+            && let Ok(changes) =
+                quick.query_node(&self.client.member_name(*node)?, "changes", request()?, Vec::new()).await
+        {
+            return Ok(changes);
+        }
+        self.client.query_any("changes", request()?).await
+    }
+}

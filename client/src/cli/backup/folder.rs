@@ -1,0 +1,227 @@
+//! What custodians do offline with the folder of a backup service: inspect it, verify it, and deal from it.
+
+use std::collections::BTreeSet;
+use std::io::Write as _;
+use std::path::Path;
+
+use rand_core::OsRng;
+use symbolon_client::backup::folder::{self, Folder, in_file};
+use symbolon_client::{Error, Name};
+use symbolon_protocol::backup::VersionId;
+use symbolon_protocol::backup::file::File as _;
+use symbolon_protocol::backup::handover::Invitation;
+use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
+use symbolon_protocol::id::{ClusterId, NodeId};
+use symbolon_protocol::identity::Identity;
+use symbolon_protocol::internal::backup::{
+    Chain, CustodianKey, Dealer, Dealings, Dealt, HANDOVER_HEADER, HandoverWriter, Seat, StateFile,
+};
+use symbolon_protocol::membership::Followed;
+
+use super::some;
+use crate::cli::context::{Context, versioned};
+use crate::cli::json::backup as json;
+use crate::cli::meter::Meter;
+use crate::cli::out::{Done, Stop, fail};
+use crate::cli::outputs::Output;
+
+/// A folder with its verified state.
+pub(super) struct Opened<'a> {
+    context: &'a Context,
+    folder: Folder,
+    chain: Chain,
+    followed: Followed,
+    /// The files of dealings that are damaged, or that a holder dealt wrongly.
+    faults: Vec<String>,
+    culprits: BTreeSet<String>,
+}
+
+impl<'a> Opened<'a> {
+    /// Verifies the state up to an entry. `inspect` is given each file of it.
+    pub(super) fn new(
+        context: &'a Context,
+        path: &Path,
+        as_of: Option<u64>,
+        inspect: impl FnMut(&StateFile),
+    ) -> Done<Self> {
+        let folder = Folder::open(path)?;
+        let chain = folder.chain(as_of.unwrap_or(u64::MAX), inspect)?;
+        let (followed, faults, culprits) = (chain.lineage.follow()?, Vec::new(), BTreeSet::new());
+        Ok(Self { context, folder, chain, followed, faults, culprits })
+    }
+
+    pub(super) const fn cluster(&self) -> ClusterId {
+        self.chain.origin.cluster
+    }
+
+    /// Visits the valid dealings of every version that is not destroyed. `visit` returns the dealers that it blames.
+    fn each_set(&mut self, step: &'static str, mut visit: impl FnMut(&Dealings) -> Done<Vec<NodeId>>) -> Done {
+        let live: BTreeSet<VersionId> = (self.chain.state.keys.iter())
+            .flat_map(|(id, key)| key.live_versions().map(|(number, _)| (*id, number)))
+            .collect();
+        let mut paths = self.folder.dealings_paths()?;
+        paths.retain(|(id, _)| live.contains(id));
+        let meter = Meter::new(self.context);
+        let mut count = meter.counter(step, paths.len());
+        for (_, path) in paths {
+            let verify = |dealings: Dealings| {
+                dealings.verify(&self.followed, &self.chain.state).map_err(|refusal| in_file(&path, refusal))?;
+                Ok(dealings)
+            };
+            match folder::read(&path).and_then(verify) {
+                Ok(dealings) => {
+                    let core = &dealings.part.certificate.core;
+                    for dealer in visit(&dealings)? {
+                        let name = self
+                            .followed
+                            .member(dealer)
+                            .map_or_else(|| dealer.to_string(), |member| member.name.to_string());
+                        self.faults.push(format!(
+                            "{name} dealt an invalid subshare of {}",
+                            versioned(&core.name, core.version)
+                        ));
+                        self.culprits.insert(name);
+                    }
+                }
+                Err(error) => self.faults.push(error.message().to_owned()),
+            }
+            count();
+        }
+        Ok(())
+    }
+
+    /// Fails if any dealings were invalid. `remedy` is the command that leaves a dealer out.
+    fn check_faults(self, done: &str, remedy: &str) -> Done {
+        if self.faults.is_empty() {
+            return Ok(());
+        }
+        let refusal = Refusal::new(ErrorCode::VerificationFailed, format!("{}; {done}", some(self.faults.iter())));
+        let culprits = Vec::from_iter(self.culprits);
+        Err(Stop::from(match culprits.join(",") {
+            names if names.is_empty() => Error::from(refusal).with_hint("use another copy of the folder"),
+            names => Error::from(refusal.with("culprits", Detail::List(culprits)))
+                .with_hint(format!("{remedy} --without {names}, and examine that node")),
+        }))
+    }
+
+    fn no_custodian(&self) -> Stop {
+        let custody = self.chain.custody().map(|custody| format!(", which is held by {custody}")).unwrap_or_default();
+        let error = Error::new(
+            ErrorCode::VerificationFailed,
+            format!("this key belongs to no custodian of the backup{custody}"),
+        );
+        error.with_hint("check that the folder and the key belong together").into()
+    }
+
+    /// Verifies every public value, and with a key also that custodian's subshares.
+    pub(super) fn verify(mut self, key: Option<&Identity>, receipt: Option<Output>) -> Done {
+        let (key, custody) = (key.map(CustodianKey::new), self.chain.custody().cloned());
+        let seat = key
+            .as_ref()
+            .map(|key| custody.as_ref().and_then(|custody| key.seat(custody)).ok_or_else(|| self.no_custodian()));
+        let custodian = key.as_ref().zip(seat.transpose()?);
+        let (mut valid, mut dealt, mut complete) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
+        self.each_set("checking", |dealings| {
+            if Some(&dealings.custody) != custody.as_ref() {
+                return Ok(Vec::new());
+            }
+            let bad = custodian.as_ref().map(|(key, seat)| key.bad_dealers(dealings, seat)).unwrap_or_default();
+            if bad.is_empty() {
+                let report = dealings.report();
+                valid.push((report.version, report.digest));
+                dealt.insert(report.version);
+                complete.extend(report.is_complete.then_some(report.version));
+            }
+            Ok(bad)
+        })?;
+        if let Some(((key, seat), out)) = custodian.as_ref().zip(receipt.as_ref()) {
+            out.write(&key.receipts(self.cluster(), seat, &valid).to_file())?;
+        }
+        let fulls = self.folder.state_paths()?.into_iter().filter(|path| path.is_full).map(|path| path.index);
+        let name = custodian.map(|(_, seat)| seat.name.to_string());
+        let document = json::Folder::new(&self.chain, fulls.collect(), (&dealt, &complete), name);
+        self.show(&document, receipt.as_ref())?;
+        self.check_faults("everything else is valid", "run `symbolon backup run` with")
+    }
+
+    fn show(&self, folder: &json::Folder, receipt: Option<&Output>) -> Done {
+        let out = &self.context.out;
+        if out.is_json() {
+            return out.json(folder);
+        }
+        out.line(&folder.summary())?;
+        out.line(&format!("cluster {} {}, entry {}", folder.cluster_name, folder.cluster, folder.index))?;
+        out.line(&format!("full snapshots at the entries {}", some(folder.full_snapshots.iter().rev())))?;
+        for (versions, what) in
+            [(&folder.missing, "not written"), (&folder.degraded, "degraded"), (&folder.not_included, "not included")]
+        {
+            if !versions.is_empty() {
+                out.warn(&format!("{what}: {}", some(versions.iter())));
+            }
+        }
+        match (&folder.custodian, receipt) {
+            (Some(name), Some(receipt)) => {
+                out.line(&format!("checked the shares of custodian {name}; wrote {}", receipt.path.display()))?;
+                out.note("record the receipt with `symbolon backup confirm`");
+            }
+            (Some(name), None) => {
+                out.line(&format!("checked the shares of custodian {name}; --out writes a receipt"))?
+            }
+            (None, _) => out.note("the encrypted shares were not checked: that takes each custodian's --key"),
+        }
+        Ok(())
+    }
+
+    /// Writes a custodian's handover. `files` are those of the state.
+    pub(super) fn deal(
+        mut self,
+        (invitation, fingerprint): (&Invitation, &ClusterId),
+        (identity, without): (&Identity, &[Name]),
+        files: Vec<StateFile>,
+        out: &Output,
+    ) -> Done {
+        let accepted = invitation.accept(fingerprint, &self.cluster());
+        let accepted =
+            accepted.map_err(|refusal| Error::from(refusal).with_hint("ask the new cluster's administrators"))?;
+        let (key, without) = (CustodianKey::new(identity), self.node_ids(without)?);
+        let (mut file, mut writer, mut seat) = (out.open()?, HandoverWriter::default(), None::<Seat>);
+        let mut write = |bytes: &[u8]| file.write_all(bytes).map_err(|error| out.failed(&error));
+        write(HANDOVER_HEADER)?;
+        self.each_set("dealing", |dealings| {
+            let Some(own) = key.seat(&dealings.custody) else { return Ok(Vec::new()) };
+            let own = seat.insert(own);
+            let (sharing, share) = match key.share(dealings, own, &without) {
+                Ok(opened) => opened,
+                Err(bad) => return Ok(bad),
+            };
+            let old = dealings.part.certificate.core.threshold;
+            let (base, dealing) = accepted.deal(sharing, (own.number, &share), old, &mut OsRng)?;
+            write(&writer.push(&Dealt { dealer: own.number, base, dealing })).map(|()| Vec::new())
+        })?;
+        let Some(Seat { name, .. }) = seat else {
+            let error = self.no_custodian();
+            return self.check_faults("nothing was dealt", "").and(Err(error));
+        };
+        let document =
+            json::Dealt { custodian: name.to_string(), versions: writer.versions(), cluster: fingerprint.to_string() };
+        write(&writer.finish(&accepted, Dealer::Custodian { name, identity: identity.public(), files }, identity))?;
+        file.commit().map_err(|error| out.failed(&error))?;
+        super::restore::show_dealt(self.context, &document, invitation, &out.path)?;
+        self.check_faults("the handover has everything else", "have every custodian deal again with")
+    }
+
+    /// The ids of present and former members.
+    fn node_ids(&self, names: &[Name]) -> Done<BTreeSet<NodeId>> {
+        let mut ids = BTreeSet::new();
+        for name in names {
+            let memberships = (0..=self.followed.version()).filter_map(|version| self.followed.at(version));
+            let members = memberships.flat_map(|membership| &membership.members);
+            let named: Vec<NodeId> = members.filter(|(_, member)| member.name == *name).map(|(id, _)| *id).collect();
+            if named.is_empty() {
+                return fail(ErrorCode::NotFound, format!("the old cluster had no node `{name}`"));
+            }
+            ids.extend(named);
+        }
+        Ok(ids)
+    }
+}

@@ -1,0 +1,55 @@
+//! `symbolon cluster settings`.
+
+use std::collections::BTreeSet;
+
+use symbolon_client::settings::Setting;
+
+use super::context::{Context, DEADLINE};
+use super::json::settings as json;
+use super::out::Done;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Settings to enable
+    #[arg(long, value_name = "SETTING,...", value_delimiter = ',', value_parser = setting)]
+    enable: Vec<Setting>,
+    /// Settings to disable
+    #[arg(long, value_name = "SETTING,...", value_delimiter = ',', value_parser = setting)]
+    disable: Vec<Setting>,
+    /// Enable every recommended setting that --disable does not name
+    #[arg(long)]
+    recommended: bool,
+}
+
+fn setting(text: &str) -> Result<Setting, String> {
+    let names = || Setting::ALL.iter().map(|setting| setting.name()).collect::<Vec<_>>().join(", ");
+    let found = Setting::ALL.iter().copied().find(|setting| setting.name() == text);
+    found.ok_or_else(|| format!("the settings are {}", names()))
+}
+
+pub(super) async fn run(context: &Context, args: Args) -> Done {
+    let (client, disable) = (context.client(DEADLINE).await?, BTreeSet::from_iter(args.disable));
+    let is_wanted = |setting: &Setting| args.recommended && setting.is_recommended() && !disable.contains(setting);
+    let enable: BTreeSet<_> = Setting::ALL.iter().copied().filter(is_wanted).chain(args.enable).collect();
+    let enabled = &(&client.settings().await? | &enable) - &disable;
+    let requires_backups = enable.contains(&Setting::BackupRequire);
+    if !enable.is_empty() || !disable.is_empty() {
+        context.patiently(client.change_settings(enable, disable)).await?;
+    }
+    if requires_backups && client.backup_status(0).await.is_ok_and(|status| status.backlog.is_none()) {
+        context.out.warn("new versions of included keys now wait for `symbolon backup run`, which has not run yet");
+    }
+    let document = json::Settings::new(&enabled);
+    if context.out.is_json() {
+        return context.out.json(&document);
+    }
+    let rows = document.settings.iter().map(|setting| {
+        let state = match (setting.enabled, setting.recommended) {
+            (true, _) => "on",
+            (false, true) => "off (recommended: on)",
+            (false, false) => "off",
+        };
+        [setting.name, state, setting.effect].map(str::to_owned).into()
+    });
+    context.out.table(&["SETTING", "STATE", "EFFECT"], rows.collect())
+}

@@ -1,0 +1,28 @@
+//! Cluster settings: safer defaults that are off until an administrator enables them.
+
+use std::collections::BTreeSet;
+
+pub use symbolon_protocol::request::Setting;
+use symbolon_protocol::request::SettingsCommand;
+
+use crate::client::Client;
+use crate::error::Error;
+
+impl Client {
+    /// The enabled settings that this release knows, according to one node.
+    ///
+    /// # Errors
+    /// `invalid_argument` below state version 3, and what the table has for reads.
+    pub async fn settings(&self) -> Result<BTreeSet<Setting>, Error> {
+        let names: BTreeSet<String> = self.query_any("settings", self.prepare(SettingsCommand::Show)?).await?;
+        Ok(Setting::ALL.iter().copied().filter(|setting| names.contains(setting.name())).collect())
+    }
+
+    /// Enables and disables settings, in one request.
+    ///
+    /// # Errors
+    /// `invalid_argument` below state version 3, and what the table has for ordered requests.
+    pub async fn change_settings(&self, enable: BTreeSet<Setting>, disable: BTreeSet<Setting>) -> Result<(), Error> {
+        self.order_command(SettingsCommand::Change { enable, disable }).await.map(drop)
+    }
+}

@@ -1,0 +1,110 @@
+//! What would be lost with the cluster: for `status`, `doctor`, metrics and alarms.
+
+use std::collections::BTreeSet;
+
+use symbolon_protocol::events::Kind;
+use symbolon_protocol::events::alarm::Alarm;
+use symbolon_protocol::id::Name;
+use symbolon_protocol::internal::backup::Backlog;
+use symbolon_protocol::internal::enabled_settings;
+use symbolon_protocol::request::Setting;
+use symbolon_protocol::state::view::{Check, Level};
+use symbolon_protocol::table::{StoreFault, Tables};
+
+use super::doctor::listed;
+use super::inventory::KeySummary;
+
+/// How long the backup service may take before something counts as lacking a backup.
+const GRACE_MS: u64 = 15_000;
+
+/// The key versions and changes that should have a backup, and have none.
+#[derive(Debug, Default)]
+pub(crate) struct BackupHealth {
+    /// Whether any key should have a backup.
+    is_needed: bool,
+    /// The keys with such versions, or with secrets that are newer than their backup.
+    keys: BTreeSet<Name>,
+    pub(super) versions: usize,
+    /// Changes to secrets, keys and rules. Without a service, each key with newer secrets counts as one.
+    pub(super) changes: u64,
+    /// The versions that wait for their backup, however briefly.
+    pub(super) staged: usize,
+    /// The recommended settings that are off.
+    pub(super) settings_off: Vec<Setting>,
+}
+
+impl BackupHealth {
+    pub(super) fn of<'a>(
+        tables: &impl Tables,
+        keys: impl Iterator<Item = &'a KeySummary>,
+        now_ms: u64,
+    ) -> Result<Self, StoreFault> {
+        let (backlog, enabled) = (Backlog::of(tables)?, enabled_settings(tables)?);
+        let is_overdue = |since_ms: u64| backlog.is_none() || since_ms.saturating_add(GRACE_MS) <= now_ms;
+        let is_off = |setting: &Setting| setting.is_recommended() && !enabled.contains(setting);
+        let mut health = Self {
+            changes: backlog.filter(|backlog| backlog.oldest_ms.is_some_and(is_overdue)).map_or(0, |late| late.changes),
+            settings_off: Setting::ALL.iter().copied().filter(is_off).collect(),
+            ..Self::default()
+        };
+        for KeySummary { name, exposure, .. } in keys.filter(|key| key.exposure.needs_backup) {
+            let versions = exposure.unwritten.values().filter(|created_ms| is_overdue(**created_ms)).count();
+            health.is_needed = true;
+            health.versions += versions;
+            health.changes += u64::from(exposure.has_newer_secrets);
+            health.staged += usize::from(exposure.staged.is_some());
+            health.keys.extend((versions > 0 || exposure.has_newer_secrets).then(|| name.clone()));
+        }
+        Ok(health)
+    }
+
+    /// What lacks a backup, without the names of keys.
+    pub(super) fn warning(&self) -> Option<String> {
+        let counted = |count: u64, one: &str, many: &str| match count {
+            0 => None,
+            1 => Some(format!("1 {one}")),
+            _ => Some(format!("{count} {many}")),
+        };
+        let lacking = [
+            counted(self.versions as u64, "key version", "key versions"),
+            counted(self.changes, "change to secrets, keys or rules", "changes to secrets, keys or rules"),
+        ];
+        let lacking: Vec<String> = lacking.into_iter().flatten().collect();
+        (!lacking.is_empty()).then(|| format!("no backup of {}: see `symbolon backup status`", lacking.join(" and ")))
+    }
+
+    pub(super) fn alarm(self) -> Option<Alarm> {
+        let alarm = Alarm::new(Kind::ClusterWarning, "no-backup", self.warning()?);
+        Some(Alarm { keys: self.keys, ..alarm })
+    }
+
+    pub(super) fn checks(&self) -> [Check; 2] {
+        [self.backup_check(), self.settings_check()]
+    }
+
+    fn backup_check(&self) -> Check {
+        let Some(warning) = self.warning() else {
+            let detail = if self.is_needed { "every key that needs a backup has one" } else { "no key needs a backup" };
+            return Check::ok("backup", detail);
+        };
+        let names = listed(&Vec::from_iter(self.keys.iter().map(Name::to_string)));
+        let detail = if names.is_empty() { warning } else { format!("{warning}; keys: {names}") };
+        let advice = "run `symbolon backup run`, and include each key with `symbolon backup include` or exclude it";
+        Check::new("backup", Level::Warning, detail, advice)
+    }
+
+    /// Every recommended setting is about backups, so it only warns once a key needs one.
+    fn settings_check(&self) -> Check {
+        if self.settings_off.is_empty() {
+            return Check::ok("settings", "every recommended setting is on");
+        }
+        let detail = format!(
+            "recommended, and off: {}",
+            listed(&Vec::from_iter(self.settings_off.iter().map(Setting::to_string)))
+        );
+        match self.is_needed {
+            true => Check::new("settings", Level::Warning, detail, "see `symbolon cluster settings`"),
+            false => Check::ok("settings", detail),
+        }
+    }
+}

@@ -1,0 +1,244 @@
+//! The files in the folder of a backup service, and what custodians do with them (`docs/spec/backup-service.md`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::archive::{Part, check_voters};
+use crate::base::error::Refusal;
+use crate::base::id::{ClusterId, Digest, Epoch, Name, NodeId};
+use crate::base::identity::{Identity, PublicKey, Signature, tagged_hash};
+use crate::base::wire::encode;
+use crate::command::membership::Followed;
+use crate::format::v1::certificate::CertificateCore;
+use crate::format::v2::backup::{BATCH, Origin, VersionId, unverified};
+use crate::format::v3::backup::{DealingsReceipt, IncrementManifest, WrittenDealings};
+use crate::sharing::escrow::custodian::{Custodian, Custody};
+use crate::sharing::escrow::dealing::{BadDealers, Resharing, Target};
+use crate::sharing::escrow::envelope::{OpeningKey, SealingKey};
+use crate::sharing::generate::ShareSecret;
+use crate::state::backup::increment::Increment;
+use crate::state::backup::snapshot::Lineage;
+
+/// A full snapshot or a part, signed by a majority of the voters.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StateFile {
+    /// Proves who the voters were.
+    pub lineage: Lineage,
+    /// What they signed.
+    pub manifest: IncrementManifest,
+    /// By voter.
+    pub signatures: BTreeMap<NodeId, Signature>,
+    /// The content.
+    pub increment: Increment,
+}
+crate::wire_struct!(StateFile { lineage, manifest, signatures, increment });
+
+impl StateFile {
+    /// Checks the membership chain, the signatures and the content.
+    ///
+    /// # Errors
+    /// `verification_failed` with the cause.
+    pub fn verify(&self) -> Result<(), Refusal> {
+        let Self { lineage, manifest, signatures, increment } = self;
+        let is_signed = |key: &PublicKey, signature: &Signature| manifest.is_signed_by(key, signature);
+        check_voters(&lineage.follow()?, (&manifest.origin, manifest.membership), signatures, is_signed)?;
+        if increment.digest() != manifest.increment {
+            return unverified("its content differs from what the voters signed for");
+        }
+        Ok(())
+    }
+}
+
+/// The state after a full snapshot and the parts that follow it.
+#[derive(Debug)]
+pub struct Chain {
+    /// That of the last file.
+    pub lineage: Lineage,
+    /// That of the last file.
+    pub origin: Origin,
+    membership: u64,
+    /// The state at `origin`.
+    pub state: Increment,
+}
+
+impl Chain {
+    /// Verifies a full snapshot.
+    ///
+    /// # Errors
+    /// `verification_failed` with the cause.
+    pub fn new(full: StateFile) -> Result<Self, Refusal> {
+        full.verify()?;
+        let StateFile { lineage, manifest, increment, .. } = full;
+        if manifest.since.is_some() || increment.rules.is_none() {
+            return unverified("it is not a full snapshot");
+        }
+        Ok(Self { lineage, origin: manifest.origin, membership: manifest.membership, state: increment })
+    }
+
+    /// Verifies and applies the next part.
+    ///
+    /// # Errors
+    /// `verification_failed` if it is invalid, or if a part before it is missing.
+    pub fn extend(&mut self, part: StateFile) -> Result<(), Refusal> {
+        part.verify()?;
+        let StateFile { lineage, manifest, increment, .. } = part;
+        let (at, IncrementManifest { since, origin, membership, .. }) = (self.origin, manifest);
+        if origin.cluster != at.cluster || membership < self.membership || origin.index < at.index {
+            return unverified("it does not continue the files before it");
+        }
+        if since != Some(at.index) {
+            return unverified(format!("the part that follows entry {} is missing", at.index));
+        }
+        (self.lineage, self.origin, self.membership) = (lineage, origin, membership);
+        self.state.update(increment);
+        Ok(())
+    }
+
+    /// The custodians in force at its last change of rules.
+    #[must_use]
+    pub fn custody(&self) -> Option<&Custody> {
+        self.state.rules.as_ref()?.snapshot.custody.as_ref()
+    }
+}
+
+/// How many of a version's n holders must deal for it to be written: min(n, 2t-1). Up to t-1 of them may cheat in a way
+/// that only a custodian can see.
+#[must_use]
+pub fn complete_dealers(core: &CertificateCore) -> usize {
+    core.holders.len().min((2 * core.threshold.get()).saturating_sub(1))
+}
+
+/// One key version, dealt to the custodians by at least a threshold of its holders.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Dealings {
+    /// The session in which it was dealt.
+    pub session: Digest,
+    /// The recipients.
+    pub custody: Custody,
+    /// The certificate of the epoch, and each holder's dealing.
+    pub part: Part,
+}
+crate::wire_struct!(Dealings { session, custody, part });
+
+impl Dealings {
+    /// What the cluster records of it.
+    #[must_use]
+    pub fn report(&self) -> WrittenDealings {
+        WrittenDealings {
+            version: self.part.id(),
+            digest: tagged_hash("symbolon/dealings/v1", &encode(self)),
+            is_complete: self.part.dealings.len() >= complete_dealers(&self.part.certificate.core),
+        }
+    }
+
+    /// Checks everything that needs no private key, against the members and the state of its cluster.
+    ///
+    /// # Errors
+    /// `verification_failed` with the cause.
+    pub fn verify(&self, followed: &Followed, state: &Increment) -> Result<(), Refusal> {
+        let Self { custody, part, .. } = self;
+        let (core, label) = (&part.certificate.core, part.label());
+        let members = |version| followed.at(version).map(|membership| &membership.members);
+        if let Err(error) = part.certificate.verify_under(&followed.cluster(), members) {
+            return unverified(format!("{label}: {error}"));
+        }
+        let key = state.keys.get(&core.key).filter(|key| key.saved.record.name == core.name);
+        let mut versions = key.into_iter().flat_map(|key| key.live_versions());
+        if !versions.any(|(number, saved)| (number, saved.public_key) == (core.version, core.public_key)) {
+            return unverified(format!("{label} is not the one in the snapshot"));
+        }
+        let is_sound = part.dealings.iter().all(|(dealer, dealing)| dealing.is_sound(core, *dealer, custody.threshold));
+        if custody.check().is_err() || part.dealings.len() < core.threshold.get() || !is_sound {
+            return unverified(format!("the dealings of {label} do not fit its certificate"));
+        }
+        Ok(())
+    }
+}
+
+/// A custodian's private key, for opening many dealings.
+pub struct CustodianKey<'a> {
+    identity: &'a Identity,
+    opening: OpeningKey,
+    sealing: SealingKey,
+}
+
+/// A custodian's place in a set of custodians.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Seat {
+    /// Its number.
+    pub number: NodeId,
+    /// Its name.
+    pub name: Name,
+    /// Its fingerprint.
+    pub fingerprint: Digest,
+}
+
+impl<'a> CustodianKey<'a> {
+    /// Derives the key that opens subshares.
+    #[must_use]
+    pub fn new(identity: &'a Identity) -> Self {
+        let opening = OpeningKey::from_seed(identity.expose_seed());
+        Self { identity, sealing: opening.public(), opening }
+    }
+
+    /// Its place among some custodians, if it is one of them.
+    #[must_use]
+    pub fn seat(&self, custody: &Custody) -> Option<Seat> {
+        let (number, name, fingerprint) = custody.numbered().find(|(_, name, fingerprint)| {
+            let (name, identity, sealing) = (Name::clone(name), self.identity.public(), self.sealing.clone());
+            Custodian { name, identity, sealing }.fingerprint() == **fingerprint
+        })?;
+        Some(Seat { number, name: name.clone(), fingerprint: *fingerprint })
+    }
+
+    /// The holders whose subshare for this custodian is invalid.
+    #[must_use]
+    pub fn bad_dealers(&self, Dealings { session, custody, part }: &Dealings, seat: &Seat) -> BadDealers {
+        let (core, me) = (&part.certificate.core, (seat.number, &self.opening));
+        let bad = part
+            .dealings
+            .iter()
+            .filter(|(dealer, dealing)| dealing.open(session, (core, **dealer), me, custody.threshold).is_none());
+        bad.map(|(dealer, _)| *dealer).collect()
+    }
+
+    /// The custodians' sharing and this custodian's share of it, from the first t dealers outside `without`. All
+    /// custodians must leave out the same dealers.
+    ///
+    /// # Errors
+    /// The chosen dealers whose subshares are invalid; none if too few dealers are left.
+    pub fn share(
+        &self,
+        Dealings { session, custody, part }: &Dealings,
+        seat: &Seat,
+        without: &BTreeSet<NodeId>,
+    ) -> Result<(CertificateCore, ShareSecret), BadDealers> {
+        let base = part.certificate.core.clone();
+        let chosen = part.dealings.iter().filter(|(dealer, _)| !without.contains(dealer)).take(base.threshold.get());
+        let dealings = chosen.map(|(dealer, dealing)| (*dealer, dealing.clone())).collect();
+        let target = Target {
+            context: *session,
+            cluster: base.cluster,
+            membership: base.membership,
+            epoch: Epoch::FIRST,
+            roster: custody.numbered().map(|(number, ..)| number).collect(),
+        };
+        Resharing { base, dealings }.receive(&target, seat.number, &self.opening)
+    }
+
+    /// Signs that this custodian's subshares in some sets are valid.
+    #[must_use]
+    pub fn receipts(&self, cluster: ClusterId, seat: &Seat, sets: &[(VersionId, Digest)]) -> Receipts {
+        let sign = |batch: &[_]| DealingsReceipt::new(&cluster, seat.fingerprint, batch.to_vec(), self.identity);
+        Receipts { cluster, batches: sets.chunks(BATCH).map(sign).collect() }
+    }
+}
+
+/// A custodian's receipt for a folder, in batches that each fit into a request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Receipts {
+    /// The cluster.
+    pub cluster: ClusterId,
+    /// The batches.
+    pub batches: Vec<DealingsReceipt>,
+}
+crate::wire_struct!(Receipts { cluster, batches });

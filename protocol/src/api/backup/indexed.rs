@@ -1,0 +1,201 @@
+//! The second format of handovers, which is written and read one dealing at a time.
+//!
+//! ```text
+//! HEADER | Dealt | Dealt | ... | signed index | length of the signed index (u64)
+//! ```
+
+use std::collections::BTreeMap;
+
+use super::folder::{Chain, StateFile};
+use super::handover::Accepted;
+use super::saved::{Provenance, SavedState};
+use crate::base::error::Refusal;
+use crate::base::id::{ClusterId, Digest, Name, NodeId};
+use crate::base::identity::{Identity, PublicKey, Signature, tagged_hash};
+use crate::base::wire::{decode, encode};
+use crate::format::v1::certificate::CertificateCore;
+use crate::format::v2::backup::{Origin, VersionId, unverified};
+use crate::sharing::escrow::dealing::Dealing;
+use crate::state::backup::increment::Increment;
+use crate::state::backup::snapshot::Lineage;
+
+/// The first line of the file.
+pub const HEADER: &[u8] = b"symbolon restore handover v2\n";
+/// The largest index, in bytes: a full snapshot, its parts, and the places of the dealings.
+pub const INDEX_BYTES: u64 = 512 << 20;
+/// The largest dealing with its sharing, in bytes.
+const DEALT_BYTES: u32 = 1 << 20;
+
+const INDEX: &str = "symbolon/handover-index/v1";
+
+/// One dealer's dealing of its share.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Dealt {
+    /// Its number in `base`.
+    pub dealer: NodeId,
+    /// The sharing in which it has a share.
+    pub base: CertificateCore,
+    /// The dealing of that share.
+    pub dealing: Dealing,
+}
+crate::wire_struct!(Dealt { dealer, base, dealing });
+
+/// Where a [`Dealt`] is in the file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Place {
+    /// The position of its first byte.
+    pub offset: u64,
+    /// Its length.
+    pub length: u32,
+    digest: Digest,
+}
+crate::wire_struct!(Place { offset, length, digest });
+
+impl Place {
+    /// Decodes the bytes that were read from this place.
+    ///
+    /// # Errors
+    /// `verification_failed` if the dealer signed for others.
+    pub fn decode(&self, bytes: &[u8]) -> Result<Dealt, Refusal> {
+        let dealt = (digest(bytes) == self.digest).then(|| decode(bytes).ok()).flatten();
+        dealt.map_or_else(|| unverified("it is damaged: a dealing does not match its digest"), Ok)
+    }
+}
+
+fn digest(dealt: &[u8]) -> Digest {
+    tagged_hash("symbolon/handover-dealing/v1", dealt)
+}
+
+/// Who deals, and from what state.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Dealer {
+    /// A custodian, from the folder of a backup service.
+    Custodian {
+        /// Its name.
+        name: Name,
+        /// Its identity.
+        identity: PublicKey,
+        /// A full snapshot and its parts.
+        files: Vec<StateFile>,
+    },
+    /// A stopped node, which vouches for its state alone.
+    Node {
+        /// Its number.
+        node: NodeId,
+        /// Proves its identity.
+        lineage: Lineage,
+        /// The last entry of its log.
+        origin: Origin,
+        /// The Raft term of that entry.
+        term: u64,
+        /// Its state after that entry.
+        state: Increment,
+    },
+}
+crate::wire_enum!(Dealer {
+    1 => Custodian { name, identity, files },
+    2 => Node { node, lineage, origin, term, state },
+});
+
+/// The places of the dealings of each version.
+pub type Places = BTreeMap<VersionId, Vec<Place>>;
+
+struct Index {
+    restore: Digest,
+    dealer: Dealer,
+    places: Places,
+}
+crate::wire_struct!(Index { restore, dealer, places });
+
+/// Encodes a handover. The caller writes [`HEADER`], and then whatever each method returns.
+#[derive(Debug)]
+pub struct HandoverWriter {
+    length: u64,
+    places: Places,
+}
+
+impl Default for HandoverWriter {
+    fn default() -> Self {
+        Self { length: HEADER.len() as u64, places: Places::new() }
+    }
+}
+
+impl HandoverWriter {
+    /// Adds a dealing.
+    #[must_use]
+    pub fn push(&mut self, dealt: &Dealt) -> Vec<u8> {
+        let bytes = encode(dealt);
+        let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
+        let place = Place { offset: self.length, length, digest: digest(&bytes) };
+        self.places.entry((dealt.base.key, dealt.base.version)).or_default().push(place);
+        self.length += u64::from(length);
+        bytes
+    }
+
+    /// The number of versions so far.
+    #[must_use]
+    pub fn versions(&self) -> usize {
+        self.places.len()
+    }
+
+    /// Signs the index, which ends the file.
+    #[must_use]
+    pub fn finish(self, accepted: &Accepted<'_>, dealer: Dealer, key: &Identity) -> Vec<u8> {
+        let mut bytes = encode(&Index { restore: accepted.recipients.context, dealer, places: self.places });
+        let signature = key.sign_tagged(INDEX, &accepted.terms.source, tagged_hash(INDEX, &bytes).as_bytes());
+        bytes.extend(signature.as_bytes());
+        bytes.extend((bytes.len() as u64).to_be_bytes());
+        bytes
+    }
+}
+
+/// Verifies a signed index for this restore of `source`. Returns the dealer's name, its state, and its dealings.
+///
+/// # Errors
+/// `verification_failed` with the cause.
+pub fn verify_index(
+    bytes: &[u8],
+    restore: &Digest,
+    source: &ClusterId,
+) -> Result<(String, SavedState, Places), Refusal> {
+    let parts = bytes.split_last_chunk().and_then(|(index, signature)| Some((index, decode(index).ok()?, signature)));
+    let Some((encoded, Index { restore: made_for, dealer, places }, signature)) = parts else {
+        return unverified("it is damaged or incomplete");
+    };
+    if made_for != *restore {
+        return unverified("it was made for another restore: deal again, with the current invitation");
+    }
+    let (name, identity, state) = match dealer {
+        Dealer::Custodian { name, identity, files } => {
+            let mut files = files.into_iter();
+            let mut chain = files.next().map_or_else(|| unverified("it has no snapshot"), Chain::new)?;
+            files.try_for_each(|part| chain.extend(part))?;
+            let state = SavedState::of_increment(chain.origin, chain.state, Provenance::Folder)?;
+            // Some versions may be dealt only to earlier custodians. The voters vouch for the state and every share is
+            // checked against its public key, so such a dealer needs no trust.
+            let is_known =
+                state.snapshot.custodians.iter().any(|known| (&known.name, known.identity) == (&name, identity));
+            let title = if is_known { "custodian" } else { "unlisted custodian" };
+            (format!("{title} `{name}`"), identity, state)
+        }
+        Dealer::Node { node, lineage, origin, term, state } => {
+            let followed = lineage.follow()?;
+            let Some(member) = followed.member(node).filter(|_| followed.cluster() == origin.cluster) else {
+                return unverified("it is not signed by a node of the old cluster");
+            };
+            let state = SavedState::of_increment(origin, state, Provenance::Directory { term })?;
+            (format!("old node `{}`", member.name), member.key, state)
+        }
+    };
+    if state.origin.cluster != *source {
+        return unverified(format!("it holds keys of cluster {}, not of {source}", state.origin.cluster));
+    }
+    let signature = Signature::from_bytes(*signature);
+    if !identity.verifies_tagged(INDEX, source, tagged_hash(INDEX, encoded).as_bytes(), &signature) {
+        return unverified("it is damaged, or not signed by its dealer");
+    }
+    if places.values().flatten().any(|place| place.length > DEALT_BYTES) {
+        return unverified(format!("a dealing has at most {DEALT_BYTES} bytes"));
+    }
+    Ok((name, state, places))
+}

@@ -1,0 +1,198 @@
+//! The state that a restore starts from, whichever kind of backup it is in, and the choice among several.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::handover::Source;
+use crate::base::date::rfc3339;
+use crate::base::error::Refusal;
+use crate::base::id::{Digest, KeyId, KeyVersion};
+use crate::format::v2::backup::{Origin, VersionId, unverified};
+use crate::model::lifecycle::KeyState;
+use crate::state::backup::increment::{Increment, KeyEntry, RulesEntry, SecretEntry};
+use crate::state::backup::restore::supplement::{KeyExtras, Supplement};
+use crate::state::backup::snapshot::{SavedKey, SavedVersion, Snapshot};
+
+/// Where a state comes from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Provenance {
+    /// A backup file.
+    File {
+        /// Its id.
+        backup: Digest,
+        /// The versions that too few holders dealt.
+        omitted: BTreeSet<VersionId>,
+    },
+    /// The folder of a backup service.
+    Folder,
+    /// The directory of a stopped node.
+    Directory {
+        /// The Raft term of its last entry; 0 if the handover does not say.
+        term: u64,
+    },
+}
+
+/// The state of a lost cluster.
+#[derive(Debug, Clone)]
+pub struct SavedState {
+    /// Where in its history the state was saved.
+    pub origin: Origin,
+    /// Keys, clients, rules and secrets.
+    pub snapshot: Snapshot,
+    /// What a snapshot cannot hold.
+    pub supplement: Supplement,
+    /// Where it comes from.
+    pub provenance: Provenance,
+    staged: BTreeMap<KeyId, (KeyVersion, SavedVersion)>,
+    /// What it knows of and does not bring back.
+    losses: Vec<String>,
+}
+
+impl From<Source> for SavedState {
+    fn from(Source { origin, snapshot, backup, .. }: Source) -> Self {
+        let provenance = backup.map_or(Provenance::Directory { term: 0 }, |signed| Provenance::File {
+            backup: signed.manifest.backup,
+            omitted: signed.manifest.omitted,
+        });
+        let (supplement, staged, losses) = Default::default();
+        Self { origin, snapshot, supplement, provenance, staged, losses }
+    }
+}
+
+impl SavedState {
+    /// Converts a full snapshot of the backup service.
+    ///
+    /// # Errors
+    /// `verification_failed` if it is only a part.
+    pub fn of_increment(origin: Origin, increment: Increment, provenance: Provenance) -> Result<Self, Refusal> {
+        let Increment { rules, keys, secrets, generations, catalog } = increment;
+        let Some(RulesEntry { mut snapshot, settings, lost_names }) = rules else {
+            return unverified("its snapshot is incomplete");
+        };
+        let mut supplement = Supplement { keys: BTreeMap::new(), settings, lost_names };
+        let (mut all_staged, mut losses) = (BTreeMap::new(), Vec::new());
+        for (id, KeyEntry { mut saved, included_from_ms, extras, staged, schedules }) in keys {
+            let name = &saved.record.name;
+            losses.extend(schedules.iter().map(|(at_ms, planned)| {
+                format!("key `{name}` loses its scheduled action for {}: {}", rfc3339(*at_ms), planned.name())
+            }));
+            saved.included = included_from_ms.is_some_and(|from_ms| from_ms <= origin.time_ms);
+            supplement.keys.extend((extras != KeyExtras::default()).then_some((id, extras)));
+            all_staged.extend(staged.map(|staged| (id, staged)));
+            snapshot.keys.push(saved);
+        }
+        snapshot.secrets.generations = generations;
+        for (path, entry) in secrets {
+            match entry {
+                SecretEntry::Saved(secret) => drop(snapshot.secrets.by_path.insert(path, secret)),
+                SecretEntry::Withheld { generation } => {
+                    losses.push(format!("secret `{path}` is lost: its key was not included in backups"));
+                    snapshot.secrets.retire(&path, generation);
+                }
+                SecretEntry::Deleted => {}
+            }
+        }
+        snapshot.catalog = catalog.into_iter().filter_map(|(name, entry)| Some((name, entry?))).collect();
+        Ok(Self { origin, snapshot, supplement, provenance, staged: all_staged, losses })
+    }
+
+    const fn term(&self) -> Option<u64> {
+        match self.provenance {
+            Provenance::Directory { term } => Some(term),
+            Provenance::File { .. } | Provenance::Folder => None,
+        }
+    }
+
+    /// A staged version that was dealt may have been promoted since, and counts as that. Any other has served nothing.
+    fn promote_staged(&mut self, dealt: &BTreeSet<VersionId>) {
+        for key in &mut self.snapshot.keys {
+            let id = key.record.id;
+            if let Some((number, version)) =
+                self.staged.remove(&id).filter(|(number, _)| dealt.contains(&(id, *number)))
+            {
+                let before = key.versions.values_mut();
+                let before = before.filter(|before| matches!(before.state, KeyState::Active | KeyState::Suspended));
+                before.for_each(|before| before.state = KeyState::Rotated);
+                key.versions.insert(number, SavedVersion { state: KeyState::Active, ..version });
+            }
+        }
+    }
+
+    /// Marks the versions that nobody dealt as destroyed, unless they count as missing: those that the backup should
+    /// have had.
+    fn give_up_undealt(&mut self, dealt: &BTreeSet<VersionId>) {
+        for SavedKey { record, versions, included, .. } in &mut self.snapshot.keys {
+            for (number, saved) in versions.iter_mut().filter(|(_, saved)| saved.is_restorable(true)) {
+                let (id, name) = ((record.id, *number), &record.name);
+                self.losses.push(match &self.provenance {
+                    _ if dealt.contains(&id) => continue,
+                    Provenance::File { omitted, .. } if omitted.contains(&id) => continue,
+                    _ if saved.state == KeyState::Destroying => {
+                        format!("version {number} of key `{name}` was being destroyed, and no share of it was dealt")
+                    }
+                    Provenance::File { .. } => format!("version {number} of key `{name}` is not in the backup"),
+                    Provenance::Folder if !*included => {
+                        format!("version {number} of key `{name}` is lost: the key was not included in backups")
+                    }
+                    Provenance::Folder | Provenance::Directory { .. } => continue,
+                });
+                saved.state = KeyState::Destroyed;
+            }
+        }
+    }
+}
+
+/// Chooses the newest of some dealers' states. Returns its position, the state to restore given the versions that were
+/// dealt, and notes for the administrator.
+///
+/// Directories are compared as Raft compares logs, so the newest of a majority has every committed entry. One node
+/// alone vouches for it: its custodians and inclusions are kept only where all dealers agree, and its other
+/// differences are reported.
+#[must_use]
+pub fn choose(
+    mut states: Vec<(String, SavedState)>,
+    dealt: &BTreeSet<VersionId>,
+) -> Option<(usize, SavedState, Vec<String>)> {
+    let last_term = states.iter().filter_map(|(_, state)| state.term()).max();
+    let candidates =
+        states.iter().enumerate().filter(|(_, (_, state))| state.term().is_none() || state.term() == last_term);
+    let (position, _) = candidates.max_by_key(|(_, (_, state))| (state.origin.index, state.term().is_none()))?;
+    let ((name, mut chosen), mut notes) = (states.remove(position), Vec::new());
+    if chosen.term().is_some() {
+        let own = chosen.snapshot.clone();
+        for (other, SavedState { snapshot, .. }) in &states {
+            let differences = differences(&own, snapshot);
+            if !differences.is_empty() {
+                notes.push(format!("{name} is newer than {other}, and is followed for: {}", differences.join(", ")));
+            }
+            if (&snapshot.custody, &snapshot.custodians) != (&own.custody, &own.custodians) {
+                chosen.snapshot.forget_custodians();
+                notes.push(format!("{name} and {other} name different custodians, so none are restored"));
+            }
+            let included: BTreeSet<_> =
+                snapshot.keys.iter().filter(|key| key.included).map(|key| key.record.id).collect();
+            chosen.snapshot.keys.iter_mut().for_each(|key| key.included &= included.contains(&key.record.id));
+        }
+    }
+    chosen.promote_staged(dealt);
+    chosen.give_up_undealt(dealt);
+    notes.append(&mut chosen.losses);
+    Some((position, chosen, notes))
+}
+
+/// The keys that are new or changed in `new`, and all clients, rules and secrets that differ.
+fn differences(new: &Snapshot, old: &Snapshot) -> Vec<String> {
+    let keys: BTreeMap<_, _> = old.keys.iter().map(|key| (key.record.id, key)).collect();
+    let [is, was] = [new, old].map(|side| BTreeMap::from_iter(side.clients.iter().map(|one| (&one.record.name, one))));
+    let clients: BTreeSet<_> = is.keys().chain(was.keys()).filter(|name| is.get(*name) != was.get(*name)).collect();
+    let [has, had] = [new, old].map(|side| &side.secrets.by_path);
+    let secrets: BTreeSet<_> = has.keys().chain(had.keys()).filter(|path| has.get(*path) != had.get(*path)).collect();
+    let policies: BTreeSet<_> = new.policies.keys().chain(old.policies.keys()).collect();
+    let keys = new.keys.iter().filter(|key| keys.get(&key.record.id) != Some(key));
+    let policies = policies.into_iter().filter(|name| new.policies.get(*name) != old.policies.get(*name));
+    (keys.map(|key| format!("key `{}`", key.record.name)))
+        .chain(clients.into_iter().map(|name| format!("client `{name}`")))
+        .chain(policies.map(|name| format!("policy `{name}`")))
+        .chain((new.classes != old.classes).then(|| "class rules".to_owned()))
+        .chain(secrets.into_iter().map(|path| format!("secret `{path}`")))
+        .collect()
+}

@@ -1,0 +1,3 @@
+//! Records that release 0.3.0 introduced.
+
+pub(crate) mod backup;

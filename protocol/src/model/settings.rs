@@ -1,0 +1,35 @@
+//! Cluster settings: safer defaults that would change what existing scripts do, and are off until they are enabled.
+
+/// A cluster setting.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Setting {
+    /// Keys that protect data are included in backups unless they are excluded.
+    BackupDataKeys,
+    /// A new version of an included key is staged until the backup service has written it.
+    BackupRequire,
+}
+crate::wire_enum!(Setting { 1 => BackupDataKeys, 2 => BackupRequire });
+impl_names!(Setting { BackupDataKeys => "backup-data-keys", BackupRequire => "backup-require" });
+
+impl Setting {
+    /// Every setting.
+    pub const ALL: &[Self] = &[Self::BackupDataKeys, Self::BackupRequire];
+
+    /// Whether a production cluster should enable it.
+    #[must_use]
+    pub const fn is_recommended(self) -> bool {
+        match self {
+            Self::BackupDataKeys | Self::BackupRequire => true,
+        }
+    }
+
+    /// What it does, in one line.
+    #[must_use]
+    pub const fn summary(self) -> &'static str {
+        match self {
+            Self::BackupDataKeys => "keys that protect data are included in backups unless they are excluded",
+            Self::BackupRequire => "a new version of an included key is not used until `backup run` has written it",
+        }
+    }
+}

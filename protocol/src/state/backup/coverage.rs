@@ -1,0 +1,167 @@
+//! Which key versions are written and verified, and which lack a backup (`docs/spec/backup-service.md`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::backups::{self, due_records};
+use super::{custody, inclusions, journal};
+use crate::base::error::ErrorCode;
+use crate::base::id::{Digest, KeyId, KeyVersion, NodeId};
+use crate::base::table::{Overlay, StoreFault, Tables, read};
+use crate::format::schema::replicated as schema;
+use crate::format::v2::backup::VersionId;
+use crate::format::v3::backup::{DealingsReceipt, WrittenDealings};
+use crate::state::keys::staging;
+use crate::state::records::ClusterRecord;
+use crate::state::shares::upkeep;
+use crate::state::{Stop, refuse};
+
+/// The sets of dealings that are remembered for one version.
+const SETS_KEPT: usize = 4;
+
+/// A set of dealings that a backup service has written.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DealingsRecord {
+    /// Its digest.
+    pub digest: Digest,
+    /// The digest of its custodians.
+    pub custody: Digest,
+    /// Whether enough holders dealt that a threshold of them is honest.
+    pub is_complete: bool,
+    /// The custodians whose receipts name it.
+    pub confirmed_by: BTreeSet<NodeId>,
+    /// Whether they are enough to restore it.
+    pub is_verified: bool,
+}
+crate::wire_struct!(DealingsRecord { digest, custody, is_complete, confirmed_by, is_verified });
+
+impl DealingsRecord {
+    const fn is_written(&self) -> bool {
+        self.is_complete || self.is_verified
+    }
+}
+
+/// The sets of a version, oldest first.
+pub(super) fn sets(tables: &impl Tables, (key, number): &VersionId) -> Result<Vec<DealingsRecord>, StoreFault> {
+    Ok(read(tables, &schema::dealings(key, *number))?.unwrap_or_default())
+}
+
+/// Stores the sets of a version, and promotes it if it is staged and now written.
+fn store<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    cluster: &ClusterRecord,
+    (key, number): &VersionId,
+    custody: Digest,
+    sets: &Vec<DealingsRecord>,
+) -> Result<(), Stop> {
+    tables.put(schema::dealings(key, *number), sets);
+    let is_written = sets.iter().any(|set| set.custody == custody && set.is_written());
+    if is_written && staging::version(tables, key)? == Some(*number) {
+        staging::promote(tables, cluster, key)?;
+    }
+    Ok(())
+}
+
+/// Records a set that was dealt to the custodians in force.
+pub(super) fn record_written<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    cluster: &ClusterRecord,
+    custody: Digest,
+    &WrittenDealings { version, digest, is_complete }: &WrittenDealings,
+) -> Result<(), Stop> {
+    if upkeep::version(tables, &version.0, version.1)?.core().is_none() {
+        return refuse(ErrorCode::WrongState, format!("version {} of key {} has no shares", version.1, version.0));
+    }
+    let mut sets = sets(tables, &version)?;
+    if sets.iter().all(|set| set.digest != digest) {
+        let worth = |set: &DealingsRecord| (set.custody == custody, set.is_verified, set.is_complete);
+        let least = sets.iter().enumerate().min_by_key(|(_, set)| worth(set)).map(|(at, _)| at);
+        if let Some(at) = least.filter(|_| sets.len() >= SETS_KEPT) {
+            sets.remove(at);
+        }
+        sets.push(DealingsRecord { digest, custody, is_complete, confirmed_by: BTreeSet::new(), is_verified: false });
+    }
+    backups::mark_exported(tables, &version.0)?;
+    store(tables, cluster, &version, custody, &sets)
+}
+
+/// Records a receipt for the sets that it names and that were dealt to the custodians in force.
+pub(super) fn confirm<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    cluster: &ClusterRecord,
+    receipt: &DealingsReceipt,
+) -> Result<(), Stop> {
+    let custody = custody::required(tables, cluster.time_ms)?.current;
+    let signer =
+        custody.numbered().zip(custody::custodians(tables, &custody)?).find(|((.., fingerprint), custodian)| {
+            **fingerprint == receipt.custodian && receipt.is_signed_by(&cluster.cluster, &custodian.identity)
+        });
+    let Some(((number, ..), _)) = signer else {
+        return refuse(ErrorCode::BadSignature, "the receipt is not signed for this cluster by one of its custodians");
+    };
+    let in_force = custody.digest();
+    for (version, digest) in &receipt.dealings {
+        let mut sets = sets(tables, version)?;
+        let Some(set) = sets.iter_mut().find(|set| (set.digest, set.custody) == (*digest, in_force)) else { continue };
+        set.confirmed_by.insert(number);
+        set.is_verified = set.confirmed_by.len() >= custody.threshold.get();
+        store(tables, cluster, version, in_force, &sets)?;
+    }
+    Ok(())
+}
+
+/// Whether the custodians with this digest have verified a set of a version.
+pub(super) fn is_verified(
+    tables: &impl Tables,
+    version: &VersionId,
+    custody: Option<Digest>,
+) -> Result<bool, StoreFault> {
+    Ok(sets(tables, version)?.iter().any(|set| Some(set.custody) == custody && set.is_verified))
+}
+
+/// What would be lost of a key together with its cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Exposure {
+    /// Whether it should have a backup: it is included, or it protects data and is not excluded.
+    pub needs_backup: bool,
+    /// Whether somebody chose to leave it out.
+    pub is_excluded: bool,
+    /// The versions that are neither written nor in a good backup file, each with the state time of its creation.
+    pub unwritten: BTreeMap<KeyVersion, u64>,
+    /// Those of them that were dealt, but by too few holders.
+    pub degraded: BTreeSet<KeyVersion>,
+    /// The version that waits for its backup.
+    pub staged: Option<KeyVersion>,
+    /// Whether a secret was stored under it after its last good backup file. With a backup service, the
+    /// [`Backlog`](journal::Backlog) has those instead.
+    pub has_newer_secrets: bool,
+}
+crate::wire_struct!(Exposure { needs_backup, is_excluded, unwritten, degraded, staged, has_newer_secrets });
+
+impl Exposure {
+    /// The exposure of a key, given the digest of the custodians in force.
+    ///
+    /// # Errors
+    /// [`StoreFault`] when the tables cannot be read.
+    pub fn of(tables: &impl Tables, key: &KeyId, custody: Option<Digest>) -> Result<Self, StoreFault> {
+        let (inclusion, is_excluded) = (backups::inclusion(tables, key)?, inclusions::is_excluded(tables, key)?);
+        let mut exposure = Self {
+            needs_backup: inclusion.from_ms.is_some() || (key.purpose().protects_data() && !is_excluded),
+            is_excluded,
+            staged: staging::version(tables, key)?,
+            has_newer_secrets: inclusion.has_newer_secrets() && journal::head(tables)?.is_none(),
+            ..Self::default()
+        };
+        let saved = inclusion.saved.filter(|saved| Some(saved.custody) == custody);
+        for version in due_records(tables, key)? {
+            let mut sets = sets(tables, &(*key, version.number))?;
+            sets.retain(|set| Some(set.custody) == custody);
+            let is_in_file = saved.as_ref().is_some_and(|saved| saved.versions.contains(&version.number));
+            if !is_in_file && !sets.iter().any(DealingsRecord::is_written) {
+                exposure.unwritten.insert(version.number, version.created_ms);
+                exposure.degraded.extend((!sets.is_empty()).then_some(version.number));
+            }
+        }
+        Ok(exposure)
+    }
+}

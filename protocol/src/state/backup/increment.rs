@@ -1,0 +1,208 @@
+//! A full snapshot of the state that outlives a cluster, or the items of it that changed after some entry.
+//!
+//! Unlike a [`Snapshot`] it lists every key, included or not, so that a restore can name what is lost.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::journal::{self, Item};
+use super::restore::lost_names;
+use super::restore::supplement::KeyExtras;
+use super::secrets::SavedSecret;
+use super::snapshot::{SavedKey, SavedVersion, Snapshot};
+use super::{backups, inclusions};
+use crate::base::id::{Digest, KeyId, KeyVersion, Name};
+use crate::base::identity::tagged_hash;
+use crate::base::table::{StoreFault, Tables, read, rows};
+use crate::base::wire::{decode, encode};
+use crate::command::request::Planned;
+use crate::format::schema::replicated as schema;
+use crate::model::secret::SecretPath;
+use crate::model::settings::Setting;
+use crate::state::catalog;
+use crate::state::cluster::settings;
+use crate::state::keys::deletion::DeletionStatus;
+use crate::state::keys::staging;
+use crate::state::records::{self, ClusterRecord, KeyRecord};
+use crate::state::secrets::SecretRecord;
+use crate::state::secrets::store::{self, Bucket};
+
+/// A key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KeyEntry {
+    /// What a snapshot holds of it.
+    pub saved: SavedKey,
+    /// The state time from which it is included in backups, if it is.
+    pub included_from_ms: Option<u64>,
+    /// Its deletion rules, and whether it is excluded.
+    pub extras: KeyExtras,
+    /// Its staged version.
+    pub staged: Option<(KeyVersion, SavedVersion)>,
+    /// Its scheduled actions with their times, which a restore only lists.
+    pub schedules: Vec<(u64, Planned)>,
+}
+crate::wire_struct!(KeyEntry { saved, included_from_ms, extras, staged, schedules });
+
+impl KeyEntry {
+    /// The versions that are not destroyed, including a staged one.
+    pub fn live_versions(&self) -> impl Iterator<Item = (KeyVersion, &SavedVersion)> {
+        let staged = self.staged.iter().map(|(number, version)| (number, version));
+        let all = self.saved.versions.iter().chain(staged);
+        all.filter(|(_, version)| version.is_restorable(true)).map(|(number, version)| (*number, version))
+    }
+
+    /// `None` for the log key, and for a key whose first version does not exist yet or has failed.
+    fn of(tables: &impl Tables, cluster: &ClusterRecord, id: &KeyId) -> Result<Option<Self>, StoreFault> {
+        let record = read::<KeyRecord>(tables, &schema::key_record(id))?;
+        let (Some(saved), Some(record)) = (SavedKey::of(tables, cluster, id)?, record) else { return Ok(None) };
+        let staged =
+            staging::version(tables, id)?.map_or(Ok(None), |number| read(tables, &schema::version(id, number)))?;
+        let entry = Self {
+            saved,
+            included_from_ms: backups::inclusion(tables, id)?.from_ms,
+            extras: KeyExtras {
+                deletion: DeletionStatus::of(tables, id)?,
+                is_excluded: inclusions::is_excluded(tables, id)?,
+            },
+            staged: staged.and_then(SavedVersion::of),
+            schedules: record
+                .schedules
+                .list
+                .into_iter()
+                .map(|scheduled| (scheduled.at_ms, scheduled.planned))
+                .collect(),
+        };
+        Ok((!entry.saved.versions.is_empty() || entry.staged.is_some()).then_some(entry))
+    }
+}
+
+/// A secret.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum SecretEntry {
+    /// With its ciphertexts.
+    Saved(SavedSecret),
+    /// None of its keys is included in backups.
+    Withheld {
+        /// Its generation, which is not used again.
+        generation: u64,
+    },
+    /// It was deleted.
+    Deleted,
+}
+crate::wire_enum!(SecretEntry { 1 => Saved(secret), 2 => Withheld { generation }, 3 => Deleted });
+
+/// Everything but keys, secrets and the catalog.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RulesEntry {
+    /// Clients, policies, class rules, custodians and revocations.
+    pub snapshot: Snapshot,
+    /// The enabled settings.
+    pub settings: BTreeSet<Setting>,
+    /// The names of keys that earlier restores have lost.
+    pub lost_names: BTreeSet<Name>,
+}
+crate::wire_struct!(RulesEntry { snapshot, settings, lost_names });
+
+/// Which secrets an increment holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Secrets {
+    /// Those with a version under a key that is included in backups, or soon will be.
+    OfIncludedKeys,
+    /// All of them, for a restore from a node's directory.
+    All,
+}
+
+/// Items of the state.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Increment {
+    /// The rules. A full snapshot always has them.
+    pub rules: Option<RulesEntry>,
+    /// Keys, by id.
+    pub keys: BTreeMap<KeyId, KeyEntry>,
+    /// Secrets, by path.
+    pub secrets: BTreeMap<SecretPath, SecretEntry>,
+    /// The counters from which new secrets get their generation.
+    pub(crate) generations: BTreeMap<Bucket, u64>,
+    /// Entries of the catalog; `None` for one that was removed.
+    pub catalog: BTreeMap<Name, Option<catalog::Entry>>,
+}
+crate::wire_struct!(Increment { rules, keys, secrets, generations, catalog });
+
+impl Increment {
+    /// A full snapshot.
+    ///
+    /// # Errors
+    /// [`StoreFault`] when the tables cannot be read.
+    pub fn full(tables: &impl Tables, which: Secrets) -> Result<Self, StoreFault> {
+        let keys = rows(tables, schema::KEY_NAMES).map(|row| Ok(Item::Key(decode(&row?.1)?)));
+        let secrets = store::records(tables).map(|record| Ok(Item::Secret(record?.path)));
+        Ok(Self {
+            generations: store::generations(tables)?,
+            catalog: catalog::all(tables)?.into_iter().map(|(name, entry)| (name, Some(entry))).collect(),
+            ..Self::of(tables, keys.chain(secrets).chain([Ok(Item::Rules)]), which)?
+        })
+    }
+
+    /// The items that changed after an entry; `None` if the journal does not reach back that far.
+    pub(crate) fn since(tables: &impl Tables, index: u64) -> Result<Option<Self>, StoreFault> {
+        let is_covered = journal::head(tables)?.is_some_and(|head| head.complete_after <= index);
+        is_covered.then(|| Self::of(tables, journal::items_after(tables, index), Secrets::OfIncludedKeys)).transpose()
+    }
+
+    fn of(
+        tables: &impl Tables,
+        items: impl Iterator<Item = Result<Item, StoreFault>>,
+        which: Secrets,
+    ) -> Result<Self, StoreFault> {
+        let (cluster, mut increment) = (records::cluster(tables)?, Self::default());
+        for item in items {
+            match item? {
+                Item::Rules => {
+                    increment.rules = Some(RulesEntry {
+                        snapshot: Snapshot::rules(tables)?,
+                        settings: settings::enabled(tables)?,
+                        lost_names: lost_names::all(tables)?,
+                    });
+                }
+                Item::Key(id) => increment.keys.extend(KeyEntry::of(tables, &cluster, &id)?.map(|entry| (id, entry))),
+                Item::Secret(path) => {
+                    let bucket = store::bucket(&path);
+                    let counter = read::<u64>(tables, &schema::secret_generation(bucket))?;
+                    increment.generations.extend(counter.map(|counter| (bucket, counter)));
+                    let record = store::record(tables, &path)?;
+                    let entry =
+                        record.map_or(Ok(SecretEntry::Deleted), |record| secret_entry(tables, record, which))?;
+                    increment.secrets.insert(path, entry);
+                }
+                Item::CatalogEntry(name) => {
+                    let entry = read(tables, &schema::catalog(&name))?;
+                    increment.catalog.insert(name, entry);
+                }
+            }
+        }
+        Ok(increment)
+    }
+
+    /// Replaces items with their later state.
+    pub fn update(&mut self, later: Self) {
+        self.rules = later.rules.or(self.rules.take());
+        self.keys.extend(later.keys);
+        self.secrets.extend(later.secrets);
+        self.generations.extend(later.generations);
+        self.catalog.extend(later.catalog);
+    }
+
+    /// Its hash.
+    #[must_use]
+    pub fn digest(&self) -> Digest {
+        tagged_hash("symbolon/increment/v1", &encode(self))
+    }
+}
+
+fn secret_entry(tables: &impl Tables, record: SecretRecord, which: Secrets) -> Result<SecretEntry, StoreFault> {
+    for key in record.versions.values().map(|version| version.key).collect::<BTreeSet<_>>() {
+        if which == Secrets::All || backups::inclusion(tables, &key)?.from_ms.is_some() {
+            return SavedSecret::of(tables, record).map(SecretEntry::Saved);
+        }
+    }
+    Ok(SecretEntry::Withheld { generation: record.generation })
+}

@@ -1,0 +1,225 @@
+//! The journal of changes that a backup must hold, so that a part costs only as much as has changed.
+//!
+//! It is derived from the rows that each entry writes, so no command can forget it. It begins with the first session of
+//! a backup service.
+
+use std::collections::BTreeSet;
+
+use super::backups::Inclusion;
+use super::snapshot::SavedVersion;
+use crate::base::id::{KeyId, Name};
+use crate::base::table::{Overlay, StoreFault, Tables, paged, read};
+use crate::base::wire::{decode, encode};
+use crate::format::schema::replicated as schema;
+use crate::model::purpose::KeyPurpose;
+use crate::model::secret::SecretPath;
+use crate::state::records;
+
+/// Changes are kept for this many entries. A service that is further behind writes a full snapshot.
+const ENTRIES_KEPT: u64 = 100_000;
+/// How many more changes an entry may forget than it adds.
+const FORGET_PER_ENTRY: usize = 4;
+/// The most changes that a backlog counts.
+const COUNTED: usize = 1_000;
+
+/// Tables whose row keys begin with a key id.
+const OF_KEY: [&[u8]; 7] = [
+    schema::KEYS,
+    schema::VERSIONS,
+    schema::KEY_CONTROLS,
+    schema::DELETIONS,
+    schema::INCLUSIONS,
+    schema::EXCLUSIONS,
+    schema::STAGED,
+];
+/// Tables of which every change saves the whole of [`Item::Rules`].
+const OF_RULES: [&[u8]; 10] = [
+    // A change of custodians takes effect without an entry, but it closes every session.
+    schema::BACKUP_SESSIONS,
+    schema::CLIENTS,
+    schema::GROUPS,
+    schema::DATA_GRANTS,
+    schema::POLICIES,
+    schema::CLASSES,
+    schema::CUSTODY,
+    schema::REVOCATIONS,
+    schema::SETTINGS,
+    schema::LOST_NAMES,
+];
+
+/// A unit of state that a part holds whole or not at all.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Item {
+    /// Clients, policies, custodians, revocations and settings.
+    Rules,
+    Key(KeyId),
+    Secret(SecretPath),
+    CatalogEntry(Name),
+}
+crate::wire_enum!(Item { 1 => Rules, 2 => Key(id), 3 => Secret(path), 4 => CatalogEntry(name) });
+
+/// A row of the journal.
+struct Changed {
+    index: u64,
+    item: Item,
+    /// The state time of the item's first change that is not written.
+    since_ms: u64,
+}
+crate::wire_struct!(Changed { index, item, since_ms });
+
+/// The extent of the journal.
+#[derive(Clone, Copy)]
+pub(crate) struct Head {
+    /// It has every change after this entry.
+    pub(crate) complete_after: u64,
+    /// The entry up to which a backup holds the state.
+    written: u64,
+    /// When that was, in state time.
+    written_ms: Option<u64>,
+}
+crate::wire_struct!(Head { complete_after, written, written_ms });
+
+/// The changes to keys, secrets and rules that no backup holds yet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Backlog {
+    /// How many there are; counting stops at 1,000.
+    pub changes: u64,
+    /// The state time of the oldest one.
+    pub oldest_ms: Option<u64>,
+    /// When the state was last written, in state time.
+    pub written_ms: Option<u64>,
+}
+crate::wire_struct!(Backlog { changes, oldest_ms, written_ms });
+
+impl Backlog {
+    /// The backlog; `None` if no backup service has ever run.
+    ///
+    /// # Errors
+    /// [`StoreFault`] when the tables cannot be read.
+    pub fn of(tables: &impl Tables) -> Result<Option<Self>, StoreFault> {
+        let Some(Head { written, written_ms, .. }) = head(tables)? else { return Ok(None) };
+        let times = after(tables, written).take(COUNTED).map(|changed| Ok(changed?.since_ms));
+        let times: Vec<u64> = times.collect::<Result<_, StoreFault>>()?;
+        Ok(Some(Self { changes: times.len() as u64, oldest_ms: times.into_iter().min(), written_ms }))
+    }
+}
+
+pub(crate) fn head(tables: &impl Tables) -> Result<Option<Head>, StoreFault> {
+    read(tables, &schema::journal_head())
+}
+
+/// Starts the journal unless it runs.
+pub(super) fn start<T: Tables>(tables: &mut Overlay<'_, T>, index: u64) -> Result<(), StoreFault> {
+    if head(tables)?.is_none() {
+        tables.put(schema::journal_head(), &Head { complete_after: index, written: 0, written_ms: None });
+    }
+    Ok(())
+}
+
+/// Records that a backup holds the state up to an entry.
+pub(super) fn note_written<T: Tables>(tables: &mut Overlay<'_, T>, index: u64, time_ms: u64) -> Result<(), StoreFault> {
+    if let Some(head) = head(tables)?.filter(|head| head.written < index) {
+        tables.put(schema::journal_head(), &Head { written: index, written_ms: Some(time_ms), ..head });
+    }
+    Ok(())
+}
+
+/// The items whose last change is after an entry, oldest first.
+pub(super) fn items_after(tables: &impl Tables, index: u64) -> impl Iterator<Item = Result<Item, StoreFault>> {
+    after(tables, index).map(|changed| Ok(changed?.item))
+}
+
+fn after(tables: &impl Tables, index: u64) -> impl Iterator<Item = Result<Changed, StoreFault>> {
+    let start = schema::journal(index.saturating_add(1), &[]);
+    let page = move |last: &[u8]| tables.scan(schema::JOURNAL, last.max(start.as_slice()), 256);
+    paged(page).map(|row| Ok(decode(&row?.1)?))
+}
+
+/// Journals what the current entry has changed.
+pub(crate) fn record<T: Tables>(tables: &mut Overlay<'_, T>, index: u64) -> Result<(), StoreFault> {
+    let Some(head) = head(tables)? else { return Ok(()) };
+    let items = changed_items(tables)?;
+    if items.is_empty() {
+        return Ok(());
+    }
+    let mut complete_after = if includes_older_secrets(tables)? { index } else { head.complete_after };
+    for (row, value) in tables.scan(schema::JOURNAL, b"", items.len() + FORGET_PER_ENTRY)? {
+        let old: Changed = decode(&value)?;
+        if old.index.saturating_add(ENTRIES_KEPT) < index {
+            tables.remove(row);
+            tables.remove(schema::journal_place(&encode(&old.item)));
+            complete_after = complete_after.max(old.index);
+        }
+    }
+    if complete_after != head.complete_after {
+        tables.put(schema::journal_head(), &Head { complete_after, ..head });
+    }
+    let time_ms = records::cluster(tables)?.time_ms;
+    for item in items {
+        let (name, mut since_ms) = (encode(&item), time_ms);
+        if let Some(before) = read::<u64>(tables, &schema::journal_place(&name))? {
+            let row = schema::journal(before, &name);
+            if let Some(unwritten) = read::<Changed>(tables, &row)?.filter(|_| before > head.written) {
+                since_ms = unwritten.since_ms;
+            }
+            tables.remove(row);
+        }
+        tables.put(schema::journal_place(&name), &index);
+        tables.put(schema::journal(index, &name), &Changed { index, item, since_ms });
+    }
+    Ok(())
+}
+
+fn changed_items<T: Tables>(tables: &Overlay<'_, T>) -> Result<BTreeSet<Item>, StoreFault> {
+    let mut items = BTreeSet::new();
+    let others = [schema::SECRETS, schema::SECRET_VALUES, schema::CATALOG];
+    for table in OF_KEY.into_iter().chain(OF_RULES).chain(others) {
+        for row in tables.written(table) {
+            if saved_part(table, tables.before_entry(&row)?)? != saved_part(table, tables.get(&row)?)? {
+                items.insert(
+                    item_of(table, &row)
+                        .ok_or_else(|| StoreFault(format!("row {} is damaged", schema::row_name(&row))))?,
+                );
+            }
+        }
+    }
+    Ok(items)
+}
+
+/// What a backup holds of a row. A refresh, for example, changes none of it.
+fn saved_part(table: &[u8], value: Option<Vec<u8>>) -> Result<Option<Vec<u8>>, StoreFault> {
+    Ok(match (table, value) {
+        (schema::VERSIONS, Some(value)) => SavedVersion::of(decode(&value)?).as_ref().map(encode),
+        (schema::INCLUSIONS, Some(value)) => decode::<Inclusion>(&value)?.from_ms.as_ref().map(encode),
+        (_, value) => value,
+    })
+}
+
+fn item_of(table: &[u8], row: &[u8]) -> Option<Item> {
+    let rest = row.strip_prefix(table)?;
+    let text = |skipped: usize| std::str::from_utf8(rest.get(skipped..)?).ok();
+    Some(match table {
+        schema::SECRETS => Item::Secret(SecretPath::new(text(0)?).ok()?),
+        schema::SECRET_VALUES => Item::Secret(SecretPath::new(text(size_of::<u32>())?).ok()?),
+        schema::CATALOG => Item::CatalogEntry(Name::new(text(0)?).ok()?),
+        _ if OF_KEY.contains(&table) => Item::Key(KeyId::from_bytes(*rest.first_chunk()?)),
+        _ => Item::Rules,
+    })
+}
+
+/// Whether the current entry includes an existing encryption key. Earlier parts have withheld its secrets, which only a
+/// full snapshot makes up for.
+fn includes_older_secrets<T: Tables>(tables: &Overlay<'_, T>) -> Result<bool, StoreFault> {
+    for row in tables.written(schema::INCLUSIONS) {
+        let Some(Item::Key(id)) = item_of(schema::INCLUSIONS, &row) else { continue };
+        if id.purpose() == KeyPurpose::Encrypt
+            && saved_part(schema::INCLUSIONS, tables.before_entry(&row)?)?.is_none()
+            && saved_part(schema::INCLUSIONS, tables.get(&row)?)?.is_some()
+            && tables.before_entry(&schema::key_record(&id))?.is_some()
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}

@@ -1,0 +1,58 @@
+//! The enabled cluster settings, and what changing one does to existing keys.
+
+use std::collections::BTreeSet;
+
+use crate::base::table::{Overlay, StoreFault, Tables, read};
+use crate::base::wire::encode;
+use crate::command::request::SettingsCommand;
+use crate::format::schema::replicated as schema;
+use crate::model::change::Change;
+use crate::model::settings::Setting;
+use crate::state::Stop;
+use crate::state::backup::inclusions;
+use crate::state::backup::updates::Updater;
+use crate::state::handler::{Executed, Execution, Handler, Query};
+use crate::state::keys::staging;
+
+/// The enabled settings.
+///
+/// # Errors
+/// [`StoreFault`] when the tables cannot be read.
+pub fn enabled(tables: &impl Tables) -> Result<BTreeSet<Setting>, StoreFault> {
+    Ok(read(tables, &schema::settings())?.unwrap_or_default())
+}
+
+pub(crate) fn is_enabled(tables: &impl Tables, setting: Setting) -> Result<bool, StoreFault> {
+    Ok(enabled(tables)?.contains(&setting))
+}
+
+impl Handler for SettingsCommand {
+    fn execute<T: Tables>(&self, tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
+        let (enable, disable) = match self {
+            Self::Change { enable, disable } => (enable, disable),
+            Self::Show => return cx.not_ordered(),
+        };
+        tables.put(schema::settings(), &(&(&enabled(tables)? | enable) - disable));
+        if enable.contains(&Setting::BackupDataKeys) {
+            inclusions::include_data_keys(tables, cx)?;
+        }
+        if disable.contains(&Setting::BackupRequire) {
+            staging::promote_all(tables, cx.cluster)?;
+        }
+        Ok(Change::Settings)
+    }
+
+    fn read(&self, tables: &impl Tables, cx: &Query<'_>) -> Result<Vec<u8>, Stop> {
+        match self {
+            Self::Show => Ok(encode(&enabled(tables)?.iter().map(Setting::to_string).collect::<BTreeSet<_>>())),
+            Self::Change { .. } => cx.not_from_tables(),
+        }
+    }
+
+    fn on_restore(&self, updater: &mut Updater<'_>, _: &Executed<'_>) {
+        match self {
+            Self::Change { .. } => updater.report_once("settings were changed, which is not restored".to_owned()),
+            Self::Show => {}
+        }
+    }
+}

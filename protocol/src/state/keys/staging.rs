@@ -1,0 +1,108 @@
+//! Staged versions: under the setting `backup-require`, a new version of an included key waits for its backup.
+//!
+//! A staged version is suspended and is not the current one, so its shares are maintained and it serves nothing. Views
+//! show it as pending, without its certificate.
+
+use super::{activate, rotations};
+use crate::base::error::{ErrorCode, Refusal};
+use crate::base::id::{KeyId, KeyVersion, Name};
+use crate::base::table::{Overlay, StoreFault, Tables, read};
+use crate::format::schema::replicated as schema;
+use crate::model::change::Change;
+use crate::model::lifecycle::KeyState;
+use crate::model::settings::Setting;
+use crate::state::backup::backups::{self, by_key};
+use crate::state::cluster::settings;
+use crate::state::records::{ClusterRecord, KeyRecord, VersionRecord};
+use crate::state::shares::{redistributions, upkeep};
+use crate::state::{Stop, key_of};
+
+/// The staged version of a key, if it has one.
+pub(crate) fn version(tables: &impl Tables, key: &KeyId) -> Result<Option<KeyVersion>, StoreFault> {
+    read(tables, &schema::staged(key))
+}
+
+/// Stages a version that was just generated, or makes it the current one. The caller stores the version.
+pub(crate) fn stage_or_activate<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    cluster: &ClusterRecord,
+    key: &KeyId,
+    version: &mut VersionRecord,
+) -> Result<(), Stop> {
+    if settings::is_enabled(tables, Setting::BackupRequire)?
+        && backups::inclusion(tables, key)?.is_effective(cluster.time_ms)
+    {
+        version.state = KeyState::Suspended;
+        tables.put(schema::staged(key), &version.number);
+        return Ok(());
+    }
+    activate(tables, cluster, key, version)
+}
+
+/// Makes a key's staged version the current one. `None` if it has none.
+pub(crate) fn promote<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    cluster: &ClusterRecord,
+    id: &KeyId,
+) -> Result<Option<Change>, Stop> {
+    let Some(number) = version(tables, id)? else { return Ok(None) };
+    let mut staged = VersionRecord { state: KeyState::Active, ..upkeep::version(tables, id, number)? };
+    tables.remove(schema::staged(id));
+    activate(tables, cluster, id, &staged)?;
+    rotations::plan(tables, cluster, &key_of(tables, Some(*id))?, &mut staged);
+    tables.put(schema::version(id, number), &staged);
+    Ok(Some(Change::KeyStates { key: *id, versions: vec![(number, staged.state)] }))
+}
+
+pub(crate) fn promote_all<T: Tables>(tables: &mut Overlay<'_, T>, cluster: &ClusterRecord) -> Result<(), Stop> {
+    by_key::<KeyVersion>(tables, schema::STAGED)?.iter().try_for_each(|(id, _)| promote(tables, cluster, id).map(drop))
+}
+
+/// Revokes a key's staged version, if it has one. It has served nothing, so it does not join the revocation list.
+pub(super) fn abandon<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    cluster: &ClusterRecord,
+    key: &KeyRecord,
+) -> Result<(), StoreFault> {
+    let Some(number) = version(tables, &key.id)? else { return Ok(()) };
+    tables.remove(schema::staged(&key.id));
+    if let Some(mut staged) = read::<VersionRecord>(tables, &schema::version(&key.id, number))? {
+        (staged.state, staged.reason) =
+            (KeyState::Revoked, Some("the key was withdrawn while it was staged".to_owned()));
+        if !key.id.purpose().maintains(staged.state) {
+            redistributions::withdraw(tables, cluster, &key.id, &mut staged)?;
+        }
+        tables.put(schema::version(&key.id, number), &staged);
+    }
+    Ok(())
+}
+
+/// The refusal of something that a staged version prevents.
+#[must_use]
+pub fn refusal(key: &Name, number: KeyVersion) -> Refusal {
+    let message = format!(
+        "version {number} of key `{key}` is staged until `symbolon backup run` has written it; an administrator can \
+         override that with `symbolon backup promote {key}`"
+    );
+    Refusal::new(ErrorCode::WrongState, message)
+}
+
+/// The refusal for a key without a current version.
+pub(crate) fn no_active_version(tables: &impl Tables, key: &KeyRecord) -> Result<Refusal, StoreFault> {
+    let plain = || Refusal::new(ErrorCode::WrongState, format!("key `{}` has no active version", key.name));
+    Ok(version(tables, &key.id)?.map_or_else(plain, |number| refusal(&key.name, number)))
+}
+
+/// Names the staged successor as the cause if the current version has expired by `time_ms`.
+pub(crate) fn check_successor(
+    tables: &impl Tables,
+    key: &KeyRecord,
+    current: &VersionRecord,
+    time_ms: u64,
+) -> Result<(), Stop> {
+    let is_over = matches!(current.state_at(time_ms), KeyState::Expired | KeyState::Rotated);
+    match is_over.then(|| version(tables, &key.id)).transpose()?.flatten() {
+        Some(number) => Err(refusal(&key.name, number).into()),
+        None => Ok(()),
+    }
+}
