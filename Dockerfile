@@ -14,7 +14,7 @@ RUN scripts/setup.sh && rm -rf /var/lib/apt/lists/*
 COPY . .
 RUN cargo build --release --locked -p symbolon-node -p symbolon-client -p symbolon-agent
 # Mount points with the owner that the programs run as: a fresh named volume takes the owner of its place in the image.
-RUN mkdir -p /image/agent /image/data/admin /image/data/node1 /image/data/node2 /image/data/node3 /image/data/node4 /image/data/node5
+RUN mkdir -p /image/agent /image/backup /image/data/admin /image/data/node1 /image/data/node2 /image/data/node3 /image/data/node4 /image/data/node5
 
 FROM ${BASE_IMAGE}
 COPY --from=build /src/target/release/symbolond /src/target/release/symbolon /src/target/release/symbolon-agent \
@@ -23,6 +23,7 @@ COPY --from=build /src/target/release/symbolond /src/target/release/symbolon /sr
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build --chown=10001:10001 /image/data /data
 COPY --from=build --chown=10001:10001 /image/agent /agent
+COPY --from=build --chown=10001:10001 /image/backup /backup
 USER 10001:10001
 WORKDIR /data
 ENTRYPOINT ["/usr/local/bin/symbolond"]

@@ -56,7 +56,9 @@ interop: setup ## the agent with real clients, Vault and Kubernetes; TESTS="-k k
 ci: ## what continuous integration runs
 	@.ci/run
 
-soak: setup ## the simulation tests at full size (3,000 seeds, every crash point), then new seeds for MINUTES=60
+soak: setup ## the simulations at full size (3,000 seeds, every crash point), 100 model seeds, then new seeds for MINUTES=60
+	@cargo build $(DEVELOPMENT) $(PROGRAMS)
+	@SYMBOLON_MODEL_SEEDS=0:100 scripts/interop.sh tests/interop/model
 	@SYMBOLON_SOAK=1 cargo test $(DEVELOPMENT) --test level_a --test level_b
 	@target/debug/sim --minutes $(MINUTES)
 
@@ -94,7 +96,7 @@ install: ## programs, man pages, completions and the systemd units, under PREFIX
 
 uninstall: ## remove what install added; a node's data and the user stay
 	@rm -rf "$(DESTDIR)$(PREFIX)"/{bin/{symbolond,symbolon,symbolon-agent,age-plugin-symbolon},lib/symbolon,share/doc/symbolon} \
-	  "$(DESTDIR)$(PREFIX)"/lib/{systemd/system/{symbolond,symbolon-agent}.service,sysusers.d/symbolon.conf} \
+	  "$(DESTDIR)$(PREFIX)"/lib/{systemd/system/{symbolond,symbolon-agent,symbolon-backup}.service,sysusers.d/symbolon.conf} \
 	  "$(DESTDIR)$(PREFIX)"/share/{man/man1/symbolon{,-*}.1,bash-completion/completions/symbolon} \
 	  "$(DESTDIR)$(PREFIX)"/share/{zsh/site-functions/_symbolon,fish/vendor_completions.d/symbolon.fish}
 	@echo "removed from $(DESTDIR)$(PREFIX); the data of a node (/var/lib/symbolon) and the user symbolon are left alone"

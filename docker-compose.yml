@@ -1,11 +1,12 @@
-# A five-node evaluation cluster and an agent on one machine. Works with docker-compose 1.29 and Compose v2.
+# A five-node evaluation cluster, an agent and a backup service on one machine.
+# Works with docker-compose 1.29 and Compose v2.
 #
 #   docker-compose up -d
 #   docker-compose run --rm client status
 #   docker-compose run --rm client key create release --threshold 3
 #
 # The `genesis` service runs once and generates all identities and configuration. Each node mounts only its own volume,
-# while `client` and `agent` act as the administrator. In production, generate secrets on the host that uses them. For
+# while the other services act as the administrator. In production, generate secrets on the host that uses them. For
 # that, and for a first call to the agent, see docs/operating/containers.md.
 #
 # The nodes are peer1 to peer5 on the internal `peers` network, and node1 to node5 on the `clients` network. The names
@@ -123,6 +124,24 @@ services:
       - "127.0.0.1:${SYMBOLON_PORT_GCP:-18220}:8220"
       - "127.0.0.1:${SYMBOLON_PORT_CONSOLE:-18230}:8230"
 
+  settings:
+    <<: *daemon
+    entrypoint: [/usr/local/bin/symbolon]
+    command: [cluster, settings, --recommended]
+    environment: *administrator
+    restart: on-failure
+    volumes: ["admin:/data:ro"]
+    networks: [clients]
+
+  # Waits until the cluster has custodians.
+  backup:
+    <<: *daemon
+    entrypoint: [/usr/local/bin/symbolon]
+    command: [backup, run, --dir, /backup]
+    environment: *administrator
+    volumes: ["admin:/data:ro", "backup:/backup"]
+    networks: [clients]
+
 networks:
   peers: {internal: true}
   clients: {}
@@ -130,6 +149,7 @@ networks:
 volumes:
   admin: {}
   agent: {}
+  backup: {}
   node1: {}
   node2: {}
   node3: {}

@@ -163,6 +163,9 @@ released_client() {
   SYMBOLON_RELEASED_CLIENT=$1 SYMBOLON_BIN=$mixed cargo test --locked --workspace --test e2e -- released::json
 }
 
+# The model test must find the four ways in which release 0.2.0 loses data, or it proves nothing about this tree.
+model_finds_losses() { SYMBOLON_BIN=$OLD SYMBOLON_MODEL_FINDS_LOSS=1 scripts/interop.sh --all tests/interop/model -k case; }
+
 for version; do
   [[ " ${RELEASES[*]}" == *" $version-"* ]] || fail "$version is no release; there are: ${RELEASES[*]%-*}"
 done
@@ -174,6 +177,7 @@ for release in "${RELEASES[@]}"; do
   "$OLD/symbolond" --version &>/dev/null || in_release "$release" build_programs "$OLD"
   rolling_upgrade
   released_client "${release%-*}"
+  [[ $release != 0.2.0-* ]] || model_finds_losses
 done
 (($#)) || scripts/api.sh
 printf '\ncompatible with %s, up to state version %d\n' "${*:-${RELEASES[*]%-*}}" "$NEWEST"

@@ -43,6 +43,7 @@ step "Five nodes start, each with its own directory, identity, sealed store and 
 printf '    $ symbolond dev --nodes 5 --dir cluster\n'
 start_cluster 5
 for k in 1 2 3 4 5; do printf '    node%d  process %-8s %s\n' "$k" "$(node_pid "$k")" "cluster/node$k"; done
+show symbolon cluster settings --recommended >/dev/null
 show symbolon status | indent
 ok "all five answer"
 

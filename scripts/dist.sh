@@ -21,7 +21,7 @@ scripts/tool.sh deb --package symbolon-node --no-build --no-strip --locked --out
 
 # try PREFIX
 try() {
-  ls "$1"/lib/systemd/system/{symbolond,symbolon-agent}.service >/dev/null
+  ls "$1"/lib/systemd/system/{symbolond,symbolon-agent,symbolon-backup}.service >/dev/null
   ls "$1"/share/doc/symbolon/monitoring/{alerts.yml,dashboard.json} >/dev/null
   scripts/smoke.sh "$1/bin"
 }

@@ -10,8 +10,8 @@ programs=("${2:-target/release}"/{symbolond,symbolon,symbolon-agent,age-plugin-s
 for program in "${programs[@]}"; do
   [[ -x $program ]] || { printf '%s is not there: run make build\n' "$program" >&2; exit 1; }
 done
-rm -rf "$context/root" "$context/data" "$context/agent"
-install -d "$context/root/usr/local/bin" "$context/root/etc" "$context/agent" "$context"/data/{admin,node1,node2,node3,node4,node5}
+rm -rf "${context:?}"/{root,data,agent,backup}
+install -d "$context/root/usr/local/bin" "$context/root/etc" "$context"/{agent,backup} "$context"/data/{admin,node1,node2,node3,node4,node5}
 install -m 755 "${programs[@]}" "$context/root/usr/local/bin"
 cp Dockerfile.prebuilt "$context"
 

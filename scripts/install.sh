@@ -28,7 +28,7 @@ put() { mkdir -p "$root/${1%/*}" && cat >"$root/$1"; }
 "$bin/symbolon" completions bash | put share/bash-completion/completions/symbolon
 "$bin/symbolon" completions zsh | put share/zsh/site-functions/_symbolon
 "$bin/symbolon" completions fish | put share/fish/vendor_completions.d/symbolon.fish
-for unit in symbolond.service symbolon-agent.service; do
+for unit in {symbolond,symbolon-agent,symbolon-backup}.service; do
   sed "s|/usr/local/bin|$prefix/bin|g" "deploy/$unit" | put "lib/systemd/system/$unit"
 done
 put lib/sysusers.d/symbolon.conf <deploy/symbolon.sysusers.conf

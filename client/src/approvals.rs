@@ -3,7 +3,9 @@
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{Digest, KeyId, Name, RequestId};
 use symbolon_protocol::outcome::Outcome;
-use symbolon_protocol::request::{Action, AsCommand, Command, MessageDigest, RequestBody, VersionSelector};
+use symbolon_protocol::request::{
+    Action, AsCommand, Command, MessageDigest, RequestBody, ServiceCommand, VersionSelector,
+};
 use symbolon_protocol::state::proposals::{ProposalState, ProposalView};
 use symbolon_rpc::v1;
 
@@ -230,7 +232,12 @@ impl Client {
     async fn speak(&self, proposal: &Proposal<impl AsCommand>, action: Action) -> Result<(RequestId, Said), Error> {
         let prepared = self.prepare(action)?;
         let request_id = prepared.id;
-        let ordered = self.order(prepared, proposal.key(), None).await?;
+        let key = match &*proposal.body.action.as_command() {
+            // Its request has only the key's name.
+            Command::Service(ServiceCommand::Promote(name)) => Some(self.peek_key(name).await?.view.id),
+            _ => proposal.key(),
+        };
+        let ordered = self.order(prepared, key, None).await?;
         let said = match ordered.outcome {
             Outcome::Waiting { .. } => Said::Waits,
             Outcome::Dropped { .. } => Said::Dropped,

@@ -56,13 +56,14 @@ impl Error {
             _ => None,
         }
     }
-    /// As the error of a request.
+    /// With another message.
     #[must_use]
     pub(crate) fn with_message(mut self, message: String) -> Self {
         self.refusal.message = message;
         self
     }
-
+    /// As the error of a request.
+    #[must_use]
     pub(crate) fn of_request(mut self, id: RequestId) -> Self {
         self.request = Some(id);
         self

@@ -24,6 +24,9 @@ tests:
       - {series: 'symbolon_keys_below_threshold{instance="n1"}', values: 0x30}
       - {series: 'symbolon_keys_at_threshold{instance="n1"}', values: 0x30}
       - {series: 'symbolon_keys_expiring{instance="n1"}', values: 0x30}
+      - {series: 'symbolon_backup_missing_versions{instance="n1"}', values: 0x30}
+      - {series: 'symbolon_backup_missing_changes{instance="n1"}', values: 0x30}
+      - {series: 'symbolon_backup_staged_versions{instance="n1"}', values: 0x18 1 1 0x10}
       - {series: 'symbolon_share_attempts_ended_total{instance="n1",end="failed"}', values: 3x30}
       - {series: 'symbolon_share_attempts_ended_total{instance="n1",end="repeated"}', values: 0+1x30}
       - {series: 'symbolon_usage_log_bytes{instance="n1"}', values: 75x30}
@@ -232,6 +235,21 @@ tests:
         exp_samples:
           - {labels: '{alertname="SymbolonHighErrorRatio"}', value: 1}
           - {labels: '{alertname="SymbolonOverloaded"}', value: 1}
+
+  - name: the backup service has stopped
+    interval: 1m
+    input_series:
+      - *up
+      - {series: 'symbolon_backup_missing_versions{instance="n1"}', values: 0x30}
+      - {series: 'symbolon_backup_missing_changes{instance="n1"}', values: 2x30}
+      - {series: 'symbolon_backup_staged_versions{instance="n1"}', values: 1x30}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 4m, exp_samples: []}
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="SymbolonNoBackup"}', value: 1}
+          - {labels: '{alertname="SymbolonVersionStaged"}', value: 1}
 
   - name: a key expires and a usage log fills
     interval: 1m

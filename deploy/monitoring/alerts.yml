@@ -141,6 +141,26 @@ groups:
             `symbolon status` lists the keys with margin 0. Bring their holders back, or add holders with
             `symbolon key reshare`. See "Replace a lost node" in recovery.md.
 
+      - alert: SymbolonNoBackup
+        expr: quantile by (cluster) (0.5, symbolon_backup_missing_versions + symbolon_backup_missing_changes) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Keys or secrets would be lost with the cluster
+          description: >-
+            `symbolon backup status` lists them. Check that `symbolon backup run` runs, and read its warnings. Include
+            each key with `symbolon backup include`, or exclude it. See backup-service.md.
+
+      - alert: SymbolonVersionStaged
+        expr: quantile by (cluster) (0.5, symbolon_backup_staged_versions) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A new key version cannot be used until it is backed up
+          description: >-
+            Start the backup service or the holders that are down, or approve the backup of the key.
+            `symbolon backup promote` overrides the wait. See backup-service.md.
+
       - alert: SymbolonKeysExpiring
         expr: max by (cluster) (symbolon_keys_expiring) > 0
         for: 15m

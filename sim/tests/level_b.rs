@@ -180,6 +180,21 @@ fn a_minority_that_heard_nothing_opens_nothing_after_a_withdrawal() {
     succeeds(Scenario::Withdrawals, 0);
 }
 
+#[test]
+fn a_deletion_is_undone_or_carried_out_whole() {
+    succeeds(Scenario::Deletion, 0);
+}
+
+#[test]
+fn a_staged_version_serves_nothing_until_it_is_written() {
+    succeeds(Scenario::Staging, 0);
+}
+
+#[test]
+fn a_lost_cluster_is_restored_from_its_backup_folder() {
+    succeeds(Scenario::Restore, 0);
+}
+
 /// One seed has one liar, the other two.
 #[test]
 fn false_contributions_cause_no_wrong_result() {

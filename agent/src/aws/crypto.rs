@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 use subtle::ConstantTimeEq as _;
 use symbolon_client::encryption::Ciphertext;
 use symbolon_client::{KeyPurpose, Name};
+use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::wire;
 
 use super::metadata::{SYMMETRIC, algorithm, material_id, usage};
@@ -58,6 +59,14 @@ struct Output {
     bytes: Bytes,
     arn: String,
     material_id: String,
+    key: Name,
+    version: KeyVersion,
+}
+
+impl Output {
+    fn new(bytes: Bytes, Target { key, arn }: Target, version: KeyVersion) -> Self {
+        Self { bytes, arn, material_id: material_id(&key, version), key: key.name().clone(), version }
+    }
 }
 
 /// The blob is the key's name, by which `Decrypt` finds it, and then the ciphertext. `side` prefixes the fields of `ReEncrypt`.
@@ -67,8 +76,7 @@ async fn seal(call: &Call<'_>, side: &str, plaintext: Bytes) -> Result<Output> {
     let context = call.fields.strings(&format!("{side}EncryptionContext"))?;
     let ciphertext = explained(call, &target, call.backend.encrypt(&target.key, plaintext, context).await).await?;
     let blob = wire::encode(&(target.key.name().clone(), wire::Bytes(ciphertext.to_bytes())));
-    let material_id = material_id(&target.key, ciphertext.header.version);
-    Ok(Output { bytes: Bytes::new(blob), arn: target.arn, material_id })
+    Ok(Output::new(Bytes::new(blob), target, ciphertext.header.version))
 }
 
 async fn open(call: &Call<'_>, side: &str) -> Result<Output> {
@@ -103,9 +111,9 @@ async fn open(call: &Call<'_>, side: &str) -> Result<Output> {
         return wrong_usage(format!("{} supports only the algorithm {SYMMETRIC}.", target.arn));
     }
     let context = call.fields.strings(&format!("{side}EncryptionContext"))?;
-    let material_id = material_id(&target.key, ciphertext.header.version);
+    let version = ciphertext.header.version;
     let bytes = explained(call, &target, call.backend.decrypt(&target.key, ciphertext, context).await).await?;
-    Ok(Output { bytes, arn: target.arn, material_id })
+    Ok(Output::new(bytes, target, version))
 }
 
 pub(super) async fn encrypt(call: &Call<'_>) -> Result<Value> {
@@ -114,7 +122,7 @@ pub(super) async fn encrypt(call: &Call<'_>) -> Result<Value> {
 }
 
 pub(super) async fn decrypt(call: &Call<'_>) -> Result<Value> {
-    let Output { bytes, arn, material_id } = open(call, "").await?;
+    let Output { bytes, arn, material_id, .. } = open(call, "").await?;
     Ok(
         json!({"Plaintext": base64(bytes), "KeyId": arn, "KeyMaterialId": material_id, "EncryptionAlgorithm": SYMMETRIC}),
     )
@@ -123,7 +131,8 @@ pub(super) async fn decrypt(call: &Call<'_>) -> Result<Value> {
 pub(super) async fn re_encrypt(call: &Call<'_>) -> Result<Value> {
     call.text("DestinationKeyId")?;
     let source = open(call, "Source").await?;
-    let Output { bytes, arn, material_id } = seal(call, "Destination", source.bytes).await?;
+    let Output { bytes, arn, material_id, key, version } = seal(call, "Destination", source.bytes).await?;
+    call.backend.moves().check((&source.key, source.version), (&key, version)).await?;
     Ok(json!({
         "SourceKeyId": source.arn, "SourceKeyMaterialId": source.material_id, "SourceEncryptionAlgorithm": SYMMETRIC,
         "KeyId": arn, "DestinationKeyMaterialId": material_id, "DestinationEncryptionAlgorithm": SYMMETRIC,
@@ -138,7 +147,7 @@ pub(super) async fn data_key(call: &Call<'_>, with_plaintext: bool) -> Result<Va
         (None, Some(length)) => random(length),
         _ => return invalid("Please specify either number of bytes or key spec, which is AES_128 or AES_256."),
     };
-    let Output { bytes, arn, material_id } = seal(call, "", plaintext.clone()).await?;
+    let Output { bytes, arn, material_id, .. } = seal(call, "", plaintext.clone()).await?;
     let mut result = json!({"CiphertextBlob": base64(bytes), "KeyId": arn, "KeyMaterialId": material_id});
     if with_plaintext {
         extend(&mut result, json!({"Plaintext": base64(plaintext)}));

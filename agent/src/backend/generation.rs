@@ -88,30 +88,23 @@ impl Generator {
     /// Creates a key unless it exists, or waits for whoever is creating it.
     pub(crate) async fn provide(&self, name: &Name, template: Template) -> Result<Key, Error> {
         let started = Instant::now();
-        let _turn = self.turn().await?;
-        let mut template = Some(template);
-        loop {
-            if let Some(key) = Key::fetch(&self.client, name).await? {
-                return Ok(key);
-            }
-            let Some(template) = template.take() else {
-                if self.client.peek_key(name).await?.view.current.is_some() {
-                    let taken =
-                        || Error::new(ErrorCode::AlreadyExists, format!("key `{name}` exists, with another purpose"));
-                    return Key::fetch(&self.client, name).await?.ok_or_else(taken);
-                }
-                if started.elapsed() > self.client.deadline() {
-                    let error = Error::new(ErrorCode::OperationRunning, format!("key `{name}` is being created"));
-                    return Err(self.client.explain_staged(name, error).await);
-                }
-                tokio::time::sleep(POLL).await;
-                continue;
-            };
-            match self.create(name, template).await {
-                Err(error) if error.code() == ErrorCode::AlreadyExists => {}
-                result => return result,
-            }
+        let turn = self.turn().await?;
+        if let Some(key) = Key::fetch(&self.client, name).await? {
+            return Ok(key);
         }
+        match self.create(name, template).await {
+            Err(error) if error.code() == ErrorCode::AlreadyExists => drop(turn),
+            result => return result,
+        }
+        while self.client.peek_key(name).await?.view.current.is_none() {
+            if started.elapsed() > self.client.deadline() {
+                let error = Error::new(ErrorCode::OperationRunning, format!("key `{name}` is being created"));
+                return Err(self.client.explain_staged(name, error).await);
+            }
+            tokio::time::sleep(POLL).await;
+        }
+        let taken = || Error::new(ErrorCode::AlreadyExists, format!("key `{name}` exists, with another purpose"));
+        Key::fetch(&self.client, name).await?.ok_or_else(taken)
     }
 
     pub(crate) async fn rotate(&self, key: &Key) -> Result<Key, Error> {

@@ -8,6 +8,7 @@ mod generation;
 mod key;
 mod lifecycle;
 pub(crate) mod mac;
+mod moves;
 mod names;
 
 use std::sync::Arc;
@@ -28,6 +29,7 @@ pub(crate) use self::failure::{Failure, describe};
 pub(crate) use self::generation::{Generator, Template};
 pub(crate) use self::key::{Input, Key, SigningAlgorithm, version};
 pub(crate) use self::lifecycle::Lifecycle;
+use self::moves::Moves;
 pub(crate) use self::names::{Scope, fit};
 use crate::config::Settings;
 use crate::fields::Bytes;
@@ -91,6 +93,11 @@ impl Backend {
 
     pub(crate) const fn client(&self) -> &Client {
         &self.client
+    }
+
+    /// For one call that rewraps ciphertexts.
+    pub(crate) fn moves(&self) -> Moves<'_> {
+        Moves::new(&self.client)
     }
 
     /// None also for a key that was never generated, or that no listener can use.

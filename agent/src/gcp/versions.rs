@@ -87,9 +87,15 @@ pub(super) async fn create(call: &Call<'_>, before: &CryptoKey) -> Result<Value>
     get(call, &key, key.key.current).await
 }
 
-/// A suspended key does not rotate. It is resumed for that long, and then the minimum keeps its old versions disabled.
+/// A suspended key does not rotate. It is resumed, and the minimum keeps its old versions disabled. Below state
+/// version 3 that can be raised only after the rotation.
 async fn rotate_disabled(call: &Call<'_>, key: &Key) -> Result<Key> {
     let lifecycle = &call.backend.lifecycle;
+    if let Some(next) = key.current.next()
+        && call.backend.client().supports_deletion().await?
+    {
+        lifecycle.set_min_version(key, next).await?;
+    }
     lifecycle.set_enabled(key, true).await?;
     let steps = async {
         let rotated = call.backend.generator.rotate(key).await?;

@@ -3,9 +3,7 @@
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use symbolon_client::KeyPurpose;
-use symbolon_client::backup::BackupReach;
 use symbolon_client::encryption::{Ciphertext, EncryptionContext};
-use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
 
 use super::batch::{self, OnFailure};
@@ -58,13 +56,21 @@ fn encrypting(key: Option<Key>, verb: &str) -> Result<Key> {
 }
 
 async fn seal(backend: &Backend, key: &Key, item: &Fields, plaintext: Bytes) -> Result<Value> {
+    Ok(shown(&encrypt_item(backend, key, item, plaintext).await?))
+}
+
+async fn encrypt_item(backend: &Backend, key: &Key, item: &Fields, plaintext: Bytes) -> Result<Ciphertext> {
     if item.is_set("nonce") {
         return bad("provided nonce not allowed for this key");
     }
     let ciphertext = backend.encrypt(key, plaintext, context(key, item)?).await?;
+    check_newest(item, ciphertext.header.version)?;
+    Ok(ciphertext)
+}
+
+fn shown(ciphertext: &Ciphertext) -> Value {
     let used = ciphertext.header.version;
-    check_newest(item, used)?;
-    Ok(json!({"ciphertext": versioned(used, &base64(ciphertext.to_bytes())), "key_version": used.get()}))
+    json!({"ciphertext": versioned(used, &base64(ciphertext.to_bytes())), "key_version": used.get()})
 }
 
 fn parse(key: &Key, item: &Fields) -> Result<Ciphertext> {
@@ -135,15 +141,13 @@ pub(super) async fn decrypt(call: &Call<'_>, named: &Named<'_>) -> Result<Reply>
 pub(super) async fn rewrap(call: &Call<'_>, named: &Named<'_>) -> Result<Reply> {
     batch::check_contexts(call)?;
     let key = &encrypting(named.find(Age::Recent).await?, "decryption")?;
-    // The caller replaces its only ciphertext with the result.
-    match BackupReach::new(call.backend.client()).check(key.name(), key.name(), key.current).await {
-        // A policy may hide backups from this identity.
-        Err(error) if error.code() == ErrorCode::PermissionDenied => {}
-        checked => checked?,
-    }
+    let moves = &call.backend.moves();
     batch::run(call, OnFailure { fails_request: false, fields: json!({}) }, |item| async move {
-        let plaintext = open(call.backend, key, &item, parse(key, &item)?).await?;
-        seal(call.backend, key, &item, plaintext).await
+        let old = parse(key, &item)?;
+        let (before, plaintext) = (old.header.version, open(call.backend, key, &item, old).await?);
+        let new = encrypt_item(call.backend, key, &item, plaintext).await?;
+        moves.check((key.name(), before), (key.name(), new.header.version)).await?;
+        Ok(shown(&new))
     })
     .await
 }

@@ -7,6 +7,7 @@
 //!
 //! Files appear whole and never change, so a folder can be copied while the service runs.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,8 +16,9 @@ use symbolon_files::{input, output};
 use symbolon_protocol::backup::VersionId;
 use symbolon_protocol::backup::file::{File as Format, LARGE_BYTES};
 use symbolon_protocol::error::{ErrorCode, Refusal};
-use symbolon_protocol::id::KeyVersion;
+use symbolon_protocol::id::{KeyVersion, Name, NodeId};
 use symbolon_protocol::internal::backup::{Chain, Dealings, StateFile, WrittenDealings};
+use symbolon_protocol::membership::Followed;
 
 use crate::error::Error;
 
@@ -215,4 +217,21 @@ pub(super) fn remove(path: &Path) -> Result<(), Error> {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(Error::file("remove", path, &error)),
         _ => Ok(()),
     }
+}
+
+/// The ids of present and former members.
+///
+/// # Errors
+/// `not_found` for a name that no member ever had.
+pub fn node_ids(followed: &Followed, names: &[Name]) -> Result<BTreeSet<NodeId>, Error> {
+    let mut ids = BTreeSet::new();
+    for name in names {
+        let members = (0..=followed.version()).filter_map(|version| followed.at(version)).flat_map(|at| &at.members);
+        let named: Vec<NodeId> = members.filter(|(_, member)| member.name == *name).map(|(id, _)| *id).collect();
+        if named.is_empty() {
+            return Err(Error::new(ErrorCode::NotFound, format!("the cluster never had a node `{name}`")));
+        }
+        ids.extend(named);
+    }
+    Ok(ids)
 }

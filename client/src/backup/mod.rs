@@ -79,7 +79,8 @@ impl Client {
     /// # Errors
     /// `wrong_state` if it has none, and what the table has for ordered requests.
     pub async fn promote_staged(&self, key: &Name) -> Result<(), Error> {
-        self.order_command(ServiceCommand::Promote(key.clone())).await?;
+        let id = self.peek_key(key).await?.view.id;
+        self.order(self.prepare(ServiceCommand::Promote(key.clone()))?, Some(id), None).await?;
         self.key_cache().remove(key);
         Ok(())
     }

@@ -47,7 +47,7 @@ impl<'a> BackupReach<'a> {
         let is_written = match checked.entry((to.clone(), version)) {
             Entry::Occupied(known) => *known.get(),
             // The version may be newer than an earlier lookup of its key.
-            Entry::Vacant(new) => *new.insert(!self.look_up(to).await?.exposure.unwritten.contains_key(&version)),
+            Entry::Vacant(new) => *new.insert(self.look_up(to).await?.exposure.written.contains(&version)),
         };
         if is_written {
             return Ok(());

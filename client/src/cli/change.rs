@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use symbolon_client::{Client, Enforcement, Error, KeyChange, KeyPurpose, Name, VerifiedKey};
 use symbolon_protocol::certainty::Certainty;
-use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
+use symbolon_protocol::error::{Detail, ErrorCode, Fault, Refusal};
 use symbolon_protocol::fresh::Enforced;
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::lifecycle::KeyState;
@@ -114,11 +114,15 @@ pub(super) async fn destroy_with(
     wait: Duration,
     request: impl Future<Output = Result<KeyChange, Error>>,
 ) -> Done {
-    // Said first, because the request may wait for approvals.
     let key = client.peek_key(name).await?;
     let known = keys::controls(context, client, &key).await;
-    known.iter().for_each(|known| warn_of_loss(&context.out, &key, version, known));
-    let change = context.patiently(request).await.map_err(|error| match error.details().contains_key("secrets") {
+    let answer = context.patiently(request).await;
+    // A request that waits for approvals, or whose answer was lost, may still destroy.
+    let is_refused = |error: &Error| error.proposal().is_none() && error.code().row().fault == Fault::Caller;
+    if let Some(known) = known.as_ref().filter(|_| !answer.as_ref().is_err_and(is_refused)) {
+        warn_of_loss(&context.out, &key, version, known);
+    }
+    let change = answer.map_err(|error| match error.details().contains_key("secrets") {
         true => {
             error.with_hint("`symbolon secret rewrap --all` moves them, after `symbolon key reopen` if it is revoked")
         }

@@ -48,8 +48,15 @@ pub fn deal(config: &Path, invitation: &Path, fingerprint: &ClusterId, out: &Pat
     }
     let applied = StateTables(store.clone());
     let mut tables = Overlay::new(&applied);
-    let term =
-        apply_log_tail(&store, &loaded.genesis, &mut tables).map_err(|e| format!("{}: {e}", directory.display()))?;
+    // Clients of earlier state versions read only the first format of handovers. It has no term by which to compare
+    // uncommitted entries, so those are left out.
+    let term = match records::cluster(&applied).map_err(damaged)?.has_pending_deletion() {
+        true => Some(
+            apply_log_tail(&store, &loaded.genesis, &mut tables)
+                .map_err(|e| format!("{}: {e}", directory.display()))?,
+        ),
+        false => None,
+    };
     let lineage = Lineage::of(&tables, &loaded.genesis).map_err(damaged)?;
     let (origin, snapshot) = (Origin::of(&tables).map_err(damaged)?, Snapshot::whole(&tables).map_err(damaged)?);
 
@@ -75,8 +82,7 @@ pub fn deal(config: &Path, invitation: &Path, fingerprint: &ClusterId, out: &Pat
         return Err(format!("{report}this directory has no share to deal"));
     }
     let (count, index) = (dealings.len(), origin.index);
-    // An earlier state version has nothing that the released format lacks, and its clients may read no other.
-    let file = if records::cluster(&tables).map_err(damaged)?.has_pending_deletion() {
+    let file = if let Some(term) = term {
         let (mut file, mut writer) = (HANDOVER_HEADER.to_vec(), HandoverWriter::default());
         for (base, dealing) in dealings {
             file.append(&mut writer.push(&Dealt { dealer: loaded.me, base, dealing }));

@@ -6,6 +6,8 @@ mod churn;
 mod ciphertexts;
 mod clocks;
 mod degraded;
+mod deletion;
+mod escrow;
 mod forks;
 mod hardware;
 mod keys;
@@ -13,11 +15,13 @@ mod liars;
 mod mixed;
 mod partitions;
 mod restart;
+mod restore;
 mod retired;
 mod rights;
 mod shares;
 mod slow_disks;
 mod spoilers;
+mod staging;
 mod standstill;
 mod stores;
 mod story;
@@ -167,6 +171,12 @@ scenarios! {
     EarlyDataSync("early-data-sync") => rights::play(Some(Bug::EarlySync)), fails with USAGE_FIRST;
     /// Planted bug: as [`Scenario::Withdrawals`], but the clocks of the minority run at half speed.
     LongLeases("long-leases") => withdrawals::play(barrier::Clocks::HalfSpeed), fails with checks::WITHDRAWN;
+    /// A key is deleted and undeleted while nodes crash and its shares move; another is erased while a holder is away.
+    Deletion("deletion") => deletion::play();
+    /// New versions wait for the backup service, which a holder misses.
+    Staging("staging") => staging::play();
+    /// A backup service follows a cluster through crashes. The cluster is then lost, and restored from the folder.
+    Restore("restore") => restore::play();
 }
 
 impl Scenario {

@@ -17,7 +17,7 @@ use crate::guides::blocks;
 const PAGE: &str = "docs/operating/backup.md";
 
 /// Starts a cluster, and a shell for it that has the files of the shell before.
-fn successor(old: Cluster, files: &Shell, nodes: usize) -> (Cluster, Shell) {
+pub(crate) fn successor(old: Cluster, files: &Shell, nodes: usize) -> (Cluster, Shell) {
     drop(old);
     let new = Cluster::start(nodes);
     let sh = Shell::new(new.cli());
@@ -293,12 +293,8 @@ async fn the_survivors_of_a_lost_majority_restore_their_keys_and_secrets() {
         (old.cli().library().await, ["kept", "lost"].map(|path| SecretPath::new(path).unwrap()));
     admin.put_secret(&kept, b"value", &PutOptions::default()).await.unwrap();
     admin.put_secret(&lost, b"value", &PutOptions::default().with_key("vault".parse().unwrap())).await.unwrap();
-    // A node syncs the effect of an entry only with a later one.
-    for later in ["later", "last"].map(|path| SecretPath::new(path).unwrap()) {
-        admin.put_secret(&later, b"", &PutOptions::default()).await.unwrap();
-        for node in [2, 5] {
-            old.cli_at(node).library().await.show_secret(&later).await.unwrap();
-        }
+    for node in [2, 5] {
+        old.cli_at(node).library().await.show_secret(&lost).await.unwrap();
     }
     sh.ok("cp $SYMBOLON_GENESIS old.genesis");
     old.kill_all();
@@ -313,7 +309,9 @@ async fn the_survivors_of_a_lost_majority_restore_their_keys_and_secrets() {
         .says("version 1 of secret `lost`");
     sh.fails(5, "--abandon-missing", "symbolon restore confirm --all");
     sh.fails(5, "during a restore", "symbolon key create strict");
-    sh.ok("symbolon restore confirm --all --abandon-missing; symbolon key create strict");
+    sh.ok(
+        "symbolon restore confirm --all --abandon-missing; symbolon restore release strict; symbolon key create strict",
+    );
     assert_signs(&sh, "release", "");
     let admin = new.cli().library().await;
     assert_eq!(*admin.get_secret(&kept, None).await.unwrap().value, b"value");

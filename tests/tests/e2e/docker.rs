@@ -11,7 +11,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
-use symbolon_tests::{Cli, Output, Slot, assert_signs, programs, run, say, skip, wait_until, workspace};
+use symbolon_tests::{Cli, Output, Shell, Slot, assert_signs, programs, run, say, skip, wait_until, workspace};
 use tempfile::TempDir;
 
 const NODES: usize = 5;
@@ -163,7 +163,17 @@ fn five_containers_sign_and_one_is_cut_off() {
     });
     let public = cli.create_key("release", &["--threshold", "3"]);
     assert_signs(&cli, "release", &public, b"from the host");
+    let sh = Shell::new(&cli);
+    wait_until("the recommended settings", HEALTHY, || {
+        !sh.ok("symbolon cluster settings").text().contains("recommended: on")
+    });
+    sh.ok("for name in alice bob; do symbolon custodian new $name; done; symbolon custodian set --threshold 2 *.custodian");
     agent_encrypts_and_decrypts(&compose);
+    sh.ok(&format!(
+        "docker cp {}:/backup copy; symbolon backup verify copy --key alice.key",
+        compose.container("backup")
+    ))
+    .prints("key versions: 1");
 
     // Cut off from its peers, still there for clients: it can sign nothing, the others go on.
     let (peers, cut) = (compose.network("peers"), compose.container("node3"));
@@ -210,21 +220,21 @@ fn agent_encrypts_and_decrypts(compose: &Compose) {
     assert_eq!(opened["data"]["plaintext"], "aGVsbG8=");
 }
 
-/// What docker-compose.yml promises about every node and the agent.
+/// What docker-compose.yml promises about every node, the agent and the backup service.
 fn containers_are_confined(compose: &Compose) {
-    for service in (1..=NODES).map(|node| format!("node{node}")).chain(["agent".to_owned()]) {
+    for service in (1..=NODES).map(|node| format!("node{node}")).chain(["agent", "backup"].map(str::to_owned)) {
         let inspected = docker(&["inspect", &compose.container(&service)]).exits(0).json();
         let (config, host) = (&inspected[0]["Config"], &inspected[0]["HostConfig"]);
         assert_eq!(config["User"], "10001:10001", "{service}");
         assert_eq!(host["ReadonlyRootfs"], true, "{service}");
         assert_eq!(host["CapDrop"], serde_json::json!(["ALL"]), "{service}");
         assert!(host["SecurityOpt"].to_string().contains("no-new-privileges"), "{service}");
-        let ports = host["PortBindings"].as_object().unwrap();
+        let ports = host["PortBindings"].as_object().cloned().unwrap_or_default();
         assert!(ports.values().all(|bound| bound[0]["HostIp"] == "127.0.0.1"), "{service}: {ports:?}");
         let mounts = inspected[0]["Mounts"].as_array().unwrap();
         let mut volumes: Vec<&str> = mounts.iter().map(|mount| mount["Name"].as_str().unwrap()).collect();
         volumes.sort_unstable();
-        let own = if service == "agent" { vec!["admin", "agent"] } else { vec![service.as_str()] };
+        let own = if service.starts_with("node") { vec![service.as_str()] } else { vec!["admin", &service] };
         let own: Vec<String> = own.iter().map(|volume| format!("{}_{volume}", compose.project)).collect();
         assert_eq!(volumes, own, "{service} sees the data of others");
     }

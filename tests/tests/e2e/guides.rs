@@ -65,6 +65,7 @@ page_tests! {
     approvals: "docs/operating/approvals.md",
     audit: "docs/operating/audit.md",
     backup: "docs/operating/backup.md",
+    backup_service: "docs/operating/backup-service.md",
     ceremonies: "docs/operating/ceremonies.md",
     console: "docs/operating/console.md",
     deploy: "docs/operating/deploy.md",

@@ -4,6 +4,7 @@
 mod approval;
 mod audit;
 mod backup;
+mod backup_service;
 mod byzantine;
 mod ceremony;
 mod cli;

@@ -77,6 +77,13 @@ impl Service<'_> {
         tried.collect()
     }
 
+    /// Whether some version is due within `delay`, and has not failed for longer than that.
+    #[must_use]
+    pub fn has_work_within(&self, delay: Duration) -> bool {
+        let end = Instant::now() + delay;
+        self.due.values().any(|due| due.at <= end && due.delay <= delay)
+    }
+
     /// Reads every file of dealings. A damaged one is set aside, so that its version is dealt again.
     pub(super) fn read_dealings(&mut self) -> Result<(), Error> {
         let mut stored: BTreeMap<VersionId, Vec<StoredSet>> = BTreeMap::new();
@@ -87,14 +94,20 @@ impl Service<'_> {
                     Some(StoredSet::from(&dealings)).filter(|set| self.folder.dealings_path(&set.report) == path)
                 }
                 Err(error) if error.code() == ErrorCode::VerificationFailed => None,
-                Err(error) => return Err(error),
+                Err(error) => {
+                    self.warn(format!("{}; its version is dealt again", error.message()));
+                    continue;
+                }
             };
             match found {
                 Some(set) => stored.entry(id).or_default().push(set),
                 None => {
                     let aside = path.with_extension("damaged");
                     std::fs::rename(&path, &aside).map_err(|error| Error::file("rename", &path, &error))?;
-                    self.warn(format!("set {} aside; custodians must verify its replacement", aside.display()));
+                    self.warn(format!(
+                        "a damaged file is now {}; its version is dealt again, and must be verified again",
+                        aside.display()
+                    ));
                 }
             }
         }
@@ -152,6 +165,7 @@ impl Service<'_> {
                 written += usize::from(self.keep(id, part, &collection, custody)?);
             }
         }
+        self.warn_of_delays(&versions);
         if written > 0 {
             self.info(format!("wrote {written} key versions; {} are left", self.due.len()));
         }
@@ -166,13 +180,16 @@ impl Service<'_> {
         versions: &[VersionId],
     ) -> Result<Vec<Collection>, Error> {
         self.client.list_members().await?;
-        let (down, followed) = (self.client.unreachable_members().await?, self.client.trust().followed());
+        let (down, followed) = (self.unreachable(session).await, self.client.trust().followed());
+        if !self.has_every_link() {
+            return Ok(Vec::new());
+        }
         let departed = self.client.trust().membership().departed.keys().copied().collect();
         let excluded = &(&down | &departed) | &self.without;
         let (mut collections, mut proposed, digest) = (BTreeMap::new(), BTreeMap::new(), custody.digest());
         for batch in versions.chunks(BATCH) {
-            let request = self.client.prepare(ServiceCommand::Offers { session, versions: batch.to_vec() })?;
-            let offers: Vec<Offer> = self.client.query_any("list of offers", request).await?;
+            let command = ServiceCommand::Offers { session, versions: batch.to_vec() };
+            let offers: Vec<Offer> = self.ask_in_turn("list of offers", command).await?;
             if offers.len() != batch.len() {
                 return Err(bad("answers for other versions than it was asked for").into());
             }
@@ -254,14 +271,27 @@ impl Service<'_> {
         Ok(false)
     }
 
-    /// Tries a version again after `delay`, or else after its own growing one. A reason that lasts is told once.
+    /// Tries a version again after `delay`, or else after its own growing one.
     fn postpone(&mut self, id: &VersionId, reason: String, delay: Option<Duration>) {
         let Some(due) = self.due.get_mut(id) else { return };
         due.delay = delay.unwrap_or((due.delay * 2).min(LAST_RETRY));
-        (due.at, due.reason) = (Instant::now() + due.delay, Some(reason.clone()));
-        if due.delay >= APPROVAL_RETRY && due.told.replace(reason.clone()).as_ref() != Some(&reason) {
-            let name = self.keys.get(&id.0).map(|key| key.name.to_string()).unwrap_or_default();
-            self.warn(format!("version {} of key `{name}` is not written: {reason}", id.1));
+        (due.at, due.reason) = (Instant::now() + due.delay, Some(reason));
+    }
+
+    /// Tells each lasting reason once, for all versions that have it.
+    fn warn_of_delays(&mut self, versions: &[VersionId]) {
+        let mut by_reason: BTreeMap<String, (VersionId, usize)> = BTreeMap::new();
+        for id in versions {
+            if let Some(due) = self.due.get_mut(id).filter(|due| due.delay >= APPROVAL_RETRY && due.told != due.reason)
+            {
+                due.told.clone_from(&due.reason);
+                by_reason.entry(due.reason.clone().unwrap_or_default()).or_insert((*id, 0)).1 += 1;
+            }
+        }
+        for (reason, ((key, number), count)) in by_reason {
+            let name = self.keys.get(&key).map(|key| key.name.to_string()).unwrap_or_default();
+            let others = if count > 1 { format!(" and {} more", count - 1) } else { String::new() };
+            self.warn(format!("not written: version {number} of key `{name}`{others}: {reason}"));
         }
     }
 }

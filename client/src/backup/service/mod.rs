@@ -5,6 +5,7 @@
 //! anywhere finds what is left to do in its folder and in the cluster.
 
 mod dealings;
+mod nodes;
 mod prune;
 mod state;
 
@@ -21,7 +22,7 @@ use symbolon_protocol::request::ServiceCommand;
 pub use self::dealings::LeftOut;
 use self::dealings::{Due, StoredSet};
 use self::state::Cursor;
-use super::folder::Folder;
+use super::folder::{self, Folder};
 use crate::client::Client;
 use crate::error::Error;
 use crate::trust::bad;
@@ -60,7 +61,7 @@ struct Session {
 struct KnownKey {
     name: Name,
     /// Whether it protects data and is neither included nor excluded.
-    is_overlooked: bool,
+    lacks_inclusion: bool,
     included_from_ms: Option<u64>,
     /// The versions that are not destroyed, each with the time of its creation.
     versions: BTreeMap<KeyVersion, u64>,
@@ -87,9 +88,9 @@ pub struct Service<'a> {
     unreported: Vec<WrittenDealings>,
     reported_index: u64,
     /// Whether the folder must be compared with the cluster's records, and pruned.
-    needs_review: bool,
-    /// Counts polls, which go to each voter in turn.
-    polls: usize,
+    needs_reconciling: bool,
+    /// Counts questions, which go to each voter in turn.
+    turn: usize,
 }
 
 impl<'a> Service<'a> {
@@ -109,7 +110,7 @@ impl<'a> Service<'a> {
         let mut service = Self {
             client,
             folder,
-            without: client.member_ids(&options.without)?,
+            without: folder::node_ids(&client.trust().followed(), &options.without)?,
             options,
             notify,
             session: None,
@@ -121,8 +122,8 @@ impl<'a> Service<'a> {
             due: BTreeMap::new(),
             unreported: Vec::new(),
             reported_index: 0,
-            needs_review: true,
-            polls: 0,
+            needs_reconciling: true,
+            turn: 0,
         };
         service.read_dealings()?;
         service.read_state()?;
@@ -137,8 +138,15 @@ impl<'a> Service<'a> {
         let result = self.write().await;
         // The session may be over: it has expired, or the custodians have changed.
         let is_closed = |error: &Error| matches!(error.code(), ErrorCode::NotFound | ErrorCode::WrongState);
-        if result.as_ref().is_err_and(is_closed) {
+        if let Some(id) = self.session.as_ref().map(|session| session.id)
+            && result.as_ref().is_err_and(is_closed)
+            && self.poll(id, 0).await.as_ref().is_err_and(is_closed)
+        {
             self.session = None;
+        }
+        // The disk may be full.
+        if result.as_ref().is_err_and(|error| error.code() == ErrorCode::LocalFile) {
+            self.prune_state()?;
         }
         result.map(|()| self.due.values().map(|due| due.at.saturating_duration_since(Instant::now())).min())
     }
@@ -150,8 +158,8 @@ impl<'a> Service<'a> {
     }
 
     /// The keys that protect data and are neither included in backups nor excluded.
-    pub fn overlooked(&self) -> impl Iterator<Item = &Name> {
-        self.keys.values().filter(|key| key.is_overlooked && !key.versions.is_empty()).map(|key| &key.name)
+    pub fn not_included(&self) -> impl Iterator<Item = &Name> {
+        self.keys.values().filter(|key| key.lacks_inclusion && !key.versions.is_empty()).map(|key| &key.name)
     }
 
     async fn write(&mut self) -> Result<(), Error> {
@@ -159,11 +167,11 @@ impl<'a> Service<'a> {
         let custody = self.write_state(session, opened_at).await?;
         let dealt = self.deal_due(session, &custody).await;
         self.report(session).await?;
-        if self.needs_review {
+        if self.needs_reconciling {
             self.find_unreported(&custody).await?;
             self.report(session).await?;
             self.prune(&custody).await?;
-            self.needs_review = false;
+            self.needs_reconciling = false;
         }
         dealt
     }
@@ -192,6 +200,8 @@ impl<'a> Service<'a> {
                 }),
             };
         }
+        // A refused request would stay in the history, so this is not left to the cluster.
+        self.client.custody_record().await?;
         let request = self.client.prepare(ServiceCommand::Begin)?;
         let id = request.digest();
         let ordered = self.client.order(request, None, None).await;

@@ -40,7 +40,7 @@ impl Service<'_> {
 
     /// Removes the chains before the newest intact full snapshot that is older than the retention time, and the
     /// dealings of versions that were destroyed by then. Returns the number of files.
-    fn prune_state(&mut self) -> Result<usize, Error> {
+    pub(super) fn prune_state(&mut self) -> Result<usize, Error> {
         // Neither a wrong local clock nor a jump of state time alone shortens the retention.
         let now_ms = now_ms().min(self.cursor.as_ref().map_or(0, |cursor| cursor.time_ms));
         let (horizon_ms, paths) = (now_ms.saturating_sub(millis(self.options.retention)), self.folder.state_paths()?);

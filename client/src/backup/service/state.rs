@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use symbolon_protocol::backup::custodian::Custody;
 use symbolon_protocol::backup::snapshot::Origin;
 use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::id::{ClusterId, Digest, KeyId, NodeId};
+use symbolon_protocol::id::{ClusterId, Digest, KeyId};
 use symbolon_protocol::identity::{PublicKey, Signature};
 use symbolon_protocol::internal::backup::{Changes, Increment, IncrementManifest, KeyEntry, StateFile};
 use symbolon_protocol::request::{Command, ServiceCommand};
@@ -19,8 +19,6 @@ use crate::{millis, now_ms};
 const CHAIN_BYTES: u64 = 32 << 20;
 /// The pause after a part with secrets, so that a stream of writes does not make a file each.
 const PART_INTERVAL: Duration = Duration::from_secs(1);
-/// How long one voter may take to answer a poll.
-const POLL_DEADLINE: Duration = Duration::from_secs(1);
 
 /// The end of the newest chain of files.
 pub(super) struct Cursor {
@@ -30,6 +28,10 @@ pub(super) struct Cursor {
     /// When its full snapshot was taken, in state time.
     full_ms: u64,
     part_bytes: u64,
+    /// The changes of membership that its last file proves.
+    pub(super) links: usize,
+    /// Whether a failed write may have left a file after it, so that only a full snapshot can follow.
+    is_broken: bool,
     next_part: Instant,
 }
 
@@ -89,6 +91,8 @@ impl Service<'_> {
             time_ms: chain.origin.time_ms,
             full_ms: full_ms.unwrap_or_default(),
             part_bytes: parts.filter_map(|part| part.path.metadata().ok()).map(|metadata| metadata.len()).sum(),
+            links: chain.lineage.links.len(),
+            is_broken: false,
             next_part: Instant::now(),
         };
         Ok(Some((cursor, chain.state)))
@@ -107,20 +111,21 @@ impl Service<'_> {
     pub(super) async fn write_state(&mut self, session: Digest, opened_at: u64) -> Result<Custody, Error> {
         let full_every_ms = millis(self.options.full_every);
         // A clock that was set back must not postpone the next one.
-        let continues =
-            |cursor: &&Cursor| cursor.part_bytes < CHAIN_BYTES && now_ms().abs_diff(cursor.full_ms) < full_every_ms;
+        let continues = |cursor: &&Cursor| {
+            !cursor.is_broken && cursor.part_bytes < CHAIN_BYTES && now_ms().abs_diff(cursor.full_ms) < full_every_ms
+        };
         let mut since = self.cursor.as_ref().filter(continues).map(|cursor| cursor.index);
         let known = self.custody.clone().filter(|(of, _)| *of == session).map(|(_, custody)| custody);
         let is_early = self.cursor.as_ref().is_some_and(|cursor| Instant::now() < cursor.next_part);
         if let Some(index) = since {
-            match (self.poll(session, index).await?, &known) {
+            match (self.poll(session, index).await?, known.as_ref().filter(|_| self.has_every_link())) {
                 (Changes::None, Some(custody)) => return Ok(custody.clone()),
                 (Changes::Part, Some(custody)) if is_early => return Ok(custody.clone()),
                 (Changes::None | Changes::Part, _) => {}
                 (Changes::Full, _) => since = None,
             }
         }
-        let down = self.client.unreachable_members().await?;
+        let down = self.unreachable(session).await;
         let voters = Voters { backup: session, at_least: opened_at.max(self.index()), down: &down };
         let (increment, manifest, signatures) =
             self.client.attested(&IncrementRequest { session, since }, &voters).await?;
@@ -138,7 +143,7 @@ impl Service<'_> {
         if since.is_none() || before.as_ref() != Some(&custody) {
             // Every full snapshot checks the folder for damage. At the start, that has just been done.
             let checked = if before.is_some() { self.read_dealings() } else { Ok(()) };
-            (self.unreported, self.needs_review) = (Vec::new(), true);
+            (self.unreported, self.needs_reconciling) = (Vec::new(), true);
             self.keys.keys().copied().collect::<Vec<_>>().iter().for_each(|id| self.plan(id, custody.digest()));
             checked?;
         } else {
@@ -149,6 +154,7 @@ impl Service<'_> {
 
     fn store(&mut self, file: &StateFile) -> Result<(), Error> {
         file.verify()?;
+        self.cursor.iter_mut().for_each(|cursor| cursor.is_broken = true);
         let (bytes, Origin { index, time_ms, .. }) = (self.folder.write_state(file)?, file.manifest.origin);
         let (full_ms, part_bytes) = match self.cursor.as_ref().filter(|_| file.manifest.since.is_some()) {
             Some(cursor) => (cursor.full_ms, cursor.part_bytes + bytes),
@@ -160,7 +166,8 @@ impl Service<'_> {
             }
         };
         let pause = if file.increment.secrets.is_empty() { Duration::ZERO } else { PART_INTERVAL };
-        self.cursor = Some(Cursor { index, time_ms, full_ms, part_bytes, next_part: Instant::now() + pause });
+        let (links, next_part) = (file.lineage.links.len(), Instant::now() + pause);
+        self.cursor = Some(Cursor { index, time_ms, full_ms, part_bytes, links, is_broken: false, next_part });
         file.increment.keys.iter().for_each(|(id, entry)| self.remember(*id, entry));
         Ok(())
     }
@@ -168,31 +175,23 @@ impl Service<'_> {
     fn remember(&mut self, id: KeyId, entry: &KeyEntry) {
         let key = KnownKey {
             name: entry.saved.record.name.clone(),
-            is_overlooked: id.purpose().protects_data()
+            lacks_inclusion: id.purpose().protects_data()
                 && entry.included_from_ms.is_none()
                 && !entry.extras.is_excluded,
             included_from_ms: entry.included_from_ms,
             versions: entry.live_versions().map(|(number, version)| (number, version.created_ms)).collect(),
         };
-        if key.is_overlooked && !key.versions.is_empty() && self.keys.get(&id).is_none_or(|known| !known.is_overlooked)
+        if key.lacks_inclusion
+            && !key.versions.is_empty()
+            && self.keys.get(&id).is_none_or(|known| !known.lacks_inclusion)
         {
             self.warn(format!("key `{}` is not included in backups: see `symbolon backup include`", key.name));
         }
         self.keys.insert(id, key);
     }
 
-    /// Asks the voters in turn, so that one that lags or lies delays a part only briefly.
-    pub(super) async fn poll(&mut self, session: Digest, since: u64) -> Result<Changes, Error> {
-        let voters: Vec<NodeId> = self.client.trust().membership().voters().into_keys().collect();
-        let quick = self.client.with_deadline(POLL_DEADLINE.min(self.client.deadline()));
-        let request = || self.client.prepare(ServiceCommand::Poll { session, since });
-        self.polls = self.polls.wrapping_add(1);
-        if let Some(node) = voters.get(self.polls % voters.len().max(1))
-            && let Ok(changes) =
-                quick.query_node(&self.client.member_name(*node)?, "changes", request()?, Vec::new()).await
-        {
-            return Ok(changes);
-        }
-        self.client.query_any("changes", request()?).await
+    /// Whether the folder can verify a certificate of today's members.
+    pub(super) fn has_every_link(&self) -> bool {
+        self.cursor.as_ref().is_some_and(|cursor| cursor.links >= self.client.trust().followed().links().len())
     }
 }

@@ -22,7 +22,7 @@ use super::some;
 use crate::cli::context::{Context, versioned};
 use crate::cli::json::backup as json;
 use crate::cli::meter::Meter;
-use crate::cli::out::{Done, Stop, fail};
+use crate::cli::out::{Done, Stop};
 use crate::cli::outputs::Output;
 
 /// A folder with its verified state.
@@ -141,7 +141,14 @@ impl<'a> Opened<'a> {
         let name = custodian.map(|(_, seat)| seat.name.to_string());
         let document = json::Folder::new(&self.chain, fulls.collect(), (&dealt, &complete), name);
         self.show(&document, receipt.as_ref())?;
-        self.check_faults("everything else is valid", "run `symbolon backup run` with")
+        self.check_faults("everything else is valid", "run `symbolon backup run` with")?;
+        if document.missing.is_empty() {
+            return Ok(());
+        }
+        let error = Error::new(ErrorCode::WrongState, format!("the folder lacks {}", some(document.missing.iter())));
+        Err(error
+            .with_hint("everything else is valid; copy it again once `symbolon backup status --check` passes")
+            .into())
     }
 
     fn show(&self, folder: &json::Folder, receipt: Option<&Output>) -> Done {
@@ -152,9 +159,7 @@ impl<'a> Opened<'a> {
         out.line(&folder.summary())?;
         out.line(&format!("cluster {} {}, entry {}", folder.cluster_name, folder.cluster, folder.index))?;
         out.line(&format!("full snapshots at the entries {}", some(folder.full_snapshots.iter().rev())))?;
-        for (versions, what) in
-            [(&folder.missing, "not written"), (&folder.degraded, "degraded"), (&folder.not_included, "not included")]
-        {
+        for (versions, what) in [(&folder.degraded, "degraded"), (&folder.not_included, "not included")] {
             if !versions.is_empty() {
                 out.warn(&format!("{what}: {}", some(versions.iter())));
             }
@@ -183,9 +188,10 @@ impl<'a> Opened<'a> {
         let accepted = invitation.accept(fingerprint, &self.cluster());
         let accepted =
             accepted.map_err(|refusal| Error::from(refusal).with_hint("ask the new cluster's administrators"))?;
-        let (key, without) = (CustodianKey::new(identity), self.node_ids(without)?);
+        let (key, without) = (CustodianKey::new(identity), folder::node_ids(&self.followed, without)?);
         let (mut file, mut writer, mut seat) = (out.open()?, HandoverWriter::default(), None::<Seat>);
         let mut write = |bytes: &[u8]| file.write_all(bytes).map_err(|error| out.failed(&error));
+        let mut dealt = BTreeSet::new();
         write(HANDOVER_HEADER)?;
         self.each_set("dealing", |dealings| {
             let Some(own) = key.seat(&dealings.custody) else { return Ok(Vec::new()) };
@@ -196,6 +202,7 @@ impl<'a> Opened<'a> {
             };
             let old = dealings.part.certificate.core.threshold;
             let (base, dealing) = accepted.deal(sharing, (own.number, &share), old, &mut OsRng)?;
+            dealt.insert(dealings.part.id());
             write(&writer.push(&Dealt { dealer: own.number, base, dealing })).map(|()| Vec::new())
         })?;
         let Some(Seat { name, .. }) = seat else {
@@ -207,21 +214,10 @@ impl<'a> Opened<'a> {
         write(&writer.finish(&accepted, Dealer::Custodian { name, identity: identity.public(), files }, identity))?;
         file.commit().map_err(|error| out.failed(&error))?;
         super::restore::show_dealt(self.context, &document, invitation, &out.path)?;
-        self.check_faults("the handover has everything else", "have every custodian deal again with")
-    }
-
-    /// The ids of present and former members.
-    fn node_ids(&self, names: &[Name]) -> Done<BTreeSet<NodeId>> {
-        let mut ids = BTreeSet::new();
-        for name in names {
-            let memberships = (0..=self.followed.version()).filter_map(|version| self.followed.at(version));
-            let members = memberships.flat_map(|membership| &membership.members);
-            let named: Vec<NodeId> = members.filter(|(_, member)| member.name == *name).map(|(id, _)| *id).collect();
-            if named.is_empty() {
-                return fail(ErrorCode::NotFound, format!("the old cluster had no node `{name}`"));
-            }
-            ids.extend(named);
+        let missing = json::Folder::new(&self.chain, Vec::new(), (&dealt, &dealt), None).missing;
+        if !missing.is_empty() {
+            self.context.out.warn(&format!("the folder has too few dealings of {}", some(missing.iter())));
         }
-        Ok(ids)
+        self.check_faults("the handover has everything else", "have every custodian deal again with")
     }
 }

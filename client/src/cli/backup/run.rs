@@ -23,8 +23,10 @@ const DEADLINE: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The pause after a failure.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The pause after a failure of the disk, since a retry may download a full snapshot.
+const DISK_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// `--once` waits no longer than this for a version's next try.
-const PATIENCE: Duration = Duration::from_secs(1);
+const ONCE_MAX_WAIT: Duration = Duration::from_secs(1);
 const HISTORY_INTERVAL: Duration = Duration::from_secs(600);
 
 #[derive(Debug, clap::Args)]
@@ -92,7 +94,7 @@ async fn follow(context: &Context, mut service: Service<'_>) -> Done {
                 if failure.replace(error.code()) != Some(error.code()) {
                     context.out.warn_now(&format!("{}; trying again", error.message()));
                 }
-                RETRY_DELAY
+                if error.code() == ErrorCode::LocalFile { DISK_RETRY_DELAY } else { RETRY_DELAY }
             }
         };
         sleep(pause).await;
@@ -105,7 +107,7 @@ fn is_fatal(error: &Error) -> bool {
 }
 
 async fn run_once(context: &Context, mut service: Service<'_>, history: &mut History<'_>) -> Done {
-    while let Some(pause) = service.step().await?.filter(|pause| *pause <= PATIENCE) {
+    while let Some(pause) = service.step().await?.filter(|_| service.has_work_within(ONCE_MAX_WAIT)) {
         sleep(pause).await;
     }
     history.update().await;
@@ -138,7 +140,9 @@ impl History<'_> {
     async fn update(&mut self) {
         match self.export().await {
             Err(Stop::Error(error)) if self.failure.replace(error.code()) != Some(error.code()) => {
-                self.context.out.warn_now(&format!("the history is not kept: {}; {}", error.message(), error.hint()));
+                self.context
+                    .out
+                    .warn_now(&format!("keys and secrets are backed up, but the history is not: {}", error.message()));
             }
             Err(_) => {}
             Ok(()) => self.failure = None,

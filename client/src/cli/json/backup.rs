@@ -380,7 +380,7 @@ impl Run {
         let each = service.left_out().into_iter();
         let left_out =
             each.map(|one| LeftOut { key: one.key.to_string(), version: one.version.get(), reason: one.reason });
-        Self { index: service.index(), left_out: left_out.collect(), not_included: texts(service.overlooked()) }
+        Self { index: service.index(), left_out: left_out.collect(), not_included: texts(service.not_included()) }
     }
 }
 
@@ -420,8 +420,8 @@ impl Folder {
             for (number, _) in key.live_versions().filter(|(number, _)| !complete.contains(&(*id, *number))) {
                 let list = match (dealt.contains(&(*id, number)), key.included_from_ms) {
                     (true, _) => &mut degraded,
-                    (false, Some(_)) => &mut missing,
-                    (false, None) => &mut not_included,
+                    (false, Some(from_ms)) if from_ms <= chain.origin.time_ms => &mut missing,
+                    (false, _) => &mut not_included,
                 };
                 list.push(format!("version {number} of key `{}`", key.saved.record.name));
             }
@@ -444,7 +444,7 @@ impl Folder {
 
     pub(crate) fn summary(&self) -> String {
         let custody = self.custody.as_ref().map(Custody::summary).unwrap_or_default();
-        format!("{} key versions and {} secrets as of {}, for {custody}", self.versions, self.secrets, self.time)
+        format!("as of {}, for {custody}; key versions: {}, secrets: {}", self.time, self.versions, self.secrets)
     }
 }
 

@@ -141,7 +141,10 @@ impl<P: Platform> Barriers<P> {
             return Ok(Ordered { barrier: Some(report), ..ordered });
         };
         let barrier = self.barrier(&scope).or_stop(&self.cx)?;
-        let enforced = self.collect(&barrier).await.or_stop(&self.cx)?;
+        let mut enforced = self.collect(&barrier).await.or_stop(&self.cx)?;
+        if scope.began.is_some() {
+            enforced = enforced.min(self.enforce_promotion(&scope).await.or_stop(&self.cx)?);
+        }
         let report = {
             let barrier = lock(&barrier);
             let (positions, holders) = (barrier.positions(), barrier.holders());
@@ -231,15 +234,17 @@ impl<P: Platform> Barriers<P> {
         let Some(began) = self.placed(request).await else { return Ok(None) };
         let entry = Placed { request, index: activation.head.index, time_ms: 0, writes: activation.writes };
         let holders = holders_of_rotation(&self.cx.tables(), &key.id, *version, |node| self.applied_by(node))?;
-        // If the version was staged, they stop only at its promotion. That entry is applied here, and is awaited first.
-        if enabled_settings(&self.cx.tables())?.contains(&Setting::BackupRequire) {
-            let index = Origin::of(&self.cx.store.view())?.index;
-            let promotion = Scope { entry: Placed { index, ..entry }, began: None, holders: holders.clone() };
-            if self.collect(&*self.barrier(&promotion)?).await? == Enforced::No {
-                return Ok(None);
-            }
-        }
         Ok(Some(Scope { entry, began: Some(began), holders }))
+    }
+
+    /// If a new version was staged, its predecessors stop only at its promotion, which this node has applied.
+    async fn enforce_promotion(self: &Arc<Self>, rotation: &Scope) -> Result<Enforced, StoreFault> {
+        if !enabled_settings(&self.cx.tables())?.contains(&Setting::BackupRequire) {
+            return Ok(Enforced::Byzantine);
+        }
+        let index = Origin::of(&self.cx.store.view())?.index;
+        let electorates = links::electorates(&self.cx.tables(), index)?;
+        self.collect(&Mutex::new(Barrier::new(index, electorates, rotation.holders.clone()))).await
     }
 
     /// The highest index that a node is known to have applied, or 0.

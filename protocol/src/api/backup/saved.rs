@@ -113,6 +113,7 @@ impl SavedState {
                 let before = before.filter(|before| matches!(before.state, KeyState::Active | KeyState::Suspended));
                 before.for_each(|before| before.state = KeyState::Rotated);
                 key.versions.insert(number, SavedVersion { state: KeyState::Active, ..version });
+                key.record.current = Some(number);
             }
         }
     }

@@ -143,8 +143,8 @@ impl Area for ServiceCommand {
 
     fn event(&self) -> Option<Kind> {
         match self {
-            Self::BeginFor(_) | Self::Promote(_) => Some(Kind::ClusterChanged),
-            Self::Begin | Self::Written { .. } | Self::Confirm(_) => None,
+            Self::Begin | Self::BeginFor(_) | Self::Promote(_) => Some(Kind::ClusterChanged),
+            Self::Written { .. } | Self::Confirm(_) => None,
             Self::Poll { .. } | Self::Increment { .. } | Self::Attest { .. } | Self::Offers { .. } => None,
             Self::ShowDealings(_) | Self::Show { .. } => None,
         }

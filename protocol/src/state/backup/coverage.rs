@@ -71,6 +71,10 @@ pub(super) fn record_written<T: Tables>(
     if upkeep::version(tables, &version.0, version.1)?.core().is_none() {
         return refuse(ErrorCode::WrongState, format!("version {} of key {} has no shares", version.1, version.0));
     }
+    // The key may have been excluded since it was dealt, which must not fail the rest of the report.
+    if !backups::inclusion(tables, &version.0)?.is_effective(cluster.time_ms) {
+        return Ok(());
+    }
     let mut sets = sets(tables, &version)?;
     if sets.iter().all(|set| set.digest != digest) {
         let worth = |set: &DealingsRecord| (set.custody == custody, set.is_verified, set.is_complete);
@@ -126,6 +130,8 @@ pub struct Exposure {
     pub needs_backup: bool,
     /// Whether somebody chose to leave it out.
     pub is_excluded: bool,
+    /// The versions that are written, or in a good backup file.
+    pub written: BTreeSet<KeyVersion>,
     /// The versions that are neither written nor in a good backup file, each with the state time of its creation.
     pub unwritten: BTreeMap<KeyVersion, u64>,
     /// Those of them that were dealt, but by too few holders.
@@ -136,7 +142,7 @@ pub struct Exposure {
     /// [`Backlog`](journal::Backlog) has those instead.
     pub has_newer_secrets: bool,
 }
-crate::wire_struct!(Exposure { needs_backup, is_excluded, unwritten, degraded, staged, has_newer_secrets });
+crate::wire_struct!(Exposure { needs_backup, is_excluded, written, unwritten, degraded, staged, has_newer_secrets });
 
 impl Exposure {
     /// The exposure of a key, given the digest of the custodians in force.
@@ -157,7 +163,9 @@ impl Exposure {
             let mut sets = sets(tables, &(*key, version.number))?;
             sets.retain(|set| Some(set.custody) == custody);
             let is_in_file = saved.as_ref().is_some_and(|saved| saved.versions.contains(&version.number));
-            if !is_in_file && !sets.iter().any(DealingsRecord::is_written) {
+            if is_in_file || sets.iter().any(DealingsRecord::is_written) {
+                exposure.written.insert(version.number);
+            } else {
                 exposure.unwritten.insert(version.number, version.created_ms);
                 exposure.degraded.extend((!sets.is_empty()).then_some(version.number));
             }

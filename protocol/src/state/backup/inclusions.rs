@@ -1,9 +1,11 @@
 //! Includes keys in backups and excludes them: on request, and under the setting `backup-data-keys`.
 
+use std::collections::BTreeSet;
+
 use super::backups::{Inclusion, inclusion, reshare_approvals};
 use super::{custody, journal};
 use crate::base::date::rfc3339;
-use crate::base::error::ErrorCode;
+use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::KeyId;
 use crate::base::table::{Overlay, StoreFault, Tables, rows};
 use crate::base::wire::decode;
@@ -12,7 +14,7 @@ use crate::format::schema::replicated as schema;
 use crate::format::v1::key::Purpose;
 use crate::format::v2::backup::ATTRIBUTE;
 use crate::model::settings::Setting;
-use crate::state::access::policy::{Asker, Circumstances, KeyFacts, Policies, Subject};
+use crate::state::access::policy::{Approval, Asker, Case, Circumstances, KeyFacts, Policies, Subject};
 use crate::state::cluster::{clock, settings};
 use crate::state::handler::Execution;
 use crate::state::keys::staging;
@@ -61,7 +63,9 @@ pub(crate) fn include_new<T: Tables>(
         None => {
             settings::is_enabled(tables, Setting::BackupDataKeys)?
                 && custody::at(tables, time_ms)?.is_some()
-                && is_included_by_default(tables, cx, &key)?
+                && needs_inclusion(tables, &key)?
+                // The setting stands in for a `permit`, but a `forbid` still holds.
+                && is_free(inclusion_case(tables, cx, &key)?.judge_forbids(&circumstances(cx)))
         }
     };
     if is_included {
@@ -85,8 +89,9 @@ pub(crate) fn include_data_keys<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Exe
         let (row, stored) = (schema::inclusion(&key.id), inclusion(tables, &key.id)?);
         let from_ms = Some(time_ms.saturating_add(custody.delay_for(key.created_ms)));
         if stored.from_ms.is_none()
-            && is_included_by_default(tables, cx, &key)?
-            && reshare_approvals(tables, &asker, key, &circumstances(cx))?.is_ok_and(|needed| needed.is_empty())
+            && needs_inclusion(tables, &key)?
+            && is_free(inclusion_case(tables, cx, &key)?.judge(&circumstances(cx)))
+            && is_free(reshare_approvals(tables, &asker, key, &circumstances(cx))?)
         {
             tables.put(row, &Inclusion { from_ms, ..stored });
         }
@@ -94,14 +99,18 @@ pub(crate) fn include_data_keys<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Exe
     Ok(())
 }
 
-/// The setting stands in for a `permit`, but a `forbid` on including the key still holds.
-fn is_included_by_default(tables: &impl Tables, cx: &Execution<'_>, key: &KeyRecord) -> Result<bool, StoreFault> {
-    if !key.id.purpose().protects_data() || is_excluded(tables, &key.id)? {
-        return Ok(false);
-    }
+fn needs_inclusion(tables: &impl Tables, key: &KeyRecord) -> Result<bool, StoreFault> {
+    Ok(key.id.purpose().protects_data() && !is_excluded(tables, &key.id)?)
+}
+
+fn inclusion_case(tables: &impl Tables, cx: &Execution<'_>, key: &KeyRecord) -> Result<Case, StoreFault> {
     let subject = Subject::Key(KeyFacts::of(tables, key.clone())?);
-    let case = Policies::of(tables)?.case(&Asker::of(tables, cx.client)?, "include in backups", &subject)?;
-    Ok(case.judge_forbids(&circumstances(cx)).is_ok_and(|needed| needed.is_empty()))
+    Policies::of(tables)?.case(&Asker::of(tables, cx.client)?, "include in backups", &subject)
+}
+
+/// Whether something is permitted without approvals.
+fn is_free(judged: Result<BTreeSet<Approval>, Refusal>) -> bool {
+    judged.is_ok_and(|needed| needed.is_empty())
 }
 
 fn circumstances<'a>(cx: &Execution<'a>) -> Circumstances<'a> {

@@ -11,9 +11,10 @@ use crate::base::id::{KeyId, Name};
 use crate::base::table::{Overlay, StoreFault, Tables, paged, read};
 use crate::base::wire::{decode, encode};
 use crate::format::schema::replicated as schema;
+use crate::format::v1::key::Purpose;
 use crate::model::purpose::KeyPurpose;
 use crate::model::secret::SecretPath;
-use crate::state::records;
+use crate::state::records::{self, KeyRecord};
 
 /// Changes are kept for this many entries. A service that is further behind writes a full snapshot.
 const ENTRIES_KEPT: u64 = 100_000;
@@ -182,6 +183,15 @@ fn changed_items<T: Tables>(tables: &Overlay<'_, T>) -> Result<BTreeSet<Item>, S
                         .ok_or_else(|| StoreFault(format!("row {} is damaged", schema::row_name(&row))))?,
                 );
             }
+        }
+    }
+    // The rules have the public keys of the log key.
+    for item in items.clone() {
+        if let Item::Key(id) = item
+            && read::<KeyRecord>(tables, &schema::key_record(&id))?
+                .is_some_and(|key| key.purpose == Purpose::Checkpoint)
+        {
+            items.insert(Item::Rules);
         }
     }
     Ok(items)

@@ -86,6 +86,7 @@ impl From<Overview> for BackupStatus {
     fn from(overview: Overview) -> Self {
         let exposure = |key: &Coverage| Exposure {
             needs_backup: key.inclusion.from_ms.is_some(),
+            written: key.inclusion.saved.iter().flat_map(|saved| &saved.versions - &key.unsaved).collect(),
             unwritten: key.unsaved.iter().map(|version| (*version, 0)).collect(),
             has_newer_secrets: key.inclusion.has_newer_secrets(),
             ..Exposure::default()

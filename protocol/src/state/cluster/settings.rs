@@ -9,8 +9,8 @@ use crate::format::schema::replicated as schema;
 use crate::model::change::Change;
 use crate::model::settings::Setting;
 use crate::state::Stop;
-use crate::state::backup::inclusions;
 use crate::state::backup::updates::Updater;
+use crate::state::backup::{custody, inclusions};
 use crate::state::handler::{Executed, Execution, Handler, Query};
 use crate::state::keys::staging;
 
@@ -34,6 +34,9 @@ impl Handler for SettingsCommand {
         };
         tables.put(schema::settings(), &(&(&enabled(tables)? | enable) - disable));
         if enable.contains(&Setting::BackupDataKeys) {
+            if let Some(custody) = custody::at(tables, cx.cluster.time_ms)? {
+                custody::check_settled(tables, cx.cluster.time_ms, Some(custody.current.digest()))?;
+            }
             inclusions::include_data_keys(tables, cx)?;
         }
         if disable.contains(&Setting::BackupRequire) {

@@ -14,6 +14,7 @@ use crate::model::lifecycle::KeyState;
 use crate::state::backup::updates::Updater;
 use crate::state::handler::{Executed, Execution, Handler, Query};
 use crate::state::records::{self, ClusterRecord, KeyRecord, VersionRecord};
+use crate::state::rules::Rules;
 use crate::state::shares::upkeep;
 use crate::state::{Stop, key_of, keys, refuse, secrets};
 
@@ -154,11 +155,13 @@ fn set_min_version<T: Tables>(
     key: &KeyRecord,
     min_version: KeyVersion,
 ) -> Result<Change, Stop> {
-    if Some(min_version) > key.current {
+    let controls = Controls::of(tables, &key.id)?;
+    // This lets a suspended key be resumed and rotated without a moment in which its old versions serve.
+    let may_disable_all = controls.suspended && Rules::in_force(tables)?.disables_every_version;
+    if Some(min_version) > if may_disable_all { key.current.and_then(KeyVersion::next) } else { key.current } {
         let message = format!("the minimum cannot exceed the current version of key `{}`", key.name);
         return refuse(ErrorCode::InvalidArgument, message);
     }
-    let controls = Controls::of(tables, &key.id)?;
     if min_version < controls.min_version {
         deletion::check_not_deleted(tables, key)?;
     }

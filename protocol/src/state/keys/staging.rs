@@ -7,6 +7,7 @@ use super::{activate, rotations};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{KeyId, KeyVersion, Name};
 use crate::base::table::{Overlay, StoreFault, Tables, read};
+use crate::command::request::VersionSelector;
 use crate::format::schema::replicated as schema;
 use crate::model::change::Change;
 use crate::model::lifecycle::KeyState;
@@ -75,6 +76,16 @@ pub(super) fn abandon<T: Tables>(
         tables.put(schema::version(&key.id, number), &staged);
     }
     Ok(())
+}
+
+/// Refuses to delete a staged version alone, or a key that has no other: neither could be undone.
+pub(super) fn check_deletable(tables: &impl Tables, key: &KeyRecord, selector: VersionSelector) -> Result<(), Stop> {
+    match version(tables, &key.id)? {
+        Some(number) if selector == VersionSelector::Number(number) || key.current.is_none() => {
+            Err(refusal(&key.name, number).into())
+        }
+        _ => Ok(()),
+    }
 }
 
 /// The refusal of something that a staged version prevents.

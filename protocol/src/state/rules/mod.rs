@@ -72,6 +72,8 @@ pub(crate) struct Rules {
     pub(crate) has_backup_service: bool,
     /// Whether a key can be rotated while the cluster refreshes or heals its newest version.
     pub(crate) rotates_during_upkeep: bool,
+    /// Whether the minimum version of a suspended key can be one above its current version.
+    pub(crate) disables_every_version: bool,
 }
 
 /// The maximum numbers of records that `apply` allows. [`crate::limits`] describes each quota and has its newest value.

@@ -35,6 +35,7 @@ pub(super) const RULES: Rules = Rules {
     includes_during_custody_change: false,
     has_backup_service: false,
     rotates_during_upkeep: false,
+    disables_every_version: false,
 };
 
 static POLICIES: Dialect = Dialect::new(include_str!("v1.cedarschema"), include_str!("v1.cedar"));

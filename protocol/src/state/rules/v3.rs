@@ -15,6 +15,7 @@ pub(super) const RULES: Rules = Rules {
     includes_during_custody_change: true,
     has_backup_service: true,
     rotates_during_upkeep: true,
+    disables_every_version: true,
     ..v2::RULES
 };
 

@@ -1,10 +1,11 @@
 //! What the scenarios about data share: keys and clients for it, and an archive of results that must stay valid.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use symbolon_protocol::evaluate::{Ciphertext, EncryptionContext, x25519_public_key};
 use symbolon_protocol::group::{Ed25519, Group as _};
-use symbolon_protocol::id::{KeyId, KeyVersion, NodeId};
+use symbolon_protocol::id::{Digest, KeyId, KeyVersion, NodeId};
 use symbolon_protocol::purpose::KeyPurpose;
 use symbolon_protocol::request::{
     Action, Command, DataGrant, DataRole, GrantCommand, KeyCommand, KeyPolicy, RosterPlan, SecretPath, SignedRequest,
@@ -12,11 +13,13 @@ use symbolon_protocol::request::{
 };
 use symbolon_protocol::state::secrets::DEFAULT_KEY;
 use symbolon_protocol::state::view::KeyView;
+use symbolon_protocol::wire::{Wire, decode};
+use tokio::time::{Instant, sleep};
 
 use super::keys::{is_resharing, numbered_version_on};
 use super::world::World;
-use crate::level_b::client::{Client, plan};
-use crate::level_b::cluster::name;
+use crate::level_b::client::{AGAIN, Client, plan};
+use crate::level_b::cluster::{PATIENCE, name};
 use crate::level_b::evaluation::checks::{Bug, DECRYPTS, NODES_BLIND, READS_BACK, SAME_OUTPUT};
 use crate::level_b::evaluation::{Failure, Library, Route, User};
 use crate::level_b::heard::Heard;
@@ -24,6 +27,11 @@ use crate::level_b::surroundings::SharedRng;
 
 /// How often a resharing is requested before the run fails.
 const RESHARE_TRIES: usize = 3;
+
+pub(super) const DERIVE_KEY: &str = "tokens";
+const AGREE_KEY: &str = "inbox";
+/// The names of an archive's keys, in the order of [`Archive::keys`].
+pub(super) const KEY_NAMES: [&str; 3] = [DEFAULT_KEY, DERIVE_KEY, AGREE_KEY];
 
 /// A world whose clients evaluate.
 pub(super) type DataWorld = World<Library>;
@@ -106,6 +114,42 @@ impl DataWorld {
         Ok(())
     }
 
+    /// Verifies the certificates of a key's versions, up to its current one.
+    pub(super) async fn certify_all(&self, key: &str) -> Result<(), String> {
+        let certify = async || {
+            let (on, request) =
+                (self.any_member()?, self.client.request(Action::ShowKey { name: name(key)? }, None, &[]));
+            let shown = self.cluster.served(on, "a key", async |core| core.show_key(&request, Duration::ZERO).await);
+            let (_, view) = shown.await?.map_err(|refusal| refusal.to_string())?;
+            for version in view.versions.iter().filter(|version| Some(version.number) <= view.current) {
+                let certificate = self.client.certified_version(on, &view, version.number).await?;
+                self.library().certified.borrow_mut().insert((view.id, version.number), certificate.core);
+            }
+            Ok(())
+        };
+        self.cluster.settle().await?;
+        eventually(certify).await
+    }
+
+    /// Has the administrator order a command that must not be refused, and returns the digest of its request.
+    pub(super) async fn order(&self, command: impl Into<Command>, key: Option<KeyId>) -> Result<Digest, String> {
+        let request = self.client.signed(command.into(), key, VersionSelector::All, &[], BTreeMap::new());
+        self.client.change_by(self.chance.pick(&self.cluster.running())?, "a command", || request.clone()).await?;
+        Ok(request.digest())
+    }
+
+    /// One node's answer to a read.
+    pub(super) async fn query<T: Wire>(
+        &self,
+        on: NodeId,
+        command: impl Into<Command>,
+        attachment: &[u8],
+    ) -> Result<T, String> {
+        let request = self.client.command(command.into());
+        let answer = self.cluster.served(on, "a read", async |core| core.query(&request, attachment).await).await?;
+        decode(&answer.map_err(|refusal| format!("node {on}: {refusal}"))?).map_err(|e| e.to_string())
+    }
+
     /// Every version of every key.
     pub(super) fn versions(&self) -> Vec<(KeyId, KeyVersion)> {
         self.library().certified.borrow().keys().copied().collect()
@@ -159,6 +203,17 @@ impl DataWorld {
     }
 }
 
+/// Repeats an attempt until it succeeds, or the patience is used up.
+pub(super) async fn eventually<T>(mut attempt: impl AsyncFnMut() -> Result<T, String>) -> Result<T, String> {
+    let begun = Instant::now();
+    loop {
+        match attempt().await {
+            Err(_) if begun.elapsed() < PATIENCE => sleep(AGAIN).await,
+            result => return result,
+        }
+    }
+}
+
 /// Checks that an operation gave the expected value.
 pub(super) fn expect(
     check: &str,
@@ -199,8 +254,8 @@ impl<'a> Archive<'a> {
     ) -> Result<Self, String> {
         let create =
             async |key, expires_ms| world.create_data_key(key, threshold, (KeyPolicy::default(), expires_ms)).await;
-        let derive = create(("tokens", KeyPurpose::Derive), None).await?;
-        let agree = create(("inbox", KeyPurpose::Agree), None).await?;
+        let derive = create((DERIVE_KEY, KeyPurpose::Derive), None).await?;
+        let agree = create((AGREE_KEY, KeyPurpose::Agree), None).await?;
         let encrypt =
             create((DEFAULT_KEY, KeyPurpose::Encrypt), lifetime_ms.map(|ms| world.cluster.now_ms() + ms)).await?;
         world.cluster.settle().await?;

@@ -146,7 +146,7 @@ async fn refresh(world: &DataWorld, fault: Fault) -> Result<(), String> {
     world.until_reshared(on, version).await
 }
 
-async fn power_cycle(world: &DataWorld, victims: &[NodeId]) -> Result<(), String> {
+pub(super) async fn power_cycle(world: &DataWorld, victims: &[NodeId]) -> Result<(), String> {
     let left = world.cluster.crash_all(victims).await?;
     sleep(world.chance.time(FAULT_MS)).await;
     for (node, remains) in left {

@@ -3,6 +3,7 @@
 mod deletion;
 mod history;
 mod numbers;
+mod service;
 mod upkeep;
 
 use super::journey::{import_as, invite, load};

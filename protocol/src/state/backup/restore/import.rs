@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::supplement::{KeyExtras, Supplement};
 use super::{Loaded, RestoreRecord, clear, forget_snapshot, gap, has_keys, secrets};
 use crate::base::error::{ErrorCode, Refusal};
-use crate::base::id::{Digest, Epoch, NodeId, Threshold};
+use crate::base::id::{Digest, Epoch, KeyVersion, NodeId, Threshold};
 use crate::base::limits;
 use crate::base::table::{Overlay, Tables, read};
 use crate::base::wire::Bytes;
@@ -180,7 +180,10 @@ pub(super) fn activate<T: Tables>(
     let unknown = || Refusal::new(ErrorCode::NotFound, format!("{what} is not in the snapshot, or is destroyed"));
     let key = read::<SavedKey>(tables, &schema::restored_key(id))?.filter(|key| key.record.name == core.name);
     let SavedKey { record: key, included, mut versions, controls } = key.ok_or_else(unknown)?;
-    let newest = versions.keys().next_back().copied().unwrap_or(number);
+    // A version above the current one was revoked while it was staged, and never becomes the current one.
+    let has_served = |number: &KeyVersion| !cluster.has_pending_deletion() || Some(*number) <= key.current;
+    let newest = versions.keys().copied().rfind(has_served).unwrap_or(number);
+    let current = Some(number).filter(has_served);
     versions.retain(|_, saved| saved.is_restorable(cluster.has_pending_deletion()));
     let is_deleted = versions.values().all(|saved| saved.state == KeyState::Destroying);
     let saved = versions.remove(&number).filter(|saved| saved.public_key == core.public_key).ok_or_else(unknown)?;
@@ -189,9 +192,9 @@ pub(super) fn activate<T: Tables>(
     }
     let key = match read::<KeyRecord>(tables, &schema::key_record(id))? {
         Some(present) if present.purpose == Purpose::Checkpoint => return Err(unknown().into()),
-        Some(present) => KeyRecord { current: present.current.max(Some(number)), ..present },
+        Some(present) => KeyRecord { current: present.current.max(current), ..present },
         None => {
-            let (current, latest) = (Some(number), key.latest.max(newest));
+            let latest = key.latest.max(newest);
             KeyRecord { current, latest, lowered: None, schedules: Schedules::default(), ..key }
         }
     };

@@ -18,7 +18,7 @@ use crate::state::backup::snapshot::{SavedKey, is_kept};
 use crate::state::backup::updates::Updater;
 use crate::state::cluster::clock;
 use crate::state::handler::{Executed, Execution, Handler, Query};
-use crate::state::keys::{self, rotations};
+use crate::state::keys::{self, rotations, staging};
 use crate::state::records::{self, ClusterRecord, DestructionRecord, KeyRecord};
 use crate::state::{Stop, key_of, refuse};
 
@@ -149,6 +149,7 @@ fn delete_versions<T: Tables>(
     at_ms: u64,
 ) -> Result<States, Stop> {
     check_unlocked(tables, key, selector)?;
+    staging::check_deletable(tables, key, selector)?;
     scheduled::cancel(tables, key, selector)?;
     if selector == VersionSelector::All {
         keys::fail_successor(tables, cluster, key)?;

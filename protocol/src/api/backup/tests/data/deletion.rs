@@ -15,11 +15,11 @@ use VersionSelector::{All, Number};
 
 type Answer = Result<Outcome, Refusal>;
 
-fn delete(wait_ms: u64, companion: Option<KeyId>) -> DeletionCommand {
+pub(super) fn delete(wait_ms: u64, companion: Option<KeyId>) -> DeletionCommand {
     DeletionCommand::Delete { confirm: name("data"), wait_ms, companion }
 }
 
-const fn undelete(companion: Option<KeyId>) -> DeletionCommand {
+pub(super) const fn undelete(companion: Option<KeyId>) -> DeletionCommand {
     DeletionCommand::Undelete { companion }
 }
 
@@ -35,7 +35,7 @@ fn destroy() -> Action {
     Action::DestroyKey { confirm: name("data"), wait_ms: 0 }
 }
 
-fn rotation() -> Action {
+pub(super) fn rotation() -> Action {
     Action::RotateKey { plan: plan(2, 3), expires_ms: None }
 }
 
@@ -60,16 +60,22 @@ impl Cluster {
         key
     }
 
-    fn try_as(&mut self, by: u16, key: KeyId, version: VersionSelector, command: impl Into<Command>) -> Answer {
+    pub(super) fn try_as(
+        &mut self,
+        by: u16,
+        key: KeyId,
+        version: VersionSelector,
+        command: impl Into<Command>,
+    ) -> Answer {
         let body = RequestBody { version, ..self.body(by, Some(key), command) };
         Ok(self.submit(by, &body)?.1)
     }
 
-    fn attempt(&mut self, key: KeyId, version: VersionSelector, command: impl Into<Command>) -> Answer {
+    pub(super) fn attempt(&mut self, key: KeyId, version: VersionSelector, command: impl Into<Command>) -> Answer {
         self.try_as(ROOT, key, version, command)
     }
 
-    fn states(&self, key: KeyId) -> Vec<KeyState> {
+    pub(super) fn states(&self, key: KeyId) -> Vec<KeyState> {
         records::versions(&self.world.tables, &key).unwrap().iter().map(|version| version.state).collect()
     }
 

@@ -18,6 +18,16 @@ fn a_scheduled_refresh_covers_every_version() {
 }
 
 #[test]
+fn a_refresh_that_nobody_asked_for_does_not_refuse_a_rotation() {
+    let (mut old, key) = Cluster::with_data();
+    let mut new = old.restored();
+    new.confirm(key).unwrap();
+    assert!(matches!(new.order(Payload::Refresh { key, version: v(1) }), Ok(Outcome::Redistributing { .. })));
+    new.rotate(key, None);
+    assert_eq!(new.open_versions(key), [1, 1 + new.gap()]);
+}
+
+#[test]
 fn setting_the_time_back_neither_lengthens_nor_revives_access() {
     let (mut cluster, key) = Cluster::with_data();
     let right_ms = cluster.time_ms;

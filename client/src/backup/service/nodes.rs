@@ -1,0 +1,50 @@
+//! Asks nodes in such a way that one that lags, lies or hangs delays a backup only briefly.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures::future::join_all;
+use symbolon_protocol::error::Fault;
+use symbolon_protocol::id::{Digest, NodeId};
+use symbolon_protocol::internal::backup::Changes;
+use symbolon_protocol::request::ServiceCommand;
+use symbolon_protocol::wire::Wire;
+
+use super::Service;
+use crate::error::Error;
+
+/// How long one node may take to answer a small question.
+const NODE_DEADLINE: Duration = Duration::from_secs(3);
+
+impl Service<'_> {
+    pub(super) async fn poll(&mut self, session: Digest, since: u64) -> Result<Changes, Error> {
+        self.ask_in_turn("changes", ServiceCommand::Poll { session, since }).await
+    }
+
+    /// Asks the next voter, or any node if that one fails.
+    pub(super) async fn ask_in_turn<A: Wire>(&mut self, what: &str, command: ServiceCommand) -> Result<A, Error> {
+        let voters: Vec<NodeId> = self.client.trust().membership().voters().into_keys().collect();
+        self.turn = self.turn.wrapping_add(1);
+        if let Some(node) = voters.get(self.turn % voters.len().max(1))
+            && let Ok(answer) = self.ask_node(*node, what, command.clone()).await
+        {
+            return Ok(answer);
+        }
+        self.client.query_any(what, self.client.prepare(command)?).await
+    }
+
+    /// The members that do not answer this service.
+    pub(super) async fn unreachable(&self, session: Digest) -> BTreeSet<NodeId> {
+        let probe = |node: NodeId| async move {
+            let answer = self.ask_node::<Changes>(node, "changes", ServiceCommand::Poll { session, since: 0 }).await;
+            answer.is_err_and(|error| error.code().row().fault != Fault::Caller).then_some(node)
+        };
+        let members: Vec<NodeId> = self.client.trust().membership().members.keys().copied().collect();
+        join_all(members.into_iter().map(probe)).await.into_iter().flatten().collect()
+    }
+
+    async fn ask_node<A: Wire>(&self, node: NodeId, what: &str, command: ServiceCommand) -> Result<A, Error> {
+        let quick = self.client.with_deadline(NODE_DEADLINE.min(self.client.deadline()));
+        quick.query_node(&quick.member_name(node)?, what, quick.prepare(command)?, Vec::new()).await
+    }
+}

@@ -1,0 +1,47 @@
+#!/usr/bin/env bash
+# Writes the folder of a backup service, with a receipt and both kinds of indexed handover, into a fixture. A released fixture is
+# never made again.
+#
+#   scripts/freeze-folder.sh FILE.tar.gz
+set -euo pipefail
+# shellcheck source=scripts/cluster.sh
+. "$(dirname "${BASH_SOURCE[0]}")/cluster.sh"
+fixture=$(realpath "${1:?name the fixture}")
+[[ ! -e $fixture ]] || fail "$fixture exists"
+files=$(mktemp -d)
+trap 'rm -rf "$files"' EXIT
+
+(
+  start_cluster 3
+  cd "$files"
+  for name in alice bob; do symbolon custodian new "$name"; done
+  symbolon custodian set --threshold 2 ./*.custodian
+  symbolon cluster settings --enable backup-data-keys
+  symbolon key create data --purpose encrypt --deletion-lock on --min-deletion-wait 30d
+  symbolon key create deleted --purpose derive
+  symbolon key create loose --purpose encrypt --no-backup
+  printf first | symbolon secret put db --key data
+  printf gone | symbolon secret put gone --key data
+  printf withheld | symbolon secret put withheld --key loose
+  symbolon backup run --dir folder --once
+  symbolon key rotate data
+  printf text | symbolon encrypt data --out text.age
+  printf second | symbolon secret put db
+  symbolon secret delete gone
+  symbolon key delete deleted --confirm deleted
+  symbolon key schedule data rotate --at 300d
+  symbolon backup run --dir folder --once
+  symbolon backup verify folder --key alice.key --out alice.receipt
+  kill_node 1 TERM
+  cp -a "$CLUSTER/node1" .
+)
+(
+  start_cluster 3
+  cd "$files"
+  fingerprint=$(symbolon restore begin --from folder --out invitation | sed -n 's/^fingerprint //p')
+  terms=(--invitation invitation --fingerprint "$fingerprint")
+  symbolon restore deal folder --key alice.key "${terms[@]}" --out alice.handover
+  symbolond restore deal --config node1/symbolond.toml "${terms[@]}" --out node1.handover
+)
+rm -r "$files/node1"
+pack "$files" "$fixture"

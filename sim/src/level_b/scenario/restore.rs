@@ -1,0 +1,150 @@
+//! A backup service follows a cluster through rotations, refreshes and crashes. Then every node is lost, and two
+//! custodians restore all that was acknowledged into a new cluster, whose nodes crash halfway.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use symbolon_protocol::backup::CHUNK_BYTES;
+use symbolon_protocol::backup::dealing::{Staged, Target};
+use symbolon_protocol::backup::handover::{Invitation, Terms};
+use symbolon_protocol::backup::plan::{Choice, Dealers};
+use symbolon_protocol::internal::backup::{CustodianKey, Dealt, Provenance, SavedState, choose_state};
+use symbolon_protocol::request::{MessageDigest, RestoreCommand, Setting};
+use symbolon_protocol::state::restore::view::RestoreView;
+use symbolon_protocol::wire::encode;
+
+use super::archive::{Archive, DataWorld, KEY_NAMES, eventually, path};
+use super::ciphertexts::power_cycle;
+use super::escrow::{Service, stage};
+use super::world::World;
+use crate::level_b::client::plan;
+use crate::level_b::cluster::Shape;
+
+const VOTERS: u16 = 3;
+
+pub(super) async fn play(seed: u64) -> Result<String, String> {
+    let old = World::found(seed, Shape::of(VOTERS))?.start_for_data(None).await?;
+    let mut service = Service::start(&old).await?;
+    let mut archive = Archive::create(&old, 2, None).await?;
+    service.step().await?;
+    service.enable(Setting::BackupRequire).await?;
+    let keys: Vec<_> = archive.keys().into_iter().zip(KEY_NAMES).collect();
+    for (key, name) in old.chance.shuffled(&keys) {
+        archive.put_secret(old.admin(), path(name)?).await?;
+        stage(&old, key).await?;
+        power_cycle(&old, &[old.any_member()?]).await?;
+        old.cluster.recover().await?;
+        service.step().await?;
+        old.certify_all(name).await?;
+        archive.add_ciphertext(old.admin()).await?;
+    }
+    // Neither of these reaches the folder, and no data depends on them.
+    old.reshare_all(&plan(old.cluster.members(), 2)?).await?;
+    stage(&old, archive.encrypt).await?;
+    archive.add_ciphertext(old.admin()).await?;
+    archive.check(old.admin()).await?;
+    let report = old.report(None).await?;
+    old.cluster.crash_all(&old.cluster.members()).await?;
+
+    let new = World::found(!seed, Shape::of(VOTERS))?.start_for_data(None).await?;
+    restore(&new, service).await?;
+    for name in KEY_NAMES {
+        new.certify_all(name).await?;
+    }
+    archive.check(new.admin()).await.map_err(|why| format!("after the restore: {why}"))?;
+    Ok(format!("{report}\n{}", new.report(None).await?))
+}
+
+async fn restore(world: &DataWorld, mut service: Service<'_>) -> Result<(), String> {
+    let chain = service.chain.take().ok_or("the folder is empty")?;
+    let terms = Terms { source: chain.origin.cluster, roster: world.cluster.members(), threshold: None };
+    let dealt = deal(world, &service, &invite(world, terms).await?)?;
+    let state = SavedState::of_increment(chain.origin, chain.state, Provenance::Folder).map_err(|e| e.to_string())?;
+    let versions = service.dealings.keys().copied().collect();
+    let (_, state, _) = choose_state(vec![(String::new(), state)], &versions).ok_or("there is no state")?;
+    let target = load(world, &state).await?;
+    power_cycle(world, &world.cluster.members()).await?;
+    world.cluster.recover().await?;
+
+    let dealers = Dealers::of(dealt.iter().map(|(at, one)| (*at, one.dealer, &one.base, &one.dealing)));
+    for key in &state.snapshot.keys {
+        for version in key.versions.keys() {
+            let choice = dealers.choose(key, *version).map_err(|lack| format!("too few dealers: {lack:?}"))?;
+            activate(world, &target, &choice).await?;
+        }
+    }
+    let is_final = async || {
+        let keys = status(world).await?.keys;
+        keys.iter().all(|key| key.is_final).then_some(()).ok_or_else(|| "a restored key is not certified".to_owned())
+    };
+    eventually(is_final).await?;
+    let keys = state.snapshot.keys.iter().map(|key| key.record.id).collect();
+    for command in [RestoreCommand::EndImport, RestoreCommand::ConfirmKeys(keys), RestoreCommand::Finish] {
+        world.order(command, None).await?;
+    }
+    Ok(())
+}
+
+async fn invite(world: &DataWorld, terms: Terms) -> Result<Invitation, String> {
+    let (restore, mut keys) = (world.order(RestoreCommand::Begin(terms.clone()), None).await?, BTreeMap::new());
+    for on in &terms.roster {
+        keys.insert(
+            *on,
+            eventually(async || world.query(*on, RestoreCommand::OneTimeKey { restore }, &[]).await).await?,
+        );
+    }
+    Ok(Invitation { genesis: (*world.cluster.genesis).clone(), restore, terms, keys })
+}
+
+/// The dealings of any two custodians, each with the position of its dealer.
+fn deal(world: &DataWorld, service: &Service<'_>, invitation: &Invitation) -> Result<Vec<(usize, Dealt)>, String> {
+    let accepted = invitation.accept(&invitation.genesis.cluster_id(), &invitation.terms.source);
+    let (accepted, mut dealt) = (accepted.map_err(|e| e.to_string())?, Vec::new());
+    let absent = world.chance.below(service.custodians.len());
+    for (position, identity) in service.custodians.iter().enumerate().filter(|(position, _)| *position != absent) {
+        let key = CustodianKey::new(identity);
+        for set in service.dealings.values() {
+            let seat = key.seat(&set.custody).ok_or("a custodian is not among the recipients")?;
+            let (sharing, share) =
+                key.share(set, &seat, &BTreeSet::new()).map_err(|bad| format!("bad dealers: {bad:?}"))?;
+            let (threshold, rng) = (set.part.certificate.core.threshold, &mut world.chance.clone());
+            let (base, dealing) =
+                accepted.deal(sharing, (seat.number, &share), threshold, rng).map_err(|e| e.to_string())?;
+            dealt.push((position, Dealt { dealer: seat.number, base, dealing }));
+        }
+    }
+    Ok(dealt)
+}
+
+async fn load(
+    world: &DataWorld,
+    SavedState { origin, snapshot, supplement, .. }: &SavedState,
+) -> Result<Target, String> {
+    let mut chunks = 0;
+    for piece in encode(&(snapshot.clone(), supplement.clone())).chunks(CHUNK_BYTES) {
+        world.order(RestoreCommand::Upload { number: chunks, bytes: piece.to_vec().into() }, None).await?;
+        chunks += 1;
+    }
+    let snapshot = supplement.digest_with(snapshot);
+    world.order(RestoreCommand::LoadSupplemented { origin: *origin, snapshot, chunks }, None).await?;
+    let RestoreView { record, membership, .. } = status(world).await?;
+    let (cluster, epoch) = (world.cluster.genesis.cluster_id(), record.loaded.ok_or("nothing was loaded")?.epoch);
+    Ok(Target { context: record.id, cluster, membership, epoch, roster: record.terms.roster })
+}
+
+async fn activate(world: &DataWorld, target: &Target, Choice { resharing, .. }: &Choice) -> Result<(), String> {
+    let (&Target { epoch, membership, .. }, mut ready) = (target, BTreeMap::new());
+    for on in &target.roster {
+        let attachment = encode(&vec![resharing.for_recipient(*on)]);
+        let stage = RestoreCommand::Stage { epoch, membership, attachment: MessageDigest::of(&attachment).digest };
+        let mut answers: Vec<Staged> = eventually(async || world.query(*on, stage.clone(), &attachment).await).await?;
+        ready.insert(*on, answers.pop().and_then(|(vote, _)| vote).ok_or("a node rejected its share")?);
+    }
+    let core = resharing.result(target).map_err(|bad| format!("bad dealers: {bad:?}"))?;
+    world.order(RestoreCommand::Activate { core, ready }, None).await.map(drop)
+}
+
+async fn status(world: &DataWorld) -> Result<RestoreView, String> {
+    world.cluster.settle().await?;
+    let view: Option<RestoreView> = world.query(world.any_member()?, RestoreCommand::Show, &[]).await?;
+    view.ok_or_else(|| "no restore is open".to_owned())
+}

@@ -1,0 +1,253 @@
+//! The backup service on real processes: its folder, staged versions, alarms, and restores from the folder.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use serde_json::{Value, json};
+use symbolon_protocol::backup::file::File as _;
+use symbolon_protocol::backup::handover::Invitation;
+use symbolon_protocol::id::NodeId;
+use symbolon_protocol::internal::backup::{Dealings, verify_index};
+use symbolon_tests::metrics::{ask, serve_metrics};
+use symbolon_tests::{Background, Cluster, PATIENCE, Shell, hurt, wait_until, workspace};
+
+use crate::backup::successor;
+
+const ONCE: &str = "symbolon --identity job backup run --dir folder --once";
+const VERIFY: &str = "for name in alice bob; do symbolon backup verify folder --key $name.key --out $name.receipt; done
+    symbolon backup confirm alice.receipt bob.receipt";
+
+/// With two of three custodians, the client `job` in the role `backup`, and the included key `data`.
+fn prepared(cluster: &Cluster) -> Shell {
+    let sh = Shell::new(cluster.cli());
+    sh.ok("for name in alice bob carol; do symbolon custodian new $name; done
+           symbolon custodian set --threshold 2 --delay 10s *.custodian
+           symbolon identity new --file job; symbolon client add job --public-key job.pub --role backup
+           symbolon cluster settings --enable backup-data-keys; symbolon key create data --purpose encrypt; echo text >plain");
+    sh
+}
+
+fn serve(sh: &Shell) -> Background {
+    sh.spawn("exec symbolon --identity job backup run --dir folder 2>>service.log")
+}
+
+fn backup_of(sh: &Shell, key: &str) -> Value {
+    let keys = sh.ok("symbolon backup status -o json").json()["keys"].clone();
+    keys.as_array().unwrap().iter().find(|one| one["name"] == key).unwrap().clone()
+}
+
+fn current(sh: &Shell, key: &str) -> Value {
+    sh.ok(&format!("symbolon key show {key} -o json")).json()["current"].clone()
+}
+
+fn files(sh: &Shell, directory: &str) -> Vec<PathBuf> {
+    let mut paths = hurt::files(&sh.path("folder").join(directory), "", "");
+    paths.sort();
+    paths
+}
+
+/// Deals from the folder and applies the handovers.
+fn restore(new: &Cluster, custodians: &str, options: &str) -> String {
+    format!(
+        "symbolon restore begin --from folder --out invitation
+         for name in {custodians}; do
+           symbolon restore deal folder --key $name.key --invitation invitation --fingerprint {} --out $name.handover {options}
+         done
+         symbolon restore apply {{{}}}.handover",
+        new.genesis().cluster_id(),
+        custodians.replace(' ', ",")
+    )
+}
+
+#[test]
+fn a_restore_from_the_folder_has_all_that_was_acknowledged_and_names_the_rest() {
+    let old = Cluster::start(3);
+    let sh = prepared(&old);
+    let service = serve(&sh);
+    sh.ok("symbolon audit init; symbolon cluster settings --recommended
+           symbolon key create loose --purpose encrypt --no-backup; echo lost | symbolon secret put withheld --key loose
+           symbolon key create deleted --purpose derive; symbolon key delete deleted --confirm deleted
+           symbolon key policy data --deletion-lock on; symbolon key schedule data rotate --at 30d
+           symbolon encrypt data plain --out moved; echo value | symbolon secret put db --key data
+           symbolon key rotate data; symbolon rewrap moved; symbolon secret rewrap db; symbolon backup status --check");
+    sh.fails(1, "another service writes to", ONCE);
+    sh.fails(5, "no good backup of data", "symbolon backup status --check --verified");
+    sh.ok(VERIFY).prints("every included key is verified");
+    sh.ok(
+        "symbolon backup status --check --verified; symbolon key rotate data; symbolon encrypt data plain --out last",
+    );
+    drop(service);
+
+    let (new, sh) = successor(old, &sh, 3);
+    sh.ok(&restore(&new, "alice carol", ""))
+        .says("version 1 of key `loose` is lost")
+        .says("secret `withheld` is lost")
+        .says("key `data` loses its scheduled action")
+        .says("key `deleted` is pending deletion without a date");
+    sh.ok("symbolon restore confirm --all; for file in moved last; do symbolon decrypt $file | cmp - plain; done");
+    assert_eq!(sh.ok("symbolon secret get db").text(), "value");
+    sh.fails(5, "deletion lock", "symbolon key delete data --confirm data");
+    sh.fails(5, "symbolon restore release loose", "symbolon key create loose --purpose encrypt");
+    // This would wait for a service if the restore had kept `backup-require`.
+    sh.ok("symbolon restore release loose; symbolon key create loose --purpose encrypt").says("included in backups");
+    sh.run(ONCE).says("give each cluster a folder of its own");
+    sh.ok(&ONCE.replace("folder", "next"));
+}
+
+#[test]
+fn a_version_waits_for_its_backup_and_raises_every_alarm() {
+    let mut cluster = Cluster::made(3);
+    let address = serve_metrics(&cluster, 1, 0);
+    cluster.start_all();
+    let sh = prepared(&cluster);
+    let has_metric = |line: &str| ask(&address, "GET", "/metrics").2.lines().any(|one| one == line);
+    wait_until("the metric", PATIENCE, || has_metric("symbolon_backup_missing_versions 1"));
+    sh.ok("symbolon status").says("no backup of 1 key version");
+    sh.run("symbolon doctor").prints("keys: data");
+    wait_until("the event", PATIENCE, || sh.ok("symbolon events").text().contains("no backup of 1 key version"));
+    sh.ok(&format!("{ONCE}; symbolon cluster settings --enable backup-require"));
+    wait_until("the alarm to end", PATIENCE, || has_metric("symbolon_backup_missing_versions 0"));
+
+    let stage = |version: u64| {
+        sh.run("symbolon key rotate data --timeout 1s").exits(4);
+        wait_until("the version to be staged", PATIENCE, || backup_of(&sh, "data")["staged_version"] == version);
+    };
+    stage(2);
+    sh.fails(5, "is staged", "symbolon key delete data --version 2 --confirm data");
+    wait_until("the metric", PATIENCE, || has_metric("symbolon_backup_staged_versions 1"));
+    cluster.stop(3);
+    cluster.wait_ready();
+    sh.fails(5, "it is degraded: 2 holders have dealt it, and 3 should", ONCE);
+    assert_eq!(current(&sh, "data"), 1);
+    cluster.rejoin(3);
+    let service = serve(&sh);
+    wait_until("the promotion", PATIENCE, || current(&sh, "data") == 2);
+    drop(service);
+
+    stage(3);
+    sh.fails(3, "promote staged version", "symbolon --identity job backup promote data");
+    sh.ok("symbolon encrypt data plain --out file; symbolon backup promote data");
+    assert_eq!(current(&sh, "data"), 3);
+    sh.run("symbolon rewrap file").exits(5).prints("has no good backup");
+
+    stage(4);
+    let (erin, _) = cluster.new_client("erin", "auditor", "*");
+    let policy = r#"@approval("1 of staff") forbid (principal, action == Action::"promote staged version", resource);"#;
+    sh.ok(&format!("symbolon group add staff erin; echo '{policy}' >rule.cedar; symbolon policy put rule rule.cedar"));
+    let waits = sh.run("symbolon backup promote data -o json").exits(5).error();
+    erin.ok(&["approval", "approve", waits["details"]["proposal"].as_str().unwrap()]);
+    assert_eq!(current(&sh, "data"), 4);
+}
+
+#[test]
+fn a_key_that_waits_for_approval_holds_up_no_other() {
+    let cluster = Cluster::start(3);
+    let sh = prepared(&cluster);
+    let (erin, _) = cluster.new_client("erin", "auditor", "*");
+    sh.ok("symbolon group add custodians erin; symbolon key create root --class master --backup");
+    for _ in 0..2 {
+        sh.fails(5, "version 1 of key `root` (it waits for approval", ONCE);
+    }
+    assert_eq!(["data", "root"].map(|key| backup_of(&sh, key)["written"].clone()), [true, false]);
+    sh.fails(5, "the folder lacks version 1 of key `root`", "symbolon backup verify folder");
+    sh.ok("symbolon backup create --out keys.backup --unattended").says("root");
+
+    let proposals = erin.ok(&["approval", "list", "-o", "json"]).json()["proposals"].clone();
+    let [proposal] = proposals.as_array().unwrap().as_slice() else { panic!("{proposals}") };
+    erin.ok(&["approval", "approve", proposal["digest"].as_str().unwrap()]);
+    sh.ok(&format!("{ONCE}; symbolon backup status --check"));
+}
+
+/// Gives alice the subshare that node 1 sealed for bob, which only she can notice.
+fn cheat(path: &Path) {
+    let mut set = Dealings::from_file(&fs::read(path).unwrap()).unwrap();
+    let [first, second] = [1, 2].map(|number| NodeId::new(number).unwrap());
+    let subshares = &mut set.part.dealings.get_mut(&first).unwrap().subshares;
+    subshares.insert(first, subshares[&second].clone());
+    let (name, digest) = (path.to_str().unwrap(), set.report().digest.to_string());
+    fs::write(format!("{}{}", &name[..name.len() - 16], &digest[..16]), set.to_file()).unwrap();
+    fs::remove_file(path).unwrap();
+}
+
+#[test]
+fn damage_is_named_and_repaired_and_a_bad_dealer_is_left_out() {
+    let old = Cluster::start(3);
+    let sh = prepared(&old);
+    sh.ok(&format!(
+        "symbolon encrypt data plain --out file; {ONCE}; echo value | symbolon secret put db --key data; {ONCE}"
+    ));
+    hurt::flip_bit(&files(&sh, "dealings")[0], 40_000);
+    sh.fails(6, "is damaged", "symbolon backup verify folder");
+    sh.ok(ONCE).says("a damaged file is now");
+    let state = files(&sh, "state");
+    fs::remove_file(&state[1]).unwrap();
+    sh.fails(6, "is missing", "symbolon backup verify folder").says("--as-of");
+    sh.ok(ONCE).says("a new full snapshot is written");
+    sh.ok("rm folder/dealings/*.damaged; symbolon backup verify folder");
+
+    cheat(&files(&sh, "dealings")[0]);
+    sh.fails(6, "node1 dealt an invalid subshare", "symbolon backup verify folder --key alice.key")
+        .says("--without node1");
+    let (new, sh) = successor(old, &sh, 3);
+    sh.fails(6, "have every custodian deal again with --without node1", &restore(&new, "bob alice", ""));
+    sh.ok(&format!("rm -f *.handover; {}", restore(&new, "alice bob", "--without node1")));
+    sh.ok("symbolon restore confirm --all; symbolon decrypt file | cmp - plain; symbolon secret get db");
+}
+
+#[test]
+fn pruning_keeps_verified_dealings_until_new_custodians_have_verified_theirs() {
+    let cluster = Cluster::start(3);
+    let sh = prepared(&cluster);
+    let prune = format!("sleep 1; {ONCE} --full-every 1s --retain 1s");
+    sh.ok(&format!("symbolon key rotate data; {ONCE}; {VERIFY}"));
+    let before = files(&sh, "dealings");
+    sh.ok("symbolon custodian set --threshold 2 alice.custodian bob.custodian
+           symbolon key delete data --version 1 --confirm data --in 1s");
+    wait_until("the new custodians and the erasure", PATIENCE, || {
+        // Its entries advance state time, which otherwise takes up to a minute.
+        sh.run(ONCE);
+        let custody = sh.ok("symbolon custodian list -o json").json();
+        custody["next"].is_null() && cluster.cli().state("data", 1) == "destroyed"
+    });
+    sh.ok(&format!("{ONCE} --full-every 1s"));
+    assert!(before.iter().all(|path| path.exists()), "the retention time has not passed");
+    wait_until("the destroyed version to be pruned", PATIENCE, || {
+        sh.ok(&prune);
+        !before[0].exists()
+    });
+    assert_eq!((files(&sh, "dealings").len(), before[1].exists()), (2, true));
+    sh.ok(&format!("{VERIFY}; {prune}; symbolon backup verify folder --key alice.key"));
+    assert_eq!((files(&sh, "dealings").len(), before[1].exists()), (1, false));
+}
+
+#[test]
+fn the_frozen_folder_restores() {
+    let new = Cluster::start(3);
+    let sh = Shell::new(new.cli());
+    sh.ok(&format!(
+        "tar -xzf {}; chmod 600 *.key
+         symbolon backup verify folder --key alice.key --out again.receipt; cmp again.receipt alice.receipt",
+        workspace().join("tests/fixtures/folder-v1.tar.gz").display()
+    ));
+    let Invitation { restore: id, terms, .. } =
+        Invitation::from_file(&fs::read(sh.path("invitation")).unwrap()).unwrap();
+    for file in ["alice.handover", "node1.handover"] {
+        let bytes = fs::read(sh.path(file)).unwrap();
+        let (rest, length) = bytes.split_last_chunk().unwrap();
+        let index = &rest[rest.len() - usize::try_from(u64::from_be_bytes(*length)).unwrap()..];
+        let place = verify_index(index, &id, &terms.source).unwrap().2.into_values().next().unwrap()[0];
+        place.decode(&bytes[usize::try_from(place.offset).unwrap()..][..place.length as usize]).unwrap();
+    }
+    sh.ok(&format!("rm *.handover; {}", restore(&new, "alice bob", ""))).says("secret `withheld` is lost");
+    assert_eq!(
+        sh.ok("symbolon restore confirm --all >&2; symbolon decrypt text.age; symbolon secret get db").text(),
+        "textsecond"
+    );
+    sh.fails(5, "gone", "symbolon secret get gone");
+    let deletion = |key: &str| sh.ok(&format!("symbolon key show {key} -o json")).json()["deletion"].clone();
+    assert_eq!(
+        deletion("data"),
+        json!({"locked": true, "min_wait_seconds": 30 * 86_400, "pending": false, "erases_at": null})
+    );
+    assert_eq!(deletion("deleted")["pending"], true);
+}
