@@ -156,7 +156,7 @@ impl Client {
             let fresh = self.show_key(&wrapped.key).await?;
             if fresh.view.id != id || fresh.view.version(wrapped.version()).is_none() {
                 let message = format!("it is under no version of this cluster's key `{}`", wrapped.key);
-                let hint = "it was altered, or made in another cluster: check the profile";
+                let hint = "check the profile; otherwise its key version was lost in a restore, or it was altered";
                 return Err(Error::new(ErrorCode::NotFound, message).with_hint(hint));
             }
         }

@@ -21,6 +21,7 @@ use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::id::{ClusterId, Digest, KeyId, KeyVersion, Name, NodeId};
 use symbolon_protocol::identity::PublicKey;
+use symbolon_protocol::internal::backup::staged_refusal;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::limits::TICKET_BYTES;
 use symbolon_protocol::membership::{Followed, JoinTicket, Link as SignedLink, Membership};
@@ -324,6 +325,11 @@ impl Trust {
     /// `wrong_state` when no version is certified yet.
     pub fn certified_id(key: &VerifiedKey) -> Result<KeyId, Refusal> {
         if key.certified.is_empty() {
+            // A version that is pending although its generation has ended waits for its backup.
+            let mut versions = key.view.versions.iter();
+            if let Some(staged) = versions.find(|one| one.state == KeyState::Pending && one.running.is_none()) {
+                return Err(staged_refusal(&key.view.name, staged.number));
+            }
             let message =
                 format!("no version of key `{}` is certified yet: there is nothing to use or change", key.view.name);
             return Err(Refusal::new(ErrorCode::WrongState, message));

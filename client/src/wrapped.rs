@@ -133,7 +133,9 @@ pub(crate) fn damaged(what: &str) -> Error {
 /// Gives the errors of opening stored data hints of their own. A ciphertext names its key itself, and may be wrong about it.
 fn explain(error: Error, key: &Name) -> Error {
     let hint = match error.code() {
-        ErrorCode::NotFound => "it was altered, or made in another cluster: check the profile".to_owned(),
+        ErrorCode::NotFound => {
+            "check the profile; otherwise its key version was lost in a restore, or it was altered".to_owned()
+        }
         ErrorCode::VerificationFailed => "it was altered: use an intact copy".to_owned(),
         ErrorCode::WrongState if error.details().contains_key(symbolon_protocol::evaluate::NOT_BEFORE) => {
             "try again after that time; nobody can lift a time lock".to_owned()

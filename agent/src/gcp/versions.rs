@@ -79,8 +79,9 @@ pub(super) async fn list(call: &Call<'_>, key: &CryptoKey) -> Result<Value> {
 
 pub(super) async fn create(call: &Call<'_>, before: &CryptoKey) -> Result<Value> {
     enumerated(&call.body, "state", &[(1, ENABLED)])?;
-    let key = match call.backend.lifecycle.controls(&before.key).await?.suspended {
-        true => rotate_disabled(call, &before.key).await?,
+    let controls = call.backend.lifecycle.controls(&before.key).await?;
+    let key = match controls.suspended && !before.key.is_deleted() {
+        true => rotate_disabled(call, &before.key, controls).await?,
         false => call.backend.generator.rotate(&before.key).await?,
     };
     let key = CryptoKey { key, resource: before.resource.clone() };
@@ -89,23 +90,26 @@ pub(super) async fn create(call: &Call<'_>, before: &CryptoKey) -> Result<Value>
 
 /// A suspended key does not rotate. It is resumed, and the minimum keeps its old versions disabled. Below state
 /// version 3 that can be raised only after the rotation.
-async fn rotate_disabled(call: &Call<'_>, key: &Key) -> Result<Key> {
+async fn rotate_disabled(call: &Call<'_>, key: &Key, before: Controls) -> Result<Key> {
     let lifecycle = &call.backend.lifecycle;
-    if let Some(next) = key.current.next()
-        && call.backend.client().supports_deletion().await?
-    {
-        lifecycle.set_min_version(key, next).await?;
-    }
-    lifecycle.set_enabled(key, true).await?;
     let steps = async {
+        if let Some(next) = key.current.next()
+            && call.backend.client().supports_deletion().await?
+        {
+            lifecycle.set_min_version(key, next).await?;
+        }
+        lifecycle.set_enabled(key, true).await?;
         let rotated = call.backend.generator.rotate(key).await?;
         lifecycle.set_min_version(&rotated, rotated.current).await.map(|()| rotated)
     };
     let result = steps.await;
     if result.is_err()
-        && let Some(key) = call.backend.key(key.name(), Age::Fresh).await?
+        && let Some(now) = call.backend.key(key.name(), Age::Fresh).await?
     {
-        lifecycle.set_enabled(&key, false).await?;
+        lifecycle.set_enabled(&now, false).await?;
+        if lifecycle.controls(&now).await?.min_version > now.current {
+            lifecycle.set_min_version(&now, before.min_version).await?;
+        }
     }
     Ok(result?)
 }

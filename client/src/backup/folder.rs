@@ -75,6 +75,12 @@ impl Folder {
     /// `local_file` if it cannot be written, or another service uses it.
     pub fn lock(root: &Path) -> Result<Self, Error> {
         let failed = |error: io::Error| Error::file("write to", root, &error);
+        if let Some(outer) =
+            root.parent().filter(|outer| [STATE, DEALINGS].iter().all(|name| outer.join(name).is_dir()))
+        {
+            let error = Error::new(ErrorCode::LocalFile, format!("{} is inside a backup folder", root.display()));
+            return Err(error.with_hint(format!("give --dir {}, or a folder elsewhere", outer.display())));
+        }
         for directory in [STATE, DEALINGS] {
             fs::create_dir_all(root.join(directory)).map_err(failed)?;
         }
@@ -152,9 +158,12 @@ impl Folder {
     /// # Errors
     /// `verification_failed` if a file is damaged or missing: an older state is never used unasked.
     pub fn chain(&self, as_of: u64, mut inspect: impl FnMut(&StateFile)) -> Result<Chain, Error> {
-        let mut chain: Option<Chain> = None;
+        let (mut chain, first) = (None::<Chain>, self.state_paths()?.first().map(|path| path.index));
         for StatePath { index, path, .. } in self.chain_paths(as_of)? {
-            let hint = format!("use another copy, or the state before it with --as-of {}", index.saturating_sub(1));
+            let hint = match first < Some(index) {
+                true => format!("use another copy, or the state before it with --as-of {}", index.saturating_sub(1)),
+                false => "use another copy".to_owned(),
+            };
             let file: StateFile = read(&path).map_err(|error| error.with_hint(&hint))?;
             inspect(&file);
             let extended = match chain {
@@ -166,12 +175,13 @@ impl Folder {
         chain.ok_or_else(|| Error::new(ErrorCode::Internal, "a chain has no file"))
     }
 
-    /// Stores a full snapshot or a part. Returns its size.
-    pub(super) fn write_state(&self, file: &StateFile) -> Result<u64, Error> {
+    /// Stores a full snapshot or a part. Returns its path and size.
+    pub(super) fn write_state(&self, file: &StateFile) -> Result<(PathBuf, u64), Error> {
         let kind = if file.manifest.since.is_none() { "full" } else { "part" };
-        let bytes = file.to_file();
-        write(&self.root.join(STATE).join(format!("{:020}.{kind}", file.manifest.origin.index)), &bytes)?;
-        Ok(bytes.len() as u64)
+        let (path, bytes) =
+            (self.root.join(STATE).join(format!("{:020}.{kind}", file.manifest.origin.index)), file.to_file());
+        write(&path, &bytes)?;
+        Ok((path, bytes.len() as u64))
     }
 
     /// The files of dealings, ordered by key and version.
@@ -210,6 +220,12 @@ pub fn in_file(path: &Path, refusal: Refusal) -> Error {
 
 fn write(path: &Path, bytes: &[u8]) -> Result<(), Error> {
     output::create_new(path, output::PUBLIC, bytes).map_err(|error| Error::file("write", path, &error))
+}
+
+/// Renames a damaged file so that it is ignored, and returns its new path.
+pub(super) fn set_aside(path: &Path) -> Result<PathBuf, Error> {
+    let aside = path.with_extension("damaged");
+    fs::rename(path, &aside).map(|()| aside).map_err(|error| Error::file("rename", path, &error))
 }
 
 pub(super) fn remove(path: &Path) -> Result<(), Error> {

@@ -29,9 +29,12 @@ fn setting(text: &str) -> Result<Setting, String> {
 
 pub(super) async fn run(context: &Context, args: Args) -> Done {
     let (client, disable) = (context.client(DEADLINE).await?, BTreeSet::from_iter(args.disable));
-    let is_wanted = |setting: &Setting| args.recommended && setting.is_recommended() && !disable.contains(setting);
+    let before = client.settings().await?;
+    let is_wanted = |setting: &Setting| {
+        args.recommended && setting.is_recommended() && !disable.contains(setting) && !before.contains(setting)
+    };
     let enable: BTreeSet<_> = Setting::ALL.iter().copied().filter(is_wanted).chain(args.enable).collect();
-    let enabled = &(&client.settings().await? | &enable) - &disable;
+    let enabled = &(&before | &enable) - &disable;
     let requires_backups = enable.contains(&Setting::BackupRequire);
     if !enable.is_empty() || !disable.is_empty() {
         context.patiently(client.change_settings(enable, disable)).await?;

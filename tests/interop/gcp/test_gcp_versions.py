@@ -185,3 +185,18 @@ def test_a_key_rotates_at_its_next_rotation_time(client, ring, name):
     wait_for("the rotation", lambda: client.get_crypto_key(name=key).primary.name == version(key, 2))
     shown = client.get_crypto_key(name=key)
     assert shown.next_rotation_time == shown.primary.create_time + timedelta(30)
+
+
+def test_a_refused_new_version_leaves_a_disabled_key_as_it_was(cluster, client, ring, name, tmp_path):
+    key = create(client, ring, name)
+    ciphertexts, own = rotated(client, key, 1), f"{ring.rpartition('/')[2]}/{name}"
+    set_state(client, version(key), "DISABLED")
+    policy = tmp_path / "keep.cedar"
+    policy.write_text(f'forbid (principal, action == Action::"rotate key", resource == Key::"{own}");')
+    cluster.cli("policy", "put", name, policy)
+    with refused("PERMISSION_DENIED"):
+        add_version(client, key)
+    cluster.cli("policy", "remove", name)
+    check_states(client, key, ciphertexts, ["DISABLED"])
+    cluster.cli("key", "resume", own)
+    wait_for("the agent to see that", lambda: states(client, key) == ["ENABLED"])

@@ -183,7 +183,8 @@ class Model:
         if not isinstance(key, Cli):
             raise Refused("it would take a week")
         version = self._any_version(key)
-        key.trim(version, wait="1s")
+        with self._deleting(self._under(key.names(), {version}), "version"), suppress(Unknown):
+            key.trim(version, wait="1s")
         for record in self._under(key.names(), {version}):
             record.may_be_lost = True
 

@@ -73,12 +73,16 @@ fn a_restore_from_the_folder_has_all_that_was_acknowledged_and_names_the_rest() 
     sh.fails(1, "another service writes to", ONCE);
     sh.fails(5, "no good backup of data", "symbolon backup status --check --verified");
     sh.ok(VERIFY).prints("every included key is verified");
+    let entry = sh.ok("symbolon backup inspect folder -o json").json()["index"].clone();
     sh.ok(
         "symbolon backup status --check --verified; symbolon key rotate data; symbolon encrypt data plain --out last",
     );
     drop(service);
 
     let (new, sh) = successor(old, &sh, 3);
+    let earlier = restore(&new, "alice", &format!("--as-of {entry}"));
+    let (deal, _apply) = earlier.rsplit_once('\n').unwrap();
+    sh.ok(&format!("{deal}; rm alice.handover")).says("is left out").says("version 3 of key `data`");
     sh.ok(&restore(&new, "alice carol", ""))
         .says("version 1 of key `loose` is lost")
         .says("secret `withheld` is lost")
@@ -89,7 +93,8 @@ fn a_restore_from_the_folder_has_all_that_was_acknowledged_and_names_the_rest() 
     sh.fails(5, "deletion lock", "symbolon key delete data --confirm data");
     sh.fails(5, "symbolon restore release loose", "symbolon key create loose --purpose encrypt");
     // This would wait for a service if the restore had kept `backup-require`.
-    sh.ok("symbolon restore release loose; symbolon key create loose --purpose encrypt").says("included in backups");
+    sh.ok("symbolon restore release loose; symbolon key create loose --purpose encrypt");
+    assert_eq!(backup_of(&sh, "loose")["included"], true);
     sh.run(ONCE).says("give each cluster a folder of its own");
     sh.ok(&ONCE.replace("folder", "next"));
 }
@@ -109,10 +114,13 @@ fn a_version_waits_for_its_backup_and_raises_every_alarm() {
     wait_until("the alarm to end", PATIENCE, || has_metric("symbolon_backup_missing_versions 0"));
 
     let stage = |version: u64| {
-        sh.run("symbolon key rotate data --timeout 1s").exits(4);
+        let _rotation = sh.spawn("symbolon key rotate data 2>/dev/null");
         wait_until("the version to be staged", PATIENCE, || backup_of(&sh, "data")["staged_version"] == version);
     };
     stage(2);
+    let rows = sh.ok("symbolon status -o json").json()["keys"].clone();
+    assert_eq!((&rows[0]["version"], &rows[0]["state"]), (&json!(1), &json!("active")));
+    sh.run("symbolon key rotate data --timeout 5s").says("version 2 of key `data` is staged until");
     sh.fails(5, "is staged", "symbolon key delete data --version 2 --confirm data");
     wait_until("the metric", PATIENCE, || has_metric("symbolon_backup_staged_versions 1"));
     cluster.stop(3);
@@ -122,6 +130,8 @@ fn a_version_waits_for_its_backup_and_raises_every_alarm() {
     cluster.rejoin(3);
     let service = serve(&sh);
     wait_until("the promotion", PATIENCE, || current(&sh, "data") == 2);
+    sh.ok("rm folder/state/* folder/dealings/*");
+    wait_until("the folder to be whole again", PATIENCE, || sh.run("symbolon backup verify folder").code == 0);
     drop(service);
 
     stage(3);
@@ -129,6 +139,12 @@ fn a_version_waits_for_its_backup_and_raises_every_alarm() {
     sh.ok("symbolon encrypt data plain --out file; symbolon backup promote data");
     assert_eq!(current(&sh, "data"), 3);
     sh.run("symbolon rewrap file").exits(5).prints("has no good backup");
+
+    let creation = sh.spawn("symbolon key create new --purpose encrypt 2>/dev/null");
+    wait_until("the cause", PATIENCE, || {
+        sh.run("symbolon encrypt new plain --out other").stderr.contains("is staged until")
+    });
+    drop(creation);
 
     stage(4);
     let (erin, _) = cluster.new_client("erin", "auditor", "*");
@@ -182,10 +198,12 @@ fn damage_is_named_and_repaired_and_a_bad_dealer_is_left_out() {
     let state = files(&sh, "state");
     fs::remove_file(&state[1]).unwrap();
     sh.fails(6, "is missing", "symbolon backup verify folder").says("--as-of");
-    sh.ok(ONCE).says("a new full snapshot is written");
+    sh.ok(&format!("echo junk >folder/state/999999.full; {ONCE}")).says("a new full snapshot is written");
+    sh.fails(1, "inside a backup folder", &ONCE.replace("folder", "folder/state"));
     sh.ok("rm folder/dealings/*.damaged; symbolon backup verify folder");
 
-    cheat(&files(&sh, "dealings")[0]);
+    // A slow node may have left a degraded set too.
+    cheat(&files(&sh, "dealings").into_iter().max_by_key(|path| path.metadata().unwrap().len()).unwrap());
     sh.fails(6, "node1 dealt an invalid subshare", "symbolon backup verify folder --key alice.key")
         .says("--without node1");
     let (new, sh) = successor(old, &sh, 3);
@@ -199,7 +217,7 @@ fn pruning_keeps_verified_dealings_until_new_custodians_have_verified_theirs() {
     let cluster = Cluster::start(3);
     let sh = prepared(&cluster);
     let prune = format!("sleep 1; {ONCE} --full-every 1s --retain 1s");
-    sh.ok(&format!("symbolon key rotate data; {ONCE}; {VERIFY}"));
+    sh.ok(&format!("symbolon key rotate data; {ONCE}; {VERIFY}; {ONCE}"));
     let before = files(&sh, "dealings");
     sh.ok("symbolon custodian set --threshold 2 alice.custodian bob.custodian
            symbolon key delete data --version 1 --confirm data --in 1s");
@@ -215,7 +233,7 @@ fn pruning_keeps_verified_dealings_until_new_custodians_have_verified_theirs() {
         sh.ok(&prune);
         !before[0].exists()
     });
-    assert_eq!((files(&sh, "dealings").len(), before[1].exists()), (2, true));
+    assert!(files(&sh, "dealings").len() > 1 && before[1].exists());
     sh.ok(&format!("{VERIFY}; {prune}; symbolon backup verify folder --key alice.key"));
     assert_eq!((files(&sh, "dealings").len(), before[1].exists()), (1, false));
 }

@@ -13,9 +13,10 @@ use symbolon_tests::metrics::{ask, serve_metrics};
 use symbolon_tests::{Cluster, PATIENCE, assert_signs, eventually, public_key, wait_until};
 
 /// What every node looks at; scripts rely on the names.
-const CHECKS: [&str; 24] = [
+const CHECKS: [&str; 26] = [
     "applied",
     "audit_retention",
+    "backup",
     "clock",
     "core_files",
     "debuggers",
@@ -34,6 +35,7 @@ const CHECKS: [&str; 24] = [
     "releases",
     "round_trip",
     "seal",
+    "settings",
     "shares",
     "slot_file",
     "state_time",

@@ -77,11 +77,11 @@ impl Service<'_> {
         tried.collect()
     }
 
-    /// Whether some version is due within `delay`, and has not failed for longer than that.
+    /// Whether a session must be opened, or some version is due within `delay` and has not failed for longer than that.
     #[must_use]
     pub fn has_work_within(&self, delay: Duration) -> bool {
         let end = Instant::now() + delay;
-        self.due.values().any(|due| due.at <= end && due.delay <= delay)
+        self.session.is_none() || self.due.values().any(|due| due.at <= end && due.delay <= delay)
     }
 
     /// Reads every file of dealings. A damaged one is set aside, so that its version is dealt again.
@@ -102,8 +102,7 @@ impl Service<'_> {
             match found {
                 Some(set) => stored.entry(id).or_default().push(set),
                 None => {
-                    let aside = path.with_extension("damaged");
-                    std::fs::rename(&path, &aside).map_err(|error| Error::file("rename", &path, &error))?;
+                    let aside = folder::set_aside(&path)?;
                     self.warn(format!(
                         "a damaged file is now {}; its version is dealt again, and must be verified again",
                         aside.display()
@@ -131,11 +130,13 @@ impl Service<'_> {
         let planned: Vec<VersionId> = planned.take_while(|(key, _)| key == id).collect();
         let mut before: BTreeMap<_, _> = planned.iter().filter_map(|version| self.due.remove_entry(version)).collect();
         let Some((key, from_ms)) = self.keys.get(id).and_then(|key| Some((key, key.included_from_ms?))) else { return };
-        let at = Instant::now() + Duration::from_millis(from_ms.saturating_sub(now_ms()));
+        let wait = Duration::from_millis(from_ms.saturating_sub(now_ms()));
         for (version, created_ms) in key.versions.iter().map(|(number, created_ms)| ((*id, *number), *created_ms)) {
-            if !self.best_set(&version, custody).is_some_and(|set| set.report.is_complete) {
-                let (reason, told) = before.remove(&version).map(|due| (due.reason, due.told)).unwrap_or_default();
-                self.due.insert(version, Due { at, delay: FIRST_RETRY, created_ms, reason, told });
+            // The cluster may have no record of a set from before the key was excluded.
+            if !wait.is_zero() || !self.best_set(&version, custody).is_some_and(|set| set.report.is_complete) {
+                let (at, known) = (Instant::now() + wait, before.remove(&version));
+                let due = known.unwrap_or(Due { at, delay: FIRST_RETRY, created_ms, reason: None, told: None });
+                self.due.insert(version, Due { at, ..due });
             }
         }
     }

@@ -9,6 +9,7 @@ mod nodes;
 mod prune;
 mod state;
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
@@ -29,6 +30,7 @@ use crate::trust::bad;
 
 /// A session is renewed halfway through its life, which leaves time for approvals.
 const RENEWAL: Duration = Duration::from_millis(WINDOW_MS / 2);
+const SHORT_LIFE: Duration = Duration::from_secs(5);
 
 /// How a service runs.
 #[derive(Debug, Clone)]
@@ -89,8 +91,12 @@ pub struct Service<'a> {
     reported_index: u64,
     /// Whether the folder must be compared with the cluster's records, and pruned.
     needs_reconciling: bool,
+    /// When it last looked for missing files.
+    files_checked: Instant,
     /// Counts questions, which go to each voter in turn.
     turn: usize,
+    /// The nodes that did not answer in time.
+    silent_since: RefCell<BTreeMap<NodeId, Instant>>,
 }
 
 impl<'a> Service<'a> {
@@ -123,7 +129,9 @@ impl<'a> Service<'a> {
             unreported: Vec::new(),
             reported_index: 0,
             needs_reconciling: true,
+            files_checked: Instant::now(),
             turn: 0,
+            silent_since: RefCell::default(),
         };
         service.read_dealings()?;
         service.read_state()?;
@@ -142,7 +150,10 @@ impl<'a> Service<'a> {
             && result.as_ref().is_err_and(is_closed)
             && self.poll(id, 0).await.as_ref().is_err_and(is_closed)
         {
-            self.session = None;
+            // That is a fault only if it was opened just now.
+            if self.session.take().is_some_and(|session| session.opened.elapsed() > SHORT_LIFE) {
+                return Ok(Some(Duration::ZERO));
+            }
         }
         // The disk may be full.
         if result.as_ref().is_err_and(|error| error.code() == ErrorCode::LocalFile) {

@@ -1,7 +1,7 @@
 //! Asks nodes in such a way that one that lags, lies or hangs delays a backup only briefly.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use symbolon_protocol::error::Fault;
@@ -15,6 +15,9 @@ use crate::error::Error;
 
 /// How long one node may take to answer a small question.
 const NODE_DEADLINE: Duration = Duration::from_secs(3);
+/// The same for a node that has let that time pass, and how long that is held against it.
+const SILENT_DEADLINE: Duration = Duration::from_millis(300);
+const SILENT_FOR: Duration = Duration::from_secs(30);
 
 impl Service<'_> {
     pub(super) async fn poll(&mut self, session: Digest, since: u64) -> Result<Changes, Error> {
@@ -44,7 +47,15 @@ impl Service<'_> {
     }
 
     async fn ask_node<A: Wire>(&self, node: NodeId, what: &str, command: ServiceCommand) -> Result<A, Error> {
-        let quick = self.client.with_deadline(NODE_DEADLINE.min(self.client.deadline()));
-        quick.query_node(&quick.member_name(node)?, what, quick.prepare(command)?, Vec::new()).await
+        let is_silent = self.silent_since.borrow().get(&node).is_some_and(|since| since.elapsed() < SILENT_FOR);
+        let deadline = if is_silent { SILENT_DEADLINE } else { NODE_DEADLINE }.min(self.client.deadline());
+        let (quick, asked) = (self.client.with_deadline(deadline), Instant::now());
+        let answer = quick.query_node(&quick.member_name(node)?, what, quick.prepare(command)?, Vec::new()).await;
+        if answer.is_ok() {
+            self.silent_since.borrow_mut().remove(&node);
+        } else if !is_silent && asked.elapsed() > SILENT_DEADLINE {
+            self.silent_since.borrow_mut().insert(node, asked);
+        }
+        answer
     }
 }

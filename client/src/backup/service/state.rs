@@ -1,5 +1,6 @@
 //! Writes full snapshots and parts.
 
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use symbolon_protocol::backup::custodian::Custody;
@@ -12,6 +13,7 @@ use symbolon_protocol::request::{Command, ServiceCommand};
 
 use super::{KnownKey, Service};
 use crate::backup::attest::{Attestable, Voters};
+use crate::backup::folder;
 use crate::error::Error;
 use crate::{millis, now_ms};
 
@@ -19,6 +21,8 @@ use crate::{millis, now_ms};
 const CHAIN_BYTES: u64 = 32 << 20;
 /// The pause after a part with secrets, so that a stream of writes does not make a file each.
 const PART_INTERVAL: Duration = Duration::from_secs(1);
+/// How often the service looks whether every file is still there.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The end of the newest chain of files.
 pub(super) struct Cursor {
@@ -27,10 +31,12 @@ pub(super) struct Cursor {
     pub(super) time_ms: u64,
     /// When its full snapshot was taken, in state time.
     full_ms: u64,
+    /// Its full snapshot, then its parts.
+    files: Vec<PathBuf>,
     part_bytes: u64,
     /// The changes of membership that its last file proves.
     pub(super) links: usize,
-    /// Whether a failed write may have left a file after it, so that only a full snapshot can follow.
+    /// Whether a file is missing, or a failed write may have left one after it. Only a full snapshot can then follow.
     is_broken: bool,
     next_part: Instant,
 }
@@ -85,12 +91,18 @@ impl Service<'_> {
                 return Ok(None);
             }
         };
-        let parts = self.folder.chain_paths(u64::MAX)?.into_iter().filter(|path| !path.is_full);
+        let files: Vec<PathBuf> = self.folder.chain_paths(u64::MAX)?.into_iter().map(|state| state.path).collect();
         let cursor = Cursor {
             index: chain.origin.index,
             time_ms: chain.origin.time_ms,
             full_ms: full_ms.unwrap_or_default(),
-            part_bytes: parts.filter_map(|part| part.path.metadata().ok()).map(|metadata| metadata.len()).sum(),
+            part_bytes: files
+                .iter()
+                .skip(1)
+                .filter_map(|part| part.metadata().ok())
+                .map(|metadata| metadata.len())
+                .sum(),
+            files,
             links: chain.lineage.links.len(),
             is_broken: false,
             next_part: Instant::now(),
@@ -109,6 +121,7 @@ impl Service<'_> {
 
     /// Writes a file if the state has changed or a full snapshot is due. Returns the custodians of the session.
     pub(super) async fn write_state(&mut self, session: Digest, opened_at: u64) -> Result<Custody, Error> {
+        self.check_files();
         let full_every_ms = millis(self.options.full_every);
         // A clock that was set back must not postpone the next one.
         let continues = |cursor: &&Cursor| {
@@ -152,22 +165,43 @@ impl Service<'_> {
         Ok(custody)
     }
 
+    /// Notices files that somebody has removed: the ends of the chain at every step, and all others now and then.
+    fn check_files(&mut self) {
+        let is_due = self.files_checked.elapsed() >= CHECK_INTERVAL;
+        if is_due {
+            self.files_checked = Instant::now();
+        }
+        let Some(Cursor { files, is_broken: false, .. }) = &self.cursor else { return };
+        let dealings = self.stored.values().flatten().map(|set| self.folder.dealings_path(&set.report));
+        let mut all = files.iter().cloned().chain(dealings).take(if is_due { usize::MAX } else { 0 });
+        let mut ends = files.first().into_iter().chain(files.last()).cloned();
+        if let Some(path) = ends.find(|path| !path.exists()).or_else(|| all.find(|path| !path.exists())) {
+            self.warn(format!("{} is gone; what the folder lacks is written again", path.display()));
+            self.cursor.iter_mut().for_each(|cursor| cursor.is_broken = true);
+        }
+    }
+
     fn store(&mut self, file: &StateFile) -> Result<(), Error> {
         file.verify()?;
         self.cursor.iter_mut().for_each(|cursor| cursor.is_broken = true);
-        let (bytes, Origin { index, time_ms, .. }) = (self.folder.write_state(file)?, file.manifest.origin);
-        let (full_ms, part_bytes) = match self.cursor.as_ref().filter(|_| file.manifest.since.is_some()) {
-            Some(cursor) => (cursor.full_ms, cursor.part_bytes + bytes),
+        let ((path, bytes), Origin { index, time_ms, .. }) = (self.folder.write_state(file)?, file.manifest.origin);
+        let (full_ms, mut files, part_bytes) = match self.cursor.take().filter(|_| file.manifest.since.is_some()) {
+            Some(cursor) => (cursor.full_ms, cursor.files, cursor.part_bytes + bytes),
             None => {
+                // No entry is later than this one, and a restore would prefer such a file.
+                for stray in self.folder.state_paths()?.iter().filter(|state| state.index > index) {
+                    self.warn(format!("a stray file is now {}", folder::set_aside(&stray.path)?.display()));
+                }
                 let (keys, secrets) = (file.increment.keys.len(), file.increment.secrets.len());
                 self.info(format!("wrote a full snapshot of entry {index}: {keys} keys, {secrets} secrets"));
                 // State time lags behind by up to a minute.
-                (time_ms.max(now_ms()), 0)
+                (time_ms.max(now_ms()), Vec::new(), 0)
             }
         };
+        files.push(path);
         let pause = if file.increment.secrets.is_empty() { Duration::ZERO } else { PART_INTERVAL };
         let (links, next_part) = (file.lineage.links.len(), Instant::now() + pause);
-        self.cursor = Some(Cursor { index, time_ms, full_ms, part_bytes, links, is_broken: false, next_part });
+        self.cursor = Some(Cursor { index, time_ms, full_ms, files, part_bytes, links, is_broken: false, next_part });
         file.increment.keys.iter().for_each(|(id, entry)| self.remember(*id, entry));
         Ok(())
     }

@@ -41,7 +41,12 @@ pub(super) async fn status(context: &Context, check: bool, verified: bool) -> Do
         Some(oldest_ms) => format!("no backup holds the changes since {}", rfc3339(oldest_ms)),
         None => return Ok(()),
     };
-    let hint = "run `symbolon backup run`, or `symbolon backup create`, and have the custodians verify the result";
+    let is_written = oldest_ms.is_none() && document.keys.iter().filter(is_checked).all(|key| key.written);
+    let hint = match status.backlog {
+        _ if is_written => "have the custodians run `symbolon backup verify`, and confirm their receipts",
+        Some(_) => "check that `symbolon backup run` runs, and read its warnings",
+        None => "run `symbolon backup run`, or `symbolon backup create` and have the custodians verify the file",
+    };
     Err(Error::new(ErrorCode::WrongState, message).with_hint(hint).into())
 }
 

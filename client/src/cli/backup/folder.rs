@@ -214,10 +214,34 @@ impl<'a> Opened<'a> {
         write(&writer.finish(&accepted, Dealer::Custodian { name, identity: identity.public(), files }, identity))?;
         file.commit().map_err(|error| out.failed(&error))?;
         super::restore::show_dealt(self.context, &document, invitation, &out.path)?;
+        self.warn_of_later_state()?;
         let missing = json::Folder::new(&self.chain, Vec::new(), (&dealt, &dealt), None).missing;
         if !missing.is_empty() {
             self.context.out.warn(&format!("the folder has too few dealings of {}", some(missing.iter())));
         }
         self.check_faults("the handover has everything else", "have every custodian deal again with")
+    }
+
+    /// Names what `--as-of` leaves behind. The handover says nothing of that, so `restore apply` cannot.
+    fn warn_of_later_state(&self) -> Done {
+        let Chain { origin, state, .. } = &self.chain;
+        let (mut lost, mut paths) = (BTreeSet::new(), self.folder.state_paths()?);
+        paths.retain(|path| path.index > origin.index);
+        for later in paths.iter().filter_map(|path| folder::read::<StateFile>(&path.path).ok()) {
+            for (id, key) in &later.increment.keys {
+                let is_known =
+                    |number| state.keys.get(id).is_some_and(|old| old.live_versions().any(|(one, _)| one == number));
+                let new = key.live_versions().filter(|(number, _)| !is_known(*number));
+                lost.extend(new.map(|(number, _)| versioned(&key.saved.record.name, number)));
+            }
+            let changed =
+                later.increment.secrets.iter().filter(|(path, secret)| state.secrets.get(*path) != Some(*secret));
+            lost.extend(changed.map(|(path, _)| format!("a change to secret `{path}`")));
+        }
+        if !paths.is_empty() {
+            let named = if lost.is_empty() { String::new() } else { format!(", such as {}", some(lost.iter())) };
+            self.context.out.warn(&format!("everything after entry {} is left out{named}", origin.index));
+        }
+        Ok(())
     }
 }

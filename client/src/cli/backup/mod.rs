@@ -232,7 +232,7 @@ async fn create(context: &Context, args: Create) -> Done {
         let (forbidden, others): (Vec<_>, Vec<_>) =
             absent.partition(|key| key.inclusion.is_effective(overview.time_ms));
         for (keys, why) in [
-            (forbidden, "they need approvals, a policy forbids resharing them, or they are newer"),
+            (forbidden, "they need approvals, a policy forbids resharing them, or they are staged or newer"),
             (others, "they are not included"),
         ] {
             if !keys.is_empty() {

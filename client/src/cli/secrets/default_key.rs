@@ -39,7 +39,7 @@ pub(super) async fn provide(context: &Context, path: &SecretPath) -> Done<Option
     }
     context.out.note(&format!("created key `{name}` with purpose encrypt, which protects secrets by default"));
     if backup {
-        context.out.note("it is included in backups: run `symbolon backup create`");
+        context.out.note("it is included in backups: `symbolon backup status` shows whether it has one");
     } else {
         context.out.warn(&format!(
             "key `{name}` is not backed up, because the cluster has no custodians: losing it loses its secrets; see \

@@ -15,6 +15,7 @@ use symbolon_protocol::fresh::{
 };
 use symbolon_protocol::id::{Digest, KeyId, NodeId};
 use symbolon_protocol::identity::PublicKey;
+use symbolon_protocol::internal::backup::Backlog;
 use symbolon_protocol::internal::enabled_settings;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::peer::{WorkAnswer, WorkCall};
@@ -239,7 +240,10 @@ impl<P: Platform> Barriers<P> {
 
     /// If a new version was staged, its predecessors stop only at its promotion, which this node has applied.
     async fn enforce_promotion(self: &Arc<Self>, rotation: &Scope) -> Result<Enforced, StoreFault> {
-        if !enabled_settings(&self.cx.tables())?.contains(&Setting::BackupRequire) {
+        // Disabling the setting promotes too, so a cluster with a backup service always waits.
+        let may_be_staged = enabled_settings(&self.cx.tables())?.contains(&Setting::BackupRequire)
+            || Backlog::of(&self.cx.tables())?.is_some();
+        if !may_be_staged {
             return Ok(Enforced::Byzantine);
         }
         let index = Origin::of(&self.cx.store.view())?.index;

@@ -220,7 +220,9 @@ impl<P: Platform> KeyInventory<P> {
         let state = record.state_at(self.cx.now_ms());
         let (purpose, mut sharings) = (id.purpose(), Vec::new());
         if purpose.protects_data() {
-            let versions = records::versions(&self.cx.tables(), &id)?;
+            let mut versions = records::versions(&self.cx.tables(), &id)?;
+            // A later one is staged, and protects nothing yet.
+            versions.retain(|version| Some(version.number) <= key.current);
             // A version that is pending deletion must survive until its waiting time is over.
             let cluster = records::cluster(&self.cx.tables())?;
             let is_pending = |version: &VersionRecord| {
