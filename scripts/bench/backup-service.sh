@@ -27,7 +27,7 @@ rotation_ms() {
   "$BIN/symbolon" backup run --dir folder 2>"$WORK/service.log" &
   service=$!
   quietly cluster settings --enable backup-require
-  quietly key rotate data --timeout 5m
+  quietly key rotate data --timeout 240
   for _ in {1..9}; do timed rotate symbolon key rotate data; done | awk '{ print $2 }' >"$WORK/times"
   quietly cluster settings --disable backup-require
   kill "$service" && wait "$service"

@@ -63,7 +63,11 @@ impl Cluster {
     }
 
     fn confirm_set(&mut self, by: u16, set: WrittenDealings) -> Result<(), Refusal> {
-        let seat = Seat { number: node(1), name: name("any"), fingerprint: custodian(by).fingerprint() };
+        self.confirm_as(by, by, set)
+    }
+
+    fn confirm_as(&mut self, named: u16, by: u16, set: WrittenDealings) -> Result<(), Refusal> {
+        let seat = Seat { number: node(1), name: name("any"), fingerprint: custodian(named).fingerprint() };
         let receipts = CustodianKey::new(&identity(by)).receipts(self.id(), &seat, &[(set.version, set.digest)]);
         self.ask(ServiceCommand::Confirm(receipts.batches[0].clone())).map(drop)
     }
@@ -93,6 +97,7 @@ fn the_receipts_of_enough_custodians_verify_a_set_and_never_lapse() {
     assert_eq!(code(cluster.report(session, &[])), ErrorCode::WrongState);
 
     assert_eq!(code(cluster.confirm_set(203, degraded)), ErrorCode::BadSignature);
+    assert_eq!(code(cluster.confirm_as(202, 200, degraded)), ErrorCode::BadSignature);
     cluster.confirm_set(201, set(key, 2, true)).unwrap();
     (0..2).for_each(|_| cluster.confirm_set(200, degraded).unwrap());
     assert_eq!((cluster.current(key), cluster.coverage("data").unsaved), (Some(1), [v(1), v(2)].into()));
