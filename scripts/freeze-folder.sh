@@ -6,12 +6,15 @@
 set -euo pipefail
 # shellcheck source=scripts/cluster.sh
 . "$(dirname "${BASH_SOURCE[0]}")/cluster.sh"
+# shellcheck source=tests/fixtures/released/agent.sh
+. "$ROOT/tests/fixtures/released/agent.sh"
 fixture=$(realpath "${1:?name the fixture}")
 [[ ! -e $fixture ]] || fail "$fixture exists"
 files=$(mktemp -d)
 trap 'rm -rf "$files"' EXIT
 
 (
+  BASE_PORT=$(free_base_port 3)
   start_cluster 3
   cd "$files"
   for name in alice bob; do symbolon custodian new "$name"; done
@@ -29,6 +32,9 @@ trap 'rm -rf "$files"' EXIT
   printf second | symbolon secret put db
   symbolon secret delete gone
   symbolon key delete deleted --confirm deleted
+  start_agent
+  vault POST transit/keys/labelled
+  vault POST transit/keys/labelled/config '{"deletion_allowed":true}'
   symbolon key schedule data rotate --at 300d
   symbolon backup run --dir folder --once
   symbolon backup verify folder --key alice.key --out alice.receipt
@@ -43,5 +49,5 @@ trap 'rm -rf "$files"' EXIT
   symbolon restore deal folder --key alice.key "${terms[@]}" --out alice.handover
   symbolond restore deal --config node1/symbolond.toml "${terms[@]}" --out node1.handover
 )
-rm -r "$files/node1"
+rm -r "$files"/{node1,kms}
 pack "$files" "$fixture"

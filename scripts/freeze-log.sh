@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
 # Freezes logs that together have every ordered command, written by the programs in SYMBOLON_BIN. The first is the log of a fixture
-# from freeze-store.sh. A released fixture is never made again. Needs libfaketime.
+# from freeze-store.sh; without one, only the commands of state version 3 are frozen. A released fixture is never made again.
+# Needs libfaketime.
 #
-#   scripts/freeze-log.sh log-vN.tar.gz STORE.tar.gz
+#   scripts/freeze-log.sh log-vN.tar.gz [STORE.tar.gz]
 set -euo pipefail
 # shellcheck source=scripts/cluster.sh
 . "$(dirname "${BASH_SOURCE[0]}")/cluster.sh"
-fixture=$(realpath "${1:?name the fixture}") store=$(realpath "${2:?name a frozen store}")
+fixture=$(realpath "${1:?name the fixture}") store=${2:+$(realpath "$2")}
 [[ ! -e $fixture ]] || fail "$fixture exists"
 BASE_PORT=${BASE_PORT:-$(free_base_port 6)}
 RELEASED=$ROOT/tests/fixtures/released
@@ -22,6 +23,7 @@ save() {
 }
 # shows TEXT ARGUMENTS... : whether the JSON of a command has the text.
 shows() { [[ $(symbolon "${@:2}" -o json) == *"$1"* ]]; }
+fails() { if symbolon "$@"; then fail "symbolon $* succeeded"; fi; }
 quiet() { "$@" 2>/dev/null; }
 # approved ARGUMENTS... : proposes a command, and has the client `approver` approve it.
 approved() {
@@ -83,15 +85,20 @@ commands() {
   save 02-commands
 }
 
+# deal BACKUP : begins a restore, and writes the handovers of alice and bob.
+deal() {
+  local fingerprint name
+  fingerprint=$(symbolon restore begin --from "$1" --out invitation | sed -n 's/^fingerprint //p')
+  for name in alice bob; do
+    symbolon restore deal "$1" --key $name.key --invitation invitation --fingerprint "$fingerprint" --out $name.handover
+  done
+}
+
 # The backup of the frozen store, and its later history.
 restore() {
   start_cluster 3
   tar --extract --file "$store" --strip-components 2 ./files
-  local fingerprint name
-  fingerprint=$(symbolon restore begin --from keys.backup --out invitation | sed -n 's/^fingerprint //p')
-  for name in alice bob; do
-    symbolon restore deal keys.backup --key $name.key --invitation invitation --fingerprint "$fingerprint" --out $name.handover
-  done
+  deal keys.backup
   symbolon restore apply ./*.handover --history history
   symbolon restore confirm --all --except-key bip340 --except-client deriver --drop-policy paths
   symbolon audit init
@@ -177,10 +184,74 @@ deadlines() {
   save 06-deadlines
 }
 
-mkdir -p "$logs/01-store"
-tar --extract --file "$store" --to-stdout ./admin/genesis >"$logs/01-store/genesis"
-tar --extract --file "$store" --to-stdout ./files/history | "$ROOT/scripts/export-to-log.py" >"$logs/01-store/log"
-for scenario in commands restore upgrade clock deadlines; do
+# Settings, staged versions, the backup service and deletions.
+service() {
+  local name rotation
+  start_cluster 3
+  symbolon audit init
+  for name in alice bob; do symbolon custodian new $name; done
+  symbolon custodian set --threshold 2 ./*.custodian
+  symbolon cluster settings --enable backup-data-keys
+  symbolon key create data --purpose encrypt --deletion-lock on --min-deletion-wait 30d
+  symbolon key create loose --purpose derive --no-backup
+  symbolon key create deleted --purpose derive
+  printf first | symbolon secret put db --key data
+  symbolon identity new --file approver
+  symbolon client add approver --public-key approver.pub --role auditor --key '*'
+  symbolon group add custodians approver
+  symbolon key create root --class master --backup
+  symbolon backup create --out keys.backup --unattended
+  fails backup run --dir folder --once
+  symbolon approval approve "$(symbolon approval list -o json | grep -o '"digest":"[0-9a-f]*' | cut -d'"' -f4)" --identity approver
+
+  symbolon cluster settings --recommended
+  symbolon key rotate data &
+  rotation=$!
+  wait_for "a staged version" 60 shows '"staged_version":2' backup status
+  symbolon backup promote data
+  wait $rotation
+  symbolon key rotate data &
+  rotation=$!
+  wait_for "a staged version" 60 shows '"staged_version":3' backup status
+  wait_for "its backup" 60 symbolon backup run --dir folder --once
+  wait $rotation
+
+  fails key delete data --confirm data
+  symbolon key policy data --deletion-lock off --min-deletion-wait 1d
+  symbolon key delete data --confirm data --version 2
+  symbolon key undelete data --version 2
+  symbolon key delete deleted --confirm deleted
+  fails key resume deleted
+  symbolon backup run --dir folder --once
+  for name in alice bob; do symbolon backup verify folder --key $name.key --out $name.receipt; done
+  symbolon backup confirm ./*.receipt
+  save 07-service
+}
+
+# The folder of that service.
+folder() {
+  start_cluster 3
+  cp -a ../service/{folder,alice.key,bob.key} .
+  deal folder
+  symbolon restore apply ./*.handover
+  symbolon restore confirm --all
+  symbolon audit init
+  fails key create loose
+  symbolon restore release loose
+  symbolon key undelete deleted
+  symbolon key rotate data
+  printf second | symbolon secret put db
+  save 08-folder
+}
+
+scenarios=(service folder)
+if [[ -n $store ]]; then
+  mkdir -p "$logs/01-store"
+  tar --extract --file "$store" --to-stdout ./admin/genesis >"$logs/01-store/genesis"
+  tar --extract --file "$store" --to-stdout ./files/history | "$ROOT/scripts/export-to-log.py" >"$logs/01-store/log"
+  scenarios=(commands restore upgrade clock deadlines "${scenarios[@]}")
+fi
+for scenario in "${scenarios[@]}"; do
   (mkdir "$files/$scenario" && cd "$files/$scenario" || exit; $scenario)
 done
 pack "$files" "$fixture" "${logs##*/}"

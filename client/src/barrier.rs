@@ -36,7 +36,7 @@ impl Enforcement {
 }
 
 /// A request that takes a right away, as it was signed.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Withdrawal {
     request: SignedRequest,
     action: Command,

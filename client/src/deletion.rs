@@ -48,11 +48,25 @@ pub fn scheduled_ms(key: &KeyView) -> Option<u64> {
 
 /// Refuses to rotate a key whose deletion is scheduled. Below state version 3 the cluster would let it sign again, and
 /// then destroy it.
-pub(crate) fn check_not_scheduled(key: &KeyView) -> Result<(), Error> {
-    let Some(at_ms) = scheduled_ms(key) else { return Ok(()) };
+pub(crate) fn check_rotatable(key: &KeyView) -> Result<(), Error> {
+    scheduled_ms(key).map_or(Ok(()), |at_ms| Err(is_scheduled(key, None, at_ms)))
+}
+
+/// The same for resuming it. An unfinished deletion has only its revocation, and Google's API deletes the current
+/// version by its number.
+#[doc(hidden)] // shared with the command line
+pub fn check_resumable(key: &KeyView) -> Result<(), Error> {
+    [None, key.current].into_iter().try_for_each(|version| {
+        let revocation = scheduled_steps(key, version).find(|step| step.planned.reason().is_some());
+        revocation.map_or(Ok(()), |step| Err(is_scheduled(key, version, step.at_ms)))
+    })
+}
+
+fn is_scheduled(key: &KeyView, version: Option<KeyVersion>, at_ms: u64) -> Error {
+    let only = version.map(|version| format!(" --version {version}")).unwrap_or_default();
     let message = format!("a deletion of key `{}` is scheduled for {}", key.name, rfc3339(at_ms));
-    let hint = format!("cancel that first with `symbolon key undelete {}`", key.name);
-    Err(Error::new(ErrorCode::WrongState, message).with_hint(hint))
+    let hint = format!("cancel that first with `symbolon key undelete {}{only}`", key.name);
+    Error::new(ErrorCode::WrongState, message).with_hint(hint)
 }
 
 impl Client {

@@ -124,6 +124,13 @@ impl Error {
         let refusal = Certainty::Committed.mark(Refusal { message, ..self.refusal });
         Self { refusal, request: self.request.or(Some(request)), hint: self.hint }
     }
+    /// As the error of a repeated request whose first attempt may have taken effect.
+    pub(crate) fn of_repetition(self) -> Self {
+        match Certainty::of(&self.refusal) {
+            Some(_) => self,
+            None => Self { refusal: Certainty::Unknown.mark(self.refusal), ..self },
+        }
+    }
     /// Whether the same call may succeed later without a change.
     #[must_use]
     pub fn is_retryable(&self) -> bool {

@@ -34,6 +34,7 @@ pub(crate) enum Proposed {
 }
 
 /// A request that is ready to be sent.
+#[derive(Clone)]
 pub(crate) struct Prepared {
     pub(crate) call: v1::Call,
     pub(crate) id: RequestId,

@@ -227,8 +227,15 @@ pub struct Trust {
     memory: Option<PathBuf>,
     /// Digests of certificate cores that were proved.
     proven: Mutex<HashSet<Digest>>,
-    /// Public keys that were proved, by their versions.
-    public_keys: Mutex<HashMap<KeyId, BTreeMap<KeyVersion, VerifyingKey>>>,
+    /// What was proved of each key.
+    public_keys: Mutex<HashMap<KeyId, ProvenKey>>,
+}
+
+#[derive(Debug, Default)]
+struct ProvenKey {
+    versions: BTreeMap<KeyVersion, VerifyingKey>,
+    /// The newest of them that has served. One that was revoked while staged has a certificate too.
+    newest: Option<KeyVersion>,
 }
 
 impl Trust {
@@ -374,7 +381,11 @@ impl Trust {
         if !holders || core.suite != view.suite {
             return Err(Flaw::False(bad(format!("shows {what} with other holders than its certificate names"))));
         }
-        self.check(certificate, &view.id, &view.name, version.number)
+        let certified = self.check(certificate, &view.id, &view.name, version.number)?;
+        if Some(version.number) <= view.current {
+            self.note_served(&view.id, version.number);
+        }
+        Ok(certified)
     }
 
     /// [`Trust::check_any_certificate`] for an Ed25519 key.
@@ -403,11 +414,13 @@ impl Trust {
         name: &Name,
         version: KeyVersion,
     ) -> Result<AnyCertified, Refusal> {
-        self.check(certificate, key, name, version).map_err(|flaw| match flaw {
-            Flaw::False(refusal) => refusal,
-            Flaw::Newer(version) => newer(version),
-            Flaw::Incomplete => {
-                incomplete(format!("shows an incomplete certificate for version {version} of key `{name}`"))
+        self.check(certificate, key, name, version).inspect(|_| self.note_served(key, version)).map_err(|flaw| {
+            match flaw {
+                Flaw::False(refusal) => refusal,
+                Flaw::Newer(version) => newer(version),
+                Flaw::Incomplete => {
+                    incomplete(format!("shows an incomplete certificate for version {version} of key `{name}`"))
+                }
             }
         })
     }
@@ -460,13 +473,19 @@ impl Trust {
         if public_keys.len() >= PUBLIC_KEYS && !public_keys.contains_key(&core.key) {
             public_keys.clear();
         }
-        let versions = public_keys.entry(core.key).or_default();
+        let versions = &mut public_keys.entry(core.key).or_default().versions;
         versions.entry(core.version).or_insert_with(|| public_key.clone()) == public_key
     }
 
-    /// The newest version of a key that was proved. It is active since, so none before it signs any more.
+    fn note_served(&self, key: &KeyId, version: KeyVersion) {
+        if let Some(proven) = lock(&self.public_keys).get_mut(key) {
+            proven.newest = proven.newest.max(Some(version));
+        }
+    }
+
+    /// The newest version of a key that is known to have been active. No earlier one serves new data.
     pub(crate) fn newest_version(&self, key: &KeyId) -> Option<KeyVersion> {
-        lock(&self.public_keys).get(key)?.last_key_value().map(|(version, _)| *version)
+        lock(&self.public_keys).get(key)?.newest
     }
 
     fn remember(&self, digest: Digest) {

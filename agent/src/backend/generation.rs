@@ -1,7 +1,7 @@
 //! Creating and rotating keys, with the agent's settings for what other protocols cannot say.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::PoisonError;
+use std::sync::{Arc, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use symbolon_client::deletion::DeletionRules;
@@ -9,7 +9,7 @@ use symbolon_client::{Client, CreateOptions, Error, KeyKind, KeyPurpose, KeySuit
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::internal::{COMPANION_SUFFIX, is_beyond_gap};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use super::Key;
 use super::cache::changing;
@@ -51,15 +51,15 @@ impl Template {
 pub(crate) struct Generator {
     client: Client,
     settings: NewKeys,
-    /// Held while something is created on first use, so that concurrent calls do not all try.
-    first_use: Mutex<()>,
+    /// A lock for each key that is being created or rotated on first use, so that concurrent calls do not all try.
+    turns: std::sync::Mutex<HashMap<Name, Weak<Mutex<()>>>>,
     /// When [`Generator::follow`] last failed.
     failures: std::sync::Mutex<HashMap<Name, Instant>>,
 }
 
 impl Generator {
     pub(super) fn new(client: Client, settings: NewKeys) -> Self {
-        Self { client, settings, first_use: Mutex::default(), failures: Default::default() }
+        Self { client, settings, turns: Default::default(), failures: Default::default() }
     }
 
     pub(crate) async fn create(&self, name: &Name, template: Template) -> Result<Key, Error> {
@@ -88,7 +88,7 @@ impl Generator {
     /// Creates a key unless it exists, or waits for whoever is creating it.
     pub(crate) async fn provide(&self, name: &Name, template: Template) -> Result<Key, Error> {
         let started = Instant::now();
-        let turn = self.turn().await?;
+        let turn = self.turn(name).await?;
         if let Some(key) = Key::fetch(&self.client, name).await? {
             return Ok(key);
         }
@@ -98,8 +98,7 @@ impl Generator {
         }
         while self.client.peek_key(name).await?.view.current.is_none() {
             if started.elapsed() > self.client.deadline() {
-                let error = Error::new(ErrorCode::OperationRunning, format!("key `{name}` is being created"));
-                return Err(self.client.explain_staged(name, error).await);
+                return Err(self.still_generating(name).await);
             }
             tokio::time::sleep(POLL).await;
         }
@@ -118,7 +117,7 @@ impl Generator {
 
     /// Rotates a key until it has reached a version.
     pub(crate) async fn follow(&self, name: &Name, version: KeyVersion) -> Result<(), Error> {
-        let _turn = self.turn().await?;
+        let _turn = self.turn(name).await?;
         let Some(mut key) = Key::fetch(&self.client, name).await? else { return Ok(()) };
         // The cluster carries a companion across the gap of a restore only if its name was not shortened.
         if is_beyond_gap(key.current, version) && !name.as_str().ends_with(COMPANION_SUFFIX) {
@@ -143,9 +142,23 @@ impl Generator {
         failures.insert(name.clone(), Instant::now());
     }
 
-    async fn turn(&self) -> Result<tokio::sync::MutexGuard<'_, ()>, Error> {
-        let turn = tokio::time::timeout(self.client.deadline(), self.first_use.lock()).await;
-        turn.map_err(|_| Error::new(ErrorCode::Overloaded, "too many keys are being created"))
+    async fn turn(&self, name: &Name) -> Result<OwnedMutexGuard<()>, Error> {
+        let lock = {
+            let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
+            turns.retain(|_, lock| lock.strong_count() > 0);
+            let lock = turns.get(name).and_then(Weak::upgrade).unwrap_or_default();
+            turns.insert(name.clone(), Arc::downgrade(&lock));
+            lock
+        };
+        match tokio::time::timeout(self.client.deadline(), lock.lock_owned()).await {
+            Ok(turn) => Ok(turn),
+            Err(_) => Err(self.still_generating(name).await),
+        }
+    }
+
+    async fn still_generating(&self, name: &Name) -> Error {
+        let error = Error::new(ErrorCode::OperationRunning, format!("key `{name}` is being generated"));
+        self.client.explain_staged(name, error).await
     }
 }
 

@@ -2,7 +2,6 @@
 
 use symbolon_client::backup::BackupReach;
 use symbolon_client::{Client, Error, Name};
-use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
 use tokio::sync::OnceCell;
 
@@ -22,10 +21,6 @@ impl<'a> Moves<'a> {
         if from == to || !*self.is_checked.get_or_try_init(|| self.client.supports_deletion()).await? {
             return Ok(());
         }
-        match self.reach.check(from.0, to.0, to.1).await {
-            // A policy may hide backups from this identity.
-            Err(error) if error.code() == ErrorCode::PermissionDenied => Ok(()),
-            checked => checked,
-        }
+        self.reach.check(from.0, to.0, to.1).await
     }
 }

@@ -105,6 +105,15 @@ impl Folder {
         Ok(folder)
     }
 
+    /// Creates the directories of a service's folder again if somebody has removed them.
+    pub(super) fn repair(&mut self) -> Result<(), Error> {
+        // The lock is held on this directory.
+        if !self.root.join(STATE).is_dir() {
+            *self = Self::lock(&self.root)?;
+        }
+        fs::create_dir_all(self.root.join(DEALINGS)).map_err(|error| Error::file("write to", &self.root, &error))
+    }
+
     /// Its path.
     #[must_use]
     pub fn root(&self) -> &Path {
@@ -144,11 +153,15 @@ impl Folder {
     /// `not_found` if there is none, and as [`Self::state_paths`].
     pub fn chain_paths(&self, as_of: u64) -> Result<Vec<StatePath>, Error> {
         let mut paths = self.state_paths()?;
+        let hint = paths.iter().find(|path| path.is_full).map_or_else(
+            || "check that the folder was copied whole".to_owned(),
+            |first| format!("its earliest state is that of entry {}", first.index),
+        );
         paths.retain(|path| path.index <= as_of);
         let Some(full) = paths.iter().rposition(|path| path.is_full) else {
             let when = if as_of == u64::MAX { String::new() } else { format!(" up to entry {as_of}") };
             let error = Error::new(ErrorCode::NotFound, format!("{} has no full snapshot{when}", self.root.display()));
-            return Err(error.with_hint("check that the folder was copied whole"));
+            return Err(error.with_hint(hint));
         };
         Ok(paths.split_off(full))
     }

@@ -332,6 +332,7 @@ impl Client {
     async fn await_activation(&self, progress: Progress<'_>) -> Result<(), Error> {
         let (mut best, mut since) = (0, Instant::now());
         loop {
+            let asked = Instant::now();
             let keys = self.restore_status().await?.keys;
             let done = keys.iter().filter(|key| key.is_final).count();
             progress("activating", done, keys.len());
@@ -345,7 +346,8 @@ impl Client {
                     Error::new(ErrorCode::DeadlineExceeded, "not every node has activated the restored keys yet");
                 return Err(error.with_hint("start every node of the new cluster, and repeat the command"));
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            // The answer lists every key, so a large restore must leave the node time for its work.
+            tokio::time::sleep(POLL_INTERVAL + asked.elapsed()).await;
         }
     }
 }
@@ -366,6 +368,7 @@ fn open(
         states.push((handover.label.clone(), state));
         handovers.push(handover);
     }
+    check_one_entry(&states)?;
     let none = || Error::new(ErrorCode::InvalidArgument, "no handover was given");
     let (_, state, mut notes) =
         choose_state(states, &handovers.iter().flat_map(Verified::versions).collect()).ok_or_else(none)?;
@@ -374,6 +377,19 @@ fn open(
         older.map(|(handover, _)| format!("{} dealt from an older backup than the other dealers", handover.label)),
     );
     Ok((handovers, state, notes))
+}
+
+/// The newest state wins, which must not override a custodian who chose an earlier one.
+fn check_one_entry(states: &[(String, SavedState)]) -> Result<(), Error> {
+    for (label, chosen) in states.iter().filter(|(_, state)| state.later.is_some()) {
+        let index = chosen.origin.index;
+        if let Some((other, newer)) = states.iter().find(|(_, state)| state.origin.index > index) {
+            let message = format!("{label} chose entry {index}, but {other} dealt entry {}", newer.origin.index);
+            return Err(Error::new(ErrorCode::InvalidArgument, message)
+                .with_hint("nothing was restored; have every custodian deal with the same --as-of"));
+        }
+    }
+    Ok(())
 }
 
 /// A warning for each key with versions that were being deleted.

@@ -13,6 +13,7 @@ mod reach;
 mod restore;
 #[doc(hidden)] // shared with the command line
 pub mod service;
+mod staged;
 
 use std::time::Duration;
 
@@ -21,9 +22,9 @@ use symbolon_protocol::backup::archive::Receipt;
 use symbolon_protocol::backup::custodian::{Custodian, Custody};
 use symbolon_protocol::backup::snapshot::Lineage;
 use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::id::{Digest, Name, Threshold};
+use symbolon_protocol::id::{Digest, KeyId, Name, Threshold};
 pub use symbolon_protocol::internal::backup::{Backlog, BackupStatus, Exposure};
-use symbolon_protocol::internal::backup::{DealingsReceipt, staged_refusal};
+use symbolon_protocol::internal::backup::{DealingsReceipt, KeyBackups};
 use symbolon_protocol::request::{BackupCommand, Command, ServiceCommand, VersionSelector};
 pub use symbolon_protocol::state::backups::view::{Coverage, Overview};
 use symbolon_protocol::state::custody::CustodyRecord;
@@ -39,9 +40,6 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::millis;
 use crate::trust::{Trust, bad};
-
-/// How long the cause of a failure is looked for.
-const EXPLAIN_DEADLINE: Duration = Duration::from_secs(2);
 
 /// Is told a step's name, and how many of its items are done and due.
 pub type Progress<'a> = &'a (dyn Fn(&'static str, usize, usize) + Send + Sync);
@@ -89,17 +87,6 @@ impl Client {
     #[doc(hidden)]
     pub async fn confirm_dealings(&self, receipt: DealingsReceipt) -> Result<(), Error> {
         self.order_command(ServiceCommand::Confirm(receipt)).await.map(drop)
-    }
-
-    /// Adds the cause to an error, if that may be a version of the key that waits for its backup.
-    #[doc(hidden)]
-    pub async fn explain_staged(&self, key: &Name, error: Error) -> Error {
-        if !matches!(error.code(), ErrorCode::DeadlineExceeded | ErrorCode::OperationRunning) {
-            return error;
-        }
-        let status = self.with_deadline(EXPLAIN_DEADLINE).backup_status_of(key).await;
-        let Some(version) = status.ok().and_then(|status| status.exposures.get(key)?.staged) else { return error };
-        error.with_message(staged_refusal(key, version).message).with_hint("check that the backup service runs")
     }
 
     /// [`Client::backups`] with one key, or none if this client cannot see it.
@@ -206,6 +193,11 @@ impl Client {
             Err(error) if error.code() == ErrorCode::InvalidArgument => Ok(self.show_backups(key, after).await?.into()),
             status => status,
         }
+    }
+
+    /// The backups of a key, according to one node. It needs state version 3.
+    async fn key_backups(&self, key: KeyId) -> Result<KeyBackups, Error> {
+        self.query_any("backups of a key", self.prepare_for(ServiceCommand::ShowKey, key, VersionSelector::All)?).await
     }
 
     /// The cluster's genesis, and the changes of membership that this client has verified.

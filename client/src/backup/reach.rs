@@ -5,9 +5,10 @@ use std::collections::btree_map::Entry;
 
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{KeyVersion, Name};
+use symbolon_protocol::internal::backup::KeyBackups;
 use tokio::sync::Mutex;
 
-use super::Exposure;
+use super::BackupStatus;
 use crate::client::Client;
 use crate::error::Error;
 
@@ -17,13 +18,6 @@ pub struct BackupReach<'a> {
     known: Mutex<BTreeMap<Name, KeyBackups>>,
     /// Whether each target has a backup.
     checked: Mutex<BTreeMap<(Name, KeyVersion), bool>>,
-}
-
-#[derive(Debug, Clone)]
-struct KeyBackups {
-    was_backed_up: bool,
-    exposure: Exposure,
-    has_service: bool,
 }
 
 impl<'a> BackupReach<'a> {
@@ -73,11 +67,16 @@ impl<'a> BackupReach<'a> {
     }
 
     async fn look_up(&self, key: &Name) -> Result<KeyBackups, Error> {
-        let mut status = self.client.backup_status_of(key).await?;
+        match self.client.key_backups(self.client.look_up(key).await?.view.id).await {
+            // The cluster is below state version 3.
+            Err(error) if error.code() == ErrorCode::InvalidArgument => {}
+            backups => return backups,
+        }
+        let mut status = BackupStatus::from(self.client.backups_of(key).await?);
         let Some((coverage, exposure)) = status.overview.keys.pop().zip(status.exposures.remove(key)) else {
             let error = Error::new(ErrorCode::PermissionDenied, format!("the backups of key `{key}` are not shown"));
             return Err(error.with_hint("permit `show backups` and `show key`"));
         };
-        Ok(KeyBackups { was_backed_up: coverage.inclusion.exported, exposure, has_service: status.backlog.is_some() })
+        Ok(KeyBackups { was_backed_up: coverage.inclusion.exported, exposure, has_service: false })
     }
 }

@@ -15,6 +15,9 @@ use symbolon_protocol::wire::Wire;
 use crate::client::Client;
 use crate::error::Error;
 
+/// Batches of keys that are confirmed at once.
+const PARALLEL: usize = 16;
+
 /// What an administrator confirms.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
@@ -76,13 +79,16 @@ impl Client {
         let commands = confirmation.drop_policies.iter().cloned().map(RestoreCommand::DropPolicy);
         let commands: Vec<_> = commands
             .chain(clients.chunks(BATCH).map(|names| RestoreCommand::ConfirmClients(names.iter().cloned().collect())))
-            .chain(keys.chunks(BATCH).map(|ids| RestoreCommand::ConfirmKeys(ids.iter().copied().collect())))
-            .chain([RestoreCommand::Finish])
             .collect();
         for command in commands {
             self.order_command(command).await?;
         }
-        Ok(())
+        for batches in keys.chunks(BATCH * PARALLEL) {
+            let confirm =
+                |ids: &[KeyId]| self.order_command(RestoreCommand::ConfirmKeys(ids.iter().copied().collect()));
+            try_join_all(batches.chunks(BATCH).map(confirm)).await?;
+        }
+        self.order_command(RestoreCommand::Finish).await.map(drop)
     }
 
     /// Lets a new key take the name of one that the restore did not bring back.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use symbolon_client::{Client, Enforcement, Error, KeyChange, KeyPurpose, Name, VerifiedKey};
+use symbolon_client::{Client, Enforcement, Error, KeyChange, KeyPurpose, Name, VerifiedKey, deletion};
 use symbolon_protocol::certainty::Certainty;
 use symbolon_protocol::error::{Detail, ErrorCode, Fault, Refusal};
 use symbolon_protocol::fresh::Enforced;
@@ -72,7 +72,7 @@ pub(crate) async fn suspend(context: &Context, target: Target) -> Done {
 
 pub(crate) async fn resume(context: &Context, target: Target) -> Done {
     let client = context.client(DEADLINE).await?;
-    keys::check_not_scheduled(&client, &target.key).await?;
+    deletion::check_resumable(&client.peek_key(&target.key).await?.view)?;
     let change = client.resume_key(&target.key, target.version).await?;
     print_change(context, &client, &target.key, &change, None)
 }

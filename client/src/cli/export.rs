@@ -189,7 +189,7 @@ async fn certified(client: &Client, name: &Name, version: Option<KeyVersion>) ->
     if let Some(version) = version {
         return Ok((client.show_version(name, version).await?, version));
     }
-    let key = client.show_key(name).await?;
+    let key = client.show_recipient_key(name).await?;
     let newest =
         || key.view.versions.iter().rev().map(|version| version.number).find(|v| key.any_certified(*v).is_some());
     match key.view.current.or_else(newest) {

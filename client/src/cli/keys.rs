@@ -19,7 +19,6 @@ use symbolon_protocol::request::RosterPlan;
 use symbolon_protocol::state::controls::ControlsView;
 
 pub(super) use self::create::{Create, Holders, next_step, planned, warn_left_behind};
-pub(super) use self::deletion::check_not_scheduled;
 pub(super) use self::list::{all, some};
 pub(super) use self::rules::{RuleOptions, kept, serves};
 use super::context::Context;

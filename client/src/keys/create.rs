@@ -206,15 +206,10 @@ impl Client {
                 .into()
         };
         let prepared = self.prepare_as(payload::RAW, command, None, VersionSelector::Active, Vec::new())?;
-        let (id, new_key) = (prepared.id, prepared.new_key);
-        let ordered = match self.order(prepared, new_key, Some(name)).await {
-            Ok(ordered) => ordered,
-            Err(error) => {
-                return Err(self
-                    .explain_staged(name, if may_degrade { degraded::suggest(error) } else { error })
-                    .await);
-            }
-        };
+        let no_id = || Error::new(ErrorCode::Internal, "the request creates no key");
+        let (id, new_key) = (prepared.id, prepared.new_key.ok_or_else(no_id)?);
+        let ordered = self.order_version(prepared, new_key, name).await;
+        let ordered = if may_degrade { ordered.map_err(degraded::suggest) } else { ordered }?;
         self.key_cache().remove(name);
         let created = self.generated(name, ordered, id, started).await;
         created.map(|(key, version)| Created { key, version, request_id: id, enforcement: None })
@@ -227,15 +222,12 @@ impl Client {
     pub async fn rotate_key(&self, name: &Name, plan: RosterPlan, expires_ms: Option<u64>) -> Result<Created, Error> {
         let started = Instant::now();
         let shown = self.show_key(name).await?;
-        deletion::check_not_scheduled(&shown.view)?;
+        deletion::check_rotatable(&shown.view)?;
         let key = Trust::certified_id(&shown)?;
         let action = Action::RotateKey { plan, expires_ms };
         let prepared = self.prepare_for(action, key, VersionSelector::Active)?;
         let id = prepared.id;
-        let mut ordered = match self.order(prepared, Some(key), Some(name)).await {
-            Ok(ordered) => ordered,
-            Err(error) => return Err(self.explain_staged(name, degraded::suggest(error)).await),
-        };
+        let mut ordered = self.order_version(prepared, key, name).await.map_err(degraded::suggest)?;
         self.key_cache().remove(name);
         let enforcement = ordered.enforcement.take();
         let created = self.generated(name, ordered, id, started).await;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{KeyVersion, Name};
 use symbolon_protocol::lifecycle::KeyState;
+use symbolon_protocol::purpose::KeyPurpose;
 use symbolon_protocol::request::Action;
 use symbolon_protocol::state::view::KeyView;
 use symbolon_rpc::v1;
@@ -120,6 +121,27 @@ impl Client {
         self.query(ListKeys, prepared, check).await
     }
 
+    /// Like [`Client::show_key`], for exporting a public key. No holder takes part in encrypting to an `agree` key, so its
+    /// active version is the one that a majority of the voters name.
+    ///
+    /// # Errors
+    /// As [`Client::show_key`], and `no_quorum` if the voters do not agree.
+    pub async fn show_recipient_key(&self, name: &Name) -> Result<VerifiedKey, Error> {
+        let key = self.show_key(name).await?;
+        if key.purpose() != KeyPurpose::Agree {
+            return Ok(key);
+        }
+        let active = self.agreed_active_version(&key).await?;
+        if active_version(&key.view) == active {
+            return Ok(key);
+        }
+        let agrees = |key: &VerifiedKey| match active_version(&key.view) == active {
+            true => key.view.current.map_or(Ok(()), |version| key.demand(version)),
+            false => Err(bad(format!("shows another active version of key `{name}` than the other voters"))),
+        };
+        self.show(name, agrees).await
+    }
+
     /// The version that a majority of the voters call active. One node alone could name a destroyed one.
     pub(crate) async fn agreed_active_version(&self, key: &VerifiedKey) -> Result<Option<KeyVersion>, Error> {
         let (name, id) = (&key.view.name, key.view.id);
@@ -128,13 +150,14 @@ impl Client {
                 (client.link_to(&node).await?, client.prepare(Action::ShowKey { name: name.clone() })?);
             let reply = client.attempt(&link, &ShowKey(request.call), client.deadline()).await?;
             let view: KeyView = read("key", &reply.key)?;
-            let current = view.current.and_then(|number| view.version(number));
-            Ok(current
-                .filter(|version| view.id == id && version.state == KeyState::Active)
-                .map(|version| version.number))
+            Ok(active_version(&view).filter(|_| view.id == id))
         };
         self.ask_majority(&format!("the active version of key `{name}`"), ask).await
     }
+}
+
+fn active_version(key: &KeyView) -> Option<KeyVersion> {
+    key.current.filter(|number| key.version(*number).is_some_and(|version| version.state == KeyState::Active))
 }
 
 /// A key in a reply, under the name that was asked for.

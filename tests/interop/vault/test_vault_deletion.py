@@ -60,9 +60,7 @@ def test_a_mistaken_deletion_is_undone_although_the_application_kept_encrypting(
     with pytest.raises(InvalidRequest, match="pending deletion"):
         key.transit.encrypt_data(key.name, TEXT)
 
-    cluster.cli("key", "undelete", key.name)
-    for name in key.name, f"{key.name}/hmac":
-        cluster.cli("key", "resume", name)
+    cluster.cli("key", "undelete", key.name, "--resume")
     key.transit = client_of(start_agent(cluster)).secrets.transit
     key.assert_works()
 
@@ -72,6 +70,7 @@ def test_undeleting_a_key_that_was_created_again_tells_how_it_regains_its_name(c
     key.transit.create_key(key.name)
     undeleted = run(BIN / "symbolon", "key", "undelete", key.name, env=cluster.env())
     assert f"symbolon catalog remove {key.name}" in undeleted.stderr
+    assert f"symbolon key resume {key.name}/hmac" in undeleted.stderr
     cluster.cli("catalog", "remove", key.name)
     for name in key.name, f"{key.name}/hmac":
         cluster.cli("key", "resume", name)

@@ -223,10 +223,11 @@ fn an_interrupted_restore_is_repeated_past_a_bad_dealer_and_applies_later_withdr
     for key in ["kept", "revoked", "destroyed", "late"] {
         create(&sh, key, "--backup");
     }
+    sh.ok("symbolon key create data --backup --purpose encrypt");
     drop(old.new_client("gone", "signer", "*"));
     sh.ok("symbolon audit init; symbolon key rotate kept; symbolon key export-public kept --out kept.pem
            symbolon backup create --out keys.backup; symbolon audit checkpoint --out stale
-           symbolon key revoke revoked --reason leaked; symbolon client remove gone
+           symbolon key revoke revoked --reason leaked; symbolon client remove gone; symbolon key rotate data
            symbolon key revoke destroyed --reason old; symbolon key destroy destroyed --confirm destroyed");
     wait_until("the key to be destroyed", PATIENCE, || old.cli().state("destroyed", 1) == "destroyed");
     sh.ok("symbolon backup exclude kept; symbolon custodian set --threshold 3 *.custodian
@@ -256,12 +257,14 @@ fn an_interrupted_restore_is_repeated_past_a_bad_dealer_and_applies_later_withdr
     new.rejoin(3);
     sh.ok(&apply("alice,bob,carol"))
         .says("custodian `alice`")
+        .says("key `data` lacks its current version")
         .prints("client `gone` was removed")
         .prints("version 1 of key `late` was revoked");
     sh.ok(&apply("bob,carol")).prints("confirming");
 
     sh.fails(5, "suspended", "symbolon sign kept keys.backup --out /dev/null");
-    sh.ok("symbolon restore confirm --all").prints("1 keys and 0 clients");
+    sh.ok("symbolon restore confirm --all").prints("2 keys and 0 clients");
+    wait_until("the alarm", PATIENCE, || sh.ok("symbolon status").stderr.contains("no version serves new data"));
     assert_signs(&sh, "kept", "");
     sh.ok("symbolon key export-public kept --version 1");
     sh.ok("symbolon backup status").prints("no custodians are set").prints("not included");
@@ -273,7 +276,7 @@ fn an_interrupted_restore_is_repeated_past_a_bad_dealer_and_applies_later_withdr
     sh.ok("symbolon audit init; symbolon revocations").prints("leaked").prints("stolen");
     new.stop(2);
     wait_until("node2 to hold one share of each version, and nothing of earlier attempts", PATIENCE, || {
-        let is_clean = hurt::check_store(&new.node_directory(2)).text().contains("; 5 shares open");
+        let is_clean = hurt::check_store(&new.node_directory(2)).text().contains("; 6 shares open");
         if !is_clean {
             new.rejoin(2);
             new.stop(2);

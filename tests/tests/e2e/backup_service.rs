@@ -1,15 +1,17 @@
 //! The backup service on real processes: its folder, staged versions, alarms, and restores from the folder.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use symbolon_protocol::backup::file::File as _;
 use symbolon_protocol::backup::handover::Invitation;
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::internal::backup::{Dealings, verify_index};
 use symbolon_tests::metrics::{ask, serve_metrics};
-use symbolon_tests::{Background, Cluster, PATIENCE, Shell, hurt, wait_until, workspace};
+use symbolon_tests::{Background, Cluster, PATIENCE, Shell, eventually, hurt, skip, wait_until, workspace};
 
 use crate::backup::successor;
 
@@ -73,16 +75,12 @@ fn a_restore_from_the_folder_has_all_that_was_acknowledged_and_names_the_rest() 
     sh.fails(1, "another service writes to", ONCE);
     sh.fails(5, "no good backup of data", "symbolon backup status --check --verified");
     sh.ok(VERIFY).prints("every included key is verified");
-    let entry = sh.ok("symbolon backup inspect folder -o json").json()["index"].clone();
     sh.ok(
         "symbolon backup status --check --verified; symbolon key rotate data; symbolon encrypt data plain --out last",
     );
     drop(service);
 
     let (new, sh) = successor(old, &sh, 3);
-    let earlier = restore(&new, "alice", &format!("--as-of {entry}"));
-    let (deal, _apply) = earlier.rsplit_once('\n').unwrap();
-    sh.ok(&format!("{deal}; rm alice.handover")).says("is left out").says("version 3 of key `data`");
     sh.ok(&restore(&new, "alice carol", ""))
         .says("version 1 of key `loose` is lost")
         .says("secret `withheld` is lost")
@@ -97,6 +95,67 @@ fn a_restore_from_the_folder_has_all_that_was_acknowledged_and_names_the_rest() 
     assert_eq!(backup_of(&sh, "loose")["included"], true);
     sh.run(ONCE).says("give each cluster a folder of its own");
     sh.ok(&ONCE.replace("folder", "next"));
+}
+
+#[test]
+fn a_restore_of_an_earlier_state_names_later_keys_and_reserves_their_names() {
+    let old = Cluster::start(3);
+    let sh = prepared(&old);
+    sh.ok("symbolon key create stolen --purpose derive");
+    let _ = old.new_client("leaver", "auditor", "*");
+    let entry = sh.ok(&format!("{ONCE} -o json")).json()["index"].clone();
+    sh.ok(&format!(
+        "symbolon key rotate data; symbolon key create later --purpose derive
+         symbolon key revoke stolen --reason stolen; symbolon client remove leaver; {ONCE}"
+    ));
+    let (new, sh) = successor(old, &sh, 3);
+    let forgetful = restore(&new, "alice bob", &format!("$([ ! -e alice.handover ] && echo --as-of {entry})"));
+    sh.run(&forgetful).says(&format!("chose entry {entry}, but"));
+    sh.ok("rm *.handover invitation");
+    sh.ok(&restore(&new, "alice bob", &format!("--as-of {entry}")))
+        .says("key `stolen` was suspended, revoked or deleted after")
+        .says("client `leaver` was changed or removed after")
+        .says("is left out, such as version 2 of key `data`")
+        .says("key `data` loses its versions from after")
+        .says("key `later` is lost");
+    sh.ok("symbolon restore confirm --all; symbolon encrypt data plain --out file");
+    sh.fails(5, "symbolon restore release later", "symbolon key create later --purpose derive");
+}
+
+#[test]
+fn a_key_serves_on_after_its_staged_version_is_revoked() {
+    let cluster = Cluster::start(3);
+    let sh = prepared(&cluster);
+    sh.ok(&format!(
+        "symbolon key create release --backup; symbolon encrypt data plain --out old; {ONCE}
+         symbolon cluster settings --enable backup-require"
+    ));
+    for key in ["data", "release"] {
+        let _rotation = sh.spawn(&format!("symbolon key rotate {key} 2>/dev/null"));
+        wait_until("a staged version", PATIENCE, || backup_of(&sh, key)["staged_version"] == 2);
+    }
+    sh.ok("symbolon rewrap old").says("version 2 of key `data` is staged: rewrap again");
+    sh.ok("for key in data release; do symbolon key suspend $key; symbolon key resume $key; done
+           symbolon encrypt data plain --out new; symbolon sign release plain --out signature");
+}
+
+#[test]
+fn the_service_refills_an_emptied_folder_and_keeps_track_of_verified_sets() {
+    let cluster = Cluster::start(3);
+    let sh = prepared(&cluster);
+    sh.ok(&format!("{ONCE}; {VERIFY}; cp -a folder copy"));
+    let service = serve(&sh);
+    sh.ok("symbolon key rotate data");
+    wait_until("the service", PATIENCE, || backup_of(&sh, "data")["written"] == true);
+    sh.ok("mkdir removed; mv folder/dealings folder/state removed");
+    wait_until("a new folder", PATIENCE, || {
+        sh.run("symbolon backup verify folder && echo whole").text().contains("whole")
+    });
+    drop(service);
+
+    // The verified set is back, and the one that replaced it is pruned.
+    sh.ok(&format!("{ONCE}; cp copy/dealings/* folder/dealings; {ONCE}"));
+    assert_eq!(backup_of(&sh, "data")["versions_without_backup"], json!([2]));
 }
 
 #[test]
@@ -140,11 +199,10 @@ fn a_version_waits_for_its_backup_and_raises_every_alarm() {
     assert_eq!(current(&sh, "data"), 3);
     sh.run("symbolon rewrap file").exits(5).prints("has no good backup");
 
-    let creation = sh.spawn("symbolon key create new --purpose encrypt 2>/dev/null");
-    wait_until("the cause", PATIENCE, || {
-        sh.run("symbolon encrypt new plain --out other").stderr.contains("is staged until")
-    });
-    drop(creation);
+    let creation =
+        sh.fails(4, "of key `new` is staged until", "symbolon key create new --purpose encrypt --timeout 8s");
+    assert!(!creation.stderr.contains("no answer"), "a healthy node is blamed: {creation}");
+    sh.fails(5, "is staged until", "symbolon encrypt new plain --out other");
 
     stage(4);
     let (erin, _) = cluster.new_client("erin", "auditor", "*");
@@ -192,6 +250,7 @@ fn damage_is_named_and_repaired_and_a_bad_dealer_is_left_out() {
     sh.ok(&format!(
         "symbolon encrypt data plain --out file; {ONCE}; echo value | symbolon secret put db --key data; {ONCE}"
     ));
+    sh.ok(VERIFY).prints("every included key is verified");
     hurt::flip_bit(&files(&sh, "dealings")[0], 40_000);
     sh.fails(6, "is damaged", "symbolon backup verify folder");
     sh.ok(ONCE).says("a damaged file is now");
@@ -201,6 +260,7 @@ fn damage_is_named_and_repaired_and_a_bad_dealer_is_left_out() {
     sh.ok(&format!("echo junk >folder/state/999999.full; {ONCE}")).says("a new full snapshot is written");
     sh.fails(1, "inside a backup folder", &ONCE.replace("folder", "folder/state"));
     sh.ok("rm folder/dealings/*.damaged; symbolon backup verify folder");
+    sh.fails(5, "no good backup of data", "symbolon backup status --check --verified");
 
     // A slow node may have left a degraded set too.
     cheat(&files(&sh, "dealings").into_iter().max_by_key(|path| path.metadata().unwrap().len()).unwrap());
@@ -239,6 +299,60 @@ fn pruning_keeps_verified_dealings_until_new_custodians_have_verified_theirs() {
 }
 
 #[test]
+fn the_service_outlasts_a_hanging_node_and_a_change_of_members() {
+    let mut old = Cluster::start(4);
+    let sh = prepared(&old);
+    sh.ok("symbolon key create pair --purpose encrypt --threshold 2; symbolon encrypt pair plain --out first");
+    let dealers = || {
+        let sets =
+            files(&sh, "dealings").into_iter().map(|path| Dealings::from_file(&fs::read(path).unwrap()).unwrap());
+        let sets = sets.filter(|set| set.part.certificate.core.name.as_str() == "pair");
+        sets.map(|set| set.part.dealings.keys().map(|node| node.get()).collect()).collect::<BTreeSet<Vec<_>>>()
+    };
+    old.signal(4, Signal::SIGSTOP);
+    wait_until("three holders to deal", PATIENCE, || {
+        sh.run(ONCE).stderr.contains("not written: version 1 of key `data` (it is degraded: 3 holders have dealt it")
+    });
+    assert_eq!(dealers(), [vec![1, 2, 3]].into());
+    old.signal(4, Signal::SIGCONT);
+    old.wait_ready();
+    wait_until("dealings without node 1", PATIENCE, || {
+        sh.run(&format!("{ONCE} --without node1"));
+        dealers().contains(&vec![2, 3, 4])
+    });
+
+    let service = serve(&sh);
+    sh.ok("symbolon cluster settings --enable backup-require; symbolon member remove node4 --drain
+           symbolon key rotate pair; symbolon encrypt pair plain --out second");
+    drop(service);
+    let (new, sh) = successor(old, &sh, 3);
+    sh.ok(&restore(&new, "alice bob", ""));
+    sh.ok("symbolon restore confirm --all; for file in first second; do symbolon decrypt $file | cmp - plain; done");
+}
+
+#[test]
+fn a_rotation_waits_until_the_disk_of_the_service_has_room() {
+    let cluster = Cluster::start(3);
+    let sh = prepared(&cluster);
+    let Some(disk) = hurt::Memory::at(&sh.path("folder"), 16) else {
+        return skip("disk", "a full backup folder", "no file system can be mounted here");
+    };
+    sh.ok(&format!("{ONCE}; symbolon cluster settings --enable backup-require"));
+    disk.fill();
+    let _service = serve(&sh);
+    let mut rotation = sh.spawn("symbolon key rotate data --timeout 120s -o json >rotated 2>warnings");
+    wait_until("the version to be staged", PATIENCE, || backup_of(&sh, "data")["staged_version"] == 2);
+    wait_until("the warning", PATIENCE, || sh.read("service.log").contains("No space left on device"));
+    assert_eq!((current(&sh, "data"), rotation.succeeded()), (json!(1), None));
+
+    disk.free();
+    assert!(eventually("the rotation", PATIENCE, || rotation.succeeded()), "{}", sh.read("warnings"));
+    let rotated: Value = serde_json::from_str(&sh.read("rotated")).unwrap();
+    assert!(rotated["version"] == 2 && rotated["enforced"].as_str().unwrap() != "no", "{rotated}");
+    sh.ok("symbolon backup verify folder");
+}
+
+#[test]
 fn the_frozen_folder_restores() {
     let new = Cluster::start(3);
     let sh = Shell::new(new.cli());
@@ -262,6 +376,7 @@ fn the_frozen_folder_restores() {
         "textsecond"
     );
     sh.fails(5, "gone", "symbolon secret get gone");
+    sh.ok("symbolon catalog list").prints("vault.deletion_allowed");
     let deletion = |key: &str| sh.ok(&format!("symbolon key show {key} -o json")).json()["deletion"].clone();
     assert_eq!(
         deletion("data"),

@@ -19,7 +19,7 @@ fn start(nodes: usize, options: &str) -> (Cluster, Shell) {
 pub(crate) const FORBID_STATUS: &str = r#"echo 'forbid (principal, action == Action::"status", resource);' >blind.cedar
     symbolon policy put blind blind.cedar"#;
 const OPENS: &str = "symbolon decrypt sealed | cmp - plain";
-const COMES_BACK: &str = "symbolon key undelete data; symbolon key resume data; symbolon decrypt sealed | cmp - plain";
+const COMES_BACK: &str = "symbolon key undelete data --resume; symbolon decrypt sealed | cmp - plain";
 
 #[test]
 fn a_deleted_key_serves_nothing_until_it_is_undeleted_and_is_erased_otherwise() {
@@ -37,6 +37,8 @@ fn a_deleted_key_serves_nothing_until_it_is_undeleted_and_is_erased_otherwise() 
     }
     sh.ok("symbolon key create release; symbolon key delete release --confirm release");
     sh.fails(5, "symbolon key undelete release", "symbolon sign release plain");
+    sh.ok("symbolon key undelete release --resume").prints("version 1 is active");
+    sh.ok("symbolon sign release plain");
     sh.ok(COMES_BACK);
     let expected = json!({"locked": false, "min_wait_seconds": 0, "pending": false, "erases_at": null});
     assert_eq!(cluster.cli().json(&["key", "show", "data"])["deletion"], expected);

@@ -179,9 +179,9 @@ impl<'a> Service<'a> {
         let dealt = self.deal_due(session, &custody).await;
         self.report(session).await?;
         if self.needs_reconciling {
+            self.prune(&custody).await?;
             self.find_unreported(&custody).await?;
             self.report(session).await?;
-            self.prune(&custody).await?;
             self.needs_reconciling = false;
         }
         dealt
@@ -233,7 +233,7 @@ impl<'a> Service<'a> {
         Ok(())
     }
 
-    /// Finds the sets that an earlier run has written and not reported.
+    /// Finds the sets that an earlier run has written and not reported, and those that replace a set which is gone.
     async fn find_unreported(&mut self, custody: &Custody) -> Result<(), Error> {
         let digest = custody.digest();
         let versions = self.stored.keys().filter(|(key, number)| self.is_live(key, *number));
@@ -245,9 +245,15 @@ impl<'a> Service<'a> {
             if recorded.len() != batch.len() {
                 return Err(bad("answers for other versions than it was asked for").into());
             }
-            let unknown =
-                batch.iter().zip(recorded).filter(|(set, known)| known.iter().all(|one| one.digest != set.digest));
-            self.unreported.extend(unknown.map(|(set, _)| *set));
+            let is_gone = |id: &VersionId, record: &DealingsRecord| {
+                self.stored.get(id).into_iter().flatten().all(|set| set.report.digest != record.digest)
+            };
+            let is_unknown = |(set, known): &(&WrittenDealings, Vec<DealingsRecord>)| {
+                let last = known.iter().rfind(|one| one.is_complete && one.custody == digest);
+                known.iter().all(|one| one.digest != set.digest) || last.is_some_and(|last| is_gone(&set.version, last))
+            };
+            let unknown: Vec<_> = batch.iter().zip(recorded).filter(is_unknown).map(|(set, _)| *set).collect();
+            self.unreported.extend(unknown);
         }
         Ok(())
     }

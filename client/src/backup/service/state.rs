@@ -121,6 +121,7 @@ impl Service<'_> {
 
     /// Writes a file if the state has changed or a full snapshot is due. Returns the custodians of the session.
     pub(super) async fn write_state(&mut self, session: Digest, opened_at: u64) -> Result<Custody, Error> {
+        self.folder.repair()?;
         self.check_files();
         let full_every_ms = millis(self.options.full_every);
         // A clock that was set back must not postpone the next one.
@@ -183,15 +184,14 @@ impl Service<'_> {
 
     fn store(&mut self, file: &StateFile) -> Result<(), Error> {
         file.verify()?;
+        if file.manifest.since.is_none() {
+            self.set_strays_aside(file.manifest.origin.index)?;
+        }
         self.cursor.iter_mut().for_each(|cursor| cursor.is_broken = true);
         let ((path, bytes), Origin { index, time_ms, .. }) = (self.folder.write_state(file)?, file.manifest.origin);
         let (full_ms, mut files, part_bytes) = match self.cursor.take().filter(|_| file.manifest.since.is_some()) {
             Some(cursor) => (cursor.full_ms, cursor.files, cursor.part_bytes + bytes),
             None => {
-                // No entry is later than this one, and a restore would prefer such a file.
-                for stray in self.folder.state_paths()?.iter().filter(|state| state.index > index) {
-                    self.warn(format!("a stray file is now {}", folder::set_aside(&stray.path)?.display()));
-                }
                 let (keys, secrets) = (file.increment.keys.len(), file.increment.secrets.len());
                 self.info(format!("wrote a full snapshot of entry {index}: {keys} keys, {secrets} secrets"));
                 // State time lags behind by up to a minute.
@@ -203,6 +203,21 @@ impl Service<'_> {
         let (links, next_part) = (file.lineage.links.len(), Instant::now() + pause);
         self.cursor = Some(Cursor { index, time_ms, full_ms, files, part_bytes, links, is_broken: false, next_part });
         file.increment.keys.iter().for_each(|(id, entry)| self.remember(*id, entry));
+        Ok(())
+    }
+
+    /// Renames the files that claim to be later than the cluster's state, because a restore would prefer them. A genuine one
+    /// may be the only record of later keys, so it stops the service instead.
+    fn set_strays_aside(&self, index: u64) -> Result<(), Error> {
+        for stray in self.folder.state_paths()?.iter().filter(|state| state.index > index) {
+            let is_genuine = |file: StateFile| file.manifest.origin.index == stray.index && file.verify().is_ok();
+            if folder::read(&stray.path).is_ok_and(is_genuine) {
+                let message = format!("{} is later than the cluster's entry {index}", stray.path.display());
+                return Err(Error::new(ErrorCode::VerificationFailed, message)
+                    .with_hint("if the nodes were rolled back, keep this folder and give the service a new one"));
+            }
+            self.warn(format!("a stray file is now {}", folder::set_aside(&stray.path)?.display()));
+        }
         Ok(())
     }
 

@@ -59,6 +59,15 @@ pub(in crate::cli) fn suggest_override(error: Error) -> Error {
     error.with_hint(hint)
 }
 
+/// Warns that a rewrap to these keys has not reached their staged versions.
+pub(in crate::cli) async fn warn_of_staged(context: &Context, client: &Client, keys: impl IntoIterator<Item = Name>) {
+    for key in keys {
+        if let Some(version) = client.find_staged(&key).await {
+            context.out.warn(&format!("version {version} of key `{key}` is staged: rewrap again once it is written"));
+        }
+    }
+}
+
 /// Reports a key's place in backups after it was changed. The change stands even if it cannot be read back.
 pub(super) async fn changed(context: &Context, client: &Client, name: &Name) -> Done {
     let key = of_key(client, name).await;

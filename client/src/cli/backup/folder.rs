@@ -6,15 +6,17 @@ use std::path::Path;
 
 use rand_core::OsRng;
 use symbolon_client::backup::folder::{self, Folder, in_file};
+use symbolon_client::secrets::SecretPath;
 use symbolon_client::{Error, Name};
 use symbolon_protocol::backup::VersionId;
 use symbolon_protocol::backup::file::File as _;
 use symbolon_protocol::backup::handover::Invitation;
+use symbolon_protocol::backup::snapshot::Origin;
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
-use symbolon_protocol::id::{ClusterId, NodeId};
+use symbolon_protocol::id::{ClusterId, KeyVersion, NodeId};
 use symbolon_protocol::identity::Identity;
 use symbolon_protocol::internal::backup::{
-    Chain, CustodianKey, Dealer, Dealings, Dealt, HANDOVER_HEADER, HandoverWriter, Seat, StateFile,
+    Chain, CustodianKey, Dealer, Dealings, Dealt, HANDOVER_HEADER, HandoverWriter, LaterChanges, Seat, StateFile,
 };
 use symbolon_protocol::membership::Followed;
 
@@ -24,6 +26,7 @@ use crate::cli::json::backup as json;
 use crate::cli::meter::Meter;
 use crate::cli::out::{Done, Stop};
 use crate::cli::outputs::Output;
+use crate::cli::parse;
 
 /// A folder with its verified state.
 pub(super) struct Opened<'a> {
@@ -211,10 +214,18 @@ impl<'a> Opened<'a> {
         };
         let document =
             json::Dealt { custodian: name.to_string(), versions: writer.versions(), cluster: fingerprint.to_string() };
-        write(&writer.finish(&accepted, Dealer::Custodian { name, identity: identity.public(), files }, identity))?;
+        let later = self.later_state()?;
+        let changes = later.as_ref().map(|later| later.changes.clone());
+        let dealer = Dealer::Custodian { name, identity: identity.public(), files, later: changes };
+        write(&writer.finish(&accepted, dealer, identity))?;
         file.commit().map_err(|error| out.failed(&error))?;
         super::restore::show_dealt(self.context, &document, invitation, &out.path)?;
-        self.warn_of_later_state()?;
+        let Origin { index, time_ms, .. } = self.chain.origin;
+        self.context.out.note(&format!("the state is that of entry {index}, {}", parse::rfc3339(time_ms)));
+        if let Some(later) = later {
+            self.context.out.warn(&later.warning(index));
+            later.changes.undone(index).for_each(|warning| self.context.out.warn(&warning));
+        }
         let missing = json::Folder::new(&self.chain, Vec::new(), (&dealt, &dealt), None).missing;
         if !missing.is_empty() {
             self.context.out.warn(&format!("the folder has too few dealings of {}", some(missing.iter())));
@@ -222,26 +233,41 @@ impl<'a> Opened<'a> {
         self.check_faults("the handover has everything else", "have every custodian deal again with")
     }
 
-    /// Names what `--as-of` leaves behind. The handover says nothing of that, so `restore apply` cannot.
-    fn warn_of_later_state(&self) -> Done {
+    /// What `--as-of` leaves behind; `None` if this is the newest state.
+    fn later_state(&self) -> Done<Option<LaterState>> {
         let Chain { origin, state, .. } = &self.chain;
-        let (mut lost, mut paths) = (BTreeSet::new(), self.folder.state_paths()?);
+        let (mut later, mut paths) = (LaterState::default(), self.folder.state_paths()?);
         paths.retain(|path| path.index > origin.index);
-        for later in paths.iter().filter_map(|path| folder::read::<StateFile>(&path.path).ok()) {
-            for (id, key) in &later.increment.keys {
+        for file in paths.iter().filter_map(|path| folder::read::<StateFile>(&path.path).ok()) {
+            later.changes.add(state, &file.increment);
+            for (id, key) in &file.increment.keys {
                 let is_known =
                     |number| state.keys.get(id).is_some_and(|old| old.live_versions().any(|(one, _)| one == number));
                 let new = key.live_versions().filter(|(number, _)| !is_known(*number));
-                lost.extend(new.map(|(number, _)| versioned(&key.saved.record.name, number)));
+                later.versions.extend(new.map(|(number, _)| (key.saved.record.name.clone(), number)));
             }
             let changed =
-                later.increment.secrets.iter().filter(|(path, secret)| state.secrets.get(*path) != Some(*secret));
-            lost.extend(changed.map(|(path, _)| format!("a change to secret `{path}`")));
+                file.increment.secrets.iter().filter(|(path, secret)| state.secrets.get(*path) != Some(*secret));
+            later.secrets.extend(changed.map(|(path, _)| path.clone()));
         }
-        if !paths.is_empty() {
-            let named = if lost.is_empty() { String::new() } else { format!(", such as {}", some(lost.iter())) };
-            self.context.out.warn(&format!("everything after entry {} is left out{named}", origin.index));
-        }
-        Ok(())
+        Ok((!paths.is_empty()).then_some(later))
+    }
+}
+
+/// What a folder holds after the state that is restored.
+#[derive(Default)]
+struct LaterState {
+    changes: LaterChanges,
+    versions: BTreeSet<(Name, KeyVersion)>,
+    secrets: BTreeSet<SecretPath>,
+}
+
+impl LaterState {
+    fn warning(&self, index: u64) -> String {
+        let versions = self.versions.iter().map(|(name, number)| versioned(name, *number));
+        let lost: Vec<_> =
+            versions.chain(self.secrets.iter().map(|path| format!("a change to secret `{path}`"))).collect();
+        let named = if lost.is_empty() { String::new() } else { format!(", such as {}", some(lost.iter())) };
+        format!("everything after entry {index} is left out{named}")
     }
 }

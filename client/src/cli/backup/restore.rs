@@ -288,7 +288,7 @@ fn show(context: &Context, restore: &json::Restore) -> Done {
             let state = match key.state {
                 Some(_) if key.awaits_confirmation => "awaits confirmation",
                 Some(state) => state,
-                None if key.missing.is_empty() => "skipped: no live version",
+                None if key.missing.is_empty() => "skipped: no version in the backup",
                 None => "not restored",
             };
             vec![
@@ -362,7 +362,7 @@ fn selection(args: &Confirm, view: &RestoreView) -> Done<Confirmation> {
 }
 
 async fn confirm(context: &Context, args: Confirm) -> Done {
-    let client = context.client(DEADLINE).await?;
+    let client = context.client(KEY_DEADLINE).await?;
     let view = client.restore_status().await?;
     let is_incomplete = view.record.loaded.is_none() || view.keys.iter().any(|key| !key.missing.is_empty());
     match view.record.stage {

@@ -32,11 +32,11 @@ pub(crate) enum Command {
 }
 
 pub(super) async fn run(context: &Context, command: Command) -> Done {
-    let show = async |name: &Name| -> Done<_> { Ok(context.encrypting_client().await?.show_key(name).await?) };
     match command {
         Command::Recipient { key, lock } => {
             let options = encrypt_options(context, &lock)?;
-            let recipient = plugin::recipient(&show(&key).await?, &options)?;
+            let recipient =
+                plugin::recipient(&context.encrypting_client().await?.show_recipient_key(&key).await?, &options)?;
             if context.out.is_json() {
                 return context.out.json(&json::AgeRecipient { key: key.to_string(), recipient });
             }
@@ -45,7 +45,7 @@ pub(super) async fn run(context: &Context, command: Command) -> Done {
         Command::Identity { key } => {
             let pairs = context.encryption_context()?;
             let shown = match &key {
-                Some(name) => Some(show(name).await?),
+                Some(name) => Some(context.encrypting_client().await?.show_key(name).await?),
                 None => None,
             };
             let identity = plugin::identity(shown.as_ref(), &pairs)?;

@@ -1,5 +1,6 @@
 //! `symbolon rewrap`.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -66,6 +67,7 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
     let reach = (!args.without_backup).then(|| BackupReach::new(client));
     let mut report =
         Report { context, document: json::Rewrap { dry_run: args.dry_run, ..Default::default() }, exit: None };
+    let mut targets = BTreeSet::new();
     let ended = transfer::interruptible(async {
         let work = stream::iter(walk(&args.paths)).map(async |entry| match entry {
             Ok(path) => (rewrap(client, &path, args.paths.contains(&path), options, reach.as_ref()).await, path),
@@ -74,6 +76,9 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
         let mut results = work.buffer_unordered(args.parallel.into());
         while let Some((result, path)) = results.next().await {
             report.add(&path, &result)?;
+            if let Ok(Outcome::Moves(moves)) = &result {
+                targets.extend(moves.iter().map(|one| one.to.as_ref().unwrap_or(&one.from).key.clone()));
+            }
             // Files that need no request never wait, and a signal must still get through.
             tokio::task::yield_now().await;
             if let Err(error) = result
@@ -82,6 +87,7 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
                 return Err(error.into());
             }
         }
+        coverage::warn_of_staged(context, client, targets).await;
         Ok(())
     })
     .await;

@@ -1,11 +1,11 @@
 //! `symbolon key delete` and `key undelete`, and the deletion rules in other commands.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use symbolon_client::deletion::{self, DeletionRules, DeletionStatus};
 use symbolon_client::millis;
 use symbolon_client::{Client, Error, KeyChange, Name, VerifiedKey};
-use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::lifecycle::KeyState;
 
@@ -37,6 +37,9 @@ pub(crate) struct Undelete {
     /// Only this version [default: the whole key]
     #[arg(long, value_parser = parse::version)]
     version: Option<KeyVersion>,
+    /// Then resume the key, and its companion if it has one
+    #[arg(long, conflicts_with = "version")]
+    resume: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -77,17 +80,50 @@ pub(super) async fn delete(context: &Context, args: Delete) -> Done {
     change::destroy_with(context, &client, (&args.key, args.version), args.wait, request).await
 }
 
-pub(super) async fn undelete(context: &Context, Undelete { key: name, version }: Undelete) -> Done {
+pub(super) async fn undelete(context: &Context, Undelete { key: name, version, resume }: Undelete) -> Done {
     let client = context.client(DEADLINE).await?;
-    let changed = client.undelete_key(&name, version).await?;
+    let mut changed = client.undelete_key(&name, version).await?;
     if changed.versions.is_empty() && !context.out.is_json() {
         context.out.line(&format!("the scheduled deletion of key {name} is cancelled"))?;
+    }
+    if resume {
+        let resumed = resume_both(&client, &name).await.map_err(|error| {
+            context.out.note("the deletion is cancelled, but `symbolon key resume` is still needed");
+            error.after_commit(changed.request_id)
+        })?;
+        changed.versions = BTreeMap::from_iter(changed.versions.into_iter().chain(resumed)).into_iter().collect();
     }
     change::print_change(context, &client, &name, &changed, None)?;
     if let Err(error) = report_rest(context, &client, &name).await {
         context.out.warn(&format!("cannot read the key's state: {error}"));
     }
     Ok(())
+}
+
+/// Those of a key and its companion that are suspended.
+async fn suspended(client: &Client, name: &Name) -> Result<Vec<Name>, Error> {
+    let mut names = Vec::new();
+    for key in [client.peek_key(name).await?].into_iter().chain(client.companion_of(name).await?) {
+        let is_suspended = match key.purpose().protects_data() {
+            true => client.peek_key_controls(&key.view.name).await?.controls.suspended,
+            false => key.view.versions.iter().any(|version| version.state == KeyState::Suspended),
+        };
+        names.extend(is_suspended.then_some(key.view.name));
+    }
+    Ok(names)
+}
+
+/// Resumes a key and its companion. Returns the key's versions that changed.
+async fn resume_both(client: &Client, name: &Name) -> Result<Vec<(KeyVersion, KeyState)>, Error> {
+    let mut versions = Vec::new();
+    for key in suspended(client, name).await? {
+        deletion::check_resumable(&client.peek_key(&key).await?.view)?;
+        let change = client.resume_key(&key, None).await?;
+        if key == *name {
+            versions = change.versions;
+        }
+    }
+    Ok(versions)
 }
 
 /// Says what still keeps an undeleted key from serving its data.
@@ -97,35 +133,20 @@ async fn report_rest(context: &Context, client: &Client, name: &Name) -> Result<
         let undo = format!("`symbolon key undelete {name} --version {}`", version.number);
         context.out.warn(&format!("version {} is still pending deletion: {undo} cancels that", version.number));
     }
-    let is_suspended = match key.purpose().protects_data() {
-        true => client.peek_key_controls(name).await?.controls.suspended,
-        false => key.view.versions.iter().any(|version| version.state == KeyState::Suspended),
-    };
-    if is_suspended {
-        let companion = client.companion_of(name).await?.map(|key| key.view.name);
-        let commands = companion.iter().chain([name]).map(|key| format!("`symbolon key resume {key}`"));
-        context.out.note(&format!("it stays suspended until {}", commands.collect::<Vec<_>>().join(" and ")));
+    if key.view.current.and_then(|current| key.view.version(current)).is_some_and(|one| one.state == KeyState::Revoked)
+    {
+        context.out.note("its current version stays revoked, so it serves nothing");
+    }
+    let commands: Vec<_> =
+        suspended(client, name).await?.iter().map(|key| format!("`symbolon key resume {key}`")).collect();
+    if !commands.is_empty() {
+        context.out.note(&format!("it stays suspended until {}", commands.join(" and ")));
     }
     if let Some(successor) = client.catalog_entry(name).await?.and_then(|entry| entry.target) {
         context.out.warn(&format!(
             "through the agent this name now means key `{successor}`: `symbolon catalog remove {name}` gives it back \
              to this key, after which the agent no longer opens the other's data under it"
         ));
-    }
-    Ok(())
-}
-
-/// Below state version 3 the cluster would resume such a key, and still destroy it.
-pub(crate) async fn check_not_scheduled(client: &Client, name: &Name) -> Done {
-    let key = client.peek_key(name).await?;
-    // An unfinished deletion has only its revocation. Google's API deletes the current version by its number.
-    for version in [None, key.view.current] {
-        if let Some(step) = deletion::scheduled_steps(&key.view, version).find(|step| step.planned.reason().is_some()) {
-            let only = version.map(|version| format!(" --version {version}")).unwrap_or_default();
-            let message = format!("a deletion of key `{name}` is scheduled for {}", parse::rfc3339(step.at_ms));
-            let hint = format!("cancel that first with `symbolon key undelete {name}{only}`");
-            return Err(Error::new(ErrorCode::WrongState, message).with_hint(hint).into());
-        }
     }
     Ok(())
 }

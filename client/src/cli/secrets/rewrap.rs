@@ -14,6 +14,7 @@ use symbolon_protocol::request::{Command, SecretCommand, SecretId};
 use symbolon_protocol::state::proposals::ProposalState;
 
 use super::list;
+use crate::cli::backup::coverage;
 use crate::cli::context::{Context, DEADLINE, is_outage};
 use crate::cli::json::secrets::{Rewrap, Rewraps};
 use crate::cli::out::{Done, Stop, fail};
@@ -106,6 +107,7 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
     let work = stream::iter(secrets.values()).map(|secret| rewrapper.secret(secret)).buffered(args.parallel.into());
     let steps = work.inspect(|_| bar.inc(1)).concat().await;
     bar.finish_and_clear();
+    coverage::warn_of_staged(context, &client, rewrapper.targets.take().into_values().map(|target| target.name)).await;
     report(context, steps)
 }
 
@@ -190,6 +192,10 @@ impl Rewrapper<'_> {
         if let Some(from) = from.filter(|_| !self.args.without_backup) {
             match self.unless_outage(self.reach.check_secret(from, &target.name, target.version)).await {
                 // A role for secrets does not show their keys.
+                Err(error) if error.code() == ErrorCode::WrongState => {
+                    let message = format!("{}; back it up first, or add --without-backup", error.message());
+                    return Step::Failed(Error::new(error.code(), message));
+                }
                 Err(error) if error.code() != ErrorCode::PermissionDenied => return Step::Failed(error),
                 Ok(()) | Err(_) => {}
             }

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use super::folder::{Chain, StateFile};
 use super::handover::Accepted;
+use super::later::LaterChanges;
 use super::saved::{Provenance, SavedState};
 use crate::base::error::Refusal;
 use crate::base::id::{ClusterId, Digest, Name, NodeId};
@@ -77,6 +78,8 @@ pub enum Dealer {
         identity: PublicKey,
         /// A full snapshot and its parts.
         files: Vec<StateFile>,
+        /// What followed those files, if the custodian chose an earlier state.
+        later: Option<LaterChanges>,
     },
     /// A stopped node, which vouches for its state alone.
     Node {
@@ -93,7 +96,7 @@ pub enum Dealer {
     },
 }
 crate::wire_enum!(Dealer {
-    1 => Custodian { name, identity, files },
+    1 => Custodian { name, identity, files, later },
     2 => Node { node, lineage, origin, term, state },
 });
 
@@ -166,13 +169,15 @@ pub fn verify_index(
         return unverified("it was made for another restore: deal again, with the current invitation");
     }
     let (name, identity, state) = match dealer {
-        Dealer::Custodian { name, identity, files } => {
+        Dealer::Custodian { name, identity, files, later } => {
             let mut files = files.into_iter();
             let mut chain = files.next().map_or_else(|| unverified("it has no snapshot"), Chain::new)?;
             files.try_for_each(|part| chain.extend(part))?;
-            let state = SavedState::of_increment(chain.origin, chain.state, Provenance::Folder)?;
+            let mut state = SavedState::of_increment(chain.origin, chain.state, Provenance::Folder)?;
+            later.iter().try_for_each(LaterChanges::check)?;
+            state.later = later;
             // Some versions may be dealt only to earlier custodians. The voters vouch for the state and every share is
-            // checked against its public key, so such a dealer needs no trust.
+            // checked against its public key, so such a dealer can only add warnings and reserve names.
             let is_known =
                 state.snapshot.custodians.iter().any(|known| (&known.name, known.identity) == (&name, identity));
             let title = if is_known { "custodian" } else { "unlisted custodian" };

@@ -17,6 +17,7 @@ pub mod file;
 pub(crate) mod folder;
 pub mod handover;
 pub(crate) mod indexed;
+pub(crate) mod later;
 pub mod plan;
 pub(crate) mod saved;
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::handover::Source;
+use super::later::LaterChanges;
 use crate::base::date::rfc3339;
 use crate::base::error::Refusal;
 use crate::base::id::{Digest, KeyId, KeyVersion};
@@ -42,6 +43,8 @@ pub struct SavedState {
     pub supplement: Supplement,
     /// Where it comes from.
     pub provenance: Provenance,
+    /// What followed it, if its dealer chose an earlier state than the newest.
+    pub later: Option<LaterChanges>,
     staged: BTreeMap<KeyId, (KeyVersion, SavedVersion)>,
     /// What it knows of and does not bring back.
     losses: Vec<String>,
@@ -54,7 +57,7 @@ impl From<Source> for SavedState {
             omitted: signed.manifest.omitted,
         });
         let (supplement, staged, losses) = Default::default();
-        Self { origin, snapshot, supplement, provenance, staged, losses }
+        Self { origin, snapshot, supplement, provenance, later: None, staged, losses }
     }
 }
 
@@ -92,7 +95,22 @@ impl SavedState {
             }
         }
         snapshot.catalog = catalog.into_iter().filter_map(|(name, entry)| Some((name, entry?))).collect();
-        Ok(Self { origin, snapshot, supplement, provenance, staged: all_staged, losses })
+        Ok(Self { origin, snapshot, supplement, provenance, later: None, staged: all_staged, losses })
+    }
+
+    /// Lists what is lost and undone, and reserves the names of the keys that this state lacks.
+    fn leave_out(&mut self, later: LaterChanges) {
+        let known = self.snapshot.keys.iter().filter(|key| !key.versions.is_empty()).map(|key| &key.record.name);
+        let (known, index) = (known.collect::<BTreeSet<_>>(), self.origin.index);
+        self.losses.extend(later.undone(index));
+        for name in later.extended_keys {
+            if known.contains(&name) {
+                self.losses.push(format!("key `{name}` loses its versions from after entry {index}"));
+            } else {
+                self.losses.push(format!("key `{name}` is lost: it was created after entry {index}"));
+                self.supplement.lost_names.insert(name);
+            }
+        }
     }
 
     const fn term(&self) -> Option<u64> {
@@ -175,6 +193,10 @@ pub fn choose(
         }
     }
     chosen.promote_staged(dealt);
+    // A custodian's copy of the folder may end earlier than another's.
+    let others = states.into_iter().filter(|(_, state)| state.origin.index == chosen.origin.index);
+    let later = others.filter_map(|(_, state)| state.later).chain(chosen.later.take()).reduce(LaterChanges::merge);
+    chosen.leave_out(later.unwrap_or_default());
     chosen.give_up_undealt(dealt);
     notes.append(&mut chosen.losses);
     Some((position, chosen, notes))

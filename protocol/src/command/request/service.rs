@@ -70,6 +70,9 @@ pub enum ServiceCommand {
         /// Otherwise, a page of the keys after this name.
         after: Option<Name>,
     },
+    /// Reads which versions of the request's key have a backup. Whoever may see the key may do that, so that no policy
+    /// disables the checks that rely on it.
+    ShowKey,
 }
 crate::wire_enum!(ServiceCommand {
     1 => Begin,
@@ -83,6 +86,7 @@ crate::wire_enum!(ServiceCommand {
     9 => Promote(key),
     10 => ShowDealings(versions),
     11 => Show { key, after },
+    12 => ShowKey,
 });
 
 impl Area for ServiceCommand {
@@ -104,6 +108,14 @@ impl Area for ServiceCommand {
             Self::Confirm(_) => row("confirm backup", Ordered, OPERATOR),
             Self::Promote(_) => row("promote staged version", Ordered, Access::Roles(&[])),
             Self::Show { .. } => row("show backups", Read, Access::Anybody),
+            Self::ShowKey => super::properties::row(
+                "show key backups",
+                Read,
+                About::KeyId,
+                Effect::Neutral,
+                Access::Roles(&Role::ALL),
+            )
+            .decided_as("show key"),
         }
     }
 
@@ -112,7 +124,7 @@ impl Area for ServiceCommand {
             Self::Offers { versions, .. } | Self::ShowDealings(versions) => versions.len(),
             Self::Written { dealings, .. } => dealings.len(),
             Self::Confirm(receipt) => receipt.dealings.len(),
-            Self::Begin | Self::BeginFor(_) | Self::Promote(_) | Self::Show { .. } => 0,
+            Self::Begin | Self::BeginFor(_) | Self::Promote(_) | Self::Show { .. } | Self::ShowKey => 0,
             Self::Poll { .. } | Self::Increment { .. } | Self::Attest { .. } => 0,
         };
         if versions > BATCH {
@@ -137,7 +149,8 @@ impl Area for ServiceCommand {
             | Self::Attest { .. }
             | Self::Offers { .. }
             | Self::ShowDealings(_)
-            | Self::Show { .. } => String::new(),
+            | Self::Show { .. }
+            | Self::ShowKey => String::new(),
         })
     }
 
@@ -146,7 +159,7 @@ impl Area for ServiceCommand {
             Self::Begin | Self::BeginFor(_) | Self::Promote(_) => Some(Kind::ClusterChanged),
             Self::Written { .. } | Self::Confirm(_) => None,
             Self::Poll { .. } | Self::Increment { .. } | Self::Attest { .. } | Self::Offers { .. } => None,
-            Self::ShowDealings(_) | Self::Show { .. } => None,
+            Self::ShowDealings(_) | Self::Show { .. } | Self::ShowKey => None,
         }
     }
 }

@@ -51,6 +51,11 @@ impl Inclusion {
         self.from_ms.is_some_and(|from_ms| from_ms <= time_ms)
     }
 
+    /// Whether a backup may hold the key. A service may have written more than it has reported.
+    pub(super) fn may_have_copies(&self, has_service: bool, time_ms: u64) -> bool {
+        self.exported || (has_service && self.is_effective(time_ms))
+    }
+
     /// Whether a secret was stored under the key after its newest good backup.
     #[must_use]
     pub fn has_newer_secrets(&self) -> bool {

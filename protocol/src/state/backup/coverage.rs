@@ -11,7 +11,7 @@ use crate::format::schema::replicated as schema;
 use crate::format::v2::backup::VersionId;
 use crate::format::v3::backup::{DealingsReceipt, WrittenDealings};
 use crate::state::keys::staging;
-use crate::state::records::ClusterRecord;
+use crate::state::records::{self, ClusterRecord};
 use crate::state::shares::upkeep;
 use crate::state::{Stop, refuse};
 
@@ -40,7 +40,7 @@ impl DealingsRecord {
     }
 }
 
-/// The sets of a version, oldest first.
+/// The sets of a version, in the order in which they were last reported.
 pub(super) fn sets(tables: &impl Tables, (key, number): &VersionId) -> Result<Vec<DealingsRecord>, StoreFault> {
     Ok(read(tables, &schema::dealings(key, *number))?.unwrap_or_default())
 }
@@ -76,7 +76,10 @@ pub(super) fn record_written<T: Tables>(
         return Ok(());
     }
     let mut sets = sets(tables, &version)?;
-    if sets.iter().all(|set| set.digest != digest) {
+    if let Some(at) = sets.iter().position(|set| set.digest == digest) {
+        let known = sets.remove(at);
+        sets.push(known);
+    } else {
         let worth = |set: &DealingsRecord| (set.custody == custody, set.is_verified, set.is_complete);
         let least = sets.iter().enumerate().min_by_key(|(_, set)| worth(set)).map(|(at, _)| at);
         if let Some(at) = least.filter(|_| sets.len() >= SETS_KEPT) {
@@ -113,13 +116,17 @@ pub(super) fn confirm<T: Tables>(
     Ok(())
 }
 
-/// Whether the custodians with this digest have verified a set of a version.
+/// Whether the custodians with this digest have verified a set that the folder still has. That holds for the complete set
+/// which was reported last, and for degraded sets until a complete one is verified.
 pub(super) fn is_verified(
     tables: &impl Tables,
     version: &VersionId,
     custody: Option<Digest>,
 ) -> Result<bool, StoreFault> {
-    Ok(sets(tables, version)?.iter().any(|set| Some(set.custody) == custody && set.is_verified))
+    let sets = sets(tables, version)?.into_iter().filter(|set| Some(set.custody) == custody);
+    let (complete, degraded): (Vec<_>, Vec<_>) = sets.partition(|set| set.is_complete);
+    let any_verified = |sets: &[DealingsRecord]| sets.iter().any(|set| set.is_verified);
+    Ok(complete.last().is_some_and(|set| set.is_verified) || (any_verified(&degraded) && !any_verified(&complete)))
 }
 
 /// What would be lost of a key together with its cluster.
@@ -171,5 +178,26 @@ impl Exposure {
             }
         }
         Ok(exposure)
+    }
+}
+
+/// The backups of one key, without what they reveal about the rest of the cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KeyBackups {
+    /// Whether a backup may hold one of its versions.
+    pub was_backed_up: bool,
+    /// Whether a backup service has ever run.
+    pub has_service: bool,
+    /// What lacks a backup.
+    pub exposure: Exposure,
+}
+crate::wire_struct!(KeyBackups { was_backed_up, has_service, exposure });
+
+impl KeyBackups {
+    pub(crate) fn of(tables: &impl Tables, key: &KeyId) -> Result<Self, StoreFault> {
+        let (time_ms, has_service) = (records::cluster(tables)?.time_ms, journal::head(tables)?.is_some());
+        let custody = custody::at(tables, time_ms)?.map(|record| record.current.digest());
+        let was_backed_up = backups::inclusion(tables, key)?.may_have_copies(has_service, time_ms);
+        Ok(Self { was_backed_up, has_service, exposure: Exposure::of(tables, key, custody)? })
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::backups::view::{Coverage, OpenBackup, Overview, overview};
 use super::backups::{self, BackupRecord};
-use super::coverage::{self, Exposure};
+use super::coverage::{self, Exposure, KeyBackups};
 use super::custody;
 use super::journal::{self, Backlog};
 use super::updates::Updater;
@@ -126,7 +126,7 @@ impl Handler for ServiceCommand {
                 None => refuse(ErrorCode::WrongState, format!("key `{name}` has no staged version")),
             },
             Self::Poll { .. } | Self::Increment { .. } | Self::Attest { .. } | Self::Offers { .. } => cx.not_ordered(),
-            Self::ShowDealings(_) | Self::Show { .. } => cx.not_ordered(),
+            Self::ShowDealings(_) | Self::Show { .. } | Self::ShowKey => cx.not_ordered(),
         }
     }
 
@@ -146,6 +146,7 @@ impl Handler for ServiceCommand {
                 Ok(encode(&sets.collect::<Result<Vec<_>, _>>()?))
             }
             Self::Show { key, after } => Ok(encode(&show(tables, cx, key.as_ref(), after.as_ref())?)),
+            Self::ShowKey => Ok(encode(&KeyBackups::of(tables, &key_of(tables, cx.body.key)?.id)?)),
             // These need the held view or the identity of the node.
             Self::Increment { .. } | Self::Attest { .. } => cx.not_from_tables(),
             Self::Begin | Self::BeginFor(_) | Self::Written { .. } => cx.not_from_tables(),
@@ -158,7 +159,7 @@ impl Handler for ServiceCommand {
             // A restored cluster needs backups of its own.
             Self::Begin | Self::BeginFor(_) | Self::Written { .. } | Self::Confirm(_) | Self::Promote(_) => {}
             Self::Poll { .. } | Self::Increment { .. } | Self::Attest { .. } | Self::Offers { .. } => {}
-            Self::ShowDealings(_) | Self::Show { .. } => {}
+            Self::ShowDealings(_) | Self::Show { .. } | Self::ShowKey => {}
         }
     }
 }

@@ -184,6 +184,10 @@ fn reopen<T: Tables>(
             format!("version {number} of key `{}` is {state}, not revoked", key.name),
         );
     }
+    if cluster.has_pending_deletion() && Some(number) > key.current {
+        let message = format!("version {number} of key `{}` was revoked while staged, and protects no data", key.name);
+        return refuse(ErrorCode::WrongState, message);
+    }
     version.state = KeyState::Rotated;
     tables.put(schema::version(&key.id, number), &version);
     Ok(Change::KeyStates { key: key.id, versions: vec![(number, version.state)] })

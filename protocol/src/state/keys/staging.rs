@@ -82,7 +82,12 @@ pub(super) fn abandon<T: Tables>(
 pub(super) fn check_deletable(tables: &impl Tables, key: &KeyRecord, selector: VersionSelector) -> Result<(), Stop> {
     match version(tables, &key.id)? {
         Some(number) if selector == VersionSelector::Number(number) || key.current.is_none() => {
-            Err(refusal(&key.name, number).into())
+            let message = format!(
+                "version {number} of key `{0}` is staged, so it serves nothing and cannot be withdrawn: wait until \
+                 `symbolon backup run` has written it, or run `symbolon backup exclude {0}` first",
+                key.name
+            );
+            Err(Refusal::new(ErrorCode::WrongState, message).into())
         }
         _ => Ok(()),
     }

@@ -30,7 +30,7 @@ const TAGS: Tags = &[
     ("DeletionCommand", &[1..=4]),
     ("KeyCommand", &[7..=7]),
     ("RestoreCommand", &[13..=14]),
-    ("ServiceCommand", &[1..=11]),
+    ("ServiceCommand", &[1..=12]),
     ("Setting", &[1..=2]),
     ("SettingsCommand", &[1..=2]),
 ];

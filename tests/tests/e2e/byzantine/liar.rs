@@ -182,6 +182,11 @@ fn a_lying_node_cannot_have_a_file_encrypted_to_a_withdrawn_version() {
     scene.both.ok(&["encrypt", "inbox", file, "--out", sealed]);
     assert!(scene.liar.told() > 0, "the liar was not asked");
     assert_eq!(honest.ok(&["decrypt", sealed, "--key", "inbox"]).stdout, scene.message);
+    for export in [["age", "recipient", "inbox"], ["key", "export-public", "inbox"]] {
+        let before = scene.liar.told();
+        assert_eq!(scene.both.ok(&export).text(), honest.ok(&export).text());
+        assert!(scene.liar.told() > before, "the liar was not asked");
+    }
 }
 
 #[test]

@@ -17,7 +17,7 @@ use symbolon_tests::Shell;
 use super::{Lines, assert_recorded, fixture};
 
 /// The tags of `Command` that select an area, with the type whose tag follows.
-const AREAS: [(u8, &str); 9] = [
+const AREAS: [(u8, &str); 12] = [
     (120, "BackupCommand"),
     (121, "TimeCommand"),
     (123, "UsageCommand"),
@@ -27,10 +27,15 @@ const AREAS: [(u8, &str); 9] = [
     (127, "SecretCommand"),
     (128, "GrantCommand"),
     (129, "CatalogCommand"),
+    (130, "DeletionCommand"),
+    (131, "ServiceCommand"),
+    (132, "SettingsCommand"),
 ];
 
+type Tags = &'static [(&'static str, &'static [RangeInclusive<u8>])];
+
 /// Every entry, ordered command and outcome of state version 2. Its other commands are reads, or go straight to the holders.
-const VERSION_2: [(&str, &[RangeInclusive<u8>]); 12] = [
+const VERSION_2: Tags = &[
     ("Payload", &[1..=11, 20..=20, 40..=40, 45..=45, 50..=51]),
     ("Action", &[1..=7, 13..=14, 16..=19, 21..=24, 70..=73, 80..=82, 84..=84, 90..=92, 110..=113]),
     ("BackupCommand", &[1..=8]),
@@ -44,6 +49,20 @@ const VERSION_2: [(&str, &[RangeInclusive<u8>]); 12] = [
     ("CatalogCommand", &[3..=4]),
     ("Outcome", &[1..=12, 21..=22, 70..=70, 80..=82, 90..=92, 110..=111]),
 ];
+
+/// The ordered commands that state version 3 adds.
+const VERSION_3: Tags = &[
+    ("BackupCommand", &[15..=15]),
+    ("RestoreCommand", &[13..=14]),
+    ("KeyCommand", &[7..=7]),
+    ("DeletionCommand", &[1..=3]),
+    ("ServiceCommand", &[1..=2, 7..=9]),
+    ("SettingsCommand", &[1..=1]),
+];
+
+fn each(tags: Tags) -> BTreeSet<(&'static str, u8)> {
+    tags.iter().flat_map(|(name, ranges)| ranges.iter().cloned().flatten().map(|tag| (*name, tag))).collect()
+}
 
 /// Applies a log to the tables of its genesis. Returns its records and the digest of the tables after it.
 fn replay(directory: &Path) -> (Vec<Record>, String) {
@@ -113,7 +132,12 @@ fn version_1_logs_replay_to_their_frozen_roots() {
 fn version_2_logs_replay_to_their_frozen_roots_and_have_every_command() {
     let records = replay_all("log-v2");
     let found: BTreeSet<_> = records.iter().flat_map(tags).collect();
-    let all = VERSION_2.iter().flat_map(|(name, ranges)| ranges.iter().cloned().flatten().map(|tag| (*name, tag)));
-    assert_eq!(&found ^ &all.collect(), BTreeSet::new(), "in the logs or in the table, but not in both");
+    assert_eq!(&found ^ &each(VERSION_2), BTreeSet::new(), "in the logs or in the table, but not in both");
     assert_eq!(records.len(), 1838);
+}
+
+#[test]
+fn version_3_logs_replay_to_their_frozen_roots_and_have_every_new_command() {
+    let found: BTreeSet<_> = replay_all("log-v3").iter().flat_map(tags).collect();
+    assert_eq!(&found - &each(VERSION_2), each(VERSION_3));
 }

@@ -87,7 +87,7 @@ pub fn overview(
     for key in page.into_iter().filter(|key| key.purpose != Purpose::Checkpoint) {
         let (id, name) = (key.id, key.name.clone());
         let (mut inclusion, due) = (inclusion(tables, &id)?, due_versions(tables, &id)?);
-        inclusion.exported |= has_service && inclusion.is_effective(time_ms);
+        inclusion.exported = inclusion.may_have_copies(has_service, time_ms);
         if (only.is_some() || !due.is_empty()) && (sees_all || viewer.sees(KeyFacts::of(tables, key)?)?) {
             let mut secrets = BTreeMap::new();
             for version in &due {

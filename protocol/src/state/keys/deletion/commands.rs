@@ -132,7 +132,9 @@ fn delete<T: Tables>(
     let at_ms = cluster.time_ms.saturating_add(wait_ms);
     let versions = delete_versions(tables, cluster, key, selector, at_ms)?;
     if versions.is_empty() {
-        return refuse(ErrorCode::WrongState, format!("that deletion of key `{}` is pending already", key.name));
+        let message =
+            format!("that deletion of key `{}` is pending already: undelete it to set another date", key.name);
+        return refuse(ErrorCode::WrongState, message);
     }
     if let Some(companion) = companion {
         delete_versions(tables, cluster, companion, selector, at_ms)?;

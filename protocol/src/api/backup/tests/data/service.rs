@@ -106,6 +106,25 @@ fn the_receipts_of_enough_custodians_verify_a_set_and_never_lapse() {
 }
 
 #[test]
+fn receipts_do_not_verify_a_complete_set_that_replaces_theirs() {
+    let (mut cluster, key, session) = Cluster::with_staged();
+    let again = WrittenDealings { digest: Digest::from_bytes([7; 32]), ..set(key, 1, true) };
+    let mut unsaved_after = |written: &[WrittenDealings], confirmed: &[WrittenDealings]| {
+        cluster.report(session, written).unwrap();
+        confirmed.iter().for_each(|set| [200, 201].into_iter().for_each(|by| cluster.confirm_set(by, *set).unwrap()));
+        cluster.coverage("data").unsaved
+    };
+    let first = [set(key, 1, true), set(key, 2, false)];
+    assert_eq!(unsaved_after(&first, &first), [].into());
+    assert_eq!(unsaved_after(&[again, set(key, 2, true)], &first), [v(1)].into());
+    assert_eq!(unsaved_after(&[set(key, 1, true)], &[]), [].into(), "the verified set is back in the folder");
+    assert_eq!(unsaved_after(&[again], &[again, set(key, 2, true)]), [].into());
+    // The degraded set may be pruned by now.
+    let replacement = WrittenDealings { digest: Digest::from_bytes([8; 32]), ..set(key, 2, true) };
+    assert_eq!(unsaved_after(&[replacement], &[]), [v(2)].into());
+}
+
+#[test]
 fn an_override_an_exclusion_and_disabling_the_setting_promote() {
     let overrides: [fn(&mut Cluster, KeyId); 3] = [
         |cluster, _| drop(cluster.ask(ServiceCommand::Promote(name("data"))).unwrap()),
@@ -147,6 +166,12 @@ fn withdrawing_a_key_revokes_its_staged_version_which_a_restore_never_makes_curr
         old.report(session, &[set(key, 2, true)]).unwrap();
         assert_eq!(old.states(key), [Suspended, Revoked]);
         old.on_key(key, Action::ResumeKey);
+        old.ask(Action::AddToGroup { group: name("custodians"), clients: [name("second")].into() }).unwrap();
+        let reopen = old.body(ROOT, Some(key), KeyCommand::Reopen(v(2)));
+        let proposed = old.submit(ROOT, &RequestBody { version: VersionSelector::Active, ..reopen });
+        let approved = proposed.and_then(|(proposal, _)| old.ask_about(SECOND, None, Action::Approve { proposal }));
+        assert!(format!("{approved:?}").contains("revoked while staged"), "{approved:?}");
+        assert_eq!(old.states(key), [Active, Revoked], "a version that never served is not reopened");
 
         let mut new = old.restored();
         new.confirm(key).unwrap();

@@ -1,0 +1,92 @@
+//! Waits for key versions that are staged until a backup service has written them.
+
+use std::time::{Duration, Instant};
+
+use symbolon_protocol::certainty::Certainty;
+use symbolon_protocol::error::{ErrorCode, Refusal};
+use symbolon_protocol::id::{KeyId, KeyVersion, Name};
+use symbolon_protocol::internal::backup::staged_refusal;
+use tokio::time::{sleep, timeout};
+
+use crate::client::Client;
+use crate::error::Error;
+use crate::order::Ordered;
+use crate::request::Prepared;
+
+/// How long a node may take to say whether a version is staged.
+const LOOKUP_DEADLINE: Duration = Duration::from_secs(2);
+/// Most versions are generated and written before the first lookup.
+const STAGING_INTERVAL: Duration = Duration::from_millis(700);
+const PROMOTION_INTERVAL: Duration = Duration::from_millis(100);
+
+impl Client {
+    /// Orders a request for a new key version.
+    ///
+    /// A node answers only after the promotion, and a slow backup service would make healthy nodes look hung. So the
+    /// request is not repeated while the version is staged.
+    pub(crate) async fn order_version(&self, request: Prepared, key: KeyId, name: &Name) -> Result<Ordered, Error> {
+        let started = Instant::now();
+        let left = || self.deadline().saturating_sub(started.elapsed());
+        let ordered = tokio::select! {
+            ordered = self.order(request.clone(), Some(key), Some(name)) => ordered,
+            Some(version) = self.await_staging(key) => {
+                if timeout(left(), self.await_promotion(key)).await.is_err() {
+                    let late = Certainty::Unknown.mark(Refusal::new(ErrorCode::DeadlineExceeded, String::new()));
+                    return Err(with_cause(late.into(), name, version).of_request(request.id));
+                }
+                let client = self.with_deadline(left().max(LOOKUP_DEADLINE));
+                client.order(request, Some(key), Some(name)).await.map_err(Error::of_repetition)
+            }
+        };
+        match ordered {
+            Err(error) => Err(self.explain_staged(name, error).await),
+            ordered => ordered,
+        }
+    }
+
+    /// Adds the cause to an error, if that may be a version of the key that waits for its backup.
+    #[doc(hidden)]
+    pub async fn explain_staged(&self, name: &Name, error: Error) -> Error {
+        if !matches!(error.code(), ErrorCode::DeadlineExceeded | ErrorCode::OperationRunning) {
+            return error;
+        }
+        match self.find_staged(name).await {
+            Some(version) => with_cause(error, name, version),
+            None => error,
+        }
+    }
+
+    /// The staged version of a key, according to one node. `None` also if this client cannot tell.
+    #[doc(hidden)]
+    pub async fn find_staged(&self, name: &Name) -> Option<KeyVersion> {
+        let key = self.with_deadline(LOOKUP_DEADLINE).peek_key(name).await.ok()?;
+        self.staged_version(key.view.id).await.ok()?
+    }
+
+    /// `None` if this client cannot tell, as below state version 3.
+    async fn await_staging(&self, key: KeyId) -> Option<KeyVersion> {
+        loop {
+            sleep(STAGING_INTERVAL).await;
+            match self.staged_version(key).await {
+                Ok(Some(version)) => return Some(version),
+                Err(error) if !error.is_retryable() && error.code() != ErrorCode::NotFound => return None,
+                Ok(None) | Err(_) => {}
+            }
+        }
+    }
+
+    /// Also returns if the version is revoked.
+    async fn await_promotion(&self, key: KeyId) {
+        while self.staged_version(key).await.map_or_else(|error| error.is_retryable(), |staged| staged.is_some()) {
+            sleep(PROMOTION_INTERVAL).await;
+        }
+    }
+
+    async fn staged_version(&self, key: KeyId) -> Result<Option<KeyVersion>, Error> {
+        Ok(self.with_deadline(LOOKUP_DEADLINE).key_backups(key).await?.exposure.staged)
+    }
+}
+
+fn with_cause(error: Error, name: &Name, version: KeyVersion) -> Error {
+    error.with_message(staged_refusal(name, version).message).with_hint("check that the backup service runs")
+}
