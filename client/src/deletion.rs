@@ -177,6 +177,20 @@ impl Client {
         Ok((is_companion && key.view.current.is_some() && key.view.versions.iter().any(is_left)).then_some(key))
     }
 
+    /// Adds a hint to the refusal of a name, if the key that has it can be undeleted.
+    pub(crate) async fn suggest_undelete(&self, name: &Name, refused: Error) -> Error {
+        let is_deleted = |VerifiedKey { view, time_ms, .. }| {
+            let current = view.current.and_then(|number| view.version(number));
+            scheduled_ms(&view).is_some() || current.is_some_and(|version| is_pending(version, time_ms))
+        };
+        if self.peek_key(name).await.is_ok_and(is_deleted) {
+            return refused.with_hint(format!(
+                "that key is pending deletion: `symbolon key undelete {name}` brings it back; a new key needs another name"
+            ));
+        }
+        refused
+    }
+
     async fn companion_for(&self, name: &Name, version: Option<KeyVersion>) -> Result<Option<VerifiedKey>, Error> {
         if version.is_some() { Ok(None) } else { self.companion_of(name).await }
     }

@@ -157,3 +157,16 @@ impl fmt::Display for Error {
 }
 
 impl std::error::Error for Error {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_repetition_may_take_effect_unless_the_cluster_knows_its_outcome() {
+        let refusal = Refusal::new(ErrorCode::NoQuorum, "no leader");
+        assert!(!Error::from(refusal.clone()).may_take_effect());
+        assert!(Error::from(refusal.clone()).of_repetition().may_take_effect());
+        assert!(!Error::from(Certainty::Recorded.mark(refusal)).of_repetition().may_take_effect());
+    }
+}

@@ -66,8 +66,21 @@ pub(crate) struct Destroy {
 
 pub(crate) async fn suspend(context: &Context, target: Target) -> Done {
     let client = context.client(BARRIER_DEADLINE).await?;
+    let staged = client.find_staged(&target.key).await;
     let change = context.patiently(client.suspend_key(&target.key, target.version)).await?;
+    warn_if_abandoned(context, &client, &target.key, staged).await;
     print_change(context, &client, &target.key, &change, None)
+}
+
+/// Says so if withdrawing a key has revoked the version that was staged before.
+async fn warn_if_abandoned(context: &Context, client: &Client, name: &Name, staged: Option<KeyVersion>) {
+    let Some(number) = staged else { return };
+    let is_revoked = |VerifiedKey { view, .. }| {
+        view.current < Some(number) && view.version(number).is_some_and(|one| one.state != KeyState::Pending)
+    };
+    if client.peek_key(name).await.is_ok_and(is_revoked) {
+        context.out.warn(&format!("staged version {number} is revoked unused: if you resume the key, rotate it again"));
+    }
 }
 
 pub(crate) async fn resume(context: &Context, target: Target) -> Done {
@@ -115,7 +128,7 @@ pub(super) async fn destroy_with(
     request: impl Future<Output = Result<KeyChange, Error>>,
 ) -> Done {
     let key = client.peek_key(name).await?;
-    let known = keys::controls(context, client, &key).await;
+    let (known, staged) = (keys::controls(context, client, &key).await, client.find_staged(name).await);
     let answer = context.patiently(request).await;
     // A request that waits for approvals, or whose answer was lost, may still destroy.
     let is_refused = |error: &Error| error.proposal().is_none() && error.code().row().fault == Fault::Caller;
@@ -128,6 +141,7 @@ pub(super) async fn destroy_with(
         }
         false => error,
     })?;
+    warn_if_abandoned(context, client, name, staged).await;
     if coverage::of_key(client, name).await.is_some_and(|key| key.exported) {
         context
             .out

@@ -208,8 +208,11 @@ impl Client {
         let prepared = self.prepare_as(payload::RAW, command, None, VersionSelector::Active, Vec::new())?;
         let no_id = || Error::new(ErrorCode::Internal, "the request creates no key");
         let (id, new_key) = (prepared.id, prepared.new_key.ok_or_else(no_id)?);
-        let ordered = self.order_version(prepared, new_key, name).await;
-        let ordered = if may_degrade { ordered.map_err(degraded::suggest) } else { ordered }?;
+        let ordered = match self.order_version(prepared, new_key, name).await {
+            Err(error) if error.code() == ErrorCode::AlreadyExists => Err(self.suggest_undelete(name, error).await),
+            ordered if may_degrade => ordered.map_err(degraded::suggest),
+            ordered => ordered,
+        }?;
         self.key_cache().remove(name);
         let created = self.generated(name, ordered, id, started).await;
         created.map(|(key, version)| Created { key, version, request_id: id, enforcement: None })

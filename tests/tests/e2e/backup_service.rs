@@ -118,6 +118,7 @@ fn a_restore_of_an_earlier_state_names_later_keys_and_reserves_their_names() {
         .says("is left out, such as version 2 of key `data`")
         .says("key `data` loses its versions from after")
         .says("key `later` is lost");
+    sh.fails(5, "symbolon restore confirm", "symbolon encrypt data plain --out file");
     sh.ok("symbolon restore confirm --all; symbolon encrypt data plain --out file");
     sh.fails(5, "symbolon restore release later", "symbolon key create later --purpose derive");
 }
@@ -130,13 +131,19 @@ fn a_key_serves_on_after_its_staged_version_is_revoked() {
         "symbolon key create release --backup; symbolon encrypt data plain --out old; {ONCE}
          symbolon cluster settings --enable backup-require"
     ));
-    for key in ["data", "release"] {
+    let stage = |key: &str, version: u32| {
         let _rotation = sh.spawn(&format!("symbolon key rotate {key} 2>/dev/null"));
-        wait_until("a staged version", PATIENCE, || backup_of(&sh, key)["staged_version"] == 2);
-    }
+        wait_until("a staged version", PATIENCE, || backup_of(&sh, key)["staged_version"] == version);
+    };
+    stage("data", 2);
+    stage("release", 2);
     sh.ok("symbolon rewrap old").says("version 2 of key `data` is staged: rewrap again");
     sh.ok("for key in data release; do symbolon key suspend $key; symbolon key resume $key; done
-           symbolon encrypt data plain --out new; symbolon sign release plain --out signature");
+           symbolon encrypt data plain --out new; symbolon sign release plain --out signature")
+        .says("staged version 2 is revoked");
+    stage("data", 3);
+    sh.ok("symbolon key delete data --confirm data").says("staged version 3 is revoked");
+    sh.ok("symbolon key undelete data --resume; symbolon encrypt data plain --out newer");
 }
 
 #[test]
@@ -156,6 +163,31 @@ fn the_service_refills_an_emptied_folder_and_keeps_track_of_verified_sets() {
     // The verified set is back, and the one that replaced it is pruned.
     sh.ok(&format!("{ONCE}; cp copy/dealings/* folder/dealings; {ONCE}"));
     assert_eq!(backup_of(&sh, "data")["versions_without_backup"], json!([2]));
+}
+
+#[test]
+fn the_service_keeps_the_later_state_of_a_cluster_that_was_rolled_back() {
+    let mut cluster = Cluster::start(3);
+    let sh = prepared(&cluster);
+    let directories = [1, 2, 3].map(|node| (cluster.node_directory(node), cluster.scratch(&format!("earlier{node}"))));
+    cluster.kill_all();
+    directories.iter().for_each(|(directory, earlier)| hurt::copy(directory, earlier));
+    cluster.start_all();
+    // More entries than the rolled-back cluster reaches during the test.
+    sh.ok(&format!("for key in later{{1..12}}; do symbolon key create $key --purpose derive; done; {ONCE}"));
+    let written = [files(&sh, "state"), files(&sh, "dealings")];
+    cluster.kill_all();
+    for (directory, earlier) in &directories {
+        fs::remove_dir_all(directory).unwrap();
+        hurt::copy(earlier, directory);
+    }
+    cluster.start_all();
+
+    sh.fails(6, "is later than the cluster's entry", ONCE);
+    // A chain that cannot be continued is no reason to set it aside.
+    sh.ok("echo junk >folder/state/999999.full");
+    sh.fails(6, "is later than the cluster's entry", ONCE);
+    assert!(written.iter().flatten().all(|path| path.exists()), "{written:?}");
 }
 
 #[test]

@@ -32,7 +32,9 @@ fn a_deleted_key_serves_nothing_until_it_is_undeleted_and_is_erased_otherwise() 
     sh.ok("symbolon key delete data --confirm data").prints("version 1 is destroying").says("shares are erased at");
     sh.ok("symbolon key show data").prints("pending deletion");
     sh.ok("symbolon status 2>&1").prints("destroy, in 6 days");
-    for command in ["decrypt sealed", "encrypt data plain --out new", "key resume data", "key rotate data"] {
+    for command in
+        ["decrypt sealed", "encrypt data plain --out new", "key resume data", "key rotate data", "key create data"]
+    {
         sh.fails(5, "symbolon key undelete data", &format!("symbolon {command}"));
     }
     sh.ok("symbolon key create release; symbolon key delete release --confirm release");

@@ -83,6 +83,8 @@ pub struct Service<'a> {
     custody: Option<(Digest, Custody)>,
     /// The end of the folder's state; `None` if the next file must be a full snapshot.
     cursor: Option<Cursor>,
+    /// The entry at which the cluster was found behind the folder. Its later entries belong to another history.
+    rolled_back_to: Option<u64>,
     keys: BTreeMap<KeyId, KnownKey>,
     stored: BTreeMap<VersionId, Vec<StoredSet>>,
     due: BTreeMap<VersionId, Due>,
@@ -123,6 +125,7 @@ impl<'a> Service<'a> {
             proposal: None,
             custody: None,
             cursor: None,
+            rolled_back_to: None,
             keys: BTreeMap::new(),
             stored: BTreeMap::new(),
             due: BTreeMap::new(),
@@ -175,6 +178,9 @@ impl<'a> Service<'a> {
 
     async fn write(&mut self) -> Result<(), Error> {
         let (session, opened_at) = self.session().await?;
+        if let Some(index) = self.rolled_back_to {
+            return Err(state::rolled_back(self.folder.root(), index));
+        }
         let custody = self.write_state(session, opened_at).await?;
         let dealt = self.deal_due(session, &custody).await;
         self.report(session).await?;
@@ -195,6 +201,9 @@ impl<'a> Service<'a> {
         }
         match self.begin().await {
             Ok((id, index)) => {
+                if (1..=self.index()).contains(&index) {
+                    self.rolled_back_to = Some(index);
+                }
                 (self.session, self.proposal) = (Some(Session { id, index, opened: Instant::now() }), None);
                 Ok((id, index))
             }

@@ -1,6 +1,6 @@
 //! Writes full snapshots and parts.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use symbolon_protocol::backup::custodian::Custody;
@@ -65,6 +65,12 @@ impl Attestable for IncrementRequest {
     fn is_signed(manifest: &IncrementManifest, voter: &PublicKey, signature: &Signature) -> bool {
         manifest.is_signed_by(voter, signature)
     }
+}
+
+/// The error for a folder or file that holds a later state than the cluster.
+pub(super) fn rolled_back(path: &Path, index: u64) -> Error {
+    Error::new(ErrorCode::VerificationFailed, format!("{} is later than the cluster's entry {index}", path.display()))
+        .with_hint("if the nodes were rolled back, keep this folder and give the service a new one")
 }
 
 impl Service<'_> {
@@ -212,9 +218,7 @@ impl Service<'_> {
         for stray in self.folder.state_paths()?.iter().filter(|state| state.index > index) {
             let is_genuine = |file: StateFile| file.manifest.origin.index == stray.index && file.verify().is_ok();
             if folder::read(&stray.path).is_ok_and(is_genuine) {
-                let message = format!("{} is later than the cluster's entry {index}", stray.path.display());
-                return Err(Error::new(ErrorCode::VerificationFailed, message)
-                    .with_hint("if the nodes were rolled back, keep this folder and give the service a new one"));
+                return Err(rolled_back(&stray.path, index));
             }
             self.warn(format!("a stray file is now {}", folder::set_aside(&stray.path)?.display()));
         }

@@ -89,3 +89,17 @@ fn is_withdrawn(before: &KeyEntry, after: &KeyEntry) -> bool {
         || (after.controls.suspended && !before.controls.suspended)
         || after.controls.min_version > before.controls.min_version
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_limit_counts_keys_and_clients_together() {
+        let extended_keys = (0..MAX_NAMES).map(|number| format!("key{number}").parse().unwrap()).collect();
+        let mut later = LaterChanges { extended_keys, ..LaterChanges::default() };
+        assert_eq!(later.check(), Ok(()));
+        later.changed_clients.insert("leaver".parse().unwrap());
+        assert!(later.check().unwrap_err().message.contains("more than 100000"));
+    }
+}

@@ -17,6 +17,7 @@ use crate::command::request::{Command, Credentials, EvaluateCommand, RequestBody
 use crate::format::schema::replicated as schema;
 use crate::format::v1::certificate::CertificateCore;
 use crate::model::lifecycle::KeyState;
+use crate::state::backup::restore;
 use crate::state::keys::controls::Controls;
 use crate::state::keys::staging;
 use crate::state::records::{self, ClientRecord, KeyRecord, VersionRecord};
@@ -98,6 +99,8 @@ pub struct Standing {
     version: VersionRecord,
     core: Arc<CertificateCore>,
     controls: Controls,
+    /// Whether a restore has suspended the key, and nobody has confirmed it yet.
+    is_unconfirmed: bool,
     /// The policy cases, each of which must permit every item.
     cases: Vec<Case>,
     credentials: Credentials,
@@ -155,7 +158,9 @@ impl Standing {
             false => Consents::of(tables, &key.id, &client.key)?,
         };
         let (controls, credentials) = (Controls::of(tables, &key.id)?, client.credentials.clone());
-        Ok(Self { key, version, core: Arc::new(certificate.core), controls, cases, credentials, consents, stored })
+        let is_unconfirmed = controls.suspended && restore::unconfirmed(tables, &key.id)?.is_some();
+        let core = Arc::new(certificate.core);
+        Ok(Self { key, version, core, controls, is_unconfirmed, cases, credentials, consents, stored })
     }
 
     /// The certificate core of the version.
@@ -195,6 +200,11 @@ impl Standing {
         let mut needed = BTreeSet::new();
         for attributes in contexts {
             needed.append(&mut self.approvals(operation, &Circumstances { attributes, ..circumstances })?);
+        }
+        if self.is_unconfirmed {
+            let name = &self.key.name;
+            let message = format!("key `{name}` is suspended until an administrator runs `symbolon restore confirm`");
+            return Err(Refusal::new(ErrorCode::WrongState, message));
         }
         self.check_state(body.version, operation, latest_ms)?;
         if let (Some(stored), Some(secret)) = (&self.stored, operation.secret())

@@ -296,11 +296,16 @@ fn awaits_confirmation(tables: &impl Tables, saved: &SavedKey, version: &Version
     Ok(was == Some(KeyState::Active) && version.state == KeyState::Suspended)
 }
 
+/// A key and its current version, if it awaits confirmation.
+pub(crate) fn unconfirmed(tables: &impl Tables, id: &KeyId) -> Result<Option<(KeyRecord, VersionRecord)>, StoreFault> {
+    let Some(saved) = read::<SavedKey>(tables, &schema::restored_key(id))? else { return Ok(None) };
+    let Some((key, version)) = current(tables, id)? else { return Ok(None) };
+    Ok(awaits_confirmation(tables, &saved, &version)?.then_some((key, version)))
+}
+
 fn confirm_key<T: Tables>(tables: &mut Overlay<'_, T>, cluster: &ClusterRecord, id: &KeyId) -> Result<(), Stop> {
-    let saved: Option<SavedKey> = read(tables, &schema::restored_key(id))?;
-    let (key, mut version) = match saved.zip(current(tables, id)?) {
-        Some((saved, (key, version))) if awaits_confirmation(tables, &saved, &version)? => (key, version),
-        _ => return refuse(ErrorCode::WrongState, format!("key {id} does not wait for confirmation")),
+    let Some((key, mut version)) = unconfirmed(tables, id)? else {
+        return refuse(ErrorCode::WrongState, format!("key {id} does not wait for confirmation"));
     };
     if id.purpose().protects_data() {
         tables.put(schema::key_controls(id), &Controls { suspended: false, ..Controls::of(tables, id)? });
