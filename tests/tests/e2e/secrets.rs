@@ -2,6 +2,7 @@
 
 mod access;
 mod derivation;
+mod environment;
 mod rewrap;
 mod versions;
 

@@ -45,6 +45,17 @@ pub(crate) struct Written {
     pub(crate) created_key: Option<CreatedKey>,
 }
 
+/// `secret import`.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct Imported {
+    /// The paths that got a new version.
+    pub(crate) written: Vec<String>,
+    /// Those that had the file's value already.
+    pub(crate) unchanged: Vec<String>,
+    /// Null unless this command created the default key.
+    pub(crate) created_key: Option<CreatedKey>,
+}
+
 /// The default key.
 #[derive(Debug, Serialize)]
 pub(crate) struct CreatedKey {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use symbolon_client::secrets::SecretPath;
 use symbolon_files::{escape, is_stdio};
 
-use super::repeat_when_approved;
+use super::{field, repeat_when_approved};
 use crate::cli::context::{Context, DEADLINE};
 use crate::cli::json::secrets::Value;
 use crate::cli::out::{Done, is_terminal, usage};
@@ -18,16 +18,22 @@ pub(crate) struct Args {
     /// Version to read; after its grace period, this also requires the role secret-admin [default: the current one]
     #[arg(long, value_parser = super::version)]
     version: Option<u32>,
+    /// Only this field of a JSON object, such as a Vault client writes
+    #[arg(long, value_name = "NAME")]
+    field: Option<String>,
     /// Write to a file with mode 600 [default: standard output]
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
 }
 
-pub(super) async fn run(context: &Context, Args { path, version, out: file }: Args) -> Done {
+pub(super) async fn run(context: &Context, Args { path, version, field, out: file }: Args) -> Done {
     let out = &context.out;
     let file = context.outputs().optional(file.as_deref().filter(|file| !is_stdio(file)))?;
     let client = context.client(DEADLINE).await?;
-    let secret = client.get_secret(&path, version).await.map_err(repeat_when_approved)?;
+    let mut secret = client.get_secret(&path, version).await.map_err(repeat_when_approved)?;
+    if let Some(name) = field {
+        secret.value = field::select(&path, &secret.value, &name)?;
+    }
     if let Some(file) = &file {
         file.write_private(&secret.value)?;
     }

@@ -2,7 +2,10 @@
 
 mod change;
 mod default_key;
+mod dotenv;
+mod field;
 mod get;
+mod import;
 mod list;
 mod put;
 mod rewrap;
@@ -30,6 +33,11 @@ pub(crate) enum Verb {
     /// The value is stored exactly, including a final newline, and has at most 24 KiB. If the key `secrets` is needed and
     /// does not exist, it is created.
     Put(put::Args),
+    /// Store each variable of a .env file as a secret
+    ///
+    /// Nothing is written if a line is ambiguous, or if a secret exists with another value. The command is safe to
+    /// interrupt and repeat.
+    Import(import::Args),
     /// Write the exact bytes of a secret to standard output or a file
     Get(get::Args),
     /// List the secrets that this client may see
@@ -69,6 +77,7 @@ pub(crate) enum Verb {
 pub(crate) async fn run(context: &Context, Command::Secret(verb): Command) -> Done {
     let result = match verb {
         Verb::Put(args) => put::run(context, args).await,
+        Verb::Import(args) => import::run(context, args).await,
         Verb::Get(args) => get::run(context, args).await,
         Verb::List { prefix } => list::list(context, &prefix.unwrap_or_default()).await,
         Verb::History { path } => list::history(context, &path).await,
@@ -123,6 +132,11 @@ fn path(text: &str) -> Result<SecretPath, &'static str> {
 fn prefix(text: &str) -> Result<String, &'static str> {
     let text = text.strip_suffix('*').unwrap_or(text);
     path(text).or_else(|_| path(&format!("{text}x"))).map(|_| text.to_owned())
+}
+
+/// A prefix that ends in a slash. `shop` means `shop/`, so that it does not take in `shop-admin/`.
+fn folder(text: &str) -> Result<String, &'static str> {
+    path(prefix(text)?.trim_end_matches('/')).map(|folder| format!("{folder}/"))
 }
 
 fn version(text: &str) -> Result<u32, String> {

@@ -5,8 +5,8 @@ use std::io::{self, ErrorKind, IsTerminal as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use symbolon_client::secrets::{DEFAULT_GRACE, DEFAULT_KEY, PutOptions, SecretPath};
-use symbolon_client::{Error, Name};
+use symbolon_client::secrets::{DEFAULT_GRACE, DEFAULT_KEY, PutOptions, SecretChange, SecretPath};
+use symbolon_client::{Client, Error, Name};
 use symbolon_files::{input, is_stdio};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::limits;
@@ -14,7 +14,7 @@ use zeroize::Zeroizing;
 
 use super::{change, default_key};
 use crate::cli::context::Context;
-use crate::cli::json::secrets::{Changed, Written};
+use crate::cli::json::secrets::{Changed, CreatedKey, Written};
 use crate::cli::out::{Done, usage};
 use crate::cli::{files, parse};
 
@@ -55,17 +55,7 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
     let mut client = context.client(deadline).await?;
     let value = read(context, args.from.as_deref().unwrap_or(Path::new("-")))?;
 
-    let (mut result, mut created_key) = (client.put_secret(path, &value, &options).await, None);
-    if result.as_ref().is_err_and(|error| may_lack_default_key(error, &options)) {
-        // If it is there now, another writer may just have created it.
-        if default_key::is_missing(&client, path, options.key.as_ref()).await {
-            created_key = default_key::provide(context, path).await?;
-        }
-        // With a new client, an error of the write is not reported as following a committed change.
-        client = context.client(deadline).await?;
-        result = client.put_secret(path, &value, &options).await;
-    }
-    let written = result?;
+    let (written, created_key) = write(context, &mut client, path, &value, &options).await?;
     if value.is_empty() {
         context.out.warn("the value is empty");
     } else if is_one_line(&value) {
@@ -75,6 +65,26 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
     let text = format!("secret {path} version {version} is current ({} bytes)", value.len());
     let document = Written { changed: Changed::new(&client, path, &written), length: value.len(), created_key };
     change::report(context, &client, &written, &text, &document)
+}
+
+/// Writes a secret, after creating the default key if that is what it lacks.
+pub(super) async fn write(
+    context: &Context,
+    client: &mut Client,
+    path: &SecretPath,
+    value: &[u8],
+    options: &PutOptions,
+) -> Done<(SecretChange, Option<CreatedKey>)> {
+    match client.put_secret(path, value, options).await {
+        Err(error) if may_lack_default_key(&error, options) => {}
+        written => return Ok((written?, None)),
+    }
+    // If it is there now, another writer may just have created it.
+    let is_missing = default_key::is_missing(client, path, options.key.as_ref()).await;
+    let created_key = if is_missing { default_key::provide(context, path).await? } else { None };
+    // With a new client, an error of the write is not reported as following a committed change.
+    *client = context.client(client.deadline()).await?;
+    Ok((client.put_secret(path, value, options).await?, created_key))
 }
 
 fn may_lack_default_key(error: &Error, options: &PutOptions) -> bool {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
+use std::fmt;
 use std::io::{self, ErrorKind};
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt as _;
@@ -15,13 +16,14 @@ use symbolon_client::secrets::{Secret, SecretPath};
 use symbolon_client::{Client, Error};
 use symbolon_protocol::error::ErrorCode;
 use tokio::io::AsyncWriteExt as _;
+use zeroize::Zeroizing;
 
-use super::{list, repeat_when_approved};
+use super::{field, list, repeat_when_approved};
 use crate::cli::context::{Context, DEADLINE};
 use crate::cli::out::{Done, Stop, fail, usage};
 
 /// Secrets for one command.
-const MOST: usize = 1_024;
+pub(super) const MAX_VARIABLES: usize = 1_024;
 /// Secrets that are read at the same time.
 const AT_ONCE: usize = 16;
 /// The variables that say who this client is and where its cluster is.
@@ -47,19 +49,48 @@ const NOT_FOUND: u8 = 127;
 #[derive(Debug, clap::Args)]
 #[command(group(ArgGroup::new("secrets").required(true).multiple(true).args(["variables", "prefixes", "stdin"])))]
 pub(crate) struct Args {
-    /// Set a variable to the value of a secret; may be repeated
+    /// Set a variable to the value of a secret, or with PATH#FIELD to one of its fields; may be repeated
     #[arg(long = "env", value_name = "NAME=PATH", value_parser = variable)]
-    variables: Vec<(String, SecretPath)>,
+    variables: Vec<(String, Source)>,
     /// Set a variable for each secret under a prefix: with shop/, shop/db-password becomes DB_PASSWORD, and with
     /// APP_=shop/ it becomes APP_DB_PASSWORD; may be repeated
     #[arg(long = "env-prefix", value_name = "[NAME=]PREFIX", value_parser = prefix)]
     prefixes: Vec<Prefix>,
     /// Pass this secret on the command's standard input; the value may be binary
-    #[arg(long, value_name = "PATH", value_parser = super::path)]
-    stdin: Option<SecretPath>,
+    #[arg(long, value_name = "PATH", value_parser = source)]
+    stdin: Option<Source>,
+    /// Take this field of every secret that names none with PATH#FIELD
+    #[arg(long, value_name = "NAME")]
+    field: Option<String>,
     /// The command and its arguments
     #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<OsString>,
+}
+
+/// A secret, or one of its fields.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Source {
+    path: SecretPath,
+    field: Option<String>,
+}
+
+impl fmt::Display for Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.path)?;
+        self.field.iter().try_for_each(|field| write!(f, "#{field}"))
+    }
+}
+
+impl Source {
+    fn select(&self, secret: &Secret, default_field: Option<&str>) -> Result<Zeroizing<Vec<u8>>, Error> {
+        let field = self.field.as_deref().or(default_field);
+        field.map_or_else(|| Ok(secret.value.clone()), |name| field::select(&self.path, &secret.value, name))
+    }
+}
+
+fn source(text: &str) -> Result<Source, &'static str> {
+    let (path, field) = text.split_once('#').map_or((text, None), |(path, field)| (path, Some(field.to_owned())));
+    Ok(Source { path: super::path(path)?, field })
 }
 
 #[derive(Debug, Clone)]
@@ -68,25 +99,23 @@ struct Prefix {
     of_paths: String,
 }
 
-fn is_name(text: &str) -> bool {
+pub(super) fn is_name(text: &str) -> bool {
     text.starts_with(|c: char| !c.is_ascii_digit()) && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
 }
 
 const NAME_FORM: &str = "a variable's name has letters, digits and _, and does not start with a digit";
 
-fn variable(text: &str) -> Result<(String, SecretPath), &'static str> {
+fn variable(text: &str) -> Result<(String, Source), &'static str> {
     let (name, path) = text.split_once('=').ok_or("NAME=PATH is expected")?;
-    if is_name(name) { Ok((name.to_owned(), super::path(path)?)) } else { Err(NAME_FORM) }
+    if is_name(name) { Ok((name.to_owned(), source(path)?)) } else { Err(NAME_FORM) }
 }
 
-/// `shop` means `shop/`, so that it does not take in `shop-admin/`.
 fn prefix(text: &str) -> Result<Prefix, &'static str> {
     let (of_names, of_paths) = text.split_once('=').unwrap_or(("", text));
     if !of_names.is_empty() && !is_name(of_names) {
         return Err(NAME_FORM);
     }
-    let folder = super::path(super::prefix(of_paths)?.trim_end_matches('/'))?;
-    Ok(Prefix { of_names: of_names.to_owned(), of_paths: format!("{folder}/") })
+    Ok(Prefix { of_names: of_names.to_owned(), of_paths: super::folder(of_paths)? })
 }
 
 impl Prefix {
@@ -103,7 +132,8 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
     };
     let client = context.client(DEADLINE).await?;
     let variables = variables(&client, &args).await?;
-    let secrets = read_all(context, &client, variables.values().chain(&args.stdin).collect()).await?;
+    let secrets =
+        read_all(context, &client, variables.values().chain(&args.stdin).map(|source| &source.path).collect()).await?;
 
     let mut command = std::process::Command::new(program);
     command.args(arguments);
@@ -111,16 +141,22 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
         command.env_remove(name);
     }
     for (path, secret) in &secrets {
-        for (name, _) in variables.iter().filter(|(_, of)| of == path) {
-            if secret.value.contains(&0) {
-                let message = format!("secret `{path}` has a NUL byte, which variable {name} cannot hold");
+        for (name, source) in variables.iter().filter(|(_, source)| source.path == **path) {
+            let value = source.select(secret, args.field.as_deref())?;
+            if value.contains(&0) {
+                let message = format!("secret `{source}` has a NUL byte, which variable {name} cannot hold");
                 return usage(message, "pass it with --stdin, or store it in base64");
             }
-            command.env(name, OsStr::from_bytes(&secret.value));
+            if source.field.is_none() && args.field.is_none() && field::is_object(&value) {
+                context
+                    .out
+                    .note(&format!("{name} gets a whole JSON object: `--env {name}={path}#FIELD` selects a field"));
+            }
+            command.env(name, OsStr::from_bytes(&value));
         }
-        if args.stdin.as_ref() == Some(path) {
+        if let Some(source) = args.stdin.as_ref().filter(|source| source.path == **path) {
             let failed = |error| Error::new(ErrorCode::LocalFile, format!("cannot fill a pipe with `{path}`: {error}"));
-            command.stdin(filled_pipe(&secret.value).await.map_err(failed)?);
+            command.stdin(filled_pipe(&source.select(secret, args.field.as_deref())?).await.map_err(failed)?);
         }
     }
     // Warnings that wait for the end of this command are due now.
@@ -132,9 +168,10 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
 }
 
 /// The secret of each variable. A secret that `--env` names gets no second variable from a prefix.
-async fn variables(client: &Client, args: &Args) -> Done<BTreeMap<String, SecretPath>> {
+async fn variables(client: &Client, args: &Args) -> Done<BTreeMap<String, Source>> {
     let mut wanted = args.variables.clone();
-    let is_named = |path: &SecretPath| args.variables.iter().map(|(_, of)| of).chain(&args.stdin).any(|of| of == path);
+    let is_named =
+        |path: &SecretPath| args.variables.iter().map(|(_, of)| of).chain(&args.stdin).any(|of| of.path == *path);
     for prefix in &args.prefixes {
         let found = list::all(client, &prefix.of_paths).await?;
         if found.is_empty() {
@@ -147,11 +184,14 @@ async fn variables(client: &Client, args: &Args) -> Done<BTreeMap<String, Secret
                     format!("name its variable with --env NAME={path}, or use --env-prefix APP_={}", prefix.of_paths);
                 return usage(format!("secret `{path}` would set variable {name}, which {why}"), &hint);
             }
-            wanted.push((name, path));
+            wanted.push((name, Source { path, field: None }));
         }
     }
-    if wanted.len() > MOST {
-        return usage(format!("a command gets at most {MOST} variables, not {}", wanted.len()), "use a longer prefix");
+    if wanted.len() > MAX_VARIABLES {
+        return usage(
+            format!("a command gets at most {MAX_VARIABLES} variables, not {}", wanted.len()),
+            "use a longer prefix",
+        );
     }
     let mut variables = BTreeMap::new();
     for (name, path) in wanted {
