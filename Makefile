@@ -51,6 +51,7 @@ long: ## the long tests: containers, ECDSA, outside test suites, heavy simulatio
 
 interop: setup ## the agent with real clients, Vault and Kubernetes; TESTS="-k kubernetes" selects some
 	@cargo build $(DEVELOPMENT) $(PROGRAMS) --bin seed-primes
+	@scripts/interop.sh --install-long
 	@scripts/interop.sh --all --numprocesses 3 $(TESTS)
 
 ci: ## what continuous integration runs

@@ -3,6 +3,7 @@
 #
 #   scripts/interop.sh [--all] [PYTEST ARGUMENTS]   without --all, leaves out the tests marked `long`
 #   scripts/interop.sh --install                    only installs
+#   scripts/interop.sh --install-long               also installs Terraform (1.5 GB), which only long tests need
 #
 # SYMBOLON_BIN names the directory of the programs (target/debug). SYMBOLON_REQUIRE=interop fails what would be skipped.
 set -euo pipefail
@@ -10,6 +11,8 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 SERVERS=(vault=2.0.1 etcd=3.4.16 kubernetes-server=1.34.3)
 COSIGN=cosign=3.0.4
+SOPS=go-sops=3.13.1
+TERRAFORM=(terraform=1.15.5 terraform-provider-aws=6.46.0)
 # Its source distribution has the test vectors of BIP-340.
 BTCLIB=btclib-ecc==2026.10.17
 REQUIREMENTS=tests/interop/requirements.txt
@@ -41,6 +44,8 @@ install_hvac() { from_source hvac "$hvac"; }
 install_btclib() { from_source btclib "$BTCLIB"; }
 install_servers() { from_conda servers "${SERVERS[@]}"; }
 install_cosign() { from_conda cosign "$COSIGN"; }
+install_sops() { from_conda sops "$SOPS"; }
+install_terraform() { from_conda terraform "${TERRAFORM[@]}"; }
 
 # provide PART VERSIONS : installs the part unless it is there in these versions. Another run may be installing it too.
 provide() (
@@ -63,10 +68,15 @@ provide hvac "$hvac" || true
 provide btclib "$BTCLIB" || true
 provide servers "${SERVERS[*]}" || true
 provide cosign "$COSIGN" || true
+provide sops "$SOPS" || true
 
 selection=(-m 'not long')
 case ${1:-} in
   --install) exit 0 ;;
+  --install-long)
+    provide terraform "${TERRAFORM[*]}" || true
+    exit 0
+    ;;
   --all) selection=() && shift ;;
 esac
 # Bytecode is cached outside the checkout. Without it, each Python process would spend seconds compiling its imports.

@@ -78,6 +78,7 @@ case ${1:-} in
   --long)
     source scripts/parts.sh
     prepare
+    part tools scripts/interop.sh --install-long
     queue docker real-time "$DOCKER"
     run_tests "$LONG" 'long and not ecdsa'
     # Paillier arithmetic takes both cores: beside the other clusters, either it or they would time out.

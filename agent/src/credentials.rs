@@ -94,15 +94,19 @@ impl Credentials {
         self.access_keys.get(id).map(|(key, backend)| (key, backend.as_ref()))
     }
 
-    /// The identities that have a token; at least one.
-    pub(crate) fn require_token(&self, flag: &str) -> Result<Vec<Arc<Backend>>, Error> {
-        let mut backends: Vec<_> = self.tokens.values().cloned().collect();
-        backends.sort_by_key(Arc::as_ptr);
+    /// The identities that have a token.
+    pub(crate) fn token_holders(&self) -> Vec<&Arc<Backend>> {
+        let mut backends: Vec<_> = self.tokens.values().collect();
+        backends.sort_by_key(|backend| Arc::as_ptr(backend));
         backends.dedup_by_key(|backend| Arc::as_ptr(backend));
-        if backends.is_empty() {
+        backends
+    }
+
+    pub(crate) fn require_token(&self, flag: &str) -> Result<(), Error> {
+        if self.tokens.is_empty() {
             return Err(misconfigured(format!("{flag} needs a token: give --token-file or --config"), HINT));
         }
-        Ok(backends)
+        Ok(())
     }
 
     pub(crate) fn require_access_key(&self) -> Result<(), Error> {

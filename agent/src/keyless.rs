@@ -1,7 +1,7 @@
 //! `--tls`: terminates TLS 1.3 with a key of the cluster, and relays each connection to an upstream server.
 
 use std::io;
-use std::path::Path;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -15,7 +15,7 @@ use symbolon_files::escape;
 use symbolon_protocol::error::Fault;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -33,14 +33,38 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 const BUFFER_BYTES: usize = 16 * 1024;
 
+/// Where the proxy's certificate comes from.
+pub(crate) struct Source {
+    pub(crate) key: Name,
+    pub(crate) certificate: PathBuf,
+    /// The host names and lifetime of a leaf certificate, if the key is that of a CA.
+    pub(crate) leaf: Option<(Vec<String>, Duration)>,
+}
+
 /// What signs handshakes.
 enum Credential {
     Cluster(Arc<ServerConfig>),
     Leaf(Arc<Leaf>),
 }
 
+impl Source {
+    /// Reads the certificate. Also returns the result of checking it against the cluster's key.
+    async fn load(&self, client: &Client) -> Result<(Credential, Result<(), Error>), Error> {
+        let chain = read_chain(&self.certificate)?;
+        let Some((hosts, lifetime)) = self.leaf.clone() else {
+            let key = ServerKey::new(client, &self.key, chain)?;
+            return Ok((Credential::Cluster(Arc::new(key.server_config()?)), key.check().await));
+        };
+        let leaf = Arc::new(Leaf::new(Authority::new(&ecdsa_client(client), &self.key, chain)?, hosts, lifetime));
+        let renewed = leaf.renew().await;
+        leaf.keep_renewed();
+        Ok((Credential::Leaf(leaf), renewed))
+    }
+}
+
 pub(crate) struct Proxy {
-    credential: Credential,
+    source: Source,
+    credential: watch::Sender<Credential>,
     upstream: String,
     handshake_timeout: Duration,
     /// Makes a burst of handshakes wait, where the key would refuse them.
@@ -48,42 +72,29 @@ pub(crate) struct Proxy {
 }
 
 impl Proxy {
-    /// With `leaf`, which is host names and a lifetime, the key is that of a CA.
-    pub(crate) async fn new(
-        client: &Client,
-        (key, certificate): (&Name, &Path),
-        leaf: Option<(&[String], Duration)>,
-        upstream: &str,
-    ) -> Result<Self, Error> {
+    pub(crate) async fn new(client: &Client, source: Source, upstream: &str) -> Result<Arc<Self>, Error> {
         let upstream = address(upstream)
             .map_err(|_| misconfigured("--upstream is no HOST:PORT", "give one such as 127.0.0.1:8080"))?;
-        let chain = read_chain(certificate)?;
-        let (credential, checked) = if let Some((hosts, lifetime)) = leaf {
-            let leaf =
-                Arc::new(Leaf::new(Authority::new(&ecdsa_client(client), key, chain)?, hosts.to_vec(), lifetime));
-            let renewed = leaf.renew().await;
-            (Credential::Leaf(leaf), renewed)
-        } else {
-            let key = ServerKey::new(client, key, chain)?;
-            (Credential::Cluster(Arc::new(key.server_config()?)), key.check().await)
-        };
+        let (credential, checked) = source.load(client).await?;
         match checked {
             Err(error) if error.code().row().fault == Fault::Caller => return Err(error),
             Err(error) => tracing::warn!("cannot check the certificate yet: {}", escape::line(error.message())),
             Ok(()) => {}
         }
-        let signing = Semaphore::new(MAX_HANDSHAKES / 2);
-        Ok(Self { credential, upstream, handshake_timeout: TIMEOUT + client.deadline(), signing })
+        let (credential, signing) = (watch::Sender::new(credential), Semaphore::new(MAX_HANDSHAKES / 2));
+        Ok(Arc::new(Self { source, credential, upstream, handshake_timeout: TIMEOUT + client.deadline(), signing }))
     }
 
-    pub(crate) async fn serve(self, listener: TcpListener) {
+    /// Replaces the certificate, but only with one that the cluster has confirmed.
+    pub(crate) async fn reload(&self, client: &Client) -> Result<(), Error> {
+        let (credential, checked) = self.source.load(client).await?;
+        checked.map(|()| drop(self.credential.send_replace(credential)))
+    }
+
+    pub(crate) async fn serve(self: Arc<Self>, listener: TcpListener) {
         let address = listener.local_addr().map(|address| address.to_string()).unwrap_or_default();
         tracing::info!("listening: --tls on {address}");
-        if let Credential::Leaf(leaf) = &self.credential {
-            tokio::spawn(Arc::clone(leaf).keep_renewed());
-        }
-        let proxy = Arc::new(self);
-        socket::accept_forever(MAX_CONNECTIONS, || listener.accept(), |(stream, _)| Arc::clone(&proxy).relay(stream))
+        socket::accept_forever(MAX_CONNECTIONS, || listener.accept(), |(stream, _)| Arc::clone(&self).relay(stream))
             .await;
     }
 
@@ -118,7 +129,7 @@ impl Proxy {
 
     async fn handshake(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         let hello = timeout(TIMEOUT, LazyConfigAcceptor::new(Acceptor::default(), stream)).await??;
-        let config = match &self.credential {
+        let config = match &*self.credential.borrow() {
             Credential::Cluster(config) => Arc::clone(config),
             Credential::Leaf(leaf) => leaf.config().ok_or_else(|| io::Error::other("there is no valid certificate"))?,
         };

@@ -60,17 +60,22 @@ impl Leaf {
         Ok(())
     }
 
-    /// Renews whenever half of the lifetime has passed. It polls, since timers stand still while the machine is suspended.
-    pub(crate) async fn keep_renewed(self: Arc<Self>) {
-        let mut renewed = self.current().map(|_| SystemTime::now());
-        loop {
-            tokio::time::sleep(RETRY.min(self.lifetime / 8)).await;
-            if renewed.and_then(|at| at.elapsed().ok()).is_none_or(|age| age >= self.lifetime / 2) {
-                match self.renew().await {
-                    Ok(()) => renewed = Some(SystemTime::now()),
-                    Err(error) => tracing::warn!("cannot renew the certificate: {}", escape::line(error.message())),
+    /// Renews whenever half of the lifetime has passed, until it is dropped. It polls, since timers stand still while the
+    /// machine is suspended.
+    pub(crate) fn keep_renewed(self: &Arc<Self>) {
+        let (mut renewed, pause) = (self.current().map(|_| SystemTime::now()), RETRY.min(self.lifetime / 8));
+        let leaf = Arc::downgrade(self);
+        tokio::spawn(async move {
+            loop {
+                tokio::time::sleep(pause).await;
+                let Some(leaf) = leaf.upgrade() else { return };
+                if renewed.and_then(|at| at.elapsed().ok()).is_none_or(|age| age >= leaf.lifetime / 2) {
+                    match leaf.renew().await {
+                        Ok(()) => renewed = Some(SystemTime::now()),
+                        Err(error) => tracing::warn!("cannot renew the certificate: {}", escape::line(error.message())),
+                    }
                 }
             }
-        }
+        });
     }
 }

@@ -2,73 +2,41 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::LocalBoxFuture;
 use symbolon_client::connection::Connection;
 use symbolon_client::{Error, Name};
 use symbolon_files::escape;
-use symbolon_files::secret::show_path;
+use tokio::sync::watch;
 
-use crate::backend::Backend;
-use crate::config::{ClientSettings, Settings};
-use crate::credentials::Credentials;
+use crate::access::{Access, Identities};
 use crate::http::Listener;
+use crate::reload::Reloader;
 use crate::socket::{self, Socket};
 use crate::{Args, aws, console, gcp, keyless, kubernetes, misconfigured, ssh, vault};
 
-/// Binds every listener, or none. Each serves once its future is polled.
-pub(crate) async fn bind(args: &Args, connection: &Connection) -> Result<Vec<LocalBoxFuture<'static, ()>>, Error> {
-    let settings = args.config.as_deref().map(Settings::load).transpose()?.unwrap_or_default();
-    let mut identities = Identities { connection, settings: &settings, own: None };
-    let flags = ClientSettings {
-        token_file: args.token_file.clone(),
-        aws_credentials: args.aws_credentials.clone(),
-        ..ClientSettings::default()
-    };
-    let mut credentials = Credentials::default();
-    for client in [&flags].into_iter().chain(&settings.clients).filter(|client| client.has_credentials()) {
-        let backend = identities.of(client).await?;
-        credentials.add(client, &backend)?;
-        let identity = client.identity.clone().map_or_else(|| connection.identity_path(), Ok)?;
-        for file in client.token_file.iter().chain(&client.aws_credentials) {
-            tracing::info!("{} has the rights of the identity {}", show_path(file), show_path(&identity));
-        }
-    }
-    let (credentials, mut listeners) = (Arc::new(credentials), Vec::new());
+type Listeners = Vec<LocalBoxFuture<'static, ()>>;
 
-    if let Some(address) = &args.vault {
-        let api = vault::Api::new(Arc::clone(&credentials), credentials.require_token("--vault")?);
-        listeners.push(Listener::bind("vault", address, &settings).await?.serve(api).boxed_local());
-    }
-    if let Some(address) = &args.aws {
-        credentials.require_access_key()?;
-        let api = aws::Api::new(Arc::clone(&credentials));
-        listeners.push(Listener::bind("aws", address, &settings).await?.serve(api).boxed_local());
-    }
-    if let Some(address) = &args.gcp {
-        credentials.require_token("--gcp")?;
-        let api = gcp::Api::new(Arc::clone(&credentials));
-        listeners.push(Listener::bind("gcp", address, &settings).await?.serve(api).boxed_local());
-    }
-    if let Some(address) = &args.console {
-        credentials.require_token("--console")?;
-        let api = console::Api::new(Arc::clone(&credentials));
-        listeners.push(Listener::bind("console", address, &settings).await?.serve(api).boxed_local());
-    }
+/// Binds every listener, or none. Each serves once its future is polled.
+pub(crate) async fn bind(args: Args, connection: Connection) -> Result<(Listeners, Reloader), Error> {
+    let mut identities = Identities::new(&args, &connection)?;
+    let access = watch::Sender::new(Arc::new(Access::load(&args, &mut identities).await?));
+    let (mut listeners, mut proxy) = (bind_http(&args, &access).await?, None);
     if let Some(path) = &args.kubernetes {
-        let key = only_key(args, "--kubernetes")?;
+        let key = only_key(&args, "--kubernetes")?;
         let plugin = kubernetes::Plugin::new(identities.own().await?, key.clone());
         listeners.push(plugin.serve(socket(path)?).boxed_local());
     } else if let (Some(address), Some(upstream), Some(certificate)) = (&args.tls, &args.upstream, &args.cert) {
-        let (key, address) = (only_key(args, "--tls")?, socket::resolve("tls", address).await?);
+        let (key, address) = (only_key(&args, "--tls")?, socket::resolve("tls", address).await?);
         if socket::resolve("upstream", upstream).await.is_ok_and(|upstream| upstream == address) {
             return Err(misconfigured("--upstream is the address of --tls", "give the address of the application"));
         }
-        let leaf =
-            (!args.leaf.is_empty()).then(|| (args.leaf.as_slice(), std::time::Duration::from_secs(args.leaf_seconds)));
-        let proxy = keyless::Proxy::new(identities.own().await?.client(), (key, certificate), leaf, upstream).await?;
-        listeners.push(proxy.serve(socket::listen(address).await?).boxed_local());
+        let leaf = (!args.leaf.is_empty()).then(|| (args.leaf.clone(), Duration::from_secs(args.leaf_seconds)));
+        let source = keyless::Source { key: key.clone(), certificate: certificate.clone(), leaf };
+        let new = proxy.insert(keyless::Proxy::new(identities.own().await?.client(), source, upstream).await?);
+        listeners.push(Arc::clone(new).serve(socket::listen(address).await?).boxed_local());
     } else if let Some(path) = &args.ssh {
         let own = identities.own().await?;
         let client = own.client().with_deadline(own.client().deadline());
@@ -84,6 +52,28 @@ pub(crate) async fn bind(args: &Args, connection: &Connection) -> Result<Vec<Loc
             "limit other listeners by the identity's roles",
         ));
     }
+    Ok((listeners, Reloader { args, connection, access, proxy }))
+}
+
+async fn bind_http(args: &Args, access: &watch::Sender<Arc<Access>>) -> Result<Listeners, Error> {
+    let (initial, mut listeners) = (Arc::clone(&access.borrow()), Vec::new());
+    let bind = |name, address| Listener::bind(name, address, access.subscribe());
+    if let Some(address) = &args.vault {
+        initial.credentials.require_token("--vault")?;
+        listeners.push(bind("vault", address).await?.serve(vault::Api::default()).boxed_local());
+    }
+    if let Some(address) = &args.aws {
+        initial.credentials.require_access_key()?;
+        listeners.push(bind("aws", address).await?.serve(aws::Api).boxed_local());
+    }
+    if let Some(address) = &args.gcp {
+        initial.credentials.require_token("--gcp")?;
+        listeners.push(bind("gcp", address).await?.serve(gcp::Api::new()?).boxed_local());
+    }
+    if let Some(address) = &args.console {
+        initial.credentials.require_token("--console")?;
+        listeners.push(bind("console", address).await?.serve(console::Api).boxed_local());
+    }
     Ok(listeners)
 }
 
@@ -96,30 +86,4 @@ fn only_key<'a>(args: &'a Args, flag: &str) -> Result<&'a Name, Error> {
 
 fn socket(path: &Path) -> Result<Socket, Error> {
     Socket::bind(path).map_err(|error| Error::file("listen on", path, &error))
-}
-
-/// Loads the agent's own identity only if something uses it.
-struct Identities<'a> {
-    connection: &'a Connection,
-    settings: &'a Settings,
-    own: Option<Arc<Backend>>,
-}
-
-impl Identities<'_> {
-    async fn own(&mut self) -> Result<Arc<Backend>, Error> {
-        let own = match self.own.take() {
-            Some(own) => own,
-            None => Backend::connect(self.connection, self.settings).await?,
-        };
-        Ok(Arc::clone(self.own.insert(own)))
-    }
-
-    async fn of(&mut self, client: &ClientSettings) -> Result<Arc<Backend>, Error> {
-        if client.identity.is_none() {
-            return self.own().await;
-        }
-        let mut connection = self.connection.clone();
-        (connection.identity, connection.second_factor) = (client.identity.clone(), client.second_factor.clone());
-        Backend::connect(&connection, self.settings).await
-    }
 }

@@ -3,6 +3,7 @@
 //! It holds client identities and no share, keeps no state, and decides nothing: the key's holders authorise every use.
 //! Each protocol is one module. They share [`backend`], which talks to the cluster, and [`http`].
 
+mod access;
 mod aws;
 mod backend;
 mod config;
@@ -16,6 +17,7 @@ mod keyless;
 mod kubernetes;
 mod leaf;
 mod listeners;
+mod reload;
 mod socket;
 mod ssh;
 mod vault;
@@ -34,7 +36,8 @@ use tokio::signal::unix::{SignalKind, signal};
 
 /// Lets ssh, git, TLS servers, Kubernetes, and clients of Vault, AWS KMS and Google Cloud KMS use the keys of a Symbolon cluster.
 ///
-/// Runs in the foreground until SIGINT or SIGTERM. Logs the reason for each refusal, and each SSH signature, to standard error.
+/// Runs in the foreground until SIGINT or SIGTERM, and reloads credentials and certificates on SIGHUP. Logs the reason for each
+/// refusal, and each SSH signature, to standard error.
 #[derive(Debug, Parser)]
 #[command(name = "symbolon-agent", version, arg_required_else_help = true)]
 #[command(group = ArgGroup::new("task").required(true).multiple(true))]
@@ -48,7 +51,7 @@ struct Args {
     /// Serve the AWS KMS API on this HOST:PORT
     #[arg(long, value_name = "ADDR", group = "task")]
     aws: Option<String>,
-    /// Serve the REST API of Google Cloud KMS on this HOST:PORT
+    /// Serve Google Cloud KMS, over REST and gRPC, on this HOST:PORT
     #[arg(long, value_name = "ADDR", group = "task")]
     gcp: Option<String>,
     /// Serve a read-only web console on this HOST:PORT; a browser gives a token as the password
@@ -121,17 +124,19 @@ fn run() -> Result<(), Error> {
     nix::sys::prctl::set_dumpable(false).map_err(|error| internal(error.into()))?;
     // The usual soft limit is below the number of connections that the listeners allow.
     let _ = getrlimit(Resource::RLIMIT_NOFILE).and_then(|(_, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard));
-    tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build()
-        .map_err(internal)?
-        .block_on(serve(args, connection))
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(internal)?;
+    let ended = runtime.block_on(serve(args, connection));
+    // A reload may be waiting for a file.
+    runtime.shutdown_background();
+    ended
 }
 
 async fn serve(args: Args, connection: Connection) -> Result<(), Error> {
     let mut terminate = signal(SignalKind::terminate()).map_err(internal)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(internal)?;
-    let listeners = listeners::bind(&args, &connection).await?;
+    let hangups = signal(SignalKind::hangup()).map_err(internal)?;
+    let (listeners, reloader) = listeners::bind(args, connection).await?;
+    tokio::spawn(reloader.run(hangups));
     tokio::select! {
         _ = futures::future::join_all(listeners) => {}
         _ = terminate.recv() => {}

@@ -17,11 +17,13 @@ from harness import Agent, Argument, Cluster
 
 # Where scripts/interop.sh installs everything, the virtual environment included.
 TOOLS = Path(sys.prefix).parent
+TOOL_PARTS = ("venv", "servers", "cosign", "sops", "terraform")
 # These start first, so that no worker ends long after the others.
 SLOWEST_GROUPS = ("ecdsa", "test_sealing", "test_kube_apiserver", "test_hvac_suite", "test_attestation")
 # Settings that would send a client elsewhere, or give it the developer's credentials.
 FOREIGN_VARIABLES = re.compile(
-    r"(AWS|BOTO|CLOUDSDK|ETCD|GOOGLE|KUBE|SYMBOLON_(?!BIN|REQUIRE)|VAULT|XDG).*|.*_(PROXY|CA_BUNDLE)", re.IGNORECASE
+    r"(AWS|BOTO|CLOUDSDK|ETCD|GOOGLE|GRPC|KUBE|SOPS|SYMBOLON_(?!BIN|REQUIRE)|TF_|VAULT|XDG).*|.*_(PROXY|CA_BUNDLE)",
+    re.IGNORECASE,
 )
 
 
@@ -62,6 +64,8 @@ def isolated_environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[N
         patch.setenv("HOME", str(tmp_path_factory.mktemp("home")))
         patch.setenv("AWS_EC2_METADATA_DISABLED", "true")
         patch.setenv("NO_GCE_CHECK", "true")
+        patch.setenv("CHECKPOINT_DISABLE", "1")
+        patch.setenv("SOPS_DISABLE_VERSION_CHECK", "true")
         yield
 
 
@@ -85,6 +89,14 @@ def agent(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterato
         yield agent
 
 
+@pytest.fixture(scope="session")
+def tls_agent(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Agent]:
+    """The same with TLS, whose certificate is `ca`."""
+    directory = tmp_path_factory.mktemp("tls")
+    with Agent(cluster, directory, args=["--config", directory / "agent.toml"]) as agent:
+        yield agent
+
+
 @pytest.fixture
 def start_agent(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[..., Agent]]:
     """Starts agents that stop with the test."""
@@ -104,10 +116,10 @@ def name() -> str:
 
 @pytest.fixture(scope="session")
 def tool() -> Callable[[str], str]:
-    """Finds `aws`, `cosign`, `vault`, `etcd`, `etcdctl` or `kube-apiserver`, in the pinned version."""
+    """Finds a program that scripts/interop.sh has installed."""
 
     def find(program: str) -> str:
-        path = shutil.which(program, path=f"{TOOLS}/venv/bin:{TOOLS}/servers/bin:{TOOLS}/cosign/bin")
+        path = shutil.which(program, path=":".join(f"{TOOLS}/{part}/bin" for part in TOOL_PARTS))
         if path is None:
             lacking(program)
         return str(path)

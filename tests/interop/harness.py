@@ -5,6 +5,7 @@ import json
 import os
 import random
 import re
+import signal
 import socket
 import subprocess
 import time
@@ -110,6 +111,12 @@ class Process:
             self.kill()
             error.add_note(f"the end of {self._log}:\n{self.log()[-4000:]}")
             raise
+
+    def reload(self) -> str:
+        """Sends SIGHUP to an agent, and returns the line in which it logs the result."""
+        logged = len(self.log())
+        self.process.send_signal(signal.SIGHUP)
+        return self.wait_for("the reload", lambda: re.search(r"(not )?reloaded.*\n", self.log()[logged:]))[0].strip()
 
     def stop(self) -> int:
         """Sends SIGTERM and returns the exit code."""
@@ -222,7 +229,7 @@ class Cluster:
 class Agent(Process):
     """An agent with all three HTTP listeners, and the files of `--init` in `directory`.
 
-    A flag in `args` replaces its default. `token`, `access_key` and `secret_key` are those of `--init`.
+    A flag in `args` replaces its default. `ca`, `token`, `access_key` and `secret_key` are those of `--init`.
     """
 
     def __init__(
@@ -230,6 +237,7 @@ class Agent(Process):
     ) -> None:
         run(BIN / "symbolon-agent", "--init", directory)
         self.directory = directory
+        self.ca = str(directory / "tls.crt")
         self.token = (directory / "token").read_text().strip()
         profiles = configparser.ConfigParser()
         profiles.read(directory / "aws-credentials")

@@ -9,7 +9,7 @@ use crate::http::{ApiError, Rejection, Response};
 
 #[derive(Debug)]
 pub(crate) struct Error {
-    status: u16,
+    pub(super) status: u16,
     pub(super) kind: &'static str,
     message: String,
 }
@@ -71,6 +71,7 @@ impl From<Rejection> for Error {
             Rejection::Forbidden(_) => (403, "AccessDeniedException"),
             Rejection::TooLarge(_) => (413, "RequestEntityTooLargeException"),
             Rejection::Incomplete => (408, "RequestTimeoutException"),
+            Rejection::Encoding(_) => (400, "SerializationException"),
             Rejection::Busy => (503, "ServiceUnavailable"),
         };
         Self { status, kind, message: rejection.to_string() }

@@ -9,6 +9,7 @@ use symbolon_client::deletion::scheduled_steps;
 use symbolon_files::escape::excerpt;
 
 use super::metadata::{self, DESCRIPTION, SIGNING_SPECS, SYMMETRIC, usage_of};
+use super::policy::with_policy;
 use super::{Call, Error, PREFIX, Result, Target, invalid, tags, timestamp, unsupported};
 use crate::backend::mac::{BITS_TAG, Hash};
 use crate::backend::{Template, fit, random_uuid};
@@ -18,9 +19,6 @@ const DESCRIPTION_CHARS: usize = 8192;
 const MIN_PENDING_WINDOW: Duration = Duration::from_millis(7 * DAY_MS);
 
 fn template(call: &Call<'_>) -> Result<Template> {
-    if call.fields.is_set("Policy") {
-        return unsupported("a key policy would not be enforced: use `symbolon policy`");
-    }
     if call.fields.text("Origin")?.is_some_and(|origin| origin != "AWS_KMS") || call.fields.is_set("MultiRegion") {
         return unsupported(
             "no whole key exists anywhere, so none can be imported, replicated or kept in another store",
@@ -73,7 +71,7 @@ fn with_description(call: &Call<'_>, change: EntryChange) -> Result<EntryChange>
 
 /// The labels come first: if the key then fails, they are on a name that nobody knows.
 pub(super) async fn create(call: &Call<'_>) -> Result<Value> {
-    let (template, labels) = (template(call)?, with_description(call, tags::given(call)?)?);
+    let (template, labels) = (template(call)?, with_policy(call, with_description(call, tags::given(call)?)?)?);
     let (name, lifecycle) = (fit(&format!("{PREFIX}{}", random_uuid()))?, &call.backend.lifecycle);
     lifecycle.change_entry(&name, labels).await?;
     match call.backend.generator.create(&name, template).await {

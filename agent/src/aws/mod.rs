@@ -2,16 +2,18 @@
 //!
 //! A key id is the name of a key, except that the UUID of a key that was created here stands for `aws/UUID`.
 
+mod account;
 mod aliases;
 mod crypto;
 mod error;
 mod keys;
 mod metadata;
+mod policy;
 mod sigv4;
+mod sts;
 mod tags;
 
 use std::ops::RangeInclusive;
-use std::sync::Arc;
 
 use base64::Engine as _;
 use hyper::header::HeaderValue;
@@ -19,6 +21,7 @@ use serde_json::{Value, json};
 use symbolon_client::{Name, now_ms};
 use symbolon_files::escape::excerpt;
 
+use self::account::Account;
 use self::error::{Error, invalid, unsupported};
 use crate::backend::{Age, Backend, Key, random_uuid};
 use crate::credentials::Credentials;
@@ -31,32 +34,32 @@ const PREFIX: &str = "aws/";
 
 type Result<T> = std::result::Result<T, Error>;
 
-pub(crate) struct Api {
-    credentials: Arc<Credentials>,
-}
-
-impl Api {
-    pub(crate) const fn new(credentials: Arc<Credentials>) -> Self {
-        Self { credentials }
-    }
-}
+pub(crate) struct Api;
 
 impl http::Api for Api {
     type Error = Error;
 
-    async fn handle(&self, request: &mut Request) -> Result<Response> {
-        let claim = sigv4::Claim::of(request)?;
-        let known = self.credentials.by_access_key(&claim.access_key);
+    async fn handle(&self, credentials: &Credentials, request: &mut Request) -> Result<Response> {
+        let service = if sts::is_used_by(request) { sigv4::STS } else { sigv4::KMS };
+        let claim = sigv4::Claim::of(request, service)?;
+        let known = credentials.by_access_key(&claim.access_key);
         let Some((access_key, backend)) = known.filter(|(key, _)| sigv4::has_session_token(request, &key.credentials))
         else {
             return Err(Error::new("UnrecognizedClientException", "the access key or its session token is not known"));
         };
         let body = request.body(BODY_BYTES).await?;
         claim.verify(request, &body, &access_key.credentials, now_ms())?;
+        let account = Account { id: access_key.account(), region: &claim.region };
+        if service == sigv4::STS {
+            return sts::handle(&body, account, &claim.access_key, backend);
+        }
         let target = request.header("x-amz-target").filter(|_| request.method() == "POST").unwrap_or_default();
-        let arn = format!("arn:aws:kms:{}:{}:", claim.region, access_key.account());
-        let call = Call { backend, fields: Fields::parse(&body)?, arn };
+        let call = Call { backend, fields: Fields::parse(&body)?, account, arn: account.kms_prefix() };
         Ok(respond(200, &dispatch(&call, target.strip_prefix("TrentService.").unwrap_or_default()).await?))
+    }
+
+    fn adapt_error(request: &Request, error: &Error) -> Option<Response> {
+        sts::is_used_by(request).then(|| sts::error_response(error))
     }
 }
 
@@ -125,12 +128,15 @@ async fn manage(call: &Call<'_>, operation: &str) -> Result<Value> {
         "TagResource" => tags::add(call).await,
         "UntagResource" => tags::remove(call).await,
         "ListResourceTags" => tags::list(call).await,
+        "GetKeyPolicy" => policy::get(call).await,
+        "PutKeyPolicy" => policy::put(call).await,
+        "ListKeyPolicies" => policy::list(call).await,
         "GetParametersForImport" | "ImportKeyMaterial" | "DeleteImportedKeyMaterial" => {
             unsupported("no whole key exists anywhere, so none can be imported")
         }
-        _ if operation.contains("Grant") || operation.contains("KeyPolic") => unsupported(
-            "key policies and grants would not be enforced: use `symbolon policy` and `symbolon client add`",
-        ),
+        _ if operation.contains("Grant") => {
+            unsupported("grants would not be enforced: use `symbolon policy` and `symbolon client add`")
+        }
         "GenerateDataKeyPair"
         | "GenerateDataKeyPairWithoutPlaintext"
         | "DeriveSharedSecret"
@@ -148,7 +154,8 @@ async fn manage(call: &Call<'_>, operation: &str) -> Result<Value> {
 struct Call<'a> {
     backend: &'a Backend,
     fields: Fields,
-    /// What ARNs start with, by the signature's region and the access key's account.
+    account: Account<'a>,
+    /// What ARNs start with.
     arn: String,
 }
 

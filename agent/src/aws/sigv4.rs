@@ -12,16 +12,26 @@ use subtle::ConstantTimeEq as _;
 use super::{Error, Result};
 use crate::http::Request;
 
-const SERVICE: &str = "kms";
 /// How far a signature's time may be from this clock. For that long a captured request can be replayed, as with AWS.
 const MAX_SKEW_MS: u64 = 5 * 60_000;
-/// Without the last one, a captured signature would serve for another operation.
-const REQUIRED_HEADERS: [&str; 3] = ["host", "x-amz-date", "x-amz-target"];
+
+/// What a signature is made for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Service {
+    name: &'static str,
+    required_headers: &'static [&'static str],
+}
+
+/// Without the last header, a captured signature would serve for another operation.
+pub(super) const KMS: Service = Service { name: "kms", required_headers: &["host", "x-amz-date", "x-amz-target"] };
+/// The body names the operation.
+pub(super) const STS: Service = Service { name: "sts", required_headers: &["host", "x-amz-date"] };
 
 /// What a request's headers say about its signature.
 pub(super) struct Claim {
     pub(super) access_key: String,
     pub(super) region: String,
+    service: Service,
     signed_headers: Vec<String>,
     signature: String,
     time_ms: u64,
@@ -38,27 +48,28 @@ pub(super) fn has_session_token(request: &Request, credentials: &Credentials) ->
 }
 
 impl Claim {
-    pub(super) fn of(request: &Request) -> Result<Self> {
+    pub(super) fn of(request: &Request, service: Service) -> Result<Self> {
         let missing = || Error::new("MissingAuthenticationTokenException", "Missing Authentication Token");
         let incomplete = || {
-            let headers = REQUIRED_HEADERS.join(", ");
+            let (name, headers) = (service.name, service.required_headers.join(", "));
             Error::new(
                 "IncompleteSignatureException",
-                format!("sign with AWS4-HMAC-SHA256 for the service `{SERVICE}`, over at least {headers}"),
+                format!("sign with AWS4-HMAC-SHA256 for the service `{name}`, over at least {headers}"),
             )
         };
-        Self::parse(request.header("authorization").ok_or_else(missing)?, request.header("x-amz-date"))
+        Self::parse(request.header("authorization").ok_or_else(missing)?, request.header("x-amz-date"), service)
             .ok_or_else(incomplete)
     }
 
-    fn parse(authorization: &str, date: Option<&str>) -> Option<Self> {
+    fn parse(authorization: &str, date: Option<&str>, service: Service) -> Option<Self> {
         let parts = authorization.strip_prefix("AWS4-HMAC-SHA256 ")?;
         let part = |name: &str| parts.split(',').find_map(|part| part.trim().strip_prefix(name)?.strip_prefix('='));
         let scope: Vec<&str> = part("Credential")?.split('/').collect();
         let [access_key, _, region, _, "aws4_request"] = scope.as_slice() else { return None };
         let signed_headers: Vec<String> = part("SignedHeaders")?.split(';').map(str::to_owned).collect();
         let time = Offset::UTC.to_timestamp(DateTime::strptime("%Y%m%dT%H%M%SZ", date?).ok()?).ok()?;
-        let is_complete = REQUIRED_HEADERS.iter().all(|required| signed_headers.iter().any(|name| name == required));
+        let is_complete =
+            service.required_headers.iter().all(|required| signed_headers.iter().any(|name| name == required));
         // A repeated name would multiply the work.
         let is_canonical = signed_headers.is_sorted_by(|a, b| a < b);
         let is_region = region.len() <= 64
@@ -66,6 +77,7 @@ impl Claim {
         (is_complete && is_canonical && is_region).then_some(Self {
             access_key: (*access_key).to_owned(),
             region: (*region).to_owned(),
+            service,
             signed_headers,
             signature: part("Signature")?.to_owned(),
             time_ms: time.as_millisecond().try_into().ok()?,
@@ -97,7 +109,7 @@ impl Claim {
         let parameters = SigningParams::builder()
             .identity(&identity)
             .region(&self.region)
-            .name(SERVICE)
+            .name(self.service.name)
             .time(time)
             .settings(settings);
         // The library signs the Host header, and never this one.
@@ -119,6 +131,7 @@ mod tests {
             Claim::parse(
                 &format!("AWS4-HMAC-SHA256 Credential={scope},SignedHeaders={headers}, Signature=ab"),
                 Some(date),
+                KMS,
             )
         };
         let claim = parse("host;x-amz-date;x-amz-target", "19700102T000001Z");

@@ -6,7 +6,6 @@ mod keys;
 mod overview;
 mod page;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use askama::Template as _;
@@ -35,47 +34,38 @@ const HEADERS: [(&str, &str); 4] = [
     ("cross-origin-resource-policy", "same-origin"),
 ];
 
-pub(crate) struct Api {
-    credentials: Arc<Credentials>,
-}
+pub(crate) struct Api;
 
 pub(crate) struct Failure {
     status: u16,
     message: String,
 }
 
-impl Api {
-    pub(crate) const fn new(credentials: Arc<Credentials>) -> Self {
-        Self { credentials }
-    }
-
-    /// A browser sends the token as the password of basic authentication, with any user name.
-    fn authenticate(&self, request: &Request) -> Option<Client> {
-        let basic = || {
-            let (_, encoded) = request
-                .header("authorization")?
-                .split_once(' ')
-                .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("basic"))?;
-            let pair = Zeroizing::new(STANDARD.decode(encoded.trim()).ok()?);
-            self.credentials.by_token(std::str::from_utf8(&pair).ok()?.split_once(':')?.1)
-        };
-        let backend = request.bearer_token().map_or_else(basic, |token| self.credentials.by_token(token))?;
-        Some(backend.client().with_deadline(DEADLINE))
-    }
+/// A browser sends the token as the password of basic authentication, with any user name.
+fn authenticate(credentials: &Credentials, request: &Request) -> Option<Client> {
+    let basic = || {
+        let (_, encoded) = request
+            .header("authorization")?
+            .split_once(' ')
+            .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("basic"))?;
+        let pair = Zeroizing::new(STANDARD.decode(encoded.trim()).ok()?);
+        credentials.by_token(std::str::from_utf8(&pair).ok()?.split_once(':')?.1)
+    };
+    let backend = request.bearer_token().map_or_else(basic, |token| credentials.by_token(token))?;
+    Some(backend.client().with_deadline(DEADLINE))
 }
 
 impl http::Api for Api {
     type Error = Failure;
 
-    async fn handle(&self, request: &mut Request) -> Result<Response, Failure> {
+    async fn handle(&self, credentials: &Credentials, request: &mut Request) -> Result<Response, Failure> {
         if !matches!(request.method(), "GET" | "HEAD") {
             return Err(Failure::new(405, "the console is read-only"));
         }
         if let Some((content_type, text)) = asset(request.path()) {
             return Ok(secure(respond(200, content_type, text.to_owned())));
         }
-        let client = &self
-            .authenticate(request)
+        let client = &authenticate(credentials, request)
             .ok_or_else(|| Failure::new(401, "give a token as the password, with any user name"))?;
         let query = &Query::parse(request.uri().query().unwrap_or_default());
         let status = client.node_status().shared();

@@ -1,4 +1,4 @@
-//! Errors as Google's REST APIs send them.
+//! Errors as Google's APIs send them.
 
 use serde_json::json;
 
@@ -21,6 +21,24 @@ pub(super) enum Code {
     Unavailable,
 }
 
+impl Code {
+    /// The gRPC code, the HTTP status, and the name in JSON.
+    const fn forms(self) -> (tonic::Code, u16, &'static str) {
+        match self {
+            Self::InvalidArgument => (tonic::Code::InvalidArgument, 400, "INVALID_ARGUMENT"),
+            Self::FailedPrecondition => (tonic::Code::FailedPrecondition, 400, "FAILED_PRECONDITION"),
+            Self::Unauthenticated => (tonic::Code::Unauthenticated, 401, "UNAUTHENTICATED"),
+            Self::PermissionDenied => (tonic::Code::PermissionDenied, 403, "PERMISSION_DENIED"),
+            Self::NotFound => (tonic::Code::NotFound, 404, "NOT_FOUND"),
+            Self::AlreadyExists => (tonic::Code::AlreadyExists, 409, "ALREADY_EXISTS"),
+            Self::ResourceExhausted => (tonic::Code::ResourceExhausted, 429, "RESOURCE_EXHAUSTED"),
+            Self::Internal => (tonic::Code::Internal, 500, "INTERNAL"),
+            Self::Unimplemented => (tonic::Code::Unimplemented, 501, "UNIMPLEMENTED"),
+            Self::Unavailable => (tonic::Code::Unavailable, 503, "UNAVAILABLE"),
+        }
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Error {
     code: Code,
@@ -39,6 +57,10 @@ impl Error {
     pub(super) fn new(code: Code, message: impl Into<String>) -> Self {
         Self { code, message: message.into() }
     }
+
+    pub(super) fn status(&self) -> tonic::Status {
+        tonic::Status::new(self.code.forms().0, &self.message)
+    }
 }
 
 impl ApiError for Error {
@@ -47,18 +69,7 @@ impl ApiError for Error {
     }
 
     fn response(&self) -> Response {
-        let (code, status) = match self.code {
-            Code::InvalidArgument => (400, "INVALID_ARGUMENT"),
-            Code::FailedPrecondition => (400, "FAILED_PRECONDITION"),
-            Code::Unauthenticated => (401, "UNAUTHENTICATED"),
-            Code::PermissionDenied => (403, "PERMISSION_DENIED"),
-            Code::NotFound => (404, "NOT_FOUND"),
-            Code::AlreadyExists => (409, "ALREADY_EXISTS"),
-            Code::ResourceExhausted => (429, "RESOURCE_EXHAUSTED"),
-            Code::Internal => (500, "INTERNAL"),
-            Code::Unimplemented => (501, "UNIMPLEMENTED"),
-            Code::Unavailable => (503, "UNAVAILABLE"),
-        };
+        let (_, code, status) = self.code.forms();
         respond(code, &json!({"error": {"code": code, "message": self.message, "status": status}}))
     }
 }
@@ -92,7 +103,7 @@ impl From<Rejection> for Error {
     fn from(rejection: Rejection) -> Self {
         let code = match rejection {
             Rejection::Forbidden(_) => Code::PermissionDenied,
-            Rejection::TooLarge(_) | Rejection::Incomplete => Code::InvalidArgument,
+            Rejection::TooLarge(_) | Rejection::Incomplete | Rejection::Encoding(_) => Code::InvalidArgument,
             Rejection::Busy => Code::Unavailable,
         };
         Self::new(code, rejection.to_string())

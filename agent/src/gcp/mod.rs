@@ -1,17 +1,17 @@
-//! The REST API of Google Cloud KMS (`docs/compatibility.md`).
+//! Google Cloud KMS over REST and gRPC (`docs/compatibility.md`).
 //!
 //! Key `K` of ring `R` is the key `R/K`, or for the ring `default` just `K`. Project and location are repeated, and otherwise ignored.
 
 mod crypto;
 mod error;
+mod grpc;
 mod keys;
 mod rings;
 mod versions;
 
-use std::sync::Arc;
-
 use base64::Engine as _;
 use serde_json::{Value, json};
+use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
 
 use self::error::{Code, Error, invalid};
@@ -27,33 +27,74 @@ const MAX_PAGE: usize = 1000;
 type Result<T> = std::result::Result<T, Error>;
 
 pub(crate) struct Api {
-    credentials: Arc<Credentials>,
+    grpc: grpc::Service,
 }
 
 impl Api {
-    pub(crate) const fn new(credentials: Arc<Credentials>) -> Self {
-        Self { credentials }
+    pub(crate) fn new() -> std::result::Result<Self, symbolon_client::Error> {
+        let broken = || symbolon_client::Error::new(ErrorCode::Internal, "the built-in gRPC descriptors are invalid");
+        Ok(Self { grpc: grpc::Service::new().ok_or_else(broken)? })
     }
 }
 
 impl http::Api for Api {
     type Error = Error;
 
-    async fn handle(&self, request: &mut Request) -> Result<Response> {
-        let backend = request.bearer_token().and_then(|token| self.credentials.by_token(token));
+    const SERVES_HTTP2: bool = true;
+
+    async fn handle(&self, credentials: &Credentials, request: &mut Request) -> Result<Response> {
+        let backend = request.bearer_token().and_then(|token| credentials.by_token(token));
         let backend = backend
             .ok_or_else(|| Error::new(Code::Unauthenticated, "Request had invalid authentication credentials."))?;
-        let body = Fields::parse(&request.body(BODY_BYTES).await?)?;
+        if grpc::is_used_by(request) {
+            let method = self.grpc.method(request)?;
+            return method.respond(method.read(request).await?.run(backend).await?);
+        }
+        Ok(respond(200, &RestCall::read(request).await?.run(backend).await?))
+    }
+
+    fn adapt_error(request: &Request, error: &Error) -> Option<Response> {
+        grpc::is_used_by(request).then(|| error.status().into_http())
+    }
+}
+
+/// A call in the terms of the REST API.
+struct RestCall {
+    method: String,
+    /// The path after `/v1/`.
+    resource: String,
+    /// What follows the resource and a colon, such as `encrypt`.
+    verb: String,
+    body: Fields,
+    query: Fields,
+}
+
+impl RestCall {
+    async fn read(request: &mut Request) -> Result<Self> {
+        let body = request.body(BODY_BYTES).await?;
+        let body = Fields::parse(&request.inflate(body, "content-encoding", BODY_BYTES).await?)?;
         let path = request.decoded_path();
-        let (resource, verb) = path.rsplit_once(':').filter(|(_, verb)| !verb.contains('/')).unwrap_or((&path, ""));
+        let path = path.strip_prefix("/v1/").ok_or_else(no_route)?;
+        let (resource, verb) = path.rsplit_once(':').filter(|(_, verb)| !verb.contains('/')).unwrap_or((path, ""));
+        // Java's clients cannot send PATCH.
+        let method = request.header("x-http-method-override").filter(|_| request.method() == "POST");
+        Ok(Self {
+            method: method.unwrap_or(request.method()).to_owned(),
+            resource: resource.to_owned(),
+            verb: verb.to_owned(),
+            body: body.renamed(camel_case),
+            query: request.query().renamed(camel_case),
+        })
+    }
+
+    async fn run(self, backend: &Backend) -> Result<Value> {
+        let Self { method, resource, verb, body, query } = self;
         let segments: Vec<&str> = resource.split('/').collect();
-        let ["", "v1", "projects", project, "locations", location, rest @ ..] = segments.as_slice() else {
+        let ["projects", project, "locations", location, rest @ ..] = segments.as_slice() else {
             return Err(no_route());
         };
-        let location = format!("projects/{project}/locations/{location}");
-        let call =
-            Call { backend, location, body: body.renamed(camel_case), query: request.query().renamed(camel_case) };
-        Ok(respond(200, &route(&call, request.method(), rest, verb).await?))
+        let call = Call { backend, location: format!("projects/{project}/locations/{location}"), body, query };
+        Box::pin(route(&call, &method, rest, &verb)).await
     }
 }
 
@@ -127,6 +168,7 @@ async fn route(call: &Call<'_>, method: &str, path: &[&str], verb: &str) -> Resu
     let version = key.version(number)?;
     match (method, path, verb) {
         ("POST", [], "encrypt") => Box::pin(crypto::encrypt(call, &key, Some(version))).await,
+        ("POST", [], "decrypt") => invalid("decrypting takes the name of the key: the ciphertext names its version"),
         ("POST", [], "asymmetricSign") => Box::pin(crypto::sign(call, &key, version)).await,
         ("POST", [], "macSign") => Box::pin(crypto::mac_sign(call, &key, version)).await,
         ("POST", [], "macVerify") => Box::pin(crypto::mac_verify(call, &key, version)).await,

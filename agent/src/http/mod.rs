@@ -5,48 +5,67 @@ pub(crate) mod tls;
 
 use std::convert::Infallible;
 use std::net::IpAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http_body_util::Full;
+use http_body_util::combinators::BoxBody;
+use http_body_util::{BodyExt as _, Full};
 use hyper::StatusCode;
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 use hyper::http::uri::Authority;
-use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto;
 use symbolon_client::Error;
 use symbolon_files::escape;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
 pub(crate) use self::request::Request;
-use crate::config::Settings;
+use crate::access::Access;
+use crate::credentials::Credentials;
 use crate::{misconfigured, socket};
 
 /// Connections of one listener. More wait to be accepted.
 const MAX_CONNECTIONS: usize = 1024;
 /// Requests that all listeners work on at once.
 const MAX_REQUESTS: u32 = 1024;
-const HEADER_BYTES: usize = 32 * 1024;
+/// Requests at once on one HTTP/2 connection.
+const MAX_STREAMS: u32 = 128;
+const HEADER_BYTES: u16 = 32 * 1024;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longer than clients keep idle connections, so that they are the ones to close them.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+/// For the last requests of an idle connection. The slowest is a first ECDSA signature.
+const DRAIN_TIMEOUT: Duration = Duration::from_mins(5);
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 static OPEN_REQUESTS: Semaphore = Semaphore::const_new(MAX_REQUESTS as usize);
 
-pub(crate) type Response = hyper::Response<Full<Bytes>>;
+pub(crate) type Response = hyper::Response<BoxBody<Bytes, Infallible>>;
 
 /// One service's protocol.
 pub(crate) trait Api: Send + Sync + 'static {
     type Error: ApiError;
 
-    fn handle(&self, request: &mut Request) -> impl Future<Output = Result<Response, Self::Error>> + Send;
+    /// Whether clients may use HTTP/2 as well as HTTP/1.1.
+    const SERVES_HTTP2: bool = false;
+
+    fn handle(
+        &self,
+        credentials: &Credentials,
+        request: &mut Request,
+    ) -> impl Future<Output = Result<Response, Self::Error>> + Send;
+
+    /// An error in the form of a second protocol on the same listener, if the request uses that.
+    fn adapt_error(_: &Request, _: &Self::Error) -> Option<Response> {
+        None
+    }
 }
 
 /// An error in a service's own form.
@@ -64,6 +83,8 @@ pub(crate) enum Rejection {
     /// The body exceeds this many bytes.
     TooLarge(usize),
     Incomplete,
+    /// The body's compression is damaged or not supported.
+    Encoding(&'static str),
     /// Other large bodies take all the memory.
     Busy,
 }
@@ -71,7 +92,7 @@ pub(crate) enum Rejection {
 impl std::fmt::Display for Rejection {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Forbidden(reason) => f.write_str(reason),
+            Self::Forbidden(reason) | Self::Encoding(reason) => f.write_str(reason),
             Self::TooLarge(limit) => write!(f, "the request body is too large: the limit is {limit} bytes"),
             Self::Incomplete => f.write_str("the request body did not arrive in full"),
             Self::Busy => f.write_str("too many large requests are under way"),
@@ -80,7 +101,7 @@ impl std::fmt::Display for Rejection {
 }
 
 pub(crate) fn respond(status: u16, content_type: &'static str, body: String) -> Response {
-    let mut response = Response::new(Full::from(body));
+    let mut response = Response::new(Full::from(body).boxed());
     *response.status_mut() = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
@@ -95,31 +116,32 @@ pub(crate) async fn finish_open_requests() {
 pub(crate) struct Listener {
     name: &'static str,
     listener: TcpListener,
-    tls: Option<TlsAcceptor>,
-    hosts: Vec<String>,
+    access: watch::Receiver<Arc<Access>>,
 }
 
 impl Listener {
     /// `name` is that of its flag.
-    pub(crate) async fn bind(name: &'static str, address: &str, settings: &Settings) -> Result<Self, Error> {
+    pub(crate) async fn bind(
+        name: &'static str,
+        address: &str,
+        access: watch::Receiver<Arc<Access>>,
+    ) -> Result<Self, Error> {
         let (shown, address) = (escape::excerpt(address), socket::resolve(name, address).await?);
-        let tls = settings.tls.as_ref().map(tls::acceptor).transpose()?;
-        if tls.is_none() && !address.ip().is_loopback() {
+        if access.borrow().tls.is_none() && !address.ip().is_loopback() {
             let hint = "set [tls] in the file of --config; `symbolon-agent --init DIR` writes one";
             return Err(misconfigured(format!("--{name} {shown} is not on loopback, so it needs TLS"), hint));
         }
-        let listener = socket::listen(address).await?;
-        Ok(Self { name, listener, tls, hosts: settings.hosts.clone() })
+        Ok(Self { name, listener: socket::listen(address).await?, access })
     }
 
     pub(crate) async fn serve(self, api: impl Api) {
-        let Self { name, listener, tls, hosts } = self;
-        let (scheme, address) = (if tls.is_some() { "https" } else { "http" }, listener.local_addr());
+        let Self { name, listener, access } = self;
+        let (scheme, address) = (if access.borrow().tls.is_some() { "https" } else { "http" }, listener.local_addr());
         tracing::info!(
             "listening: --{name} on {scheme}://{}",
             address.map(|address| address.to_string()).unwrap_or_default()
         );
-        let server = Arc::new(Server { name, api, tls, hosts });
+        let server = Arc::new(Server { name, api, access });
         socket::accept_forever(
             MAX_CONNECTIONS,
             || listener.accept(),
@@ -132,22 +154,29 @@ impl Listener {
 struct Server<A> {
     name: &'static str,
     api: A,
-    tls: Option<TlsAcceptor>,
-    hosts: Vec<String>,
+    access: watch::Receiver<Arc<Access>>,
 }
 
 impl<A: Api> Server<A> {
     async fn connection(self: Arc<Self>, stream: TcpStream) -> std::io::Result<()> {
         stream.set_nodelay(true)?;
-        match self.tls.clone() {
-            Some(tls) => self.requests(timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await??).await,
+        let tls = self.access.borrow().tls.clone();
+        match tls {
+            Some(mut tls) => {
+                let protocols = A::SERVES_HTTP2.then_some("h2").into_iter().chain(["http/1.1"]);
+                tls.alpn_protocols = protocols.map(Vec::from).collect();
+                let handshake = TlsAcceptor::from(Arc::new(tls)).accept(stream);
+                self.requests(timeout(HANDSHAKE_TIMEOUT, handshake).await??).await;
+            }
             None => self.requests(stream).await,
         }
         Ok(())
     }
 
     async fn requests(self: Arc<Self>, stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) {
+        let activity = Notify::new();
         let service = service_fn(|request| {
+            activity.notify_one();
             let server = Arc::clone(&self);
             async move {
                 let permit = OPEN_REQUESTS.acquire().await;
@@ -156,16 +185,26 @@ impl<A: Api> Server<A> {
                 Ok::<_, Infallible>(task.await.unwrap_or_else(|_| respond(500, "text/plain", String::new())))
             }
         });
-        let mut builder = http1::Builder::new();
-        builder.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT).max_buf_size(HEADER_BYTES);
-        // Idle and dropped connections end in errors too, which are not worth a line.
-        let _ = builder.serve_connection(TokioIo::new(stream), service).await;
+        let mut builder = auto::Builder::new(TokioExecutor::new());
+        builder.http1().timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT).max_buf_size(HEADER_BYTES.into());
+        builder.http2().max_header_list_size(HEADER_BYTES.into()).max_concurrent_streams(MAX_STREAMS);
+        let builder = if A::SERVES_HTTP2 { builder } else { builder.http1_only() };
+        let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
+        loop {
+            tokio::select! {
+                // Idle and dropped connections end in errors too, which are not worth a line.
+                _ = connection.as_mut() => return,
+                active = timeout(IDLE_TIMEOUT, activity.notified()) => if active.is_err() { break },
+            }
+        }
+        connection.as_mut().graceful_shutdown();
+        let _ = timeout(DRAIN_TIMEOUT, connection).await;
     }
 
     async fn answer(&self, request: hyper::Request<Incoming>) -> Response {
-        let mut request = Request::new(request);
-        let result = match self.admit(&request) {
-            Ok(()) => self.api.handle(&mut request).await,
+        let (mut request, access) = (Request::new(request), Arc::clone(&self.access.borrow()));
+        let result = match admit(&access, &request) {
+            Ok(()) => self.api.handle(&access.credentials, &mut request).await,
             Err(rejection) => Err(rejection.into()),
         };
         request.discard_body().await;
@@ -182,22 +221,20 @@ impl<A: Api> Server<A> {
                     escape::line(error.message())
                 );
             }
-            response
+            A::adapt_error(&request, &error).unwrap_or(response)
         })
     }
+}
 
-    fn admit(&self, request: &Request) -> Result<(), Rejection> {
-        if request.headers().contains_key("origin") {
-            return Err(Rejection::Forbidden("requests from web pages are refused"));
-        }
-        // With TLS, the certificate already keeps a rebound name from reaching the agent.
-        if (self.tls.is_some() && self.hosts.is_empty())
-            || is_known_host(request.header("host").unwrap_or_default(), &self.hosts)
-        {
-            return Ok(());
-        }
-        Err(Rejection::Forbidden("the Host header is not among `hosts` in the agent's configuration"))
+fn admit(access: &Access, request: &Request) -> Result<(), Rejection> {
+    if request.headers().contains_key("origin") {
+        return Err(Rejection::Forbidden("requests from web pages are refused"));
     }
+    // With TLS, the certificate already keeps a rebound name from reaching the agent.
+    if (access.tls.is_some() && access.hosts.is_empty()) || is_known_host(request.host(), &access.hosts) {
+        return Ok(());
+    }
+    Err(Rejection::Forbidden("the Host header is not among `hosts` in the agent's configuration"))
 }
 
 fn is_known_host(header: &str, hosts: &[String]) -> bool {

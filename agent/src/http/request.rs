@@ -1,7 +1,9 @@
 //! A request whose body is read only on demand, so that it can be authenticated first.
 
+use std::io::Read as _;
 use std::time::Duration;
 
+use flate2::bufread::MultiGzDecoder;
 use http_body_util::BodyExt as _;
 use hyper::body::{Body as _, Incoming};
 use hyper::http::request::Parts;
@@ -70,6 +72,11 @@ impl Request {
         self.head.headers.get(name)?.to_str().ok().filter(|value| !value.is_empty())
     }
 
+    /// The host and port that the client addressed.
+    pub(super) fn host(&self) -> &str {
+        self.header("host").or_else(|| Some(self.head.uri.authority()?.as_str())).unwrap_or_default()
+    }
+
     pub(crate) fn bearer_token(&self) -> Option<&str> {
         let (scheme, token) = self.header("authorization")?.split_once(' ')?;
         scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
@@ -90,17 +97,40 @@ impl Request {
                     return Err(Rejection::TooLarge(limit));
                 }
                 if size > SMALL_BODY && self.memory.is_none() {
-                    let most = u32::try_from(declared.unwrap_or(limit)).map_err(|_| Rejection::TooLarge(limit))?;
-                    self.memory = timeout(MEMORY_TIMEOUT, LARGE_BODIES.acquire_many(most))
-                        .await
-                        .map_err(|_| Rejection::Busy)?
-                        .ok();
+                    self.reserve(declared.unwrap_or(limit)).await?;
                 }
                 body.extend_from_slice(&data);
             }
             Ok(body)
         };
         timeout(BODY_TIMEOUT, read).await.unwrap_or(Err(Rejection::Incomplete))
+    }
+
+    /// Decompresses a body as `header` says. The result has at most `limit` bytes.
+    pub(crate) async fn inflate(&mut self, body: Bytes, header: &str, limit: usize) -> Result<Bytes, Rejection> {
+        let is = |name: &str| self.header(header).unwrap_or("identity").eq_ignore_ascii_case(name);
+        if is("identity") || body.is_empty() {
+            return Ok(body);
+        }
+        if !is("gzip") {
+            return Err(Rejection::Encoding("the only supported compression is gzip"));
+        }
+        self.reserve(limit).await?;
+        let mut inflated = Bytes::default();
+        let read = MultiGzDecoder::new(body.as_slice()).take(limit as u64 + 1).read_to_end(&mut inflated);
+        match read.map_err(|_| Rejection::Encoding("the request body is not valid gzip"))? {
+            size if size > limit => Err(Rejection::TooLarge(limit)),
+            _ => Ok(inflated),
+        }
+    }
+
+    /// Waits for a share of [`LARGE_BODIES`], in place of any earlier one.
+    async fn reserve(&mut self, bytes: usize) -> Result<(), Rejection> {
+        let permits = u32::try_from(bytes).map_err(|_| Rejection::TooLarge(bytes))?;
+        self.memory = None;
+        self.memory =
+            timeout(MEMORY_TIMEOUT, LARGE_BODIES.acquire_many(permits)).await.map_err(|_| Rejection::Busy)?.ok();
+        Ok(())
     }
 
     /// A client that is still sending would see a reset connection in place of the error.

@@ -12,7 +12,6 @@ use symbolon_files::input::{self, SMALL_BYTES};
 use symbolon_files::secret::show_path;
 use symbolon_files::text::{decode, tidy};
 use symbolon_protocol::error::ErrorCode;
-use tokio_rustls::TlsAcceptor;
 use zeroize::Zeroizing;
 
 use crate::config::Tls;
@@ -28,7 +27,7 @@ pub(crate) fn read_chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, Er
     })
 }
 
-pub(super) fn acceptor(Tls { certificate, key }: &Tls) -> Result<TlsAcceptor, Error> {
+pub(crate) fn server_config(Tls { certificate, key }: &Tls) -> Result<ServerConfig, Error> {
     let unusable = |problem: String| {
         Error::new(ErrorCode::LocalFile, problem)
             .with_hint("[tls] takes a PEM certificate chain and its unencrypted PEM key")
@@ -36,10 +35,8 @@ pub(super) fn acceptor(Tls { certificate, key }: &Tls) -> Result<TlsAcceptor, Er
     let chain = read_chain(certificate)?;
     let private = PrivateKeyDer::from_pem_slice(Zeroizing::new(tidy(&read_secret(key)?)).as_bytes())
         .map_err(|_| unusable(format!("{} holds no private key", show_path(key))))?;
-    let mut config = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
+    ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
         .with_safe_default_protocol_versions()
         .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, private))
-        .map_err(|error| unusable(format!("{} and {} do not fit: {error}", show_path(certificate), show_path(key))))?;
-    config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    Ok(TlsAcceptor::from(Arc::new(config)))
+        .map_err(|error| unusable(format!("{} and {} do not fit: {error}", show_path(certificate), show_path(key))))
 }

@@ -76,7 +76,7 @@ impl From<Rejection> for Error {
         let status = match rejection {
             Rejection::Forbidden(_) => 403,
             Rejection::TooLarge(_) => 413,
-            Rejection::Incomplete => 400,
+            Rejection::Incomplete | Rejection::Encoding(_) => 400,
             Rejection::Busy => 503,
         };
         Self::new(status, rejection.to_string())

@@ -13,8 +13,6 @@ mod signing;
 mod sys;
 mod tools;
 
-use std::sync::Arc;
-
 use serde::Serialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
@@ -113,22 +111,15 @@ fn listing(keys: impl IntoIterator<Item = String>, is_truncated: bool) -> Result
     Ok(Reply { warnings, ..Reply::new(json!({"keys": keys})) })
 }
 
+#[derive(Default)]
 pub(crate) struct Api {
-    credentials: Arc<Credentials>,
     health: sys::Health,
-}
-
-impl Api {
-    /// `backends` are those of all tokens.
-    pub(crate) fn new(credentials: Arc<Credentials>, backends: Vec<Arc<Backend>>) -> Self {
-        Self { credentials, health: sys::Health::new(backends) }
-    }
 }
 
 impl http::Api for Api {
     type Error = Error;
 
-    async fn handle(&self, request: &mut Request) -> Result<Response> {
+    async fn handle(&self, credentials: &Credentials, request: &mut Request) -> Result<Response> {
         let (path, query) = (request.decoded_path(), request.query());
         let path = path.strip_prefix("/v1/").ok_or_else(Error::absent)?;
         let verb = match request.method() {
@@ -144,11 +135,11 @@ impl http::Api for Api {
         if let (Verb::Read, &["sys", page @ ("health" | "seal-status" | "init" | "leader")]) =
             (verb, segments.as_slice())
         {
-            return self.health.page(page, &query).await;
+            return self.health.page(credentials, page, &query).await;
         }
         let token = request.header("x-vault-token").or_else(|| request.bearer_token()).unwrap_or_default().to_owned();
         let backend =
-            self.credentials.by_token(&token).ok_or_else(|| Error::new(403, "permission denied: invalid token"))?;
+            credentials.by_token(&token).ok_or_else(|| Error::new(403, "permission denied: invalid token"))?;
         if request.header("x-vault-wrap-ttl").is_some_and(|ttl| ttl != "0") {
             return bad("response wrapping is not supported: the agent keeps no state");
         }

@@ -1,6 +1,5 @@
 //! The calls under `sys/` and `auth/token/` that clients make by themselves.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
@@ -12,7 +11,7 @@ use tokio::sync::Mutex;
 
 use super::route::{Engine, is_kv_word};
 use super::{Call, Error, JSON, Reply, Result, Verb, bad, data, no_content, tools};
-use crate::backend::Backend;
+use crate::credentials::Credentials;
 use crate::fields::{Fields, extend};
 use crate::http::{self, Response};
 
@@ -24,24 +23,19 @@ const HEALTH_TTL: Duration = Duration::from_secs(1);
 const HEALTH_IDENTITIES: usize = 3;
 
 /// The agent counts as sealed while no node is ready.
+#[derive(Default)]
 pub(super) struct Health {
-    backends: Vec<Arc<Backend>>,
     last: Mutex<Option<(Instant, bool)>>,
 }
 
 impl Health {
-    pub(super) fn new(mut backends: Vec<Arc<Backend>>) -> Self {
-        backends.truncate(HEALTH_IDENTITIES);
-        Self { backends, last: Mutex::default() }
-    }
-
-    async fn is_sealed(&self) -> bool {
+    async fn is_sealed(&self, credentials: &Credentials) -> bool {
         let mut last = self.last.lock().await;
         if let Some((_, sealed)) = last.filter(|(at, _)| at.elapsed() < HEALTH_TTL) {
             return sealed;
         }
         let mut probes = Vec::new();
-        for backend in &self.backends {
+        for backend in credentials.token_holders().into_iter().take(HEALTH_IDENTITIES) {
             probes.push(async { backend.client().ready_node().await.ok().flatten().ok_or(()) }.boxed());
         }
         let sealed = probes.is_empty() || select_ok(probes).await.is_err();
@@ -49,7 +43,7 @@ impl Health {
         sealed
     }
 
-    pub(super) async fn page(&self, page: &str, query: &Fields) -> Result<Response> {
+    pub(super) async fn page(&self, credentials: &Credentials, page: &str, query: &Fields) -> Result<Response> {
         let send = |status, body: Value| Ok(http::respond(status, JSON, body.to_string()));
         let sealed = match page {
             "init" => return send(200, json!({"initialized": true})),
@@ -63,7 +57,7 @@ impl Health {
                     }),
                 );
             }
-            _ => self.is_sealed().await,
+            _ => self.is_sealed(credentials).await,
         };
         let mut body = json!({"initialized": true, "sealed": sealed, "version": VERSION, "cluster_name": "symbolon", "cluster_id": "symbolon"});
         if page == "seal-status" {

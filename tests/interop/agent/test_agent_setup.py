@@ -12,7 +12,7 @@ import requests
 from cryptography import x509
 
 from applications import APPLICATIONS, outcome, round_trip
-from harness import BIN, Agent, Process, run, wait_for
+from harness import BIN, Process, run, wait_for
 
 AGENT = BIN / "symbolon-agent"
 
@@ -47,14 +47,6 @@ def test_init_writes_private_secrets_and_keeps_what_exists(tmp_path):
     run(AGENT, "--init", directory)
     second = contents(directory)
     assert [name for name in first if first[name] != second[name]] == ["token"]
-
-
-@pytest.fixture(scope="module")
-def tls_agent(cluster, tmp_path_factory):
-    directory = tmp_path_factory.mktemp("tls")
-    with Agent(cluster, directory, args=["--config", directory / "agent.toml"]) as agent:
-        agent.ca = str(directory / "tls.crt")
-        yield agent
 
 
 def test_clients_that_trust_the_certificate_of_init_work_over_tls(application, tls_agent, shared_key, monkeypatch):

@@ -1,7 +1,7 @@
 import pytest
 from google.protobuf import json_format
 
-from gcp_client import ED25519, HMAC_SHA256, connect, create, create_ring, parse_strictly, version
+from gcp_client import ED25519, HMAC_SHA256, connect, connect_grpc, create, create_ring, parse_strictly, version
 
 
 @pytest.fixture(autouse=True)
@@ -9,14 +9,16 @@ def strict_parser(monkeypatch):
     monkeypatch.setattr(json_format, "Parse", parse_strictly)
 
 
-@pytest.fixture(scope="session")
-def client(agent):
-    return connect(agent)
+@pytest.fixture(
+    scope="session", params=[connect, pytest.param(connect_grpc, marks=pytest.mark.long)], ids=["rest", "grpc"]
+)
+def client(agent, request):
+    return request.param(agent)
 
 
 @pytest.fixture(scope="session")
 def ring(client):
-    return create_ring(client, "gcp-tests")
+    return create_ring(client, f"gcp-{client.transport.kind}")
 
 
 @pytest.fixture

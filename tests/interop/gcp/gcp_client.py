@@ -1,11 +1,13 @@
-"""google-cloud-kms over REST, with every answer checked against its protobuf message."""
+"""google-cloud-kms over REST, with every answer checked against its protobuf message, and over gRPC."""
 
 import json
 from contextlib import contextmanager
 
+import grpc
 import pytest
 from google.api_core.exceptions import GoogleAPICallError
 from google.cloud import kms
+from google.cloud.kms_v1.services.key_management_service.transports import KeyManagementServiceGrpcTransport
 from google.oauth2.credentials import Credentials
 from google.protobuf import json_format
 
@@ -30,6 +32,26 @@ def connect(agent, token=None):
     )
 
 
+class Bearer(grpc.UnaryUnaryClientInterceptor):
+    """gRPC's own credentials need TLS."""
+
+    def __init__(self, token):
+        self.metadata = [("authorization", f"Bearer {token}")]
+
+    def intercept_unary_unary(self, continuation, details, request):
+        return continuation(details._replace(metadata=self.metadata), request)
+
+
+def grpc_channel(agent, token=None, **options):
+    channel = grpc.insecure_channel(agent.gcp.removeprefix("http://"), **options)
+    return grpc.intercept_channel(channel, Bearer(token or agent.token))
+
+
+def connect_grpc(agent, token=None, **options):
+    transport = KeyManagementServiceGrpcTransport(channel=grpc_channel(agent, token, **options))
+    return kms.KeyManagementServiceClient(transport=transport)
+
+
 def parse_strictly(text, message, ignore_unknown_fields):
     """The client itself skips unknown fields and enum values."""
     return json_format.ParseDict(json.loads(text), message)
@@ -40,6 +62,9 @@ def refused(status, match=None):
     """Over REST the client's exceptions tell only the HTTP status."""
     with pytest.raises(GoogleAPICallError, match=match) as caught:
         yield
+    if isinstance(caught.value.response, grpc.RpcError):
+        assert caught.value.grpc_status_code.name == status, caught.value
+        return
     error = caught.value.response.json()["error"]
     assert error["status"] == status, caught.value
     assert error["code"] == caught.value.code == HTTP_STATUS[status]

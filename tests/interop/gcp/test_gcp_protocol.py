@@ -1,6 +1,7 @@
 """Tokens, protobuf's JSON, malformed requests, and methods that are not supported."""
 
 import base64
+import gzip
 
 import pytest
 import requests
@@ -9,8 +10,8 @@ from google.auth.exceptions import RefreshError
 from gcp_client import LOCATION, connect, crc32c, decrypt, refused, version
 
 
-def send(agent, path, token, **request):
-    headers = {"Authorization": f"Bearer {token}"} if token else {}
+def send(agent, path, token, headers=None, **request):
+    headers = (headers or {}) | ({"Authorization": f"Bearer {token}"} if token else {})
     return requests.post(f"{agent.gcp}/v1/{path}", headers=headers, **request)
 
 
@@ -34,6 +35,26 @@ def test_both_spellings_of_names_numbers_and_bytes(agent, client, key):
         answer = send(agent, f"{key}:encrypt", agent.token, json=body).json()
         assert answer["verifiedPlaintextCrc32c"]
         assert decrypt(client, key, base64.b64decode(answer["ciphertext"])) == data
+
+
+def test_a_patch_as_java_sends_it(agent, client, own_key):
+    def patch(body, encoding="gzip"):
+        headers = {"Content-Encoding": encoding, "X-HTTP-Method-Override": "PATCH"}
+        return send(agent, own_key, agent.token, headers, params={"updateMask": "labels"}, data=body)
+
+    body = gzip.compress(b'{"labels": {"team": "shop"}}')
+    for response, cause in (
+        (patch(body[:-4]), "not valid gzip"),
+        (patch(body, "br"), "only supported compression"),
+        (patch(gzip.compress(b" " * 5_000_000)), "too large"),
+    ):
+        assert response.status_code == 400 and cause in response.text
+    assert patch(body).ok and client.get_crypto_key(name=own_key).labels == {"team": "shop"}
+
+
+def test_only_a_post_may_name_another_method(agent, own_key):
+    headers = {"Authorization": f"Bearer {agent.token}", "X-HTTP-Method-Override": "POST"}
+    assert requests.get(f"{agent.gcp}/v1/{version(own_key)}:destroy", headers=headers).status_code == 501
 
 
 def test_enums_may_be_names(agent, ring, name):

@@ -102,6 +102,22 @@ def test_clients_connect_until_the_key_is_revoked(site):
         site.agent.wait_for("the reason", lambda: re.search("handshake not signed.*revoked", site.agent.log()))
 
 
+def test_a_reload_takes_only_a_certificate_of_the_key(site):
+    certificate = site.directory / "www.crt"
+
+    def served():
+        with site.connect() as connection:
+            return connection.getpeercert()["subject"][0][0][1]
+
+    with site.serve(), site.connect() as established:
+        certificate.write_bytes(site.root.read_bytes())
+        assert site.agent.reload().startswith("not reloaded") and served() == "www"
+        names = ["--subject-key", site.key, "--subject", "CN=renewed", "--ip", "127.0.0.1"]
+        site.cluster.cli("x509", "issue", f"{site.key}-ca", "--issuer", site.root, *names, "--out", certificate)
+        assert site.agent.reload() == "reloaded" and served() == "renewed"
+        assert echo(established, b"still here") == b"still here"
+
+
 def test_a_burst_of_handshakes_waits_its_turn(site):
     def call(number):
         with site.connect() as connection:

@@ -1,0 +1,74 @@
+//! What the HTTP listeners take from files: credentials with their identities, the certificate, and host names.
+
+use std::sync::Arc;
+
+use rustls::ServerConfig;
+use symbolon_client::Error;
+use symbolon_client::connection::Connection;
+use symbolon_files::secret::show_path;
+
+use crate::Args;
+use crate::backend::Backend;
+use crate::config::{ClientSettings, Settings};
+use crate::credentials::Credentials;
+use crate::http::tls;
+
+/// One reading of the files. A request keeps the one that it began with.
+pub(crate) struct Access {
+    pub(crate) credentials: Credentials,
+    pub(crate) tls: Option<ServerConfig>,
+    pub(crate) hosts: Vec<String>,
+}
+
+impl Access {
+    pub(crate) async fn load(args: &Args, identities: &mut Identities<'_>) -> Result<Self, Error> {
+        let flags = ClientSettings {
+            token_file: args.token_file.clone(),
+            aws_credentials: args.aws_credentials.clone(),
+            ..ClientSettings::default()
+        };
+        let (mut credentials, settings) = (Credentials::default(), Arc::clone(&identities.settings));
+        for client in [&flags].into_iter().chain(&settings.clients).filter(|client| client.has_credentials()) {
+            credentials.add(client, &identities.of(client).await?)?;
+            let identity = client.identity.clone().map_or_else(|| identities.connection.identity_path(), Ok)?;
+            for file in client.token_file.iter().chain(&client.aws_credentials) {
+                tracing::info!("{} has the rights of the identity {}", show_path(file), show_path(&identity));
+            }
+        }
+        let serves_http = [&args.vault, &args.aws, &args.gcp, &args.console].into_iter().any(Option::is_some);
+        let tls = settings.tls.as_ref().filter(|_| serves_http).map(tls::server_config).transpose()?;
+        Ok(Self { credentials, tls, hosts: settings.hosts.clone() })
+    }
+}
+
+/// Loads the agent's own identity only if something uses it.
+pub(crate) struct Identities<'a> {
+    connection: &'a Connection,
+    settings: Arc<Settings>,
+    own: Option<Arc<Backend>>,
+}
+
+impl<'a> Identities<'a> {
+    /// Reads the configuration file, if there is one.
+    pub(crate) fn new(args: &Args, connection: &'a Connection) -> Result<Self, Error> {
+        let settings = args.config.as_deref().map(Settings::load).transpose()?.unwrap_or_default();
+        Ok(Self { connection, settings: Arc::new(settings), own: None })
+    }
+
+    pub(crate) async fn own(&mut self) -> Result<Arc<Backend>, Error> {
+        let own = match self.own.take() {
+            Some(own) => own,
+            None => Backend::connect(self.connection, &self.settings).await?,
+        };
+        Ok(Arc::clone(self.own.insert(own)))
+    }
+
+    async fn of(&mut self, client: &ClientSettings) -> Result<Arc<Backend>, Error> {
+        if client.identity.is_none() {
+            return self.own().await;
+        }
+        let mut connection = self.connection.clone();
+        (connection.identity, connection.second_factor) = (client.identity.clone(), client.second_factor.clone());
+        Backend::connect(&connection, &self.settings).await
+    }
+}
