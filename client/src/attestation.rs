@@ -48,7 +48,7 @@ impl Client {
         let certificate = shown.filter(|shown| shown.shares.is_some()).and_then(|shown| shown.certificate.clone());
         let certificate = certificate
             .ok_or_else(|| Error::new(ErrorCode::WrongState, format!("that version of key `{name}` has no shares")))?;
-        let core = self.trust().check_certificate(&certificate, &key.view.id, name, certificate.core.version)?.core;
+        let core = self.trust().check_unserved_certificate(&certificate, &key.view.id, name)?.core;
         let followed = self.trust().followed();
         let command = KeyCommand::Attest { version: core.version, challenge: challenge.to_owned() };
         let ask = async |member: &Member| {

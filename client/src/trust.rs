@@ -403,6 +403,17 @@ impl Trust {
         certified.ed25519().ok_or_else(|| not_ed25519(name, key.suite(), "check_any_certificate"))
     }
 
+    /// [`Trust::check_certificate`] for a version that may never have served.
+    pub(crate) fn check_unserved_certificate(
+        &self,
+        certificate: &KeyCertificate,
+        key: &KeyId,
+        name: &Name,
+    ) -> Result<Certified, Refusal> {
+        let certified = self.check_or_refuse(certificate, key, name, certificate.core.version)?;
+        certified.ed25519().ok_or_else(|| not_ed25519(name, key.suite(), "check_any_certificate"))
+    }
+
     /// Checks the certificate of one version of a key.
     ///
     /// # Errors
@@ -414,13 +425,21 @@ impl Trust {
         name: &Name,
         version: KeyVersion,
     ) -> Result<AnyCertified, Refusal> {
-        self.check(certificate, key, name, version).inspect(|_| self.note_served(key, version)).map_err(|flaw| {
-            match flaw {
-                Flaw::False(refusal) => refusal,
-                Flaw::Newer(version) => newer(version),
-                Flaw::Incomplete => {
-                    incomplete(format!("shows an incomplete certificate for version {version} of key `{name}`"))
-                }
+        self.check_or_refuse(certificate, key, name, version).inspect(|_| self.note_served(key, version))
+    }
+
+    fn check_or_refuse(
+        &self,
+        certificate: &KeyCertificate,
+        key: &KeyId,
+        name: &Name,
+        version: KeyVersion,
+    ) -> Result<AnyCertified, Refusal> {
+        self.check(certificate, key, name, version).map_err(|flaw| match flaw {
+            Flaw::False(refusal) => refusal,
+            Flaw::Newer(version) => newer(version),
+            Flaw::Incomplete => {
+                incomplete(format!("shows an incomplete certificate for version {version} of key `{name}`"))
             }
         })
     }

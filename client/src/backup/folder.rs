@@ -10,13 +10,14 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use symbolon_files::{input, output};
 use symbolon_protocol::backup::VersionId;
 use symbolon_protocol::backup::file::{File as Format, LARGE_BYTES};
 use symbolon_protocol::error::{ErrorCode, Refusal};
-use symbolon_protocol::id::{KeyVersion, Name, NodeId};
+use symbolon_protocol::id::{ClusterId, KeyVersion, Name, NodeId};
 use symbolon_protocol::internal::backup::{Chain, Dealings, StateFile, WrittenDealings};
 use symbolon_protocol::membership::Followed;
 
@@ -24,6 +25,8 @@ use crate::error::Error;
 
 const STATE: &str = "state";
 const DEALINGS: &str = "dealings";
+/// Holds the error with which a service stopped for good.
+const ROLLED_BACK: &str = "rolled-back";
 /// Hexadecimal digits of a digest in a file name.
 const DIGEST_DIGITS: usize = 16;
 
@@ -32,7 +35,7 @@ const DIGEST_DIGITS: usize = 16;
 pub struct Folder {
     root: PathBuf,
     /// Held by the service.
-    _lock: Option<File>,
+    lock: Option<File>,
 }
 
 /// A full snapshot or a part, as its name describes it.
@@ -46,6 +49,22 @@ pub struct StatePath {
     pub path: PathBuf,
 }
 
+impl StatePath {
+    /// Reads the file, and verifies that the voters of this cluster signed it for the entry in its name.
+    ///
+    /// # Errors
+    /// `local_file` if it cannot be read, and otherwise `verification_failed`.
+    pub fn read_verified(&self, cluster: ClusterId) -> Result<StateFile, Error> {
+        let file: StateFile = read(&self.path)?;
+        file.verify().map_err(|refusal| in_file(&self.path, refusal))?;
+        if (file.manifest.origin.cluster, file.manifest.origin.index) != (cluster, self.index) {
+            let message = format!("{} is of another cluster or entry", self.path.display());
+            return Err(Error::new(ErrorCode::VerificationFailed, message));
+        }
+        Ok(file)
+    }
+}
+
 /// Reads a file of the folder.
 ///
 /// # Errors
@@ -56,6 +75,11 @@ pub fn read<F: Format>(path: &Path) -> Result<F, Error> {
         .map_err(|cause| Error::new(ErrorCode::VerificationFailed, format!("{} {cause}", path.display())))
 }
 
+fn rolled_back(message: String) -> Error {
+    Error::new(ErrorCode::WrongCluster, message)
+        .with_hint("if the nodes were rolled back, keep this folder and give the service a new one")
+}
+
 impl Folder {
     /// Opens a folder for reading.
     ///
@@ -63,7 +87,7 @@ impl Folder {
     /// `local_file` if it is not a backup folder.
     pub fn open(root: &Path) -> Result<Self, Error> {
         if root.join(STATE).is_dir() {
-            return Ok(Self { root: root.to_owned(), _lock: None });
+            return Ok(Self { root: root.to_owned(), lock: None });
         }
         let error = Error::new(ErrorCode::LocalFile, format!("{} is not a backup folder", root.display()));
         Err(error.with_hint("give the folder that `symbolon backup run --dir` writes"))
@@ -94,7 +118,7 @@ impl Folder {
             }
         }
         File::open(root).and_then(|root| root.sync_all()).map_err(failed)?;
-        let folder = Self { root: root.to_owned(), _lock: Some(lock) };
+        let folder = Self { root: root.to_owned(), lock: Some(lock) };
         for directory in [STATE, DEALINGS] {
             folder
                 .list(directory)?
@@ -105,13 +129,38 @@ impl Folder {
         Ok(folder)
     }
 
-    /// Creates the directories of a service's folder again if somebody has removed them.
+    /// Creates the directories of a service's folder again if somebody has removed them, but not on another file system:
+    /// its volume may have been unmounted.
     pub(super) fn repair(&mut self) -> Result<(), Error> {
-        // The lock is held on this directory.
-        if !self.root.join(STATE).is_dir() {
-            *self = Self::lock(&self.root)?;
+        let (root, state) = (self.root.clone(), self.root.join(STATE));
+        let failed = |error: io::Error| Error::file("write to", &root, &error);
+        let Some(locked) = self.lock.as_ref().map(File::metadata).transpose().map_err(failed)? else { return Ok(()) };
+        let nearest = state.ancestors().chain([Path::new(".")]).find_map(|path| path.metadata().ok());
+        if nearest.as_ref().is_none_or(|found| found.dev() != locked.dev()) {
+            let error = Error::new(ErrorCode::LocalFile, format!("{} is no longer on its file system", root.display()));
+            return Err(error.with_hint("mount its volume again, and restart the service"));
         }
-        fs::create_dir_all(self.root.join(DEALINGS)).map_err(|error| Error::file("write to", &self.root, &error))
+        if nearest.is_some_and(|found| found.ino() != locked.ino()) {
+            *self = Self::lock(&root)?;
+        }
+        fs::create_dir_all(root.join(DEALINGS)).map_err(failed)
+    }
+
+    /// Keeps every service from writing here again, because the cluster is at an earlier entry than `later`. Its next
+    /// entries belong to another history.
+    pub(super) fn close_after_rollback(&self, later: &Path, index: u64) -> Error {
+        let message = format!("{} is later than the cluster's entry {index}", later.display());
+        // If the disk refuses this, the service still stops.
+        let _ = fs::write(self.root.join(ROLLED_BACK), format!("{message}\n"));
+        rolled_back(message)
+    }
+
+    pub(super) fn check_open(&self) -> Result<(), Error> {
+        let marker = self.root.join(ROLLED_BACK);
+        if marker.exists() {
+            return Err(rolled_back(format!("{} marks this folder as later than the cluster", marker.display())));
+        }
+        Ok(())
     }
 
     /// Its path.

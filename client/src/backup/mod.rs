@@ -195,6 +195,11 @@ impl Client {
         }
     }
 
+    /// What no backup service has written yet, according to one node; `None` if none has ever run.
+    async fn backlog(&self) -> Result<Option<Backlog>, Error> {
+        Ok(self.show_backup_status(None, None).await?.backlog)
+    }
+
     /// The backups of a key, according to one node. It needs state version 3.
     async fn key_backups(&self, key: KeyId) -> Result<KeyBackups, Error> {
         self.query_any("backups of a key", self.prepare_for(ServiceCommand::ShowKey, key, VersionSelector::All)?).await

@@ -6,7 +6,7 @@ use std::collections::btree_map::Entry;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{KeyVersion, Name};
 use symbolon_protocol::internal::backup::KeyBackups;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, OnceCell};
 
 use super::BackupStatus;
 use crate::client::Client;
@@ -18,13 +18,14 @@ pub struct BackupReach<'a> {
     known: Mutex<BTreeMap<Name, KeyBackups>>,
     /// Whether each target has a backup.
     checked: Mutex<BTreeMap<(Name, KeyVersion), bool>>,
+    may_have_service: OnceCell<bool>,
 }
 
 impl<'a> BackupReach<'a> {
     /// Begins without any lookups.
     #[must_use]
     pub fn new(client: &'a Client) -> Self {
-        Self { client, known: Mutex::default(), checked: Mutex::default() }
+        Self { client, known: Mutex::default(), checked: Mutex::default(), may_have_service: OnceCell::new() }
     }
 
     /// Refuses a move from a key that was ever backed up or restored, unless the new version is written or in a good
@@ -56,7 +57,21 @@ impl<'a> BackupReach<'a> {
     /// # Errors
     /// As [`Self::check`].
     pub async fn check_secret(&self, from: &Name, to: &Name, version: KeyVersion) -> Result<(), Error> {
-        if self.backups(from).await?.has_service { self.check(from, to, version).await } else { Ok(()) }
+        let has_service = match self.backups(from).await {
+            // A role for secrets does not show their keys, which matters only where a service runs.
+            Err(error) if error.code() == ErrorCode::PermissionDenied && !self.may_have_service().await? => false,
+            backups => backups?.has_service,
+        };
+        if has_service { self.check(from, to, version).await } else { Ok(()) }
+    }
+
+    async fn may_have_service(&self) -> Result<bool, Error> {
+        let ask = async || match self.client.backlog().await {
+            // Services came with the same state version.
+            Err(error) if error.code() == ErrorCode::PermissionDenied => self.client.supports_deletion().await,
+            backlog => Ok(backlog?.is_some()),
+        };
+        self.may_have_service.get_or_try_init(ask).await.copied()
     }
 
     async fn backups(&self, key: &Name) -> Result<KeyBackups, Error> {

@@ -101,19 +101,26 @@ fn a_restore_from_the_folder_has_all_that_was_acknowledged_and_names_the_rest() 
 fn a_restore_of_an_earlier_state_names_later_keys_and_reserves_their_names() {
     let old = Cluster::start(3);
     let sh = prepared(&old);
-    sh.ok("symbolon key create stolen --purpose derive");
+    sh.ok("symbolon key create stolen --purpose derive; symbolon key create release --backup");
     let _ = old.new_client("leaver", "auditor", "*");
     let entry = sh.ok(&format!("{ONCE} -o json")).json()["index"].clone();
     sh.ok(&format!(
         "symbolon key rotate data; symbolon key create later --purpose derive
-         symbolon key revoke stolen --reason stolen; symbolon client remove leaver; {ONCE}"
+         symbolon key revoke stolen --reason stolen; symbolon client remove leaver
+         symbolon key rotate release; symbolon key suspend release; symbolon key policy data --deletion-lock on
+         echo 'forbid (principal, action == Action::\"sign\", resource);' >quiet.cedar; symbolon policy put quiet quiet.cedar
+         {ONCE}"
     ));
     let (new, sh) = successor(old, &sh, 3);
     let forgetful = restore(&new, "alice bob", &format!("$([ ! -e alice.handover ] && echo --as-of {entry})"));
     sh.run(&forgetful).says(&format!("chose entry {entry}, but"));
-    sh.ok("rm *.handover invitation");
+    sh.ok("rm *.handover invitation; echo junk >folder/state/999999.part");
     sh.ok(&restore(&new, "alice bob", &format!("--as-of {entry}")))
         .says("key `stolen` was suspended, revoked or deleted after")
+        .says("key `release` was suspended, revoked or deleted after")
+        .says("the rules of key `data` changed after")
+        .says("policy `quiet` changed after")
+        .says("some later changes may not be named")
         .says("client `leaver` was changed or removed after")
         .says("is left out, such as version 2 of key `data`")
         .says("key `data` loses its versions from after")
@@ -183,11 +190,48 @@ fn the_service_keeps_the_later_state_of_a_cluster_that_was_rolled_back() {
     }
     cluster.start_all();
 
-    sh.fails(6, "is later than the cluster's entry", ONCE);
+    sh.fails(3, "is later than the cluster's entry", "symbolon --identity job backup run --dir folder");
     // A chain that cannot be continued is no reason to set it aside.
-    sh.ok("echo junk >folder/state/999999.full");
-    sh.fails(6, "is later than the cluster's entry", ONCE);
+    sh.ok("rm folder/rolled-back; echo junk >folder/state/999999.full");
+    sh.fails(3, "is later than the cluster's entry", ONCE);
+    sh.ok("for key in other{1..16}; do symbolon key create $key --purpose derive; done");
+    sh.fails(3, "give the service a new one", ONCE);
     assert!(written.iter().flatten().all(|path| path.exists()), "{written:?}");
+
+    // A service that has missed the rollback does not continue the other history.
+    sh.ok(&format!("rm folder/rolled-back folder/state/999999.full; {ONCE}; {VERIFY}")).says("wrote a full snapshot");
+    assert_eq!(backup_of(&sh, "other1")["written"], true);
+}
+
+#[test]
+fn a_client_that_cannot_see_the_backups_does_not_rewrap_secrets_out_of_them() {
+    const REWRAP: &str = "symbolon --identity mover secret rewrap --all";
+    let cluster = Cluster::start(3);
+    let sh = prepared(&cluster);
+    sh.ok(&format!(
+        "echo value | symbolon secret put db --key data; symbolon identity new --file mover
+         for role in reader writer; do symbolon client add mover --public-key mover.pub --role secret-$role --secret '*'; done
+         symbolon key rotate data; {REWRAP}; {ONCE}; symbolon key rotate data"
+    ));
+    sh.run(REWRAP).exits(3).prints("takes a role on both keys");
+    sh.ok("symbolon client add mover --public-key mover.pub --role auditor --key data");
+    sh.run(REWRAP).exits(5).prints("has no good backup");
+    sh.ok(&format!("{ONCE}; {REWRAP}"));
+}
+
+#[test]
+fn the_service_does_not_refill_the_mount_point_of_its_volume() {
+    let cluster = Cluster::start(3);
+    let sh = prepared(&cluster);
+    let Some(_disk) = hurt::Memory::at(&sh.path("volume"), 16) else {
+        return skip("disk", "a volume that goes away", "no file system can be mounted here");
+    };
+    sh.ok("mkdir bare; ln -s volume folder");
+    let _service = serve(&sh);
+    wait_until("the service", PATIENCE, || backup_of(&sh, "data")["written"] == true);
+    sh.ok("ln -sfn bare folder");
+    wait_until("the warning", PATIENCE, || sh.read("service.log").contains("no longer on its file system"));
+    sh.ok("rmdir bare");
 }
 
 #[test]

@@ -83,8 +83,6 @@ pub struct Service<'a> {
     custody: Option<(Digest, Custody)>,
     /// The end of the folder's state; `None` if the next file must be a full snapshot.
     cursor: Option<Cursor>,
-    /// The entry at which the cluster was found behind the folder. Its later entries belong to another history.
-    rolled_back_to: Option<u64>,
     keys: BTreeMap<KeyId, KnownKey>,
     stored: BTreeMap<VersionId, Vec<StoredSet>>,
     due: BTreeMap<VersionId, Due>,
@@ -105,13 +103,14 @@ impl<'a> Service<'a> {
     /// Reads what the folder holds.
     ///
     /// # Errors
-    /// `wrong_cluster` if it is the folder of another cluster, and `not_found` for an unknown node in the options.
+    /// `wrong_cluster` if it is the folder of another cluster or of another history of this one, and `not_found` for an unknown node in the options.
     pub async fn open(
         client: &'a Client,
         folder: Folder,
         options: ServiceOptions,
         notify: &'a dyn Fn(Notice),
     ) -> Result<Self, Error> {
+        folder.check_open()?;
         if !options.without.is_empty() {
             client.list_members().await?;
         }
@@ -125,7 +124,6 @@ impl<'a> Service<'a> {
             proposal: None,
             custody: None,
             cursor: None,
-            rolled_back_to: None,
             keys: BTreeMap::new(),
             stored: BTreeMap::new(),
             due: BTreeMap::new(),
@@ -178,16 +176,18 @@ impl<'a> Service<'a> {
 
     async fn write(&mut self) -> Result<(), Error> {
         let (session, opened_at) = self.session().await?;
-        if let Some(index) = self.rolled_back_to {
-            return Err(state::rolled_back(self.folder.root(), index));
+        if self.custody.is_none() {
+            self.check_reported().await;
         }
         let custody = self.write_state(session, opened_at).await?;
         let dealt = self.deal_due(session, &custody).await;
         self.report(session).await?;
         if self.needs_reconciling {
-            self.prune(&custody).await?;
+            // Files that cannot be removed must not keep a version staged.
+            let pruned = self.prune(&custody).await;
             self.find_unreported(&custody).await?;
             self.report(session).await?;
+            pruned?;
             self.needs_reconciling = false;
         }
         dealt
@@ -200,10 +200,10 @@ impl<'a> Service<'a> {
             return Ok(open);
         }
         match self.begin().await {
+            Ok((_, index)) if (1..=self.index()).contains(&index) => {
+                Err(self.folder.close_after_rollback(self.folder.root(), index))
+            }
             Ok((id, index)) => {
-                if (1..=self.index()).contains(&index) {
-                    self.rolled_back_to = Some(index);
-                }
                 (self.session, self.proposal) = (Some(Session { id, index, opened: Instant::now() }), None);
                 Ok((id, index))
             }
@@ -258,7 +258,7 @@ impl<'a> Service<'a> {
                 self.stored.get(id).into_iter().flatten().all(|set| set.report.digest != record.digest)
             };
             let is_unknown = |(set, known): &(&WrittenDealings, Vec<DealingsRecord>)| {
-                let last = known.iter().rfind(|one| one.is_complete && one.custody == digest);
+                let last = known.iter().rfind(|one| one.custody == digest);
                 known.iter().all(|one| one.digest != set.digest) || last.is_some_and(|last| is_gone(&set.version, last))
             };
             let unknown: Vec<_> = batch.iter().zip(recorded).filter(is_unknown).map(|(set, _)| *set).collect();

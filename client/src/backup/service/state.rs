@@ -1,6 +1,6 @@
 //! Writes full snapshots and parts.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use symbolon_protocol::backup::custodian::Custody;
@@ -67,12 +67,6 @@ impl Attestable for IncrementRequest {
     }
 }
 
-/// The error for a folder or file that holds a later state than the cluster.
-pub(super) fn rolled_back(path: &Path, index: u64) -> Error {
-    Error::new(ErrorCode::VerificationFailed, format!("{} is later than the cluster's entry {index}", path.display()))
-        .with_hint("if the nodes were rolled back, keep this folder and give the service a new one")
-}
-
 impl Service<'_> {
     /// Continues the folder's newest chain, if it is intact.
     pub(super) fn read_state(&mut self) -> Result<(), Error> {
@@ -114,6 +108,14 @@ impl Service<'_> {
             next_part: Instant::now(),
         };
         Ok(Some((cursor, chain.state)))
+    }
+
+    /// Ends the folder's chain unless the cluster knows that it was written. Otherwise the service was killed before its
+    /// report, or the nodes were rolled back and have since reached that entry with another history.
+    pub(super) async fn check_reported(&mut self) {
+        let Some(cursor) = &mut self.cursor else { return };
+        let written_ms = self.client.backlog().await.ok().flatten().and_then(|backlog| backlog.written_ms);
+        cursor.is_broken |= written_ms < Some(cursor.time_ms);
     }
 
     pub(super) fn check_cluster(&self, found: ClusterId) -> Result<(), Error> {
@@ -198,6 +200,7 @@ impl Service<'_> {
         let (full_ms, mut files, part_bytes) = match self.cursor.take().filter(|_| file.manifest.since.is_some()) {
             Some(cursor) => (cursor.full_ms, cursor.files, cursor.part_bytes + bytes),
             None => {
+                self.keys.retain(|id, _| file.increment.keys.contains_key(id));
                 let (keys, secrets) = (file.increment.keys.len(), file.increment.secrets.len());
                 self.info(format!("wrote a full snapshot of entry {index}: {keys} keys, {secrets} secrets"));
                 // State time lags behind by up to a minute.
@@ -216,9 +219,10 @@ impl Service<'_> {
     /// may be the only record of later keys, so it stops the service instead.
     fn set_strays_aside(&self, index: u64) -> Result<(), Error> {
         for stray in self.folder.state_paths()?.iter().filter(|state| state.index > index) {
-            let is_genuine = |file: StateFile| file.manifest.origin.index == stray.index && file.verify().is_ok();
-            if folder::read(&stray.path).is_ok_and(is_genuine) {
-                return Err(rolled_back(&stray.path, index));
+            match stray.read_verified(self.client.trust().cluster()) {
+                Ok(_) => return Err(self.folder.close_after_rollback(&stray.path, index)),
+                Err(error) if error.code() == ErrorCode::LocalFile => return Err(error),
+                Err(_) => {}
             }
             self.warn(format!("a stray file is now {}", folder::set_aside(&stray.path)?.display()));
         }

@@ -1,8 +1,11 @@
 //! Which keys have a good backup: `backup status`, and the lines that other commands add.
 
+use std::collections::BTreeSet;
+
 use symbolon_client::backup::{BackupStatus, Overview};
 use symbolon_client::{Client, Error, Name, now_ms};
 use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::KeyVersion;
 
 use super::super::context::{Context, DEADLINE};
 use super::super::json::backup as json;
@@ -59,11 +62,13 @@ pub(in crate::cli) fn suggest_override(error: Error) -> Error {
     error.with_hint(hint)
 }
 
-/// Warns that a rewrap to these keys has not reached their staged versions.
-pub(in crate::cli) async fn warn_of_staged(context: &Context, client: &Client, keys: impl IntoIterator<Item = Name>) {
-    for key in keys {
+/// Warns that a rewrap to these versions has missed a newer one, which is staged or became current in the meantime.
+pub(in crate::cli) async fn warn_of_newer(context: &Context, client: &Client, targets: BTreeSet<(Name, KeyVersion)>) {
+    for (key, used) in targets {
         if let Some(version) = client.find_staged(&key).await {
             context.out.warn(&format!("version {version} of key `{key}` is staged: rewrap again once it is written"));
+        } else if client.peek_key(&key).await.is_ok_and(|now| now.view.current > Some(used)) {
+            context.out.warn(&format!("version {used} of key `{key}` is no longer current: rewrap again"));
         }
     }
 }

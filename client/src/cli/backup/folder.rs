@@ -33,6 +33,8 @@ pub(super) struct Opened<'a> {
     context: &'a Context,
     folder: Folder,
     chain: Chain,
+    /// Whether the user chose the entry.
+    is_chosen: bool,
     followed: Followed,
     /// The files of dealings that are damaged, or that a holder dealt wrongly.
     faults: Vec<String>,
@@ -50,7 +52,7 @@ impl<'a> Opened<'a> {
         let folder = Folder::open(path)?;
         let chain = folder.chain(as_of.unwrap_or(u64::MAX), inspect)?;
         let (followed, faults, culprits) = (chain.lineage.follow()?, Vec::new(), BTreeSet::new());
-        Ok(Self { context, folder, chain, followed, faults, culprits })
+        Ok(Self { context, folder, chain, is_chosen: as_of.is_some(), followed, faults, culprits })
     }
 
     pub(super) const fn cluster(&self) -> ClusterId {
@@ -224,7 +226,7 @@ impl<'a> Opened<'a> {
         self.context.out.note(&format!("the state is that of entry {index}, {}", parse::rfc3339(time_ms)));
         if let Some(later) = later {
             self.context.out.warn(&later.warning(index));
-            later.changes.undone(index).for_each(|warning| self.context.out.warn(&warning));
+            later.changes.undone(index).iter().for_each(|warning| self.context.out.warn(warning));
         }
         let missing = json::Folder::new(&self.chain, Vec::new(), (&dealt, &dealt), None).missing;
         if !missing.is_empty() {
@@ -233,12 +235,24 @@ impl<'a> Opened<'a> {
         self.check_faults("the handover has everything else", "have every custodian deal again with")
     }
 
-    /// What `--as-of` leaves behind; `None` if this is the newest state.
+    /// What `--as-of` leaves behind; `None` without that option.
     fn later_state(&self) -> Done<Option<LaterState>> {
+        if !self.is_chosen {
+            return Ok(None);
+        }
         let Chain { origin, state, .. } = &self.chain;
-        let (mut later, mut paths) = (LaterState::default(), self.folder.state_paths()?);
-        paths.retain(|path| path.index > origin.index);
-        for file in paths.iter().filter_map(|path| folder::read::<StateFile>(&path.path).ok()) {
+        let (mut later, mut end) = (LaterState::default(), origin.index);
+        for path in self.folder.state_paths()?.iter().filter(|path| path.index > origin.index) {
+            let file = match path.read_verified(origin.cluster) {
+                Ok(file) => file,
+                Err(error) => {
+                    self.context.out.warn(error.message());
+                    later.changes.is_incomplete = true;
+                    continue;
+                }
+            };
+            later.changes.is_incomplete |= file.manifest.since.is_some_and(|since| since != end);
+            end = path.index;
             later.changes.add(state, &file.increment);
             for (id, key) in &file.increment.keys {
                 let is_known =
@@ -250,7 +264,11 @@ impl<'a> Opened<'a> {
                 file.increment.secrets.iter().filter(|(path, secret)| state.secrets.get(*path) != Some(*secret));
             later.secrets.extend(changed.map(|(path, _)| path.clone()));
         }
-        Ok((!paths.is_empty()).then_some(later))
+        later
+            .changes
+            .check()
+            .map_err(|refusal| in_file(self.folder.root(), refusal).with_hint("choose a later entry"))?;
+        Ok(Some(later))
     }
 }
 

@@ -77,7 +77,9 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
         while let Some((result, path)) = results.next().await {
             report.add(&path, &result)?;
             if let Ok(Outcome::Moves(moves)) = &result {
-                targets.extend(moves.iter().map(|one| one.to.as_ref().unwrap_or(&one.from).key.clone()));
+                targets.extend(
+                    moves.iter().map(|one| one.to.as_ref().unwrap_or(&one.from)).map(|to| (to.key.clone(), to.version)),
+                );
             }
             // Files that need no request never wait, and a signal must still get through.
             tokio::task::yield_now().await;
@@ -87,7 +89,7 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
                 return Err(error.into());
             }
         }
-        coverage::warn_of_staged(context, client, targets).await;
+        coverage::warn_of_newer(context, client, targets).await;
         Ok(())
     })
     .await;

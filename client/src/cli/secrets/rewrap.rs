@@ -107,7 +107,8 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
     let work = stream::iter(secrets.values()).map(|secret| rewrapper.secret(secret)).buffered(args.parallel.into());
     let steps = work.inspect(|_| bar.inc(1)).concat().await;
     bar.finish_and_clear();
-    coverage::warn_of_staged(context, &client, rewrapper.targets.take().into_values().map(|target| target.name)).await;
+    let targets = rewrapper.targets.take().into_values().map(|target| (target.name, target.version));
+    coverage::warn_of_newer(context, &client, targets.collect()).await;
     report(context, steps)
 }
 
@@ -189,16 +190,20 @@ impl Rewrapper<'_> {
         {
             return Step::Waiting(*digest);
         }
-        if let Some(from) = from.filter(|_| !self.args.without_backup) {
-            match self.unless_outage(self.reach.check_secret(from, &target.name, target.version)).await {
-                // A role for secrets does not show their keys.
-                Err(error) if error.code() == ErrorCode::WrongState => {
-                    let message = format!("{}; back it up first, or add --without-backup", error.message());
-                    return Step::Failed(Error::new(error.code(), message));
+        if let Some(from) = from.filter(|_| !self.args.without_backup)
+            && let Err(error) = self.unless_outage(self.reach.check_secret(from, &target.name, target.version)).await
+        {
+            let remedy = match error.code() {
+                ErrorCode::WrongState => "back it up first",
+                ErrorCode::PermissionDenied => {
+                    "checking the backups takes a role on both keys, such as `auditor`: get one"
                 }
-                Err(error) if error.code() != ErrorCode::PermissionDenied => return Step::Failed(error),
-                Ok(()) | Err(_) => {}
-            }
+                _ => return Step::Failed(error),
+            };
+            return Step::Failed(Error::new(
+                error.code(),
+                format!("{}; {remedy}, or add --without-backup", error.message()),
+            ));
         }
         if self.args.dry_run {
             return Step::Pending;

@@ -11,7 +11,7 @@ use crate::state::backup::increment::{Increment, KeyEntry, RulesEntry};
 /// The names that one handover may list.
 const MAX_NAMES: usize = 100_000;
 
-/// The changes to keys and clients that a folder holds after the state that is restored.
+/// The changes to keys, clients and rules that a folder holds after the state that is restored.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LaterChanges {
     /// Keys that gained a version.
@@ -20,8 +20,27 @@ pub struct LaterChanges {
     pub withdrawn_keys: BTreeSet<Name>,
     /// Clients that were removed, or whose rights or credentials changed.
     pub changed_clients: BTreeSet<Name>,
+    /// Keys whose policy or deletion rules changed.
+    pub reconfigured_keys: BTreeSet<Name>,
+    /// Policies that were added, changed or removed.
+    pub changed_policies: BTreeSet<Name>,
+    /// Whether the custodians changed.
+    pub has_other_custodians: bool,
+    /// Whether the rules of key classes or the cluster settings changed.
+    pub has_other_settings: bool,
+    /// Whether a later file is damaged or missing, so that these lists may lack something.
+    pub is_incomplete: bool,
 }
-crate::wire_struct!(LaterChanges { extended_keys, withdrawn_keys, changed_clients });
+crate::wire_struct!(LaterChanges {
+    extended_keys,
+    withdrawn_keys,
+    changed_clients,
+    reconfigured_keys,
+    changed_policies,
+    has_other_custodians,
+    has_other_settings,
+    is_incomplete
+});
 
 impl LaterChanges {
     /// Adds the differences between the restored state and the next later file.
@@ -32,19 +51,36 @@ impl LaterChanges {
             if !key.live_versions().all(|(number, _)| is_known(number)) {
                 self.extended_keys.insert(name.clone());
             }
-            if before.is_some_and(|before| is_withdrawn(before, key)) {
-                self.withdrawn_keys.insert(name.clone());
-            } else {
-                self.withdrawn_keys.remove(name);
+            let is_reconfigured = |old: &KeyEntry| {
+                (&old.saved.record.policy, old.extras.deletion.rules)
+                    != (&key.saved.record.policy, key.extras.deletion.rules)
+            };
+            for (names, applies) in [
+                (&mut self.withdrawn_keys, before.is_some_and(|before| is_withdrawn(before, key))),
+                (&mut self.reconfigured_keys, before.is_some_and(is_reconfigured)),
+            ] {
+                if applies {
+                    names.insert(name.clone())
+                } else {
+                    names.remove(name)
+                };
             }
         }
-        if let Some((RulesEntry { snapshot: old, .. }, RulesEntry { snapshot: new, .. })) =
-            restored.rules.as_ref().zip(later.rules.as_ref())
-        {
-            let new: BTreeMap<_, _> = new.clients.iter().map(|client| (&client.record.name, client)).collect();
-            let changed = old.clients.iter().filter(|client| new.get(&client.record.name) != Some(client));
-            self.changed_clients = changed.map(|client| client.record.name.clone()).collect();
+        if let Some((old, new)) = restored.rules.as_ref().zip(later.rules.as_ref()) {
+            self.compare_rules(old, new);
         }
+    }
+
+    fn compare_rules(&mut self, old: &RulesEntry, new: &RulesEntry) {
+        self.has_other_settings = (&old.settings, &old.snapshot.classes) != (&new.settings, &new.snapshot.classes);
+        let (old, new) = (&old.snapshot, &new.snapshot);
+        self.has_other_custodians = old.custody != new.custody;
+        let policies = old.policies.keys().chain(new.policies.keys());
+        self.changed_policies =
+            policies.filter(|name| old.policies.get(*name) != new.policies.get(*name)).cloned().collect();
+        let clients: BTreeMap<_, _> = new.clients.iter().map(|client| (&client.record.name, client)).collect();
+        let changed = old.clients.iter().filter(|client| clients.get(&client.record.name) != Some(client));
+        self.changed_clients = changed.map(|client| client.record.name.clone()).collect();
     }
 
     /// Adds what another custodian lists.
@@ -52,40 +88,59 @@ impl LaterChanges {
         self.extended_keys.extend(other.extended_keys);
         self.withdrawn_keys.extend(other.withdrawn_keys);
         self.changed_clients.extend(other.changed_clients);
+        self.reconfigured_keys.extend(other.reconfigured_keys);
+        self.changed_policies.extend(other.changed_policies);
+        self.has_other_custodians |= other.has_other_custodians;
+        self.has_other_settings |= other.has_other_settings;
+        self.is_incomplete |= other.is_incomplete;
         self
     }
 
-    pub(super) fn check(&self) -> Result<(), Refusal> {
-        if self.extended_keys.len() + self.withdrawn_keys.len() + self.changed_clients.len() > MAX_NAMES {
-            return unverified(format!("it lists more than {MAX_NAMES} keys and clients that changed after its state"));
+    /// Checks the limit on names.
+    ///
+    /// # Errors
+    /// `verification_failed` above it.
+    pub fn check(&self) -> Result<(), Refusal> {
+        let keys = [&self.extended_keys, &self.withdrawn_keys, &self.reconfigured_keys];
+        if keys.into_iter().chain([&self.changed_clients, &self.changed_policies]).map(BTreeSet::len).sum::<usize>()
+            > MAX_NAMES
+        {
+            return unverified(format!("it lists more than {MAX_NAMES} names that changed after its state"));
         }
         Ok(())
     }
 
-    /// A warning for each withdrawal that restoring the state at `index` undoes.
-    pub fn undone(&self, index: u64) -> impl Iterator<Item = String> {
-        let keys = self.withdrawn_keys.iter().map(move |name| {
+    /// A warning for each change of access that the state at `index` lacks.
+    #[must_use]
+    pub fn undone(&self, index: u64) -> Vec<String> {
+        let after = format!("after entry {index}, which the restored state lacks");
+        let mut warnings = Vec::new();
+        warnings.extend(self.withdrawn_keys.iter().map(|name| {
+            format!("key `{name}` was suspended, revoked or deleted {after}: `restore confirm --except-key {name}` keeps it suspended")
+        }));
+        warnings.extend(self.changed_clients.iter().map(|name| {
             format!(
-                "key `{name}` was suspended, revoked or deleted after entry {index}, which this restore undoes: \
-                 `restore confirm --except-key {name}` keeps it suspended"
+                "client `{name}` was changed or removed {after}: `restore confirm --except-client {name}` leaves it out"
             )
-        });
-        keys.chain(self.changed_clients.iter().map(move |name| {
-            format!(
-                "client `{name}` was changed or removed after entry {index}, which this restore undoes: \
-                 `restore confirm --except-client {name}` leaves it out"
-            )
-        }))
+        }));
+        warnings.extend(self.reconfigured_keys.iter().map(|name| format!("the rules of key `{name}` changed {after}")));
+        warnings.extend(self.changed_policies.iter().map(|name| format!("policy `{name}` changed {after}")));
+        warnings.extend(self.has_other_custodians.then(|| format!("the custodians changed {after}")));
+        warnings.extend(self.has_other_settings.then(|| format!("key classes or cluster settings changed {after}")));
+        warnings.extend(self.is_incomplete.then(|| {
+            format!("a file after entry {index} is damaged or missing, so some later changes may not be named")
+        }));
+        warnings
     }
 }
 
+/// The withdrawal of a later version counts too: the restored key would serve with its predecessor.
 fn is_withdrawn(before: &KeyEntry, after: &KeyEntry) -> bool {
     let (before, after) = (&before.saved, &after.saved);
     let is_out =
         |state| matches!(state, KeyState::Suspended | KeyState::Revoked | KeyState::Destroying | KeyState::Destroyed);
-    let mut states =
-        before.versions.iter().filter_map(|(number, old)| Some((old.state, after.versions.get(number)?.state)));
-    states.any(|(old, new)| old != new && is_out(new))
+    let old_state = |number| before.versions.get(number).map(|old| old.state);
+    after.versions.iter().any(|(number, new)| is_out(new.state) && old_state(number) != Some(new.state))
         || (after.controls.suspended && !before.controls.suspended)
         || after.controls.min_version > before.controls.min_version
 }

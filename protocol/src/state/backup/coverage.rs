@@ -116,17 +116,22 @@ pub(super) fn confirm<T: Tables>(
     Ok(())
 }
 
-/// Whether the custodians with this digest have verified a set that the folder still has. That holds for the complete set
-/// which was reported last, and for degraded sets until a complete one is verified.
+/// The set that stands for a version: the last one reported for the custodians with this digest. Earlier ones may have
+/// left the folder.
+fn last_set(
+    tables: &impl Tables,
+    version: &VersionId,
+    custody: Option<Digest>,
+) -> Result<Option<DealingsRecord>, StoreFault> {
+    Ok(sets(tables, version)?.into_iter().rfind(|set| Some(set.custody) == custody))
+}
+
 pub(super) fn is_verified(
     tables: &impl Tables,
     version: &VersionId,
     custody: Option<Digest>,
 ) -> Result<bool, StoreFault> {
-    let sets = sets(tables, version)?.into_iter().filter(|set| Some(set.custody) == custody);
-    let (complete, degraded): (Vec<_>, Vec<_>) = sets.partition(|set| set.is_complete);
-    let any_verified = |sets: &[DealingsRecord]| sets.iter().any(|set| set.is_verified);
-    Ok(complete.last().is_some_and(|set| set.is_verified) || (any_verified(&degraded) && !any_verified(&complete)))
+    Ok(last_set(tables, version, custody)?.is_some_and(|set| set.is_verified))
 }
 
 /// What would be lost of a key together with its cluster.
@@ -167,14 +172,13 @@ impl Exposure {
         };
         let saved = inclusion.saved.filter(|saved| Some(saved.custody) == custody);
         for version in due_records(tables, key)? {
-            let mut sets = sets(tables, &(*key, version.number))?;
-            sets.retain(|set| Some(set.custody) == custody);
+            let set = last_set(tables, &(*key, version.number), custody)?;
             let is_in_file = saved.as_ref().is_some_and(|saved| saved.versions.contains(&version.number));
-            if is_in_file || sets.iter().any(DealingsRecord::is_written) {
+            if is_in_file || set.as_ref().is_some_and(DealingsRecord::is_written) {
                 exposure.written.insert(version.number);
             } else {
                 exposure.unwritten.insert(version.number, version.created_ms);
-                exposure.degraded.extend((!sets.is_empty()).then_some(version.number));
+                exposure.degraded.extend(set.map(|_| version.number));
             }
         }
         Ok(exposure)

@@ -84,7 +84,7 @@ pub(super) fn check_deletable(tables: &impl Tables, key: &KeyRecord, selector: V
         Some(number) if selector == VersionSelector::Number(number) || key.current.is_none() => {
             let message = format!(
                 "version {number} of key `{0}` is staged, so it serves nothing and cannot be withdrawn: wait until \
-                 `symbolon backup run` has written it, or run `symbolon backup exclude {0}` first",
+                 `symbolon backup run` has written it, or run `symbolon backup promote {0}` first",
                 key.name
             );
             Err(Refusal::new(ErrorCode::WrongState, message).into())

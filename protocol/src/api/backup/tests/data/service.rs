@@ -106,7 +106,7 @@ fn the_receipts_of_enough_custodians_verify_a_set_and_never_lapse() {
 }
 
 #[test]
-fn receipts_do_not_verify_a_complete_set_that_replaces_theirs() {
+fn receipts_do_not_verify_a_set_that_replaces_theirs() {
     let (mut cluster, key, session) = Cluster::with_staged();
     let again = WrittenDealings { digest: Digest::from_bytes([7; 32]), ..set(key, 1, true) };
     let mut unsaved_after = |written: &[WrittenDealings], confirmed: &[WrittenDealings]| {
@@ -116,12 +116,13 @@ fn receipts_do_not_verify_a_complete_set_that_replaces_theirs() {
     };
     let first = [set(key, 1, true), set(key, 2, false)];
     assert_eq!(unsaved_after(&first, &first), [].into());
-    assert_eq!(unsaved_after(&[again, set(key, 2, true)], &first), [v(1)].into());
-    assert_eq!(unsaved_after(&[set(key, 1, true)], &[]), [].into(), "the verified set is back in the folder");
-    assert_eq!(unsaved_after(&[again], &[again, set(key, 2, true)]), [].into());
-    // The degraded set may be pruned by now.
+    assert_eq!(unsaved_after(&[again, set(key, 2, true)], &first), [v(1), v(2)].into());
+    assert_eq!(unsaved_after(&first, &[]), [].into(), "the verified sets are back in the folder");
+    assert_eq!(unsaved_after(&[again, set(key, 2, true)], &[again, set(key, 2, true)]), [].into());
     let replacement = WrittenDealings { digest: Digest::from_bytes([8; 32]), ..set(key, 2, true) };
     assert_eq!(unsaved_after(&[replacement], &[]), [v(2)].into());
+    assert_eq!(unsaved_after(&[set(key, 1, false)], &[]), [v(1), v(2)].into());
+    assert_eq!(cluster.exposure(key).degraded, [v(1)].into(), "the complete set was lost while a holder was down");
 }
 
 #[test]
