@@ -1,4 +1,4 @@
-//! Reads the agent's files again on SIGHUP. Either all of them take effect or none, and no connection is closed.
+//! Reads the agent's files again on SIGHUP. Credentials change all at once or not at all, and no connection is closed.
 
 use std::sync::Arc;
 
@@ -28,27 +28,32 @@ impl Reloader {
             // Reading a file may block, and must not hold up any call.
             match tokio::task::spawn_blocking(move || Handle::current().block_on(reloader.reload())).await {
                 Ok(Ok(())) => tracing::info!("reloaded"),
-                Ok(Err(error)) => {
-                    let [message, hint] =
-                        [error.message(), error.hint()].map(|text| escape::line(&secret::redact(text)));
-                    tracing::error!("not reloaded, so the earlier credentials stay valid: {message} ({hint})");
-                }
+                Ok(Err(outcome)) => tracing::error!("not reloaded{outcome}"),
                 Err(error) => tracing::error!("not reloaded: {error}"),
             }
         }
     }
 
-    async fn reload(&self) -> Result<(), Error> {
+    /// The certificate of `--tls` comes last and by itself: checking it needs the cluster, and withdrawing a token must not.
+    async fn reload(&self) -> Result<(), String> {
+        let explain = |what: &str, error: Error| {
+            let [message, hint] = [error.message(), error.hint()].map(|text| escape::line(&secret::redact(text)));
+            format!("{what}: {message} ({hint})")
+        };
+        let mut identities =
+            self.reload_access().await.map_err(|error| explain(", so the earlier credentials stay valid", error))?;
+        let Some(proxy) = &self.proxy else { return Ok(()) };
+        let reloaded = async { proxy.reload(identities.own().await?.client()).await };
+        reloaded.await.map_err(|error| explain(" in full: --tls keeps its certificate", error))
+    }
+
+    async fn reload_access(&self) -> Result<Identities<'_>, Error> {
         let mut identities = Identities::new(&self.args, &self.connection)?;
         let access = Access::load(&self.args, &mut identities).await?;
         if access.tls.is_some() != self.access.borrow().tls.is_some() {
             return Err(misconfigured("[tls] was added or removed", "restart the agent to turn TLS on or off"));
         }
-        // The last step that can fail.
-        if let Some(proxy) = &self.proxy {
-            proxy.reload(identities.own().await?.client()).await?;
-        }
         self.access.send_replace(Arc::new(access));
-        Ok(())
+        Ok(identities)
     }
 }

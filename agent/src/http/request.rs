@@ -7,7 +7,7 @@ use flate2::bufread::MultiGzDecoder;
 use http_body_util::BodyExt as _;
 use hyper::body::{Body as _, Incoming};
 use hyper::http::request::Parts;
-use hyper::{HeaderMap, Uri};
+use hyper::{HeaderMap, Uri, Version};
 use percent_encoding::percent_decode_str;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
@@ -133,9 +133,12 @@ impl Request {
         Ok(())
     }
 
-    /// A client that is still sending would see a reset connection in place of the error.
+    /// A client that is still sending would see a reset connection in place of the error. HTTP/2 ends only the stream.
     pub(super) async fn discard_body(&mut self) {
-        if !self.body.is_end_stream() && !self.head.headers.contains_key("expect") {
+        if self.head.version < Version::HTTP_2
+            && !self.body.is_end_stream()
+            && !self.head.headers.contains_key("expect")
+        {
             let _ = timeout(DISCARD_TIMEOUT, async { while let Some(Ok(_)) = self.body.frame().await {} }).await;
         }
     }

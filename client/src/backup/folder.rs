@@ -146,10 +146,8 @@ impl Folder {
         fs::create_dir_all(root.join(DEALINGS)).map_err(failed)
     }
 
-    /// Keeps every service from writing here again, because the cluster is at an earlier entry than `later`. Its next
-    /// entries belong to another history.
-    pub(super) fn close_after_rollback(&self, later: &Path, index: u64) -> Error {
-        let message = format!("{} is later than the cluster's entry {index}", later.display());
+    /// Keeps every service from writing here again, because the cluster now has another history.
+    pub(super) fn close_after_rollback(&self, message: String) -> Error {
         // If the disk refuses this, the service still stops.
         let _ = fs::write(self.root.join(ROLLED_BACK), format!("{message}\n"));
         rolled_back(message)
@@ -158,7 +156,7 @@ impl Folder {
     pub(super) fn check_open(&self) -> Result<(), Error> {
         let marker = self.root.join(ROLLED_BACK);
         if marker.exists() {
-            return Err(rolled_back(format!("{} marks this folder as later than the cluster", marker.display())));
+            return Err(rolled_back(format!("{} marks this folder as one of another history", marker.display())));
         }
         Ok(())
     }

@@ -172,35 +172,47 @@ fn the_service_refills_an_emptied_folder_and_keeps_track_of_verified_sets() {
     assert_eq!(backup_of(&sh, "data")["versions_without_backup"], json!([2]));
 }
 
-#[test]
-fn the_service_keeps_the_later_state_of_a_cluster_that_was_rolled_back() {
-    let mut cluster = Cluster::start(3);
-    let sh = prepared(&cluster);
+/// Saves the directories of all nodes, runs `script`, and puts them back.
+fn roll_back_after(cluster: &mut Cluster, script: impl FnOnce()) {
     let directories = [1, 2, 3].map(|node| (cluster.node_directory(node), cluster.scratch(&format!("earlier{node}"))));
     cluster.kill_all();
     directories.iter().for_each(|(directory, earlier)| hurt::copy(directory, earlier));
     cluster.start_all();
-    // More entries than the rolled-back cluster reaches during the test.
-    sh.ok(&format!("for key in later{{1..12}}; do symbolon key create $key --purpose derive; done; {ONCE}"));
-    let written = [files(&sh, "state"), files(&sh, "dealings")];
+    script();
     cluster.kill_all();
     for (directory, earlier) in &directories {
         fs::remove_dir_all(directory).unwrap();
         hurt::copy(earlier, directory);
     }
     cluster.start_all();
+}
 
-    sh.fails(3, "is later than the cluster's entry", "symbolon --identity job backup run --dir folder");
+#[test]
+fn the_service_keeps_the_later_state_of_a_cluster_that_was_rolled_back() {
+    let mut cluster = Cluster::start(3);
+    let sh = prepared(&cluster);
+    let mut service = serve(&sh);
+    sh.ok("symbolon cluster settings --enable backup-require; symbolon key rotate data");
+    // More entries than the rolled-back cluster reaches before the service looks.
+    let later = "for key in later{1..12}; do symbolon key create $key --purpose derive; done; symbolon key rotate data";
+    roll_back_after(&mut cluster, || drop(sh.ok(later)));
+    let written = [files(&sh, "state"), files(&sh, "dealings")];
+    assert!(!eventually("the service to stop", PATIENCE, || service.succeeded()));
+    assert!(sh.read("service.log").contains("is later than the cluster's entry"), "{}", sh.read("service.log"));
+
     // A chain that cannot be continued is no reason to set it aside.
     sh.ok("rm folder/rolled-back; echo junk >folder/state/999999.full");
     sh.fails(3, "is later than the cluster's entry", ONCE);
-    sh.ok("for key in other{1..16}; do symbolon key create $key --purpose derive; done");
+    sh.ok("symbolon cluster settings --disable backup-require; rm -f folder/state/999999.full
+           for key in other{1..30}; do symbolon key create $key --purpose derive; done");
     sh.fails(3, "give the service a new one", ONCE);
     assert!(written.iter().flatten().all(|path| path.exists()), "{written:?}");
 
-    // A service that has missed the rollback does not continue the other history.
-    sh.ok(&format!("rm folder/rolled-back folder/state/999999.full; {ONCE}; {VERIFY}")).says("wrote a full snapshot");
+    // A service that has missed the rollback continues neither the other history's chain nor its dealings.
+    sh.ok(&format!("rm folder/rolled-back; {ONCE}")).says("wrote a full snapshot");
     assert_eq!(backup_of(&sh, "other1")["written"], true);
+    sh.fails(3, "another version 3 of key `data`", &format!("symbolon key rotate data; {ONCE}"));
+    assert_eq!(backup_of(&sh, "data")["written"], false);
 }
 
 #[test]

@@ -35,12 +35,14 @@ pub(super) struct StoredSet {
     pub(super) report: WrittenDealings,
     pub(super) custody: Digest,
     pub(super) dealers: Vec<NodeId>,
+    pub(super) public_key: [u8; 32],
 }
 
 impl From<&Dealings> for StoredSet {
     fn from(dealings: &Dealings) -> Self {
         let dealers = dealings.part.dealings.keys().copied().collect();
-        Self { report: dealings.report(), custody: dealings.custody.digest(), dealers }
+        let public_key = dealings.part.certificate.core.public_key;
+        Self { report: dealings.report(), custody: dealings.custody.digest(), dealers, public_key }
     }
 }
 

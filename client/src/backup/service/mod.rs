@@ -88,7 +88,10 @@ pub struct Service<'a> {
     due: BTreeMap<VersionId, Due>,
     /// What the cluster does not know yet.
     unreported: Vec<WrittenDealings>,
-    reported_index: u64,
+    /// The entry of its last report; `None` before the first.
+    reported_index: Option<u64>,
+    /// Whether the nodes may have restarted since it last checked that the cluster knows the folder.
+    may_be_rolled_back: bool,
     /// Whether the folder must be compared with the cluster's records, and pruned.
     needs_reconciling: bool,
     /// When it last looked for missing files.
@@ -128,7 +131,8 @@ impl<'a> Service<'a> {
             stored: BTreeMap::new(),
             due: BTreeMap::new(),
             unreported: Vec::new(),
-            reported_index: 0,
+            reported_index: None,
+            may_be_rolled_back: true,
             needs_reconciling: true,
             files_checked: Instant::now(),
             turn: 0,
@@ -145,6 +149,7 @@ impl<'a> Service<'a> {
     /// Any failure of the cluster or the disk. Nothing is lost, and the next step tries again.
     pub async fn step(&mut self) -> Result<Option<Duration>, Error> {
         let result = self.write().await;
+        self.may_be_rolled_back |= result.is_err();
         // The session may be over: it has expired, or the custodians have changed.
         let is_closed = |error: &Error| matches!(error.code(), ErrorCode::NotFound | ErrorCode::WrongState);
         if let Some(id) = self.session.as_ref().map(|session| session.id)
@@ -176,8 +181,9 @@ impl<'a> Service<'a> {
 
     async fn write(&mut self) -> Result<(), Error> {
         let (session, opened_at) = self.session().await?;
-        if self.custody.is_none() {
-            self.check_reported().await;
+        if self.may_be_rolled_back {
+            self.check_reported().await?;
+            self.may_be_rolled_back = false;
         }
         let custody = self.write_state(session, opened_at).await?;
         let dealt = self.deal_due(session, &custody).await;
@@ -200,11 +206,9 @@ impl<'a> Service<'a> {
             return Ok(open);
         }
         match self.begin().await {
-            Ok((_, index)) if (1..=self.index()).contains(&index) => {
-                Err(self.folder.close_after_rollback(self.folder.root(), index))
-            }
             Ok((id, index)) => {
                 (self.session, self.proposal) = (Some(Session { id, index, opened: Instant::now() }), None);
+                self.may_be_rolled_back = true;
                 Ok((id, index))
             }
             Err(error) => open.map(|(open, _)| open).ok_or(error),
@@ -232,17 +236,17 @@ impl<'a> Service<'a> {
     /// Tells the cluster what is on disk, which promotes staged versions.
     async fn report(&mut self, session: Digest) -> Result<(), Error> {
         let through = self.index();
-        while self.reported_index < through || !self.unreported.is_empty() {
+        while self.reported_index < Some(through) || !self.unreported.is_empty() {
             let dealings: Vec<_> = self.unreported.iter().take(BATCH).copied().collect();
             let count = dealings.len();
             self.client.order_command(ServiceCommand::Written { session, through, dealings }).await?;
             self.unreported.drain(..count);
-            self.reported_index = through;
+            self.reported_index = Some(through);
         }
         Ok(())
     }
 
-    /// Finds the sets that an earlier run has written and not reported, and those that replace a set which is gone.
+    /// Finds the sets that an earlier run has written and not reported, and those that replace a set which is gone or degraded.
     async fn find_unreported(&mut self, custody: &Custody) -> Result<(), Error> {
         let digest = custody.digest();
         let versions = self.stored.keys().filter(|(key, number)| self.is_live(key, *number));
@@ -259,7 +263,9 @@ impl<'a> Service<'a> {
             };
             let is_unknown = |(set, known): &(&WrittenDealings, Vec<DealingsRecord>)| {
                 let last = known.iter().rfind(|one| one.custody == digest);
-                known.iter().all(|one| one.digest != set.digest) || last.is_some_and(|last| is_gone(&set.version, last))
+                let is_worse = |last: &DealingsRecord| set.is_complete && !last.is_complete && !last.is_verified;
+                known.iter().all(|one| one.digest != set.digest)
+                    || last.is_some_and(|last| is_gone(&set.version, last) || is_worse(last))
             };
             let unknown: Vec<_> = batch.iter().zip(recorded).filter(is_unknown).map(|(set, _)| *set).collect();
             self.unreported.extend(unknown);

@@ -110,12 +110,33 @@ impl Service<'_> {
         Ok(Some((cursor, chain.state)))
     }
 
-    /// Ends the folder's chain unless the cluster knows that it was written. Otherwise the service was killed before its
-    /// report, or the nodes were rolled back and have since reached that entry with another history.
-    pub(super) async fn check_reported(&mut self) {
-        let Some(cursor) = &mut self.cursor else { return };
-        let written_ms = self.client.backlog().await.ok().flatten().and_then(|backlog| backlog.written_ms);
-        cursor.is_broken |= written_ms < Some(cursor.time_ms);
+    /// Forgets the folder's chain unless the cluster knows that it was written. Otherwise the service was killed before its
+    /// report, or the nodes were rolled back. One node's word is enough for that: the voters sign the full snapshot that
+    /// follows, and only that can close the folder.
+    pub(super) async fn check_reported(&mut self) -> Result<(), Error> {
+        let written = match self.client.backlog().await {
+            Err(error) if error.code() == ErrorCode::PermissionDenied => 0,
+            backlog => backlog?.map_or(0, |backlog| backlog.written_index),
+        };
+        if written < self.reported_index.unwrap_or_else(|| self.index()) {
+            (self.cursor, self.reported_index) = (None, None);
+        }
+        Ok(())
+    }
+
+    /// A version that has other key material than its dealings in the folder was made again after a rollback.
+    fn check_same_history(&self, increment: &Increment) -> Result<(), Error> {
+        for (id, key) in &increment.keys {
+            for (number, version) in key.live_versions() {
+                if self.stored.get(&(*id, number)).into_iter().flatten().any(|set| set.public_key != version.public_key)
+                {
+                    let (folder, name) = (self.folder.root().display(), &key.saved.record.name);
+                    let message = format!("{folder} has another version {number} of key `{name}` than the cluster");
+                    return Err(self.folder.close_after_rollback(message));
+                }
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn check_cluster(&self, found: ClusterId) -> Result<(), Error> {
@@ -192,6 +213,7 @@ impl Service<'_> {
 
     fn store(&mut self, file: &StateFile) -> Result<(), Error> {
         file.verify()?;
+        self.check_same_history(&file.increment)?;
         if file.manifest.since.is_none() {
             self.set_strays_aside(file.manifest.origin.index)?;
         }
@@ -220,7 +242,10 @@ impl Service<'_> {
     fn set_strays_aside(&self, index: u64) -> Result<(), Error> {
         for stray in self.folder.state_paths()?.iter().filter(|state| state.index > index) {
             match stray.read_verified(self.client.trust().cluster()) {
-                Ok(_) => return Err(self.folder.close_after_rollback(&stray.path, index)),
+                Ok(_) => {
+                    let message = format!("{} is later than the cluster's entry {index}", stray.path.display());
+                    return Err(self.folder.close_after_rollback(message));
+                }
                 Err(error) if error.code() == ErrorCode::LocalFile => return Err(error),
                 Err(_) => {}
             }

@@ -152,6 +152,8 @@ impl History<'_> {
     async fn export(&self) -> Done {
         let signed = current_checkpoint(self.context, self.client).await?;
         let failed = |error| Error::file("write to", &self.directory, &error);
+        // Its volume may have been unmounted.
+        self.directory.parent().map(Folder::open).transpose()?;
         fs::create_dir_all(&self.directory).map_err(failed)?;
         let entries = fs::read_dir(&self.directory).map_err(failed)?.filter_map(Result::ok);
         let exports: Vec<(u64, PathBuf)> =

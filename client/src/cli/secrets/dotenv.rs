@@ -70,6 +70,14 @@ fn starts_expansion(after_dollar: &str) -> bool {
     after_dollar.starts_with(|next: char| next.is_ascii_alphanumeric() || "_{($".contains(next))
 }
 
+/// The last line of wrapped base64 could pass for `NAME=`, and would then become a path, which is not secret.
+fn is_wrapped_base64(value: &str, next_line: &str) -> bool {
+    let is_base64 = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+/".contains(&byte));
+    let end = next_line.trim_end();
+    let is_end = end.ends_with('=') && end.len().is_multiple_of(4) && is_base64(end.trim_end_matches('='));
+    matches!(value.len(), 64 | 76) && is_base64(value) && is_end
+}
+
 /// A `#` after a blank starts a comment.
 fn unquoted(text: &str) -> Parsed<'_, Zeroizing<String>> {
     let (line, next_line) = split_line(text);
@@ -78,6 +86,9 @@ fn unquoted(text: &str) -> Parsed<'_, Zeroizing<String>> {
     let value = before_comment.unwrap_or(line).trim_matches(BLANKS);
     if value.split('$').skip(1).any(starts_expansion) || value.contains("$$") {
         return Err(EXPANSION);
+    }
+    if is_wrapped_base64(value, split_line(next_line).0) {
+        return Err("seems to be base64 that continues on the next line: join the lines, or put the value in quotes");
     }
     if value.starts_with(['`', '\u{2018}', '\u{201c}']) {
         return Err("starts its value with a backtick or a typographic quote: use single quotes");
@@ -144,6 +155,7 @@ mod tests {
             ("B='hunter2", "never closed"),
             ("B='a'hunter2", "after its closing quote"),
             ("B=`hunter2`", "backtick"),
+            (&format!("B={}\nhunter2=", "x".repeat(64)), "base64"),
             ("A=hunter2", "lines 1 and 3"),
         ] {
             let error = parse(&format!("A='\n'\n{line}\nC=d\n")).err().unwrap();

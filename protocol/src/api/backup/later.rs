@@ -146,6 +146,7 @@ fn is_withdrawn(before: &KeyEntry, after: &KeyEntry) -> bool {
 }
 
 #[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
 mod tests {
     use super::*;
 

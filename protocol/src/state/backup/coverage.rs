@@ -54,7 +54,7 @@ fn store<T: Tables>(
     sets: &Vec<DealingsRecord>,
 ) -> Result<(), Stop> {
     tables.put(schema::dealings(key, *number), sets);
-    let is_written = sets.iter().any(|set| set.custody == custody && set.is_written());
+    let is_written = sets.iter().rfind(|set| set.custody == custody).is_some_and(DealingsRecord::is_written);
     if is_written && staging::version(tables, key)? == Some(*number) {
         staging::promote(tables, cluster, key)?;
     }

@@ -90,8 +90,10 @@ pub struct Backlog {
     pub oldest_ms: Option<u64>,
     /// When the state was last written, in state time.
     pub written_ms: Option<u64>,
+    /// The entry up to which it is written.
+    pub written_index: u64,
 }
-crate::wire_struct!(Backlog { changes, oldest_ms, written_ms });
+crate::wire_struct!(Backlog { changes, oldest_ms, written_ms, written_index });
 
 impl Backlog {
     /// The backlog; `None` if no backup service has ever run.
@@ -102,7 +104,12 @@ impl Backlog {
         let Some(Head { written, written_ms, .. }) = head(tables)? else { return Ok(None) };
         let times = after(tables, written).take(COUNTED).map(|changed| Ok(changed?.since_ms));
         let times: Vec<u64> = times.collect::<Result<_, StoreFault>>()?;
-        Ok(Some(Self { changes: times.len() as u64, oldest_ms: times.into_iter().min(), written_ms }))
+        Ok(Some(Self {
+            changes: times.len() as u64,
+            oldest_ms: times.into_iter().min(),
+            written_ms,
+            written_index: written,
+        }))
     }
 }
 
