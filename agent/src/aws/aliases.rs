@@ -29,11 +29,11 @@ fn given<'a>(call: &'a Call<'_>) -> Result<&'a str> {
     Ok(alias)
 }
 
-/// Whether the alias already stands for the key of its name. The cluster denies only keys that exist.
+/// Whether the alias already stands for the key of its name.
 async fn is_implicit(call: &Call<'_>, alias: &str) -> Result<bool> {
     let Some(name) = alias.strip_prefix("alias/").and_then(|own| Name::new(own).ok()) else { return Ok(false) };
     match call.backend.key(&name, Age::Fresh).await {
-        Err(error) if Failure::of(&error) == Failure::Denied => Ok(true),
+        Err(error) if Failure::of(&error) == Failure::Denied => Ok(false),
         key => Ok(key?.is_some_and(|key| !key.is_destroyed())),
     }
 }

@@ -2,7 +2,7 @@
 
 import pytest
 
-from aws_client import ARN, MISSING_KEY, connect, decrypt, describe, encrypt, pages, refused
+from aws_client import ARN, MISSING_KEY, decrypt, describe, encrypt, pages, refused
 
 
 @pytest.fixture
@@ -58,14 +58,6 @@ def test_invalid_names_and_targets(kms, key, signing_key, alias):
     kms.create_alias(AliasName=alias, TargetKeyId=key)
     with refused("Validation", "same usage"):
         kms.update_alias(AliasName=alias, TargetKeyId=signing_key)
-
-
-def test_an_alias_does_not_hide_a_key_that_its_creator_cannot_see(cluster, start_agent, key, name):
-    cluster.cli("key", "create", name, "--purpose", "encrypt")
-    kms = connect(start_agent(cluster, cluster.identity(name, ("key-admin", "aws/*"))))
-    with refused("AlreadyExists"):
-        kms.create_alias(AliasName=f"alias/{name}", TargetKeyId=key)
-    kms.create_alias(AliasName=f"alias/{name}-unused", TargetKeyId=key)
 
 
 def test_changes_take_no_alias(kms, key, alias):
