@@ -16,8 +16,9 @@ from aws_client import REGION, connect, describe, encrypt, refused
 SUPPORTED = """
     CancelKeyDeletion CreateAlias CreateKey Decrypt DeleteAlias DescribeKey DisableKey DisableKeyRotation EnableKey
     EnableKeyRotation Encrypt GenerateDataKey GenerateDataKeyWithoutPlaintext GenerateMac GenerateRandom
-    GetKeyRotationStatus GetPublicKey ListAliases ListKeyRotations ListKeys ListResourceTags ReEncrypt RotateKeyOnDemand
-    ScheduleKeyDeletion Sign TagResource UntagResource UpdateAlias UpdateKeyDescription Verify VerifyMac
+    GetKeyPolicy GetKeyRotationStatus GetPublicKey ListAliases ListKeyPolicies ListKeyRotations ListKeys
+    ListResourceTags PutKeyPolicy ReEncrypt RotateKeyOnDemand ScheduleKeyDeletion Sign TagResource UntagResource
+    UpdateAlias UpdateKeyDescription Verify VerifyMac
 """.split()  # noqa: SIM905
 BAD_SIGNATURE = (400, "InvalidSignatureException")
 
