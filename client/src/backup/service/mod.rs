@@ -90,8 +90,6 @@ pub struct Service<'a> {
     unreported: Vec<WrittenDealings>,
     /// The entry of its last report; `None` before the first.
     reported_index: Option<u64>,
-    /// Whether the nodes may have restarted since it last checked that the cluster knows the folder.
-    may_be_rolled_back: bool,
     /// Whether the folder must be compared with the cluster's records, and pruned.
     needs_reconciling: bool,
     /// When it last looked for missing files.
@@ -132,7 +130,6 @@ impl<'a> Service<'a> {
             due: BTreeMap::new(),
             unreported: Vec::new(),
             reported_index: None,
-            may_be_rolled_back: true,
             needs_reconciling: true,
             files_checked: Instant::now(),
             turn: 0,
@@ -149,12 +146,11 @@ impl<'a> Service<'a> {
     /// Any failure of the cluster or the disk. Nothing is lost, and the next step tries again.
     pub async fn step(&mut self) -> Result<Option<Duration>, Error> {
         let result = self.write().await;
-        self.may_be_rolled_back |= result.is_err();
         // The session may be over: it has expired, or the custodians have changed.
         let is_closed = |error: &Error| matches!(error.code(), ErrorCode::NotFound | ErrorCode::WrongState);
         if let Some(id) = self.session.as_ref().map(|session| session.id)
             && result.as_ref().is_err_and(is_closed)
-            && self.poll(id, 0).await.as_ref().is_err_and(is_closed)
+            && self.check_session(id).await.as_ref().is_err_and(is_closed)
         {
             // That is a fault only if it was opened just now.
             if self.session.take().is_some_and(|session| session.opened.elapsed() > SHORT_LIFE) {
@@ -181,10 +177,6 @@ impl<'a> Service<'a> {
 
     async fn write(&mut self) -> Result<(), Error> {
         let (session, opened_at) = self.session().await?;
-        if self.may_be_rolled_back {
-            self.check_reported().await?;
-            self.may_be_rolled_back = false;
-        }
         let custody = self.write_state(session, opened_at).await?;
         let dealt = self.deal_due(session, &custody).await;
         self.report(session).await?;
@@ -208,7 +200,6 @@ impl<'a> Service<'a> {
         match self.begin().await {
             Ok((id, index)) => {
                 (self.session, self.proposal) = (Some(Session { id, index, opened: Instant::now() }), None);
-                self.may_be_rolled_back = true;
                 Ok((id, index))
             }
             Err(error) => open.map(|(open, _)| open).ok_or(error),
@@ -217,9 +208,9 @@ impl<'a> Service<'a> {
 
     async fn begin(&mut self) -> Result<(Digest, u64), Error> {
         if let Some((id, _)) = self.proposal.filter(|(_, asked)| asked.elapsed() < RENEWAL) {
-            return match self.poll(id, 0).await {
+            return match self.check_session(id).await {
                 Err(error) if error.code() == ErrorCode::NotFound => Err(crate::error::waits(id).into()),
-                polled => polled.map(|_| (id, 0)).inspect_err(|error| {
+                polled => polled.map(|()| (id, 0)).inspect_err(|error| {
                     self.proposal.take_if(|_| error.code() == ErrorCode::WrongState);
                 }),
             };
@@ -239,7 +230,14 @@ impl<'a> Service<'a> {
         while self.reported_index < Some(through) || !self.unreported.is_empty() {
             let dealings: Vec<_> = self.unreported.iter().take(BATCH).copied().collect();
             let count = dealings.len();
-            self.client.order_command(ServiceCommand::Written { session, through, dealings }).await?;
+            match self.client.order_command(ServiceCommand::Written { session, through, dealings }).await {
+                // The cluster has not reached the folder's last entry.
+                Err(error) if error.code() == ErrorCode::InvalidArgument => {
+                    self.forget_chain();
+                    return Err(Error::new(ErrorCode::WrongState, error.message()));
+                }
+                ordered => ordered?,
+            };
             self.unreported.drain(..count);
             self.reported_index = Some(through);
         }

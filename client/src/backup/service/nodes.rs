@@ -20,8 +20,20 @@ const SILENT_DEADLINE: Duration = Duration::from_millis(300);
 const SILENT_FOR: Duration = Duration::from_secs(30);
 
 impl Service<'_> {
-    pub(super) async fn poll(&mut self, session: Digest, since: u64) -> Result<Changes, Error> {
-        self.ask_in_turn("changes", ServiceCommand::Poll { session, since }).await
+    /// Fails unless the session is open.
+    pub(super) async fn check_session(&mut self, session: Digest) -> Result<(), Error> {
+        self.ask_in_turn::<Changes>("changes", probe(session)).await.map(drop)
+    }
+
+    /// What has changed after the folder's last entry.
+    pub(super) async fn poll(&mut self, session: Digest) -> Result<Changes, Error> {
+        let since = self.index();
+        let command = ServiceCommand::Poll { session, since, reported: self.reported_index.unwrap_or(since) };
+        match self.ask_in_turn("changes", command.clone()).await? {
+            // That voter may lag. The node that the client prefers has applied the report.
+            Changes::Unreported => self.client.query_any("changes", self.client.prepare(command)?).await,
+            changes => Ok(changes),
+        }
     }
 
     /// Asks the next voter, or any node if that one fails.
@@ -38,12 +50,12 @@ impl Service<'_> {
 
     /// The members that do not answer this service.
     pub(super) async fn unreachable(&self, session: Digest) -> BTreeSet<NodeId> {
-        let probe = |node: NodeId| async move {
-            let answer = self.ask_node::<Changes>(node, "changes", ServiceCommand::Poll { session, since: 0 }).await;
+        let ask = |node: NodeId| async move {
+            let answer = self.ask_node::<Changes>(node, "changes", probe(session)).await;
             answer.is_err_and(|error| error.code().row().fault != Fault::Caller).then_some(node)
         };
         let members: Vec<NodeId> = self.client.trust().membership().members.keys().copied().collect();
-        join_all(members.into_iter().map(probe)).await.into_iter().flatten().collect()
+        join_all(members.into_iter().map(ask)).await.into_iter().flatten().collect()
     }
 
     async fn ask_node<A: Wire>(&self, node: NodeId, what: &str, command: ServiceCommand) -> Result<A, Error> {
@@ -58,4 +70,8 @@ impl Service<'_> {
         }
         answer
     }
+}
+
+fn probe(session: Digest) -> ServiceCommand {
+    ServiceCommand::Poll { session, since: 0, reported: 0 }
 }

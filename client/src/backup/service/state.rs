@@ -110,18 +110,11 @@ impl Service<'_> {
         Ok(Some((cursor, chain.state)))
     }
 
-    /// Forgets the folder's chain unless the cluster knows that it was written. Otherwise the service was killed before its
-    /// report, or the nodes were rolled back. One node's word is enough for that: the voters sign the full snapshot that
-    /// follows, and only that can close the folder.
-    pub(super) async fn check_reported(&mut self) -> Result<(), Error> {
-        let written = match self.client.backlog().await {
-            Err(error) if error.code() == ErrorCode::PermissionDenied => 0,
-            backlog => backlog?.map_or(0, |backlog| backlog.written_index),
-        };
-        if written < self.reported_index.unwrap_or_else(|| self.index()) {
-            (self.cursor, self.reported_index) = (None, None);
-        }
-        Ok(())
+    /// Makes the next file a full snapshot, because the cluster does not know that the chain was written: the service was
+    /// killed before its report, or the nodes were rolled back. One node's word is enough for that. The voters sign the
+    /// snapshot, and only that can close the folder.
+    pub(super) fn forget_chain(&mut self) {
+        (self.cursor, self.reported_index) = (None, None);
     }
 
     /// A version that has other key material than its dealings in the folder was made again after a rollback.
@@ -160,18 +153,27 @@ impl Service<'_> {
         let mut since = self.cursor.as_ref().filter(continues).map(|cursor| cursor.index);
         let known = self.custody.clone().filter(|(of, _)| *of == session).map(|(_, custody)| custody);
         let is_early = self.cursor.as_ref().is_some_and(|cursor| Instant::now() < cursor.next_part);
-        if let Some(index) = since {
-            match (self.poll(session, index).await?, known.as_ref().filter(|_| self.has_every_link())) {
+        if self.cursor.is_some() {
+            let unchanged = known.as_ref().filter(|_| since.is_some() && self.has_every_link());
+            match (self.poll(session).await?, unchanged) {
                 (Changes::None, Some(custody)) => return Ok(custody.clone()),
                 (Changes::Part, Some(custody)) if is_early => return Ok(custody.clone()),
                 (Changes::None | Changes::Part, _) => {}
                 (Changes::Full, _) => since = None,
+                (Changes::Unreported, _) => {
+                    self.forget_chain();
+                    since = None;
+                }
             }
         }
         let down = self.unreachable(session).await;
         let voters = Voters { backup: session, at_least: opened_at.max(self.index()), down: &down };
         let (increment, manifest, signatures) =
             self.client.attested(&IncrementRequest { session, since }, &voters).await?;
+        if since.is_some() && self.poll(session).await? == Changes::Unreported {
+            self.forget_chain();
+            return Err(Error::new(ErrorCode::WrongState, "the cluster no longer knows of the service's last report"));
+        }
         let file = StateFile { lineage: self.client.lineage(), manifest, signatures, increment };
         // Opening a session counts as a change of the rules, so its first file names its custodians.
         let named = file.increment.rules.as_ref().and_then(|rules| rules.snapshot.custody.clone());
@@ -206,7 +208,7 @@ impl Service<'_> {
         let mut all = files.iter().cloned().chain(dealings).take(if is_due { usize::MAX } else { 0 });
         let mut ends = files.first().into_iter().chain(files.last()).cloned();
         if let Some(path) = ends.find(|path| !path.exists()).or_else(|| all.find(|path| !path.exists())) {
-            self.warn(format!("{} is gone; what the folder lacks is written again", path.display()));
+            self.warn(format!("{} is gone; the present state is written again", path.display()));
             self.cursor.iter_mut().for_each(|cursor| cursor.is_broken = true);
         }
     }

@@ -24,6 +24,8 @@ pub enum ServiceCommand {
         session: Digest,
         /// The entry.
         since: u64,
+        /// The entry of the service's last report, which the node must know of.
+        reported: u64,
     },
     /// Reads a page of an increment from the view that the asked node holds.
     Increment {
@@ -77,7 +79,7 @@ pub enum ServiceCommand {
 crate::wire_enum!(ServiceCommand {
     1 => Begin,
     2 => BeginFor(key),
-    3 => Poll { session, since },
+    3 => Poll { session, since, reported },
     4 => Increment { session, since, page },
     5 => Attest { session, manifest },
     6 => Offers { session, versions },

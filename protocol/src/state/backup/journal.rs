@@ -74,7 +74,7 @@ pub(crate) struct Head {
     /// It has every change after this entry.
     pub(crate) complete_after: u64,
     /// The entry up to which a backup holds the state.
-    written: u64,
+    pub(crate) written: u64,
     /// When that was, in state time.
     written_ms: Option<u64>,
 }

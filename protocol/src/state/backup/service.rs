@@ -39,8 +39,10 @@ pub enum Changes {
     Part,
     /// The journal does not reach back far enough.
     Full,
+    /// The node does not know of the service's last report: it lags, or was rolled back.
+    Unreported,
 }
-crate::wire_enum!(Changes { 1 => None, 2 => Part, 3 => Full });
+crate::wire_enum!(Changes { 1 => None, 2 => Part, 3 => Full, 4 => Unreported });
 
 /// Whether a version can be dealt.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -132,9 +134,9 @@ impl Handler for ServiceCommand {
 
     fn read(&self, tables: &impl Tables, cx: &Query<'_>) -> Result<Vec<u8>, Stop> {
         match self {
-            Self::Poll { session, since } => {
+            Self::Poll { session, since, reported } => {
                 OpenBackup::of(tables, session, cx.body)??;
-                Ok(encode(&changes(tables, *since)?))
+                Ok(encode(&changes(tables, *since, *reported)?))
             }
             Self::Offers { session, versions } => {
                 let open = OpenBackup::of(tables, session, cx.body)??;
@@ -197,8 +199,12 @@ fn begin<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<(
     Ok(journal::start(tables, index)?)
 }
 
-fn changes(tables: &impl Tables, since: u64) -> Result<Changes, StoreFault> {
-    if journal::head(tables)?.is_none_or(|head| head.complete_after > since) {
+fn changes(tables: &impl Tables, since: u64, reported: u64) -> Result<Changes, StoreFault> {
+    let head = journal::head(tables)?;
+    if head.as_ref().map_or(0, |head| head.written) < reported {
+        return Ok(Changes::Unreported);
+    }
+    if head.is_none_or(|head| head.complete_after > since) {
         return Ok(Changes::Full);
     }
     Ok(journal::items_after(tables, since).next().transpose()?.map_or(Changes::None, |_| Changes::Part))
