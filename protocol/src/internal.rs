@@ -16,7 +16,7 @@ pub mod backup {
     pub use crate::api::backup::indexed::{
         Dealer, Dealt, HEADER as HANDOVER_HEADER, HandoverWriter, INDEX_BYTES, Place, Places, verify_index,
     };
-    pub use crate::api::backup::later::LaterChanges;
+    pub use crate::api::backup::later::{LaterChanges, Withdrawal};
     pub use crate::api::backup::saved::{Provenance, SavedState, choose as choose_state};
     pub use crate::format::v3::backup::{DealingsReceipt, IncrementManifest, WrittenDealings};
     pub use crate::state::backup::coverage::{DealingsRecord, Exposure, KeyBackups};

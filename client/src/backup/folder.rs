@@ -218,11 +218,11 @@ impl Folder {
     /// # Errors
     /// `verification_failed` if a file is damaged or missing: an older state is never used unasked.
     pub fn chain(&self, as_of: u64, mut inspect: impl FnMut(&StateFile)) -> Result<Chain, Error> {
-        let (mut chain, first) = (None::<Chain>, self.state_paths()?.first().map(|path| path.index));
+        let (mut chain, all) = (None::<Chain>, self.state_paths()?);
         for StatePath { index, path, .. } in self.chain_paths(as_of)? {
-            let hint = match first < Some(index) {
-                true => format!("use another copy, or the state before it with --as-of {}", index.saturating_sub(1)),
-                false => "use another copy".to_owned(),
+            let hint = match all.iter().rfind(|earlier| earlier.index < index) {
+                Some(earlier) => format!("use another copy, or the state before it with --as-of {}", earlier.index),
+                None => "use another copy".to_owned(),
             };
             let file: StateFile = read(&path).map_err(|error| error.with_hint(&hint))?;
             inspect(&file);
@@ -305,7 +305,10 @@ pub fn node_ids(followed: &Followed, names: &[Name]) -> Result<BTreeSet<NodeId>,
         let members = (0..=followed.version()).filter_map(|version| followed.at(version)).flat_map(|at| &at.members);
         let named: Vec<NodeId> = members.filter(|(_, member)| member.name == *name).map(|(id, _)| *id).collect();
         if named.is_empty() {
-            return Err(Error::new(ErrorCode::NotFound, format!("the cluster never had a node `{name}`")));
+            let error = Error::new(ErrorCode::NotFound, format!("the cluster never had a node `{name}`"));
+            let members = followed.at(followed.version()).into_iter().flat_map(|at| at.members.values());
+            let names: Vec<&str> = members.map(|member| member.name.as_str()).collect();
+            return Err(error.with_hint(format!("its members are {}", names.join(", "))));
         }
         ids.extend(named);
     }

@@ -173,7 +173,9 @@ impl Client {
             let message =
                 "keys were restored from another snapshot already, whose keys, clients, policies and secrets stay";
             if !evidence.is_empty() {
-                let hint = "repeat the first command, then revoke by hand what was withdrawn since";
+                let message = "keys were restored already, and only the first `restore apply` takes a history or a revocation list";
+                let hint =
+                    "repeat the first command, then withdraw what was withdrawn since with `symbolon key revoke`";
                 return Err(Error::new(ErrorCode::WrongState, message).with_hint(hint));
             }
             warnings.push(message.to_owned());

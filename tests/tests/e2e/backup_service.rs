@@ -116,8 +116,8 @@ fn a_restore_of_an_earlier_state_names_later_keys_and_reserves_their_names() {
     sh.run(&forgetful).says(&format!("chose entry {entry}, but"));
     sh.ok("rm *.handover invitation; echo junk >folder/state/999999.part");
     sh.ok(&restore(&new, "alice bob", &format!("--as-of {entry}")))
-        .says("key `stolen` was suspended, revoked or deleted after")
-        .says("key `release` was suspended, revoked or deleted after")
+        .says("version 1 of key `stolen` was revoked after")
+        .says("version 2 of key `release` was suspended after")
         .says("the rules of key `data` changed after")
         .says("policy `quiet` changed after")
         .says("some later changes may not be named")

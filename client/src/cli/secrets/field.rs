@@ -11,6 +11,7 @@ use zeroize::Zeroizing;
 
 /// The only field of a value that is no JSON object.
 const WHOLE: &str = "value";
+const SHOW_ALL: &str = "`symbolon secret get PATH` shows all its fields";
 
 fn object(value: &[u8]) -> Option<BTreeMap<String, &RawValue>> {
     serde_json::from_slice(value).ok()
@@ -29,8 +30,11 @@ pub(super) fn select(path: &SecretPath, value: &[u8], field: &str) -> Result<Zer
         let whole = (field == WHOLE).then(|| Zeroizing::new(value.to_vec()));
         return whole.ok_or_else(|| missing("it is no JSON object, so its only field is `value`"));
     };
-    let json = fields.get(field).map(|json| json.get()).filter(|json| *json != "null");
-    let json = json.ok_or_else(|| missing("`symbolon secret get PATH` shows all its fields"))?;
+    let json = fields.get(field).ok_or_else(|| missing(SHOW_ALL))?.get();
+    if json == "null" {
+        let message = format!("field `{}` of secret `{path}` is null", excerpt(field));
+        return Err(Error::new(ErrorCode::NotFound, message).with_hint(SHOW_ALL));
+    }
     let text = if json.starts_with('"') { serde_json::from_str(json).ok() } else { Some(json.to_owned()) };
     text.map(|text: String| Zeroizing::new(text.into_bytes())).ok_or_else(|| {
         let message = format!("field `{}` of secret `{path}` is not valid Unicode", excerpt(field));
@@ -60,5 +64,7 @@ mod tests {
             let selected = select(&SecretPath::new("db").unwrap(), value.as_bytes(), field).ok();
             assert_eq!(selected.as_deref().map(Vec::as_slice), expected.map(str::as_bytes), "{field} of {value}");
         }
+        let null = select(&SecretPath::new("db").unwrap(), object.as_bytes(), "unset").unwrap_err();
+        assert_eq!(null.message(), "field `unset` of secret `db` is null");
     }
 }

@@ -1,6 +1,6 @@
 //! `symbolon secret import`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use symbolon_client::secrets::{PutOptions, SecretPath};
@@ -84,13 +84,19 @@ fn read(context: &Context, file: &Path, prefix: &str) -> Done<Values> {
         Ok(variables) => variables,
         Err(problem) => return refused(&problem),
     };
-    let mut values = Values::new();
+    let (mut values, mut lines) = (Values::new(), BTreeMap::new());
     for (name, dotenv::Variable { line, value }) in variables {
         let Ok(path) = SecretPath::new(&format!("{prefix}{name}")) else {
             return refused(&format!("the name of line {line} makes too long a path"));
         };
         if value.len() > limits::SECRET_BYTES {
             return refused(&format!("the value of line {line} has more than {} bytes", limits::SECRET_BYTES));
+        }
+        if let Some(other) = lines.insert(name.to_ascii_uppercase(), line) {
+            let (first, second) = (other.min(line), other.max(line));
+            context.out.warn(&format!(
+                "the names of lines {first} and {second} differ only in case, so `secret run --env-prefix` refuses them"
+            ));
         }
         if name.contains(|letter: char| letter.is_ascii_lowercase()) {
             context.out.warn(&format!(

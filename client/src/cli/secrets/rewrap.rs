@@ -109,7 +109,7 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
     bar.finish_and_clear();
     let targets = rewrapper.targets.take().into_values().map(|target| (target.name, target.version));
     coverage::warn_of_newer(context, &client, targets.collect()).await;
-    report(context, steps)
+    report(context, steps, args.dry_run)
 }
 
 /// The secrets that the arguments name, each once.
@@ -117,7 +117,10 @@ async fn select(client: &Client, args: &Args) -> Done<BTreeMap<SecretPath, Secre
     let mut found = if args.all { list::all(client, "").await? } else { Vec::new() };
     for selector in &args.selectors {
         match selector {
-            Selector::Path(path) => found.push(client.show_secret(path).await?),
+            Selector::Path(path) => found.push(client.show_secret(path).await.map_err(|error| match error.code() {
+                ErrorCode::NotFound => error.with_hint(format!("for the secrets in a folder, write `{path}/`")),
+                _ => error,
+            })?),
             Selector::Prefix(prefix) => {
                 let below = list::all(client, prefix).await?;
                 if below.is_empty() {
@@ -216,7 +219,7 @@ impl Rewrapper<'_> {
 }
 
 /// Prints every version that was not up to date. The exit code is that of the first failure, or else 5 if one waits.
-fn report(context: &Context, steps: Vec<(Rewrap, Step)>) -> Done {
+fn report(context: &Context, steps: Vec<(Rewrap, Step)>, is_dry_run: bool) -> Done {
     let (mut all, mut failure) = (Rewraps::default(), None);
     for (row, step) in steps {
         match step {
@@ -249,6 +252,8 @@ fn report(context: &Context, steps: Vec<(Rewrap, Step)>) -> Done {
         ))?;
     }
     let Some(code) = failure.or((waiting > 0).then_some(ErrorCode::ApprovalNeeded)) else { return Ok(()) };
-    context.out.note("run the command again for the rest; what is done is kept");
+    if !is_dry_run {
+        context.out.note("run the command again for the rest; what is done is kept");
+    }
     Err(Stop::Told(code.row().exit))
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::base::error::Refusal;
-use crate::base::id::Name;
+use crate::base::id::{KeyVersion, Name};
 use crate::format::v2::backup::unverified;
 use crate::model::lifecycle::KeyState;
 use crate::state::backup::increment::{Increment, KeyEntry, RulesEntry};
@@ -11,13 +11,51 @@ use crate::state::backup::increment::{Increment, KeyEntry, RulesEntry};
 /// The names that one handover may list.
 const MAX_NAMES: usize = 100_000;
 
+/// How a key was taken out of use, in whole or in part.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Withdrawal {
+    /// The whole key was suspended.
+    Suspended,
+    /// The newest version that was withdrawn, and its state.
+    Version(KeyVersion, KeyState),
+    /// The minimum version was raised to this one.
+    MinVersion(KeyVersion),
+}
+crate::wire_enum!(Withdrawal { 1 => Suspended, 2 => Version(number, state), 3 => MinVersion(number) });
+
+impl Withdrawal {
+    /// The withdrawal of a later version counts too: the restored key would serve with its predecessor.
+    fn between(before: &KeyEntry, after: &KeyEntry) -> Option<Self> {
+        use KeyState::{Destroyed, Destroying, Revoked, Suspended};
+        let (before, after) = (&before.saved, &after.saved);
+        let version = after.versions.iter().rev().find(|(number, new)| {
+            matches!(new.state, Suspended | Revoked | Destroying | Destroyed)
+                && before.versions.get(number).map(|old| old.state) != Some(new.state)
+        });
+        let (old, new) = (&before.controls, &after.controls);
+        version
+            .map(|(number, version)| Self::Version(*number, version.state))
+            .or((new.suspended && !old.suspended).then_some(Self::Suspended))
+            .or((new.min_version > old.min_version).then_some(Self::MinVersion(new.min_version)))
+    }
+
+    fn describe(self, key: &Name) -> String {
+        match self {
+            Self::Suspended => format!("key `{key}` was suspended"),
+            Self::Version(number, KeyState::Destroying) => format!("version {number} of key `{key}` was destroyed"),
+            Self::Version(number, state) => format!("version {number} of key `{key}` was {state}"),
+            Self::MinVersion(number) => format!("the minimum version of key `{key}` was raised to {number}"),
+        }
+    }
+}
+
 /// The changes to keys, clients and rules that a folder holds after the state that is restored.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LaterChanges {
     /// Keys that gained a version.
     pub extended_keys: BTreeSet<Name>,
     /// Keys that were suspended, or had a version revoked or deleted.
-    pub withdrawn_keys: BTreeSet<Name>,
+    pub withdrawn_keys: BTreeMap<Name, Withdrawal>,
     /// Clients that were removed, or whose rights or credentials changed.
     pub changed_clients: BTreeSet<Name>,
     /// Keys whose policy or deletion rules changed.
@@ -55,15 +93,14 @@ impl LaterChanges {
                 (&old.saved.record.policy, old.extras.deletion.rules)
                     != (&key.saved.record.policy, key.extras.deletion.rules)
             };
-            for (names, applies) in [
-                (&mut self.withdrawn_keys, before.is_some_and(|before| is_withdrawn(before, key))),
-                (&mut self.reconfigured_keys, before.is_some_and(is_reconfigured)),
-            ] {
-                if applies {
-                    names.insert(name.clone())
-                } else {
-                    names.remove(name)
-                };
+            match before.and_then(|before| Withdrawal::between(before, key)) {
+                Some(withdrawal) => self.withdrawn_keys.insert(name.clone(), withdrawal),
+                None => self.withdrawn_keys.remove(name),
+            };
+            if before.is_some_and(is_reconfigured) {
+                self.reconfigured_keys.insert(name.clone());
+            } else {
+                self.reconfigured_keys.remove(name);
             }
         }
         if let Some((old, new)) = restored.rules.as_ref().zip(later.rules.as_ref()) {
@@ -101,10 +138,8 @@ impl LaterChanges {
     /// # Errors
     /// `verification_failed` above it.
     pub fn check(&self) -> Result<(), Refusal> {
-        let keys = [&self.extended_keys, &self.withdrawn_keys, &self.reconfigured_keys];
-        if keys.into_iter().chain([&self.changed_clients, &self.changed_policies]).map(BTreeSet::len).sum::<usize>()
-            > MAX_NAMES
-        {
+        let lists = [&self.extended_keys, &self.reconfigured_keys, &self.changed_clients, &self.changed_policies];
+        if self.withdrawn_keys.len() + lists.into_iter().map(BTreeSet::len).sum::<usize>() > MAX_NAMES {
             return unverified(format!("it lists more than {MAX_NAMES} names that changed after its state"));
         }
         Ok(())
@@ -115,8 +150,9 @@ impl LaterChanges {
     pub fn undone(&self, index: u64) -> Vec<String> {
         let after = format!("after entry {index}, which the restored state lacks");
         let mut warnings = Vec::new();
-        warnings.extend(self.withdrawn_keys.iter().map(|name| {
-            format!("key `{name}` was suspended, revoked or deleted {after}: `restore confirm --except-key {name}` keeps it suspended")
+        warnings.extend(self.withdrawn_keys.iter().map(|(name, withdrawal)| {
+            let what = withdrawal.describe(name);
+            format!("{what} {after}: `restore confirm --except-key {name}` keeps the key suspended")
         }));
         warnings.extend(self.changed_clients.iter().map(|name| {
             format!(
@@ -132,17 +168,6 @@ impl LaterChanges {
         }));
         warnings
     }
-}
-
-/// The withdrawal of a later version counts too: the restored key would serve with its predecessor.
-fn is_withdrawn(before: &KeyEntry, after: &KeyEntry) -> bool {
-    let (before, after) = (&before.saved, &after.saved);
-    let is_out =
-        |state| matches!(state, KeyState::Suspended | KeyState::Revoked | KeyState::Destroying | KeyState::Destroyed);
-    let old_state = |number| before.versions.get(number).map(|old| old.state);
-    after.versions.iter().any(|(number, new)| is_out(new.state) && old_state(number) != Some(new.state))
-        || (after.controls.suspended && !before.controls.suspended)
-        || after.controls.min_version > before.controls.min_version
 }
 
 #[cfg(test)]
