@@ -90,11 +90,12 @@ stop_nodes() {
 
 # start_agent : serves the three HTTP APIs on the ports after BASE_PORT, with the credentials in ./kms, and sets AGENT to its
 # process id. tests/fixtures/released/agent.sh has the calls.
+# shellcheck disable=SC2120 # Further flags are optional.
 start_agent() {
   export VAULT=127.0.0.1:$((BASE_PORT + 1)) AWS=127.0.0.1:$((BASE_PORT + 2)) GCP=127.0.0.1:$((BASE_PORT + 3))
   [[ -d kms ]] || "$BIN/symbolon-agent" --init kms >/dev/null
   "$BIN/symbolon-agent" --vault "$VAULT" --aws "$AWS" --gcp "$GCP" --token-file kms/token --aws-credentials kms/aws-credentials \
-    >>"$WORK/agent.log" 2>&1 </dev/null 3>&- &
+    "$@" >>"$WORK/agent.log" 2>&1 </dev/null 3>&- &
   AGENT=$!
   RESTARTED+=("$AGENT")
   wait_for "the agent" 30 curl --silent --fail --noproxy '*' --output /dev/null "http://$VAULT/v1/sys/health"

@@ -35,6 +35,11 @@ trap 'rm -rf "$files"' EXIT
   start_agent
   vault POST transit/keys/labelled
   vault POST transit/keys/labelled/config '{"deletion_allowed":true}'
+  vault POST sys/mounts/apps/prod '{"type":"kv-v2"}'
+  vault POST secret/metadata/db '{"max_versions":5,"custom_metadata":{"owner":"ann"}}'
+  symbolon tenant add acme
+  symbolon login-role add hosts --method approle --broker admin --tenant acme --grant 'encrypter=*'
+  symbolon client subjects admin alice@example.com
   symbolon key schedule data rotate --at 300d
   symbolon backup run --dir folder --once
   symbolon backup verify folder --key alice.key --out alice.receipt

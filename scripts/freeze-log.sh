@@ -11,6 +11,8 @@ fixture=$(realpath "${1:?name the fixture}") store=${2:+$(realpath "$2")}
 [[ ! -e $fixture ]] || fail "$fixture exists"
 BASE_PORT=${BASE_PORT:-$(free_base_port 6)}
 RELEASED=$ROOT/tests/fixtures/released
+# shellcheck source=tests/fixtures/released/agent.sh
+. "$RELEASED/agent.sh"
 files=$(mktemp -d)
 trap 'rm -rf "$files"' EXIT
 logs=$files/$(basename "$fixture" .tar.gz)
@@ -244,7 +246,54 @@ folder() {
   save 08-folder
 }
 
-scenarios=(service folder)
+# Tenants, mounts, the rules of secrets, keys with a parent, logins and sessions.
+logins() {
+  start_cluster 3
+  symbolon audit init
+  export XDG_CONFIG_HOME=$PWD/config
+  symbolon tenant add acme
+  symbolon tenant add unused
+  symbolon tenant remove unused
+  symbolon identity new --file app
+  symbolon client add app --public-key app.pub --tenant acme --role key-admin --key '*'
+  symbolon key create acme/release --identity app
+  fails key create outside --identity app
+  symbolon client subjects app alice@example.com
+  symbolon identity new --file broker
+  symbolon client add broker --public-key broker.pub --role broker
+
+  start_agent --broker
+  vault POST sys/mounts/apps/prod '{"type":"kv-v2","description":"Shop"}'
+  vault POST apps/prod/config '{"max_versions":2}'
+  vault POST apps/prod/metadata/db '{"delete_version_after":"1h","custom_metadata":{"owner":"ann"}}'
+  for _ in 1 2 3; do vault POST apps/prod/data/db '{"data":{}}'; done
+  vault POST sys/mounts/unused '{"type":"transit"}'
+  vault DELETE sys/mounts/unused
+  vault POST transit/keys/orders
+  vault POST transit/hmac/orders '{"input":""}'
+  vault POST auth/token/create '{"ttl":"2s"}'
+
+  symbolon login-role add people --method oidc --broker broker --issuer https://issuer.test --audience kms --claim 'sub=*'
+  symbolon login-role add pods --method kubernetes --broker broker --issuer https://kube.test --audience kms --service-account a/b
+  symbolon login-role remove pods
+  symbolon login-role add hosts --method approle --broker admin --tenant acme --group web --grant 'key-admin=*'
+  symbolon login-role secret-id hosts web1 --out secret-id
+  session() { (unset SYMBOLON_{GENESIS,IDENTITY,ENDPOINTS} && symbolon "$@"); }
+  log_in() { session login --agent "http://$VAULT" --role hosts --token-file secret-id -o json; }
+  log_in
+  session session renew
+  session key schedule acme/release suspend --at 30d
+  session session end
+  symbolon session revoke "$(log_in | grep -o '"id":"[^"]*' | cut -d'"' -f4)"
+  log_in
+  symbolon session revoke --role hosts --subject web1
+  symbolon session revoke --role hosts
+  symbolon login-role secret-id hosts web1 --remove
+  symbolon client remove broker
+  save 09-logins
+}
+
+scenarios=(service folder logins)
 if [[ -n $store ]]; then
   mkdir -p "$logs/01-store"
   tar --extract --file "$store" --to-stdout ./admin/genesis >"$logs/01-store/genesis"

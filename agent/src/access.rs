@@ -9,9 +9,10 @@ use symbolon_files::secret::show_path;
 
 use crate::Args;
 use crate::backend::Backend;
-use crate::config::{ClientSettings, Settings};
+use crate::config::{ClientSettings, LoginSettings, Settings};
 use crate::credentials::Credentials;
 use crate::http::tls;
+use crate::login::Broker;
 
 /// One reading of the files. A request keeps the one that it began with.
 pub(crate) struct Access {
@@ -34,6 +35,10 @@ impl Access {
             for file in client.token_file.iter().chain(&client.aws_credentials) {
                 tracing::info!("{} has the rights of the identity {}", show_path(file), show_path(&identity));
             }
+        }
+        if let Some(login) = settings.login.clone().or_else(|| args.broker.then(LoginSettings::default)) {
+            let broker = ClientSettings { identity: login.identity.clone(), ..ClientSettings::default() };
+            credentials.set_broker(Broker::new(identities.of(&broker).await?, login)?);
         }
         let serves_http = [&args.vault, &args.aws, &args.gcp, &args.console].into_iter().any(Option::is_some);
         let tls = settings.tls.as_ref().filter(|_| serves_http).map(tls::server_config).transpose()?;

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::Deserialize;
-use symbolon_client::Error;
+use symbolon_client::{Error, Name};
 use symbolon_files::config::read_toml;
 use symbolon_files::secret::show_path;
 
@@ -20,13 +20,21 @@ pub(crate) struct Settings {
     timeout_seconds: u64,
     pub(crate) tls: Option<Tls>,
     pub(crate) new_keys: NewKeys,
+    pub(crate) login: Option<LoginSettings>,
     #[serde(rename = "client")]
     pub(crate) clients: Vec<ClientSettings>,
 }
 
 impl Default for Settings {
     fn default() -> Self {
-        Self { hosts: Vec::new(), timeout_seconds: 10, tls: None, new_keys: NewKeys::default(), clients: Vec::new() }
+        Self {
+            hosts: Vec::new(),
+            timeout_seconds: 10,
+            tls: None,
+            new_keys: NewKeys::default(),
+            login: None,
+            clients: Vec::new(),
+        }
     }
 }
 
@@ -52,6 +60,67 @@ pub(crate) struct NewKeys {
 impl Default for NewKeys {
     fn default() -> Self {
         Self { threshold: None, holders: None, backup: true, allow_degraded: false }
+    }
+}
+
+/// How the agent serves logins.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct LoginSettings {
+    /// The broker's identity: by default the agent's own.
+    pub(crate) identity: Option<PathBuf>,
+    #[serde(rename = "issuer")]
+    pub(crate) issuers: Vec<IssuerSettings>,
+    pub(crate) console: Option<ConsoleSettings>,
+}
+
+/// Where an issuer's public keys are, unless its discovery document and the system's CA certificates will do.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct IssuerSettings {
+    /// As login roles name it.
+    pub(crate) url: String,
+    pub(crate) keys_file: Option<PathBuf>,
+    pub(crate) keys_url: Option<String>,
+    pub(crate) ca_file: Option<PathBuf>,
+    /// A bearer token for fetching the keys.
+    pub(crate) token_file: Option<PathBuf>,
+}
+
+/// How people sign in to the console.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct ConsoleSettings {
+    pub(crate) role: String,
+    /// Where browsers reach the console.
+    pub(crate) url: String,
+    pub(crate) scope: Option<String>,
+    pub(crate) client_secret_file: Option<PathBuf>,
+}
+
+impl LoginSettings {
+    fn files(&mut self) -> impl Iterator<Item = &mut PathBuf> {
+        let issuers =
+            self.issuers.iter_mut().flat_map(|one| [&mut one.keys_file, &mut one.ca_file, &mut one.token_file]);
+        let console = self.console.iter_mut().map(|console| &mut console.client_secret_file);
+        issuers.chain(console).chain([&mut self.identity]).flatten()
+    }
+
+    fn problem(&self) -> Option<String> {
+        let of_issuer = self.issuers.iter().zip(1..).find_map(|(issuer, number): (_, usize)| {
+            if issuer.keys_file.is_some() && issuer.keys_url.is_some() {
+                return Some(format!("issuer {number} has both `keys_file` and `keys_url`"));
+            }
+            let is_repeated = self.issuers.iter().take(number - 1).any(|earlier| earlier.url == issuer.url);
+            is_repeated.then(|| format!("issuer {number} has the `url` of an earlier one"))
+        });
+        of_issuer.or_else(|| match self.console.as_ref()? {
+            console if Name::new(&console.role).is_err() => Some("the console's `role` is no name".to_owned()),
+            console if !console.url.starts_with("https://") && !console.url.starts_with("http://") => {
+                Some("the console's `url` must start with https:// or http://".to_owned())
+            }
+            _ => None,
+        })
     }
 }
 
@@ -83,7 +152,7 @@ impl Settings {
         let clients = settings.clients.iter_mut().flat_map(|client| {
             [&mut client.identity, &mut client.second_factor, &mut client.token_file, &mut client.aws_credentials]
         });
-        for file in tls.chain(clients.flatten()) {
+        for file in tls.chain(clients.flatten()).chain(settings.login.iter_mut().flat_map(LoginSettings::files)) {
             if file.as_os_str().is_empty() {
                 return Err(invalid("a path is empty"));
             }
@@ -95,6 +164,9 @@ impl Settings {
     fn problem(&self) -> Option<String> {
         if !(1..=MAX_TIMEOUT_SECONDS).contains(&self.timeout_seconds) {
             return Some(format!("`timeout_seconds` is 1 to {MAX_TIMEOUT_SECONDS}"));
+        }
+        if let Some(problem) = self.login.as_ref().and_then(LoginSettings::problem) {
+            return Some(problem);
         }
         self.clients.iter().zip(1..).find_map(|(client, number): (_, usize)| match client {
             _ if !client.has_credentials() => Some(format!("client {number} has no `token_file` or `aws_credentials`")),

@@ -1,4 +1,4 @@
-//! Tokens and AWS access keys. Each maps to one client identity.
+//! Tokens and AWS access keys. One from a file maps to a client identity, and one that the agent issued to a session.
 
 mod aws;
 mod tokens;
@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use sha2::{Digest as _, Sha256};
 use symbolon_client::Error;
+use symbolon_client::logins::Session;
 use symbolon_files::input::{SMALL_BYTES, read_text};
 use symbolon_files::secret::{is_private, show_path};
 use symbolon_protocol::error::ErrorCode;
@@ -17,8 +18,9 @@ use zeroize::Zeroizing;
 
 pub(crate) use self::aws::AccessKey;
 use self::tokens::Token;
-use crate::backend::Backend;
+use crate::backend::{Age, Backend};
 use crate::config::ClientSettings;
+use crate::login::{Broker, Minter, Purpose, Sessions};
 use crate::misconfigured;
 
 /// A shorter token can be guessed.
@@ -28,8 +30,19 @@ const HINT: &str = "`symbolon-agent --init DIR` writes examples";
 #[derive(Default)]
 pub(crate) struct Credentials {
     /// By hash, so that the time of a lookup says nothing about a token.
-    tokens: HashMap<[u8; 32], Arc<Backend>>,
+    tokens: HashMap<[u8; 32], Arc<Minter>>,
     access_keys: HashMap<String, (AccessKey, Arc<Backend>)>,
+    sessions: Sessions,
+    broker: Option<Broker>,
+}
+
+/// Whoever showed a valid token.
+pub(crate) struct Bearer {
+    pub(crate) backend: Arc<Backend>,
+    /// Issues its child tokens.
+    pub(crate) minter: Arc<Minter>,
+    /// `None` for a token from a file.
+    pub(crate) session: Option<Session>,
 }
 
 impl Credentials {
@@ -63,8 +76,10 @@ impl Credentials {
                     show_path(path)
                 );
             }
-            let before = self.tokens.insert(Sha256::digest(token).into(), Arc::clone(backend));
-            if before.is_some_and(|before| !Arc::ptr_eq(&before, backend)) {
+            let hash: [u8; 32] = Sha256::digest(token).into();
+            let minter = Minter::new(backend, &hash);
+            self.sessions.accept(&minter);
+            if self.tokens.insert(hash, minter).is_some_and(|before| !Arc::ptr_eq(before.owner(), backend)) {
                 return Err(format!("another identity has one of its tokens, that of line {number}"));
             }
         }
@@ -86,32 +101,58 @@ impl Credentials {
         Ok(())
     }
 
-    pub(crate) fn by_token(&self, token: &str) -> Option<&Backend> {
-        self.tokens.get(&<[u8; 32]>::from(Sha256::digest(token))).map(Arc::as_ref)
+    pub(crate) fn set_broker(&mut self, broker: Broker) {
+        self.sessions.accept(broker.minter());
+        self.broker = Some(broker);
     }
 
-    pub(crate) fn by_access_key(&self, id: &str) -> Option<(&AccessKey, &Backend)> {
-        self.access_keys.get(id).map(|(key, backend)| (key, backend.as_ref()))
+    pub(crate) const fn broker(&self) -> Option<&Broker> {
+        self.broker.as_ref()
     }
 
-    /// The identities that have a token.
+    /// `None` unless the token is in a file, or belongs to a session that the cluster still knows.
+    pub(crate) async fn by_token(&self, token: &str) -> Result<Option<Bearer>, Error> {
+        match self.tokens.get(&<[u8; 32]>::from(Sha256::digest(token))) {
+            Some(minter) => {
+                Ok(Some(Bearer { backend: Arc::clone(minter.owner()), minter: Arc::clone(minter), session: None }))
+            }
+            None => self.by_session(Purpose::Token, token).await,
+        }
+    }
+
+    pub(crate) fn is_foreign(&self, token: &str) -> bool {
+        self.sessions.is_foreign(token)
+    }
+
+    pub(crate) async fn by_session(&self, purpose: Purpose, token: &str) -> Result<Option<Bearer>, Error> {
+        let Some((minter, backend)) = self.sessions.find(purpose, token) else { return Ok(None) };
+        let session = Box::pin(backend.session(Age::Recent)).await?;
+        Ok(session.is_some().then_some(Bearer { backend, minter, session }))
+    }
+
+    pub(crate) fn by_access_key(&self, id: &str) -> Option<(&AccessKey, &Arc<Backend>)> {
+        self.access_keys.get(id).map(|(key, backend)| (key, backend))
+    }
+
+    /// The identities that have a token, and the broker.
     pub(crate) fn token_holders(&self) -> Vec<&Arc<Backend>> {
-        let mut backends: Vec<_> = self.tokens.values().collect();
+        let mut backends: Vec<_> =
+            self.tokens.values().chain(self.broker.as_ref().map(Broker::minter)).map(|one| one.owner()).collect();
         backends.sort_by_key(|backend| Arc::as_ptr(backend));
         backends.dedup_by_key(|backend| Arc::as_ptr(backend));
         backends
     }
 
     pub(crate) fn require_token(&self, flag: &str) -> Result<(), Error> {
-        if self.tokens.is_empty() {
-            return Err(misconfigured(format!("{flag} needs a token: give --token-file or --config"), HINT));
+        if self.tokens.is_empty() && self.broker.is_none() {
+            return Err(misconfigured(format!("{flag} needs a token: give --token-file, --config or --broker"), HINT));
         }
         Ok(())
     }
 
     pub(crate) fn require_access_key(&self) -> Result<(), Error> {
-        if self.access_keys.is_empty() {
-            return Err(misconfigured("--aws needs an access key: give --aws-credentials or --config", HINT));
+        if self.access_keys.is_empty() && self.broker.is_none() {
+            return Err(misconfigured("--aws needs an access key: give --aws-credentials, --config or --broker", HINT));
         }
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! The fields of a JSON request. Errors name a field and never repeat its value, which may be a plaintext.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::alphabet;
@@ -98,11 +99,24 @@ impl Fields {
     }
 
     pub(crate) fn flag(&self, name: &str) -> Result<Option<bool>, Malformed> {
-        self.typed(name, "true or false", |value| match value.as_str() {
-            Some("true" | "True" | "1") => Some(true),
-            Some("false" | "False" | "0" | "") => Some(false),
+        self.typed(name, "true or false", |value| match (value.as_str(), value.as_u64()) {
+            (Some("true" | "True" | "TRUE" | "t" | "T" | "1"), _) | (_, Some(1)) => Some(true),
+            (Some("false" | "False" | "FALSE" | "f" | "F" | "0" | ""), _) | (_, Some(0)) => Some(false),
             _ => value.as_bool(),
         })
+    }
+
+    /// A number of seconds, or a duration as Go writes it. Zero counts as absent.
+    pub(crate) fn duration(&self, name: &str) -> Result<Option<Duration>, Malformed> {
+        Ok(self
+            .typed(name, "a duration such as 90s or 24h", seconds)?
+            .filter(|seconds| *seconds > 0)
+            .map(Duration::from_secs))
+    }
+
+    /// The fields of a form or a query.
+    pub(crate) fn of_form(text: &[u8]) -> Self {
+        Self(form_urlencoded::parse(text).map(|(name, value)| (name.into_owned(), value.into_owned().into())).collect())
     }
 
     /// Standard base64.
@@ -140,6 +154,23 @@ pub(crate) fn integer(value: &Value) -> Option<i64> {
     value.as_i64().or_else(|| value.as_str()?.parse().ok())
 }
 
+/// A number of seconds, or a duration such as `1h30m`.
+pub(crate) fn seconds(value: &Value) -> Option<u64> {
+    const UNITS: [(&str, f64); 5] = [("ms", 0.001), ("s", 1.0), ("m", 60.0), ("h", 3600.0), ("d", 86_400.0)];
+    if let Some(number) = integer(value) {
+        return number.try_into().ok();
+    }
+    let (mut rest, mut sum) = (value.as_str()?, Duration::ZERO);
+    while !rest.is_empty() {
+        let (number, tail) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit() && c != '.')?);
+        let (tail, unit) = UNITS.into_iter().find_map(|(suffix, unit)| Some((tail.strip_prefix(suffix)?, unit)))?;
+        sum = sum.checked_add(Duration::try_from_secs_f64(number.parse::<f64>().ok()? * unit).ok()?)?;
+        rest = tail;
+    }
+    // Less than a second must not read as "never".
+    Some(sum.as_secs().max(u64::from(!sum.is_zero())))
+}
+
 /// Adds the fields of one object to another.
 pub(crate) fn extend(object: &mut Value, more: Value) {
     if let (Value::Object(object), Value::Object(more)) = (object, more) {
@@ -151,6 +182,28 @@ pub(crate) fn extend(object: &mut Value, more: Value) {
 #[expect(clippy::unwrap_used, reason = "tests")]
 mod tests {
     use super::*;
+
+    #[test]
+    fn durations_are_read_as_vault_writes_them() {
+        use serde_json::json;
+        let good = [
+            ("90", 90),
+            ("1h30m0s", 5400),
+            ("1.5h", 5400),
+            ("30d", 2_592_000),
+            ("7200000ms", 7200),
+            ("5ms", 1),
+            ("", 0),
+        ];
+        for (text, expected) in good {
+            assert_eq!(seconds(&json!(text)), Some(expected), "{text}");
+        }
+        for bad in
+            [json!(-1), json!("1w"), json!("h"), json!("1h5"), json!("99999999999999999999d"), json!("1é"), json!(true)]
+        {
+            assert_eq!(seconds(&bad), None, "{bad}");
+        }
+    }
 
     #[test]
     fn errors_never_repeat_a_value() {

@@ -17,6 +17,7 @@ mod keyless;
 mod kubernetes;
 mod leaf;
 mod listeners;
+mod login;
 mod reload;
 mod socket;
 mod ssh;
@@ -84,6 +85,9 @@ struct Args {
     /// Access keys that --aws accepts, in the format of ~/.aws/credentials
     #[arg(long, value_name = "FILE")]
     aws_credentials: Option<PathBuf>,
+    /// Serve logins, for the login roles that name the agent's identity as their broker
+    #[arg(long)]
+    broker: bool,
     /// TOML file with TLS settings, and with credentials for further identities
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,

@@ -7,7 +7,8 @@ const TIMEOUT_MS = 15000;
 // Returns why the page was not updated, if it was not.
 async function refresh() {
   // Not location.href: that may hold credentials, which fetch refuses.
-  const response = await fetch(location.origin + location.pathname + location.search, { signal: AbortSignal.timeout(TIMEOUT_MS) });
+  const response = await fetch(location.origin + location.pathname + location.search, { redirect: "manual", signal: AbortSignal.timeout(TIMEOUT_MS) });
+  if (response.type === "opaqueredirect") return "The session has ended. Reload the page to sign in again.";
   const fresh = new DOMParser().parseFromString(await response.text(), "text/html").querySelector("main");
   if (!response.ok || !fresh) throw new Error(`status ${response.status}`);
   const main = document.querySelector("main");

@@ -95,20 +95,32 @@ fn default_endpoints(members: &BTreeMap<NodeId, Member>) -> Vec<String> {
     members.values().map(|member| member.client_address.clone()).collect()
 }
 
-/// What all handles of one client share.
-struct Shared {
+/// What clients share whatever their identity.
+struct Network {
     trust: Trust,
-    identity: Identity,
-    second_factor: Option<SecondFactor>,
     /// Endpoints that were given, then those of members that came later.
     links: Mutex<Arc<Vec<Arc<Link>>>>,
     report: Option<Report>,
-    keys: KeyCache,
     /// Limits concurrent requests that use shares.
     signing: Admission,
+}
+
+/// What all handles of one client share.
+struct Shared {
+    network: Arc<Network>,
+    identity: Identity,
+    second_factor: Option<SecondFactor>,
+    keys: KeyCache,
     committed: Mutex<Option<RequestId>>,
     /// Held while a use is proposed, so that concurrent calls make one proposal.
     proposing: tokio::sync::Mutex<()>,
+}
+
+impl Shared {
+    fn new(network: Arc<Network>, identity: Identity, second_factor: Option<SecondFactor>) -> Arc<Self> {
+        let (committed, proposing) = Default::default();
+        Arc::new(Self { network, identity, second_factor, keys: KeyCache::default(), committed, proposing })
+    }
 }
 
 /// A client of one cluster. Calls may run at the same time, also on handles that share its connections
@@ -125,7 +137,7 @@ pub struct Client {
 
 impl fmt::Debug for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Client").field("links", &self.shared.links).finish_non_exhaustive()
+        f.debug_struct("Client").field("links", &self.shared.network.links).finish_non_exhaustive()
     }
 }
 
@@ -150,18 +162,8 @@ impl Client {
         let links = endpoints.into_iter().map(|address| Link::new(address, &trust).map(Arc::new));
         let links = Mutex::new(Arc::new(links.collect::<Result<Vec<_>, Error>>()?));
         let Config { identity, second_factor, report, .. } = config;
-        let shared = Shared {
-            trust,
-            identity,
-            second_factor,
-            links,
-            report,
-            keys: KeyCache::default(),
-            signing,
-            committed: Mutex::default(),
-            proposing: tokio::sync::Mutex::default(),
-        };
-        let (shared, preferred) = (Arc::new(shared), Arc::new(AtomicUsize::new(first)));
+        let shared = Shared::new(Arc::new(Network { trust, links, report, signing }), identity, second_factor);
+        let preferred = Arc::new(AtomicUsize::new(first));
         let client =
             Self { shared, preferred, deadline: config.deadline, context: Arc::new(config.context), proposes: true };
         client.add_links();
@@ -174,7 +176,7 @@ impl Client {
         if membership.version == 0 {
             return;
         }
-        let mut links = lock(&self.shared.links);
+        let mut links = lock(&self.shared.network.links);
         let known = |address: &String| links.iter().any(|link| link.address() == address);
         let addresses: Vec<String> =
             default_endpoints(&membership.members).into_iter().filter(|address| !known(address)).collect();
@@ -187,6 +189,12 @@ impl Client {
     #[must_use]
     pub fn starting_at(&self, node: usize) -> Self {
         self.handle(node % self.links().len().max(1))
+    }
+
+    /// A client with another identity, such as a session's, on the same connections.
+    #[must_use]
+    pub fn with_identity(&self, identity: Identity) -> Self {
+        Self { shared: Shared::new(Arc::clone(&self.shared.network), identity, None), ..self.twin() }
     }
 
     /// A handle on the same connections with another deadline for its calls.
@@ -234,7 +242,7 @@ impl Client {
     /// What certificates are checked against.
     #[must_use]
     pub fn trust(&self) -> &Trust {
-        &self.shared.trust
+        &self.shared.network.trust
     }
     /// The identity that asks.
     #[must_use]
@@ -270,10 +278,10 @@ impl Client {
         &self.shared.keys
     }
     pub(crate) fn links(&self) -> Arc<Vec<Arc<Link>>> {
-        Arc::clone(&lock(&self.shared.links))
+        Arc::clone(&lock(&self.shared.network.links))
     }
     pub(crate) fn report(&self, refusal: &Refusal) {
-        if let Some(report) = &self.shared.report {
+        if let Some(report) = &self.shared.network.report {
             report(refusal);
         }
     }
@@ -294,7 +302,7 @@ impl Client {
 
     /// Admits a request that uses shares, or sheds it.
     pub(crate) async fn signing_permit(&self) -> Result<Admitted<'_>, Error> {
-        self.shared.signing.admit(self.deadline).await
+        self.shared.network.signing.admit(self.deadline).await
     }
 }
 

@@ -55,14 +55,19 @@ pub mod factor;
 pub mod file;
 pub mod format;
 pub mod keyfile;
+pub mod logins;
 pub mod migration;
+pub mod mounts;
 #[doc(hidden)]
 pub mod names;
+#[doc(hidden)]
+pub mod oidc;
 pub mod profiles;
 pub mod rewrap;
 pub mod roster;
 pub mod secrets;
 pub mod settings;
+pub mod tenants;
 pub mod tls;
 pub mod trust;
 pub mod verify;

@@ -7,7 +7,7 @@ use symbolon_protocol::id::{Name, RequestId};
 use symbolon_protocol::limits;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::policy::Decision;
-use symbolon_protocol::request::Action;
+use symbolon_protocol::request::{Action, Command};
 use symbolon_protocol::state::policies::PolicyRecord;
 use symbolon_protocol::wire::Wire;
 use symbolon_rpc::v1;
@@ -76,7 +76,7 @@ impl Client {
         self.change_access(group, Action::RemoveFromGroup { group: group.clone(), clients }).await
     }
 
-    pub(crate) async fn change_access(&self, name: &Name, action: Action) -> Result<AccessChange, Error> {
+    pub(crate) async fn change_access(&self, name: &Name, action: impl Into<Command>) -> Result<AccessChange, Error> {
         let prepared = self.prepare(action)?;
         let request_id = prepared.id;
         let ordered = self.order(prepared, None, None).await?;

@@ -12,7 +12,7 @@
 //! # }
 //! ```
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
@@ -22,9 +22,13 @@ use symbolon_protocol::evaluate::{Ciphertext, EncryptionContext, Operation, Seed
 use symbolon_protocol::id::{KeyId, Name, RequestId};
 use symbolon_protocol::internal::SHORTEST_GAP;
 use symbolon_protocol::limits;
+pub use symbolon_protocol::request::SecretRules;
 pub use symbolon_protocol::request::{Availability, SecretPath};
 use symbolon_protocol::request::{SecretCommand, SecretId, VersionSelector};
 use symbolon_protocol::state::secrets::CONFLICT;
+use symbolon_protocol::state::secrets::MISSING_KEY;
+use symbolon_protocol::state::secrets::metadata::CHECK_AND_SET;
+pub use symbolon_protocol::state::secrets::metadata::{SecretDetails, SecretMetadata};
 use symbolon_protocol::state::secrets::view::{NextSecret, SealedSecret};
 pub use symbolon_protocol::state::secrets::view::{SecretPage, SecretView};
 pub use symbolon_protocol::state::secrets::{DEFAULT_KEY, SecretRecord, SecretVersion};
@@ -38,6 +42,7 @@ use crate::keys::page_end;
 use crate::millis;
 use crate::request::Prepared;
 use crate::rpc::Query;
+use crate::tenants::Tenant;
 use crate::trust::{Trust, VerifiedKey, bad, read};
 
 /// How long a replaced version stays readable by default.
@@ -171,7 +176,48 @@ impl Client {
             grace_ms: millis(options.grace),
             chose_key: options.key.is_some(),
         };
-        self.change_secret(self.prepare_for(command, key, VersionSelector::All)?, Some(version)).await
+        let mut attributes = self.context().clone();
+        if options.if_latest.is_some() && attributes.len() < limits::CONTEXT {
+            attributes.insert(CHECK_AND_SET.to_owned(), String::new());
+        }
+        self.change_secret(self.twin_with(attributes).prepare_for(command, key, VersionSelector::All)?, Some(version))
+            .await
+    }
+
+    /// The name of the key that a write to a path lacks, if it is a default key: the cluster's, or that of the path's tenant.
+    pub async fn missing_default_key(&self, path: &SecretPath) -> Option<Name> {
+        let own = Tenant::owning(path.as_str()).map(|tenant| format!("{tenant}/{DEFAULT_KEY}"));
+        let named = match self.secret_key(path, None).await {
+            Ok(key) if key.view.current.is_none() || key.any_current().is_none() => key.view.name.to_string(),
+            // Release 0.2.0 does not name it.
+            Err(error) if error.code() == ErrorCode::NotFound => {
+                error.details().get(MISSING_KEY).map_or_else(|| DEFAULT_KEY.to_owned(), ToString::to_string)
+            }
+            Ok(_) | Err(_) => return None,
+        };
+        Name::new(&named).ok().filter(|_| named == DEFAULT_KEY || Some(&named) == own.as_ref())
+    }
+
+    /// The secret at a path, if any, with its labels and rules, according to one node. It needs state version 3.
+    ///
+    /// # Errors
+    /// What the table has for reads.
+    pub async fn secret_details(&self, path: &SecretPath) -> Result<SecretDetails, Error> {
+        self.query_any("secret", self.prepare(SecretCommand::ShowDetails(path.clone()))?).await
+    }
+
+    /// Sets or removes labels at a path, and replaces its rules if any are given. It needs state version 3.
+    ///
+    /// # Errors
+    /// `too_large`, and what the table has for ordered requests.
+    pub async fn change_secret_metadata(
+        &self,
+        path: &SecretPath,
+        labels: BTreeMap<String, Option<String>>,
+        rules: Option<SecretRules>,
+    ) -> Result<SecretChange, Error> {
+        self.change_secret(self.prepare(SecretCommand::ChangeMetadata { path: path.clone(), labels, rules })?, None)
+            .await
     }
 
     /// Reads a version of a secret, by default the current one. One that is past its grace period takes the right `read old secret`.

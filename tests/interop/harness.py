@@ -13,7 +13,7 @@ import tomllib
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import Self, TypeVar
+from typing import Any, Self, TypeVar
 
 T = TypeVar("T")
 Argument = str | Path
@@ -168,12 +168,16 @@ class Cluster:
         """Runs `symbolon`, which must succeed, and returns its standard output."""
         return run(BIN / "symbolon", *args, input=input, env=self.env(identity)).stdout
 
-    def identity(self, name: str, *grants: tuple[str, str | None]) -> Path:
+    def json(self, *args: Argument, identity: Path | None = None) -> Any:
+        return json.loads(self.cli(*args, "-o", "json", identity=identity))
+
+    def identity(self, name: str, *grants: tuple[str, str | None], tenant: str | None = None) -> Path:
         """Registers a client with grants of (role, pattern), and returns its identity file."""
         file = self.directory / f"{name}.identity"
         self.cli("identity", "new", "--file", file)
         for role, pattern in grants:
             scope = ["--secret" if role.startswith("secret-") else "--key", pattern] if pattern else []
+            scope += ["--tenant", tenant] if tenant else []
             self.cli("client", "add", name, "--public-key", f"{file}.pub", "--role", role, *scope)
         return file
 

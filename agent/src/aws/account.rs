@@ -1,5 +1,8 @@
 //! The account and region that a request is made in, which ARNs repeat.
 
+use symbolon_client::Name;
+use symbolon_protocol::identity::PublicKey;
+
 /// The partitions other than `aws`, by what their regions start with.
 const PARTITIONS: [(&str, &str); 7] = [
     ("cn-", "aws-cn"),
@@ -26,6 +29,10 @@ impl Account<'_> {
     /// What the ARNs of keys and aliases start with.
     pub(super) fn kms_prefix(self) -> String {
         format!("arn:{}:kms:{}:{}:", self.partition(), self.region, self.id)
+    }
+
+    pub(super) fn session_arn(self, role: &Name, session: &PublicKey) -> String {
+        format!("arn:{}:sts::{}:assumed-role/{role}/{session}", self.partition(), self.id)
     }
 
     pub(super) fn iam_arn(self, resource: &str) -> String {

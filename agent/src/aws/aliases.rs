@@ -5,14 +5,14 @@ use symbolon_client::Name;
 use symbolon_client::catalog::{Entry, EntryChange};
 
 use super::keys::changeable;
-use super::{Call, Error, PREFIX, Result, invalid, key_id, page, timestamp};
+use super::{Call, Error, PREFIX, Result, invalid, page, timestamp};
 use crate::backend::{Age, Failure, fit};
 
 /// The label with the alias itself, since the entry's name may be shortened.
 const ALIAS: &str = "alias";
 
-pub(super) fn entry_name(alias: &str) -> Result<Name> {
-    Ok(fit(&format!("{PREFIX}{alias}"))?)
+pub(super) fn entry_name(call: &Call<'_>, alias: &str) -> Result<Name> {
+    Ok(fit(&format!("{}{PREFIX}{alias}", call.root))?)
 }
 
 fn given<'a>(call: &'a Call<'_>) -> Result<&'a str> {
@@ -31,7 +31,7 @@ fn given<'a>(call: &'a Call<'_>) -> Result<&'a str> {
 
 /// Whether the alias already stands for the key of its name.
 async fn is_implicit(call: &Call<'_>, alias: &str) -> Result<bool> {
-    let Some(name) = alias.strip_prefix("alias/").and_then(|own| Name::new(own).ok()) else { return Ok(false) };
+    let Some(name) = alias.strip_prefix("alias/").and_then(|own| call.name(own)) else { return Ok(false) };
     match call.backend.key(&name, Age::Fresh).await {
         Err(error) if Failure::of(&error) == Failure::Denied => Ok(false),
         key => Ok(key?.is_some_and(|key| !key.is_destroyed())),
@@ -40,7 +40,7 @@ async fn is_implicit(call: &Call<'_>, alias: &str) -> Result<bool> {
 
 pub(super) async fn set(call: &Call<'_>, is_update: bool) -> Result<Value> {
     let (alias, key) = (given(call)?, changeable(call, "TargetKeyId").await?.key);
-    let name = entry_name(alias)?;
+    let name = entry_name(call, alias)?;
     let before = match call.backend.alias(&name, Age::Fresh).await? {
         Some(before) => Some(call.backend.key(&before, Age::Fresh).await?.filter(|key| !key.is_destroyed())),
         None => None,
@@ -57,7 +57,8 @@ pub(super) async fn set(call: &Call<'_>, is_update: bool) -> Result<Value> {
             ));
         }
         (None, false)
-            if is_implicit(call, alias).await? && alias.strip_prefix("alias/") != Some(key.name().as_str()) =>
+            if is_implicit(call, alias).await?
+                && alias.strip_prefix("alias/").and_then(|own| call.name(own)).as_ref() != Some(key.name()) =>
         {
             return Err(Error::new("AlreadyExistsException", format!("{alias} stands for the key of that name")));
         }
@@ -72,7 +73,7 @@ pub(super) async fn set(call: &Call<'_>, is_update: bool) -> Result<Value> {
 }
 
 pub(super) async fn delete(call: &Call<'_>) -> Result<Value> {
-    call.backend.lifecycle.remove_entry(&entry_name(given(call)?)?).await?;
+    call.backend.lifecycle.remove_entry(&entry_name(call, given(call)?)?).await?;
     Ok(json!({}))
 }
 
@@ -82,7 +83,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Value> {
     if call.fields.get("KeyId").is_some() {
         only = Some(call.managed_key("KeyId").await?.key.name().clone());
     }
-    let (prefix, mut next, mut entries) = (format!("{PREFIX}alias/"), Some(call.marker()?), Vec::new());
+    let (prefix, mut next, mut entries) = (format!("{}{PREFIX}alias/", call.root), Some(call.marker()?), Vec::new());
     while let Some(after) = next.filter(|_| entries.len() <= limit) {
         let page = call.backend.client().list_catalog(&prefix, &after).await?;
         entries.extend(page.entries.into_iter().filter(|entry| only.is_none() || entry.target == only));
@@ -92,7 +93,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Value> {
     let shown = |entry: &Entry| {
         let (alias, target) = entry.labels.get(ALIAS).zip(entry.target.as_ref())?;
         Some(json!({
-            "AliasName": alias, "AliasArn": format!("{}{alias}", call.arn), "TargetKeyId": key_id(target),
+            "AliasName": alias, "AliasArn": format!("{}{alias}", call.arn), "TargetKeyId": call.key_id(target),
             "CreationDate": timestamp(entry.created_ms), "LastUpdatedDate": timestamp(entry.updated_ms),
         }))
     };

@@ -6,12 +6,14 @@ use super::{Result, respond};
 use crate::backend::{Failure, describe};
 use crate::fields::Malformed;
 use crate::http::{ApiError, Rejection, Response};
+use crate::login;
 
 #[derive(Debug)]
 pub(crate) struct Error {
     pub(super) status: u16,
     pub(super) kind: &'static str,
     message: String,
+    is_logged: bool,
 }
 
 pub(super) fn invalid<T>(message: impl Into<String>) -> Result<T> {
@@ -24,7 +26,7 @@ pub(super) fn unsupported<T>(message: impl Into<String>) -> Result<T> {
 
 impl Error {
     pub(super) fn new(kind: &'static str, message: impl Into<String>) -> Self {
-        Self { status: 400, kind, message: message.into() }
+        Self { status: 400, kind, message: message.into(), is_logged: false }
     }
 
     pub(super) fn missing(field: &str) -> Self {
@@ -35,6 +37,10 @@ impl Error {
 impl ApiError for Error {
     fn message(&self) -> &str {
         &self.message
+    }
+
+    fn is_logged(&self) -> bool {
+        self.is_logged
     }
 
     fn response(&self) -> Response {
@@ -55,7 +61,18 @@ impl From<symbolon_client::Error> for Error {
             Failure::Unavailable => (500, "DependencyTimeoutException"),
             Failure::Internal => (500, "KMSInternalException"),
         };
-        Self { status, kind, message: describe(&error) }
+        Self { status, ..Self::new(kind, describe(&error)) }
+    }
+}
+
+impl From<login::Failure> for Error {
+    fn from(failure: login::Failure) -> Self {
+        let error = match failure {
+            login::Failure::Refused(reason) => Self::new("InvalidIdentityTokenException", reason),
+            login::Failure::Limited => Self::new("ThrottlingException", failure.to_string()),
+            login::Failure::Unavailable(error) => error.into(),
+        };
+        Self { is_logged: true, ..error }
     }
 }
 
@@ -74,6 +91,6 @@ impl From<Rejection> for Error {
             Rejection::Encoding(_) => (400, "SerializationException"),
             Rejection::Busy => (503, "ServiceUnavailable"),
         };
-        Self { status, kind, message: rejection.to_string() }
+        Self { status, ..Self::new(kind, rejection.to_string()) }
     }
 }

@@ -41,7 +41,8 @@ fn template(call: &Call<'_>) -> Result<Template> {
         }
         _ if spec.starts_with("RSA_") => {
             return unsupported(
-                "RSA is not supported: its keys cannot be generated without a dealer; use ECC_NIST_P256",
+                "RSA is not supported: its keys cannot be generated without a dealer; use ECC_NIST_P256 to sign, and \
+                 SYMMETRIC_DEFAULT to encrypt",
             );
         }
         _ => {
@@ -72,7 +73,7 @@ fn with_description(call: &Call<'_>, change: EntryChange) -> Result<EntryChange>
 /// The labels come first: if the key then fails, they are on a name that nobody knows.
 pub(super) async fn create(call: &Call<'_>) -> Result<Value> {
     let (template, labels) = (template(call)?, with_policy(call, with_description(call, tags::given(call)?)?)?);
-    let (name, lifecycle) = (fit(&format!("{PREFIX}{}", random_uuid()))?, &call.backend.lifecycle);
+    let (name, lifecycle) = (fit(&format!("{}{PREFIX}{}", call.root, random_uuid()))?, &call.backend.lifecycle);
     lifecycle.change_entry(&name, labels).await?;
     match call.backend.generator.create(&name, template).await {
         Ok(key) => metadata::describe(call, &call.target(key)).await,

@@ -7,7 +7,7 @@ use symbolon_client::{KeyPurpose, KeySuite};
 use symbolon_protocol::date::DAY_MS;
 use symbolon_protocol::id::KeyVersion;
 
-use super::{Call, Error, Result, Target, invalid, key_id, page, page_of, timestamp, unsupported};
+use super::{Call, Error, Result, Target, invalid, page, page_of, timestamp, unsupported};
 use crate::backend::{Age, Key, SigningAlgorithm};
 use crate::fields::{base64, extend};
 
@@ -69,7 +69,7 @@ pub(super) async fn describe(call: &Call<'_>, Target { key, arn }: &Target) -> R
         (false, false) => "Disabled",
     };
     let mut metadata = json!({
-        "AWSAccountId": arn.split(':').nth(4), "KeyId": key_id(key.name()), "Arn": arn, "CreationDate": timestamp(key.view.created_ms),
+        "AWSAccountId": arn.split(':').nth(4), "KeyId": call.key_id(key.name()), "Arn": arn, "CreationDate": timestamp(key.view.created_ms),
         "Enabled": state == "Enabled", "KeyState": state, "Description": labels.get(DESCRIPTION).map_or("", String::as_str),
         "Origin": "AWS_KMS", "KeyManager": "CUSTOMER", "MultiRegion": false,
     });
@@ -105,9 +105,9 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Value> {
     if owners.is_some_and(|owners| !owners.contains(&true)) {
         return Ok(page("Keys", Vec::new(), None));
     }
-    let (keys, has_more) = call.backend.list(("", &after), limit, |key| !key.is_destroyed()).await?;
+    let (keys, has_more) = call.backend.list((&call.root, &after), limit, |key| !key.is_destroyed()).await?;
     let last = keys.last().filter(|_| has_more).map(|key| key.name().to_string());
-    let entry = |key: Key| json!({"KeyId": key_id(key.name()), "KeyArn": call.target(key.clone()).arn});
+    let entry = |key: Key| json!({"KeyId": call.key_id(key.name()), "KeyArn": call.target(key.clone()).arn});
     Ok(page("Keys", keys.into_iter().map(entry).collect(), last))
 }
 

@@ -1,6 +1,7 @@
 //! The JSON API of AWS KMS (`docs/compatibility.md`).
 //!
-//! A key id is the name of a key, except that the UUID of a key that was created here stands for `aws/UUID`.
+//! A key id is the name of a key, except that the UUID of a key that was created here stands for `aws/UUID`. For a tenant's
+//! credentials, all names are relative to the tenant.
 
 mod account;
 mod aliases;
@@ -9,6 +10,7 @@ mod error;
 mod keys;
 mod metadata;
 mod policy;
+mod signer;
 mod sigv4;
 mod sts;
 mod tags;
@@ -23,6 +25,7 @@ use symbolon_files::escape::excerpt;
 
 use self::account::Account;
 use self::error::{Error, invalid, unsupported};
+use self::signer::Signer;
 use crate::backend::{Age, Backend, Key, random_uuid};
 use crate::credentials::Credentials;
 use crate::fields::{Bytes, Fields, URL_SAFE, decode, extend};
@@ -41,21 +44,25 @@ impl http::Api for Api {
 
     async fn handle(&self, credentials: &Credentials, request: &mut Request) -> Result<Response> {
         let service = if sts::is_used_by(request) { sigv4::STS } else { sigv4::KMS };
+        if service == sigv4::STS && request.header("authorization").is_none() {
+            return Box::pin(sts::assume_role(credentials, request)).await;
+        }
         let claim = sigv4::Claim::of(request, service)?;
-        let known = credentials.by_access_key(&claim.access_key);
-        let Some((access_key, backend)) = known.filter(|(key, _)| sigv4::has_session_token(request, &key.credentials))
-        else {
-            return Err(Error::new("UnrecognizedClientException", "the access key or its session token is not known"));
-        };
+        let signer = Signer::of(credentials, request, &claim.access_key).await?;
         let body = request.body(BODY_BYTES).await?;
-        claim.verify(request, &body, &access_key.credentials, now_ms())?;
-        let account = Account { id: access_key.account(), region: &claim.region };
+        claim.verify(request, &body, &signer.credentials, now_ms())?;
+        let (account, backend) = (Account { id: &signer.account, region: &claim.region }, &*signer.backend);
         if service == sigv4::STS {
-            return sts::handle(&body, account, &claim.access_key, backend);
+            return Box::pin(sts::handle(credentials, request, &body, (account, &signer))).await;
         }
         let target = request.header("x-amz-target").filter(|_| request.method() == "POST").unwrap_or_default();
-        let call = Call { backend, fields: Fields::parse(&body)?, account, arn: account.kms_prefix() };
-        Ok(respond(200, &dispatch(&call, target.strip_prefix("TrentService.").unwrap_or_default()).await?))
+        let (operation, fields) = (target.strip_prefix("TrentService.").unwrap_or_default(), Fields::parse(&body)?);
+        // That one works while the cluster is down.
+        let root = if operation == "GenerateRandom" { String::new() } else { backend.root().await? };
+        Ok(respond(
+            200,
+            &dispatch(&Call { backend, root, fields, account, arn: account.kms_prefix() }, operation).await?,
+        ))
     }
 
     fn adapt_error(request: &Request, error: &Error) -> Option<Response> {
@@ -153,6 +160,8 @@ async fn manage(call: &Call<'_>, operation: &str) -> Result<Value> {
 /// An authenticated request.
 struct Call<'a> {
     backend: &'a Backend,
+    /// What the names of its keys start with: its tenant and a slash, or nothing.
+    root: String,
     fields: Fields,
     account: Account<'a>,
     /// What ARNs start with.
@@ -165,15 +174,21 @@ struct Target {
     arn: String,
 }
 
-fn key_id(name: &Name) -> &str {
-    name.as_str().strip_prefix(PREFIX).filter(|id| is_uuid(id)).unwrap_or(name.as_str())
-}
-
 fn is_uuid(text: &str) -> bool {
     text.len() == uuid::fmt::Hyphenated::LENGTH && uuid::Uuid::try_parse(text).is_ok()
 }
 
 impl Call<'_> {
+    fn key_id<'n>(&self, name: &'n Name) -> &'n str {
+        let own = name.as_str().strip_prefix(&self.root).unwrap_or(name.as_str());
+        own.strip_prefix(PREFIX).filter(|id| is_uuid(id)).unwrap_or(own)
+    }
+
+    /// The name of a key, from one that is relative to the tenant.
+    fn name(&self, own: &str) -> Option<Name> {
+        Name::new(&format!("{}{own}", self.root)).ok()
+    }
+
     fn text(&self, name: &str) -> Result<&str> {
         self.fields.text(name)?.filter(|text| !text.is_empty()).ok_or_else(|| Error::missing(name))
     }
@@ -204,7 +219,7 @@ impl Call<'_> {
     }
 
     fn target(&self, key: Key) -> Target {
-        Target { arn: format!("{}key/{}", self.arn, key_id(key.name())), key }
+        Target { arn: format!("{}key/{}", self.arn, self.key_id(key.name())), key }
     }
 
     /// The key that a field names by id, alias or the ARN of either. An ARN's region and account are repeated, and otherwise ignored.
@@ -219,10 +234,10 @@ impl Call<'_> {
         };
         let name = match resource.strip_prefix("alias/") {
             Some(own) => {
-                self.backend.alias(&aliases::entry_name(resource)?, age).await?.or_else(|| Name::new(own).ok())
+                self.backend.alias(&aliases::entry_name(self, resource)?, age).await?.or_else(|| self.name(own))
             }
-            None if is_uuid(resource) => Name::new(&format!("{PREFIX}{resource}")).ok(),
-            None => Name::new(resource).ok(),
+            None if is_uuid(resource) => self.name(&format!("{PREFIX}{resource}")),
+            None => self.name(resource),
         };
         let missing = || Error::new("NotFoundException", format!("Key '{}' does not exist", excerpt(given)));
         let key = self
@@ -231,7 +246,7 @@ impl Call<'_> {
             .await?
             .filter(|key| !key.is_destroyed())
             .ok_or_else(missing)?;
-        Ok(Target { arn: format!("{arn}key/{}", key_id(key.name())), key })
+        Ok(Target { arn: format!("{arn}key/{}", self.key_id(key.name())), key })
     }
 
     /// The same for operations that take no alias.

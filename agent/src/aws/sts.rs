@@ -1,14 +1,26 @@
-//! STS's `GetCallerIdentity`, from which tools learn their account. STS takes forms, and answers in XML.
+//! STS: `AssumeRoleWithWebIdentity`, which is a login, and `GetCallerIdentity`. It takes forms, and answers in XML.
+
+use std::time::Duration;
 
 use askama::filters::{Html, escape};
+use symbolon_client::logins::SessionKey;
+use symbolon_client::{millis, now_ms};
 use symbolon_files::escape::excerpt;
+use symbolon_protocol::date::rfc3339;
 
 use super::account::Account;
-use super::{Error, Result};
-use crate::backend::{Backend, random_uuid};
+use super::signer::{ACCOUNT_DIGITS, Signer, TEMPORARY};
+use super::{Error, Result, invalid};
+use crate::backend::random_uuid;
+use crate::credentials::Credentials;
+use crate::fields::Fields;
 use crate::http::{self, ApiError as _, Request, Response};
+use crate::login::{Login, NO_BROKER, Nonce, Purpose};
 
 const NAMESPACE: &str = "https://sts.amazonaws.com/doc/2011-06-15/";
+const ASSUME_ROLE: &str = "AssumeRoleWithWebIdentity";
+const FORM_BYTES: usize = 48 * 1024;
+const DEFAULT_LIFETIME: Duration = Duration::from_secs(3600);
 
 pub(super) fn is_used_by(request: &Request) -> bool {
     let is_form =
@@ -16,16 +28,89 @@ pub(super) fn is_used_by(request: &Request) -> bool {
     is_form && request.header("x-amz-target").is_none()
 }
 
-pub(super) fn handle(form: &[u8], account: Account<'_>, access_key: &str, backend: &Backend) -> Result<Response> {
-    let action = form_urlencoded::parse(form).find(|(name, _)| name == "Action").unwrap_or_default().1;
-    if action != "GetCallerIdentity" {
-        let message = format!("of STS only GetCallerIdentity is supported, not `{}`", excerpt(&action));
-        return Err(Error::new("InvalidAction", message));
+/// A signed call.
+pub(super) async fn handle(
+    credentials: &Credentials,
+    request: &Request,
+    form: &[u8],
+    (account, signer): (Account<'_>, &Signer),
+) -> Result<Response> {
+    let fields = Fields::of_form(form);
+    match fields.text("Action")?.unwrap_or_default() {
+        "GetCallerIdentity" => {}
+        ASSUME_ROLE => return log_in(credentials, request, &fields).await,
+        other => {
+            let message =
+                format!("of STS only GetCallerIdentity and {ASSUME_ROLE} are supported, not `{}`", excerpt(other));
+            return Err(Error::new("InvalidAction", message));
+        }
     }
-    let arn = account.iam_arn(&format!("user/{}", backend.client().identity()));
-    let result = element("GetCallerIdentityResult", &[("Arn", &arn), ("UserId", access_key), ("Account", account.id)]);
-    let metadata = element("ResponseMetadata", &[("RequestId", &random_uuid())]);
-    Ok(document(200, "GetCallerIdentityResponse", &(result + &metadata)))
+    let identity = signer.backend.client().identity();
+    let arn = match signer.session.as_ref().and_then(|session| session.owner.role()) {
+        Some(role) => account.session_arn(role, &identity),
+        None => account.iam_arn(&format!("user/{identity}")),
+    };
+    let user = signer.credentials.access_key_id();
+    Ok(answer("GetCallerIdentity", &elements(&[("Arn", &arn), ("UserId", user), ("Account", account.id)])))
+}
+
+/// A call without a signature, which only a login can be.
+pub(super) async fn assume_role(credentials: &Credentials, request: &mut Request) -> Result<Response> {
+    let fields = Fields::of_form(&request.body(FORM_BYTES).await?);
+    if fields.text("Action")? != Some(ASSUME_ROLE) {
+        return Err(Error::new("MissingAuthenticationTokenException", "Missing Authentication Token"));
+    }
+    log_in(credentials, request, &fields).await
+}
+
+async fn log_in(credentials: &Credentials, request: &Request, fields: &Fields) -> Result<Response> {
+    let broker = credentials.broker().ok_or_else(|| Error::new("AccessDeniedException", NO_BROKER))?;
+    let text = |name: &str| fields.text(name)?.filter(|text| !text.is_empty()).ok_or_else(|| Error::missing(name));
+    if let Some(name) = fields.names().find(|name| name.starts_with("Policy") && fields.is_set(name)) {
+        return invalid(format!("`{}` would not be enforced: the login role decides", excerpt(name)));
+    }
+    let is_account = |id: &str| id.len() == ACCOUNT_DIGITS && id.bytes().all(|byte| byte.is_ascii_digit());
+    let (id, role) = match text("RoleArn")?.splitn(6, ':').collect::<Vec<_>>().as_slice() {
+        ["arn", _, "iam", "", id, role] if is_account(id) && role.starts_with("role/") => {
+            (*id, role.rsplit('/').next().unwrap_or_default())
+        }
+        _ => {
+            return invalid(
+                "`RoleArn` is arn:aws:iam::ACCOUNT:role/NAME, with any 12 digits and the name of a login role",
+            );
+        }
+    };
+    let lifetime = match fields.integer("DurationSeconds")?.map(u64::try_from) {
+        None => DEFAULT_LIFETIME,
+        Some(Ok(seconds @ 900..=43_200)) => Duration::from_secs(seconds),
+        Some(_) => return invalid("`DurationSeconds` is 900 to 43200"),
+    };
+    let (token, identity) = broker.minter().mint(Purpose::Aws);
+    let (credential, key, started_ms) = (text("WebIdentityToken")?.trim(), SessionKey::of(&identity), now_ms());
+    let opened = broker
+        .open(&Login { peer: request.peer(), role, credential, nonce: Nonce::None, lifetime: Some(lifetime) }, key)
+        .await?;
+    let identity = key.public;
+    let access_key = format!("{TEMPORARY}{id}{:.4}", identity.to_string().to_uppercase());
+    let keys = elements(&[
+        ("AccessKeyId", &access_key),
+        ("SecretAccessKey", &broker.minter().secret_access_key(&token, &access_key)),
+        ("SessionToken", &token),
+        ("Expiration", &rfc3339(started_ms.saturating_add(millis(opened.ttl)))),
+    ]);
+    let arn = Account { id, region: "" }.session_arn(&opened.role.role.name, &identity);
+    let user = elements(&[("Arn", &arn), ("AssumedRoleId", &access_key)]);
+    let subject = elements(&[("SubjectFromWebIdentityToken", &opened.subject)]);
+    Ok(answer(
+        ASSUME_ROLE,
+        &format!("<Credentials>{keys}</Credentials><AssumedRoleUser>{user}</AssumedRoleUser>{subject}"),
+    ))
+}
+
+fn answer(action: &str, result: &str) -> Response {
+    let metadata = elements(&[("RequestId", &random_uuid())]);
+    let content = format!("<{action}Result>{result}</{action}Result><ResponseMetadata>{metadata}</ResponseMetadata>");
+    document(200, &format!("{action}Response"), &content)
 }
 
 pub(super) fn error_response(error: &Error) -> Response {
@@ -38,17 +123,17 @@ pub(super) fn error_response(error: &Error) -> Response {
     document(
         status,
         "ErrorResponse",
-        &element("Error", &[("Type", side), ("Code", code), ("Message", error.message())]),
+        &format!("<Error>{}</Error>", elements(&[("Type", side), ("Code", code), ("Message", error.message())])),
     )
 }
 
-/// An element whose children hold text.
-fn element(name: &str, children: &[(&str, &str)]) -> String {
+/// Elements that hold text.
+fn elements(children: &[(&str, &str)]) -> String {
     let child = |(name, text): &(&str, &str)| {
         let Ok(text) = escape(text, Html);
         format!("<{name}>{text}</{name}>")
     };
-    format!("<{name}>{}</{name}>", children.iter().map(child).collect::<String>())
+    children.iter().map(child).collect()
 }
 
 fn document(status: u16, root: &str, content: &str) -> Response {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use symbolon_client::deletion::DeletionRules;
 use symbolon_client::{Client, CreateOptions, Error, KeyKind, KeyPurpose, KeySuite, Name, NewKey, PlanOptions, millis};
 use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::id::KeyVersion;
+use symbolon_protocol::id::{KeyId, KeyVersion};
 use symbolon_protocol::internal::{COMPANION_SUFFIX, is_beyond_gap};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
@@ -31,12 +31,14 @@ pub(crate) struct Template {
     pub(crate) rotate_every_ms: Option<u64>,
     /// They apply from state version 3 on.
     pub(crate) deletion: DeletionRules,
+    /// From state version 3 on, the key whose access it gets.
+    pub(crate) parent: Option<KeyId>,
 }
 
 impl Template {
     pub(crate) fn new(purpose: KeyPurpose) -> Self {
         let deletion = DeletionRules::default();
-        Self { purpose, suite: KeySuite::Ed25519, tags: BTreeMap::new(), rotate_every_ms: None, deletion }
+        Self { purpose, suite: KeySuite::Ed25519, tags: BTreeMap::new(), rotate_every_ms: None, deletion, parent: None }
     }
 
     pub(crate) fn set_min_deletion_wait(&mut self, wait: Duration) {
@@ -78,6 +80,7 @@ impl Generator {
         if self.client.supports_deletion().await? {
             options.deletion = template.deletion;
             options.no_backup = !backup;
+            options.parent = template.parent;
         }
         let created = changing(client.create_key_with(name, kind, new, options)).await?;
         let note = if backed_up.is_some() { "included in backups" } else { "not backed up" };
@@ -89,8 +92,13 @@ impl Generator {
     pub(crate) async fn provide(&self, name: &Name, template: Template) -> Result<Key, Error> {
         let started = Instant::now();
         let turn = self.turn(name).await?;
-        if let Some(key) = Key::fetch(&self.client, name).await? {
-            return Ok(key);
+        match Key::fetch(&self.client, name).await {
+            Ok(Some(key)) => return Ok(key),
+            // Until a child exists, a right on its parent does not cover its name.
+            Err(error) if error.code() != ErrorCode::PermissionDenied || template.parent.is_none() => {
+                return Err(error);
+            }
+            Ok(None) | Err(_) => {}
         }
         match self.create(name, template).await {
             Err(error) if error.code() == ErrorCode::AlreadyExists => drop(turn),

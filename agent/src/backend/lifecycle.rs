@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use symbolon_client::catalog::EntryChange;
 use symbolon_client::secrets::{Availability, SecretPath};
 use symbolon_client::{Client, Error, Name, Planned};
+use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::internal::SCHEDULED_DELETION_REASON;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::state::controls::Controls;
 
 use super::Key;
-use super::cache::changing;
+use super::cache::{changing, logging_out};
 
 pub(crate) struct Lifecycle {
     pub(super) client: Client,
@@ -97,6 +98,15 @@ impl Lifecycle {
         to: Availability,
     ) -> Result<(), Error> {
         self.client.set_secret_availability(path, versions.iter().copied().collect(), to).await.map(drop)
+    }
+
+    /// Revokes this identity's session. Its children may be cached under other identities.
+    pub(crate) async fn end_session(&self) -> Result<(), Error> {
+        let ended = logging_out(self.client.end_session()).await?;
+        match ended.enforcement.is_some_and(|enforcement| enforcement.is_open()) {
+            true => Err(Error::new(ErrorCode::Unreachable, "the session is revoked, but a node may not know that yet")),
+            false => Ok(()),
+        }
     }
 
     pub(crate) async fn delete_secret(&self, path: &SecretPath, version: Option<u32>) -> Result<(), Error> {

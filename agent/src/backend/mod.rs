@@ -2,12 +2,14 @@
 
 mod batch;
 mod cache;
+mod caller;
 mod deletion;
 mod failure;
 mod generation;
 mod key;
 mod lifecycle;
 pub(crate) mod mac;
+mod mounts;
 mod moves;
 mod names;
 
@@ -16,22 +18,25 @@ use std::sync::Arc;
 use rand_core::{OsRng, RngCore as _};
 use symbolon_client::connection::Connection;
 use symbolon_client::encryption::{Ciphertext, EncryptOptions, EncryptionContext};
+use symbolon_client::mounts::MountPage;
 use symbolon_client::{Client, Error, Name};
 use symbolon_files::escape;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
+use symbolon_protocol::identity::{Identity, tagged_hash};
 use symbolon_protocol::limits;
+use zeroize::Zeroizing;
 
 use self::batch::{Batcher, Decrypt, Encrypt, Sign};
-pub(crate) use self::cache::Age;
-use self::cache::Cache;
+pub(crate) use self::cache::{Age, Cache};
+use self::caller::Known;
 pub(crate) use self::failure::{Failure, describe};
 pub(crate) use self::generation::{Generator, Template};
 pub(crate) use self::key::{Input, Key, SigningAlgorithm, version};
 pub(crate) use self::lifecycle::Lifecycle;
 use self::moves::Moves;
 pub(crate) use self::names::{Scope, fit};
-use crate::config::Settings;
+use crate::config::{NewKeys, Settings};
 use crate::fields::Bytes;
 
 /// A change may wait for a key generation, or for a lost node's lease to end.
@@ -54,9 +59,19 @@ pub(crate) fn random_uuid() -> String {
     uuid::Builder::from_random_bytes(bytes).into_uuid().to_string()
 }
 
-/// One client identity's access to the cluster.
+fn token_secret(identity: &Identity) -> Zeroizing<[u8; 32]> {
+    Zeroizing::new(*tagged_hash("symbolon/agent-tokens/v1", identity.expose_seed()).as_bytes())
+}
+
+/// The access of one client or session to the cluster.
 pub(crate) struct Backend {
     client: Client,
+    new_keys: NewKeys,
+    /// Derived from the identity's private key, so that agents with one identity accept each other's tokens.
+    token_secret: Zeroizing<[u8; 32]>,
+    known: Known,
+    /// By the prefix of their paths.
+    mounts: Cache<String, Arc<MountPage>>,
     keys: Cache<Name, Key>,
     aliases: Cache<Name, Name>,
     /// Whether the name of a key is an alias too.
@@ -76,19 +91,37 @@ impl Backend {
             Some(progress) => tracing::info!("preparing for ECDSA: {}", escape::line(&progress.to_string())),
             None => tracing::warn!("trying another node: {}", escape::line(&refusal.message)),
         }));
-        let client = Client::connect(config).await?;
-        let patient = || client.with_deadline(settings.timeout().mul_f32(CHANGE_TIMEOUT_FACTOR));
-        Ok(Arc::new(Self {
+        let token_secret = token_secret(&config.identity);
+        Ok(Self::new(Client::connect(config).await?, settings.new_keys, token_secret, Known::default()))
+    }
+
+    /// The access of a session, over the same connections.
+    pub(crate) fn for_session(&self, identity: Identity) -> Arc<Self> {
+        let token_secret = token_secret(&identity);
+        Self::new(self.client.with_identity(identity), self.new_keys, token_secret, Known::of_session())
+    }
+
+    fn new(client: Client, new_keys: NewKeys, token_secret: Zeroizing<[u8; 32]>, known: Known) -> Arc<Self> {
+        let patient = || client.with_deadline(client.deadline().mul_f32(CHANGE_TIMEOUT_FACTOR));
+        Arc::new(Self {
+            new_keys,
+            token_secret,
+            known,
+            mounts: Cache::default(),
             keys: Cache::default(),
             aliases: Cache::default(),
             is_alias: Cache::default(),
             encryptions: Batcher::new(&client),
             decryptions: Batcher::new(&client),
             signatures: Batcher::new(&client),
-            generator: Generator::new(patient(), settings.new_keys),
+            generator: Generator::new(patient(), new_keys),
             lifecycle: Lifecycle::new(patient()),
             client,
-        }))
+        })
+    }
+
+    pub(crate) fn token_secret(&self) -> &[u8; 32] {
+        &self.token_secret
     }
 
     pub(crate) const fn client(&self) -> &Client {

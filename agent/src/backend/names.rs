@@ -20,6 +20,11 @@ impl Scope {
         Self(if scope == default { String::new() } else { format!("{scope}/") })
     }
 
+    /// The same scope below the name of a tenant and a slash.
+    pub(crate) fn below(self, root: &str) -> Self {
+        Self(format!("{root}{}", self.0))
+    }
+
     /// The scope and id that a key has in other services.
     pub(crate) fn of(key: &Key) -> (Self, &str) {
         if let Some(id) = key.tag(ID_TAG) {

@@ -1,10 +1,11 @@
-//! A read-only web console (`docs/operating/console.md`). Each page is read from the cluster with the identity of the viewer's token.
+//! A read-only web console (`docs/operating/console.md`). Each page is read from the cluster with the identity of the viewer's token or session.
 
 mod activity;
 mod chart;
 mod keys;
 mod overview;
 mod page;
+mod sign_in;
 
 use std::time::Duration;
 
@@ -14,12 +15,15 @@ use base64::engine::general_purpose::STANDARD;
 use futures::FutureExt as _;
 use hyper::header::HeaderValue;
 use symbolon_client::{Client, Error};
+use symbolon_files::escape;
+use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::state::view::StatusView;
 use zeroize::Zeroizing;
 
 use self::page::{Page, Query};
-use crate::credentials::Credentials;
+use crate::credentials::{Bearer, Credentials};
 use crate::http::{self, ApiError, Rejection, Request, Response, respond};
+use crate::login::{self, Purpose};
 
 /// Short, so that a page without a quorum still shows what it can.
 const DEADLINE: Duration = Duration::from_secs(3);
@@ -41,18 +45,20 @@ pub(crate) struct Failure {
     message: String,
 }
 
-/// A browser sends the token as the password of basic authentication, with any user name.
-fn authenticate(credentials: &Credentials, request: &Request) -> Option<Client> {
+/// A browser sends the cookie of a sign-in, or a token as the password of basic authentication, with any user name.
+async fn authenticate(credentials: &Credentials, request: &Request) -> Result<Option<Bearer>, Error> {
     let basic = || {
         let (_, encoded) = request
             .header("authorization")?
             .split_once(' ')
             .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("basic"))?;
         let pair = Zeroizing::new(STANDARD.decode(encoded.trim()).ok()?);
-        credentials.by_token(std::str::from_utf8(&pair).ok()?.split_once(':')?.1)
+        Some(Zeroizing::new(std::str::from_utf8(&pair).ok()?.split_once(':')?.1.to_owned()))
     };
-    let backend = request.bearer_token().map_or_else(basic, |token| credentials.by_token(token))?;
-    Some(backend.client().with_deadline(DEADLINE))
+    match request.bearer_token().map(|token| Zeroizing::new(token.to_owned())).or_else(basic) {
+        Some(token) => credentials.by_token(&token).await,
+        None => credentials.by_session(Purpose::Console, sign_in::session_token(request).unwrap_or_default()).await,
+    }
 }
 
 impl http::Api for Api {
@@ -65,8 +71,12 @@ impl http::Api for Api {
         if let Some((content_type, text)) = asset(request.path()) {
             return Ok(secure(respond(200, content_type, text.to_owned())));
         }
-        let client = &authenticate(credentials, request)
-            .ok_or_else(|| Failure::new(401, "give a token as the password, with any user name"))?;
+        let bearer = authenticate(credentials, request).await?;
+        if let Some(response) = Box::pin(sign_in::handle(credentials, request, bearer.as_ref())).await? {
+            return Ok(secure(response));
+        }
+        let bearer = bearer.ok_or_else(|| Failure::new(401, "give a token as the password, with any user name"))?;
+        let client = &bearer.backend.client().with_deadline(DEADLINE);
         let query = &Query::parse(request.uri().query().unwrap_or_default());
         let status = client.node_status().shared();
         let (page, status) = tokio::join!(page(client, request.path(), query, status.clone()), status);
@@ -74,6 +84,9 @@ impl http::Api for Api {
         if page.verdict.is_none() && status.is_ok_and(|status| !status.causes().is_empty()) {
             page.notice =
                 Some("The node that answers is not ready, so this may be out of date. The overview says why.");
+        }
+        if sign_in::session_token(request).is_some() {
+            page.viewer = bearer.session.map(|session| escape::line(&session.owner.label()));
         }
         let html = page.render().map_err(|error| Failure::new(500, error.to_string()))?;
         Ok(secure(respond(200, "text/html; charset=utf-8", html)))
@@ -119,6 +132,22 @@ impl Failure {
     }
 }
 
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self::new(if error.code() == ErrorCode::PermissionDenied { 403 } else { 503 }, error.message())
+    }
+}
+
+impl From<login::Failure> for Failure {
+    fn from(failure: login::Failure) -> Self {
+        match failure {
+            login::Failure::Refused(reason) => Self::new(403, reason),
+            login::Failure::Limited => Self::new(429, failure.to_string()),
+            login::Failure::Unavailable(error) => error.into(),
+        }
+    }
+}
+
 impl From<Rejection> for Failure {
     fn from(rejection: Rejection) -> Self {
         Self::new(403, rejection.to_string())
@@ -128,6 +157,10 @@ impl From<Rejection> for Failure {
 impl ApiError for Failure {
     fn message(&self) -> &str {
         &self.message
+    }
+
+    fn is_logged(&self) -> bool {
+        self.status == 429
     }
 
     fn response(&self) -> Response {

@@ -24,6 +24,8 @@ pub(super) struct Page {
     /// A headline, and its reasons.
     pub(super) verdict: Option<(Cell, Vec<Cell>)>,
     pub(super) notice: Option<&'static str>,
+    /// Who has signed in.
+    pub(super) viewer: Option<String>,
     /// The names, labels and values of a search form's fields.
     form: Vec<(&'static str, &'static str, String)>,
     sections: Vec<Section>,
@@ -32,7 +34,16 @@ pub(super) struct Page {
 impl Page {
     pub(super) fn new(client: &Client, title: &str, sections: Vec<Section>) -> Self {
         let (cluster, time) = (client.trust().genesis().name.to_string(), rfc3339(now_ms()));
-        Self { title: escape::line(title), cluster, time, verdict: None, notice: None, form: Vec::new(), sections }
+        Self {
+            title: escape::line(title),
+            cluster,
+            time,
+            verdict: None,
+            notice: None,
+            viewer: None,
+            form: Vec::new(),
+            sections,
+        }
     }
 
     pub(super) fn with_form(self, query: &Query, fields: &[(&'static str, &'static str)]) -> Self {

@@ -1,6 +1,7 @@
 //! Google Cloud KMS over REST and gRPC (`docs/compatibility.md`).
 //!
-//! Key `K` of ring `R` is the key `R/K`, or for the ring `default` just `K`. Project and location are repeated, and otherwise ignored.
+//! Key `K` of ring `R` is the key `R/K`, or for the ring `default` just `K`. A tenant's credentials name their tenant as the
+//! project, and the key is then below it. Any other project, and the location, are repeated and otherwise ignored.
 
 mod crypto;
 mod error;
@@ -43,9 +44,10 @@ impl http::Api for Api {
     const SERVES_HTTP2: bool = true;
 
     async fn handle(&self, credentials: &Credentials, request: &mut Request) -> Result<Response> {
-        let backend = request.bearer_token().and_then(|token| credentials.by_token(token));
-        let backend = backend
-            .ok_or_else(|| Error::new(Code::Unauthenticated, "Request had invalid authentication credentials."))?;
+        let bearer = credentials.by_token(request.bearer_token().unwrap_or_default()).await?;
+        let backend = &bearer
+            .ok_or_else(|| Error::new(Code::Unauthenticated, "Request had invalid authentication credentials."))?
+            .backend;
         if grpc::is_used_by(request) {
             let method = self.grpc.method(request)?;
             return method.respond(method.read(request).await?.run(backend).await?);
@@ -93,7 +95,15 @@ impl RestCall {
         let ["projects", project, "locations", location, rest @ ..] = segments.as_slice() else {
             return Err(no_route());
         };
-        let call = Call { backend, location: format!("projects/{project}/locations/{location}"), body, query };
+        // That one works while the cluster is down.
+        let root = if verb == "generateRandomBytes" { String::new() } else { backend.root().await? };
+        if let Some(tenant) = root.strip_suffix('/').filter(|tenant| tenant != project) {
+            return Err(Error::new(
+                Code::PermissionDenied,
+                format!("these credentials are for the project `{tenant}` only"),
+            ));
+        }
+        let call = Call { backend, root, location: format!("projects/{project}/locations/{location}"), body, query };
         Box::pin(route(&call, &method, rest, &verb)).await
     }
 }
@@ -184,6 +194,8 @@ async fn route(call: &Call<'_>, method: &str, path: &[&str], verb: &str) -> Resu
 /// An authenticated request.
 struct Call<'a> {
     backend: &'a Backend,
+    /// What the names of its keys start with: its tenant and a slash, or nothing.
+    root: String,
     /// `projects/P/locations/L`.
     location: String,
     body: Fields,
@@ -267,7 +279,10 @@ struct Ring {
 impl Ring {
     fn new(call: &Call<'_>, id: &str) -> Result<Self> {
         check_id(id)?;
-        Ok(Self { scope: Scope::new(id, DEFAULT_RING), resource: format!("{}/keyRings/{id}", call.location) })
+        Ok(Self {
+            scope: Scope::new(id, DEFAULT_RING).below(&call.root),
+            resource: format!("{}/keyRings/{id}", call.location),
+        })
     }
 
     fn holding(&self, key: Key) -> CryptoKey {

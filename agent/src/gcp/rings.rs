@@ -16,12 +16,12 @@ const RING: &str = "gcp.key-ring";
 const SEARCHED: usize = 10_000;
 
 /// `R/`, which the pattern `R/*` covers as it does the ring's keys.
-fn entry_name(id: &str) -> Result<Name> {
-    Ok(fit(&format!("{id}/"))?)
+fn entry_name(call: &Call<'_>, id: &str) -> Result<Name> {
+    Ok(fit(&format!("{}{id}/", call.root))?)
 }
 
-fn id_of(scope: &Scope) -> &str {
-    scope.prefix().strip_suffix('/').unwrap_or(DEFAULT_RING)
+fn id_of<'s>(call: &Call<'_>, scope: &'s Scope) -> &'s str {
+    scope.prefix().strip_prefix(&call.root).and_then(|own| own.strip_suffix('/')).unwrap_or(DEFAULT_RING)
 }
 
 fn shown(call: &Call<'_>, id: &str, created_ms: u64) -> Value {
@@ -34,7 +34,7 @@ pub(super) async fn create(call: &Call<'_>) -> Result<Value> {
     match call
         .backend
         .lifecycle
-        .change_entry(&entry_name(id)?, EntryChange::default().if_exists(false).with_label(RING, id))
+        .change_entry(&entry_name(call, id)?, EntryChange::default().if_exists(false).with_label(RING, id))
         .await
     {
         Err(error) if Failure::of(&error) == Failure::Exists => {
@@ -46,8 +46,8 @@ pub(super) async fn create(call: &Call<'_>) -> Result<Value> {
 }
 
 pub(super) async fn get(call: &Call<'_>, ring: &Ring) -> Result<Value> {
-    let id = id_of(&ring.scope);
-    if let Some(entry) = call.backend.client().catalog_entry(&entry_name(id)?).await? {
+    let id = id_of(call, &ring.scope);
+    if let Some(entry) = call.backend.client().catalog_entry(&entry_name(call, id)?).await? {
         return Ok(shown(call, id, entry.created_ms));
     }
     let (keys, _) =
@@ -60,12 +60,16 @@ pub(super) async fn get(call: &Call<'_>, ring: &Ring) -> Result<Value> {
 
 pub(super) async fn list(call: &Call<'_>) -> Result<Value> {
     call.check_unfiltered()?;
-    let (keys, _) = call.backend.list(("", ""), SEARCHED, |_| true).await?;
-    let ring_of = |key: &Key| (id_of(&Scope::of(key).0).to_owned(), key.view.created_ms);
+    let (keys, _) = call.backend.list((&call.root, ""), SEARCHED, |_| true).await?;
+    let ring_of = |key: &Key| (id_of(call, &Scope::of(key).0).to_owned(), key.view.created_ms);
     let (mut rings, mut next): (BTreeMap<_, _>, _) = (keys.iter().rev().map(ring_of).collect(), Some(String::new()));
     while let Some(after) = next {
-        let page = call.backend.client().list_catalog("", &after).await?;
-        rings.extend(page.entries.iter().filter_map(|entry| Some((entry.labels.get(RING)?.clone(), entry.created_ms))));
+        let page = call.backend.client().list_catalog(&call.root, &after).await?;
+        for entry in page.entries {
+            // A tenant's rings are not those of the root.
+            let id = entry.labels.get(RING).filter(|id| entry_name(call, id).is_ok_and(|name| name == entry.name));
+            rings.extend(id.map(|id| (id.clone(), entry.created_ms)));
+        }
         next = page.next.map(|name| name.to_string());
     }
     let rings = rings.into_iter().filter(|(id, _)| check_id(id).is_ok());

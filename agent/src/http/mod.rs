@@ -12,7 +12,7 @@ use std::time::Duration;
 use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt as _, Full};
 use hyper::StatusCode;
-use hyper::body::{Bytes, Incoming};
+use hyper::body::Bytes;
 use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 use hyper::http::uri::Authority;
 use hyper::service::service_fn;
@@ -72,6 +72,11 @@ pub(crate) trait Api: Send + Sync + 'static {
 pub(crate) trait ApiError: From<Rejection> + Send {
     /// For the log.
     fn message(&self) -> &str;
+
+    /// Whether the log has it already, or must not get a line for each.
+    fn is_logged(&self) -> bool {
+        false
+    }
 
     fn response(&self) -> Response;
 }
@@ -145,7 +150,7 @@ impl Listener {
         socket::accept_forever(
             MAX_CONNECTIONS,
             || listener.accept(),
-            |(stream, _)| Arc::clone(&server).connection(stream),
+            |(stream, peer)| Arc::clone(&server).connection(stream, peer.ip()),
         )
         .await;
     }
@@ -158,7 +163,7 @@ struct Server<A> {
 }
 
 impl<A: Api> Server<A> {
-    async fn connection(self: Arc<Self>, stream: TcpStream) -> std::io::Result<()> {
+    async fn connection(self: Arc<Self>, stream: TcpStream, peer: IpAddr) -> std::io::Result<()> {
         stream.set_nodelay(true)?;
         let tls = self.access.borrow().tls.clone();
         match tls {
@@ -166,14 +171,14 @@ impl<A: Api> Server<A> {
                 let protocols = A::SERVES_HTTP2.then_some("h2").into_iter().chain(["http/1.1"]);
                 tls.alpn_protocols = protocols.map(Vec::from).collect();
                 let handshake = TlsAcceptor::from(Arc::new(tls)).accept(stream);
-                self.requests(timeout(HANDSHAKE_TIMEOUT, handshake).await??).await;
+                self.requests(timeout(HANDSHAKE_TIMEOUT, handshake).await??, peer).await;
             }
-            None => self.requests(stream).await,
+            None => self.requests(stream, peer).await,
         }
         Ok(())
     }
 
-    async fn requests(self: Arc<Self>, stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) {
+    async fn requests(self: Arc<Self>, stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, peer: IpAddr) {
         let activity = Notify::new();
         let service = service_fn(|request| {
             activity.notify_one();
@@ -181,7 +186,8 @@ impl<A: Api> Server<A> {
             async move {
                 let permit = OPEN_REQUESTS.acquire().await;
                 // In a task of its own, so that a client that hangs up does not leave a change half done.
-                let task = tokio::spawn(async move { (server.answer(request).await, drop(permit)).0 });
+                let task =
+                    tokio::spawn(async move { (server.answer(Request::new(peer, request)).await, drop(permit)).0 });
                 Ok::<_, Infallible>(task.await.unwrap_or_else(|_| respond(500, "text/plain", String::new())))
             }
         });
@@ -201,8 +207,8 @@ impl<A: Api> Server<A> {
         let _ = timeout(DRAIN_TIMEOUT, connection).await;
     }
 
-    async fn answer(&self, request: hyper::Request<Incoming>) -> Response {
-        let (mut request, access) = (Request::new(request), Arc::clone(&self.access.borrow()));
+    async fn answer(&self, mut request: Request) -> Response {
+        let access = Arc::clone(&self.access.borrow());
         let result = match admit(&access, &request) {
             Ok(()) => self.api.handle(&access.credentials, &mut request).await,
             Err(rejection) => Err(rejection.into()),
@@ -210,7 +216,7 @@ impl<A: Api> Server<A> {
         request.discard_body().await;
         result.unwrap_or_else(|error| {
             let response = error.response();
-            if response.status() != StatusCode::NOT_FOUND {
+            if response.status() != StatusCode::NOT_FOUND && !error.is_logged() {
                 // Older Vault clients put a token into these paths.
                 let path = if request.decoded_path().contains("/auth/") { "/v1/auth/..." } else { request.path() };
                 let (method, path) = (escape::excerpt(request.method()), escape::excerpt(path));

@@ -1,6 +1,7 @@
 //! A request whose body is read only on demand, so that it can be authenticated first.
 
 use std::io::Read as _;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use flate2::bufread::MultiGzDecoder;
@@ -27,15 +28,20 @@ const DISCARD_TIMEOUT: Duration = Duration::from_secs(3);
 static LARGE_BODIES: Semaphore = Semaphore::const_new(32 << 20);
 
 pub(crate) struct Request {
+    peer: IpAddr,
     head: Parts,
     body: Incoming,
     memory: Option<SemaphorePermit<'static>>,
 }
 
 impl Request {
-    pub(super) fn new(request: hyper::Request<Incoming>) -> Self {
+    pub(super) fn new(peer: IpAddr, request: hyper::Request<Incoming>) -> Self {
         let (head, body) = request.into_parts();
-        Self { head, body, memory: None }
+        Self { peer, head, body, memory: None }
+    }
+
+    pub(crate) const fn peer(&self) -> IpAddr {
+        self.peer
     }
 
     pub(crate) fn method(&self) -> &str {
@@ -56,11 +62,7 @@ impl Request {
     }
 
     pub(crate) fn query(&self) -> Fields {
-        let mut fields = Fields::default();
-        for (name, value) in form_urlencoded::parse(self.head.uri.query().unwrap_or_default().as_bytes()) {
-            fields.set(&name, value.into_owned());
-        }
-        fields
+        Fields::of_form(self.head.uri.query().unwrap_or_default().as_bytes())
     }
 
     pub(crate) const fn headers(&self) -> &HeaderMap {

@@ -6,12 +6,14 @@ use super::{JSON, Result};
 use crate::backend::{Failure, describe};
 use crate::fields::Malformed;
 use crate::http::{self, ApiError, Rejection, Response};
+use crate::login;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Error {
     pub(super) status: u16,
     /// Empty for a thing that does not exist.
     pub(super) message: String,
+    is_logged: bool,
 }
 
 pub(super) fn bad<T>(message: impl Into<String>) -> Result<T> {
@@ -20,7 +22,7 @@ pub(super) fn bad<T>(message: impl Into<String>) -> Result<T> {
 
 impl Error {
     pub(super) fn new(status: u16, message: impl Into<String>) -> Self {
-        Self { status, message: message.into() }
+        Self { status, message: message.into(), is_logged: false }
     }
 
     pub(super) fn bad(message: impl Into<String>) -> Self {
@@ -29,6 +31,10 @@ impl Error {
 
     pub(super) fn absent() -> Self {
         Self::new(404, "")
+    }
+
+    pub(super) fn invalid_token() -> Self {
+        Self::new(403, "permission denied: invalid token")
     }
 
     pub(super) fn no_route(path: &str) -> Self {
@@ -43,6 +49,10 @@ impl Error {
 impl ApiError for Error {
     fn message(&self) -> &str {
         &self.message
+    }
+
+    fn is_logged(&self) -> bool {
+        self.is_logged
     }
 
     fn response(&self) -> Response {
@@ -62,6 +72,17 @@ impl From<symbolon_client::Error> for Error {
             Failure::Unavailable => Self::new(503, message),
             Failure::Internal => Self::new(500, message),
         }
+    }
+}
+
+impl From<login::Failure> for Error {
+    fn from(failure: login::Failure) -> Self {
+        let error = match failure {
+            login::Failure::Refused(reason) => Self::bad(reason),
+            login::Failure::Limited => Self::new(429, failure.to_string()),
+            login::Failure::Unavailable(error) => error.into(),
+        };
+        Self { is_logged: true, ..error }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Transit's keys: create, read, configure, rotate, trim, delete and list.
 //!
 //! What never changes is in a key's tags, and the rest in its labels. Symbolon never reuses a name, so a key that is created after
-//! a deletion gets a suffix, and the old name becomes its alias.
+//! a deletion gets a suffix and the access of the first, and the old name becomes its alias.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,13 +14,14 @@ use symbolon_client::names::COMPANION_TAG;
 use symbolon_client::{KeyPurpose, KeySuite, Name, VerifyingKey};
 use symbolon_files::escape::excerpt;
 use symbolon_protocol::date::rfc3339_ms;
+use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::state::view::VersionView;
 
 use super::{Call, Error, NO_EXPORT, Reply, Result, bad, data, listing, no_content};
 use crate::backend::{Age, Backend, Key, Scope, SigningAlgorithm, Template, fit, version};
-use crate::fields::{Fields, base64, extend, integer};
+use crate::fields::{Fields, base64, extend, seconds};
 
 const TYPE: &str = "vault.type";
 const DERIVED: &str = "vault.derived";
@@ -62,9 +63,9 @@ pub(super) fn is_companion(key: &Key) -> bool {
     key.tag(COMPANION_TAG).is_some()
 }
 
-/// A companion has the deletion rules of its key.
-pub(super) fn companion_template(deletion: DeletionRules) -> Template {
-    let mut template = Template { deletion, ..Template::new(KeyPurpose::Derive) };
+/// A companion has the access and the deletion rules of its key.
+pub(super) fn companion_template(key: &Key, deletion: DeletionRules) -> Template {
+    let mut template = Template { deletion, parent: Some(key.view.id), ..Template::new(KeyPurpose::Derive) };
     template.tag(COMPANION_TAG, true);
     template
 }
@@ -197,8 +198,9 @@ impl<'a> Named<'a> {
     /// Every agent picks the same name for the next key, so a race makes only one.
     pub(super) async fn provide(&self, options: &Fields, creation: Creation) -> Result<Key> {
         let mut template = template(options)?;
-        let name = match self.last(Age::Fresh).await? {
-            Some(key) if !key.is_deleted() => return Ok(key),
+        let last = self.last(Age::Fresh).await?;
+        let name = match &last {
+            Some(key) if !key.is_deleted() => return Ok(key.clone()),
             // With a successor, undeleting the key would no longer bring its data back under this name.
             Some(key) if creation == Creation::OnFirstUse && !key.is_destroyed() => {
                 return bad(format!(
@@ -210,8 +212,21 @@ impl<'a> Named<'a> {
             None => self.name.clone(),
         };
         self.scope.mark(self.id, &name, &mut template);
-        let key = self.backend.generator.provide(&name, template).await?;
         if name != self.name {
+            // A restore does not bring the first key back once it is destroyed.
+            template.parent = self.backend.key(&self.name, Age::Fresh).await?.or(last).map(|parent| parent.view.id);
+        }
+        let key = match self.backend.generator.provide(&name, template.clone()).await {
+            // The last key is then one from release 0.2.0, which has no parent to pass on.
+            Err(error) if error.code() == ErrorCode::InvalidArgument && template.parent.take().is_some() => {
+                self.backend.generator.provide(&name, template).await?
+            }
+            provided => provided?,
+        };
+        if name != self.name {
+            if Scope::of(&key) != (self.scope.clone(), self.id) {
+                return bad(format!("the key cannot be created again: the name `{name}` belongs to another key"));
+            }
             self.backend.lifecycle.change_entry(&self.name, EntryChange::default().with_target(name)).await?;
         }
         Ok(key)
@@ -389,11 +404,10 @@ fn template(options: &Fields) -> Result<Template> {
         Some(_) => return bad("invalid key_size: only an hmac key has one, of 32 to 512 bytes"),
     }
     let mut template = Template {
-        purpose,
         suite: kind.parse().unwrap_or_default(),
-        tags: BTreeMap::new(),
         rotate_every_ms: rotation_period(options)?,
         deletion: DeletionRules::default().with_lock(true),
+        ..Template::new(purpose)
     };
     template.set_min_deletion_wait(DESTRUCTION_WAIT);
     if purpose == KeyPurpose::Encrypt && kind != DEFAULT_TYPE {
@@ -414,34 +428,5 @@ fn rotation_period(fields: &Fields) -> Result<Option<u64>> {
         Some(0) => Ok(None),
         Some(seconds @ 3600..) => Ok(Some(seconds.saturating_mul(1000))),
         _ => bad("auto rotate period must be 0 to disable or at least an hour"),
-    }
-}
-
-/// A number of seconds, or a duration such as `30d`, `1.5h` or `1h30m`.
-fn seconds(value: &Value) -> Option<u64> {
-    if let Some(number) = integer(value) {
-        return number.try_into().ok();
-    }
-    value.as_str()?.split_inclusive(|c: char| !c.is_ascii_digit() && c != '.').try_fold(0_u64, |sum, part| {
-        let units: [(char, f64); 4] = [('s', 1.0), ('m', 60.0), ('h', 3600.0), ('d', 86_400.0)];
-        let (number, unit) = units.into_iter().find_map(|(suffix, unit)| Some((part.strip_suffix(suffix)?, unit)))?;
-        sum.checked_add(Duration::try_from_secs_f64(number.parse::<f64>().ok()? * unit).ok()?.as_secs())
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn durations_are_read_as_vault_writes_them() {
-        for (text, expected) in [("90", 90), ("1h30m0s", 5400), ("1.5h", 5400), ("30d", 2_592_000), ("", 0)] {
-            assert_eq!(seconds(&json!(text)), Some(expected), "{text}");
-        }
-        for bad in
-            [json!(-1), json!("1w"), json!("h"), json!("1h5"), json!("99999999999999999999d"), json!("1é"), json!(true)]
-        {
-            assert_eq!(seconds(&bad), None, "{bad}");
-        }
     }
 }

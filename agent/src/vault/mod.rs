@@ -1,12 +1,17 @@
 //! Vault's HTTP API: the Transit and KV version 2 engines (`docs/compatibility.md`).
 //!
-//! Every mount exists, and is a prefix of the names of keys or the paths of secrets. [`route`] finds where it ends.
+//! A mount is a prefix of the names of keys or the paths of secrets. [`mounts`] knows the recorded ones, and [`route`] infers
+//! where any other ends.
 
+mod auth;
 mod batch;
+mod capabilities;
 mod crypto;
 mod error;
 mod keys;
 mod kv;
+mod mounts;
+mod namespace;
 mod parameters;
 mod route;
 mod signing;
@@ -18,6 +23,7 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use self::error::{Error, bad};
+use self::namespace::Namespace;
 use self::route::{Endpoint, KeyAction, Route};
 use crate::backend::{Backend, Scope, random_uuid};
 use crate::credentials::Credentials;
@@ -48,6 +54,20 @@ struct Call<'a> {
     verb: Verb,
     /// Of the body, or for a read of the query.
     fields: Fields,
+}
+
+impl Verb {
+    fn of(request: &Request, query: &Fields) -> Result<Self> {
+        Ok(match request.method() {
+            "GET" if query.flag("list")? == Some(true) => Self::List,
+            "GET" | "HEAD" => Self::Read,
+            "LIST" => Self::List,
+            "POST" | "PUT" => Self::Write,
+            "PATCH" => Self::Patch,
+            "DELETE" => Self::Delete,
+            _ => return Err(Error::unsupported_operation()),
+        })
+    }
 }
 
 /// Vault's envelope, without the fields that are always the same.
@@ -122,62 +142,76 @@ impl http::Api for Api {
     async fn handle(&self, credentials: &Credentials, request: &mut Request) -> Result<Response> {
         let (path, query) = (request.decoded_path(), request.query());
         let path = path.strip_prefix("/v1/").ok_or_else(Error::absent)?;
-        let verb = match request.method() {
-            "GET" if query.flag("list")? == Some(true) => Verb::List,
-            "GET" | "HEAD" => Verb::Read,
-            "LIST" => Verb::List,
-            "POST" | "PUT" => Verb::Write,
-            "PATCH" => Verb::Patch,
-            "DELETE" => Verb::Delete,
-            _ => return Err(Error::unsupported_operation()),
-        };
-        let mut segments: Vec<&str> = path.split('/').filter(|segment| !segment.is_empty()).collect();
+        let verb = Verb::of(request, &query)?;
+        let segments: Vec<&str> = path.split('/').filter(|segment| !segment.is_empty()).collect();
         if let (Verb::Read, &["sys", page @ ("health" | "seal-status" | "init" | "leader")]) =
             (verb, segments.as_slice())
         {
             return self.health.page(credentials, page, &query).await;
         }
+        let check_unwrapped = |request: &Request| match request.header("x-vault-wrap-ttl") {
+            None | Some("0") => Ok(()),
+            Some(_) => bad("response wrapping is not supported: the agent keeps no state"),
+        };
         let token = request.header("x-vault-token").or_else(|| request.bearer_token()).unwrap_or_default().to_owned();
-        let backend =
-            credentials.by_token(&token).ok_or_else(|| Error::new(403, "permission denied: invalid token"))?;
-        if request.header("x-vault-wrap-ttl").is_some_and(|ttl| ttl != "0") {
-            return bad("response wrapping is not supported: the agent keeps no state");
+        // The login role decides the tenant. With a token, such a path may lie in a mount.
+        let in_namespace = || auth::Anonymous::of(verb, segments.get(1..).filter(|_| token.is_empty())?);
+        if let Some(login) = auth::Anonymous::of(verb, &segments).or_else(in_namespace) {
+            check_unwrapped(request)?;
+            return Box::pin(login.handle(credentials, request)).await?.send();
         }
+        let bearer = credentials.by_token(&token).await?.ok_or_else(Error::invalid_token)?;
+        check_unwrapped(request)?;
         if verb == Verb::Patch && !request.header("content-type").is_some_and(|kind| kind.starts_with(MERGE_PATCH)) {
             return Err(Error::new(415, format!("PATCH requires Content-Type of {MERGE_PATCH}")));
         }
         let body = request.body(BODY_BYTES).await?;
         let fields = if matches!(verb, Verb::Write | Verb::Patch) { Fields::parse(&body)? } else { query };
-        let call = Call { backend, verb, fields };
-        match segments.as_slice() {
-            ["sys", rest @ ..] => return sys::system(&call, rest)?.send(),
-            ["auth", "token", action] => return sys::token(&call, action, &token)?.send(),
-            ["auth" | "identity" | "cubbyhole", ..] => return Err(Error::no_route(path)),
+        let call = Call { backend: &bearer.backend, verb, fields };
+        // These need no name, and so work while the cluster is down.
+        match (verb, segments.as_slice()) {
+            (_, ["auth", "token", action]) => {
+                return Box::pin(auth::token(&call, credentials, (&bearer, &token), action)).await?.send();
+            }
+            (Verb::Write, ["sys", "tools", "random", rest @ ..]) => return tools::random(&call, rest)?.send(),
+            (Verb::Write, ["sys", "tools", "hash", rest @ ..]) => return tools::hash(&call, rest)?.send(),
             _ => {}
         }
-        // A folder is never the key or secret of the same name.
-        match verb {
-            _ if !path.ends_with('/') => {}
-            Verb::List => {}
-            Verb::Read => segments.push(""),
-            Verb::Write | Verb::Patch | Verb::Delete => return bad("cannot write to a path ending in '/'"),
-        }
-        // Vault treats a namespace in the header like one in the path.
-        let namespace = request.header("x-vault-namespace").unwrap_or_default().split('/');
-        let namespace: Vec<&str> = namespace.filter(|segment| !matches!(*segment, "" | "root")).collect();
-        let segments = [namespace.as_slice(), &segments].concat();
-        let route = Route::resolve(verb, &segments, namespace.len())?;
-        let warning = parameters::check(verb, route.endpoint, route.is_engine_inferred(), &call.fields)?;
-        let mut reply = dispatch(&call, &route, &body).await?;
-        reply.warnings.extend(warning);
-        reply.send()
+        let tenant = call.backend.tenant().await?;
+        let (namespace, own) = Namespace::of(tenant.as_ref(), request.header("x-vault-namespace"), &segments)?;
+        match (verb, own) {
+            (_, ["auth", "token", action]) => {
+                Box::pin(auth::token(&call, credentials, (&bearer, &token), action)).await
+            }
+            (Verb::Write, ["sys", "capabilities-self"]) => Box::pin(capabilities::own(&call, &namespace)).await,
+            (_, ["sys", rest @ ..]) => Box::pin(mounts::system(&call, &namespace, rest)).await,
+            (_, ["auth" | "identity" | "cubbyhole", ..]) => Err(Error::no_route(path)),
+            (Verb::Write | Verb::Patch | Verb::Delete, _) if path.ends_with('/') => {
+                bad("cannot write to a path ending in '/'")
+            }
+            // A folder is never the key or secret of the same name.
+            (Verb::Read, _) if path.ends_with('/') => {
+                use_engine(&call, &namespace, &[own, &[""]].concat(), &body).await
+            }
+            _ => use_engine(&call, &namespace, own, &body).await,
+        }?
+        .send()
     }
+}
+
+async fn use_engine(call: &Call<'_>, namespace: &Namespace<'_>, own: &[&str], body: &[u8]) -> Result<Reply> {
+    let segments = namespace.with(own);
+    let route = mounts::route(call.backend, call.verb, namespace, &segments).await?;
+    let warning = parameters::check(call.verb, route.endpoint, route.is_engine_inferred(), &call.fields)?;
+    let mut reply = dispatch(call, &route, body).await?;
+    reply.warnings.extend(warning);
+    Ok(reply)
 }
 
 async fn dispatch(call: &Call<'_>, route: &Route<'_>, body: &[u8]) -> Result<Reply> {
     let scope = &Scope::new(&route.mount.join("/"), "transit");
     match route.endpoint {
-        Endpoint::KvConfig => kv::config(call),
+        Endpoint::KvConfig => Box::pin(kv::config(call, &route.mount.join("/"))).await,
         Endpoint::Kv(word, path) => {
             let path = kv::secret_path(route.mount, path);
             if call.verb == Verb::Delete

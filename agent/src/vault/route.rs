@@ -1,8 +1,9 @@
 //! Splits a request's path into a mount and an endpoint.
 //!
-//! No mount is recorded, so a mount ends before the first segment that names an endpoint of either engine. Only the names `secret`
+//! A mount that is not recorded ends before the first segment that names an endpoint of either engine. Only the names `secret`
 //! and `transit` fix an engine. Stored keys and secrets are found by these rules: a path that works must keep its meaning.
 
+use symbolon_client::mounts::{Engine, Mount};
 use symbolon_files::escape::excerpt;
 
 use super::error::{Error, bad};
@@ -37,26 +38,9 @@ const TRANSIT_ONLY: &str = "unsupported path: `transit/` is Transit only";
 
 type Segments<'a> = &'a [&'a str];
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Engine {
-    Kv,
-    Transit,
-}
-
-impl Engine {
-    /// The only engine at and below a path's first segment, if that is one of Vault's default mounts.
-    pub(super) fn reserved(first: &str) -> Option<Self> {
-        match first {
-            "secret" => Some(Self::Kv),
-            "transit" => Some(Self::Transit),
-            _ => None,
-        }
-    }
-
-    /// The engine of the segments after a mount.
-    fn of(endpoint: Segments<'_>) -> Self {
-        if endpoint == ["config"] || endpoint.first().is_some_and(is_kv_word) { Self::Kv } else { Self::Transit }
-    }
+/// The engine of the segments after a mount.
+fn engine_of(endpoint: Segments<'_>) -> Engine {
+    if endpoint == ["config"] || endpoint.first().is_some_and(is_kv_word) { Engine::Kv } else { Engine::Transit }
 }
 
 pub(super) fn is_kv_word(segment: &&str) -> bool {
@@ -155,8 +139,8 @@ pub(super) struct Route<'a> {
     /// With the namespace.
     pub(super) mount: Segments<'a>,
     pub(super) endpoint: Endpoint<'a>,
-    /// The mount's own segments, without the namespace.
-    own: Segments<'a>,
+    /// The mount's own segments, without the namespace. `None` if it is recorded.
+    inferred: Option<Segments<'a>>,
 }
 
 impl<'a> Route<'a> {
@@ -166,14 +150,14 @@ impl<'a> Route<'a> {
             (1..segments.len()).map(|at| segments.split_at(at)).filter(|(_, rest)| rest.first().is_some_and(is_word));
         let own = |mount: Segments<'a>| mount.get(namespace..).unwrap_or_default();
         let reserved = |mount: Segments<'a>| own(mount).first().copied().and_then(Engine::reserved);
-        let route = |(mount, rest): (Segments<'a>, Segments<'a>)| match (reserved(mount), Engine::of(rest)) {
+        let route = |(mount, rest): (Segments<'a>, Segments<'a>)| match (reserved(mount), engine_of(rest)) {
             (Some(Engine::Kv), Engine::Transit) => Err(Error::new(404, KV_ONLY)),
             // `secret/app/config` is a secret's path in KV version 1.
             (Some(Engine::Kv), Engine::Kv) if rest == ["config"] && own(mount).len() > 1 => {
                 Err(Error::new(404, KV_ONLY))
             }
             (Some(Engine::Transit), Engine::Kv) => Err(Error::new(404, TRANSIT_ONLY)),
-            _ => Ok(Self { mount, endpoint: Endpoint::parse(verb, rest)?, own: own(mount) }),
+            _ => Ok(Self { mount, endpoint: Endpoint::parse(verb, rest)?, inferred: Some(own(mount)) }),
         };
         let Some(first) = splits.next() else {
             let is_kv = reserved(segments) == Some(Engine::Kv);
@@ -188,16 +172,31 @@ impl<'a> Route<'a> {
         })
     }
 
+    /// The route of a path that lies in a recorded mount.
+    pub(super) fn within(verb: Verb, segments: Segments<'a>, recorded: &Mount) -> Result<Self> {
+        let (mount, rest) = segments.split_at(recorded.path.as_str().split('/').count().min(segments.len()));
+        match (recorded.engine, engine_of(rest)) {
+            (one, other) if one == other => Ok(Self { mount, endpoint: Endpoint::parse(verb, rest)?, inferred: None }),
+            (Engine::Kv, _) => Err(Error::new(404, KV_ONLY.replace("secret/", &format!("{}/", recorded.path)))),
+            _ => Err(Error::new(404, TRANSIT_ONLY.replace("transit/", &format!("{}/", recorded.path)))),
+        }
+    }
+
+    /// Whether its mount is `secret` or `transit`, which no record can change.
+    pub(super) fn is_in_default_mount(&self) -> bool {
+        matches!(self.inferred, Some([own]) if Engine::reserved(own).is_some())
+    }
+
     /// Whether only the endpoint's name says that the mount is a Transit mount.
     pub(super) fn is_engine_inferred(&self) -> bool {
-        self.own.first().copied().and_then(Engine::reserved).is_none()
+        self.inferred.is_some_and(|own| own.first().copied().and_then(Engine::reserved).is_none())
     }
 
     /// The path of another secret that a DELETE here may be meant for.
     pub(super) fn other_secret(&self) -> Option<String> {
         let Endpoint::Kv(word, path) = self.endpoint else { return None };
         let metadata = path.split_last()?.1.iter().position(|folder| *folder == "metadata");
-        match (word, metadata, self.own) {
+        match (word, metadata, self.inferred?) {
             // `app/data/metadata/db` may be the metadata of `db` in the mount `app/data`, which is stored as `data/db` in `app`.
             ("data", Some(at), _) => {
                 let mut path = path.to_vec();

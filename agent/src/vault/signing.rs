@@ -12,7 +12,7 @@ use super::crypto::{split, versioned};
 use super::keys::{
     Named, check_newest, companion_template, is_companion, mac_version, min_decryption_version, type_of,
 };
-use super::{Call, Error, Reply, Result, bad, tools};
+use super::{Call, Error, Reply, Result, bad, mounts, tools};
 use crate::backend::mac::{self, Hash};
 use crate::backend::{Age, Backend, Failure, Input, Key, SigningAlgorithm};
 use crate::fields::{Bytes, Fields, PADDED, URL_SAFE, base64, decode};
@@ -102,7 +102,14 @@ async fn mac_key(backend: &Backend, key: &Key, may_create: bool) -> Result<Optio
         return bad(format!("key `{}` is suspended or revoked", key.name()));
     }
     let name = companion_name(key.name())?;
-    let found = backend.key(&name, Age::Recent).await?;
+    let found = match backend.key(&name, Age::Recent).await {
+        // Until a companion exists, a right on its key does not cover its name.
+        Err(error) if may_create && Failure::of(&error) == Failure::Denied => None,
+        found => found?,
+    };
+    if found.as_ref().is_some_and(|found| !is_companion(found)) && mounts::is_recorded(backend, key.name()).await? {
+        return bad(format!("`{name}` is a key of the mount {}/, and makes no MACs for the key", key.name()));
+    }
     let is_settled = |companion: &Key| {
         companion.current >= key.current || !is_companion(companion) || backend.generator.gave_up_on(&name)
     };
@@ -110,7 +117,7 @@ async fn mac_key(backend: &Backend, key: &Key, may_create: bool) -> Result<Optio
         return Ok(found);
     }
     let catch_up = async {
-        let template = companion_template(backend.lifecycle.deletion_rules(key).await?);
+        let template = companion_template(key, backend.lifecycle.deletion_rules(key).await?);
         let companion = backend.generator.provide(&name, template).await?;
         if is_companion(&companion) {
             backend.generator.follow(&name, key.current).await?;

@@ -33,7 +33,8 @@ impl Evidence {
     /// Applies the evidence to a state, and returns what that changed.
     pub(super) fn apply(&self, state: &mut SavedState) -> Result<Vec<String>, Error> {
         let (origin, log_keys) = (state.origin, state.snapshot.log_keys.clone());
-        let (source, mut updater) = ((&origin.cluster, log_keys.as_slice()), Updater::new(&mut state.snapshot));
+        let source = (&origin.cluster, log_keys.as_slice());
+        let mut updater = Updater::new(&mut state.snapshot).with_supplement(&mut state.supplement);
         if let Some(text) = &self.history {
             if !is_export(text) {
                 let error = Error::new(ErrorCode::InvalidArgument, "the history is not an export");
@@ -65,8 +66,9 @@ impl Evidence {
                 updater.revoke(revocation(revoked).ok_or_else(damaged)?);
             }
         }
-        state.supplement.lost_names.extend(updater.lost_names().iter().cloned());
-        Ok(updater.finish())
+        let (lost_names, changes) = (updater.lost_names().clone(), updater.finish());
+        state.supplement.lost_names.extend(lost_names);
+        Ok(changes)
     }
 
     /// Tries every log key that the old cluster is known to have had.

@@ -23,6 +23,7 @@ use super::handovers::{HandoverFile, Verified};
 use super::{Evidence, Progress};
 use crate::client::Client;
 use crate::error::Error;
+use crate::tenants::Tenant;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -127,6 +128,12 @@ impl Import<'_> {
     }
 }
 
+/// Whether some access in a snapshot is limited only from state version 3 on.
+fn relies_on_tenancy(snapshot: &Snapshot) -> bool {
+    snapshot.keys.iter().any(|key| key.record.parent.is_some())
+        || snapshot.clients.iter().flat_map(|client| &client.groups).any(|group| Tenant::of_group(group).is_some())
+}
+
 impl Client {
     /// Restores every version for which the handovers have enough dealers. Each handover comes with a name for messages.
     ///
@@ -156,13 +163,18 @@ impl Client {
         let (mut view, restores_deletions) = (self.restore_status().await?, self.supports_deletion().await?);
         let (handovers, mut state, mut warnings) = open(files, &view)?;
         let updates = evidence.apply(&mut state)?;
+        if !restores_deletions && relies_on_tenancy(&state.snapshot) {
+            let message = "the backup has tenants or keys with a parent, which this cluster would not enforce";
+            return Err(Error::new(ErrorCode::WrongState, message).with_hint("run `symbolon cluster upgrade` first"));
+        }
         match state.provenance {
             // Below state version 3 no name is reserved, and nothing else can be supplemented.
             Provenance::File { .. } | Provenance::Directory { term: 0 } if !restores_deletions => {
                 state.supplement.lost_names.clear();
             }
             Provenance::File { .. } => warnings.push(
-                "a backup file holds no schedules, deletion locks, minimum waiting times or settings: set them again"
+                "a backup file holds no schedules, deletion locks, minimum waiting times or settings: set them again, \
+                 and also tenants, login roles, mounts, and the rules and labels of secrets"
                     .to_owned(),
             ),
             Provenance::Folder | Provenance::Directory { .. } => {}

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::Subcommand;
 use symbolon_client::format::parse_public;
+use symbolon_client::tenants::Tenant;
 use symbolon_client::{Client, DataGrant, Error, Name};
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::RequestId;
@@ -17,7 +18,7 @@ use super::change::{BARRIER_DEADLINE, enforced};
 use super::context::{Context, DEADLINE};
 use super::out::{Done, usage};
 use super::parse::AnyRole;
-use super::{credentials, files, json, parse};
+use super::{credentials, files, json, parse, policies, tenants};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -30,6 +31,17 @@ pub(crate) enum Command {
         /// Name of the client
         #[arg(value_parser = parse::name)]
         name: Name,
+    },
+    /// Show or set the subjects that a client logs in as; it cannot approve their requests
+    Subjects {
+        /// Name of the client
+        #[arg(value_parser = parse::name)]
+        name: Name,
+        /// All its subjects, such as alice@example.com [default: show them]
+        subjects: Vec<String>,
+        /// Remove all its subjects
+        #[arg(long, conflicts_with = "subjects")]
+        clear: bool,
     },
     /// Manage clients' second-factor credentials
     #[command(subcommand)]
@@ -45,7 +57,7 @@ pub(crate) struct Add {
     #[arg(long, value_name = "KEY|FILE")]
     public_key: String,
     /// Role: admin (everything), key-admin (create and manage keys), signer (sign), auditor (read), operator (manage
-    /// nodes and shares), backup (read, and run backups), encrypter, decrypter, deriver (derived keys and MACs), secret-reader, secret-writer or secret-admin
+    /// nodes and shares), backup (read, and run backups), broker (nothing, until a login role names it), encrypter, decrypter, deriver (derived keys and MACs), secret-reader, secret-writer or secret-admin
     /// (share, roll back and delete secrets)
     #[arg(long, value_parser = parse::any_role)]
     role: AnyRole,
@@ -55,6 +67,9 @@ pub(crate) struct Add {
     /// Secrets that a secret-* role covers: a path or a pattern with * wildcards
     #[arg(long = "secret", value_name = "PATTERN", conflicts_with = "keys")]
     secrets: Option<String>,
+    /// Confine the client to this tenant's keys and secrets, whatever its roles cover
+    #[arg(long, value_parser = parse::tenant)]
+    tenant: Option<Tenant>,
 }
 
 pub(crate) async fn run(context: &Context, command: Command) -> Done {
@@ -62,6 +77,20 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
         Command::Add(args) => add(context, args).await,
         Command::List => list(context).await,
         Command::Credential(command) => credentials::run(context, command).await,
+        Command::Subjects { name, subjects, clear } if clear || !subjects.is_empty() => {
+            let client = context.client(DEADLINE).await?;
+            let text =
+                format!("client {name} logs in as {}", if clear { "nobody".to_owned() } else { subjects.join(", ") });
+            let change = client.set_subjects(&name, subjects.into_iter().collect()).await?;
+            policies::changed(context, &client, &name, &change, &text)
+        }
+        Command::Subjects { name, .. } => {
+            let subjects = context.client(DEADLINE).await?.subjects(&name).await?;
+            if context.out.is_json() {
+                return context.out.json(&json::logins::Subjects { client: name.to_string(), subjects });
+            }
+            subjects.iter().try_for_each(|subject| context.out.line(subject))
+        }
         Command::Remove { name } => {
             let client = context.client(BARRIER_DEADLINE).await?;
             let (request, enforcement) = client.remove_client(&name).await?;
@@ -79,12 +108,15 @@ async fn add(context: &Context, args: Add) -> Done {
         AnyRole::Plain(role) => (role.name(), false),
         AnyRole::Data(role) => (role.name(), role.is_for_secrets()),
         AnyRole::Backup => ("backup", false),
+        AnyRole::Broker => ("broker", false),
     };
     let pattern = match (args.role, args.keys, args.secrets) {
         (AnyRole::Backup, keys, None) if keys.as_ref().is_none_or(|keys| keys == "*") => "*".to_owned(),
         (AnyRole::Backup, ..) => {
             return usage("role `backup` is for the whole cluster", "leave --key and --secret out");
         }
+        (AnyRole::Broker, None, None) => String::new(),
+        (AnyRole::Broker, ..) => return usage("a broker has no keys or secrets", "leave --key and --secret out"),
         (_, Some(pattern), _) if !is_for_secrets => pattern,
         (_, _, Some(pattern)) if is_for_secrets => pattern,
         (AnyRole::Plain(role), None, None) if role.is_steward() => "*".to_owned(),
@@ -97,14 +129,33 @@ async fn add(context: &Context, args: Add) -> Done {
             return usage(format!("role `{role}` requires the {what} that it applies to"), hint);
         }
     };
-    let text = format!("has role {role} on {pattern}");
-    let client = context.client(DEADLINE).await?;
+    let mut text = match args.role {
+        AnyRole::Broker => "can be named as the broker of login roles".to_owned(),
+        _ => format!("has role {role} on {pattern}"),
+    };
+    let client = context.client(if args.tenant.is_some() { BARRIER_DEADLINE } else { DEADLINE }).await?;
+    let mut joined = None;
+    if let Some(tenant) = &args.tenant {
+        if matches!(args.role, AnyRole::Backup | AnyRole::Plain(Role::Admin | Role::Operator)) {
+            return usage(format!("role `{role}` is for the whole cluster"), "leave --tenant out");
+        }
+        if !pattern.is_empty() {
+            tenants::warn_if_outside(context, tenant, &pattern);
+        }
+        // Before the role, so that an interrupted command leaves no client unconfined.
+        joined = tenants::join(&client, tenant, &args.name, key).await?;
+        text = format!("{text}, in tenant {tenant}");
+    }
     let request = match args.role {
+        AnyRole::Broker if let Some(joined) = &joined => joined.request_id,
+        AnyRole::Broker => client.add_broker(&args.name, key).await?,
         AnyRole::Plain(role) => client.add_client(&args.name, key, Grant { role, keys: pattern }).await?,
         AnyRole::Data(role) => client.add_data_grant(&args.name, key, DataGrant { role, pattern }).await?,
         AnyRole::Backup => add_backup_service(&client, &args.name, key).await?,
     };
-    changed(context, &args.name, &request.to_string(), &text, json::Enforcement::new(&client, None))
+    let enforcement = joined.as_ref().and_then(|joined| joined.enforcement.as_ref());
+    changed(context, &args.name, &request.to_string(), &text, json::Enforcement::new(&client, enforcement))?;
+    enforced(&context.out, &client, enforcement)
 }
 
 /// Takes two requests. Repeating it completes an interrupted call.

@@ -109,6 +109,23 @@ impl Context {
         Ok(load_genesis(&self.connection()?.genesis_path()?)?)
     }
 
+    /// Whether a flag or variable names the genesis file, and not a profile.
+    pub(crate) fn names_genesis(&self) -> bool {
+        self.global.connection.given.genesis.as_ref().is_some_and(|path| !path.as_os_str().is_empty())
+    }
+
+    /// Says how to go on if a session has ended.
+    pub(crate) fn explain_ended_session(&self, stop: Stop) -> Stop {
+        let is_login = || self.identity_path().is_ok_and(|path| super::login::is_login(&path));
+        match stop {
+            Stop::Error(error) if error.code() == ErrorCode::UnknownClient && is_login() => {
+                let ended = Error::new(ErrorCode::UnknownClient, "the session has expired or was revoked");
+                ended.with_hint("run `symbolon login` again").into()
+            }
+            other => other,
+        }
+    }
+
     /// Attributes of every request.
     pub(crate) fn attributes(&self) -> BTreeMap<String, String> {
         self.global.context.iter().cloned().collect()

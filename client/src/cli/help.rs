@@ -10,6 +10,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Certificate and token commands", &["ssh-cert", "x509", "jwt", "attest"]),
     ("Data protection commands", &["datakey", "rewrap", "age", "derive", "mac"]),
     ("Access commands", &["identity", "profile", "client", "group", "policy", "approval"]),
+    ("Login and tenant commands", &["login", "login-role", "session", "tenant"]),
     ("Key administration commands", &["class", "ceremony", "operation", "catalog"]),
     ("Backup commands", &["custodian", "backup", "restore"]),
     ("Cluster commands", &["doctor", "member", "cluster", "blame", "bench"]),

@@ -30,6 +30,7 @@ mod issue;
 mod json;
 mod keys;
 mod lint;
+mod login;
 mod member;
 mod meter;
 mod monitor;
@@ -50,6 +51,7 @@ mod settings;
 mod shares;
 mod sign;
 mod status;
+mod tenants;
 mod verify;
 
 use std::future::Future;
@@ -117,6 +119,17 @@ enum Command {
     /// Save and select named connections
     #[command(subcommand)]
     Profile(profile::Command),
+    /// Sign in through an agent, and save the session as a profile
+    Login(login::Args),
+    /// Define who may log in, and what their sessions may do
+    #[command(subcommand)]
+    LoginRole(login::roles::Command),
+    /// Show, renew, list and revoke sessions
+    #[command(subcommand)]
+    Session(login::sessions::Command),
+    /// Add, list and remove tenants
+    #[command(subcommand)]
+    Tenant(tenants::Command),
     /// Register, list and remove clients
     #[command(subcommand)]
     Client(clients::Command),
@@ -236,7 +249,7 @@ pub(crate) fn main() -> ExitCode {
     let context = Context::new(args.global.connection.resolve(&matches), args.global);
     lint::warnings(&matches).iter().for_each(|warning| context.out.warn(warning));
     let result = run(&context, args.command);
-    context.out.finish(result.err().map(|stop| context.mention_commit(stop)))
+    context.out.finish(result.err().map(|stop| context.mention_commit(context.explain_ended_session(stop))))
 }
 
 /// The usage line shows what was given beside what is missing; common options come from the environment and are never missing.
@@ -314,6 +327,10 @@ fn run(context: &Context, command: Command) -> Done {
     match command {
         Command::Identity(command) => identity::run(context, command),
         Command::Client(command) => block_on(clients::run(context, command)),
+        Command::Login(args) => block_on(login::run(context, args)),
+        Command::LoginRole(command) => block_on(login::roles::run(context, command)),
+        Command::Session(command) => block_on(login::sessions::run(context, command)),
+        Command::Tenant(command) => block_on(tenants::run(context, command)),
         Command::Policy(command) => block_on(policies::run(context, command)),
         Command::Approval(command) => block_on(approvals::run(context, command)),
         Command::Group(command) => block_on(groups::run(context, command)),

@@ -147,6 +147,11 @@ impl Out {
         }
     }
 
+    /// Says what a person must do for the command to go on.
+    pub(crate) fn prompt(&self, text: &str) {
+        if self.is_json() { self.warn_now(text) } else { self.note(text) }
+    }
+
     /// Says what somebody should know, though the command goes on.
     pub(crate) fn warn(&self, text: &str) {
         if self.is_json() {

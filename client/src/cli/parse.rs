@@ -84,16 +84,24 @@ pub(crate) enum AnyRole {
     Data(DataRole),
     /// An auditor that is in the group of backup services.
     Backup,
+    /// No role: a client that only opens sessions.
+    Broker,
 }
 
 pub(crate) fn any_role(text: &str) -> Result<AnyRole, String> {
-    if text == "backup" {
-        return Ok(AnyRole::Backup);
+    match text {
+        "backup" => return Ok(AnyRole::Backup),
+        "broker" => return Ok(AnyRole::Broker),
+        _ => {}
     }
     text.parse()
         .map(AnyRole::Data)
         .or_else(|_| role(text).map(AnyRole::Plain))
-        .map_err(|plain| format!("{plain}, backup, {}", DataRole::ALL.map(DataRole::name).join(", ")))
+        .map_err(|plain| format!("{plain}, backup, broker, {}", DataRole::ALL.map(DataRole::name).join(", ")))
+}
+
+pub(crate) fn tenant(text: &str) -> Result<symbolon_client::tenants::Tenant, String> {
+    text.parse().map_err(|refusal: symbolon_protocol::error::Refusal| refusal.message)
 }
 
 pub(crate) fn purpose(text: &str) -> Result<KeyPurpose, String> {

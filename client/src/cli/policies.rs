@@ -11,6 +11,7 @@ use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use symbolon_client::{AccessChange, Client, Error, KeyPurpose, Name, Question, now_ms};
 use symbolon_files::{escape, input};
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
+use symbolon_protocol::internal::{LOGIN_GROUP_PREFIX, SESSIONS_GROUP};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::limits;
 use symbolon_protocol::policy::{self, Approval, Decision};
@@ -122,9 +123,13 @@ async fn warn_of_strangers(context: &Context, client: &Client, text: &str) {
     // Not everybody who writes policies may see all of this.
     let clients = if of("Client") { clients::all(client).await.ok() } else { None };
     let groups = if of("Group") { client.groups().await.ok() } else { None };
+    let roles = if of("Group") { client.login_roles().await.unwrap_or_default() } else { Vec::new() };
     for (kind, name) in &named {
         let is_known = match kind.as_str() {
             "Client" => clients.as_ref().is_none_or(|known| known.iter().any(|client| client.name.as_str() == name)),
+            // Sessions are in these, and in the groups of their login role.
+            "Group" if name == SESSIONS_GROUP || name.starts_with(LOGIN_GROUP_PREFIX) => true,
+            "Group" if roles.iter().any(|record| record.role.groups.iter().any(|group| group.as_str() == name)) => true,
             "Group" => groups.as_ref().is_none_or(|known| known.keys().any(|group| group.as_str() == name)),
             "Role" => parse::any_role(name).is_ok(),
             "Key" => match Name::new(name) {

@@ -35,12 +35,16 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
     };
     let enable: BTreeSet<_> = Setting::ALL.iter().copied().filter(is_wanted).chain(args.enable).collect();
     let enabled = &(&before | &enable) - &disable;
-    let requires_backups = enable.contains(&Setting::BackupRequire);
+    let [requires_backups, is_strict] =
+        [Setting::BackupRequire, Setting::StrictMounts].map(|one| enable.contains(&one));
     if !enable.is_empty() || !disable.is_empty() {
         context.patiently(client.change_settings(enable, disable)).await?;
     }
     if requires_backups && client.backup_status(0).await.is_ok_and(|status| status.backlog.is_none()) {
         context.out.warn("new versions of included keys now wait for `symbolon backup run`, which has not run yet");
+    }
+    if is_strict {
+        context.out.note("Vault clients now reach only `secret`, `transit` and mounts that `vault secrets list` shows");
     }
     let document = json::Settings::new(&enabled);
     if context.out.is_json() {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
-use symbolon_protocol::id::{KeyVersion, Name, NodeId, RequestId};
+use symbolon_protocol::id::{KeyId, KeyVersion, Name, NodeId, RequestId};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::purpose::KeyPurpose;
@@ -61,6 +61,9 @@ pub struct CreateOptions {
     pub allow_degraded: bool,
     /// Whether the key is excluded from backups, whatever the cluster's settings. Needs state version 3.
     pub no_backup: bool,
+    /// The key that the agent's new key succeeds or accompanies, and whose access it gets. Needs state version 3.
+    #[doc(hidden)]
+    pub parent: Option<KeyId>,
 }
 
 /// What kind of key to make: a [`KeyPurpose`], or the [`KeySuite`] of a signing key.
@@ -193,17 +196,24 @@ impl Client {
         name: &Name,
         KeyKind(kind): KeyKind,
         key: NewKey,
-        CreateOptions { deletion: rules, no_backup, .. }: CreateOptions,
+        CreateOptions { deletion: rules, no_backup, parent, .. }: CreateOptions,
     ) -> Result<Created, Error> {
         let started = Instant::now();
         let NewKey { plan, tags, expires_ms, policy, ceremony } = key;
         let (name_of, suite, may_degrade) = (name.clone(), Suite::Ed25519, ceremony.is_none());
         let action = Action::CreateKey { name: name_of, suite, plan, tags, expires_ms, policy, ceremony };
-        let command = if rules == DeletionRules::default() && !no_backup {
+        let command = if rules == DeletionRules::default() && !no_backup && parent.is_none() {
             kind.create_command(action)
         } else {
-            KeyCommand::CreateWithRules { purpose: kind.purpose(), suite: kind.suite(), rules, no_backup, action }
-                .into()
+            KeyCommand::CreateWithRules {
+                purpose: kind.purpose(),
+                suite: kind.suite(),
+                rules,
+                no_backup,
+                parent,
+                action,
+            }
+            .into()
         };
         let prepared = self.prepare_as(payload::RAW, command, None, VersionSelector::Active, Vec::new())?;
         let no_id = || Error::new(ErrorCode::Internal, "the request creates no key");

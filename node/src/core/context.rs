@@ -12,6 +12,7 @@ use symbolon_protocol::request::{AsCommand, Command, VerifiedRequest};
 use symbolon_protocol::schema::replicated;
 use symbolon_protocol::state::clock::settled_ms;
 use symbolon_protocol::state::records::{self, ClientRecord, ClusterRecord, KeyRecord, VersionRecord};
+use symbolon_protocol::state::sessions;
 use symbolon_protocol::table::{StoreFault, read};
 use tokio::sync::{Notify, watch};
 
@@ -104,8 +105,10 @@ impl<P: Platform> NodeContext<P> {
         read(&self.tables(), &replicated::version(key, version))
     }
 
+    /// The client that signed a request, or the principal of the session that did.
     pub(crate) fn client(&self, request: &VerifiedRequest<impl AsCommand>) -> Result<Option<ClientRecord>, Refusal> {
-        records::client_of(&self.tables(), &request.body().client).or_stop(self)
+        let requester = sessions::requester(&self.tables(), &request.body().client, self.now_ms()).or_stop(self)?;
+        Ok(requester.map(|requester| requester.client))
     }
 
     /// Calls `probe` now and after every applied entry that touches `key`, until it returns a value.

@@ -12,7 +12,7 @@ use symbolon_protocol::identity::{PublicKey, Signature};
 use symbolon_protocol::internal::Protocol;
 use symbolon_protocol::limits;
 use symbolon_protocol::request::{AsCommand, RequestBody, RequestSignature, SignatureRole, SignedRequest};
-use symbolon_protocol::state::records;
+use symbolon_protocol::state::sessions;
 use symbolon_protocol::state::view::KeyView;
 use symbolon_protocol::suite::KeySuite;
 use symbolon_protocol::wire::{Bytes, Wire, encode};
@@ -100,7 +100,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> ClientService<C, T, 
     }
 
     fn is_registered(&self, client: &PublicKey) -> bool {
-        matches!(records::client_of(&self.core.state_tables(), client), Ok(Some(_)))
+        matches!(sessions::requester(&self.core.state_tables(), client, self.core.clock_ms()), Ok(Some(_)))
     }
 
     /// Lifts the limits of an anonymous connection if this is a valid request of a registered client.

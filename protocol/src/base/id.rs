@@ -214,6 +214,12 @@ impl Name {
     pub(crate) fn constant(text: &'static str) -> Self {
         Self(text.to_owned())
     }
+    /// A name that resembles any text: it is cut to length, and other characters become hyphens.
+    pub(crate) fn sanitised(text: &str) -> Self {
+        let keep = |c: char| if c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '/') { c } else { '-' };
+        let name: String = text.chars().take(limits::NAME_BYTES).map(keep).collect();
+        Self::new(&name).unwrap_or_else(|_| Self::constant("unnamed"))
+    }
     /// The name of a client in records that may outlive it: its public key, as 64 hexadecimal digits.
     #[must_use]
     pub fn pseudonym(identity: &PublicKey) -> Self {

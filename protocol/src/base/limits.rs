@@ -180,6 +180,44 @@ pub const STALENESS_MAX_MS: u32 = 300_000;
 pub const DESTROY_WAIT_MS: u64 = 365 * 24 * 3600 * 1000;
 /// Items on one page of a list.
 pub const PAGE_ITEMS: u32 = 500;
+/// Tenants in a cluster.
+pub const TENANTS: usize = 1024;
+/// The name of a tenant, bytes.
+pub const TENANT_BYTES: usize = 24;
+/// Recorded mounts in a cluster.
+pub const MOUNTS: usize = 4096;
+/// Recorded mounts whose paths have the same first segment.
+pub const MOUNTS_OF_TENANT: usize = 128;
+/// The path of a recorded mount, bytes.
+pub const MOUNT_PATH_BYTES: usize = 56;
+/// The labels of a mount, bytes in all.
+pub const MOUNT_LABEL_BYTES: usize = 1024;
+/// Login roles in a cluster.
+pub const LOGIN_ROLES: usize = 1024;
+/// The name of a login role, bytes.
+pub const LOGIN_ROLE_BYTES: usize = 48;
+/// Secret ids of one login role.
+pub const SECRET_IDS: usize = 256;
+/// The subject of a login, bytes.
+pub const SUBJECT_BYTES: usize = 255;
+/// Login subjects that one client is known by.
+pub const SUBJECTS_OF_CLIENT: usize = 16;
+/// The longest life of a session, milliseconds.
+pub const SESSION_MS: u64 = 32 * 24 * 3_600_000;
+/// Sessions that have not expired. Revoked ones count until their room is needed.
+pub const SESSIONS: u64 = 50_000;
+/// Those of one login role.
+pub const SESSIONS_OF_ROLE: u64 = 25_000;
+/// Those of one subject of a login role.
+pub const SESSIONS_OF_SUBJECT: u64 = 12_000;
+/// Those that one client has opened for itself.
+pub const SESSIONS_OF_CLIENT: u64 = 1_000;
+/// The ancestors of a session.
+pub const SESSION_DEPTH: usize = 4;
+/// Ended sessions whose subject is still shown in records.
+pub const ENDED_SESSIONS: u64 = 50_000;
+/// How long that lasts at most, milliseconds.
+pub const ENDED_SESSION_MS: u64 = 30 * 24 * 3_600_000;
 /// Expired request ids pruned per applied entry.
 pub const FORGET_PER_ENTRY: usize = 4;
 /// One log entry, bytes.

@@ -19,11 +19,15 @@ mod factor;
 mod grant;
 mod key;
 mod key_policy;
+mod login;
+mod mount;
 mod planned;
 mod restore;
 mod secret;
 mod service;
+mod session;
 mod settings;
+mod tenant;
 #[cfg(test)]
 #[expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 mod tests;
@@ -52,11 +56,15 @@ pub use self::grant::{Grant, Role};
 pub(crate) use self::key::CreateKey;
 pub use self::key::KeyCommand;
 pub use self::key_policy::KeyPolicy;
+pub use self::login::{LoginCommand, LoginRole};
+pub use self::mount::MountCommand;
 pub use self::planned::Planned;
 pub use self::restore::RestoreCommand;
 pub use self::secret::{Availability, SecretCommand};
 pub use self::service::ServiceCommand;
+pub use self::session::{SessionCommand, SessionSelector};
 pub use self::settings::SettingsCommand;
+pub use self::tenant::TenantCommand;
 pub use self::time::TimeCommand;
 pub use self::usage::{UsageCommand, UsageRecords};
 use crate::base::error::{Detail, ErrorCode, Refusal};
@@ -67,9 +75,12 @@ use crate::base::wire::{Bytes, Wire, encode};
 pub use crate::format::v1::key::{Purpose, Suite};
 pub use crate::model::class::KeyClass;
 pub use crate::model::deletion::DeletionRules;
+pub use crate::model::login::{LoginMethod, SessionKey, TokenRule};
+pub use crate::model::mount::{Engine, Mount};
 pub use crate::model::roster::RosterPlan;
-pub use crate::model::secret::{SecretId, SecretPath};
+pub use crate::model::secret::{SecretId, SecretPath, SecretRules};
 pub use crate::model::settings::Setting;
+pub use crate::model::tenant::Tenant;
 
 /// Selects the key versions that a request applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

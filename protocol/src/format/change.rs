@@ -23,9 +23,10 @@ impl From<Change> for Outcome {
             Change::CeremonyAttested { key, node } => Self::Attested { key, node },
             Change::CeremonyClosed { key, record } => Self::CeremonyClosed { key, record },
             Change::Client { name } => Self::ClientChanged { name },
-            Change::Policy { name } | Change::Group { name } | Change::CatalogEntry { name } => {
-                Self::AccessChanged { name }
-            }
+            Change::Policy { name }
+            | Change::Group { name }
+            | Change::Access { name }
+            | Change::CatalogEntry { name } => Self::AccessChanged { name },
             Change::Class(class) => Self::AccessChanged { name: Name::constant(class.name()) },
             // The versions of a secret can be under any keys. The name is only a placeholder.
             Change::Secret => Self::AccessChanged { name: Name::constant("secrets") },
@@ -41,6 +42,8 @@ impl From<Change> for Outcome {
             | Change::BackupConfirmed
             | Change::BackupWritten
             | Change::Settings
+            | Change::Session
+            | Change::Mount
             | Change::RestoreAdvanced
             | Change::AlreadyUpgraded
             | Change::TimeSet

@@ -72,6 +72,28 @@ pub mod replicated {
         CLIENT_NAMES = b'c', client_name(identity: &PublicKey => identity.as_bytes());
         /// The groups that a client is in, by its name.
         GROUPS = b'G', groups(client: &Name => client.as_str().as_bytes());
+        /// When a tenant was added, by its name.
+        TENANTS = b'/', tenant(name: &Name => name.as_str().as_bytes());
+        /// A login role, by name.
+        LOGIN_ROLES = b'<', login_role(name: &Name => name.as_str().as_bytes());
+        /// The login subjects that a client is known by, by its name.
+        SUBJECTS = b'>', subjects(client: &Name => client.as_str().as_bytes());
+        /// A session that has not been swept, by its identity.
+        SESSIONS = b'[', session(identity: &PublicKey => identity.as_bytes());
+        /// Whom sessions act for, by its id.
+        PRINCIPALS = b']', principal(id: &PublicKey => id.as_bytes());
+        /// Whom an ended session or a removed principal stood for.
+        ENDED_SESSIONS = b'{', ended_session(identity: &PublicKey => identity.as_bytes());
+        /// An index of those three tables, by table and by the time at which a row is removed.
+        SESSION_EXPIRIES = b'}', session_expiry(table: &[u8] => table, at_ms: u64 => at_ms.to_be_bytes(), identity: &PublicKey => identity.as_bytes());
+        /// The number of rows in one of those tables, or of one login role's sessions.
+        SESSION_COUNTS = b'|', session_count(table: &[u8] => table, role: &str => role.as_bytes());
+        /// The last entry that revoked a session (singleton).
+        SESSION_REVOCATION = b';', session_revocation();
+        /// A recorded mount, by path.
+        MOUNTS = b':', mount(path: &Name => path.as_str().as_bytes());
+        /// The number of recorded mounts (singleton).
+        MOUNT_COUNT = b',', mount_count();
         /// A policy, by name.
         POLICIES = b'p', policy(name: &Name => name.as_str().as_bytes());
         /// Digest of all policies (singleton).
@@ -172,6 +194,8 @@ pub mod replicated {
         DELETIONS = b'-', deletion(id: &KeyId => id.as_bytes());
         /// A secret's versions and the clients that it is shared with, by path.
         SECRETS = b'Z', secret(path: &SecretPath => path.as_str().as_bytes());
+        /// The rules and labels at a secret's path, and when its versions expire.
+        SECRET_METADATA = b'?', secret_metadata(path: &SecretPath => path.as_str().as_bytes());
         /// The ciphertext of one version of a secret.
         SECRET_VALUES = b'j', secret_value(version: u32 => version.to_be_bytes(), path: &SecretPath => path.as_str().as_bytes());
         /// How many versions of secrets a key version protects.

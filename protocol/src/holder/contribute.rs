@@ -5,10 +5,12 @@ use std::sync::Arc;
 use super::fresh::Fresh;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Digest, Epoch, KeyId, KeyVersion, NodeId};
+use crate::base::identity::PublicKey;
 use crate::base::table::{StoreFault, Tables};
 use crate::command::request::VerifiedRequest;
 use crate::format::v1::certificate::CertificateCore;
 use crate::format::v1::payload::ContentRule;
+use crate::state::access::sessions::SessionTerm;
 pub use crate::state::access::signing::{Clocks, Standing, UseLimits};
 use crate::state::records;
 
@@ -21,9 +23,15 @@ pub struct Permit {
     content: Arc<ContentRule>,
     two_rounds: bool,
     limits: UseLimits,
+    /// The requester's session, if it is one.
+    term: Option<SessionTerm>,
 }
 
 impl Permit {
+    /// Whose rate limits a use counts against: all sessions of one principal share them.
+    pub(crate) fn payer(&self, requester: PublicKey) -> PublicKey {
+        self.term.map_or(requester, |term| term.payer)
+    }
     /// The key.
     #[must_use]
     pub fn key(&self) -> KeyId {
@@ -99,17 +107,24 @@ impl Permit {
         node: NodeId,
         request: Digest,
         core: &Arc<CertificateCore>,
-        limits: UseLimits,
+        (limits, term): (UseLimits, Option<SessionTerm>),
         fresh: impl FnOnce() -> Result<Fresh, Refusal>,
     ) -> Result<Self, Refusal> {
         check_holder(node, core, fresh)?;
-        Ok(Self { request, core: Arc::clone(core), content: Arc::new(ContentRule::Raw), two_rounds: false, limits })
+        Ok(Self {
+            request,
+            core: Arc::clone(core),
+            content: Arc::new(ContentRule::Raw),
+            two_rounds: false,
+            limits,
+            term,
+        })
     }
     /// A permit for testing the state machines that require one.
     #[cfg(test)]
     pub(crate) fn for_test(request: Digest, core: CertificateCore, content: ContentRule) -> Self {
         let (core, content, limits) = (Arc::new(core), Arc::new(content), UseLimits::default());
-        Self { request, core, content, two_rounds: false, limits }
+        Self { request, core, content, two_rounds: false, limits, term: None }
     }
 }
 
@@ -131,7 +146,14 @@ impl Standing {
         let core = self.allows(clocks, request)?;
         check_holder(node, core, fresh)?;
         let (core, content) = (Arc::clone(core), self.content());
-        Ok(Permit { request: request.digest(), core, content, two_rounds: self.two_rounds(), limits: self.limits() })
+        Ok(Permit {
+            request: request.digest(),
+            core,
+            content,
+            two_rounds: self.two_rounds(),
+            limits: self.limits(),
+            term: self.term,
+        })
     }
 }
 

@@ -60,6 +60,12 @@ pub(crate) enum Change {
     Group {
         name: Name,
     },
+    /// A tenant, a login role or the subjects of a client changed, or sessions were revoked.
+    Access {
+        name: Name,
+    },
+    /// A session was opened or renewed.
+    Session,
     ProposalWaiting {
         proposal: Digest,
     },
@@ -74,6 +80,7 @@ pub(crate) enum Change {
 
     // Secrets and the catalog.
     Secret,
+    Mount,
     CatalogEntry {
         name: Name,
     },

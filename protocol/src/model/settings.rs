@@ -8,19 +8,21 @@ pub enum Setting {
     BackupDataKeys,
     /// A new version of an included key is staged until the backup service has written it.
     BackupRequire,
+    /// The agent serves only recorded mounts, and the default ones.
+    StrictMounts,
 }
-crate::wire_enum!(Setting { 1 => BackupDataKeys, 2 => BackupRequire });
-impl_names!(Setting { BackupDataKeys => "backup-data-keys", BackupRequire => "backup-require" });
+crate::wire_enum!(Setting { 1 => BackupDataKeys, 2 => BackupRequire, 3 => StrictMounts });
+impl_names!(Setting { BackupDataKeys => "backup-data-keys", BackupRequire => "backup-require", StrictMounts => "strict-mounts" });
 
 impl Setting {
     /// Every setting.
-    pub const ALL: &[Self] = &[Self::BackupDataKeys, Self::BackupRequire];
+    pub const ALL: &[Self] = &[Self::BackupDataKeys, Self::BackupRequire, Self::StrictMounts];
 
     /// Whether a production cluster should enable it.
     #[must_use]
     pub const fn is_recommended(self) -> bool {
         match self {
-            Self::BackupDataKeys | Self::BackupRequire => true,
+            Self::BackupDataKeys | Self::BackupRequire | Self::StrictMounts => true,
         }
     }
 
@@ -30,6 +32,9 @@ impl Setting {
         match self {
             Self::BackupDataKeys => "keys that protect data are included in backups unless they are excluded",
             Self::BackupRequire => "a new version of an included key is not used until `backup run` has written it",
+            Self::StrictMounts => {
+                "the agent's Vault API serves only `secret`, `transit` and the mounts that were enabled"
+            }
         }
     }
 }

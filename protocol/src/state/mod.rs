@@ -13,6 +13,7 @@ pub(crate) mod cluster;
 mod counters;
 pub(crate) mod handler;
 pub(crate) mod keys;
+pub mod mounts;
 pub mod records;
 pub(crate) mod rules;
 pub mod secrets;
@@ -21,7 +22,7 @@ pub mod view;
 
 pub use self::access::rights::{Viewer, decide_right, foresee};
 pub(crate) use self::access::rights::{case_of, check_right, check_version, find_case, judge_right, key_of};
-pub use self::access::{data_grants, policies, proposals};
+pub use self::access::{data_grants, login_roles, policies, principals, proposals, sessions};
 use self::audit::history;
 pub use self::audit::{anchors, log_key, revocations};
 pub use self::backup::{backups, custody, restore};
@@ -38,6 +39,7 @@ pub use self::keys::{ceremonies, classes, controls, degraded, deletion};
 use self::keys::{rotations, schedules, serials};
 use self::records::{ClusterRecord, RequestRecord, VersionRecord};
 use self::rules::Rules;
+use self::sessions::Requester;
 pub use self::shares::redistributions::ACTIVATED;
 pub use self::shares::turns::{next_operations, other_operations, running_operations};
 pub use self::shares::upkeep::due_refreshes;
@@ -192,6 +194,7 @@ fn apply_normal<T: Tables>(
         Outcome::MembershipChanged { version, .. } => cluster.membership = cluster.membership.max(version),
         _ => {}
     }
+    sessions::sweep(tables, cluster.time_ms)?;
     advance.finish(tables, cluster)?;
     members::index_holders(tables)?;
     backup::journal::record(tables, index)?;
@@ -289,7 +292,7 @@ fn apply_request<T: Tables>(
     if !is_correction && let Err(refusal) = clock::check_time(tables, cluster, &verified)? {
         return Ok(Outcome::Refused(refusal));
     }
-    let Some(client) = records::client_of(tables, &body.client)? else {
+    let Some(Requester { client, .. }) = sessions::requester(tables, &body.client, cluster.time_ms)? else {
         return Ok(Outcome::Refused(unknown_client(&verified)));
     };
     let result = decide(tables, &Execution { cluster, index, client: &client, signed: request, request: &verified });

@@ -66,7 +66,7 @@ pub struct KeyRecord {
     pub suite: Suite,
     /// Tags.
     pub tags: BTreeMap<String, String>,
-    /// Reserved for keys that are derived from others; always `None`.
+    /// The key that it succeeds or accompanies. Access to it is decided on that key's name.
     pub parent: Option<KeyId>,
     /// Pseudonym of the client that created it.
     pub created_by: Name,
@@ -378,7 +378,7 @@ pub fn client_of(tables: &impl Tables, identity: &PublicKey) -> Result<Option<Cl
 /// [`StoreFault`] when it cannot be read.
 pub fn name_behind(tables: &impl Tables, pseudonym: Name) -> Result<Name, StoreFault> {
     let Ok(identity) = pseudonym.as_str().parse() else { return Ok(pseudonym) };
-    Ok(read(tables, &schema::client_name(&identity))?.unwrap_or(pseudonym))
+    Ok(super::principals::name_of(tables, &identity)?.unwrap_or(pseudonym))
 }
 
 /// The key with a name.

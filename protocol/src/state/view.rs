@@ -223,7 +223,7 @@ pub fn key_view(tables: &impl Tables, key: KeyRecord, now_ms: u64) -> Result<Key
     }
     let mut schedules = Vec::new();
     for Scheduled { number, at_ms, planned, version, client, .. } in key.schedules.list {
-        let client = read(tables, &schema::client_name(&client))?;
+        let client = super::principals::name_of(tables, &client)?;
         schedules.push(ScheduledView { number, at_ms, planned, version, client });
     }
     Ok(KeyView {
@@ -259,7 +259,7 @@ pub fn key_page(
 ) -> Result<(Vec<KeyView>, Option<String>), StoreFault> {
     let prefixed = |name: &str| [schema::KEY_NAMES, name.as_bytes()].concat();
     let mut from = if after.is_empty() { Vec::new() } else { prefixed(after) };
-    let mut list = Vec::new();
+    let (names, mut list) = (viewer.key_names(), Vec::new());
     let mut scanned = 0;
     loop {
         // Bound the work for a client that may see few keys. Its next request continues from here.
@@ -268,7 +268,7 @@ pub fn key_page(
             return Ok((list, name));
         }
         scanned += 256;
-        let page = tables.scan(schema::KEY_NAMES, &from, 256)?;
+        let page = tables.scan(&names, &from, 256)?;
         let Some((last, _)) = page.last() else { return Ok((list, None)) };
         from.clone_from(last);
         for (_, id) in page {

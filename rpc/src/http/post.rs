@@ -1,14 +1,16 @@
-//! One HTTP request: redirects are not followed, and the body of the response is not read.
+//! One HTTP request, to a webhook or an identity provider. Redirects are not followed.
 
 use std::fmt;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use http_body_util::{BodyExt as _, Limited};
 use hyper::client::conn::http1;
 use hyper::header::{CONNECTION, CONTENT_TYPE, HOST, RETRY_AFTER, USER_AGENT};
+use hyper::http::request::Builder;
 use hyper::http::uri::Authority;
-use hyper::{Request, Uri};
+use hyper::{Method, Request, Response, Uri};
 use hyper_util::rt::TokioIo;
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::pem::PemObject as _;
@@ -30,7 +32,7 @@ const AUTHORITIES: [&str; 4] = [
     "/etc/ssl/cert.pem",
 ];
 
-/// Who gets events. Its URL is not shown: many hold a secret.
+/// Where requests go. Its URL is not shown: many hold a secret.
 pub struct Receiver {
     /// Host and port, as they are dialled.
     address: (String, u16),
@@ -126,28 +128,57 @@ impl Receiver {
         headers: impl Iterator<Item = (&'static str, String)>,
         body: String,
     ) -> Result<Reply, String> {
-        let mut request = Request::post(&self.path)
+        let request = self.request(Method::POST, headers).header(CONTENT_TYPE, "application/json");
+        let answer = self.send(request, body, None).await?;
+        let retry_after = answer.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok()).map(str::to_owned);
+        Ok(Reply { status: answer.status().as_u16(), retry_after })
+    }
+
+    /// Sends a GET, or a POST of a content type and a body. Returns the status and the body of the response, which has at most
+    /// `limit` bytes. The caller sets the timeout.
+    ///
+    /// # Errors
+    /// Why there is no answer.
+    pub async fn fetch(
+        &self,
+        headers: impl Iterator<Item = (&'static str, String)>,
+        body: Option<(&'static str, String)>,
+        limit: usize,
+    ) -> Result<(u16, Vec<u8>), String> {
+        let (request, body) = match body {
+            Some((kind, body)) => (self.request(Method::POST, headers).header(CONTENT_TYPE, kind), body),
+            None => (self.request(Method::GET, headers), String::new()),
+        };
+        let answer = self.send(request, body, Some(limit)).await?;
+        Ok((answer.status().as_u16(), answer.into_body()))
+    }
+
+    fn request(&self, method: Method, headers: impl Iterator<Item = (&'static str, String)>) -> Builder {
+        let request = Request::builder()
+            .method(method)
+            .uri(&self.path)
             .header(HOST, &self.host)
-            .header(CONTENT_TYPE, "application/json")
             .header(CONNECTION, "close")
             .header(USER_AGENT, concat!("symbolon/", env!("CARGO_PKG_VERSION")));
-        for (name, value) in headers {
-            request = request.header(name, value);
-        }
+        headers.fold(request, |request, (name, value)| request.header(name, value))
+    }
+
+    async fn send(&self, request: Builder, body: String, limit: Option<usize>) -> Result<Response<Vec<u8>>, String> {
         let request = request.body(body).map_err(|error| error.to_string())?;
         let stream = async { race(lookup_host(self.address.clone()).await?.collect()).await }.await;
         let stream = stream.map_err(|error| format!("the receiver cannot be reached: {error}"))?;
         match &self.tls {
             Some((connector, name)) => {
                 let stream = connector.connect(name.clone(), stream).await.map_err(|error| tls_failure(&error))?;
-                exchange(stream, request).await
+                exchange(stream, request, limit).await
             }
-            None => exchange(stream, request).await,
+            None => exchange(stream, request, limit).await,
         }
     }
 }
 
-async fn exchange<S>(stream: S, request: Request<String>) -> Result<Reply, String>
+/// Without a limit, the body of the response is not read.
+async fn exchange<S>(stream: S, request: Request<String>, limit: Option<usize>) -> Result<Response<Vec<u8>>, String>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
@@ -156,9 +187,11 @@ where
     // It moves the bytes, and ends with the runtime or the task that is dropped here.
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn(connection);
-    let answer = sender.send_request(request).await.map_err(|error| format!("no answer: {error}"))?;
-    let retry_after = answer.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok()).map(str::to_owned);
-    Ok(Reply { status: answer.status().as_u16(), retry_after })
+    let (head, body) = sender.send_request(request).await.map_err(|error| format!("no answer: {error}"))?.into_parts();
+    let Some(limit) = limit else { return Ok(Response::from_parts(head, Vec::new())) };
+    let body =
+        Limited::new(body, limit).collect().await.map_err(|error| format!("the answer cannot be read: {error}"))?;
+    Ok(Response::from_parts(head, body.to_bytes().into()))
 }
 
 /// The port, if one is given. `Authority::port` takes an invalid one for none.

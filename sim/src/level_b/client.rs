@@ -15,8 +15,8 @@ use symbolon_protocol::identity::{Identity, PublicKey, Signature};
 use symbolon_protocol::membership::Followed;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::{
-    Action, Command, Grant, KeyPolicy, MessageDigest, Purpose, RequestBody, Role, RosterPlan, SignedRequest, Suite,
-    VersionSelector,
+    Action, Command, Grant, KeyPolicy, MessageDigest, Purpose, RequestBody, Role, RosterPlan, SessionKey,
+    SignedRequest, Suite, VersionSelector,
 };
 use symbolon_protocol::state::view::{KeyView, MembersView};
 use symbolon_protocol::wire::Bytes;
@@ -74,6 +74,10 @@ impl Client {
 
     pub(crate) fn public(&self) -> PublicKey {
         self.identity.public()
+    }
+
+    pub(crate) fn session_key(&self) -> SessionKey {
+        SessionKey::of(&self.identity)
     }
 
     /// A signed request that is valid from now on.

@@ -14,7 +14,8 @@ from harness import PATIENCE_SECONDS, wait_for
 CHROMIUM = [
     *("chromium", "--headless", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--no-first-run"),
     *("--disable-background-networking", "--disable-component-update", "--disable-extensions", "--no-proxy-server"),
-    *("--password-store=basic", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1", "--remote-debugging-pipe"),
+    *("--password-store=basic", "--remote-debugging-pipe"),
+    "--host-resolver-rules=MAP localhost 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
 ]
 # Chromium reads commands from descriptor 3 and answers on 4.
 WITH_PIPE = ["sh", "-c", 'exec "$@" 3<&0 4>&0 </dev/null', "sh"]
@@ -88,10 +89,13 @@ class Browser:
     def log_in(self, url, token):
         """Opens the overview. Chromium remembers the password for the origin."""
         self._origin = url
-        self._load(lambda: self.call("Page.navigate", url=f"http://viewer:{token}@{urlsplit(url).netloc}/"))
+        self.visit(f"http://viewer:{token}@{urlsplit(url).netloc}/")
+
+    def visit(self, url):
+        self._load(lambda: self.call("Page.navigate", url=url))
 
     def open(self, path):
-        self._load(lambda: self.call("Page.navigate", url=self._origin + path))
+        self.visit(self._origin + path)
 
     def click(self, label):
         link = f"[...document.links].find(link => link.textContent === {json.dumps(label)})"

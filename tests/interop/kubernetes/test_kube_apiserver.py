@@ -1,109 +1,16 @@
 """A real kube-apiserver that keeps its Secrets in etcd, encrypted through the agent."""
 
-import json
-import re
 import secrets
-from base64 import b64decode, b64encode
+from base64 import b64encode
 from contextlib import contextmanager
 
 import pytest
 import requests
 
-from harness import BIN, Process, eventually, free_ports, run, wait_for
+from control_plane import SECRETS, ApiServer, Etcd
+from harness import eventually, wait_for
 
 pytestmark = pytest.mark.long
-
-ENCRYPTION_CONFIGURATION = """\
-apiVersion: apiserver.config.k8s.io/v1
-kind: EncryptionConfiguration
-resources:
-  - resources: [secrets]
-    providers:
-      - kms:
-          apiVersion: v2
-          name: symbolon
-          endpoint: unix://{socket}
-          timeout: 10s
-      - identity: {{}}
-"""
-SECRETS = "/api/v1/namespaces/kube-system/secrets"
-
-
-class Etcd(Process):
-    def __init__(self, tool, directory):
-        port = free_ports(2)
-        self.url, peer = f"http://127.0.0.1:{port}", f"http://127.0.0.1:{port + 1}"
-        self.etcdctl = [tool("etcdctl"), f"--endpoints={self.url}", "--write-out=json"]
-        flags = [
-            f"--data-dir={directory}/etcd",
-            f"--listen-client-urls={self.url}",
-            f"--advertise-client-urls={self.url}",
-            f"--listen-peer-urls={peer}",
-            f"--initial-advertise-peer-urls={peer}",
-            f"--initial-cluster=default={peer}",
-        ]
-        super().__init__([tool("etcd"), *flags], directory / "etcd.log")
-        self.wait_for("etcd", lambda: run(*self.etcdctl, "endpoint", "health", check=False).returncode == 0)
-
-    def stored(self, secret):
-        found = json.loads(run(*self.etcdctl, "get", f"/registry/secrets/kube-system/{secret}").stdout)
-        return b64decode(found["kvs"][0]["value"])
-
-    def key_version(self, secret):
-        """From the key id, which is stored beside the ciphertext."""
-        return int(re.search(rb"[0-9a-f]{32}/(\d+)", self.stored(secret))[1])
-
-
-class ApiServer(Process):
-    def __init__(self, tool, directory, etcd, socket):
-        port, self.token = free_ports(), secrets.token_hex()
-        self.url = f"https://127.0.0.1:{port}"
-        self.certificate, key = directory / "tls.crt", directory / "tls.key"
-        run(BIN / "symbolon-agent", "--init", directory)  # for its certificate
-        (directory / "tokens.csv").write_text(f"{self.token},admin,admin,system:masters\n")
-        (directory / "encryption.yaml").write_text(ENCRYPTION_CONFIGURATION.format(socket=socket))
-        flags = [
-            f"--encryption-provider-config={directory}/encryption.yaml",
-            f"--etcd-servers={etcd.url}",
-            "--bind-address=127.0.0.1",
-            "--advertise-address=127.0.0.1",
-            f"--secure-port={port}",
-            "--endpoint-reconciler-type=none",
-            "--service-cluster-ip-range=10.0.0.0/24",
-            f"--tls-cert-file={self.certificate}",
-            f"--tls-private-key-file={key}",
-            f"--token-auth-file={directory}/tokens.csv",
-            f"--service-account-issuer={self.url}",
-            f"--service-account-key-file={self.certificate}",
-            f"--service-account-signing-key-file={key}",
-        ]
-        super().__init__([tool("kube-apiserver"), *flags], directory / "kube-apiserver.log")
-
-    def request(self, method, path, body=None):
-        headers = {"Authorization": f"Bearer {self.token}"}
-        return requests.request(
-            method, self.url + path, json=body, headers=headers, verify=str(self.certificate), timeout=60
-        )
-
-    def is_ready(self):
-        try:
-            return self.request("GET", "/readyz").ok
-        except requests.ConnectionError:
-            return False
-
-    def write(self, secret, value):
-        body = {"metadata": {"name": secret}, "data": {"password": b64encode(value).decode()}}
-        self.request("POST", SECRETS, body).raise_for_status()
-
-    def rewrite(self, secret):
-        """What `kubectl get | kubectl replace` does: the same content, stored under the current key id."""
-        path = f"{SECRETS}/{secret}"
-        self.request("PUT", path, self.request("GET", path).json()).raise_for_status()
-
-    def read(self, secret):
-        response = self.request("GET", f"{SECRETS}/{secret}")
-        response.raise_for_status()
-        return b64decode(response.json()["data"]["password"])
 
 
 @pytest.fixture

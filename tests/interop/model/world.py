@@ -115,7 +115,7 @@ class World(ExitStack):
         if self.has_service:
             self._backup = self.path("folder", self._clusters)
             self.start_service()
-            self.cli("cluster", "settings", "--recommended")
+            self.cli("cluster", "settings", "--enable", "backup-data-keys", "--enable", "backup-require")
             self.back_up()
 
     def start_agent(self):

@@ -15,9 +15,9 @@ CONTEXT_BOUND = Difference("a context is bound to the ciphertext, also if the ke
 OWN_KDF = Difference("a derived key does not use HKDF", field="kdf")
 NOT_DERIVABLE = Difference("a signing key cannot be derived", field="supports_derivation")
 OWN_MAC = Difference("a MAC key always has 32 bytes", field="key_size")
-STATELESS = Difference("the agent keeps no tokens, wrapping or other", status=400)
-RENEWAL = Difference("tokens never expire, and clients that renew them must keep working", status=200)
-KV_SETTINGS = Difference("the cluster would not keep or enforce the setting", status=400)
+NO_WRAPPING = Difference("the agent keeps no wrapped responses", status=400)
+RENEWAL = Difference("tokens from files never expire, and clients that renew them must keep working", status=200)
+KV_VERSION_LIMIT = Difference("at most 16 versions are kept", status=400)
 KV_PATHS = Difference("a secret's path has only letters, digits and . _ - + @ /", status=400)
 KV_HISTORY = Difference("16 versions are kept, not 10", status=200)
 KV_ONE_STATE = Difference("a destroyed version no longer counts as deleted", field="deletion_time")
@@ -31,5 +31,5 @@ TOO_LARGE = Difference("Vault answers an oversized body with 500, which clients 
 OMITTED = {
     "who changed a secret is in the audit log": ["created_by", "deleted_by", "last_updated_by"],
     "there are no plugins": ["deprecation_status", "plugin_version", "running_plugin_version", "running_sha256"],
-    "a mount is only a prefix": ["uuid"],
+    "a mount has no id": ["uuid"],
 }

@@ -7,16 +7,16 @@ from vault_differences import (
     KV_HISTORY,
     KV_ONE_STATE,
     KV_PATHS,
-    KV_SETTINGS,
     KV_VERSION_1,
+    KV_VERSION_LIMIT,
     NEWEST_ONLY,
     NO_WHOLE_KEY,
+    NO_WRAPPING,
     NOT_DERIVABLE,
     OWN_KDF,
     OWN_MAC,
     RANDOM_LIMIT,
     RENEWAL,
-    STATELESS,
     TOO_LARGE,
 )
 from vault_support import b64
@@ -362,7 +362,7 @@ def protocol(transit):
         transit.get("keys/k", token=token, says="permission denied")
         transit.get("/auth/token/lookup-self", token=token, says="permission denied")
     transit.get("keys/k", token="", headers={"Authorization": f"Bearer {transit.token}"})
-    transit.get("keys/k", headers={"X-Vault-Wrap-TTL": "60"}, differs=STATELESS)
+    transit.get("keys/k", headers={"X-Vault-Wrap-TTL": "60"}, differs=NO_WRAPPING)
     for body in (b"[]", b'"text"', b"\xff", b"null", b""):
         transit.post("hash", body=body)
     for body in (b"{", b'{"input": }'):
@@ -385,7 +385,6 @@ def system(transit):
     transit.get("/auth/token/lookup-self")
     transit.post("/auth/token/renew-self", differs=RENEWAL)
     transit.get("/sys/internal/ui/mounts/secret/a/b")
-    transit.post("/auth/token/create", differs=STATELESS)
     transit.get("/sys/nothing")
 
 
@@ -480,13 +479,36 @@ def kv_metadata(kv):
     kv.post("config", max_versions=0, cas_required=False, delete_version_after="0s")
     kv.post("metadata/a", max_versions=0, delete_version_after="0s")
     kv.patch("metadata/absent", max_versions=0)
-    kv.post("metadata/ab", cas_required=True, differs=KV_SETTINGS)
-    kv.post("metadata/ab", custom_metadata={"owner": "ann"}, differs=KV_SETTINGS)
     kv.post("data/a%20b", data={}, differs=KV_PATHS)
     for _ in range(10):
         kv.post("data/a", data={})
     kv.get("data/a?version=1", differs=KV_HISTORY)
 
 
+def kv_settings(kv):
+    kv.post("metadata/a", custom_metadata={"owner": "ann", "team": "shop"})
+    kv.get("metadata/a")
+    kv.get("data/a")
+    kv.list("metadata")
+    kv.post("metadata/a", cas_required=True, max_versions=2)
+    kv.post("data/a", data={}, says="check-and-set")
+    for version in range(4):
+        kv.post("data/a", data={"n": version}, options={"cas": version})
+    kv.patch("metadata/a", custom_metadata={"team": None, "tier": "1"})
+    for path in ("data/a", "data/a?version=2", "data/a?version=3", "metadata/a"):
+        kv.get(path)
+    kv.post("metadata/a", custom_metadata={"only": "this"}, delete_version_after="90m")
+    kv.post("data/a", data={}, options={"cas": 4})
+    kv.get("metadata/a")
+    kv.delete("metadata/a")
+    kv.get("metadata/a")
+    kv.post("config", cas_required=True, max_versions=3, delete_version_after="1h")
+    kv.get("config")
+    kv.post("data/b", data={}, says="check-and-set")
+    kv.post("data/b", data={}, options={"cas": 0})
+    kv.get("metadata/b")
+    kv.post("metadata/b", max_versions=17, differs=KV_VERSION_LIMIT)
+
+
 TRANSIT = [keys, versions, deletion, encryption, context, data_keys, batches, signatures, macs, tools, protocol, system]
-KV = [kv_data, kv_deletion, kv_metadata]
+KV = [kv_data, kv_deletion, kv_metadata, kv_settings]

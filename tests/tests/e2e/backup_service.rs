@@ -465,6 +465,7 @@ fn the_frozen_folder_restores() {
     );
     sh.fails(5, "gone", "symbolon secret get gone");
     sh.ok("symbolon catalog list").prints("vault.deletion_allowed");
+    sh.ok("symbolon tenant list").prints("acme").prints("hosts");
     let deletion = |key: &str| sh.ok(&format!("symbolon key show {key} -o json")).json()["deletion"].clone();
     assert_eq!(
         deletion("data"),

@@ -27,8 +27,8 @@ impl Service<'_> {
 
     /// What has changed after the folder's last entry.
     pub(super) async fn poll(&mut self, session: Digest) -> Result<Changes, Error> {
-        let since = self.index();
-        let command = ServiceCommand::Poll { session, since, reported: self.reported_index.unwrap_or(since) };
+        let (since, root) = (self.index(), self.cursor.as_ref().map(|cursor| cursor.root));
+        let command = ServiceCommand::Poll { session, since, root, reported: self.reported_index.unwrap_or(since) };
         match self.ask_in_turn("changes", command.clone()).await? {
             // That voter may lag. The node that the client prefers has applied the report.
             Changes::Unreported => self.client.query_any("changes", self.client.prepare(command)?).await,
@@ -73,5 +73,5 @@ impl Service<'_> {
 }
 
 fn probe(session: Digest) -> ServiceCommand {
-    ServiceCommand::Poll { session, since: 0, reported: 0 }
+    ServiceCommand::Poll { session, since: 0, root: None, reported: 0 }
 }

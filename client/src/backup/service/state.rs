@@ -27,6 +27,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The end of the newest chain of files.
 pub(super) struct Cursor {
     pub(super) index: u64,
+    /// The root of the history at `index`.
+    pub(super) root: Digest,
     /// State time at `index`.
     pub(super) time_ms: u64,
     /// When its full snapshot was taken, in state time.
@@ -94,6 +96,7 @@ impl Service<'_> {
         let files: Vec<PathBuf> = self.folder.chain_paths(u64::MAX)?.into_iter().map(|state| state.path).collect();
         let cursor = Cursor {
             index: chain.origin.index,
+            root: chain.origin.root,
             time_ms: chain.origin.time_ms,
             full_ms: full_ms.unwrap_or_default(),
             part_bytes: files
@@ -220,7 +223,8 @@ impl Service<'_> {
             self.set_strays_aside(file.manifest.origin.index)?;
         }
         self.cursor.iter_mut().for_each(|cursor| cursor.is_broken = true);
-        let ((path, bytes), Origin { index, time_ms, .. }) = (self.folder.write_state(file)?, file.manifest.origin);
+        let ((path, bytes), Origin { index, root, time_ms, .. }) =
+            (self.folder.write_state(file)?, file.manifest.origin);
         let (full_ms, mut files, part_bytes) = match self.cursor.take().filter(|_| file.manifest.since.is_some()) {
             Some(cursor) => (cursor.full_ms, cursor.files, cursor.part_bytes + bytes),
             None => {
@@ -234,7 +238,8 @@ impl Service<'_> {
         files.push(path);
         let pause = if file.increment.secrets.is_empty() { Duration::ZERO } else { PART_INTERVAL };
         let (links, next_part) = (file.lineage.links.len(), Instant::now() + pause);
-        self.cursor = Some(Cursor { index, time_ms, full_ms, files, part_bytes, links, is_broken: false, next_part });
+        self.cursor =
+            Some(Cursor { index, root, time_ms, full_ms, files, part_bytes, links, is_broken: false, next_part });
         file.increment.keys.iter().for_each(|(id, entry)| self.remember(*id, entry));
         Ok(())
     }

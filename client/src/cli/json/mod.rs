@@ -22,6 +22,7 @@ mod errors;
 mod events;
 mod issued;
 mod keys;
+pub(crate) mod logins;
 mod members;
 mod payload;
 mod policies;

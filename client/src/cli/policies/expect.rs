@@ -239,6 +239,8 @@ fn asker(name: Name, who: &Who) -> Done<(Name, (Asker, Vec<DataGrant>))> {
                 grants.insert(Grant { role: Role::Auditor, keys: "*".to_owned() });
                 groups.insert(named(BACKUP_GROUP)?);
             }
+            // A broker has no right to any key.
+            AnyRole::Broker => {}
         }
     }
     grants.iter().try_for_each(Grant::check)?;

@@ -1,10 +1,10 @@
-//! Creating the key `secrets` for the first secret.
+//! Creating the key `secrets`, or a tenant's, for the first secret.
 
 use std::time::{Duration, Instant};
 
-use symbolon_client::secrets::{DEFAULT_KEY, SecretPath};
+use symbolon_client::secrets::SecretPath;
 use symbolon_client::{Client, Error, KeyPurpose, Name, NewKey, PlanOptions};
-use symbolon_protocol::error::{ErrorCode, Refusal};
+use symbolon_protocol::error::ErrorCode;
 
 use crate::cli::context::{Context, KEY_DEADLINE};
 use crate::cli::json::secrets::CreatedKey;
@@ -15,16 +15,24 @@ use crate::cli::out::Done;
 const POLL: Duration = Duration::from_millis(200);
 
 /// Whether the key that a write would use does not exist, or has no certified version yet.
-pub(super) async fn is_missing(client: &Client, path: &SecretPath, key: Option<&Name>) -> bool {
+async fn is_missing(client: &Client, path: &SecretPath, key: Option<&Name>) -> bool {
     match client.secret_key(path, key).await {
         Ok(key) => key.view.current.is_none() || key.any_current().is_none(),
         Err(error) => error.code() == ErrorCode::NotFound,
     }
 }
 
+/// The default key that a write lacks: the one that it names, or else that of its path.
+pub(super) async fn missing(client: &Client, path: &SecretPath, named: Option<&Name>) -> Option<Name> {
+    match named {
+        Some(name) => is_missing(client, path, named).await.then(|| name.clone()),
+        None => client.missing_default_key(path).await,
+    }
+}
+
 /// Creates the key. If another client got there first, waits for that one and returns none.
-pub(super) async fn provide(context: &Context, path: &SecretPath) -> Done<Option<CreatedKey>> {
-    let (name, client) = (Name::new(DEFAULT_KEY).map_err(Refusal::from)?, context.client(KEY_DEADLINE).await?);
+pub(super) async fn provide(context: &Context, path: &SecretPath, name: Name) -> Done<Option<CreatedKey>> {
+    let client = context.client(KEY_DEADLINE).await?;
     let backup = client.backups(0).await?.custody.is_some();
     match create(context, &client, &name, backup).await {
         Ok(()) => {}
@@ -35,7 +43,7 @@ pub(super) async fn provide(context: &Context, path: &SecretPath) -> Done<Option
             }
             return Ok(None);
         }
-        Err(error) => return Err(explain(error, backup).into()),
+        Err(error) => return Err(explain(error, &name, backup).into()),
     }
     context.out.note(&format!("created key `{name}` with purpose encrypt, which protects secrets by default"));
     if backup {
@@ -59,16 +67,16 @@ async fn create(context: &Context, client: &Client, name: &Name, backup: bool) -
 }
 
 /// Says how to get the key that could not be created.
-fn explain(error: Error, backup: bool) -> Error {
+fn explain(error: Error, name: &Name, backup: bool) -> Error {
     let flag = if backup { " --backup" } else { "" };
-    let command = format!("`symbolon key create {DEFAULT_KEY} --purpose encrypt{flag}`");
+    let command = format!("`symbolon key create {name} --purpose encrypt{flag}`");
     match error.code() {
         ErrorCode::PermissionDenied => {
-            let message = format!("there is no key `{DEFAULT_KEY}` to protect the secret, and {}", error.message());
+            let message = format!("there is no key `{name}` to protect the secret, and {}", error.message());
             Error::new(ErrorCode::NotFound, message).with_hint(format!("ask an administrator to run {command}"))
         }
         ErrorCode::ApprovalNeeded => {
-            let hint = format!("the proposal creates key `{DEFAULT_KEY}`, and no secret was written: {}", error.hint());
+            let hint = format!("the proposal creates key `{name}`, and no secret was written: {}", error.hint());
             super::repeat_when_approved(error.with_hint(hint))
         }
         _ => error.with_hint(format!("no secret was written: first create its key with {command}")),

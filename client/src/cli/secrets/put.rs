@@ -80,8 +80,10 @@ pub(super) async fn write(
         written => return Ok((written?, None)),
     }
     // If it is there now, another writer may just have created it.
-    let is_missing = default_key::is_missing(client, path, options.key.as_ref()).await;
-    let created_key = if is_missing { default_key::provide(context, path).await? } else { None };
+    let created_key = match default_key::missing(client, path, options.key.as_ref()).await {
+        Some(name) => default_key::provide(context, path, name).await?,
+        None => None,
+    };
     // With a new client, an error of the write is not reported as following a committed change.
     *client = context.client(client.deadline()).await?;
     Ok((client.put_secret(path, value, options).await?, created_key))

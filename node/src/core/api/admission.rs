@@ -66,10 +66,10 @@ impl<P: Platform> Admission<P> {
             let state_ms = self.replica.clocks()?.state_ms.max(verified.body().not_before_ms);
             verified.check_time(state_ms)?;
         }
-        // An unknown client may just have been registered, but must not make this node query the leader often.
-        let known = self.cx.client(&verified)?.is_some();
-        let catch_up = if known { path == Path::Read } else { self.replica.may_catch_up_for_unknown_client() };
-        let stale = catch_up && !self.replica.catch_up(CATCH_UP_TIMEOUT).await;
+        let stale = match self.cx.client(&verified)? {
+            Some(_) => path == Path::Read && !self.replica.catch_up(CATCH_UP_TIMEOUT).await,
+            None => !self.replica.catch_up_for_unknown_client(CATCH_UP_TIMEOUT).await,
+        };
         let Some(client) = self.cx.client(&verified)? else {
             let refusal = unknown_client(&verified);
             return Err(if stale { self.replica.stale_refusal(&refusal) } else { refusal });
@@ -127,7 +127,9 @@ impl<P: Platform> Admission<P> {
     }
 
     fn charge(&self, verified: &VerifiedRequest<Command>) -> Result<(), Refusal> {
-        lock(&self.proposal_rate).charge(verified.body().client, self.cx.boot_ms(), limits::CLIENT_ORDERS)
+        // The sessions of one principal share a quota.
+        let payer = self.cx.client(verified)?.map_or(verified.body().client, |client| client.key);
+        lock(&self.proposal_rate).charge(payer, self.cx.boot_ms(), limits::CLIENT_ORDERS)
     }
 
     pub(super) fn authorise(&self, client: &ClientRecord, request: &VerifiedRequest<Command>) -> Result<(), Refusal> {

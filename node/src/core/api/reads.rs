@@ -12,13 +12,13 @@ use symbolon_protocol::events::question::{EventPage, Reader};
 use symbolon_protocol::id::{KeyId, KeyVersion};
 use symbolon_protocol::internal::{Query, is_known_at};
 use symbolon_protocol::request::{
-    Action, BackupCommand, CatalogCommand, Command, KeyCommand, Path, SecretCommand, ServiceCommand, SignedRequest,
-    UsageCommand,
+    Action, BackupCommand, CatalogCommand, Command, KeyCommand, LoginCommand, Path, SecretCommand, ServiceCommand,
+    SessionCommand, SignedRequest, UsageCommand,
 };
 use symbolon_protocol::state::records::ClientRecord;
 use symbolon_protocol::state::view::{DoctorView, ExplainView, KeyView, MembersView, OperationView, StatusView};
 use symbolon_protocol::state::{
-    Viewer, ceremonies, classes, controls, foresee, policies, proposals, records, unknown_client, view,
+    Viewer, ceremonies, classes, controls, foresee, policies, principals, proposals, records, unknown_client, view,
 };
 use symbolon_protocol::wire::encode;
 
@@ -172,7 +172,8 @@ impl<P: Platform> Reads<P> {
         let Some(Action::Explain { request: id }) = query.action() else { return Err(wrong_call()) };
         let mut views = self.queries.explain(id)?;
         if !self.viewer(&query)?.explains().or_stop(&self.cx)? {
-            views.retain(|view| view.client == query.client.name.as_str());
+            let own = principals::label_of(&self.cx.tables(), &query.client.key).or_stop(&self.cx)?;
+            views.retain(|view| view.client == own);
         }
         views.sort_by_key(|view| (view.time_ms, view.node));
         Ok(views)
@@ -233,9 +234,10 @@ impl<P: Platform> Reads<P> {
             Command::Key(KeyCommand::Attest { version, challenge }) => {
                 self.attest(&query.request.body().key.ok_or_else(wrong_call)?, *version, challenge).await
             }
-            Command::Secret(SecretCommand::List { .. }) | Command::Catalog(CatalogCommand::List { .. }) => {
-                self.list_from_tables(query).await
-            }
+            Command::Secret(SecretCommand::List { .. })
+            | Command::Catalog(CatalogCommand::List { .. })
+            | Command::Login(LoginCommand::ListRoles { .. })
+            | Command::Session(SessionCommand::List { .. }) => self.list_from_tables(query).await,
             _ => Self::read_tables(&self.cx, &query),
         }
     }

@@ -15,7 +15,7 @@ use symbolon_protocol::id::{Digest, KeyId, Name, RequestId};
 use symbolon_protocol::schema::replicated as schema;
 use symbolon_protocol::state::anchors::anchors;
 use symbolon_protocol::state::view::ExplainView;
-use symbolon_protocol::state::{records, revocations};
+use symbolon_protocol::state::{principals, revocations};
 use symbolon_protocol::table::{StoreFault, read};
 use symbolon_protocol::usage::UsageRecord;
 use symbolon_protocol::wire::{Bytes, encode};
@@ -146,7 +146,7 @@ impl<P: Platform> AuditQueries<P> {
 
     fn usage_view(&self, record: UsageRecord) -> Result<ExplainView, Refusal> {
         let body = record.request.unverified_body()?;
-        let client = records::client_of(&self.cx.tables(), &body.client).or_stop(&self.cx)?;
+        let client = principals::label_of(&self.cx.tables(), &body.client).or_stop(&self.cx)?;
         let detail = data_detail(&body.action, &body.context);
         let mut reason = match record.refused {
             Some(code) => format!("{code}: {}", record.reason),
@@ -163,7 +163,7 @@ impl<P: Platform> AuditQueries<P> {
         Ok(ExplainView {
             node: self.cx.me,
             request: body.request_id,
-            client: client.map_or_else(|| body.client.to_string(), |client| client.name.to_string()),
+            client,
             action: body.action.name().to_owned(),
             time_ms: record.time_ms,
             granted: record.refused.is_none(),
@@ -274,8 +274,8 @@ impl<P: Platform> AuditQueries<P> {
 
     fn names(&self, event: &Event) -> Result<(Option<Name>, Option<Name>), Refusal> {
         let client =
-            event.client.map_or(Ok(None), |key| records::client_of(&self.cx.tables(), &key)).or_stop(&self.cx)?;
-        Ok((client.map(|client| client.name), self.key_name(event.key)?))
+            event.client.map_or(Ok(None), |key| principals::name_of(&self.cx.tables(), &key)).or_stop(&self.cx)?;
+        Ok((client, self.key_name(event.key)?))
     }
 
     fn key_name(&self, key: Option<KeyId>) -> Result<Option<Name>, Refusal> {

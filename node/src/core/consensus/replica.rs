@@ -32,7 +32,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// one, and the commit index.
 const LEADER_ROUND_TRIPS: u32 = 4;
 /// The minimum interval between catch-ups triggered by unknown clients.
-const UNKNOWN_CLIENT_INTERVAL_MS: u64 = 100;
+const UNKNOWN_CLIENT_INTERVAL_MS: u64 = 20;
 /// A node that lacks more entries than this does not catch up while a request waits.
 const FAR_BEHIND: u64 = 1_024;
 
@@ -49,8 +49,18 @@ pub(crate) struct Replica<P: Platform> {
     ineligible: AtomicBool,
     /// The boot time at which a majority last confirmed the leader for this node.
     leader_confirmed_ms: Mutex<Option<u64>>,
-    /// When an unknown client last triggered a catch-up, Unix milliseconds.
-    last_unknown_client_ms: AtomicU64,
+    /// The number of catch-ups that have begun for unknown clients.
+    unknown_client_rounds: AtomicU64,
+    last_unknown_client_round: tokio::sync::Mutex<Round>,
+}
+
+/// A catch-up for unknown clients.
+#[derive(Default)]
+struct Round {
+    /// Unix milliseconds.
+    begun_ms: u64,
+    /// `None` if it was cancelled.
+    caught_up: Option<bool>,
 }
 
 impl<P: Platform> Replica<P> {
@@ -70,7 +80,8 @@ impl<P: Platform> Replica<P> {
             state_time: Mutex::default(),
             ineligible: AtomicBool::default(),
             leader_confirmed_ms: Mutex::default(),
-            last_unknown_client_ms: AtomicU64::default(),
+            unknown_client_rounds: AtomicU64::default(),
+            last_unknown_client_round: tokio::sync::Mutex::default(),
         })
     }
 
@@ -292,15 +303,21 @@ impl<P: Platform> Replica<P> {
         }
     }
 
-    /// Rate-limits the catch-ups that unknown clients can trigger.
-    pub(crate) fn may_catch_up_for_unknown_client(&self) -> bool {
-        let now = self.cx.now_ms();
-        let last = self.last_unknown_client_ms.load(Ordering::Relaxed);
-        if now.abs_diff(last) < UNKNOWN_CLIENT_INTERVAL_MS {
-            return false;
+    /// Catches up for a client that may just have been registered, or have logged in. Anybody can ask for that, so
+    /// those who wait share one catch-up, which begins after they have arrived and after a pause.
+    pub(crate) async fn catch_up_for_unknown_client(&self, timeout: Duration) -> bool {
+        let begun = self.unknown_client_rounds.load(Ordering::SeqCst);
+        let mut last = self.last_unknown_client_round.lock().await;
+        if self.unknown_client_rounds.load(Ordering::SeqCst) == begun || last.caught_up.is_none() {
+            let pause_ms = UNKNOWN_CLIENT_INTERVAL_MS.saturating_sub(self.cx.now_ms().abs_diff(last.begun_ms));
+            if pause_ms > 0 {
+                P::sleep(Duration::from_millis(pause_ms)).await;
+            }
+            *last = Round { begun_ms: self.cx.now_ms(), caught_up: None };
+            self.unknown_client_rounds.fetch_add(1, Ordering::SeqCst);
+            last.caught_up = Some(self.catch_up(timeout).await);
         }
-        self.last_unknown_client_ms.store(now, Ordering::Relaxed);
-        true
+        last.caught_up == Some(true)
     }
 
     /// Enables or disables heartbeats and candidacy. Returns whether the setting changed.

@@ -246,7 +246,7 @@ impl<P: Platform> KeyInventory<P> {
         let refreshes = key.policy.refresh_every_ms.is_some();
         let has_stopped_rotating =
             state == KeyState::Active && key.policy.rotate_every_ms.is_some() && record.rotate_ms.is_none();
-        let facts = KeyFacts::with(key, &record);
+        let facts = KeyFacts::of_version(&self.cx.tables(), key, &record)?;
         Ok(Some(KeySummary {
             id,
             version,

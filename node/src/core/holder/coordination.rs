@@ -75,9 +75,10 @@ impl<P: Platform> Coordination<P> {
                     | ErrorCode::InvalidArgument,
                 ..
             }) => {
-                // Unknown clients are rate-limited in making the leader work; otherwise they are refused by the local state.
-                let asks = self.cx.client(request)?.is_some() || self.replica.may_catch_up_for_unknown_client();
-                let current = !asks || self.replica.catch_up(CATCH_UP).await;
+                let current = match self.cx.client(request)? {
+                    Some(_) => self.replica.catch_up(CATCH_UP).await,
+                    None => self.replica.catch_up_for_unknown_client(CATCH_UP).await,
+                };
                 decide().map_err(|refusal| if current { refusal } else { self.replica.stale_refusal(&refusal) })
             }
             decided => decided,
@@ -106,9 +107,8 @@ impl<P: Platform> Coordination<P> {
         standing: &Standing,
         claim: &mut Claim,
     ) -> Result<(), Refusal> {
-        self.serials
-            .assign(claim, (standing.core(), standing.limits()), (request.body().client, request.body().messages.len()))
-            .await
+        let wanted = (standing.payer().unwrap_or(request.body().client), request.body().messages.len());
+        self.serials.assign(claim, (standing.core(), standing.limits()), wanted).await
     }
 
     /// The reply to a request that is refused before any holder sees it. Nobody else would record that.
@@ -143,8 +143,8 @@ impl<P: Platform> Coordination<P> {
                 self.serials.discard(core, claim);
                 Some(Duration::ZERO)
             }
-            // The holders disagree about the epoch or an approval.
-            ErrorCode::EpochChanged | ErrorCode::ApprovalNeeded => Some(BACKOFF * retries),
+            // The holders disagree about the epoch, an approval, or a session that was just opened.
+            ErrorCode::EpochChanged | ErrorCode::ApprovalNeeded | ErrorCode::UnknownClient => Some(BACKOFF * retries),
             _ => None,
         };
         let Some(backoff) = backoff else { return Err(self.replica.explain(self.with_names(refusal))) };

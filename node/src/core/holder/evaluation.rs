@@ -71,8 +71,6 @@ impl<P: Platform> Evaluations<P> {
                 let limits = standing.limits(request.operation());
                 self.signer.await_serials((standing.core(), limits), coordinator, call.session).await;
             }
-            Err(refusal)
-                if refusal.code == ErrorCode::UnknownClient && !self.replica.may_catch_up_for_unknown_client() => {}
             _ => drop(self.replica.catch_up(CATCH_UP).await),
         }
         self.contribute(&Caller { coordinator, request: Arc::new(request) }, call).await
@@ -124,7 +122,7 @@ impl<P: Platform> Evaluations<P> {
             }
             decided => decided?,
         };
-        let wanted = (request.verified().body().client, request.items().len());
+        let wanted = (standing.payer().unwrap_or(request.verified().body().client), request.items().len());
         self.shared.serials.assign(claim, (standing.core(), standing.limits(request.operation())), wanted).await?;
         Ok(Arc::clone(standing.core()))
     }

@@ -58,13 +58,15 @@ pub struct LaterChanges {
     pub withdrawn_keys: BTreeMap<Name, Withdrawal>,
     /// Clients that were removed, or whose rights or credentials changed.
     pub changed_clients: BTreeSet<Name>,
+    /// Login roles that were changed or removed. They are not restored.
+    pub changed_login_roles: BTreeSet<Name>,
     /// Keys whose policy or deletion rules changed.
     pub reconfigured_keys: BTreeSet<Name>,
     /// Policies that were added, changed or removed.
     pub changed_policies: BTreeSet<Name>,
     /// Whether the custodians changed.
     pub has_other_custodians: bool,
-    /// Whether the rules of key classes or the cluster settings changed.
+    /// Whether the rules of key classes, tenants, mounts, the subjects of clients or the cluster settings changed.
     pub has_other_settings: bool,
     /// Whether a later file is damaged or missing, so that these lists may lack something.
     pub is_incomplete: bool,
@@ -73,6 +75,7 @@ crate::wire_struct!(LaterChanges {
     extended_keys,
     withdrawn_keys,
     changed_clients,
+    changed_login_roles,
     reconfigured_keys,
     changed_policies,
     has_other_custodians,
@@ -109,7 +112,9 @@ impl LaterChanges {
     }
 
     fn compare_rules(&mut self, old: &RulesEntry, new: &RulesEntry) {
-        self.has_other_settings = (&old.settings, &old.snapshot.classes) != (&new.settings, &new.snapshot.classes);
+        self.has_other_settings = (&old.settings, &old.snapshot.classes) != (&new.settings, &new.snapshot.classes)
+            || !old.tenancy.is_same_apart_from_roles(&new.tenancy);
+        self.changed_login_roles = old.tenancy.roles_changed_in(&new.tenancy);
         let (old, new) = (&old.snapshot, &new.snapshot);
         self.has_other_custodians = old.custody != new.custody;
         let policies = old.policies.keys().chain(new.policies.keys());
@@ -125,6 +130,7 @@ impl LaterChanges {
         self.extended_keys.extend(other.extended_keys);
         self.withdrawn_keys.extend(other.withdrawn_keys);
         self.changed_clients.extend(other.changed_clients);
+        self.changed_login_roles.extend(other.changed_login_roles);
         self.reconfigured_keys.extend(other.reconfigured_keys);
         self.changed_policies.extend(other.changed_policies);
         self.has_other_custodians |= other.has_other_custodians;
@@ -138,7 +144,13 @@ impl LaterChanges {
     /// # Errors
     /// `verification_failed` above it.
     pub fn check(&self) -> Result<(), Refusal> {
-        let lists = [&self.extended_keys, &self.reconfigured_keys, &self.changed_clients, &self.changed_policies];
+        let lists = [
+            &self.extended_keys,
+            &self.reconfigured_keys,
+            &self.changed_clients,
+            &self.changed_policies,
+            &self.changed_login_roles,
+        ];
         if self.withdrawn_keys.len() + lists.into_iter().map(BTreeSet::len).sum::<usize>() > MAX_NAMES {
             return unverified(format!("it lists more than {MAX_NAMES} names that changed after its state"));
         }
@@ -159,10 +171,17 @@ impl LaterChanges {
                 "client `{name}` was changed or removed {after}: `restore confirm --except-client {name}` leaves it out"
             )
         }));
+        warnings.extend(self.changed_login_roles.iter().map(|name| {
+            format!("login role `{name}` was changed or removed after entry {index}, and is not restored")
+        }));
         warnings.extend(self.reconfigured_keys.iter().map(|name| format!("the rules of key `{name}` changed {after}")));
         warnings.extend(self.changed_policies.iter().map(|name| format!("policy `{name}` changed {after}")));
         warnings.extend(self.has_other_custodians.then(|| format!("the custodians changed {after}")));
-        warnings.extend(self.has_other_settings.then(|| format!("key classes or cluster settings changed {after}")));
+        warnings.extend(
+            self.has_other_settings.then(|| {
+                format!("key classes, tenants, mounts, subjects of clients or cluster settings changed {after}")
+            }),
+        );
         warnings.extend(self.is_incomplete.then(|| {
             format!("a file after entry {index} is damaged or missing, so some later changes may not be named")
         }));

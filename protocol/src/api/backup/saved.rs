@@ -67,11 +67,12 @@ impl SavedState {
     /// # Errors
     /// `verification_failed` if it is only a part.
     pub fn of_increment(origin: Origin, increment: Increment, provenance: Provenance) -> Result<Self, Refusal> {
-        let Increment { rules, keys, secrets, generations, catalog } = increment;
-        let Some(RulesEntry { mut snapshot, settings, lost_names }) = rules else {
+        let Increment { rules, keys, secrets, secret_metadata, generations, catalog } = increment;
+        let Some(RulesEntry { mut snapshot, settings, lost_names, tenancy }) = rules else {
             return unverified("its snapshot is incomplete");
         };
-        let mut supplement = Supplement { keys: BTreeMap::new(), settings, lost_names };
+        let secret_metadata = secret_metadata.into_iter().filter_map(|(path, saved)| Some((path, saved?))).collect();
+        let mut supplement = Supplement { keys: BTreeMap::new(), settings, lost_names, tenancy, secret_metadata };
         let (mut all_staged, mut losses) = (BTreeMap::new(), Vec::new());
         for (id, KeyEntry { mut saved, included_from_ms, extras, staged, schedules }) in keys {
             let name = &saved.record.name;
@@ -103,6 +104,7 @@ impl SavedState {
         let known = self.snapshot.keys.iter().filter(|key| !key.versions.is_empty()).map(|key| &key.record.name);
         let (known, index) = (known.collect::<BTreeSet<_>>(), self.origin.index);
         self.losses.extend(later.undone(index));
+        self.supplement.tenancy.login_roles.retain(|name, _| !later.changed_login_roles.contains(name));
         for name in later.extended_keys {
             if known.contains(&name) {
                 self.losses.push(format!("key `{name}` loses its versions from after entry {index}"));

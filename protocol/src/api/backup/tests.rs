@@ -74,7 +74,7 @@ pub(crate) fn commands() -> Vec<Command> {
     ];
     let service = [
         ServiceCommand::Begin,
-        ServiceCommand::Poll { session: digest, since: 0, reported: 0 },
+        ServiceCommand::Poll { session: digest, since: 0, root: None, reported: 0 },
         ServiceCommand::Written { session: digest, through: 0, dealings: Vec::new() },
         ServiceCommand::Promote(name("key")),
         ServiceCommand::Show { key: None, after: None },

@@ -87,8 +87,7 @@ pub fn told_by(tables: &impl Tables, record: &Record) -> Result<Option<Event>, S
         details.insert(PURPOSE.to_owned(), Detail::Text(purpose.to_string()));
     }
     if let Some(AppliedRequest { body, done }) = &asked {
-        let client = records::client_of(tables, &body.client)?;
-        let client = client.map_or_else(|| body.client.to_string(), |client| client.name.to_string());
+        let client = crate::state::principals::label_of(tables, &body.client)?;
         says = format!("{says} by {client}");
         let description = done.describe();
         let detail = description.detail();

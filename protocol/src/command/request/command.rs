@@ -6,7 +6,8 @@ use std::borrow::Cow;
 use super::properties::{About, Effect, Properties};
 use super::{
     Action, BackupCommand, CatalogCommand, DeletionCommand, Description, EvaluateCommand, GrantCommand, KeyCommand,
-    Path, RestoreCommand, SecretCommand, ServiceCommand, SettingsCommand,
+    LoginCommand, MountCommand, Path, RestoreCommand, SecretCommand, ServiceCommand, SessionCommand, SettingsCommand,
+    TenantCommand,
 };
 use crate::base::error::Refusal;
 use crate::base::id::{Digest, KeyId};
@@ -48,6 +49,14 @@ pub enum Command {
     Service(ServiceCommand),
     /// Cluster settings.
     Settings(SettingsCommand),
+    /// Tenants.
+    Tenant(TenantCommand),
+    /// Login roles.
+    Login(LoginCommand),
+    /// Sessions.
+    Session(SessionCommand),
+    /// Mounts.
+    Mount(MountCommand),
 }
 
 /// Classifies, validates and describes the commands of one area. `state::handler::Handler` executes them.
@@ -110,6 +119,10 @@ areas! {
     130 => Deletion,
     131 => Service,
     132 => Settings,
+    133 => Tenant,
+    134 => Login,
+    135 => Session,
+    136 => Mount,
 }
 
 impl Command {
@@ -211,7 +224,11 @@ from_areas!(
     Catalog(CatalogCommand),
     Deletion(DeletionCommand),
     Service(ServiceCommand),
-    Settings(SettingsCommand)
+    Settings(SettingsCommand),
+    Tenant(TenantCommand),
+    Login(LoginCommand),
+    Session(SessionCommand),
+    Mount(MountCommand)
 );
 
 mod sealed {

@@ -7,7 +7,7 @@ use super::deletion::describe_rules;
 use super::properties::{About, Access, Effect, Properties, row};
 use super::{Action, Area, Command, Description, KeyCeremony, KeyPolicy, Path, Role};
 use crate::base::error::{ErrorCode, Refusal};
-use crate::base::id::{KeyVersion, Name};
+use crate::base::id::{KeyId, KeyVersion, Name};
 use crate::base::limits::CHALLENGE_BYTES;
 use crate::model::deletion::{DeletionRules, check_wait};
 use crate::model::event_kind::Kind;
@@ -47,7 +47,7 @@ pub enum KeyCommand {
         /// An [`Action::CreateKey`].
         action: Action,
     },
-    /// Creates a key of any kind that has deletion rules from the start, or is excluded from backups.
+    /// Creates a key of any kind that has deletion rules from the start, has a parent, or is excluded from backups.
     CreateWithRules {
         /// Its purpose.
         purpose: KeyPurpose,
@@ -57,6 +57,8 @@ pub enum KeyCommand {
         rules: DeletionRules,
         /// Whether it is excluded from backups, whatever the cluster settings.
         no_backup: bool,
+        /// The key that it succeeds or accompanies. Access to it is then decided on that key's name.
+        parent: Option<KeyId>,
         /// An [`Action::CreateKey`].
         action: Action,
     },
@@ -68,7 +70,7 @@ crate::wire_enum!(KeyCommand {
     4 => ShowControls,
     5 => Attest { version, challenge },
     6 => CreateWithSuite { suite, action },
-    7 => CreateWithRules { purpose, suite, rules, no_backup, action },
+    7 => CreateWithRules { purpose, suite, rules, no_backup, parent, action },
 });
 
 /// The one operation behind the commands that create a key.
@@ -83,6 +85,7 @@ pub(crate) struct CreateKey<'a> {
     pub(crate) ceremony: Option<&'a KeyCeremony>,
     pub(crate) deletion: DeletionRules,
     pub(crate) no_backup: bool,
+    pub(crate) parent: Option<KeyId>,
 }
 
 impl Command {
@@ -96,12 +99,12 @@ impl Command {
         let Action::CreateKey { name, suite: _, plan, tags, expires_ms, policy, ceremony } = action else {
             return None;
         };
-        let (deletion, no_backup) = match self {
-            Self::Key(KeyCommand::CreateWithRules { rules, no_backup, .. }) => (*rules, *no_backup),
-            _ => (DeletionRules::default(), false),
+        let (deletion, no_backup, parent) = match self {
+            Self::Key(KeyCommand::CreateWithRules { rules, no_backup, parent, .. }) => (*rules, *no_backup, *parent),
+            _ => (DeletionRules::default(), false, None),
         };
         let (expires_ms, ceremony) = (*expires_ms, ceremony.as_ref());
-        Some(CreateKey { name, kind, plan, tags, expires_ms, policy, ceremony, deletion, no_backup })
+        Some(CreateKey { name, kind, plan, tags, expires_ms, policy, ceremony, deletion, no_backup, parent })
     }
 }
 
@@ -183,11 +186,12 @@ impl Area for KeyCommand {
         match self {
             Self::Create { purpose, action } => action.describe().after(format_args!("purpose {purpose}")),
             Self::CreateWithSuite { suite, action } => action.describe().after(format_args!("suite {suite}")),
-            Self::CreateWithRules { purpose, suite, rules, no_backup, action } => {
+            Self::CreateWithRules { purpose, suite, rules, no_backup, parent, action } => {
                 let kind =
                     if purpose.protects_data() { format!("purpose {purpose}") } else { format!("suite {suite}") };
                 let mut rules = describe_rules(Some(rules.locked), Some(rules.min_wait_ms));
                 rules.extend(no_backup.then(|| "excluded from backups".to_owned()));
+                rules.extend(parent.map(|parent| format!("with the access of key {parent}")));
                 action.describe().after(rules.join(", ")).after(kind)
             }
             Self::SetMinVersion(version) | Self::Reopen(version) | Self::Attest { version, .. } => {

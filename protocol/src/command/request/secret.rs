@@ -1,6 +1,6 @@
 //! Commands about secrets. Their values are ciphertexts that clients make and open ([`crate::evaluate`]).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::properties::{About, Access, Effect, Properties, row};
 use super::{Area, DataRole, Description, Path, Role};
@@ -10,7 +10,7 @@ use crate::base::id::Name;
 use crate::base::limits;
 use crate::format::v2::ciphertext::{Ciphertext, Header};
 use crate::model::event_kind::Kind;
-use crate::model::secret::{SecretId, SecretPath};
+use crate::model::secret::{SecretId, SecretPath, SecretRules};
 
 /// Whether holders will decrypt a stored version of a secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -115,6 +115,17 @@ pub enum SecretCommand {
         /// Their new availability.
         to: Availability,
     },
+    /// Changes the labels and rules at a path, which need not have a secret yet.
+    ChangeMetadata {
+        /// The path.
+        path: SecretPath,
+        /// Labels to set. A value of `None` removes the label.
+        labels: BTreeMap<String, Option<String>>,
+        /// New rules. They can remove versions, so changing them takes the permission to delete the secret.
+        rules: Option<SecretRules>,
+    },
+    /// Asks for [`crate::state::secrets::metadata::SecretDetails`].
+    ShowDetails(SecretPath),
 }
 crate::wire_enum!(SecretCommand {
     1 => Show(path),
@@ -128,6 +139,8 @@ crate::wire_enum!(SecretCommand {
     9 => Share { path, client, until_ms },
     10 => Unshare { path, client },
     11 => SetAvailability { path, versions, to },
+    12 => ChangeMetadata { path, labels, rules },
+    13 => ShowDetails(path),
 });
 
 impl SecretCommand {
@@ -138,6 +151,8 @@ impl SecretCommand {
             Self::List { .. } => None,
             Self::Put { secret, .. } | Self::Rewrap { secret, .. } => Some(&secret.path),
             Self::Show(path)
+            | Self::ShowDetails(path)
+            | Self::ChangeMetadata { path, .. }
             | Self::Fetch { path, .. }
             | Self::Prepare { path, .. }
             | Self::Rollback { path, .. }
@@ -163,7 +178,13 @@ impl Area for SecretCommand {
         // Without a grace period, the replaced version becomes unreadable at once.
         let replaces = |grace_ms: &u64| if *grace_ms == 0 { Withdraws } else { Neutral };
         match self {
-            Self::Show(_) => row("show secret", Read, Secret, Neutral, VIEWER),
+            Self::ChangeMetadata { rules: None, .. } => {
+                row("label secret", Ordered, Secret, Neutral, WRITER).decided_as("write secret")
+            }
+            Self::ChangeMetadata { .. } => {
+                row("set rules of secret", Ordered, Secret, Neutral, ADMIN).decided_as("delete secret")
+            }
+            Self::Show(_) | Self::ShowDetails(_) => row("show secret", Read, Secret, Neutral, VIEWER),
             Self::List { .. } => row("list secrets", Read, Cluster, Neutral, Access::Always),
             Self::Fetch { .. } => row("fetch secret", Read, Secret, Neutral, READER).decided_as("read secret"),
             Self::Prepare { .. } => row("prepare secret", Read, Secret, Neutral, WRITER).decided_as("write secret"),
@@ -197,7 +218,9 @@ impl Area for SecretCommand {
             {
                 invalid("a secret has no time lock".to_owned())
             }
+            Self::ChangeMetadata { rules, .. } => rules.as_ref().map_or(Ok(()), SecretRules::check),
             Self::Show(_)
+            | Self::ShowDetails(_)
             | Self::List { .. }
             | Self::Fetch { .. }
             | Self::Prepare { .. }
@@ -225,7 +248,15 @@ impl Area for SecretCommand {
             Self::Fetch { path, version: Some(version) } | Self::Delete { path, version: Some(version) } => {
                 format!("version {version} of secret `{path}`")
             }
-            Self::Show(path) | Self::Fetch { path, .. } | Self::Prepare { path, .. } | Self::Delete { path, .. } => {
+            Self::ChangeMetadata { path, labels, rules } => {
+                let rules = rules.map(|rules| format!(", {}", rules.describe())).unwrap_or_default();
+                format!("secret `{path}`, labels {labels:?}{rules}")
+            }
+            Self::Show(path)
+            | Self::ShowDetails(path)
+            | Self::Fetch { path, .. }
+            | Self::Prepare { path, .. }
+            | Self::Delete { path, .. } => {
                 format!("secret `{path}`")
             }
             Self::SetAvailability { path, versions, to } => format!("versions {versions:?} of secret `{path}` {to}"),
@@ -238,11 +269,14 @@ impl Area for SecretCommand {
 
     fn event(&self) -> Option<Kind> {
         match self {
-            Self::Show(_) | Self::List { .. } | Self::Fetch { .. } | Self::Prepare { .. } => None,
+            Self::Show(_) | Self::ShowDetails(_) | Self::List { .. } | Self::Fetch { .. } | Self::Prepare { .. } => {
+                None
+            }
             Self::Put { .. }
             | Self::Rewrap { .. }
             | Self::Rollback { .. }
             | Self::Delete { .. }
+            | Self::ChangeMetadata { .. }
             | Self::SetAvailability { .. } => Some(Kind::KeyChanged),
             Self::Share { .. } | Self::Unshare { .. } => Some(Kind::PolicyChanged),
         }

@@ -24,6 +24,8 @@ pub enum ServiceCommand {
         session: Digest,
         /// The entry.
         since: u64,
+        /// The root of the history at that entry, unless the service has written nothing.
+        root: Option<Digest>,
         /// The entry of the service's last report, which the node must know of.
         reported: u64,
     },
@@ -79,7 +81,7 @@ pub enum ServiceCommand {
 crate::wire_enum!(ServiceCommand {
     1 => Begin,
     2 => BeginFor(key),
-    3 => Poll { session, since, reported },
+    3 => Poll { session, since, root, reported },
     4 => Increment { session, since, page },
     5 => Attest { session, manifest },
     6 => Offers { session, versions },

@@ -10,7 +10,8 @@ use crate::base::limits;
 use crate::base::table::{StoreFault, Tables, read};
 use crate::command::request::{Action, AsCommand, RequestBody, SignedRequest, VerifiedRequest, VersionSelector};
 use crate::format::schema::replicated as schema;
-use crate::state::records::{self, ClientRecord, KeyRecord, RequestRecord};
+use crate::state::records::{ClientRecord, KeyRecord, RequestRecord};
+use crate::state::sessions::{self, Requester};
 use crate::state::{judge_right, unknown_client};
 
 /// What a request withdraws.
@@ -59,7 +60,7 @@ impl Subject {
             Ok(verified) => verified,
             Err(refusal) => return Ok(Err(refusal)),
         };
-        let Some(client) = records::client_of(tables, &verified.body().client)? else {
+        let Some(Requester { client, .. }) = sessions::requester(tables, &verified.body().client, now_ms)? else {
             return Ok(Err(unknown_client(&verified)));
         };
         match judge_right(tables, &client, &verified.widen())? {

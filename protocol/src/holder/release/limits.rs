@@ -36,7 +36,12 @@ impl Limits {
     ) -> Result<(), Refusal> {
         let body = context.caller.request.verified().body();
         if let Some((key, rate)) = rate(context, is_repeat)? {
-            lock(&self.meter).admits((body.client, key), body.messages.len(), rate, context.host.now_ms())?;
+            lock(&self.meter).admits(
+                (context.permit.payer(body.client), key),
+                body.messages.len(),
+                rate,
+                context.host.now_ms(),
+            )?;
         }
         if let Some((used, given)) = serials(context, session)? {
             lock(&self.meter).takes(&used, given.as_ref(), self.since)?;
@@ -56,7 +61,12 @@ impl Limits {
             lock(&self.meter).spend(&used, given.as_ref(), self.since, context.host.now_ms())?;
         }
         if let Some((key, rate)) = rate(context, is_repeat)? {
-            lock(&self.meter).count((body.client, key), body.messages.len(), rate, context.host.now_ms())?;
+            lock(&self.meter).count(
+                (context.permit.payer(body.client), key),
+                body.messages.len(),
+                rate,
+                context.host.now_ms(),
+            )?;
         }
         Ok(())
     }

@@ -32,7 +32,7 @@ use crate::command::request::{SignedRequest, VerifiedRequest};
 use crate::command::usage::Decision;
 use crate::state::access::evaluation;
 use crate::state::access::signing::{Clocks, Standing};
-use crate::state::records;
+use crate::state::sessions;
 
 /// What a holder remembers between requests in order to decide on them: permissions, granted request ids and usage
 /// meters.
@@ -214,8 +214,8 @@ pub fn log_refusal(
     request: &SignedRequest,
     refusal: &Refusal,
 ) -> Result<(), Refusal> {
-    let client =
-        || records::client_of(&host.tables(), &caller.request.verified().body().client).map_err(|e| host.fail(&e));
+    let identity = &caller.request.verified().body().client;
+    let client = || sessions::requester(&host.tables(), identity, host.now_ms()).map_err(|e| host.fail(&e));
     if refusal.code == ErrorCode::RequestExpired || client()?.is_none() {
         return Ok(());
     }

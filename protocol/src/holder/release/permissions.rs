@@ -14,6 +14,7 @@ use crate::command::request::{AsCommand, RequestBody, VerifiedRequest, VersionSe
 use crate::format::schema::replicated as schema;
 use crate::format::v1::outcome::Outcome;
 use crate::state::access::evaluation;
+use crate::state::access::sessions::SessionTerm;
 use crate::state::access::signing::{Standing, additional_action};
 use crate::state::records;
 
@@ -24,35 +25,54 @@ const CAPACITY: usize = 65_536;
 const KEYS: usize = 256;
 /// Index of the counter for clients, members, groups and policies.
 const RIGHTS: usize = KEYS;
+/// Index of the counter for revoked sessions. Only the lookups of sessions depend on it.
+const SESSIONS: usize = KEYS + 1;
 /// Index of the counter that every write raises.
-const ANY: usize = KEYS + 1;
+const ANY: usize = KEYS + 2;
 
 /// Client, key, version number if the request names one, action, and further action.
 type Subject = ([u8; 32], Option<KeyId>, Option<KeyVersion>, &'static str, Option<&'static str>);
 
-/// Lookups in the tables, each with the revision at which it was made.
-struct Cache<S>(Mutex<BTreeMap<Subject, (u64, Arc<S>)>>);
+/// A lookup in the tables.
+struct Known<S> {
+    revision: u64,
+    /// For a session: the revision of revoked sessions, and when it ends unless it was renewed.
+    session: Option<(u64, u64)>,
+    standing: Arc<S>,
+}
+
+struct Cache<S>(Mutex<BTreeMap<Subject, Known<S>>>);
 
 impl<S> Cache<S> {
     fn get_or_look_up(
         &self,
         body: &RequestBody<impl AsCommand>,
-        revisions: &Revisions,
+        (revisions, host): (&Revisions, &dyn Host),
         look_up: impl FnOnce() -> Result<S, Refusal>,
+        term: impl FnOnce(&S) -> Option<SessionTerm>,
     ) -> Result<Arc<S>, Refusal> {
         let version = if let VersionSelector::Number(number) = body.version { Some(number) } else { None };
         let subject = (*body.client.as_bytes(), body.key, version, body.properties().name, additional_action(body));
-        let revision = revisions.of(body.key);
-        if let Some((_, known)) = lock(&self.0).get(&subject).filter(|(at, _)| *at == revision) {
-            return Ok(Arc::clone(known));
+        let is_current = |known: &&Known<S>| {
+            known.revision == revisions.of(body.key)
+                && known.session.is_none_or(|(at, ends_ms)| at == revisions.of_sessions() && host.now_ms() < ends_ms)
+        };
+        if let Some(known) = lock(&self.0).get(&subject).filter(is_current) {
+            return Ok(Arc::clone(&known.standing));
         }
-        let (revision, standing) = revisions.read(|| (revisions.of(body.key), look_up()));
+        let (revision, revoked, standing) =
+            revisions.read(|| (revisions.of(body.key), revisions.of_sessions(), look_up()));
         let standing = Arc::new(standing?);
+        let session = term(&standing).map(|term| (revoked, term.ends_ms));
         let mut standings = lock(&self.0);
         if standings.len() >= CAPACITY {
-            standings.clear();
+            // Sessions come and go, and must not push clients out.
+            standings.retain(|_, known| known.session.is_none());
+            if standings.len() >= CAPACITY / 2 {
+                standings.clear();
+            }
         }
-        standings.insert(subject, (revision, Arc::clone(&standing)));
+        standings.insert(subject, Known { revision, session, standing: Arc::clone(&standing) });
         Ok(standing)
     }
 }
@@ -76,7 +96,7 @@ impl Permissions {
 
     pub(super) fn standing(&self, host: &dyn Host, request: &VerifiedRequest) -> Result<Arc<Standing>, Refusal> {
         let look_up = || Standing::of(&host.tables(), request).map_err(|e| host.fail(&e))?;
-        self.signing.get_or_look_up(request.body(), &self.revisions, look_up)
+        self.signing.get_or_look_up(request.body(), (&self.revisions, host), look_up, |standing| standing.term)
     }
 
     /// Nothing about a secret is cached: its grace period and its shares end without an entry.
@@ -89,7 +109,10 @@ impl Permissions {
             || request.look_up(&host.tables(), self.state_ms(host)?.max(host.now_ms())).map_err(|e| host.fail(&e))?;
         match request.operation().secret() {
             Some(_) => self.revisions.read(look_up).map(Arc::new),
-            None => self.evaluation.get_or_look_up(request.verified().body(), &self.revisions, look_up),
+            None => {
+                let body = request.verified().body();
+                self.evaluation.get_or_look_up(body, (&self.revisions, host), look_up, |standing| standing.term)
+            }
         }
     }
 
@@ -137,6 +160,11 @@ impl Revisions {
         self.get(first.into())
     }
 
+    /// The revision of revoked sessions.
+    pub(crate) fn of_sessions(&self) -> u64 {
+        self.get(SESSIONS)
+    }
+
     /// The revision of all keys and rights.
     #[must_use]
     pub fn of_all(&self) -> u64 {
@@ -177,7 +205,7 @@ pub struct Touched(BTreeSet<usize>);
 impl Touched {
     /// Everything that a permission can depend on.
     fn all() -> Self {
-        Self((0..=RIGHTS).collect())
+        Self((0..=SESSIONS).collect())
     }
 
     /// Classifies an entry by the rows that it writes.
@@ -208,6 +236,7 @@ impl Touched {
         let is_one = |row: &[u8], prefixes: &[&[u8]]| prefixes.iter().any(|prefix| row.starts_with(prefix));
         let changed = |row: &Vec<u8>| match row.get(1) {
             Some(first) if is_one(row, &of_key) => Some(usize::from(*first)),
+            _ if is_one(row, &[schema::SESSION_REVOCATION, schema::LOGIN_ROLES]) => Some(SESSIONS),
             _ => is_one(row, &of_rights).then_some(RIGHTS),
         };
         Self(writes.keys().filter_map(changed).collect())

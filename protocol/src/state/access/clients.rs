@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{consents, data_grants};
+use super::{consents, data_grants, login_roles, tenants};
 use crate::base::error::ErrorCode;
 use crate::base::id::Name;
 use crate::base::identity::PublicKey;
@@ -60,6 +60,7 @@ pub(crate) fn add<T: Tables>(
     }
     tables.put(schema::client(name), &client);
     if grant.role.is_steward() {
+        tenants::check_client(tables, name)?;
         return members::change(tables, cx);
     }
     Ok(Change::Client { name: name.clone() })
@@ -75,6 +76,7 @@ pub(crate) fn remove<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>,
         consents::forget(tables, &groups)?;
     }
     data_grants::forget(tables, name)?;
+    login_roles::forget(tables, &client)?;
     secrets::unshare_all(tables, &client.key)?;
     if client.is_steward() {
         return members::change(tables, cx);

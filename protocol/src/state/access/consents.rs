@@ -8,7 +8,7 @@ use super::policies::can_be_approved;
 use super::policy::Approval;
 use super::signing::Standing;
 use crate::base::error::{Detail, ErrorCode, Refusal};
-use crate::base::id::{KeyId, Name};
+use crate::base::id::{Digest, KeyId, Name};
 use crate::base::identity::{PublicKey, tagged_hash};
 use crate::base::limits;
 use crate::base::table::{Overlay, StoreFault, Tables};
@@ -33,14 +33,15 @@ pub(crate) struct Consent {
 }
 crate::wire_struct!(Consent { until_ms, approvals });
 
-/// A client's consents for one key, by row key.
+/// The consents of a client or principal for one key, by the digest of what was approved.
 #[derive(Debug, Default)]
-pub(crate) struct Consents(BTreeMap<Vec<u8>, Consent>);
+pub(crate) struct Consents(BTreeMap<Digest, Consent>);
 
 impl Consents {
     pub(crate) fn of(tables: &impl Tables, key: &KeyId, client: &PublicKey) -> Result<Self, StoreFault> {
         let rows = tables.scan(&schema::consents_of(key, client), b"", limits::CONSENTS)?;
-        let consents = rows.into_iter().map(|(row, consent)| Ok((row, decode(&consent)?)));
+        let wanted = |row: &[u8]| Digest::from_bytes(row.last_chunk().copied().unwrap_or_default());
+        let consents = rows.into_iter().map(|(row, consent)| Ok((wanted(&row), decode(&consent)?)));
         Ok(Self(consents.collect::<Result<_, StoreFault>>()?))
     }
 
@@ -51,17 +52,12 @@ impl Consents {
         body: &RequestBody<A>,
         needed: &BTreeSet<Approval>,
     ) -> Result<(), Refusal> {
-        self.check_row(time_ms, row_of(body), needed)
+        self.check_use(time_ms, &signing_digest(body), needed)
     }
 
-    /// Like [`Self::check`], for the consent stored at `row`.
-    pub(crate) fn check_row(
-        &self,
-        time_ms: u64,
-        row: Option<Vec<u8>>,
-        needed: &BTreeSet<Approval>,
-    ) -> Result<(), Refusal> {
-        let consent = row.and_then(|row| self.0.get(&row)).filter(|consent| time_ms < consent.until_ms);
+    /// Like [`Self::check`], for the use with this digest.
+    pub(crate) fn check_use(&self, time_ms: u64, wanted: &Digest, needed: &BTreeSet<Approval>) -> Result<(), Refusal> {
+        let consent = self.0.get(wanted).filter(|consent| time_ms < consent.until_ms);
         let is_covered =
             |one: &Approval| consent.is_some_and(|consent| consent.approvals.iter().any(|own| own.covers(one)));
         if needed.iter().all(is_covered) {
@@ -73,24 +69,23 @@ impl Consents {
     }
 }
 
-/// The row of the consent for a signing request: key, client, and a digest of the payload type, context and messages.
-fn row_of<A>(body: &RequestBody<A>) -> Option<Vec<u8>> {
-    let digest = tagged_hash("symbolon/consent/v1", &joined!(body.payload_type, body.context, body.messages));
-    body.key.map(|key| schema::consent(&key, &body.client, &digest))
+/// What a consent for a signing request binds: the payload type, context and messages.
+fn signing_digest<A>(body: &RequestBody<A>) -> Digest {
+    tagged_hash("symbolon/consent/v1", &joined!(body.payload_type, body.context, body.messages))
 }
 
 /// Stores the consent for an approved signing request. Refuses a request that could not be signed, needs no approval,
 /// or can never get one.
 pub(crate) fn allow<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
     let &Execution { cluster, client, request, .. } = cx;
-    let standing = Standing::look_up(tables, request)??;
+    let standing = Standing::look_up(tables, request, Some(client))??;
     let core = standing.signs(cluster.time_ms, request.body())?;
     let approvals = standing.approvals(cluster.time_ms, request)?;
-    let Some(row) = row_of(request.body()).filter(|_| !approvals.is_empty()) else {
+    if approvals.is_empty() {
         let message = format!("key `{}` signs this without an approval: ask for the signatures", core.name);
         return refuse(ErrorCode::WrongState, message);
-    };
-    grant(tables, cluster, client, core, row, approvals)
+    }
+    grant(tables, cluster, client, core, &signing_digest(request.body()), approvals)
 }
 
 impl Handler for EvaluateCommand {
@@ -101,8 +96,8 @@ impl Handler for EvaluateCommand {
             Self::Run { .. } => return cx.not_ordered(),
         };
         let standing = evaluation::Standing::of(tables, client, request.body(), cluster.time_ms)?;
-        let (row, approvals) = standing.consent_for(request, operation, cluster.time_ms)?;
-        grant(tables, cluster, client, standing.core(), row, approvals)
+        let (wanted, approvals) = standing.consent_for(request, operation, cluster.time_ms)?;
+        grant(tables, cluster, client, standing.core(), &wanted, approvals)
     }
 
     fn read(&self, _: &impl Tables, cx: &Query<'_>) -> Result<Vec<u8>, Stop> {
@@ -124,7 +119,7 @@ fn grant<T: Tables>(
     cluster: &ClusterRecord,
     client: &ClientRecord,
     core: &CertificateCore,
-    row: Vec<u8>,
+    wanted: &Digest,
     approvals: BTreeSet<Approval>,
 ) -> Result<Change, Stop> {
     for approval in &approvals {
@@ -134,7 +129,7 @@ fn grant<T: Tables>(
     }
     make_room(tables, cluster.time_ms, &client.key)?;
     let until_ms = cluster.time_ms.saturating_add(limits::CONSENT_MS);
-    tables.put(row, &Consent { until_ms, approvals });
+    tables.put(schema::consent(&core.key, &client.key, wanted), &Consent { until_ms, approvals });
     Ok(Change::UseAllowed { key: core.key, until_ms })
 }
 

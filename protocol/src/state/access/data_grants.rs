@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 
 use super::clients;
 use super::policy::Subject;
+use super::principals::Rights;
 use crate::base::error::ErrorCode;
 use crate::base::id::Name;
 use crate::base::identity::PublicKey;
-use crate::base::table::{Overlay, StoreFault, Tables, read};
+use crate::base::table::{Overlay, StoreFault, Tables};
 use crate::base::wire::{decode, encode};
 use crate::command::request::{DataGrant, DataRole, GrantCommand};
 use crate::format::schema::replicated as schema;
@@ -15,9 +16,8 @@ use crate::model::change::Change;
 use crate::model::secret::SecretPath;
 use crate::state::backup::updates::Updater;
 use crate::state::handler::{Executed, Execution, Handler, Query};
-use crate::state::records::ClientRecord;
 use crate::state::rules::Rules;
-use crate::state::secrets::{DEFAULT_KEY, SecretRecord};
+use crate::state::secrets::SecretRecord;
 use crate::state::{Stop, refuse};
 
 /// Clients on one page.
@@ -30,12 +30,14 @@ pub(crate) struct SecretKeys<'a> {
     pub(crate) requested: &'a Name,
     /// The key that protects the secret now, or the default key for a new secret.
     pub(crate) current: &'a Name,
+    /// The default key for its path.
+    pub(crate) default: &'a Name,
 }
 
 impl<'a> SecretKeys<'a> {
     /// For a request that does not move the secret to another key.
     pub(crate) const fn unchanged(key: &'a Name) -> Self {
-        Self { requested: key, current: key }
+        Self { requested: key, current: key, default: key }
     }
 }
 
@@ -46,11 +48,12 @@ pub(crate) struct DataGrants {
 }
 
 impl DataGrants {
-    pub(crate) fn of(tables: &impl Tables, client: &ClientRecord) -> Result<Self, StoreFault> {
-        Ok(Self { client: client.key, grants: read(tables, &schema::data_grants(&client.name))?.unwrap_or_default() })
+    pub(crate) const fn new(client: PublicKey, grants: BTreeSet<DataGrant>) -> Self {
+        Self { client, grants }
     }
 
-    fn roles(&self, name: &str, for_secrets: bool) -> BTreeSet<DataRole> {
+    /// The roles on a key's name, or on a secret's path.
+    pub(crate) fn roles(&self, name: &str, for_secrets: bool) -> BTreeSet<DataRole> {
         let applies = |grant: &&DataGrant| grant.role.is_for_secrets() == for_secrets && grant.covers(name);
         self.grants.iter().filter(applies).map(|grant| grant.role).collect()
     }
@@ -78,9 +81,7 @@ impl DataGrants {
         // A secret blocks the destruction of its key and counts against its limits, so choosing another key requires
         // the encrypter role on it.
         let key = keys.requested;
-        if key != keys.current
-            && key.as_str() != DEFAULT_KEY
-            && !self.roles(key.as_str(), false).contains(&DataRole::Encrypter)
+        if key != keys.current && key != keys.default && !self.roles(key.as_str(), false).contains(&DataRole::Encrypter)
         {
             roles.remove(&DataRole::SecretWriter);
         }
@@ -96,7 +97,7 @@ impl Handler for GrantCommand {
             Self::List { .. } => return cx.not_ordered(),
         };
         let client = clients::register(tables, cluster, name, key)?;
-        let mut grants = DataGrants::of(tables, &client)?.grants;
+        let mut grants = Rights::of(tables, &client)?.data_grants;
         if !grants.insert(grant.clone()) {
             let message = format!("client `{name}` has role `{}` on `{}` already", grant.role, grant.pattern);
             return refuse(ErrorCode::AlreadyExists, message);

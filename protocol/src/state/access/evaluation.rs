@@ -5,16 +5,17 @@ use std::sync::Arc;
 
 use super::consents::Consents;
 use super::policy::{Approval, Case, Circumstances};
+use super::sessions::{self, Requester, SessionTerm};
 use super::signing::{Clocks, UseLimits};
 use crate::base::date::rfc3339;
 use crate::base::error::{Detail, ErrorCode, Refusal};
 use crate::base::id::Digest;
+use crate::base::identity::PublicKey;
 use crate::base::identity::tagged_hash;
 use crate::base::table::{StoreFault, Tables};
 use crate::base::wire::{Bytes, Wire as _, decode, joined};
 use crate::command::operation::{Item, Operation, ReplyKey, logged_context};
 use crate::command::request::{Command, Credentials, EvaluateCommand, RequestBody, VerifiedRequest, VersionSelector};
-use crate::format::schema::replicated as schema;
 use crate::format::v1::certificate::CertificateCore;
 use crate::model::lifecycle::KeyState;
 use crate::state::backup::restore;
@@ -85,10 +86,10 @@ impl Request {
     /// tables change.
     pub(crate) fn look_up(&self, tables: &impl Tables, time_ms: u64) -> Result<Result<Standing, Refusal>, StoreFault> {
         let body = self.verified.body();
-        let Some(client) = records::client_of(tables, &body.client)? else {
+        let Some(Requester { client, term }) = sessions::requester(tables, &body.client, time_ms)? else {
             return Ok(Err(unknown_client(&self.verified)));
         };
-        split_stop(Standing::of(tables, &client, body, time_ms))
+        split_stop(Standing::of(tables, &client, body, time_ms).map(|standing| Standing { term, ..standing }))
     }
 }
 
@@ -107,6 +108,8 @@ pub struct Standing {
     consents: Consents,
     /// When reading a secret: the only item that may be evaluated, according to this node's state.
     stored: Option<Item>,
+    /// The requester's session, if it is one.
+    pub(crate) term: Option<SessionTerm>,
 }
 
 impl Standing {
@@ -160,7 +163,7 @@ impl Standing {
         let (controls, credentials) = (Controls::of(tables, &key.id)?, client.credentials.clone());
         let is_unconfirmed = controls.suspended && restore::unconfirmed(tables, &key.id)?.is_some();
         let core = Arc::new(certificate.core);
-        Ok(Self { key, version, core, controls, is_unconfirmed, cases, credentials, consents, stored })
+        Ok(Self { key, version, core, controls, is_unconfirmed, cases, credentials, consents, stored, term: None })
     }
 
     /// The certificate core of the version.
@@ -172,6 +175,12 @@ impl Standing {
     /// The maximum age of a lease for this key, in milliseconds.
     pub(crate) fn staleness_ms(&self) -> u64 {
         self.key.policy.max_staleness_ms.into()
+    }
+
+    /// Whose rate limits the uses count against, if the requester is a session.
+    #[must_use]
+    pub fn payer(&self) -> Option<PublicKey> {
+        self.term.map(|term| term.payer)
     }
 
     /// The limits that holders enforce. The use limit counts encryptions only, so that it never locks data away.
@@ -190,6 +199,7 @@ impl Standing {
         // State time lags, so it is used only to check for expiry.
         verified.check_time(clocks.now_ms)?;
         verified.check_time(clocks.state_ms.max(body.not_before_ms))?;
+        self.term.iter().try_for_each(|term| term.check(latest_ms))?;
         let circumstances = Circumstances::of_request(verified, &self.credentials, clocks.state_ms);
         let contexts: BTreeSet<_> = match operation {
             Operation::Encrypt | Operation::Decrypt => {
@@ -213,7 +223,7 @@ impl Standing {
             return Err(secrets::conflict(&secret.path));
         }
         if !needed.is_empty() {
-            let checked = self.consents.check_row(latest_ms, Some(self.consent_row(body, operation)), &needed);
+            let checked = self.consents.check_use(latest_ms, &self.consent_digest(body, operation), &needed);
             checked.map_err(|refusal| refusal.with(VERSION, Detail::Number(self.version.number.get().into())))?;
         }
         check_time_locks(items, clocks)?;
@@ -247,22 +257,21 @@ impl Standing {
         Err(Refusal::new(ErrorCode::WrongState, message))
     }
 
-    /// The row of the consent for a use. It binds the operation, the version, the attributes and, if they are known in
+    /// What a consent for a use binds: the operation, the version, the attributes and, if they are known in
     /// advance, the items.
-    fn consent_row(&self, body: &RequestBody<Command>, operation: &Operation) -> Vec<u8> {
+    fn consent_digest(&self, body: &RequestBody<Command>, operation: &Operation) -> Digest {
         let operation = if *operation == Operation::MacKey { &Operation::Mac } else { operation };
         let items = operation.approves_items().then(|| body.messages.clone());
-        let digest = tagged_hash("symbolon/consent/v2", &joined!(operation, self.version.number, body.context, items));
-        schema::consent(&self.key.id, &body.client, &digest)
+        tagged_hash("symbolon/consent/v2", &joined!(operation, self.version.number, body.context, items))
     }
 
-    /// The row and the approvals of the consent that a request asks for.
+    /// The digest and the approvals of the consent that a request asks for.
     pub(crate) fn consent_for(
         &self,
         request: &VerifiedRequest<Command>,
         operation: &Operation,
         time_ms: u64,
-    ) -> Result<(Vec<u8>, BTreeSet<Approval>), Stop> {
+    ) -> Result<(Digest, BTreeSet<Approval>), Stop> {
         let body = request.body();
         let VersionSelector::Number(_) = body.version else {
             return refuse(ErrorCode::InvalidArgument, "an approval is for one version of the key: name it");
@@ -272,7 +281,7 @@ impl Standing {
         if approvals.is_empty() {
             return refuse(ErrorCode::WrongState, format!("this use of key `{}` needs no approval", self.key.name));
         }
-        Ok((self.consent_row(body, operation), approvals))
+        Ok((self.consent_digest(body, operation), approvals))
     }
 }
 

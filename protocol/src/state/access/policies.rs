@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::consents;
 use super::policy::{self, Approval, Asker, Policies, Subject};
+use super::{consents, tenants};
 use crate::base::error::ErrorCode;
 use crate::base::id::Name;
 use crate::base::identity::{PublicKey, tagged_hash};
@@ -139,6 +139,9 @@ pub(crate) fn regroup<T: Tables>(
             tables.remove(schema::groups(client));
         } else {
             tables.put(schema::groups(client), &groups);
+        }
+        if joins {
+            tenants::check_joined(tables, client, group)?;
         }
     }
     if !joins {

@@ -5,14 +5,15 @@ mod view;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::policy::Approval;
-use super::rights::approvals_of;
+use super::principals::{self, acts_for, stored_requester};
+use super::rights::{approvals_of, lies_in, tenant_of};
 use crate::base::error::ErrorCode;
 use crate::base::id::{Digest, Name};
 use crate::base::identity::PublicKey;
 use crate::base::limits;
 use crate::base::table::{Overlay, StoreFault, Tables, read};
 use crate::base::wire::decode;
-use crate::command::request::{Action, Command, SecretCommand, SignedRequest, VerifiedRequest};
+use crate::command::request::{Action, Command, LoginCommand, SecretCommand, SignedRequest, VerifiedRequest};
 use crate::format::schema::replicated as schema;
 use crate::model::change::Change;
 use crate::model::secret::SecretPath;
@@ -121,6 +122,7 @@ pub(crate) fn propose<T: Tables>(
         confirmations: BTreeMap::new(),
     };
     let proposal = request.digest();
+    principals::retain(tables, &client.key, record.expires_ms)?;
     tables.put(schema::proposal(&proposal), &record);
     Ok(Change::ProposalWaiting { proposal })
 }
@@ -209,7 +211,7 @@ pub(crate) fn admit(
     let Some(mut record) = read::<ProposalRecord>(tables, &schema::proposal(&proposal))? else {
         return refuse(ErrorCode::NotFound, format!("nothing with digest {proposal} waits for approvals"));
     };
-    let is_own = record.client == client.key;
+    let is_own = acts_for(tables, &record.client, &client.key)?;
     if matches!(action, Command::Action(Action::Withdraw { .. })) && !is_own {
         let message = format!("client `{}` did not ask for this: others reject it", client.name);
         return refuse(ErrorCode::PermissionDenied, message);
@@ -222,7 +224,7 @@ pub(crate) fn admit(
         return Ok((proposal, record));
     }
     record.approvals = current_approvals(tables, time_ms, &record)?;
-    let groups = groups_of(tables, &client.key)?;
+    let groups = groups_of(tables, &client.key, &record)?;
     let own: Vec<&Approval> = record.approvals.iter().filter(|approval| counts(approval, &groups, is_own)).collect();
     let ceremony = ceremonies::of_request(&record.request)?;
     let takes_part = ceremony.is_some_and(|ceremony| ceremony.has(&client.key));
@@ -263,7 +265,7 @@ fn current_approvals(
     time_ms: u64,
     record: &ProposalRecord,
 ) -> Result<BTreeSet<Approval>, StoreFault> {
-    let Some(client) = records::client_of(tables, &record.client)? else { return Ok(record.approvals.clone()) };
+    let Some(client) = stored_requester(tables, &record.client)? else { return Ok(record.approvals.clone()) };
     let approvals = approvals_of(tables, time_ms, &client, &record.request.unverified_body()?)?;
     Ok(if approvals.is_empty() { record.approvals.clone() } else { approvals })
 }
@@ -273,12 +275,16 @@ fn counts(approval: &Approval, groups: &BTreeSet<Name>, is_requester: bool) -> b
     groups.contains(&approval.group) && (approval.requester_counts || !is_requester)
 }
 
-/// The groups of the client with this identity. Empty if the client was removed.
-fn groups_of(tables: &impl Tables, client: &PublicKey) -> Result<BTreeSet<Name>, StoreFault> {
-    match records::client_of(tables, client)? {
-        Some(client) => Ok(read(tables, &schema::groups(&client.name))?.unwrap_or_default()),
-        None => Ok(BTreeSet::new()),
+/// The groups through which a client votes on a proposal. Empty if the client was removed, for a session, which never
+/// votes, and for a tenant's client unless the proposal is about that tenant.
+fn groups_of(tables: &impl Tables, client: &PublicKey, record: &ProposalRecord) -> Result<BTreeSet<Name>, StoreFault> {
+    let Some(client) = records::client_of(tables, client)? else { return Ok(BTreeSet::new()) };
+    if let Some(tenant) = tenant_of(tables, &client)?
+        && !lies_in(tables, &record.request.unverified_body()?, &tenant)?
+    {
+        return Ok(BTreeSet::new());
     }
+    Ok(read(tables, &schema::groups(&client.name))?.unwrap_or_default())
 }
 
 /// The number of votes for, or against, that count towards each approval.
@@ -290,7 +296,7 @@ fn count(tables: &impl Tables, record: &mut ProposalRecord) -> Result<(Tally, Ta
     let (mut yes, mut no) = (Tally::new(), Tally::new());
     let ceremony = ceremonies::of_request(&record.request)?;
     for (client, voice) in std::mem::take(&mut record.voices) {
-        let (groups, is_requester) = (groups_of(tables, &client)?, client == record.client);
+        let (groups, is_requester) = (groups_of(tables, &client, record)?, acts_for(tables, &record.client, &client)?);
         if ceremony.as_ref().is_some_and(|ceremony| ceremony.has(&client)) {
             record.voices.insert(client, voice);
         }
@@ -382,12 +388,13 @@ fn execute<T: Tables>(
     record: &ProposalRecord,
 ) -> Result<Change, Stop> {
     let request = record.request.verify_command(&cluster.cluster)?;
-    let Some(client) = records::client_of(tables, &record.client)? else {
+    let Some(client) = stored_requester(tables, &record.client)? else {
         return Err(unknown_client(&request).into());
     };
     // A permission for a name is meant for the client that had the name when the proposal was made.
     let named: Vec<&Name> = match &request.body().action {
         Command::Action(Action::AddToGroup { clients, .. }) => clients.iter().collect(),
+        Command::Login(LoginCommand::PutRole { role, .. }) => role.brokers.iter().collect(),
         Command::Action(Action::AddCredential { client, .. })
         | Command::Secret(SecretCommand::Share { client, .. }) => vec![client],
         _ => Vec::new(),

@@ -8,18 +8,23 @@ use super::data_grants::{DataGrants, SecretKeys};
 use super::policy::{
     Approval, Asker, Case, Circumstances, Decision, EXPLAIN_ANY, KeyFacts, Policies, Subject, is_about_secret, verb,
 };
-use super::{evaluation, proposals};
+use super::principals::Rights;
+use super::{evaluation, login_roles, proposals, sessions};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{KeyId, Name};
 use crate::base::table::{StoreFault, Tables, read};
 use crate::base::wire::encode;
+use crate::command::query::Question;
 use crate::command::request::properties::{About, Access};
 use crate::command::request::{
-    Action, AsCommand, Command, CreateKey, KeyPolicy, Path, ROTATE, RequestBody, Role, SecretCommand, VerifiedRequest,
+    Action, AsCommand, Command, CreateKey, KeyPolicy, LoginCommand, LoginRole, Path, ROTATE, RequestBody, Role,
+    SecretCommand, TenantCommand, VerifiedRequest,
 };
 use crate::format::schema::replicated as schema;
 use crate::format::v1::key::Suite;
+use crate::model::mount::Engine;
 use crate::model::secret::SecretPath;
+use crate::model::tenant::Tenant;
 use crate::state::audit::log_key::LOG_KEY;
 use crate::state::backup::{backups, inclusions};
 use crate::state::keys::{ceremonies, deletion};
@@ -60,11 +65,15 @@ fn subject_of(
         {
             KeyFacts::of(tables, key_of(tables, Some(version.key))?)?
         }
-        (About::Secret, _) => secrets::key_facts(tables, secret)?,
+        (About::Secret, command) if let Some(path) = command.secret() => secrets::key_facts(tables, path, secret)?,
+        (About::Mount, Command::Mount(command)) if let Some((path, _)) = command.changes() => {
+            KeyFacts::missing(Name::new(&format!("{path}/mount")).map_err(Refusal::from)?)
+        }
         (About::KeyName, command)
-            if let Some(CreateKey { name, kind, plan, tags, policy, .. }) = command.creates_key() =>
+            if let Some(CreateKey { name, kind, plan, tags, policy, parent, .. }) = command.creates_key() =>
         {
-            KeyFacts::planned(name, Suite::Ed25519, plan, tags, policy).with_kind(kind)
+            let root = parent.map(|id| key_of(tables, Some(id)).map(|key| key.parent.unwrap_or(id))).transpose()?;
+            KeyFacts::planned(name, Suite::Ed25519, plan, tags, policy).with_kind(kind).under(tables, root)?
         }
         (About::KeyName, Command::Action(Action::ShowKey { name } | Action::ShowCeremony { name })) => {
             KeyFacts::named(tables, name)?
@@ -72,7 +81,7 @@ fn subject_of(
         (About::KeyName, Command::Catalog(command)) if let Some(name) = command.changes() => {
             KeyFacts::named(tables, name)?
         }
-        (About::KeyName, _) => {
+        (About::KeyName | About::Secret | About::Mount, _) => {
             return refuse(ErrorCode::Internal, format!("`{}` names no key", body.properties().name));
         }
     };
@@ -91,6 +100,13 @@ pub(crate) fn find_case(
     let secret = command.secret().map(|path| secrets::record(tables, path)).transpose()?.flatten();
     let subject = subject_of(tables, body, secret.as_ref())?;
     let principal = Principal::of(tables, client)?;
+    if let Command::Mount(command) = command
+        && let Some((path, Engine::Kv)) = command.changes()
+    {
+        // Only a pattern that covers every secret of the mount covers this text.
+        let roles = principal.grants.roles(&format!("{}*", Engine::Kv.prefix(path.as_str())), true);
+        return Ok(principal.policies.case_with((&principal.asker, &roles), verb, &subject)?);
+    }
     Ok(principal.case(tables, verb, &subject, command.secret().map(|path| (path, secret.as_ref(), time_ms)))?)
 }
 
@@ -108,6 +124,9 @@ fn find_cases(
     }
     if inclusions::requested(tables, body)?.is_some() {
         cases.push(find_case(tables, client, body, "include in backups", time_ms)?);
+    }
+    if adds_to_group(tables, &body.action)? {
+        cases.push(find_case(tables, client, body, "add to group", time_ms)?);
     }
     if let Command::Deletion(command) = &body.action {
         let principal = Principal::of(tables, client)?;
@@ -149,8 +168,8 @@ type SecretAt<'a> = (&'a SecretPath, Option<&'a SecretRecord>, u64);
 
 impl Principal {
     fn of(tables: &impl Tables, client: &ClientRecord) -> Result<Self, StoreFault> {
-        let (asker, grants) = (Asker::of(tables, client)?, DataGrants::of(tables, client)?);
-        Ok(Self { asker, grants, policies: Policies::of(tables)? })
+        let Rights { asker, data_grants, reader } = Rights::of(tables, client)?;
+        Ok(Self { asker, grants: DataGrants::new(reader, data_grants), policies: Policies::of(tables)? })
     }
 
     fn case_on_key(&self, verb: &str, subject: &Subject) -> Result<Case, StoreFault> {
@@ -167,11 +186,48 @@ impl Principal {
         let (Some((path, record, time_ms)), Subject::Key(key)) = (secret, subject) else {
             return self.case_on_key(verb, subject);
         };
-        let current = secrets::key_facts(tables, record)?.name;
-        let roles =
-            self.grants.on_secret(SecretKeys { requested: &key.name, current: &current }, path, record, time_ms);
-        self.policies.case_with((&self.asker, &roles), verb, subject)
+        let (current, default) = (secrets::key_facts(tables, path, record)?.name, secrets::default_key(tables, path)?);
+        let keys = SecretKeys { requested: &key.name, current: &current, default: &default };
+        let case = self.policies.case_with(
+            (&self.asker, &self.grants.on_secret(keys, path, record, time_ms)),
+            verb,
+            subject,
+        )?;
+        // A secret may be older than its tenant, and keeps its key until it is rewrapped.
+        let is_foreign_choice = verb == "write secret"
+            && key.name != current
+            && self.policies.confining(&self.asker).is_some()
+            && Tenant::owning(key.name.as_str()) != Tenant::owning(path.as_str());
+        Ok(if is_foreign_choice { case.outside_tenant() } else { case })
     }
+}
+
+/// Whether a command that admits somebody also gives them a group.
+fn adds_to_group(tables: &impl Tables, command: &Command) -> Result<bool, StoreFault> {
+    let has_groups = |role: &LoginRole| !role.groups.is_empty() || role.tenant.is_some();
+    Ok(match command {
+        Command::Login(LoginCommand::PutRole { role, .. }) => has_groups(role),
+        Command::Login(LoginCommand::SetSecretId { role, hash: Some(_), .. }) => {
+            login_roles::record(tables, role)?.is_some_and(|record| has_groups(&record.role))
+        }
+        Command::Tenant(TenantCommand::AddClient { .. }) => true,
+        _ => false,
+    })
+}
+
+/// The tenant that confines a client or principal.
+pub(super) fn tenant_of(tables: &impl Tables, client: &ClientRecord) -> Result<Option<Tenant>, StoreFault> {
+    Ok(Policies::of(tables)?.confining(&Asker::of(tables, client)?))
+}
+
+/// Whether a request is about a secret or key of a tenant.
+pub(super) fn lies_in(tables: &impl Tables, body: &RequestBody<Command>, tenant: &Tenant) -> Result<bool, StoreFault> {
+    if let Some(path) = body.action.policy_path().filter(|_| is_about_secret(body.properties().verb)) {
+        return Ok(tenant.contains(path));
+    }
+    Ok(
+        matches!(split_stop(subject_of(tables, body, None))?, Ok(Subject::Key(key)) if tenant.contains(key.name.as_str())),
+    )
 }
 
 /// Whether a request enables or changes a key's automatic rotation, which requires permission to rotate the key.
@@ -215,6 +271,13 @@ pub(crate) fn check_right(
             Ok(BTreeSet::new())
         }
         (Access::Ceremony, _) => ceremonies::admit(tables, client, body).map(|()| BTreeSet::new()),
+        (Access::Session, _) => {
+            let circumstances = Circumstances::of_request(request, &client.credentials, time_ms);
+            sessions::admit(tables, client, body, &circumstances).map(|()| BTreeSet::new())
+        }
+        (_, Command::Action(Action::Audit(Question::Revocations))) if tenant_of(tables, client)?.is_some() => {
+            refuse(ErrorCode::PermissionDenied, "the list of revocations names the keys of every tenant")
+        }
         (_, Command::Action(Action::ShowCeremony { name })) if ceremonies::concerns(tables, client, name)? => {
             Ok(BTreeSet::new())
         }
@@ -431,7 +494,7 @@ impl<'a> Viewer<'a> {
         move |secret| {
             let key = match keys.entry(secret.key()) {
                 Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(new) => new.insert(secrets::key_facts(tables, Some(secret))?),
+                Entry::Vacant(new) => new.insert(secrets::key_facts(tables, &secret.path, Some(secret))?),
             };
             let roles = grants.on_secret(
                 SecretKeys::unchanged(&key.name),
@@ -463,6 +526,33 @@ impl<'a> Viewer<'a> {
     /// [`StoreFault`] when the store fails.
     pub fn examines(&self) -> Result<bool, StoreFault> {
         self.may("examine nodes", &Subject::Cluster(self.cluster.clone()))
+    }
+
+    /// Whether it may take an action on a key or a secret that need not exist, at once or with approvals. Advisory.
+    pub(crate) fn is_permitted(&self, tables: &impl Tables, verb: &str, target: &str) -> Result<bool, StoreFault> {
+        let path = SecretPath::new(target).ok().filter(|_| is_about_secret(verb));
+        let record = path.as_ref().map(|path| secrets::record(tables, path)).transpose()?.flatten();
+        let key = match (&path, Name::new(target)) {
+            (Some(path), _) => secrets::key_facts(tables, path, record.as_ref())?,
+            (None, Ok(name)) if super::policy::is_about_key(verb) == Some(true) && !is_about_secret(verb) => {
+                KeyFacts::named(tables, &name)?
+            }
+            (None, _) => return Ok(false),
+        };
+        let secret = path.as_ref().map(|path| (path, record.as_ref(), self.circumstances.time_ms));
+        let case = self.principal.case(tables, verb, &Subject::Key(key), secret)?;
+        Ok(case.judge_at(&self.circumstances, path.as_ref().map(SecretPath::as_str)).is_ok())
+    }
+
+    /// What the rows of the keys that it can see start with, in the index of names. A page's cursor reveals a name.
+    pub(crate) fn key_names(&self) -> Vec<u8> {
+        let tenant = self.principal.policies.confining(&self.principal.asker);
+        [schema::KEY_NAMES, tenant.map(|tenant| format!("{tenant}/")).unwrap_or_default().as_bytes()].concat()
+    }
+
+    /// Whether it may list clients, and so login roles and sessions.
+    pub(crate) fn lists_clients(&self) -> Result<bool, StoreFault> {
+        self.may("list clients", &Subject::Cluster(self.cluster.clone()))
     }
 
     /// Whether it may collect backups.

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use super::consents::Consents;
 use super::policy::{Approval, Case, Circumstances};
 use super::rights::find_case;
+use super::sessions::{self, SessionTerm};
 use crate::base::error::{ErrorCode, Refusal};
+use crate::base::identity::PublicKey;
 use crate::base::limits;
 use crate::base::table::{StoreFault, Tables, read};
 use crate::base::wire::Bytes;
@@ -21,7 +23,7 @@ use crate::model::payload;
 use crate::model::suite::migration;
 use crate::state::audit::log_key::check_member;
 use crate::state::keys::staging;
-use crate::state::records::{self, VersionRecord};
+use crate::state::records::{self, ClientRecord, VersionRecord};
 use crate::state::rules::Rules;
 use crate::state::{case_of, split_stop, unknown_client};
 
@@ -62,6 +64,8 @@ pub struct Standing {
     content: Arc<ContentRule>,
     two_rounds: bool,
     limits: UseLimits,
+    /// The requester's session, if it is one.
+    pub(crate) term: Option<SessionTerm>,
 }
 
 /// The two clocks of a decision, milliseconds since 1970.
@@ -96,19 +100,22 @@ impl Standing {
     /// # Errors
     /// Inner: the refusal, naming the first rule that is broken. Outer: [`StoreFault`] when the state cannot be read.
     pub fn of<T: Tables>(tables: &T, request: &VerifiedRequest) -> Result<Result<Self, Refusal>, StoreFault> {
-        Self::look_up(tables, &request.widen())
+        let requester = sessions::requester(tables, &request.body().client, records::cluster(tables)?.time_ms)?;
+        let standing = Self::look_up(tables, &request.widen(), requester.as_ref().map(|requester| &requester.client))?;
+        Ok(standing.map(|standing| Self { term: requester.and_then(|requester| requester.term), ..standing }))
     }
 
     pub(super) fn look_up(
         tables: &impl Tables,
         request: &VerifiedRequest<Command>,
+        client: Option<&ClientRecord>,
     ) -> Result<Result<Self, Refusal>, StoreFault> {
         let body = request.body();
         let refuse = |code, message: String| Ok(Err(Refusal::new(code, message)));
         if !matches!(&body.action, Command::Action(action) if action.names_messages()) {
             return Ok(Err(not_a_signing_request(body.action.name())));
         }
-        let case = match requester_case(tables, request)? {
+        let case = match requester_case(tables, request, client)? {
             Ok(case) => case,
             Err(refusal) => return Ok(Err(refusal)),
         };
@@ -136,8 +143,8 @@ impl Standing {
         let has_suites = Rules::in_force(tables)?.has_suites;
         let additional = match (additional_action(body).filter(|_| has_suites), &case) {
             (None, _) => None,
-            (Some(action), Some(_)) if let Some(client) = records::client_of(tables, &body.client)? => {
-                match split_stop(find_case(tables, &client, body, action, 0))? {
+            (Some(action), Some(_)) if let Some(client) = client => {
+                match split_stop(find_case(tables, client, body, action, 0))? {
                     Ok(case) => Some((action, case)),
                     Err(refusal) => return Ok(Err(refusal)),
                 }
@@ -146,8 +153,8 @@ impl Standing {
         };
         // The credentials are needed for that decision too.
         let case = case.filter(|_| !is_settled || additional.is_some());
-        let consents = match &case {
-            Some(_) => Consents::of(tables, &key.id, &body.client)?,
+        let consents = match client.filter(|_| case.is_some()) {
+            Some(client) => Consents::of(tables, &key.id, &client.key)?,
             None => Consents::default(),
         };
         let version = match key.current {
@@ -172,6 +179,7 @@ impl Standing {
                 limits: UseLimits { rate: key.policy.rate, uses: key.policy.uses },
                 two_rounds: key.policy.takes_two_rounds(),
                 content: Arc::new(key.policy.content),
+                term: None,
             })),
             None => refuse(ErrorCode::Internal, format!("key `{}` is active without a certificate", key.name)),
         }
@@ -201,6 +209,12 @@ impl Standing {
         self.two_rounds
     }
 
+    /// Whose rate limits the uses count against, if the requester is a session.
+    #[must_use]
+    pub fn payer(&self) -> Option<PublicKey> {
+        self.term.map(|term| term.payer)
+    }
+
     /// The limits that holders enforce.
     #[must_use]
     pub fn limits(&self) -> UseLimits {
@@ -220,7 +234,9 @@ impl Standing {
         // State time lags, so it is used only to check for expiry.
         request.check_time(clocks.now_ms)?;
         request.check_time(clocks.state_ms.max(body.not_before_ms))?;
-        let (latest_ms, needed) = (clocks.state_ms.max(clocks.now_ms), self.approvals(clocks.state_ms, request)?);
+        let latest_ms = clocks.state_ms.max(clocks.now_ms);
+        self.term.iter().try_for_each(|term| term.check(latest_ms))?;
+        let needed = self.approvals(clocks.state_ms, request)?;
         if !needed.is_empty() {
             self.consents.check(latest_ms, body, &needed)?;
         }
@@ -314,13 +330,14 @@ fn not_a_signing_request(command: &str) -> Refusal {
 fn requester_case(
     tables: &impl Tables,
     request: &VerifiedRequest<Command>,
+    client: Option<&ClientRecord>,
 ) -> Result<Result<Option<(Case, Credentials)>, Refusal>, StoreFault> {
     let body = request.body();
     if body.purpose == Purpose::Checkpoint {
         return Ok(check_member(tables, &body.client)?.map(|()| None));
     }
-    match records::client_of(tables, &body.client)? {
-        Some(client) => Ok(case_of(tables, &client, body)?.map(|case| Some((case, client.credentials)))),
+    match client {
+        Some(client) => Ok(case_of(tables, client, body)?.map(|case| Some((case, client.credentials.clone())))),
         None => Ok(Err(unknown_client(request))),
     }
 }
@@ -341,6 +358,7 @@ impl Standing {
             content: Arc::default(),
             two_rounds: false,
             limits: UseLimits::default(),
+            term: None,
         }
     }
 

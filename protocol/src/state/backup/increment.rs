@@ -9,6 +9,7 @@ use super::restore::lost_names;
 use super::restore::supplement::KeyExtras;
 use super::secrets::SavedSecret;
 use super::snapshot::{SavedKey, SavedVersion, Snapshot};
+use super::tenancy::Tenancy;
 use super::{backups, inclusions};
 use crate::base::id::{Digest, KeyId, KeyVersion, Name};
 use crate::base::identity::tagged_hash;
@@ -24,6 +25,7 @@ use crate::state::keys::deletion::DeletionStatus;
 use crate::state::keys::staging;
 use crate::state::records::{self, ClusterRecord, KeyRecord};
 use crate::state::secrets::SecretRecord;
+use crate::state::secrets::metadata::{self, SecretMetadata};
 use crate::state::secrets::store::{self, Bucket};
 
 /// A key.
@@ -99,8 +101,10 @@ pub struct RulesEntry {
     pub settings: BTreeSet<Setting>,
     /// The names of keys that earlier restores have lost.
     pub lost_names: BTreeSet<Name>,
+    /// Tenants, login roles and mounts.
+    pub tenancy: Tenancy,
 }
-crate::wire_struct!(RulesEntry { snapshot, settings, lost_names });
+crate::wire_struct!(RulesEntry { snapshot, settings, lost_names, tenancy });
 
 /// Which secrets an increment holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -120,12 +124,14 @@ pub struct Increment {
     pub keys: BTreeMap<KeyId, KeyEntry>,
     /// Secrets, by path.
     pub secrets: BTreeMap<SecretPath, SecretEntry>,
+    /// The rules and labels of secrets; `None` for a path that has none.
+    pub secret_metadata: BTreeMap<SecretPath, Option<SecretMetadata>>,
     /// The counters from which new secrets get their generation.
     pub(crate) generations: BTreeMap<Bucket, u64>,
     /// Entries of the catalog; `None` for one that was removed.
     pub catalog: BTreeMap<Name, Option<catalog::Entry>>,
 }
-crate::wire_struct!(Increment { rules, keys, secrets, generations, catalog });
+crate::wire_struct!(Increment { rules, keys, secrets, secret_metadata, generations, catalog });
 
 impl Increment {
     /// A full snapshot.
@@ -137,6 +143,7 @@ impl Increment {
         let secrets = store::records(tables).map(|record| Ok(Item::Secret(record?.path)));
         Ok(Self {
             generations: store::generations(tables)?,
+            secret_metadata: metadata::all(tables)?.into_iter().map(|(path, saved)| (path, Some(saved))).collect(),
             catalog: catalog::all(tables)?.into_iter().map(|(name, entry)| (name, Some(entry))).collect(),
             ..Self::of(tables, keys.chain(secrets).chain([Ok(Item::Rules)]), which)?
         })
@@ -161,6 +168,7 @@ impl Increment {
                         snapshot: Snapshot::rules(tables)?,
                         settings: settings::enabled(tables)?,
                         lost_names: lost_names::all(tables)?,
+                        tenancy: Tenancy::of(tables)?,
                     });
                 }
                 Item::Key(id) => increment.keys.extend(KeyEntry::of(tables, &cluster, &id)?.map(|entry| (id, entry))),
@@ -172,6 +180,10 @@ impl Increment {
                     let entry =
                         record.map_or(Ok(SecretEntry::Deleted), |record| secret_entry(tables, record, which))?;
                     increment.secrets.insert(path, entry);
+                }
+                Item::SecretMetadata(path) => {
+                    let saved = metadata::of(tables, &path)?;
+                    increment.secret_metadata.insert(path, saved);
                 }
                 Item::CatalogEntry(name) => {
                     let entry = read(tables, &schema::catalog(&name))?;
@@ -187,6 +199,7 @@ impl Increment {
         self.rules = later.rules.or(self.rules.take());
         self.keys.extend(later.keys);
         self.secrets.extend(later.secrets);
+        self.secret_metadata.extend(later.secret_metadata);
         self.generations.extend(later.generations);
         self.catalog.extend(later.catalog);
     }

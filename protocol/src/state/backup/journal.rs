@@ -34,7 +34,7 @@ const OF_KEY: [&[u8]; 7] = [
     schema::STAGED,
 ];
 /// Tables of which every change saves the whole of [`Item::Rules`].
-const OF_RULES: [&[u8]; 10] = [
+const OF_RULES: [&[u8]; 14] = [
     // A change of custodians takes effect without an entry, but it closes every session.
     schema::BACKUP_SESSIONS,
     schema::CLIENTS,
@@ -46,18 +46,23 @@ const OF_RULES: [&[u8]; 10] = [
     schema::REVOCATIONS,
     schema::SETTINGS,
     schema::LOST_NAMES,
+    schema::TENANTS,
+    schema::LOGIN_ROLES,
+    schema::SUBJECTS,
+    schema::MOUNTS,
 ];
 
 /// A unit of state that a part holds whole or not at all.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Item {
-    /// Clients, policies, custodians, revocations and settings.
+    /// Clients, policies, custodians, revocations, settings, tenants, login roles and mounts.
     Rules,
     Key(KeyId),
     Secret(SecretPath),
     CatalogEntry(Name),
+    SecretMetadata(SecretPath),
 }
-crate::wire_enum!(Item { 1 => Rules, 2 => Key(id), 3 => Secret(path), 4 => CatalogEntry(name) });
+crate::wire_enum!(Item { 1 => Rules, 2 => Key(id), 3 => Secret(path), 4 => CatalogEntry(name), 5 => SecretMetadata(path) });
 
 /// A row of the journal.
 struct Changed {
@@ -181,7 +186,7 @@ pub(crate) fn record<T: Tables>(tables: &mut Overlay<'_, T>, index: u64) -> Resu
 
 fn changed_items<T: Tables>(tables: &Overlay<'_, T>) -> Result<BTreeSet<Item>, StoreFault> {
     let mut items = BTreeSet::new();
-    let others = [schema::SECRETS, schema::SECRET_VALUES, schema::CATALOG];
+    let others = [schema::SECRETS, schema::SECRET_VALUES, schema::SECRET_METADATA, schema::CATALOG];
     for table in OF_KEY.into_iter().chain(OF_RULES).chain(others) {
         for row in tables.written(table) {
             if saved_part(table, tables.before_entry(&row)?)? != saved_part(table, tables.get(&row)?)? {
@@ -219,6 +224,7 @@ fn item_of(table: &[u8], row: &[u8]) -> Option<Item> {
     Some(match table {
         schema::SECRETS => Item::Secret(SecretPath::new(text(0)?).ok()?),
         schema::SECRET_VALUES => Item::Secret(SecretPath::new(text(size_of::<u32>())?).ok()?),
+        schema::SECRET_METADATA => Item::SecretMetadata(SecretPath::new(text(0)?).ok()?),
         schema::CATALOG => Item::CatalogEntry(Name::new(text(0)?).ok()?),
         _ if OF_KEY.contains(&table) => Item::Key(KeyId::from_bytes(*rest.first_chunk()?)),
         _ => Item::Rules,

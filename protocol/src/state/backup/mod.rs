@@ -10,4 +10,5 @@ pub mod restore;
 pub mod secrets;
 pub(crate) mod service;
 pub mod snapshot;
+pub(crate) mod tenancy;
 pub mod updates;

@@ -6,13 +6,15 @@ use crate::base::id::KeyId;
 use crate::base::identity::PublicKey;
 use crate::base::limits;
 use crate::base::table::{StoreFault, Tables};
+use crate::command::request::Availability;
 use crate::format::v2::backup::VersionId;
 use crate::format::v2::ciphertext::{Ciphertext, Header};
 use crate::model::purpose::KeyPurpose;
 use crate::model::secret::{SecretId, SecretPath};
 use crate::state::handler::Executed;
+use crate::state::records;
 use crate::state::secrets::store::{self, Bucket};
-use crate::state::secrets::{SecretRecord, SecretVersion};
+use crate::state::secrets::{SecretRecord, SecretVersion, metadata};
 
 /// A secret with the ciphertext of each version that it keeps.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,12 +45,15 @@ impl SavedSecrets {
             return Ok(Self::default());
         }
         let mut saved = Self { by_path: BTreeMap::new(), generations: store::generations(tables)? };
+        let time_ms = records::cluster(tables)?.time_ms;
         for record in store::records(tables) {
-            let record = record?;
+            let mut record = record?;
             if !record.versions.values().any(|version| keys.contains(&version.key)) {
                 saved.retire(&record.path, record.generation);
                 continue;
             }
+            // The format has no lifetimes.
+            record.set_availability(&metadata::expired(tables, &record, time_ms)?, Availability::Disabled, time_ms);
             saved.by_path.insert(record.path.clone(), SavedSecret::of(tables, record)?);
         }
         Ok(saved)

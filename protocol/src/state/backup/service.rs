@@ -19,6 +19,7 @@ use crate::format::v2::backup::{VersionId, WINDOW_MS};
 use crate::model::change::Change;
 use crate::model::settings::Setting;
 use crate::state::access::proposals::{self, ProposalState};
+use crate::state::audit::history::root_at;
 use crate::state::cluster::{clock, settings};
 use crate::state::handler::{Executed, Execution, Handler, Query};
 use crate::state::keys::staging;
@@ -134,9 +135,9 @@ impl Handler for ServiceCommand {
 
     fn read(&self, tables: &impl Tables, cx: &Query<'_>) -> Result<Vec<u8>, Stop> {
         match self {
-            Self::Poll { session, since, reported } => {
+            Self::Poll { session, since, root, reported } => {
                 OpenBackup::of(tables, session, cx.body)??;
-                Ok(encode(&changes(tables, *since, *reported)?))
+                Ok(encode(&changes(tables, (*since, *root), *reported)?))
             }
             Self::Offers { session, versions } => {
                 let open = OpenBackup::of(tables, session, cx.body)??;
@@ -199,9 +200,11 @@ fn begin<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<(
     Ok(journal::start(tables, index)?)
 }
 
-fn changes(tables: &impl Tables, since: u64, reported: u64) -> Result<Changes, StoreFault> {
+fn changes(tables: &impl Tables, (since, root): (u64, Option<Digest>), reported: u64) -> Result<Changes, StoreFault> {
     let head = journal::head(tables)?;
-    if head.as_ref().map_or(0, |head| head.written) < reported {
+    // After a rollback, another history reaches the same numbers.
+    let is_other_history = root.is_some() && root_at(tables, since)? != root;
+    if is_other_history || head.as_ref().map_or(0, |head| head.written) < reported {
         return Ok(Changes::Unreported);
     }
     if head.is_none_or(|head| head.complete_after > since) {

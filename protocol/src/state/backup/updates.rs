@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::restore::supplement::Supplement;
 use super::snapshot::{SavedKey, SavedVersion, Snapshot, is_kept};
 use crate::base::id::{Digest, KeyId, KeyVersion, Name};
 use crate::command::entry::{Entry, Payload};
@@ -17,6 +18,7 @@ use crate::state::handler::Executed;
 #[derive(Debug)]
 pub struct Updater<'a> {
     pub(crate) snapshot: &'a mut Snapshot,
+    supplement: Option<&'a mut Supplement>,
     changes: Vec<String>,
     /// The changes that are reported only once.
     reported: BTreeSet<String>,
@@ -26,7 +28,19 @@ pub struct Updater<'a> {
 impl<'a> Updater<'a> {
     /// Begins with no changes.
     pub const fn new(snapshot: &'a mut Snapshot) -> Self {
-        Self { snapshot, changes: Vec::new(), reported: BTreeSet::new(), lost_names: BTreeSet::new() }
+        Self { snapshot, supplement: None, changes: Vec::new(), reported: BTreeSet::new(), lost_names: BTreeSet::new() }
+    }
+
+    /// Brings the snapshot's supplement up to date too.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_supplement(self, supplement: &'a mut Supplement) -> Self {
+        Self { supplement: Some(supplement), ..self }
+    }
+
+    /// Changes the supplement, if there is one.
+    pub(crate) fn change_supplement<R>(&mut self, change: impl FnOnce(&mut Supplement) -> R) -> Option<R> {
+        self.supplement.as_deref_mut().map(change)
     }
 
     /// The names of the keys that were created after the snapshot.

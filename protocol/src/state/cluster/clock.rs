@@ -16,6 +16,7 @@ use crate::command::request::{Command, RequestBody, TimeCommand, VerifiedRequest
 use crate::format::schema::replicated as schema;
 use crate::model::change::Change;
 use crate::state::access::proposals::ProposalRecord;
+use crate::state::access::sessions;
 use crate::state::backup::updates::Updater;
 use crate::state::handler::{Executed, Execution, Handler, Query};
 use crate::state::records::{self, ClusterRecord};
@@ -264,6 +265,7 @@ impl Handler for TimeCommand {
         if state_ms.min(cluster.time_ms) > time_ms.saturating_add(ENTRY_AHEAD_MS) {
             let rewound = ClusterRecord { time_ms, ..cluster.clone() };
             rewind::tables(tables, Shift::rewind(cluster.time_ms, time_ms, clock.unconfirmed_ms), &rewound)?;
+            sessions::store::rewind(tables, cx.index, time_ms)?;
             tables.put(schema::cluster(), &rewound);
             clock.token = request.digest().to_string().chars().take(16).collect();
         }

@@ -3,7 +3,7 @@
 use super::controls::Controls;
 use super::degraded::{self, Placement};
 use super::deletion::{self, DeletionStatus};
-use super::{ceremonies, check_members, classes, current, staging};
+use super::{ceremonies, check_members, classes, current, parents, staging};
 use crate::base::error::ErrorCode;
 use crate::base::id::{KeyVersion, Name};
 use crate::base::table::{Overlay, Tables, read};
@@ -25,7 +25,7 @@ use crate::state::{Stop, key_of, operation_id, refuse};
 /// Creates a key and begins the generation of its first version.
 pub(crate) fn create<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
     let (cluster, body, id) = (cx.cluster, cx.body(), cx.request.key_id());
-    let Some(CreateKey { name, plan, tags, expires_ms, policy, ceremony, deletion: rules, no_backup, .. }) =
+    let Some(CreateKey { name, plan, tags, expires_ms, policy, ceremony, deletion: rules, no_backup, parent, .. }) =
         body.action.creates_key()
     else {
         return refuse(ErrorCode::Internal, "the request creates no key");
@@ -38,6 +38,7 @@ pub(crate) fn create<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>)
         }
     }
     lost_names::check_free(tables, name)?;
+    let parent = parent.map(|parent| parents::for_child(tables, name, &key_of(tables, Some(parent))?)).transpose()?;
     check_expiry(cluster, expires_ms)?;
     check_members(tables, plan)?;
     classes::check_new(tables, policy, plan)?;
@@ -55,7 +56,7 @@ pub(crate) fn create<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>)
         purpose: body.purpose,
         suite: Suite::Ed25519,
         tags: tags.clone(),
-        parent: None,
+        parent,
         created_by: Name::pseudonym(&cx.client.key),
         created_ms: cluster.time_ms,
         current: None,

@@ -6,6 +6,7 @@ pub mod controls;
 pub mod degraded;
 pub mod deletion;
 pub(crate) mod generation;
+pub(crate) mod parents;
 pub(crate) mod rotations;
 pub(crate) mod schedules;
 pub(crate) mod serials;

@@ -19,14 +19,18 @@ use crate::model::lifecycle::KeyState;
 use crate::model::payload::RAW;
 use crate::model::roster::RosterPlan;
 use crate::state::access::policy::Approval;
+use crate::state::access::principals;
 use crate::state::access::rights::{approvals_of, check_again};
 use crate::state::audit::log_key;
 use crate::state::cluster::clock;
 use crate::state::handler::Execution;
-use crate::state::records::{self, ClusterRecord, KeyRecord, VersionRecord};
+use crate::state::records::{ClusterRecord, KeyRecord, VersionRecord};
 use crate::state::rules::Rules;
 use crate::state::shares::{redistributions, upkeep};
 use crate::state::{Stop, key_of, keys, refuse};
+
+/// How long after its date an action that a session scheduled can still run, if it is postponed.
+const PRINCIPAL_KEPT_MS: u64 = 90 * 24 * 3_600_000;
 
 /// An action that is scheduled for a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -138,6 +142,7 @@ pub(crate) fn schedule<T: Tables>(
         factor: request.confirmed_with(&client.credentials),
     });
     let appointment = Appointment { client: Name::pseudonym(&client.key), planned: planned.clone(), at_ms };
+    principals::retain(tables, &client.key, at_ms.saturating_add(PRINCIPAL_KEPT_MS))?;
     tables.put(schema::appointment(&key.id, number), &appointment);
     tables.put(schema::schedule(at_ms, &key.id, number), &true);
     tables.put(schema::key_record(&key.id), &key);
@@ -292,7 +297,7 @@ fn execute<T: Tables>(
     key: &KeyRecord,
     scheduled: &Scheduled,
 ) -> Result<Change, Stop> {
-    let Some(client) = records::client_of(tables, &scheduled.client)? else {
+    let Some(client) = principals::stored_requester(tables, &scheduled.client)? else {
         return refuse(ErrorCode::UnknownClient, "the client that scheduled this was removed");
     };
     let action = scheduled.planned.action().map_or_else(|| next_version(tables, key), Ok)?;

@@ -74,6 +74,8 @@ pub(crate) struct Rules {
     pub(crate) rotates_during_upkeep: bool,
     /// Whether the minimum version of a suspended key can be one above its current version.
     pub(crate) disables_every_version: bool,
+    /// Whether the groups of tenants and sessions confine their members.
+    pub(crate) has_tenants: bool,
 }
 
 /// The maximum numbers of records that `apply` allows. [`crate::limits`] describes each quota and has its newest value.

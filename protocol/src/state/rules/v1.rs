@@ -36,6 +36,7 @@ pub(super) const RULES: Rules = Rules {
     has_backup_service: false,
     rotates_during_upkeep: false,
     disables_every_version: false,
+    has_tenants: false,
 };
 
 static POLICIES: Dialect = Dialect::new(include_str!("v1.cedarschema"), include_str!("v1.cedar"));

@@ -16,6 +16,7 @@ pub(super) const RULES: Rules = Rules {
     has_backup_service: true,
     rotates_during_upkeep: true,
     disables_every_version: true,
+    has_tenants: true,
     ..v2::RULES
 };
 
@@ -25,12 +26,20 @@ static POLICIES: Dialect = Dialect::new(
 );
 
 const TAGS: Tags = &[
-    ("Action", &[130..=132]),
+    ("Action", &[130..=136]),
     ("BackupCommand", &[15..=15]),
     ("DeletionCommand", &[1..=4]),
+    ("Engine", &[1..=2]),
     ("KeyCommand", &[7..=7]),
+    ("LoginCommand", &[1..=8]),
+    ("LoginMethod", &[1..=3]),
+    ("MountCommand", &[1..=3]),
     ("RestoreCommand", &[13..=14]),
+    ("SecretCommand", &[12..=13]),
     ("ServiceCommand", &[1..=12]),
-    ("Setting", &[1..=2]),
+    ("SessionCommand", &[1..=8]),
+    ("SessionSelector", &[1..=3]),
+    ("Setting", &[1..=3]),
     ("SettingsCommand", &[1..=2]),
+    ("TenantCommand", &[1..=4]),
 ];

@@ -1,6 +1,7 @@
 //! Secrets in the replicated state (`docs/spec/secrets.md`): their ciphertexts, versions and shares. No node can
 //! decrypt one. A *share* here is a client's temporary permission to read a secret, not a key share.
 
+pub mod metadata;
 mod on_restore;
 pub mod store;
 pub mod view;
@@ -15,14 +16,15 @@ use crate::base::error::{Detail, ErrorCode, Refusal};
 use crate::base::id::{KeyId, KeyVersion, Name};
 use crate::base::identity::PublicKey;
 use crate::base::limits;
-use crate::base::table::{Overlay, StoreFault, Tables};
+use crate::base::table::{Overlay, StoreFault, Tables, read};
 use crate::command::operation::Operation;
 use crate::command::request::{Availability, SecretCommand};
+use crate::format::schema::replicated as schema;
 use crate::format::v2::ciphertext::{Ciphertext, Header};
 use crate::model::change::Change;
 use crate::model::secret::{SecretId, SecretPath};
 use crate::state::access::policy::KeyFacts;
-use crate::state::access::{clients, proposals};
+use crate::state::access::{clients, proposals, tenants};
 use crate::state::backup::restore::gap;
 use crate::state::backup::updates::Updater;
 use crate::state::handler::{Executed, Execution, Handler, Query};
@@ -30,8 +32,11 @@ use crate::state::keys::controls::Controls;
 use crate::state::rules::Rules;
 use crate::state::shares::upkeep;
 
-/// The name of the key that protects a new secret, unless its writer names another.
+/// The name of the key that protects a new secret, unless its writer names another. A tenant has its own,
+/// with this name below the tenant's.
 pub const DEFAULT_KEY: &str = "secrets";
+/// The refusal detail that names the key which a write lacks.
+pub const MISSING_KEY: &str = "key";
 /// The refusal detail that says that the secret changed after the request was prepared. A new request may succeed.
 pub const CONFLICT: &str = "conflict";
 
@@ -180,10 +185,26 @@ fn next_id(tables: &impl Tables, path: &SecretPath) -> Result<SecretId, Stop> {
     Ok(record.id(record.latest.checked_add(1).ok_or_else(exhausted)?))
 }
 
+/// The key that protects a new secret at a path.
+pub(crate) fn default_key(tables: &impl Tables, path: &SecretPath) -> Result<Name, StoreFault> {
+    let tenant = tenants::owning(tables, path.as_str())?.map(|tenant| format!("{tenant}/")).unwrap_or_default();
+    Ok(Name::new(&format!("{tenant}{DEFAULT_KEY}"))?)
+}
+
+/// The name of the key of a secret's current version, or else of the default key.
+fn key_name(tables: &impl Tables, path: &SecretPath, secret: Option<&SecretRecord>) -> Result<Name, StoreFault> {
+    let present = secret.and_then(SecretRecord::key).map(|key| read::<KeyRecord>(tables, &schema::key_record(&key)));
+    present.transpose()?.flatten().map_or_else(|| default_key(tables, path), |key| Ok(key.name))
+}
+
 /// The key that policies are asked about for a secret: that of its current version, or the default key.
-pub(crate) fn key_facts(tables: &impl Tables, secret: Option<&SecretRecord>) -> Result<KeyFacts, StoreFault> {
+pub(crate) fn key_facts(
+    tables: &impl Tables,
+    path: &SecretPath,
+    secret: Option<&SecretRecord>,
+) -> Result<KeyFacts, StoreFault> {
     let present = secret.and_then(SecretRecord::key).map(|key| KeyFacts::by_id(tables, &key)).transpose()?.flatten();
-    present.map_or_else(|| KeyFacts::named(tables, &Name::new(DEFAULT_KEY)?), Ok)
+    present.map_or_else(|| KeyFacts::named(tables, &default_key(tables, path)?), Ok)
 }
 
 /// The header of a version that is to be read, and whether it is served to every reader at this time.
@@ -198,6 +219,7 @@ pub(crate) fn header_to_read(
         return Err(conflict(&secret.path).into());
     }
     record.check_enabled(secret.version)?;
+    metadata::check_unexpired(tables, secret, time_ms)?;
     Ok((value(tables, &secret.path, secret.version)?.header, record.is_served(secret.version, time_ms)))
 }
 
@@ -236,9 +258,15 @@ impl Handler for SecretCommand {
             Self::SetAvailability { path, versions, to } => {
                 let mut record = existing(tables, path)?;
                 record.set_availability(versions, *to, time_ms);
+                if *to == Availability::Enabled {
+                    metadata::start_lifetime(tables, &record, versions, time_ms)?;
+                }
                 Ok(save(tables, &record)?)
             }
-            Self::Show(_) | Self::List { .. } | Self::Fetch { .. } | Self::Prepare { .. } => cx.not_ordered(),
+            Self::ChangeMetadata { path, labels, rules } => metadata::change(tables, path, (labels, *rules), time_ms),
+            Self::Show(_) | Self::ShowDetails(_) | Self::List { .. } | Self::Fetch { .. } | Self::Prepare { .. } => {
+                cx.not_ordered()
+            }
         }?;
         Ok(Change::Secret)
     }
@@ -264,7 +292,7 @@ fn check_header(
     if header.key != key.id {
         return refuse(ErrorCode::InvalidArgument, format!("the ciphertext is not under key `{}`", key.name));
     }
-    if !chose_key && key_facts(tables, record(tables, path)?.as_ref())?.name != key.name {
+    if !chose_key && key_name(tables, path, record(tables, path)?.as_ref())? != key.name {
         return Err(conflict(path).into());
     }
     Operation::Encrypt.check_key(&key.id, &key.name)?;
@@ -283,6 +311,12 @@ fn put<T: Tables>(
     if next_id(tables, path)? != *secret {
         return Err(conflict(path).into());
     }
+    let rules = metadata::rules_in_force(tables, path)?;
+    if rules.requires_check_and_set && !cx.body().context.contains_key(metadata::CHECK_AND_SET) {
+        let message =
+            format!("check-and-set parameter required for this call: name the version of `{path}` that is replaced");
+        return refuse(ErrorCode::InvalidArgument, message);
+    }
     let mut record = record(tables, path)?.unwrap_or_else(|| SecretRecord::starting_at(secret));
     let Header { key, version: key_version, .. } = ciphertext.header;
     let length = u32::try_from(ciphertext.plaintext_len()).unwrap_or(u32::MAX);
@@ -297,6 +331,12 @@ fn put<T: Tables>(
     record.latest = version;
     record.switch(version, time_ms, grace_ms);
     store_value(tables, &record.path, version, ciphertext)?;
+    let excess = rules.max_versions.map_or(0, |kept| record.versions.len().saturating_sub(kept as usize));
+    for oldest in record.versions.keys().copied().take(excess).collect::<Vec<_>>() {
+        record.remove_version(oldest);
+        remove_value(tables, path, oldest)?;
+    }
+    metadata::start_lifetime(tables, &record, &BTreeSet::from([version]), time_ms)?;
     save(tables, &record)?;
     store::check_quota(tables)
 }
@@ -329,6 +369,7 @@ fn roll_back<T: Tables>(
 ) -> Result<(), Stop> {
     let mut record = existing(tables, path)?;
     record.check_enabled(version)?;
+    metadata::check_unexpired(tables, &record.id(version), cx.cluster.time_ms)?;
     if version == record.current {
         return refuse(ErrorCode::AlreadyExists, format!("{} is current already", record.id(version)));
     }
@@ -342,6 +383,9 @@ fn delete<T: Tables>(
     version: Option<u32>,
     time_ms: u64,
 ) -> Result<(), Stop> {
+    if version.is_none() && metadata::remove(tables, path)? && record(tables, path)?.is_none() {
+        return Ok(());
+    }
     let mut record = existing(tables, path)?;
     let Some(version) = version else {
         proposals::expire_about(tables, path, time_ms)?;

@@ -1,6 +1,8 @@
 //! Replays changes to secrets made after a backup. New values are applied, since their ciphertexts are in the history.
 //! Shares are only ever shortened or ended.
 
+use std::collections::BTreeSet;
+
 use crate::base::id::Name;
 use crate::command::request::SecretCommand;
 use crate::format::v2::ciphertext::Header;
@@ -25,6 +27,7 @@ impl Updater<'_> {
                 let secrets = &mut self.snapshot.secrets;
                 if let Some(saved) = secrets.entry(secret, is_key_saved) {
                     saved.put(secret.version, ciphertext, cx, *grace_ms);
+                    self.apply_rules(secret, time_ms);
                     return Some("was written");
                 }
                 secrets.retire(&secret.path, secret.generation);
@@ -36,7 +39,11 @@ impl Updater<'_> {
                 record.versions.contains_key(version).then(|| record.switch(*version, time_ms, *grace_ms))?;
                 Some("was rolled back")
             }
-            SecretCommand::Delete { path, version: None } => self.snapshot.secrets.remove(path).map(|()| "was deleted"),
+            SecretCommand::Delete { path, version: None } => {
+                self.change_supplement(|saved| saved.secret_metadata.remove(path));
+                self.snapshot.secrets.remove(path).map(|()| "was deleted")
+            }
+            SecretCommand::ChangeMetadata { .. } => Some("had its rules or labels changed, which is not restored"),
             SecretCommand::Delete { path, version: Some(version) } => {
                 self.snapshot.secrets.by_path.get_mut(path)?.remove(*version);
                 Some("had a version deleted")
@@ -48,10 +55,33 @@ impl Updater<'_> {
             SecretCommand::Share { path, client, until_ms } => self.end_share(path, client, *until_ms, time_ms),
             SecretCommand::Unshare { path, client } => self.end_share(path, client, time_ms, time_ms),
             SecretCommand::Show(_)
+            | SecretCommand::ShowDetails(_)
             | SecretCommand::List { .. }
             | SecretCommand::Fetch { .. }
             | SecretCommand::Prepare { .. } => None,
         }
+    }
+
+    /// Applies the saved rules to a version that was written.
+    fn apply_rules(&mut self, id: &SecretId, time_ms: u64) -> Option<()> {
+        let kept = self.change_supplement(|saved| {
+            let own = saved.secret_metadata.get(&id.path).map(|metadata| metadata.rules).unwrap_or_default();
+            let of_mount = saved.tenancy.mounts.values().find(|mount| mount.holds(&id.path));
+            let rules = own.with(of_mount.map(|mount| mount.rules).unwrap_or_default());
+            if let Some(lifetime_ms) = rules.lifetime_ms {
+                let expiries = &mut saved.secret_metadata.entry(id.path.clone()).or_default().expiries;
+                expiries.insert(id.version, time_ms.saturating_add(lifetime_ms));
+            }
+            rules.max_versions
+        })?;
+        let secret = self.snapshot.secrets.by_path.get_mut(&id.path)?;
+        while kept.is_some_and(|kept| secret.values.len() > kept as usize) {
+            secret.remove(*secret.values.keys().next()?);
+        }
+        let numbers: BTreeSet<u32> = secret.values.keys().copied().collect();
+        self.change_supplement(|saved| {
+            saved.secret_metadata.get_mut(&id.path).map(|own| own.expiries.retain(|number, _| numbers.contains(number)))
+        })?
     }
 
     /// Replays a rewrap. One to a lost version of the same key is skipped, so that the value stays readable. One to

@@ -81,7 +81,11 @@ fn counters<K: Wire + Ord>(tables: &impl Tables, prefix: &[u8]) -> Result<BTreeM
 }
 
 /// Writes or removes a row that counts against the quota.
-fn set<T: Tables>(tables: &mut Overlay<'_, T>, row: Vec<u8>, value: Option<&impl Wire>) -> Result<(), StoreFault> {
+pub(super) fn set<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    row: Vec<u8>,
+    value: Option<&impl Wire>,
+) -> Result<(), StoreFault> {
     set_counted(tables, schema::secrets_size(), row, value)
 }
 
@@ -95,9 +99,10 @@ pub(super) fn check_quota(tables: &impl Tables) -> Result<(), Stop> {
 }
 
 /// Every table of secrets.
-pub(crate) const TABLES: [&[u8]; 6] = [
+pub(crate) const TABLES: [&[u8]; 7] = [
     schema::SECRETS,
     schema::SECRET_VALUES,
+    schema::SECRET_METADATA,
     schema::SECRET_COUNTS,
     schema::SECRET_SHARES,
     schema::SECRET_GENERATIONS,

@@ -3,8 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use super::{SecretRecord, existing, key_facts, next_id, not_found, value};
-use crate::base::error::{ErrorCode, Refusal};
+use super::metadata::{self, SecretDetails};
+use super::{SecretRecord, existing, key_name, next_id, not_found, value};
+use crate::base::error::{Detail, ErrorCode, Refusal};
 use crate::base::id::{KeyId, Name};
 use crate::base::identity::PublicKey;
 use crate::base::table::{StoreFault, Tables, read};
@@ -13,6 +14,7 @@ use crate::command::request::SecretCommand;
 use crate::format::schema::replicated as schema;
 use crate::format::v2::ciphertext::Ciphertext;
 use crate::model::secret::{SecretId, SecretPath};
+use crate::state::access::principals;
 use crate::state::records::{self, KeyRecord};
 use crate::state::view::{KeyView, key_view};
 use crate::state::{Stop, Viewer, refuse, split_stop};
@@ -78,11 +80,16 @@ pub fn answer(
 ) -> Result<Result<Vec<u8>, Refusal>, StoreFault> {
     let answer = || match command {
         SecretCommand::Show(path) => Ok(encode(&named(tables, existing(tables, path)?)?)),
+        SecretCommand::ShowDetails(path) => {
+            let (record, rules) = (super::record(tables, path)?, metadata::rules_in_force(tables, path)?);
+            Ok(encode(&SecretDetails { record, metadata: metadata::of(tables, path)?, rules }))
+        }
         SecretCommand::List { prefix, after } => Ok(encode(&page(tables, viewer, prefix, after)?)),
         SecretCommand::Fetch { path, version } => {
             let record = existing(tables, path)?;
             let version = version.unwrap_or(record.current);
             record.check_enabled(version)?;
+            metadata::check_unexpired(tables, &record.id(version), now_ms)?;
             Ok(encode(&SealedSecret { id: record.id(version), ciphertext: value(tables, path, version)? }))
         }
         SecretCommand::Prepare { path, key } => Ok(encode(&next(tables, path, key.as_ref(), now_ms)?)),
@@ -92,6 +99,7 @@ pub fn answer(
         | SecretCommand::Delete { .. }
         | SecretCommand::Share { .. }
         | SecretCommand::Unshare { .. }
+        | SecretCommand::ChangeMetadata { .. }
         | SecretCommand::SetAvailability { .. } => {
             refuse(ErrorCode::InvalidArgument, "a change to a secret is not a query")
         }
@@ -107,7 +115,7 @@ fn named(tables: &impl Tables, record: SecretRecord) -> Result<SecretView, Store
         }
     }
     for client in record.versions.values().map(|version| &version.created_by).chain(record.shares.keys()) {
-        clients.extend(read(tables, &schema::client_name(client))?.map(|name| (*client, name)));
+        clients.extend(principals::name_of(tables, client)?.map(|name| (*client, name)));
     }
     Ok(SecretView { record, keys, clients })
 }
@@ -137,9 +145,11 @@ fn page(tables: &impl Tables, viewer: &Viewer<'_>, prefix: &str, after: &str) ->
 fn next(tables: &impl Tables, path: &SecretPath, key: Option<&Name>, now_ms: u64) -> Result<NextSecret, Stop> {
     let name = match key {
         Some(name) => name.clone(),
-        None => key_facts(tables, super::record(tables, path)?.as_ref())?.name,
+        None => key_name(tables, path, super::record(tables, path)?.as_ref())?,
     };
-    let record = records::key_named(tables, &name)?.ok_or_else(|| not_found(&format!("key named `{name}`")))?;
+    let record = records::key_named(tables, &name)?.ok_or_else(|| {
+        not_found(&format!("key named `{name}`")).with(super::MISSING_KEY, Detail::Text(name.to_string()))
+    })?;
     let mut key = key_view(tables, record, now_ms)?;
     key.versions.retain(|version| Some(version.number) == key.current);
     Ok(NextSecret { id: next_id(tables, path)?, key })

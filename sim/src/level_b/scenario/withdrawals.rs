@@ -9,8 +9,10 @@ use symbolon_protocol::evaluate::{Ciphertext, EncryptionContext, Operation};
 use symbolon_protocol::id::{KeyId, KeyVersion, NodeId};
 use symbolon_protocol::purpose::KeyPurpose;
 use symbolon_protocol::request::{
-    Action, DataRole, KeyCommand, KeyPolicy, SecretCommand, SignedRequest, VersionSelector,
+    Action, Command, DataGrant, DataRole, KeyCommand, KeyPolicy, LoginCommand, LoginMethod, LoginRole, SecretCommand,
+    SessionCommand, SessionSelector, SignedRequest, VersionSelector,
 };
+use symbolon_protocol::state::login_roles::LoginRoleRecord;
 use symbolon_protocol::state::secrets::DEFAULT_KEY;
 use symbolon_protocol::state::secrets::view::SealedSecret;
 use tokio::time::sleep;
@@ -27,8 +29,11 @@ use crate::level_b::evaluation::{Failure, Question, Route};
 const THRESHOLD: usize = 2;
 /// How long holders go on without a majority. It exceeds the default, so that a barrier which overlooks a key ends too early.
 const STALENESS_MS: u32 = 3_000;
-/// When a share of a secret ends by itself: after the partition begins, and before the leases lapse.
-const SHARE_MS: u64 = 1_500;
+/// When a share of a secret or a session ends by itself: after the partition begins, and before the leases lapse.
+const BRIEF_MS: u64 = 1_500;
+const HOUR_MS: u64 = 3_600_000;
+/// The key that sessions use.
+const LOGINS_KEY: &str = "logins";
 const PAUSE: Duration = Duration::from_millis(300);
 /// How long the minority is asked after a withdrawal.
 const AFTER_MS: u64 = 1_000;
@@ -60,7 +65,13 @@ pub(super) async fn play(seed: u64, clocks: Clocks) -> Result<String, String> {
     let removed = world.add_client("removed", &[DataRole::Decrypter], "*").await?;
     let reader = world.add_client("reader", &[DataRole::SecretReader], "own/*").await?;
     let mut accesses = to_ciphertexts(&world, &decrypter, &removed).await?;
+    let [revoked, narrowed, unbrokered, child, brief] = [(); 5].map(|()| world.client.stranger());
+    let logins = Logins::new(&world).await?;
+    accesses.extend(logins.withdrawn([&revoked, &narrowed, &unbrokered, &child]).await?);
+    let expiring = logins.add_role("expiring").await?;
     accesses.extend(to_secrets(&world, &reader).await?);
+    logins.log_in(&expiring, &brief, Some(BRIEF_MS)).await?;
+    accesses.push(logins.access("a session's expiry", &brief, End::At(cluster.now_ms() + BRIEF_MS)));
     cluster.settle().await?;
 
     let majority = cluster.others(&minority);
@@ -127,19 +138,82 @@ async fn to_secrets<'a>(world: &DataWorld, reader: &'a Client) -> Result<Vec<Acc
         let share = SecretCommand::Share { path, client: name("reader")?, until_ms };
         client.withdraw_by(world.any_member()?, &client.command(share.into())).await.map(|_| until_ms)
     };
-    share(unshared.clone(), 3_600_000).await?;
+    share(unshared.clone(), HOUR_MS).await?;
     let unshare = SecretCommand::Unshare { path: unshared, client: name("reader")? };
     let ends = [
         ("a deletion", End::By(client.command(SecretCommand::Delete { path: deleted, version: None }.into()))),
         ("a write without grace", End::By(world.about(put, key, VersionSelector::All))),
         ("the withdrawal of a share", End::By(client.command(unshare.into()))),
-        ("the end of a share", End::At(share(lent, SHARE_MS).await?)),
+        ("the end of a share", End::At(share(lent, BRIEF_MS).await?)),
     ];
     let access = |((what, end), sealed): (_, SealedSecret)| {
         let operation = Operation::ReadSecret { secret: sealed.id, as_current: false };
         Access { what, client: reader, ciphertext: sealed.ciphertext, operation, end }
     };
     Ok(ends.into_iter().zip(stored).map(access).collect())
+}
+
+/// Opens sessions that may decrypt one ciphertext.
+struct Logins<'w> {
+    world: &'w DataWorld,
+    ciphertext: Ciphertext,
+}
+
+/// A login role, and its broker of the same name.
+type Brokered = (LoginRoleRecord, Client);
+
+impl<'w> Logins<'w> {
+    async fn new(world: &'w DataWorld) -> Result<Self, String> {
+        let (admin, key) = (world.admin(), create_key(world, LOGINS_KEY).await?);
+        Ok(Self { world, ciphertext: admin.encrypt(key, &admin.plaintext(), &EncryptionContext::new(), 0).await? })
+    }
+
+    async fn add_role(&self, called: &str) -> Result<Brokered, String> {
+        let (world, broker, called) = (self.world, self.world.client.stranger(), name(called)?);
+        world.order(LoginCommand::AddBroker { name: called.clone(), key: broker.public() }, None).await?;
+        let mut role = LoginRole::new(called.clone(), LoginMethod::AppRole);
+        role.brokers.insert(called.clone());
+        role.data_grants.insert(DataGrant { role: DataRole::Decrypter, pattern: LOGINS_KEY.to_owned() });
+        world.order(LoginCommand::PutRole { role, replace: false }, None).await?;
+        world.cluster.settle().await?;
+        Ok((world.query(world.any_member()?, LoginCommand::ShowRole(called), &[]).await?, broker))
+    }
+
+    async fn log_in(&self, (record, broker): &Brokered, session: &Client, limit_ms: Option<u64>) -> Result<(), String> {
+        let (role, checked, identity) = (record.role.name.clone(), record.requirements(), session.session_key());
+        let open = SessionCommand::Open { role, checked, subject: "job".to_owned(), identity, limit_ms };
+        broker.change_by(self.world.any_member()?, "log in", || broker.command(open.clone().into())).await.map(drop)
+    }
+
+    fn access<'a>(&self, what: &'static str, client: &'a Client, end: End) -> Access<'a> {
+        Access { what, client, ciphertext: self.ciphertext.clone(), operation: Operation::Decrypt, end }
+    }
+
+    /// Each session has a login role of its own, so that no withdrawal hides another.
+    async fn withdrawn<'a>(&self, sessions: [&'a Client; 4]) -> Result<[Access<'a>; 4], String> {
+        let (world, parent, [revoked, narrowed, unbrokered, child]) =
+            (self.world, self.world.client.stranger(), sessions);
+        let open = async |called, session| -> Result<LoginRole, String> {
+            let brokered = self.add_role(called).await?;
+            self.log_in(&brokered, session, None).await.map(|()| brokered.0.role)
+        };
+        open("revoking", revoked).await?;
+        let mut role = open("narrowing", narrowed).await?;
+        role.data_grants.clear();
+        let broker = open("brokering", unbrokered).await?.name;
+        open("parenting", &parent).await?;
+        world.cluster.settle().await?;
+        let open = SessionCommand::OpenChild { identity: child.session_key(), ttl_ms: HOUR_MS, max_ttl_ms: HOUR_MS };
+        parent.change_by(world.any_member()?, "open a child", || parent.command(open.clone().into())).await?;
+        let by_admin = |command: Command| End::By(world.client.command(command));
+        let revoke = SessionCommand::Revoke(SessionSelector::One(revoked.public()));
+        Ok([
+            self.access("a session's revocation", revoked, by_admin(revoke.into())),
+            self.access("a narrower role", narrowed, by_admin(LoginCommand::PutRole { role, replace: true }.into())),
+            self.access("a broker's removal", unbrokered, by_admin(Action::RemoveClient { name: broker }.into())),
+            self.access("a parent's logout", child, End::By(parent.command(SessionCommand::End.into()))),
+        ])
+    }
 }
 
 /// Ends an access through the majority, while its client keeps asking the minority.

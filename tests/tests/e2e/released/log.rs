@@ -17,7 +17,7 @@ use symbolon_tests::Shell;
 use super::{Lines, assert_recorded, fixture};
 
 /// The tags of `Command` that select an area, with the type whose tag follows.
-const AREAS: [(u8, &str); 12] = [
+const AREAS: [(u8, &str); 16] = [
     (120, "BackupCommand"),
     (121, "TimeCommand"),
     (123, "UsageCommand"),
@@ -30,6 +30,10 @@ const AREAS: [(u8, &str); 12] = [
     (130, "DeletionCommand"),
     (131, "ServiceCommand"),
     (132, "SettingsCommand"),
+    (133, "TenantCommand"),
+    (134, "LoginCommand"),
+    (135, "SessionCommand"),
+    (136, "MountCommand"),
 ];
 
 type Tags = &'static [(&'static str, &'static [RangeInclusive<u8>])];
@@ -58,6 +62,11 @@ const VERSION_3: Tags = &[
     ("DeletionCommand", &[1..=3]),
     ("ServiceCommand", &[1..=2, 7..=9]),
     ("SettingsCommand", &[1..=1]),
+    ("SecretCommand", &[12..=12]),
+    ("TenantCommand", &[1..=2, 4..=4]),
+    ("LoginCommand", &[1..=3, 6..=7]),
+    ("SessionCommand", &[1..=5]),
+    ("MountCommand", &[1..=2]),
 ];
 
 fn each(tags: Tags) -> BTreeSet<(&'static str, u8)> {

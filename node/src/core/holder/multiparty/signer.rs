@@ -89,8 +89,6 @@ impl<P: Platform> MultipartySigner<P> {
             Ok(standing) if (standing.core().version, standing.core().epoch) >= (call.version, call.epoch) => {
                 self.signer.await_serials((standing.core(), standing.limits()), coordinator, call.session).await;
             }
-            Err(refusal)
-                if refusal.code == ErrorCode::UnknownClient && !self.replica.may_catch_up_for_unknown_client() => {}
             _ => drop(self.replica.catch_up(CATCH_UP).await),
         }
         self.perform(Caller { coordinator, request }, call).await

@@ -4,6 +4,8 @@ mod deletion;
 mod history;
 mod numbers;
 mod service;
+mod sessions;
+mod tenants;
 mod upkeep;
 
 use super::journey::{import_as, invite, load};

@@ -28,6 +28,8 @@ pub(crate) enum About {
     KeyName,
     /// The secret at a path, and so the key that protects it. Neither need exist.
     Secret,
+    /// A mount, and so every key or secret below it.
+    Mount,
     /// The set of nodes, which operators may change.
     Members,
     /// The rest of the cluster.
@@ -65,6 +67,8 @@ pub(crate) enum Access {
     Proposal,
     /// The participants of the key ceremony.
     Ceremony,
+    /// A broker of the login role, or whoever the session belongs to.
+    Session,
 }
 
 /// One row of the table.

@@ -50,9 +50,10 @@ impl Shortfall<'_> {
     }
 
     /// A refusal that a retry with newer state or other serials may overcome: the holder has or awaits another epoch,
-    /// has not applied an approval yet, or rejects these serials.
+    /// has not applied an approval or a login yet, or rejects these serials.
     fn transient_refusal(&self) -> Option<Refusal> {
-        let transient = [ErrorCode::EpochChanged, ErrorCode::SerialsRefused, ErrorCode::ApprovalNeeded];
+        let transient =
+            [ErrorCode::EpochChanged, ErrorCode::SerialsRefused, ErrorCode::ApprovalNeeded, ErrorCode::UnknownClient];
         self.failed.values().flatten().find(|refusal| transient.contains(&refusal.code)).cloned()
     }
 

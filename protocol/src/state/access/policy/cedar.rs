@@ -164,6 +164,18 @@ impl Statement {
         self.policy.effect() == Effect::Forbid && self.covers_action(scope) && !is_for_others
     }
 
+    /// Whether it applies to somebody who has logged in. A stored `permit` must name a group, because one for every
+    /// client or for a role was not written with outsiders in mind.
+    pub(super) fn applies_to_logins(&self) -> bool {
+        let names_group = match &self.principal {
+            PrincipalConstraint::In(group) | PrincipalConstraint::IsIn(_, group) => {
+                *group.type_name() == self.language.group
+            }
+            PrincipalConstraint::Any | PrincipalConstraint::Eq(_) | PrincipalConstraint::Is(_) => false,
+        };
+        names_group || self.policy.effect() == Effect::Forbid || owner(self.policy.id()).starts_with(super::BUILT_IN)
+    }
+
     /// Whether the statement's constraints match `scope`.
     fn applies_to(&self, scope: &Scope) -> bool {
         // A permit grants only actions of its own schema, and nothing if it has a waiver, which `check` refuses.
@@ -324,8 +336,8 @@ pub(super) struct Prepared {
 }
 
 impl Prepared {
-    pub(super) fn new(scope: Scope, statements: &[Statement]) -> Result<Self, StoreFault> {
-        let applicable = statements.iter().filter(|statement| statement.applies_to(&scope));
+    pub(super) fn new<'a>(scope: Scope, statements: impl Iterator<Item = &'a Statement>) -> Result<Self, StoreFault> {
+        let applicable = statements.filter(|statement| statement.applies_to(&scope));
         let (per_request, settled): (Vec<_>, Vec<_>) = applicable.partition(|statement| statement.reads_context);
         let settled = StatementSet::new(settled)?.evaluate(&scope, &scope.entities, &Context::empty());
         Ok(Self { scope, settled, per_request: StatementSet::new(per_request)? })

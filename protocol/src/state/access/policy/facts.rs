@@ -11,7 +11,10 @@ use crate::format::v1::key_facts::KeyFacts;
 use crate::model::lifecycle::KeyState;
 use crate::model::payload;
 use crate::model::roster::RosterPlan;
+use crate::state::access::principals::Rights;
+use crate::state::keys::parents;
 use crate::state::records::{self, ClientRecord, KeyRecord, VersionRecord};
+use crate::state::rules::Rules;
 
 /// The principal of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,13 +28,12 @@ pub struct Asker {
 }
 
 impl Asker {
-    /// Loads a client's groups from the tables.
+    /// Loads a client's groups from the tables, or a session's groups and roles.
     ///
     /// # Errors
     /// [`StoreFault`] when they cannot be read.
     pub fn of(tables: &impl Tables, client: &ClientRecord) -> Result<Self, StoreFault> {
-        let groups = read(tables, &schema::groups(&client.name))?.unwrap_or_default();
-        Ok(Self { name: client.name.clone(), groups, grants: client.grants.clone() })
+        Ok(Rights::of(tables, client)?.asker)
     }
 
     /// The client's roles on a subject. A role on the cluster requires a grant on `*`.
@@ -56,7 +58,25 @@ impl KeyFacts {
         let version: Option<VersionRecord> = read(tables, &schema::version(&key.id, number))?;
         let version =
             version.ok_or_else(|| StoreFault(format!("version {number} of key `{}` is missing", key.name)))?;
-        Ok(Self::with(key, &version))
+        Self::of_version(tables, key, &version)
+    }
+
+    /// Like [`Self::with`], under the name of the key's parent if it has one.
+    ///
+    /// # Errors
+    /// [`StoreFault`] when the parent cannot be read.
+    pub fn of_version(tables: &impl Tables, key: KeyRecord, version: &VersionRecord) -> Result<Self, StoreFault> {
+        let parent = key.parent;
+        Self::with(key, version).under(tables, parent)
+    }
+
+    /// The same facts under the name of a parent.
+    pub(crate) fn under(self, tables: &impl Tables, parent: Option<KeyId>) -> Result<Self, StoreFault> {
+        let Some(parent) = parent else { return Ok(self) };
+        if !Rules::in_force(tables)?.has_tenants {
+            return Ok(self);
+        }
+        Ok(Self { name: parents::name(tables, &parent, &self.name)?, ..self })
     }
 
     /// The facts of a key, from the given version record.

@@ -6,6 +6,7 @@
 
 mod approval;
 mod cedar;
+mod confinement;
 mod facts;
 mod text;
 
@@ -18,11 +19,13 @@ use crate::base::id::{Digest, Name};
 use crate::base::table::{StoreFault, Tables, read};
 use crate::command::request::DataRole;
 use crate::format::schema::replicated as schema;
+use crate::model::tenant::Tenant;
 use crate::state::records::{ClusterRecord, FIRST_STATE_VERSION};
 use crate::state::rules::{NEWEST, Rules};
 
 pub use self::approval::Approval;
 pub(crate) use self::cedar::Dialect;
+use self::confinement::Confinement;
 pub use self::facts::{Asker, Circumstances, Subject, verb};
 pub use self::text::Fault;
 pub use crate::format::v1::key_facts::KeyFacts;
@@ -102,6 +105,7 @@ impl Decision {
 pub struct Policies {
     dialect: &'static Dialect,
     statements: Vec<cedar::Statement>,
+    has_tenants: bool,
 }
 
 /// The capacity of the cache of compiled policy sets. A cluster has one set, a simulation several at a time.
@@ -152,7 +156,7 @@ impl Policies {
             statements
                 .extend(compile_stored(rules, name.as_str(), text)?.map_err(|fault| damaged(name.as_str(), fault))?);
         }
-        Ok(Self { dialect, statements })
+        Ok(Self { dialect, statements, has_tenants: rules.has_tenants })
     }
 
     /// Prepares the decision for a client, an action and a subject.
@@ -173,7 +177,12 @@ impl Policies {
         let subject = Subject::Key(KeyFacts::missing(asker.name.clone()));
         let scope = cedar::Scope::new(self.dialect, asker, &BTreeSet::new(), "show key", &subject)?;
         let may_forbid = scope.is_none_or(|scope| self.statements.iter().any(|statement| statement.may_forbid(&scope)));
-        Ok(may_forbid || !asker.grants.iter().any(|grant| grant.keys == "*"))
+        Ok(may_forbid || self.confining(asker).is_some() || !asker.grants.iter().any(|grant| grant.keys == "*"))
+    }
+
+    /// The tenant that confines a client or session.
+    pub(crate) fn confining(&self, asker: &Asker) -> Option<Tenant> {
+        confinement::tenants_of(asker).next().filter(|_| self.has_tenants)
     }
 
     /// Like [`Policies::case`], for a client that also has these roles on the subject.
@@ -186,13 +195,25 @@ impl Policies {
         verb: &str,
         subject: &Subject,
     ) -> Result<Case, StoreFault> {
-        let scope = cedar::Scope::new(self.dialect, asker, roles, verb, subject)?;
-        let prepared = scope.map(|scope| cedar::Prepared::new(scope, &self.statements)).transpose()?;
+        let owner = confinement::owning_client(asker).filter(|_| self.has_tenants);
+        let scope = cedar::Scope::new(self.dialect, owner.as_ref().unwrap_or(asker), roles, verb, subject)?;
+        let is_login = self.has_tenants && confinement::is_login(asker);
+        let statements = self.statements.iter().filter(|statement| !is_login || statement.applies_to_logins());
+        let prepared = scope.map(|scope| cedar::Prepared::new(scope, statements)).transpose()?;
+        let confinement =
+            if self.has_tenants { Confinement::of(self.dialect, asker, verb, subject) } else { Confinement::Free };
         let key = match subject {
             Subject::Key(key) => Some(key.name.clone()),
             Subject::Cluster(_) => None,
         };
-        Ok(Case { dialect: self.dialect, client: asker.name.clone(), verb: verb.to_owned(), key, prepared })
+        Ok(Case {
+            dialect: self.dialect,
+            client: asker.name.clone(),
+            verb: verb.to_owned(),
+            key,
+            prepared,
+            confinement,
+        })
     }
 }
 
@@ -218,23 +239,44 @@ pub struct Case {
     key: Option<Name>,
     /// `None` if the schema does not know the action, which is then denied.
     prepared: Option<cedar::Prepared>,
+    confinement: Confinement,
 }
 
 impl Case {
+    /// The same case, forbidden because it reaches outside the client's tenant.
+    pub(crate) fn outside_tenant(self) -> Self {
+        Self { confinement: Confinement::Forbidden(confinement::TENANT), ..self }
+    }
+
+    /// A confined client learns nothing else, such as the policies that apply to another tenant's key.
+    fn confine(&self, path: Option<&str>, findings: impl FnOnce() -> Findings) -> Findings {
+        let forbidden = |rule: &str| Findings { forbids: BTreeSet::from([rule.to_owned()]), ..Findings::default() };
+        self.confinement.forbids(path).map_or_else(findings, forbidden)
+    }
+
+    fn findings(&self, circumstances: &Circumstances<'_>, path: Option<&str>) -> Findings {
+        let evaluate = |prepared: &cedar::Prepared| prepared.evaluate_in(circumstances, path);
+        self.confine(path, || self.prepared.as_ref().map(evaluate).unwrap_or_default())
+    }
+
     /// Whether the decision is the same for every request.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         let settled = |findings: &Findings| {
             findings.denies() || (findings.needs_factor.is_empty() && findings.needs_approval.is_empty())
         };
-        self.prepared.as_ref().is_none_or(|prepared| prepared.settled().is_some_and(settled))
+        match self.confinement {
+            Confinement::Free => self.prepared.as_ref().is_none_or(|prepared| prepared.settled().is_some_and(settled)),
+            Confinement::Forbidden(_) => true,
+            Confinement::PathIn(_) => false,
+        }
     }
 
     /// The decision with or without a second factor, if it does not depend on the other circumstances.
     #[must_use]
     pub fn always(&self, with_factor: bool) -> Option<Decision> {
         let settled = self.prepared.as_ref()?.settled().cloned();
-        settled.map(|findings| Decision::of(findings, with_factor))
+        settled.map(|findings| Decision::of(self.confine(None, || findings), with_factor))
     }
 
     /// Decides a request.
@@ -246,8 +288,7 @@ impl Case {
     /// Like [`Self::decide`], with the path of the secret or derived key that the action is about.
     #[must_use]
     pub fn decide_at(&self, circumstances: &Circumstances<'_>, path: Option<&str>) -> Decision {
-        let findings = self.prepared.as_ref().map(|prepared| prepared.evaluate_in(circumstances, path));
-        Decision::of(findings.unwrap_or_default(), circumstances.with_factor)
+        Decision::of(self.findings(circumstances, path), circumstances.with_factor)
     }
 
     /// Like [`Self::decide`], but returns a refusal that lists the determining policies under `policies`. A request
@@ -279,8 +320,7 @@ impl Case {
 
     /// Like [`Self::judge`], as if a `permit` applied: only the `forbid`s count.
     pub(crate) fn judge_forbids(&self, circumstances: &Circumstances<'_>) -> Result<BTreeSet<Approval>, Refusal> {
-        let mut findings =
-            self.prepared.as_ref().map(|prepared| prepared.evaluate_in(circumstances, None)).unwrap_or_default();
+        let mut findings = self.findings(circumstances, None);
         findings.permits.insert(BUILT_IN.to_owned());
         self.approvals_or_refusal(Decision::of(findings, circumstances.with_factor), None)
     }
@@ -312,6 +352,13 @@ impl Case {
         // The name of a secret's key would reveal to an unauthorised client that the secret exists.
         let key = key.as_ref().filter(|_| !is_about_secret(verb));
         let verb = path.map_or_else(|| verb.clone(), |path| format!("{verb} `{}`", path.escape_debug()));
+        if policies.contains(confinement::TENANT) {
+            // Not the key's name, if the request had only its id.
+            return format!("client `{client}` may not {verb}: that is outside its tenant");
+        }
+        if policies.contains(confinement::SESSION) {
+            return format!("a session may not {verb}: that takes the identity of a client");
+        }
         let own: Vec<String> =
             policies.iter().filter(|name| !name.starts_with(BUILT_IN)).map(|name| format!("`{name}`")).collect();
         if !own.is_empty() {

@@ -9,6 +9,7 @@ use crate::base::table::{StoreFault, Tables, read};
 use crate::command::request::SignedRequest;
 use crate::format::schema::replicated as schema;
 use crate::state::access::policy::Approval;
+use crate::state::access::principals;
 use crate::state::keys::ceremonies;
 use crate::state::records::{self, ClientRecord, KeyRecord};
 
@@ -55,13 +56,14 @@ crate::wire_struct!(ProposalView {
 /// # Errors
 /// [`StoreFault`] when it cannot be read.
 pub fn list(tables: &impl Tables, client: &ClientRecord, all_of_them: bool) -> Result<Vec<ProposalView>, StoreFault> {
-    let (time_ms, groups) = (records::cluster(tables)?.time_ms, groups_of(tables, &client.key)?);
+    let time_ms = records::cluster(tables)?.time_ms;
     let mut views = Vec::new();
     for (_, mut record) in all(tables)? {
         if record.state_at(time_ms) == ProposalState::Waiting {
             record.approvals = current_approvals(tables, time_ms, &record)?;
         }
         let takes_part = ceremonies::of_request(&record.request)?.is_some_and(|ceremony| ceremony.has(&client.key));
+        let groups = groups_of(tables, &client.key, &record)?;
         let concerns = takes_part || record.approvals.iter().any(|approval| groups.contains(&approval.group));
         if all_of_them || concerns || record.client == client.key {
             views.push(view(tables, time_ms, record)?);
@@ -89,7 +91,7 @@ pub fn expired(tables: &impl Tables, span_ms: u64) -> Result<Vec<(Digest, Propos
 }
 
 fn view(tables: &impl Tables, time_ms: u64, record: ProposalRecord) -> Result<ProposalView, StoreFault> {
-    let name_of = |client: &PublicKey| read::<Name>(tables, &schema::client_name(client));
+    let name_of = |client: &PublicKey| principals::name_of(tables, client);
     let (mut approved, mut rejected) = (BTreeSet::new(), BTreeSet::new());
     for (client, voice) in &record.voices {
         if let Some(name) = name_of(client)? {

@@ -34,7 +34,40 @@ fn commands() -> Vec<Command> {
     commands.extend([UsageCommand::Read { from: 0, limit: 1 }, UsageCommand::Trim(end)].map(Command::Usage));
     let set = TimeCommand::Set { time_ms: 1, state_ms: 1, sequence: 0 };
     commands.extend([TimeCommand::Show, set].map(Command::Time));
+    commands.extend(tenancy());
     commands
+}
+
+fn tenancy() -> Vec<Command> {
+    use crate::command::request::*;
+    let (tenant, role, key) = (Tenant::new("acme").unwrap(), name("ci"), identity(120).public());
+    let (subject, digest) = ("job".to_owned(), Digest::from_bytes([3; 32]));
+    vec![
+        TenantCommand::Add(tenant.clone()).into(),
+        TenantCommand::Remove(tenant.clone()).into(),
+        TenantCommand::List.into(),
+        TenantCommand::AddClient { name: name("app"), key, tenant }.into(),
+        LoginCommand::PutRole { role: LoginRole::new(role.clone(), LoginMethod::AppRole), replace: false }.into(),
+        LoginCommand::RemoveRole(role.clone()).into(),
+        LoginCommand::SetSecretId { role: role.clone(), subject: subject.clone(), hash: Some(digest) }.into(),
+        LoginCommand::ShowRole(role.clone()).into(),
+        LoginCommand::AddBroker { name: name("app"), key }.into(),
+        LoginCommand::SetSubjects { client: name("app"), subjects: [].into() }.into(),
+        LoginCommand::ShowSubjects(name("app")).into(),
+        SessionCommand::Open {
+            role: role.clone(),
+            checked: digest,
+            subject,
+            identity: SessionKey::of(&identity(120)),
+            limit_ms: None,
+        }
+        .into(),
+        SessionCommand::Revoke(SessionSelector::Role(role)).into(),
+        SessionCommand::List { role: None, after: None }.into(),
+        SessionCommand::ShowOwn.into(),
+        MountCommand::Remove(name("team/kv"), Engine::Kv).into(),
+        MountCommand::Remove(name("team/kv"), Engine::Transit).into(),
+    ]
 }
 
 fn actions() -> Vec<Action> {
@@ -139,6 +172,7 @@ fn the_roles_grant_exactly_what_the_table_says() {
         let Properties { name: action_name, about, access, .. } = action.properties();
         let covers = |grant: &Grant| match about {
             About::KeyId | About::KeyName => grant.covers(&name(KEY)),
+            About::Mount => grant.covers(&name("team/kv/mount")),
             About::Secret => grant.keys == "*",
             About::Members | About::Cluster => grant.keys == "*",
         };
@@ -158,6 +192,7 @@ fn the_roles_grant_exactly_what_the_table_says() {
                 Access::Roles(_) | Access::DataRoles(..) | Access::Anybody | Access::Always | Access::Administrator => {
                     Ok(())
                 }
+                Access::Session => Err(ErrorCode::PermissionDenied),
                 Access::Proposal | Access::Ceremony => Err(ErrorCode::NotFound),
             };
             assert_eq!(decided(&world, key, grants, action.clone()), expected, "{action_name} with {grants:?}");
@@ -174,7 +209,7 @@ fn the_schema_agrees_with_the_table() {
         let has_policies = matches!(access, Access::Roles(_) | Access::DataRoles(..) | Access::Anybody);
         assert_eq!(
             is_about_key(verb),
-            has_policies.then_some(matches!(about, About::KeyId | About::KeyName | About::Secret)),
+            has_policies.then_some(matches!(about, About::KeyId | About::KeyName | About::Secret | About::Mount)),
             "{verb}"
         );
         let waits = format!(r#"@approval("1 of x") forbid (principal, action == Action::"{verb}", resource);"#);

@@ -75,7 +75,7 @@ pub fn overview(
     let mut page: Vec<KeyRecord> =
         only.map_or(Ok(None), |name| records::key_named(tables, name))?.into_iter().collect();
     if only.is_none() {
-        for (_, id) in tables.scan(schema::KEY_NAMES, &after.map(schema::key_name).unwrap_or_default(), PAGE)? {
+        for (_, id) in tables.scan(&viewer.key_names(), &after.map(schema::key_name).unwrap_or_default(), PAGE)? {
             page.extend(read(tables, &schema::key_record(&decode(&id)?))?);
         }
     }

@@ -22,6 +22,7 @@ use crate::state::audit::revocations::Revocation;
 use crate::state::backup::backups::Inclusion;
 use crate::state::backup::custody;
 use crate::state::backup::snapshot::{SavedClient, SavedKey, Snapshot};
+use crate::state::backup::tenancy::Tenancy;
 use crate::state::handler::Execution;
 use crate::state::keys::classes;
 use crate::state::keys::controls::Controls;
@@ -79,7 +80,7 @@ pub(super) fn load<T: Tables>(
             return refuse(ErrorCode::InvalidArgument, "the uploaded snapshot is incomplete or malformed");
         };
         import_snapshot(tables, cx, snapshot)?;
-        supplement.import(tables)?;
+        supplement.import(tables, cx.index)?;
     }
     Ok(clear(tables, &[schema::RESTORE_CHUNKS])?)
 }
@@ -90,6 +91,9 @@ fn import_snapshot<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>, s
     let &Execution { cluster, index, client: by, .. } = cx;
     forget_snapshot(tables)?;
     clear(tables, &[schema::POLICIES, schema::POLICY_SET, schema::CLASSES, schema::REVOCATIONS])?;
+    if Rules::of(cluster.state_version)?.has_tenants {
+        clear(tables, &Tenancy::TABLES)?;
+    }
     for (name, text) in &snapshot.policies {
         policies::put(tables, cluster, by, name, text)?;
     }

@@ -9,11 +9,14 @@ use crate::base::table::{Overlay, Tables};
 use crate::base::wire::{Wire as _, joined};
 use crate::format::schema::replicated as schema;
 use crate::model::deletion::check_wait;
+use crate::model::secret::SecretPath;
 use crate::model::settings::Setting;
 use crate::state::Stop;
 use crate::state::backup::snapshot::Snapshot;
+use crate::state::backup::tenancy::Tenancy;
 use crate::state::cluster::settings;
 use crate::state::keys::deletion::DeletionStatus;
+use crate::state::secrets::metadata::{self, SecretMetadata};
 
 /// The supplement for one key.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -34,8 +37,12 @@ pub struct Supplement {
     pub settings: BTreeSet<Setting>,
     /// The names of lost keys that the snapshot does not list.
     pub lost_names: BTreeSet<Name>,
+    /// Tenants, login roles and mounts.
+    pub tenancy: Tenancy,
+    /// The rules and labels of secrets.
+    pub secret_metadata: BTreeMap<SecretPath, SecretMetadata>,
 }
-crate::wire_struct!(Supplement { keys, settings, lost_names });
+crate::wire_struct!(Supplement { keys, settings, lost_names, tenancy, secret_metadata });
 
 impl Supplement {
     /// Whether it adds nothing. The snapshot is then loaded alone, as any state version can.
@@ -52,7 +59,9 @@ impl Supplement {
     }
 
     /// Stores it. The extras of a key take effect when one of its versions is activated.
-    pub(super) fn import<T: Tables>(mut self, tables: &mut Overlay<'_, T>) -> Result<(), Stop> {
+    pub(super) fn import<T: Tables>(mut self, tables: &mut Overlay<'_, T>, index: u64) -> Result<(), Stop> {
+        self.tenancy.import(tables, index)?;
+        self.secret_metadata.iter().try_for_each(|(path, saved)| metadata::import(tables, path, saved))?;
         for (id, extras) in &self.keys {
             check_wait(extras.deletion.rules.min_wait_ms)?;
             tables.put(schema::restored_extras(id), extras);

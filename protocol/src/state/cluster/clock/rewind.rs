@@ -15,7 +15,7 @@ use crate::state::audit::revocations::Revocation;
 use crate::state::backup::backups;
 use crate::state::keys::{self, deletion, rotations};
 use crate::state::records::{self, ClientRecord, ClusterRecord, KeyRecord, OperationRecord, VersionRecord};
-use crate::state::secrets::store;
+use crate::state::secrets::{metadata, store};
 use crate::state::shares::{turns, upkeep};
 
 /// The start time of a destruction, and the key and version that it destroys.
@@ -55,6 +55,7 @@ pub(super) fn tables<T: Tables>(
     backups::retime(tables, shift)?;
     deletion::retime(tables, shift)?;
     rewind_secrets(tables, shift)?;
+    metadata::rewind(tables, shift.from_ms, shift.to_ms)?;
     update(tables, schema::KEYS, |key: &mut KeyRecord| clamp(&mut key.created_ms))?;
     for key in all::<KeyRecord>(tables, schema::KEYS)? {
         for version in records::versions(tables, &key.id)? {

@@ -52,8 +52,11 @@ impl Cluster {
     pub(super) fn create_with_rules(&mut self, called: &str, rules: DeletionRules) -> KeyId {
         let (purpose, suite) = (KeyPurpose::Derive, KeySuite::Ed25519);
         let action = create_key_with(called, plan(2, 3), KeyPolicy::for_new_key(), None);
-        let mut body =
-            self.body(ROOT, None, KeyCommand::CreateWithRules { purpose, suite, rules, no_backup: false, action });
+        let mut body = self.body(
+            ROOT,
+            None,
+            KeyCommand::CreateWithRules { purpose, suite, rules, no_backup: false, parent: None, action },
+        );
         body.context.insert(ATTRIBUTE.to_owned(), custody(2, &CUSTODIANS).digest().to_string());
         let key = purpose.key_id(&self.submit(ROOT, &body).unwrap().0);
         self.generate(key, v(1));

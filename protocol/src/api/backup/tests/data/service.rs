@@ -305,3 +305,18 @@ fn only_a_suspended_key_can_disable_every_version() {
     cluster.rotate(key, None);
     assert_eq!(cluster.open_versions(key), [2]);
 }
+
+#[test]
+fn a_poll_tells_another_history_with_the_same_numbers_apart() {
+    use crate::state::backup::service::Changes;
+    let (mut cluster, _, session) = Cluster::with_staged();
+    let Origin { index: since, root, .. } = Origin::of(&cluster.world.tables).unwrap();
+    cluster.report(session, &[]).unwrap();
+    let root_client = records::client_of(&cluster.world.tables, &identity(ROOT).public()).unwrap().unwrap();
+    let answers = [root, Digest::from_bytes([1; 32])].map(|root| {
+        let body = cluster.body(ROOT, None, ServiceCommand::Poll { session, since, root: Some(root), reported: since });
+        let query = crate::state::handler::Query { client: &root_client, body: &body, now_ms: cluster.time_ms };
+        crate::base::wire::decode::<Changes>(&query.answer(&cluster.world.tables).unwrap().unwrap()).unwrap()
+    });
+    assert_eq!(answers, [Changes::None, Changes::Unreported]);
+}

@@ -87,6 +87,13 @@ impl Dialect {
         roles.filter(|role| names.contains(*role)).map(str::to_owned).collect()
     }
 
+    /// Whether an action belongs to a group of actions.
+    pub(in crate::state::access::policy) fn is_in_group(&self, verb: &str, group: &str) -> bool {
+        self.language().is_ok_and(|Language { actions, action, .. }| {
+            actions.is_ancestor_of(&uid(action, group), &uid(action, verb))
+        })
+    }
+
     /// Whether an action applies to a key. `None` if the schema does not know the action.
     pub(crate) fn is_about_key(&self, verb: &str) -> Option<bool> {
         let language = self.language().ok()?;

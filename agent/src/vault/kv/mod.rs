@@ -1,39 +1,38 @@
 //! KV version 2 over secrets. A secret's value is the JSON object as the client wrote it, so no number is ever rounded.
 
+mod metadata;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Map, Value, json};
-use symbolon_client::secrets::{Availability, DEFAULT_KEY, PutOptions, SecretPath, SecretRecord};
+use symbolon_client::mounts::Engine;
+use symbolon_client::secrets::{Availability, PutOptions, SecretDetails, SecretPath, SecretRecord};
 use symbolon_client::{KeyPurpose, now_ms};
 use symbolon_files::escape::excerpt;
 use symbolon_protocol::date::rfc3339_ms;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::limits;
 
+pub(super) use self::metadata::config;
+use self::metadata::numbered;
 use super::{Call, Error, Reply, Result, Verb, bad, data, listing, no_content};
-use crate::backend::{Backend, Failure, Template, fit};
-use crate::fields::{base64, extend, integer};
+use crate::backend::{Age, Backend, Failure, Template};
+use crate::fields::{base64, integer};
 
 /// In Vault every reader gets old versions, so they have the longest grace period that there is.
 const GRACE: Duration = Duration::from_millis(limits::SECRET_GRANT_MS);
 const LISTED: usize = 100_000;
-/// The widest range of versions for which metadata also lists those that are gone.
-const SHOWN_VERSIONS: u32 = 256;
 /// How often a patch starts over because the secret changed.
 const PATCH_ATTEMPTS: usize = 8;
 const CAS_FAILED: &str = "check-and-set parameter did not match the current version";
 
 type Object = BTreeMap<String, Box<RawValue>>;
 
-/// The `@` keeps `db` in the mount `prod` apart from `prod/db` in the default mount.
 pub(super) fn secret_path(mount: &[&str], path: &[&str]) -> String {
-    match mount {
-        ["secret"] => path.join("/"),
-        _ => format!("@{}/{}", mount.join("/"), path.join("/")),
-    }
+    Engine::Kv.prefix(&mount.join("/")) + &path.join("/")
 }
 
 /// Refuses to delete an absent secret if the `other` one that the caller may mean exists.
@@ -49,7 +48,7 @@ pub(super) async fn check_deletion(backend: &Backend, path: &str, other: &str) -
 }
 
 /// Whether a secret exists and the caller may see it.
-async fn is_visible(backend: &Backend, path: &str) -> Result<bool> {
+pub(super) async fn is_visible(backend: &Backend, path: &str) -> Result<bool> {
     let Ok(path) = SecretPath::new(path) else { return Ok(false) };
     match backend.client().show_secret(&path).await {
         Err(error) if matches!(Failure::of(&error), Failure::Denied) => Ok(false),
@@ -82,26 +81,12 @@ pub(super) async fn route(call: &Call<'_>, word: &str, path: &str, body: &[u8]) 
         (Verb::Write, "delete") => secret.set(Some(versions(call)?), Availability::Disabled).await,
         (Verb::Write, "undelete") => secret.set(Some(versions(call)?), Availability::Enabled).await,
         (Verb::Write, "destroy") => secret.set(Some(versions(call)?), Availability::Destroyed).await,
-        (Verb::Read, "metadata") => data(metadata(&secret.record().await?.ok_or_else(Error::absent)?)),
-        (Verb::Write, "metadata") => config(call),
-        (Verb::Patch, "metadata") => secret.record().await?.map_or_else(|| Err(Error::absent()), |_| config(call)),
+        (Verb::Read, "metadata") => metadata::read(&secret.details().await?),
+        (Verb::Write | Verb::Patch, "metadata") => metadata::change(&secret, body).await,
         (Verb::Delete, "metadata") => {
             found(call.backend.lifecycle.delete_secret(&secret.path, None).await)?;
             no_content()
         }
-        _ => Err(Error::unsupported_operation()),
-    }
-}
-
-/// Only the defaults can be set.
-pub(super) fn config(call: &Call<'_>) -> Result<Reply> {
-    let settings = ["max_versions", "cas_required", "delete_version_after", "custom_metadata"];
-    match (call.verb, settings.into_iter().find(|name| call.fields.is_set(name))) {
-        (Verb::Read, _) => data(json!({"max_versions": 0, "cas_required": false, "delete_version_after": "0s"})),
-        (Verb::Write | Verb::Patch, Some(name)) => {
-            bad(format!("`{name}` is not supported: the cluster would not enforce or keep it"))
-        }
-        (Verb::Write | Verb::Patch, None) => no_content(),
         _ => Err(Error::unsupported_operation()),
     }
 }
@@ -144,6 +129,15 @@ impl Secret<'_> {
         Ok(found(self.backend.client().show_secret(&self.path).await)?.map(|view| view.record))
     }
 
+    async fn details(&self) -> Result<SecretDetails> {
+        if self.backend.is_upgraded().await? {
+            return Ok(self.backend.client().secret_details(&self.path).await?);
+        }
+        let mut details = SecretDetails::default();
+        details.record = self.record().await?;
+        Ok(details)
+    }
+
     async fn read(&self) -> Result<Reply> {
         #[derive(Serialize)]
         struct Data {
@@ -168,12 +162,13 @@ impl Secret<'_> {
     async fn version(&self) -> Result<(Option<Box<RawValue>>, Value)> {
         let wanted = u32::try_from(self.call.fields.integer("version")?.unwrap_or(0)).ok().filter(|number| *number > 0);
         let secret = found(self.backend.client().get_secret(&self.path, wanted).await)?;
-        let record = self.record().await?.ok_or_else(Error::absent)?;
+        let details = self.details().await?;
+        let record = details.record.as_ref().ok_or_else(Error::absent)?;
         let number = secret.as_ref().map_or(wanted.unwrap_or(record.current), |secret| secret.version);
         if number > record.latest {
             return Err(Error::absent());
         }
-        Ok((secret.map(|secret| as_object(&secret.value)).transpose()?, numbered_metadata(&record, number)))
+        Ok((secret.map(|secret| as_object(&secret.value)).transpose()?, numbered(&details, number)))
     }
 
     /// The highest version, if `cas` names the current one. They differ after `symbolon secret rollback`.
@@ -196,10 +191,14 @@ impl Secret<'_> {
 
     async fn patch(&self, patch: &RawValue) -> Result<Reply> {
         for _ in 0..PATCH_ATTEMPTS {
-            let record = self.record().await?.ok_or_else(Error::absent)?;
-            let latest = self.check_cas(Some(&record))?;
+            let details = self.details().await?;
+            let record = details.record.as_ref().ok_or_else(Error::absent)?;
+            if details.rules.requires_check_and_set && self.cas()?.is_none() {
+                return bad("check-and-set parameter required for this call");
+            }
+            let latest = self.check_cas(Some(record))?;
             let Some(before) = found(self.backend.client().get_secret(&self.path, None).await)? else {
-                return Ok(Reply { status: 404, ..Reply::new(numbered_metadata(&record, record.current)) });
+                return Ok(Reply { status: 404, ..Reply::new(numbered(&details, record.current)) });
             };
             let after = merged(Some(&as_object(&before.value)?), patch)?;
             if let Some(response) = self.put(after.get(), Some(latest)).await? {
@@ -224,23 +223,19 @@ impl Secret<'_> {
             Err(error) if error.code() == ErrorCode::AlreadyExists => return Ok(None),
             result => result?.version,
         };
+        // The write is done, and a writer need not be allowed to see it.
+        let details = self.details().await.ok().filter(|details| details.record.is_some());
         let time = rfc3339_ms(now_ms());
-        data(json!({"version": version, "created_time": time, "deletion_time": "", "destroyed": false, "custom_metadata": null})).map(Some)
+        let plain = json!({"version": version, "created_time": time, "deletion_time": "", "destroyed": false, "custom_metadata": null});
+        data(details.zip(version).map_or(plain, |(details, version)| numbered(&details, version))).map(Some)
     }
 
     async fn provide_key(&self) -> Result<()> {
-        if found(self.backend.client().secret_key(&self.path, None).await)?
-            .is_some_and(|key| key.view.current.is_some())
-        {
-            return Ok(());
-        }
-        let created = self.backend.generator.provide(&fit(DEFAULT_KEY)?, Template::new(KeyPurpose::Encrypt)).await;
+        let Some(name) = self.backend.client().missing_default_key(&self.path).await else { return Ok(()) };
+        let created = self.backend.generator.provide(&name, Template::new(KeyPurpose::Encrypt)).await;
         created.map(drop).map_err(|error| {
-            let Error { status, message } = error.into();
-            Error::new(
-                status,
-                format!("{message}; secrets need `symbolon key create {DEFAULT_KEY} --purpose encrypt` first"),
-            )
+            let Error { status, message, .. } = error.into();
+            Error::new(status, format!("{message}; secrets need `symbolon key create {name} --purpose encrypt` first"))
         })
     }
 
@@ -293,40 +288,6 @@ fn subkeys(object: &Map<String, Value>, depth: i64) -> Value {
     Value::Object(object.iter().map(|(name, value)| (name.clone(), below(value))).collect())
 }
 
-/// A version that is no longer kept shows as destroyed, with the time of the next that is.
-fn version_metadata(record: &SecretRecord, number: u32) -> Value {
-    let next = record.versions.range(number..).next().or(record.versions.last_key_value());
-    let (deleted, destroyed) = match record.closed.get(&number) {
-        Some((Availability::Disabled, time_ms)) => (rfc3339_ms(*time_ms), false),
-        closed => (String::new(), closed.is_some() || !record.versions.contains_key(&number)),
-    };
-    json!({"created_time": rfc3339_ms(next.map_or(0, |(_, version)| version.created_ms)), "deletion_time": deleted, "destroyed": destroyed})
-}
-
-fn numbered_metadata(record: &SecretRecord, number: u32) -> Value {
-    let mut metadata = version_metadata(record, number);
-    extend(&mut metadata, json!({"version": number, "custom_metadata": null}));
-    metadata
-}
-
-fn metadata(record: &SecretRecord) -> Value {
-    let kept = u32::try_from(limits::SECRET_VERSIONS).unwrap_or(u32::MAX);
-    let first_kept = record.versions.keys().next().copied().unwrap_or(1);
-    let oldest = if record.latest > kept { first_kept } else { 0 };
-    // A restore skips many numbers, and those are not listed.
-    let is_dense = record.latest.saturating_sub(oldest) <= SHOWN_VERSIONS;
-    let numbers: Vec<u32> =
-        if is_dense { (oldest.max(1)..=record.latest).collect() } else { record.versions.keys().copied().collect() };
-    let versions: Map<_, _> =
-        numbers.into_iter().map(|number| (number.to_string(), version_metadata(record, number))).collect();
-    let times = || record.versions.values().map(|version| version.created_ms);
-    json!({
-        "current_version": record.current, "oldest_version": oldest, "versions": versions,
-        "created_time": rfc3339_ms(times().min().unwrap_or(0)), "updated_time": rfc3339_ms(times().max().unwrap_or(0)),
-        "max_versions": 0, "cas_required": false, "delete_version_after": "0s", "custom_metadata": null,
-    })
-}
-
 /// The secrets and folders directly in a folder.
 async fn list(backend: &Backend, folder: &str) -> Result<Reply> {
     let prefix = if folder.is_empty() || folder.ends_with('/') { folder.to_owned() } else { format!("{folder}/") };
@@ -337,9 +298,15 @@ async fn list(backend: &Backend, folder: &str) -> Result<Reply> {
         names.extend(below.filter_map(|rest| rest.split_inclusive('/').next()).map(str::to_owned));
         (after, seen) = (page.next, seen + page.secrets.len().max(1));
         if after.is_none() || seen >= LISTED {
-            return listing(names, after.is_some());
+            break;
         }
     }
+    // A tool that deletes all that it finds in `secret` must not find the other mounts.
+    let is_mount = |name: &String| prefix.is_empty() && name.starts_with('@') && name.ends_with('/');
+    if names.iter().any(is_mount) && backend.mounts(Engine::Kv.default_path(), Age::Recent).await?.is_strict {
+        names.retain(|name| !is_mount(name));
+    }
+    listing(names, after.is_some())
 }
 
 #[cfg(test)]

@@ -1,0 +1,78 @@
+//! Who an identity is to the cluster: its tenant, and its session.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use symbolon_client::logins::{Caller, Session};
+use symbolon_client::tenants::Tenant;
+use symbolon_client::{Error, now_ms};
+use symbolon_protocol::error::ErrorCode;
+
+use super::{Age, Backend, Cache};
+
+#[derive(Default)]
+pub(super) struct Known {
+    /// Whether the cluster has reached state version 3, which it never leaves.
+    is_upgraded: AtomicBool,
+    version_check: Cache<(), bool>,
+    caller: Cache<(), Arc<Caller>>,
+    /// The tenant that a majority of the voters last confirmed.
+    tenant: Mutex<Option<Option<Tenant>>>,
+}
+
+impl Known {
+    pub(super) fn of_session() -> Self {
+        Self { is_upgraded: AtomicBool::new(true), caller: Cache::about_session(), ..Self::default() }
+    }
+}
+
+impl Backend {
+    /// Whether the cluster is at state version 3 or later. An earlier one would log each question about tenants, mounts,
+    /// sessions or the metadata of secrets as a refusal.
+    pub(crate) async fn is_upgraded(&self) -> Result<bool, Error> {
+        let Known { is_upgraded, version_check, .. } = &self.known;
+        if !is_upgraded.load(Ordering::Relaxed) {
+            let ask = async { self.client.supports_deletion().await.map(Some) };
+            is_upgraded.fetch_or(version_check.get(&(), Age::Recent, ask).await? == Some(true), Ordering::Relaxed);
+        }
+        Ok(is_upgraded.load(Ordering::Relaxed))
+    }
+
+    /// `None` below state version 3.
+    pub(crate) async fn caller(&self, age: Age) -> Result<Option<Arc<Caller>>, Error> {
+        if !self.is_upgraded().await? {
+            return Ok(None);
+        }
+        self.known.caller.get(&(), age, async { Ok(Some(Arc::new(self.client.caller().await?))) }).await
+    }
+
+    /// `None` if the identity is a client, or a session that has ended. The holders check that again at each use.
+    pub(crate) async fn session(&self, age: Age) -> Result<Option<Session>, Error> {
+        let ask = async |age| match self.caller(age).await {
+            Err(error) if error.code() == ErrorCode::UnknownClient => Ok(None),
+            caller => caller.map(|caller| caller.and_then(|caller| caller.session.clone())),
+        };
+        match ask(age).await? {
+            // Another agent may have renewed it.
+            Some(session) if session.ends_ms <= now_ms() => ask(Age::Fresh).await,
+            session => Ok(session),
+        }
+    }
+
+    /// The tenant that names are relative to.
+    pub(crate) async fn tenant(&self) -> Result<Option<Tenant>, Error> {
+        let Some(caller) = Box::pin(self.caller(Age::Recent)).await? else { return Ok(None) };
+        let confirmed = || self.known.tenant.lock().unwrap_or_else(PoisonError::into_inner);
+        if confirmed().as_ref() == Some(&caller.tenant) {
+            return Ok(caller.tenant.clone());
+        }
+        let tenant = Box::pin(self.client.tenant()).await?;
+        *confirmed() = Some(tenant.clone());
+        Ok(tenant)
+    }
+
+    /// What the names of its keys start with: its tenant and a slash, or nothing.
+    pub(crate) async fn root(&self) -> Result<String, Error> {
+        Ok(self.tenant().await?.map(|tenant| format!("{tenant}/")).unwrap_or_default())
+    }
+}

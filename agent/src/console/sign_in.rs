@@ -1,0 +1,128 @@
+//! Signing in to the console with OpenID Connect. The browser keeps the secret of an attempt, and then the session's token, in cookies.
+
+use std::time::Duration;
+
+use hyper::header::{HeaderValue, LOCATION, SET_COOKIE};
+use symbolon_client::logins::SessionKey;
+use symbolon_client::oidc::{Attempt, DEFAULT_SCOPE, NONCE_PREFIX, SignIn, random_text};
+use zeroize::Zeroizing;
+
+use super::Failure;
+use crate::credentials::{Bearer, Credentials};
+use crate::http::{Request, Response, respond};
+use crate::login::{Broker, ConsoleLogin, Login, Nonce, Purpose};
+
+const SESSION: &str = "symbolon-session";
+const ATTEMPT: &str = "symbolon-sign-in";
+const CALLBACK: &str = "/oidc/callback";
+const ATTEMPT_LIFETIME: Duration = Duration::from_secs(600);
+const SIGNED_OUT: &str = "You have signed out. Open the console's address to sign in again.\n";
+
+fn cookie<'a>(request: &'a Request, name: &str) -> Option<&'a str> {
+    request.header("cookie")?.split(';').find_map(|pair| pair.trim().strip_prefix(name)?.strip_prefix('='))
+}
+
+pub(super) fn session_token(request: &Request) -> Option<&str> {
+    cookie(request, SESSION)
+}
+
+/// The response, if the request is a step of signing in or out.
+pub(super) async fn handle(
+    credentials: &Credentials,
+    request: &Request,
+    bearer: Option<&Bearer>,
+) -> Result<Option<Response>, Failure> {
+    let Some((broker, console)) = credentials.broker().and_then(|broker| Some((broker, broker.console.as_ref()?)))
+    else {
+        return Ok(None);
+    };
+    let flow = Flow { broker, console, request };
+    Ok(Some(match (request.path(), bearer) {
+        (CALLBACK, _) => flow.finish().await?,
+        ("/logout", _) => flow.sign_out(credentials).await?,
+        (_, None) if request.header("authorization").is_none() => flow.begin().await?,
+        _ => return Ok(None),
+    }))
+}
+
+struct Flow<'a> {
+    broker: &'a Broker,
+    console: &'a ConsoleLogin,
+    request: &'a Request,
+}
+
+fn nonce(attempt: &Attempt) -> String {
+    format!("{NONCE_PREFIX}{}", attempt.state())
+}
+
+impl Flow<'_> {
+    fn redirect_uri(&self) -> String {
+        format!("{}{CALLBACK}", self.console.settings.url.trim_end_matches('/'))
+    }
+
+    async fn issuer(&self) -> Result<SignIn, Failure> {
+        let ConsoleLogin { settings, client_secret } = self.console;
+        let rule = self.broker.token_rule(self.request.peer(), &settings.role).await?;
+        let (web, discovery) = self.broker.discover(&rule.issuer).await?;
+        let (secret, scope) = (client_secret.as_ref().map(|secret| secret.as_str()), settings.scope.as_deref());
+        Ok(SignIn::new(web, discovery, (&rule.audience, secret), scope.unwrap_or(DEFAULT_SCOPE)))
+    }
+
+    fn with_cookie(&self, mut response: Response, name: &str, value: &str, lifetime: Duration) -> Response {
+        let secure = if self.console.settings.url.starts_with("https://") { "; Secure" } else { "" };
+        let cookie = format!("{name}={value}; Path=/; Max-Age={}; HttpOnly; SameSite=Lax{secure}", lifetime.as_secs());
+        response.headers_mut().extend(HeaderValue::try_from(cookie).ok().map(|cookie| (SET_COOKIE, cookie)));
+        response
+    }
+
+    async fn begin(&self) -> Result<Response, Failure> {
+        // Tabs that sign in together share an attempt, since they share the cookie.
+        let known = cookie(self.request, ATTEMPT).filter(|known| known.len() == random_text().len());
+        let attempt = Attempt(known.map_or_else(random_text, |known| Zeroizing::new(known.to_owned())));
+        let url = self.issuer().await?.authorization_url(&attempt, &self.redirect_uri(), &nonce(&attempt))?;
+        Ok(self.with_cookie(redirect(&url)?, ATTEMPT, &attempt.0, ATTEMPT_LIFETIME))
+    }
+
+    async fn finish(&self) -> Result<Response, Failure> {
+        let (attempt, query) = (cookie(self.request, ATTEMPT), self.request.uri().query().unwrap_or_default());
+        let attempt = attempt.map(|secret| Attempt(Zeroizing::new(secret.to_owned())));
+        let Some(attempt) = attempt.filter(|attempt| SignIn::is_answer(attempt, query)) else {
+            let message = format!(
+                "this sign-in did not begin in this browser, or took too long: open {}",
+                self.console.settings.url
+            );
+            return Err(Failure::new(400, message));
+        };
+        let (peer, role) = (self.request.peer(), self.console.settings.role.as_str());
+        let (issuer, redirect_uri) = (self.issuer().await?, self.redirect_uri());
+        let id_token = self.broker.exchange(peer, role, issuer.finish(&attempt, &redirect_uri, query)).await?;
+        let ((token, identity), nonce) = (self.broker.minter().mint(Purpose::Console), nonce(&attempt));
+        let login = Login { peer, role, credential: &id_token, nonce: Nonce::Required(&nonce), lifetime: None };
+        let opened = self.broker.open(&login, SessionKey::of(&identity)).await?;
+        Ok(self.with_cookie(redirect("/")?, SESSION, &token, opened.ttl))
+    }
+
+    async fn sign_out(&self, credentials: &Credentials) -> Result<Response, Failure> {
+        if self.request.header("sec-fetch-site").is_some_and(|site| !matches!(site, "same-origin" | "none")) {
+            return Err(Failure::new(403, "another site cannot sign you out"));
+        }
+        if let Some(bearer) =
+            credentials.by_session(Purpose::Console, session_token(self.request).unwrap_or_default()).await?
+        {
+            bearer.backend.lifecycle.end_session().await?;
+        }
+        Ok(self.with_cookie(
+            respond(200, "text/plain; charset=utf-8", SIGNED_OUT.to_owned()),
+            SESSION,
+            "",
+            Duration::ZERO,
+        ))
+    }
+}
+
+fn redirect(url: &str) -> Result<Response, Failure> {
+    let location = HeaderValue::try_from(url).map_err(|_| Failure::new(503, "the issuer's address is invalid"))?;
+    let mut response = respond(303, "text/plain; charset=utf-8", String::new());
+    response.headers_mut().insert(LOCATION, location);
+    Ok(response)
+}

@@ -1,0 +1,84 @@
+//! Limits failed logins for each address and login role. No credential can be guessed, so the limit protects the cluster
+//! and the log, and never locks out a valid one.
+
+use std::collections::HashMap;
+use std::net::{IpAddr, Ipv6Addr};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use symbolon_client::Name;
+
+/// Failures that are allowed at once.
+const BURST: u32 = 20;
+/// After those, one is allowed in this time.
+const INTERVAL: Duration = Duration::from_secs(1);
+const MAX_SOURCES: usize = 50_000;
+
+/// An address, and the role unless that is unknown.
+pub(super) type Source = (IpAddr, Option<Name>);
+
+/// One subscriber has a whole IPv6 network.
+pub(super) fn network(address: IpAddr) -> IpAddr {
+    match address.to_canonical() {
+        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
+        address @ IpAddr::V4(_) => address,
+    }
+}
+
+fn has_room(forgiven: Instant, now: Instant) -> bool {
+    forgiven.saturating_duration_since(now) <= INTERVAL * (BURST - 1)
+}
+
+/// For each source, when all its failures are forgiven.
+#[derive(Default)]
+pub(super) struct Limiter(Mutex<HashMap<Source, Instant>>);
+
+impl Limiter {
+    fn sources(&self) -> MutexGuard<'_, HashMap<Source, Instant>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn allows(&self, source: &Source, now: Instant) -> bool {
+        self.sources().get(source).is_none_or(|until| has_room(*until, now))
+    }
+
+    /// Counts a failure, unless it is one too many.
+    pub(super) fn admits_failure(&self, source: Source, now: Instant) -> bool {
+        let mut sources = self.sources();
+        if sources.len() >= MAX_SOURCES {
+            // The worst are kept.
+            sources.retain(|_, until| until.saturating_duration_since(now) > INTERVAL * (BURST / 2));
+            if sources.len() >= MAX_SOURCES / 2 {
+                sources.clear();
+            }
+        }
+        let until = sources.entry(source).or_insert(now);
+        let is_admitted = has_room(*until, now);
+        if is_admitted {
+            *until = now.max(*until) + INTERVAL;
+        }
+        is_admitted
+    }
+}
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_source_fails_twenty_times_and_then_once_a_second() {
+        let source = |address: &str, role: &str| (network(address.parse().unwrap()), Name::new(role).ok());
+        let (limiter, now, guesser) = (Limiter::default(), Instant::now(), source("2001:db8::1", "ci"));
+        for _ in 0..BURST {
+            assert!(limiter.admits_failure(guesser.clone(), now));
+        }
+        assert!(!limiter.admits_failure(guesser.clone(), now));
+        assert!(!limiter.allows(&source("2001:db8::2", "ci"), now));
+        assert!(
+            limiter.allows(&source("2001:db8:0:1::1", "ci"), now)
+                && limiter.allows(&source("2001:db8::1", "staff"), now)
+        );
+        assert!(limiter.allows(&guesser, now + INTERVAL));
+    }
+}

@@ -1,0 +1,238 @@
+//! Logins (`docs/logins.md`): the broker checks a credential against a login role, and asks the cluster for a session. The
+//! credential goes no further.
+
+mod issuers;
+mod jwt;
+mod limiter;
+mod token;
+
+use std::collections::HashSet;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use symbolon_client::logins::{LoginRoleRecord, SessionKey, TokenRule};
+use symbolon_client::oidc::{Discovery, Web};
+use symbolon_client::{Error, Name};
+use symbolon_files::escape;
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::internal::secret_id_hash;
+use zeroize::Zeroizing;
+
+use self::issuers::Issuers;
+pub(crate) use self::jwt::Nonce;
+use self::limiter::{Limiter, Source, network};
+pub(crate) use self::token::{Minter, Purpose, Sessions};
+use crate::backend::{Age, Backend, Cache};
+use crate::config::{ConsoleSettings, LoginSettings};
+use crate::credentials::read_secret;
+
+/// What an agent without a broker answers.
+pub(crate) const NO_BROKER: &str = "this agent serves no logins: start it with --broker, or configure [login]";
+const UNKNOWN_ROLE: &str = "there is no such login role, or this agent is not its broker";
+
+/// Why a login failed. The broker has logged it, unless it is one of too many.
+pub(crate) enum Failure {
+    Refused(String),
+    Limited,
+    Unavailable(Error),
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self::Unavailable(error)
+    }
+}
+
+impl std::fmt::Display for Failure {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Refused(reason) => f.write_str(reason),
+            Self::Limited => f.write_str("too many failed logins from this address: wait a moment"),
+            Self::Unavailable(error) => f.write_str(error.message()),
+        }
+    }
+}
+
+/// A request to log in.
+pub(crate) struct Login<'a> {
+    pub(crate) peer: IpAddr,
+    pub(crate) role: &'a str,
+    /// A signed token or a secret id.
+    pub(crate) credential: &'a str,
+    pub(crate) nonce: Nonce<'a>,
+    /// A fixed lifetime in place of the role's.
+    pub(crate) lifetime: Option<Duration>,
+}
+
+/// A session that was opened.
+pub(crate) struct Opened {
+    pub(crate) role: Arc<LoginRoleRecord>,
+    pub(crate) subject: String,
+    /// How long it lasts unless it is renewed.
+    pub(crate) ttl: Duration,
+}
+
+/// How people sign in to the console.
+pub(crate) struct ConsoleLogin {
+    pub(crate) settings: ConsoleSettings,
+    pub(crate) client_secret: Option<Zeroizing<String>>,
+}
+
+pub(crate) struct Broker {
+    minter: Arc<Minter>,
+    issuers: Issuers,
+    roles: Cache<Name, Arc<LoginRoleRecord>>,
+    /// The roles that it brokers. Asking for any other counts against one limit.
+    listed: Mutex<HashSet<Name>>,
+    /// Whether that list is recent.
+    listing: Cache<(), ()>,
+    limiter: Limiter,
+    pub(crate) console: Option<ConsoleLogin>,
+}
+
+impl Broker {
+    pub(crate) fn new(backend: Arc<Backend>, settings: LoginSettings) -> Result<Self, Error> {
+        let console = settings.console.map(|settings| {
+            let secret = settings.client_secret_file.as_deref().map(read_secret).transpose()?;
+            Ok::<_, Error>(ConsoleLogin {
+                settings,
+                client_secret: secret.map(|text| Zeroizing::new(text.trim().to_owned())),
+            })
+        });
+        Ok(Self {
+            minter: Minter::new(&backend, &[]),
+            issuers: Issuers::new(settings.issuers)?,
+            roles: Cache::default(),
+            listed: Mutex::default(),
+            listing: Cache::default(),
+            limiter: Limiter::default(),
+            console: console.transpose()?,
+        })
+    }
+
+    pub(crate) const fn minter(&self) -> &Arc<Minter> {
+        &self.minter
+    }
+
+    /// Checks a login, and opens a session.
+    pub(crate) async fn open(&self, login: &Login<'_>, key: SessionKey) -> Result<Opened, Failure> {
+        let opened = Box::pin(self.limited(login.peer, login.role, |age| self.try_open(login, key, age))).await?;
+        let (role, subject) = (&opened.role.role.name, escape::line(&opened.subject));
+        tracing::info!("{subject} logged in as {role} from {}: session {}", login.peer, key.public);
+        Ok(opened)
+    }
+
+    /// The rule of a role that takes tokens.
+    pub(crate) async fn token_rule(&self, peer: IpAddr, role: &str) -> Result<TokenRule, Failure> {
+        let find = |age| async move {
+            let no_token = || Failure::Refused("this login role takes a secret id".to_owned());
+            self.role(role, age).await?.role.method.token_rule().cloned().ok_or_else(no_token)
+        };
+        Box::pin(self.limited(peer, role, find)).await
+    }
+
+    /// A client for an issuer, and its endpoints.
+    pub(crate) async fn discover(&self, issuer: &str) -> Result<(Web, Discovery), Error> {
+        let issuer = self.issuers.named(issuer);
+        Ok((issuer.web(), issuer.discovery().await?))
+    }
+
+    /// Exchanges a code for a token, unless too many logins have failed.
+    pub(crate) async fn exchange<T>(
+        &self,
+        peer: IpAddr,
+        role: &str,
+        exchange: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Failure> {
+        if !self.limiter.allows(&self.source(peer, role), Instant::now()) {
+            return Err(Failure::Limited);
+        }
+        exchange.await.map_err(|error| {
+            self.limiter.admits_failure(self.source(peer, role), Instant::now());
+            self.logged(peer, role, Failure::Unavailable(error))
+        })
+    }
+
+    fn source(&self, peer: IpAddr, role: &str) -> Source {
+        (network(peer), Name::new(role).ok().filter(|role| self.is_listed(role)))
+    }
+
+    fn is_listed(&self, role: &Name) -> bool {
+        self.listed.lock().unwrap_or_else(PoisonError::into_inner).contains(role)
+    }
+
+    /// An unknown role is not named: it may be a misplaced secret.
+    fn logged(&self, peer: IpAddr, role: &str, failure: Failure) -> Failure {
+        let shown = self.source(peer, role).1.map_or_else(|| "an unknown role".to_owned(), |role| role.to_string());
+        tracing::warn!("a login as {shown} from {peer} failed: {}", escape::line(&failure.to_string()));
+        failure
+    }
+
+    /// Runs a step with what is cached. Within the limit, a refusal is logged, and first checked against the cluster's
+    /// state: the role may just have been changed.
+    async fn limited<T, F: Future<Output = Result<T, Failure>>>(
+        &self,
+        peer: IpAddr,
+        role: &str,
+        step: impl Fn(Age) -> F,
+    ) -> Result<T, Failure> {
+        let is_within_limit = || self.limiter.admits_failure(self.source(peer, role), Instant::now());
+        match step(Age::Recent).await {
+            Ok(done) => return Ok(done),
+            Err(Failure::Unavailable(error)) if is_outdated(&error) => {}
+            Err(failure @ Failure::Unavailable(_)) if is_within_limit() => return Err(self.logged(peer, role, failure)),
+            Err(failure @ Failure::Unavailable(_)) => return Err(failure),
+            Err(_) if is_within_limit() => {}
+            Err(_) => return Err(Failure::Limited),
+        }
+        step(Age::Fresh).await.map_err(|failure| self.logged(peer, role, failure))
+    }
+
+    async fn role(&self, name: &str, age: Age) -> Result<Arc<LoginRoleRecord>, Failure> {
+        let unknown = || Failure::Refused(UNKNOWN_ROLE.to_owned());
+        let (name, client) = (Name::new(name).map_err(|_| unknown())?, self.minter.owner().client());
+        // A mistyped role id may be a secret, and so must not reach the nodes' logs.
+        if !self.is_listed(&name) {
+            let list = async {
+                let names = client.login_roles().await?.into_iter().map(|record| record.role.name).collect();
+                *self.listed.lock().unwrap_or_else(PoisonError::into_inner) = names;
+                Ok(Some(()))
+            };
+            self.listing.get(&(), age, list).await?;
+            self.is_listed(&name).then_some(()).ok_or_else(unknown)?;
+        }
+        let ask = async {
+            match client.login_role(&name).await {
+                Err(error) if matches!(error.code(), ErrorCode::NotFound | ErrorCode::PermissionDenied) => {
+                    self.listed.lock().unwrap_or_else(PoisonError::into_inner).remove(&name);
+                    Ok(None)
+                }
+                found => Ok(Some(Arc::new(found?))),
+            }
+        };
+        self.roles.get(&name, age, ask).await?.ok_or_else(unknown)
+    }
+
+    async fn try_open(&self, login: &Login<'_>, key: SessionKey, age: Age) -> Result<Opened, Failure> {
+        let role = self.role(login.role, age).await?;
+        let subject = self.subject(&role, login).await?;
+        self.minter.owner().client().open_session(&role, &subject, key, login.lifetime).await?;
+        let [ttl, max_ttl] = [role.role.ttl_ms, role.role.max_ttl_ms].map(Duration::from_millis);
+        Ok(Opened { ttl: login.lifetime.unwrap_or(ttl).min(max_ttl), role, subject })
+    }
+
+    async fn subject(&self, role: &LoginRoleRecord, login: &Login<'_>) -> Result<String, Failure> {
+        let Some(rule) = role.role.method.token_rule() else {
+            let hash = secret_id_hash(login.credential);
+            let subject = role.secret_ids.iter().find(|(_, known)| **known == hash).map(|(subject, _)| subject.clone());
+            return subject.ok_or_else(|| Failure::Refused("invalid role or secret ID".to_owned()));
+        };
+        jwt::subject(rule, &jwt::verify(&self.issuers.named(&rule.issuer), rule, login.credential).await?, login.nonce)
+    }
+}
+
+/// Whether the cluster refused a session because the role has changed since it was read.
+fn is_outdated(error: &Error) -> bool {
+    matches!(error.code(), ErrorCode::WrongState | ErrorCode::PermissionDenied) && !error.may_take_effect()
+}

@@ -1,0 +1,133 @@
+//! The tokens of sessions (`docs/spec/logins.md`). The private key of a session follows from its token and from the identity of the
+//! agent, so agents keep no state, and a token is useless without one.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use base64::Engine as _;
+use hmac::{Hmac, Mac as _};
+use sha2::{Digest as _, Sha256};
+use subtle::ConstantTimeEq as _;
+use symbolon_protocol::identity::Identity;
+use symbolon_protocol::wire::{Bytes, encode};
+use zeroize::Zeroizing;
+
+use crate::backend::{Backend, random};
+use crate::fields::{URL_SAFE, decode};
+
+const PREFIX: &str = "sym.";
+const HINT_BYTES: usize = 8;
+const NONCE_BYTES: usize = 20;
+const TAG_BYTES: usize = 17;
+/// Sessions whose caches are kept, in each of two generations.
+const RECENT: usize = 2048;
+
+type Hint = [u8; HINT_BYTES];
+type Secret = Zeroizing<[u8; 32]>;
+
+/// Where a token is valid. AWS sends its session token beside a signature, so that one must not be a bearer token.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Purpose {
+    Token,
+    Aws,
+    Console,
+}
+
+impl Purpose {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Token => "token",
+            Self::Aws => "aws",
+            Self::Console => "console",
+        }
+    }
+}
+
+fn mac(key: &[u8; 32], parts: &[&[u8]]) -> Secret {
+    // HMAC pads a short key with zeros.
+    let mut block = Zeroizing::new([0; 64]);
+    block.iter_mut().zip(key).for_each(|(byte, own)| *byte = *own);
+    let message = Zeroizing::new(encode(&parts.iter().map(|part| Bytes(part.to_vec())).collect::<Vec<_>>()));
+    Zeroizing::new(Hmac::<Sha256>::new((&*block).into()).chain_update(&*message).finalize().into_bytes().into())
+}
+
+/// Issues the tokens of a broker, or the children of one token from a file.
+pub(crate) struct Minter {
+    owner: Arc<Backend>,
+    key: Secret,
+    /// Names it in its tokens.
+    hint: Hint,
+}
+
+impl Minter {
+    /// `parent` is the hash of a token from a file, whose children thus end with it; or nothing for a broker.
+    pub(crate) fn new(owner: &Arc<Backend>, parent: &[u8]) -> Arc<Self> {
+        let key = mac(owner.token_secret(), &[owner.client().trust().cluster().as_bytes(), parent]);
+        let hint = mac(&key, &[b"hint"]).first_chunk().copied().unwrap_or_default();
+        Arc::new(Self { owner: Arc::clone(owner), key, hint })
+    }
+
+    pub(crate) const fn owner(&self) -> &Arc<Backend> {
+        &self.owner
+    }
+
+    /// A new token, and the identity that the cluster must then accept for it.
+    pub(crate) fn mint(&self, purpose: Purpose) -> (Zeroizing<String>, Identity) {
+        let nonce = random(NONCE_BYTES);
+        (self.token(purpose, &nonce), self.identity(purpose, &nonce))
+    }
+
+    fn token(&self, purpose: Purpose, nonce: &[u8]) -> Zeroizing<String> {
+        let tag = mac(&self.key, &[b"tag", purpose.name().as_bytes(), nonce]);
+        let bytes = Zeroizing::new([&self.hint, nonce, tag.get(..TAG_BYTES).unwrap_or_default()].concat());
+        Zeroizing::new(format!("{PREFIX}{}", URL_SAFE.encode(&*bytes)))
+    }
+
+    fn identity(&self, purpose: Purpose, nonce: &[u8]) -> Identity {
+        Identity::from_seed(&mac(&self.key, &[b"identity", purpose.name().as_bytes(), nonce]))
+    }
+
+    /// The secret access key that goes with an AWS session token and an access key id.
+    pub(crate) fn secret_access_key(&self, token: &str, access_key: &str) -> Zeroizing<String> {
+        let secret = mac(&self.key, &[b"secret access key", token.as_bytes(), access_key.as_bytes()]);
+        Zeroizing::new(URL_SAFE.encode(secret.get(..30).unwrap_or_default()))
+    }
+}
+
+/// Finds the session that a token stands for. Whether that is still valid is for the cluster to say.
+#[derive(Default)]
+pub(crate) struct Sessions {
+    minters: HashMap<Hint, Arc<Minter>>,
+    /// By the hash of their token: the newer generation, then the older.
+    recent: Mutex<[HashMap<[u8; 32], Arc<Backend>>; 2]>,
+}
+
+impl Sessions {
+    pub(crate) fn accept(&mut self, minter: &Arc<Minter>) {
+        self.minters.insert(minter.hint, Arc::clone(minter));
+    }
+
+    /// Whether a token looks like a session's, but is none that this agent accepts as a bearer token.
+    pub(crate) fn is_foreign(&self, token: &str) -> bool {
+        token.starts_with(PREFIX) && self.find(Purpose::Token, token).is_none()
+    }
+
+    pub(crate) fn find(&self, purpose: Purpose, token: &str) -> Option<(Arc<Minter>, Arc<Backend>)> {
+        let bytes = decode(&URL_SAFE, token.strip_prefix(PREFIX)?)?;
+        let (hint, rest) = bytes.split_first_chunk::<HINT_BYTES>()?;
+        let (minter, nonce) = (self.minters.get(hint)?, rest.get(..NONCE_BYTES)?);
+        if !bool::from(minter.token(purpose, nonce).as_bytes().ct_eq(token.as_bytes())) {
+            return None;
+        }
+        let digest: [u8; 32] = Sha256::digest(token).into();
+        let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+        let [newer, older] = &mut *recent;
+        let known = newer.get(&digest).cloned().or_else(|| older.remove(&digest));
+        let backend = known.unwrap_or_else(|| minter.owner.for_session(minter.identity(purpose, nonce)));
+        if newer.len() >= RECENT {
+            *older = std::mem::take(newer);
+        }
+        newer.insert(digest, Arc::clone(&backend));
+        Some((Arc::clone(minter), backend))
+    }
+}

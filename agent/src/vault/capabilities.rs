@@ -1,0 +1,103 @@
+//! `sys/capabilities-self`: what the cluster would let the caller do at a path.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Map, Value};
+
+use super::namespace::Namespace;
+use super::route::{Endpoint, KeyAction};
+use super::{Call, Reply, Result, Verb, bad, data, kv, mounts};
+use crate::backend::Scope;
+
+const MAX_PATHS: usize = 32;
+const VERBS: [(Verb, &[&str]); 5] = [
+    (Verb::Read, &["read"]),
+    (Verb::List, &["list"]),
+    (Verb::Write, &["create", "update"]),
+    (Verb::Patch, &["patch"]),
+    (Verb::Delete, &["delete"]),
+];
+
+/// What a call needs.
+enum Need {
+    Nothing,
+    /// An action in policies.
+    Action(&'static str),
+    Impossible,
+}
+
+fn need(verb: Verb, endpoint: Endpoint<'_>) -> Need {
+    use Verb::{Delete, List, Patch, Read, Write};
+    Need::Action(match (verb, endpoint) {
+        (Read, Endpoint::Kv("data" | "subkeys", _)) => "read secret",
+        (Read, Endpoint::Kv("metadata", _)) => "show secret",
+        (Write | Patch, Endpoint::Kv("data" | "metadata", _)) => "write secret",
+        (Delete, Endpoint::Kv("data" | "metadata", _))
+        | (Write, Endpoint::Kv("delete" | "undelete" | "destroy", _)) => "delete secret",
+        (_, Endpoint::Key(_, action)) => match action {
+            KeyAction::Create => "create key",
+            KeyAction::Read | KeyAction::ExportPublic { .. } | KeyAction::Verify(_) => "show key",
+            KeyAction::Delete | KeyAction::Trim => "destroy key",
+            KeyAction::Configure => "set key policy",
+            KeyAction::Rotate => "rotate key",
+            KeyAction::Encrypt | KeyAction::DataKey { .. } => "encrypt",
+            KeyAction::Decrypt | KeyAction::Rewrap => "decrypt",
+            KeyAction::Sign(_) => "sign",
+            KeyAction::Hmac(_) => "mac",
+            KeyAction::Import => return Need::Impossible,
+        },
+        // Lists show only what the caller may see.
+        (List, Endpoint::Kv("metadata", _) | Endpoint::ListKeys)
+        | (Read, Endpoint::KvConfig | Endpoint::KeysConfig)
+        | (Write, Endpoint::Random(_) | Endpoint::Hash(_)) => return Need::Nothing,
+        _ => return Need::Impossible,
+    })
+}
+
+async fn at(call: &Call<'_>, namespace: &Namespace<'_>, path: &str) -> Result<BTreeSet<&'static str>> {
+    let segments = namespace.with(&path.split('/').filter(|segment| !segment.is_empty()).collect::<Vec<_>>());
+    let (mut capabilities, mut asked, mut target) = (BTreeSet::new(), Vec::new(), String::new());
+    for (verb, names) in VERBS {
+        let route = match mounts::route(call.backend, verb, namespace, &segments).await {
+            Err(error) if error.status < 429 => continue,
+            route => route?,
+        };
+        match (need(verb, route.endpoint), route.endpoint) {
+            (Need::Nothing, _) => capabilities.extend(names),
+            (Need::Action(action), Endpoint::Kv(_, path)) => {
+                target = kv::secret_path(route.mount, path);
+                asked.push((action, names));
+            }
+            (Need::Action(action), Endpoint::Key(id, _)) => {
+                target = Scope::new(&route.mount.join("/"), "transit").name(id)?.to_string();
+                asked.push((action, names));
+            }
+            (Need::Action(_) | Need::Impossible, _) => {}
+        }
+    }
+    if !asked.is_empty() {
+        let actions = asked.iter().map(|(action, _)| (*action).to_owned()).collect();
+        let permitted = call.backend.client().permitted(actions, &target).await?;
+        capabilities
+            .extend(asked.into_iter().filter(|(action, _)| permitted.contains(*action)).flat_map(|(_, names)| names));
+    }
+    Ok(if capabilities.is_empty() { BTreeSet::from(["deny"]) } else { capabilities })
+}
+
+pub(super) async fn own(call: &Call<'_>, namespace: &Namespace<'_>) -> Result<Reply> {
+    let paths: Vec<&str> = match call.fields.get("paths").or_else(|| call.fields.get("path")) {
+        Some(Value::String(paths)) => paths.split(',').collect(),
+        Some(Value::Array(paths)) => paths.iter().filter_map(Value::as_str).collect(),
+        _ => Vec::new(),
+    };
+    if !(1..=MAX_PATHS).contains(&paths.len()) || paths.iter().any(|path| path.len() > 1024) {
+        return bad(format!("paths must be supplied: at most {MAX_PATHS}, of 1024 bytes each"));
+    }
+    let mut answers = Map::new();
+    for path in &paths {
+        let capabilities: Value = at(call, namespace, path).await?.into_iter().collect();
+        answers.extend((paths.len() == 1).then(|| ("capabilities".to_owned(), capabilities.clone())));
+        answers.insert((*path).to_owned(), capabilities);
+    }
+    data(answers.into())
+}

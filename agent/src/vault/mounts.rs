@@ -1,0 +1,326 @@
+//! Mounts: finding the one that a path lies in, and `sys/mounts`.
+
+use std::sync::Arc;
+
+use serde_json::{Map, Value, json};
+use symbolon_client::Name;
+use symbolon_client::mounts::{Engine, Mount, MountPage};
+use symbolon_files::escape::excerpt;
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::limits::MOUNT_PATH_BYTES;
+
+use super::keys::Named;
+use super::namespace::Namespace;
+use super::route::{Endpoint, Route, is_kv_word};
+use super::{Call, Error, Reply, Result, Verb, bad, data, kv, no_content};
+use crate::backend::{Age, Backend, Failure, Scope};
+use crate::fields::{Fields, extend};
+
+const DESCRIPTION: &str = "description";
+/// Settings that tools read back. Nothing here has a lease, so they have no effect.
+const LEASES: [&str; 2] = ["default_lease_ttl", "max_lease_ttl"];
+const FLAGS: [&str; 3] = ["local", "seal_wrap", "external_entropy_access"];
+/// Vault's default for both of those, in seconds.
+const DEFAULT_LEASE: u64 = 2_764_800;
+const ENABLE: &str = "enable it with `vault secrets enable`";
+
+/// What is recorded at and around a path.
+struct Place {
+    /// With the namespace.
+    path: String,
+    page: Arc<MountPage>,
+    /// The default mount that it lies in, and the length of that mount's path.
+    reserved: Option<(Engine, usize)>,
+}
+
+impl Place {
+    async fn of(backend: &Backend, namespace: &Namespace<'_>, segments: &[&str], age: Age) -> Result<Self> {
+        let reserved = segments.get(namespace.len()).and_then(|first| Engine::reserved(first));
+        Ok(Self {
+            path: segments.join("/"),
+            page: backend.mounts(segments.first().unwrap_or(&""), age).await?,
+            reserved: reserved.map(|engine| (engine, namespace.prefix().len() + engine.default_path().len())),
+        })
+    }
+
+    /// The recorded mount that it lies in, or else the default one.
+    fn mount(&self) -> Option<Mount> {
+        let default = || {
+            let (engine, length) = self.reserved?;
+            Some(Mount::new(Name::new(self.path.get(..length)?).ok()?, engine))
+        };
+        self.recorded().cloned().or_else(default)
+    }
+
+    fn recorded(&self) -> Option<&Mount> {
+        self.page.mounts.iter().find(|mount| format!("{}/", self.path).starts_with(&format!("{}/", mount.path)))
+    }
+
+    /// The mount that it is.
+    fn exact(&self) -> Option<Mount> {
+        self.mount().filter(|mount| mount.path.as_str() == self.path)
+    }
+}
+
+/// Splits a path into a mount and an endpoint.
+pub(super) async fn route<'a>(
+    backend: &Backend,
+    verb: Verb,
+    namespace: &Namespace<'_>,
+    segments: &'a [&'a str],
+) -> Result<Route<'a>> {
+    let inferred = Route::resolve(verb, segments, namespace.len());
+    let is_default = inferred.as_ref().is_ok_and(Route::is_in_default_mount);
+    if is_default && namespace.is_callers() {
+        return inferred;
+    }
+    let mut place = Place::of(backend, namespace, segments, Age::Recent).await?;
+    if place.recorded().is_none() && (place.page.is_strict || inferred.is_err()) {
+        place = Place::of(backend, namespace, segments, Age::Fresh).await?;
+    }
+    let is_lenient = !place.page.is_strict;
+    match (place.recorded(), inferred) {
+        (Some(mount), inferred) => match (Route::within(verb, segments, mount), inferred) {
+            (Err(_), Ok(older)) if is_lenient && predates(backend, mount, &older).await? => Ok(older),
+            (route, _) => route,
+        },
+        (None, inferred) if is_lenient || (is_default && namespace.len() == 1 && place.page.is_tenant) => inferred,
+        (None, Err(error)) if place.reserved.is_some() => Err(error),
+        (None, _) => Err(Error::new(
+            404,
+            format!("no handler for route {:?}: route entry not found; {ENABLE}", excerpt(&place.path)),
+        )),
+    }
+}
+
+/// Whether a route that a mount's record rules out leads to older data, which stays within reach. The default mounts are
+/// recorded as a side effect of changing a setting, so their records rule nothing out.
+async fn predates(backend: &Backend, recorded: &Mount, route: &Route<'_>) -> Result<bool> {
+    Ok(recorded.path.as_str() == recorded.engine.default_path()
+        || match route.endpoint {
+            Endpoint::Kv(_, path) => kv::is_visible(backend, &kv::secret_path(route.mount, path)).await?,
+            Endpoint::Key(id, _) => {
+                let scope = Scope::new(&route.mount.join("/"), "transit");
+                Box::pin(Named::new(backend, &scope, id)?.find(Age::Recent)).await?.is_some()
+            }
+            _ => false,
+        })
+}
+
+/// Whether a Transit mount is recorded at a path.
+pub(super) async fn is_recorded(backend: &Backend, path: &Name) -> Result<bool> {
+    let page = backend.mounts(path.as_str(), Age::Recent).await?;
+    Ok(page.mounts.iter().any(|mount| mount.path == *path && mount.engine == Engine::Transit))
+}
+
+/// The record of a KV mount that a route has found, if it has one.
+pub(super) async fn record(backend: &Backend, path: &str) -> Result<Option<Mount>> {
+    Ok(backend.mounts(path, Age::Fresh).await?.mounts.iter().find(|mount| mount.path.as_str() == path).cloned())
+}
+
+/// The calls below `sys/`.
+pub(super) async fn system(call: &Call<'_>, namespace: &Namespace<'_>, path: &[&str]) -> Result<Reply> {
+    let place = async |own: &[&str]| Place::of(call.backend, namespace, &namespace.with(own), Age::Fresh).await;
+    match (call.verb, path) {
+        (Verb::Read, ["mounts"]) => data(list(call.backend, namespace).await?),
+        (Verb::Read, ["internal", "ui", "mounts"]) => {
+            data(json!({"secret": list(call.backend, namespace).await?, "auth": {}}))
+        }
+        (Verb::Read, ["internal", "ui", "mounts", own @ ..]) => look_up(namespace, own, &place(own).await?),
+        (Verb::Read, ["mounts", own @ .., "tune"]) if !own.is_empty() => data(tuning(&existing(&place(own).await?)?)),
+        (Verb::Write, ["mounts", own @ .., "tune"]) if !own.is_empty() => tune(call, &place(own).await?).await,
+        (Verb::Read, ["mounts", own @ ..]) => data(shown(&existing(&place(own).await?)?)),
+        (Verb::Write, ["mounts", own @ ..]) if !own.is_empty() => enable(call, own, &place(own).await?).await,
+        (Verb::Delete, ["mounts", own @ ..]) if !own.is_empty() => disable(call, &place(own).await?).await,
+        _ => Err(Error::new(404, "unsupported path: the cluster is administered with `symbolon`")),
+    }
+}
+
+fn existing(place: &Place) -> Result<Mount> {
+    place.exact().ok_or_else(|| Error::bad(format!("No secret engine mount at {}/", excerpt(&place.path))))
+}
+
+fn lease(mount: &Mount, name: &str) -> Option<u64> {
+    mount.labels.get(name)?.parse().ok()
+}
+
+fn options(mount: &Mount) -> Value {
+    if mount.engine == Engine::Kv { json!({"version": "2"}) } else { Value::Null }
+}
+
+fn shown(mount: &Mount) -> Value {
+    let mut config: Map<_, _> =
+        LEASES.map(|name| (name.to_owned(), lease(mount, name).unwrap_or(0).into())).into_iter().collect();
+    config.insert("force_no_cache".to_owned(), false.into());
+    let mut shown = json!({
+        "type": mount.engine.name(), "options": options(mount), "accessor": mount.engine.name(), "config": config,
+        "description": mount.labels.get(DESCRIPTION).map_or("", String::as_str),
+    });
+    extend(&mut shown, FLAGS.into_iter().map(|name| (name, mount.labels.contains_key(name))).collect());
+    shown
+}
+
+fn tuning(mount: &Mount) -> Value {
+    let description = mount.labels.get(DESCRIPTION).map_or("", String::as_str);
+    let mut tuning = json!({"description": description, "force_no_cache": false, "options": options(mount)});
+    extend(&mut tuning, LEASES.into_iter().map(|name| (name, lease(mount, name).unwrap_or(DEFAULT_LEASE))).collect());
+    tuning
+}
+
+async fn list(backend: &Backend, namespace: &Namespace<'_>) -> Result<Value> {
+    let (prefix, mut all) = (namespace.prefix(), Map::new());
+    for engine in [Engine::Kv, Engine::Transit] {
+        let default = Name::new(engine.default_path()).map(|path| shown(&Mount::new(path, engine)));
+        all.extend(default.ok().map(|shown| (format!("{}/", engine.default_path()), shown)));
+    }
+    for mount in &backend.mounts(&prefix, Age::Fresh).await?.mounts {
+        all.extend(mount.path.as_str().strip_prefix(&prefix).map(|own| (format!("{own}/"), shown(mount))));
+    }
+    Ok(all.into())
+}
+
+/// How `vault kv` finds where a mount ends. It builds its path from the answer, also when it was given the mount.
+fn look_up(namespace: &Namespace<'_>, own: &[&str], place: &Place) -> Result<Reply> {
+    let first = format!("{}{}/", namespace.prefix(), own.first().unwrap_or(&""));
+    let is_neighbour = |mount: &Mount| mount.engine == Engine::Kv && mount.path.as_str().starts_with(&first);
+    let has_neighbour = place.page.mounts.iter().any(is_neighbour);
+    let (mut found, path) = match place.mount() {
+        Some(mount) => (shown(&mount), format!("{}/", mount.path)),
+        None if place.page.is_strict || has_neighbour => {
+            return Err(Error::new(
+                403,
+                format!("preflight capability check returned 403: no mount has this path; {ENABLE}"),
+            ));
+        }
+        None => {
+            let engine = own.first().and_then(|first| Engine::reserved(first)).unwrap_or(Engine::Kv);
+            (Name::new(engine.name()).map(|name| shown(&Mount::new(name, engine))).unwrap_or_default(), first)
+        }
+    };
+    extend(&mut found, json!({"path": path.strip_prefix(&namespace.prefix()).unwrap_or_default()}));
+    data(found)
+}
+
+/// Applies the settings that a request gives. `config` has those of leases.
+fn configured(mut mount: Mount, fields: &Fields, config: &Fields) -> Result<Mount> {
+    let mut set = |name: &str, value: Option<String>| match value.filter(|value| !value.is_empty()) {
+        Some(value) => mount.labels.insert(name.to_owned(), value),
+        None => mount.labels.remove(name),
+    };
+    if let Some(description) = fields.text(DESCRIPTION)? {
+        set(DESCRIPTION, Some(description.to_owned()));
+    }
+    for name in LEASES.into_iter().filter(|name| config.get(name).is_some_and(|given| given != "")) {
+        let given =
+            if config.get(name).is_some_and(|given| given == "system") { None } else { config.duration(name)? };
+        set(name, given.map(|lease| lease.as_secs().to_string()));
+    }
+    for name in FLAGS.into_iter().filter(|name| fields.is_set(name)) {
+        set(name, Some(true.to_string()));
+    }
+    Ok(mount)
+}
+
+fn warned(warning: String) -> Result<Reply> {
+    Ok(Reply { warnings: vec![warning], ..Reply::new(Value::Null) })
+}
+
+async fn enable(call: &Call<'_>, own: &[&str], place: &Place) -> Result<Reply> {
+    let engine = match (call.fields.text("type")?, call.fields.object("options")?.integer("version")?) {
+        (Some("transit"), _) => Engine::Transit,
+        (Some("kv-v2"), _) | (Some("kv"), Some(2)) => Engine::Kv,
+        _ => return bad("only Transit and KV version 2 are supported"),
+    };
+    let in_use = |mount: &Mount| bad(format!("path is already in use at {}/, by {}", mount.path, mount.engine));
+    let name = Name::new(&place.path).ok().filter(|_| place.path.len() <= MOUNT_PATH_BYTES);
+    let why = match (place.mount(), name) {
+        (Some(mount), _) if mount.engine != engine => return in_use(&mount),
+        (Some(mount), _) if mount.path.as_str() == place.path => return enable_again(call, mount, place).await,
+        _ if matches!(own.first(), Some(&("sys" | "auth" | "identity" | "cubbyhole"))) => {
+            return bad("this path is reserved");
+        }
+        (Some(mount), _) if place.reserved.is_none() || place.page.is_strict => return in_use(&mount),
+        (Some(mount), _) => format!("it lies inside {}/", mount.path),
+        (None, None) => format!("a recorded path has at most {MOUNT_PATH_BYTES} of a-z A-Z 0-9 . _ - /"),
+        (None, Some(_)) if !call.backend.is_upgraded().await? => return enable_unrecorded(own, engine, None),
+        (None, Some(name)) => {
+            let mount = configured(Mount::new(name, engine), &call.fields, &call.fields.object("config")?)?;
+            match call.backend.put_mount(mount, None).await {
+                Err(error) if error.code() == ErrorCode::PermissionDenied && !place.page.is_strict => error.to_string(),
+                // Another call has just recorded it.
+                Err(error)
+                    if error.code() == ErrorCode::WrongState
+                        && record(call.backend, &place.path).await?.is_some_and(|now| now.engine == engine) =>
+                {
+                    return no_content();
+                }
+                recorded => return recorded.map_err(Error::from).and_then(|()| no_content()),
+            }
+        }
+    };
+    if place.page.is_strict {
+        return bad(format!("the mount cannot be recorded: {why}"));
+    }
+    enable_unrecorded(own, engine, Some(&why))
+}
+
+/// Vault refuses this, but scripts for release 0.2.0 enable their mounts at every start.
+async fn enable_again(call: &Call<'_>, present: Mount, place: &Place) -> Result<Reply> {
+    let mut mount = configured(present.clone(), &call.fields, &call.fields.object("config")?)?;
+    // Clients send an empty value for what was not given.
+    mount.labels = present.labels.clone().into_iter().chain(mount.labels).collect();
+    if mount == present || !call.backend.is_upgraded().await? {
+        return no_content();
+    }
+    match call.backend.put_mount(mount, place.recorded().cloned()).await {
+        Err(error) if Failure::of(&error) == Failure::Denied => {
+            warned(format!("the mount exists, and keeps its settings: {error}"))
+        }
+        changed => changed.map_err(Error::from).and_then(|()| no_content()),
+    }
+}
+
+/// Checks that a mount can work without a record, as every mount does below state version 3.
+fn enable_unrecorded(own: &[&str], engine: Engine, why: Option<&str>) -> Result<Reply> {
+    let mut warnings = Vec::from_iter(why.map(|why| format!("the mount works, but is not recorded or listed: {why}")));
+    if let Some(word) = own.iter().skip(1).copied().find(is_kv_word) {
+        let problem =
+            format!("`{word}` names a KV endpoint, so calls take the mount to end before it: choose another path");
+        // Reading and writing work in such a mount, under the names of secrets in the shorter one.
+        if (engine, word) != (Engine::Kv, "data") {
+            return bad(problem);
+        }
+        warnings.push(problem);
+    }
+    if why.is_some() && engine == Engine::Kv && own.len() > 1 {
+        warnings.push(
+            "`vault kv -mount` takes such a mount to end at its first slash, and shares that one's secrets".to_owned(),
+        );
+    }
+    if warnings.is_empty() { no_content() } else { Ok(Reply { warnings, ..Reply::new(Value::Null) }) }
+}
+
+async fn tune(call: &Call<'_>, place: &Place) -> Result<Reply> {
+    let before = existing(place)?;
+    if call.fields.object("options")?.integer("version")?.is_some_and(|version| version != 2) {
+        return bad("only KV version 2 is supported");
+    }
+    let mount = configured(before.clone(), &call.fields, &call.fields)?;
+    if mount != before {
+        call.backend.put_mount(mount, place.recorded().cloned()).await?;
+    }
+    let is_kept =
+        |name: &&str| [DESCRIPTION, "options"].contains(name) || LEASES.contains(name) || !call.fields.is_set(name);
+    match call.fields.names().filter(|name| !is_kept(name)).collect::<Vec<_>>() {
+        ignored if ignored.is_empty() => no_content(),
+        ignored => warned(format!("Endpoint ignored these unrecognized parameters: [{}]", excerpt(&ignored.join(" ")))),
+    }
+}
+
+async fn disable(call: &Call<'_>, place: &Place) -> Result<Reply> {
+    let Some(mount) = place.recorded().filter(|mount| mount.path.as_str() == place.path) else {
+        return bad("this mount is not recorded, and only a prefix of names: delete its keys or secrets");
+    };
+    call.backend.remove_mount(mount).await?;
+    no_content()
+}

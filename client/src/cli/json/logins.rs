@@ -1,0 +1,157 @@
+//! `login`, `login-role`, `session` and `tenant`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+use symbolon_client::Name;
+use symbolon_client::logins::{self, LoginRoleRecord, Owner};
+
+use super::super::parse::rfc3339;
+
+/// `tenant list`.
+#[derive(Debug, Serialize)]
+pub(crate) struct Tenants {
+    pub(crate) tenants: Vec<TenantEntry>,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct TenantEntry {
+    pub(crate) name: String,
+    pub(crate) added: String,
+    pub(crate) clients: Vec<String>,
+    pub(crate) login_roles: Vec<String>,
+}
+
+/// `client subjects`.
+#[derive(Debug, Serialize)]
+pub(crate) struct Subjects {
+    pub(crate) client: String,
+    pub(crate) subjects: BTreeSet<String>,
+}
+
+/// `login-role list`.
+#[derive(Debug, Serialize)]
+pub(crate) struct LoginRoles {
+    pub(crate) login_roles: Vec<LoginRole>,
+}
+
+/// `login-role show`.
+#[derive(Debug, Serialize)]
+pub(crate) struct LoginRole {
+    pub(crate) name: String,
+    pub(crate) method: &'static str,
+    pub(crate) issuer: Option<String>,
+    pub(crate) audience: Option<String>,
+    pub(crate) subject_claim: Option<String>,
+    pub(crate) claims: BTreeMap<String, Vec<String>>,
+    /// The subjects that have one.
+    pub(crate) secret_ids: Vec<String>,
+    pub(crate) brokers: Vec<String>,
+    pub(crate) grants: Vec<Grant>,
+    pub(crate) groups: Vec<String>,
+    pub(crate) tenant: Option<String>,
+    pub(crate) ttl_seconds: u64,
+    pub(crate) max_ttl_seconds: u64,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Grant {
+    pub(crate) role: String,
+    pub(crate) pattern: String,
+}
+
+impl std::fmt::Display for Grant {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} on {}", self.role, self.pattern)
+    }
+}
+
+fn texts<T: ToString>(items: impl IntoIterator<Item = T>) -> Vec<String> {
+    items.into_iter().map(|item| item.to_string()).collect()
+}
+
+impl LoginRole {
+    pub(crate) fn new(LoginRoleRecord { role, secret_ids, .. }: &LoginRoleRecord) -> Self {
+        let rule = role.method.token_rule();
+        let on_keys = role.grants.iter().map(|grant| (grant.role.name(), &grant.keys));
+        let grants = on_keys.chain(role.data_grants.iter().map(|grant| (grant.role.name(), &grant.pattern)));
+        Self {
+            name: role.name.to_string(),
+            method: role.method.name(),
+            issuer: rule.map(|rule| rule.issuer.clone()),
+            audience: rule.map(|rule| rule.audience.clone()),
+            subject_claim: rule.map(|rule| rule.subject_claim.clone()),
+            claims: rule
+                .iter()
+                .flat_map(|rule| &rule.claims)
+                .map(|(name, values)| (name.clone(), texts(values)))
+                .collect(),
+            secret_ids: texts(secret_ids.keys()),
+            brokers: texts(&role.brokers),
+            grants: grants.map(|(role, pattern)| Grant { role: role.to_owned(), pattern: pattern.clone() }).collect(),
+            groups: texts(&role.groups),
+            tenant: role.tenant.as_ref().map(ToString::to_string),
+            ttl_seconds: role.ttl_ms / 1_000,
+            max_ttl_seconds: role.max_ttl_ms / 1_000,
+        }
+    }
+}
+
+/// `session list`.
+#[derive(Debug, Serialize)]
+pub(crate) struct Sessions {
+    pub(crate) sessions: Vec<Session>,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Session {
+    /// Its public key, which Vault calls a token's accessor.
+    pub(crate) id: String,
+    /// Null for a session that a client opened for itself.
+    pub(crate) login_role: Option<String>,
+    /// The subject, or else that client.
+    pub(crate) subject: String,
+    pub(crate) opened: String,
+    pub(crate) ends: String,
+    pub(crate) renewable_until: String,
+}
+
+impl Session {
+    pub(crate) fn new(session: &logins::Session) -> Self {
+        Self {
+            id: session.identity.to_string(),
+            login_role: session.owner.role().map(Name::to_string),
+            subject: match &session.owner {
+                Owner::Subject { subject, .. } => subject.clone(),
+                other => other.label(),
+            },
+            opened: rfc3339(session.opened_ms),
+            ends: rfc3339(session.ends_ms),
+            renewable_until: rfc3339(session.limit_ms),
+        }
+    }
+}
+
+/// `login`, `session show` and `session renew`.
+#[derive(Debug, Serialize)]
+pub(crate) struct Caller {
+    /// A client's name, or `ROLE:SUBJECT`.
+    pub(crate) name: String,
+    pub(crate) tenant: Option<String>,
+    pub(crate) groups: Vec<String>,
+    pub(crate) grants: Vec<Grant>,
+    /// Null for a client.
+    pub(crate) session: Option<Session>,
+}
+
+impl Caller {
+    pub(crate) fn new(caller: logins::Caller) -> Self {
+        Self {
+            name: caller.label,
+            tenant: caller.tenant.as_ref().map(ToString::to_string),
+            groups: texts(caller.groups),
+            grants: caller.roles.into_iter().map(|(role, pattern)| Grant { role, pattern }).collect(),
+            session: caller.session.as_ref().map(Session::new),
+        }
+    }
+}

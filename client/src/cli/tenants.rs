@@ -1,0 +1,91 @@
+//! `symbolon tenant`.
+
+use clap::Subcommand;
+use symbolon_client::tenants::Tenant;
+use symbolon_client::{AccessChange, Client, Name};
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::identity::PublicKey;
+
+use super::change::BARRIER_DEADLINE;
+use super::context::{Context, DEADLINE};
+use super::json::logins::{TenantEntry, Tenants};
+use super::out::Done;
+use super::{parse, policies};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Add a tenant, which owns the keys and secrets below NAME/
+    Add(Named),
+    /// List tenants with their clients and login roles
+    List,
+    /// Remove a tenant that has no clients or login roles; its keys and secrets stay
+    Remove(Named),
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Named {
+    /// Name of the tenant: up to 24 of a-z 0-9 -
+    #[arg(value_parser = parse::tenant)]
+    name: Tenant,
+}
+
+pub(crate) async fn run(context: &Context, command: Command) -> Done {
+    match command {
+        Command::Add(Named { name }) => {
+            let client = context.client(BARRIER_DEADLINE).await?;
+            let change = client.add_tenant(&name).await?;
+            policies::changed(context, &client, name.name(), &change, &format!("tenant {name} is added"))
+        }
+        Command::Remove(Named { name }) => {
+            let client = context.client(BARRIER_DEADLINE).await?;
+            let change = client.remove_tenant(&name).await?;
+            policies::changed(context, &client, name.name(), &change, &format!("tenant {name} is removed"))
+        }
+        Command::List => list(context).await,
+    }
+}
+
+async fn list(context: &Context) -> Done {
+    let client = context.client(DEADLINE).await?;
+    let (tenants, groups, roles) = (client.tenants().await?, client.groups().await?, client.login_roles().await?);
+    let entry = |(tenant, added_ms): (Tenant, u64)| {
+        let roles = roles.iter().map(|record| &record.role).filter(|role| role.tenant.as_ref() == Some(&tenant));
+        TenantEntry {
+            name: tenant.to_string(),
+            added: parse::rfc3339(added_ms),
+            clients: groups.get(&tenant.group()).into_iter().flatten().map(Name::to_string).collect(),
+            login_roles: roles.map(|role| role.name.to_string()).collect(),
+        }
+    };
+    let tenants: Vec<_> = tenants.into_iter().map(entry).collect();
+    if context.out.is_json() {
+        return context.out.json(&Tenants { tenants });
+    }
+    let rows = tenants.into_iter().map(|one| vec![one.name, one.clients.join(", "), one.login_roles.join(", ")]);
+    context.out.table(&["TENANT", "CLIENTS", "LOGIN ROLES"], rows.collect())
+}
+
+/// Confines a client to a tenant. Returns `None` if it is confined there already.
+pub(super) async fn join(client: &Client, tenant: &Tenant, name: &Name, key: PublicKey) -> Done<Option<AccessChange>> {
+    let is_member = async || {
+        client
+            .groups()
+            .await
+            .is_ok_and(|groups| groups.get(&tenant.group()).is_some_and(|clients| clients.contains(name)))
+    };
+    match client.add_to_tenant(tenant, name, key).await {
+        Err(error) if error.code() == ErrorCode::AlreadyExists && is_member().await => Ok(None),
+        joined => Ok(Some(joined?)),
+    }
+}
+
+/// Patterns are not relative to the tenant, which is easy to expect.
+pub(super) fn warn_if_outside(context: &Context, tenant: &Tenant, pattern: &str) {
+    let (start, own) = (pattern.split('*').next().unwrap_or_default().trim_start_matches('@'), format!("{tenant}/"));
+    let covers_some = start.starts_with(&own) || (pattern.contains('*') && own.starts_with(start));
+    if !covers_some {
+        context
+            .out
+            .warn(&format!("`{pattern}` covers nothing in tenant {tenant}: its names start with `{own}` or `@{own}`"));
+    }
+}

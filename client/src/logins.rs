@@ -1,0 +1,217 @@
+//! Login roles and sessions (`docs/logins.md`). They need state version 3.
+//!
+//! A *broker* checks a credential and opens a session for a fresh identity. [`Client::with_identity`] then acts as that session.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use symbolon_protocol::id::{Name, RequestId};
+use symbolon_protocol::identity::PublicKey;
+use symbolon_protocol::internal::secret_id_hash;
+use symbolon_protocol::request::{LoginCommand, SessionCommand};
+pub use symbolon_protocol::request::{LoginMethod, LoginRole, SessionKey, SessionSelector, TokenRule};
+pub use symbolon_protocol::state::login_roles::LoginRoleRecord;
+pub use symbolon_protocol::state::principals::Owner;
+pub use symbolon_protocol::state::sessions::{Caller, Session};
+
+use crate::keys::page_end;
+use crate::tenants::Tenant;
+use crate::{AccessChange, Client, Error, millis};
+
+impl Client {
+    /// Stores a login role. With `replace`, the sessions of an existing one get the new rights, and end if its method or tenant
+    /// changes.
+    ///
+    /// # Errors
+    /// `already_exists`; `not_found` for a broker or the tenant; and what the table has for ordered requests.
+    pub async fn put_login_role(&self, role: LoginRole, replace: bool) -> Result<AccessChange, Error> {
+        self.change_access(&role.name.clone(), LoginCommand::PutRole { role, replace }).await
+    }
+
+    /// Removes a login role, and ends its sessions.
+    ///
+    /// # Errors
+    /// `not_found`, and what the table has for ordered requests.
+    pub async fn remove_login_role(&self, name: &Name) -> Result<AccessChange, Error> {
+        self.change_access(name, LoginCommand::RemoveRole(name.clone())).await
+    }
+
+    /// A login role, according to a majority of the voters.
+    ///
+    /// # Errors
+    /// `permission_denied` unless this client brokers it or may list clients; `not_found`; and what the table has for reads.
+    pub async fn login_role(&self, name: &Name) -> Result<LoginRoleRecord, Error> {
+        let ask = |client: Self, node: Name| async move {
+            client
+                .query_node(&node, "login role", client.prepare(LoginCommand::ShowRole(name.clone()))?, Vec::new())
+                .await
+        };
+        self.ask_majority(&format!("login role `{name}`"), ask).await
+    }
+
+    /// The login roles that this client brokers, or all if it may list clients, according to one node.
+    ///
+    /// # Errors
+    /// What the table has for reads.
+    pub async fn login_roles(&self) -> Result<Vec<LoginRoleRecord>, Error> {
+        let (mut all, mut after) = (Vec::new(), String::new());
+        loop {
+            let request = self.prepare(LoginCommand::ListRoles { after: after.clone() })?;
+            let page: Vec<LoginRoleRecord> = self.query_any("list of login roles", request).await?;
+            let next = page_end(&after, page.last().map(|last| last.role.name.to_string()).unwrap_or_default())?;
+            all.extend(page);
+            let Some(next) = next else { return Ok(all) };
+            after = next;
+        }
+    }
+
+    /// Sets the secret id with which a subject logs in, which must be random. Only its hash is sent. `None` removes it, and ends
+    /// the subject's sessions.
+    ///
+    /// # Errors
+    /// `not_found`; `wrong_state` unless the role's method is AppRole; and what the table has for ordered requests.
+    pub async fn set_secret_id(
+        &self,
+        role: &Name,
+        subject: &str,
+        secret_id: Option<&str>,
+    ) -> Result<AccessChange, Error> {
+        let (subject, hash) = (subject.to_owned(), secret_id.map(secret_id_hash));
+        self.change_access(role, LoginCommand::SetSecretId { role: role.clone(), subject, hash }).await
+    }
+
+    /// Registers a client without roles, for login roles to name as their broker.
+    ///
+    /// # Errors
+    /// `already_exists`, and what the table has for ordered requests.
+    pub async fn add_broker(&self, name: &Name, key: PublicKey) -> Result<RequestId, Error> {
+        let prepared = self.prepare(LoginCommand::AddBroker { name: name.clone(), key })?;
+        let id = prepared.id;
+        self.order(prepared, None, None).await.map(|_| id)
+    }
+
+    /// Names all the subjects that a client logs in as, so that it cannot approve their requests.
+    ///
+    /// # Errors
+    /// `not_found`, and what the table has for ordered requests.
+    pub async fn set_subjects(&self, client: &Name, subjects: BTreeSet<String>) -> Result<AccessChange, Error> {
+        self.change_access(client, LoginCommand::SetSubjects { client: client.clone(), subjects }).await
+    }
+
+    /// The subjects that a client logs in as, according to one node.
+    ///
+    /// # Errors
+    /// `not_found`, and what the table has for reads.
+    pub async fn subjects(&self, client: &Name) -> Result<BTreeSet<String>, Error> {
+        self.query_any("list of subjects", self.prepare(LoginCommand::ShowSubjects(client.clone()))?).await
+    }
+
+    /// As a broker, opens a session for a subject whose credential meets the requirements in `checked`. A `lifetime` replaces the
+    /// role's, up to its longest one, and cannot be extended.
+    ///
+    /// # Errors
+    /// `wrong_state` if those requirements have changed; `too_large` above a quota; and what the table has for ordered requests.
+    pub async fn open_session(
+        &self,
+        checked: &LoginRoleRecord,
+        subject: &str,
+        identity: SessionKey,
+        lifetime: Option<Duration>,
+    ) -> Result<(), Error> {
+        let (role, subject, limit_ms) = (checked.role.name.clone(), subject.to_owned(), lifetime.map(millis));
+        let command = SessionCommand::Open { role, checked: checked.requirements(), subject, identity, limit_ms };
+        self.order_command(command).await.map(drop)
+    }
+
+    /// Opens a session that has this client's or session's rights on keys and secrets, and ends with it at the latest.
+    ///
+    /// # Errors
+    /// `too_large` above a quota, and what the table has for ordered requests.
+    pub async fn open_child_session(
+        &self,
+        identity: SessionKey,
+        ttl: Duration,
+        max_ttl: Duration,
+    ) -> Result<(), Error> {
+        let command = SessionCommand::OpenChild { identity, ttl_ms: millis(ttl), max_ttl_ms: millis(max_ttl) };
+        self.order_command(command).await.map(drop)
+    }
+
+    /// Extends this session to `ttl` from now, or as far as its limits allow.
+    ///
+    /// # Errors
+    /// `unknown_client` if it has ended; `invalid_argument` if this is a client; and what the table has for ordered requests.
+    pub async fn renew_session(&self, ttl: Duration) -> Result<(), Error> {
+        self.order_command(SessionCommand::Renew(millis(ttl))).await.map(drop)
+    }
+
+    /// Revokes this session and its children.
+    ///
+    /// # Errors
+    /// As [`Client::renew_session`].
+    pub async fn end_session(&self) -> Result<AccessChange, Error> {
+        self.change_sessions(SessionCommand::End).await
+    }
+
+    /// Revokes sessions and their children. Their subjects can log in again.
+    ///
+    /// # Errors
+    /// `not_found`, and what the table has for ordered requests.
+    pub async fn revoke_sessions(&self, which: SessionSelector) -> Result<AccessChange, Error> {
+        self.change_sessions(SessionCommand::Revoke(which)).await
+    }
+
+    async fn change_sessions(&self, command: SessionCommand) -> Result<AccessChange, Error> {
+        let prepared = self.prepare(command)?;
+        let request_id = prepared.id;
+        Ok(AccessChange { request_id, enforcement: self.order(prepared, None, None).await?.enforcement })
+    }
+
+    /// The valid sessions of a login role, or all, according to one node.
+    ///
+    /// # Errors
+    /// What the table has for reads.
+    pub async fn sessions(&self, role: Option<&Name>) -> Result<Vec<Session>, Error> {
+        let mut all: Vec<Session> = Vec::new();
+        loop {
+            let after = all.last().map(|last| last.identity);
+            let request = self.prepare(SessionCommand::List { role: role.cloned(), after })?;
+            let page: Vec<Session> = self.query_any("list of sessions", request).await?;
+            let text = |identity: Option<PublicKey>| identity.map(|identity| identity.to_string()).unwrap_or_default();
+            if page_end(&text(after), text(page.last().map(|last| last.identity)))?.is_none() {
+                return Ok(all);
+            }
+            all.extend(page);
+        }
+    }
+
+    /// Who this client or session is, according to one node.
+    ///
+    /// # Errors
+    /// `unknown_client` for a session that has ended, and what the table has for reads.
+    pub async fn caller(&self) -> Result<Caller, Error> {
+        self.query_any("own identity", self.prepare(SessionCommand::ShowOwn)?).await
+    }
+
+    /// The tenant of this client or session, according to a majority of the voters: one node alone could send names elsewhere.
+    ///
+    /// # Errors
+    /// `no_quorum` without such a majority; otherwise as [`Client::caller`].
+    pub async fn tenant(&self) -> Result<Option<Tenant>, Error> {
+        let ask = |client: Self, node: Name| async move {
+            let request = client.prepare(SessionCommand::ShowOwn)?;
+            Ok(client.query_node::<Caller>(&node, "own identity", request, Vec::new()).await?.tenant)
+        };
+        self.ask_majority("this client's tenant", ask).await
+    }
+
+    /// Those of some actions that this client or session may take on a key or secret, at once or with approvals. The answer is one
+    /// node's, and advisory.
+    ///
+    /// # Errors
+    /// What the table has for reads.
+    pub async fn permitted(&self, actions: BTreeSet<String>, target: &str) -> Result<BTreeSet<String>, Error> {
+        self.query_any("permissions", self.prepare(SessionCommand::CheckOwn { actions, target: target.to_owned() })?)
+            .await
+    }
+}

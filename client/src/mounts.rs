@@ -1,0 +1,47 @@
+//! The mounts of the agent's Vault API. They need state version 3.
+
+use symbolon_protocol::id::Name;
+use symbolon_protocol::request::MountCommand;
+pub use symbolon_protocol::request::{Engine, Mount};
+pub use symbolon_protocol::state::mounts::MountPage;
+
+use crate::keys::page_end;
+use crate::{Client, Error};
+
+impl Client {
+    /// The mounts whose paths start with `prefix`, according to one node. A tenant's client sees only its own.
+    ///
+    /// # Errors
+    /// What the table has for reads.
+    pub async fn mounts(&self, prefix: &str) -> Result<MountPage, Error> {
+        let (mut earlier, mut after) = (Vec::new(), String::new());
+        loop {
+            let command = MountCommand::List { prefix: prefix.to_owned(), after: after.clone() };
+            let mut page: MountPage = self.query_any("list of mounts", self.prepare(command)?).await?;
+            let last = page.mounts.last().filter(|_| page.has_more).map(|mount| mount.path.to_string());
+            earlier.append(&mut page.mounts);
+            let Some(next) = page_end(&after, last.unwrap_or_default())? else {
+                page.mounts = earlier;
+                return Ok(page);
+            };
+            after = next;
+        }
+    }
+
+    /// Records a mount in place of `before`.
+    ///
+    /// # Errors
+    /// `already_exists` if it overlaps another; `wrong_state` if `before` is not the present record; and what the table has for
+    /// ordered requests.
+    pub async fn put_mount(&self, mount: Mount, before: Option<Mount>) -> Result<(), Error> {
+        self.order_command(MountCommand::Put { mount, before }).await.map(drop)
+    }
+
+    /// Removes the record of a mount. It deletes no key or secret.
+    ///
+    /// # Errors
+    /// `not_found`; `wrong_state` while it holds any that is not deleted; and what the table has for ordered requests.
+    pub async fn remove_mount(&self, path: &Name, engine: Engine) -> Result<(), Error> {
+        self.order_command(MountCommand::Remove(path.clone(), engine)).await.map(drop)
+    }
+}

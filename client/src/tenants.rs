@@ -1,0 +1,44 @@
+//! Tenants: the keys and secrets below a short name, and the clients that are confined to them. They need state version 3.
+
+use std::collections::BTreeMap;
+
+use symbolon_protocol::id::Name;
+use symbolon_protocol::identity::PublicKey;
+pub use symbolon_protocol::request::Tenant;
+use symbolon_protocol::request::TenantCommand;
+
+use crate::{AccessChange, Client, Error};
+
+impl Client {
+    /// Adds a tenant.
+    ///
+    /// # Errors
+    /// `already_exists`, and what the table has for ordered requests.
+    pub async fn add_tenant(&self, tenant: &Tenant) -> Result<AccessChange, Error> {
+        self.change_access(tenant.name(), TenantCommand::Add(tenant.clone())).await
+    }
+
+    /// Removes a tenant. Its keys and secrets stay.
+    ///
+    /// # Errors
+    /// `not_found`; `wrong_state` while it has clients or login roles; and what the table has for ordered requests.
+    pub async fn remove_tenant(&self, tenant: &Tenant) -> Result<AccessChange, Error> {
+        self.change_access(tenant.name(), TenantCommand::Remove(tenant.clone())).await
+    }
+
+    /// Every tenant, with the time at which it was added in milliseconds since 1970, according to one node.
+    ///
+    /// # Errors
+    /// What the table has for reads.
+    pub async fn tenants(&self) -> Result<BTreeMap<Tenant, u64>, Error> {
+        self.query_any("list of tenants", self.prepare(TenantCommand::List)?).await
+    }
+
+    /// Confines a client to a tenant, and registers it without roles if it is new.
+    ///
+    /// # Errors
+    /// `not_found` for the tenant; `already_exists` if the client is in it; and what the table has for ordered requests.
+    pub async fn add_to_tenant(&self, tenant: &Tenant, name: &Name, key: PublicKey) -> Result<AccessChange, Error> {
+        self.change_access(name, TenantCommand::AddClient { name: name.clone(), key, tenant: tenant.clone() }).await
+    }
+}

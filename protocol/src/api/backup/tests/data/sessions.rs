@@ -1,0 +1,391 @@
+//! Login roles and sessions: what ends a session, what it may do, and what a restore keeps.
+
+use super::*;
+use crate::api::backup::saved::{Provenance, SavedState};
+use crate::base::limits;
+use crate::command::request::{
+    Grant, LoginCommand, LoginMethod, LoginRole, Planned, Role, SessionCommand, SessionKey, SessionSelector,
+    TenantCommand, TimeCommand, TokenRule, VerifiedRequest,
+};
+use crate::holder::release::{Revisions, Touched};
+use crate::model::payload::Pattern;
+use crate::model::tenant::Tenant;
+use crate::state::access::signing::{Clocks, Standing};
+use crate::state::backup::increment::{Increment, Secrets};
+use crate::state::backup::updates::Updater;
+use crate::state::{login_roles, principals, sessions};
+use ErrorCode::{AlreadyExists, InvalidArgument, PermissionDenied, UnknownClient, WrongState};
+
+pub(super) const BROKER: u16 = 120;
+const ALICE: u16 = 121;
+pub(super) const SESSION: u16 = 130;
+const CHILD: u16 = 131;
+const OTHER: u16 = 132;
+
+pub(super) fn role() -> LoginRole {
+    let mut rule = TokenRule::new("https://issuer.test".to_owned(), "symbolon".to_owned());
+    rule.claims.insert("sub".to_owned(), [Pattern::new("*").unwrap()].into());
+    let grants = [Role::Signer, Role::KeyAdmin].map(|role| Grant { role, keys: "*".to_owned() }).into();
+    LoginRole { brokers: [name("broker")].into(), grants, ..LoginRole::new(name("ci"), LoginMethod::Jwt(rule)) }
+}
+
+fn replace(change: impl FnOnce(&mut LoginRole)) -> Command {
+    let mut role = role();
+    change(&mut role);
+    LoginCommand::PutRole { role, replace: true }.into()
+}
+
+fn child(number: u16) -> SessionCommand {
+    SessionCommand::OpenChild {
+        identity: SessionKey::of(&identity(number)),
+        ttl_ms: 48 * HOUR_MS,
+        max_ttl_ms: 48 * HOUR_MS,
+    }
+}
+
+impl Cluster {
+    /// With the signing key `release`, and a session of the subject `job` under the role `ci`.
+    fn with_session() -> (Self, KeyId) {
+        let mut cluster = Self::with_custodians();
+        let key = cluster.create("release", false);
+        cluster.add_broker();
+        cluster.ask(replace(|_| ())).unwrap();
+        cluster.log_in(BROKER, "job", SESSION).unwrap();
+        (cluster, key)
+    }
+
+    pub(super) fn add_broker(&mut self) {
+        self.ask(LoginCommand::AddBroker { name: name("broker"), key: identity(BROKER).public() }).unwrap();
+    }
+
+    pub(super) fn log_in(&mut self, by: u16, subject: &str, session: u16) -> Result<(), Refusal> {
+        let checked = login_roles::record(&self.world.tables, &name("ci")).unwrap().unwrap().requirements();
+        let (subject, identity) = (subject.to_owned(), SessionKey::of(&identity(session)));
+        self.ask_about(by, None, SessionCommand::Open { role: name("ci"), checked, subject, identity, limit_ms: None })
+            .map(drop)
+    }
+
+    fn is_valid(&self, session: u16) -> bool {
+        sessions::requester(&self.world.tables, &identity(session).public(), self.time_ms).unwrap().is_some()
+    }
+
+    fn signing(&mut self, by: u16, key: KeyId) -> VerifiedRequest {
+        let body = RequestBody::for_test(self.id(), identity(by).public(), self.time_ms, Action::Sign);
+        VerifiedRequest::for_test(RequestBody { key: Some(key), ..body })
+    }
+
+    /// A holder's decision.
+    fn signs(&mut self, by: u16, key: KeyId) -> Result<(), ErrorCode> {
+        let (request, clocks) = (self.signing(by, key), Clocks { now_ms: self.time_ms, state_ms: self.time_ms });
+        let standing = Standing::of(&self.world.tables, &request).unwrap();
+        standing.and_then(|standing| standing.allows(clocks, &request).map(drop)).map_err(|refusal| refusal.code)
+    }
+
+    fn add_approver(&mut self, client: &str, number: u16) {
+        let grant = Grant { role: Role::Auditor, keys: "*".to_owned() };
+        self.ask(Action::AddClient { name: name(client), key: identity(number).public(), grant }).unwrap();
+        self.ask(Action::AddToGroup { group: name("leads"), clients: [name(client)].into() }).unwrap();
+    }
+}
+
+#[test]
+fn a_session_has_its_roles_rights_and_a_broker_has_none() {
+    let (mut cluster, key) = Cluster::with_session();
+    assert_eq!(
+        [SESSION, BROKER, OTHER].map(|by| cluster.signs(by, key)),
+        [Ok(()), Err(PermissionDenied), Err(UnknownClient)]
+    );
+    assert_eq!([ROOT, SESSION].map(|by| code(cluster.log_in(by, "job", OTHER))), [PermissionDenied; 2]);
+    cluster.ask_about(BROKER, None, child(CHILD)).unwrap();
+    assert_eq!(code(cluster.log_in(CHILD, "job", OTHER)), PermissionDenied);
+    assert_eq!([SESSION, ROOT].map(|taken| code(cluster.log_in(BROKER, "job", taken))), [AlreadyExists; 2]);
+
+    let (checked, identity) = (Digest::from_bytes([1; 32]), SessionKey::of(&identity(OTHER)));
+    let misled =
+        SessionCommand::Open { role: name("ci"), checked, subject: "job".to_owned(), identity, limit_ms: None };
+    assert_eq!(code(cluster.ask_about(BROKER, None, misled)), WrongState);
+
+    cluster.ask(replace(|role| role.grants.clear())).unwrap();
+    assert_eq!(cluster.signs(SESSION, key), Err(PermissionDenied));
+    let steward = replace(|role| role.grants.extend([Grant { role: Role::Operator, keys: "*".to_owned() }]));
+    assert_eq!(code(cluster.ask(steward)), InvalidArgument);
+}
+
+#[test]
+fn every_withdrawal_ends_a_session_and_its_children_for_good() {
+    let revoke = |selector| Command::from(SessionCommand::Revoke(selector));
+    let narrower = |role: &mut LoginRole| {
+        let LoginMethod::Jwt(rule) = &mut role.method else { panic!() };
+        rule.claims.insert("ref".to_owned(), [Pattern::new("main").unwrap()].into());
+    };
+    for (by, withdrawal) in [
+        (SESSION, SessionCommand::End.into()),
+        (ROOT, revoke(SessionSelector::One(identity(SESSION).public()))),
+        (ROOT, revoke(SessionSelector::Subject(name("ci"), "job".to_owned()))),
+        (ROOT, revoke(SessionSelector::Role(name("ci")))),
+        (ROOT, LoginCommand::RemoveRole(name("ci")).into()),
+        (ROOT, Action::RemoveClient { name: name("broker") }.into()),
+        (ROOT, replace(|role| role.brokers = [name("root")].into())),
+        (ROOT, replace(narrower)),
+        (ROOT, replace(|role| role.tenant = Tenant::new("acme").ok())),
+    ] {
+        let (mut cluster, key) = Cluster::with_session();
+        cluster.ask(TenantCommand::Add(Tenant::new("acme").unwrap())).unwrap();
+        cluster.ask_about(SESSION, None, child(CHILD)).unwrap();
+        let (revisions, before) = (Revisions::default(), cluster.world.tables.clone());
+        let (_, outcome) = cluster.ask_about(by, None, withdrawal.clone()).unwrap();
+        assert!(outcome.needs_barrier(&withdrawal), "{withdrawal:?}");
+        revisions.change(&cluster.touched_since(&before, &outcome), || ());
+        assert!(revisions.of(Some(key)) + revisions.of_sessions() > 0, "holders keep what they cached: {withdrawal:?}");
+
+        let _ = cluster.ask(LoginCommand::AddBroker { name: name("broker"), key: identity(BROKER).public() });
+        cluster.ask(replace(|_| ())).unwrap();
+        assert_eq!([SESSION, CHILD].map(|by| cluster.signs(by, key)), [Err(UnknownClient); 2], "{withdrawal:?}");
+        cluster.log_in(BROKER, "job", OTHER).unwrap();
+        assert_eq!(cluster.signs(OTHER, key), Ok(()), "{withdrawal:?}");
+    }
+}
+
+impl Cluster {
+    fn touched_since(&self, before: &BTreeMap<Vec<u8>, Vec<u8>>, outcome: &Outcome) -> Touched {
+        let rows =
+            before.keys().chain(self.world.tables.keys()).filter(|row| before.get(*row) != self.world.tables.get(*row));
+        Touched::by(outcome, &rows.map(|row| (row.clone(), None)).collect())
+    }
+}
+
+#[test]
+fn logins_and_logouts_leave_the_cached_permissions_of_clients_alone() {
+    let (mut cluster, key) = Cluster::with_session();
+    let (revisions, before) = (Revisions::default(), cluster.world.tables.clone());
+    cluster.log_in(BROKER, "other", OTHER).unwrap();
+    cluster.ask_about(OTHER, None, SessionCommand::Renew(2 * HOUR_MS)).unwrap();
+    cluster.ask_about(SESSION, None, SessionCommand::End).unwrap();
+    let (_, outcome) = cluster.ask(SessionCommand::Revoke(SessionSelector::Role(name("ci")))).unwrap();
+    revisions.change(&cluster.touched_since(&before, &outcome), || ());
+    assert_eq!(revisions.of(Some(key)), 0);
+}
+
+#[test]
+fn a_session_expires_at_the_holder_and_then_leaves_the_tables() {
+    let (mut cluster, key) = Cluster::with_session();
+    cluster.ask_about(SESSION, None, child(CHILD)).unwrap();
+    // State time lags, and a holder keeps what it has looked up.
+    let (state_ms, standing) = (cluster.time_ms, cluster.signing(SESSION, key));
+    let standing = Standing::of(&cluster.world.tables, &standing).unwrap().unwrap();
+    for (now_ms, is_allowed) in [(state_ms + HOUR_MS - 1, true), (state_ms + HOUR_MS, false)] {
+        cluster.time_ms = now_ms;
+        assert_eq!(standing.allows(Clocks { now_ms, state_ms }, &cluster.signing(SESSION, key)).is_ok(), is_allowed);
+    }
+    cluster.time_ms = state_ms;
+
+    cluster.ask_about(SESSION, None, SessionCommand::Renew(limits::SESSION_MS)).unwrap();
+    cluster.wait(24 * HOUR_MS - 1);
+    assert!(cluster.is_valid(SESSION) && cluster.is_valid(CHILD));
+    cluster.wait(1);
+    assert!(!cluster.is_valid(SESSION) && !cluster.is_valid(CHILD));
+    assert_eq!(code(cluster.ask_about(SESSION, None, SessionCommand::Renew(HOUR_MS))), UnknownClient);
+
+    cluster.wait(24 * HOUR_MS);
+    assert_eq!([schema::SESSIONS, schema::PRINCIPALS].map(|table| cluster.rows(table).len()), [0, 0]);
+    assert_eq!(principals::label_of(&cluster.world.tables, &identity(SESSION).public()).unwrap(), "ci:job");
+    cluster.wait(limits::ENDED_SESSION_MS);
+    let tables = [schema::ENDED_SESSIONS, schema::SESSION_EXPIRIES, schema::SESSION_COUNTS];
+    assert_eq!(tables.map(|table| cluster.rows(table).len()), [0; 3]);
+}
+
+#[test]
+fn a_shorter_longest_lifetime_and_a_corrected_clock_end_sessions() {
+    let (mut cluster, _) = Cluster::with_session();
+    cluster.wait(HOUR_MS / 2);
+    cluster.ask(replace(|role| (role.ttl_ms, role.max_ttl_ms) = (60_000, 60_000))).unwrap();
+    assert!(!cluster.is_valid(SESSION));
+
+    cluster.log_in(BROKER, "job", OTHER).unwrap();
+    cluster.ask(Command::Time(TimeCommand::Set { time_ms: 2_000, state_ms: cluster.time_ms, sequence: 0 })).unwrap();
+    cluster.time_ms = 2_000;
+    assert!(!cluster.is_valid(OTHER));
+}
+
+#[test]
+fn only_policies_that_name_its_groups_permit_a_login_and_every_forbid_binds_it() {
+    let (mut cluster, key) = Cluster::with_session();
+    let with_groups = |role: &mut LoginRole| role.groups = [name("builders")].into();
+    cluster.ask(replace(|role| (role.grants.clear(), with_groups(role)).1)).unwrap();
+    for (principal, is_permitted) in [
+        ("principal", false),
+        ("principal is Client", false),
+        (r#"principal == Client::"symbolon/login/ci""#, false),
+        (r#"principal in Group::"builders""#, true),
+        (r#"principal in Group::"symbolon/login/ci""#, true),
+    ] {
+        cluster.policy("open", &format!(r#"permit ({principal}, action == Action::"sign", resource);"#));
+        assert_eq!(cluster.signs(SESSION, key).is_ok(), is_permitted, "{principal}");
+    }
+    cluster.policy(
+        "closed",
+        r#"forbid (principal is Client, action == Action::"sign", resource) unless { principal.name == "job" };"#,
+    );
+    assert_eq!(cluster.signs(SESSION, key), Err(PermissionDenied));
+}
+
+#[test]
+fn no_session_changes_access_whatever_policies_and_its_parent_may_do() {
+    let (mut cluster, key) = Cluster::with_session();
+    let data = cluster.create_for_data("data", false);
+    cluster.put("db", data, 1);
+    cluster.policy("all", r#"permit (principal in Group::"symbolon/sessions", action, resource);"#);
+    cluster.ask(child(CHILD)).unwrap();
+    let grant = DataGrant { role: DataRole::Decrypter, pattern: "*".to_owned() };
+    let changes: [Command; 7] = [
+        GrantCommand::Add { name: name("new"), key: identity(OTHER).public(), grant }.into(),
+        Action::RemovePolicy { name: name("all") }.into(),
+        replace(|_| ()),
+        SessionCommand::Revoke(SessionSelector::Role(name("ci"))).into(),
+        SecretCommand::Share { path: path("db"), client: name("broker"), until_ms: HOUR_MS }.into(),
+        BackupCommand::CancelCustodians.into(),
+        RestoreCommand::Finish.into(),
+    ];
+    for by in [SESSION, CHILD] {
+        assert_eq!(cluster.signs(by, key), Ok(()));
+        for change in &changes {
+            assert_eq!(code(cluster.ask_about(by, None, change.clone())), PermissionDenied, "{change:?}");
+        }
+    }
+}
+
+#[test]
+fn the_child_of_a_client_follows_that_clients_rights() {
+    let (mut cluster, key) = Cluster::with_session();
+    let grant = Grant { role: Role::Signer, keys: "release".to_owned() };
+    let add = Action::AddClient { name: name("alice"), key: identity(ALICE).public(), grant };
+    cluster.ask(add.clone()).unwrap();
+    cluster.ask_about(ALICE, None, child(CHILD)).unwrap();
+    assert_eq!(cluster.signs(CHILD, key), Ok(()));
+    assert_eq!(code(cluster.ask_about(CHILD, Some(key), Action::SuspendKey)), PermissionDenied);
+    cluster.policy("not-alice", r#"forbid (principal == Client::"alice", action == Action::"sign", resource);"#);
+    assert_eq!(cluster.signs(CHILD, key), Err(PermissionDenied));
+
+    cluster.ask(Action::RemoveClient { name: name("alice") }).unwrap();
+    cluster.wait(1);
+    cluster.ask(add).unwrap();
+    assert!(!cluster.is_valid(CHILD));
+}
+
+#[test]
+fn sessions_of_one_principal_share_a_rate_and_have_a_bounded_depth() {
+    let (mut cluster, key) = Cluster::with_session();
+    (SESSION..SESSION + 4).for_each(|parent| drop(cluster.ask_about(parent, None, child(parent + 1)).unwrap()));
+    assert_eq!(code(cluster.ask_about(SESSION + 4, None, child(140))), InvalidArgument);
+    cluster.log_in(BROKER, "job", 141).unwrap();
+    cluster.log_in(BROKER, "other", 142).unwrap();
+    cluster.ask(child(143)).unwrap();
+    let [first, nested, second, other, roots] = [SESSION, SESSION + 4, 141, 142, 143].map(|by| {
+        let request = cluster.signing(by, key);
+        Standing::of(&cluster.world.tables, &request).unwrap().unwrap().payer().unwrap()
+    });
+    assert!(first == nested && first == second && first != other && roots == identity(ROOT).public());
+}
+
+#[test]
+fn a_request_outlives_its_session_and_nobody_behind_it_can_approve() {
+    let (mut cluster, key) = Cluster::with_session();
+    cluster.ask(replace(|role| role.groups = [name("leads")].into())).unwrap();
+    [("alice", ALICE), ("bob", APP), ("broker", BROKER)]
+        .into_iter()
+        .for_each(|(client, number)| cluster.add_approver(client, number));
+    cluster.ask(LoginCommand::SetSubjects { client: name("alice"), subjects: ["job".to_owned()].into() }).unwrap();
+    cluster.policy("two", r#"@approval("1 of leads") forbid (principal, action == Action::"suspend key", resource);"#);
+    let (proposal, _) = cluster.ask_about(SESSION, Some(key), Action::SuspendKey).unwrap();
+    cluster.log_in(BROKER, "other", OTHER).unwrap();
+    cluster.ask_about(APP, None, child(CHILD)).unwrap();
+    for by in [SESSION, OTHER, CHILD, ALICE, BROKER] {
+        assert_eq!(code(cluster.ask_about(by, None, Action::Approve { proposal })), PermissionDenied, "{by}");
+    }
+    cluster.wait(2 * HOUR_MS);
+    assert!(!cluster.is_valid(SESSION));
+
+    // It is authorised again, against the role.
+    cluster.ask(replace(|role| role.grants.clear())).unwrap();
+    assert_eq!(code(cluster.ask_about(APP, None, Action::Approve { proposal })), PermissionDenied);
+    cluster.ask(replace(|_| ())).unwrap();
+    cluster.ask_about(APP, None, Action::Approve { proposal }).unwrap();
+    assert_eq!(cluster.version(&key).state, KeyState::Suspended);
+}
+
+#[test]
+fn a_schedule_outlives_its_session_but_not_its_role() {
+    for (keeps_role, expected) in [(true, KeyState::Suspended), (false, KeyState::Active)] {
+        let (mut cluster, key) = Cluster::with_session();
+        let at_ms = cluster.time_ms + 3 * HOUR_MS;
+        cluster.ask_about(SESSION, Some(key), Action::ScheduleKey { at_ms, planned: Planned::Suspend }).unwrap();
+        if !keeps_role {
+            cluster.ask(LoginCommand::RemoveRole(name("ci"))).unwrap();
+            cluster.ask(replace(|_| ())).unwrap();
+        }
+        cluster.wait(3 * HOUR_MS);
+        let _ = cluster.order(Payload::Scheduled { key, number: 1 });
+        assert_eq!(cluster.version(&key).state, expected);
+    }
+}
+
+#[test]
+fn a_later_history_keeps_a_changed_role_out_of_a_restore() {
+    let (mut cluster, _) = Cluster::with_session();
+    let origin = Origin::of(&cluster.world.tables).unwrap();
+    let full = Increment::full(&cluster.world.tables, Secrets::All).unwrap();
+    let mut saved = SavedState::of_increment(origin, full, Provenance::Folder).unwrap();
+    assert_eq!(saved.supplement.tenancy.login_roles.len(), 1);
+    let after = cluster.history.len() as u64;
+    cluster.ask(LoginCommand::RemoveRole(name("ci"))).unwrap();
+    Updater::new(&mut saved.snapshot).with_supplement(&mut saved.supplement).replay(&cluster.history, after);
+    assert!(saved.supplement.tenancy.login_roles.is_empty());
+}
+
+#[test]
+fn a_child_gains_nothing_from_policies_about_sessions() {
+    let (mut cluster, key) = Cluster::with_session();
+    cluster.policy("all", r#"permit (principal in Group::"symbolon/sessions", action, resource);"#);
+    cluster.ask_about(BROKER, None, child(CHILD)).unwrap();
+    assert_eq!(cluster.signs(CHILD, key), Err(PermissionDenied));
+}
+
+#[test]
+fn a_forbid_stops_a_broker_and_the_opening_of_children() {
+    let (mut cluster, _) = Cluster::with_session();
+    cluster.policy("quarantine", r#"forbid (principal == Client::"broker", action, resource);"#);
+    assert_eq!(code(cluster.log_in(BROKER, "job", OTHER)), PermissionDenied);
+    cluster.policy("no-children", r#"forbid (principal, action == Action::"open session", resource);"#);
+    assert_eq!(code(cluster.ask_about(SESSION, None, child(CHILD))), PermissionDenied);
+    cluster.ask_about(SESSION, None, SessionCommand::End).unwrap();
+}
+
+#[test]
+fn a_session_cannot_claim_the_identity_of_another() {
+    let (mut cluster, _) = Cluster::with_session();
+    let identity = SessionKey { public: identity(ALICE).public(), ..SessionKey::of(&identity(OTHER)) };
+    let open = SessionCommand::OpenChild { identity, ttl_ms: HOUR_MS, max_ttl_ms: HOUR_MS };
+    assert_eq!(code(cluster.ask_about(SESSION, None, open)), InvalidArgument);
+}
+
+#[test]
+fn revoked_sessions_make_room_for_new_ones() {
+    let (mut cluster, _) = Cluster::with_session();
+    cluster.ask_about(SESSION, None, child(CHILD)).unwrap();
+    let count = schema::session_count(schema::SESSIONS, "ci");
+    cluster.world.tables.insert(count, crate::base::wire::encode(&limits::SESSIONS_OF_ROLE));
+    assert_eq!(code(cluster.log_in(BROKER, "other", OTHER)), ErrorCode::TooLarge);
+    cluster.ask(SessionCommand::Revoke(SessionSelector::Subject(name("ci"), "job".to_owned()))).unwrap();
+    cluster.log_in(BROKER, "other", OTHER).unwrap();
+    assert_eq!(cluster.rows(schema::SESSIONS).len(), 1);
+}
+
+#[test]
+fn a_secret_id_needs_the_right_to_add_to_its_roles_groups() {
+    let (mut cluster, _) = Cluster::with_session();
+    cluster.ask(replace(|role| (role.method, role.groups) = (LoginMethod::AppRole, [name("leads")].into()))).unwrap();
+    cluster.policy("closed", r#"forbid (principal, action == Action::"add to group", resource);"#);
+    let hash = Some(Digest::from_bytes([1; 32]));
+    let add = LoginCommand::SetSecretId { role: name("ci"), subject: "host".to_owned(), hash };
+    assert_eq!(code(cluster.ask(add)), PermissionDenied);
+}

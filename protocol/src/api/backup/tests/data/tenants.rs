@@ -1,0 +1,318 @@
+//! Tenants, mounts, the rules of secrets, and keys that have a parent.
+
+use super::sessions::{BROKER, SESSION, role};
+use super::*;
+use crate::command::request::{
+    DeletionCommand, DeletionRules, Engine, Grant, LoginCommand, LoginRole, Mount, MountCommand, Role, SecretRules,
+    TenantCommand, VerifiedRequest,
+};
+use crate::model::suite::KeySuite;
+use crate::model::tenant::Tenant;
+use crate::state::secrets::header_to_read;
+use crate::state::secrets::metadata::CHECK_AND_SET;
+use crate::state::{decide_right, sessions};
+use ErrorCode::{AlreadyExists, InvalidArgument, PermissionDenied, WrongState};
+
+fn acme() -> Tenant {
+    Tenant::new("acme").unwrap()
+}
+
+fn mount(path: &str, engine: Engine) -> MountCommand {
+    MountCommand::Put { mount: Mount::new(name(path), engine), before: None }
+}
+
+fn child_key(called: &str, parent: KeyId) -> KeyCommand {
+    let action = create_key_with(called, plan(2, 3), KeyPolicy::default(), None);
+    let (purpose, suite, rules) = (KeyPurpose::Derive, KeySuite::Ed25519, DeletionRules::default());
+    KeyCommand::CreateWithRules { purpose, suite, rules, no_backup: false, parent: Some(parent), action }
+}
+
+impl Cluster {
+    /// With the client `app` and a session in the tenant `acme`, which have every role on everything.
+    fn with_tenant() -> Self {
+        let mut cluster = Self::with_custodians();
+        cluster.ask(TenantCommand::Add(acme())).unwrap();
+        let (app, key) = (name("app"), identity(APP).public());
+        cluster.ask(TenantCommand::AddClient { name: app.clone(), key, tenant: acme() }).unwrap();
+        let grants = [Role::KeyAdmin, Role::Signer, Role::Auditor].map(|role| Grant { role, keys: "*".to_owned() });
+        let data_grants = DataRole::ALL.map(|role| DataGrant { role, pattern: "*".to_owned() });
+        grants
+            .iter()
+            .cloned()
+            .for_each(|grant| drop(cluster.ask(Action::AddClient { name: app.clone(), key, grant }).unwrap()));
+        data_grants
+            .iter()
+            .cloned()
+            .for_each(|grant| drop(cluster.ask(GrantCommand::Add { name: app.clone(), key, grant }).unwrap()));
+        cluster.add_broker();
+        let role = LoginRole { grants: grants.into(), data_grants: data_grants.into(), tenant: Some(acme()), ..role() };
+        cluster.ask(LoginCommand::PutRole { role, replace: false }).unwrap();
+        cluster.log_in(BROKER, "job", SESSION).unwrap();
+        cluster
+    }
+
+    fn may(&mut self, by: u16, key: Option<KeyId>, command: impl Into<Command>) -> Result<(), ErrorCode> {
+        let request = VerifiedRequest::for_test(self.body(by, key, command));
+        let requester = sessions::requester(&self.world.tables, &identity(by).public(), self.time_ms).unwrap().unwrap();
+        decide_right(&self.world.tables, &requester.client, &request).unwrap().map_err(|refusal| refusal.code)
+    }
+
+    fn set_rules(&mut self, at: &str, rules: SecretRules) {
+        self.ask(SecretCommand::ChangeMetadata { path: path(at), labels: [].into(), rules: Some(rules) }).unwrap();
+    }
+}
+
+#[test]
+fn a_tenant_reaches_nothing_outside_whatever_roles_and_policies_say() {
+    let mut cluster = Cluster::with_tenant();
+    cluster.policy("all", r#"permit (principal in Group::"symbolon/tenant/acme", action, resource);"#);
+    for (prefix, expected) in [
+        ("acme/", Ok(())),
+        ("", Err(PermissionDenied)),
+        ("acme2/", Err(PermissionDenied)),
+        ("shop/acme/", Err(PermissionDenied)),
+    ] {
+        let (called, at) = (format!("{prefix}data"), format!("@{prefix}kv/db"));
+        let key = cluster.create_for_data(&called, false);
+        cluster.put(&at, key, 1);
+        let commands: [(Option<KeyId>, Command); 11] = [
+            (Some(key), Action::SuspendKey.into()),
+            (Some(key), Action::Sign.into()),
+            (None, Action::ShowKey { name: name(&called) }.into()),
+            (None, create_key_with(&format!("{prefix}new"), plan(2, 3), KeyPolicy::default(), None).into()),
+            (None, child_key(&format!("{called}/hmac"), key).into()),
+            (None, crate::command::request::CatalogCommand::Remove(name(&called)).into()),
+            (None, SecretCommand::Fetch { path: path(&at), version: None }.into()),
+            (None, SecretCommand::Delete { path: path(&at), version: None }.into()),
+            (None, SecretCommand::ShowDetails(path(&format!("{prefix}absent"))).into()),
+            (None, SecretCommand::Prepare { path: path("acme/new"), key: Some(name(&called)) }.into()),
+            (None, mount(&format!("{prefix}kv"), Engine::Kv).into()),
+        ];
+        for (by, (key, command)) in [APP, SESSION].into_iter().flat_map(|by| commands.iter().map(move |one| (by, one)))
+        {
+            assert_eq!(cluster.may(by, *key, command.clone()), expected, "{command:?}");
+        }
+    }
+    for by in [APP, SESSION] {
+        assert_eq!(cluster.may(by, None, Action::Status), Ok(()));
+        for command in [Action::ListPolicies, Action::Doctor, Action::RemovePolicy { name: name("all") }] {
+            assert_eq!(cluster.may(by, None, command), Err(PermissionDenied));
+        }
+    }
+    let (client, body) =
+        (records::client_of(&cluster.world.tables, &identity(APP).public()), cluster.body(APP, None, Action::Status));
+    assert!(!Viewer::of(&cluster.world.tables, &client.unwrap().unwrap(), &body).unwrap().sees_all().unwrap());
+}
+
+#[test]
+fn a_client_has_one_tenant_and_does_not_manage_the_cluster() {
+    let mut cluster = Cluster::with_tenant();
+    let other = Tenant::new("shop").unwrap();
+    let join = |group, client: &str| Action::AddToGroup { group, clients: [name(client)].into() };
+    assert_eq!(code(cluster.ask(join(other.group(), "broker"))), ErrorCode::NotFound);
+    cluster.ask(TenantCommand::Add(other.clone())).unwrap();
+    let grant = Grant { role: Role::Operator, keys: "*".to_owned() };
+    let appoint = Action::AddClient { name: name("app"), key: identity(APP).public(), grant };
+    for refused in
+        [join(other.group(), "app"), join(acme().group(), "root"), join(name("symbolon/login/ci"), "app"), appoint]
+    {
+        assert_eq!(code(cluster.ask(refused)), InvalidArgument);
+    }
+    assert_eq!(code(cluster.ask(TenantCommand::Remove(acme()))), WrongState);
+    // It could act as any subject of the other tenant.
+    cluster.ask(join(other.group(), "broker")).unwrap();
+    assert_eq!(code(cluster.log_in(BROKER, "job", 140)), PermissionDenied);
+}
+
+#[test]
+fn a_backup_file_restores_a_client_into_its_tenant() {
+    let mut old = Cluster::with_tenant();
+    let key = old.create_for_data("data", true);
+    let mut new = old.restored();
+    new.ask(RestoreCommand::ConfirmClients([name("app")].into())).unwrap();
+    assert_eq!(new.may(APP, Some(key), Action::SuspendKey), Err(PermissionDenied));
+}
+
+#[test]
+fn a_tenant_has_its_own_default_key_and_keeps_older_secrets() {
+    let mut cluster = Cluster::with_tenant();
+    let default_key = |at| secrets_default(&cluster, at);
+    assert_eq!(
+        ["acme/db", "@acme/secret/db", "shop/db", "acme"].map(default_key),
+        ["acme/secrets", "acme/secrets", "secrets", "secrets"]
+    );
+    let shared = cluster.create_for_data("secrets", false);
+    cluster.put("@acme/secret/old", shared, 1);
+    let write = |at, key: Option<&str>| SecretCommand::Prepare { path: path(at), key: key.map(name) };
+    assert_eq!(cluster.may(APP, None, write("@acme/secret/old", None)), Ok(()));
+    assert_eq!(cluster.may(APP, None, write("@acme/secret/new", Some("secrets"))), Err(PermissionDenied));
+}
+
+fn secrets_default(cluster: &Cluster, at: &str) -> String {
+    crate::state::secrets::default_key(&cluster.world.tables, &path(at)).unwrap().to_string()
+}
+
+#[test]
+fn mounts_do_not_overlap_and_are_removed_only_when_empty() {
+    let mut cluster = Cluster::with_tenant();
+    for (at, engine) in [
+        ("apps/prod", Engine::Kv),
+        ("apps/production", Engine::Transit),
+        ("acme/secret", Engine::Kv),
+        ("secret", Engine::Kv),
+    ] {
+        cluster.ask(mount(at, engine)).unwrap();
+    }
+    for at in ["apps", "apps/prod/eu", "acme", "secret/team", "transit", "acme/transit", "apps/production"] {
+        assert_eq!(code(cluster.ask(mount(at, Engine::Kv))), AlreadyExists, "{at}");
+    }
+    assert_eq!(code(cluster.ask(mount("apps/prod", Engine::Kv))), WrongState);
+
+    let key = cluster.create_for_data("apps/production/data", false);
+    cluster.put("@apps/prod/db", key, 1);
+    let remove = [("apps/prod", Engine::Kv), ("apps/production", Engine::Transit)]
+        .map(|(at, engine)| MountCommand::Remove(name(at), engine));
+    assert_eq!(remove.clone().map(|remove| code(cluster.ask(remove))), [WrongState; 2]);
+    cluster.delete("@apps/prod/db", None);
+    let delete = DeletionCommand::Delete { confirm: name("apps/production/data"), wait_ms: 0, companion: None };
+    cluster.change(key, VersionSelector::All, delete);
+    remove.into_iter().for_each(|remove| drop(cluster.ask(remove).unwrap()));
+}
+
+#[test]
+fn changing_a_kv_mount_takes_a_right_on_all_its_secrets() {
+    let mut cluster = Cluster::with_custodians();
+    for (pattern, expected) in [("@apps/prod/db*", Err(PermissionDenied)), ("@apps/prod/*", Ok(()))] {
+        let grant = DataGrant { role: DataRole::SecretAdmin, pattern: pattern.to_owned() };
+        cluster.ask(GrantCommand::Add { name: name("app"), key: identity(APP).public(), grant }).unwrap();
+        assert_eq!(cluster.may(APP, None, mount("apps/prod", Engine::Kv)), expected);
+    }
+    for other in [mount("apps/prod", Engine::Transit), mount("apps", Engine::Kv), mount("secret", Engine::Kv)] {
+        assert_eq!(cluster.may(APP, None, other), Err(PermissionDenied));
+    }
+}
+
+#[test]
+fn the_rules_of_a_secret_and_its_mount_bind_every_write_and_read() {
+    let (mut cluster, key) = Cluster::with_data();
+    let rules = SecretRules { max_versions: Some(2), lifetime_ms: Some(HOUR_MS), ..SecretRules::default() };
+    cluster
+        .ask(MountCommand::Put { mount: Mount { rules, ..Mount::new(name("kv"), Engine::Kv) }, before: None })
+        .unwrap();
+    let ids = [(); 3].map(|()| cluster.put("@kv/db", key, 1));
+    assert!(cluster.secret("@kv/db").unwrap().versions.keys().eq(&[2, 3]));
+    let reads = |after_ms| header_to_read(&cluster.world.tables, &ids[2], true, cluster.time_ms + after_ms).is_ok();
+    assert!(reads(HOUR_MS - 1) && !reads(HOUR_MS));
+
+    cluster.set_rules("@kv/db", SecretRules { requires_check_and_set: true, ..SecretRules::default() });
+    let (secret, ciphertext) =
+        (cluster.next_id("@kv/db"), Ciphertext { header: header(key, 1), body: vec![7; 40].into() });
+    let put = SecretCommand::Put { secret, ciphertext, grace_ms: 0, chose_key: true };
+    assert_eq!(code(cluster.ask_about(ROOT, Some(key), put.clone())), InvalidArgument);
+    let mut checked = cluster.body(ROOT, Some(key), put);
+    checked.context.insert(CHECK_AND_SET.to_owned(), String::new());
+    cluster.submit(ROOT, &checked).unwrap();
+
+    let grant = DataGrant { role: DataRole::SecretWriter, pattern: "*".to_owned() };
+    cluster.ask(GrantCommand::Add { name: name("app"), key: identity(APP).public(), grant }).unwrap();
+    let change = |rules| SecretCommand::ChangeMetadata { path: path("db"), labels: [].into(), rules };
+    assert_eq!([None, Some(rules)].map(|rules| cluster.may(APP, None, change(rules))), [Ok(()), Err(PermissionDenied)]);
+
+    cluster.set_rules("unwritten", rules);
+    ["@kv/db", "unwritten", "db"].into_iter().for_each(|at| cluster.delete(at, None));
+    assert_eq!((cluster.rows(schema::SECRET_METADATA).len(), store::size(&cluster.world.tables).unwrap()), (0, 0));
+}
+
+#[test]
+fn a_child_key_is_decided_on_its_parents_name_alone() {
+    let mut cluster = Cluster::with_custodians();
+    let orders = cluster.create_for_data("orders", false);
+    for (client, number, keys) in [("own", APP, "orders"), ("neighbour", BROKER, "orders/*")] {
+        let grant = Grant { role: Role::KeyAdmin, keys: keys.to_owned() };
+        cluster.ask(Action::AddClient { name: name(client), key: identity(number).public(), grant }).unwrap();
+    }
+    assert_eq!(code(cluster.ask_about(BROKER, None, child_key("orders/hmac", orders))), PermissionDenied);
+    for taken in ["orders/cards", "other/hmac", "orders/0123abcd/x"] {
+        assert_eq!(code(cluster.ask_about(APP, None, child_key(taken, orders))), InvalidArgument, "{taken}");
+    }
+    let successor =
+        KeyPurpose::Derive.key_id(&cluster.ask_about(APP, None, child_key("orders/0123abcd", orders)).unwrap().0);
+    let companion = KeyPurpose::Derive
+        .key_id(&cluster.ask_about(APP, None, child_key("orders/0123abcd/hmac", successor)).unwrap().0);
+    let suspends =
+        |cluster: &mut Cluster, by| [successor, companion].map(|key| cluster.may(by, Some(key), Action::SuspendKey));
+    assert_eq!([APP, BROKER].map(|by| suspends(&mut cluster, by)), [[Ok(()); 2], [Err(PermissionDenied); 2]]);
+    cluster.policy("keep", r#"forbid (principal, action == Action::"suspend key", resource == Key::"orders");"#);
+    assert_eq!(suspends(&mut cluster, APP), [Err(PermissionDenied); 2]);
+}
+
+#[test]
+fn a_tenants_client_votes_only_inside_its_tenant() {
+    let mut cluster = Cluster::with_tenant();
+    let keys = ["acme/data", "shop/data"].map(|called| cluster.create_for_data(called, false));
+    cluster.ask(Action::AddToGroup { group: name("leads"), clients: [name("app")].into() }).unwrap();
+    cluster.policy("two", r#"@approval("1 of leads") forbid (principal, action == Action::"suspend key", resource);"#);
+    let [own, foreign] = keys.map(|key| cluster.ask_about(ROOT, Some(key), Action::SuspendKey).unwrap().0);
+    let app = records::client_of(&cluster.world.tables, &identity(APP).public()).unwrap().unwrap();
+    assert_eq!(crate::state::proposals::list(&cluster.world.tables, &app, false).unwrap().len(), 1);
+    assert_eq!(code(cluster.ask_about(APP, None, Action::Approve { proposal: foreign })), PermissionDenied);
+    cluster.ask_about(APP, None, Action::Approve { proposal: own }).unwrap();
+}
+
+#[test]
+fn no_cursor_or_public_list_names_another_tenants_key() {
+    let mut cluster = Cluster::with_tenant();
+    let key = cluster.create_for_data("shop/data", false);
+    for number in 0..3_000 {
+        let row = schema::key_name(&name(&format!("shop/{number}")));
+        cluster.world.tables.insert(row, crate::base::wire::encode(&key));
+    }
+    let body = cluster.body(APP, None, Action::Status);
+    let tables = &cluster.world.tables;
+    let viewer =
+        Viewer::of(tables, &records::client_of(tables, &identity(APP).public()).unwrap().unwrap(), &body).unwrap();
+    assert_eq!(crate::state::view::key_page(tables, &viewer, "", 10, &[].into(), 0).unwrap(), (vec![], None));
+    assert_eq!(crate::state::backup::backups::view::overview(tables, &viewer, None, None).unwrap().next, None);
+    let revocations = Action::Audit(crate::command::query::Question::Revocations);
+    assert_eq!(cluster.may(APP, None, revocations), Err(PermissionDenied));
+}
+
+#[test]
+fn a_child_keeps_the_name_of_a_parent_that_a_restore_has_left_out() {
+    let mut cluster = Cluster::with_custodians();
+    let orders = cluster.create_for_data("orders", false);
+    let mut create = |called, parent| KeyPurpose::Derive.key_id(&cluster.ask(child_key(called, parent)).unwrap().0);
+    let successor = create("orders/0123abcd", orders);
+    let companion = create("orders/0123abcd/hmac", successor);
+    cluster.world.tables.remove(&schema::key_record(&orders));
+    cluster.world.tables.remove(&schema::key_name(&name("orders")));
+    let next = KeyPurpose::Derive.key_id(&cluster.ask(child_key("orders/89abcdef", successor)).unwrap().0);
+    cluster.policy("keep", r#"forbid (principal, action == Action::"suspend key", resource == Key::"orders");"#);
+    for key in [successor, companion, next] {
+        assert_eq!(cluster.may(ROOT, Some(key), Action::SuspendKey), Err(PermissionDenied));
+    }
+}
+
+#[test]
+fn no_restore_brings_back_a_version_that_expired_or_was_one_too_many() {
+    use crate::api::backup::saved::{Provenance, SavedState};
+    use crate::state::backup::increment::{Increment, Secrets};
+    use crate::state::backup::updates::Updater;
+    let (mut cluster, key) = Cluster::with_data();
+    cluster.set_rules(
+        "brief",
+        SecretRules { max_versions: Some(2), lifetime_ms: Some(HOUR_MS), ..SecretRules::default() },
+    );
+    cluster.put("brief", key, 1);
+    let (origin, full) = (Origin::of(&cluster.world.tables), Increment::full(&cluster.world.tables, Secrets::All));
+    let mut saved = SavedState::of_increment(origin.unwrap(), full.unwrap(), Provenance::Folder).unwrap();
+    let after = cluster.history.len() as u64;
+    (0..2).for_each(|_| drop(cluster.put("brief", key, 1)));
+    Updater::new(&mut saved.snapshot).with_supplement(&mut saved.supplement).replay(&cluster.history, after);
+    assert!(saved.snapshot.secrets.by_path[&path("brief")].values.keys().eq(&[2, 3]));
+    assert!(saved.supplement.secret_metadata[&path("brief")].expiries.keys().eq(&[2, 3]));
+
+    cluster.wait(HOUR_MS);
+    let file = Snapshot::of(&cluster.world.tables, [key]).unwrap();
+    assert!(file.secrets.by_path[&path("brief")].record.closed.keys().eq(&[2, 3]));
+}

@@ -1,0 +1,95 @@
+//! Commands that record mounts.
+
+use super::properties::{About, Access, Effect, Properties, row};
+use super::{Area, DataRole, Description, Path, Role};
+use crate::base::error::{ErrorCode, Refusal};
+use crate::base::id::Name;
+use crate::base::limits;
+use crate::model::event_kind::Kind;
+use crate::model::mount::{Engine, Mount};
+
+/// A command about mounts.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum MountCommand {
+    /// Records a mount, or changes its record.
+    Put {
+        /// The new record.
+        mount: Mount,
+        /// The record that it replaces, which must still be the present one.
+        before: Option<Mount>,
+    },
+    /// Removes the record of a mount that holds nothing in use.
+    Remove(Name, Engine),
+    /// Asks for a page of the mounts in the requester's tenant, or of all if it has none.
+    List {
+        /// What their paths start with.
+        prefix: String,
+        /// Mounts after this path.
+        after: String,
+    },
+}
+crate::wire_enum!(MountCommand { 1 => Put { mount, before }, 2 => Remove(path, engine), 3 => List { prefix, after } });
+
+impl MountCommand {
+    /// The mount that it changes.
+    pub(crate) const fn changes(&self) -> Option<(&Name, Engine)> {
+        match self {
+            Self::Put { mount, .. } => Some((&mount.path, mount.engine)),
+            Self::Remove(path, engine) => Some((path, *engine)),
+            Self::List { .. } => None,
+        }
+    }
+}
+
+impl Mount {
+    pub(crate) fn check(&self) -> Result<(), Refusal> {
+        let (path, labels) = (self.path.as_str(), self.labels.iter().map(|(name, value)| name.len() + value.len() + 8));
+        let problem = if path.len() > limits::MOUNT_PATH_BYTES {
+            format!("the path of a mount has at most {} bytes", limits::MOUNT_PATH_BYTES)
+        } else if path.split('/').any(|segment| matches!(segment, "" | "." | "..")) {
+            "no segment of a mount's path is empty, `.` or `..`".to_owned()
+        } else if labels.sum::<usize>() > limits::MOUNT_LABEL_BYTES {
+            format!("the description and settings of a mount have at most {} bytes", limits::MOUNT_LABEL_BYTES)
+        } else if self.engine != Engine::Kv && self.rules != Default::default() {
+            "only a KV mount has rules for secrets".to_owned()
+        } else {
+            return self.rules.check();
+        };
+        Err(Refusal::new(ErrorCode::InvalidArgument, problem))
+    }
+}
+
+impl Area for MountCommand {
+    fn properties(&self) -> Properties {
+        let change = |name, access| row(name, Path::Ordered, About::Mount, Effect::Neutral, access);
+        match self.changes() {
+            Some((_, Engine::Kv)) => change("change kv mount", Access::DataRoles(&[], &[DataRole::SecretAdmin])),
+            Some((_, Engine::Transit)) => change("change transit mount", Access::Roles(&[Role::KeyAdmin])),
+            None => row("list mounts", Path::Read, About::Cluster, Effect::Neutral, Access::Always),
+        }
+    }
+
+    fn check(&self) -> Result<(), Refusal> {
+        match self {
+            Self::Put { mount, .. } => mount.check(),
+            Self::Remove(path, engine) => Mount::new(path.clone(), *engine).check(),
+            Self::List { prefix, after } => super::check::check_page(1, prefix).and(super::check::check_page(1, after)),
+        }
+    }
+
+    fn describe(&self) -> Description {
+        match self {
+            Self::Put { mount: Mount { path, engine: Engine::Kv, rules, .. }, .. } => {
+                Description::new(format!("mount `{path}`: {}", rules.describe())).naming(path)
+            }
+            Self::Put { mount, .. } => Description::new(format!("mount `{}`", mount.path)).naming(&mount.path),
+            Self::Remove(path, _) => Description::new(format!("remove mount `{path}`")).naming(path),
+            Self::List { .. } => Description::default(),
+        }
+    }
+
+    fn event(&self) -> Option<Kind> {
+        None
+    }
+}

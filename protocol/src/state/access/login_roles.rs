@@ -1,0 +1,241 @@
+//! The records of login roles, and the subjects that clients are known by (`docs/spec/logins.md`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{clients, principals, tenants};
+use crate::base::error::{ErrorCode, Refusal};
+use crate::base::id::{Digest, Name};
+use crate::base::identity::{PublicKey, tagged_hash};
+use crate::base::limits;
+use crate::base::table::{Overlay, StoreFault, Tables, paged, read, rows};
+use crate::base::wire::{Wire as _, decode, encode, joined};
+use crate::command::request::{LoginCommand, LoginRole};
+use crate::format::schema::replicated as schema;
+use crate::model::change::Change;
+use crate::model::login::LoginMethod;
+use crate::state::backup::updates::Updater;
+use crate::state::handler::{Executed, Execution, Handler, Query};
+use crate::state::records::ClientRecord;
+use crate::state::{Stop, refuse};
+
+/// Roles on one page.
+const PAGE: usize = 8;
+
+/// A login role.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LoginRoleRecord {
+    /// What the administrator defined.
+    pub role: LoginRole,
+    /// The hashes of its secret ids, by subject.
+    pub secret_ids: BTreeMap<String, Digest>,
+    /// The entry since which its subjects mean the same people and programs. It distinguishes roles with one name.
+    pub(crate) created_index: u64,
+    /// The identities of its brokers, each with the entry after which its sessions are valid.
+    pub(crate) valid_after: BTreeMap<PublicKey, u64>,
+}
+crate::wire_struct!(LoginRoleRecord { role, secret_ids, created_index, valid_after });
+
+impl LoginRoleRecord {
+    /// The digest of all that a broker checks. A session is opened only under the digest in force, so a broker that
+    /// was told other requirements admits nobody.
+    #[must_use]
+    pub fn requirements(&self) -> Digest {
+        tagged_hash("symbolon/login-requirements/v1", &joined!(self.role.method, self.secret_ids))
+    }
+
+    /// Ends every session that was opened up to an entry.
+    pub(crate) fn end_sessions(&mut self, index: u64) {
+        self.valid_after.values_mut().for_each(|after| *after = index);
+    }
+}
+
+pub(crate) fn record(tables: &impl Tables, name: &Name) -> Result<Option<LoginRoleRecord>, StoreFault> {
+    read(tables, &schema::login_role(name))
+}
+
+pub(crate) fn named(tables: &impl Tables, name: &Name) -> Result<LoginRoleRecord, Stop> {
+    Ok(record(tables, name)?.ok_or_else(|| unknown(name))?)
+}
+
+fn unknown(name: &Name) -> Refusal {
+    Refusal::new(ErrorCode::NotFound, format!("there is no login role `{name}`"))
+}
+
+pub(crate) fn all(tables: &impl Tables) -> Result<Vec<LoginRoleRecord>, StoreFault> {
+    rows(tables, schema::LOGIN_ROLES).map(|row| Ok(decode(&row?.1)?)).collect()
+}
+
+pub(crate) fn subjects(tables: &impl Tables, client: &Name) -> Result<BTreeSet<String>, StoreFault> {
+    Ok(read(tables, &schema::subjects(client))?.unwrap_or_default())
+}
+
+/// Writes a role, within the limits.
+pub(crate) fn store<T: Tables>(tables: &mut Overlay<'_, T>, record: &LoginRoleRecord) -> Result<(), Stop> {
+    let row = schema::login_role(&record.role.name);
+    if tables.get(&row)?.is_none()
+        && tables.scan(schema::LOGIN_ROLES, b"", limits::LOGIN_ROLES)?.len() >= limits::LOGIN_ROLES
+    {
+        return refuse(
+            ErrorCode::InvalidArgument,
+            format!("a cluster has at most {} login roles", limits::LOGIN_ROLES),
+        );
+    }
+    if record.secret_ids.len() > limits::SECRET_IDS {
+        return refuse(
+            ErrorCode::InvalidArgument,
+            format!("a login role has at most {} secret ids", limits::SECRET_IDS),
+        );
+    }
+    tables.put(row, record);
+    Ok(())
+}
+
+/// Removes a client's subjects, and the client from every role that it brokers. It writes nothing if there are none.
+pub(crate) fn forget<T: Tables>(tables: &mut Overlay<'_, T>, client: &ClientRecord) -> Result<(), StoreFault> {
+    if !subjects(tables, &client.name)?.is_empty() {
+        tables.remove(schema::subjects(&client.name));
+    }
+    for mut record in all(tables)? {
+        if record.valid_after.remove(&client.key).is_some() {
+            record.role.brokers.remove(&client.name);
+            tables.put(schema::login_role(&record.role.name), &record);
+        }
+    }
+    Ok(())
+}
+
+fn put<T: Tables>(tables: &mut Overlay<'_, T>, index: u64, role: &LoginRole, replace: bool) -> Result<(), Stop> {
+    let before = record(tables, &role.name)?;
+    if before.is_some() && !replace {
+        return refuse(ErrorCode::AlreadyExists, format!("login role `{}` exists already", role.name));
+    }
+    role.tenant.iter().try_for_each(|tenant| tenants::check_exists(tables, tenant))?;
+    let before = before.filter(|before| before.role.method.has_same_subjects(&role.method));
+    let keeps_sessions =
+        |before: &&LoginRoleRecord| (&before.role.method, &before.role.tenant) == (&role.method, &role.tenant);
+    let mut valid_after = BTreeMap::new();
+    for broker in &role.brokers {
+        let key = clients::named(tables, broker)?.key;
+        let known = before.as_ref().filter(keeps_sessions).and_then(|before| before.valid_after.get(&key));
+        valid_after.insert(key, known.copied().unwrap_or(index));
+    }
+    let (created_index, secret_ids) =
+        before.map_or((index, BTreeMap::new()), |before| (before.created_index, before.secret_ids));
+    store(tables, &LoginRoleRecord { role: role.clone(), secret_ids, created_index, valid_after })
+}
+
+fn set_secret_id<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    index: u64,
+    (role, subject): (&Name, &str),
+    hash: Option<Digest>,
+) -> Result<(), Stop> {
+    let mut record = named(tables, role)?;
+    match hash {
+        _ if record.role.method != LoginMethod::AppRole => {
+            return refuse(ErrorCode::WrongState, format!("login role `{role}` takes tokens, not secret ids"));
+        }
+        Some(hash) if record.secret_ids.values().any(|known| *known == hash) => {
+            return refuse(ErrorCode::AlreadyExists, format!("login role `{role}` has this secret id already"));
+        }
+        Some(hash) => drop(record.secret_ids.insert(subject.to_owned(), hash)),
+        None if record.secret_ids.remove(subject).is_some() => {
+            principals::end_sessions(tables, index, &principals::Owner::subject(&record, subject))?;
+        }
+        None => return refuse(ErrorCode::NotFound, format!("login role `{role}` has no secret id for {subject:?}")),
+    }
+    store(tables, &record)
+}
+
+/// The roles after a name that the requester brokers, or all if it may list clients.
+fn page(tables: &impl Tables, cx: &Query<'_>, after: &str) -> Result<Vec<LoginRoleRecord>, StoreFault> {
+    let sees_all = cx.viewer(tables)?.lists_clients()?;
+    let (start, mut records) = ([schema::LOGIN_ROLES, after.as_bytes()].concat(), Vec::new());
+    for row in paged(|last| tables.scan(schema::LOGIN_ROLES, last.max(start.as_slice()), PAGE)) {
+        let record: LoginRoleRecord = decode(&row?.1)?;
+        records.extend(Some(record).filter(|record| sees_all || record.valid_after.contains_key(&cx.client.key)));
+        if records.len() == PAGE {
+            break;
+        }
+    }
+    Ok(records)
+}
+
+impl Handler for LoginCommand {
+    fn execute<T: Tables>(&self, tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
+        let name = match self {
+            Self::PutRole { role, replace } => put(tables, cx.index, role, *replace).map(|()| &role.name)?,
+            Self::RemoveRole(name) => {
+                named(tables, name)?;
+                tables.remove(schema::login_role(name));
+                name
+            }
+            Self::SetSecretId { role, subject, hash } => {
+                set_secret_id(tables, cx.index, (role, subject), *hash).map(|()| role)?
+            }
+            Self::AddBroker { name, key } => {
+                if tables.get(&schema::client(name))?.is_some() {
+                    return refuse(
+                        ErrorCode::AlreadyExists,
+                        format!("client `{name}` exists, and any client can be a broker"),
+                    );
+                }
+                clients::register(tables, cx.cluster, name, key)?;
+                return Ok(Change::Client { name: name.clone() });
+            }
+            Self::SetSubjects { client, subjects } => {
+                clients::named(tables, client)?;
+                match subjects.is_empty() {
+                    true => tables.remove(schema::subjects(client)),
+                    false => tables.put(schema::subjects(client), subjects),
+                }
+                client
+            }
+            Self::ShowRole(_) | Self::ListRoles { .. } | Self::ShowSubjects(_) => return cx.not_ordered(),
+        };
+        Ok(Change::Access { name: name.clone() })
+    }
+
+    fn read(&self, tables: &impl Tables, cx: &Query<'_>) -> Result<Vec<u8>, Stop> {
+        match self {
+            Self::ShowRole(name) => {
+                let found = record(tables, name)?;
+                let is_broker = found.as_ref().is_some_and(|record| record.valid_after.contains_key(&cx.client.key));
+                if !is_broker && !cx.viewer(tables)?.lists_clients()? {
+                    let message = format!("client `{}` is no broker of a login role `{name}`", cx.client.name);
+                    return refuse(ErrorCode::PermissionDenied, message);
+                }
+                Ok(encode(&found.ok_or_else(|| unknown(name))?))
+            }
+            Self::ListRoles { after } => Ok(encode(&page(tables, cx, after)?)),
+            Self::ShowSubjects(client) => Ok(encode(&subjects(tables, &clients::named(tables, client)?.name)?)),
+            Self::PutRole { .. } | Self::RemoveRole(_) | Self::SetSecretId { .. } => cx.not_from_tables(),
+            Self::AddBroker { .. } | Self::SetSubjects { .. } => cx.not_from_tables(),
+        }
+    }
+
+    fn on_restore(&self, updater: &mut Updater<'_>, _: &Executed<'_>) {
+        match self {
+            // The saved role may admit somebody who was shut out since.
+            Self::PutRole { role: LoginRole { name, .. }, .. } | Self::RemoveRole(name) => {
+                updater.change_supplement(|saved| saved.tenancy.login_roles.remove(name));
+                updater.report_once(format!("login role `{name}` was changed or removed, and is not restored"));
+            }
+            Self::SetSecretId { role, subject, .. } => {
+                updater.change_supplement(|saved| saved.tenancy.login_roles.get_mut(role)?.secret_ids.remove(subject));
+                updater.report_once(format!(
+                    "the secret id of {subject:?} in login role `{role}` changed, and is not restored"
+                ));
+            }
+            Self::AddBroker { name, .. } => {
+                updater.report_once(format!("client `{name}` was added, and is not restored"))
+            }
+            Self::SetSubjects { client, subjects } => {
+                updater.change_supplement(|saved| saved.tenancy.subjects.insert(client.clone(), subjects.clone()));
+                updater.report_once(format!("the subjects of client `{client}` were changed"));
+            }
+            Self::ShowRole(_) | Self::ListRoles { .. } | Self::ShowSubjects(_) => {}
+        }
+    }
+}

@@ -1,0 +1,271 @@
+//! Whom sessions act for. Limits, proposals, consents and schedules belong to that principal, and outlive a session.
+//!
+//! The rest of the state machine sees a principal as a [`ClientRecord`] whose identity is the principal's id.
+
+use std::collections::BTreeSet;
+
+use super::login_roles::{self, LoginRoleRecord};
+use super::policy::Asker;
+use super::sessions::store::{self, Expiring};
+use crate::base::id::Name;
+use crate::base::identity::{PublicKey, tagged_hash};
+use crate::base::table::{Overlay, StoreFault, Tables, read};
+use crate::base::wire::{Wire as _, joined};
+use crate::command::request::{Credentials, DataGrant};
+use crate::format::schema::replicated as schema;
+use crate::model::login::{SESSIONS_GROUP, login_group};
+use crate::model::tenant::Tenant;
+use crate::state::records::{self, ClientRecord};
+
+/// Whom a session acts for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Owner {
+    /// Somebody who logged in.
+    Subject {
+        /// The login role.
+        role: Name,
+        /// Distinguishes it from other roles that had this name.
+        role_index: u64,
+        /// The subject.
+        subject: String,
+    },
+    /// A client that opened the session for itself.
+    Client {
+        /// Its name.
+        name: Name,
+        /// Its identity.
+        key: PublicKey,
+        /// When it was registered. Its sessions do not return if it is removed and added again.
+        added_ms: u64,
+    },
+}
+crate::wire_enum!(Owner { 1 => Subject { role, role_index, subject }, 2 => Client { name, key, added_ms } });
+
+impl Owner {
+    pub(crate) fn subject(record: &LoginRoleRecord, subject: &str) -> Self {
+        Self::Subject { role: record.role.name.clone(), role_index: record.created_index, subject: subject.to_owned() }
+    }
+
+    pub(crate) fn client(client: &ClientRecord) -> Self {
+        Self::Client { name: client.name.clone(), key: client.key, added_ms: client.added_ms }
+    }
+
+    /// The id of its principal: a hash in the form of a public key, whose private key nobody has.
+    pub(crate) fn id(&self) -> Result<PublicKey, StoreFault> {
+        let candidate = |attempt: u32| tagged_hash("symbolon/principal/v1", &joined!(self, attempt));
+        // Half of all hashes are points.
+        let id = (0..256).find_map(|attempt| PublicKey::from_bytes(candidate(attempt).as_bytes()).ok());
+        id.ok_or_else(|| StoreFault("a principal has no id".to_owned()))
+    }
+
+    /// Its login role, if it is a subject.
+    #[must_use]
+    pub const fn role(&self) -> Option<&Name> {
+        match self {
+            Self::Subject { role, .. } => Some(role),
+            Self::Client { .. } => None,
+        }
+    }
+
+    /// A client's name, or `ROLE:SUBJECT`, which no client can be called.
+    #[must_use]
+    pub fn label(&self) -> String {
+        match self {
+            Self::Subject { role, subject, .. } => format!("{role}:{subject}"),
+            Self::Client { name, .. } => name.to_string(),
+        }
+    }
+
+    /// The label for fields that hold only names. Two subjects may look the same here.
+    fn name(&self) -> Name {
+        match self {
+            Self::Subject { role, subject, .. } => Name::sanitised(&format!("login/{role}/{subject}")),
+            Self::Client { name, .. } => name.clone(),
+        }
+    }
+
+    /// Where its rights come from now; `None` once its role or client is removed.
+    pub(super) fn source(&self, tables: &impl Tables) -> Result<Option<RightsSource>, StoreFault> {
+        Ok(match self {
+            Self::Subject { role, role_index, .. } => login_roles::record(tables, role)?
+                .filter(|now| now.created_index == *role_index)
+                .map(RightsSource::Role),
+            Self::Client { key, added_ms, .. } => {
+                records::client_of(tables, key)?.filter(|now| now.added_ms == *added_ms).map(RightsSource::Client)
+            }
+        })
+    }
+
+    /// The record that stands for it. It has no grants, so it is never taken for an administrator; [`Rights`] has them.
+    pub(super) fn as_client(&self, id: PublicKey) -> ClientRecord {
+        ClientRecord {
+            name: self.name(),
+            key: id,
+            grants: BTreeSet::new(),
+            added_ms: 0,
+            credentials: Credentials::new(),
+        }
+    }
+}
+
+pub(super) enum RightsSource {
+    Role(LoginRoleRecord),
+    Client(ClientRecord),
+}
+
+/// A principal that has sessions, or something that waits.
+pub(crate) struct PrincipalRecord {
+    pub(super) owner: Owner,
+    /// The number of its rows in the table of sessions.
+    pub(super) sessions: u64,
+    /// The entry after which its sessions are valid.
+    pub(super) valid_after: u64,
+    /// Until when a proposal or a schedule needs it, in state time.
+    pub(super) needed_until_ms: Option<u64>,
+}
+crate::wire_struct!(PrincipalRecord { owner, sessions, valid_after, needed_until_ms });
+
+pub(super) fn record(tables: &impl Tables, id: &PublicKey) -> Result<Option<PrincipalRecord>, StoreFault> {
+    read(tables, &schema::principal(id))
+}
+
+/// Writes a principal, or removes it if nothing needs it.
+pub(super) fn save<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    id: &PublicKey,
+    principal: &PrincipalRecord,
+    time_ms: u64,
+) -> Result<(), StoreFault> {
+    if principal.sessions > 0 || principal.needed_until_ms.is_some() {
+        tables.put(schema::principal(id), principal);
+        return Ok(());
+    }
+    tables.remove(schema::principal(id));
+    store::remember(tables, id, &principal.owner, time_ms)
+}
+
+/// Keeps the requester of a proposal or schedule until a state time, if it is a principal.
+pub(crate) fn retain<T: Tables>(tables: &mut Overlay<'_, T>, id: &PublicKey, until_ms: u64) -> Result<(), StoreFault> {
+    let Some(mut principal) = record(tables, id)?.filter(|known| known.needed_until_ms < Some(until_ms)) else {
+        return Ok(());
+    };
+    if let Some(before_ms) = principal.needed_until_ms.replace(until_ms) {
+        store::unschedule(tables, Expiring::Principal, before_ms, id)?;
+    }
+    tables.put(schema::principal(id), &principal);
+    store::schedule(tables, Expiring::Principal, until_ms, id)
+}
+
+/// Ends the sessions that an owner has opened up to an entry. Returns whether it had any.
+pub(super) fn end_sessions<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    index: u64,
+    owner: &Owner,
+) -> Result<bool, StoreFault> {
+    let id = owner.id()?;
+    let Some(principal) = record(tables, &id)? else { return Ok(false) };
+    let had_sessions = principal.sessions > 0;
+    tables.put(schema::principal(&id), &PrincipalRecord { valid_after: index, ..principal });
+    tables.put(schema::session_revocation(), &index);
+    Ok(had_sessions)
+}
+
+/// The client or principal that made a proposal or a schedule, if it still has its rights.
+pub(crate) fn stored_requester(tables: &impl Tables, key: &PublicKey) -> Result<Option<ClientRecord>, StoreFault> {
+    let Some(PrincipalRecord { owner, .. }) = record(tables, key)? else { return records::client_of(tables, key) };
+    Ok(owner.source(tables)?.map(|_| owner.as_client(*key)))
+}
+
+/// Whether a requester's requests count as those of `client`: it is that client, a session of it, one of its subjects, or
+/// any subject of a role that it brokers.
+pub(crate) fn acts_for(tables: &impl Tables, requester: &PublicKey, client: &PublicKey) -> Result<bool, StoreFault> {
+    Ok(match record(tables, requester)?.map(|principal| principal.owner) {
+        None => requester == client,
+        Some(Owner::Client { key, .. }) => key == *client,
+        Some(Owner::Subject { role, subject, .. }) => {
+            let name: Option<Name> = read(tables, &schema::client_name(client))?;
+            name.map_or(Ok(BTreeSet::new()), |name| login_roles::subjects(tables, &name))?.contains(&subject)
+                || login_roles::record(tables, &role)?.is_some_and(|record| record.valid_after.contains_key(client))
+        }
+    })
+}
+
+/// The rights of a client or principal.
+pub(crate) struct Rights {
+    pub(crate) asker: Asker,
+    pub(crate) data_grants: BTreeSet<DataGrant>,
+    /// The identity that secrets are shared with.
+    pub(crate) reader: PublicKey,
+}
+
+impl Rights {
+    pub(crate) fn of(tables: &impl Tables, client: &ClientRecord) -> Result<Self, StoreFault> {
+        let Some(principal) = record(tables, &client.key)? else { return Self::of_client(tables, client) };
+        let mut rights = match principal.owner.source(tables)? {
+            Some(RightsSource::Client(owner)) => Self::of_client(tables, &owner)?,
+            Some(RightsSource::Role(LoginRoleRecord { role, .. })) => {
+                // Policies see the role's name and never the subject, which somebody outside may have chosen.
+                let (name, mut groups) = (login_group(&role.name), role.groups);
+                groups.extend(role.tenant.as_ref().map(Tenant::group).into_iter().chain([name.clone()]));
+                Self {
+                    asker: Asker { name, groups, grants: role.grants },
+                    data_grants: role.data_grants,
+                    reader: client.key,
+                }
+            }
+            None => {
+                let name = login_group(&Name::constant("removed"));
+                let asker = Asker { groups: BTreeSet::from([name.clone()]), name, grants: BTreeSet::new() };
+                Self { asker, data_grants: BTreeSet::new(), reader: client.key }
+            }
+        };
+        rights.asker.groups.insert(Name::constant(SESSIONS_GROUP));
+        Ok(rights)
+    }
+
+    fn of_client(tables: &impl Tables, client: &ClientRecord) -> Result<Self, StoreFault> {
+        let groups = read(tables, &schema::groups(&client.name))?.unwrap_or_default();
+        Ok(Self {
+            asker: Asker { name: client.name.clone(), groups, grants: client.grants.clone() },
+            data_grants: read(tables, &schema::data_grants(&client.name))?.unwrap_or_default(),
+            reader: client.key,
+        })
+    }
+
+    pub(crate) fn tenant(&self) -> Option<Tenant> {
+        Tenant::of_groups(&self.asker.groups).next()
+    }
+}
+
+fn owner_of(tables: &impl Tables, key: &PublicKey) -> Result<Option<Owner>, StoreFault> {
+    if let Some(principal) = record(tables, key)? {
+        return Ok(Some(principal.owner));
+    }
+    match store::session(tables, key)? {
+        Some(session) => Ok(record(tables, &session.principal)?.map(|principal| principal.owner)),
+        None => read(tables, &schema::ended_session(key)),
+    }
+}
+
+/// The name of the client, session or principal with an identity, as long as it is known.
+///
+/// # Errors
+/// [`StoreFault`] when the tables cannot be read.
+pub fn name_of(tables: &impl Tables, key: &PublicKey) -> Result<Option<Name>, StoreFault> {
+    match read(tables, &schema::client_name(key))? {
+        Some(name) => Ok(Some(name)),
+        None => Ok(owner_of(tables, key)?.map(|owner| owner.name())),
+    }
+}
+
+/// Like [`name_of`], with a subject's exact [label](Owner::label), or else the identity itself.
+///
+/// # Errors
+/// [`StoreFault`] when the tables cannot be read.
+pub fn label_of(tables: &impl Tables, key: &PublicKey) -> Result<String, StoreFault> {
+    match read::<Name>(tables, &schema::client_name(key))? {
+        Some(name) => Ok(name.to_string()),
+        None => Ok(owner_of(tables, key)?.map_or_else(|| key.to_string(), |owner| owner.label())),
+    }
+}

@@ -1,0 +1,351 @@
+//! Sessions: identities that act for a principal until they expire (`docs/spec/logins.md`).
+//!
+//! A session is valid only while its role or client, its broker and its ancestors are. Withdrawing one of those writes a
+//! single row, and the sessions that depend on it stay in the table until they expire or their room is needed.
+
+pub(crate) mod store;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+pub(crate) use self::store::sweep;
+use self::store::{Origin, SessionRecord};
+use super::login_roles::{self, LoginRoleRecord};
+use super::policy::Circumstances;
+use super::principals::{self, Owner, Rights, RightsSource};
+use super::rights::find_case;
+use crate::base::date::rfc3339;
+use crate::base::error::{ErrorCode, Refusal};
+use crate::base::id::{Digest, Name};
+use crate::base::identity::PublicKey;
+use crate::base::limits;
+use crate::base::table::{Overlay, StoreFault, Tables, paged};
+use crate::base::wire::{decode, encode};
+use crate::command::request::{Command, RequestBody, SessionCommand, SessionSelector};
+use crate::format::schema::replicated as schema;
+use crate::model::change::Change;
+use crate::model::tenant::Tenant;
+use crate::state::backup::updates::Updater;
+use crate::state::handler::{Executed, Execution, Handler, Query};
+use crate::state::records::{self, ClientRecord};
+use crate::state::{Stop, refuse};
+
+/// Sessions on one page.
+const PAGE: usize = 200;
+
+/// A valid session. Times are milliseconds since 1970.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Session {
+    /// The public key that signs its requests.
+    pub identity: PublicKey,
+    /// Whom it acts for.
+    pub owner: Owner,
+    /// The number of its ancestors.
+    pub depth: u8,
+    /// When it was opened.
+    pub opened_ms: u64,
+    /// The lifetime that it was opened with, in milliseconds.
+    pub ttl_ms: u64,
+    /// When it ends, unless it and its ancestors are renewed.
+    pub ends_ms: u64,
+    /// When it ends at the latest.
+    pub limit_ms: u64,
+}
+crate::wire_struct!(Session { identity, owner, depth, opened_ms, ttl_ms, ends_ms, limit_ms });
+
+/// The answer to [`SessionCommand::ShowOwn`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Caller {
+    /// A client's name, or `ROLE:SUBJECT`.
+    pub label: String,
+    /// The tenant that confines it.
+    pub tenant: Option<Tenant>,
+    /// Its groups.
+    pub groups: BTreeSet<Name>,
+    /// Its roles, each with the pattern of the keys or secrets that it covers.
+    pub roles: Vec<(String, String)>,
+    /// Its session, unless it is a client.
+    pub session: Option<Session>,
+}
+crate::wire_struct!(Caller { label, tenant, groups, roles, session });
+
+/// What a holder must know of the session behind a request.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct SessionTerm {
+    pub(crate) ends_ms: u64,
+    /// Whose rate limits its uses count against.
+    pub(crate) payer: PublicKey,
+}
+
+impl SessionTerm {
+    pub(crate) fn check(&self, time_ms: u64) -> Result<(), Refusal> {
+        if time_ms < self.ends_ms {
+            return Ok(());
+        }
+        Err(Refusal::new(ErrorCode::UnknownClient, format!("the session ended at {}", rfc3339(self.ends_ms))))
+    }
+}
+
+/// The client or principal behind the identity that signed a request.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Requester {
+    /// A client's record, or the one that stands for a principal.
+    pub client: ClientRecord,
+    pub(crate) term: Option<SessionTerm>,
+}
+
+/// The requester with an identity at a time; `None` if it is neither a client nor a valid session.
+///
+/// # Errors
+/// [`StoreFault`] when the tables cannot be read.
+pub fn requester(tables: &impl Tables, identity: &PublicKey, time_ms: u64) -> Result<Option<Requester>, StoreFault> {
+    if let Some(client) = records::client_of(tables, identity)? {
+        return Ok(Some(Requester { client, term: None }));
+    }
+    Ok(valid(tables, identity, time_ms)?.map(|(SessionRecord { principal, .. }, Session { owner, ends_ms, .. })| {
+        let payer = if let Owner::Client { key, .. } = owner { key } else { principal };
+        Requester { client: owner.as_client(principal), term: Some(SessionTerm { ends_ms, payer }) }
+    }))
+}
+
+fn valid(
+    tables: &impl Tables,
+    identity: &PublicKey,
+    time_ms: u64,
+) -> Result<Option<(SessionRecord, Session)>, StoreFault> {
+    let Some(own) = store::session(tables, identity)? else { return Ok(None) };
+    let Some(principal) = principals::record(tables, &own.principal)? else { return Ok(None) };
+    let (mut root, mut depth, mut ends_ms, mut limit_ms) = (own, 0, own.expires_ms, own.limit_ms);
+    while let Origin::Parent(parent) = root.origin {
+        // An identity that is used again is not the parent.
+        let parent = store::session(tables, &parent)?.filter(|parent| parent.opened_index < root.opened_index);
+        let Some(parent) = parent else { return Ok(None) };
+        (root, depth) = (parent, depth + 1);
+        (ends_ms, limit_ms) = (ends_ms.min(root.expires_ms), limit_ms.min(root.limit_ms));
+    }
+    let valid_after = match (principal.owner.source(tables)?, root.origin) {
+        (Some(RightsSource::Role(LoginRoleRecord { role, valid_after, .. })), Origin::Broker(broker)) => {
+            limit_ms = limit_ms.min(root.opened_ms.saturating_add(role.max_ttl_ms));
+            valid_after.get(&broker).copied()
+        }
+        (Some(RightsSource::Client(_)), Origin::Owner) => Some(0),
+        _ => None,
+    };
+    let is_revoked = valid_after.is_none_or(|after| root.opened_index <= after.max(principal.valid_after));
+    let (ends_ms, SessionRecord { opened_ms, ttl_ms, .. }) = (ends_ms.min(limit_ms), own);
+    let session = Session { identity: *identity, owner: principal.owner, depth, opened_ms, ttl_ms, ends_ms, limit_ms };
+    Ok((!is_revoked && time_ms < ends_ms).then_some((own, session)))
+}
+
+/// The requester's own session, if it is not a client.
+fn own_session(
+    tables: &impl Tables,
+    time_ms: u64,
+    (client, identity): (&ClientRecord, &PublicKey),
+) -> Result<Option<(SessionRecord, Session)>, StoreFault> {
+    if client.key == *identity { Ok(None) } else { valid(tables, identity, time_ms) }
+}
+
+fn no_session<T>(client: &ClientRecord) -> Result<T, Stop> {
+    refuse(ErrorCode::InvalidArgument, format!("`{}` is a client, and has no session", client.name))
+}
+
+/// The role under which a client may open a session now, having checked these requirements.
+fn brokered(
+    tables: &impl Tables,
+    client: &ClientRecord,
+    role: &Name,
+    checked: &Digest,
+) -> Result<LoginRoleRecord, Stop> {
+    let tenant = Rights::of(tables, client)?.tenant();
+    let is_broker = |record: &LoginRoleRecord| {
+        record.valid_after.contains_key(&client.key) && (tenant.is_none() || tenant == record.role.tenant)
+    };
+    match login_roles::record(tables, role)?.filter(is_broker) {
+        Some(record) if record.requirements() == *checked => Ok(record),
+        Some(_) => refuse(ErrorCode::WrongState, format!("login role `{role}` was changed meanwhile")),
+        None => refuse(
+            ErrorCode::PermissionDenied,
+            format!("client `{}` is no broker of a login role `{role}`", client.name),
+        ),
+    }
+}
+
+/// Checks that a requester may run a command whose access is `Access::Session`. Policies can forbid opening a session,
+/// but not renewing or ending one.
+pub(crate) fn admit(
+    tables: &impl Tables,
+    client: &ClientRecord,
+    body: &RequestBody<Command>,
+    circumstances: &Circumstances<'_>,
+) -> Result<(), Stop> {
+    let check_policies = || Ok(find_case(tables, client, body, body.properties().verb, 0)?.check(circumstances)?);
+    match &body.action {
+        Command::Session(SessionCommand::Open { role, checked, .. }) => {
+            brokered(tables, client, role, checked).and_then(|_| check_policies())
+        }
+        Command::Session(SessionCommand::OpenChild { .. }) => check_policies(),
+        _ if client.key == body.client => no_session(client),
+        _ => Ok(()),
+    }
+}
+
+fn open<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    cx: &Execution<'_>,
+    (identity, owner, origin): (PublicKey, Owner, Origin),
+    (ttl_ms, max_ttl_ms): (u64, u64),
+) -> Result<Change, Stop> {
+    let (opened_ms, ttl_ms) = (cx.cluster.time_ms, ttl_ms.min(max_ttl_ms));
+    let session = SessionRecord {
+        identity,
+        principal: owner.id()?,
+        origin,
+        opened_index: cx.index,
+        opened_ms,
+        ttl_ms,
+        expires_ms: opened_ms.saturating_add(ttl_ms),
+        limit_ms: opened_ms.saturating_add(max_ttl_ms),
+    };
+    if store::full_quota(tables, &session.principal, &owner)?.is_some() {
+        remove_invalid(tables, &identity, opened_ms)?;
+    }
+    store::insert(tables, &session, owner).map(|()| Change::Session)
+}
+
+/// Removes the invalid sessions of one page, so that revoked ones do not keep a quota full. Identities are random, so
+/// each login looks at another page.
+fn remove_invalid<T: Tables>(tables: &mut Overlay<'_, T>, after: &PublicKey, time_ms: u64) -> Result<(), StoreFault> {
+    let mut page = tables.scan(schema::SESSIONS, &schema::session(after), PAGE)?;
+    page.extend(tables.scan(schema::SESSIONS, b"", PAGE - page.len())?);
+    for (_, session) in page.into_iter().collect::<BTreeMap<_, _>>() {
+        let session: SessionRecord = decode(&session)?;
+        if valid(tables, &session.identity, time_ms)?.is_none() {
+            store::remove(tables, &session, time_ms)?;
+        }
+    }
+    Ok(())
+}
+
+fn revoke<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    cx: &Execution<'_>,
+    selector: &SessionSelector,
+) -> Result<Change, Stop> {
+    match selector {
+        SessionSelector::One(identity) => match store::session(tables, identity)? {
+            Some(session) => store::remove(tables, &session, cx.cluster.time_ms)?,
+            None => return refuse(ErrorCode::NotFound, format!("there is no session {identity}")),
+        },
+        SessionSelector::Subject(role, subject) => {
+            let owner = Owner::subject(&login_roles::named(tables, role)?, subject);
+            if !principals::end_sessions(tables, cx.index, &owner)? {
+                return refuse(ErrorCode::NotFound, format!("{subject:?} has no session under login role `{role}`"));
+            }
+        }
+        SessionSelector::Role(role) => {
+            let mut record = login_roles::named(tables, role)?;
+            record.end_sessions(cx.index);
+            login_roles::store(tables, &record)?;
+        }
+    }
+    tables.put(schema::session_revocation(), &cx.index);
+    Ok(Change::Access { name: Name::constant("sessions") })
+}
+
+fn page(
+    tables: &impl Tables,
+    role: Option<&Name>,
+    after: Option<&PublicKey>,
+    now_ms: u64,
+) -> Result<Vec<Session>, StoreFault> {
+    let (start, mut sessions) = (after.map(schema::session).unwrap_or_default(), Vec::new());
+    for row in paged(|last| tables.scan(schema::SESSIONS, last.max(start.as_slice()), PAGE)) {
+        let session = valid(tables, &decode::<SessionRecord>(&row?.1)?.identity, now_ms)?.map(|(_, session)| session);
+        sessions.extend(session.filter(|session| role.is_none() || session.owner.role() == role));
+        if sessions.len() == PAGE {
+            break;
+        }
+    }
+    Ok(sessions)
+}
+
+fn caller(tables: &impl Tables, cx: &Query<'_>) -> Result<Caller, StoreFault> {
+    let rights = Rights::of(tables, cx.client)?;
+    let on_keys = rights.asker.grants.iter().map(|grant| (grant.role.to_string(), grant.keys.clone()));
+    let on_data = rights.data_grants.iter().map(|grant| (grant.role.to_string(), grant.pattern.clone()));
+    Ok(Caller {
+        label: principals::label_of(tables, &cx.client.key)?,
+        tenant: rights.tenant(),
+        roles: on_keys.chain(on_data).collect(),
+        groups: rights.asker.groups,
+        // The request was admitted, so its session counts even if it has expired since.
+        session: own_session(tables, 0, (cx.client, &cx.body.client))?.map(|(_, session)| session),
+    })
+}
+
+impl Handler for SessionCommand {
+    fn execute<T: Tables>(&self, tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
+        let own = own_session(tables, cx.cluster.time_ms, (cx.client, &cx.body().client))?;
+        match (self, own) {
+            (Self::Open { role, checked, subject, identity, limit_ms }, _) => {
+                let record = brokered(tables, cx.client, role, checked)?;
+                let max_ttl_ms = limit_ms.map_or(record.role.max_ttl_ms, |ms| ms.min(record.role.max_ttl_ms));
+                let ttl_ms = limit_ms.unwrap_or(record.role.ttl_ms);
+                let who = (identity.public, Owner::subject(&record, subject), Origin::Broker(cx.client.key));
+                open(tables, cx, who, (ttl_ms, max_ttl_ms))
+            }
+            (Self::OpenChild { .. }, Some((_, parent))) if usize::from(parent.depth) >= limits::SESSION_DEPTH => {
+                refuse(ErrorCode::InvalidArgument, format!("a session has at most {} ancestors", limits::SESSION_DEPTH))
+            }
+            (Self::OpenChild { identity, ttl_ms, max_ttl_ms }, Some((_, parent))) => {
+                let max_ttl_ms = parent.limit_ms.saturating_sub(cx.cluster.time_ms).min(*max_ttl_ms);
+                open(
+                    tables,
+                    cx,
+                    (identity.public, parent.owner, Origin::Parent(parent.identity)),
+                    (*ttl_ms, max_ttl_ms),
+                )
+            }
+            (Self::OpenChild { identity, ttl_ms, max_ttl_ms }, None) => {
+                open(tables, cx, (identity.public, Owner::client(cx.client), Origin::Owner), (*ttl_ms, *max_ttl_ms))
+            }
+            (Self::Renew(ttl_ms), Some((record, session))) => {
+                let expires_ms = cx.cluster.time_ms.saturating_add(*ttl_ms).min(session.limit_ms);
+                store::extend(tables, record, expires_ms.max(record.expires_ms))?;
+                Ok(Change::Session)
+            }
+            (Self::End, Some((record, _))) => revoke(tables, cx, &SessionSelector::One(record.identity)),
+            (Self::Renew(_) | Self::End, None) => no_session(cx.client),
+            (Self::Revoke(selector), _) => revoke(tables, cx, selector),
+            (Self::List { .. } | Self::ShowOwn | Self::CheckOwn { .. }, _) => cx.not_ordered(),
+        }
+    }
+
+    fn read(&self, tables: &impl Tables, cx: &Query<'_>) -> Result<Vec<u8>, Stop> {
+        match self {
+            Self::List { role, after } => Ok(encode(&page(tables, role.as_ref(), after.as_ref(), cx.now_ms)?)),
+            Self::ShowOwn => Ok(encode(&caller(tables, cx)?)),
+            Self::CheckOwn { actions, target } => {
+                let (viewer, mut permitted) = (cx.viewer(tables)?, BTreeSet::new());
+                for action in actions {
+                    permitted.extend(viewer.is_permitted(tables, action, target)?.then(|| action.clone()));
+                }
+                Ok(encode(&permitted))
+            }
+            Self::Open { .. } | Self::OpenChild { .. } | Self::Renew(_) | Self::End | Self::Revoke(_) => {
+                cx.not_from_tables()
+            }
+        }
+    }
+
+    fn on_restore(&self, _: &mut Updater<'_>, _: &Executed<'_>) {
+        match self {
+            // No session is restored.
+            Self::Open { .. } | Self::OpenChild { .. } | Self::Renew(_) | Self::End | Self::Revoke(_) => {}
+            Self::List { .. } | Self::ShowOwn | Self::CheckOwn { .. } => {}
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! Recorded mounts (`docs/spec/logins.md`). No mount lies inside another, so a path has at most one.
+
+use super::access::principals::Rights;
+use super::access::tenants;
+use super::backup::updates::Updater;
+use super::cluster::settings;
+use super::handler::{Executed, Execution, Handler, Query};
+use super::keys::deletion::DeletionStatus;
+use super::secrets::SecretRecord;
+use super::{Stop, records, refuse};
+use crate::base::error::ErrorCode;
+use crate::base::id::{KeyId, Name};
+use crate::base::limits;
+use crate::base::table::{Overlay, StoreFault, Tables, read, rows};
+use crate::base::wire::{decode, encode};
+use crate::command::request::MountCommand;
+use crate::format::schema::replicated as schema;
+use crate::model::change::Change;
+use crate::model::lifecycle::KeyState;
+use crate::model::mount::{Engine, Mount};
+use crate::model::secret::{SecretPath, SecretRules};
+use crate::model::settings::Setting;
+use crate::state::counters::{add, counter};
+
+/// Mounts on one page. It holds all that have the same first segment.
+const PAGE: usize = limits::MOUNTS_OF_TENANT + 1;
+
+/// The answer to [`MountCommand::List`].
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MountPage {
+    /// The mounts, by path.
+    pub mounts: Vec<Mount>,
+    /// Whether more follow the last one.
+    pub has_more: bool,
+    /// Whether the setting `strict-mounts` is enabled.
+    pub is_strict: bool,
+    /// Whether the prefix is the name of a tenant.
+    pub is_tenant: bool,
+}
+crate::wire_struct!(MountPage { mounts, has_more, is_strict, is_tenant });
+
+pub(crate) fn all(tables: &impl Tables) -> Result<Vec<Mount>, StoreFault> {
+    rows(tables, schema::MOUNTS).map(|row| Ok(decode(&row?.1)?)).collect()
+}
+
+/// The recorded mount whose path is a proper prefix of this one.
+fn above(tables: &impl Tables, path: &str) -> Result<Option<Mount>, StoreFault> {
+    for name in path.match_indices('/').filter_map(|(end, _)| Name::new(path.get(..end)?).ok()) {
+        if let Some(mount) = read(tables, &schema::mount(&name))? {
+            return Ok(Some(mount));
+        }
+    }
+    Ok(None)
+}
+
+/// The rules of the mount that a secret lies in.
+pub(crate) fn rules_for(tables: &impl Tables, path: &SecretPath) -> Result<SecretRules, StoreFault> {
+    let mount = match path.as_str().strip_prefix('@') {
+        Some(path) => above(tables, path)?,
+        None => read::<Mount>(tables, &schema::mount(&Name::constant(Engine::Kv.default_path())))?,
+    };
+    Ok(mount.map(|mount| mount.rules).unwrap_or_default())
+}
+
+/// Checks that a new mount overlaps no other, and no tenant.
+fn check_place(tables: &impl Tables, Mount { path, engine, .. }: &Mount) -> Result<(), Stop> {
+    let in_use = |at: &str| refuse(ErrorCode::AlreadyExists, format!("path is already in use at {at}/"));
+    let inside = format!("{path}/");
+    let tenant = tenants::owning(tables, &inside)?.map(|tenant| format!("{tenant}/")).unwrap_or_default();
+    match inside.strip_prefix(&tenant).and_then(|own| own.split_once('/')) {
+        None => return in_use(path.as_str()),
+        Some((first, rest)) if Engine::reserved(first).is_some_and(|own| own != *engine || !rest.is_empty()) => {
+            return in_use(&format!("{tenant}{first}"));
+        }
+        Some(_) => {}
+    }
+    let row = |prefix: &str| [schema::MOUNTS, prefix.as_bytes()].concat();
+    let below = tables.scan(&row(&inside), b"", 1)?.pop().map(|(_, mount)| decode::<Mount>(&mount));
+    if let Some(other) = above(tables, path.as_str())?.or(below.transpose().map_err(StoreFault::from)?) {
+        return in_use(other.path.as_str());
+    }
+    let first = inside.split_inclusive('/').next().unwrap_or_default();
+    if tables.scan(&row(first), b"", limits::MOUNTS_OF_TENANT)?.len() >= limits::MOUNTS_OF_TENANT {
+        return refuse(ErrorCode::TooLarge, format!("at most {} mounts lie below `{first}`", limits::MOUNTS_OF_TENANT));
+    }
+    Ok(())
+}
+
+/// Writes a mount, within the limits.
+pub(crate) fn store<T: Tables>(tables: &mut Overlay<'_, T>, mount: &Mount) -> Result<(), Stop> {
+    if tables.get(&schema::mount(&mount.path))?.is_none() {
+        if counter(tables, &schema::mount_count())? >= limits::MOUNTS as u64 {
+            return refuse(ErrorCode::TooLarge, format!("a cluster has at most {} mounts", limits::MOUNTS));
+        }
+        add(tables, schema::mount_count(), 1)?;
+    }
+    tables.put(schema::mount(&mount.path), mount);
+    Ok(())
+}
+
+/// Whether a mount holds a key that is not deleted, or a secret whose current version is not.
+fn is_in_use(tables: &impl Tables, Mount { path, engine, .. }: &Mount) -> Result<bool, StoreFault> {
+    let table = if *engine == Engine::Kv { schema::SECRETS } else { schema::KEY_NAMES };
+    for row in rows(tables, &[table, engine.prefix(path.as_str()).as_bytes()].concat()) {
+        let value = row?.1;
+        let is_live = match engine {
+            Engine::Kv => decode(&value).map(|secret: SecretRecord| !secret.closed.contains_key(&secret.current))?,
+            Engine::Transit => is_live_key(tables, &decode(&value)?)?,
+        };
+        if is_live {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn is_live_key(tables: &impl Tables, id: &KeyId) -> Result<bool, StoreFault> {
+    let is_gone = |state| matches!(state, KeyState::Destroying | KeyState::Destroyed | KeyState::Failed);
+    Ok(DeletionStatus::of(tables, id)?.deleted.is_none()
+        && !records::versions(tables, id)?.iter().all(|version| is_gone(version.state)))
+}
+
+fn page(tables: &impl Tables, cx: &Query<'_>, prefix: &str, after: &str) -> Result<MountPage, StoreFault> {
+    let own = Rights::of(tables, cx.client)?.tenant().map(|tenant| format!("{tenant}/")).unwrap_or_default();
+    let row = |path: &str| [schema::MOUNTS, path.as_bytes()].concat();
+    let may_know = format!("{prefix}/").starts_with(&own);
+    let found = match (prefix.starts_with(&own), own.starts_with(prefix)) {
+        (true, _) => tables.scan(&row(prefix), &row(after), PAGE)?,
+        (false, true) => tables.scan(&row(&own), &row(after), PAGE)?,
+        (false, false) => Vec::new(),
+    };
+    Ok(MountPage {
+        has_more: found.len() == PAGE,
+        mounts: found.iter().map(|(_, mount)| decode(mount)).collect::<Result<_, _>>()?,
+        is_strict: settings::is_enabled(tables, Setting::StrictMounts)?,
+        is_tenant: may_know && tenants::owning(tables, &format!("{prefix}/"))?.is_some(),
+    })
+}
+
+impl Handler for MountCommand {
+    fn execute<T: Tables>(&self, tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
+        let Some((path, engine)) = self.changes() else { return cx.not_ordered() };
+        let present: Option<Mount> = read(tables, &schema::mount(path))?;
+        match (self, present) {
+            // The request was authorised for its own engine only.
+            (_, Some(present)) if present.engine != engine => {
+                return refuse(ErrorCode::AlreadyExists, format!("path is already in use at {path}/"));
+            }
+            (Self::Put { before, .. }, present) if *before != present => {
+                return refuse(ErrorCode::WrongState, format!("mount `{path}` was changed meanwhile"));
+            }
+            (Self::Put { mount, .. }, present) => {
+                present.map_or_else(|| check_place(tables, mount), |_| Ok(()))?;
+                store(tables, mount)?;
+            }
+            (Self::Remove(..), Some(present)) if is_in_use(tables, &present)? => {
+                let what = if engine == Engine::Kv { "secrets" } else { "keys" };
+                return refuse(ErrorCode::WrongState, format!("mount `{path}` still holds {what}: delete them first"));
+            }
+            (Self::Remove(..), Some(_)) => {
+                tables.remove(schema::mount(path));
+                add(tables, schema::mount_count(), -1)?;
+            }
+            (Self::Remove(..), None) => return refuse(ErrorCode::NotFound, format!("there is no mount `{path}`")),
+            (Self::List { .. }, _) => return cx.not_ordered(),
+        }
+        Ok(Change::Mount)
+    }
+
+    fn read(&self, tables: &impl Tables, cx: &Query<'_>) -> Result<Vec<u8>, Stop> {
+        match self {
+            Self::List { prefix, after } => Ok(encode(&page(tables, cx, prefix, after)?)),
+            Self::Put { .. } | Self::Remove(..) => cx.not_from_tables(),
+        }
+    }
+
+    fn on_restore(&self, updater: &mut Updater<'_>, _: &Executed<'_>) {
+        let Some((path, _)) = self.changes() else { return };
+        updater.change_supplement(|saved| match self {
+            Self::Put { mount, .. } => saved.tenancy.mounts.insert(path.clone(), mount.clone()),
+            Self::Remove(..) | Self::List { .. } => saved.tenancy.mounts.remove(path),
+        });
+        updater.report_once(format!("mount `{path}` was changed"));
+    }
+}

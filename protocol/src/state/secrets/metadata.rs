@@ -1,0 +1,146 @@
+//! The labels and rules at a secret's path, and the expiry of its versions.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{SecretRecord, store};
+use crate::base::date::rfc3339;
+use crate::base::error::{ErrorCode, Refusal};
+use crate::base::limits;
+use crate::base::table::{Overlay, StoreFault, Tables, read, rows};
+use crate::base::wire::decode;
+use crate::command::request::check_labels;
+use crate::format::schema::replicated as schema;
+use crate::model::secret::{SecretId, SecretPath, SecretRules};
+use crate::state::{Stop, mounts, refuse};
+
+/// The request attribute with which a writer says that it has checked which version it replaces.
+pub const CHECK_AND_SET: &str = "check-and-set";
+
+/// What a path has beside its secret. Deleting the whole secret removes it. Times are state time.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SecretMetadata {
+    /// Its own rules.
+    pub rules: SecretRules,
+    /// What clients say about it. Labels are not encrypted, and the cluster acts on none.
+    pub labels: BTreeMap<String, String>,
+    /// When the versions that have a lifetime stop being served.
+    pub expiries: BTreeMap<u32, u64>,
+    /// When the rules or labels were last changed, if ever.
+    pub changed_ms: Option<u64>,
+}
+crate::wire_struct!(SecretMetadata { rules, labels, expiries, changed_ms });
+
+/// All that the cluster has at a path.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SecretDetails {
+    /// The secret, if a version was written.
+    pub record: Option<SecretRecord>,
+    /// Its metadata, if it has any.
+    pub metadata: Option<SecretMetadata>,
+    /// Its rules together with those of its mount.
+    pub rules: SecretRules,
+}
+crate::wire_struct!(SecretDetails { record, metadata, rules });
+
+pub(crate) fn of(tables: &impl Tables, path: &SecretPath) -> Result<Option<SecretMetadata>, StoreFault> {
+    read(tables, &schema::secret_metadata(path))
+}
+
+pub(crate) fn all(tables: &impl Tables) -> Result<BTreeMap<SecretPath, SecretMetadata>, StoreFault> {
+    let entry = |(row, saved): (Vec<u8>, Vec<u8>)| {
+        let path = String::from_utf8_lossy(row.get(schema::SECRET_METADATA.len()..).unwrap_or_default());
+        Ok((SecretPath::new(&path)?, decode(&saved)?))
+    };
+    rows(tables, schema::SECRET_METADATA).map(|row| entry(row?)).collect()
+}
+
+/// The rules of a path and of its mount.
+pub(super) fn rules_in_force(tables: &impl Tables, path: &SecretPath) -> Result<SecretRules, StoreFault> {
+    Ok(of(tables, path)?.unwrap_or_default().rules.with(mounts::rules_for(tables, path)?))
+}
+
+pub(super) fn check_unexpired(tables: &impl Tables, secret: &SecretId, time_ms: u64) -> Result<(), Stop> {
+    match of(tables, &secret.path)?.and_then(|metadata| metadata.expiries.get(&secret.version).copied()) {
+        Some(at_ms) if at_ms <= time_ms => {
+            refuse(ErrorCode::NotFound, format!("{secret} expired at {}", rfc3339(at_ms)))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Starts the lifetime of versions that were written or enabled. It writes nothing where no lifetime ever applied.
+pub(super) fn start_lifetime<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    record: &SecretRecord,
+    versions: &BTreeSet<u32>,
+    time_ms: u64,
+) -> Result<(), StoreFault> {
+    let (before, lifetime_ms) =
+        (of(tables, &record.path)?.unwrap_or_default(), rules_in_force(tables, &record.path)?.lifetime_ms);
+    let mut metadata = before.clone();
+    metadata.expiries.retain(|number, _| !versions.contains(number));
+    metadata
+        .expiries
+        .extend(versions.iter().filter_map(|number| Some((*number, time_ms.saturating_add(lifetime_ms?)))));
+    metadata.expiries.retain(|number, _| record.versions.contains_key(number));
+    if metadata == before { Ok(()) } else { store::set(tables, schema::secret_metadata(&record.path), Some(&metadata)) }
+}
+
+pub(super) fn change<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    path: &SecretPath,
+    (labels, rules): (&BTreeMap<String, Option<String>>, Option<SecretRules>),
+    time_ms: u64,
+) -> Result<(), Stop> {
+    let mut metadata = of(tables, path)?.unwrap_or_default();
+    for (label, value) in labels {
+        metadata.labels.remove(label);
+        metadata.labels.extend(value.clone().map(|value| (label.clone(), value)));
+    }
+    (metadata.rules, metadata.changed_ms) = (rules.unwrap_or(metadata.rules), Some(time_ms));
+    import(tables, path, &metadata)?;
+    store::check_quota(tables)
+}
+
+/// The versions of a secret that have expired, and are not closed otherwise.
+pub(crate) fn expired(tables: &impl Tables, record: &SecretRecord, time_ms: u64) -> Result<BTreeSet<u32>, StoreFault> {
+    let expiries = of(tables, &record.path)?.unwrap_or_default().expiries.into_iter();
+    let is_open = |number: &u32| record.versions.contains_key(number) && !record.closed.contains_key(number);
+    Ok(expiries.filter(|(number, at_ms)| *at_ms <= time_ms && is_open(number)).map(|(number, _)| number).collect())
+}
+
+/// When state time is set back, lifetimes keep what remains of them, and those that had ended stay ended.
+pub(crate) fn rewind<T: Tables>(tables: &mut Overlay<'_, T>, from_ms: u64, to_ms: u64) -> Result<(), StoreFault> {
+    for (path, mut metadata) in all(tables)?.into_iter().filter(|(_, metadata)| !metadata.expiries.is_empty()) {
+        for at_ms in metadata.expiries.values_mut() {
+            *at_ms = to_ms.saturating_add(at_ms.saturating_sub(from_ms)).min(*at_ms);
+        }
+        store::set(tables, schema::secret_metadata(&path), Some(&metadata))?;
+    }
+    Ok(())
+}
+
+/// Validates and writes metadata.
+pub(crate) fn import<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    path: &SecretPath,
+    metadata: &SecretMetadata,
+) -> Result<(), Stop> {
+    metadata.rules.check()?;
+    check_labels(metadata.labels.iter().map(|(name, value)| name.len() + value.len()))?;
+    if metadata.expiries.len() > limits::SECRET_VERSIONS {
+        return Err(Refusal::new(ErrorCode::TooLarge, format!("secret `{path}` has too many expiries")).into());
+    }
+    Ok(store::set(tables, schema::secret_metadata(path), Some(metadata))?)
+}
+
+/// Returns whether there was any.
+pub(super) fn remove<T: Tables>(tables: &mut Overlay<'_, T>, path: &SecretPath) -> Result<bool, StoreFault> {
+    let exists = of(tables, path)?.is_some();
+    if exists {
+        store::set(tables, schema::secret_metadata(path), None::<&SecretMetadata>)?;
+    }
+    Ok(exists)
+}

@@ -1,0 +1,68 @@
+#!/usr/bin/env bash
+# What sessions cost other clients. wrk calls Transit's sign with a token from a file: first without sessions, and then in turns
+# with and without 50 logins a second, while the cluster has at least SESSIONS. Three nodes, a 2-of-3 key, one agent.
+#
+#   scripts/bench/sessions.sh [SESSIONS] [SECONDS] [ROUNDS]   by default 10,000 sessions, and 5 rounds of 5 seconds
+set -euo pipefail
+# shellcheck source=scripts/cluster.sh
+. "$(dirname "${BASH_SOURCE[0]}")/../cluster.sh"
+# shellcheck source=tests/fixtures/released/agent.sh
+. "$ROOT/tests/fixtures/released/agent.sh"
+sessions=${1:-10000} seconds=${2:-5} rounds=${3:-5}
+[[ $sessions$seconds$rounds =~ ^[0-9]+$ ]] || fail 'usage: scripts/bench/sessions.sh [SESSIONS] [SECONDS] [ROUNDS]'
+command -v wrk >/dev/null || fail 'wrk is missing'
+CALLERS=10
+
+# log_in COUNT RATE : so many logins in all, at so many a second. Appends their answers to `tokens.N`.
+log_in() {
+  local caller callers=()
+  for ((caller = 0; caller < CALLERS; caller++)); do
+    curl -qsS --noproxy '*' --fail --retry 5 --rate "$(($2 * 60 / CALLERS))/m" --json @login \
+      "http://$VAULT/v1/auth/approle/login?[1-$(($1 / CALLERS))]" >>"tokens.$caller" &
+    callers+=($!)
+  done
+  for caller in "${callers[@]}"; do wait "$caller"; done
+}
+
+# measure NAME : appends requests per second, p50 and p99 to that file.
+measure() {
+  TOKEN=$(<kms/token) BODIES=bodies RESULTS=$1 wrk --threads 1 --connections 64 --duration "$seconds" --timeout 30 \
+    --script "$ROOT/scripts/bench/agent.lua" "http://$VAULT/v1/transit/sign/release" >notes 2>&1 || fail "$(<notes)"
+}
+
+export LC_ALL=C
+BASE_PORT=$(free_base_port 3)
+start_cluster 3
+cd "$WORK"
+start_agent --broker
+quietly key create release --threshold 2
+quietly login-role add hosts --method approle --broker admin --grant signer=release
+printf '{"role_id": "hosts", "secret_id": "%s"}' "$(symbolon login-role secret-id hosts host --out -)" >login
+for ((message = 0; message < 1024; message++)); do printf '{"input":"%s"}\n' "$(printf '%032d' "$message" | base64)"; done >bodies
+
+for ((round = 0; round < rounds; round++)); do measure none; done
+log_in "$sessions" 95
+# Each session signs once, which fills the caches of the agent and the holders.
+grep -oh 'sym\.[^"]*' tokens.* | sed "s|.*|next\nfail\nnoproxy=*\nheader=\"X-Vault-Token: &\"\njson={\"input\":\"\"}\nurl=$VAULT/v1/transit/sign/release|" |
+  tail -n +2 >uses
+started=$EPOCHREALTIME
+curl -q --no-progress-meter --fail-early --parallel --parallel-max 16 --config uses >signatures
+first_uses=$(awk -v n="$sessions" -v from="$started" -v to="$EPOCHREALTIME" 'BEGIN { print n / (to - from) }')
+for ((round = 0; round < rounds; round++)); do
+  measure idle
+  started=$EPOCHREALTIME
+  (log_in $((50 * seconds)) 50 && awk -v n=$((50 * seconds)) -v from="$started" -v to="$EPOCHREALTIME" 'BEGIN { print n / (to - from) }' >>rates) &
+  logins=$!
+  measure busy
+  wait $logins
+done
+
+printf '%-44s%11s%10s%10s\n' "sign, median of $rounds x $seconds s" 'per second' 'p50 ms' 'p99 ms'
+for row in 'none no sessions' "idle $sessions sessions" "busy and $(printf %.0f "$(median rates 1)") logins a second"; do
+  printf '%-44s%11.0f%10.1f%10.1f\n' "${row#* }" "$(median "${row%% *}" 1)" "$(median "${row%% *}" 2)" "$(median "${row%% *}" 3)"
+done
+paste -d' ' busy idle | awk '{ print $1 / $4 }' >ratios
+printf '%-44s%11.2f\n' 'with logins / without, within a round' "$(median ratios 1)" \
+  'with both / with neither' "$(ratio "$(median busy 1)" "$(median none 1)")"
+printf '%-44s%11.0f\n' 'first uses of sessions' "$first_uses"
+awk '/^VmHWM/ { printf "%-44s%11.0f MB\n", "peak resident memory of the agent", $2 * 1024 / 1e6 }' "/proc/$AGENT/status"

@@ -1,0 +1,58 @@
+"""What the tests of logins share."""
+
+import hvac
+import pytest
+from hvac.exceptions import Forbidden
+
+from aws_client import REGION, connect, session
+from vault_support import b64
+
+BROKER = "login-broker"
+KEY = "login-key"
+TEXT = b64(b"card 4242")
+
+
+def log_in(agent, role, token):
+    """A Vault client with the session's token, and the login's answer as `granted`."""
+    vault = hvac.Client(agent.vault)
+    vault.granted = vault.auth.jwt.jwt_login(role, token)["auth"]
+    return vault
+
+
+def child_of(vault, **settings):
+    granted = vault.auth.token.create(**settings)["auth"]
+    child = hvac.Client(vault.url, granted["client_token"])
+    child.granted = granted
+    return child
+
+
+def encrypt(vault, key=KEY):
+    return vault.secrets.transit.encrypt_data(key, TEXT)["data"]["ciphertext"]
+
+
+def decrypt(vault, ciphertext, key=KEY):
+    return vault.secrets.transit.decrypt_data(key, ciphertext)["data"]["plaintext"]
+
+
+def assert_denied(ciphertext, *clients):
+    """At the first attempt: the holders refuse, whatever an agent has cached."""
+    for vault in clients:
+        with pytest.raises(Forbidden):
+            decrypt(vault, ciphertext)
+
+
+def assume_role(agent, role, token, **more):
+    """Returns the settings of a boto3 client."""
+    sts = session().client("sts", endpoint_url=agent.aws, region_name=REGION)
+    arn = f"arn:aws:iam::123456789012:role/{role}"
+    answer = sts.assume_role_with_web_identity(RoleArn=arn, RoleSessionName="test", WebIdentityToken=token, **more)
+    keys = answer["Credentials"]
+    return {
+        "aws_access_key_id": keys["AccessKeyId"],
+        "aws_secret_access_key": keys["SecretAccessKey"],
+        "aws_session_token": keys["SessionToken"],
+    }
+
+
+def kms_as(agent, role, token):
+    return connect(agent, **assume_role(agent, role, token))

@@ -1,0 +1,163 @@
+"""`symbolon login`, and signing in to the console."""
+
+import json
+import re
+from contextlib import ExitStack
+
+import pytest
+import requests
+
+from browser import Browser
+from harness import BIN, PATIENCE_SECONDS, Process, free_ports, run
+from issuer import AUDIENCE, PERSON
+from login_support import KEY
+
+
+class Person:
+    """Has a home of their own, and no genesis file or identity."""
+
+    def __init__(self, home, agent):
+        self.home, self.env = home, {"HOME": str(home), "SYMBOLON_AGENT": agent.vault}
+
+    def run(self, *args, check=True, **more):
+        return run(BIN / "symbolon", *args, env=self.env, check=check, **more)
+
+    def start_login(self, role, *flags):
+        return Process([BIN / "symbolon", "login", "--role", role, *flags], self.home / "login.log", self.env)
+
+    def name(self):
+        return json.loads(self.run("session", "show", "-o", "json").stdout)["name"]
+
+
+def prompt(login, pattern):
+    return login.wait_for("the prompt", lambda: re.search(pattern, login.log()))[1]
+
+
+def for_people(issuer_url):
+    return ["oidc", "--issuer", issuer_url, "--audience", AUDIENCE, "--claim", "sub=*@example.com"]
+
+
+@pytest.fixture
+def person(broker, tmp_path):
+    return Person(tmp_path, broker)
+
+
+@pytest.fixture(scope="module")
+def provider(tool, tmp_path_factory):
+    """An independent OpenID provider, which takes any client secret."""
+    port, log = free_ports(), tmp_path_factory.mktemp("provider") / "log"
+    with Process([tool("oidc-provider-mock"), "--port", str(port), "--require-nonce", "true"], log) as server:
+        server.wait_for("the provider", lambda: "Uvicorn running" in server.log())
+        yield f"http://127.0.0.1:{port}"
+
+
+@pytest.fixture(scope="module")
+def browser(require, tmp_path_factory):
+    require("chromium")
+    with Browser(tmp_path_factory.mktemp("chromium")) as browser:
+        yield browser
+
+
+def test_a_job_logs_in_with_its_token_and_out_again(person, cluster, issuer, role):
+    refused = person.run("login", "--role", role, "--token-file", "-", input=issuer.token(aud="x"), check=False)
+    assert refused.returncode != 0 and "another audience" in refused.stderr
+    assert not list(person.home.rglob("identity"))
+
+    for subject in ("job-1", "job-2"):
+        person.run("login", "--role", role, "--token-file", "-", input=issuer.token(sub=subject))
+        assert person.name() == f"{role}:{subject}"
+    assert [file.stat().st_mode & 0o077 for file in person.home.rglob("identity")] == [0]
+    plain, sealed = person.home / "plain", person.home / "sealed"
+    plain.write_text("card 4242")
+    person.run("encrypt", KEY, plain, "--out", sealed)
+    assert person.run("decrypt", sealed).stdout == "card 4242"
+    person.run("session", "renew")
+    person.run("session", "end")
+    ended = person.run("decrypt", sealed, check=False)
+    assert ended.returncode != 0 and "symbolon login" in ended.stderr
+
+
+def test_a_session_changes_no_access_and_approves_nothing(person, cluster, issuer, add_role, name):
+    key, policy = f"{name}/release", person.home / "policy.cedar"
+    cluster.cli("key", "create", key)
+    role = add_role(grants=[f"key-admin={name}/*"])
+    policy.write_text(f'permit (principal in Group::"symbolon/login/{role}", action, resource);')
+    cluster.cli("policy", "put", name, policy)
+    person.run("login", "--role", role, "--token-file", "-", input=issuer.token())
+    person.run("key", "suspend", key)
+    for command in (
+        ["login-role", "remove", role],
+        ["policy", "remove", name],
+        ["tenant", "add", name],
+        ["client", "remove", "login-broker"],
+    ):
+        assert "permission_denied" in person.run(*command, "-o", "json", check=False).stderr, command
+    cluster.cli("policy", "remove", name)
+
+
+def test_the_browser_flow_proves_its_verifier_and_ignores_strangers(person, issuer, add_role):
+    role = add_role(method=for_people(issuer.url))
+    with person.start_login(role, "--no-browser", "--port", "0") as login:
+        redirect = requests.get(prompt(login, r"sign in at (\S+)\n"), allow_redirects=False, timeout=60)
+        callback = redirect.headers["location"].replace("localhost", "127.0.0.1")
+        assert requests.get(re.sub("state=.*", "state=other", callback), timeout=60).status_code == 404
+        requests.get(callback, timeout=60).raise_for_status()
+        assert login.process.wait(PATIENCE_SECONDS) == 0, login.log()
+    assert person.name() == f"{role}:{PERSON}"
+
+
+def test_an_id_token_of_one_login_opens_no_other_session(broker, issuer, role):
+    body = {"role": role, "jwt": issuer.token(nonce="symbolon.of-another-key")}
+    assert "another login" in requests.post(f"{broker.vault}/v1/auth/jwt/login", json=body, timeout=60).text
+
+
+@pytest.mark.parametrize("answer", [None, "access_denied"])
+def test_the_device_flow_waits_for_the_persons_answer(person, issuer, add_role, answer):
+    role = add_role(method=for_people(issuer.url))
+    with person.start_login(role, "--device") as login:
+        issuer.devices[prompt(login, r"enter the code (\S+) at")] = answer
+        assert (login.process.wait(PATIENCE_SECONDS) == 0) == (answer is None), login.log()
+        assert (answer or f"{role}:{PERSON}") in login.log()
+
+
+def test_a_person_signs_in_with_chromium(person, provider, browser, add_role):
+    role, secret = add_role(method=for_people(provider)), person.home / "client-secret"
+    secret.write_text("anything\n")
+    with person.start_login(role, "--no-browser", "--port", "0", "--client-secret-file", secret) as login:
+        browser.visit(prompt(login, r"sign in at (\S+)\n"))
+        browser.search(sub=PERSON)
+        assert "close this page" in browser.text()
+        assert login.process.wait(PATIENCE_SECONDS) == 0, login.log()
+    assert person.name() == f"{role}:{PERSON}"
+
+
+def test_the_console_takes_the_same_sign_in(
+    cluster, broker_identity, provider, browser, add_role, start_agent, tmp_path
+):
+    role, address = add_role(method=for_people(provider), grants=["auditor=*"]), f"127.0.0.1:{free_ports()}"
+    url, config = f"http://{address}", tmp_path / "agent.toml"
+    (tmp_path / "secret").touch(0o600)
+    (tmp_path / "secret").write_text("anything\n")
+    config.write_text(f'[login.console]\nrole = "{role}"\nurl = "{url}"\nclient_secret_file = "secret"\n')
+    with ExitStack() as stack:
+        agent = start_agent(cluster, broker_identity, ["--config", config, "--console", address])
+        agent.address("console")
+        stack.callback(browser.call, "Network.clearBrowserCookies")
+        browser.visit(url)
+        browser.search(sub="mallory@example.org")
+        assert "claim `sub`" in browser.text()
+        browser.visit(url)
+        browser.search(sub=PERSON)
+        assert PERSON in browser.text()
+        (cookie,) = [one for one in browser.call("Network.getCookies")["cookies"] if one["name"] == "symbolon-session"]
+        assert cookie["httpOnly"]
+
+        def status(url, **more):
+            return requests.get(url, allow_redirects=False, timeout=60, **more).status_code
+
+        cookies = {cookie["name"]: cookie["value"]}
+        assert status(f"{url}/keys", cookies=cookies) == 200
+        assert status(f"{url}/oidc/callback?code=x&state=y") == 400
+        assert status(f"{agent.vault}/v1/sys/mounts", headers={"X-Vault-Token": cookie["value"]}) == 403
+        browser.click("Sign out")
+        assert cluster.json("session", "list", "--role", role)["sessions"] == []

@@ -1,0 +1,99 @@
+"""Seeded random mounts and paths, against a real Vault and the agent. SYMBOLON_PATH_SEEDS=FIRST:END selects seeds.
+
+The agent never reports success where Vault refuses, and whatever both read is the same.
+"""
+
+import os
+import random
+
+import pytest
+import requests
+
+from harness import Agent, Cluster
+from vault_support import DevVault
+
+SEEDS = range(*map(int, os.environ.get("SYMBOLON_PATH_SEEDS", "0:3").split(":")))
+CALLS = 250
+# Names that are also endpoints of an engine.
+WORDS = ["a", "b", "data", "metadata", "keys", "config", "delete", "encrypt", "random"]
+# A method, an endpoint and a body. A written secret gets the number of its call.
+KV = [("POST", "data", "data"), ("GET", "data", None)] * 3 + [
+    *((method, "metadata", None) for method in ("GET", "LIST", "DELETE")),
+    *(("POST", endpoint, {"versions": [1]}) for endpoint in ("delete", "undelete", "destroy")),
+    ("DELETE", "data", None),
+    ("POST", "config", {"password": "x"}),
+]
+TRANSIT = [("POST", "keys", {}), ("GET", "keys", None), ("LIST", "keys", None), ("POST", "encrypt", {"plaintext": ""})]
+
+
+class Server:
+    def __init__(self, url, token):
+        self.url, self.session = url, requests.Session()
+        self.session.headers["X-Vault-Token"] = token
+
+    def call(self, method, path, body=None):
+        return self.session.request(method, f"{self.url}/v1/{path}", json=body, timeout=120)
+
+
+@pytest.fixture(scope="module")
+def servers(tool, tmp_path_factory):
+    with Cluster(tmp_path_factory.mktemp("cluster")) as cluster:
+        cluster.cli("cluster", "settings", "--enable", "strict-mounts")
+        directories = map(tmp_path_factory.mktemp, ("vault", "agent"))
+        with DevVault(tool("vault"), next(directories)) as vault, Agent(cluster, next(directories)) as agent:
+            vault.mount("transit", "transit")
+            yield vault, Server(vault.url, vault.token), Server(agent.vault, agent.token)
+
+
+def content(reply):
+    """A secret's value, or the names in a list."""
+    data = (reply.json().get("data") if reply.content else None) or {}
+    keys = data.get("keys")
+    # The key of the agent's secrets is also a Transit key.
+    return data.get("data"), [name for name in keys if name != "secrets"] if isinstance(keys, list) else None
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_the_agent_succeeds_only_where_vault_does(servers, seed):
+    (vault, theirs, ours), chance, root = servers, random.Random(seed), f"m{seed}"
+
+    def words(most):
+        return chance.choices(WORDS[: chance.choice([2, len(WORDS)])], k=chance.randint(0, most))
+
+    mounts = {}
+    for _ in range(12):
+        path, engine = "/".join([root, chance.choice(WORDS), *words(2)]), chance.choice(["kv-v2", "kv-v2", "transit"])
+        is_enabled = ours.call("POST", f"sys/mounts/{path}", {"type": engine}).ok
+        if is_enabled and mounts.get(path) != engine:
+            vault.mount(path, engine)
+            mounts[path] = engine
+        elif not is_enabled:
+            assert not theirs.call("POST", f"sys/mounts/{path}", {"type": engine}).ok, path
+
+    successes = 0
+    for number in range(CALLS):
+        mount, engine = chance.choice([*mounts.items(), ("secret", "kv-v2"), ("transit", "transit")])
+        method, endpoint, body = chance.choice(KV if engine == "kv-v2" else TRANSIT)
+        own = [root if "/" not in mount else chance.choice(WORDS[:3]), *words(chance.choice([0, 0, 2]))]
+        segments = [*mount.split("/"), endpoint, *own]
+        # Half of the calls are well-formed.
+        match chance.choice(["", "", "", "", "insert", "remove", "engine", "method"]):
+            case "insert":
+                segments.insert(chance.randint(1, len(segments)), chance.choice(WORDS))
+            case "remove":
+                segments.pop(chance.randrange(1, len(segments)))
+            case "engine":
+                method, segments[-len(own) - 1], body = chance.choice(KV + TRANSIT)
+            case "method":
+                method = chance.choice(["GET", "LIST", "POST", "DELETE"])
+        path, body = "/".join(segments), {"data": {"n": number}} if body == "data" else body
+        # What the agent refuses is not sent to Vault, so that both keep the same state.
+        if not (reply := ours.call(method, path, body)).ok:
+            assert reply.status_code < 500, (number, method, path, body, reply.text)
+            if method == "GET" and "data" in path.split("/"):
+                assert content(theirs.call(method, path))[0] is None, (number, path, reply.text)
+            continue
+        expected, successes = theirs.call(method, path, body), successes + 1
+        assert expected.ok, (number, method, path, body, mounts, expected.text)
+        assert content(reply) == content(expected), (number, method, path, body, mounts)
+    assert successes > CALLS // 5
