@@ -289,6 +289,8 @@ fn error_of(answer: &Value) -> &str {
 }
 
 fn refused(why: &str) -> Error {
-    Error::new(ErrorCode::PermissionDenied, format!("the sign-in failed: {}", excerpt(why)))
-        .with_hint("try again; if it fails again, check how the application is registered with the issuer")
+    Error::new(ErrorCode::PermissionDenied, format!("the sign-in failed: {}", excerpt(why))).with_hint(match why {
+        "invalid_client" => "check the client id, and give the client secret if the issuer requires one",
+        _ => "try again; if it fails again, check how the application is registered with the issuer",
+    })
 }

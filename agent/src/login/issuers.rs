@@ -87,9 +87,12 @@ impl Issuer {
     }
 
     pub(super) async fn keys(&self) -> Result<Keys, Error> {
-        // An issuer that hangs holds up one login, not all.
-        let is_fetching = self.turn.try_lock().is_err();
-        match self.younger_than(if is_fetching { OUTAGE } else { MAX_AGE }) {
+        if let Some(keys) = self.younger_than(MAX_AGE) {
+            return Ok(keys);
+        }
+        // An issuer that hangs holds up one login, and the others only briefly.
+        let hangs = tokio::time::timeout(MIN_PAUSE, self.turn.lock()).await.is_err();
+        match self.younger_than(OUTAGE).filter(|_| hangs) {
             Some(keys) => Ok(keys),
             None => self.refreshed().await,
         }

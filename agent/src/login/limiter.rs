@@ -1,5 +1,5 @@
 //! Limits failed logins for each address and login role. No credential can be guessed, so the limit protects the cluster
-//! and the log, and never locks out a valid one.
+//! and the log.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};

@@ -88,6 +88,7 @@ pub(crate) struct Broker {
     /// Whether that list is recent.
     listing: Cache<(), ()>,
     limiter: Limiter,
+    exchanges: Limiter,
     pub(crate) console: Option<ConsoleLogin>,
 }
 
@@ -107,6 +108,7 @@ impl Broker {
             listed: Mutex::default(),
             listing: Cache::default(),
             limiter: Limiter::default(),
+            exchanges: Limiter::default(),
             console: console.transpose()?,
         })
     }
@@ -138,18 +140,18 @@ impl Broker {
         Ok((issuer.web(), issuer.discovery().await?))
     }
 
-    /// Exchanges a code for a token, unless too many logins have failed.
+    /// Exchanges a code for a token, unless too many exchanges have failed: each is a call to the issuer.
     pub(crate) async fn exchange<T>(
         &self,
         peer: IpAddr,
         role: &str,
         exchange: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Failure> {
-        if !self.limiter.allows(&self.source(peer, role), Instant::now()) {
+        if !self.exchanges.allows(&self.source(peer, role), Instant::now()) {
             return Err(Failure::Limited);
         }
         exchange.await.map_err(|error| {
-            self.limiter.admits_failure(self.source(peer, role), Instant::now());
+            self.exchanges.admits_failure(self.source(peer, role), Instant::now());
             self.logged(peer, role, Failure::Unavailable(error))
         })
     }

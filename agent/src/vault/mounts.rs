@@ -56,6 +56,19 @@ impl Place {
         self.page.mounts.iter().find(|mount| format!("{}/", self.path).starts_with(&format!("{}/", mount.path)))
     }
 
+    fn is_default(&self, mount: &Mount) -> bool {
+        self.reserved == Some((mount.engine, mount.path.as_str().len()))
+    }
+
+    /// Whether secrets lie in a folder, and in no recorded mount.
+    async fn has_loose_secrets(&self, backend: &Backend, folder: &str) -> Result<bool> {
+        let is_mounted = |child: &String| {
+            let leads_to = |mount: &Mount| format!("{}/", mount.path).starts_with(&format!("{folder}{child}"));
+            child.ends_with('/') && self.page.mounts.iter().any(|mount| mount.engine == Engine::Kv && leads_to(mount))
+        };
+        Ok(!kv::children(backend, &format!("@{folder}")).await?.0.iter().all(is_mounted))
+    }
+
     /// The mount that it is.
     fn exact(&self) -> Option<Mount> {
         self.mount().filter(|mount| mount.path.as_str() == self.path)
@@ -81,10 +94,17 @@ pub(super) async fn route<'a>(
     let is_lenient = !place.page.is_strict;
     match (place.recorded(), inferred) {
         (Some(mount), inferred) => match (Route::within(verb, segments, mount), inferred) {
-            (Err(_), Ok(older)) if is_lenient && predates(backend, mount, &older).await? => Ok(older),
+            // A default mount is recorded as a side effect of changing a setting, so its record rules nothing out.
+            (Err(_), Ok(older)) if is_lenient && (place.is_default(mount) || exists(backend, &older).await?) => {
+                Ok(older)
+            }
             (route, _) => route,
         },
         (None, inferred) if is_lenient || (is_default && namespace.len() == 1 && place.page.is_tenant) => inferred,
+        // A mount that has become a tenant cannot be recorded.
+        (None, Ok(older)) if place.page.is_tenant && older.mount.len() == 1 && exists(backend, &older).await? => {
+            Ok(older)
+        }
         (None, Err(error)) if place.reserved.is_some() => Err(error),
         (None, _) => Err(Error::new(
             404,
@@ -93,18 +113,16 @@ pub(super) async fn route<'a>(
     }
 }
 
-/// Whether a route that a mount's record rules out leads to older data, which stays within reach. The default mounts are
-/// recorded as a side effect of changing a setting, so their records rule nothing out.
-async fn predates(backend: &Backend, recorded: &Mount, route: &Route<'_>) -> Result<bool> {
-    Ok(recorded.path.as_str() == recorded.engine.default_path()
-        || match route.endpoint {
-            Endpoint::Kv(_, path) => kv::is_visible(backend, &kv::secret_path(route.mount, path)).await?,
-            Endpoint::Key(id, _) => {
-                let scope = Scope::new(&route.mount.join("/"), "transit");
-                Box::pin(Named::new(backend, &scope, id)?.find(Age::Recent)).await?.is_some()
-            }
-            _ => false,
-        })
+/// Whether a route leads to an existing key or secret.
+async fn exists(backend: &Backend, route: &Route<'_>) -> Result<bool> {
+    Ok(match route.endpoint {
+        Endpoint::Kv(_, path) => kv::is_visible(backend, &kv::secret_path(route.mount, path)).await?,
+        Endpoint::Key(id, _) => {
+            let scope = Scope::new(&route.mount.join("/"), "transit");
+            Box::pin(Named::new(backend, &scope, id)?.find(Age::Recent)).await?.is_some()
+        }
+        _ => false,
+    })
 }
 
 /// Whether a Transit mount is recorded at a path.
@@ -126,7 +144,9 @@ pub(super) async fn system(call: &Call<'_>, namespace: &Namespace<'_>, path: &[&
         (Verb::Read, ["internal", "ui", "mounts"]) => {
             data(json!({"secret": list(call.backend, namespace).await?, "auth": {}}))
         }
-        (Verb::Read, ["internal", "ui", "mounts", own @ ..]) => look_up(namespace, own, &place(own).await?),
+        (Verb::Read, ["internal", "ui", "mounts", own @ ..]) => {
+            look_up(call.backend, namespace, own, &place(own).await?).await
+        }
         (Verb::Read, ["mounts", own @ .., "tune"]) if !own.is_empty() => data(tuning(&existing(&place(own).await?)?)),
         (Verb::Write, ["mounts", own @ .., "tune"]) if !own.is_empty() => tune(call, &place(own).await?).await,
         (Verb::Read, ["mounts", own @ ..]) => data(shown(&existing(&place(own).await?)?)),
@@ -180,13 +200,19 @@ async fn list(backend: &Backend, namespace: &Namespace<'_>) -> Result<Value> {
 }
 
 /// How `vault kv` finds where a mount ends. It builds its path from the answer, also when it was given the mount.
-fn look_up(namespace: &Namespace<'_>, own: &[&str], place: &Place) -> Result<Reply> {
+async fn look_up(backend: &Backend, namespace: &Namespace<'_>, own: &[&str], place: &Place) -> Result<Reply> {
     let first = format!("{}{}/", namespace.prefix(), own.first().unwrap_or(&""));
     let is_neighbour = |mount: &Mount| mount.engine == Engine::Kv && mount.path.as_str().starts_with(&first);
     let has_neighbour = place.page.mounts.iter().any(is_neighbour);
-    let (mut found, path) = match place.mount() {
+    let is_shadowed = place.recorded().map_or(has_neighbour, |mount| mount.engine != Engine::Kv);
+    // Secrets from before a mount was recorded stay within reach.
+    let is_older = is_shadowed
+        && !place.page.is_strict
+        && place.reserved.is_none()
+        && place.has_loose_secrets(backend, &first).await?;
+    let (mut found, path) = match place.mount().filter(|_| !is_older) {
         Some(mount) => (shown(&mount), format!("{}/", mount.path)),
-        None if place.page.is_strict || has_neighbour => {
+        None if place.page.is_strict || (has_neighbour && !is_older) => {
             return Err(Error::new(
                 403,
                 format!("preflight capability check returned 403: no mount has this path; {ENABLE}"),
@@ -238,6 +264,12 @@ async fn enable(call: &Call<'_>, own: &[&str], place: &Place) -> Result<Reply> {
         (Some(mount), _) if mount.path.as_str() == place.path => return enable_again(call, mount, place).await,
         _ if matches!(own.first(), Some(&("sys" | "auth" | "identity" | "cubbyhole"))) => {
             return bad("this path is reserved");
+        }
+        (None, _) if place.page.is_tenant && !place.path.contains('/') && place.page.is_strict => {
+            return bad(format!(
+                "`{}` is a tenant: enable mounts inside it, with the tenant as the namespace",
+                place.path
+            ));
         }
         (Some(mount), _) if place.reserved.is_none() || place.page.is_strict => return in_use(&mount),
         (Some(mount), _) => format!("it lies inside {}/", mount.path),

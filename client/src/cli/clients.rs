@@ -202,10 +202,15 @@ async fn list(context: &Context) -> Done {
     if context.out.is_json() {
         return context.out.json(&json::Clients::new(&clients, &data));
     }
+    // Whoever may not list groups still sees the rest.
+    let groups = client.groups().await.unwrap_or_default();
     let rows = clients.iter().map(|client| {
+        let own = groups.iter().filter(|(_, members)| members.contains(&client.name));
+        let tenant = own.filter_map(|(group, _)| Tenant::of_group(group)).map(|name| format!("only in tenant {name}"));
         let plain = client.grants.iter().map(|grant| (grant.role.name(), &grant.keys));
         let data = data.get(&client.name).into_iter().flatten().map(|grant| (grant.role.name(), &grant.pattern));
-        let grants: Vec<String> = plain.chain(data).map(|(role, pattern)| format!("{role} on {pattern}")).collect();
+        let grants: Vec<String> =
+            plain.chain(data).map(|(role, pattern)| format!("{role} on {pattern}")).chain(tenant).collect();
         vec![client.name.to_string(), client.key.to_string(), grants.join(", ")]
     });
     context.out.table(&["NAME", "PUBLIC KEY", "ROLES"], rows.collect())

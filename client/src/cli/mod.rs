@@ -328,9 +328,21 @@ fn run(context: &Context, command: Command) -> Done {
         Command::Identity(command) => identity::run(context, command),
         Command::Client(command) => block_on(clients::run(context, command)),
         Command::Login(args) => block_on(login::run(context, args)),
-        Command::LoginRole(command) => block_on(login::roles::run(context, command)),
-        Command::Session(command) => block_on(login::sessions::run(context, command)),
-        Command::Tenant(command) => block_on(tenants::run(context, command)),
+        Command::LoginRole(command) => block_on(login::roles::run(context, command)).map_err(|stop| {
+            stop.with_hint_for(
+                ErrorCode::NotFound,
+                "check the names with `symbolon login-role list`, `client list` and `tenant list`",
+            )
+            .with_hint_for(ErrorCode::AlreadyExists, "add --replace to change an existing role")
+        }),
+        Command::Session(command) => block_on(login::sessions::run(context, command)).map_err(|stop| {
+            stop.with_hint_for(ErrorCode::NotFound, "check the id or name with `symbolon session list`")
+        }),
+        Command::Tenant(command) => block_on(tenants::run(context, command)).map_err(|stop| {
+            let hint = "`symbolon tenant list` shows the tenants with their clients and login roles";
+            let codes = [ErrorCode::NotFound, ErrorCode::WrongState, ErrorCode::AlreadyExists];
+            codes.into_iter().fold(stop, |stop, code| stop.with_hint_for(code, hint))
+        }),
         Command::Policy(command) => block_on(policies::run(context, command)),
         Command::Approval(command) => block_on(approvals::run(context, command)),
         Command::Group(command) => block_on(groups::run(context, command)),

@@ -37,6 +37,16 @@ pub(crate) enum Stop {
 }
 
 impl Stop {
+    /// Replaces the hint of an error with this code.
+    pub(crate) fn with_hint_for(self, code: ErrorCode, hint: &str) -> Self {
+        match self {
+            Self::Error(error) if error.code() == code => error.with_hint(hint).into(),
+            other => other,
+        }
+    }
+}
+
+impl Stop {
     /// A failed write to standard output.
     pub(crate) fn stdout(error: &io::Error) -> Self {
         match error.kind() {

@@ -1,3 +1,5 @@
+import secrets
+
 import pytest
 from google.protobuf import json_format
 
@@ -18,7 +20,7 @@ def client(agent, request):
 
 @pytest.fixture(scope="session")
 def ring(client):
-    return create_ring(client, f"gcp-{client.transport.kind}")
+    return create_ring(client, f"gcp-{secrets.token_hex(4)}")
 
 
 @pytest.fixture

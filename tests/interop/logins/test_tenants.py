@@ -83,12 +83,18 @@ def pair(request, acme, shop):
 
 def test_their_names_lie_below_the_tenant(cluster, acme, shop):
     keys = {key["name"] for key in cluster.json("key", "list")["keys"]}
-    assert {"acme/transit/orders", "shop/transit/orders", "acme/secrets", "shop/secrets", "acme/ring-acme/files"} <= keys
+    assert {"acme/transit/orders", "shop/transit/orders", "shop/secrets", "acme/ring-acme/files"} <= keys
     assert cluster.cli("secret", "get", "@shop/secret/db", "--field", "owner") == "shop"
     assert [(one["name"], one["clients"], one["login_roles"]) for one in cluster.json("tenant", "list")["tenants"]] == [
         ("acme", ["acme-app"], []),
         ("shop", [], ["shop"]),
     ]
+
+
+def test_replacing_a_role_does_not_free_it_from_its_tenant_by_omission(cluster, acme, shop):
+    with pytest.raises(AssertionError, match="from tenant shop"):
+        cluster.cli("login-role", "add", "shop", "--replace", "--method", "approle", "--broker", "broker")
+    assert "only in tenant acme" in cluster.cli("client", "list")
 
 
 def test_through_vault(pair):

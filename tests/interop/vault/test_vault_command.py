@@ -88,6 +88,6 @@ def test_kv_versions(vault, name):
     states = {number: (one["destroyed"], bool(one["deletion_time"])) for number, one in versions.items()}
     assert states == {"1": (True, False), "2": (False, True), "3": (False, True), "4": (False, False)}
     assert "Version 4" in vault(f"kv metadata get {path}")
-    assert "not supported" in vault(f"kv metadata put -max-versions=3 {path}", code=2)
+    assert "at most 16" in vault(f"kv metadata put -max-versions=17 {path}", code=2)
     vault(f"kv metadata delete {path}")
     assert "No value found" in vault(f"kv metadata get {path}", code=2)

@@ -65,6 +65,7 @@ def test_a_mount_is_tuned_and_disabled_only_when_empty(vault, name):
 
 def test_under_strict_mounts_only_recorded_ones_work_and_older_data_stays(own_cluster, start_agent):
     vault = client_of(start_agent(own_cluster))
+    vault.write("acme/data/db", data={"n": 0})
     vault.write("apps/prod/data/db", data={"n": 1})
     ciphertext = vault.write("cards/encrypt/k", plaintext=TEXT)["data"]["ciphertext"]
     own_cluster.cli("cluster", "settings", "--enable", "strict-mounts")
@@ -73,6 +74,7 @@ def test_under_strict_mounts_only_recorded_ones_work_and_older_data_stays(own_cl
         vault.write("crads/encrypt/k", plaintext=TEXT)
     vault.write("secret/data/db", data={"n": 2})
     own_cluster.cli("tenant", "add", "acme")
+    assert vault.read("acme/data/db")["data"]["data"] == {"n": 0}
     hvac.Client(vault.url, vault.token, namespace="acme").write("secret/data/db", data={"n": 3})
     with pytest.raises(InvalidPath):
         hvac.Client(vault.url, vault.token, namespace="amce").write("secret/data/db", data={"n": 4})
@@ -136,6 +138,14 @@ def test_recording_a_mount_leaves_older_data_within_reach(vault, name):
     assert vault.write(f"{name}/eu/decrypt/k", ciphertext=ciphertext)["data"]["plaintext"] == TEXT
     with pytest.raises(InvalidPath):
         vault.write(f"{name}/data/new", data={"n": 2})
+
+
+@pytest.mark.parametrize(("inner", "engine"), [("/prod", "kv-v2"), ("", "transit")])
+def test_the_vault_command_still_finds_older_secrets(agent, vault, name, tool, inner, engine):
+    vault.write(f"{name}/data/db", data={"password": "old"})
+    vault.sys.enable_secrets_engine(engine, name + inner)
+    env = {"VAULT_ADDR": agent.vault, "VAULT_TOKEN": agent.token}
+    assert run(tool("vault"), "kv", "get", "-field=password", f"{name}/db", env=env).stdout == "old"
 
 
 def test_a_key_of_a_mount_is_not_adopted_for_the_macs_of_a_key_with_its_name(vault, name):

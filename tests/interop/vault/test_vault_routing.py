@@ -83,23 +83,22 @@ def test_a_deletion_needs_no_right_to_the_other_secret(cluster, start_agent, vau
 
 
 def test_a_secret_in_a_folder_named_metadata_is_deleted(vault, name):
-    kv, mount = vault.secrets.kv.v2, f"{name}/data"
+    kv = vault.secrets.kv.v2
     kv.create_or_update_secret("data/b", {"n": 1}, mount_point=name)
     kv.create_or_update_secret("metadata/b", {"n": 2}, mount_point=name)
     kv.delete_latest_version_of_secret("metadata/b", mount_point=name)
     with pytest.raises(InvalidPath):
         read(vault, name, "metadata/b")
     assert read(vault, name, "data/b") == {"n": 1}
-    assert "choose another path" in vault.sys.enable_secrets_engine("kv-v2", mount)["warnings"][0]
 
 
-@pytest.mark.parametrize(
-    ("engine", "path"),
-    [("transit", "secret"), ("kv-v2", "transit/kv"), ("kv-v2", "app/metadata"), ("transit", "app/data")],
-)
-def test_a_mount_that_cannot_work_is_not_enabled(vault, engine, path):
-    with pytest.raises(InvalidRequest):
-        vault.sys.enable_secrets_engine(engine, path)
+def test_a_mount_that_cannot_be_recorded_or_work_is_not_enabled(cluster, start_agent, name):
+    enable = client_of(start_agent(cluster, cluster.identity(name, ("signer", name)))).sys.enable_secrets_engine
+    for engine, path in ("transit", "secret"), ("kv-v2", "transit/kv"), ("kv-v2", "a/metadata"), ("transit", "a/data"):
+        with pytest.raises(InvalidRequest):
+            enable(engine, path)
+    warnings = " ".join(enable("kv-v2", "a/data")["warnings"])
+    assert "not recorded" in warnings and "choose another path" in warnings
 
 
 def test_a_namespace_reaches_what_lies_in_the_other_engines_mount(agent, cluster, name):

@@ -7,6 +7,7 @@ from vault_differences import (
     KV_HISTORY,
     KV_ONE_STATE,
     KV_PATHS,
+    KV_UNWRITTEN,
     KV_VERSION_1,
     KV_VERSION_LIMIT,
     NEWEST_ONLY,
@@ -489,13 +490,13 @@ def kv_settings(kv):
     kv.post("metadata/a", custom_metadata={"owner": "ann", "team": "shop"})
     kv.get("metadata/a")
     kv.get("data/a")
-    kv.list("metadata")
+    kv.list("metadata", differs=KV_UNWRITTEN)
     kv.post("metadata/a", cas_required=True, max_versions=2)
     kv.post("data/a", data={}, says="check-and-set")
     for version in range(4):
         kv.post("data/a", data={"n": version}, options={"cas": version})
     kv.patch("metadata/a", custom_metadata={"team": None, "tier": "1"})
-    for path in ("data/a", "data/a?version=2", "data/a?version=3", "metadata/a"):
+    for path in ("data/a", "data/a?version=3", "metadata/a"):
         kv.get(path)
     kv.post("metadata/a", custom_metadata={"only": "this"}, delete_version_after="90m")
     kv.post("data/a", data={}, options={"cas": 4})

@@ -410,7 +410,8 @@ fn the_service_outlasts_a_hanging_node_and_a_change_of_members() {
     });
 
     let service = serve(&sh);
-    sh.ok("symbolon cluster settings --enable backup-require; symbolon member remove node4 --drain
+    sh.ok("symbolon cluster settings --enable backup-require
+           symbolon key reshare data --roster node1,node2,node3 --threshold 2; symbolon member remove node4 --drain
            symbolon key rotate pair; symbolon encrypt pair plain --out second");
     drop(service);
     let (new, sh) = successor(old, &sh, 3);

@@ -289,24 +289,29 @@ fn subkeys(object: &Map<String, Value>, depth: i64) -> Value {
 }
 
 /// The secrets and folders directly in a folder.
-async fn list(backend: &Backend, folder: &str) -> Result<Reply> {
-    let prefix = if folder.is_empty() || folder.ends_with('/') { folder.to_owned() } else { format!("{folder}/") };
+/// The secrets and folders directly below a prefix, and whether there are more.
+pub(super) async fn children(backend: &Backend, prefix: &str) -> Result<(BTreeSet<String>, bool)> {
     let (mut names, mut after, mut seen) = (BTreeSet::new(), None, 0);
     loop {
-        let page = backend.client().list_secrets(&prefix, after.as_ref()).await?;
-        let below = page.secrets.iter().filter_map(|secret| secret.record.path.as_str().strip_prefix(&prefix));
+        let page = backend.client().list_secrets(prefix, after.as_ref()).await?;
+        let below = page.secrets.iter().filter_map(|secret| secret.record.path.as_str().strip_prefix(prefix));
         names.extend(below.filter_map(|rest| rest.split_inclusive('/').next()).map(str::to_owned));
         (after, seen) = (page.next, seen + page.secrets.len().max(1));
         if after.is_none() || seen >= LISTED {
-            break;
+            return Ok((names, after.is_some()));
         }
     }
+}
+
+async fn list(backend: &Backend, folder: &str) -> Result<Reply> {
+    let prefix = if folder.is_empty() || folder.ends_with('/') { folder.to_owned() } else { format!("{folder}/") };
+    let (mut names, has_more) = children(backend, &prefix).await?;
     // A tool that deletes all that it finds in `secret` must not find the other mounts.
     let is_mount = |name: &String| prefix.is_empty() && name.starts_with('@') && name.ends_with('/');
     if names.iter().any(is_mount) && backend.mounts(Engine::Kv.default_path(), Age::Recent).await?.is_strict {
         names.retain(|name| !is_mount(name));
     }
-    listing(names, after.is_some())
+    listing(names, has_more)
 }
 
 #[cfg(test)]

@@ -261,6 +261,15 @@ async fn apply(context: &Context, args: Apply) -> Done {
     drop(meter);
     imported.warnings.iter().for_each(|warning| context.out.warn(warning));
     warn_unreadable(context, "restored", &imported.unreadable_secrets);
+    if client.supports_deletion().await.unwrap_or_default() {
+        let roles = client.login_roles().await.unwrap_or_default();
+        if !roles.is_empty() {
+            context.out.warn(&format!(
+                "these login roles work again once their brokers are confirmed; check them with `symbolon login-role show`: {}",
+                some(roles.iter().map(|record| &record.role.name))
+            ));
+        }
+    }
     show(context, &json::Restore { updates: imported.updates, ..json::Restore::new(&imported.view) })?;
     if imported.view.record.stage != Stage::Importing {
         return Ok(());
@@ -314,6 +323,7 @@ fn show(context: &Context, restore: &json::Restore) -> Done {
     }
     match (restore.secret_versions, restore.unreadable_secret_versions) {
         (0, 0) => {}
+        (1, 0) => out.line("1 version of a secret is restored")?,
         (count, 0) => out.line(&format!("{count} versions of secrets are restored"))?,
         (count, lost) => {
             out.line(&format!("{count} versions of secrets are restored; {lost} lack their key version"))?

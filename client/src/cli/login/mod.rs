@@ -123,10 +123,13 @@ fn connection_for(context: &Context, profile: &str) -> Done<Connection> {
     }
     let (directory, mut connection) = (Profiles::path()?.with_file_name(LOGINS).join(profile), Connection::default());
     (connection.genesis, connection.identity) = (Some(directory.join("genesis")), Some(directory.join("identity")));
+    let saved = Profiles::load()?.profiles.remove(profile);
     if context.names_genesis() {
         connection.endpoints.clone_from(&context.connection()?.endpoints);
+    } else if let Some(saved) = &saved {
+        connection.endpoints.clone_from(&saved.endpoints);
     }
-    if Profiles::load()?.profiles.get(profile).is_some_and(|saved| saved.identity != connection.identity) {
+    if saved.is_some_and(|saved| saved.identity != connection.identity) {
         let error = Error::new(
             ErrorCode::AlreadyExists,
             format!("profile `{profile}` exists, and `symbolon login` did not create it"),
@@ -188,12 +191,14 @@ async fn sign_in(context: &Context, args: &Args, nonce: &str) -> Done<Zeroizing<
 async fn ask_agent<T: DeserializeOwned>(args: &Args, path: &str, body: Option<Value>) -> Result<T, Error> {
     let url = format!("{}/v1/auth/symbolon/{path}", args.agent.trim_end_matches('/'));
     let body = body.map(|body| ("application/json", body.to_string()));
-    let (status, answer) = Web::trusting(args.ca_file.as_deref()).call(&url, body).await?;
+    let hint = "check that --agent is the https:// address of a running agent (http:// on loopback), and --ca-file";
+    let web = Web::trusting(args.ca_file.as_deref());
+    let (status, answer) = web.call(&url, body).await.map_err(|error| error.with_hint(hint))?;
     if let Some(Ok(data)) = answer.get("data").filter(|_| status == 200).map(T::deserialize) {
         return Ok(data);
     }
     let (code, hint) = match (status, answer.pointer("/errors/0")) {
-        (400 | 403, Some(_)) => (ErrorCode::PermissionDenied, "check the role's name and the credential"),
+        (400 | 403, Some(_)) => (ErrorCode::PermissionDenied, "check the role's name, its brokers and the credential"),
         (429, _) => (ErrorCode::RateLimited, "wait a moment, and try again"),
         (500.., _) => (ErrorCode::Unreachable, "the agent's log has the cause"),
         _ => (ErrorCode::InvalidArgument, "give the address of an agent's --vault listener that has --broker"),

@@ -41,7 +41,7 @@ pub(crate) struct Named {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Method {
-    /// An OIDC provider's ID token, or a CI job's token
+    /// A CI job's token, or an OIDC provider's ID token (also called oidc)
     #[value(alias = "oidc")]
     Jwt,
     /// The token of a Kubernetes service account
@@ -91,7 +91,7 @@ pub(crate) struct Add {
     /// How long a session lasts with renewals, at most 32d [default: 24h, or --ttl if that is longer]
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
     max_ttl: Option<Duration>,
-    /// Replace an existing role; its sessions get the new rights, and end if its requirements or tenant change
+    /// Replace an existing role with exactly these options; its sessions get the new rights, and end if its requirements or tenant change
     #[arg(long)]
     replace: bool,
 }
@@ -187,6 +187,13 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
     match command {
         Command::Add(args) => {
             let (role, client) = (args.role(context)?, context.client(BARRIER_DEADLINE).await?);
+            if args.replace
+                && role.tenant.is_none()
+                && let Some(tenant) = client.login_role(&role.name).await.ok().and_then(|before| before.role.tenant)
+            {
+                let message = format!("this would free the subjects of `{}` from tenant {tenant}", role.name);
+                return usage(message, "repeat --tenant, or remove the role and add it again");
+            }
             let change = client.put_login_role(role, args.replace).await?;
             policies::changed(context, &client, &args.name, &change, &format!("login role {} is stored", args.name))
         }

@@ -16,7 +16,7 @@ use symbolon_protocol::peer::{PeerStatus, WorkAnswer, WorkCall};
 use symbolon_protocol::state::records;
 use symbolon_protocol::wire::{decode, encode};
 use symbolon_protocol::{limits, state};
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
 use super::members::Members;
 use super::peers::Peers;
@@ -33,6 +33,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 const LEADER_ROUND_TRIPS: u32 = 4;
 /// The minimum interval between catch-ups triggered by unknown clients.
 const UNKNOWN_CLIENT_INTERVAL_MS: u64 = 20;
+/// Each holds a request slot that registered clients need.
+const UNKNOWN_CLIENTS_WAITING: usize = 64;
 /// A node that lacks more entries than this does not catch up while a request waits.
 const FAR_BEHIND: u64 = 1_024;
 
@@ -51,6 +53,7 @@ pub(crate) struct Replica<P: Platform> {
     leader_confirmed_ms: Mutex<Option<u64>>,
     /// The number of catch-ups that have begun for unknown clients.
     unknown_client_rounds: AtomicU64,
+    unknown_client_places: Semaphore,
     last_unknown_client_round: tokio::sync::Mutex<Round>,
 }
 
@@ -81,6 +84,7 @@ impl<P: Platform> Replica<P> {
             ineligible: AtomicBool::default(),
             leader_confirmed_ms: Mutex::default(),
             unknown_client_rounds: AtomicU64::default(),
+            unknown_client_places: Semaphore::new(UNKNOWN_CLIENTS_WAITING),
             last_unknown_client_round: tokio::sync::Mutex::default(),
         })
     }
@@ -306,6 +310,7 @@ impl<P: Platform> Replica<P> {
     /// Catches up for a client that may just have been registered, or have logged in. Anybody can ask for that, so
     /// those who wait share one catch-up, which begins after they have arrived and after a pause.
     pub(crate) async fn catch_up_for_unknown_client(&self, timeout: Duration) -> bool {
+        let Ok(_place) = self.unknown_client_places.try_acquire() else { return false };
         let begun = self.unknown_client_rounds.load(Ordering::SeqCst);
         let mut last = self.last_unknown_client_round.lock().await;
         if self.unknown_client_rounds.load(Ordering::SeqCst) == begun || last.caught_up.is_none() {

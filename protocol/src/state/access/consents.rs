@@ -123,7 +123,7 @@ fn grant<T: Tables>(
     approvals: BTreeSet<Approval>,
 ) -> Result<Change, Stop> {
     for approval in &approvals {
-        if !can_be_approved(tables, &client.name, &BTreeSet::from([approval.clone()]))? {
+        if !can_be_approved(tables, &client.name, &BTreeSet::from([approval.clone()]), |_| true)? {
             return Err(too_few_approvers(core.name.as_str(), approval).into());
         }
     }

@@ -12,6 +12,7 @@ use crate::base::table::{Overlay, StoreFault, Tables, read};
 use crate::base::wire::{decode, encode};
 use crate::format::schema::replicated as schema;
 use crate::model::change::Change;
+use crate::model::tenant::Tenant;
 use crate::state::records::{ClientRecord, ClusterRecord, name_behind};
 use crate::state::rules::Rules;
 use crate::state::{Stop, refuse};
@@ -169,6 +170,9 @@ pub(crate) fn check_administrators(tables: &impl Tables, cluster: &ClusterRecord
         return Ok(());
     }
     let (policies, subject) = (Policies::of(tables)?, Subject::Cluster(cluster.name.clone()));
+    // A tenant's client approves no change to the cluster.
+    let has_tenants = Rules::of(cluster.state_version)?.has_tenants;
+    let is_unconfined = |groups: &BTreeSet<Name>| !has_tenants || Tenant::of_groups(groups).next().is_none();
     for (_, identity) in tables.scan(schema::ADMINISTRATORS, b"", limits::ADMINISTRATORS)? {
         let identity: PublicKey = decode(&identity).map_err(StoreFault::from)?;
         let Some(client) = crate::state::records::client_of(tables, &identity)? else { continue };
@@ -179,7 +183,7 @@ pub(crate) fn check_administrators(tables: &impl Tables, cluster: &ClusterRecord
             may &= match decision {
                 Some(decision) if decision.lacks_factor => false,
                 Some(decision) if decision.approvals.is_empty() => decision.permitted,
-                Some(decision) => can_be_approved(tables, &client.name, &decision.approvals)?,
+                Some(decision) => can_be_approved(tables, &client.name, &decision.approvals, is_unconfined)?,
                 None => false,
             };
         }
@@ -197,6 +201,7 @@ pub(crate) fn can_be_approved(
     tables: &impl Tables,
     requester: &Name,
     approvals: &BTreeSet<Approval>,
+    is_eligible: impl Fn(&BTreeSet<Name>) -> bool,
 ) -> Result<bool, StoreFault> {
     let mut missing: Vec<(&Approval, u8)> = approvals.iter().map(|approval| (approval, approval.needed)).collect();
     let mut after = String::new();
@@ -205,6 +210,7 @@ pub(crate) fn can_be_approved(
         for (name, groups) in &clients {
             for (approval, left) in &mut missing {
                 if groups.contains(&approval.group)
+                    && is_eligible(groups)
                     && (approval.requester_counts || name != requester)
                     && (!approval.second_factor || has_credential(tables, name)?)
                 {

@@ -114,6 +114,7 @@ impl Handler for TenantCommand {
             Self::AddClient { name, key, tenant } => {
                 clients::register(tables, cx.cluster, name, key)?;
                 policies::regroup(tables, &tenant.group(), &BTreeSet::from([name.clone()]), true)?;
+                policies::check_lockout(tables, cx.cluster)?;
                 name
             }
             Self::List => return cx.not_ordered(),

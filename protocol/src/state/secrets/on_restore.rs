@@ -43,7 +43,14 @@ impl Updater<'_> {
                 self.change_supplement(|saved| saved.secret_metadata.remove(path));
                 self.snapshot.secrets.remove(path).map(|()| "was deleted")
             }
-            SecretCommand::ChangeMetadata { .. } => Some("had its rules or labels changed, which is not restored"),
+            SecretCommand::ChangeMetadata { path, rules, .. } => {
+                // Later writes are replayed under them.
+                let set = |rules| {
+                    self.change_supplement(|saved| saved.secret_metadata.entry(path.clone()).or_default().rules = rules)
+                };
+                rules.and_then(set);
+                Some("had its rules or labels changed; the labels are not restored")
+            }
             SecretCommand::Delete { path, version: Some(version) } => {
                 self.snapshot.secrets.by_path.get_mut(path)?.remove(*version);
                 Some("had a version deleted")

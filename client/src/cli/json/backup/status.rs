@@ -125,6 +125,7 @@ impl Key {
         match self.secret_versions_without_backup {
             0 if self.has_newer_secrets => format!("{key}; secrets written since are not backed up"),
             0 => key,
+            1 => format!("{key}; 1 version of a secret is not backed up"),
             count => format!("{key}; {count} versions of secrets are not backed up"),
         }
     }

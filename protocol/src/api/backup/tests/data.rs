@@ -154,7 +154,8 @@ fn secrets_grants_and_controls_come_back_and_nothing_opens_before_confirmation()
     old.on_key(key, KeyCommand::SetMinVersion(v(2)));
 
     let mut new = old.restored();
-    for table in store::TABLES {
+    // Only a folder has the metadata.
+    for table in store::TABLES.into_iter().filter(|table| *table != schema::SECRET_METADATA) {
         assert!(
             !old.rows(table).is_empty() && new.rows_before_gap(table) == old.rows(table),
             "{}",

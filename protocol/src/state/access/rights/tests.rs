@@ -209,7 +209,8 @@ fn the_schema_agrees_with_the_table() {
         let has_policies = matches!(access, Access::Roles(_) | Access::DataRoles(..) | Access::Anybody);
         assert_eq!(
             is_about_key(verb),
-            has_policies.then_some(matches!(about, About::KeyId | About::KeyName | About::Secret | About::Mount)),
+            (has_policies || verb == "open session")
+                .then_some(matches!(about, About::KeyId | About::KeyName | About::Secret | About::Mount)),
             "{verb}"
         );
         let waits = format!(r#"@approval("1 of x") forbid (principal, action == Action::"{verb}", resource);"#);

@@ -202,8 +202,8 @@ fn a_shorter_longest_lifetime_and_a_corrected_clock_end_sessions() {
     assert!(!cluster.is_valid(SESSION));
 
     cluster.log_in(BROKER, "job", OTHER).unwrap();
-    cluster.ask(Command::Time(TimeCommand::Set { time_ms: 2_000, state_ms: cluster.time_ms, sequence: 0 })).unwrap();
-    cluster.time_ms = 2_000;
+    let state_ms = std::mem::replace(&mut cluster.time_ms, 2_000);
+    cluster.ask(Command::Time(TimeCommand::Set { time_ms: 2_000, state_ms, sequence: 0 })).unwrap();
     assert!(!cluster.is_valid(OTHER));
 }
 

@@ -308,11 +308,23 @@ fn no_restore_brings_back_a_version_that_expired_or_was_one_too_many() {
     let mut saved = SavedState::of_increment(origin.unwrap(), full.unwrap(), Provenance::Folder).unwrap();
     let after = cluster.history.len() as u64;
     (0..2).for_each(|_| drop(cluster.put("brief", key, 1)));
+    cluster.set_rules("brief", SecretRules::default());
+    cluster.put("brief", key, 1);
     Updater::new(&mut saved.snapshot).with_supplement(&mut saved.supplement).replay(&cluster.history, after);
-    assert!(saved.snapshot.secrets.by_path[&path("brief")].values.keys().eq(&[2, 3]));
+    assert!(saved.snapshot.secrets.by_path[&path("brief")].values.keys().eq(&[2, 3, 4]));
     assert!(saved.supplement.secret_metadata[&path("brief")].expiries.keys().eq(&[2, 3]));
 
     cluster.wait(HOUR_MS);
     let file = Snapshot::of(&cluster.world.tables, [key]).unwrap();
     assert!(file.secrets.by_path[&path("brief")].record.closed.keys().eq(&[2, 3]));
+}
+
+#[test]
+fn an_approver_that_policy_changes_need_cannot_join_a_tenant() {
+    let mut cluster = Cluster::with_tenant();
+    cluster.ask(Action::AddToGroup { group: name("leads"), clients: ["app", "broker"].map(name).into() }).unwrap();
+    cluster
+        .policy("two", r#"@approval("1 of leads") forbid (principal, action == Action::"remove policy", resource);"#);
+    let join = TenantCommand::AddClient { name: name("broker"), key: identity(BROKER).public(), tenant: acme() };
+    assert_eq!(code(cluster.ask(join)), ErrorCode::LastAdministrator);
 }
