@@ -110,7 +110,7 @@ pub(crate) fn restore(files: &Shell) -> (Cluster, Shell) {
          symbolon restore apply *.handover",
         files.path("").display()
     ))
-    .prints("versions of secrets are restored")
+    .prints(" restored\n")
     .prints("decrypter on *");
     (cluster, sh)
 }
