@@ -33,7 +33,7 @@ const LOGINS: &str = "logins";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Address of the agent's Vault API, such as https://kms.example.com:8200
+    /// Address of the agent's Vault API, such as `https://kms.example.com:8200`
     #[arg(long, value_name = "URL", env = "SYMBOLON_AGENT", hide_env_values = true)]
     agent: String,
     /// Name of the login role
