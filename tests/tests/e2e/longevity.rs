@@ -101,7 +101,7 @@ fn replace(cluster: &mut Cluster, sh: &Shell, (old, id): (usize, usize), address
 pub(crate) fn restore(files: &Shell) -> (Cluster, Shell) {
     let cluster = Cluster::start(3);
     let (sh, fingerprint) = (Shell::new(cluster.cli()), cluster.genesis().cluster_id());
-    sh.ok(&format!(
+    let applied = sh.ok(&format!(
         "cp -a {}. .
          symbolon restore begin --from keys.backup --out invitation
          for name in alice bob; do
@@ -109,9 +109,12 @@ pub(crate) fn restore(files: &Shell) -> (Cluster, Shell) {
          done
          symbolon restore apply *.handover",
         files.path("").display()
-    ))
-    .prints(" restored\n")
-    .prints("decrypter on *");
+    ));
+    let secrets = match cluster.cli().json(&["restore", "status"])["secret_versions"].as_u64().unwrap() {
+        1 => "1 version of a secret is restored\n".to_owned(),
+        count => format!("{count} versions of secrets are restored\n"),
+    };
+    applied.prints(&secrets).prints("decrypter on *");
     (cluster, sh)
 }
 

@@ -11,33 +11,35 @@ use symbolon_tests::{Cluster, PATIENCE, Raw, Shell, body, wait_until};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 
-/// A connected client that asks node 1 first, through a proxy.
-fn through_proxy(runtime: &Runtime, cluster: &Cluster) -> (Client, Forward) {
-    let [there, back] = [(); 2].map(|()| Switch::new(Line::default()));
-    let proxy = Forward { to: cluster.endpoint(1), there, back };
+/// A connected client that asks node 1 first, and its proxy to each node.
+fn through_proxies(runtime: &Runtime, cluster: &Cluster) -> (Client, [Forward; 3]) {
+    let open = || Switch::new(Line::default());
+    let proxies = [1, 2, 3].map(|node| Forward { to: cluster.endpoint(node), there: open(), back: open() });
     let client = runtime.block_on(async {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut config = Config::new(cluster.genesis().clone(), cluster.administrator());
-        config.endpoints = vec![listener.local_addr().unwrap().to_string(), cluster.endpoint(2), cluster.endpoint(3)];
-        config.deadline = PATIENCE;
-        tokio::spawn(proxy.clone().run(listener));
+        (config.endpoints, config.deadline) = (Vec::new(), PATIENCE);
+        for proxy in &proxies {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            config.endpoints.push(listener.local_addr().unwrap().to_string());
+            tokio::spawn(proxy.clone().run(listener));
+        }
         let client = Client::connect(config).await.unwrap();
         client.node_status().await.unwrap();
         client
     });
-    (client, proxy)
+    (client, proxies)
 }
 
 #[test]
 fn a_key_is_not_refused_after_the_asked_node_died() {
     let (mut cluster, runtime) = (Cluster::start(3), Runtime::new().unwrap());
-    let [(answer_lost, first), (request_lost, second)] = [(); 2].map(|()| through_proxy(&runtime, &cluster));
+    let [(answer_lost, first), (request_lost, second)] = [(); 2].map(|()| through_proxies(&runtime, &cluster));
     let [made, unsent] = ["made", "unsent"].map(|name| Name::new(name).unwrap());
     let key = NewKey::new(runtime.block_on(answer_lost.plan(&made, &PlanOptions::default())).unwrap());
 
     // Node 1 creates one key, never hears of the other, and dies. Both clients see only that the connection broke.
-    first.back.set(Line::flowing(Flow::Stalled));
-    second.there.set(Line::flowing(Flow::Stalled));
+    first[0].back.set(Line::flowing(Flow::Stalled));
+    second.iter().for_each(|proxy| proxy.there.set(Line::flowing(Flow::Stalled)));
     let [unknown, created] = [(request_lost, unsent), (answer_lost, made)].map(|(client, name)| {
         let key = key.clone();
         runtime.spawn(async move { client.create_key(&name, key).await })
@@ -55,15 +57,12 @@ fn a_key_is_not_refused_after_the_asked_node_died() {
     let roster = ["key", "create", "refused", "--roster", "node1,node2,node3"];
     let refused = others[0].refused(4, "roster_unreachable", &roster).error();
     assert!(refused["details"].get("outcome").is_none(), "{refused}");
-    first.back.set(Line::flowing(Flow::Cut));
-    second.back.set(Line::flowing(Flow::Cut));
+    second[1..].iter().for_each(|proxy| proxy.there.set(Line::default()));
+    [&first[0], &second[0]].iter().for_each(|proxy| proxy.back.set(Line::flowing(Flow::Cut)));
     runtime.block_on(created).unwrap().unwrap();
     let error = runtime.block_on(unknown).unwrap().unwrap_err();
-    // On a slow machine the client asks a survivor before that one misses node 1. The log then has the true outcome.
-    if error.code() != ErrorCode::GenerationFailed {
-        assert!(error.may_take_effect() && error.hint().contains("may still take effect"), "{error:?}");
-        assert_eq!(error.code(), ErrorCode::DeadlineExceeded);
-    }
+    assert!(error.may_take_effect() && error.hint().contains("may still take effect"), "{error:?}");
+    assert_eq!(error.code(), ErrorCode::DeadlineExceeded);
 }
 
 #[test]
@@ -76,7 +75,7 @@ fn a_repeat_finds_its_outcome_and_a_late_error_names_the_commit() {
     // The second request takes away the permission for both.
     let runtime = Runtime::new().unwrap();
     let name = Name::new("release").unwrap();
-    let plan = runtime.block_on(through_proxy(&runtime, &cluster).0.plan(&name, &PlanOptions::default())).unwrap();
+    let plan = runtime.block_on(through_proxies(&runtime, &cluster).0.plan(&name, &PlanOptions::default())).unwrap();
     let (tags, policy) = (BTreeMap::new(), KeyPolicy::default());
     cli.create_key("release", &[]);
     let taken =
