@@ -89,6 +89,13 @@ crate::wire_enum!(Question {
     9 => Event { index },
 });
 
+fn too_long() -> Refusal {
+    Refusal::new(
+        ErrorCode::InvalidArgument,
+        format!("a page has 1 to {} items, a filter short texts", limits::PAGE_ITEMS),
+    )
+}
+
 impl Question {
     /// Checks the limits.
     ///
@@ -103,8 +110,18 @@ impl Question {
                 true
             }
         };
-        let message = format!("a page has 1 to {} items, a filter short texts", limits::PAGE_ITEMS);
-        if fits { Ok(()) } else { Err(Refusal::new(ErrorCode::InvalidArgument, message)) }
+        if fits { Ok(()) } else { Err(too_long()) }
+    }
+
+    /// Checks the limit that release 0.1.0 has for the client of a filter. No question belongs in the log, but every
+    /// release must refuse one there in the same way.
+    pub(crate) fn check_in_log(&self) -> Result<(), Refusal> {
+        let (Self::Log { filter, .. } | Self::Usage { filter, .. }) = self else { return Ok(()) };
+        if filter.client.as_ref().is_some_and(|client| client.len() > limits::NAME_BYTES) {
+            Err(too_long())
+        } else {
+            Ok(())
+        }
     }
 
     /// Whether every client may ask. Checkpoints and revocation lists are meant to be published.
@@ -136,7 +153,7 @@ impl Page {
 pub struct Filter {
     /// Name of a key.
     pub key: Option<Name>,
-    /// Name or public key (64 hexadecimal digits) of the client that asked.
+    /// Name or public key (64 hexadecimal digits) of the client that asked, or the `ROLE:SUBJECT` of a login.
     pub client: Option<String>,
     /// An action name, as in [`Event::action`](crate::audit::event::Event::action).
     pub action: Option<String>,
@@ -161,7 +178,9 @@ impl Filter {
     /// Whether its texts are short enough.
     #[must_use]
     pub fn is_within_limits(&self) -> bool {
-        [&self.client, &self.action].into_iter().flatten().all(|text| text.len() <= limits::NAME_BYTES)
+        let fits = |text: &Option<String>, limit| text.as_ref().is_none_or(|text| text.len() <= limit);
+        fits(&self.client, limits::LOGIN_ROLE_BYTES + 1 + limits::SUBJECT_BYTES)
+            && fits(&self.action, limits::NAME_BYTES)
     }
 
     /// Whether an action name matches. Case is ignored, and hyphens in the filter stand for spaces.

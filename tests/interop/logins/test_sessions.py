@@ -85,10 +85,20 @@ def test_records_show_the_subject(cluster, role, vault):
     decrypt(vault, encrypt(vault))
     vault.auth.token.revoke_self()
 
-    def uses():
-        return "".join(cluster.cli("audit", "log", "--node", f"node{node}", "--key", KEY) for node in cluster.NODES)
+    def uses(*wanted):
+        logs = (cluster.json("audit", "log", "--node", f"node{node}", *wanted) for node in cluster.NODES)
+        return {entry["client"] for log in logs for entry in log["entries"]}
 
-    wait_for("the record", lambda: f"{role}:job-1" in uses())
+    wait_for("the record", lambda: f"{role}:job-1" in uses("--key", KEY))
+    assert uses("--client", f"{role}:job-1") == {f"{role}:job-1"}
+    assert uses("--client", f"{role}:job-2") == set()
+    assert len(cluster.json("audit", "log", "--client", f"{role}:job-1")["entries"]) == 1
+
+
+def test_the_records_of_a_client_include_its_child_tokens(cluster, broker_identity, name, start_agent):
+    agent = start_agent(cluster, cluster.identity(name, ("auditor", "*")))
+    child_of(hvac.Client(agent.vault, agent.token)).auth.token.revoke_self()
+    assert len(cluster.json("audit", "log", "--client", name)["entries"]) == 2
 
 
 def test_capabilities_follow_the_role(broker, issuer, add_role):

@@ -359,11 +359,15 @@ fn back_to_yesterday(mut cluster: Cluster, cli: &Cli) {
     restore(&yesterday, &live);
     cluster.start_node(3);
     wait_until("node3 to answer", PATIENCE, || cluster.cli_at(3).call(&["member", "list"]).code == 0);
+    let has_rollback = |answer: &Value, record: &str| {
+        found(answer, "node3").iter().any(|(kind, found)| kind == "rollback" && found.starts_with(record))
+    };
+    wait_until("node3 to report its quarantine", PATIENCE, || has_rollback(&verify(cli, 6), "the store"));
     let answer = verify(cli, 6);
-    let old = found(&answer, "node3");
-    // A checkpoint that was made while node3 was down replaces the one that it cosigned.
+    assert!(!found(&answer, "node1").iter().any(|(kind, _)| kind == "rollback"), "{answer}");
+    // Its cosignature is further evidence, until a checkpoint that was made without it replaces that one.
     if cluster.cli_at(1).ok(&["audit", "checkpoint"]).text().contains("/node3 ") {
-        assert!(old.iter().any(|(kind, record)| kind == "rollback" && record.starts_with("entries from")), "{answer}");
+        assert!(has_rollback(&answer, "entries from"), "{answer}");
     }
 }
 

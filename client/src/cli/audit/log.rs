@@ -20,7 +20,7 @@ pub(crate) struct Args {
     /// Only entries for this key
     #[arg(long, value_name = "KEY", value_parser = parse::name)]
     key: Option<Name>,
-    /// Only requests by this client; for a removed client, give its public key
+    /// Only requests by this client, or by ROLE:SUBJECT; for a removed client, give its public key
     #[arg(long, value_name = "CLIENT")]
     client: Option<String>,
     /// Only this action, such as create-key or write-secret; with --node, such as sign, decrypt or read-secret
@@ -135,6 +135,12 @@ impl Line for UsageLine {
 
 pub(crate) async fn run(context: &Context, args: Args) -> Done {
     let client = context.client(DEADLINE).await?;
+    if args.client.as_ref().is_some_and(|client| client.contains(':')) {
+        context.out.note(&format!(
+            "this covers live sessions, and the last {} that ended within 30 days: `--action open-session` gives the ids of older ones",
+            limits::ENDED_SESSIONS
+        ));
+    }
     if args.refused && args.node.is_none() {
         return refused(context, &client, &args).await;
     }

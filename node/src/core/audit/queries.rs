@@ -6,8 +6,8 @@ use symbolon_protocol::audit::Statement;
 use symbolon_protocol::audit::event::{Event, Filter, Wanted, data_detail};
 use symbolon_protocol::audit::proof::{Proven, Shown};
 use symbolon_protocol::audit::question::{
-    CheckpointAnswer, EventAnswer, Examined, ExportPage, LogLine, LogPage, Page, PlaceAnswer, ProofAnswer, Question,
-    RevocationsAnswer, Target, UsageLine, UsagePage,
+    CheckpointAnswer, EventAnswer, Examined, ExportPage, Finding, LogLine, LogPage, Page, PlaceAnswer, ProofAnswer,
+    Question, RevocationsAnswer, Target, UsageLine, UsagePage,
 };
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::history::{consistency, path, root_of};
@@ -22,7 +22,7 @@ use symbolon_protocol::wire::{Bytes, encode};
 
 use super::examine::Examiner;
 use super::{Auditing, History, Notary};
-use crate::core::consensus::{Consensus, Replica};
+use crate::core::consensus::{Consensus, Members, Peers, Replica};
 use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::holder::Holder;
 use crate::core::holder::recorder::UsageRecorder;
@@ -41,6 +41,8 @@ const REVOCATIONS_TTL_S: u64 = 30;
 pub(crate) struct AuditQueries<P: Platform> {
     cx: Arc<NodeContext<P>>,
     replica: Arc<Replica<P>>,
+    members: Arc<Members<P>>,
+    peers: Arc<Peers<P>>,
     usage: Arc<UsageRecorder<P>>,
     shares: Arc<ShareStore<P>>,
     history: Arc<History<P>>,
@@ -61,6 +63,8 @@ impl<P: Platform> AuditQueries<P> {
         Arc::new(Self {
             cx: Arc::clone(&consensus.cx),
             replica: Arc::clone(&consensus.replica),
+            members: Arc::clone(&consensus.members),
+            peers: Arc::clone(&consensus.peers),
             usage: Arc::clone(&holder.usage),
             shares: Arc::clone(&holder.shares),
             history: Arc::clone(history),
@@ -104,7 +108,9 @@ impl<P: Platform> AuditQueries<P> {
             }
             let Some(record) = self.history.records().get(index).or_stop(&self.cx)? else { continue };
             let event = Event::of(&record);
-            if wanted.takes(&event) {
+            if wanted.takes_from_anybody(&event)
+                && wanted.is_by(&self.cx.tables(), event.client.as_ref()).or_stop(&self.cx)?
+            {
                 let (client, key) = self.names(&event)?;
                 bytes += encode(&record).len();
                 lines.push(LogLine { record, client, key });
@@ -135,7 +141,10 @@ impl<P: Platform> AuditQueries<P> {
             let is_wanted = wanted.is_at(time_ms)
                 && wanted.takes_end(record.refused.is_some())
                 && filter.takes_action(body.as_ref().map_or("", |body| body.action.name()));
-            if is_wanted && wanted.is_of(client) && wanted.is_about(key.as_ref()) {
+            if is_wanted
+                && wanted.is_about(key.as_ref())
+                && wanted.is_by(&self.cx.tables(), client).or_stop(&self.cx)?
+            {
                 let view = self.usage_view(record)?;
                 bytes += view.reason.len();
                 lines.push(UsageLine { sequence, key: self.key_name(key)?, view });
@@ -250,7 +259,18 @@ impl<P: Platform> AuditQueries<P> {
             examined = part().await;
         }
         let examined = examined.map_err(|e| Refusal::new(ErrorCode::Internal, e.to_string()))?;
-        examined.map_err(|e| Refusal::new(ErrorCode::StorageFailed, e.to_string()))
+        let mut examined = examined.map_err(|e| Refusal::new(ErrorCode::StorageFailed, e.to_string()))?;
+        if after.0.is_empty() {
+            examined.findings.extend(self.quarantine()?);
+        }
+        Ok(examined)
+    }
+
+    /// An older copy of a store is consistent in itself, so only the peers' refusal shows it. One alone may lie.
+    fn quarantine(&self) -> Result<Option<Finding>, Refusal> {
+        let peers: Vec<_> = self.peers.quarantined_by()?.into_iter().map(|node| self.members.name_of(node)).collect();
+        let what = format!("is quarantined by {}: it was restored from an older copy, or runs twice", peers.join(", "));
+        Ok((2 * peers.len() > self.members.others().len()).then(|| Finding::new("rollback", "the store", what)))
     }
 
     async fn revocation_list(&self) -> Result<RevocationsAnswer, Refusal> {

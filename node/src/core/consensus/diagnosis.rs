@@ -5,9 +5,8 @@ use symbolon_protocol::id::NodeId;
 use symbolon_protocol::limits;
 use symbolon_protocol::readiness::{CAUSE, Cause, span};
 
-use super::boots::PeerBoots;
 use super::replica::Replica;
-use crate::core::context::{NodeContext, OrStop as _};
+use crate::core::context::NodeContext;
 use crate::core::types::Platform;
 
 const STATE_TIME_AHEAD: &str = "state_time_ahead";
@@ -95,10 +94,7 @@ impl<P: Platform> Replica<P> {
     /// Quarantines in either direction. They are causes only without a leader: otherwise one peer's claim could make a
     /// working node unready.
     fn quarantines(&self) -> Result<Vec<Cause>, Refusal> {
-        let others = self.members.others();
-        let theirs = PeerBoots::new(self.cx.store.clone()).quarantined(&others).or_stop(&self.cx)?;
-        let rejecting = others.into_iter().filter(|node| !theirs.contains(node) && self.peers.is_rejected_by(*node));
-        let rejecting: Vec<NodeId> = rejecting.collect();
+        let (theirs, rejecting) = (self.peers.quarantined()?, self.peers.quarantined_by()?);
         let advice = "a quarantined store was rolled back or runs twice: see docs/operating/recovery.md";
         let mut causes = Vec::new();
         if !rejecting.is_empty() {

@@ -12,9 +12,10 @@ use symbolon_protocol::id::NodeId;
 use symbolon_protocol::peer::{PeerStatus, WorkAnswer, WorkCall};
 use symbolon_protocol::wire::{Wire, decode, encode};
 
+use super::boots::PeerBoots;
 use super::election::Elections;
 use super::members::Members;
-use crate::core::context::NodeContext;
+use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::lock;
 use crate::core::types::{Lane, NodeTypes, Platform, Transport};
 
@@ -102,9 +103,16 @@ impl<P: Platform> Peers<P> {
         self.transport.reachable(node)
     }
 
-    /// Whether a peer claims to have quarantined this node, or the transport refuses it as quarantined.
-    pub(super) fn is_rejected_by(&self, node: NodeId) -> bool {
-        lock(&self.rejecting).contains(&node) || self.transport.is_quarantined(node)
+    /// The peers that this node has quarantined.
+    pub(super) fn quarantined(&self) -> Result<Vec<NodeId>, Refusal> {
+        PeerBoots::new(self.cx.store.clone()).quarantined(&self.members.others()).or_stop(&self.cx)
+    }
+
+    /// The other peers that claim to have quarantined this node. The transport does not tell the two directions apart.
+    pub(crate) fn quarantined_by(&self) -> Result<Vec<NodeId>, Refusal> {
+        let theirs = self.quarantined()?;
+        let rejects = |node: &NodeId| lock(&self.rejecting).contains(node) || self.transport.is_quarantined(*node);
+        Ok(self.members.others().into_iter().filter(|node| !theirs.contains(node) && rejects(node)).collect())
     }
 
     pub(super) fn set_rejected_by(&self, node: NodeId, rejected: bool) {

@@ -380,3 +380,24 @@ impl<P: Platform> Replica<P> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+    use crate::core::testing::voter;
+
+    #[tokio::test]
+    async fn only_so_many_unknown_clients_wait_for_a_catch_up() {
+        let voter = voter(1).await;
+        let replica = &voter.0.consensus.replica;
+        let _running_round = replica.last_unknown_client_round.lock().await;
+        let arrive = || Box::pin(replica.catch_up_for_unknown_client(Duration::from_secs(60)));
+        let mut waiting: Vec<_> = (0..UNKNOWN_CLIENTS_WAITING).map(|_| tokio::task::unconstrained(arrive())).collect();
+        assert!(waiting.iter_mut().all(|client| client.now_or_never().is_none()));
+        assert_eq!(arrive().now_or_never(), Some(false));
+        waiting.pop();
+        assert_eq!(arrive().now_or_never(), None);
+    }
+}

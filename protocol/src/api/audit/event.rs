@@ -12,6 +12,7 @@ use crate::command::record::Record;
 use crate::command::request::{Command, RequestBody};
 use crate::format::schema::replicated as schema;
 use crate::format::v1::outcome::Outcome;
+use crate::state::principals::{Owner, owner_of};
 use crate::state::records;
 
 /// The action names of entries that the cluster proposes on schedule.
@@ -201,6 +202,7 @@ impl Filter {
             None => None,
             Some(text) => match client_named(tables, text)? {
                 Some(client) => Some(client),
+                None if text.contains(':') => None,
                 None => {
                     let message = format!("there is no client named `{text}`; one that was removed has its public key");
                     return Ok(Err(Refusal::new(ErrorCode::NotFound, message)));
@@ -241,6 +243,11 @@ impl Wanted {
     /// Whether an event matches.
     #[must_use]
     pub fn takes(&self, event: &Event) -> bool {
+        self.takes_from_anybody(event) && self.is_of(event.client.as_ref())
+    }
+    /// Whether an event matches, apart from its client.
+    #[must_use]
+    pub fn takes_from_anybody(&self, event: &Event) -> bool {
         let action = self.filter.action.as_ref();
         let key = self.key.as_ref().is_none_or(|(id, name)| {
             event.key == Some(*id) || (event.action == "create key" && event.named.as_ref() == Some(name))
@@ -249,14 +256,25 @@ impl Wanted {
         (self.filter.nodes || event.is_request() || event.is_by_schedule() || action.is_some())
             && key
             && self.filter.takes_action(event.action)
-            && self.is_of(event.client.as_ref())
             && self.takes_end(event.refused.is_some())
             && event.time_ms.map_or(self.is_any_time(), |time_ms| self.is_at(time_ms))
     }
     /// Whether a client matches.
     #[must_use]
     pub fn is_of(&self, client: Option<&PublicKey>) -> bool {
-        self.client.is_none() || self.client.as_ref() == client
+        self.filter.client.is_none() || (client.is_some() && self.client.as_ref() == client)
+    }
+    /// Whether an identity matches, or is a session of the wanted client or subject.
+    ///
+    /// # Errors
+    /// [`StoreFault`] when the tables cannot be read.
+    pub fn is_by(&self, tables: &impl Tables, identity: Option<&PublicKey>) -> Result<bool, StoreFault> {
+        let Some(session) = identity.filter(|_| !self.is_of(identity)) else { return Ok(self.is_of(identity)) };
+        Ok(match owner_of(tables, session)? {
+            Some(Owner::Client { key, .. }) => self.client == Some(key),
+            Some(subject @ Owner::Subject { .. }) => self.filter.client == Some(subject.label()),
+            None => false,
+        })
     }
     /// Whether a refused or a successful outcome matches.
     #[must_use]

@@ -56,6 +56,9 @@ pub(super) fn check_body(body: &RequestBody<impl AsCommand>, is_in_log: bool) ->
         let verb = if command.names_key() { "needs" } else { "takes no" };
         return invalid(&format!("`{}` {verb} key id", command.name()));
     }
+    if is_in_log && let Command::Action(Action::Audit(question)) = &*command {
+        question.check_in_log()?;
+    }
     command.check()
 }
 

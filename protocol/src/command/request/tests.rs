@@ -99,6 +99,16 @@ fn attributes_of_a_request_keep_the_limits() {
 }
 
 #[test]
+fn a_filter_names_a_long_subject_only_outside_the_log() {
+    use crate::command::query::{Filter, Page, Question};
+    let filter = Filter { client: Some(format!("ci:{}", "s".repeat(200))), ..Filter::default() };
+    let action = Action::Audit(Question::Log { page: Page { from: 0, down: false, limit: 1 }, filter });
+    let body =
+        RequestBody::for_test(ClusterId::from_bytes([7; 32]), Identity::from_seed(&[1; 32]).public(), 1_000, action);
+    assert_eq!([false, true].map(|is_in_log| super::check::check_body(&body, is_in_log).is_ok()), [true, false]);
+}
+
+#[test]
 fn what_is_not_supported_is_refused_by_name() {
     let identity = Identity::from_seed(&[3; 32]);
     let cluster = ClusterId::from_bytes([7; 32]);

@@ -238,7 +238,7 @@ impl Rights {
     }
 }
 
-fn owner_of(tables: &impl Tables, key: &PublicKey) -> Result<Option<Owner>, StoreFault> {
+pub(crate) fn owner_of(tables: &impl Tables, key: &PublicKey) -> Result<Option<Owner>, StoreFault> {
     if let Some(principal) = record(tables, key)? {
         return Ok(Some(principal.owner));
     }
