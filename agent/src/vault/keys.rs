@@ -212,13 +212,17 @@ impl<'a> Named<'a> {
             None => self.name.clone(),
         };
         self.scope.mark(self.id, &name, &mut template);
+        let mut is_first_lost = false;
         if name != self.name {
             // A restore does not bring the first key back once it is destroyed.
-            template.parent = self.backend.key(&self.name, Age::Fresh).await?.or(last).map(|parent| parent.view.id);
+            let first = self.backend.key(&self.name, Age::Fresh).await?;
+            is_first_lost = first.is_none();
+            template.parent = first.or(last).map(|parent| parent.view.id);
         }
         let key = match self.backend.generator.provide(&name, template.clone()).await {
-            // The last key is then one from release 0.2.0, which has no parent to pass on.
-            Err(error) if error.code() == ErrorCode::InvalidArgument && template.parent.take().is_some() => {
+            // A successor from release 0.2.0 has no parent to pass on.
+            Err(error) if is_first_lost && error.code() == ErrorCode::InvalidArgument => {
+                template.parent = None;
                 self.backend.generator.provide(&name, template).await?
             }
             provided => provided?,

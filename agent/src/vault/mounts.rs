@@ -56,23 +56,35 @@ impl Place {
         self.page.mounts.iter().find(|mount| format!("{}/", self.path).starts_with(&format!("{}/", mount.path)))
     }
 
+    /// Whether a recorded mount is a default one, also where that is given as the namespace.
     fn is_default(&self, mount: &Mount) -> bool {
         self.reserved == Some((mount.engine, mount.path.as_str().len()))
+            || mount.path.as_str() == mount.engine.default_path()
     }
 
-    /// Whether secrets lie in a folder, and in no recorded mount.
-    async fn has_loose_secrets(&self, backend: &Backend, folder: &str) -> Result<bool> {
-        let is_mounted = |child: &String| {
-            let leads_to = |mount: &Mount| format!("{}/", mount.path).starts_with(&format!("{folder}{child}"));
-            child.ends_with('/') && self.page.mounts.iter().any(|mount| mount.engine == Engine::Kv && leads_to(mount))
+    /// Whether a folder has a secret that lies in no recorded mount.
+    async fn has_loose_secret(&self, backend: &Backend, path: &str) -> Result<bool> {
+        let (mounted, mut is_found) = (kv_prefixes(&self.page, &self.path), false);
+        let goes_on = |secret: &str| {
+            is_found = !mounted.iter().any(|prefix| secret.starts_with(prefix));
+            !is_found
         };
-        Ok(!kv::children(backend, &format!("@{folder}")).await?.0.iter().all(is_mounted))
+        kv::scan(backend, &format!("@{path}/"), goes_on).await?;
+        Ok(is_found)
     }
 
     /// The mount that it is.
     fn exact(&self) -> Option<Mount> {
         self.mount().filter(|mount| mount.path.as_str() == self.path)
     }
+}
+
+/// What the secrets start with in the KV mounts around a path: the recorded ones, and a tenant's default one.
+pub(super) fn kv_prefixes(page: &MountPage, path: &str) -> Vec<String> {
+    let recorded = page.mounts.iter().filter(|mount| mount.engine == Engine::Kv).map(|mount| mount.path.to_string());
+    let tenant = path.split('/').next().filter(|_| page.is_tenant);
+    let default = tenant.map(|tenant| format!("{tenant}/{}", Engine::Kv.default_path()));
+    recorded.chain(default).map(|mount| Engine::Kv.prefix(&mount)).filter(|prefix| !prefix.is_empty()).collect()
 }
 
 /// Splits a path into a mount and an endpoint.
@@ -102,7 +114,11 @@ pub(super) async fn route<'a>(
         },
         (None, inferred) if is_lenient || (is_default && namespace.len() == 1 && place.page.is_tenant) => inferred,
         // A mount that has become a tenant cannot be recorded.
-        (None, Ok(older)) if place.page.is_tenant && older.mount.len() == 1 && exists(backend, &older).await? => {
+        (None, Ok(older))
+            if place.page.is_tenant
+                && older.mount.len() == 1
+                && (verb == Verb::List || exists(backend, &older).await?) =>
+        {
             Ok(older)
         }
         (None, Err(error)) if place.reserved.is_some() => Err(error),
@@ -205,14 +221,22 @@ async fn look_up(backend: &Backend, namespace: &Namespace<'_>, own: &[&str], pla
     let is_neighbour = |mount: &Mount| mount.engine == Engine::Kv && mount.path.as_str().starts_with(&first);
     let has_neighbour = place.page.mounts.iter().any(is_neighbour);
     let is_shadowed = place.recorded().map_or(has_neighbour, |mount| mount.engine != Engine::Kv);
-    // Secrets from before a mount was recorded stay within reach.
-    let is_older = is_shadowed
-        && !place.page.is_strict
-        && place.reserved.is_none()
-        && place.has_loose_secrets(backend, &first).await?;
+    let is_named_like_tenant =
+        place.page.is_tenant && (namespace.len() == 0 || namespace.prefix().strip_suffix('/') == own.first().copied());
+    // Secrets from before a mount or tenant was recorded stay within reach. Any other path may be a mistyped mount.
+    let older = match place.page.is_strict {
+        true => (is_named_like_tenant && place.recorded().is_none()).then(|| own.join("/")),
+        false => is_shadowed.then(|| place.path.clone()),
+    };
+    let is_older = match older.filter(|_| place.reserved.is_none()) {
+        Some(path) if own.len() == 1 => place.has_loose_secret(backend, &path).await?,
+        // A longer folder may be meant as the mount, and the command would then drop all but its first segment.
+        Some(path) => kv::is_visible(backend, &format!("@{path}")).await?,
+        None => false,
+    };
     let (mut found, path) = match place.mount().filter(|_| !is_older) {
         Some(mount) => (shown(&mount), format!("{}/", mount.path)),
-        None if place.page.is_strict || (has_neighbour && !is_older) => {
+        None if (place.page.is_strict || has_neighbour) && !is_older => {
             return Err(Error::new(
                 403,
                 format!("preflight capability check returned 403: no mount has this path; {ENABLE}"),

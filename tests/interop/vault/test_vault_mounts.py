@@ -19,6 +19,7 @@ def test_two_mounts_with_a_slash_keep_their_secrets_apart(agent, cluster, name, 
     def vault(*args, check=True):
         return run(tool("vault"), *args, env={"VAULT_ADDR": agent.vault, "VAULT_TOKEN": agent.token}, check=check)
 
+    vault("kv", "put", f"-mount={name}", "db", "password=shared")
     for stage in ("prod", "staging"):
         vault("secrets", "enable", f"-path={name}/{stage}", "kv-v2")
         vault("kv", "put", f"-mount={name}/{stage}", "db", f"password={stage}")
@@ -27,6 +28,7 @@ def test_two_mounts_with_a_slash_keep_their_secrets_apart(agent, cluster, name, 
     assert cluster.cli("secret", "get", f"@{name}/prod/db", "--field", "password") == "prod"
     assert f"{name}/prod/" in vault("secrets", "list").stdout
     assert vault("kv", "put", f"-mount={name}/prdo", "db", "password=typo", check=False).returncode != 0
+    assert vault("kv", "get", f"-mount={name}", "-field=password", "db").stdout == "shared"
 
 
 @pytest.mark.parametrize("word", ["data", "metadata", "keys", "config"])
@@ -63,8 +65,9 @@ def test_a_mount_is_tuned_and_disabled_only_when_empty(vault, name):
     assert f"{name}/" not in vault.sys.list_mounted_secrets_engines()["data"]
 
 
-def test_under_strict_mounts_only_recorded_ones_work_and_older_data_stays(own_cluster, start_agent):
-    vault = client_of(start_agent(own_cluster))
+def test_under_strict_mounts_only_recorded_ones_work_and_older_data_stays(own_cluster, start_agent, tool):
+    agent = start_agent(own_cluster)
+    vault = client_of(agent)
     vault.write("acme/data/db", data={"n": 0})
     vault.write("apps/prod/data/db", data={"n": 1})
     ciphertext = vault.write("cards/encrypt/k", plaintext=TEXT)["data"]["ciphertext"]
@@ -74,8 +77,15 @@ def test_under_strict_mounts_only_recorded_ones_work_and_older_data_stays(own_cl
         vault.write("crads/encrypt/k", plaintext=TEXT)
     vault.write("secret/data/db", data={"n": 2})
     own_cluster.cli("tenant", "add", "acme")
-    assert vault.read("acme/data/db")["data"]["data"] == {"n": 0}
     hvac.Client(vault.url, vault.token, namespace="acme").write("secret/data/db", data={"n": 3})
+    member = start_agent(own_cluster, own_cluster.identity("app", ("secret-reader", "*"), tenant="acme"))
+    for one in agent, member:
+        env = {"VAULT_ADDR": one.vault, "VAULT_TOKEN": one.token}
+        assert run(tool("vault"), "kv", "get", "-field=n", "acme/db", env=env).stdout == "0"
+        assert run(tool("vault"), "kv", "list", "-format=json", "acme", env=env).stdout.split() == ["[", '"db"', "]"]
+        assert run(tool("vault"), "kv", "get", "-mount=acme/secret", "db", env=env, check=False).returncode != 0
+    with pytest.raises(InvalidPath):
+        vault.write("acme/data/new", data={"n": 0})
     with pytest.raises(InvalidPath):
         hvac.Client(vault.url, vault.token, namespace="amce").write("secret/data/db", data={"n": 4})
 
@@ -94,7 +104,7 @@ def test_the_settings_of_a_secret_bind_every_client(cluster, vault, name):
         kv.create_or_update_secret(name, {"n": number}, cas=number)
     shown = kv.read_secret_metadata(name)["data"]
     assert (list(shown["versions"]), shown["custom_metadata"]) == (["2", "3"], {"owner": "ann"})
-    with pytest.raises(AssertionError, match="check-and-set"):
+    with pytest.raises(AssertionError, match="(?s)check-and-set.*--if-latest"):
         cluster.cli("secret", "put", name, input="blind")
 
     kv.update_metadata(name, delete_version_after="2s")
@@ -119,7 +129,10 @@ def test_a_key_that_is_created_again_keeps_the_policies_and_roles_of_its_name(
     transit.update_key_configuration(name, deletion_allowed=True)
     transit.delete_key(name)
     transit.create_key(name)
-    ciphertext, mac = transit.encrypt_data(name, TEXT)["data"]["ciphertext"], transit.generate_hmac(name, TEXT)["data"]
+    ciphertext, mac = (
+        transit.encrypt_data(name, TEXT)["data"]["ciphertext"],
+        transit.generate_hmac(name, TEXT)["data"],
+    )
 
     assert own.decrypt_data(name, ciphertext)["data"]["plaintext"] == TEXT
     assert own.generate_hmac(name, TEXT)["data"] == mac
@@ -140,12 +153,19 @@ def test_recording_a_mount_leaves_older_data_within_reach(vault, name):
         vault.write(f"{name}/data/new", data={"n": 2})
 
 
-@pytest.mark.parametrize(("inner", "engine"), [("/prod", "kv-v2"), ("", "transit")])
+@pytest.mark.parametrize(("inner", "engine"), [("/prod", "kv-v2"), ("/team/prod", "kv-v2"), ("", "transit")])
 def test_the_vault_command_still_finds_older_secrets(agent, vault, name, tool, inner, engine):
-    vault.write(f"{name}/data/db", data={"password": "old"})
+    vault.write(f"{name}/data/team/db", data={"password": "old"})
     vault.sys.enable_secrets_engine(engine, name + inner)
     env = {"VAULT_ADDR": agent.vault, "VAULT_TOKEN": agent.token}
-    assert run(tool("vault"), "kv", "get", "-field=password", f"{name}/db", env=env).stdout == "old"
+    assert run(tool("vault"), "kv", "get", "-field=password", f"{name}/team/db", env=env).stdout == "old"
+
+
+def test_tuning_a_default_mount_leaves_it_usable_as_a_namespace(vault, name):
+    vault.sys.tune_mount_configuration("transit", description=name)
+    older = hvac.Client(vault.url, vault.token, namespace="transit")
+    older.write(f"data/{name}/db", data={"n": 1})
+    assert older.list(f"metadata/{name}")["data"]["keys"] == ["db"]
 
 
 def test_a_key_of_a_mount_is_not_adopted_for_the_macs_of_a_key_with_its_name(vault, name):

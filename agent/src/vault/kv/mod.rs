@@ -288,25 +288,38 @@ fn subkeys(object: &Map<String, Value>, depth: i64) -> Value {
     Value::Object(object.iter().map(|(name, value)| (name.clone(), below(value))).collect())
 }
 
-/// The secrets and folders directly in a folder.
-/// The secrets and folders directly below a prefix, and whether there are more.
-pub(super) async fn children(backend: &Backend, prefix: &str) -> Result<(BTreeSet<String>, bool)> {
-    let (mut names, mut after, mut seen) = (BTreeSet::new(), None, 0);
-    loop {
+/// Visits the paths of the secrets below a prefix, until `visit` returns false or there are too many. Returns whether it saw them all.
+pub(super) async fn scan(backend: &Backend, prefix: &str, mut visit: impl FnMut(&str) -> bool) -> Result<bool> {
+    let (mut after, mut seen) = (None, 0);
+    while seen < LISTED {
         let page = backend.client().list_secrets(prefix, after.as_ref()).await?;
-        let below = page.secrets.iter().filter_map(|secret| secret.record.path.as_str().strip_prefix(prefix));
-        names.extend(below.filter_map(|rest| rest.split_inclusive('/').next()).map(str::to_owned));
+        if !page.secrets.iter().all(|secret| visit(secret.record.path.as_str())) {
+            return Ok(false);
+        }
         (after, seen) = (page.next, seen + page.secrets.len().max(1));
-        if after.is_none() || seen >= LISTED {
-            return Ok((names, after.is_some()));
+        if after.is_none() {
+            return Ok(true);
         }
     }
+    Ok(false)
 }
 
 async fn list(backend: &Backend, folder: &str) -> Result<Reply> {
     let prefix = if folder.is_empty() || folder.ends_with('/') { folder.to_owned() } else { format!("{folder}/") };
-    let (mut names, has_more) = children(backend, &prefix).await?;
-    // A tool that deletes all that it finds in `secret` must not find the other mounts.
+    // Under `strict-mounts`, a tool that deletes all that it finds in a mount must not find the other mounts.
+    let mut inner = Vec::new();
+    if let Some((first, _)) = prefix.strip_prefix('@').and_then(|path| path.split_once('/')) {
+        let page = backend.mounts(first, Age::Recent).await?;
+        inner = super::mounts::kv_prefixes(&page, first);
+        inner.retain(|mount| page.is_strict && !prefix.starts_with(mount));
+    }
+    let mut names = BTreeSet::new();
+    let note_child = |path: &str| {
+        let own = path.strip_prefix(&prefix).filter(|_| !inner.iter().any(|mount| path.starts_with(mount)));
+        names.extend(own.and_then(|rest| rest.split_inclusive('/').next()).map(str::to_owned));
+        true
+    };
+    let has_more = !scan(backend, &prefix, note_child).await?;
     let is_mount = |name: &String| prefix.is_empty() && name.starts_with('@') && name.ends_with('/');
     if names.iter().any(is_mount) && backend.mounts(Engine::Kv.default_path(), Age::Recent).await?.is_strict {
         names.retain(|name| !is_mount(name));

@@ -15,6 +15,7 @@ use clap::Subcommand;
 use symbolon_client::Error;
 use symbolon_client::secrets::SecretPath;
 use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::state::secrets::metadata::CHECK_AND_SET;
 
 use super::context::Context;
 use super::out::{Done, Stop};
@@ -103,6 +104,9 @@ fn with_hint(error: Error) -> Error {
         ErrorCode::AlreadyExists => "`symbolon secret history PATH` shows the versions",
         ErrorCode::WrongState => {
             "`symbolon secret history PATH` shows the versions and their keys, and `symbolon key show KEY` a key's state"
+        }
+        ErrorCode::InvalidArgument if error.message().starts_with(CHECK_AND_SET) => {
+            "add --if-latest with the highest version that `symbolon secret history PATH` shows, or 0 for a new secret"
         }
         ErrorCode::VerificationFailed => {
             "the stored value does not open: write it again, or use `symbolon secret rollback`"
