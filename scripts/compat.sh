@@ -163,6 +163,37 @@ released_client() {
   SYMBOLON_RELEASED_CLIENT=$1 SYMBOLON_BIN=$mixed cargo test --locked --workspace --test e2e -- released::json
 }
 
+# restore_into_released BACKUP : today's client restores a backup into new nodes of the release.
+restore_into_released() (
+  BIN=$OLD BASE_PORT='' RESTARTED=()
+  start_cluster 3
+  BIN=$NEW
+  fingerprint=$(symbolon status -o json | value cluster_id)
+  symbolon restore begin --from "$1" --out "$WORK/invitation"
+  for name in alice bob; do
+    symbolon restore deal "$1" --key "$name.key" --invitation "$WORK/invitation" --fingerprint "$fingerprint" --out "$WORK/$name.handover"
+  done
+  symbolon restore apply "$WORK"/*.handover
+)
+
+# Today's backups restore at state version 2, unless they have a client that it would not confine.
+backups_into_released() (
+  BIN=$NEW
+  start_cluster 3
+  cd "$WORK"
+  for name in alice bob; do symbolon custodian new "$name"; done
+  symbolon custodian set --threshold 2 ./*.custodian
+  symbolon key create data --purpose encrypt --backup
+  symbolon backup create --out plain.backup
+  symbolon tenant add acme
+  symbolon identity new --file app
+  symbolon client add app --public-key app.pub --tenant acme --role decrypter --key '*'
+  symbolon backup create --out tenants.backup
+  restore_into_released plain.backup
+  if restore_into_released tenants.backup 2>refusal; then fail "a tenant's client was restored without its confinement"; fi
+  grep -q 'the backup has tenants' refusal || fail "$(<refusal)"
+)
+
 # The model test must find the four ways in which release 0.2.0 loses data, or it proves nothing about this tree.
 model_finds_losses() { SYMBOLON_BIN=$OLD SYMBOLON_MODEL_FINDS_LOSS=1 scripts/interop.sh --all tests/interop/model -k case; }
 
@@ -177,7 +208,10 @@ for release in "${RELEASES[@]}"; do
   "$OLD/symbolond" --version &>/dev/null || in_release "$release" build_programs "$OLD"
   rolling_upgrade
   released_client "${release%-*}"
-  [[ $release != 0.2.0-* ]] || model_finds_losses
+  if [[ $release == 0.2.0-* ]]; then
+    backups_into_released >/dev/null
+    model_finds_losses
+  fi
 done
 (($#)) || scripts/api.sh
 printf '\ncompatible with %s, up to state version %d\n' "${*:-${RELEASES[*]%-*}}" "$NEWEST"

@@ -9,7 +9,7 @@ use symbolon_protocol::id::{Name, RequestId};
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::internal::secret_id_hash;
 use symbolon_protocol::request::{LoginCommand, SessionCommand};
-pub use symbolon_protocol::request::{LoginMethod, LoginRole, SessionKey, SessionSelector, TokenRule};
+pub use symbolon_protocol::request::{LoginMethod, LoginRole, NewSession, SessionKey, SessionSelector, TokenRule};
 pub use symbolon_protocol::state::login_roles::LoginRoleRecord;
 pub use symbolon_protocol::state::principals::Owner;
 pub use symbolon_protocol::state::sessions::{Caller, Session};
@@ -106,20 +106,13 @@ impl Client {
         self.query_any("list of subjects", self.prepare(LoginCommand::ShowSubjects(client.clone()))?).await
     }
 
-    /// As a broker, opens a session for a subject whose credential meets the requirements in `checked`. A `lifetime` replaces the
-    /// role's, up to its longest one, and cannot be extended.
+    /// As a broker, opens sessions for up to 16 subjects whose credentials meet the requirements in `checked`: all of them, or none.
     ///
     /// # Errors
     /// `wrong_state` if those requirements have changed; `too_large` above a quota; and what the table has for ordered requests.
-    pub async fn open_session(
-        &self,
-        checked: &LoginRoleRecord,
-        subject: &str,
-        identity: SessionKey,
-        lifetime: Option<Duration>,
-    ) -> Result<(), Error> {
-        let (role, subject, limit_ms) = (checked.role.name.clone(), subject.to_owned(), lifetime.map(millis));
-        let command = SessionCommand::Open { role, checked: checked.requirements(), subject, identity, limit_ms };
+    pub async fn open_sessions(&self, checked: &LoginRoleRecord, sessions: Vec<NewSession>) -> Result<(), Error> {
+        let command =
+            SessionCommand::Open { role: checked.role.name.clone(), checked: checked.requirements(), sessions };
         self.order_command(command).await.map(drop)
     }
 

@@ -29,7 +29,7 @@ fn given<'a>(call: &'a Call<'_>) -> Result<&'a str> {
     Ok(alias)
 }
 
-/// Whether the alias already stands for the key of its name.
+/// Whether the alias already stands for a key of its name that the caller sees. The cluster protects the others.
 async fn is_implicit(call: &Call<'_>, alias: &str) -> Result<bool> {
     let Some(name) = alias.strip_prefix("alias/").and_then(|own| call.name(own)) else { return Ok(false) };
     match call.backend.key(&name, Age::Fresh).await {

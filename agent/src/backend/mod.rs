@@ -27,7 +27,8 @@ use symbolon_protocol::identity::{Identity, tagged_hash};
 use symbolon_protocol::limits;
 use zeroize::Zeroizing;
 
-use self::batch::{Batcher, Decrypt, Encrypt, Sign};
+pub(crate) use self::batch::{Batcher, LogIn};
+use self::batch::{Decrypt, Encrypt, Sign};
 pub(crate) use self::cache::{Age, Cache};
 use self::caller::Known;
 pub(crate) use self::failure::{Failure, describe};

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
 use jsonwebtoken::{AlgorithmFamily, DecodingKey};
@@ -13,6 +13,7 @@ use symbolon_client::oidc::{Discovery, Web};
 use symbolon_files::escape::{self, excerpt};
 use symbolon_files::input::{SMALL_BYTES, read_text};
 use symbolon_protocol::error::ErrorCode;
+use tokio::time::Instant;
 use zeroize::Zeroizing;
 
 use crate::config::IssuerSettings;
@@ -174,5 +175,24 @@ impl Issuers {
     pub(super) fn named(&self, url: &str) -> Arc<Issuer> {
         let new = || Issuer::new(IssuerSettings { url: url.to_owned(), ..IssuerSettings::default() });
         Arc::clone(self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(url.to_owned()).or_insert_with(new))
+    }
+}
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn while_a_fetch_hangs_logins_use_the_last_keys_unless_those_are_too_old() {
+        let issuer = Issuer::new(IssuerSettings::default());
+        issuer.fetched.lock().unwrap().keys = Some((Keys::default(), Instant::now()));
+        let _hanging_fetch = issuer.turn.lock().await;
+        tokio::time::advance(MAX_AGE).await;
+        let started = Instant::now();
+        tokio::time::timeout(2 * MIN_PAUSE, issuer.keys()).await.unwrap().unwrap();
+        assert!(started.elapsed() >= MIN_PAUSE, "a fetch that ends in time may withdraw a key");
+        tokio::time::advance(OUTAGE).await;
+        assert!(tokio::time::timeout(2 * MIN_PAUSE, issuer.keys()).await.is_err());
     }
 }

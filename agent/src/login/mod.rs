@@ -11,9 +11,9 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use symbolon_client::logins::{LoginRoleRecord, SessionKey, TokenRule};
+use symbolon_client::logins::{LoginRoleRecord, NewSession, SessionKey, TokenRule};
 use symbolon_client::oidc::{Discovery, Web};
-use symbolon_client::{Error, Name};
+use symbolon_client::{Error, Name, millis};
 use symbolon_files::escape;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::internal::secret_id_hash;
@@ -23,7 +23,7 @@ use self::issuers::Issuers;
 pub(crate) use self::jwt::Nonce;
 use self::limiter::{Limiter, Source, network};
 pub(crate) use self::token::{Minter, Purpose, Sessions};
-use crate::backend::{Age, Backend, Cache};
+use crate::backend::{Age, Backend, Batcher, Cache, LogIn};
 use crate::config::{ConsoleSettings, LoginSettings};
 use crate::credentials::read_secret;
 
@@ -81,6 +81,7 @@ pub(crate) struct ConsoleLogin {
 
 pub(crate) struct Broker {
     minter: Arc<Minter>,
+    logins: Arc<Batcher<LogIn>>,
     issuers: Issuers,
     roles: Cache<Name, Arc<LoginRoleRecord>>,
     /// The roles that it brokers. Asking for any other counts against one limit.
@@ -103,6 +104,7 @@ impl Broker {
         });
         Ok(Self {
             minter: Minter::new(&backend, &[]),
+            logins: Batcher::new(backend.client()),
             issuers: Issuers::new(settings.issuers)?,
             roles: Cache::default(),
             listed: Mutex::default(),
@@ -219,7 +221,9 @@ impl Broker {
     async fn try_open(&self, login: &Login<'_>, key: SessionKey, age: Age) -> Result<Opened, Failure> {
         let role = self.role(login.role, age).await?;
         let subject = self.subject(&role, login).await?;
-        self.minter.owner().client().open_session(&role, &subject, key, login.lifetime).await?;
+        let mut session = NewSession::new(&subject, key);
+        session.limit_ms = login.lifetime.map(millis);
+        self.logins.submit(&role.role.name, (Arc::clone(&role), session)).await?;
         let [ttl, max_ttl] = [role.role.ttl_ms, role.role.max_ttl_ms].map(Duration::from_millis);
         Ok(Opened { ttl: login.lifetime.unwrap_or(ttl).min(max_ttl), role, subject })
     }

@@ -2,7 +2,6 @@
 
 use symbolon_protocol::audit::note::VerifierKey;
 use symbolon_protocol::audit::proof::Shown;
-use symbolon_protocol::backup::updates::Updater;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::ClusterId;
 use symbolon_protocol::identity::PublicKey;
@@ -34,7 +33,7 @@ impl Evidence {
     pub(super) fn apply(&self, state: &mut SavedState) -> Result<Vec<String>, Error> {
         let (origin, log_keys) = (state.origin, state.snapshot.log_keys.clone());
         let source = (&origin.cluster, log_keys.as_slice());
-        let mut updater = Updater::new(&mut state.snapshot).with_supplement(&mut state.supplement);
+        let mut updater = state.updater();
         if let Some(text) = &self.history {
             if !is_export(text) {
                 let error = Error::new(ErrorCode::InvalidArgument, "the history is not an export");

@@ -79,6 +79,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
         Command::Credential(command) => credentials::run(context, command).await,
         Command::Subjects { name, subjects, clear } if clear || !subjects.is_empty() => {
             let client = context.client(DEADLINE).await?;
+            warn_if_copied(context, &client, &subjects).await;
             let text =
                 format!("client {name} logs in as {}", if clear { "nobody".to_owned() } else { subjects.join(", ") });
             let change = client.set_subjects(&name, subjects.into_iter().collect()).await?;
@@ -156,6 +157,18 @@ async fn add(context: &Context, args: Add) -> Done {
     let enforcement = joined.as_ref().and_then(|joined| joined.enforcement.as_ref());
     changed(context, &args.name, &request.to_string(), &text, json::Enforcement::new(&client, enforcement))?;
     enforced(&context.out, &client, enforcement)
+}
+
+/// A subject that was copied from a record, with its role, matches no login and so protects no approval.
+async fn warn_if_copied(context: &Context, client: &Client, subjects: &[String]) {
+    let roles = client.login_roles().await.unwrap_or_default();
+    let prefixes: Vec<String> =
+        roles.iter().map(|record| format!("{}:", record.role.name)).chain(["login/".to_owned()]).collect();
+    for subject in subjects.iter().filter(|subject| prefixes.iter().any(|prefix| subject.starts_with(prefix))) {
+        context.out.warn(&format!(
+            "{subject:?} seems to include its login role, and then matches nobody: give the SUBJECT that `symbolon session list` shows"
+        ));
+    }
 }
 
 /// Takes two requests. Repeating it completes an interrupted call.

@@ -212,6 +212,8 @@ pub const SESSIONS_OF_ROLE: u64 = 25_000;
 pub const SESSIONS_OF_SUBJECT: u64 = 12_000;
 /// Those that one client has opened for itself.
 pub const SESSIONS_OF_CLIENT: u64 = 1_000;
+/// Logins in one request.
+pub const LOGINS_PER_REQUEST: usize = 16;
 /// The ancestors of a session.
 pub const SESSION_DEPTH: usize = 4;
 /// Ended sessions whose subject is still shown in records.

@@ -75,7 +75,7 @@ use crate::base::wire::{Bytes, Wire, encode};
 pub use crate::format::v1::key::{Purpose, Suite};
 pub use crate::model::class::KeyClass;
 pub use crate::model::deletion::DeletionRules;
-pub use crate::model::login::{LoginMethod, SessionKey, TokenRule};
+pub use crate::model::login::{LoginMethod, NewSession, SessionKey, TokenRule};
 pub use crate::model::mount::{Engine, Mount};
 pub use crate::model::roster::RosterPlan;
 pub use crate::model::secret::{SecretId, SecretPath, SecretRules};

@@ -121,6 +121,27 @@ fn check_text(what: &str, text: &str) -> Result<(), Refusal> {
     Err(Refusal::new(ErrorCode::InvalidArgument, message))
 }
 
+/// The session that a broker asks for, for one login.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct NewSession {
+    /// Who logged in.
+    pub subject: String,
+    /// The key that signs the session's requests.
+    pub identity: SessionKey,
+    /// A fixed lifetime in milliseconds, in place of the role's. The role's longest lifetime still applies.
+    pub limit_ms: Option<u64>,
+}
+crate::wire_struct!(NewSession { subject, identity, limit_ms });
+
+impl NewSession {
+    /// A session with its role's lifetime.
+    #[must_use]
+    pub fn new(subject: &str, identity: SessionKey) -> Self {
+        Self { subject: subject.to_owned(), identity, limit_ms: None }
+    }
+}
+
 /// The identity of a new session, with its owner's signature. Without that, a login could claim the identity of a
 /// removed client, whose records would then show another name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

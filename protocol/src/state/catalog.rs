@@ -1,9 +1,10 @@
-//! The catalog (`docs/spec/catalog.md`): labels and aliases by name. The cluster stores them for clients, and acts on
-//! none.
+//! The catalog (`docs/spec/catalog.md`): labels and aliases by name, which the cluster stores for clients.
 
 use std::collections::BTreeMap;
 
 use super::counters::{counter, set_counted};
+use super::records::{self, KeyRecord};
+use super::rules::Rules;
 use super::{Stop, Viewer, refuse};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::Name;
@@ -13,12 +14,16 @@ use crate::base::wire::{decode, encode};
 use crate::command::request::{CatalogCommand, EntryChange, check_labels};
 use crate::format::schema::replicated as schema;
 use crate::model::change::Change;
+use crate::model::lifecycle::KeyState;
 use crate::state::access::policy::KeyFacts;
+use crate::state::access::tenants;
 use crate::state::backup::updates::Updater;
 use crate::state::handler::{Executed, Execution, Handler, Query};
 
 /// The number of entries on one page.
 const PAGE: usize = 32;
+/// What the names of AWS aliases start with, after a tenant's name.
+const AWS_ALIASES: &str = "aws/alias/";
 
 /// What the catalog holds under one name.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -124,6 +129,38 @@ fn page(tables: &impl Tables, viewer: &Viewer<'_>, prefix: &str, after: &str) ->
     }
 }
 
+/// The key that an AWS alias stands for while the catalog has no such alias, if that key exists.
+fn implied_key(tables: &impl Tables, alias: &Name) -> Result<Option<KeyRecord>, StoreFault> {
+    let Some((root, own)) = alias.as_str().split_once(AWS_ALIASES) else { return Ok(None) };
+    let is_root = root.is_empty() || tenants::owning(tables, root)?.is_some_and(|tenant| root == format!("{tenant}/"));
+    let Ok(name) = Name::new(&format!("{root}{own}")) else { return Ok(None) };
+    if !is_root || !Rules::in_force(tables)?.has_implied_aliases {
+        return Ok(None);
+    }
+    let Some(key) = records::key_named(tables, &name)? else { return Ok(None) };
+    let is_live = records::versions(tables, &key.id)?.iter().any(|version| version.state != KeyState::Destroyed);
+    Ok(is_live.then_some(key))
+}
+
+/// Refuses a target for an alias that stands for the key of its name, unless the requester administers that key,
+/// or sees it and names it as the target.
+fn check_hides_no_key(
+    tables: &impl Tables,
+    cx: &Execution<'_>,
+    alias: &Name,
+    before: Option<&Name>,
+    target: &Name,
+) -> Result<(), Stop> {
+    let Some(key) = implied_key(tables, alias)?.filter(|key| before.is_none_or(|before| *before == key.name)) else {
+        return Ok(());
+    };
+    let verb = if *target == key.name { "show key" } else { "set key policy" };
+    if Viewer::of(tables, cx.client, cx.body())?.is_permitted(tables, verb, key.name.as_str())? {
+        return Ok(());
+    }
+    refuse(ErrorCode::AlreadyExists, format!("`{alias}` stands for the key of that name"))
+}
+
 impl Handler for CatalogCommand {
     fn execute<T: Tables>(&self, tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
         let (name, change) = match self {
@@ -140,6 +177,9 @@ impl Handler for CatalogCommand {
             }
             _ => {}
         }
+        if let Some(target) = change.and_then(|change| change.target.as_ref()) {
+            check_hides_no_key(tables, cx, name, before.as_ref().and_then(|before| before.target.as_ref()), target)?;
+        }
         match change {
             Some(change) => store(tables, &Entry::changed(before, name, change, cx.cluster.time_ms))?,
             None => set_counted(tables, schema::catalog_size(), schema::catalog(name), None::<&Entry>)?,
@@ -148,7 +188,18 @@ impl Handler for CatalogCommand {
     }
 
     fn read(&self, tables: &impl Tables, cx: &Query<'_>) -> Result<Vec<u8>, Stop> {
-        answer(tables, &cx.viewer(tables)?, self)?.map_or_else(|| cx.not_from_tables(), Ok)
+        let viewer = cx.viewer(tables)?;
+        // Its absence would send the client to another key.
+        if let Self::Show(name) = self
+            && let Some(key) = implied_key(tables, name)?
+            && viewer.sees(KeyFacts::of(tables, key)?)?
+            && let Some(alias) = entry(tables, name)?.filter(|entry| entry.target.is_some())
+            && !alias.is_visible(tables, &viewer)?
+        {
+            let message = format!("client `{}` may not use the key that `{name}` stands for", cx.client.name);
+            return refuse(ErrorCode::PermissionDenied, message);
+        }
+        answer(tables, &viewer, self)?.map_or_else(|| cx.not_from_tables(), Ok)
     }
 
     fn on_restore(&self, updater: &mut Updater<'_>, cx: &Executed<'_>) {

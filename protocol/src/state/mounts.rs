@@ -177,9 +177,13 @@ impl Handler for MountCommand {
 
     fn on_restore(&self, updater: &mut Updater<'_>, _: &Executed<'_>) {
         let Some((path, _)) = self.changes() else { return };
-        updater.change_supplement(|saved| match self {
-            Self::Put { mount, .. } => saved.tenancy.mounts.insert(path.clone(), mount.clone()),
-            Self::Remove(..) | Self::List { .. } => saved.tenancy.mounts.remove(path),
+        let mount = match self {
+            Self::Put { mount, .. } => Some(Mount { rules: updater.restorable(mount.rules), ..mount.clone() }),
+            Self::Remove(..) | Self::List { .. } => None,
+        };
+        updater.change_supplement(|saved| match mount {
+            Some(mount) => saved.tenancy.mounts.insert(path.clone(), mount),
+            None => saved.tenancy.mounts.remove(path),
         });
         updater.report_once(format!("mount `{path}` was changed"));
     }

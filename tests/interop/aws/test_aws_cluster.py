@@ -83,6 +83,19 @@ def test_an_alias_takes_no_right_but_that_to_its_key(cluster, start_agent, kms, 
         encrypt(user, f"alias/{name}-other")
 
 
+def test_an_alias_never_names_two_keys(cluster, start_agent, kms, key, name):
+    admin = connect(start_agent(cluster, cluster.identity(f"{name}-admin", ("key-admin", "aws/*"))))
+    user = connect(start_agent(cluster, cluster.identity(f"{name}-user", ("encrypter", f"{name}/*"))))
+    admin.create_alias(AliasName=f"alias/{name}/later", TargetKeyId=key)
+    for own in "orders", "later":
+        cluster.cli("key", "create", f"{name}/{own}", "--purpose", "encrypt")
+    with refused("AlreadyExists"):
+        admin.create_alias(AliasName=f"alias/{name}/orders", TargetKeyId=key)
+    assert user.encrypt(KeyId=f"alias/{name}/orders", Plaintext=b"data")["KeyId"] == f"{ARN}key/{name}/orders"
+    with refused("AccessDenied"):
+        encrypt(user, f"alias/{name}/later")
+
+
 @pytest.mark.long
 def test_a_key_admin_manages_keys_and_cannot_use_them(cluster, start_agent, name):
     admin = connect(start_agent(cluster, cluster.identity(name, ("key-admin", "aws/*"))))

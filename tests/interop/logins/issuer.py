@@ -52,7 +52,7 @@ class Issuer(ThreadingHTTPServer):
     def __init__(self, algorithm="ES256"):
         super().__init__(("127.0.0.1", 0), Handler)
         self.url, self.algorithm = f"http://127.0.0.1:{self.server_port}", algorithm
-        self.codes, self.devices, self.key_fetches = {}, {}, 0
+        self.codes, self.devices, self.key_fetches, self.exchanges = {}, {}, 0, 0
         self.rotate()
 
     def __enter__(self):
@@ -96,9 +96,10 @@ class Issuer(ThreadingHTTPServer):
                 answer = {"user_code": code, "device_code": f"device-{code}", "verification_uri": self.url}
                 return 200, answer | {"interval": 1, "expires_in": 120}
             case "/token_endpoint" if given["grant_type"] == "authorization_code":
-                asked = self.codes.pop(given["code"])
+                self.exchanges += 1
+                asked = self.codes.pop(given["code"], None)
                 proof = b64url(sha256(given["code_verifier"].encode()).digest()), given["redirect_uri"]
-                if proof == (asked["code_challenge"], asked["redirect_uri"]):
+                if asked and proof == (asked["code_challenge"], asked["redirect_uri"]):
                     return 200, {"id_token": self.token(sub=PERSON, aud=given["client_id"], nonce=asked["nonce"])}
             case "/token_endpoint":
                 error = self.devices[given["device_code"].removeprefix("device-")]

@@ -3,6 +3,7 @@
 import hmac
 import json
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import hvac
 import jwt
@@ -37,6 +38,25 @@ def test_a_token_gives_the_rights_of_the_role(broker, cluster, add_role, algorit
     with pytest.raises(Forbidden):
         vault.secrets.transit.rotate_key(KEY)
     assert [(one["id"], one["subject"]) for one in sessions(cluster, role)] == [(vault.granted["accessor"], "job-1")]
+
+
+def test_concurrent_logins_share_log_entries_but_not_their_roles_or_subjects(broker, cluster, issuer, role):
+    other = f"{role}x"
+    cluster.cli("login-role", "add", other, "--broker", BROKER, "--method", "approle")
+    secret_id = cluster.cli("login-role", "secret-id", other, "host", "--out", "-").strip()
+
+    def session_of(number):
+        if number % 4:
+            return log_in(broker, role, issuer.token(sub=f"job-{number}")).granted["accessor"], f"job-{number}"
+        return hvac.Client(broker.vault).auth.approle.login(other, secret_id)["auth"]["accessor"], "host"
+
+    with ThreadPoolExecutor(20) as pool:
+        opened = dict(pool.map(session_of, range(60)))
+    assert {one["id"]: one["subject"] for one in sessions(cluster, role) + sessions(cluster, other)} == opened
+    assert {one["subject"] for one in sessions(cluster, other)} == {"host"}
+    entries = cluster.json("audit", "log", "--action", "open-session")["entries"]
+    details = [entry["detail"] for entry in entries if f"`{role}`" in entry["detail"]]
+    assert len(details) < 45 and all(one["id"] in "".join(details) for one in sessions(cluster, role))
 
 
 def test_no_other_token_opens_a_session_or_reaches_a_log(broker, cluster, issuer, role):
@@ -123,6 +143,9 @@ def test_a_secret_id_logs_in_until_it_is_replaced_or_removed(broker, cluster, ad
     first, second = (cluster.cli("login-role", "secret-id", role, "web1", "--out", "-").strip() for _ in range(2))
     vault = log_in_with(second)
     ciphertext = encrypt(vault)
+    for wrong in (first, second[:-1], "web1"):
+        with pytest.raises(InvalidRequest, match="invalid role or secret ID"):
+            log_in_with(wrong)
     assert second not in cluster.cli("login-role", "show", role) + cluster.cli("audit", "log", "-o", "json")
     cluster.cli("login-role", "secret-id", role, "web1", "--remove")
     with pytest.raises(Forbidden):

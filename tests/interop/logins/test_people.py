@@ -3,6 +3,7 @@
 import json
 import re
 from contextlib import ExitStack
+from urllib.parse import parse_qsl, urlsplit
 
 import pytest
 import requests
@@ -118,6 +119,32 @@ def test_the_device_flow_waits_for_the_persons_answer(person, issuer, add_role, 
         issuer.devices[prompt(login, r"enter the code (\S+) at")] = answer
         assert (login.process.wait(PATIENCE_SECONDS) == 0) == (answer is None), login.log()
         assert (answer or f"{role}:{PERSON}") in login.log()
+
+
+def test_the_console_stops_asking_an_issuer_that_refuses_its_codes(
+    cluster, broker_identity, issuer, add_role, start_agent, tmp_path
+):
+    role, address = add_role(method=for_people(issuer.url)), f"127.0.0.1:{free_ports()}"
+    (tmp_path / "agent.toml").write_text(f'[login.console]\nrole = "{role}"\nurl = "http://{address}"\n')
+    start_agent(cluster, broker_identity, ["--config", tmp_path / "agent.toml", "--console", address]).address(
+        "console"
+    )
+    with requests.Session() as visitor:
+        sent_to = visitor.get(f"http://{address}", allow_redirects=False, timeout=60).headers["location"]
+        answer = {"code": "guess", "state": dict(parse_qsl(urlsplit(sent_to).query))["state"]}
+        before = issuer.exchanges
+        statuses = [
+            visitor.get(f"http://{address}/oidc/callback", params=answer, timeout=60).status_code for _ in range(100)
+        ]
+    assert 429 not in statuses[:20] and statuses.count(429) > 40
+    assert issuer.exchanges - before == len(statuses) - statuses.count(429)
+
+
+def test_a_subject_that_was_copied_with_its_role_gets_a_warning(cluster, role, name):
+    cluster.identity(name, ("auditor", "*"))
+    for subject, is_copied in ((f"{role}:job-1", True), (f"login/{role}/job-1", True), ("repo:acme/shop", False)):
+        told = run(BIN / "symbolon", "client", "subjects", name, subject, env=cluster.env()).stderr
+        assert ("matches nobody" in told) == is_copied
 
 
 def test_a_person_signs_in_with_chromium(person, provider, browser, add_role):

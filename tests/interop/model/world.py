@@ -115,6 +115,7 @@ class World(ExitStack):
         if self.has_service:
             self._backup = self.path("folder", self._clusters)
             self.start_service()
+            # Not `strict-mounts`: the ledger reaches a deleted key's earlier successors through unrecorded mounts.
             self.cli("cluster", "settings", "--enable", "backup-data-keys", "--enable", "backup-require")
             self.back_up()
 

@@ -7,7 +7,7 @@ use clap::Subcommand;
 use rand_core::OsRng;
 use symbolon_client::backup::folder::Folder;
 use symbolon_client::backup::{Confirmation, Evidence, HandoverFile};
-use symbolon_client::{Error, Name, load_genesis};
+use symbolon_client::{Client, Error, Name, load_genesis};
 use symbolon_files::input::{read_lines, read_text};
 use symbolon_protocol::backup::archive::Archive;
 use symbolon_protocol::backup::file::File as _;
@@ -261,15 +261,7 @@ async fn apply(context: &Context, args: Apply) -> Done {
     drop(meter);
     imported.warnings.iter().for_each(|warning| context.out.warn(warning));
     warn_unreadable(context, "restored", &imported.unreadable_secrets);
-    if client.supports_deletion().await.unwrap_or_default() {
-        let roles = client.login_roles().await.unwrap_or_default();
-        if !roles.is_empty() {
-            context.out.warn(&format!(
-                "these login roles work again once their brokers are confirmed; check them with `symbolon login-role show`: {}",
-                some(roles.iter().map(|record| &record.role.name))
-            ));
-        }
-    }
+    warn_login_roles(context, &client).await;
     show(context, &json::Restore { updates: imported.updates, ..json::Restore::new(&imported.view) })?;
     if imported.view.record.stage != Stage::Importing {
         return Ok(());
@@ -279,6 +271,18 @@ async fn apply(context: &Context, args: Apply) -> Done {
     Err(Error::new(ErrorCode::BelowThreshold, format!("some key versions are not restored{causes}"))
         .with_hint(hint)
         .into())
+}
+
+async fn warn_login_roles(context: &Context, client: &Client) {
+    let roles = async { if client.supports_deletion().await? { client.login_roles().await } else { Ok(Vec::new()) } };
+    let names = match roles.await {
+        Ok(roles) if roles.is_empty() => return,
+        Ok(roles) => some(roles.iter().map(|record| &record.role.name)),
+        Err(error) => format!("they cannot be listed now: {error}"),
+    };
+    context.out.warn(&format!(
+        "restored login roles work again once their brokers are confirmed; check them with `symbolon login-role show`: {names}"
+    ));
 }
 
 fn show(context: &Context, restore: &json::Restore) -> Done {

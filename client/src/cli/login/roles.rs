@@ -187,13 +187,6 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
     match command {
         Command::Add(args) => {
             let (role, client) = (args.role(context)?, context.client(BARRIER_DEADLINE).await?);
-            if args.replace
-                && role.tenant.is_none()
-                && let Some(tenant) = client.login_role(&role.name).await.ok().and_then(|before| before.role.tenant)
-            {
-                let message = format!("this would free the subjects of `{}` from tenant {tenant}", role.name);
-                return usage(message, "repeat --tenant, or remove the role and add it again");
-            }
             let change = client.put_login_role(role, args.replace).await?;
             policies::changed(context, &client, &args.name, &change, &format!("login role {} is stored", args.name))
         }

@@ -12,6 +12,7 @@ use crate::model::lifecycle::KeyState;
 use crate::state::backup::increment::{Increment, KeyEntry, RulesEntry, SecretEntry};
 use crate::state::backup::restore::supplement::{KeyExtras, Supplement};
 use crate::state::backup::snapshot::{SavedKey, SavedVersion, Snapshot};
+use crate::state::backup::updates::Updater;
 
 /// Where a state comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,6 +46,8 @@ pub struct SavedState {
     pub provenance: Provenance,
     /// What followed it, if its dealer chose an earlier state than the newest.
     pub later: Option<LaterChanges>,
+    /// Whether the supplement was saved with the snapshot.
+    is_supplemented: bool,
     staged: BTreeMap<KeyId, (KeyVersion, SavedVersion)>,
     /// What it knows of and does not bring back.
     losses: Vec<String>,
@@ -57,7 +60,7 @@ impl From<Source> for SavedState {
             omitted: signed.manifest.omitted,
         });
         let (supplement, staged, losses) = Default::default();
-        Self { origin, snapshot, supplement, provenance, later: None, staged, losses }
+        Self { origin, snapshot, supplement, provenance, later: None, is_supplemented: false, staged, losses }
     }
 }
 
@@ -96,7 +99,21 @@ impl SavedState {
             }
         }
         snapshot.catalog = catalog.into_iter().filter_map(|(name, entry)| Some((name, entry?))).collect();
-        Ok(Self { origin, snapshot, supplement, provenance, later: None, staged: all_staged, losses })
+        Ok(Self {
+            origin,
+            snapshot,
+            supplement,
+            provenance,
+            later: None,
+            is_supplemented: true,
+            staged: all_staged,
+            losses,
+        })
+    }
+
+    /// An updater for the snapshot and its supplement.
+    pub fn updater(&mut self) -> Updater<'_> {
+        Updater::new(&mut self.snapshot).with_supplement(&mut self.supplement, self.is_supplemented)
     }
 
     /// Lists what is lost and undone, and reserves the names of the keys that this state lacks.

@@ -8,8 +8,9 @@ use super::{Area, Description, Path, Role};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Digest, Name};
 use crate::base::identity::PublicKey;
+use crate::base::limits::LOGINS_PER_REQUEST;
 use crate::model::event_kind::Kind;
-use crate::model::login::{SessionKey, check_subject};
+use crate::model::login::{NewSession, SessionKey, check_subject};
 
 const MAX_ACTIONS: usize = 8;
 const OPEN: &str = "open session";
@@ -31,18 +32,14 @@ crate::wire_enum!(SessionSelector { 1 => One(identity), 2 => Subject(role, subje
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SessionCommand {
-    /// A broker opens a session for a subject whose credential it has checked.
+    /// A broker opens sessions for subjects whose credentials it has checked: all of them, or none.
     Open {
         /// The login role.
         role: Name,
         /// The digest of the requirements that the broker checked, which must still be the role's.
         checked: Digest,
-        /// Who logged in.
-        subject: String,
-        /// The key that signs the session's requests.
-        identity: SessionKey,
-        /// A fixed lifetime in milliseconds, in place of the role's. The role's longest lifetime still applies.
-        limit_ms: Option<u64>,
+        /// One for each login.
+        sessions: Vec<NewSession>,
     },
     /// A client or session opens a session that has no more rights than itself, and ends with it.
     OpenChild {
@@ -77,7 +74,7 @@ pub enum SessionCommand {
     },
 }
 crate::wire_enum!(SessionCommand {
-    1 => Open { role, checked, subject, identity, limit_ms },
+    1 => Open { role, checked, sessions },
     2 => OpenChild { identity, ttl_ms, max_ttl_ms },
     3 => Renew(ttl_ms),
     4 => End,
@@ -108,8 +105,14 @@ impl Area for SessionCommand {
 
     fn check(&self) -> Result<(), Refusal> {
         match self {
-            Self::Open { subject, identity, limit_ms, .. } => {
-                check_subject(subject).and(limit_ms.map_or(Ok(()), check_lifetime)).and_then(|()| identity.check())
+            Self::Open { sessions, .. } if !(1..=LOGINS_PER_REQUEST).contains(&sessions.len()) => Err(Refusal::new(
+                ErrorCode::InvalidArgument,
+                format!("a request opens 1 to {LOGINS_PER_REQUEST} sessions"),
+            )),
+            Self::Open { sessions, .. } => {
+                sessions.iter().try_for_each(|NewSession { subject, identity, limit_ms }| {
+                    check_subject(subject).and(limit_ms.map_or(Ok(()), check_lifetime)).and_then(|()| identity.check())
+                })
             }
             Self::OpenChild { identity, ttl_ms, max_ttl_ms } => {
                 check_lifetime(*ttl_ms).and(check_lifetime(*max_ttl_ms)).and_then(|()| identity.check())
@@ -125,9 +128,10 @@ impl Area for SessionCommand {
 
     fn describe(&self) -> Description {
         match self {
-            Self::Open { role, subject, identity: SessionKey { public: identity, .. }, .. } => {
-                Description::new(format!("session {identity} for subject {subject:?} of login role `{role}`"))
-                    .naming(role)
+            Self::Open { role, sessions, .. } => {
+                let one = |new: &NewSession| format!("session {} for subject {:?}", new.identity.public, new.subject);
+                let all: Vec<String> = sessions.iter().map(one).collect();
+                Description::new(format!("{} of login role `{role}`", all.join(", "))).naming(role)
             }
             Self::OpenChild { identity: SessionKey { public: identity, .. }, .. }
             | Self::Revoke(SessionSelector::One(identity)) => Description::new(format!("session {identity}")),

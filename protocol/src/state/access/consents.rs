@@ -19,7 +19,6 @@ use crate::format::v1::certificate::CertificateCore;
 use crate::model::change::Change;
 use crate::state::backup::updates::Updater;
 use crate::state::handler::{Executed, Execution, Handler, Query};
-use crate::state::records::{ClientRecord, ClusterRecord};
 use crate::state::rules::Rules;
 use crate::state::{Stop, refuse};
 
@@ -85,7 +84,7 @@ pub(crate) fn allow<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>) 
         let message = format!("key `{}` signs this without an approval: ask for the signatures", core.name);
         return refuse(ErrorCode::WrongState, message);
     }
-    grant(tables, cluster, client, core, &signing_digest(request.body()), approvals)
+    grant(tables, cx, core, &signing_digest(request.body()), approvals)
 }
 
 impl Handler for EvaluateCommand {
@@ -97,7 +96,7 @@ impl Handler for EvaluateCommand {
         };
         let standing = evaluation::Standing::of(tables, client, request.body(), cluster.time_ms)?;
         let (wanted, approvals) = standing.consent_for(request, operation, cluster.time_ms)?;
-        grant(tables, cluster, client, standing.core(), &wanted, approvals)
+        grant(tables, cx, standing.core(), &wanted, approvals)
     }
 
     fn read(&self, _: &impl Tables, cx: &Query<'_>) -> Result<Vec<u8>, Stop> {
@@ -116,14 +115,14 @@ impl Handler for EvaluateCommand {
 
 fn grant<T: Tables>(
     tables: &mut Overlay<'_, T>,
-    cluster: &ClusterRecord,
-    client: &ClientRecord,
+    cx: &Execution<'_>,
     core: &CertificateCore,
     wanted: &Digest,
     approvals: BTreeSet<Approval>,
 ) -> Result<Change, Stop> {
+    let &Execution { cluster, client, .. } = cx;
     for approval in &approvals {
-        if !can_be_approved(tables, &client.name, &BTreeSet::from([approval.clone()]), |_| true)? {
+        if !can_be_approved(tables, &client.name, &BTreeSet::from([approval.clone()]), Some(cx.body()))? {
             return Err(too_few_approvers(core.name.as_str(), approval).into());
         }
     }

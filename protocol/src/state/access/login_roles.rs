@@ -110,6 +110,16 @@ fn put<T: Tables>(tables: &mut Overlay<'_, T>, index: u64, role: &LoginRole, rep
     if before.is_some() && !replace {
         return refuse(ErrorCode::AlreadyExists, format!("login role `{}` exists already", role.name));
     }
+    // Forgetting the tenant would open every other tenant to the role's grants.
+    if let Some(tenant) =
+        before.as_ref().and_then(|before| before.role.tenant.as_ref()).filter(|_| role.tenant.is_none())
+    {
+        let message = format!(
+            "this would free the subjects of `{}` from tenant {tenant}: name the tenant again, or remove the role first",
+            role.name
+        );
+        return refuse(ErrorCode::InvalidArgument, message);
+    }
     role.tenant.iter().try_for_each(|tenant| tenants::check_exists(tables, tenant))?;
     let before = before.filter(|before| before.role.method.has_same_subjects(&role.method));
     let keeps_sessions =

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::policy::{self, Approval, Asker, Policies, Subject};
+use super::rights::may_vote;
 use super::{consents, tenants};
 use crate::base::error::ErrorCode;
 use crate::base::id::Name;
@@ -10,9 +11,9 @@ use crate::base::identity::{PublicKey, tagged_hash};
 use crate::base::limits;
 use crate::base::table::{Overlay, StoreFault, Tables, read};
 use crate::base::wire::{decode, encode};
+use crate::command::request::{Command, RequestBody};
 use crate::format::schema::replicated as schema;
 use crate::model::change::Change;
-use crate::model::tenant::Tenant;
 use crate::state::records::{ClientRecord, ClusterRecord, name_behind};
 use crate::state::rules::Rules;
 use crate::state::{Stop, refuse};
@@ -170,9 +171,6 @@ pub(crate) fn check_administrators(tables: &impl Tables, cluster: &ClusterRecord
         return Ok(());
     }
     let (policies, subject) = (Policies::of(tables)?, Subject::Cluster(cluster.name.clone()));
-    // A tenant's client approves no change to the cluster.
-    let has_tenants = Rules::of(cluster.state_version)?.has_tenants;
-    let is_unconfined = |groups: &BTreeSet<Name>| !has_tenants || Tenant::of_groups(groups).next().is_none();
     for (_, identity) in tables.scan(schema::ADMINISTRATORS, b"", limits::ADMINISTRATORS)? {
         let identity: PublicKey = decode(&identity).map_err(StoreFault::from)?;
         let Some(client) = crate::state::records::client_of(tables, &identity)? else { continue };
@@ -183,7 +181,7 @@ pub(crate) fn check_administrators(tables: &impl Tables, cluster: &ClusterRecord
             may &= match decision {
                 Some(decision) if decision.lacks_factor => false,
                 Some(decision) if decision.approvals.is_empty() => decision.permitted,
-                Some(decision) => can_be_approved(tables, &client.name, &decision.approvals, is_unconfined)?,
+                Some(decision) => can_be_approved(tables, &client.name, &decision.approvals, None)?,
                 None => false,
             };
         }
@@ -195,13 +193,13 @@ pub(crate) fn check_administrators(tables: &impl Tables, cluster: &ClusterRecord
     refuse(ErrorCode::LastAdministrator, message)
 }
 
-/// Whether each group has enough eligible clients to give its approval. The requester counts only where the rule allows
-/// it.
+/// Whether each group has enough clients to approve a request, or without one a change to the cluster. The requester
+/// counts only where the rule allows it.
 pub(crate) fn can_be_approved(
     tables: &impl Tables,
     requester: &Name,
     approvals: &BTreeSet<Approval>,
-    is_eligible: impl Fn(&BTreeSet<Name>) -> bool,
+    body: Option<&RequestBody<Command>>,
 ) -> Result<bool, StoreFault> {
     let mut missing: Vec<(&Approval, u8)> = approvals.iter().map(|approval| (approval, approval.needed)).collect();
     let mut after = String::new();
@@ -210,7 +208,7 @@ pub(crate) fn can_be_approved(
         for (name, groups) in &clients {
             for (approval, left) in &mut missing {
                 if groups.contains(&approval.group)
-                    && is_eligible(groups)
+                    && may_vote(tables, (name, groups), body)?
                     && (approval.requester_counts || name != requester)
                     && (!approval.second_factor || has_credential(tables, name)?)
                 {

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::policy::Approval;
 use super::principals::{self, acts_for, stored_requester};
-use super::rights::{approvals_of, lies_in, tenant_of};
+use super::rights::{approvals_of, may_vote};
 use crate::base::error::ErrorCode;
 use crate::base::id::{Digest, Name};
 use crate::base::identity::PublicKey;
@@ -279,12 +279,9 @@ fn counts(approval: &Approval, groups: &BTreeSet<Name>, is_requester: bool) -> b
 /// votes, and for a tenant's client unless the proposal is about that tenant.
 fn groups_of(tables: &impl Tables, client: &PublicKey, record: &ProposalRecord) -> Result<BTreeSet<Name>, StoreFault> {
     let Some(client) = records::client_of(tables, client)? else { return Ok(BTreeSet::new()) };
-    if let Some(tenant) = tenant_of(tables, &client)?
-        && !lies_in(tables, &record.request.unverified_body()?, &tenant)?
-    {
-        return Ok(BTreeSet::new());
-    }
-    Ok(read(tables, &schema::groups(&client.name))?.unwrap_or_default())
+    let groups = read(tables, &schema::groups(&client.name))?.unwrap_or_default();
+    let counts = may_vote(tables, (&client.name, &groups), Some(&record.request.unverified_body()?))?;
+    Ok(if counts { groups } else { BTreeSet::new() })
 }
 
 /// The number of votes for, or against, that count towards each approval.

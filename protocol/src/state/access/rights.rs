@@ -1,13 +1,15 @@
 //! Permission checks: loads the facts about a request from the tables, and asks [`crate::policy`] for the decision.
 
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
+mod viewer;
+mod what_if;
+
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+pub use self::viewer::Viewer;
+pub use self::what_if::foresee;
 use super::data_grants::{DataGrants, SecretKeys};
-use super::policy::{
-    Approval, Asker, Case, Circumstances, Decision, EXPLAIN_ANY, KeyFacts, Policies, Subject, is_about_secret, verb,
-};
+use super::policy::{Approval, Asker, Case, Circumstances, KeyFacts, Policies, Subject, is_about_secret, verb};
 use super::principals::Rights;
 use super::{evaluation, login_roles, proposals, sessions};
 use crate::base::error::{ErrorCode, Refusal};
@@ -25,14 +27,15 @@ use crate::format::v1::key::Suite;
 use crate::model::mount::Engine;
 use crate::model::secret::SecretPath;
 use crate::model::tenant::Tenant;
-use crate::state::audit::log_key::LOG_KEY;
 use crate::state::backup::{backups, inclusions};
 use crate::state::keys::{ceremonies, deletion};
 use crate::state::records::{self, ClientRecord, KeyRecord};
 use crate::state::rules::Rules;
 use crate::state::secrets::{self, SecretRecord};
-use crate::state::view::KeyView;
 use crate::state::{Stop, refuse, split_stop};
+
+/// The only action that has a payload type.
+const SIGN: &str = "sign";
 
 impl ClientRecord {
     /// Whether it is an administrator or operator, and so may sign membership changes.
@@ -215,13 +218,31 @@ fn adds_to_group(tables: &impl Tables, command: &Command) -> Result<bool, StoreF
     })
 }
 
+/// Whether a client's vote counts for a request, or without one for a change to the cluster. A tenant's client votes
+/// only on its tenant's keys and secrets.
+pub(super) fn may_vote(
+    tables: &impl Tables,
+    (name, groups): (&Name, &BTreeSet<Name>),
+    body: Option<&RequestBody<Command>>,
+) -> Result<bool, StoreFault> {
+    if Tenant::of_groups(groups).next().is_none() {
+        return Ok(true);
+    }
+    let Some(client) = read::<ClientRecord>(tables, &schema::client(name))? else { return Ok(false) };
+    match (tenant_of(tables, &client)?, body) {
+        (None, _) => Ok(true),
+        (Some(tenant), Some(body)) => lies_in(tables, body, &tenant),
+        (Some(_), None) => Ok(false),
+    }
+}
+
 /// The tenant that confines a client or principal.
-pub(super) fn tenant_of(tables: &impl Tables, client: &ClientRecord) -> Result<Option<Tenant>, StoreFault> {
+fn tenant_of(tables: &impl Tables, client: &ClientRecord) -> Result<Option<Tenant>, StoreFault> {
     Ok(Policies::of(tables)?.confining(&Asker::of(tables, client)?))
 }
 
 /// Whether a request is about a secret or key of a tenant.
-pub(super) fn lies_in(tables: &impl Tables, body: &RequestBody<Command>, tenant: &Tenant) -> Result<bool, StoreFault> {
+fn lies_in(tables: &impl Tables, body: &RequestBody<Command>, tenant: &Tenant) -> Result<bool, StoreFault> {
     if let Some(path) = body.action.policy_path().filter(|_| is_about_secret(body.properties().verb)) {
         return Ok(tenant.contains(path));
     }
@@ -377,200 +398,6 @@ pub(crate) fn judge_right(
 ) -> Result<Result<BTreeSet<Approval>, Refusal>, StoreFault> {
     let time_ms = records::cluster(tables)?.time_ms;
     split_stop(check_version(tables, request.body()).and_then(|()| check_right(tables, time_ms, client, request)))
-}
-
-/// Answers [`Action::CheckPolicy`]: the decision for a given client, action, key and time, with the attributes of
-/// `body`.
-///
-/// # Errors
-/// Inner: `not_found` or `invalid_argument` for an unknown client, key or action, or a key argument that does not fit
-/// the action. Outer: [`StoreFault`] when the store fails.
-pub fn foresee(
-    tables: &impl Tables,
-    body: &RequestBody<impl AsCommand>,
-) -> Result<Result<Decision, Refusal>, StoreFault> {
-    split_stop(find_decision(tables, &body.widen()))
-}
-
-fn find_decision(tables: &impl Tables, body: &RequestBody<Command>) -> Result<Decision, Stop> {
-    let Command::Action(Action::CheckPolicy { client, action, key, at_ms }) = &body.action else {
-        return refuse(ErrorCode::InvalidArgument, "the request asks for something else than the call");
-    };
-    let Some(client) = read::<ClientRecord>(tables, &schema::client(client))? else {
-        return refuse(ErrorCode::NotFound, format!("there is no client `{client}`"));
-    };
-    let cluster = records::cluster(tables)?;
-    let subject = match (Rules::of(cluster.state_version)?.policies.is_about_key(action), key) {
-        (None, _) => return refuse(ErrorCode::InvalidArgument, format!("policies know no action `{action}`")),
-        (Some(true), None) => return refuse(ErrorCode::InvalidArgument, format!("to {action}, a key is named")),
-        (Some(false), Some(_)) => return refuse(ErrorCode::InvalidArgument, format!("`{action}` is about no key")),
-        (Some(false), None) => Subject::Cluster(cluster.name),
-        (Some(true), Some(name)) => match KeyFacts::named(tables, name)? {
-            KeyFacts { state: None, .. } if action != CREATE => {
-                return refuse(ErrorCode::NotFound, format!("there is no key named `{name}`"));
-            }
-            key => Subject::Key(key),
-        },
-    };
-    let mut circumstances = Circumstances { messages: 1, ..Circumstances::of(body, at_ms.unwrap_or(cluster.time_ms)) };
-    // Assume that the messages have the key's payload type.
-    let signs = match key {
-        Some(name) if action == SIGN => records::key_named(tables, name)?,
-        _ => None,
-    };
-    if let Some(key) = &signs {
-        circumstances.payload = key.policy.content.name();
-    }
-    let path = body.context.get(PATH).map(String::as_str);
-    let secret = path.filter(|_| is_about_secret(action)).map(SecretPath::new).transpose().map_err(Refusal::from)?;
-    let record = secret.as_ref().map(|path| secrets::record(tables, path)).transpose()?.flatten();
-    let secret = secret.as_ref().map(|path| (path, record.as_ref(), circumstances.time_ms));
-    let case = Principal::of(tables, &client)?.case(tables, action, &subject, secret)?;
-    Ok(case.decide_at(&circumstances, path))
-}
-
-/// The only key action for which the key need not exist.
-const CREATE: &str = "create key";
-/// The attribute of a policy check that holds the path of a secret or of a derived key.
-const PATH: &str = "path";
-/// The only action that has a payload type.
-const SIGN: &str = "sign";
-
-/// Decides what the client of a read may see.
-pub struct Viewer<'a> {
-    cluster: Name,
-    principal: Principal,
-    circumstances: Circumstances<'a>,
-}
-
-impl<'a> Viewer<'a> {
-    /// The viewer for the client of a request.
-    ///
-    /// # Errors
-    /// [`StoreFault`] when the store fails.
-    pub fn of(
-        tables: &impl Tables,
-        client: &ClientRecord,
-        body: &'a RequestBody<impl AsCommand>,
-    ) -> Result<Self, StoreFault> {
-        let cluster = records::cluster(tables)?;
-        let circumstances = Circumstances::of(body, cluster.time_ms);
-        Ok(Self { cluster: cluster.name, principal: Principal::of(tables, client)?, circumstances })
-    }
-
-    /// Whether it may see a key.
-    ///
-    /// # Errors
-    /// [`StoreFault`] when the store fails.
-    pub fn sees(&self, key: KeyFacts) -> Result<bool, StoreFault> {
-        self.may("show key", &Subject::Key(key))
-    }
-
-    /// Whether it certainly sees every key.
-    ///
-    /// # Errors
-    /// [`StoreFault`] when the store fails.
-    pub fn sees_all(&self) -> Result<bool, StoreFault> {
-        Ok(!self.principal.policies.may_hide_keys(&self.principal.asker)?)
-    }
-
-    /// Whether it may sign with a key, at once or with approvals or a second factor. Advisory: the holders decide.
-    ///
-    /// # Errors
-    /// [`StoreFault`] when the store fails.
-    pub fn may_sign(&self, tables: &impl Tables, key: &KeyView) -> Result<bool, StoreFault> {
-        let subject = Subject::Key(KeyFacts::named(tables, &key.name)?);
-        let circumstances = Circumstances { messages: 1, payload: key.policy.content.name(), ..self.circumstances };
-        let decision = self.principal.case_on_key(SIGN, &subject)?.decide(&circumstances);
-        let is_possible = decision.permitted || decision.lacks_factor || !decision.approvals.is_empty();
-        Ok(is_possible && key.name.as_str() != LOG_KEY && !key.id.purpose().protects_data())
-    }
-
-    /// Returns a predicate for whether it may see a secret's existence and history. Policies are prepared once for each
-    /// key and set of roles.
-    pub(crate) fn sees_secrets(&self, tables: &impl Tables) -> impl FnMut(&SecretRecord) -> Result<bool, StoreFault> {
-        let Principal { asker, grants, policies } = &self.principal;
-        let (mut keys, mut cases) = (BTreeMap::new(), BTreeMap::new());
-        move |secret| {
-            let key = match keys.entry(secret.key()) {
-                Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(new) => new.insert(secrets::key_facts(tables, &secret.path, Some(secret))?),
-            };
-            let roles = grants.on_secret(
-                SecretKeys::unchanged(&key.name),
-                &secret.path,
-                Some(secret),
-                self.circumstances.time_ms,
-            );
-            let case = match cases.entry((secret.key(), roles.clone())) {
-                Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(new) => {
-                    new.insert(policies.case_with((asker, &roles), "show secret", &Subject::Key(key.clone()))?)
-                }
-            };
-            Ok(case.decide_at(&self.circumstances, Some(secret.path.as_str())).permitted)
-        }
-    }
-
-    /// Whether it may read the nodes' records of other clients' requests.
-    ///
-    /// # Errors
-    /// [`StoreFault`] when the store fails.
-    pub fn explains(&self) -> Result<bool, StoreFault> {
-        self.may(EXPLAIN_ANY, &Subject::Cluster(self.cluster.clone()))
-    }
-
-    /// Whether it may read the nodes' self-checks.
-    ///
-    /// # Errors
-    /// [`StoreFault`] when the store fails.
-    pub fn examines(&self) -> Result<bool, StoreFault> {
-        self.may("examine nodes", &Subject::Cluster(self.cluster.clone()))
-    }
-
-    /// Whether it may take an action on a key or a secret that need not exist, at once or with approvals. Advisory.
-    pub(crate) fn is_permitted(&self, tables: &impl Tables, verb: &str, target: &str) -> Result<bool, StoreFault> {
-        let path = SecretPath::new(target).ok().filter(|_| is_about_secret(verb));
-        let record = path.as_ref().map(|path| secrets::record(tables, path)).transpose()?.flatten();
-        let key = match (&path, Name::new(target)) {
-            (Some(path), _) => secrets::key_facts(tables, path, record.as_ref())?,
-            (None, Ok(name)) if super::policy::is_about_key(verb) == Some(true) && !is_about_secret(verb) => {
-                KeyFacts::named(tables, &name)?
-            }
-            (None, _) => return Ok(false),
-        };
-        let secret = path.as_ref().map(|path| (path, record.as_ref(), self.circumstances.time_ms));
-        let case = self.principal.case(tables, verb, &Subject::Key(key), secret)?;
-        Ok(case.judge_at(&self.circumstances, path.as_ref().map(SecretPath::as_str)).is_ok())
-    }
-
-    /// What the rows of the keys that it can see start with, in the index of names. A page's cursor reveals a name.
-    pub(crate) fn key_names(&self) -> Vec<u8> {
-        let tenant = self.principal.policies.confining(&self.principal.asker);
-        [schema::KEY_NAMES, tenant.map(|tenant| format!("{tenant}/")).unwrap_or_default().as_bytes()].concat()
-    }
-
-    /// Whether it may list clients, and so login roles and sessions.
-    pub(crate) fn lists_clients(&self) -> Result<bool, StoreFault> {
-        self.may("list clients", &Subject::Cluster(self.cluster.clone()))
-    }
-
-    /// Whether it may collect backups.
-    pub(crate) fn reads_backups(&self) -> Result<bool, StoreFault> {
-        self.may("read backup", &Subject::Cluster(self.cluster.clone()))
-    }
-
-    /// Whether it may read the audit log.
-    ///
-    /// # Errors
-    /// [`StoreFault`] when the store fails.
-    pub fn audits(&self) -> Result<bool, StoreFault> {
-        self.may("audit", &Subject::Cluster(self.cluster.clone()))
-    }
-
-    fn may(&self, verb: &str, subject: &Subject) -> Result<bool, StoreFault> {
-        Ok(self.principal.case_on_key(verb, subject)?.decide(&self.circumstances).permitted)
-    }
 }
 
 #[cfg(test)]

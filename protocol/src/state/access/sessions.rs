@@ -20,7 +20,7 @@ use crate::base::identity::PublicKey;
 use crate::base::limits;
 use crate::base::table::{Overlay, StoreFault, Tables, paged};
 use crate::base::wire::{decode, encode};
-use crate::command::request::{Command, RequestBody, SessionCommand, SessionSelector};
+use crate::command::request::{Command, NewSession, RequestBody, SessionCommand, SessionSelector};
 use crate::format::schema::replicated as schema;
 use crate::model::change::Change;
 use crate::model::tenant::Tenant;
@@ -290,12 +290,15 @@ impl Handler for SessionCommand {
     fn execute<T: Tables>(&self, tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
         let own = own_session(tables, cx.cluster.time_ms, (cx.client, &cx.body().client))?;
         match (self, own) {
-            (Self::Open { role, checked, subject, identity, limit_ms }, _) => {
+            (Self::Open { role, checked, sessions }, _) => {
                 let record = brokered(tables, cx.client, role, checked)?;
-                let max_ttl_ms = limit_ms.map_or(record.role.max_ttl_ms, |ms| ms.min(record.role.max_ttl_ms));
-                let ttl_ms = limit_ms.unwrap_or(record.role.ttl_ms);
-                let who = (identity.public, Owner::subject(&record, subject), Origin::Broker(cx.client.key));
-                open(tables, cx, who, (ttl_ms, max_ttl_ms))
+                for NewSession { subject, identity, limit_ms } in sessions {
+                    let max_ttl_ms = limit_ms.map_or(record.role.max_ttl_ms, |ms| ms.min(record.role.max_ttl_ms));
+                    let ttl_ms = limit_ms.unwrap_or(record.role.ttl_ms);
+                    let who = (identity.public, Owner::subject(&record, subject), Origin::Broker(cx.client.key));
+                    open(tables, cx, who, (ttl_ms, max_ttl_ms))?;
+                }
+                Ok(Change::Session)
             }
             (Self::OpenChild { .. }, Some((_, parent))) if usize::from(parent.depth) >= limits::SESSION_DEPTH => {
                 refuse(ErrorCode::InvalidArgument, format!("a session has at most {} ancestors", limits::SESSION_DEPTH))

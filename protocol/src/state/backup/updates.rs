@@ -11,6 +11,7 @@ use crate::command::request::{Action, Command, GrantCommand, RequestBody};
 use crate::format::v1::key::Purpose;
 use crate::format::v1::outcome::Outcome;
 use crate::model::lifecycle::KeyState;
+use crate::model::secret::SecretRules;
 use crate::state::audit::revocations::Revocation;
 use crate::state::handler::Executed;
 
@@ -19,6 +20,8 @@ use crate::state::handler::Executed;
 pub struct Updater<'a> {
     pub(crate) snapshot: &'a mut Snapshot,
     supplement: Option<&'a mut Supplement>,
+    /// Whether the supplement has all rules of secrets and mounts. That of a backup file has none.
+    knows_secret_rules: bool,
     changes: Vec<String>,
     /// The changes that are reported only once.
     reported: BTreeSet<String>,
@@ -28,14 +31,29 @@ pub struct Updater<'a> {
 impl<'a> Updater<'a> {
     /// Begins with no changes.
     pub const fn new(snapshot: &'a mut Snapshot) -> Self {
-        Self { snapshot, supplement: None, changes: Vec::new(), reported: BTreeSet::new(), lost_names: BTreeSet::new() }
+        Self {
+            snapshot,
+            supplement: None,
+            knows_secret_rules: false,
+            changes: Vec::new(),
+            reported: BTreeSet::new(),
+            lost_names: BTreeSet::new(),
+        }
     }
 
     /// Brings the snapshot's supplement up to date too.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_supplement(self, supplement: &'a mut Supplement) -> Self {
-        Self { supplement: Some(supplement), ..self }
+    pub(crate) fn with_supplement(self, supplement: &'a mut Supplement, knows_secret_rules: bool) -> Self {
+        Self { supplement: Some(supplement), knows_secret_rules, ..self }
+    }
+
+    /// The part of some later rules that can be restored. The larger limit of a secret and its mount counts, so one
+    /// alone would remove versions that the cluster kept.
+    pub(crate) fn restorable(&mut self, rules: SecretRules) -> SecretRules {
+        if self.knows_secret_rules || rules.max_versions.is_none() {
+            return rules;
+        }
+        self.report_once("the `max_versions` of secrets and mounts are not restored: set them again".to_owned());
+        SecretRules { max_versions: None, ..rules }
     }
 
     /// Changes the supplement, if there is one.

@@ -76,6 +76,8 @@ pub(crate) struct Rules {
     pub(crate) disables_every_version: bool,
     /// Whether the groups of tenants and sessions confine their members.
     pub(crate) has_tenants: bool,
+    /// Whether an AWS alias never means two keys: the one of its name, and the target of its entry in the catalog.
+    pub(crate) has_implied_aliases: bool,
 }
 
 /// The maximum numbers of records that `apply` allows. [`crate::limits`] describes each quota and has its newest value.

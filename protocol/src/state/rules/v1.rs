@@ -37,6 +37,7 @@ pub(super) const RULES: Rules = Rules {
     rotates_during_upkeep: false,
     disables_every_version: false,
     has_tenants: false,
+    has_implied_aliases: false,
 };
 
 static POLICIES: Dialect = Dialect::new(include_str!("v1.cedarschema"), include_str!("v1.cedar"));

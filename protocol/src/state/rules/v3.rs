@@ -17,6 +17,7 @@ pub(super) const RULES: Rules = Rules {
     rotates_during_upkeep: true,
     disables_every_version: true,
     has_tenants: true,
+    has_implied_aliases: true,
     ..v2::RULES
 };
 

@@ -31,6 +31,15 @@ pub struct SecretMetadata {
 }
 crate::wire_struct!(SecretMetadata { rules, labels, expiries, changed_ms });
 
+impl SecretMetadata {
+    /// Sets or removes the expiry of some versions, and forgets that of versions which the secret no longer has.
+    pub(super) fn set_expiries(&mut self, record: &SecretRecord, versions: &BTreeSet<u32>, end_ms: Option<u64>) {
+        self.expiries.retain(|number, _| !versions.contains(number));
+        self.expiries.extend(versions.iter().filter_map(|number| Some((*number, end_ms?))));
+        self.expiries.retain(|number, _| record.versions.contains_key(number));
+    }
+}
+
 /// All that the cluster has at a path.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -80,11 +89,7 @@ pub(super) fn start_lifetime<T: Tables>(
     let (before, lifetime_ms) =
         (of(tables, &record.path)?.unwrap_or_default(), rules_in_force(tables, &record.path)?.lifetime_ms);
     let mut metadata = before.clone();
-    metadata.expiries.retain(|number, _| !versions.contains(number));
-    metadata
-        .expiries
-        .extend(versions.iter().filter_map(|number| Some((*number, time_ms.saturating_add(lifetime_ms?)))));
-    metadata.expiries.retain(|number, _| record.versions.contains_key(number));
+    metadata.set_expiries(record, versions, lifetime_ms.map(|lifetime_ms| time_ms.saturating_add(lifetime_ms)));
     if metadata == before { Ok(()) } else { store::set(tables, schema::secret_metadata(&record.path), Some(&metadata)) }
 }
 

@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 use crate::base::id::Name;
-use crate::command::request::SecretCommand;
+use crate::command::request::{Availability, SecretCommand};
 use crate::format::v2::ciphertext::Header;
-use crate::model::secret::{SecretId, SecretPath};
+use crate::model::secret::{SecretId, SecretPath, SecretRules};
 use crate::state::backup::snapshot::is_kept;
 use crate::state::backup::updates::Updater;
 use crate::state::handler::Executed;
@@ -27,7 +27,8 @@ impl Updater<'_> {
                 let secrets = &mut self.snapshot.secrets;
                 if let Some(saved) = secrets.entry(secret, is_key_saved) {
                     saved.put(secret.version, ciphertext, cx, *grace_ms);
-                    self.apply_rules(secret, time_ms);
+                    self.prune(&secret.path);
+                    self.start_lifetime(&secret.path, &[secret.version].into(), time_ms);
                     return Some("was written");
                 }
                 secrets.retire(&secret.path, secret.generation);
@@ -45,10 +46,11 @@ impl Updater<'_> {
             }
             SecretCommand::ChangeMetadata { path, rules, .. } => {
                 // Later writes are replayed under them.
-                let set = |rules| {
-                    self.change_supplement(|saved| saved.secret_metadata.entry(path.clone()).or_default().rules = rules)
-                };
-                rules.and_then(set);
+                if let Some(rules) = rules.map(|rules| self.restorable(rules)) {
+                    self.change_supplement(|saved| {
+                        saved.secret_metadata.entry(path.clone()).or_default().rules = rules
+                    });
+                }
                 Some("had its rules or labels changed; the labels are not restored")
             }
             SecretCommand::Delete { path, version: Some(version) } => {
@@ -57,6 +59,9 @@ impl Updater<'_> {
             }
             SecretCommand::SetAvailability { path, versions, to } => {
                 self.snapshot.secrets.by_path.get_mut(path)?.record.set_availability(versions, *to, time_ms);
+                if *to == Availability::Enabled {
+                    self.start_lifetime(path, versions, time_ms);
+                }
                 Some("had versions disabled, enabled or destroyed")
             }
             SecretCommand::Share { path, client, until_ms } => self.end_share(path, client, *until_ms, time_ms),
@@ -69,26 +74,34 @@ impl Updater<'_> {
         }
     }
 
-    /// Applies the saved rules to a version that was written.
-    fn apply_rules(&mut self, id: &SecretId, time_ms: u64) -> Option<()> {
-        let kept = self.change_supplement(|saved| {
-            let own = saved.secret_metadata.get(&id.path).map(|metadata| metadata.rules).unwrap_or_default();
-            let of_mount = saved.tenancy.mounts.values().find(|mount| mount.holds(&id.path));
-            let rules = own.with(of_mount.map(|mount| mount.rules).unwrap_or_default());
-            if let Some(lifetime_ms) = rules.lifetime_ms {
-                let expiries = &mut saved.secret_metadata.entry(id.path.clone()).or_default().expiries;
-                expiries.insert(id.version, time_ms.saturating_add(lifetime_ms));
-            }
-            rules.max_versions
-        })?;
-        let secret = self.snapshot.secrets.by_path.get_mut(&id.path)?;
-        while kept.is_some_and(|kept| secret.values.len() > kept as usize) {
+    /// The saved rules of a secret, together with those of its mount.
+    fn rules_for(&mut self, path: &SecretPath) -> Option<SecretRules> {
+        self.change_supplement(|saved| {
+            let own = saved.secret_metadata.get(path).map(|metadata| metadata.rules).unwrap_or_default();
+            let mount = saved.tenancy.mounts.values().find(|mount| mount.holds(path));
+            own.with(mount.map(|mount| mount.rules).unwrap_or_default())
+        })
+    }
+
+    /// Removes the versions that the rules do not keep.
+    fn prune(&mut self, path: &SecretPath) -> Option<()> {
+        let kept = self.rules_for(path)?.max_versions?;
+        let secret = self.snapshot.secrets.by_path.get_mut(path)?;
+        while secret.values.len() > kept as usize {
             secret.remove(*secret.values.keys().next()?);
         }
-        let numbers: BTreeSet<u32> = secret.values.keys().copied().collect();
+        Some(())
+    }
+
+    /// Starts the lifetime of versions that were written or enabled.
+    fn start_lifetime(&mut self, path: &SecretPath, versions: &BTreeSet<u32>, time_ms: u64) -> Option<()> {
+        let end_ms = self.rules_for(path)?.lifetime_ms.map(|lifetime_ms| time_ms.saturating_add(lifetime_ms));
+        let record = self.snapshot.secrets.by_path.get(path)?.record.clone();
         self.change_supplement(|saved| {
-            saved.secret_metadata.get_mut(&id.path).map(|own| own.expiries.retain(|number, _| numbers.contains(number)))
-        })?
+            if end_ms.is_some() || saved.secret_metadata.contains_key(path) {
+                saved.secret_metadata.entry(path.clone()).or_default().set_expiries(&record, versions, end_ms);
+            }
+        })
     }
 
     /// Replays a rewrap. One to a lost version of the same key is skipped, so that the value stays readable. One to

@@ -9,8 +9,8 @@ use symbolon_protocol::evaluate::{Ciphertext, EncryptionContext, Operation};
 use symbolon_protocol::id::{KeyId, KeyVersion, NodeId};
 use symbolon_protocol::purpose::KeyPurpose;
 use symbolon_protocol::request::{
-    Action, Command, DataGrant, DataRole, KeyCommand, KeyPolicy, LoginCommand, LoginMethod, LoginRole, SecretCommand,
-    SessionCommand, SessionSelector, SignedRequest, VersionSelector,
+    Action, Command, DataGrant, DataRole, KeyCommand, KeyPolicy, LoginCommand, LoginMethod, LoginRole, NewSession,
+    SecretCommand, SessionCommand, SessionSelector, SignedRequest, VersionSelector,
 };
 use symbolon_protocol::state::login_roles::LoginRoleRecord;
 use symbolon_protocol::state::secrets::DEFAULT_KEY;
@@ -181,7 +181,9 @@ impl<'w> Logins<'w> {
 
     async fn log_in(&self, (record, broker): &Brokered, session: &Client, limit_ms: Option<u64>) -> Result<(), String> {
         let (role, checked, identity) = (record.role.name.clone(), record.requirements(), session.session_key());
-        let open = SessionCommand::Open { role, checked, subject: "job".to_owned(), identity, limit_ms };
+        let mut new = NewSession::new("job", identity);
+        new.limit_ms = limit_ms;
+        let open = SessionCommand::Open { role, checked, sessions: vec![new] };
         broker.change_by(self.world.any_member()?, "log in", || broker.command(open.clone().into())).await.map(drop)
     }
 

@@ -57,9 +57,7 @@ fn tenancy() -> Vec<Command> {
         SessionCommand::Open {
             role: role.clone(),
             checked: digest,
-            subject,
-            identity: SessionKey::of(&identity(120)),
-            limit_ms: None,
+            sessions: vec![crate::command::request::NewSession::new(&subject, SessionKey::of(&identity(120)))],
         }
         .into(),
         SessionCommand::Revoke(SessionSelector::Role(role)).into(),

@@ -193,10 +193,11 @@ pub(crate) fn remember<T: Tables>(
 /// Removes a few expired rows, so that no entry is slow. It writes nothing in a cluster that has no sessions.
 pub(crate) fn sweep<T: Tables>(tables: &mut Overlay<'_, T>, time_ms: u64) -> Result<(), StoreFault> {
     for kind in [Expiring::Session, Expiring::Principal, Expiring::Ended] {
-        if counter(tables, &kind.count())? == 0 {
+        if counter(tables, &kind.count())? == 0 || kind.earliest(tables, 1)?.iter().all(|(at_ms, _)| *at_ms > time_ms) {
             continue;
         }
-        for (at_ms, key) in kind.earliest(tables, limits::FORGET_PER_ENTRY)? {
+        // More than an entry can add.
+        for (at_ms, key) in kind.earliest(tables, limits::LOGINS_PER_REQUEST + limits::FORGET_PER_ENTRY)? {
             if at_ms <= time_ms {
                 expire(tables, kind, (at_ms, &key), time_ms)?;
             }

@@ -4,15 +4,14 @@ use super::*;
 use crate::api::backup::saved::{Provenance, SavedState};
 use crate::base::limits;
 use crate::command::request::{
-    Grant, LoginCommand, LoginMethod, LoginRole, Planned, Role, SessionCommand, SessionKey, SessionSelector,
-    TenantCommand, TimeCommand, TokenRule, VerifiedRequest,
+    Grant, LoginCommand, LoginMethod, LoginRole, NewSession, Planned, Role, SessionCommand, SessionKey,
+    SessionSelector, TenantCommand, TimeCommand, TokenRule, VerifiedRequest,
 };
 use crate::holder::release::{Revisions, Touched};
 use crate::model::payload::Pattern;
 use crate::model::tenant::Tenant;
 use crate::state::access::signing::{Clocks, Standing};
 use crate::state::backup::increment::{Increment, Secrets};
-use crate::state::backup::updates::Updater;
 use crate::state::{login_roles, principals, sessions};
 use ErrorCode::{AlreadyExists, InvalidArgument, PermissionDenied, UnknownClient, WrongState};
 
@@ -59,10 +58,14 @@ impl Cluster {
     }
 
     pub(super) fn log_in(&mut self, by: u16, subject: &str, session: u16) -> Result<(), Refusal> {
+        self.log_in_all(by, &[(subject, session)])
+    }
+
+    fn log_in_all(&mut self, by: u16, logins: &[(&str, u16)]) -> Result<(), Refusal> {
         let checked = login_roles::record(&self.world.tables, &name("ci")).unwrap().unwrap().requirements();
-        let (subject, identity) = (subject.to_owned(), SessionKey::of(&identity(session)));
-        self.ask_about(by, None, SessionCommand::Open { role: name("ci"), checked, subject, identity, limit_ms: None })
-            .map(drop)
+        let sessions =
+            logins.iter().map(|(subject, key)| NewSession::new(subject, SessionKey::of(&identity(*key)))).collect();
+        self.ask_about(by, None, SessionCommand::Open { role: name("ci"), checked, sessions }).map(drop)
     }
 
     fn is_valid(&self, session: u16) -> bool {
@@ -101,8 +104,7 @@ fn a_session_has_its_roles_rights_and_a_broker_has_none() {
     assert_eq!([SESSION, ROOT].map(|taken| code(cluster.log_in(BROKER, "job", taken))), [AlreadyExists; 2]);
 
     let (checked, identity) = (Digest::from_bytes([1; 32]), SessionKey::of(&identity(OTHER)));
-    let misled =
-        SessionCommand::Open { role: name("ci"), checked, subject: "job".to_owned(), identity, limit_ms: None };
+    let misled = SessionCommand::Open { role: name("ci"), checked, sessions: vec![NewSession::new("job", identity)] };
     assert_eq!(code(cluster.ask_about(BROKER, None, misled)), WrongState);
 
     cluster.ask(replace(|role| role.grants.clear())).unwrap();
@@ -127,10 +129,8 @@ fn every_withdrawal_ends_a_session_and_its_children_for_good() {
         (ROOT, Action::RemoveClient { name: name("broker") }.into()),
         (ROOT, replace(|role| role.brokers = [name("root")].into())),
         (ROOT, replace(narrower)),
-        (ROOT, replace(|role| role.tenant = Tenant::new("acme").ok())),
     ] {
         let (mut cluster, key) = Cluster::with_session();
-        cluster.ask(TenantCommand::Add(Tenant::new("acme").unwrap())).unwrap();
         cluster.ask_about(SESSION, None, child(CHILD)).unwrap();
         let (revisions, before) = (Revisions::default(), cluster.world.tables.clone());
         let (_, outcome) = cluster.ask_about(by, None, withdrawal.clone()).unwrap();
@@ -144,6 +144,16 @@ fn every_withdrawal_ends_a_session_and_its_children_for_good() {
         cluster.log_in(BROKER, "job", OTHER).unwrap();
         assert_eq!(cluster.signs(OTHER, key), Ok(()), "{withdrawal:?}");
     }
+}
+
+#[test]
+fn a_role_that_joins_a_tenant_ends_its_sessions_and_stays_confined() {
+    let (mut cluster, _) = Cluster::with_session();
+    cluster.ask(TenantCommand::Add(Tenant::new("acme").unwrap())).unwrap();
+    let join = replace(|role| role.tenant = Tenant::new("acme").ok());
+    assert!(cluster.ask(join.clone()).unwrap().1.needs_barrier(&join));
+    assert!(!cluster.is_valid(SESSION));
+    assert_eq!(code(cluster.ask(replace(|_| ()))), InvalidArgument);
 }
 
 impl Cluster {
@@ -171,13 +181,15 @@ fn a_session_expires_at_the_holder_and_then_leaves_the_tables() {
     let (mut cluster, key) = Cluster::with_session();
     cluster.ask_about(SESSION, None, child(CHILD)).unwrap();
     // State time lags, and a holder keeps what it has looked up.
-    let (state_ms, standing) = (cluster.time_ms, cluster.signing(SESSION, key));
-    let standing = Standing::of(&cluster.world.tables, &standing).unwrap().unwrap();
-    for (now_ms, is_allowed) in [(state_ms + HOUR_MS - 1, true), (state_ms + HOUR_MS, false)] {
-        cluster.time_ms = now_ms;
-        assert_eq!(standing.allows(Clocks { now_ms, state_ms }, &cluster.signing(SESSION, key)).is_ok(), is_allowed);
+    for by in [SESSION, CHILD] {
+        let (state_ms, standing) = (cluster.time_ms, cluster.signing(by, key));
+        let standing = Standing::of(&cluster.world.tables, &standing).unwrap().unwrap();
+        for (now_ms, is_allowed) in [(state_ms + HOUR_MS - 1, true), (state_ms + HOUR_MS, false)] {
+            cluster.time_ms = now_ms;
+            assert_eq!(standing.allows(Clocks { now_ms, state_ms }, &cluster.signing(by, key)).is_ok(), is_allowed);
+        }
+        cluster.time_ms = state_ms;
     }
-    cluster.time_ms = state_ms;
 
     cluster.ask_about(SESSION, None, SessionCommand::Renew(limits::SESSION_MS)).unwrap();
     cluster.wait(24 * HOUR_MS - 1);
@@ -314,6 +326,38 @@ fn a_request_outlives_its_session_and_nobody_behind_it_can_approve() {
 }
 
 #[test]
+fn a_client_does_not_approve_what_its_child_asked_for() {
+    let (mut cluster, key) = Cluster::with_session();
+    cluster.ask(Action::AddToGroup { group: name("leads"), clients: [name("root")].into() }).unwrap();
+    cluster.add_approver("alice", ALICE);
+    cluster.policy("two", r#"@approval("1 of leads") forbid (principal, action == Action::"suspend key", resource);"#);
+    cluster.ask(child(CHILD)).unwrap();
+    let (proposal, _) = cluster.ask_about(CHILD, Some(key), Action::SuspendKey).unwrap();
+    assert_eq!(code(cluster.ask(Action::Approve { proposal })), PermissionDenied);
+    cluster.ask_about(ALICE, None, Action::Approve { proposal }).unwrap();
+}
+
+#[test]
+fn one_request_opens_all_its_sessions_or_none() {
+    let (mut cluster, _) = Cluster::with_session();
+    assert_eq!(code(cluster.log_in_all(BROKER, &[("a", OTHER), ("b", OTHER)])), AlreadyExists);
+    assert!(!cluster.is_valid(OTHER));
+    assert_eq!(code(cluster.log_in_all(BROKER, &[])), InvalidArgument);
+    cluster.log_in_all(BROKER, &[("a", OTHER), ("b", CHILD)]).unwrap();
+    cluster.ask(SessionCommand::Revoke(SessionSelector::Subject(name("ci"), "a".to_owned()))).unwrap();
+    assert_eq!([OTHER, CHILD].map(|session| cluster.is_valid(session)), [false, true]);
+}
+
+#[test]
+fn an_entry_removes_more_expired_sessions_than_it_can_open() {
+    let (mut cluster, _) = Cluster::with_session();
+    let logins: Vec<_> = (140..).take(limits::LOGINS_PER_REQUEST).map(|session| ("job", session)).collect();
+    cluster.log_in_all(BROKER, &logins).unwrap();
+    cluster.wait(HOUR_MS);
+    assert_eq!(cluster.rows(schema::SESSIONS), []);
+}
+
+#[test]
 fn a_schedule_outlives_its_session_but_not_its_role() {
     for (keeps_role, expected) in [(true, KeyState::Suspended), (false, KeyState::Active)] {
         let (mut cluster, key) = Cluster::with_session();
@@ -338,7 +382,7 @@ fn a_later_history_keeps_a_changed_role_out_of_a_restore() {
     assert_eq!(saved.supplement.tenancy.login_roles.len(), 1);
     let after = cluster.history.len() as u64;
     cluster.ask(LoginCommand::RemoveRole(name("ci"))).unwrap();
-    Updater::new(&mut saved.snapshot).with_supplement(&mut saved.supplement).replay(&cluster.history, after);
+    saved.updater().replay(&cluster.history, after);
     assert!(saved.supplement.tenancy.login_roles.is_empty());
 }
 

@@ -2,12 +2,17 @@
 
 use super::sessions::{BROKER, SESSION, role};
 use super::*;
+use crate::api::backup::saved::{Provenance, SavedState};
 use crate::command::request::{
-    DeletionCommand, DeletionRules, Engine, Grant, LoginCommand, LoginRole, Mount, MountCommand, Role, SecretRules,
-    TenantCommand, VerifiedRequest,
+    Availability, CatalogCommand, DeletionCommand, DeletionRules, Engine, EntryChange, Grant, LoginCommand, LoginRole,
+    Mount, MountCommand, Role, SecretRules, TenantCommand, VerifiedRequest,
 };
 use crate::model::suite::KeySuite;
 use crate::model::tenant::Tenant;
+use crate::state::access::policies::can_be_approved;
+use crate::state::access::policy::Approval;
+use crate::state::backup::increment::{Increment, Secrets};
+use crate::state::backup::updates::Updater;
 use crate::state::secrets::header_to_read;
 use crate::state::secrets::metadata::CHECK_AND_SET;
 use crate::state::{decide_right, sessions};
@@ -57,6 +62,15 @@ impl Cluster {
         decide_right(&self.world.tables, &requester.client, &request).unwrap().map_err(|refusal| refusal.code)
     }
 
+    /// The state, and the last entry that it has.
+    fn saved_in_folder(&self) -> (SavedState, u64) {
+        let (origin, full) = (Origin::of(&self.world.tables), Increment::full(&self.world.tables, Secrets::All));
+        (
+            SavedState::of_increment(origin.unwrap(), full.unwrap(), Provenance::Folder).unwrap(),
+            self.history.len() as u64,
+        )
+    }
+
     fn set_rules(&mut self, at: &str, rules: SecretRules) {
         self.ask(SecretCommand::ChangeMetadata { path: path(at), labels: [].into(), rules: Some(rules) }).unwrap();
     }
@@ -81,7 +95,7 @@ fn a_tenant_reaches_nothing_outside_whatever_roles_and_policies_say() {
             (None, Action::ShowKey { name: name(&called) }.into()),
             (None, create_key_with(&format!("{prefix}new"), plan(2, 3), KeyPolicy::default(), None).into()),
             (None, child_key(&format!("{called}/hmac"), key).into()),
-            (None, crate::command::request::CatalogCommand::Remove(name(&called)).into()),
+            (None, CatalogCommand::Remove(name(&called)).into()),
             (None, SecretCommand::Fetch { path: path(&at), version: None }.into()),
             (None, SecretCommand::Delete { path: path(&at), version: None }.into()),
             (None, SecretCommand::ShowDetails(path(&format!("{prefix}absent"))).into()),
@@ -295,22 +309,17 @@ fn a_child_keeps_the_name_of_a_parent_that_a_restore_has_left_out() {
 
 #[test]
 fn no_restore_brings_back_a_version_that_expired_or_was_one_too_many() {
-    use crate::api::backup::saved::{Provenance, SavedState};
-    use crate::state::backup::increment::{Increment, Secrets};
-    use crate::state::backup::updates::Updater;
     let (mut cluster, key) = Cluster::with_data();
     cluster.set_rules(
         "brief",
         SecretRules { max_versions: Some(2), lifetime_ms: Some(HOUR_MS), ..SecretRules::default() },
     );
     cluster.put("brief", key, 1);
-    let (origin, full) = (Origin::of(&cluster.world.tables), Increment::full(&cluster.world.tables, Secrets::All));
-    let mut saved = SavedState::of_increment(origin.unwrap(), full.unwrap(), Provenance::Folder).unwrap();
-    let after = cluster.history.len() as u64;
+    let (mut saved, after) = cluster.saved_in_folder();
     (0..2).for_each(|_| drop(cluster.put("brief", key, 1)));
     cluster.set_rules("brief", SecretRules::default());
     cluster.put("brief", key, 1);
-    Updater::new(&mut saved.snapshot).with_supplement(&mut saved.supplement).replay(&cluster.history, after);
+    saved.updater().replay(&cluster.history, after);
     assert!(saved.snapshot.secrets.by_path[&path("brief")].values.keys().eq(&[2, 3, 4]));
     assert!(saved.supplement.secret_metadata[&path("brief")].expiries.keys().eq(&[2, 3]));
 
@@ -327,4 +336,80 @@ fn an_approver_that_policy_changes_need_cannot_join_a_tenant() {
         .policy("two", r#"@approval("1 of leads") forbid (principal, action == Action::"remove policy", resource);"#);
     let join = TenantCommand::AddClient { name: name("broker"), key: identity(BROKER).public(), tenant: acme() };
     assert_eq!(code(cluster.ask(join)), ErrorCode::LastAdministrator);
+}
+
+#[test]
+fn a_restore_that_lacks_some_rules_prunes_no_version() {
+    let (mut cluster, key) = Cluster::with_data();
+    let keep = |kept| SecretRules { max_versions: Some(kept), ..SecretRules::default() };
+    cluster.set_rules("@kv/own", keep(10));
+    ["@kv/own", "@kv/later"].into_iter().for_each(|at| drop(cluster.put(at, key, 1)));
+    let (mut file, after) = (Snapshot::of(&cluster.world.tables, [key]).unwrap(), cluster.history.len() as u64);
+    let mount = Mount { rules: keep(1), ..Mount::new(name("kv"), Engine::Kv) };
+    cluster.ask(MountCommand::Put { mount, before: None }).unwrap();
+    cluster.set_rules("@kv/later", SecretRules { lifetime_ms: Some(HOUR_MS), ..keep(2) });
+    ["@kv/own", "@kv/later"].into_iter().for_each(|at| drop(cluster.put(at, key, 1)));
+
+    let mut supplement = Default::default();
+    Updater::new(&mut file).with_supplement(&mut supplement, false).replay(&cluster.history, after);
+    assert!(["@kv/own", "@kv/later"].into_iter().all(|at| file.secrets.by_path[&path(at)].values.keys().eq(&[1, 2])));
+    assert_eq!(supplement.tenancy.mounts[&name("kv")].rules, SecretRules::default());
+    assert!(supplement.secret_metadata[&path("@kv/later")].expiries.keys().eq(&[2]));
+}
+
+#[test]
+fn a_restore_restarts_the_lifetime_of_a_version_that_was_enabled_again() {
+    let (mut cluster, key) = Cluster::with_data();
+    let brief = SecretRules { lifetime_ms: Some(HOUR_MS), ..SecretRules::default() };
+    cluster.set_rules("lifted", brief);
+    ["lifted", "limited"].into_iter().for_each(|at| drop(cluster.put(at, key, 1)));
+    let (mut saved, after) = cluster.saved_in_folder();
+    for (at, rules) in [("lifted", SecretRules::default()), ("limited", brief)] {
+        cluster.set_rules(at, rules);
+        let (versions, to) = ([1].into(), Availability::Enabled);
+        cluster.ask(SecretCommand::SetAvailability { path: path(at), versions, to }).unwrap();
+    }
+    saved.updater().replay(&cluster.history, after);
+    assert_eq!(["lifted", "limited"].map(|at| saved.supplement.secret_metadata[&path(at)].expiries.len()), [0, 1]);
+}
+
+#[test]
+fn another_tenants_client_is_no_possible_approver() {
+    let mut cluster = Cluster::with_tenant();
+    let keys = ["acme/release", "shop/release"].map(|called| cluster.create(called, false));
+    cluster.ask(Action::AddToGroup { group: name("leads"), clients: [name("app")].into() }).unwrap();
+    let [own, foreign] = keys.map(|key| {
+        let body = RequestBody::for_test(cluster.id(), identity(ROOT).public(), cluster.time_ms, Action::Sign);
+        let body = RequestBody { key: Some(key), ..body }.widen();
+        let approvals = [Approval {
+            needed: 1,
+            group: name("leads"),
+            requester_counts: false,
+            second_factor: false,
+            within_ms: None,
+        }];
+        can_be_approved(&cluster.world.tables, &name("root"), &approvals.into(), Some(&body)).unwrap()
+    });
+    assert!(own && !foreign);
+}
+
+#[test]
+fn an_alias_is_not_put_over_a_key_that_its_creator_does_not_administer() {
+    let mut cluster = Cluster::with_custodians();
+    let grant = Grant { role: Role::KeyAdmin, keys: "aws/*".to_owned() };
+    cluster.ask(Action::AddClient { name: name("app"), key: identity(APP).public(), grant }).unwrap();
+    cluster.create_for_data("orders", false);
+    let alias = |own: &str| {
+        CatalogCommand::Change(name(&format!("aws/alias/{own}")), EntryChange::default().with_target(name("aws/mine")))
+    };
+    assert_eq!(code(cluster.ask_about(APP, None, alias("orders"))), AlreadyExists);
+    let pin = CatalogCommand::Change(name("aws/alias/orders"), EntryChange::default().with_target(name("orders")));
+    assert_eq!(code(cluster.ask_about(APP, None, pin.clone())), AlreadyExists);
+    let grant = Grant { role: Role::Signer, keys: "orders".to_owned() };
+    cluster.ask(Action::AddClient { name: name("app"), key: identity(APP).public(), grant }).unwrap();
+    cluster.ask_about(APP, None, pin).unwrap();
+    assert_eq!(code(cluster.ask_about(APP, None, alias("orders"))), AlreadyExists);
+    cluster.ask_about(APP, None, alias("cards")).unwrap();
+    cluster.set_state_version(2);
+    cluster.ask_about(APP, None, alias("orders")).unwrap();
 }

@@ -1,0 +1,67 @@
+//! The decision that a hypothetical request would get.
+
+use super::{Principal, SIGN};
+use crate::base::error::{ErrorCode, Refusal};
+use crate::base::table::{StoreFault, Tables, read};
+use crate::command::request::{Action, AsCommand, Command, RequestBody};
+use crate::format::schema::replicated as schema;
+use crate::model::secret::SecretPath;
+use crate::state::access::policy::{Circumstances, Decision, KeyFacts, Subject, is_about_secret};
+use crate::state::records::{self, ClientRecord};
+use crate::state::rules::Rules;
+use crate::state::{Stop, refuse, secrets, split_stop};
+
+/// Answers [`Action::CheckPolicy`]: the decision for a given client, action, key and time, with the attributes of
+/// `body`.
+///
+/// # Errors
+/// Inner: `not_found` or `invalid_argument` for an unknown client, key or action, or a key argument that does not fit
+/// the action. Outer: [`StoreFault`] when the store fails.
+pub fn foresee(
+    tables: &impl Tables,
+    body: &RequestBody<impl AsCommand>,
+) -> Result<Result<Decision, Refusal>, StoreFault> {
+    split_stop(find_decision(tables, &body.widen()))
+}
+
+fn find_decision(tables: &impl Tables, body: &RequestBody<Command>) -> Result<Decision, Stop> {
+    let Command::Action(Action::CheckPolicy { client, action, key, at_ms }) = &body.action else {
+        return refuse(ErrorCode::InvalidArgument, "the request asks for something else than the call");
+    };
+    let Some(client) = read::<ClientRecord>(tables, &schema::client(client))? else {
+        return refuse(ErrorCode::NotFound, format!("there is no client `{client}`"));
+    };
+    let cluster = records::cluster(tables)?;
+    let subject = match (Rules::of(cluster.state_version)?.policies.is_about_key(action), key) {
+        (None, _) => return refuse(ErrorCode::InvalidArgument, format!("policies know no action `{action}`")),
+        (Some(true), None) => return refuse(ErrorCode::InvalidArgument, format!("to {action}, a key is named")),
+        (Some(false), Some(_)) => return refuse(ErrorCode::InvalidArgument, format!("`{action}` is about no key")),
+        (Some(false), None) => Subject::Cluster(cluster.name),
+        (Some(true), Some(name)) => match KeyFacts::named(tables, name)? {
+            KeyFacts { state: None, .. } if action != CREATE => {
+                return refuse(ErrorCode::NotFound, format!("there is no key named `{name}`"));
+            }
+            key => Subject::Key(key),
+        },
+    };
+    let mut circumstances = Circumstances { messages: 1, ..Circumstances::of(body, at_ms.unwrap_or(cluster.time_ms)) };
+    // Assume that the messages have the key's payload type.
+    let signs = match key {
+        Some(name) if action == SIGN => records::key_named(tables, name)?,
+        _ => None,
+    };
+    if let Some(key) = &signs {
+        circumstances.payload = key.policy.content.name();
+    }
+    let path = body.context.get(PATH).map(String::as_str);
+    let secret = path.filter(|_| is_about_secret(action)).map(SecretPath::new).transpose().map_err(Refusal::from)?;
+    let record = secret.as_ref().map(|path| secrets::record(tables, path)).transpose()?.flatten();
+    let secret = secret.as_ref().map(|path| (path, record.as_ref(), circumstances.time_ms));
+    let case = Principal::of(tables, &client)?.case(tables, action, &subject, secret)?;
+    Ok(case.decide_at(&circumstances, path))
+}
+
+/// The only key action for which the key need not exist.
+const CREATE: &str = "create key";
+/// The attribute of a policy check that holds the path of a secret or of a derived key.
+const PATH: &str = "path";
