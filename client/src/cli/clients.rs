@@ -145,6 +145,9 @@ async fn add(context: &Context, args: Add) -> Done {
         }
         // Before the role, so that an interrupted command leaves no client unconfined.
         joined = tenants::join(&client, tenant, &args.name, key).await?;
+        if joined.is_some() {
+            tenants::warn_of_lost_roles(context, &client, tenant, &args.name).await;
+        }
         text = format!("{text}, in tenant {tenant}");
     }
     let request = match args.role {

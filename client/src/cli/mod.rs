@@ -248,7 +248,7 @@ pub(crate) fn main() -> ExitCode {
     };
     let context = Context::new(args.global.connection.resolve(&matches), args.global);
     lint::warnings(&matches).iter().for_each(|warning| context.out.warn(warning));
-    let result = run(&context, args.command);
+    let result = run(&context, args.command).map_err(tenants::explain_confinement);
     context.out.finish(result.err().map(|stop| context.mention_commit(context.explain_ended_session(stop))))
 }
 

@@ -1,5 +1,7 @@
 //! `symbolon tenant`.
 
+use std::collections::BTreeSet;
+
 use clap::Subcommand;
 use symbolon_client::tenants::Tenant;
 use symbolon_client::{AccessChange, Client, Name};
@@ -9,7 +11,7 @@ use symbolon_protocol::identity::PublicKey;
 use super::change::BARRIER_DEADLINE;
 use super::context::{Context, DEADLINE};
 use super::json::logins::{TenantEntry, Tenants};
-use super::out::Done;
+use super::out::{Done, Stop};
 use super::{parse, policies};
 
 #[derive(Debug, Subcommand)]
@@ -87,5 +89,27 @@ pub(super) fn warn_if_outside(context: &Context, tenant: &Tenant, pattern: &str)
         context
             .out
             .warn(&format!("`{pattern}` covers nothing in tenant {tenant}: its names start with `{own}` or `@{own}`"));
+    }
+}
+
+/// Warns of the roles that a client had before it joined a tenant, and that now give it nothing.
+pub(super) async fn warn_of_lost_roles(context: &Context, client: &Client, tenant: &Tenant, name: &Name) {
+    let records = super::clients::all(client).await.unwrap_or_default().into_iter();
+    let on_keys =
+        records.filter(|record| record.name == *name).flat_map(|record| record.grants).map(|grant| grant.keys);
+    let on_data = client.list_data_grants().await.unwrap_or_default().remove(name).into_iter().flatten();
+    for pattern in on_keys.chain(on_data.map(|grant| grant.pattern)).collect::<BTreeSet<_>>() {
+        warn_if_outside(context, tenant, &pattern);
+    }
+}
+
+/// No role helps against a refusal by the tenant's rule, although the usual hint says so.
+pub(super) fn explain_confinement(stop: Stop) -> Stop {
+    match &stop {
+        Stop::Error(error) if error.message().ends_with("outside its tenant") => stop.with_hint_for(
+            ErrorCode::PermissionDenied,
+            "a tenant's keys and secrets start with its name and a slash; `symbolon session show` names the tenant",
+        ),
+        _ => stop,
     }
 }

@@ -97,6 +97,13 @@ def test_replacing_a_role_does_not_free_it_from_its_tenant_by_omission(cluster, 
     assert "only in tenant acme" in cluster.cli("client", "list")
 
 
+def test_confining_a_client_names_the_patterns_that_it_loses(cluster, acme, name):
+    public = f"{cluster.identity(name, ('signer', 'release'), ('secret-reader', 'db/*'), ('auditor', '*'))}.pub"
+    confine = ["client", "add", name, "--public-key", public, "--tenant", "acme", "--role", "broker"]
+    told = run(BIN / "symbolon", *confine, env=cluster.env()).stderr
+    assert "`release` covers nothing" in told and "`db/*` covers nothing" in told and "`*`" not in told
+
+
 def test_through_vault(pair):
     own, other = pair
     calls = [
@@ -177,6 +184,7 @@ def test_through_the_command_line(cluster, acme, shop):
         ["tenant", "list"],
     ):
         assert "permission_denied" in attempt(*command).stderr, command
+    assert "start with its name and a slash" in attempt("key", "create", "orders").stderr
     for listing in ("key", "secret", "catalog"):
         shown = attempt(listing, "list").stdout
         assert "acme/" in shown and "shop/" not in shown and "root-" not in shown, listing
