@@ -17,9 +17,11 @@ CALLERS=10
 log_in() {
   local caller callers=()
   for ((caller = 0; caller < CALLERS; caller++)); do
-    curl -qsS --noproxy '*' --fail --retry 5 --rate "$(($2 * 60 / CALLERS))/m" --json @login \
+    curl -qsS --noproxy '*' --fail --retry 5 --rate "$(($2 * 60 / CALLERS))/m" --json "@login.$caller" \
       "http://$VAULT/v1/auth/approle/login?[1-$(($1 / CALLERS))]" >>"tokens.$caller" &
     callers+=($!)
+    # Spreads the logins evenly: bursts would share requests more easily.
+    sleep "$((1000 / $2))e-3"
   done
   for caller in "${callers[@]}"; do wait "$caller"; done
 }
@@ -37,7 +39,9 @@ cd "$WORK"
 start_agent --broker
 quietly key create release --threshold 2
 quietly login-role add hosts --method approle --broker admin --grant signer=release
-printf '{"role_id": "hosts", "secret_id": "%s"}' "$(symbolon login-role secret-id hosts host --out -)" >login
+for ((caller = 0; caller < CALLERS; caller++)); do
+  printf '{"role_id": "hosts", "secret_id": "%s"}' "$(symbolon login-role secret-id hosts "host$caller" --out -)" >"login.$caller"
+done
 for ((message = 0; message < 1024; message++)); do printf '{"input":"%s"}\n' "$(printf '%032d' "$message" | base64)"; done >bodies
 
 for ((round = 0; round < rounds; round++)); do measure none; done
