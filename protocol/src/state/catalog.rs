@@ -142,23 +142,24 @@ fn implied_key(tables: &impl Tables, alias: &Name) -> Result<Option<KeyRecord>, 
     Ok(is_live.then_some(key))
 }
 
-/// Refuses a target for an alias that stands for the key of its name, unless the requester administers that key,
-/// or sees it and names it as the target.
-fn check_hides_no_key(
+/// The key whose implied alias a command replaces, and the action that this counts as on that key.
+pub(super) fn shadowed_key(
     tables: &impl Tables,
-    cx: &Execution<'_>,
-    alias: &Name,
-    before: Option<&Name>,
-    target: &Name,
-) -> Result<(), Stop> {
-    let Some(key) = implied_key(tables, alias)?.filter(|key| before.is_none_or(|before| *before == key.name)) else {
-        return Ok(());
+    command: &CatalogCommand,
+) -> Result<Option<(KeyRecord, &'static str)>, StoreFault> {
+    let CatalogCommand::Change(alias, EntryChange { target: Some(target), if_exists, .. }) = command else {
+        return Ok(None);
     };
-    let verb = if *target == key.name { "show key" } else { "set key policy" };
-    if Viewer::of(tables, cx.client, cx.body())?.is_permitted(tables, verb, key.name.as_str())? {
-        return Ok(());
+    let before = entry(tables, alias)?;
+    if if_exists.is_some_and(|must_exist| must_exist != before.is_some()) {
+        return Ok(None);
     }
-    refuse(ErrorCode::AlreadyExists, format!("`{alias}` stands for the key of that name"))
+    let before = before.and_then(|before| before.target);
+    let key = implied_key(tables, alias)?.filter(|key| before.is_none_or(|before| before == key.name));
+    Ok(key.map(|key| {
+        let verb = if *target == key.name { "show key" } else { "set key policy" };
+        (key, verb)
+    }))
 }
 
 impl Handler for CatalogCommand {
@@ -176,9 +177,6 @@ impl Handler for CatalogCommand {
                 return refuse(ErrorCode::AlreadyExists, format!("the catalog has an entry `{name}`"));
             }
             _ => {}
-        }
-        if let Some(target) = change.and_then(|change| change.target.as_ref()) {
-            check_hides_no_key(tables, cx, name, before.as_ref().and_then(|before| before.target.as_ref()), target)?;
         }
         match change {
             Some(change) => store(tables, &Entry::changed(before, name, change, cx.cluster.time_ms))?,

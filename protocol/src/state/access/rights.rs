@@ -32,7 +32,7 @@ use crate::state::keys::{ceremonies, deletion};
 use crate::state::records::{self, ClientRecord, KeyRecord};
 use crate::state::rules::Rules;
 use crate::state::secrets::{self, SecretRecord};
-use crate::state::{Stop, refuse, split_stop};
+use crate::state::{Stop, catalog, refuse, split_stop};
 
 /// The only action that has a payload type.
 const SIGN: &str = "sign";
@@ -337,7 +337,28 @@ fn check_policies(
         approvals.append(&mut case.judge_at(circumstances, command.policy_path())?);
     }
     approvals.append(&mut backups::approvals(tables, client, body, circumstances)?);
+    approvals.append(&mut alias_approvals(tables, client, command, circumstances)?);
     Ok(approvals)
+}
+
+/// The approvals needed to replace a key's implied alias. To a client without that right, the alias is already taken.
+fn alias_approvals(
+    tables: &impl Tables,
+    client: &ClientRecord,
+    command: &Command,
+    circumstances: &Circumstances<'_>,
+) -> Result<BTreeSet<Approval>, Stop> {
+    let Command::Catalog(command) = command else { return Ok(BTreeSet::new()) };
+    let (Some(alias), Some((key, verb))) = (command.changes(), catalog::shadowed_key(tables, command)?) else {
+        return Ok(BTreeSet::new());
+    };
+    let case = Principal::of(tables, client)?.case_on_key(verb, &Subject::Key(KeyFacts::of(tables, key)?))?;
+    match case.judge(circumstances) {
+        Err(refusal) if refusal.code == ErrorCode::PermissionDenied => {
+            refuse(ErrorCode::AlreadyExists, format!("`{alias}` stands for the key of that name"))
+        }
+        judged => Ok(judged?),
+    }
 }
 
 /// The approvals that an earlier request needs now, assuming that it had a second factor. Empty if it is denied.

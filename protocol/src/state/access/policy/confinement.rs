@@ -5,8 +5,8 @@ use crate::command::request::Role;
 use crate::model::login::{LOGIN_GROUP_PREFIX, SESSIONS_GROUP};
 use crate::model::tenant::Tenant;
 
-/// Their names in decisions.
-pub(super) const TENANT: &str = "role:tenant";
+/// The name, in decisions and refusals, of the rule that confines a tenant.
+pub const TENANT: &str = "role:tenant";
 pub(super) const SESSION: &str = "role:session";
 
 /// What binds one client, action and subject.

@@ -26,6 +26,7 @@ use crate::state::rules::{NEWEST, Rules};
 pub use self::approval::Approval;
 pub(crate) use self::cedar::Dialect;
 use self::confinement::Confinement;
+pub use self::confinement::TENANT as TENANT_RULE;
 pub use self::facts::{Asker, Circumstances, Subject, verb};
 pub use self::text::Fault;
 pub use crate::format::v1::key_facts::KeyFacts;

@@ -15,7 +15,7 @@ use crate::state::backup::increment::{Increment, Secrets};
 use crate::state::backup::updates::Updater;
 use crate::state::secrets::header_to_read;
 use crate::state::secrets::metadata::CHECK_AND_SET;
-use crate::state::{decide_right, sessions};
+use crate::state::{catalog, decide_right, sessions};
 use ErrorCode::{AlreadyExists, InvalidArgument, PermissionDenied, WrongState};
 
 fn acme() -> Tenant {
@@ -412,4 +412,21 @@ fn an_alias_is_not_put_over_a_key_that_its_creator_does_not_administer() {
     cluster.ask_about(APP, None, alias("cards")).unwrap();
     cluster.set_state_version(2);
     cluster.ask_about(APP, None, alias("orders")).unwrap();
+}
+
+#[test]
+fn an_alias_over_a_key_needs_the_approvals_of_that_key() {
+    let mut cluster = Cluster::with_custodians();
+    cluster.create_for_data("orders", false);
+    cluster.add_approver("app", APP);
+    let on_orders = r#"action == Action::"set key policy", resource) when { resource.name == "orders" };"#;
+    cluster.policy("two", &format!(r#"@approval("1 of leads") forbid (principal, {on_orders}"#));
+    let alias = name("aws/alias/orders");
+    let target = |cluster: &Cluster| Some(catalog::all(&cluster.world.tables).unwrap().remove(&alias)?.target);
+
+    let redirect = CatalogCommand::Change(alias.clone(), EntryChange::default().with_target(name("aws/mine")));
+    let (proposal, _) = cluster.ask_about(ROOT, None, redirect).unwrap();
+    assert_eq!(target(&cluster), None);
+    cluster.ask_about(APP, None, Action::Approve { proposal }).unwrap();
+    assert_eq!(target(&cluster), Some(Some(name("aws/mine"))));
 }
