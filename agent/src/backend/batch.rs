@@ -122,7 +122,7 @@ impl Operation for LogIn {
 
     const MAX_ITEMS: usize = LOGINS_PER_REQUEST;
     const MAX_BYTES: usize = REQUEST_BODY_BYTES / 2;
-    const PACE: Option<Duration> = Some(Duration::from_millis(80));
+    const PACE: Option<Duration> = Some(Duration::from_millis(125));
 
     /// A login that met earlier requirements must not be sent under today's.
     fn context((checked, _): &Self::Input) -> Digest {
@@ -247,5 +247,32 @@ impl<O: Operation> Batcher<O> {
 
     fn queues(&self) -> MutexGuard<'_, HashMap<Lane<O>, Queue<O>>> {
         self.queues.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use symbolon_protocol::identity::{Identity, PublicKey};
+    use symbolon_protocol::request::{LoginMethod, LoginRole, SessionKey};
+    use symbolon_protocol::wire::decode;
+
+    use super::*;
+
+    /// A login that was checked while the subject's secret id had this hash.
+    fn login(secret_id: u8) -> <LogIn as Operation>::Input {
+        let role = LoginRole::new(Name::new("hosts").unwrap(), LoginMethod::AppRole);
+        let secret_ids = BTreeMap::from([("host".to_owned(), Digest::from_bytes([secret_id; 32]))]);
+        let record = [encode(&role), encode(&secret_ids), encode(&1_u64), encode(&BTreeMap::<PublicKey, u64>::new())];
+        let key = SessionKey::of(&Identity::from_seed(&[secret_id; 32]));
+        (Arc::new(decode(&record.concat()).unwrap()), NewSession::new("host", key))
+    }
+
+    #[test]
+    fn logins_that_met_different_requirements_share_no_request() {
+        assert_eq!(LogIn::context(&login(1)), LogIn::context(&login(1)));
+        assert_ne!(LogIn::context(&login(1)), LogIn::context(&login(2)));
     }
 }

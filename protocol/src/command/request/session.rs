@@ -109,14 +109,10 @@ impl Area for SessionCommand {
                 ErrorCode::InvalidArgument,
                 format!("a request opens 1 to {LOGINS_PER_REQUEST} sessions"),
             )),
-            Self::Open { sessions, .. } => {
-                sessions.iter().try_for_each(|NewSession { subject, identity, limit_ms }| {
-                    check_subject(subject).and(limit_ms.map_or(Ok(()), check_lifetime)).and_then(|()| identity.check())
-                })
-            }
-            Self::OpenChild { identity, ttl_ms, max_ttl_ms } => {
-                check_lifetime(*ttl_ms).and(check_lifetime(*max_ttl_ms)).and_then(|()| identity.check())
-            }
+            Self::Open { sessions, .. } => sessions.iter().try_for_each(|NewSession { subject, limit_ms, .. }| {
+                check_subject(subject).and(limit_ms.map_or(Ok(()), check_lifetime))
+            }),
+            Self::OpenChild { ttl_ms, max_ttl_ms, .. } => check_lifetime(*ttl_ms).and(check_lifetime(*max_ttl_ms)),
             Self::Renew(ttl_ms) => check_lifetime(*ttl_ms),
             Self::Revoke(SessionSelector::Subject(_, subject)) => check_subject(subject),
             Self::CheckOwn { actions, .. } if actions.len() > MAX_ACTIONS => {

@@ -20,7 +20,7 @@ use crate::base::identity::PublicKey;
 use crate::base::limits;
 use crate::base::table::{Overlay, StoreFault, Tables, paged};
 use crate::base::wire::{decode, encode};
-use crate::command::request::{Command, NewSession, RequestBody, SessionCommand, SessionSelector};
+use crate::command::request::{Command, NewSession, RequestBody, SessionCommand, SessionKey, SessionSelector};
 use crate::format::schema::replicated as schema;
 use crate::model::change::Change;
 use crate::model::tenant::Tenant;
@@ -195,10 +195,11 @@ pub(crate) fn admit(
 fn open<T: Tables>(
     tables: &mut Overlay<'_, T>,
     cx: &Execution<'_>,
-    (identity, owner, origin): (PublicKey, Owner, Origin),
+    (key, owner, origin): (&SessionKey, Owner, Origin),
     (ttl_ms, max_ttl_ms): (u64, u64),
 ) -> Result<Change, Stop> {
-    let (opened_ms, ttl_ms) = (cx.cluster.time_ms, ttl_ms.min(max_ttl_ms));
+    key.check()?;
+    let (identity, opened_ms, ttl_ms) = (key.public, cx.cluster.time_ms, ttl_ms.min(max_ttl_ms));
     let session = SessionRecord {
         identity,
         principal: owner.id()?,
@@ -295,7 +296,7 @@ impl Handler for SessionCommand {
                 for NewSession { subject, identity, limit_ms } in sessions {
                     let max_ttl_ms = limit_ms.map_or(record.role.max_ttl_ms, |ms| ms.min(record.role.max_ttl_ms));
                     let ttl_ms = limit_ms.unwrap_or(record.role.ttl_ms);
-                    let who = (identity.public, Owner::subject(&record, subject), Origin::Broker(cx.client.key));
+                    let who = (identity, Owner::subject(&record, subject), Origin::Broker(cx.client.key));
                     open(tables, cx, who, (ttl_ms, max_ttl_ms))?;
                 }
                 Ok(Change::Session)
@@ -305,15 +306,10 @@ impl Handler for SessionCommand {
             }
             (Self::OpenChild { identity, ttl_ms, max_ttl_ms }, Some((_, parent))) => {
                 let max_ttl_ms = parent.limit_ms.saturating_sub(cx.cluster.time_ms).min(*max_ttl_ms);
-                open(
-                    tables,
-                    cx,
-                    (identity.public, parent.owner, Origin::Parent(parent.identity)),
-                    (*ttl_ms, max_ttl_ms),
-                )
+                open(tables, cx, (identity, parent.owner, Origin::Parent(parent.identity)), (*ttl_ms, max_ttl_ms))
             }
             (Self::OpenChild { identity, ttl_ms, max_ttl_ms }, None) => {
-                open(tables, cx, (identity.public, Owner::client(cx.client), Origin::Owner), (*ttl_ms, *max_ttl_ms))
+                open(tables, cx, (identity, Owner::client(cx.client), Origin::Owner), (*ttl_ms, *max_ttl_ms))
             }
             (Self::Renew(ttl_ms), Some((record, session))) => {
                 let expires_ms = cx.cluster.time_ms.saturating_add(*ttl_ms).min(session.limit_ms);

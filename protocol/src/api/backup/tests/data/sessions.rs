@@ -84,7 +84,7 @@ impl Cluster {
         standing.and_then(|standing| standing.allows(clocks, &request).map(drop)).map_err(|refusal| refusal.code)
     }
 
-    fn add_approver(&mut self, client: &str, number: u16) {
+    pub(super) fn add_approver(&mut self, client: &str, number: u16) {
         let grant = Grant { role: Role::Auditor, keys: "*".to_owned() };
         self.ask(Action::AddClient { name: name(client), key: identity(number).public(), grant }).unwrap();
         self.ask(Action::AddToGroup { group: name("leads"), clients: [name(client)].into() }).unwrap();
