@@ -9,10 +9,12 @@
 //! before. A public key that was certified once is remembered for as long as the process lives: no later certificate of the
 //! same version may name another.
 
+mod key;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex};
 
 use symbolon_files::input::read_lines;
 use symbolon_files::output::Output;
@@ -20,16 +22,16 @@ use symbolon_protocol::certificate::{CertificateCore, CertificateError, KeyCerti
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::id::{ClusterId, Digest, KeyId, KeyVersion, Name, NodeId};
-use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::internal::backup::staged_refusal;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::limits::TICKET_BYTES;
 use symbolon_protocol::membership::{Followed, JoinTicket, Link as SignedLink, Membership};
-use symbolon_protocol::purpose::KeyPurpose;
 use symbolon_protocol::state::view::{KeyView, VersionView};
-use symbolon_protocol::suite::{KeySuite, VerifyingKey};
+use symbolon_protocol::suite::VerifyingKey;
 use symbolon_protocol::wire::{Wire, decode};
 
+pub(crate) use self::key::not_ed25519;
+pub use self::key::{AnyCertified, Certified, VerifiedKey};
 use crate::lock;
 
 /// Certificates that are remembered as proven; then the memory starts anew.
@@ -44,137 +46,6 @@ const VERSION_FILE: &str = "membership";
 const MEMBERSHIP: &str = "membership";
 /// Marks a refusal over a certificate that does not have all of its votes yet.
 const INCOMPLETE: &str = "incomplete";
-
-/// A version of a key whose certificate was checked.
-#[derive(Debug, Clone)]
-pub struct Certified<K = PublicKey> {
-    /// What the members voted for.
-    pub core: CertificateCore,
-    /// Its digest.
-    pub digest: Digest,
-    /// The public key.
-    pub public_key: K,
-}
-
-/// [`Certified`] for a key of any suite.
-pub type AnyCertified = Certified<VerifyingKey>;
-
-impl AnyCertified {
-    /// The same, if the key is a plain Ed25519 key.
-    pub(crate) fn ed25519(&self) -> Option<Certified> {
-        Some(Certified { core: self.core.clone(), digest: self.digest, public_key: self.public_key.ed25519()? })
-    }
-}
-
-/// The refusal of a function whose result has room for Ed25519 values only.
-pub(crate) fn not_ed25519(name: &Name, suite: KeySuite, instead: &str) -> Refusal {
-    Refusal::new(
-        ErrorCode::Unsupported,
-        format!("key `{name}` has suite {suite}, and this call is for ed25519: use `{instead}`"),
-    )
-}
-
-/// A key as a node showed it, with the versions whose certificate was checked. States, tags and dates are the node's word.
-///
-/// [`VerifiedKey::certified`], `public_key`, `current` and `active` know only Ed25519 keys. Their `any_` forms, and
-/// [`VerifiedKey::verifying_key`], work for every suite.
-#[derive(Debug, Clone)]
-pub struct VerifiedKey {
-    /// What the node showed.
-    pub view: KeyView,
-    /// Index of the state that it was read from.
-    pub index: u64,
-    /// State time of the reading, milliseconds since 1970.
-    pub time_ms: u64,
-    certified: BTreeMap<KeyVersion, AnyCertified>,
-    ed25519: OnceLock<BTreeMap<KeyVersion, Certified>>,
-}
-
-impl VerifiedKey {
-    /// What the key is for. Its id says so, and every certificate binds the id.
-    #[must_use]
-    pub fn purpose(&self) -> KeyPurpose {
-        self.view.id.purpose()
-    }
-    /// How the key signs. Its id says so too.
-    #[must_use]
-    pub fn suite(&self) -> KeySuite {
-        self.view.id.suite()
-    }
-    /// A version that is certified.
-    #[must_use]
-    pub fn any_certified(&self, version: KeyVersion) -> Option<&AnyCertified> {
-        self.certified.get(&version)
-    }
-    /// The public key of a version; none unless it is certified.
-    #[must_use]
-    pub fn verifying_key(&self, version: KeyVersion) -> Option<&VerifyingKey> {
-        self.any_certified(version).map(|certified| &certified.public_key)
-    }
-    /// The certified current version.
-    #[must_use]
-    pub fn any_current(&self) -> Option<&AnyCertified> {
-        self.any_certified(self.view.current?)
-    }
-    /// The certified current version, unless it is suspended, expired or revoked.
-    #[must_use]
-    pub fn any_active(&self) -> Option<&AnyCertified> {
-        self.any_current()
-            .filter(|current| self.view.version(current.core.version).is_some_and(|v| v.state == KeyState::Active))
-    }
-    /// [`VerifiedKey::any_certified`] for an Ed25519 key.
-    #[must_use]
-    pub fn certified(&self, version: KeyVersion) -> Option<&Certified> {
-        let narrow = || self.certified.iter().filter_map(|(version, any)| Some((*version, any.ed25519()?))).collect();
-        self.ed25519.get_or_init(narrow).get(&version)
-    }
-    /// [`VerifiedKey::verifying_key`] for an Ed25519 key.
-    #[must_use]
-    pub fn public_key(&self, version: KeyVersion) -> Option<PublicKey> {
-        self.verifying_key(version)?.ed25519()
-    }
-    /// [`VerifiedKey::any_current`] for an Ed25519 key.
-    #[must_use]
-    pub fn current(&self) -> Option<&Certified> {
-        self.certified(self.any_current()?.core.version)
-    }
-    /// [`VerifiedKey::any_active`] for an Ed25519 key.
-    #[must_use]
-    pub fn active(&self) -> Option<&Certified> {
-        self.certified(self.any_active()?.core.version)
-    }
-    /// The same with a newer certificate of one version.
-    pub(crate) fn with(&self, certified: AnyCertified) -> Self {
-        let mut key = Self { ed25519: OnceLock::new(), ..self.clone() };
-        key.certified.insert(certified.core.version, certified);
-        key
-    }
-    /// Whether a version is certified with the shares that it has now. Right after they changed the certificate is the one
-    /// before, and who holds them is the node's word.
-    #[must_use]
-    pub fn is_settled(&self, version: KeyVersion) -> bool {
-        let shares = self.view.version(version).and_then(|shown| shown.shares.as_ref());
-        let certified = self.any_certified(version).map(|certified| certified.core.epoch);
-        certified.is_some() && shares.is_none_or(|shares| Some(shares.epoch) <= certified)
-    }
-    /// Demands the certificate of the shares that a version has now.
-    pub(crate) fn demand_settled(&self, version: KeyVersion) -> Result<(), Refusal> {
-        self.demand(version)?;
-        if self.is_settled(version) {
-            return Ok(());
-        }
-        let name = &self.view.name;
-        Err(incomplete(format!("shows new shares of version {version} of key `{name}` that are not certified yet")))
-    }
-    /// Demands the certificate of a version.
-    pub(crate) fn demand(&self, version: KeyVersion) -> Result<(), Refusal> {
-        if self.certified.contains_key(&version) {
-            return Ok(());
-        }
-        let name = &self.view.name;
-        Err(incomplete(format!("shows no complete certificate for version {version} of key `{name}`")))
-    }
-}
 
 /// A certificate that does not have all of its votes yet, which passes by itself, or is kept back, which does not.
 fn incomplete(message: String) -> Refusal {
@@ -364,7 +235,7 @@ impl Trust {
                 Err(Flaw::False(refusal)) => return Err(refusal),
             }
         }
-        Ok(VerifiedKey { view, index, time_ms, certified, ed25519: OnceLock::new() })
+        Ok(VerifiedKey::new(view, index, time_ms, certified))
     }
 
     fn check_version(

@@ -215,28 +215,42 @@ async fn list(backend: &Backend, namespace: &Namespace<'_>) -> Result<Value> {
     Ok(all.into())
 }
 
+/// Whether a KV mount is recorded below `first`, the first segment of a path and its slash.
+fn has_neighbour(place: &Place, first: &str) -> bool {
+    place.page.mounts.iter().any(|mount| mount.engine == Engine::Kv && mount.path.as_str().starts_with(first))
+}
+
+/// Whether a path names secrets from before a mount or tenant was recorded over it. Those stay within reach.
+async fn is_older(
+    backend: &Backend,
+    namespace: &Namespace<'_>,
+    own: &[&str],
+    place: &Place,
+    first: &str,
+) -> Result<bool> {
+    let path = if place.page.is_strict {
+        let is_named_like_tenant = namespace.len() == 0 || namespace.prefix().strip_suffix('/') == own.first().copied();
+        (place.page.is_tenant && is_named_like_tenant && place.recorded().is_none()).then(|| own.join("/"))
+    } else {
+        let is_shadowed = place.recorded().map_or(has_neighbour(place, first), |mount| mount.engine != Engine::Kv);
+        is_shadowed.then(|| place.path.clone())
+    };
+    match path.filter(|_| place.reserved.is_none()) {
+        Some(path) if own.len() == 1 => place.has_loose_secret(backend, &path).await,
+        // A longer folder may be meant as the mount, and the command would then drop all but its first segment.
+        Some(path) => kv::is_visible(backend, &format!("@{path}")).await,
+        None => Ok(false),
+    }
+}
+
 /// How `vault kv` finds where a mount ends. It builds its path from the answer, also when it was given the mount.
 async fn look_up(backend: &Backend, namespace: &Namespace<'_>, own: &[&str], place: &Place) -> Result<Reply> {
     let first = format!("{}{}/", namespace.prefix(), own.first().unwrap_or(&""));
-    let is_neighbour = |mount: &Mount| mount.engine == Engine::Kv && mount.path.as_str().starts_with(&first);
-    let has_neighbour = place.page.mounts.iter().any(is_neighbour);
-    let is_shadowed = place.recorded().map_or(has_neighbour, |mount| mount.engine != Engine::Kv);
-    let is_named_like_tenant =
-        place.page.is_tenant && (namespace.len() == 0 || namespace.prefix().strip_suffix('/') == own.first().copied());
-    // Secrets from before a mount or tenant was recorded stay within reach. Any other path may be a mistyped mount.
-    let older = match place.page.is_strict {
-        true => (is_named_like_tenant && place.recorded().is_none()).then(|| own.join("/")),
-        false => is_shadowed.then(|| place.path.clone()),
-    };
-    let is_older = match older.filter(|_| place.reserved.is_none()) {
-        Some(path) if own.len() == 1 => place.has_loose_secret(backend, &path).await?,
-        // A longer folder may be meant as the mount, and the command would then drop all but its first segment.
-        Some(path) => kv::is_visible(backend, &format!("@{path}")).await?,
-        None => false,
-    };
+    let is_older = is_older(backend, namespace, own, place, &first).await?;
     let (mut found, path) = match place.mount().filter(|_| !is_older) {
         Some(mount) => (shown(&mount), format!("{}/", mount.path)),
-        None if (place.page.is_strict || has_neighbour) && !is_older => {
+        // Probably a mistyped mount.
+        None if (place.page.is_strict || has_neighbour(place, &first)) && !is_older => {
             return Err(Error::new(
                 403,
                 format!("preflight capability check returned 403: no mount has this path; {ENABLE}"),

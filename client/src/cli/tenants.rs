@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use clap::Subcommand;
 use symbolon_client::tenants::Tenant;
 use symbolon_client::{AccessChange, Client, Name};
-use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::error::{Detail, ErrorCode};
 use symbolon_protocol::identity::PublicKey;
+use symbolon_protocol::policy::TENANT_RULE;
 
 use super::change::BARRIER_DEADLINE;
 use super::context::{Context, DEADLINE};
@@ -105,8 +106,10 @@ pub(super) async fn warn_of_lost_roles(context: &Context, client: &Client, tenan
 
 /// No role helps against a refusal by the tenant's rule, although the usual hint says so.
 pub(super) fn explain_confinement(stop: Stop) -> Stop {
+    let is_tenant_rule =
+        |policies: &Detail| matches!(policies, Detail::List(names) if names.iter().any(|name| name == TENANT_RULE));
     match &stop {
-        Stop::Error(error) if error.message().ends_with("outside its tenant") => stop.with_hint_for(
+        Stop::Error(error) if error.details().get("policies").is_some_and(is_tenant_rule) => stop.with_hint_for(
             ErrorCode::PermissionDenied,
             "a tenant's keys and secrets start with its name and a slash; `symbolon session show` names the tenant",
         ),

@@ -4,7 +4,7 @@ import hvac
 import pytest
 from hvac.exceptions import Forbidden, InvalidRequest
 
-from harness import wait_for
+from harness import BIN, run, wait_for
 from login_support import KEY, TEXT, assert_denied, child_of, decrypt, encrypt, log_in
 
 
@@ -92,6 +92,8 @@ def test_records_show_the_subject(cluster, role, vault):
     wait_for("the record", lambda: f"{role}:job-1" in uses("--key", KEY))
     assert uses("--client", f"{role}:job-1") == {f"{role}:job-1"}
     assert uses("--client", f"{role}:job-2") == set()
+    mistyped = run(BIN / "symbolon", "audit", "log", "--client", "typo:job-1", env=cluster.env())
+    assert "there is no login role `typo`" in mistyped.stderr
     assert len(cluster.json("audit", "log", "--client", f"{role}:job-1")["entries"]) == 1
 
 

@@ -306,25 +306,32 @@ pub(super) async fn scan(backend: &Backend, prefix: &str, mut visit: impl FnMut(
 
 async fn list(backend: &Backend, folder: &str) -> Result<Reply> {
     let prefix = if folder.is_empty() || folder.ends_with('/') { folder.to_owned() } else { format!("{folder}/") };
-    // Under `strict-mounts`, a tool that deletes all that it finds in a mount must not find the other mounts.
-    let mut inner = Vec::new();
-    if let Some((first, _)) = prefix.strip_prefix('@').and_then(|path| path.split_once('/')) {
-        let page = backend.mounts(first, Age::Recent).await?;
-        inner = super::mounts::kv_prefixes(&page, first);
-        inner.retain(|mount| page.is_strict && !prefix.starts_with(mount));
-    }
-    let mut names = BTreeSet::new();
+    let (hidden, mut names) = (other_mounts(backend, &prefix).await?, BTreeSet::new());
     let note_child = |path: &str| {
-        let own = path.strip_prefix(&prefix).filter(|_| !inner.iter().any(|mount| path.starts_with(mount)));
+        let own = path.strip_prefix(&prefix).filter(|_| !hidden.iter().any(|mount| is_in_mount(path, mount)));
         names.extend(own.and_then(|rest| rest.split_inclusive('/').next()).map(str::to_owned));
         true
     };
     let has_more = !scan(backend, &prefix, note_child).await?;
-    let is_mount = |name: &String| prefix.is_empty() && name.starts_with('@') && name.ends_with('/');
-    if names.iter().any(is_mount) && backend.mounts(Engine::Kv.default_path(), Age::Recent).await?.is_strict {
-        names.retain(|name| !is_mount(name));
-    }
     listing(names, has_more)
+}
+
+/// The prefixes of the mounts that a listing of a folder leaves out. Under `strict-mounts`, a tool that deletes all that it
+/// finds in one mount must not find another's secrets.
+async fn other_mounts(backend: &Backend, folder: &str) -> Result<Vec<String>> {
+    let first = match folder.strip_prefix('@').and_then(|path| path.split_once('/')) {
+        Some((first, _)) => first,
+        None if folder.is_empty() => Engine::Kv.default_path(),
+        None => return Ok(Vec::new()),
+    };
+    let page = backend.mounts(first, Age::Recent).await?;
+    let mut mounts = if folder.is_empty() { vec!["@".to_owned()] } else { super::mounts::kv_prefixes(&page, first) };
+    mounts.retain(|mount| page.is_strict && !folder.starts_with(mount));
+    Ok(mounts)
+}
+
+fn is_in_mount(path: &str, prefix: &str) -> bool {
+    path.starts_with(prefix) && path.contains('/')
 }
 
 #[cfg(test)]

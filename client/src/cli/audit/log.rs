@@ -5,6 +5,7 @@ use std::time::Duration;
 use symbolon_client::{Client, Name, now_ms};
 use symbolon_protocol::audit::event::Filter;
 use symbolon_protocol::audit::question::{LogLine, Page, UsageLine};
+use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::limits;
 
 use crate::cli::context::{Context, DEADLINE};
@@ -135,7 +136,8 @@ impl Line for UsageLine {
 
 pub(crate) async fn run(context: &Context, args: Args) -> Done {
     let client = context.client(DEADLINE).await?;
-    if args.client.as_ref().is_some_and(|client| client.contains(':')) {
+    if let Some((role, _)) = args.client.as_ref().and_then(|client| client.split_once(':')) {
+        warn_if_unknown_role(context, &client, role).await;
         context.out.note(&format!(
             "this covers live sessions, and the last {} that ended within 30 days: `--action open-session` gives the ids of older ones",
             limits::ENDED_SESSIONS
@@ -156,6 +158,17 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
     }
     let entry = |line: &LogLine| json::LogEntry::new(&client, &line.record, line.client.as_ref(), line.key.as_ref());
     finish(context, &args, &json::Log { entries: shown.iter().map(entry).collect() })
+}
+
+/// Only a warning, since the sessions of a removed role keep their records.
+async fn warn_if_unknown_role(context: &Context, client: &Client, role: &str) {
+    let exists = match Name::new(role) {
+        Ok(name) => !client.login_role(&name).await.is_err_and(|error| error.code() == ErrorCode::NotFound),
+        Err(_) => false,
+    };
+    if !exists {
+        context.out.warn(&format!("there is no login role `{}`: see `symbolon login-role list`", role.escape_debug()));
+    }
 }
 
 /// In JSON all entries are one document, unless they go on for ever.

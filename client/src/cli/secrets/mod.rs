@@ -105,7 +105,7 @@ fn with_hint(error: Error) -> Error {
         ErrorCode::WrongState => {
             "`symbolon secret history PATH` shows the versions and their keys, and `symbolon key show KEY` a key's state"
         }
-        ErrorCode::InvalidArgument if error.message().starts_with(CHECK_AND_SET) => {
+        ErrorCode::InvalidArgument if error.details().contains_key(CHECK_AND_SET) => {
             "add --if-latest with the highest version that `symbolon secret history PATH` shows, or 0 for a new secret"
         }
         ErrorCode::VerificationFailed => {

@@ -46,8 +46,8 @@ pub struct SavedState {
     pub provenance: Provenance,
     /// What followed it, if its dealer chose an earlier state than the newest.
     pub later: Option<LaterChanges>,
-    /// Whether the supplement was saved with the snapshot.
-    is_supplemented: bool,
+    /// Whether the supplement has all rules of secrets and mounts. That of a backup file has none.
+    has_secret_rules: bool,
     staged: BTreeMap<KeyId, (KeyVersion, SavedVersion)>,
     /// What it knows of and does not bring back.
     losses: Vec<String>,
@@ -60,7 +60,7 @@ impl From<Source> for SavedState {
             omitted: signed.manifest.omitted,
         });
         let (supplement, staged, losses) = Default::default();
-        Self { origin, snapshot, supplement, provenance, later: None, is_supplemented: false, staged, losses }
+        Self { origin, snapshot, supplement, provenance, later: None, has_secret_rules: false, staged, losses }
     }
 }
 
@@ -105,7 +105,7 @@ impl SavedState {
             supplement,
             provenance,
             later: None,
-            is_supplemented: true,
+            has_secret_rules: true,
             staged: all_staged,
             losses,
         })
@@ -113,7 +113,7 @@ impl SavedState {
 
     /// An updater for the snapshot and its supplement.
     pub fn updater(&mut self) -> Updater<'_> {
-        Updater::new(&mut self.snapshot).with_supplement(&mut self.supplement, self.is_supplemented)
+        Updater::new(&mut self.snapshot).with_supplement(&mut self.supplement, self.has_secret_rules)
     }
 
     /// Lists what is lost and undone, and reserves the names of the keys that this state lacks.

@@ -17,6 +17,7 @@ use crate::command::request::{Action, Command, LoginCommand, SecretCommand, Sign
 use crate::format::schema::replicated as schema;
 use crate::model::change::Change;
 use crate::model::secret::SecretPath;
+use crate::model::tenant::Tenant;
 use crate::state::audit::log_key;
 use crate::state::handler::Execution;
 use crate::state::keys::ceremonies::{self, Spoken};
@@ -280,7 +281,8 @@ fn counts(approval: &Approval, groups: &BTreeSet<Name>, is_requester: bool) -> b
 fn groups_of(tables: &impl Tables, client: &PublicKey, record: &ProposalRecord) -> Result<BTreeSet<Name>, StoreFault> {
     let Some(client) = records::client_of(tables, client)? else { return Ok(BTreeSet::new()) };
     let groups = read(tables, &schema::groups(&client.name))?.unwrap_or_default();
-    let counts = may_vote(tables, (&client.name, &groups), Some(&record.request.unverified_body()?))?;
+    let is_in_tenant = Tenant::of_groups(&groups).next().is_some();
+    let counts = !is_in_tenant || may_vote(tables, (&client.name, &groups), Some(&record.request.unverified_body()?))?;
     Ok(if counts { groups } else { BTreeSet::new() })
 }
 

@@ -21,7 +21,7 @@ pub struct Updater<'a> {
     pub(crate) snapshot: &'a mut Snapshot,
     supplement: Option<&'a mut Supplement>,
     /// Whether the supplement has all rules of secrets and mounts. That of a backup file has none.
-    knows_secret_rules: bool,
+    has_secret_rules: bool,
     changes: Vec<String>,
     /// The changes that are reported only once.
     reported: BTreeSet<String>,
@@ -34,7 +34,7 @@ impl<'a> Updater<'a> {
         Self {
             snapshot,
             supplement: None,
-            knows_secret_rules: false,
+            has_secret_rules: false,
             changes: Vec::new(),
             reported: BTreeSet::new(),
             lost_names: BTreeSet::new(),
@@ -42,14 +42,14 @@ impl<'a> Updater<'a> {
     }
 
     /// Brings the snapshot's supplement up to date too.
-    pub(crate) fn with_supplement(self, supplement: &'a mut Supplement, knows_secret_rules: bool) -> Self {
-        Self { supplement: Some(supplement), knows_secret_rules, ..self }
+    pub(crate) fn with_supplement(self, supplement: &'a mut Supplement, has_secret_rules: bool) -> Self {
+        Self { supplement: Some(supplement), has_secret_rules, ..self }
     }
 
     /// The part of some later rules that can be restored. The larger limit of a secret and its mount counts, so one
     /// alone would remove versions that the cluster kept.
     pub(crate) fn restorable(&mut self, rules: SecretRules) -> SecretRules {
-        if self.knows_secret_rules || rules.max_versions.is_none() {
+        if self.has_secret_rules || rules.max_versions.is_none() {
             return rules;
         }
         self.report_once("the `max_versions` of secrets and mounts are not restored: set them again".to_owned());

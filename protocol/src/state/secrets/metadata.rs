@@ -13,7 +13,8 @@ use crate::format::schema::replicated as schema;
 use crate::model::secret::{SecretId, SecretPath, SecretRules};
 use crate::state::{Stop, mounts, refuse};
 
-/// The request attribute with which a writer says that it has checked which version it replaces.
+/// The request attribute with which a writer says that it has checked which version it replaces, and the
+/// detail of the refusal of a write that lacks it.
 pub const CHECK_AND_SET: &str = "check-and-set";
 
 /// What a path has beside its secret. Deleting the whole secret removes it. Times are state time.

@@ -315,7 +315,9 @@ fn put<T: Tables>(
     if rules.requires_check_and_set && !cx.body().context.contains_key(metadata::CHECK_AND_SET) {
         let message =
             format!("check-and-set parameter required for this call: name the version of `{path}` that is replaced");
-        return refuse(ErrorCode::InvalidArgument, message);
+        return Err(Refusal::new(ErrorCode::InvalidArgument, message)
+            .with(metadata::CHECK_AND_SET, Detail::Number(1))
+            .into());
     }
     let mut record = record(tables, path)?.unwrap_or_else(|| SecretRecord::starting_at(secret));
     let Header { key, version: key_version, .. } = ciphertext.header;

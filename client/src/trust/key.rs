@@ -1,0 +1,149 @@
+//! Keys and versions whose certificates were verified.
+
+use std::collections::BTreeMap;
+use std::sync::OnceLock;
+
+use symbolon_protocol::certificate::CertificateCore;
+use symbolon_protocol::error::{ErrorCode, Refusal};
+use symbolon_protocol::id::{Digest, KeyVersion, Name};
+use symbolon_protocol::identity::PublicKey;
+use symbolon_protocol::lifecycle::KeyState;
+use symbolon_protocol::purpose::KeyPurpose;
+use symbolon_protocol::state::view::KeyView;
+use symbolon_protocol::suite::{KeySuite, VerifyingKey};
+
+use super::incomplete;
+
+/// A version of a key whose certificate was checked.
+#[derive(Debug, Clone)]
+pub struct Certified<K = PublicKey> {
+    /// What the members voted for.
+    pub core: CertificateCore,
+    /// Its digest.
+    pub digest: Digest,
+    /// The public key.
+    pub public_key: K,
+}
+
+/// [`Certified`] for a key of any suite.
+pub type AnyCertified = Certified<VerifyingKey>;
+
+impl AnyCertified {
+    /// The same, if the key is a plain Ed25519 key.
+    pub(crate) fn ed25519(&self) -> Option<Certified> {
+        Some(Certified { core: self.core.clone(), digest: self.digest, public_key: self.public_key.ed25519()? })
+    }
+}
+
+/// The refusal of a function whose result has room for Ed25519 values only.
+pub(crate) fn not_ed25519(name: &Name, suite: KeySuite, instead: &str) -> Refusal {
+    Refusal::new(
+        ErrorCode::Unsupported,
+        format!("key `{name}` has suite {suite}, and this call is for ed25519: use `{instead}`"),
+    )
+}
+
+/// A key as a node showed it, with the versions whose certificate was checked. States, tags and dates are the node's word.
+///
+/// [`VerifiedKey::certified`], `public_key`, `current` and `active` know only Ed25519 keys. Their `any_` forms, and
+/// [`VerifiedKey::verifying_key`], work for every suite.
+#[derive(Debug, Clone)]
+pub struct VerifiedKey {
+    /// What the node showed.
+    pub view: KeyView,
+    /// Index of the state that it was read from.
+    pub index: u64,
+    /// State time of the reading, milliseconds since 1970.
+    pub time_ms: u64,
+    pub(super) certified: BTreeMap<KeyVersion, AnyCertified>,
+    ed25519: OnceLock<BTreeMap<KeyVersion, Certified>>,
+}
+
+impl VerifiedKey {
+    pub(super) fn new(view: KeyView, index: u64, time_ms: u64, certified: BTreeMap<KeyVersion, AnyCertified>) -> Self {
+        Self { view, index, time_ms, certified, ed25519: OnceLock::new() }
+    }
+    /// What the key is for. Its id says so, and every certificate binds the id.
+    #[must_use]
+    pub fn purpose(&self) -> KeyPurpose {
+        self.view.id.purpose()
+    }
+    /// How the key signs. Its id says so too.
+    #[must_use]
+    pub fn suite(&self) -> KeySuite {
+        self.view.id.suite()
+    }
+    /// A version that is certified.
+    #[must_use]
+    pub fn any_certified(&self, version: KeyVersion) -> Option<&AnyCertified> {
+        self.certified.get(&version)
+    }
+    /// The public key of a version; none unless it is certified.
+    #[must_use]
+    pub fn verifying_key(&self, version: KeyVersion) -> Option<&VerifyingKey> {
+        self.any_certified(version).map(|certified| &certified.public_key)
+    }
+    /// The certified current version.
+    #[must_use]
+    pub fn any_current(&self) -> Option<&AnyCertified> {
+        self.any_certified(self.view.current?)
+    }
+    /// The certified current version, unless it is suspended, expired or revoked.
+    #[must_use]
+    pub fn any_active(&self) -> Option<&AnyCertified> {
+        self.any_current()
+            .filter(|current| self.view.version(current.core.version).is_some_and(|v| v.state == KeyState::Active))
+    }
+    /// [`VerifiedKey::any_certified`] for an Ed25519 key.
+    #[must_use]
+    pub fn certified(&self, version: KeyVersion) -> Option<&Certified> {
+        let narrow = || self.certified.iter().filter_map(|(version, any)| Some((*version, any.ed25519()?))).collect();
+        self.ed25519.get_or_init(narrow).get(&version)
+    }
+    /// [`VerifiedKey::verifying_key`] for an Ed25519 key.
+    #[must_use]
+    pub fn public_key(&self, version: KeyVersion) -> Option<PublicKey> {
+        self.verifying_key(version)?.ed25519()
+    }
+    /// [`VerifiedKey::any_current`] for an Ed25519 key.
+    #[must_use]
+    pub fn current(&self) -> Option<&Certified> {
+        self.certified(self.any_current()?.core.version)
+    }
+    /// [`VerifiedKey::any_active`] for an Ed25519 key.
+    #[must_use]
+    pub fn active(&self) -> Option<&Certified> {
+        self.certified(self.any_active()?.core.version)
+    }
+    /// The same with a newer certificate of one version.
+    pub(crate) fn with(&self, certified: AnyCertified) -> Self {
+        let mut key = Self { ed25519: OnceLock::new(), ..self.clone() };
+        key.certified.insert(certified.core.version, certified);
+        key
+    }
+    /// Whether a version is certified with the shares that it has now. Right after they changed the certificate is the one
+    /// before, and who holds them is the node's word.
+    #[must_use]
+    pub fn is_settled(&self, version: KeyVersion) -> bool {
+        let shares = self.view.version(version).and_then(|shown| shown.shares.as_ref());
+        let certified = self.any_certified(version).map(|certified| certified.core.epoch);
+        certified.is_some() && shares.is_none_or(|shares| Some(shares.epoch) <= certified)
+    }
+    /// Demands the certificate of the shares that a version has now.
+    pub(crate) fn demand_settled(&self, version: KeyVersion) -> Result<(), Refusal> {
+        self.demand(version)?;
+        if self.is_settled(version) {
+            return Ok(());
+        }
+        let name = &self.view.name;
+        Err(incomplete(format!("shows new shares of version {version} of key `{name}` that are not certified yet")))
+    }
+    /// Demands the certificate of a version.
+    pub(crate) fn demand(&self, version: KeyVersion) -> Result<(), Refusal> {
+        if self.certified.contains_key(&version) {
+            return Ok(());
+        }
+        let name = &self.view.name;
+        Err(incomplete(format!("shows no complete certificate for version {version} of key `{name}`")))
+    }
+}
