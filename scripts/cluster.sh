@@ -28,13 +28,13 @@ wait_for() {
 }
 
 # The first port of a range in which nobody listens: node k takes the ports base+10k and base+10k+1, and base+10k+5 behind a
-# slow network.
+# slow network. An agent takes base+1 to base+3.
 free_base_port() {
   local nodes=$1 base k port attempt
   for attempt in {1..50}; do
     base=$((20000 + RANDOM % 1000 * 10))
-    for ((k = 1; k <= nodes; k++)); do
-      for port in $((base + 10 * k)) $((base + 10 * k + 1)) $((base + 10 * k + 5)); do
+    for ((k = 0; k <= nodes; k++)); do
+      for port in $((base + 10 * k)) $((base + 10 * k + 1)) $((base + 10 * k + 2)) $((base + 10 * k + 3)) $((base + 10 * k + 5)); do
         if (exec 3<>"/dev/tcp/127.0.0.1/$port") 2>/dev/null; then continue 3; fi
       done
     done

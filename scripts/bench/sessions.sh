@@ -47,6 +47,7 @@ run_control() {
   local link=$PWD/control
   DEV='' RESTARTED=()
   set_up
+  trap 'exit 0' TERM
   ln -s "$WORK" "$link"
   wait
 }

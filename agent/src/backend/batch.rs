@@ -265,9 +265,9 @@ mod tests {
     fn login(secret_id: u8) -> <LogIn as Operation>::Input {
         let role = LoginRole::new(Name::new("hosts").unwrap(), LoginMethod::AppRole);
         let secret_ids = BTreeMap::from([("host".to_owned(), Digest::from_bytes([secret_id; 32]))]);
-        let record = [encode(&role), encode(&secret_ids), encode(&1_u64), encode(&BTreeMap::<PublicKey, u64>::new())];
+        let record = encode(&((role, secret_ids), (1_u64, BTreeMap::<PublicKey, u64>::new())));
         let key = SessionKey::of(&Identity::from_seed(&[secret_id; 32]));
-        (Arc::new(decode(&record.concat()).unwrap()), NewSession::new("host", key))
+        (Arc::new(decode(&record).unwrap()), NewSession::new("host", key))
     }
 
     #[test]

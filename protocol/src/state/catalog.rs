@@ -154,8 +154,13 @@ pub(super) fn shadowed_key(
     if if_exists.is_some_and(|must_exist| must_exist != before.is_some()) {
         return Ok(None);
     }
-    let before = before.and_then(|before| before.target);
-    let key = implied_key(tables, alias)?.filter(|key| before.is_none_or(|before| before == key.name));
+    // An alias that is older than the key never stood for it.
+    let is_independent = |key: &KeyRecord| {
+        before.as_ref().is_some_and(|entry| {
+            entry.created_ms < key.created_ms && entry.target.as_ref().is_some_and(|target| *target != key.name)
+        })
+    };
+    let key = implied_key(tables, alias)?.filter(|key| !is_independent(key));
     Ok(key.map(|key| {
         let verb = if *target == key.name { "show key" } else { "set key policy" };
         (key, verb)

@@ -429,4 +429,7 @@ fn an_alias_over_a_key_needs_the_approvals_of_that_key() {
     assert_eq!(target(&cluster), None);
     cluster.ask_about(APP, None, Action::Approve { proposal }).unwrap();
     assert_eq!(target(&cluster), Some(Some(name("aws/mine"))));
+
+    let again = CatalogCommand::Change(alias.clone(), EntryChange::default().with_target(name("aws/other")));
+    assert!(matches!(cluster.ask(again).unwrap().1, Outcome::Waiting { .. }));
 }
