@@ -120,6 +120,7 @@ pub use keys::{CreateOptions, Created, KeyChange, KeyKind, KeyPage, NewKey};
 pub use many::{ManySigned, in_requests, in_requests_for, verify_many};
 pub use members::MembershipChange;
 pub use policies::{AccessChange, Question};
+pub use readiness::Health;
 pub use registry::{ClientPage, Examination, NodeExplanation, Upgrade};
 pub use roster::PlanOptions;
 pub use shares::{NewShares, OperationPage, PolicyChange, ShareMove};

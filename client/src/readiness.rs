@@ -1,11 +1,12 @@
-//! Whether any node can serve requests.
+//! Whether any node can serve requests, and what is wrong with the cluster.
 
 use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use symbolon_protocol::fresh::LeaseView;
 use symbolon_protocol::id::NodeId;
-use symbolon_protocol::readiness::{Cause, USAGE_LOG_FULL};
+use symbolon_protocol::readiness::{Cause, DISK_FULL, Impact, ProblemView, USAGE_LOG_FULL};
 use symbolon_protocol::request::Action;
 use symbolon_protocol::state::log_key::LOG_KEY;
 use symbolon_protocol::state::view::StatusView;
@@ -20,6 +21,20 @@ use crate::trust::read;
 const TIMEOUT: Duration = Duration::from_secs(4);
 /// The same for a node that is known to be reachable, and whose answer only adds to another's.
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The health of the cluster, as one node sees it. Nothing in it is proved.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Health {
+    /// The nodes, and the keys with the lowest margins.
+    pub status: StatusView,
+    /// Whether that node knows its state to be current.
+    pub lease: LeaseView,
+    /// The health conditions that hold, root causes first.
+    pub problems: Vec<ProblemView>,
+    /// Whether a key cannot be used only because holders that are up refuse to use their shares.
+    pub has_stopped_keys: bool,
+}
 
 impl Client {
     /// Asks all endpoints for their status at once, and returns the first node that claims to be ready.
@@ -43,29 +58,50 @@ impl Client {
         Ok(None)
     }
 
-    /// Counts no holder with a full usage log as usable. Returns whether that leaves a key below its threshold.
+    /// The status and the problems that one node reports. Holders that refuse to use their shares do not count as usable.
+    ///
+    /// # Errors
+    /// What the table has for reads.
+    pub async fn health(&self) -> Result<Health, Error> {
+        let (mut status, lease, problems) = self.ask_status(false).await?;
+        let problems = match problems {
+            Some(problems) if is_one_release(&status) => problems,
+            // The asked node learns nothing from peers of an earlier release.
+            Some(mut problems) => {
+                let mut full = self.full_nodes(&status).await?;
+                full.retain(|(node, cause)| {
+                    !problems.iter().any(|known| (known.node, &known.code) == (Some(*node), &cause.code))
+                });
+                status.warnings.extend(warnings_of_others(&status, &full));
+                problems.extend(
+                    full.into_iter().map(|(node, cause)| ProblemView::new(cause, Impact::HolderStopped, Some(node))),
+                );
+                problems
+            }
+            None => {
+                let full = self.full_nodes(&status).await?;
+                status.warnings.extend(warnings_of_others(&status, &full));
+                earlier_problems(&status, full)
+            }
+        };
+        let stopped = problems.iter().filter(|problem| problem.impact == Impact::HolderStopped);
+        let stopped = Vec::from_iter(stopped.filter_map(|problem| Some((problem.node?, problem.code.as_str()))));
+        let has_stopped_keys = discount(&mut status, &stopped);
+        Ok(Health { status, lease, problems, has_stopped_keys })
+    }
+
+    /// Counts no holder with a full usage log or disk as usable. Returns whether that leaves a key below its threshold.
     ///
     /// # Errors
     /// As [`Client::full_nodes`].
     pub async fn discount_full_nodes(&self, status: &mut StatusView) -> Result<bool, Error> {
         let full = self.full_nodes(status).await?;
-        let others = full.iter().filter(|(node, _)| *node != status.asked);
-        status.warnings.extend(others.map(|(_, cause)| format!("{}: {cause}", cause.code)));
-        let mut is_stopped = false;
-        // The log key has a reserve.
-        for key in status.keys.iter_mut().filter(|key| key.name.as_str() != LOG_KEY) {
-            let could_sign = key.usable.len() >= key.threshold.get();
-            key.usable.retain(|holder| full.iter().all(|(node, _)| node != holder));
-            is_stopped |= could_sign && key.usable.len() < key.threshold.get();
-        }
-        if !full.is_empty() {
-            status.keys.sort_by_key(|key| key.usable.len().checked_signed_diff(key.threshold.get()));
-        }
-        Ok(is_stopped)
+        status.warnings.extend(warnings_of_others(status, &full));
+        Ok(discount(status, &Vec::from_iter(full.iter().map(|(node, cause)| (*node, cause.code.as_str())))))
     }
 
-    /// The nodes that cannot sign because their usage log is full. A node knows that only of itself, so the endpoints that
-    /// are reachable according to `status` are asked too.
+    /// The nodes that cannot sign because their usage log or disk is full, each by its own word. It asks the endpoints
+    /// that are reachable according to `status`.
     ///
     /// # Errors
     /// If the request cannot be signed. A node that refuses it or does not answer is left out.
@@ -79,8 +115,48 @@ impl Client {
         let replies = futures::future::join_all(replies).await.into_iter().flatten();
         let others: Vec<StatusView> = replies.filter_map(|reply| read("status", &reply.status).ok()).collect();
         let full = |status: &StatusView| {
-            status.causes().into_iter().find(|cause| cause.code == USAGE_LOG_FULL).map(|cause| (status.asked, cause))
+            let is_full = |cause: &Cause| [USAGE_LOG_FULL, DISK_FULL].contains(&cause.code.as_str());
+            status.causes().into_iter().find(is_full).map(|cause| (status.asked, cause))
         };
         Ok(others.iter().filter(|other| other.asked != status.asked).chain([status]).filter_map(full).collect())
     }
+}
+
+fn is_one_release(status: &StatusView) -> bool {
+    let releases = Vec::from_iter(status.nodes.iter().filter(|node| node.reachable).map(|node| &node.release));
+    releases.iter().all(|release| Some(release) == releases.first())
+}
+
+fn warnings_of_others(status: &StatusView, full: &[(NodeId, Cause)]) -> Vec<String> {
+    let others = full.iter().filter(|(node, _)| *node != status.asked);
+    others.map(|(_, cause)| format!("{}: {cause}", cause.code)).collect()
+}
+
+/// The problems behind the warnings of a node up to release 0.2.0.
+fn earlier_problems(status: &StatusView, full: Vec<(NodeId, Cause)>) -> Vec<ProblemView> {
+    let others = status.warnings.iter().filter(|warning| !warning.contains(USAGE_LOG_FULL));
+    let others = others.map(|warning| match Cause::from_warning(warning) {
+        Some(cause) => ProblemView::new(cause, Impact::NotReady, None),
+        None => ProblemView::new(Cause::new("warning", warning.as_str(), ""), Impact::Risk, None),
+    });
+    full.into_iter()
+        .map(|(node, cause)| ProblemView::new(cause, Impact::HolderStopped, Some(node)))
+        .chain(others)
+        .collect()
+}
+
+/// Takes stopped nodes, each with the code of its cause, out of the usable holders. Returns whether that stops a key.
+fn discount(status: &mut StatusView, stopped: &[(NodeId, &str)]) -> bool {
+    let mut is_stopped = false;
+    for key in &mut status.keys {
+        let could_sign = key.usable.len() >= key.threshold.get();
+        // A full usage log keeps a reserve for the log key.
+        let stops = |code: &str| key.name.as_str() != LOG_KEY || code != USAGE_LOG_FULL;
+        key.usable.retain(|holder| !stopped.iter().any(|(node, code)| node == holder && stops(code)));
+        is_stopped |= could_sign && key.usable.len() < key.threshold.get();
+    }
+    if !stopped.is_empty() {
+        status.keys.sort_by_key(|key| key.usable.len().checked_signed_diff(key.threshold.get()));
+    }
+    is_stopped
 }

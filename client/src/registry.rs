@@ -1,11 +1,16 @@
 //! Clients, the cluster's status, its upgrades, and what nodes say about a request.
 
+use std::collections::BTreeSet;
+use std::time::Duration;
+
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::fresh::LeaseView;
 use symbolon_protocol::id::{Name, RequestId};
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::outcome::Outcome;
-use symbolon_protocol::request::{Action, CredentialKind, Grant};
+use symbolon_protocol::readiness::ProblemView;
+use symbolon_protocol::request::{Action, ClientCommand, CredentialKind, DataGrant, Grant};
+use symbolon_protocol::state::KeyUsers;
 use symbolon_protocol::state::records::ClientRecord;
 use symbolon_protocol::state::view::{DoctorView, ExplainView, StatusView};
 use symbolon_rpc::convert::bounded;
@@ -16,6 +21,7 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::keys::page_end;
 use crate::link::Link;
+use crate::policies::AccessChange;
 use crate::rpc::{Doctor, Explain, ListClients, ShowStatus};
 use crate::trust::{bad, read};
 
@@ -105,16 +111,21 @@ impl Client {
     /// # Errors
     /// What the table has for reads.
     pub async fn status_and_lease(&self) -> Result<(StatusView, LeaseView), Error> {
-        self.ask_status(false).await
+        self.ask_status(false).await.map(|(status, lease, _)| (status, lease))
     }
 
-    async fn ask_status(&self, without_keys: bool) -> Result<(StatusView, LeaseView), Error> {
+    /// Nodes up to release 0.2.0 list no problems.
+    pub(crate) async fn ask_status(
+        &self,
+        without_keys: bool,
+    ) -> Result<(StatusView, LeaseView, Option<Vec<ProblemView>>), Error> {
         let mut prepared = self.prepare(Action::Status)?;
         prepared.call.without_keys = without_keys;
         let check = |reply: v1::StatusReply| {
             let status: StatusView = read("status", &reply.status)?;
             if status.cluster == self.trust().cluster() {
-                return Ok((status, read("lease", &reply.lease)?));
+                let problems = (!reply.problems.is_empty()).then(|| read("list of problems", &reply.problems));
+                return Ok((status, read("lease", &reply.lease)?, problems.transpose()?));
             }
             Err(bad(format!("shows the status of cluster {}", status.cluster)))
         };
@@ -135,6 +146,39 @@ impl Client {
     /// `not_found`, `last_administrator`, and what the table has for ordered requests.
     pub async fn remove_client(&self, name: &Name) -> Result<(RequestId, Option<Enforcement>), Error> {
         self.order_client(Action::RemoveClient { name: name.clone() }).await
+    }
+
+    /// Gives a client a new identity. It keeps its name, roles, groups, schedules and shared secrets; its sessions end.
+    /// Earlier identities work for at most `overlap`. Given the current identity, this only shortens that time. Needs
+    /// state version 3.
+    ///
+    /// # Errors
+    /// `already_exists` for an identity that was used before, `unsupported` for an administrator or operator, and what
+    /// the table has for ordered requests.
+    pub async fn set_identity(&self, name: &Name, key: PublicKey, overlap: Duration) -> Result<AccessChange, Error> {
+        let overlap_ms = u64::try_from(overlap.as_millis()).unwrap_or(u64::MAX);
+        self.change_access(name, ClientCommand::SetIdentity { name: name.clone(), key, overlap_ms }).await
+    }
+
+    /// Takes all of these roles from a client, or none. Needs state version 3.
+    ///
+    /// # Errors
+    /// `not_found` if it lacks one, `unsupported` for `admin` and `operator`, and what the table has for ordered requests.
+    pub async fn remove_grants(
+        &self,
+        name: &Name,
+        grants: BTreeSet<Grant>,
+        data_grants: BTreeSet<DataGrant>,
+    ) -> Result<AccessChange, Error> {
+        self.change_access(name, ClientCommand::RemoveGrants { name: name.clone(), grants, data_grants }).await
+    }
+
+    /// The clients and login roles that may use a key, according to one node. Needs state version 3.
+    ///
+    /// # Errors
+    /// `not_found`, and what the table has for reads.
+    pub async fn key_users(&self, key: &Name) -> Result<KeyUsers, Error> {
+        self.query_any("list of users", self.prepare(ClientCommand::ListUsers(key.clone()))?).await
     }
 
     /// Gives a client a second credential.

@@ -258,7 +258,7 @@ tests:
       - {series: 'symbolon_keys_expiring{instance="n1"}', values: 1x30}
       - {series: 'symbolon_keys_expiring{instance="n2"}', values: 1x30}
       - {series: 'symbolon_keys_expiring{instance="n3"}', values: 1x30}
-      - {series: 'symbolon_usage_log_bytes{instance="n1"}', values: 76x30}
+      - {series: 'symbolon_usage_log_bytes{instance="n1"}', values: 80x30}
       - {series: 'symbolon_usage_log_max_bytes{instance="n1"}', values: 100x30}
     promql_expr_test:
       - expr: *firing
@@ -266,6 +266,21 @@ tests:
         exp_samples:
           - {labels: '{alertname="SymbolonKeysExpiring"}', value: 1}
           - {labels: '{alertname="SymbolonUsageLogFilling",instance="n1"}', value: 1}
+
+  - name: a disk is low, and a condition has no rule of its own
+    interval: 1m
+    input_series:
+      - *up
+      - {series: 'symbolon_condition{instance="n1",condition="disk_low",impact="risk"}', values: 1x30}
+      - {series: 'symbolon_condition{instance="n1",condition="shares_leaked",impact="risk"}', values: 1x30}
+      - {series: 'symbolon_condition{instance="n2",condition="shares_leaked",impact="risk"}', values: 1x30}
+      - {series: 'symbolon_condition{instance="n2",condition="open_files",impact="risk"}', values: 0x30}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="SymbolonCondition",condition="shares_leaked"}', value: 1}
+          - {labels: '{alertname="SymbolonDiskLow",condition="disk_low",impact="risk",instance="n1"}', value: 1}
 
   - name: the monitor finds an anomaly, and cannot deliver it
     interval: 1m

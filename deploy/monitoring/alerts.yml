@@ -35,7 +35,7 @@ groups:
         annotations:
           summary: At least half of the nodes cannot serve requests
           description: >-
-            Run `symbolon doctor` for the causes, and look them up under "Readiness" in monitoring.md. Do not restart
+            Run `symbolon doctor` for the causes, and look them up under "Conditions" in monitoring.md. Do not restart
             the nodes: a restart makes a node trust a wrong clock.
 
       - alert: SymbolonLeasesExpired
@@ -51,7 +51,7 @@ groups:
             latency between nodes, or raise the keys' `--max-staleness`. See "Latency" in timing.md.
 
       - alert: SymbolonStateTimeWrong
-        expr: quantile by (cluster) (0.5, abs(time() - symbolon_state_time_seconds)) > 90
+        expr: quantile by (cluster) (0.5, abs(timestamp(symbolon_state_time_seconds) - symbolon_state_time_seconds)) > 90
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -113,6 +113,19 @@ groups:
           summary: Nodes reject {{ $value | humanize }} requests per second as overloaded
           description: Spread clients over more nodes, reduce their concurrency, or raise `max_requests`.
 
+      - alert: SymbolonCondition
+        # Every condition without a rule of its own, including those of later releases.
+        expr: >-
+          max by (cluster, condition) (
+            symbolon_condition{impact=~"risk|degraded", condition!~"clock_skew|lease_expired|lagging|member_unreachable|member_blamed|member_equivocated|disk_low|usage_log_filling|usage_log_nearly_full|overloaded|keys_below_threshold|keys_at_threshold|key_due|no_backup|version_staged"}
+          ) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A node reports the condition {{ $labels.condition }}
+          description: >-
+            `symbolon doctor` names the node or key, and the command that helps. See "Conditions" in monitoring.md.
+
       - alert: SymbolonWebhookEventsDropped
         expr: sum by (cluster, webhook) (increase(symbolon_webhook_events_total{outcome="dropped"}[1h])) > 0
         labels: {severity: warning}
@@ -128,8 +141,8 @@ groups:
         annotations:
           summary: A key has too few holders to be used
           description: >-
-            `symbolon status` lists the keys and their usable holders. Bring the others back, or trim their usage logs
-            if these are full.
+            `symbolon status` lists the keys and their usable holders. Bring the others back, or make room on
+            those whose disk or usage log is full.
 
       - alert: SymbolonKeysAtThreshold
         expr: quantile by (cluster) (0.5, symbolon_keys_at_threshold) > 0
@@ -198,7 +211,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot serve requests"
           description: >-
-            Run `symbolond ready --config FILE` on that host, and look the causes up under "Readiness" in monitoring.md.
+            Run `symbolond ready --config FILE` on that host, and look the causes up under "Conditions" in monitoring.md.
             Do not restart the node: a restart makes it trust a wrong clock.
 
       - alert: SymbolonNodeLeaseExpired
@@ -220,8 +233,17 @@ groups:
           summary: "{{ $labels.instance }} is {{ $value }} entries behind the leader"
           description: Run `symbolon doctor` and read this node's `disk_sync` and `round_trip`.
 
+      - alert: SymbolonDiskLow
+        expr: symbolon_condition{condition="disk_low"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has under 4 GiB of free disk space"
+          description: >-
+            The node stops using its shares at 256 MiB, and the disks of a cluster tend to fill together. Free space, or
+            trim its usage log with `symbolon audit archive`.
+
       - alert: SymbolonUsageLogFilling
-        expr: symbolon_usage_log_bytes / symbolon_usage_log_max_bytes > 0.75
+        expr: symbolon_usage_log_bytes / symbolon_usage_log_max_bytes >= 0.8
         labels: {severity: warning}
         annotations:
           summary: The usage log of {{ $labels.instance }} is {{ $value | humanizePercentage }} full

@@ -8,17 +8,13 @@ use std::time::{Duration, Instant};
 
 use nix::sys::resource::{Resource, getrlimit};
 use nix::sys::statvfs::statvfs;
-use symbolon_protocol::limits;
 use symbolon_protocol::state::view::{Check, Level, Safeguards};
 
 use crate::core::lock;
-use crate::core::types::DISK_RESERVE_BYTES;
 use crate::harden::{Protection, Warning};
 
 /// Files that a node has open besides its connections: the store's tables and logs, the slot file, listeners.
 const OWN_FILES: u64 = 512;
-/// Of the open files that are allowed, this part in use is a failure, percent.
-const FILES_FULL_PERCENT: u64 = 90;
 /// What is read at each end of the slot file, bytes.
 const SLOT_PROBE_BYTES: u64 = 4_096;
 
@@ -46,7 +42,8 @@ impl Host {
     /// Looks at everything.
     #[must_use]
     pub fn examine(&self) -> Vec<Check> {
-        let mut checks = vec![disk_space(&self.data), slot_file(&self.slots), open_files(self.connections)];
+        let mut checks =
+            vec![slot_file(&self.slots), judge_files(open_files(), self.connections.saturating_add(OWN_FILES))];
         checks.extend(self.protections.iter().map(protection).chain(self.safeguards.to_checks()));
         checks
     }
@@ -63,34 +60,6 @@ impl Host {
 fn free_bytes(data: &Path) -> nix::Result<u64> {
     let disk = statvfs(data)?;
     Ok(disk.blocks_available().saturating_mul(disk.fragment_size()))
-}
-
-fn disk_space(data: &Path) -> Check {
-    const NAME: &str = "disk_space";
-    let bytes = match free_bytes(data) {
-        Ok(bytes) => bytes,
-        Err(error) => {
-            let detail = format!("cannot inspect the data directory: {error}");
-            return Check::new(NAME, Level::Failure, detail, "check that the disk is working and mounted");
-        }
-    };
-    let level = disk_level(bytes);
-    let mut detail = format!("{} MiB are free in the data directory", bytes >> 20);
-    if bytes < DISK_RESERVE_BYTES {
-        detail.push_str(": this node has stopped signing");
-    }
-    let advice = if level == Level::Ok { "" } else { "free disk space: a full disk stops the node" };
-    Check::new(NAME, level, detail, advice)
-}
-
-fn disk_level(bytes: u64) -> Level {
-    if bytes < limits::DISK_FAIL_BYTES {
-        Level::Failure
-    } else if bytes < limits::DISK_WARN_BYTES {
-        Level::Warning
-    } else {
-        Level::Ok
-    }
 }
 
 /// Both ends of the slot file, read from the disk. That every share opens is looked at elsewhere.
@@ -113,26 +82,26 @@ fn slot_file(path: &Path) -> Check {
     }
 }
 
-fn open_files(connections: u64) -> Check {
-    let Ok((allowed, _)) = getrlimit(Resource::RLIMIT_NOFILE) else {
-        return Check::new("open_files", Level::Warning, "the limit of open files is not known", "");
-    };
+/// How many files this process has open, and its limit.
+pub(crate) fn open_files() -> Option<(u64, u64)> {
+    let (allowed, _) = getrlimit(Resource::RLIMIT_NOFILE).ok()?;
     // Not everywhere can a process count its own.
-    let used = fs::read_dir("/proc/self/fd").map_or(0, |files| files.count() as u64);
-    judge_files(used, allowed, connections.saturating_add(OWN_FILES))
+    Some((fs::read_dir("/proc/self/fd").map_or(0, |files| files.count() as u64), allowed))
 }
 
-fn judge_files(used: u64, allowed: u64, wanted: u64) -> Check {
-    let cure = format!("set LimitNOFILE={wanted} (systemd), `ulimits: nofile` (compose) or `ulimit -n {wanted}`");
+fn judge_files(files: Option<(u64, u64)>, wanted: u64) -> Check {
+    let Some((used, allowed)) = files else {
+        return Check::new("open_files", Level::Warning, "the limit of open files is not known", "");
+    };
     let detail = format!("{used} in use of {allowed}");
-    if used.saturating_mul(100) >= allowed.saturating_mul(FILES_FULL_PERCENT) {
-        return Check::new("open_files", Level::Failure, detail, cure);
+    if allowed >= wanted {
+        return Check::ok("open_files", detail);
     }
-    if allowed < wanted {
-        let detail = format!("{detail}; {wanted} may be needed when all connections are taken");
-        return Check::new("open_files", Level::Warning, detail, format!("{cure}, or lower max_connections"));
-    }
-    Check::ok("open_files", detail)
+    let detail = format!("{detail}; {wanted} may be needed when all connections are taken");
+    let advice = format!(
+        "set LimitNOFILE={wanted} (systemd), `ulimits: nofile` (compose) or `ulimit -n {wanted}`, or lower max_connections"
+    );
+    Check::new("open_files", Level::Warning, detail, advice)
 }
 
 fn protection(protection: &Protection) -> Check {
@@ -148,15 +117,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disk_is_judged_by_what_is_free() {
-        assert_eq!(disk_level(limits::DISK_FAIL_BYTES - 1), Level::Failure);
-        assert_eq!(disk_level(limits::DISK_FAIL_BYTES), Level::Warning);
-        assert_eq!(disk_level(limits::DISK_WARN_BYTES - 1), Level::Warning);
-        assert_eq!(disk_level(limits::DISK_WARN_BYTES), Level::Ok);
-        assert_eq!(disk_space(Path::new("/nonexistent/directory")).level, Level::Failure);
-    }
-
-    #[test]
     fn a_slot_file_must_be_there_and_readable() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("slots");
@@ -168,11 +128,9 @@ mod tests {
     }
 
     #[test]
-    fn open_files_are_judged_by_use_and_by_need() {
-        assert_eq!(judge_files(100, 65_536, 6_000).level, Level::Ok);
-        assert_eq!(judge_files(100, 1_024, 6_000).level, Level::Warning);
-        assert_eq!(judge_files(922, 1_024, 600).level, Level::Failure);
-        assert_eq!(judge_files(0, u64::MAX, u64::MAX).level, Level::Ok);
+    fn the_limit_of_open_files_must_cover_all_connections() {
+        assert_eq!(judge_files(Some((100, 65_536)), 6_000).level, Level::Ok);
+        assert_eq!(judge_files(Some((100, 1_024)), 6_000).level, Level::Warning);
     }
 
     #[test]

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use futures::future::join_all;
 use symbolon_protocol::audit::event::Filter;
 use symbolon_protocol::audit::question::{Page, UsageLine};
+use symbolon_protocol::id::KeyId;
 use symbolon_protocol::limits;
+use symbolon_protocol::request::{UsageCommand, UsageSummary};
 
 use crate::{Client, Error, Name};
 
@@ -50,6 +52,28 @@ impl Client {
             requests.into_values().filter(|line| Some(line.view.time_ms) >= truncated_at_ms).collect();
         lines.sort_by_key(|line| line.view.time_ms);
         Ok(RecentUses { lines, truncated_at_ms, unread })
+    }
+
+    /// The sum of all nodes' counts of a key's uses, and the nodes that did not answer. Needs state version 3.
+    ///
+    /// # Errors
+    /// What the table has for reads, if no node answers.
+    pub async fn usage_summary(&self, key: KeyId) -> Result<(UsageSummary, Vec<Name>), Error> {
+        let nodes: Vec<Name> = self.members().members.values().map(|member| member.name.clone()).collect();
+        let answers = join_all(nodes.iter().map(|node| self.summary_at(node, key))).await;
+        let (mut sum, mut unread) = (UsageSummary::default(), Vec::new());
+        for (node, answer) in nodes.iter().zip(answers) {
+            match answer {
+                Ok(summary) => sum.add(summary),
+                Err(error) if unread.len() + 1 == nodes.len() => return Err(error),
+                Err(_) => unread.push(node.clone()),
+            }
+        }
+        Ok((sum, unread))
+    }
+
+    async fn summary_at(&self, node: &Name, key: KeyId) -> Result<UsageSummary, Error> {
+        self.query_node(node, "summary of uses", self.prepare(UsageCommand::Summarise(key))?, Vec::new()).await
     }
 
     /// With the time of the first record that was not read.

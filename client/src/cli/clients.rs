@@ -1,28 +1,30 @@
 //! `symbolon client`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use clap::Subcommand;
 use symbolon_client::format::parse_public;
 use symbolon_client::tenants::Tenant;
-use symbolon_client::{Client, DataGrant, Error, Name};
+use symbolon_client::{Client, Error, Name};
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::RequestId;
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::internal::backup::BACKUP_GROUP;
 use symbolon_protocol::limits;
+use symbolon_protocol::readiness::span;
 use symbolon_protocol::request::{Grant, Role};
 use symbolon_protocol::state::records::ClientRecord;
 
 use super::change::{BARRIER_DEADLINE, enforced};
 use super::context::{Context, DEADLINE};
-use super::out::{Done, usage};
-use super::parse::AnyRole;
-use super::{credentials, files, json, parse, policies, tenants};
+use super::out::{Done, Stop, usage};
+use super::roles::{self, Assignment};
+use super::{approvers, credentials, files, json, parse, policies, tenants};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Register a client, or grant an existing client another role
+    /// Register a client, or grant an existing client more roles
     Add(Add),
     /// List clients with their roles
     List,
@@ -31,6 +33,26 @@ pub(crate) enum Command {
         /// Name of the client
         #[arg(value_parser = parse::name)]
         name: Name,
+    },
+    /// Take roles from a client, which keeps its other roles
+    RemoveRole {
+        /// Name of the client
+        #[arg(value_parser = parse::name)]
+        name: Name,
+        #[command(flatten)]
+        roles: roles::Args,
+    },
+    /// Give a client a new identity; it keeps its name, roles, groups, schedules and shared secrets
+    SetIdentity {
+        /// Name of the client
+        #[arg(value_parser = parse::name)]
+        name: Name,
+        /// New public key, as for `client add`; give the current one to shorten an overlap
+        #[arg(long, value_name = "KEY|FILE")]
+        public_key: String,
+        /// How long earlier identities stay valid, such as 1h; at most 90d [default: not at all]
+        #[arg(long, value_name = "TIME", value_parser = parse::duration)]
+        overlap: Option<Duration>,
     },
     /// Show or set the subjects that a client logs in as; it cannot approve their requests
     Subjects {
@@ -56,17 +78,8 @@ pub(crate) struct Add {
     /// Public key of the client: 64 hexadecimal digits, or a file (hexadecimal, PEM, DER, JWK or OpenSSH)
     #[arg(long, value_name = "KEY|FILE")]
     public_key: String,
-    /// Role: admin (everything), key-admin (create and manage keys), signer (sign), auditor (read), operator (manage
-    /// nodes and shares), backup (read, and run backups), broker (nothing, until a login role names it), encrypter, decrypter, deriver (derived keys and MACs), secret-reader, secret-writer or secret-admin
-    /// (share, roll back and delete secrets)
-    #[arg(long, value_parser = parse::any_role)]
-    role: AnyRole,
-    /// Keys that the role covers: a name or a pattern with * wildcards; admin, operator and backup cover all keys
-    #[arg(long = "key", value_name = "PATTERN")]
-    keys: Option<String>,
-    /// Secrets that a secret-* role covers: a path or a pattern with * wildcards
-    #[arg(long = "secret", value_name = "PATTERN", conflicts_with = "keys")]
-    secrets: Option<String>,
+    #[command(flatten)]
+    roles: roles::Args,
     /// Confine the client to this tenant's keys and secrets, whatever its roles cover
     #[arg(long, value_parser = parse::tenant)]
     tenant: Option<Tenant>,
@@ -92,9 +105,25 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
             }
             subjects.iter().try_for_each(|subject| context.out.line(subject))
         }
+        Command::RemoveRole { name, roles } => remove_roles(context, &name, &roles.assignments()?).await,
+        Command::SetIdentity { name, public_key: key, overlap } => {
+            let (key, overlap) = (public_key(&key)?, overlap.unwrap_or_default());
+            let client = context.client(BARRIER_DEADLINE).await?;
+            let change = client.set_identity(&name, key, overlap).await?;
+            let earlier = match u64::try_from(overlap.as_millis()).unwrap_or(u64::MAX) {
+                0 => "no longer work".to_owned(),
+                ms => format!("work for at most {}", span(ms)),
+            };
+            let text = format!("client {name} has identity {key}; earlier identities {earlier}");
+            policies::changed(context, &client, &name, &change, &text)
+        }
         Command::Remove { name } => {
             let client = context.client(BARRIER_DEADLINE).await?;
+            let mut groups = client.groups().await.unwrap_or_default();
+            groups.retain(|_, members| members.contains(&name));
             let (request, enforcement) = client.remove_client(&name).await?;
+            context.out.note(&format!("whatever {name} has scheduled or proposed will not be carried out"));
+            approvers::warn_after_removal(context, &client, &groups.into_keys().collect()).await;
             let enforcement = enforcement.as_ref();
             let shown = json::Enforcement::new(&client, enforcement);
             changed(context, &name, &request.to_string(), "is removed", shown)?;
@@ -103,63 +132,117 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
     }
 }
 
-async fn add(context: &Context, args: Add) -> Done {
-    let key = public_key(&args.public_key)?;
-    let (role, is_for_secrets) = match args.role {
-        AnyRole::Plain(role) => (role.name(), false),
-        AnyRole::Data(role) => (role.name(), role.is_for_secrets()),
-        AnyRole::Backup => ("backup", false),
-        AnyRole::Broker => ("broker", false),
+async fn add(context: &Context, Add { name, public_key: key, roles, tenant }: Add) -> Done {
+    let (key, assignments) = (public_key(&key)?, roles.assignments()?);
+    let mut text = match assignments.as_slice() {
+        [Assignment::Broker] => "can be named as the broker of login roles".to_owned(),
+        _ => format!("has {}", described(&assignments)),
     };
-    let pattern = match (args.role, args.keys, args.secrets) {
-        (AnyRole::Backup, keys, None) if keys.as_ref().is_none_or(|keys| keys == "*") => "*".to_owned(),
-        (AnyRole::Backup, ..) => {
-            return usage("role `backup` is for the whole cluster", "leave --key and --secret out");
-        }
-        (AnyRole::Broker, None, None) => String::new(),
-        (AnyRole::Broker, ..) => return usage("a broker has no keys or secrets", "leave --key and --secret out"),
-        (_, Some(pattern), _) if !is_for_secrets => pattern,
-        (_, _, Some(pattern)) if is_for_secrets => pattern,
-        (AnyRole::Plain(role), None, None) if role.is_steward() => "*".to_owned(),
-        // A role on everything is given on purpose only.
-        _ => {
-            let (what, hint) = match is_for_secrets {
-                true => ("secrets", "name them with --secret PATH or --secret 'PATTERN*'"),
-                false => ("keys", "name them with --key NAME or --key 'PATTERN*'"),
-            };
-            return usage(format!("role `{role}` requires the {what} that it applies to"), hint);
-        }
-    };
-    let mut text = match args.role {
-        AnyRole::Broker => "can be named as the broker of login roles".to_owned(),
-        _ => format!("has role {role} on {pattern}"),
-    };
-    let client = context.client(if args.tenant.is_some() { BARRIER_DEADLINE } else { DEADLINE }).await?;
+    let client = context.client(if tenant.is_some() { BARRIER_DEADLINE } else { DEADLINE }).await?;
     let mut joined = None;
-    if let Some(tenant) = &args.tenant {
-        if matches!(args.role, AnyRole::Backup | AnyRole::Plain(Role::Admin | Role::Operator)) {
-            return usage(format!("role `{role}` is for the whole cluster"), "leave --tenant out");
+    if let Some(tenant) = &tenant {
+        if let Some(wide) = assignments.iter().find(|assignment| assignment.is_cluster_wide()) {
+            return usage(format!("role `{}` is for the whole cluster", wide.role()), "leave --tenant out");
         }
-        if !pattern.is_empty() {
-            tenants::warn_if_outside(context, tenant, &pattern);
+        for pattern in BTreeSet::from_iter(assignments.iter().filter_map(Assignment::pattern)) {
+            tenants::warn_if_outside(context, tenant, pattern);
         }
-        // Before the role, so that an interrupted command leaves no client unconfined.
-        joined = tenants::join(&client, tenant, &args.name, key).await?;
+        // Before the roles, so that an interrupted command leaves no client unconfined.
+        joined = tenants::join(&client, tenant, &name, key).await?;
         if joined.is_some() {
-            tenants::warn_of_lost_roles(context, &client, tenant, &args.name).await;
+            tenants::warn_of_lost_roles(context, &client, tenant, &name).await;
         }
         text = format!("{text}, in tenant {tenant}");
     }
-    let request = match args.role {
-        AnyRole::Broker if let Some(joined) = &joined => joined.request_id,
-        AnyRole::Broker => client.add_broker(&args.name, key).await?,
-        AnyRole::Plain(role) => client.add_client(&args.name, key, Grant { role, keys: pattern }).await?,
-        AnyRole::Data(role) => client.add_data_grant(&args.name, key, DataGrant { role, pattern }).await?,
-        AnyRole::Backup => add_backup_service(&client, &args.name, key).await?,
+    let request = match (assignments.as_slice(), &joined) {
+        ([Assignment::Broker], Some(joined)) => joined.request_id,
+        _ => assign_all(&client, &name, key, &assignments).await?,
     };
     let enforcement = joined.as_ref().and_then(|joined| joined.enforcement.as_ref());
-    changed(context, &args.name, &request.to_string(), &text, json::Enforcement::new(&client, enforcement))?;
+    changed(context, &name, &request.to_string(), &text, json::Enforcement::new(&client, enforcement))?;
     enforced(&context.out, &client, enforcement)
+}
+
+/// One request for each. Those that the client has are skipped, so repeating the command completes it.
+async fn assign_all(client: &Client, name: &Name, key: PublicKey, assignments: &[Assignment]) -> Done<RequestId> {
+    let (mut last, mut waiting) = (Err(Error::new(ErrorCode::InvalidArgument, "no role was given")), Vec::new());
+    for assignment in assignments {
+        match assign(client, name, key, assignment).await {
+            Ok(request) => last = Ok(request),
+            Err(error) if error.proposal().is_some() => waiting.push(error),
+            Err(error) if error.code() != ErrorCode::AlreadyExists => return Err(error.into()),
+            Err(error) if is_registered(client, name, key).await => last = last.or(Err(error)),
+            Err(error) => {
+                let hint = "give the client's own public key, or change it with `symbolon client set-identity`; two \
+                            clients cannot share an identity";
+                return Err(error.with_hint(hint).into());
+            }
+        }
+    }
+    match waiting.as_slice() {
+        [] => Ok(last?),
+        [only] => Err(only.clone().into()),
+        all => {
+            let proposals = Vec::from_iter(all.iter().filter_map(Error::proposal));
+            let listed = Vec::from_iter(proposals.iter().map(ToString::to_string)).join(", ");
+            let refusal = Refusal::new(
+                ErrorCode::ApprovalNeeded,
+                format!("these roles wait for approvals, as proposals {listed}"),
+            );
+            Err(approvers::with_proposals(refusal, &proposals).into())
+        }
+    }
+}
+
+async fn assign(client: &Client, name: &Name, key: PublicKey, assignment: &Assignment) -> Result<RequestId, Error> {
+    match assignment.clone() {
+        Assignment::Plain(grant) => client.add_client(name, key, grant).await,
+        Assignment::Data(grant) => client.add_data_grant(name, key, grant).await,
+        Assignment::Backup => add_backup_service(client, name, key).await,
+        Assignment::Broker => client.add_broker(name, key).await,
+    }
+}
+
+async fn is_registered(client: &Client, name: &Name, key: PublicKey) -> bool {
+    all(client).await.is_ok_and(|clients| clients.iter().any(|known| (&known.name, known.key) == (name, key)))
+}
+
+async fn remove_roles(context: &Context, name: &Name, assignments: &[Assignment]) -> Done {
+    let (mut grants, mut data_grants) = (BTreeSet::new(), BTreeSet::new());
+    for assignment in assignments {
+        match assignment.clone() {
+            Assignment::Plain(grant) => grants.insert(grant),
+            Assignment::Data(grant) => data_grants.insert(grant),
+            Assignment::Backup => {
+                let hint =
+                    format!("run `symbolon group remove {BACKUP_GROUP} {name}`, and remove the role auditor on '*'");
+                return usage("role `backup` stands for a group and another role", &hint);
+            }
+            Assignment::Broker => {
+                return usage(
+                    "a client is a broker while a login role names it",
+                    "change it with `symbolon login-role add`",
+                );
+            }
+        };
+    }
+    let client = context.client(BARRIER_DEADLINE).await?;
+    let change = client.remove_grants(name, grants, data_grants).await.map_err(Stop::from);
+    let change = change.map_err(|stop| {
+        stop.with_hint_for(ErrorCode::NotFound, "`symbolon client list` shows each role with its pattern")
+    })?;
+    policies::changed(
+        context,
+        &client,
+        name,
+        &change,
+        &format!("client {name} no longer has {}", described(assignments)),
+    )
+}
+
+fn described(assignments: &[Assignment]) -> String {
+    let listed = Vec::from_iter(assignments.iter().map(ToString::to_string)).join(", ");
+    format!("role{} {listed}", if assignments.len() == 1 { "" } else { "s" })
 }
 
 /// A subject that was copied from a record, with its role, matches no login and so protects no approval.
@@ -175,12 +258,11 @@ async fn warn_if_copied(context: &Context, client: &Client, subjects: &[String])
 }
 
 /// Takes two requests. Repeating it completes an interrupted call.
-async fn add_backup_service(client: &Client, name: &Name, key: PublicKey) -> Done<RequestId> {
+async fn add_backup_service(client: &Client, name: &Name, key: PublicKey) -> Result<RequestId, Error> {
     // An earlier state version gives the group no rights, and refuses this with the hint to upgrade.
     client.settings().await?;
-    let is_registered = |known: &ClientRecord| (&known.name, known.key) == (name, key);
     match client.add_client(name, key, Grant { role: Role::Auditor, keys: "*".to_owned() }).await {
-        Err(error) if error.code() == ErrorCode::AlreadyExists && all(client).await?.iter().any(is_registered) => {}
+        Err(error) if error.code() == ErrorCode::AlreadyExists && is_registered(client, name, key).await => {}
         added => _ = added?,
     }
     let group = Name::new(BACKUP_GROUP).map_err(Refusal::from)?;
@@ -257,7 +339,6 @@ mod tests {
     use symbolon_client::format::PublicFormat;
     use symbolon_protocol::identity::Identity;
 
-    use super::super::out::Stop;
     use super::*;
 
     #[test]

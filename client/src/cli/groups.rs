@@ -6,7 +6,7 @@ use symbolon_client::Name;
 use super::change::BARRIER_DEADLINE;
 use super::context::{Context, DEADLINE};
 use super::out::Done;
-use super::{json, parse, policies};
+use super::{approvers, json, parse, policies};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -38,6 +38,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
         Command::Remove(Members { group, clients }) => {
             let client = context.client(BARRIER_DEADLINE).await?;
             let change = client.remove_from_group(&group, clients.iter().cloned().collect()).await?;
+            approvers::warn_after_removal(context, &client, &[group.clone()].into()).await;
             policies::changed(context, &client, &group, &change, &format!("{} not in group {group}", are(&clients)))
         }
         Command::List => list(context).await,

@@ -19,7 +19,7 @@ use symbolon_protocol::policy::{self, Approval, Decision};
 use super::change::{BARRIER_DEADLINE, enforced};
 use super::context::{Context, DEADLINE};
 use super::out::{Done, Stop, fail};
-use super::{clients, files, json, parse};
+use super::{approvers, clients, files, json, parse};
 
 /// Clients that are asked about at the same time.
 const AT_ONCE: usize = 16;
@@ -82,7 +82,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
             let (text, approvals) = read_policy(&file)?;
             let client = context.client(BARRIER_DEADLINE).await?;
             let change = client.put_policy(&name, &text).await?;
-            warn_of_small_groups(context, &client, &approvals).await;
+            approvers::warn_of_small_groups(context, &client, &approvals, "this policy").await;
             warn_of_strangers(context, &client, &text).await;
             changed(context, &client, &name, &change, &format!("policy {name} holds"))
         }
@@ -95,24 +95,6 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
         Command::Show { name } => show(context, &name).await,
         Command::Check(args) => check(context, args).await,
         Command::Test { file } => expect::run(context, &file).await,
-    }
-}
-
-/// Warns where a policy takes more approvals than a group can give.
-async fn warn_of_small_groups(context: &Context, client: &Client, approvals: &BTreeSet<Approval>) {
-    if approvals.is_empty() {
-        return;
-    }
-    // Not everybody who writes policies may see the groups.
-    let Ok(groups) = client.groups().await else { return };
-    for Approval { group, needed, .. } in approvals {
-        let found = groups.get(group).map_or(0, BTreeSet::len);
-        if found < usize::from(*needed) {
-            context.out.warn(&format!(
-                "group `{group}` has {found} of the {needed} clients whose approval this policy requires: add more \
-                 with `symbolon group add {group} CLIENT`"
-            ));
-        }
     }
 }
 

@@ -2,10 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use symbolon_client::Client;
+use symbolon_client::{Client, Health};
 use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::fresh::LeaseView;
-use symbolon_protocol::state::view::StatusView;
+use symbolon_protocol::readiness::Impact;
 
 use super::backup::coverage;
 use super::context::{Context, DEADLINE, node_names};
@@ -20,24 +19,28 @@ const KEY_HEADINGS: [&str; 11] =
 const GRACE: Duration = Duration::from_secs(3);
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
-/// Shows one node's view, and fails only if no endpoint is ready or full usage logs stop a key: a degraded cluster still works.
+/// Shows one node's view, and fails only if no endpoint is ready or holders that are up stop a key: a degraded cluster still works.
 pub(crate) async fn run(context: &Context) -> Done {
     let (client, started) = (context.client(DEADLINE).await?, Instant::now());
     loop {
-        let (mut status, lease) = client.status_and_lease().await?;
+        let health = client.health().await?;
+        let status = &health.status;
         let works = status.causes().is_empty() || client.ready_node().await?.is_some_and(|node| node != status.asked);
         if works || started.elapsed() >= GRACE.min(client.deadline()) {
-            let is_stopped = client.discount_full_nodes(&mut status).await?;
             let backup = if status.state_version > 1 { coverage::summary(&client).await } else { None };
-            show(&context.out, &client, (&status, &lease), backup)?;
-            return if works && !is_stopped { Ok(()) } else { Err(Stop::Told(ErrorCode::Unreachable.row().exit)) };
+            show(&context.out, &client, &health, backup)?;
+            return if works && !health.has_stopped_keys {
+                Ok(())
+            } else {
+                Err(Stop::Told(ErrorCode::Unreachable.row().exit))
+            };
         }
         tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
-fn show(out: &Out, client: &Client, (status, lease): (&StatusView, &LeaseView), backup: Option<Summary>) -> Done {
-    let document = json::Status::new(client, status, lease);
+fn show(out: &Out, client: &Client, health: &Health, backup: Option<Summary>) -> Done {
+    let (Health { status, lease, problems, .. }, document) = (health, json::Status::new(client, health));
     if out.is_json() {
         return out.json(&With { document: &document, backup });
     }
@@ -112,8 +115,12 @@ fn show(out: &Out, client: &Client, (status, lease): (&StatusView, &LeaseView), 
         super::degraded::warn(out, client, (&key.name, key.state), spare, &awaited);
     }
     backup.iter().flat_map(coverage::lines).try_for_each(|line| out.line(&line))?;
-    for warning in &status.warnings {
-        out.warn(warning);
+    for problem in problems {
+        out.warn(&match problem.node.filter(|node| *node != status.asked) {
+            _ if problem.impact < Impact::NotReady => problem.to_string(),
+            Some(node) => format!("{} is not ready ({}): {problem}", client.node_name(node), problem.code),
+            None => format!("not ready ({}): {problem}", problem.code),
+        });
     }
     Ok(())
 }

@@ -91,6 +91,7 @@ impl<P: Platform> Components<P> {
         P::spawn(Arc::clone(&node.audit.maintenance).run());
         P::spawn(Arc::clone(&node.audit.trimmer).run());
         P::spawn(Arc::clone(&node.health.alarms).run());
+        P::spawn(Arc::clone(&node.holder.usage.counter).run());
         Ok(node)
     }
 

@@ -6,6 +6,7 @@
 //! | Layer | Responsibility |
 //! |---|---|
 //! | `context` | Identity, store, clocks, counters |
+//! | `conditions` | The table of health conditions |
 //! | `consensus` | Raft, membership, leases, barriers, snapshots |
 //! | `holder` | Sealed shares, the usage log, signing, evaluation |
 //! | `dealing` | DKG, resharing, healing, erasure |
@@ -23,6 +24,7 @@ pub mod audit;
 mod backup;
 mod clock;
 mod components;
+mod conditions;
 pub(crate) mod consensus;
 mod context;
 mod dealing;
@@ -54,7 +56,7 @@ use symbolon_protocol::id::{ClusterId, NodeId};
 use symbolon_protocol::identity::Signature;
 use symbolon_protocol::membership::Followed;
 use symbolon_protocol::outcome::Outcome;
-use symbolon_protocol::readiness::Cause;
+use symbolon_protocol::readiness::{Cause, ProblemView};
 use symbolon_protocol::request::SignedRequest;
 use symbolon_protocol::state::records::ClientRecord;
 use symbolon_protocol::state::view::{DoctorView, ExplainView, KeyView, MembersView, StatusView};
@@ -113,7 +115,15 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
 
     /// Stops Raft. The other tasks end with the runtime.
     pub async fn shutdown(&self) {
+        if let Err(fault) = self.0.holder.usage.counter.flush().await {
+            tracing::warn!(%fault, "failed to store the latest counts of key uses");
+        }
         self.0.consensus.replica.shutdown().await;
+    }
+
+    /// Changes the size at which the usage log stops this node from using its shares.
+    pub(crate) fn set_usage_log_limit(&self, bytes: u64) {
+        self.0.holder.usage.log().set_limit(bytes);
     }
 
     /// The node's number.
@@ -318,12 +328,21 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
 
     /// The cluster as this node sees it; answered even without a quorum.
     pub async fn status(&self, request: &SignedRequest, with_keys: bool) -> Result<StatusView, Refusal> {
+        Ok(self.health(request, with_keys).await?.0)
+    }
+
+    /// The same, with the health conditions that hold.
+    pub(crate) async fn health(
+        &self,
+        request: &SignedRequest,
+        with_keys: bool,
+    ) -> Result<(StatusView, Vec<ProblemView>), Refusal> {
         self.0.api.reads.cluster_status(request, with_keys).await
     }
 
     /// Why this node cannot serve requests; empty if it is ready.
     pub async fn readiness(&self) -> Result<Vec<Cause>, Refusal> {
-        self.0.health.readiness.causes().await
+        Ok(self.0.health.readiness.causes().await?.iter().map(conditions::Problem::to_cause).collect())
     }
 
     /// The results of this node's self-examination.

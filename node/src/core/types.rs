@@ -206,6 +206,11 @@ pub trait Surroundings: Clone + Send + Sync + 'static {
         Duration::ZERO
     }
 
+    /// How many files the process has open, and its limit; none if unknown.
+    fn open_files(&self) -> Option<(u64, u64)> {
+        None
+    }
+
     /// Free bytes on the store's file system; unbounded if there is no disk.
     fn disk_free(&self) -> u64 {
         u64::MAX

@@ -373,9 +373,9 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Symbolon for ClientS
         let place = self.enter()?;
         let with_keys = !request.get_ref().without_keys;
         let (request, _share) = self.take(request)?;
-        let status = self.note(&place, "status", &request, self.core.status(&request, with_keys).await)?;
+        let (status, problems) = self.note(&place, "status", &request, self.core.health(&request, with_keys).await)?;
         let lease = bytes_of(&self.core.lease_view());
-        Ok(Response::new(StatusReply { status: bytes_of(&status), lease }))
+        Ok(Response::new(StatusReply { status: bytes_of(&status), lease, problems: bytes_of(&problems) }))
     }
 
     async fn explain(&self, request: Request<Call>) -> Result<Response<ExplainReply>, Status> {

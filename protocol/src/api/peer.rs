@@ -178,12 +178,15 @@ pub enum PeerCall {
     Multiparty(Arc<multiparty::Call>),
     /// A message of a multiparty session.
     Session(multiparty::Message),
+    /// Requests the node's [`Capacity`]. Answered with a [`CapacityAnswer`].
+    Capacity,
 }
 
 const EVALUATE: u8 = 50;
 const TICK: u8 = 51;
 const MULTIPARTY: u8 = 52;
 const SESSION: u8 = 53;
+const CAPACITY: u8 = 54;
 
 impl PeerCall {
     /// Whether an encoded call is a FROST round, a request for a nonce batch or an evaluation.
@@ -202,6 +205,7 @@ impl Wire for PeerCall {
                 call.put(w);
             }
             Self::Tick => TICK.put(w),
+            Self::Capacity => CAPACITY.put(w),
             Self::Multiparty(call) => {
                 MULTIPARTY.put(w);
                 call.put(w);
@@ -213,12 +217,13 @@ impl Wire for PeerCall {
         }
     }
     fn take(r: &mut Reader<'_>) -> Result<Self, WireError> {
-        if !(EVALUATE..=SESSION).any(|tag| r.starts_with(tag)) {
+        if !(EVALUATE..=CAPACITY).any(|tag| r.starts_with(tag)) {
             return WorkCall::take(r).map(Self::Work);
         }
         match u8::take(r)? {
             EVALUATE => Wire::take(r).map(Self::Evaluate),
             TICK => Ok(Self::Tick),
+            CAPACITY => Ok(Self::Capacity),
             MULTIPARTY => Wire::take(r).map(Self::Multiparty),
             _ => Wire::take(r).map(Self::Session),
         }
@@ -234,6 +239,32 @@ pub enum EvaluateAnswer {
     Contribution(Contribution),
 }
 crate::wire_enum!(EvaluateAnswer { 2 => Refused(refusal), 50 => Contribution(contribution) });
+
+/// What decides whether a node that is up can use its shares. It has no text, so a faulty peer can misreport only itself.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Capacity {
+    /// Free bytes on the file system of its store.
+    pub disk_free_bytes: u64,
+    /// The size of its usage log.
+    pub usage_log_bytes: u64,
+    /// The size at which that log is full.
+    pub usage_log_max_bytes: u64,
+    /// How far its system clock has jumped ahead, in milliseconds, while it does not follow the jump.
+    pub clock_jump_ms: Option<u64>,
+}
+crate::wire_struct!(Capacity { disk_free_bytes, usage_log_bytes, usage_log_max_bytes, clock_jump_ms });
+
+/// The answer to [`PeerCall::Capacity`].
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub enum CapacityAnswer {
+    /// Encoded like [`WorkAnswer::Refused`], with which earlier releases answer.
+    Refused(Refusal),
+    /// The node's capacity.
+    Capacity(Capacity),
+}
+crate::wire_enum!(CapacityAnswer { 2 => Refused(refusal), 54 => Capacity(capacity) });
 
 /// A node's status.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,7 +1,8 @@
-//! Why a node cannot serve requests (`docs/operating/monitoring.md`).
+//! What is wrong with a cluster, and why a node cannot serve requests (`docs/operating/monitoring.md`).
 
 use std::fmt;
 
+use crate::base::id::{Name, NodeId};
 use crate::state::view::StatusView;
 
 /// The detail of a refusal that holds the code of its root cause.
@@ -9,6 +10,59 @@ pub const CAUSE: &str = "cause";
 
 /// The code of the cause that keeps a node from signing, although it takes part in everything else.
 pub const USAGE_LOG_FULL: &str = "usage_log_full";
+
+/// The same for a disk that is nearly full.
+pub const DISK_FULL: &str = "disk_full";
+
+/// How much a health condition affects the service, least first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Impact {
+    /// Everything works, but an outage or a loss threatens.
+    Risk,
+    /// Some valid requests fail.
+    Degraded,
+    /// The node cannot serve requests.
+    NotReady,
+    /// The node is not ready, and refuses to use its shares for other nodes too.
+    HolderStopped,
+}
+crate::wire_enum!(Impact { 1 => Risk, 2 => Degraded, 3 => NotReady, 4 => HolderStopped });
+impl_names!(Impact { Risk => "risk", Degraded => "degraded", NotReady => "not_ready", HolderStopped => "holder_stopped" });
+
+/// A health condition that currently holds, as one node reports it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ProblemView {
+    /// The stable name of the condition, such as `disk_low`. Later releases add conditions.
+    pub code: String,
+    /// How much it affects the service.
+    pub impact: Impact,
+    /// The node that it concerns, if it concerns one.
+    pub node: Option<NodeId>,
+    /// The first few keys that it concerns.
+    pub keys: Vec<Name>,
+    /// What is wrong, with the names of that node and those keys.
+    pub detail: String,
+    /// What to do about it.
+    pub advice: String,
+}
+crate::wire_struct!(ProblemView { code, impact, node, keys, detail, advice });
+
+impl ProblemView {
+    /// Creates a problem that concerns no key.
+    #[must_use]
+    pub fn new(Cause { code, detail, advice }: Cause, impact: Impact, node: Option<NodeId>) -> Self {
+        Self { code, impact, node, keys: Vec::new(), detail, advice }
+    }
+}
+
+impl fmt::Display for ProblemView {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let before = if self.advice.is_empty() { "" } else { BEFORE_ADVICE };
+        write!(f, "{}{before}{}", self.detail, self.advice)
+    }
+}
 
 /// Starts the warning by which a status reports a cause. Clients that know no causes still show it.
 const PREFIX: &str = "not ready (";
@@ -39,7 +93,9 @@ impl Cause {
         format!("{PREFIX}{}): {self}", self.code)
     }
 
-    fn from_warning(warning: &str) -> Option<Self> {
+    /// The cause in one of [`StatusView::warnings`], if it reports one.
+    #[must_use]
+    pub fn from_warning(warning: &str) -> Option<Self> {
         let (code, text) = warning.strip_prefix(PREFIX)?.split_once("): ")?;
         let (detail, advice) = text.split_once(BEFORE_ADVICE).unwrap_or((text, ""));
         Some(Self::new(code, detail, advice))

@@ -100,7 +100,7 @@ error_table! {
     /// The request id was used before, with another body.
     RequestReplayed = 10, "request_replayed", Caller, 7, 3, false, "choose a new random request id for every request";
     /// There is no such key, version or client.
-    NotFound = 11, "not_found", Caller, 5, 5, false, "check the name with `symbolon key list` or `symbolon client list`";
+    NotFound = 11, "not_found", Caller, 5, 5, false, "check what the message names; most kinds have a `list` command, such as `symbolon key list`";
     /// It already exists.
     AlreadyExists = 12, "already_exists", Caller, 6, 5, false, "there is nothing to do if this is what you wanted; otherwise choose a value that is not in use";
     /// The state of the key does not allow this.
@@ -110,13 +110,13 @@ error_table! {
     /// Another share operation of this key is not finished.
     OperationRunning = 15, "operation_running", Environment, 9, 5, true, "wait until the operation ends; `symbolon key show KEY` shows its phase";
     /// The key's generation ended without a key.
-    GenerationFailed = 16, "generation_failed", Environment, 9, 4, false, "create the key again once the nodes named in the message are healthy";
+    GenerationFailed = 16, "generation_failed", Environment, 9, 4, false, "repeat the command once the nodes named in the message are healthy";
     /// Fewer than the threshold of signers can be reached.
-    BelowThreshold = 17, "below_threshold", Environment, 14, 4, true, "bring back enough of the unreachable holders";
+    BelowThreshold = 17, "below_threshold", Environment, 14, 4, true, "bring back enough holders; if they are lost for good, see `symbolon restore --help`";
     /// Nodes of the roster cannot be reached.
     RosterUnreachable = 18, "roster_unreachable", Environment, 14, 4, true, "bring the named nodes back, or name another roster";
     /// No majority of the voters answers.
-    NoQuorum = 19, "no_quorum", Environment, 14, 4, true, "bring back a majority of the voters";
+    NoQuorum = 19, "no_quorum", Environment, 14, 4, true, "bring back a majority of the voters; if they are lost for good, see `symbolon restore --help`";
     /// This node cannot prove that its state is current.
     NotFresh = 20, "not_fresh", Environment, 14, 4, true, "ask another node; this one is cut off from the majority or still catching up";
     /// The node has more work than it can take.

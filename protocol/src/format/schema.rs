@@ -68,8 +68,10 @@ pub mod replicated {
         HOLDING_COUNTS = b'n', holding_count(node: NodeId => node.get().to_be_bytes());
         /// A client, by name.
         CLIENTS = b'C', client(name: &Name => name.as_str().as_bytes());
-        /// Name of a client, by its identity.
+        /// Name of a client, by its identity or a former one.
         CLIENT_NAMES = b'c', client_name(identity: &PublicKey => identity.as_bytes());
+        /// The identities that a client had before its current one, by its name.
+        FORMER_IDENTITIES = b'_', former_identities(client: &Name => client.as_str().as_bytes());
         /// The groups that a client is in, by its name.
         GROUPS = b'G', groups(client: &Name => client.as_str().as_bytes());
         /// When a tenant was added, by its name.
@@ -306,6 +308,10 @@ pub mod private {
         RESTORING = b'r', restoring();
         /// When this node last helped to decrypt or derive with a key version.
         LAST_USES = b'l', last_use(key_id: &KeyId => key_id.as_bytes(), version: KeyVersion => version.get().to_be_bytes());
+        /// How often a client used a key at this node, by day since 1970, key and the client's label.
+        USE_COUNTS = b'c', use_counts(day: u64 => day.to_be_bytes(), key_id: &KeyId => key_id.as_bytes(), client: &str => client.as_bytes());
+        /// When this node began to count uses (singleton).
+        COUNTED_SINCE = b'C', counted_since();
         /// The node's sealed Paillier primes and set-ups, for ECDSA (singleton).
         PAILLIER = b'E', paillier();
         /// A scratch row that `doctor` writes to time the disk (singleton).

@@ -20,7 +20,7 @@ pub mod secrets;
 pub(crate) mod shares;
 pub mod view;
 
-pub use self::access::rights::{Viewer, decide_right, foresee};
+pub use self::access::rights::{KeyUser, KeyUsers, Viewer, decide_right, foresee};
 pub(crate) use self::access::rights::{case_of, check_right, check_version, find_case, judge_right, key_of};
 pub use self::access::{data_grants, login_roles, policies, principals, proposals, sessions};
 use self::audit::history;

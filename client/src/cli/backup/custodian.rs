@@ -78,6 +78,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
             if threshold == custodians.len() {
                 context.out.warn("losing one custodian's key loses every backup");
             }
+            crate::cli::approvers::note_if_no_approvers(context, &client).await;
             changed(context, &client).await
         }
         Command::List => list(context, &context.client(DEADLINE).await?).await,

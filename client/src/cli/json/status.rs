@@ -1,9 +1,10 @@
 //! `status`.
 
 use serde::Serialize;
-use symbolon_client::{Client, now_ms};
+use symbolon_client::{Client, Health, now_ms};
 use symbolon_protocol::fresh::LeaseView;
-use symbolon_protocol::state::view::{self, NodeView, StatusView};
+use symbolon_protocol::readiness::ProblemView;
+use symbolon_protocol::state::view::{self, NodeView};
 use symbolon_protocol::wire::encode;
 
 use super::super::context::node_names;
@@ -35,6 +36,34 @@ pub(crate) struct Status {
     warnings: Vec<String>,
     /// The codes of the causes for which the asked node is not ready; `warnings` describes them.
     not_ready: Vec<String>,
+    /// The health conditions that hold, root causes first.
+    problems: Vec<Problem>,
+}
+
+/// A health condition that holds.
+#[derive(Debug, Serialize)]
+struct Problem {
+    condition: String,
+    impact: &'static str,
+    /// The node that it concerns.
+    node: Option<String>,
+    /// The first few keys that it concerns.
+    keys: Vec<String>,
+    detail: String,
+    advice: String,
+}
+
+impl Problem {
+    fn new(client: &Client, problem: &ProblemView) -> Self {
+        Self {
+            condition: problem.code.clone(),
+            impact: problem.impact.name(),
+            node: problem.node.map(|node| client.node_name(node)),
+            keys: problem.keys.iter().map(ToString::to_string).collect(),
+            detail: problem.detail.clone(),
+            advice: problem.advice.clone(),
+        }
+    }
 }
 
 /// Whether the asked node knows its state to be current, by its word.
@@ -136,7 +165,7 @@ pub(crate) struct KeyStatus {
 }
 
 impl Status {
-    pub(crate) fn new(client: &Client, status: &StatusView, lease: &LeaseView) -> Self {
+    pub(crate) fn new(client: &Client, Health { status, lease, problems, .. }: &Health) -> Self {
         let now = status.time_ms.max(now_ms());
         Self {
             cluster_id: status.cluster.to_string(),
@@ -154,6 +183,7 @@ impl Status {
             lease: Lease::new(client, lease),
             warnings: status.warnings.clone(),
             not_ready: status.causes().into_iter().map(|cause| cause.code).collect(),
+            problems: problems.iter().map(|problem| Problem::new(client, problem)).collect(),
         }
     }
     pub(crate) fn nodes(&self) -> &[NodeStatus] {

@@ -7,7 +7,7 @@ use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::generate::message;
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::limits;
-use symbolon_protocol::peer::{EvaluateAnswer, PeerCall, RaftAnswer, WorkAnswer, WorkCall};
+use symbolon_protocol::peer::{CapacityAnswer, EvaluateAnswer, PeerCall, RaftAnswer, WorkAnswer, WorkCall};
 use symbolon_protocol::redistribute::vote;
 use symbolon_protocol::wire::{decode, encode};
 
@@ -25,6 +25,7 @@ use crate::core::dealing::attempts::Attempts;
 use crate::core::holder::Holder;
 use crate::core::holder::evaluation::Evaluations;
 use crate::core::holder::multiparty::MultipartySigner;
+use crate::core::holder::recorder::UsageRecorder;
 use crate::core::holder::signer::Signer;
 use crate::core::lock;
 use crate::core::types::{Lane, Platform};
@@ -42,6 +43,7 @@ pub(crate) struct PeerRouter<P: Platform> {
     snapshots: Arc<SnapshotTransfer<P>>,
     inbound: Arc<RaftInbound<P>>,
     signer: Arc<Signer<P>>,
+    usage: Arc<UsageRecorder<P>>,
     evaluations: Arc<Evaluations<P>>,
     multiparty: Arc<MultipartySigner<P>>,
     attempts: Arc<Attempts<P>>,
@@ -70,6 +72,7 @@ impl<P: Platform> PeerRouter<P> {
             snapshots: Arc::clone(&consensus.snapshots),
             inbound: Arc::clone(&consensus.inbound),
             signer: Arc::clone(&holder.signer),
+            usage: Arc::clone(&holder.usage),
             evaluations: Arc::clone(&holder.evaluations),
             multiparty: Arc::clone(&holder.multiparty),
             attempts: Arc::clone(&dealing.attempts),
@@ -143,6 +146,10 @@ impl<P: Platform> PeerRouter<P> {
             PeerCall::Session(message) => {
                 charge(limits::PEER_CALLS)?;
                 Ok(encode(&self.multiparty.deliver(from, message)?))
+            }
+            PeerCall::Capacity => {
+                charge(limits::PEER_CALLS)?;
+                Ok(encode(&CapacityAnswer::Capacity(self.usage.capacity())))
             }
             PeerCall::Tick => {
                 charge(limits::PEER_CALLS)?;

@@ -11,9 +11,10 @@ use symbolon_protocol::events::Event;
 use symbolon_protocol::events::question::{EventPage, Reader};
 use symbolon_protocol::id::{KeyId, KeyVersion};
 use symbolon_protocol::internal::{Query, is_known_at};
+use symbolon_protocol::readiness::ProblemView;
 use symbolon_protocol::request::{
-    Action, BackupCommand, CatalogCommand, Command, KeyCommand, LoginCommand, Path, SecretCommand, ServiceCommand,
-    SessionCommand, SignedRequest, UsageCommand,
+    Action, BackupCommand, CatalogCommand, ClientCommand, Command, KeyCommand, LoginCommand, Path, SecretCommand,
+    ServiceCommand, SessionCommand, SignedRequest, UsageCommand,
 };
 use symbolon_protocol::state::records::ClientRecord;
 use symbolon_protocol::state::view::{DoctorView, ExplainView, KeyView, MembersView, OperationView, StatusView};
@@ -32,6 +33,7 @@ use crate::core::dealing::attempts::Attempts;
 use crate::core::health::{Doctor, EventFeed, Health, StatusReporter};
 use crate::core::holder::Holder;
 use crate::core::holder::evaluation::Evaluations;
+use crate::core::holder::recorder::UsageRecorder;
 use crate::core::types::{Platform, Surroundings as _};
 use crate::store::Store as _;
 
@@ -49,6 +51,7 @@ pub(crate) struct Reads<P: Platform> {
     attempts: Arc<Attempts<P>>,
     queries: Arc<AuditQueries<P>>,
     trimmer: Arc<UsageTrimmer<P>>,
+    usage: Arc<UsageRecorder<P>>,
     doctor: Arc<Doctor<P>>,
     events: Arc<EventFeed<P>>,
     status: Arc<StatusReporter<P>>,
@@ -74,6 +77,7 @@ impl<P: Platform> Reads<P> {
             attempts: Arc::clone(&dealing.attempts),
             queries: Arc::clone(&audit.queries),
             trimmer: Arc::clone(&audit.trimmer),
+            usage: Arc::clone(&holder.usage),
             doctor: Arc::clone(&health.doctor),
             events: Arc::clone(&health.events),
             status: Arc::clone(&health.status),
@@ -197,7 +201,11 @@ impl<P: Platform> Reads<P> {
         self.events.page(*after, page_size(*limit), &select).await
     }
 
-    pub(crate) async fn cluster_status(&self, request: &SignedRequest, with_keys: bool) -> Result<StatusView, Refusal> {
+    pub(crate) async fn cluster_status(
+        &self,
+        request: &SignedRequest,
+        with_keys: bool,
+    ) -> Result<(StatusView, Vec<ProblemView>), Refusal> {
         let query = self.admit(request).await?;
         self.status.report(&self.viewer(&query)?, with_keys).await
     }
@@ -219,6 +227,9 @@ impl<P: Platform> Reads<P> {
             &Command::Usage(UsageCommand::Read { from, limit }) => {
                 Ok(encode(&self.trimmer.records(from, limit).await?))
             }
+            Command::Usage(UsageCommand::Summarise(key)) => {
+                Ok(encode(&self.usage.counter.summary(key).await.or_stop(&self.cx)?))
+            }
             Command::Backup(command) if !matches!(command, BackupCommand::Show { .. }) => {
                 self.backups.backup(request, &query, command).await
             }
@@ -236,6 +247,7 @@ impl<P: Platform> Reads<P> {
             }
             Command::Secret(SecretCommand::List { .. })
             | Command::Catalog(CatalogCommand::List { .. })
+            | Command::Client(ClientCommand::ListUsers(_))
             | Command::Login(LoginCommand::ListRoles { .. })
             | Command::Session(SessionCommand::List { .. }) => self.list_from_tables(query).await,
             _ => Self::read_tables(&self.cx, &query),

@@ -28,6 +28,7 @@ use crate::core::holder::Holder;
 use crate::core::holder::recorder::UsageRecorder;
 use crate::core::holder::shares::ShareStore;
 use crate::core::types::Platform;
+use crate::store::Store as _;
 
 /// The most records scanned for one page.
 const SCAN_LIMIT: usize = 10_000;
@@ -78,7 +79,14 @@ impl<P: Platform> AuditQueries<P> {
         let resolve = |filter: &Filter| filter.resolve(&self.cx.tables()).or_stop(&self.cx)?;
         Ok(match question {
             Question::Log { page, filter } => encode(&self.log_page(page, &resolve(filter)?)?),
-            Question::Usage { page, filter } => encode(&self.usage_page(page, filter, &resolve(filter)?)?),
+            Question::Usage { page, filter } => {
+                let found = self.usage_page(page, filter, &resolve(filter)?)?;
+                // A follower would miss the records that get these numbers again after a power loss.
+                if !page.down && !found.lines.is_empty() {
+                    self.cx.store.sync().await.or_stop(&self.cx)?;
+                }
+                encode(&found)
+            }
             Question::Prove(target) => encode(&self.prove(target).await?),
             Question::Export { page, size } => encode(&self.export_page(page, *size)?),
             Question::Checkpoint { since } => encode(&self.checkpoint_since(*since).await?),

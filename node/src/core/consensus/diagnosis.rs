@@ -3,31 +3,31 @@
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::limits;
-use symbolon_protocol::readiness::{CAUSE, Cause, span};
+use symbolon_protocol::readiness::{CAUSE, span};
 
 use super::replica::Replica;
+use crate::core::conditions::{Condition, Problem};
 use crate::core::context::NodeContext;
 use crate::core::types::Platform;
 
-const STATE_TIME_AHEAD: &str = "state_time_ahead";
+/// The problem of a wall clock that has jumped ahead.
+pub(crate) fn clock_jump(clock: &str, ahead_ms: u64) -> Problem {
+    Problem::new(Condition::ClockJump, format!("{clock} jumped {} ahead and is not followed", span(ahead_ms)))
+}
 
-/// The cause `clock_jump`, while this node's wall clock is not followed.
-pub(crate) fn clock_jump<P: Platform>(cx: &NodeContext<P>) -> Option<Cause> {
-    let detail = format!("the system clock jumped {} ahead and is not followed", span(cx.clock.jump()?.ahead_ms()));
-    let advice = "correct the clock; if the new time is right, run `symbolon cluster set-time` or restart the node";
-    Some(Cause::new("clock_jump", detail, advice))
+pub(crate) fn own_clock_jump<P: Platform>(cx: &NodeContext<P>) -> Option<Problem> {
+    Some(Problem { node: Some(cx.me), ..clock_jump("the system clock", cx.clock.jump()?.ahead_ms()) })
 }
 
 impl<P: Platform> Replica<P> {
     /// What keeps this node from serving, as far as it knows without asking a peer. Root causes come first.
-    pub(crate) fn causes(&self) -> Result<Vec<Cause>, Refusal> {
-        let mut causes = Vec::from_iter(clock_jump(&self.cx));
+    pub(crate) fn causes(&self) -> Result<Vec<Problem>, Refusal> {
+        let mut causes = Vec::from_iter(own_clock_jump(&self.cx));
         let cluster = self.cx.cluster_record()?;
         let ahead_ms = cluster.time_ms.saturating_sub(self.cx.now_ms());
         if ahead_ms > limits::STATE_AHEAD_MS {
             let detail = format!("replicated state time is {} ahead of this node's clock", span(ahead_ms));
-            let advice = "correct the clock if it is wrong; if it is right, run `symbolon cluster set-time`";
-            causes.push(Cause::new(STATE_TIME_AHEAD, detail, advice));
+            causes.push(Problem::new(Condition::StateTimeAhead, detail));
         }
         if self.live_leader().is_none() {
             causes.extend(self.quarantines()?);
@@ -48,19 +48,23 @@ impl<P: Platform> Replica<P> {
             _ => return refusal,
         };
         let mut causes = self.causes().unwrap_or_default();
-        causes.retain(|cause| !is_about_time || ["clock_jump", STATE_TIME_AHEAD].contains(&cause.code.as_str()));
+        causes.retain(|cause| {
+            !is_about_time || matches!(cause.condition, Condition::ClockJump | Condition::StateTimeAhead)
+        });
         let Some(first) = causes.first() else { return refusal };
         // These messages would blame the client's clock, or holders that are there.
-        let misleads = (refusal.code == RequestExpired && first.code == STATE_TIME_AHEAD)
+        let misleads = (refusal.code == RequestExpired && first.condition == Condition::StateTimeAhead)
             || matches!(refusal.details.get("refused"), Some(Detail::List(holders)) if !holders.is_empty())
             || refusal.code == NoQuorum;
         let symptom = (!misleads).then(|| refusal.message.clone());
-        let message = Vec::from_iter(symptom.into_iter().chain(causes.iter().map(Cause::to_string))).join("; ");
-        Refusal { message, ..refusal }.with(CAUSE, Detail::Text(first.code.clone()))
+        let message =
+            Vec::from_iter(symptom.into_iter().chain(causes.iter().map(|cause| cause.to_cause().to_string())))
+                .join("; ");
+        Refusal { message, ..refusal }.with(CAUSE, Detail::Text(first.condition.spec().code.to_owned()))
     }
 
     /// The cause for a leader that is reachable but does not get its leadership confirmed.
-    pub(crate) fn cannot_commit(&self) -> Cause {
+    pub(crate) fn cannot_commit(&self) -> Problem {
         let leader = self.leader().map_or_else(|| "the leader".to_owned(), |node| self.members.name_of(node));
         let measured = self.members.voters().into_iter().filter_map(|node| self.cx.round_trips.of(node)).max();
         let detail = format!(
@@ -69,11 +73,10 @@ impl<P: Platform> Replica<P> {
             measured.unwrap_or_default().as_millis(),
             self.cx.timing.max_round_trip().as_millis()
         );
-        let advice = "raise max_round_trip_ms on every node if it is too low; otherwise check disks and clocks";
-        Cause::new("cannot_commit", detail, advice)
+        Problem::new(Condition::CannotCommit, detail)
     }
 
-    fn leaderless(&self, has_started: bool) -> Cause {
+    fn leaderless(&self, has_started: bool) -> Problem {
         let voters = self.members.voters();
         let down: Vec<NodeId> = voters.iter().copied().filter(|node| !self.peers.is_reachable(*node)).collect();
         let (reachable, needed) = (voters.len() - down.len(), voters.len() / 2 + 1);
@@ -82,10 +85,9 @@ impl<P: Platform> Replica<P> {
                 "no majority of the voters answers: {reachable} reachable of {needed} needed, without {}",
                 self.names(&down)
             );
-            Cause::new("no_majority", detail, "bring back a majority of the voters")
+            Problem::new(Condition::NoMajority, detail)
         } else if has_started {
-            let advice = "an election takes a few seconds; if this lasts, run `symbolon doctor`";
-            Cause::new("no_leader", "no leader is reachable", advice)
+            Problem::new(Condition::NoLeader, "no leader is reachable")
         } else {
             not_started()
         }
@@ -93,17 +95,16 @@ impl<P: Platform> Replica<P> {
 
     /// Quarantines in either direction. They are causes only without a leader: otherwise one peer's claim could make a
     /// working node unready.
-    fn quarantines(&self) -> Result<Vec<Cause>, Refusal> {
+    fn quarantines(&self) -> Result<Vec<Problem>, Refusal> {
         let (theirs, rejecting) = (self.peers.quarantined()?, self.peers.quarantined_by()?);
-        let advice = "a quarantined store was rolled back or runs twice: see docs/operating/recovery.md";
         let mut causes = Vec::new();
         if !rejecting.is_empty() {
             let detail = format!("{} is quarantined by {}", self.members.name_of(self.cx.me), self.names(&rejecting));
-            causes.push(Cause::new("quarantined", detail, advice));
+            causes.push(Problem::new(Condition::Quarantined, detail));
         }
         if !theirs.is_empty() {
             let detail = format!("{} has quarantined {}", self.members.name_of(self.cx.me), self.names(&theirs));
-            causes.push(Cause::new("peers_quarantined", detail, advice));
+            causes.push(Problem::new(Condition::PeersQuarantined, detail));
         }
         Ok(causes)
     }
@@ -113,7 +114,6 @@ impl<P: Platform> Replica<P> {
     }
 }
 
-fn not_started() -> Cause {
-    let detail = "the cluster has not started, or this node has not joined it";
-    Cause::new("not_started", detail, "start every voter listed in the genesis file")
+fn not_started() -> Problem {
+    Problem::new(Condition::NotStarted, "the cluster has not started, or this node has not joined it")
 }

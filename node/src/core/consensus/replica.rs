@@ -206,7 +206,7 @@ impl<P: Platform> Replica<P> {
         let needed = voters.len() / 2 + 1;
         let reachable = voters.len() - down.len();
         let message = match self.live_leader() {
-            Some(_) => self.cannot_commit().to_string(),
+            Some(_) => self.cannot_commit().to_cause().to_string(),
             None => format!("no majority of the voters answers: {reachable} reachable of {needed} needed"),
         };
         Refusal::new(ErrorCode::NoQuorum, message)

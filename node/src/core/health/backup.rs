@@ -2,8 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use symbolon_protocol::events::Kind;
-use symbolon_protocol::events::alarm::Alarm;
 use symbolon_protocol::id::Name;
 use symbolon_protocol::internal::backup::Backlog;
 use symbolon_protocol::internal::enabled_settings;
@@ -11,8 +9,8 @@ use symbolon_protocol::request::Setting;
 use symbolon_protocol::state::view::{Check, Level};
 use symbolon_protocol::table::{StoreFault, Tables};
 
-use super::doctor::listed;
 use super::inventory::KeySummary;
+use crate::core::conditions::{Condition, Problem, listed};
 
 /// How long the backup service may take before something counts as lacking a backup.
 const GRACE_MS: u64 = 15_000;
@@ -29,6 +27,8 @@ pub(crate) struct BackupHealth {
     pub(super) changes: u64,
     /// The versions that wait for their backup, however briefly.
     pub(super) staged: usize,
+    /// The keys whose staged version has waited for too long.
+    pub(super) overdue_staged: BTreeSet<Name>,
     /// The recommended settings that are off.
     pub(super) settings_off: Vec<Setting>,
 }
@@ -53,13 +53,13 @@ impl BackupHealth {
             health.versions += versions;
             health.changes += u64::from(exposure.has_newer_secrets);
             health.staged += usize::from(exposure.staged.is_some());
+            health.overdue_staged.extend(exposure.staged.filter(|_| versions > 0).map(|_| name.clone()));
             health.keys.extend((versions > 0 || exposure.has_newer_secrets).then(|| name.clone()));
         }
         Ok(health)
     }
 
-    /// What lacks a backup, without the names of keys.
-    pub(super) fn warning(&self) -> Option<String> {
+    pub(super) fn problems(&self) -> [Option<Problem>; 2] {
         let counted = |count: u64, one: &str, many: &str| match count {
             0 => None,
             1 => Some(format!("1 {one}")),
@@ -70,27 +70,21 @@ impl BackupHealth {
             counted(self.changes, "change to secrets, keys or rules", "changes to secrets, keys or rules"),
         ];
         let lacking: Vec<String> = lacking.into_iter().flatten().collect();
-        (!lacking.is_empty()).then(|| format!("no backup of {}: see `symbolon backup status`", lacking.join(" and ")))
-    }
-
-    pub(super) fn alarm(self) -> Option<Alarm> {
-        let alarm = Alarm::new(Kind::ClusterWarning, "no-backup", self.warning()?);
-        Some(Alarm { keys: self.keys, ..alarm })
+        let missing = Problem::new(Condition::NoBackup, format!("no backup of {}", lacking.join(" and ")));
+        let staged = Problem::new(Condition::VersionStaged, "a new version cannot be used until it is backed up");
+        [
+            (!lacking.is_empty()).then(|| Problem { keys: self.keys.clone(), ..missing }),
+            staged.of_keys(self.overdue_staged.iter().cloned()),
+        ]
     }
 
     pub(super) fn checks(&self) -> [Check; 2] {
-        [self.backup_check(), self.settings_check()]
-    }
-
-    fn backup_check(&self) -> Check {
-        let Some(warning) = self.warning() else {
-            let detail = if self.is_needed { "every key that needs a backup has one" } else { "no key needs a backup" };
-            return Check::ok("backup", detail);
+        let detail = match self.is_needed {
+            _ if self.versions > 0 || self.changes > 0 => "",
+            true => "every key that needs a backup has one",
+            false => "no key needs a backup",
         };
-        let names = listed(&Vec::from_iter(self.keys.iter().map(Name::to_string)));
-        let detail = if names.is_empty() { warning } else { format!("{warning}; keys: {names}") };
-        let advice = "run `symbolon backup run`, and include each key with `symbolon backup include` or exclude it";
-        Check::new("backup", Level::Warning, detail, advice)
+        [Check::ok("backup", detail), self.settings_check()]
     }
 
     /// Every recommended setting is about backups, so it only warns once a key needs one.
@@ -98,10 +92,7 @@ impl BackupHealth {
         if self.settings_off.is_empty() {
             return Check::ok("settings", "every recommended setting is on");
         }
-        let detail = format!(
-            "recommended, and off: {}",
-            listed(&Vec::from_iter(self.settings_off.iter().map(Setting::to_string)))
-        );
+        let detail = format!("recommended, and off: {}", listed(self.settings_off.iter()));
         match self.is_needed {
             true => Check::new("settings", Level::Warning, detail, "see `symbolon cluster settings`"),
             false => Check::ok("settings", detail),

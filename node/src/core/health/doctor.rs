@@ -1,5 +1,7 @@
-//! The self-examination behind `symbolon doctor`: vitals against their limits, disk latency, shares and the host.
+//! The self-examination behind `symbolon doctor`: the problems, the measurements behind them, and probes that are too slow
+//! to run all the time.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -9,29 +11,22 @@ use symbolon_protocol::error::Refusal;
 use symbolon_protocol::limits;
 use symbolon_protocol::readiness::span;
 use symbolon_protocol::schema::private;
-use symbolon_protocol::state::secrets::store;
 use symbolon_protocol::state::view::{Check, DoctorView, Level, Spent};
 
 use super::inventory::{KeyInventory, KeySummary, Sharing};
-use super::round_trip;
-use super::vitals::{Freshness, Peer, Vitals, VitalsReader};
+use super::vitals::{Freshness, Vitals, VitalsReader};
+use super::{capacity, round_trip};
+use crate::core::conditions::{Problem, listed, without_implied};
 use crate::core::consensus::{Consensus, Members};
 use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::holder::Holder;
 use crate::core::holder::shares::ShareStore;
-use crate::core::holder::usage::FULL_ADVICE;
 use crate::core::types::{Platform, REST, Surroundings};
 use crate::store::{Batch, Column, Store};
 
+const READY: &str = "ready";
 const SYNC_SAMPLES: usize = 5;
 const SHARES_PER_PAUSE: usize = 64;
-const USAGE_WARN_PERCENT: u64 = 75;
-/// A full usage log stops the node from signing.
-const USAGE_FAIL_PERCENT: u64 = 95;
-/// An expired lease becomes a failure at this multiple of its staleness bound.
-const LEASE_FAIL_FACTOR: u64 = 10;
-const SECRETS_WARN_PERCENT: u64 = 75;
-const MAX_LISTED: usize = 8;
 
 pub(crate) struct Doctor<P: Platform> {
     cx: Arc<NodeContext<P>>,
@@ -53,14 +48,10 @@ impl<P: Platform> Doctor<P> {
     }
 
     pub(crate) async fn examine(&self) -> Result<DoctorView, Refusal> {
-        let vitals = self.vitals.read().await?;
-        let mut checks = check_vitals(&vitals);
-        checks.push(disk_sync(self.sync_latency().await?));
-        checks.push(self.own_shares().await?);
-        checks.push(super::refresh::check(self.inventory.keys().await?.in_use(self.cx.now_ms())));
-        checks.extend(vitals.backup.checks());
-        checks.extend(secrets(store::size(&self.cx.tables()).or_stop(&self.cx)?));
-        checks.extend(self.cx.surroundings.examine(self.members.current().members.get(&self.cx.me)).await);
+        let mut probes = vec![disk_sync(self.sync_latency().await?), self.own_shares().await?];
+        probes.push(super::refresh::check(self.inventory.keys().await?.in_use(self.cx.now_ms())));
+        probes.extend(self.cx.surroundings.examine(self.members.current().members.get(&self.cx.me)).await);
+        let mut checks = checks(&self.vitals.read().await?, probes);
         checks.truncate(limits::DOCTOR_CHECKS);
         Ok(DoctorView { node: self.cx.me, checks, spent: self.spent() })
     }
@@ -105,19 +96,16 @@ impl<P: Platform> Doctor<P> {
         let (stale, lost): (Vec<_>, Vec<_>) =
             missed.partition(|(_, sharing)| sharing.holders.len() >= sharing.threshold);
         let stale: Vec<String> = stale.iter().map(named).collect();
-        let (mut opened, mut failed) = (0, lost.iter().map(named).collect::<Vec<_>>());
+        let (mut opened, lost) = (0, Vec::from_iter(lost.iter().map(named)));
         all.retain(|(_, sharing)| sharing.holders.contains(&me));
-        for (key, sharing) in all.into_iter().take(limits::DOCTOR_SHARES) {
-            if self.share_opens(key, sharing)? {
-                opened += 1;
-            } else {
-                failed.push(named(&(key, sharing)));
-            }
-            if (opened + failed.len()).is_multiple_of(SHARES_PER_PAUSE) {
+        for (tried, (key, sharing)) in (1..=limits::DOCTOR_SHARES).zip(all) {
+            // A failure becomes the problem `shares_unreadable`.
+            opened += usize::from(self.share_opens(key, sharing)?);
+            if tried.is_multiple_of(SHARES_PER_PAUSE) {
                 P::sleep(REST).await;
             }
         }
-        Ok(shares(opened, &failed, &stale))
+        Ok(shares(opened, &lost, &stale))
     }
 
     fn share_opens(&self, key: &KeySummary, sharing: &Sharing) -> Result<bool, Refusal> {
@@ -127,65 +115,69 @@ impl<P: Platform> Doctor<P> {
     }
 }
 
-/// The checks that need only the vitals.
-fn check_vitals(vitals: &Vitals) -> Vec<Check> {
-    [ready, clock, peers, round_trip::check, releases, members, leader, applied, state_time, keys, usage_log, freshness]
-        .map(|check| check(vitals))
-        .into()
+/// Every check: the measurements and probes, each with the problems that belong to it.
+pub(super) fn checks(vitals: &Vitals, probes: Vec<Check>) -> Vec<Check> {
+    let measurements = [ready, clock, peers, round_trip, releases, members, leader, applied, state_time, keys];
+    let mut checks = Vec::from(measurements.map(|check| check(vitals)));
+    checks.extend([usage_log, disk_space, freshness].map(|check| check(vitals)));
+    checks.extend(vitals.keys.backup.checks().into_iter().chain(secrets(vitals)).chain(probes));
+
+    // Each peer reports its own problems.
+    let problems = Vec::from_iter(vitals.problems().into_iter().filter(|problem| !problem.is_relayed));
+    let mut by_check = BTreeMap::<&str, Vec<&Problem>>::new();
+    for problem in without_implied(&problems) {
+        by_check.entry(problem.condition.spec().check).or_default().push(problem);
+    }
+    // Those are listed with their codes.
+    by_check.remove(READY);
+    for (name, problems) in by_check {
+        match checks.iter_mut().find(|check| check.name == name) {
+            Some(check) => *check = with_problems(check, &problems),
+            None => checks.push(with_problems(&Check::ok(name, ""), &problems)),
+        }
+    }
+    checks
+}
+
+fn with_problems(check: &Check, problems: &[&Problem]) -> Check {
+    let level = problems.iter().map(|problem| problem.level).fold(check.level, Level::max);
+    let detail = joined([check.detail.clone()].into_iter().chain(problems.iter().map(|problem| problem.described())));
+    let advice = joined(problems.iter().map(|problem| problem.advice.clone()).chain([check.advice.clone()]));
+    Check::new(&check.name, level, detail, advice)
+}
+
+fn joined(texts: impl Iterator<Item = String>) -> String {
+    let mut texts = Vec::from_iter(texts.filter(|text| !text.is_empty()));
+    texts.dedup();
+    texts.join("; ")
 }
 
 fn ready(vitals: &Vitals) -> Check {
-    if vitals.causes.is_empty() {
-        return Check::ok("ready", "this node can serve requests");
+    let causes = Vec::from_iter(vitals.readiness.iter().filter(|problem| problem.is_cause()).map(Problem::to_cause));
+    if causes.is_empty() {
+        return Check::ok(READY, "this node can serve requests");
     }
-    let details = Vec::from_iter(vitals.causes.iter().map(|cause| format!("{}: {}", cause.code, cause.detail)));
-    let mut advice = Vec::from_iter(vitals.causes.iter().map(|cause| cause.advice.as_str()));
-    advice.dedup();
-    Check::new("ready", Level::Failure, details.join("; "), advice.join("; "))
+    let detail = joined(causes.iter().map(|cause| format!("{}: {}", cause.code, cause.detail)));
+    Check::new(READY, Level::Failure, detail, joined(causes.into_iter().map(|cause| cause.advice)))
 }
 
 fn clock(vitals: &Vitals) -> Check {
-    let describe = |peer: &Peer| {
-        let ahead_ms = peer.ahead_ms.filter(|_| peer.reachable)?;
-        let (ms, side) = (ahead_ms.unsigned_abs(), if ahead_ms < 0 { "behind" } else { "ahead" });
-        Some((ms, format!("{} is {:.1} s {side}", peer.name, ms as f64 / 1000.0)))
-    };
-    let differences: Vec<(u64, String)> = vitals.peers.iter().filter_map(describe).collect();
-    if differences.is_empty() && !vitals.peers.is_empty() {
-        return Check::new("clock", Level::Warning, "no peer clock to compare with", "");
+    let offsets = Vec::from_iter(vitals.clock_offsets().map(|(_, ms)| ms.unsigned_abs()));
+    match offsets.iter().max() {
+        None if !vitals.peers.is_empty() => Check::new("clock", Level::Warning, "no peer clock to compare with", ""),
+        worst => Check::ok("clock", format!("within {} ms of {} peers", worst.unwrap_or(&0), offsets.len())),
     }
-    let worst = differences.iter().map(|(ms, _)| *ms).max().unwrap_or(0);
-    let level = level(worst, limits::CLOCK_WARN_MS, limits::ENTRY_AHEAD_MS);
-    if level == Level::Ok {
-        return Check::ok("clock", format!("agrees with {} peers within {worst} ms", differences.len()));
-    }
-    let far: Vec<String> =
-        differences.into_iter().filter(|(ms, _)| *ms > limits::CLOCK_WARN_MS).map(|(_, text)| text).collect();
-    Check::new("clock", level, listed(&far), "synchronise the clocks of these nodes and of this one")
 }
 
 fn peers(vitals: &Vitals) -> Check {
-    let count = vitals.peers.len();
-    let named = |wanted: &dyn Fn(&Peer) -> bool| -> Vec<String> {
-        vitals.peers.iter().filter(|peer| wanted(peer)).map(|peer| peer.name.clone()).collect()
-    };
-    let (down, quarantined) = (named(&|peer| !peer.reachable), named(&|peer| peer.quarantined));
-    let mut detail = format!("{} of {count} can be reached", count - down.len());
-    if down.is_empty() && quarantined.is_empty() {
-        return Check::ok("peers", detail);
-    }
-    for (what, names) in [("unreachable", &down), ("quarantined", &quarantined)] {
-        if !names.is_empty() {
-            detail = format!("{detail}; {what}: {}", listed(names));
-        }
-    }
-    let advice = if quarantined.is_empty() {
-        "restart the unreachable nodes, or check the network"
-    } else {
-        "take quarantined nodes out of service: their stores were rolled back, or they are running twice. \
-         Replace each with `symbolon member replace`"
-    };
-    Check::new("peers", Level::Failure, detail, advice)
+    let reachable = vitals.peers.iter().filter(|peer| peer.reachable).count();
+    Check::ok("peers", format!("{reachable} of {} can be reached", vitals.peers.len()))
+}
+
+fn round_trip(vitals: &Vitals) -> Check {
+    let (longest_ms, detail) = round_trip::longest(vitals).unwrap_or((0, "no peer to measure".to_owned()));
+    // Beyond the limit, the problem has the measurement.
+    Check::ok("round_trip", if longest_ms > vitals.max_round_trip_ms { "" } else { &detail })
 }
 
 fn releases(vitals: &Vitals) -> Check {
@@ -195,7 +187,7 @@ fn releases(vitals: &Vitals) -> Check {
     let old: Vec<String> = old.map(|(name, status)| format!("{name} ({})", status.release)).collect();
     let state_version = vitals.state_version;
     if !old.is_empty() {
-        let detail = format!("too old for state version {state_version}: {}", listed(&old));
+        let detail = format!("too old for state version {state_version}: {}", listed(old.iter()));
         return Check::new("releases", Level::Failure, detail, "upgrade them");
     }
     let other = reports().filter(|(_, status)| status.release != own);
@@ -203,7 +195,7 @@ fn releases(vitals: &Vitals) -> Check {
     if other.is_empty() {
         return Check::ok("releases", format!("{own} everywhere, state version {state_version}"));
     }
-    let detail = format!("this node {own}; others: {}; state version {state_version}", listed(&other));
+    let detail = format!("this node {own}; others: {}; state version {state_version}", listed(other.iter()));
     Check::new("releases", Level::Warning, detail, "finish the upgrade: all nodes should run one release")
 }
 
@@ -234,98 +226,50 @@ fn leader(vitals: &Vitals) -> Check {
 
 fn applied(vitals: &Vitals) -> Check {
     let at = format!("index {}", vitals.applied);
-    let Some(behind) = vitals.behind else {
-        return Check::new("applied", Level::Warning, format!("{at}; no leader to compare with"), "");
-    };
-    let level = level(behind, limits::LAG_WARN_ENTRIES, limits::LAG_FAIL_ENTRIES);
-    let advice = "check this node's disk and network if it does not catch up";
-    graded("applied", level, format!("{at}, {behind} entries behind the leader"), advice)
+    match vitals.behind {
+        Some(behind) => Check::ok("applied", format!("{at}, {behind} entries behind the leader")),
+        None => Check::new("applied", Level::Warning, format!("{at}; no leader to compare with"), ""),
+    }
 }
 
+/// Without a leader a lag is only a symptom, so readiness leaves it out; this check still fails.
 fn state_time(vitals: &Vitals) -> Check {
-    let behind = vitals.now_ms.saturating_sub(vitals.state_ms);
-    if vitals.started && behind > limits::STATE_BEHIND_MS {
-        let detail = format!("{} s behind the clock of this node", behind / 1000);
-        let advice = "the leader should commit an entry every minute: check the leader and the clocks";
-        return Check::new("state_time", Level::Failure, detail, advice);
-    }
-    let ahead = vitals.state_ms.saturating_sub(vitals.now_ms);
-    if ahead > limits::STATE_AHEAD_MS {
-        let detail = format!("{} ahead of the clock of this node", span(ahead));
-        return Check::new(
-            "state_time",
-            Level::Failure,
-            detail,
-            "check the clocks, then run `symbolon cluster set-time`",
-        );
-    }
-    unconfirmed_time(vitals.unconfirmed_ms).unwrap_or_else(|| Check::ok("state_time", "state time is advancing"))
-}
-
-/// The warning for long gaps in state time.
-pub(super) fn unconfirmed_time(unconfirmed_ms: u64) -> Option<Check> {
-    let detail = format!("state time skipped {}, through downtime or a wrong clock", span(unconfirmed_ms));
-    let advice =
-        "retention and scheduled destructions lag by that much; check the clocks, then run `symbolon cluster set-time`";
-    (unconfirmed_ms > limits::UNCONFIRMED_WARN_MS).then(|| Check::new("state_time", Level::Warning, detail, advice))
+    let behind_ms = vitals.now_ms.saturating_sub(vitals.state_ms);
+    let level = if vitals.started && behind_ms > limits::STATE_BEHIND_MS { Level::Failure } else { Level::Ok };
+    let advice = "the leader should commit an entry every minute: check the leader and the clocks";
+    graded("state_time", level, format!("last advanced {} ago", span(behind_ms)), advice)
 }
 
 fn keys(vitals: &Vitals) -> Check {
-    let named = |wanted: &dyn Fn(i64) -> bool| -> Vec<String> {
-        vitals.margins.iter().filter(|key| wanted(key.margin)).map(|key| key.key.to_string()).collect()
-    };
-    let (below, at) = (named(&|margin| margin < 0), named(&|margin| margin == 0));
-    let mut detail = format!("{} active or suspended, or protecting data", vitals.margins.len());
-    for (what, names) in [("below the threshold", &below), ("with no holder to spare", &at)] {
-        if !names.is_empty() {
-            detail = format!("{detail}; {} {what}: {}", names.len(), listed(names));
-        }
-    }
-    let level = match vitals.margins.iter().map(|key| key.margin).min() {
-        Some(..0) => Level::Failure,
-        Some(0) => Level::Warning,
-        _ => Level::Ok,
-    };
-    let advice = "restore the holders listed by `symbolon status`, or add holders with `symbolon key reshare`";
-    graded("keys", level, detail, advice)
+    Check::ok("keys", format!("{} active or suspended, or protecting data", vitals.keys.margins.len()))
 }
 
-fn usage_log(vitals: &Vitals) -> Check {
-    let percent = vitals.usage_bytes.saturating_mul(100) / vitals.usage_max_bytes.max(1);
-    let detail = format!("{percent} % of {} MiB", vitals.usage_max_bytes >> 20);
-    let level = level(percent, USAGE_WARN_PERCENT, USAGE_FAIL_PERCENT);
-    graded("usage_log", level, detail, &format!("a full log stops the node from signing: {FULL_ADVICE}"))
+fn usage_log(Vitals { capacity, .. }: &Vitals) -> Check {
+    Check::ok(
+        "usage_log",
+        format!("{} % of {} MiB", capacity::usage_percent(capacity), capacity.usage_log_max_bytes >> 20),
+    )
+}
+
+fn disk_space(vitals: &Vitals) -> Check {
+    Check::ok("disk_space", format!("{} MiB are free in the data directory", vitals.capacity.disk_free_bytes >> 20))
 }
 
 fn freshness(vitals: &Vitals) -> Check {
-    let Freshness { age_ms, staleness_ms, fresh, equivocators } = &vitals.lease;
-    if !equivocators.is_empty() {
-        let detail = format!("equivocating voters: {}", listed(equivocators));
-        return Check::new("freshness", Level::Failure, detail, "replace them; `symbolon status` shows the proof");
-    }
-    let Some(allowed) = staleness_ms else {
-        return Check::ok("freshness", "this node holds no share and needs no lease");
+    let detail = match vitals.lease {
+        Freshness { staleness_ms: None, .. } => "this node holds no share and needs no lease".to_owned(),
+        Freshness { age_ms: None, .. } => "not confirmed by a majority since start-up".to_owned(),
+        Freshness { age_ms: Some(age), staleness_ms: Some(allowed), .. } => {
+            format!("confirmed by a majority {age} ms ago; {allowed} ms are allowed")
+        }
     };
-    let detail = match age_ms {
-        Some(age) => format!("confirmed by a majority {age} ms ago; {allowed} ms are allowed"),
-        None => "not confirmed by a majority since start-up".to_owned(),
-    };
-    // A recently expired lease is renewed on demand.
-    let recent = age_ms.is_some_and(|age| age < allowed.saturating_mul(LEASE_FAIL_FACTOR));
-    let level = match (*fresh, recent) {
-        (true, _) => Level::Ok,
-        (false, true) => Level::Warning,
-        (false, false) => Level::Failure,
-    };
-    graded("freshness", level, detail, "this node cannot sign until it reaches a majority of the voters")
+    Check::ok("freshness", detail)
 }
 
 /// A cluster without secrets has no such check.
-fn secrets(bytes: u64) -> Option<Check> {
-    let percent = bytes.saturating_mul(100) / limits::SECRETS_BYTES;
-    let detail = format!("{percent} % of {} MiB", limits::SECRETS_BYTES >> 20);
-    let advice = "at the limit no secret can be written, and a backup holds no more: delete secrets or old versions";
-    (bytes > 0).then(|| graded("secrets", level(percent, SECRETS_WARN_PERCENT, u64::MAX), detail, advice))
+fn secrets(vitals: &Vitals) -> Option<Check> {
+    let detail = format!("{} % of {} MiB", vitals.secrets_percent(), limits::SECRETS_BYTES >> 20);
+    (vitals.secrets_bytes > 0).then(|| Check::ok("secrets", detail))
 }
 
 fn disk_sync(took: Duration) -> Check {
@@ -335,15 +279,15 @@ fn disk_sync(took: Duration) -> Check {
     graded("disk_sync", level, detail, "move the store to a faster or less busy disk")
 }
 
-fn shares(opened: usize, failed: &[String], stale: &[String]) -> Check {
+fn shares(opened: usize, lost: &[String], stale: &[String]) -> Check {
     let detail = format!("{opened} can be opened");
-    if !failed.is_empty() {
-        let detail = format!("{detail}; {} cannot: {}", failed.len(), listed(failed));
+    if !lost.is_empty() {
+        let detail = format!("{detail}; {} are lost: {}", lost.len(), listed(lost.iter()));
         let advice = "check the disk and the slot file; each affected key has one holder fewer";
         return Check::new("shares", Level::Failure, detail, advice);
     }
     if !stale.is_empty() {
-        let detail = format!("{detail}; {} missed a refresh or resharing: {}", stale.len(), listed(stale));
+        let detail = format!("{detail}; {} missed a refresh or resharing: {}", stale.len(), listed(stale.iter()));
         return Check::new("shares", Level::Warning, detail, "the node requests new shares automatically");
     }
     Check::ok("shares", detail)
@@ -362,15 +306,6 @@ fn level(value: u64, warn_above: u64, fail_above: u64) -> Level {
 /// A check that carries its advice only if it did not pass.
 fn graded(name: &str, level: Level, detail: String, advice: &str) -> Check {
     Check::new(name, level, detail, if level == Level::Ok { "" } else { advice })
-}
-
-/// Joins the first few names, and counts the rest.
-pub(super) fn listed(names: &[String]) -> String {
-    let shown = names.get(..names.len().min(MAX_LISTED)).unwrap_or_default().join(", ");
-    match names.len().saturating_sub(MAX_LISTED) {
-        0 => shown,
-        more => format!("{shown} and {more} more"),
-    }
 }
 
 #[cfg(test)]

@@ -11,11 +11,13 @@ use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::policy::KeyFacts;
 use symbolon_protocol::schema::replicated as schema;
 use symbolon_protocol::state::custody;
+use symbolon_protocol::state::log_key::LOG_KEY;
 use symbolon_protocol::state::records::{self, KeyRecord, VersionRecord};
 use symbolon_protocol::state::view::{Coming, Due};
 use symbolon_protocol::table::{StoreFault, Tables as _};
 use symbolon_protocol::wire::decode;
 
+use super::capacity::Stopped;
 use crate::core::consensus::{Consensus, Members, Peers};
 use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::lock;
@@ -71,6 +73,12 @@ pub(crate) struct KeySummary {
 }
 
 impl KeySummary {
+    /// Signing keys are in use while active or suspended and not expired, other keys until they are destroyed.
+    pub(crate) fn is_in_use(&self, now_ms: u64) -> bool {
+        let has_expired = self.expires_ms.is_some_and(|expires_ms| expires_ms <= now_ms);
+        self.is_maintained && (self.id.purpose().protects_data() || !has_expired)
+    }
+
     pub(crate) fn is_expiring(&self, now_ms: u64) -> bool {
         self.due.warnings(now_ms).iter().any(|warning| warning.what == Coming::Expires)
     }
@@ -104,12 +112,8 @@ impl KeySummaries {
         self.keys.iter().map(|key| &**key)
     }
 
-    /// The unexpired signing keys that are active or suspended, and the keys that protect data until they are destroyed.
     pub(crate) fn in_use(&self, now_ms: u64) -> impl Iterator<Item = &KeySummary> {
-        let is_over = move |key: &KeySummary| {
-            !key.id.purpose().protects_data() && key.expires_ms.is_some_and(|expires_ms| expires_ms <= now_ms)
-        };
-        self.all().filter(move |key| key.is_maintained && !is_over(key))
+        self.all().filter(move |key| key.is_in_use(now_ms))
     }
 }
 
@@ -127,13 +131,13 @@ pub(crate) struct Margin {
 
 /// A [`Margin`] that borrows its key.
 pub(super) struct Ranked<'a> {
-    margin: i64,
+    pub(super) margin: i64,
     pub(super) key: &'a KeySummary,
     version: KeyVersion,
 }
 
 impl Ranked<'_> {
-    pub(super) fn margin(&self) -> Margin {
+    pub(super) fn to_margin(&self) -> Margin {
         Margin { margin: self.margin, key: self.key.name.clone(), version: self.version }
     }
 }
@@ -176,26 +180,31 @@ impl<P: Platform> KeyInventory<P> {
         Ok(summaries)
     }
 
-    /// The margins of keys, smallest first.
-    pub(super) fn margins<'a>(&self, keys: impl IntoIterator<Item = &'a KeySummary>) -> Vec<Margin> {
-        self.by_margin(keys).iter().map(Ranked::margin).collect()
-    }
-
-    /// Keys with the margin of their worst version, smallest first. Those that are not in use come last.
-    pub(super) fn by_margin<'a>(&self, keys: impl IntoIterator<Item = &'a KeySummary>) -> Vec<Ranked<'a>> {
+    /// Keys with the margin of their worst version.
+    pub(super) fn margins<'a>(
+        &self,
+        keys: impl Iterator<Item = &'a KeySummary>,
+        stopped: &Stopped,
+    ) -> impl Iterator<Item = Ranked<'a>> {
         let members = self.members.current();
         let reachable: BTreeSet<NodeId> =
             members.members.keys().copied().filter(|node| self.peers.is_reachable(*node)).collect();
+        let (for_keys, for_log_key) = (&reachable - &stopped.for_keys, &reachable - &stopped.for_log_key);
         let count = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
-        let margin = |sharing: &Sharing| {
-            let usable = sharing.holders.iter().filter(|node| reachable.contains(node)).count();
-            (count(usable) - count(sharing.threshold), Reverse(sharing.version))
-        };
-        let worst = |key: &'a KeySummary| {
+        keys.filter_map(move |key| {
+            let serving = if key.name.as_str() == LOG_KEY { &for_log_key } else { &for_keys };
+            let margin = |sharing: &Sharing| {
+                let usable = sharing.holders.iter().filter(|node| serving.contains(node)).count();
+                (count(usable) - count(sharing.threshold), Reverse(sharing.version))
+            };
             let (margin, Reverse(version)) = key.sharings.iter().map(margin).min()?;
             Some(Ranked { margin, key, version })
-        };
-        let mut ranked: Vec<Ranked<'a>> = keys.into_iter().filter_map(worst).collect();
+        })
+    }
+
+    /// All keys, smallest margin first. Those that are not in use come last.
+    pub(super) fn by_margin<'a>(&self, keys: &'a KeySummaries, stopped: &Stopped) -> Vec<Ranked<'a>> {
+        let mut ranked: Vec<Ranked<'a>> = self.margins(keys.all(), stopped).collect();
         ranked.sort_unstable_by_key(|ranked| (!ranked.key.is_maintained, ranked.margin, &ranked.key.name));
         ranked
     }

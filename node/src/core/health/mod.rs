@@ -1,17 +1,20 @@
-//! Observability: readiness, status, `doctor`, metrics, alarms and events. Nothing here affects the cluster.
+//! Observability. `vitals` measures, `assess` turns that into the problems of [`super::conditions`], and readiness, status,
+//! `doctor`, metrics and events report them. Nothing here affects the cluster.
 
 mod alarms;
+mod assess;
 mod backup;
+mod capacity;
 mod doctor;
 pub(crate) mod events;
 mod findings;
 mod inventory;
+mod keys;
 mod readiness;
 mod refresh;
 mod round_trip;
 pub(crate) mod series;
 mod status;
-mod usage_log;
 mod vitals;
 
 use std::sync::Arc;
@@ -19,6 +22,7 @@ use std::sync::Arc;
 use symbolon_protocol::table::StoreFault;
 
 use self::alarms::AlarmMonitor;
+use self::capacity::Capacities;
 pub(crate) use self::doctor::Doctor;
 pub(crate) use self::events::EventFeed;
 use self::findings::Findings;
@@ -44,13 +48,13 @@ pub(crate) struct Health<P: Platform> {
 impl<P: Platform> Health<P> {
     pub(super) fn open(consensus: &Consensus<P>, holder: &Holder<P>, audit: &Audit<P>) -> Result<Self, StoreFault> {
         let findings = Arc::new(Findings::open(consensus.cx.store.clone())?);
-        let inventory = KeyInventory::new(consensus);
-        let readiness = Readiness::new(consensus, holder);
-        let vitals = VitalsReader::new(consensus, holder, inventory.clone(), readiness.clone());
+        let (inventory, capacities) = (KeyInventory::new(consensus), Capacities::new(consensus, holder));
+        let readiness = Readiness::new(consensus, inventory.clone(), capacities.clone());
+        let vitals = VitalsReader::new(consensus, holder, inventory.clone(), capacities, readiness.clone());
         let doctor = Doctor::new(consensus, holder, inventory.clone(), vitals.clone());
-        let alarms = AlarmMonitor::new(consensus, holder, readiness.clone(), inventory.clone(), findings.clone());
+        let alarms = AlarmMonitor::new(consensus, vitals.clone(), inventory.clone(), findings.clone());
         let events = EventFeed::new(consensus, audit, findings.clone());
-        let status = StatusReporter::new(consensus, inventory.clone(), alarms.clone(), holder.blames.clone());
+        let status = StatusReporter::new(consensus, inventory.clone(), vitals.clone(), holder.blames.clone());
         Ok(Self { readiness, vitals, doctor, alarms, events, status })
     }
 }

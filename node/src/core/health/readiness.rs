@@ -1,20 +1,18 @@
-//! Readiness: the causes for which this node cannot serve requests.
-//!
-//! `status`, `doctor`, `symbolond ready`, `/readyz`, the metrics and the alarms all report this one list. To add a cause,
-//! push it in [`Readiness::causes`] and describe it in `docs/operating/monitoring.md`.
+//! Readiness: the causes for which this node cannot serve requests. Anyone may ask, so it is cheap.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use symbolon_protocol::error::Refusal;
 use symbolon_protocol::limits;
-use symbolon_protocol::readiness::{Cause, span};
+use symbolon_protocol::readiness::span;
+use symbolon_protocol::state::log_key::LOG_KEY;
 
-use super::usage_log;
+use super::capacity::{Capacities, Stopped};
+use super::inventory::KeyInventory;
+use crate::core::conditions::{Condition, Problem, listed};
 use crate::core::consensus::{Consensus, Members, Replica};
 use crate::core::context::NodeContext;
-use crate::core::holder::Holder;
-use crate::core::holder::recorder::UsageRecorder;
 use crate::core::types::Platform;
 
 /// How long the result of a probe of the leader is reused. Anyone may ask for readiness, so this also limits probes.
@@ -25,36 +23,59 @@ pub(crate) struct Readiness<P: Platform> {
     cx: Arc<NodeContext<P>>,
     members: Arc<Members<P>>,
     replica: Arc<Replica<P>>,
-    usage: Arc<UsageRecorder<P>>,
+    inventory: Arc<KeyInventory<P>>,
+    capacities: Arc<Capacities<P>>,
     /// The boot time at which the last probe failed. Locked during a probe, so that concurrent callers share it.
     probe_failed_ms: tokio::sync::Mutex<Option<u64>>,
 }
 
 impl<P: Platform> Readiness<P> {
-    pub(super) fn new(consensus: &Consensus<P>, holder: &Holder<P>) -> Arc<Self> {
+    pub(super) fn new(
+        consensus: &Consensus<P>,
+        inventory: Arc<KeyInventory<P>>,
+        capacities: Arc<Capacities<P>>,
+    ) -> Arc<Self> {
         let Consensus { cx, members, replica, .. } = consensus.clone();
-        Arc::new(Self {
-            cx,
-            members,
-            replica,
-            usage: Arc::clone(&holder.usage),
-            probe_failed_ms: tokio::sync::Mutex::default(),
-        })
+        Arc::new(Self { cx, members, replica, inventory, capacities, probe_failed_ms: tokio::sync::Mutex::default() })
     }
 
     /// Empty if the node is ready.
-    pub(crate) async fn causes(&self) -> Result<Vec<Cause>, Refusal> {
-        let mut causes = self.replica.causes()?;
+    pub(crate) async fn causes(&self) -> Result<Vec<Problem>, Refusal> {
+        let mut problems = self.problems().await?;
+        problems.retain(Problem::is_cause);
+        Ok(problems)
+    }
+
+    /// The causes, and the other problems that were found while looking for them.
+    pub(super) async fn problems(&self) -> Result<Vec<Problem>, Refusal> {
+        let mut problems = self.replica.causes()?;
         // These would only be symptoms of the causes above.
-        if causes.is_empty() {
-            causes.extend(if self.leader_commits().await {
+        if problems.is_empty() {
+            problems.extend(if self.leader_commits().await {
                 self.state_behind()?
             } else {
                 Some(self.replica.cannot_commit())
             });
         }
-        causes.extend(usage_log::cause(&self.members.name_of(self.cx.me), self.usage.log().fill()));
-        Ok(causes)
+        problems.extend(self.capacities.problems().await);
+        if !problems.iter().any(Problem::is_cause) {
+            problems.extend(self.no_usable_key(&Stopped::of(&problems)).await?);
+        }
+        Ok(problems)
+    }
+
+    /// While one key still works, traffic must keep coming.
+    async fn no_usable_key(&self, stopped: &Stopped) -> Result<Option<Problem>, Refusal> {
+        if stopped.for_keys.is_empty() {
+            return Ok(None);
+        }
+        let summaries = self.inventory.keys().await?;
+        let keys = summaries.in_use(self.cx.now_ms()).filter(|key| key.name.as_str() != LOG_KEY);
+        let mut margins = self.inventory.margins(keys, stopped).map(|ranked| ranked.margin).peekable();
+        let is_outage = margins.peek().is_some() && margins.all(|margin| margin < 0);
+        let names = listed(stopped.for_keys.iter().map(|node| self.members.name_of(*node)));
+        Ok(is_outage
+            .then(|| Problem::new(Condition::NoUsableKey, format!("no key can be used without the shares of {names}"))))
     }
 
     /// Whether a majority confirms the leader, which is what it needs to commit.
@@ -72,16 +93,10 @@ impl<P: Platform> Readiness<P> {
         confirmed
     }
 
-    fn state_behind(&self) -> Result<Option<Cause>, Refusal> {
+    fn state_behind(&self) -> Result<Option<Problem>, Refusal> {
         let clocks = self.replica.clocks()?;
         let behind_ms = clocks.now_ms.saturating_sub(clocks.state_ms);
-        Ok((behind_ms > limits::STATE_BEHIND_MS).then(|| {
-            let detail = format!("replicated state time is {} behind this node's clock", span(behind_ms));
-            Cause::new(
-                "state_time_behind",
-                detail,
-                "correct the clock if it is wrong, or wait for the node to catch up",
-            )
-        }))
+        let detail = format!("replicated state time is {} behind this node's clock", span(behind_ms));
+        Ok((behind_ms > limits::STATE_BEHIND_MS).then(|| Problem::new(Condition::StateTimeBehind, detail)))
     }
 }

@@ -2,8 +2,8 @@
 
 use symbolon_protocol::state::view::{Check, Level};
 
-use super::doctor::listed;
 use super::inventory::KeySummary;
+use crate::core::conditions::listed;
 
 /// Warns of keys whose shares never change: an attacker can collect those one at a time, over any period.
 pub(super) fn check<'a>(keys: impl Iterator<Item = &'a KeySummary>) -> Check {
@@ -12,6 +12,6 @@ pub(super) fn check<'a>(keys: impl Iterator<Item = &'a KeySummary>) -> Check {
         return Check::ok("refresh", "every key has a refresh interval");
     }
     names.sort_unstable();
-    let detail = format!("{} never refreshed automatically: {}", names.len(), listed(&names));
+    let detail = format!("{} never refreshed automatically: {}", names.len(), listed(names.iter()));
     Check::new("refresh", Level::Warning, detail, "set an interval with `symbolon key policy KEY --refresh-every 30d`")
 }

@@ -1,41 +1,45 @@
-//! The `round_trip` check of `doctor`: measured round trips against the configured limit and the keys' staleness.
-
-use symbolon_protocol::state::view::{Check, Level};
+//! Measured round trips, against the configured limit and the keys' staleness.
 
 use super::vitals::Vitals;
+use crate::core::conditions::{Condition, Problem};
 
-const NAME: &str = "round_trip";
+/// The longest round trip in milliseconds, and a description of it.
+pub(super) fn longest(vitals: &Vitals) -> Option<(u64, String)> {
+    let reachable = vitals.peers.iter().filter(|peer| peer.reachable);
+    let (longest, peer) = reachable.filter_map(|peer| Some((peer.round_trip_ms?, &peer.name))).max()?;
+    Some((longest, format!("up to {longest} ms, to {peer}; max_round_trip_ms is {}", vitals.max_round_trip_ms)))
+}
 
-pub(super) fn check(vitals: &Vitals) -> Check {
-    let reachable = || vitals.peers.iter().filter(|peer| peer.reachable);
-    let Some((longest, peer)) = reachable().filter_map(|peer| Some((peer.round_trip_ms?, &peer.name))).max() else {
-        return Check::ok(NAME, "no peer to measure");
-    };
-    let limit = vitals.max_round_trip_ms;
-    let detail = format!("up to {longest} ms, to {peer}; max_round_trip_ms is {limit}");
+pub(super) fn problem(vitals: &Vitals) -> Option<Problem> {
+    let ((longest, measured), limit) = (longest(vitals)?, vitals.max_round_trip_ms);
     // Commits and leases wait for the nearest majority, in which a voter counts itself.
-    let mut voters: Vec<u64> = reachable().filter(|peer| peer.is_voter).filter_map(|peer| peer.round_trip_ms).collect();
-    voters.extend(vitals.is_voter.then_some(0));
+    let voters = vitals.peers.iter().filter(|peer| peer.reachable && peer.is_voter);
+    let mut voters: Vec<u64> =
+        voters.filter_map(|peer| peer.round_trip_ms).chain(vitals.is_voter.then_some(0)).collect();
     voters.sort_unstable();
     let majority = voters.get(vitals.voters / 2).copied().unwrap_or(0);
 
     // A lease is renewed every third of its length, so the reply has the other two thirds to arrive.
     let short = vitals.lease.staleness_ms.filter(|staleness| majority > staleness / 3 * 2);
     if let Some(staleness) = short.filter(|_| majority <= limit) {
-        let detail =
-            format!("{detail}; a majority answers in {majority} ms, too late for a key's staleness of {staleness} ms");
-        let advice = format!("set --max-staleness of this node's keys to {} ms or more", majority.saturating_mul(2));
-        return Check::new(NAME, if majority >= staleness { Level::Failure } else { Level::Warning }, detail, advice);
+        let detail = format!("a majority answers in {majority} ms, too late for a key's staleness of {staleness} ms");
+        let advice = format!(
+            "run `symbolon key policy KEY --max-staleness {}ms` for this node's keys",
+            majority.saturating_mul(2)
+        );
+        return Some(
+            Problem { advice, ..Problem::new(Condition::SlowNetwork, detail) }.failing_if(majority >= staleness),
+        );
     }
-    if longest <= limit {
-        return Check::ok(NAME, detail);
-    }
-    let level = if majority > limit { Level::Failure } else { Level::Warning };
-    Check::new(NAME, level, detail, "raise max_round_trip_ms on every node, or place the nodes closer together")
+    (longest > limit).then(|| {
+        Problem::new(Condition::SlowNetwork, format!("round trips take {measured}")).failing_if(majority > limit)
+    })
 }
 
 #[cfg(test)]
 mod tests {
+    use symbolon_protocol::state::view::Level;
+
     use super::*;
     use crate::core::health::vitals::tests::healthy;
 
@@ -45,7 +49,7 @@ mod tests {
             let mut vitals = healthy();
             vitals.peers.iter_mut().zip(round_trips).for_each(|(peer, ms)| peer.round_trip_ms = Some(ms));
             vitals.lease.staleness_ms = Some(staleness_ms);
-            check(&vitals).level
+            problem(&vitals).map_or(Level::Ok, |problem| problem.level)
         };
         assert_eq!(level([350, 400], 1_000), Level::Ok);
         assert_eq!(level([350, 401], 1_000), Level::Warning);

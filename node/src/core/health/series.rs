@@ -6,6 +6,7 @@ use symbolon_rpc::http::Exposition;
 
 use super::backup::BackupHealth;
 use super::vitals::Vitals;
+use crate::core::conditions::Condition;
 use crate::metrics::{ATTEMPT_ENDS, Counters, code_name, expose_histograms};
 
 /// The values of [`Vitals::role`].
@@ -15,12 +16,12 @@ pub(crate) fn text(counters: &Counters, vitals: &Vitals, key_series: usize) -> S
     let mut out = Exposition::default();
     process(&mut out, counters);
     signing(&mut out, counters, vitals);
-    readiness(&mut out, vitals);
+    conditions(&mut out, vitals);
     raft(&mut out, vitals);
     peers(&mut out, counters, vitals);
     keys(&mut out, vitals, key_series);
     operations(&mut out, counters, vitals);
-    backup(&mut out, &vitals.backup);
+    backup(&mut out, &vitals.keys.backup);
     out.finish()
 }
 
@@ -65,27 +66,32 @@ fn signing(out: &mut Exposition, counters: &Counters, vitals: &Vitals) {
     let counts = counters.shares.counts([None]).into_iter();
     let family = ("symbolon_share_answers_total", "counter", "Requests for this node's shares, by outcome.");
     out.many(family, &["code"], counts.map(|(code, count)| (vec![code_name(code).to_owned()], count)));
-    out.one("symbolon_usage_log_bytes", "gauge", "Size of the usage log.", vitals.usage_bytes);
+    out.one("symbolon_usage_log_bytes", "gauge", "Size of the usage log.", vitals.capacity.usage_log_bytes);
     let help = "Usage log size at which this node stops using its shares.";
-    out.one("symbolon_usage_log_max_bytes", "gauge", help, vitals.usage_max_bytes);
+    out.one("symbolon_usage_log_max_bytes", "gauge", help, vitals.capacity.usage_log_max_bytes);
+    out.one("symbolon_disk_free_bytes", "gauge", "Free space in the data directory.", vitals.capacity.disk_free_bytes);
     if let Some(age_ms) = vitals.lease.age_ms {
         let help = "Time since a majority of the voters confirmed the state of this node.";
         out.one("symbolon_lease_age_seconds", "gauge", help, seconds(age_ms));
     }
     if vitals.lease.staleness_ms.is_some() {
         let help = "Whether this node's lease is fresh enough for every key it holds a share of.";
-        out.one("symbolon_lease_fresh", "gauge", help, u8::from(vitals.lease.fresh));
+        out.one("symbolon_lease_fresh", "gauge", help, u8::from(vitals.lease.not_fresh.is_none()));
     }
 }
 
-fn readiness(out: &mut Exposition, vitals: &Vitals) {
-    out.one("symbolon_ready", "gauge", "Whether this node can serve requests.", u8::from(vitals.causes.is_empty()));
-    let causes = vitals.causes.iter().map(|cause| (vec![cause.code.clone()], 1));
-    out.many(
-        ("symbolon_not_ready", "gauge", "The current causes for which this node is not ready."),
-        &["cause"],
-        causes,
-    );
+fn conditions(out: &mut Exposition, vitals: &Vitals) {
+    let problems = Vec::from_iter(vitals.problems().into_iter().filter(|problem| !problem.is_relayed));
+    let causes = Vec::from_iter(problems.iter().filter(|problem| problem.is_cause()));
+    out.one("symbolon_ready", "gauge", "Whether this node can serve requests.", u8::from(causes.is_empty()));
+    let causes = causes.iter().map(|cause| (vec![cause.condition.spec().code.to_owned()], 1));
+    let family = ("symbolon_not_ready", "gauge", "The current causes for which this node is not ready.");
+    out.many(family, &["cause"], causes);
+    let all = Condition::ALL.iter().map(|condition| {
+        let (spec, holds) = (condition.spec(), problems.iter().any(|problem| problem.condition == *condition));
+        (vec![spec.code.to_owned(), spec.impact.to_string()], u8::from(holds))
+    });
+    out.many(("symbolon_condition", "gauge", "Whether a health condition holds."), &["condition", "impact"], all);
 }
 
 fn raft(out: &mut Exposition, vitals: &Vitals) {
@@ -126,15 +132,15 @@ fn peers(out: &mut Exposition, counters: &Counters, vitals: &Vitals) {
 }
 
 fn keys(out: &mut Exposition, vitals: &Vitals, key_series: usize) {
-    let count = |wanted: &dyn Fn(i64) -> bool| vitals.margins.iter().filter(|key| wanted(key.margin)).count();
-    out.one("symbolon_keys", "gauge", "Keys in use (active, suspended or protecting data).", vitals.margins.len());
+    let count = |wanted: &dyn Fn(i64) -> bool| vitals.keys.margins.iter().filter(|key| wanted(key.margin)).count();
+    out.one("symbolon_keys", "gauge", "Keys in use (active, suspended or protecting data).", vitals.keys.margins.len());
     let help = "Keys in use with fewer usable holders than their threshold.";
     out.one("symbolon_keys_below_threshold", "gauge", help, count(&|margin| margin < 0));
     let help = "Keys in use with exactly as many usable holders as their threshold.";
     out.one("symbolon_keys_at_threshold", "gauge", help, count(&|margin| margin == 0));
     let help = "Keys whose active version expires within the key's warning period.";
-    out.one("symbolon_keys_expiring", "gauge", help, vitals.expiring);
-    let shown = vitals.margins.iter().take(key_series).map(|key| (vec![key.key.to_string()], key.margin));
+    out.one("symbolon_keys_expiring", "gauge", help, vitals.keys.expiring);
+    let shown = vitals.keys.margins.iter().take(key_series).map(|key| (vec![key.key.to_string()], key.margin));
     let help = "Holders that a key's worst version can lose and still be used. Only the lowest margins are exported, up to key_series.";
     out.many(("symbolon_key_margin", "gauge", help), &["key"], shown);
 }
@@ -233,7 +239,7 @@ mod tests {
         let mut margins: Vec<_> = (0..500).map(|at| margin(&format!("key{at}"), 2)).collect();
         margins.extend([margin("zero", 0), margin("below", -2)]);
         margins.sort_unstable();
-        vitals.margins = margins;
+        vitals.keys.margins = margins;
         let shown = |bound| parse(&text(&Counters::new(0), &vitals, bound));
         let per_key = |series: &BTreeMap<String, f64>| {
             series.keys().filter(|name| name.starts_with("symbolon_key_margin{")).count()

@@ -8,20 +8,21 @@ use symbolon_protocol::id::{KeyVersion, NodeId};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::limits;
 use symbolon_protocol::peer::PeerStatus;
+use symbolon_protocol::readiness::ProblemView;
 use symbolon_protocol::state::view::{KeyStatus, KeyView, MembersView, NodeView, StatusView};
 use symbolon_protocol::state::{Viewer, records, view};
 use symbolon_protocol::table::StoreFault;
 
-use super::alarms::{AlarmMonitor, encryption_alarm};
-use super::backup::BackupHealth;
-use super::doctor::listed;
 use super::inventory::{KEYS_PER_YIELD, KeyInventory, Margin, Ranked, has_shares};
+use super::vitals::VitalsReader;
+use crate::core::conditions::{Condition, Problem, without_implied};
 use crate::core::consensus::{Consensus, LeaseKeeper, Members, Peers, Replica};
 use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::holder::blames::Blames;
 use crate::core::types::Platform;
 
-const MAX_DUE_WARNINGS: usize = 20;
+/// The most problems about the dates of single keys that a status lists.
+const MAX_DATED: usize = 20;
 
 /// Builds the replies to `symbolon status`, `member list` and `blame show`.
 pub(crate) struct StatusReporter<P: Platform> {
@@ -31,7 +32,7 @@ pub(crate) struct StatusReporter<P: Platform> {
     replica: Arc<Replica<P>>,
     lease: Arc<LeaseKeeper<P>>,
     inventory: Arc<KeyInventory<P>>,
-    alarms: Arc<AlarmMonitor<P>>,
+    vitals: Arc<VitalsReader<P>>,
     blames: Arc<Blames<P::Store>>,
 }
 
@@ -39,34 +40,29 @@ impl<P: Platform> StatusReporter<P> {
     pub(super) fn new(
         consensus: &Consensus<P>,
         inventory: Arc<KeyInventory<P>>,
-        alarms: Arc<AlarmMonitor<P>>,
+        vitals: Arc<VitalsReader<P>>,
         blames: Arc<Blames<P::Store>>,
     ) -> Arc<Self> {
         let Consensus { cx, members, peers, replica, lease, .. } = consensus.clone();
-        Arc::new(Self { cx, members, peers, replica, lease, inventory, alarms, blames })
+        Arc::new(Self { cx, members, peers, replica, lease, inventory, vitals, blames })
     }
 
-    pub(crate) async fn report(&self, viewer: &Viewer<'_>, with_keys: bool) -> Result<StatusView, Refusal> {
-        let mut warnings: Vec<String> =
-            self.alarms.cluster_alarms().await?.into_iter().map(|alarm| alarm.says).collect();
-        let cluster = self.cx.cluster_record()?;
+    pub(crate) async fn report(
+        &self,
+        viewer: &Viewer<'_>,
+        with_keys: bool,
+    ) -> Result<(StatusView, Vec<ProblemView>), Refusal> {
+        let mut vitals = self.vitals.without_keys().await?;
         let summaries = if with_keys { self.inventory.keys().await? } else { Arc::default() };
-        let (visible, all_counted) = self.visible(viewer, self.inventory.by_margin(summaries.all())).await?;
-        let key_count = u64::try_from(visible.len()).unwrap_or(u64::MAX);
-        let margins: Vec<Margin> = visible.iter().take(limits::STATUS_KEYS).map(Ranked::margin).collect();
-        warnings.extend(due_warnings(&visible, self.cx.now_ms()));
+        let ranked = self.inventory.by_margin(&summaries, &vitals.stopped());
+        let (visible, all_counted) = self.visible(viewer, ranked).await?;
         if with_keys {
-            let keys = || visible.iter().map(|ranked| ranked.key);
-            warnings.extend(encryption_alarm(keys()).map(|alarm| {
-                format!(
-                    "{}: {}",
-                    listed(&Vec::from_iter(alarm.keys.iter().map(|key| format!("key `{key}`")))),
-                    alarm.says
-                )
-            }));
-            warnings.extend(BackupHealth::of(&self.cx.tables(), keys(), self.cx.now_ms()).or_stop(&self.cx)?.warning());
+            self.vitals.add_keys(&mut vitals, &visible)?;
         }
-        Ok(StatusView {
+        let (cluster, (warnings, problems)) = (self.cx.cluster_record()?, reported(vitals.problems()));
+        let key_count = u64::try_from(visible.len()).unwrap_or(u64::MAX);
+        let margins: Vec<Margin> = visible.iter().take(limits::STATUS_KEYS).map(Ranked::to_margin).collect();
+        let status = StatusView {
             cluster: cluster.cluster,
             name: cluster.name,
             asked: self.cx.me,
@@ -80,7 +76,8 @@ impl<P: Platform> StatusReporter<P> {
             key_count,
             all_counted,
             warnings,
-        })
+        };
+        Ok((status, problems))
     }
 
     /// The keys that a client may see, and whether all were examined. Policies are slow, so if they must be evaluated for each key, only
@@ -185,19 +182,25 @@ impl<P: Platform> StatusReporter<P> {
     }
 }
 
-/// The upcoming transitions of keys, soonest first.
-fn due_warnings(keys: &[Ranked<'_>], now_ms: u64) -> Vec<String> {
-    let named = |Ranked { key, .. }: &Ranked<'_>| {
-        let name = key.name.clone();
-        key.warnings(now_ms).into_iter().map(move |(at, what)| (at, format!("key `{name}` {what}")))
-    };
-    let mut dates: Vec<(u64, String)> = keys.iter().flat_map(named).collect();
-    dates.sort_unstable();
-    let more = dates.len().saturating_sub(MAX_DUE_WARNINGS);
-    let mut warnings: Vec<String> = dates.into_iter().take(MAX_DUE_WARNINGS).map(|(_, what)| what).collect();
-    if more > 0 {
-        warnings
-            .push(format!("{more} more warnings about keys: `symbolon key show` says what is about to happen to one"));
+/// The warnings of a status, and its problems.
+pub(super) fn reported(mut problems: Vec<Problem>) -> (Vec<String>, Vec<ProblemView>) {
+    let mut dated = 0;
+    problems.retain(|problem| {
+        let is_dated = matches!(problem.condition, Condition::KeyDue | Condition::KeyExpired);
+        dated += usize::from(is_dated);
+        !is_dated || dated <= MAX_DATED
+    });
+    if dated > MAX_DATED {
+        problems.push(Problem::new(Condition::KeyDue, format!("{} more warnings about keys", dated - MAX_DATED)));
     }
-    warnings
+    // A status has fields for these, and scripts take its warnings to mean something else.
+    let has_field = |problem: &Problem| {
+        matches!(problem.condition, Condition::MemberUnreachable | Condition::MemberBlamed | Condition::KeysAtThreshold)
+    };
+    let warnings =
+        without_implied(&problems).filter(|problem| !has_field(problem)).map(|problem| match problem.to_cause() {
+            cause if problem.is_cause() => cause.to_warning(),
+            other => other.to_string(),
+        });
+    (warnings.collect(), without_implied(&problems).map(Problem::to_view).collect())
 }

@@ -1,87 +1,141 @@
-//! The health of this node at one moment. [`super::doctor`] judges it, and [`super::series`] exports it.
+//! The health of this node at one moment, as measurements. [`super::assess`] judges them.
 
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use symbolon_protocol::error::Refusal;
 use symbolon_protocol::fresh::LeaseView;
-use symbolon_protocol::id::NodeId;
-use symbolon_protocol::peer::PeerStatus;
-use symbolon_protocol::readiness::Cause;
+use symbolon_protocol::id::{Name, NodeId};
+use symbolon_protocol::limits;
+use symbolon_protocol::peer::{Capacity, PeerStatus};
 use symbolon_protocol::state::clock::ClockRecord;
-use symbolon_protocol::state::running_operations;
+use symbolon_protocol::state::view::BlamedView;
+use symbolon_protocol::state::{members, running_operations, secrets};
+use symbolon_protocol::table::StoreFault;
 
-use super::backup::BackupHealth;
-use super::inventory::{KeyInventory, Margin};
+use super::capacity::{Capacities, Stopped};
+use super::inventory::{KeyInventory, Ranked};
+use super::keys::KeyHealth;
 use super::readiness::Readiness;
+use crate::core::conditions::Problem;
 use crate::core::consensus::boots::PeerBoots;
 use crate::core::consensus::{Consensus, LeaseKeeper, Members, Peers, Replica};
 use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::holder::Holder;
-use crate::core::holder::recorder::UsageRecorder;
-use crate::core::types::Platform;
+use crate::core::holder::blames::Blames;
+use crate::core::holder::shares::ShareStore;
+use crate::core::lock;
+use crate::core::types::{Platform, Surroundings as _};
 
 const MAX_OPERATIONS: usize = 1_000;
+/// How long a node counts as overloaded after it has rejected a request.
+const OVERLOAD_MS: u64 = 60_000;
 
 /// Another member as this node sees it.
 #[derive(Debug)]
-pub(crate) struct Peer {
-    pub(crate) id: NodeId,
-    pub(crate) name: String,
-    pub(crate) reachable: bool,
-    pub(crate) quarantined: bool,
-    pub(crate) status: Option<PeerStatus>,
+pub(super) struct Peer {
+    pub(super) id: NodeId,
+    pub(super) name: String,
+    pub(super) reachable: bool,
+    pub(super) quarantined: bool,
+    pub(super) status: Option<PeerStatus>,
     /// How far its clock was ahead at its last status report.
-    pub(crate) ahead_ms: Option<i64>,
-    pub(crate) round_trip_ms: Option<u64>,
-    pub(crate) is_voter: bool,
+    pub(super) ahead_ms: Option<i64>,
+    pub(super) round_trip_ms: Option<u64>,
+    pub(super) is_voter: bool,
+    pub(super) blamed: Option<BlamedView>,
+    /// The index for which it signed two histories.
+    pub(super) equivocated_at: Option<u64>,
+    /// The index at which it is a voter with another history than this node.
+    pub(super) diverged_at: Option<u64>,
+}
+
+/// A former member whose shares still count.
+#[derive(Debug)]
+pub(super) struct Departed {
+    pub(super) id: NodeId,
+    pub(super) name: String,
+    /// The key versions of which it had shares when it left, and those of them that have not been reshared since.
+    pub(super) leaked: u64,
+    pub(super) open: u64,
+    /// The keys of the first of these.
+    pub(super) keys: BTreeSet<Name>,
 }
 
 #[derive(Debug)]
 pub(crate) struct Vitals {
-    /// Why the node is not ready.
-    pub(crate) causes: Vec<Cause>,
-    pub(crate) now_ms: u64,
-    pub(crate) max_round_trip_ms: u64,
+    pub(super) me: NodeId,
+    pub(super) name: String,
+    /// What [`Readiness::problems`] found.
+    pub(super) readiness: Vec<Problem>,
+    pub(super) now_ms: u64,
+    pub(super) max_round_trip_ms: u64,
     /// Whether the store has a start certificate.
-    pub(crate) admitted: bool,
-    pub(crate) started: bool,
-    pub(crate) role: String,
-    pub(crate) term: u64,
+    pub(super) admitted: bool,
+    pub(super) started: bool,
+    pub(super) role: String,
+    pub(super) term: u64,
     /// The leader's name, if it and a majority of the voters are reachable.
-    pub(crate) leader: Option<String>,
-    pub(crate) applied: u64,
+    pub(super) leader: Option<String>,
+    pub(super) applied: u64,
     /// How many entries this node lags behind the leader, if one is known.
-    pub(crate) behind: Option<u64>,
-    pub(crate) state_version: u32,
-    pub(crate) state_ms: u64,
+    pub(super) behind: Option<u64>,
+    pub(super) state_version: u32,
+    pub(super) state_ms: u64,
     /// The length of the gaps in state time that no administrator has confirmed.
-    pub(crate) unconfirmed_ms: u64,
-    pub(crate) membership: u64,
-    pub(crate) voters: usize,
+    pub(super) unconfirmed_ms: u64,
+    pub(super) membership: u64,
+    pub(super) voters: usize,
     /// Includes this node if it is a voter.
-    pub(crate) voters_reachable: usize,
-    pub(crate) is_voter: bool,
-    pub(crate) peers: Vec<Peer>,
-    /// The margins of the keys in use, smallest first.
-    pub(crate) margins: Vec<Margin>,
-    /// How many keys expire within their warning period.
-    pub(crate) expiring: usize,
-    pub(crate) backup: BackupHealth,
-    pub(crate) usage_bytes: u64,
-    pub(crate) usage_max_bytes: u64,
-    pub(crate) operations: usize,
-    pub(crate) lease: Freshness,
+    pub(super) voters_reachable: usize,
+    pub(super) are_voters_settled: bool,
+    pub(super) is_voter: bool,
+    pub(super) peers: Vec<Peer>,
+    pub(super) departed: Vec<Departed>,
+    pub(super) capacity: Capacity,
+    /// Open files, and their limit.
+    pub(super) open_files: Option<(u64, u64)>,
+    pub(super) is_overloaded: bool,
+    pub(super) operations: usize,
+    pub(super) secrets_bytes: u64,
+    pub(super) lease: Freshness,
+    /// The keys whose shares this node cannot unseal.
+    pub(super) unreadable: BTreeSet<Name>,
+    pub(super) keys: KeyHealth,
+}
+
+impl Vitals {
+    /// How far the clock of each reachable peer is ahead, in milliseconds.
+    pub(super) fn clock_offsets(&self) -> impl Iterator<Item = (&str, i64)> {
+        self.peers.iter().filter(|peer| peer.reachable).filter_map(|peer| Some((peer.name.as_str(), peer.ahead_ms?)))
+    }
+
+    pub(super) const fn secrets_percent(&self) -> u64 {
+        self.secrets_bytes.saturating_mul(100) / limits::SECRETS_BYTES
+    }
+
+    pub(super) fn stopped(&self) -> Stopped {
+        Stopped::of(&self.readiness)
+    }
 }
 
 #[derive(Debug)]
-pub(crate) struct Freshness {
+pub(super) struct Freshness {
     /// Time since a majority confirmed this node's state, if one has.
-    pub(crate) age_ms: Option<u64>,
+    pub(super) age_ms: Option<u64>,
     /// The strictest staleness bound among the keys that this node holds shares of, if any.
-    pub(crate) staleness_ms: Option<u64>,
-    pub(crate) fresh: bool,
-    pub(crate) equivocators: Vec<String>,
+    pub(super) staleness_ms: Option<u64>,
+    /// Why the lease does not meet that bound, if it does not.
+    pub(super) not_fresh: Option<String>,
+}
+
+/// The count of rejected requests, and the boot time at which it was last seen to rise.
+#[derive(Default)]
+struct Rejections {
+    count: u64,
+    rose_ms: Option<u64>,
 }
 
 pub(crate) struct VitalsReader<P: Platform> {
@@ -90,9 +144,12 @@ pub(crate) struct VitalsReader<P: Platform> {
     peers: Arc<Peers<P>>,
     replica: Arc<Replica<P>>,
     lease: Arc<LeaseKeeper<P>>,
-    usage: Arc<UsageRecorder<P>>,
+    blames: Arc<Blames<P::Store>>,
+    shares: Arc<ShareStore<P>>,
     inventory: Arc<KeyInventory<P>>,
+    capacities: Arc<Capacities<P>>,
     readiness: Arc<Readiness<P>>,
+    rejections: Mutex<Rejections>,
 }
 
 impl<P: Platform> VitalsReader<P> {
@@ -100,52 +157,98 @@ impl<P: Platform> VitalsReader<P> {
         consensus: &Consensus<P>,
         holder: &Holder<P>,
         inventory: Arc<KeyInventory<P>>,
+        capacities: Arc<Capacities<P>>,
         readiness: Arc<Readiness<P>>,
     ) -> Arc<Self> {
         let Consensus { cx, members, peers, replica, lease, .. } = consensus.clone();
-        Arc::new(Self { cx, members, peers, replica, lease, usage: Arc::clone(&holder.usage), inventory, readiness })
-    }
-
-    pub(crate) async fn read(&self) -> Result<Vitals, Refusal> {
-        let causes = self.readiness.causes().await?;
-        let summaries = self.inventory.keys().await?;
-        let cluster = self.cx.cluster_record()?;
-        let operations = running_operations(&self.cx.tables(), MAX_OPERATIONS).or_stop(&self.cx)?;
-        let voters = self.members.voters();
-        let (usage_bytes, usage_max_bytes) = self.usage.log().fill();
-        Ok(Vitals {
-            causes,
-            now_ms: self.cx.now_ms(),
-            max_round_trip_ms: millis(self.cx.timing.max_round_trip()),
-            admitted: self.members.is_admitted(),
-            started: cluster.started,
-            role: self.replica.role(),
-            term: self.replica.metrics(|m| m.current_term),
-            leader: self.replica.live_leader().map(|leader| self.members.name_of(leader)),
-            applied: self.replica.applied_index().unwrap_or(0),
-            behind: self.behind_leader(),
-            state_version: cluster.state_version,
-            state_ms: cluster.time_ms,
-            unconfirmed_ms: ClockRecord::read(&self.cx.tables()).or_stop(&self.cx)?.unconfirmed_ms,
-            membership: cluster.membership,
-            voters: voters.len(),
-            voters_reachable: voters.iter().filter(|node| self.peers.is_reachable(**node)).count(),
-            is_voter: self.members.is_voter(self.cx.me),
-            peers: self.other_members()?,
-            margins: self.inventory.margins(summaries.in_use(self.cx.now_ms())),
-            expiring: summaries.keys.iter().filter(|key| key.is_expiring(self.cx.now_ms())).count(),
-            backup: BackupHealth::of(&self.cx.tables(), summaries.all(), self.cx.now_ms()).or_stop(&self.cx)?,
-            usage_bytes,
-            usage_max_bytes,
-            operations: operations.len(),
-            lease: self.freshness(),
+        let (blames, shares, rejections) = (Arc::clone(&holder.blames), Arc::clone(&holder.shares), Mutex::default());
+        Arc::new(Self {
+            cx,
+            members,
+            peers,
+            replica,
+            lease,
+            blames,
+            shares,
+            inventory,
+            capacities,
+            readiness,
+            rejections,
         })
     }
 
-    fn freshness(&self) -> Freshness {
-        let LeaseView { age_ms, fresh, staleness_ms, equivocations, .. } = self.lease.view();
-        let equivocators = equivocations.iter().map(|proof| self.members.name_of(proof.node())).collect();
-        Freshness { age_ms, staleness_ms, fresh, equivocators }
+    /// With all keys.
+    pub(crate) async fn read(&self) -> Result<Vitals, Refusal> {
+        let (mut vitals, summaries) = (self.without_keys().await?, self.inventory.keys().await?);
+        let keys = self.inventory.by_margin(&summaries, &vitals.stopped());
+        self.add_keys(&mut vitals, &keys)?;
+        Ok(vitals)
+    }
+
+    /// Adds what concerns these keys. No other key is named.
+    pub(super) fn add_keys(&self, vitals: &mut Vitals, keys: &[Ranked<'_>]) -> Result<(), Refusal> {
+        let among_them = |names: BTreeSet<Name>| -> BTreeSet<Name> {
+            let known = keys.iter().map(|ranked| &ranked.key.name);
+            if names.is_empty() { names } else { known.filter(|name| names.contains(name)).cloned().collect() }
+        };
+        vitals.keys = KeyHealth::of(&self.cx.tables(), keys, vitals.now_ms).or_stop(&self.cx)?;
+        vitals.unreadable = among_them(self.shares.unreadable()?);
+        for departed in &mut vitals.departed {
+            let versions = members::needed_versions(&self.cx.tables(), departed.id, limits::EVENT_KEYS);
+            departed.keys = among_them(versions.or_stop(&self.cx)?.into_iter().map(|(key, _)| key).collect());
+        }
+        Ok(())
+    }
+
+    pub(super) async fn without_keys(&self) -> Result<Vitals, Refusal> {
+        let readiness = self.readiness.problems().await?;
+        let (tables, cluster, voters) = (self.cx.tables(), self.cx.cluster_record()?, self.members.voters());
+        let lease @ LeaseView { age_ms, fresh, staleness_ms, .. } = self.lease.view();
+        let not_fresh = staleness_ms.filter(|_| !fresh).map(|staleness_ms| self.lease.not_fresh(staleness_ms).message);
+        let read = || -> Result<Vitals, StoreFault> {
+            Ok(Vitals {
+                me: self.cx.me,
+                name: self.members.name_of(self.cx.me),
+                readiness,
+                now_ms: self.cx.now_ms(),
+                max_round_trip_ms: millis(self.cx.timing.max_round_trip()),
+                admitted: self.members.is_admitted(),
+                started: cluster.started,
+                role: self.replica.role(),
+                term: self.replica.metrics(|m| m.current_term),
+                leader: self.replica.live_leader().map(|leader| self.members.name_of(leader)),
+                applied: self.replica.applied_index().unwrap_or(0),
+                behind: self.behind_leader(),
+                state_version: cluster.state_version,
+                state_ms: cluster.time_ms,
+                unconfirmed_ms: ClockRecord::read(&tables)?.unconfirmed_ms,
+                membership: cluster.membership,
+                voters: voters.len(),
+                voters_reachable: voters.iter().filter(|node| self.peers.is_reachable(**node)).count(),
+                are_voters_settled: members::voter_sets(&tables)?.is_settled(),
+                is_voter: self.members.is_voter(self.cx.me),
+                peers: self.other_members(&lease)?,
+                departed: self.departed()?,
+                capacity: self.capacities.own(),
+                open_files: self.cx.surroundings.open_files(),
+                is_overloaded: self.is_overloaded(),
+                operations: running_operations(&tables, MAX_OPERATIONS)?.len(),
+                secrets_bytes: secrets::store::size(&tables)?,
+                lease: Freshness { age_ms, staleness_ms, not_fresh },
+                unreadable: BTreeSet::new(),
+                keys: KeyHealth::default(),
+            })
+        };
+        read().or_stop(&self.cx)
+    }
+
+    fn is_overloaded(&self) -> bool {
+        let (count, now_ms) = (self.cx.counters.turned_away.load(Ordering::Relaxed), self.cx.boot_ms());
+        let mut seen = lock(&self.rejections);
+        if count > seen.count {
+            *seen = Rejections { count, rose_ms: Some(now_ms) };
+        }
+        seen.rose_ms.is_some_and(|at_ms| now_ms.saturating_sub(at_ms) < OVERLOAD_MS)
     }
 
     fn behind_leader(&self) -> Option<u64> {
@@ -157,25 +260,37 @@ impl<P: Platform> VitalsReader<P> {
         Some(applied.saturating_sub(self.replica.applied_index().unwrap_or(0)))
     }
 
-    fn other_members(&self) -> Result<Vec<Peer>, Refusal> {
+    fn other_members(&self, lease: &LeaseView) -> Result<Vec<Peer>, StoreFault> {
         let others = self.members.others();
-        let quarantined = PeerBoots::new(self.cx.store.clone()).quarantined(&others).or_stop(&self.cx)?;
+        let quarantined = PeerBoots::new(self.cx.store.clone()).quarantined(&others)?;
+        let diverged: BTreeMap<NodeId, u64> = self.lease.diverged().into_iter().collect();
         let peer = |id: NodeId| {
             let (status, ahead_ms) = self.peers.last_report(id).map(|report| (report.status, report.ahead_ms)).unzip();
-            let (name, reachable) = (self.members.name_of(id), self.peers.is_reachable(id));
-            let (round_trip_ms, is_voter) = (self.cx.round_trips.of(id).map(millis), self.members.is_voter(id));
-            Peer {
+            let is_voter = self.members.is_voter(id);
+            Ok(Peer {
                 id,
-                name,
-                reachable,
+                name: self.members.name_of(id),
+                reachable: self.peers.is_reachable(id),
                 quarantined: quarantined.contains(&id),
                 status,
                 ahead_ms,
-                round_trip_ms,
+                round_trip_ms: self.cx.round_trips.of(id).map(millis),
                 is_voter,
-            }
+                blamed: self.blames.of(id)?,
+                equivocated_at: lease.equivocations.iter().find(|proof| proof.node() == id).map(|proof| proof.index()),
+                diverged_at: diverged.get(&id).copied().filter(|_| is_voter),
+            })
         };
-        Ok(others.into_iter().map(peer).collect())
+        others.into_iter().map(peer).collect()
+    }
+
+    fn departed(&self) -> Result<Vec<Departed>, StoreFault> {
+        let (tables, mut all) = (self.cx.tables(), Vec::new());
+        for (id, gone) in members::departed(&tables)?.into_iter().filter(|(_, gone)| gone.leaked > 0) {
+            let (name, open) = (gone.name.to_string(), members::needed_shares(&tables, id)?);
+            all.extend((open > 0).then(|| Departed { id, name, leaked: gone.leaked, open, keys: BTreeSet::new() }));
+        }
+        Ok(all)
     }
 }
 
@@ -186,9 +301,11 @@ fn millis(time: Duration) -> u64 {
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "tests")]
 pub(crate) mod tests {
-    use super::*;
-    use symbolon_protocol::id::{BootId, KeyVersion, Name};
+    use symbolon_protocol::id::{BootId, KeyVersion};
     use symbolon_protocol::state::records::STATE_VERSION;
+
+    use super::*;
+    use crate::core::health::inventory::Margin;
 
     /// A healthy follower in a cluster of three.
     pub(crate) fn healthy() -> Vitals {
@@ -208,9 +325,17 @@ pub(crate) mod tests {
             ahead_ms: Some(0),
             round_trip_ms: Some(1),
             is_voter: true,
+            blamed: None,
+            equivocated_at: None,
+            diverged_at: None,
         };
+        let mut capacity = Capacity::default();
+        (capacity.disk_free_bytes, capacity.usage_log_bytes, capacity.usage_log_max_bytes) =
+            (1 << 40, 1 << 20, 1 << 30);
         Vitals {
-            causes: Vec::new(),
+            me: NodeId::new(1).unwrap(),
+            name: "node1".to_owned(),
+            readiness: Vec::new(),
             now_ms: 1_000_000,
             max_round_trip_ms: 400,
             admitted: true,
@@ -226,15 +351,18 @@ pub(crate) mod tests {
             membership: 0,
             voters: 3,
             voters_reachable: 3,
+            are_voters_settled: true,
             is_voter: true,
             peers: vec![peer(2, "leader"), peer(3, "follower")],
-            margins: vec![margin("release", 1)],
-            expiring: 0,
-            backup: BackupHealth::default(),
-            usage_bytes: 1 << 20,
-            usage_max_bytes: 1 << 30,
+            departed: Vec::new(),
+            capacity,
+            open_files: Some((100, 65_536)),
+            is_overloaded: false,
             operations: 0,
-            lease: Freshness { age_ms: Some(250), staleness_ms: Some(1_000), fresh: true, equivocators: Vec::new() },
+            secrets_bytes: 0,
+            lease: Freshness { age_ms: Some(250), staleness_ms: Some(1_000), not_fresh: None },
+            unreadable: BTreeSet::new(),
+            keys: KeyHealth { margins: vec![margin("release", 1)], ..KeyHealth::default() },
         }
     }
 

@@ -188,6 +188,18 @@ impl<P: Platform> Coordination<P> {
         all.get(all.len().saturating_sub(1) / 2).copied().unwrap_or_default()
     }
 
+    /// Spells out an entry `NODE: CODE`.
+    fn describe_refusal(&self, entry: &str) -> String {
+        let parts = entry.split_once(": ").and_then(|(node, code)| Some((NodeId::new(node.parse().ok()?)?, code)));
+        let Some((node, code)) = parts else { return entry.to_owned() };
+        let is_storage = ErrorCode::from_name(code) == Some(ErrorCode::StorageFailed);
+        format!(
+            "{}: {code}{}",
+            self.members.name_of(node),
+            if is_storage { " (its disk or usage log is full or failing)" } else { "" }
+        )
+    }
+
     /// Replaces node numbers with names.
     fn with_names(&self, mut refusal: Refusal) -> Refusal {
         if refusal.code == ErrorCode::BelowThreshold {
@@ -211,10 +223,8 @@ impl<P: Platform> Coordination<P> {
             let (needed, left) = (number("needed"), number("reachable"));
             refusal.message = match refusal.details.get("refused") {
                 Some(Detail::List(refused)) if !refused.is_empty() => {
-                    format!(
-                        "{needed} holders are needed and {left} can take part{down}; refused by node {}",
-                        refused.join(", node ")
-                    )
+                    let refused = Vec::from_iter(refused.iter().map(|entry| self.describe_refusal(entry))).join(", ");
+                    format!("{needed} holders are needed and {left} can take part{down}; refused by {refused}")
                 }
                 _ => format!("{needed} holders are needed and {left} can be reached{down}"),
             };

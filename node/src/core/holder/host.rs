@@ -21,7 +21,8 @@ use super::StatementCheck;
 use super::blames::Blames;
 use super::recorder::UsageRecorder;
 use super::shares::ShareStore;
-use crate::core::consensus::diagnosis::clock_jump;
+use crate::core::conditions::Problem;
+use crate::core::consensus::diagnosis::own_clock_jump;
 use crate::core::consensus::lease::LeaseKeeper;
 use crate::core::consensus::members::Members;
 use crate::core::context::{NodeContext, OrStop as _};
@@ -80,7 +81,7 @@ impl<P: Platform> Host for NodeHost<P> {
     }
     fn veto(&self, body: Body<'_>) -> Result<(), Refusal> {
         // If the jump is real, the machine was paused: its lease is older than it looks, and keys may have expired.
-        if let Some(cause) = clock_jump(&self.cx) {
+        if let Some(cause) = own_clock_jump(&self.cx).as_ref().map(Problem::to_cause) {
             return Err(Refusal::new(ErrorCode::NotFresh, cause.to_string()).with(CAUSE, Detail::Text(cause.code)));
         }
         match body {

@@ -14,6 +14,7 @@ mod serials;
 pub mod shares;
 pub(crate) mod signer;
 pub mod usage;
+mod use_counts;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -9,8 +9,10 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, Either, Shared};
 use futures::{FutureExt as _, TryFutureExt as _};
-use symbolon_protocol::error::{ErrorCode, Refusal};
+use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::id::NodeId;
+use symbolon_protocol::peer::Capacity;
+use symbolon_protocol::readiness::CAUSE;
 use symbolon_protocol::release::Unsynced;
 use symbolon_protocol::request::{AsCommand, Command, RequestBody, SignedRequest, VerifiedRequest};
 use symbolon_protocol::step::Receipt;
@@ -18,6 +20,8 @@ use symbolon_protocol::table::StoreFault;
 use symbolon_protocol::usage::Decision;
 
 use super::usage::UsageLog;
+use super::use_counts::UseCounter;
+use crate::core::conditions::{Condition, Problem};
 use crate::core::consensus::Consensus;
 use crate::core::consensus::members::Members;
 use crate::core::context::{NodeContext, OrStop as _};
@@ -60,18 +64,35 @@ impl GroupCommit {
     }
 }
 
+pub(crate) fn disk_full(node: &str) -> Problem {
+    Problem::new(
+        Condition::DiskFull,
+        format!("the disk of {node} is nearly full, so it has stopped signing and decrypting"),
+    )
+}
+
 /// Records decisions in the [`UsageLog`].
 pub(crate) struct UsageRecorder<P: Platform> {
     cx: Arc<NodeContext<P>>,
     members: Arc<Members<P>>,
     log: UsageLog<P::Store>,
     group: GroupCommit,
+    pub(crate) counter: Arc<UseCounter<P>>,
 }
 
 impl<P: Platform> UsageRecorder<P> {
     pub(super) fn new(consensus: &Consensus<P>, log: UsageLog<P::Store>) -> Arc<Self> {
         let Consensus { cx, members, .. } = consensus.clone();
-        Arc::new(Self { cx, members, log, group: GroupCommit::default() })
+        Arc::new(Self { counter: UseCounter::new(Arc::clone(&cx)), cx, members, log, group: GroupCommit::default() })
+    }
+
+    /// What this node has left.
+    pub(crate) fn capacity(&self) -> Capacity {
+        let mut capacity = Capacity::default();
+        (capacity.usage_log_bytes, capacity.usage_log_max_bytes) = self.log.fill();
+        capacity.disk_free_bytes = self.cx.surroundings.disk_free();
+        capacity.clock_jump_ms = self.cx.clock.jump().map(|jump| jump.ahead_ms());
+        capacity
     }
 
     /// Records the refusal of a registered client's request.
@@ -100,14 +121,31 @@ impl<P: Platform> UsageRecorder<P> {
 
     /// Appends a record. A refusal goes to the store at once, and a grant with the next [`UsageRecorder::sync`].
     pub(super) fn append(&self, body: &RequestBody<impl AsCommand>, decision: &Decision<'_>) -> Result<(), Refusal> {
+        let size_before = decision.refused.map(|_| self.log.fill().0);
+        self.record(body, decision)?;
+        match (decision.used, body.key) {
+            (Some((key, _)), _) => self.counter.count(key, body.client, decision.now_ms, true),
+            // Every holder may refuse one request, and a request may name any id.
+            (None, Some(key)) if decision.refused.is_some() && decision.coordinator == self.cx.me => {
+                // The log ignores a refused request that is replayed.
+                if size_before != Some(self.log.fill().0) && self.cx.key_record(&key).or_stop(&self.cx)?.is_some() {
+                    self.counter.count(key, body.client, decision.now_ms, false);
+                }
+            }
+            (None, _) => {}
+        }
+        Ok(())
+    }
+
+    fn record(&self, body: &RequestBody<impl AsCommand>, decision: &Decision<'_>) -> Result<(), Refusal> {
         match (decision.refused, self.cx.surroundings.disk_free() >= DISK_RESERVE_BYTES) {
             (None, true) => self.timed(|| self.log.add(body, decision)),
             (Some(_), true) => self.log.append(body, decision).or_stop(&self.cx)?,
             (Some(_), false) => Ok(()),
             (None, false) => {
                 let me = self.members.name_of(self.cx.me);
-                let message = format!("the disk of {me} is nearly full: it gives no shares until there is room");
-                Err(Refusal::new(ErrorCode::StorageFailed, message))
+                let cause = disk_full(&me).on(self.cx.me, &me).to_cause();
+                Err(Refusal::new(ErrorCode::StorageFailed, cause.to_string()).with(CAUSE, Detail::Text(cause.code)))
             }
         }
     }

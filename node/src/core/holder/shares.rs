@@ -11,9 +11,10 @@ use symbolon_protocol::dealing::ShareId;
 use symbolon_protocol::dealing::reconcile::Healing;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::generate::ShareSecret;
-use symbolon_protocol::id::{Digest, Epoch, KeyId, KeyVersion};
+use symbolon_protocol::id::{Digest, Epoch, KeyId, KeyVersion, Name};
 use symbolon_protocol::identity::tagged_hash;
 use symbolon_protocol::internal::Preparation;
+use symbolon_protocol::limits;
 use symbolon_protocol::schema::private;
 use symbolon_protocol::sign::frost::Frost;
 use symbolon_protocol::table::StoreFault;
@@ -117,6 +118,8 @@ pub(crate) struct ShareStore<P: Platform> {
     /// Erasing a share evicts its key.
     frost: Arc<Frost>,
     healing: Mutex<Healing>,
+    /// The versions whose share has failed to unseal.
+    failed: Mutex<BTreeSet<(KeyId, KeyVersion)>>,
     /// Notified when an ECDSA share is stored or used, for which this node needs Paillier primes.
     pub(super) primes_needed: Notify,
 }
@@ -124,7 +127,15 @@ pub(crate) struct ShareStore<P: Platform> {
 impl<P: Platform> ShareStore<P> {
     pub(super) fn new(consensus: &Consensus<P>, vault: Box<dyn Vault>, frost: Arc<Frost>) -> Arc<Self> {
         let Consensus { cx, members, .. } = consensus.clone();
-        Arc::new(Self { cx, members, vault, frost, healing: Mutex::default(), primes_needed: Notify::new() })
+        Arc::new(Self {
+            cx,
+            members,
+            vault,
+            frost,
+            healing: Mutex::default(),
+            failed: Mutex::default(),
+            primes_needed: Notify::new(),
+        })
     }
 
     /// Seals and durably stores a share. Returns it as read back from the store.
@@ -166,10 +177,28 @@ impl<P: Platform> ShareStore<P> {
     pub(crate) fn read(&self, core: &CertificateCore) -> Result<Zeroizing<[u8; 32]>, Refusal> {
         let opened = self.open(ShareId::of(core), &core.digest())?;
         opened.unwrap_or_else(|| Err("there is no record".to_owned())).map_err(|what| {
+            let mut failed = lock(&self.failed);
+            if failed.len() < limits::DOCTOR_SHARES {
+                failed.insert((core.key, core.version));
+            }
             let message =
                 format!("{} has no usable share of key `{}`: {what}", self.members.name_of(self.cx.me), core.name);
             Refusal::new(ErrorCode::StorageFailed, message)
         })
+    }
+
+    /// The keys for which a share has failed to unseal, and for which this node still lacks one that does.
+    pub(crate) fn unreadable(&self) -> Result<BTreeSet<Name>, Refusal> {
+        let (failed, mut names) = (std::mem::take(&mut *lock(&self.failed)), BTreeSet::new());
+        for (key, version) in failed {
+            let record = self.cx.version_record(&key, version).or_stop(&self.cx)?;
+            let record = record.filter(|record| key.purpose().maintains(record.state));
+            let core =
+                record.as_ref().and_then(|record| record.core()).filter(|core| core.holders.contains(&self.cx.me));
+            // Another failure notes the share again.
+            names.extend(core.filter(|core| self.read(core).is_err()).map(|core| core.name.clone()));
+        }
+        Ok(names)
     }
 
     /// Unseals a secret with this label, or says why it cannot; none if there is no record.

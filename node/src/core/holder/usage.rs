@@ -16,6 +16,7 @@ use symbolon_protocol::usage::{Decision, NO_RECORD, UsageRecord};
 use symbolon_protocol::wire::{decode, encode};
 
 pub(crate) use self::retention::Retention;
+use crate::core::conditions::TRIM_ADVICE;
 use crate::core::lock;
 use crate::store::{Batch, Column, Store, paged};
 
@@ -34,10 +35,6 @@ const RESTORED_GRANTS: usize = 2_048;
 
 /// How far the log key may fill the log beyond its limit, so that revocation lists and checkpoints can still be signed.
 const LOG_KEY_RESERVE_BYTES: u64 = 64 << 20;
-
-/// What to do about a log that is filling up.
-pub(crate) const FULL_ADVICE: &str =
-    "make room with `symbolon audit archive create --node NODE --out FILE --trim`, or raise usage_log_max_mib";
 
 /// Number and hash of a record.
 pub(crate) type End = (u64, Digest);
@@ -74,6 +71,7 @@ struct Tail {
     /// The last record, including those not yet written.
     added: End,
     bytes: u64,
+    bytes_max: u64,
     /// Records and index rows not yet written.
     unwritten: [Batch; 2],
     /// Recorded refusals by expiry. Until then anyone who saw the request can repeat it.
@@ -92,7 +90,6 @@ pub struct UsageLog<S> {
     /// Held while the store is written, and taken before `tail`. Other threads go on adding records meanwhile.
     stored: Mutex<Stored>,
     tail: Mutex<Tail>,
-    bytes_max: u64,
 }
 
 impl<S: Store> UsageLog<S> {
@@ -112,14 +109,19 @@ impl<S: Store> UsageLog<S> {
         if bytes >= bytes_max {
             log_full(bytes_max);
         }
-        let tail = Tail { added: end, bytes, unwritten: Default::default(), refused: BTreeSet::new() };
+        let tail = Tail { added: end, bytes, bytes_max, unwritten: Default::default(), refused: BTreeSet::new() };
         index_recent(&store)?;
-        Ok(Self { store, stored: Mutex::new(Stored { end, bytes }), tail: Mutex::new(tail), bytes_max })
+        Ok(Self { store, stored: Mutex::new(Stored { end, bytes }), tail: Mutex::new(tail) })
     }
 
     /// The size of the log and its limit, in bytes.
     pub(crate) fn fill(&self) -> (u64, u64) {
-        (lock(&self.tail).bytes, self.bytes_max)
+        let tail = lock(&self.tail);
+        (tail.bytes, tail.bytes_max)
+    }
+
+    pub(crate) fn set_limit(&self, bytes_max: u64) {
+        lock(&self.tail).bytes_max = bytes_max;
     }
 
     /// Number and hash of the last record in the store; zeros for an empty log.
@@ -191,20 +193,20 @@ impl<S: Store> UsageLog<S> {
         let mut tail = lock(&self.tail);
         // Anyone can provoke refusals. They may fill only half of the log, so that they cannot stop signing.
         if let Some(refusal) = decision.refused
-            && (tail.bytes >= self.bytes_max / 2 || !tail.is_new(body, decision, refusal.code))
+            && (tail.bytes >= tail.bytes_max / 2 || !tail.is_new(body, decision, refusal.code))
         {
             return Ok(());
         }
         let reserve = if body.purpose == Purpose::Checkpoint { LOG_KEY_RESERVE_BYTES } else { 0 };
-        if tail.bytes >= self.bytes_max.saturating_add(reserve) {
-            let message = format!("the usage log of a holder is full: {FULL_ADVICE}");
+        if tail.bytes >= tail.bytes_max.saturating_add(reserve) {
+            let message = format!("the usage log of a holder is full: {TRIM_ADVICE}");
             return Err(Refusal::new(ErrorCode::StorageFailed, message));
         }
         let record = decision.record(tail.added);
         let bytes = encode(&record);
         tail.bytes += bytes.len() as u64;
-        if (tail.bytes - bytes.len() as u64..tail.bytes).contains(&self.bytes_max.saturating_sub(1)) {
-            log_full(self.bytes_max);
+        if (tail.bytes - bytes.len() as u64..tail.bytes).contains(&tail.bytes_max.saturating_sub(1)) {
+            log_full(tail.bytes_max);
         }
         tail.added = (record.sequence, UsageRecord::digest_of(&bytes));
         let [records, index] = &mut tail.unwritten;
@@ -312,7 +314,7 @@ fn is_recent(record: &UsageRecord, now_ms: u64) -> bool {
 fn log_full(bytes_max: u64) {
     tracing::error!(
         limit_mib = bytes_max >> 20,
-        "the usage log is full, so this node has stopped signing: {FULL_ADVICE}"
+        "the usage log is full, so this node has stopped signing: {TRIM_ADVICE}"
     );
 }
 

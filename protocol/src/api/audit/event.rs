@@ -270,10 +270,16 @@ impl Wanted {
     /// [`StoreFault`] when the tables cannot be read.
     pub fn is_by(&self, tables: &impl Tables, identity: Option<&PublicKey>) -> Result<bool, StoreFault> {
         let Some(session) = identity.filter(|_| !self.is_of(identity)) else { return Ok(self.is_of(identity)) };
+        // A name stands for every identity that the client has had, and a public key for itself.
+        let is_wanted = |key: &PublicKey| {
+            let Some(text) = &self.filter.client else { return Ok(true) };
+            let name: Option<Name> = read(tables, &schema::client_name(key))?;
+            Ok::<_, StoreFault>(self.client == Some(*key) || name.is_some_and(|name| name.as_str() == text))
+        };
         Ok(match owner_of(tables, session)? {
-            Some(Owner::Client { key, .. }) => self.client == Some(key),
+            Some(Owner::Client { key, .. }) => is_wanted(&key)?,
             Some(subject @ Owner::Subject { .. }) => self.filter.client == Some(subject.label()),
-            None => false,
+            None => is_wanted(session)?,
         })
     }
     /// Whether a refused or a successful outcome matches.

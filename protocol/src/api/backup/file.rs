@@ -44,18 +44,25 @@ pub trait File: Wire {
         file
     }
 
+    /// What follows the first line, given at least that much of a file.
+    ///
+    /// # Errors
+    /// As [`File::from_file`], if it is of another kind or format.
+    fn body_of(file: &[u8]) -> Result<&[u8], String> {
+        let kind = Self::KIND;
+        match split_header(file).ok_or_else(|| format!("is not a Symbolon {kind} file"))? {
+            ((found, _), _) if found != kind => Err(format!("is a {found} file; a {kind} file is needed")),
+            ((_, FORMAT), body) => Ok(body),
+            _ => Err("has a newer format: install a newer release".to_owned()),
+        }
+    }
+
     /// Reads a file.
     ///
     /// # Errors
     /// What is wrong with it, as a sentence whose subject is the file.
     fn from_file(file: &[u8]) -> Result<Self, String> {
-        let kind = Self::KIND;
-        let (header, body) = split_header(file).ok_or_else(|| format!("is not a Symbolon {kind} file"))?;
-        match header {
-            (found, _) if found != kind => return Err(format!("is a {found} file; a {kind} file is needed")),
-            (_, FORMAT) => {}
-            _ => return Err("has a newer format: install a newer release".to_owned()),
-        }
+        let body = Self::body_of(file)?;
         let damaged = || "is damaged or incomplete: its checksum does not match".to_owned();
         let decoded;
         let body = if Self::IS_TEXT {

@@ -5,9 +5,9 @@ use std::borrow::Cow;
 
 use super::properties::{About, Effect, Properties};
 use super::{
-    Action, BackupCommand, CatalogCommand, DeletionCommand, Description, EvaluateCommand, GrantCommand, KeyCommand,
-    LoginCommand, MountCommand, Path, RestoreCommand, SecretCommand, ServiceCommand, SessionCommand, SettingsCommand,
-    TenantCommand,
+    Action, BackupCommand, CatalogCommand, ClientCommand, DeletionCommand, Description, EvaluateCommand, GrantCommand,
+    KeyCommand, LoginCommand, MountCommand, Path, RestoreCommand, SecretCommand, ServiceCommand, SessionCommand,
+    SettingsCommand, TenantCommand,
 };
 use crate::base::error::Refusal;
 use crate::base::id::{Digest, KeyId};
@@ -57,6 +57,8 @@ pub enum Command {
     Session(SessionCommand),
     /// Mounts.
     Mount(MountCommand),
+    /// The identities and roles of registered clients.
+    Client(ClientCommand),
 }
 
 /// Classifies, validates and describes the commands of one area. `state::handler::Handler` executes them.
@@ -123,6 +125,7 @@ areas! {
     134 => Login,
     135 => Session,
     136 => Mount,
+    137 => Client,
 }
 
 impl Command {
@@ -228,7 +231,8 @@ from_areas!(
     Tenant(TenantCommand),
     Login(LoginCommand),
     Session(SessionCommand),
-    Mount(MountCommand)
+    Mount(MountCommand),
+    Client(ClientCommand)
 );
 
 mod sealed {

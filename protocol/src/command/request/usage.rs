@@ -1,8 +1,11 @@
-//! Archiving and trimming a node's usage log.
+//! Reading, summarising and trimming a node's usage log.
+
+use std::collections::BTreeMap;
 
 use super::properties::{About, Access, Effect, Properties, row};
 use super::{Area, Command, Description, Path, Role};
 use crate::base::error::{ErrorCode, Refusal};
+use crate::base::id::KeyId;
 use crate::command::usage::UsageRecord;
 use crate::format::v1::anchor::Anchor;
 use crate::model::event_kind::Kind;
@@ -21,8 +24,10 @@ pub enum UsageCommand {
     /// Records in the history that a node's log is archived up to a record that the node signed. The node then removes
     /// that record and all before it.
     Trim(Anchor),
+    /// Asks how often each client used a key at the asked node. The answer is a [`UsageSummary`].
+    Summarise(KeyId),
 }
-crate::wire_enum!(UsageCommand { 1 => Read { from, limit }, 2 => Trim(anchor) });
+crate::wire_enum!(UsageCommand { 1 => Read { from, limit }, 2 => Trim(anchor), 3 => Summarise(key) });
 
 impl UsageCommand {
     /// The most records in one answer.
@@ -52,11 +57,77 @@ impl UsageRecords {
     }
 }
 
+/// Numbers of requests.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct UseCounts {
+    /// Those to which a node contributed. Each is counted by as many nodes as the key's threshold.
+    pub granted: u64,
+    /// Those that a node refused as their coordinator.
+    pub refused: u64,
+}
+crate::wire_struct!(UseCounts { granted, refused });
+
+impl std::ops::AddAssign for UseCounts {
+    fn add_assign(&mut self, other: Self) {
+        self.granted = self.granted.saturating_add(other.granted);
+        self.refused = self.refused.saturating_add(other.refused);
+    }
+}
+
+/// One client's uses of a key.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ClientUses {
+    /// In the current hour and the 23 before it.
+    pub day: UseCounts,
+    /// In all of [`UsageSummary::DAYS`].
+    pub month: UseCounts,
+    /// The time of its last request, in milliseconds since 1970.
+    pub last_ms: u64,
+}
+crate::wire_struct!(ClientUses { day, month, last_ms });
+
+/// The recent uses of a key, as nodes counted them. Unlike usage records, counts prove nothing.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct UsageSummary {
+    /// When counting began, in milliseconds since 1970.
+    pub since_ms: u64,
+    /// The uses by all clients, by hour since 1970.
+    pub hours: BTreeMap<u64, UseCounts>,
+    /// The uses by each client, under its name or as `ROLE:SUBJECT`.
+    pub clients: BTreeMap<String, ClientUses>,
+    /// Whether there were too many clients to count them all.
+    pub is_truncated: bool,
+}
+crate::wire_struct!(UsageSummary { since_ms, hours, clients, is_truncated });
+
+impl UsageSummary {
+    /// The days that it covers, today included.
+    pub const DAYS: u64 = 30;
+    /// The most clients that one node lists.
+    pub const CLIENTS: usize = 1_000;
+
+    /// Adds another node's counts.
+    pub fn add(&mut self, other: Self) {
+        self.since_ms = self.since_ms.max(other.since_ms);
+        self.is_truncated |= other.is_truncated;
+        other.hours.into_iter().for_each(|(hour, counts)| *self.hours.entry(hour).or_default() += counts);
+        for (client, ClientUses { day, month, last_ms }) in other.clients {
+            let uses = self.clients.entry(client).or_default();
+            uses.day += day;
+            uses.month += month;
+            uses.last_ms = uses.last_ms.max(last_ms);
+        }
+    }
+}
+
 impl Area for UsageCommand {
     fn properties(&self) -> Properties {
         let (about, effect) = (About::Cluster, Effect::Neutral);
         match self {
-            Self::Read { .. } => {
+            Self::Read { .. } | Self::Summarise(_) => {
                 row("read usage log", Path::Read, about, effect, Access::Roles(&[Role::Auditor])).decided_as("audit")
             }
             Self::Trim(_) => row("trim usage log", Path::Ordered, about, effect, Access::Roles(&[])),
@@ -68,13 +139,14 @@ impl Area for UsageCommand {
             Self::Read { limit, .. } if !(1..=Self::MAX_RECORDS).contains(limit) => {
                 Err(Refusal::new(ErrorCode::InvalidArgument, format!("a page has 1 to {} records", Self::MAX_RECORDS)))
             }
-            Self::Read { .. } | Self::Trim(_) => Ok(()),
+            Self::Read { .. } | Self::Trim(_) | Self::Summarise(_) => Ok(()),
         }
     }
 
     fn describe(&self) -> Description {
         Description::new(match self {
             Self::Read { from, limit } => format!("{limit} records from {from}"),
+            Self::Summarise(key) => format!("the uses of key {key}"),
             Self::Trim(end) => format!("node {}, up to record {} with hash {}", end.node, end.sequence, end.digest),
         })
     }
@@ -82,7 +154,7 @@ impl Area for UsageCommand {
     fn event(&self) -> Option<Kind> {
         match self {
             Self::Trim(_) => Some(Kind::ClusterChanged),
-            Self::Read { .. } => None,
+            Self::Read { .. } | Self::Summarise(_) => None,
         }
     }
 }

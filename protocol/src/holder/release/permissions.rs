@@ -228,6 +228,7 @@ impl Touched {
         let of_rights = [
             schema::CLIENTS,
             schema::CLIENT_NAMES,
+            schema::FORMER_IDENTITIES,
             schema::MEMBERS,
             schema::GROUPS,
             schema::POLICIES,

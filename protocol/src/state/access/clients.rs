@@ -2,16 +2,19 @@
 
 use std::collections::BTreeSet;
 
-use super::{consents, data_grants, login_roles, tenants};
+use super::principals::Rights;
+use super::{consents, data_grants, identities, login_roles, policies, rights, tenants};
 use crate::base::error::ErrorCode;
 use crate::base::id::Name;
 use crate::base::identity::PublicKey;
 use crate::base::table::{Overlay, Tables, read};
-use crate::command::request::{CredentialKind, Credentials, Grant};
+use crate::base::wire::encode;
+use crate::command::request::{ClientCommand, CredentialKind, Credentials, DataGrant, Grant};
 use crate::format::schema::replicated as schema;
 use crate::model::change::Change;
+use crate::state::backup::updates::Updater;
 use crate::state::cluster::members;
-use crate::state::handler::Execution;
+use crate::state::handler::{Executed, Execution, Handler, Query};
 use crate::state::records::{ClientRecord, ClusterRecord};
 use crate::state::rules::Rules;
 use crate::state::{Stop, refuse, secrets};
@@ -61,6 +64,7 @@ pub(crate) fn add<T: Tables>(
     tables.put(schema::client(name), &client);
     if grant.role.is_steward() {
         tenants::check_client(tables, name)?;
+        identities::check_no_overlap(tables, name, cx.cluster.time_ms)?;
         return members::change(tables, cx);
     }
     Ok(Change::Client { name: name.clone() })
@@ -77,6 +81,7 @@ pub(crate) fn remove<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>,
     }
     data_grants::forget(tables, name)?;
     login_roles::forget(tables, &client)?;
+    identities::forget(tables, name)?;
     secrets::unshare_all(tables, &client.key)?;
     if client.is_steward() {
         return members::change(tables, cx);
@@ -127,6 +132,79 @@ pub(crate) fn named(tables: &impl Tables, name: &Name) -> Result<ClientRecord, S
     match read(tables, &schema::client(name))? {
         Some(client) => Ok(client),
         None => refuse(ErrorCode::NotFound, format!("there is no client `{name}`")),
+    }
+}
+
+fn remove_grants<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    name: &Name,
+    grants: &BTreeSet<Grant>,
+    data_grants: &BTreeSet<DataGrant>,
+) -> Result<(), Stop> {
+    let mut client = named(tables, name)?;
+    let held = Rights::of(tables, &client)?.data_grants;
+    let lacking = grants.difference(&client.grants).map(|grant| (grant.role.name(), &grant.keys));
+    if let Some((role, pattern)) =
+        lacking.chain(data_grants.difference(&held).map(|grant| (grant.role.name(), &grant.pattern))).next()
+    {
+        return refuse(ErrorCode::NotFound, format!("client `{name}` has no role `{role}` on {pattern:?}"));
+    }
+    if let Some(Grant { role, .. }) = grants.iter().find(|grant| grant.role.is_steward()) {
+        let message =
+            format!("the role `{role}` is part of the signed membership: remove the client, and add it again");
+        return refuse(ErrorCode::Unsupported, message);
+    }
+    client.grants.retain(|grant| !grants.contains(grant));
+    tables.put(schema::client(name), &client);
+    match &held - data_grants {
+        left if left.is_empty() => data_grants::forget(tables, name)?,
+        left => tables.put(schema::data_grants(name), &left),
+    }
+    Ok(())
+}
+
+impl Handler for ClientCommand {
+    fn execute<T: Tables>(&self, tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
+        let name = match self {
+            Self::SetIdentity { name, key, overlap_ms } => {
+                identities::set(tables, cx, name, key, *overlap_ms).map(|()| name)?
+            }
+            Self::RemoveGrants { name, grants, data_grants } => {
+                remove_grants(tables, name, grants, data_grants).map(|()| name)?
+            }
+            Self::ListUsers(_) => return cx.not_ordered(),
+        };
+        policies::check_lockout(tables, cx.cluster)?;
+        Ok(Change::Access { name: name.clone() })
+    }
+
+    fn read(&self, tables: &impl Tables, cx: &Query<'_>) -> Result<Vec<u8>, Stop> {
+        match self {
+            Self::ListUsers(key) => Ok(encode(&rights::users_of(tables, cx, key)?)),
+            Self::SetIdentity { .. } | Self::RemoveGrants { .. } => cx.not_from_tables(),
+        }
+    }
+
+    fn on_restore(&self, updater: &mut Updater<'_>, _: &Executed<'_>) {
+        let snapshot = &mut *updater.snapshot;
+        let change = match self {
+            // The former identity may have been stolen, so it does not come back, not even for its overlap.
+            Self::SetIdentity { name, key, .. } => {
+                for saved in snapshot.clients.iter_mut().filter(|saved| saved.record.name == *name) {
+                    snapshot.secrets.move_shares(&std::mem::replace(&mut saved.record.key, *key), key);
+                }
+                format!("client `{name}` got a new identity")
+            }
+            Self::RemoveGrants { name, grants, data_grants } => {
+                for saved in snapshot.clients.iter_mut().filter(|saved| saved.record.name == *name) {
+                    saved.record.grants.retain(|grant| !grants.contains(grant));
+                    saved.data_grants.retain(|grant| !data_grants.contains(grant));
+                }
+                format!("client `{name}` lost a role")
+            }
+            Self::ListUsers(_) => return,
+        };
+        updater.report(change);
     }
 }
 

@@ -105,6 +105,22 @@ pub(crate) fn forget<T: Tables>(tables: &mut Overlay<'_, T>, client: &ClientReco
     Ok(())
 }
 
+/// Gives a broker's roles to its next identity, and ends the sessions that it has opened up to an entry.
+pub(super) fn move_broker<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    index: u64,
+    from: &PublicKey,
+    to: &PublicKey,
+) -> Result<(), StoreFault> {
+    for mut record in all(tables)? {
+        if record.valid_after.remove(from).is_some() {
+            record.valid_after.insert(*to, index);
+            tables.put(schema::login_role(&record.role.name), &record);
+        }
+    }
+    Ok(())
+}
+
 fn put<T: Tables>(tables: &mut Overlay<'_, T>, index: u64, role: &LoginRole, replace: bool) -> Result<(), Stop> {
     let before = record(tables, &role.name)?;
     if before.is_some() && !replace {

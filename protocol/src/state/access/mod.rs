@@ -4,6 +4,7 @@ pub(crate) mod clients;
 pub(crate) mod consents;
 pub mod data_grants;
 pub(crate) mod evaluation;
+pub(crate) mod identities;
 pub mod login_roles;
 pub mod policies;
 pub mod policy;

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use super::identities;
 use super::login_roles::{self, LoginRoleRecord};
 use super::policy::Asker;
 use super::sessions::store::{self, Expiring};
@@ -11,7 +12,7 @@ use crate::base::id::Name;
 use crate::base::identity::{PublicKey, tagged_hash};
 use crate::base::table::{Overlay, StoreFault, Tables, read};
 use crate::base::wire::{Wire as _, joined};
-use crate::command::request::{Credentials, DataGrant};
+use crate::command::request::{Credentials, DataGrant, LoginRole};
 use crate::format::schema::replicated as schema;
 use crate::model::login::{SESSIONS_GROUP, login_group};
 use crate::model::tenant::Tenant;
@@ -91,9 +92,9 @@ impl Owner {
             Self::Subject { role, role_index, .. } => login_roles::record(tables, role)?
                 .filter(|now| now.created_index == *role_index)
                 .map(RightsSource::Role),
-            Self::Client { key, added_ms, .. } => {
-                records::client_of(tables, key)?.filter(|now| now.added_ms == *added_ms).map(RightsSource::Client)
-            }
+            Self::Client { key, added_ms, .. } => records::client_of(tables, key)?
+                .filter(|now| (now.key, now.added_ms) == (*key, *added_ms))
+                .map(RightsSource::Client),
         })
     }
 
@@ -181,8 +182,8 @@ pub(crate) fn stored_requester(tables: &impl Tables, key: &PublicKey) -> Result<
 /// any subject of a role that it brokers.
 pub(crate) fn acts_for(tables: &impl Tables, requester: &PublicKey, client: &PublicKey) -> Result<bool, StoreFault> {
     Ok(match record(tables, requester)?.map(|principal| principal.owner) {
-        None => requester == client,
-        Some(Owner::Client { key, .. }) => key == *client,
+        None => identities::current(tables, requester)? == *client,
+        Some(Owner::Client { key, .. }) => identities::current(tables, &key)? == *client,
         Some(Owner::Subject { role, subject, .. }) => {
             let name: Option<Name> = read(tables, &schema::client_name(client))?;
             name.map_or(Ok(BTreeSet::new()), |name| login_roles::subjects(tables, &name))?.contains(&subject)
@@ -204,16 +205,7 @@ impl Rights {
         let Some(principal) = record(tables, &client.key)? else { return Self::of_client(tables, client) };
         let mut rights = match principal.owner.source(tables)? {
             Some(RightsSource::Client(owner)) => Self::of_client(tables, &owner)?,
-            Some(RightsSource::Role(LoginRoleRecord { role, .. })) => {
-                // Policies see the role's name and never the subject, which somebody outside may have chosen.
-                let (name, mut groups) = (login_group(&role.name), role.groups);
-                groups.extend(role.tenant.as_ref().map(Tenant::group).into_iter().chain([name.clone()]));
-                Self {
-                    asker: Asker { name, groups, grants: role.grants },
-                    data_grants: role.data_grants,
-                    reader: client.key,
-                }
-            }
+            Some(RightsSource::Role(LoginRoleRecord { role, .. })) => Self::of_subject(role, client.key),
             None => {
                 let name = login_group(&Name::constant("removed"));
                 let asker = Asker { groups: BTreeSet::from([name.clone()]), name, grants: BTreeSet::new() };
@@ -222,6 +214,14 @@ impl Rights {
         };
         rights.asker.groups.insert(Name::constant(SESSIONS_GROUP));
         Ok(rights)
+    }
+
+    /// Policies see the role's name and never the subject, which somebody outside may have chosen.
+    pub(super) fn of_subject(role: LoginRole, id: PublicKey) -> Self {
+        let (name, mut groups) = (login_group(&role.name), role.groups);
+        groups.extend(role.tenant.as_ref().map(Tenant::group));
+        groups.extend([name.clone(), Name::constant(SESSIONS_GROUP)]);
+        Self { asker: Asker { name, groups, grants: role.grants }, data_grants: role.data_grants, reader: id }
     }
 
     fn of_client(tables: &impl Tables, client: &ClientRecord) -> Result<Self, StoreFault> {

@@ -13,7 +13,9 @@ use crate::base::identity::PublicKey;
 use crate::base::limits;
 use crate::base::table::{Overlay, StoreFault, Tables, read};
 use crate::base::wire::decode;
-use crate::command::request::{Action, Command, LoginCommand, SecretCommand, SignedRequest, VerifiedRequest};
+use crate::command::request::{
+    Action, ClientCommand, Command, LoginCommand, SecretCommand, SignedRequest, VerifiedRequest,
+};
 use crate::format::schema::replicated as schema;
 use crate::model::change::Change;
 use crate::model::secret::SecretPath;
@@ -111,6 +113,9 @@ pub(crate) fn propose<T: Tables>(
     let &Execution { cluster, client, signed, request, .. } = cx;
     cx.run(tables)?;
     tables.discard_entry();
+    if ceremonies::of_request(signed)?.is_some() {
+        super::identities::check_current(tables, client, &request.body().client)?;
+    }
     make_room(tables, cluster.time_ms, client, &request.body().action)?;
     let record = ProposalRecord {
         request: signed.clone(),
@@ -205,6 +210,9 @@ pub(crate) fn admit(
     client: &ClientRecord,
     request: &VerifiedRequest<Command>,
 ) -> Result<(Digest, ProposalRecord), Stop> {
+    if !matches!(request.body().action, Command::Action(Action::Withdraw { .. })) {
+        super::identities::check_current(tables, client, &request.body().client)?;
+    }
     let action = &request.body().action;
     let Some(proposal) = action.proposal() else {
         return refuse(ErrorCode::InvalidArgument, format!("`{}` is about no proposal", action.name()));
@@ -279,7 +287,10 @@ fn counts(approval: &Approval, groups: &BTreeSet<Name>, is_requester: bool) -> b
 /// The groups through which a client votes on a proposal. Empty if the client was removed, for a session, which never
 /// votes, and for a tenant's client unless the proposal is about that tenant.
 fn groups_of(tables: &impl Tables, client: &PublicKey, record: &ProposalRecord) -> Result<BTreeSet<Name>, StoreFault> {
-    let Some(client) = records::client_of(tables, client)? else { return Ok(BTreeSet::new()) };
+    // The votes of a former identity would let one client count twice.
+    let Some(client) = records::client_of(tables, client)?.filter(|now| now.key == *client) else {
+        return Ok(BTreeSet::new());
+    };
     let groups = read(tables, &schema::groups(&client.name))?.unwrap_or_default();
     let is_in_tenant = Tenant::of_groups(&groups).next().is_some();
     let counts = !is_in_tenant || may_vote(tables, (&client.name, &groups), Some(&record.request.unverified_body()?))?;
@@ -395,6 +406,7 @@ fn execute<T: Tables>(
         Command::Action(Action::AddToGroup { clients, .. }) => clients.iter().collect(),
         Command::Login(LoginCommand::PutRole { role, .. }) => role.brokers.iter().collect(),
         Command::Action(Action::AddCredential { client, .. })
+        | Command::Client(ClientCommand::SetIdentity { name: client, .. })
         | Command::Secret(SecretCommand::Share { client, .. }) => vec![client],
         _ => Vec::new(),
     };

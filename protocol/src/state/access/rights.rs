@@ -1,11 +1,14 @@
 //! Permission checks: loads the facts about a request from the tables, and asks [`crate::policy`] for the decision.
 
+mod users;
 mod viewer;
 mod what_if;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+pub(super) use self::users::users_of;
+pub use self::users::{KeyUser, KeyUsers};
 pub use self::viewer::Viewer;
 pub use self::what_if::foresee;
 use super::data_grants::{DataGrants, SecretKeys};
@@ -19,8 +22,8 @@ use crate::base::wire::encode;
 use crate::command::query::Question;
 use crate::command::request::properties::{About, Access};
 use crate::command::request::{
-    Action, AsCommand, Command, CreateKey, KeyPolicy, LoginCommand, LoginRole, Path, ROTATE, RequestBody, Role,
-    SecretCommand, TenantCommand, VerifiedRequest,
+    Action, AsCommand, ClientCommand, Command, CreateKey, KeyPolicy, LoginCommand, LoginRole, Path, ROTATE,
+    RequestBody, Role, SecretCommand, TenantCommand, VerifiedRequest,
 };
 use crate::format::schema::replicated as schema;
 use crate::format::v1::key::Suite;
@@ -130,6 +133,12 @@ fn find_cases(
     }
     if adds_to_group(tables, &body.action)? {
         cases.push(find_case(tables, client, body, "add to group", time_ms)?);
+    }
+    // Whoever chooses a client's identity can become that client, with its roles and groups.
+    if let Command::Client(ClientCommand::SetIdentity { .. }) = &body.action {
+        for verb in ["add client", "add to group"] {
+            cases.push(find_case(tables, client, body, verb, time_ms)?);
+        }
     }
     if let Command::Deletion(command) = &body.action {
         let principal = Principal::of(tables, client)?;

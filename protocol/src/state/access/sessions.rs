@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) use self::store::sweep;
 use self::store::{Origin, SessionRecord};
+use super::identities;
 use super::login_roles::{self, LoginRoleRecord};
 use super::policy::Circumstances;
 use super::principals::{self, Owner, Rights, RightsSource};
@@ -70,7 +71,7 @@ pub struct Caller {
 }
 crate::wire_struct!(Caller { label, tenant, groups, roles, session });
 
-/// What a holder must know of the session behind a request.
+/// What a holder must know of the session or former identity behind a request.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SessionTerm {
     pub(crate) ends_ms: u64,
@@ -83,7 +84,10 @@ impl SessionTerm {
         if time_ms < self.ends_ms {
             return Ok(());
         }
-        Err(Refusal::new(ErrorCode::UnknownClient, format!("the session ended at {}", rfc3339(self.ends_ms))))
+        Err(Refusal::new(
+            ErrorCode::UnknownClient,
+            format!("the session or identity ended at {}", rfc3339(self.ends_ms)),
+        ))
     }
 }
 
@@ -102,7 +106,11 @@ pub struct Requester {
 /// [`StoreFault`] when the tables cannot be read.
 pub fn requester(tables: &impl Tables, identity: &PublicKey, time_ms: u64) -> Result<Option<Requester>, StoreFault> {
     if let Some(client) = records::client_of(tables, identity)? {
-        return Ok(Some(Requester { client, term: None }));
+        if client.key == *identity {
+            return Ok(Some(Requester { client, term: None }));
+        }
+        let ends_ms = identities::overlap_end(tables, &client.name, identity)?.filter(|ends_ms| time_ms < *ends_ms);
+        return Ok(ends_ms.map(|ends_ms| Requester { term: Some(SessionTerm { ends_ms, payer: client.key }), client }));
     }
     Ok(valid(tables, identity, time_ms)?.map(|(SessionRecord { principal, .. }, Session { owner, ends_ms, .. })| {
         let payer = if let Owner::Client { key, .. } = owner { key } else { principal };
@@ -199,6 +207,9 @@ fn open<T: Tables>(
     (ttl_ms, max_ttl_ms): (u64, u64),
 ) -> Result<Change, Stop> {
     key.check()?;
+    // A former identity opens nothing that outlives it.
+    let overlap_end = identities::overlap_end(tables, &cx.client.name, &cx.body().client)?;
+    let max_ttl_ms = overlap_end.map_or(max_ttl_ms, |end_ms| max_ttl_ms.min(end_ms.saturating_sub(cx.cluster.time_ms)));
     let (identity, opened_ms, ttl_ms) = (key.public, cx.cluster.time_ms, ttl_ms.min(max_ttl_ms));
     let session = SessionRecord {
         identity,

@@ -57,7 +57,7 @@ impl Handler for UsageCommand {
         let cluster = cx.cluster;
         let end = match self {
             Self::Trim(end) => end,
-            Self::Read { .. } => return cx.not_ordered(),
+            Self::Read { .. } | Self::Summarise(_) => return cx.not_ordered(),
         };
         check_signed(tables, cluster, end)?;
         let Anchor { node, sequence, digest, .. } = *end;
@@ -72,14 +72,14 @@ impl Handler for UsageCommand {
     fn read(&self, _: &impl Tables, cx: &Query<'_>) -> Result<Vec<u8>, Stop> {
         match self {
             // The node reads its own log.
-            Self::Read { .. } | Self::Trim(_) => cx.not_from_tables(),
+            Self::Read { .. } | Self::Trim(_) | Self::Summarise(_) => cx.not_from_tables(),
         }
     }
 
     fn on_restore(&self, _: &mut Updater<'_>, _: &Executed<'_>) {
         match self {
             // Usage logs stay with their nodes.
-            Self::Read { .. } | Self::Trim(_) => {}
+            Self::Read { .. } | Self::Trim(_) | Self::Summarise(_) => {}
         }
     }
 }

@@ -91,6 +91,10 @@ impl SavedSecrets {
         self.by_path.get_mut(&id.path).filter(|saved| is_same(saved))
     }
 
+    pub(crate) fn move_shares(&mut self, from: &PublicKey, to: &PublicKey) {
+        self.by_path.values_mut().for_each(|secret| secret.record.move_share(from, to));
+    }
+
     pub(crate) fn unshare_all(&mut self, client: &PublicKey) {
         for secret in self.by_path.values_mut() {
             secret.record.shares.remove(client);

@@ -16,7 +16,7 @@ use crate::command::request::{Command, RequestBody, TimeCommand, VerifiedRequest
 use crate::format::schema::replicated as schema;
 use crate::model::change::Change;
 use crate::state::access::proposals::ProposalRecord;
-use crate::state::access::sessions;
+use crate::state::access::{identities, sessions};
 use crate::state::backup::updates::Updater;
 use crate::state::handler::{Executed, Execution, Handler, Query};
 use crate::state::records::{self, ClusterRecord};
@@ -266,6 +266,7 @@ impl Handler for TimeCommand {
             let rewound = ClusterRecord { time_ms, ..cluster.clone() };
             rewind::tables(tables, Shift::rewind(cluster.time_ms, time_ms, clock.unconfirmed_ms), &rewound)?;
             sessions::store::rewind(tables, cx.index, time_ms)?;
+            identities::end_overlaps(tables)?;
             tables.put(schema::cluster(), &rewound);
             clock.token = request.digest().to_string().chars().take(16).collect();
         }

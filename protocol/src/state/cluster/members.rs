@@ -283,15 +283,23 @@ fn remove_member<T: Tables>(
 /// The most key versions that a `still_needed` refusal lists.
 const KEYS_NAMED: usize = 5;
 
-fn still_needed(tables: &impl Tables, id: NodeId, member: &Member, needed: u64) -> Result<Refusal, StoreFault> {
-    let mut names = Vec::new();
-    for (row, _) in tables.scan(&schema::holdings_of(id), b"", KEYS_NAMED)? {
+/// The first key versions for which the shares of a node are needed.
+///
+/// # Errors
+/// [`StoreFault`] when the store cannot be read.
+pub fn needed_versions(tables: &impl Tables, id: NodeId, limit: usize) -> Result<Vec<(Name, KeyVersion)>, StoreFault> {
+    let mut versions = Vec::new();
+    for (row, _) in tables.scan(&schema::holdings_of(id), b"", limit)? {
         let mut reader = Reader::new(row.get(3..).unwrap_or_default());
         let (key, version): (KeyId, KeyVersion) = Wire::take(&mut reader)?;
-        if let Some(key) = read::<KeyRecord>(tables, &schema::key_record(&key))? {
-            names.push(format!("{} version {version}", key.name));
-        }
+        versions.extend(read::<KeyRecord>(tables, &schema::key_record(&key))?.map(|key| (key.name, version)));
     }
+    Ok(versions)
+}
+
+fn still_needed(tables: &impl Tables, id: NodeId, member: &Member, needed: u64) -> Result<Refusal, StoreFault> {
+    let versions = needed_versions(tables, id, KEYS_NAMED)?;
+    let names = Vec::from_iter(versions.iter().map(|(key, version)| format!("{key} version {version}")));
     let message = format!("{needed} key versions need the shares of `{}`, such as {}", member.name, names.join(", "));
     Ok(Refusal::new(ErrorCode::StillNeeded, message)
         .with("needed", Detail::Number(needed))

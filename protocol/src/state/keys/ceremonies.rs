@@ -107,6 +107,7 @@ fn no_ceremony(key: &Name) -> Refusal {
 /// # Errors
 /// `permission_denied`, `not_found`.
 pub(crate) fn admit(tables: &impl Tables, client: &ClientRecord, body: &RequestBody<Command>) -> Result<(), Stop> {
+    crate::state::access::identities::check_current(tables, client, &body.client)?;
     let (_, record, ceremony) = load(tables, body.key)?;
     let (is_allowed, part) = match &body.action {
         Command::Action(Action::AttestCeremony { node, .. }) => {

@@ -27,8 +27,9 @@ static POLICIES: Dialect = Dialect::new(
 );
 
 const TAGS: Tags = &[
-    ("Action", &[130..=136]),
+    ("Action", &[130..=137]),
     ("BackupCommand", &[15..=15]),
+    ("ClientCommand", &[1..=3]),
     ("DeletionCommand", &[1..=4]),
     ("Engine", &[1..=2]),
     ("KeyCommand", &[7..=7]),
@@ -43,4 +44,5 @@ const TAGS: Tags = &[
     ("Setting", &[1..=3]),
     ("SettingsCommand", &[1..=2]),
     ("TenantCommand", &[1..=4]),
+    ("UsageCommand", &[3..=3]),
 ];

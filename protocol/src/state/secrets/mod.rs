@@ -457,6 +457,28 @@ fn end_shares<T: Tables>(tables: &mut Overlay<'_, T>, client: &PublicKey, time_m
     Ok(left)
 }
 
+/// Moves a client's shares to its next identity.
+pub(super) fn move_shares<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    from: &PublicKey,
+    to: &PublicKey,
+) -> Result<(), StoreFault> {
+    for path in store::shared_with(tables, from)? {
+        let Some(mut record) = record(tables, &path)? else { continue };
+        record.move_share(from, to);
+        save(tables, &record)?;
+    }
+    Ok(())
+}
+
+impl SecretRecord {
+    pub(crate) fn move_share(&mut self, from: &PublicKey, to: &PublicKey) {
+        if let Some(until_ms) = self.shares.remove(from) {
+            self.shares.insert(*to, until_ms);
+        }
+    }
+}
+
 /// Ends every share with a client that is removed.
 pub(super) fn unshare_all<T: Tables>(tables: &mut Overlay<'_, T>, client: &PublicKey) -> Result<(), StoreFault> {
     end_shares(tables, client, u64::MAX).map(drop)

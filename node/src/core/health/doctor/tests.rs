@@ -1,7 +1,6 @@
 //! Each check at its limits.
 
 use super::*;
-use crate::core::health::vitals::Freshness;
 use crate::core::health::vitals::tests::{healthy, margin};
 
 /// Healthy vitals with one change.
@@ -11,13 +10,17 @@ fn with(change: impl FnOnce(&mut Vitals)) -> Vitals {
     vitals
 }
 
+fn named(name: &str, vitals: &Vitals) -> Check {
+    checks(vitals, Vec::new()).into_iter().find(|check| check.name == name).unwrap()
+}
+
 fn ahead(ms: i64) -> Vitals {
     with(|vitals| vitals.peers.first_mut().unwrap().ahead_ms = Some(ms))
 }
 
 #[test]
 fn healthy_node_passes_every_check() {
-    let checks = check_vitals(&healthy());
+    let checks = checks(&healthy(), Vec::new());
     let bad: Vec<&Check> = checks.iter().filter(|check| check.level != Level::Ok).collect();
     assert!(bad.is_empty(), "{bad:?}");
     assert!(checks.iter().all(|check| check.advice.is_empty()), "advice where nothing is to be done: {checks:?}");
@@ -35,26 +38,33 @@ fn worst_clock_sets_the_level() {
         (10_001, Level::Failure),
         (i64::MIN, Level::Failure),
     ] {
-        assert_eq!(clock(&ahead(ms)).level, level, "{ms}");
+        assert_eq!(named("clock", &ahead(ms)).level, level, "{ms}");
     }
-    assert!(clock(&ahead(-2_500)).detail.contains("node2 is 2.5 s behind"), "{:?}", clock(&ahead(-2_500)));
+    assert!(
+        named("clock", &ahead(-2_500)).detail.contains("node2 is 2.5 s behind"),
+        "{:?}",
+        named("clock", &ahead(-2_500))
+    );
     // An unreachable peer's last report says nothing about its clock now.
     let lost = with(|vitals| {
         let peer = vitals.peers.first_mut().unwrap();
         peer.reachable = false;
         peer.ahead_ms = Some(60_000);
     });
-    assert_eq!(clock(&lost).level, Level::Ok);
-    assert_eq!(clock(&with(|vitals| vitals.peers.iter_mut().for_each(|p| p.ahead_ms = None))).level, Level::Warning);
+    assert_eq!(named("clock", &lost).level, Level::Ok);
+    assert_eq!(
+        named("clock", &with(|vitals| vitals.peers.iter_mut().for_each(|p| p.ahead_ms = None))).level,
+        Level::Warning
+    );
 }
 
 #[test]
 fn unreachable_and_quarantined_peers_are_named() {
-    let check = peers(&with(|vitals| vitals.peers.last_mut().unwrap().reachable = false));
+    let check = named("peers", &with(|vitals| vitals.peers.last_mut().unwrap().reachable = false));
     assert_eq!(check.level, Level::Failure);
-    assert!(check.detail.contains("1 of 2") && check.detail.contains("unreachable: node3"), "{check:?}");
-    let check = peers(&with(|vitals| vitals.peers.last_mut().unwrap().quarantined = true));
-    assert!(check.level == Level::Failure && check.detail.contains("quarantined: node3"), "{check:?}");
+    assert!(check.detail.contains("1 of 2") && check.detail.contains("node3 cannot be reached"), "{check:?}");
+    let check = named("peers", &with(|vitals| vitals.peers.last_mut().unwrap().quarantined = true));
+    assert!(check.level == Level::Failure && check.detail.contains("node3 is quarantined"), "{check:?}");
 }
 
 #[test]
@@ -94,26 +104,25 @@ fn lag_is_counted_in_entries_and_time() {
         (Some(limits::LAG_FAIL_ENTRIES + 1), Level::Failure),
         (None, Level::Warning),
     ] {
-        assert_eq!(applied(&with(|vitals| vitals.behind = behind)).level, level, "{behind:?}");
+        assert_eq!(named("applied", &with(|vitals| vitals.behind = behind)).level, level, "{behind:?}");
     }
-    assert_eq!(state_time(&with(|vitals| vitals.state_ms = vitals.now_ms + 5_000)).level, Level::Ok);
-    assert_eq!(state_time(&with(|vitals| vitals.state_ms = vitals.now_ms + 31_000)).level, Level::Failure);
+    assert_eq!(named("state_time", &with(|vitals| vitals.state_ms = vitals.now_ms + 5_000)).level, Level::Ok);
     let old = with(|vitals| vitals.state_ms = vitals.now_ms - limits::STATE_BEHIND_MS - 1);
-    assert_eq!(state_time(&old).level, Level::Failure);
+    assert_eq!(named("state_time", &old).level, Level::Failure);
 }
 
 #[test]
 fn expired_lease_warns_before_it_fails() {
-    let lease = |age_ms, staleness_ms, fresh| {
-        freshness(&with(|vitals| vitals.lease = Freshness { age_ms, staleness_ms, fresh, equivocators: Vec::new() }))
-            .level
+    let lease = |age_ms, staleness_ms, is_fresh: bool| {
+        let not_fresh = (!is_fresh).then(|| "node1 is not fresh".to_owned());
+        named("freshness", &with(|vitals| vitals.lease = Freshness { age_ms, staleness_ms, not_fresh })).level
     };
     assert_eq!(lease(Some(900), Some(1_000), true), Level::Ok);
     assert_eq!(lease(Some(1_000), Some(1_000), false), Level::Warning);
     assert_eq!(lease(Some(10_000), Some(1_000), false), Level::Failure);
     assert_eq!(lease(None, Some(1_000), false), Level::Failure);
     assert_eq!(lease(None, None, false), Level::Ok);
-    let check = freshness(&with(|vitals| vitals.lease.equivocators = vec!["node3".to_owned()]));
+    let check = named("freshness", &with(|vitals| vitals.peers.last_mut().unwrap().equivocated_at = Some(7)));
     assert!(check.level == Level::Failure && check.detail.contains("node3"), "{check:?}");
 }
 
@@ -121,7 +130,7 @@ fn expired_lease_warns_before_it_fails() {
 fn keys_fail_below_their_threshold() {
     let check = |margins: &[i64]| {
         let margins: Vec<_> = margins.iter().enumerate().map(|(at, m)| margin(&format!("key{at}"), *m)).collect();
-        keys(&with(|vitals| vitals.margins = margins))
+        named("keys", &with(|vitals| vitals.keys.margins = margins))
     };
     assert_eq!(check(&[]).level, Level::Ok);
     assert_eq!(check(&[2, 1]).level, Level::Ok);
@@ -129,21 +138,29 @@ fn keys_fail_below_their_threshold() {
     let below = check(&[-1, 0, 3]);
     assert_eq!(below.level, Level::Failure);
     assert!(
-        below.detail.contains("1 below the threshold: key0") && below.detail.contains("to spare: key1"),
+        below.detail.contains("key `key0`: too few holders") && below.detail.contains("key `key1`: no holder to spare"),
         "{below:?}"
     );
     let many = check(&[-1; 100]);
-    assert!(many.detail.contains("key7 and 92 more") && !many.detail.contains("key8"), "{many:?}");
+    assert!(many.detail.contains("`key15` and 92 more") && !many.detail.contains("key16"), "{many:?}");
 }
 
 #[test]
 fn disks_logs_and_shares_have_their_limits() {
     let millis = |ms| disk_sync(Duration::from_millis(ms)).level;
     assert_eq!([millis(100), millis(101), millis(1_001)], [Level::Ok, Level::Warning, Level::Failure]);
-    let used = |percent: u64| {
-        usage_log(&with(|vitals| vitals.usage_bytes = vitals.usage_max_bytes / 100 * percent + 100)).level
+    let left = |name, free_mib: u64, percent: u64| {
+        let vitals = with(|vitals| {
+            let capacity = &mut vitals.capacity;
+            (capacity.disk_free_bytes, capacity.usage_log_bytes, capacity.usage_log_max_bytes) =
+                (free_mib << 20, percent, 100);
+            vitals.readiness = capacity::problems(vitals.me, &vitals.name, capacity);
+        });
+        named(name, &vitals).level
     };
-    assert_eq!([used(75), used(76), used(96)], [Level::Ok, Level::Warning, Level::Failure]);
+    let levels = [Level::Ok, Level::Warning, Level::Warning, Level::Failure];
+    assert_eq!([79, 80, 94, 95].map(|percent| left("usage_log", 4_096, percent)), levels);
+    assert_eq!([4_096, 4_095, 512, 511].map(|free_mib| left("disk_space", free_mib, 0)), levels);
     let names = ["release".to_owned()];
     assert_eq!(shares(3, &[], &[]).level, Level::Ok);
     assert_eq!(shares(2, &[], &names).level, Level::Warning);
@@ -152,6 +169,7 @@ fn disks_logs_and_shares_have_their_limits() {
 
 #[test]
 fn secrets_are_warned_of_well_before_their_limit() {
-    let level = |mib: u64| secrets(mib << 20).map(|check| check.level);
-    assert_eq!([0, 48, 49].map(level), [None, Some(Level::Ok), Some(Level::Warning)]);
+    let level = |mib: u64| named("secrets", &with(|vitals| vitals.secrets_bytes = mib << 20)).level;
+    assert_eq!([48, 49].map(level), [Level::Ok, Level::Warning]);
+    assert_eq!(secrets(&healthy()), None);
 }

@@ -11,8 +11,10 @@ use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::wire::encode;
 
 use super::*;
+use crate::core::conditions::Problem;
 use crate::core::consensus::records::Records;
-use crate::core::health::alarms::margin_alarms;
+use crate::core::health::inventory::Margin;
+use crate::core::health::keys::KeyHealth;
 use crate::core::health::vitals::tests::margin;
 use crate::core::testing::{MemoryStore, Voter, node, voter};
 use crate::store::Batch;
@@ -131,6 +133,10 @@ async fn finding_numbers_continue_after_a_restart() {
 
 #[test]
 fn keys_at_the_margin_are_one_alarm() {
+    let margin_alarms = |margins: &[Margin]| {
+        let problems = KeyHealth { margins: margins.to_vec(), ..KeyHealth::default() }.problems(0);
+        Vec::from_iter(problems.into_iter().rev().map(Problem::into_alarm))
+    };
     let alarms = margin_alarms(&[margin("a", -1), margin("b", 0), margin("c", 0), margin("d", 2)]);
     let raised: Vec<(Kind, usize)> = alarms.iter().map(|alarm| (alarm.kind, alarm.keys.len())).collect();
     assert_eq!(raised, [(Kind::KeyAtMargin, 2), (Kind::KeyBelowThreshold, 1)]);

@@ -2,6 +2,7 @@
 
 mod deletion;
 mod history;
+mod identities;
 mod numbers;
 mod service;
 mod sessions;

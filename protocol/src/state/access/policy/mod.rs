@@ -370,7 +370,8 @@ impl Case {
             [] => "`admin`".to_owned(),
             roles => roles.iter().map(|role| format!("`{role}`")).collect::<Vec<_>>().join(" or "),
         };
-        let on = key.map(|name| format!(" on key `{name}`")).unwrap_or_default();
+        let on_all = if roles.contains("auditor") { " on `*`" } else { "" };
+        let on = key.map_or_else(|| on_all.to_owned(), |name| format!(" on key `{name}`"));
         let on = if is_about_secret(&self.verb) { " for this path".to_owned() } else { on };
         // Every role on a key includes `show key`.
         let roles = if self.verb == "show key" { String::new() } else { format!(" {roles}") };

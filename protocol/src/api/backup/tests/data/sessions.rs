@@ -34,7 +34,7 @@ fn replace(change: impl FnOnce(&mut LoginRole)) -> Command {
     LoginCommand::PutRole { role, replace: true }.into()
 }
 
-fn child(number: u16) -> SessionCommand {
+pub(super) fn child(number: u16) -> SessionCommand {
     SessionCommand::OpenChild {
         identity: SessionKey::of(&identity(number)),
         ttl_ms: 48 * HOUR_MS,
@@ -44,7 +44,7 @@ fn child(number: u16) -> SessionCommand {
 
 impl Cluster {
     /// With the signing key `release`, and a session of the subject `job` under the role `ci`.
-    fn with_session() -> (Self, KeyId) {
+    pub(super) fn with_session() -> (Self, KeyId) {
         let mut cluster = Self::with_custodians();
         let key = cluster.create("release", false);
         cluster.add_broker();
@@ -68,17 +68,17 @@ impl Cluster {
         self.ask_about(by, None, SessionCommand::Open { role: name("ci"), checked, sessions }).map(drop)
     }
 
-    fn is_valid(&self, session: u16) -> bool {
+    pub(super) fn is_valid(&self, session: u16) -> bool {
         sessions::requester(&self.world.tables, &identity(session).public(), self.time_ms).unwrap().is_some()
     }
 
-    fn signing(&mut self, by: u16, key: KeyId) -> VerifiedRequest {
+    pub(super) fn signing(&mut self, by: u16, key: KeyId) -> VerifiedRequest {
         let body = RequestBody::for_test(self.id(), identity(by).public(), self.time_ms, Action::Sign);
         VerifiedRequest::for_test(RequestBody { key: Some(key), ..body })
     }
 
     /// A holder's decision.
-    fn signs(&mut self, by: u16, key: KeyId) -> Result<(), ErrorCode> {
+    pub(super) fn signs(&mut self, by: u16, key: KeyId) -> Result<(), ErrorCode> {
         let (request, clocks) = (self.signing(by, key), Clocks { now_ms: self.time_ms, state_ms: self.time_ms });
         let standing = Standing::of(&self.world.tables, &request).unwrap();
         standing.and_then(|standing| standing.allows(clocks, &request).map(drop)).map_err(|refusal| refusal.code)

@@ -187,6 +187,18 @@ fn what_a_group_approved_is_gone_with_each_that_leaves_it() {
 }
 
 #[test]
+fn what_a_group_approved_is_gone_when_a_member_changes_its_identity() {
+    let mut bench = Bench::new(TWO);
+    bench.approved();
+    let key = identity(177).public();
+    let change = crate::command::request::ClientCommand::SetIdentity { name: name("alice"), key, overlap_ms: 0 };
+    let (cluster, root) = (bench.world.genesis.cluster_id(), identity(100));
+    let body = RequestBody::for_test(cluster, root.public(), 1_000, crate::command::request::Command::from(change));
+    bench.world.submit(crate::command::request::SignedRequest::sign_command(&body, &root)).unwrap();
+    assert_eq!(bench.signs(|_| ()), Err(ErrorCode::ApprovalNeeded));
+}
+
+#[test]
 fn what_could_not_be_signed_or_approved_does_not_wait() {
     let mut bench = Bench::new(&TWO.replace("2 of custodians", "2 of others"));
     let refusal = bench.propose(|_| ()).unwrap_err();

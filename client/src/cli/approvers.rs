@@ -1,0 +1,69 @@
+//! Warnings about approvals that nobody can give, and the error of a command that left several proposals.
+
+use std::collections::BTreeSet;
+
+use symbolon_client::{Client, Name};
+use symbolon_protocol::error::{Detail, Refusal};
+use symbolon_protocol::id::Digest;
+use symbolon_protocol::policy::{self, Approval};
+
+use super::context::Context;
+
+/// What the built-in policies require for master keys, and to reopen a version.
+const BUILT_IN: &str = "1 of custodians";
+
+/// Warns of each group that has fewer members than `what` needs. Not every client may list groups.
+pub(super) async fn warn_of_small_groups(
+    context: &Context,
+    client: &Client,
+    approvals: &BTreeSet<Approval>,
+    what: &str,
+) {
+    if approvals.is_empty() {
+        return;
+    }
+    let Ok(groups) = client.groups().await else { return };
+    for Approval { group, needed, .. } in approvals {
+        let found = groups.get(group).map_or(0, BTreeSet::len);
+        if found < usize::from(*needed) {
+            context.out.warn(&format!(
+                "group `{group}` has {found} of the {needed} clients whose approval {what} requires: add more \
+                 with `symbolon group add {group} CLIENT`"
+            ));
+        }
+    }
+}
+
+/// Warns of each policy that needs more approvers than these groups have left.
+pub(super) async fn warn_after_removal(context: &Context, client: &Client, groups: &BTreeSet<Name>) {
+    if groups.is_empty() {
+        return;
+    }
+    let stored = client.policies().await.unwrap_or_default().into_iter();
+    let stored = stored
+        .filter_map(|stored| Some((format!("policy `{}`", stored.name), policy::check(&stored.text).ok()?.ok()?)));
+    for (what, mut approvals) in
+        stored.chain([("a master key".to_owned(), Approval::parse(BUILT_IN).into_iter().collect())])
+    {
+        approvals.retain(|approval| groups.contains(&approval.group));
+        warn_of_small_groups(context, client, &approvals, &what).await;
+    }
+}
+
+/// The custodians of backups are easily taken for the group of the same name.
+pub(super) async fn note_if_no_approvers(context: &Context, client: &Client) {
+    let (Some(Approval { group, .. }), Ok(groups)) = (Approval::parse(BUILT_IN), client.groups().await) else { return };
+    if groups.get(&group).is_none_or(BTreeSet::is_empty) {
+        context.out.note(&format!(
+            "these custodians only hold backups; the client group `{group}`, which approves uses of master keys, is \
+             empty: see `symbolon group add`"
+        ));
+    }
+}
+
+/// Adds the details `proposals`, and `proposal` with the first.
+pub(super) fn with_proposals(refusal: Refusal, proposals: &[Digest]) -> Refusal {
+    let Some(first) = proposals.first() else { return refusal };
+    let all = Detail::List(proposals.iter().map(Digest::to_string).collect());
+    refusal.with("proposal", Detail::Text(first.to_string())).with("proposals", all)
+}

@@ -1,0 +1,127 @@
+//! Roles as `symbolon client add` and `client remove-role` take them.
+
+use std::fmt;
+
+use symbolon_client::DataGrant;
+use symbolon_protocol::request::Grant;
+
+use super::out::{Done, usage};
+use super::parse::{self, AnyRole};
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Roles, separated by commas: admin (everything), key-admin (create and manage keys), signer (sign), auditor (read),
+    /// operator (manage nodes and shares), backup (read, and run backups), broker (nothing, until a login role names it),
+    /// encrypter, decrypter, deriver (derived keys and MACs), secret-reader, secret-writer or secret-admin (share, roll
+    /// back and delete secrets)
+    #[arg(long = "role", value_name = "ROLE", required = true, value_delimiter = ',', value_parser = parse::any_role)]
+    roles: Vec<AnyRole>,
+    /// Keys that the roles cover: a name or a pattern with * wildcards; admin, operator and backup cover all keys;
+    /// repeatable
+    #[arg(long = "key", value_name = "PATTERN")]
+    keys: Vec<String>,
+    /// Secrets that the secret-* roles cover: a path or a pattern with * wildcards; repeatable
+    #[arg(long = "secret", value_name = "PATTERN")]
+    secrets: Vec<String>,
+}
+
+/// One role on one pattern.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Assignment {
+    Plain(Grant),
+    Data(DataGrant),
+    Backup,
+    Broker,
+}
+
+impl Args {
+    /// Every role on every pattern of its kind.
+    pub(super) fn assignments(&self) -> Done<Vec<Assignment>> {
+        let mut all = Vec::new();
+        for role in &self.roles {
+            for assignment in self.of_role(*role)? {
+                if !all.contains(&assignment) {
+                    all.push(assignment);
+                }
+            }
+        }
+        let is_for_secrets = |role: &AnyRole| matches!(role, AnyRole::Data(role) if role.is_for_secrets());
+        let is_for_keys = |role: &AnyRole| !is_for_secrets(role) && !matches!(role, AnyRole::Broker);
+        for (flag, patterns, is_used) in [
+            ("--key", &self.keys, self.roles.iter().any(is_for_keys)),
+            ("--secret", &self.secrets, self.roles.iter().any(is_for_secrets)),
+        ] {
+            if !patterns.is_empty() && !is_used {
+                return usage(format!("{flag} applies to none of these roles"), &format!("leave {flag} out"));
+            }
+        }
+        Ok(all)
+    }
+
+    fn of_role(&self, role: AnyRole) -> Done<Vec<Assignment>> {
+        Ok(match role {
+            AnyRole::Broker => vec![Assignment::Broker],
+            AnyRole::Backup if self.keys.iter().all(|pattern| pattern == "*") => vec![Assignment::Backup],
+            AnyRole::Backup => return usage("role `backup` is for the whole cluster", "leave --key and --secret out"),
+            AnyRole::Plain(role) if role.is_steward() => match self.keys.iter().all(|pattern| pattern == "*") {
+                true => vec![Assignment::Plain(Grant { role, keys: "*".to_owned() })],
+                false => {
+                    return usage(format!("role `{role}` is for the whole cluster"), "give it alone, without --key");
+                }
+            },
+            AnyRole::Plain(role) => {
+                self.patterns(role.name(), false)?.map(|keys| Assignment::Plain(Grant { role, keys })).collect()
+            }
+            AnyRole::Data(role) => {
+                let patterns = self.patterns(role.name(), role.is_for_secrets())?;
+                patterns.map(|pattern| Assignment::Data(DataGrant { role, pattern })).collect()
+            }
+        })
+    }
+
+    /// There is no default, so that a role on everything is always deliberate.
+    fn patterns(&self, role: &str, is_for_secrets: bool) -> Done<impl Iterator<Item = String>> {
+        let (patterns, what, hint) = match is_for_secrets {
+            true => (&self.secrets, "secrets", "name them with --secret PATH or --secret 'PATTERN*'"),
+            false => (&self.keys, "keys", "name them with --key NAME or --key 'PATTERN*'"),
+        };
+        if patterns.is_empty() {
+            return usage(format!("role `{role}` requires the {what} that it applies to"), hint);
+        }
+        Ok(patterns.iter().cloned())
+    }
+}
+
+impl Assignment {
+    pub(super) const fn role(&self) -> &'static str {
+        match self {
+            Self::Plain(grant) => grant.role.name(),
+            Self::Data(grant) => grant.role.name(),
+            Self::Backup => "backup",
+            Self::Broker => "broker",
+        }
+    }
+
+    pub(super) fn pattern(&self) -> Option<&str> {
+        match self {
+            Self::Plain(Grant { keys: pattern, .. }) | Self::Data(DataGrant { pattern, .. }) => Some(pattern),
+            Self::Backup => Some("*"),
+            Self::Broker => None,
+        }
+    }
+
+    pub(super) const fn is_cluster_wide(&self) -> bool {
+        match self {
+            Self::Plain(grant) => grant.role.is_steward(),
+            Self::Backup => true,
+            Self::Data(_) | Self::Broker => false,
+        }
+    }
+}
+
+impl fmt::Display for Assignment {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.role())?;
+        self.pattern().map_or(Ok(()), |pattern| write!(f, " on {pattern}"))
+    }
+}

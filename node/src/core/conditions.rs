@@ -1,0 +1,264 @@
+//! The health model: every reason for which a node refuses valid work, and every risk of an outage or a loss.
+//!
+//! Readiness, `status`, `doctor`, metrics, events and the console all report these conditions. To add one, give it a row
+//! here and detect it in `health::assess`. The test there then asks for the rest.
+
+use std::collections::BTreeSet;
+
+use symbolon_protocol::events::Kind;
+use symbolon_protocol::events::alarm::Alarm;
+use symbolon_protocol::id::{Name, NodeId};
+use symbolon_protocol::readiness::{Cause, Impact, ProblemView};
+use symbolon_protocol::state::view::Level;
+
+/// The most names that one text lists.
+const MAX_LISTED: usize = 8;
+
+/// What to do about a usage log that is filling up.
+pub(crate) const TRIM_ADVICE: &str =
+    "make room with `symbolon audit archive create --node NODE --out FILE --trim`, or raise usage_log_max_mib";
+const DISK_ADVICE: &str = "free space in the data directory of NODE, or trim its usage log with \
+                           `symbolon audit archive create --node NODE --out FILE --trim`";
+const QUARANTINE_ADVICE: &str = "a quarantined store was rolled back or runs twice: see docs/operating/recovery.md, and \
+                                 replace that node with `symbolon member replace`";
+const HOLDERS_ADVICE: &str = "bring back the holders that `symbolon status` shows as unusable, or add holders with \
+                              `symbolon key reshare KEY`";
+
+/// One row of the table of conditions.
+pub(crate) struct Spec {
+    /// Its name for scripts, in JSON and in metrics.
+    pub(crate) code: &'static str,
+    pub(crate) impact: Impact,
+    /// The check of `doctor` that reports it.
+    pub(crate) check: &'static str,
+    /// The kind of its events, and the start of their alarm's subject. Receivers match both, so they never change.
+    alarm: (Kind, &'static str),
+    /// `NODE` stands for the node that it concerns.
+    advice: &'static str,
+}
+
+macro_rules! conditions {
+    ($($name:ident = $code:literal, $impact:ident, $check:literal, $kind:ident $about:literal, $advice:expr;)*) => {
+        /// Described in `docs/operating/monitoring.md`.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub(crate) enum Condition { $($name,)* }
+
+        impl Condition {
+            pub(crate) const ALL: &[Self] = &[$(Self::$name),*];
+
+            pub(crate) const fn spec(self) -> Spec {
+                match self {
+                    $(Self::$name => Spec {
+                        code: $code,
+                        impact: Impact::$impact,
+                        check: $check,
+                        alarm: (Kind::$kind, $about),
+                        advice: $advice,
+                    },)*
+                }
+            }
+        }
+    };
+}
+
+conditions! {
+    // Time.
+    ClockJump = "clock_jump", HolderStopped, "ready", ClusterWarning "not-ready/clock_jump",
+        "correct the clock; if the new time is right, run `symbolon cluster set-time` or restart the node";
+    StateTimeAhead = "state_time_ahead", NotReady, "state_time", ClusterWarning "not-ready/state_time_ahead",
+        "correct the clock if it is wrong; if it is right, run `symbolon cluster set-time`";
+    StateTimeBehind = "state_time_behind", NotReady, "state_time", ClusterWarning "not-ready/state_time_behind",
+        "correct the clock if it is wrong, or wait for the node to catch up; `symbolon doctor` compares the clocks";
+    TimeUnconfirmed = "time_unconfirmed", Risk, "state_time", ClusterWarning "time",
+        "retention and scheduled destructions lag by that much; check the clocks, then run `symbolon cluster set-time`";
+    ClockSkew = "clock_skew", Risk, "clock", ClusterWarning "clock-skew",
+        "synchronise the clocks: log entries are rejected beyond 10 s; `symbolon doctor` shows which node is off";
+
+    // Consensus.
+    NotStarted = "not_started", NotReady, "ready", ClusterWarning "not-ready/not_started",
+        "start every voter listed in the genesis file; `symbolon status` shows which are up";
+    NoMajority = "no_majority", NotReady, "ready", ClusterWarning "not-ready/no_majority",
+        "bring back a majority of the voters; if they are lost for good, see `symbolon restore --help`";
+    NoLeader = "no_leader", NotReady, "ready", ClusterWarning "not-ready/no_leader",
+        "an election takes a few seconds; if this lasts, run `symbolon doctor`";
+    CannotCommit = "cannot_commit", NotReady, "ready", ClusterWarning "not-ready/cannot_commit",
+        "raise max_round_trip_ms on every node if it is too low; otherwise check disks and clocks with `symbolon doctor`";
+    Quarantined = "quarantined", NotReady, "ready", ClusterWarning "not-ready/quarantined", QUARANTINE_ADVICE;
+    PeersQuarantined = "peers_quarantined", NotReady, "ready", ClusterWarning "not-ready/peers_quarantined",
+        QUARANTINE_ADVICE;
+    LeaseExpired = "lease_expired", Degraded, "freshness", ClusterWarning "not-fresh",
+        "NODE uses no shares until it reaches a majority of the voters; `symbolon doctor` shows the round trips";
+    Lagging = "lagging", Risk, "applied", ClusterWarning "lagging",
+        "if NODE does not catch up, check its disk and network with `symbolon doctor`";
+    SlowNetwork = "slow_network", Risk, "round_trip", ClusterWarning "slow-network",
+        "raise max_round_trip_ms on every node, or place the nodes closer together; `symbolon doctor` shows the round trips";
+    VotersChanging = "voters_changing", Risk, "members", ClusterWarning "voters",
+        "start or remove the node that `symbolon member list` shows as unreachable";
+
+    // Other members.
+    MemberUnreachable = "member_unreachable", Risk, "peers", MemberUnreachable "",
+        "restart NODE or check the network; if it is lost, run `symbolon member replace NODE`";
+    MemberQuarantined = "member_quarantined", Risk, "peers", MemberQuarantined "",
+        "take it out of service, and run `symbolon member replace NODE`";
+    MemberBlamed = "member_blamed", Risk, "peers", MemberBlamed "",
+        "`symbolon blame show NODE` has the proof; check the node's release and hardware";
+    MemberEquivocated = "member_equivocated", Risk, "freshness", MemberEquivocated "",
+        "replace it; `symbolon blame show NODE` has the proof";
+    MemberDiverged = "member_diverged", Risk, "peers", MemberDiverged "",
+        "find the node that differs from the others with `symbolon audit verify --cluster`";
+    SharesLeaked = "shares_leaked", Risk, "members", ClusterWarning "left",
+        "run `symbolon member replace NODE` again, or `symbolon key reshare KEY --version N`; a revoked version of a \
+         signing key cannot be reshared, so destroy it with `symbolon key destroy KEY --version N`";
+
+    // A node's resources.
+    DiskLow = "disk_low", Risk, "disk_space", ClusterWarning "disk-low", DISK_ADVICE;
+    DiskFull = "disk_full", HolderStopped, "disk_space", ClusterWarning "not-ready/disk_full", DISK_ADVICE;
+    UsageLogFilling = "usage_log_filling", Risk, "usage_log", ClusterWarning "usage-log-80", TRIM_ADVICE;
+    UsageLogNearlyFull = "usage_log_nearly_full", Risk, "usage_log", ClusterWarning "usage-log-95", TRIM_ADVICE;
+    UsageLogFull = "usage_log_full", HolderStopped, "usage_log", ClusterWarning "not-ready/usage_log_full", TRIM_ADVICE;
+    OpenFiles = "open_files", Risk, "open_files", ClusterWarning "open-files",
+        "raise LimitNOFILE (systemd) or `ulimit -n`, or lower max_connections; `symbolon doctor` says how many are needed";
+    Overloaded = "overloaded", Degraded, "load", ClusterWarning "overloaded",
+        "spread clients over the endpoints that `symbolon member list` shows, reduce their concurrency, or raise max_requests";
+
+    // Keys and secrets.
+    NoUsableKey = "no_usable_key", NotReady, "ready", ClusterWarning "not-ready/no_usable_key",
+        "`symbolon status` says why those nodes do not use their shares";
+    KeysBelowThreshold = "keys_below_threshold", Degraded, "keys", KeyBelowThreshold "", HOLDERS_ADVICE;
+    KeysAtThreshold = "keys_at_threshold", Risk, "keys", KeyAtMargin "", HOLDERS_ADVICE;
+    SharesUnreadable = "shares_unreadable", Risk, "shares", ClusterWarning "shares-unreadable",
+        "check the disk and the slot file of NODE; `symbolon key refresh KEY` gives it a new share if enough other holders remain";
+    KeyDue = "key_due", Risk, "key_dates", KeyWarning "", "`symbolon key show KEY` shows its dates and schedules";
+    KeyExpired = "key_expired", Degraded, "key_dates", KeyExpired "", "run `symbolon key rotate KEY`";
+    RotationStopped = "rotation_stopped", Risk, "key_dates", ClusterWarning "rotation-stopped",
+        "move to a new key, or rotate by hand with `symbolon key rotate KEY`";
+    NeedsRotation = "needs_rotation", Degraded, "keys", ClusterWarning "needs-rotation", "run `symbolon key rotate KEY`";
+    NoBackup = "no_backup", Risk, "backup", ClusterWarning "no-backup",
+        "see `symbolon backup status`; run `symbolon backup run`, and include each key with `symbolon backup include` or exclude it";
+    VersionStaged = "version_staged", Degraded, "backup", ClusterWarning "staged",
+        "start `symbolon backup run`, or override the wait with `symbolon backup promote KEY`";
+    SecretsQuota = "secrets_quota", Risk, "secrets", ClusterWarning "secrets-quota",
+        "at the limit no secret can be written: remove secrets or old versions with `symbolon secret delete`";
+}
+
+impl Condition {
+    /// The earlier stages that this condition implies. They keep their alarms, but people need not read them too.
+    pub(crate) const fn implies(self) -> &'static [Self] {
+        match self {
+            Self::DiskFull => &[Self::DiskLow],
+            Self::UsageLogNearlyFull => &[Self::UsageLogFilling],
+            Self::UsageLogFull => &[Self::UsageLogFilling, Self::UsageLogNearlyFull],
+            _ => &[],
+        }
+    }
+}
+
+/// A condition that holds.
+#[derive(Debug, Clone)]
+pub(crate) struct Problem {
+    pub(crate) condition: Condition,
+    /// What is wrong, without the names of keys, which not every reader may see.
+    pub(crate) detail: String,
+    pub(crate) advice: String,
+    /// How `doctor` grades it.
+    pub(crate) level: Level,
+    pub(crate) node: Option<NodeId>,
+    pub(crate) keys: BTreeSet<Name>,
+    /// Distinguishes it from other problems of its condition, for as long as it lasts.
+    pub(crate) subject: String,
+    /// Its magnitude. An increase raises another event.
+    pub(crate) weight: u64,
+    /// Whether a peer reported it about itself. That peer raises the events and exports the metrics.
+    pub(crate) is_relayed: bool,
+}
+
+impl Problem {
+    pub(crate) fn new(condition: Condition, detail: impl Into<String>) -> Self {
+        let Spec { impact, advice, .. } = condition.spec();
+        Self {
+            condition,
+            detail: detail.into(),
+            advice: advice.to_owned(),
+            level: if impact >= Impact::NotReady { Level::Failure } else { Level::Warning },
+            node: None,
+            keys: BTreeSet::new(),
+            subject: String::new(),
+            weight: 0,
+            is_relayed: false,
+        }
+    }
+
+    pub(crate) fn on(self, node: NodeId, name: &str) -> Self {
+        Self { node: Some(node), advice: self.advice.replace("NODE", name), subject: name.to_owned(), ..self }
+    }
+
+    /// None without keys.
+    pub(crate) fn of_keys(self, keys: impl IntoIterator<Item = Name>) -> Option<Self> {
+        let keys: BTreeSet<Name> = keys.into_iter().collect();
+        let only = keys.first().filter(|_| keys.len() == 1).map(Name::as_str);
+        let advice = only.map_or_else(|| self.advice.clone(), |key| self.advice.replace("KEY", key));
+        (!keys.is_empty()).then_some(Self { keys, advice, ..self })
+    }
+
+    pub(crate) fn failing_if(self, is_failure: bool) -> Self {
+        Self { level: if is_failure { Level::Failure } else { self.level }, ..self }
+    }
+
+    /// Whether it makes this node unready.
+    pub(crate) fn is_cause(&self) -> bool {
+        !self.is_relayed && self.condition.spec().impact >= Impact::NotReady
+    }
+
+    /// The detail with the names of the first keys.
+    pub(crate) fn described(&self) -> String {
+        let keys = listed(self.keys.iter().map(|key| format!("`{key}`")));
+        match (self.condition, self.keys.len()) {
+            (_, 0) => self.detail.clone(),
+            (Condition::KeyDue, _) => format!("key {keys} {}", self.detail),
+            (_, 1) => format!("key {keys}: {}", self.detail),
+            _ => format!("keys {keys}: {}", self.detail),
+        }
+    }
+
+    pub(crate) fn to_cause(&self) -> Cause {
+        Cause::new(self.condition.spec().code, self.described(), self.advice.as_str())
+    }
+
+    pub(crate) fn to_view(&self) -> ProblemView {
+        let mut view = ProblemView::new(self.to_cause(), self.condition.spec().impact, self.node);
+        view.keys = self.keys.iter().take(MAX_LISTED).cloned().collect();
+        view
+    }
+
+    pub(crate) fn into_alarm(self) -> Alarm {
+        let Spec { alarm: (kind, prefix), advice, .. } = self.condition.spec();
+        let subject = if self.is_cause() { "" } else { &self.subject };
+        let about = Vec::from_iter([prefix, subject].into_iter().filter(|part| !part.is_empty())).join("/");
+        let says = match kind {
+            _ if self.is_cause() => self.to_cause().to_warning(),
+            // An event lists its keys apart, so that each reader gets only those that it may see.
+            Kind::ClusterWarning if !self.keys.is_empty() => {
+                Cause::new("", self.detail, advice.replace("NODE", &self.subject)).to_string()
+            }
+            Kind::ClusterWarning => self.to_cause().to_string(),
+            // Other kinds of events have their own advice.
+            _ => self.detail,
+        };
+        Alarm { keys: self.keys, weight: self.weight, ..Alarm::new(kind, about, says) }
+    }
+}
+
+/// Leaves out the problems that a worse one on the same node implies.
+pub(crate) fn without_implied(problems: &[Problem]) -> impl Iterator<Item = &Problem> {
+    let worse = Vec::from_iter(problems.iter().filter(|problem| !problem.condition.implies().is_empty()));
+    problems.iter().filter(move |problem| {
+        !worse.iter().any(|worse| worse.node == problem.node && worse.condition.implies().contains(&problem.condition))
+    })
+}
+
+/// Joins the first few names, and counts the rest.
+pub(crate) fn listed(names: impl ExactSizeIterator<Item = impl ToString>) -> String {
+    let more = names.len().saturating_sub(MAX_LISTED);
+    let shown = Vec::from_iter(names.take(MAX_LISTED).map(|name| name.to_string())).join(", ");
+    if more == 0 { shown } else { format!("{shown} and {more} more") }
+}

@@ -1,0 +1,103 @@
+//! The health of the keys that one reader may see.
+
+use std::collections::BTreeSet;
+
+use symbolon_protocol::date::DAY_MS;
+use symbolon_protocol::id::{KeyVersion, Name};
+use symbolon_protocol::limits::SCHEDULED_VERSIONS;
+use symbolon_protocol::table::{StoreFault, Tables};
+
+use super::backup::BackupHealth;
+use super::inventory::{Margin, Ranked};
+use crate::core::conditions::{Condition, Problem};
+
+/// An upcoming transition of a key, within its warning period.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Upcoming {
+    pub(super) at_ms: u64,
+    pub(super) key: Name,
+    /// Follows the key's name.
+    pub(super) text: String,
+}
+
+/// A key whose current version expired within the last day.
+#[derive(Debug)]
+pub(super) struct Expired {
+    pub(super) at_ms: u64,
+    pub(super) key: Name,
+    pub(super) version: KeyVersion,
+    pub(super) protects_data: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct KeyHealth {
+    /// The margins of the keys in use, smallest first.
+    pub(super) margins: Vec<Margin>,
+    /// How many keys expire within their warning period.
+    pub(super) expiring: usize,
+    /// Soonest first.
+    pub(super) upcoming: Vec<Upcoming>,
+    pub(super) expired: Vec<Expired>,
+    pub(super) stopped_rotating: BTreeSet<Name>,
+    pub(super) needs_rotation: BTreeSet<Name>,
+    pub(super) backup: BackupHealth,
+}
+
+impl KeyHealth {
+    pub(super) fn of(tables: &impl Tables, keys: &[Ranked<'_>], now_ms: u64) -> Result<Self, StoreFault> {
+        let backup = BackupHealth::of(tables, keys.iter().map(|ranked| ranked.key), now_ms)?;
+        let mut health = Self { backup, ..Self::default() };
+        for ranked @ Ranked { key, .. } in keys {
+            let name = || key.name.clone();
+            if key.is_in_use(now_ms) {
+                health.margins.push(ranked.to_margin());
+                health.stopped_rotating.extend(key.has_stopped_rotating.then(name));
+            }
+            health.needs_rotation.extend(key.needs_rotation.then(name));
+            health.expiring += usize::from(key.is_expiring(now_ms));
+            let upcoming = key.warnings(now_ms).into_iter();
+            health.upcoming.extend(upcoming.map(|(at_ms, text)| Upcoming { at_ms, key: name(), text }));
+            if let Some(at_ms) = key.expires_ms.filter(|at_ms| (*at_ms..at_ms.saturating_add(DAY_MS)).contains(&now_ms))
+            {
+                let protects_data = key.id.purpose().protects_data();
+                health.expired.push(Expired { at_ms, key: name(), version: key.version, protects_data });
+            }
+        }
+        health.upcoming.sort_unstable();
+        Ok(health)
+    }
+
+    /// Keys share one problem where they share its cause, since losing one member may affect them all.
+    pub(super) fn problems(&self, now_ms: u64) -> Vec<Problem> {
+        let with =
+            |wanted: fn(i64) -> bool| self.margins.iter().filter(move |m| wanted(m.margin)).map(|m| m.key.clone());
+        let stopped = format!("automatic rotation has stopped at {SCHEDULED_VERSIONS} versions");
+        let shared = [
+            Problem::new(Condition::KeysBelowThreshold, "too few holders can serve: the key cannot be used")
+                .failing_if(true)
+                .of_keys(with(|margin| margin < 0)),
+            Problem::new(Condition::KeysAtThreshold, "no holder to spare: with one less the key cannot be used")
+                .of_keys(with(|margin| margin == 0)),
+            Problem::new(Condition::RotationStopped, stopped).of_keys(self.stopped_rotating.iter().cloned()),
+            Problem::new(Condition::NeedsRotation, "no version serves new data")
+                .of_keys(self.needs_rotation.iter().cloned()),
+        ];
+        let dated = |problem: Problem, key: &Name, at_ms: u64| {
+            Problem { subject: format!("{key}/{}", at_ms / 1000), ..problem }.of_keys([key.clone()])
+        };
+        let expired = self.expired.iter().map(|Expired { at_ms, key, version, protects_data }| {
+            let effect = if *protects_data { "serves existing data only" } else { "signs no more" };
+            dated(
+                Problem::new(Condition::KeyExpired, format!("version {version} is expired and {effect}")),
+                key,
+                *at_ms,
+            )
+        });
+        let upcoming = self.upcoming.iter().map(|Upcoming { at_ms, key, text }| {
+            // Reported again on the last day.
+            let weight = u64::from(at_ms.saturating_sub(now_ms) <= DAY_MS);
+            dated(Problem { weight, ..Problem::new(Condition::KeyDue, text.as_str()) }, key, *at_ms)
+        });
+        shared.into_iter().chain(self.backup.problems()).chain(expired).chain(upcoming).flatten().collect()
+    }
+}

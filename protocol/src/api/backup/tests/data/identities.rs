@@ -1,0 +1,231 @@
+//! A client's change of identity and loss of single roles, together with approvals, sessions, secrets and restores.
+
+use super::sessions::{BROKER, SESSION, child};
+use super::*;
+use crate::api::backup::saved::{Provenance, SavedState};
+use crate::base::wire::decode;
+use crate::command::request::{ClientCommand, Grant, Planned, Role, TimeCommand};
+use crate::state::access::signing::{Clocks, Standing};
+use crate::state::backup::increment::{Increment, Secrets};
+use crate::state::handler::Query;
+use crate::state::{KeyUsers, principals};
+use ErrorCode::{AlreadyExists, InvalidArgument, NotFound, PermissionDenied, UnknownClient, Unsupported, WrongState};
+
+const NEXT: u16 = 150;
+const THIRD: u16 = 151;
+
+fn set(client: &str, number: u16, overlap_ms: u64) -> ClientCommand {
+    ClientCommand::SetIdentity { name: name(client), key: identity(number).public(), overlap_ms }
+}
+
+fn grant(role: Role) -> Grant {
+    Grant { role, keys: "*".to_owned() }
+}
+
+fn remove(client: &str, role: Role) -> ClientCommand {
+    ClientCommand::RemoveGrants { name: name(client), grants: [grant(role)].into(), data_grants: [].into() }
+}
+
+impl Cluster {
+    /// With the client `app`, which manages and signs with every key.
+    fn with_signer() -> (Self, KeyId) {
+        let (mut cluster, key) = Self::with_session();
+        for role in [Role::Signer, Role::KeyAdmin] {
+            cluster
+                .ask(Action::AddClient { name: name("app"), key: identity(APP).public(), grant: grant(role) })
+                .unwrap();
+        }
+        (cluster, key)
+    }
+}
+
+#[test]
+fn both_identities_work_during_the_overlap_and_only_the_new_one_after_it() {
+    let (mut cluster, key) = Cluster::with_signer();
+    let change = Command::from(set("app", NEXT, HOUR_MS));
+    assert!(cluster.ask(change.clone()).unwrap().1.needs_barrier(&change));
+    assert_eq!([APP, NEXT].map(|by| cluster.signs(by, key)), [Ok(()); 2]);
+
+    // A holder ends the overlap by its own clock, without an entry.
+    let request = cluster.signing(APP, key);
+    let standing = Standing::of(&cluster.world.tables, &request).unwrap().unwrap();
+    let later = Clocks { now_ms: cluster.time_ms + HOUR_MS, state_ms: cluster.time_ms };
+    assert_eq!(code(standing.allows(later, &request).map(drop)), UnknownClient);
+
+    // Repeating the command does not extend it.
+    cluster.ask(set("app", NEXT, 9 * HOUR_MS)).unwrap();
+    cluster.wait(HOUR_MS);
+    assert_eq!([APP, NEXT].map(|by| cluster.signs(by, key)), [Err(UnknownClient), Ok(())]);
+    assert_eq!(code(cluster.ask_about(APP, Some(key), Action::SuspendKey)), UnknownClient);
+    assert_eq!(principals::label_of(&cluster.world.tables, &identity(APP).public()).unwrap(), "app");
+}
+
+#[test]
+fn an_overlap_ends_early_with_the_client_or_when_time_is_set_back() {
+    let endings: [fn(&mut Cluster) -> Command; 4] = [
+        |_| set("app", NEXT, 0).into(),
+        |_| set("app", THIRD, 0).into(),
+        |_| Action::RemoveClient { name: name("app") }.into(),
+        |cluster| {
+            let time_ms = cluster.time_ms - HOUR_MS;
+            Command::Time(TimeCommand::Set {
+                time_ms,
+                state_ms: std::mem::replace(&mut cluster.time_ms, time_ms),
+                sequence: 0,
+            })
+        },
+    ];
+    for ending in endings {
+        let (mut cluster, key) = Cluster::with_signer();
+        cluster.ask(set("app", NEXT, 48 * HOUR_MS)).unwrap();
+        cluster.wait(2 * HOUR_MS);
+        let ending = ending(&mut cluster);
+        cluster.ask(ending.clone()).unwrap();
+        let again = Action::AddClient { name: name("app"), key: identity(THIRD).public(), grant: grant(Role::Signer) };
+        let _ = cluster.ask(again);
+        assert_eq!(cluster.signs(APP, key), Err(UnknownClient), "{ending:?}");
+    }
+}
+
+#[test]
+fn a_client_with_two_identities_gets_no_seat_in_the_membership() {
+    let (mut cluster, _) = Cluster::with_signer();
+    cluster.ask(set("app", NEXT, HOUR_MS)).unwrap();
+    let promote = |role| Action::AddClient { name: name("app"), key: identity(NEXT).public(), grant: grant(role) };
+    assert_eq!([Role::Admin, Role::Operator].map(|role| code(cluster.ask(promote(role)))), [WrongState; 2]);
+    cluster.wait(HOUR_MS);
+    cluster.ask(promote(Role::Operator)).unwrap();
+}
+
+#[test]
+fn an_identity_is_never_used_twice() {
+    let (mut cluster, _) = Cluster::with_signer();
+    assert_eq!(code(cluster.ask(set("app", APP, 0))), AlreadyExists);
+    cluster.ask(set("app", NEXT, 0)).unwrap();
+    assert_eq!([APP, ROOT, BROKER, SESSION].map(|taken| code(cluster.ask(set("app", taken, 0)))), [AlreadyExists; 4]);
+    for client in ["app", "other"] {
+        let back = Action::AddClient { name: name(client), key: identity(APP).public(), grant: grant(Role::Auditor) };
+        assert_eq!(code(cluster.ask(back)), AlreadyExists);
+    }
+    assert_eq!(code(Command::from(set("app", THIRD, ClientCommand::MAX_OVERLAP_MS + 1)).check()), InvalidArgument);
+    assert_eq!(code(cluster.ask(set("root", THIRD, 0))), Unsupported);
+    assert_eq!(code(cluster.ask_about(NEXT, None, set("app", THIRD, 0))), PermissionDenied);
+}
+
+#[test]
+fn two_identities_are_one_approver_and_one_requester() {
+    let (mut cluster, key) = Cluster::with_signer();
+    cluster.add_approver("app", APP);
+    cluster.add_approver("lead", THIRD);
+    let rule = |needed, action| {
+        format!(r#"@approval("{needed} of leads") forbid (principal, action == Action::"{action}", resource);"#)
+    };
+    cluster.policy("two", &rule(2, "suspend key"));
+    cluster.policy("one", &rule(1, "revoke key"));
+    let (others, _) = cluster.ask_about(ROOT, Some(key), Action::SuspendKey).unwrap();
+    let (own, _) = cluster.ask_about(APP, Some(key), revoke()).unwrap();
+    cluster.ask_about(APP, None, Action::Approve { proposal: others }).unwrap();
+
+    cluster.ask(set("app", NEXT, HOUR_MS)).unwrap();
+    let (_, outcome) = cluster.ask_about(NEXT, None, Action::Approve { proposal: others }).unwrap();
+    assert!(matches!(outcome, Outcome::Waiting { .. }), "{outcome:?}");
+    assert_eq!(code(cluster.ask_about(APP, None, Action::Approve { proposal: others })), PermissionDenied);
+    assert_eq!(code(cluster.ask_about(NEXT, None, Action::Approve { proposal: others })), AlreadyExists);
+    for by in [APP, NEXT] {
+        assert_eq!(code(cluster.ask_about(by, None, Action::Approve { proposal: own })), PermissionDenied);
+    }
+    cluster.ask_about(THIRD, None, Action::Approve { proposal: others }).unwrap();
+    assert_eq!(cluster.version(&key).state, KeyState::Suspended);
+}
+
+#[test]
+fn taking_over_a_client_needs_the_approvals_for_creating_it() {
+    for action in ["add client", "add to group", "remove client"] {
+        let (mut cluster, key) = Cluster::with_signer();
+        cluster.add_approver("lead", THIRD);
+        cluster.policy(
+            "rule",
+            &format!(r#"@approval("1 of leads") forbid (principal, action == Action::"{action}", resource);"#),
+        );
+        let (proposal, _) = cluster.ask(set("app", NEXT, 0)).unwrap();
+        assert_eq!(cluster.signs(NEXT, key), Err(UnknownClient), "{action}");
+        cluster.ask_about(THIRD, None, Action::Approve { proposal }).unwrap();
+        assert_eq!(cluster.signs(NEXT, key), Ok(()));
+    }
+}
+
+#[test]
+fn schedules_outlive_an_identity_and_sessions_do_not() {
+    let (mut cluster, key) = Cluster::with_signer();
+    let schedule = Action::ScheduleKey { at_ms: cluster.time_ms + 2 * HOUR_MS, planned: Planned::Suspend };
+    cluster.ask_about(APP, Some(key), schedule).unwrap();
+    cluster.ask_about(APP, None, child(140)).unwrap();
+    cluster.ask(set("app", NEXT, HOUR_MS)).unwrap();
+    cluster.ask(set("broker", THIRD, HOUR_MS)).unwrap();
+    assert_eq!([140, SESSION].map(|session| cluster.is_valid(session)), [false; 2]);
+
+    cluster.ask_about(APP, None, child(141)).unwrap();
+    cluster.ask_about(NEXT, None, child(142)).unwrap();
+    cluster.log_in(THIRD, "job", 143).unwrap();
+    assert_eq!([141, 142, 143].map(|session| cluster.is_valid(session)), [true; 3]);
+    cluster.wait(HOUR_MS);
+    assert_eq!([141, 142].map(|session| cluster.is_valid(session)), [false, true]);
+    cluster.ask(set("app", NEXT, 0)).unwrap();
+    assert!(!cluster.is_valid(142));
+    let planner = principals::stored_requester(&cluster.world.tables, &identity(APP).public()).unwrap();
+    assert_eq!(planner.map(|client| client.key), Some(identity(NEXT).public()));
+}
+
+#[test]
+fn single_roles_are_removed_together_or_not_at_all() {
+    let (mut cluster, key) = Cluster::with_signer();
+    let grants = [Role::Signer, Role::Auditor].map(grant).into();
+    assert_eq!(
+        code(cluster.ask(ClientCommand::RemoveGrants { name: name("app"), grants, data_grants: [].into() })),
+        NotFound
+    );
+    assert_eq!(cluster.signs(APP, key), Ok(()));
+    let change = Command::from(remove("app", Role::Signer));
+    assert!(cluster.ask(change.clone()).unwrap().1.needs_barrier(&change));
+    assert_eq!(cluster.signs(APP, key), Err(PermissionDenied));
+    cluster.ask_about(APP, Some(key), Action::SuspendKey).unwrap();
+    assert_eq!(code(cluster.ask(remove("root", Role::Admin))), Unsupported);
+}
+
+#[test]
+fn shared_secrets_move_and_a_restore_brings_back_neither_identity_nor_role() {
+    let (mut cluster, _) = Cluster::with_data();
+    let (origin, full) = (Origin::of(&cluster.world.tables), Increment::full(&cluster.world.tables, Secrets::All));
+    let mut saved = SavedState::of_increment(origin.unwrap(), full.unwrap(), Provenance::Folder).unwrap();
+    let (after, next) = (cluster.history.len() as u64, identity(NEXT).public());
+    cluster.ask(set("app", NEXT, HOUR_MS)).unwrap();
+    let data_grants = [DataGrant { role: DataRole::Decrypter, pattern: "data".to_owned() }].into();
+    cluster.ask(ClientCommand::RemoveGrants { name: name("app"), grants: [].into(), data_grants }).unwrap();
+    assert_eq!(Vec::from_iter(cluster.secret("db").unwrap().shares.into_keys()), [next]);
+    assert!(cluster.rows(schema::DATA_GRANTS).is_empty());
+
+    let mut updater = saved.updater();
+    updater.replay(&cluster.history, after);
+    let app = updater.snapshot.clients.iter().find(|client| client.record.name == name("app")).unwrap();
+    assert_eq!((app.record.key, app.data_grants.len()), (next, 0));
+    assert!(updater.snapshot.secrets.by_path.values().all(|secret| secret.record.shares.keys().eq([&next])));
+}
+
+#[test]
+fn the_users_of_a_key_follow_roles_and_policies() {
+    let (mut cluster, _) = Cluster::with_signer();
+    cluster.add_approver("lead", THIRD);
+    let users = |cluster: &mut Cluster| {
+        let client = records::client_of(&cluster.world.tables, &identity(ROOT).public()).unwrap().unwrap();
+        let body = cluster.body(ROOT, None, ClientCommand::ListUsers(name("release")));
+        let answer = Query { client: &client, body: &body, now_ms: cluster.time_ms }.answer(&cluster.world.tables);
+        let KeyUsers { users, .. } = decode(&answer.unwrap().unwrap()).unwrap();
+        let mut labels = Vec::from_iter(users.into_iter().map(|user| user.label));
+        labels.retain(|label| ["app", "broker", "ci:*", "lead"].contains(&label.as_str()));
+        labels
+    };
+    assert_eq!(users(&mut cluster), ["ci:*", "app"]);
+    cluster.policy("in", r#"permit (principal == Client::"lead", action == Action::"sign", resource);"#);
+    cluster.policy("out", r#"forbid (principal == Client::"app", action == Action::"sign", resource);"#);
+    assert_eq!(users(&mut cluster), ["ci:*", "lead"]);
+}

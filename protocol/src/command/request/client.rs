@@ -1,0 +1,99 @@
+//! Commands that change a registered client, or ask what clients may do.
+
+use std::collections::BTreeSet;
+
+use super::properties::{About, Access, Effect, Properties, row};
+use super::{Area, DataGrant, Description, Grant, Path, Role};
+use crate::base::date::DAY_MS;
+use crate::base::error::{ErrorCode, Refusal};
+use crate::base::id::Name;
+use crate::base::identity::PublicKey;
+use crate::model::event_kind::Kind;
+
+/// A command about clients.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ClientCommand {
+    /// Gives a client a new identity. With its current identity, it only shortens the overlap.
+    SetIdentity {
+        /// The client.
+        name: Name,
+        /// Its identity from now on.
+        key: PublicKey,
+        /// How long earlier identities stay valid at most, in milliseconds; up to [`ClientCommand::MAX_OVERLAP_MS`].
+        overlap_ms: u64,
+    },
+    /// Takes roles from a client, which stays registered.
+    RemoveGrants {
+        /// The client.
+        name: Name,
+        /// Roles on keys.
+        grants: BTreeSet<Grant>,
+        /// Roles for encryption, derivation and secrets.
+        data_grants: BTreeSet<DataGrant>,
+    },
+    /// Asks who may use a key. The answer is a [`crate::state::KeyUsers`].
+    ListUsers(Name),
+}
+crate::wire_enum!(ClientCommand {
+    1 => SetIdentity { name, key, overlap_ms },
+    2 => RemoveGrants { name, grants, data_grants },
+    3 => ListUsers(key),
+});
+
+impl ClientCommand {
+    /// The longest overlap of two identities, in milliseconds.
+    pub const MAX_OVERLAP_MS: u64 = 90 * DAY_MS;
+}
+
+impl Area for ClientCommand {
+    fn properties(&self) -> Properties {
+        let change = |name| {
+            row(name, Path::Ordered, About::Cluster, Effect::Withdraws, Access::Roles(&[])).decided_as("remove client")
+        };
+        match self {
+            Self::SetIdentity { .. } => change("set identity"),
+            Self::RemoveGrants { .. } => change("remove roles"),
+            Self::ListUsers(_) => {
+                row("list users", Path::Read, About::Cluster, Effect::Neutral, Access::Roles(&[Role::Auditor]))
+                    .decided_as("check policy")
+            }
+        }
+    }
+
+    fn check(&self) -> Result<(), Refusal> {
+        let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidArgument, message));
+        match self {
+            Self::SetIdentity { overlap_ms, .. } if *overlap_ms > Self::MAX_OVERLAP_MS => {
+                invalid(format!("two identities overlap for at most {} days", Self::MAX_OVERLAP_MS / DAY_MS))
+            }
+            Self::RemoveGrants { grants, data_grants, .. } if grants.is_empty() && data_grants.is_empty() => {
+                invalid("no role is named".to_owned())
+            }
+            Self::SetIdentity { .. } | Self::RemoveGrants { .. } | Self::ListUsers(_) => Ok(()),
+        }
+    }
+
+    fn describe(&self) -> Description {
+        match self {
+            Self::SetIdentity { name, key, overlap_ms } => {
+                let change = format!("identity {key}; earlier ones end within {} s", overlap_ms / 1_000);
+                Description::new(format!("client `{name}` gets {change}")).naming(name).with_summary(change)
+            }
+            Self::RemoveGrants { name, grants, data_grants } => {
+                let on_keys = grants.iter().map(|grant| format!("{} on {:?}", grant.role, grant.keys));
+                let on_data = data_grants.iter().map(|grant| format!("{} on {:?}", grant.role, grant.pattern));
+                let roles = Vec::from_iter(on_keys.chain(on_data)).join(", ");
+                Description::new(format!("client `{name}` loses {roles}")).naming(name).with_summary(roles)
+            }
+            Self::ListUsers(key) => Description::new(format!("key `{key}`")),
+        }
+    }
+
+    fn event(&self) -> Option<Kind> {
+        match self {
+            Self::SetIdentity { .. } | Self::RemoveGrants { .. } => Some(Kind::ClientChanged),
+            Self::ListUsers(_) => None,
+        }
+    }
+}

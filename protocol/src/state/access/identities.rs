@@ -1,0 +1,132 @@
+//! A client's former identities (`docs/spec/state.md`).
+//!
+//! One stays valid for an overlap. After that it signs nothing, but still names the client in the schedules, proposals
+//! and records that it made.
+
+use super::{clients, consents, login_roles};
+use crate::base::error::ErrorCode;
+use crate::base::id::Name;
+use crate::base::identity::PublicKey;
+use crate::base::table::{Overlay, StoreFault, Tables, read, rows};
+use crate::base::wire::decode;
+use crate::format::schema::replicated as schema;
+use crate::state::handler::Execution;
+use crate::state::records::{self, ClientRecord};
+use crate::state::{Stop, refuse, secrets};
+
+/// The former identities that are remembered for one client.
+const KEPT: usize = 64;
+
+struct Former {
+    key: PublicKey,
+    /// The end of its overlap, in state time; none if it has ended whatever the time.
+    until_ms: Option<u64>,
+}
+crate::wire_struct!(Former { key, until_ms });
+
+/// Oldest first.
+fn former(tables: &impl Tables, client: &Name) -> Result<Vec<Former>, StoreFault> {
+    Ok(read(tables, &schema::former_identities(client))?.unwrap_or_default())
+}
+
+/// The end of an identity's overlap, if it is a former one of this client and has an overlap.
+pub(super) fn overlap_end(tables: &impl Tables, client: &Name, key: &PublicKey) -> Result<Option<u64>, StoreFault> {
+    Ok(former(tables, client)?.into_iter().find(|former| former.key == *key).and_then(|former| former.until_ms))
+}
+
+/// The identity that a client has now, given any that it had. Any other identity is returned unchanged.
+pub(crate) fn current(tables: &impl Tables, key: &PublicKey) -> Result<PublicKey, StoreFault> {
+    Ok(records::client_of(tables, key)?.map_or(*key, |client| client.key))
+}
+
+/// Refuses a request that a former identity signed, where records must name the client's current one.
+pub(crate) fn check_current(tables: &impl Tables, client: &ClientRecord, signer: &PublicKey) -> Result<(), Stop> {
+    if former(tables, &client.name)?.iter().all(|former| former.key != *signer) {
+        return Ok(());
+    }
+    refuse(
+        ErrorCode::PermissionDenied,
+        format!("this is a former identity of client `{}`: use its new one", client.name),
+    )
+}
+
+/// Refuses while a former identity is valid. It could otherwise sign a membership change that no client accepts.
+pub(super) fn check_no_overlap(tables: &impl Tables, client: &Name, time_ms: u64) -> Result<(), Stop> {
+    if former(tables, client)?.iter().all(|former| former.until_ms <= Some(time_ms)) {
+        return Ok(());
+    }
+    refuse(
+        ErrorCode::WrongState,
+        format!("client `{client}` has two identities: first end the overlap with `symbolon client set-identity`"),
+    )
+}
+
+/// Gives a client an identity, and limits the overlap of all others. The sessions that it opened or brokered end.
+pub(super) fn set<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    cx: &Execution<'_>,
+    name: &Name,
+    key: &PublicKey,
+    overlap_ms: u64,
+) -> Result<(), Stop> {
+    let client = clients::named(tables, name)?;
+    if client.is_steward() {
+        let message = format!(
+            "`{name}` is an administrator or operator, whose identity is part of the signed membership: register the new \
+             identity under another name, then remove this one"
+        );
+        return refuse(ErrorCode::Unsupported, message);
+    }
+    let (mut former, until_ms) = (former(tables, name)?, cx.cluster.time_ms.saturating_add(overlap_ms));
+    let until_ms = Some(until_ms).filter(|_| overlap_ms > 0);
+    former.iter_mut().for_each(|former| former.until_ms = former.until_ms.min(until_ms));
+    if client.key != *key {
+        check_unused(tables, &client, key)?;
+        former.push(Former { key: client.key, until_ms });
+        secrets::move_shares(tables, &client.key, key)?;
+    } else if former.is_empty() {
+        return refuse(ErrorCode::AlreadyExists, format!("this is the only identity of client `{name}`"));
+    }
+    for forgotten in former.drain(..former.len().saturating_sub(KEPT)) {
+        tables.remove(schema::client_name(&forgotten.key));
+    }
+    // A consent does not record which identity approved it.
+    consents::forget(tables, &read(tables, &schema::groups(name))?.unwrap_or_default())?;
+    login_roles::move_broker(tables, cx.index, &client.key, key)?;
+    super::principals::end_sessions(tables, cx.index, &super::principals::Owner::client(&client))?;
+    tables.put(schema::former_identities(name), &former);
+    tables.put(schema::client_name(key), name);
+    tables.put(schema::client(name), &ClientRecord { key: *key, ..client });
+    Ok(())
+}
+
+fn check_unused(tables: &impl Tables, client: &ClientRecord, key: &PublicKey) -> Result<(), Stop> {
+    for row in [schema::client_name, schema::session, schema::principal, schema::ended_session] {
+        if tables.get(&row(key))?.is_some() {
+            return refuse(ErrorCode::AlreadyExists, format!("identity {key} is or was in use: make a new one"));
+        }
+    }
+    if client.credentials.contains_key(key) {
+        return refuse(ErrorCode::InvalidArgument, format!("this is a second factor of client `{}`", client.name));
+    }
+    Ok(())
+}
+
+/// Forgets the former identities of a client that is removed. It writes nothing if there are none.
+pub(super) fn forget<T: Tables>(tables: &mut Overlay<'_, T>, client: &Name) -> Result<(), StoreFault> {
+    for former in former(tables, client)? {
+        tables.remove(schema::client_name(&former.key));
+        tables.remove(schema::former_identities(client));
+    }
+    Ok(())
+}
+
+/// Ends every overlap when state time is set back, which would otherwise revive those that have ended.
+pub(crate) fn end_overlaps<T: Tables>(tables: &mut Overlay<'_, T>) -> Result<(), StoreFault> {
+    for (row, former) in rows(tables, schema::FORMER_IDENTITIES).collect::<Result<Vec<_>, _>>()? {
+        let mut former: Vec<Former> = decode(&former)?;
+        former.iter_mut().for_each(|former| former.until_ms = None);
+        tables.put(row, &former);
+    }
+    Ok(())
+}
