@@ -6,6 +6,7 @@ mod data;
 mod dev;
 pub mod handover;
 mod overrides;
+mod reload;
 mod threads;
 
 use std::collections::BTreeMap;
@@ -15,6 +16,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures::future::BoxFuture;
+use nix::sys::signal::{SigSet, Signal};
 use nix::sys::time::TimeValLike as _;
 use nix::time::ClockId;
 use rand_core::{OsRng, RngCore as _};
@@ -37,8 +39,9 @@ pub use self::check::{check, repair, show_seal};
 use self::data::DataDirectory;
 pub use self::dev::dev_run;
 use self::overrides::AddressOverrides;
+use self::reload::Reloader;
 pub use self::threads::Node;
-use crate::config::{Config, LogFormat};
+use crate::config::Config;
 use crate::core::consensus::boots::{Arrival, PeerBoots};
 use crate::core::consensus::store_identity::{last_boot, open_store};
 use crate::core::types::{EntryBytes, LeaderId, OutcomeBytes, Priority, Surroundings, no_tpm};
@@ -54,7 +57,6 @@ use crate::seal::{FileVault, SlotFile, Tpm};
 use crate::serve::metrics::Page;
 use crate::serve::{client::ClientService, health, metrics};
 use crate::store::rocks::{self, Closing, RocksStore};
-use crate::webhook::Sender;
 use crate::webhook::config::open_all;
 
 openraft::declare_raft_types!(
@@ -151,6 +153,10 @@ impl Surroundings for System {
         ClockId::CLOCK_PROCESS_CPUTIME_ID.now().map(Duration::from).unwrap_or_default()
     }
 
+    fn open_files(&self) -> Option<(u64, u64)> {
+        crate::host::open_files()
+    }
+
     fn disk_free(&self) -> u64 {
         self.host.disk_free()
     }
@@ -195,16 +201,6 @@ fn check_boot(slots: &SlotFile, store: &RocksStore) -> Result<(), String> {
     ))
 }
 
-fn start_logs(config: &Config) -> Result<(), String> {
-    let filter = tracing_subscriber::EnvFilter::try_new(&config.log_filter).map_err(|e| format!("log_filter: {e}"))?;
-    let logs = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
-    let started = match config.log_format {
-        LogFormat::Text => logs.with_ansi(false).try_init(),
-        LogFormat::Json => logs.json().try_init(),
-    };
-    started.map_err(|e| e.to_string())
-}
-
 /// Runs a node until it is told to stop or must stop; with a join ticket when it was not a member from the beginning.
 ///
 /// # Errors
@@ -218,10 +214,12 @@ pub fn run(path: &Path, ticket: Option<&Path>) -> Result<(), String> {
 /// # Errors
 /// As [`run`], or the task's.
 pub fn run_until(path: &Path, ticket: Option<&Path>, task: Task) -> Result<(), String> {
+    // Unsealing can take seconds, in which a reload must not end the process.
+    SigSet::from(Signal::SIGHUP).thread_block().map_err(|e| e.to_string())?;
     let protections = harden_process();
     let data = DataDirectory::inspect(path)?;
     let loaded = load(path, ticket)?;
-    start_logs(&loaded.config)?;
+    let reloader = Reloader::new(path.to_owned(), &loaded.config)?;
     loaded.keep_ticket()?;
     for warning in protections.iter().filter_map(|protection| protection.warning.as_ref()) {
         tracing::warn!(%warning, "process hardening is incomplete");
@@ -242,7 +240,7 @@ pub fn run_until(path: &Path, ticket: Option<&Path>, task: Task) -> Result<(), S
     let control = threads::control().map_err(no_threads)?;
     let workers = threads::workers(loaded.config.worker_threads()).map_err(no_threads)?;
     let mut closing = None;
-    let result = control.block_on(serve(loaded, &data, host, (workers.handle(), task), &mut closing));
+    let result = control.block_on(serve(loaded, &data, host, reloader, (workers.handle(), task), &mut closing));
     // Every task goes, and with the last of them the store.
     drop((workers, control));
     if let Some(closing) = closing {
@@ -271,10 +269,13 @@ async fn serve(
     loaded: Loaded,
     data: &DataDirectory,
     host: Host,
+    reloader: Reloader,
     (workers, task): (&Handle, Task),
     closing: &mut Option<Closing>,
 ) -> Result<(), String> {
     ClockId::CLOCK_BOOTTIME.now().map_err(|e| format!("this system has no CLOCK_BOOTTIME: {e}"))?;
+    let hangup = signal(SignalKind::hangup()).map_err(|e| e.to_string())?;
+    SigSet::from(Signal::SIGHUP).thread_unblock().map_err(|e| e.to_string())?;
     let hooks = open_all(&loaded.config.webhook)?;
     let (store, vault, arrival) = open_core(&loaded, data).await?;
     let boot = arrival.boot;
@@ -348,9 +349,7 @@ async fn serve(
     if let Some(listener) = asked {
         serve_metrics(listener, core.clone(), config.metrics.key_series)?;
     }
-    for hook in hooks {
-        tokio::spawn(Sender::new(core.clone(), hook).run());
-    }
+    tokio::spawn(reloader.run(core.clone(), hooks, hangup));
     let mut terminate = signal(SignalKind::terminate()).map_err(|e| e.to_string())?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(|e| e.to_string())?;
     tracing::info!(peers = %config.peer_bind, clients = %config.client_bind, "symbolond listening");

@@ -7,6 +7,7 @@
 //! - [`host`]: what the machine gives the process. [`sched`]: how soon its threads run. [`ports`]: whether others reach it.
 //! - [`config`], [`setup`], [`daemon`]: the program symbolond around it; `examine`, [`split`]: the store of a
 //!   node that does not run.
+#![recursion_limit = "256"]
 
 pub mod account;
 pub mod config;

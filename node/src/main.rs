@@ -372,7 +372,7 @@ fn genesis(args: GenesisArgs) -> Result<String, String> {
         return Ok(genesis.to_file().trim_end().to_owned());
     }
     let file = output::create_new(&args.out, output::PUBLIC, genesis.to_file().as_bytes());
-    file.map_err(|e| format!("{}: {e}", args.out.display()))?;
+    file.map_err(|e| setup::not_created(&args.out, &e))?;
     let line = join::genesis_line(&genesis);
     if line.len() <= PASTED_BYTES {
         let _ = writeln!(std::io::stderr(), "pass this line, or the file, to `symbolond join` on each node:\n{line}");

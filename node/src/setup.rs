@@ -140,7 +140,7 @@ pub fn init(init: &Init<'_>) -> Result<String, String> {
     // The seal first: a missing passphrase or device then leaves no file behind.
     let seal_key = init.seal.create(&directory.join(init.seal.method().file_name()))?;
     let identity = Identity::generate(&mut OsRng);
-    IdentityFile::create(&directory.join("identity"), &identity, init.seal.is_hardware().then_some(&seal_key))?;
+    IdentityFile::create(&directory.join("identity"), &identity, init.seal.covers_identity().then_some(&seal_key))?;
     let mut config = Config {
         genesis: "genesis".into(),
         identity: "identity".into(),
@@ -205,7 +205,19 @@ pub fn read_store_id(path: &Path) -> Result<Option<StoreId>, String> {
 
 /// Writes a file that must not exist yet.
 fn write_new(path: &Path, text: &str) -> Result<(), String> {
-    output::create_new(path, output::PUBLIC, text.as_bytes()).map_err(|e| at(path, e))
+    output::create_new(path, output::PUBLIC, text.as_bytes()).map_err(|e| not_created(path, &e))
+}
+
+/// Why a file of a new cluster or node was not written.
+#[must_use]
+pub fn not_created(path: &Path, error: &std::io::Error) -> String {
+    if error.kind() != std::io::ErrorKind::AlreadyExists {
+        return at(path, error);
+    }
+    at(
+        path,
+        "it exists: choose another path. Do not delete an earlier cluster's genesis file, which a restore may need",
+    )
 }
 
 /// Joins enrolment lines and administrators to a genesis.

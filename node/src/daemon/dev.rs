@@ -19,12 +19,16 @@ pub fn dev_run(directory: &Path, nodes: u16, ready: impl Fn()) -> Result<(), Str
     runtime.block_on(async {
         let mut terminate = signal(SignalKind::terminate()).map_err(|e| e.to_string())?;
         let mut interrupt = signal(SignalKind::interrupt()).map_err(|e| e.to_string())?;
+        // The nodes only reload when their terminal closes, so they have to be stopped then.
+        let hangup = (!is_under_nohup()).then(|| signal(SignalKind::hangup()));
+        let mut hangup = hangup.transpose().map_err(|e| e.to_string())?;
         let mut children = Vec::new();
         for number in 1..=nodes {
             children.push(start_child(&program, &directory.join(format!("node{number}")))?);
         }
         let stopped = async {
-            tokio::select! { _ = terminate.recv() => {}, _ = interrupt.recv() => {} }
+            let hangup = async { hangup.as_mut()?.recv().await };
+            tokio::select! { _ = terminate.recv() => {}, _ = interrupt.recv() => {}, Some(()) = hangup => {} }
         };
         let work = async {
             all_well(directory, &mut children).await?;
@@ -36,6 +40,18 @@ pub fn dev_run(directory: &Path, nodes: u16, ready: impl Fn()) -> Result<(), Str
         stop_children(&mut children);
         result
     })
+}
+
+fn is_under_nohup() -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let ignored = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
+    // The lowest bit is SIGHUP.
+    ignored.is_some_and(|signals| signals & 1 == 1)
+}
+
+fn last_line(log: &Path) -> String {
+    let text = std::fs::read_to_string(log).unwrap_or_default();
+    text.lines().next_back().unwrap_or_default().trim_start_matches("symbolond: ").to_owned()
 }
 
 fn start_child(program: &Path, directory: &Path) -> Result<Child, String> {
@@ -62,7 +78,11 @@ async fn all_well(directory: &Path, children: &mut [Child]) -> Result<(), String
         let config = Config::load(&node.join("symbolond.toml")).map_err(|e| e.to_string())?;
         while let Err(why) = health::ask(&config.health_socket).await {
             if let Ok(Some(status)) = child.try_wait() {
-                return Err(format!("node{number} exited at start-up ({status}): see {}", log.display()));
+                return Err(format!(
+                    "node{number} exited at start-up ({status}): {}; see {}",
+                    last_line(&log),
+                    log.display()
+                ));
             }
             if begun.elapsed() > Duration::from_secs(30) {
                 return Err(format!("node{number} is not healthy after 30 s ({why}): see {}", log.display()));

@@ -10,6 +10,9 @@ use super::{PassphraseSource, Pkcs11, Seal, Tpm};
 
 /// Set on each flag: `next_help_heading` would also apply to the flags that follow these in a command.
 const HEADING: &str = "Sealing";
+/// The limit of tpm2-tools for one policy.
+const MAX_PCRS: usize = 8;
+const RESETTABLE_PCRS: [u8; 2] = [16, 23];
 
 /// At most one method, with its settings.
 #[derive(Debug, clap::Args)]
@@ -41,7 +44,7 @@ pub struct SealArgs {
     /// TCTI string that selects the TPM [default: device:/dev/tpmrm0]
     #[arg(long, value_name = "TCTI", help_heading = HEADING)]
     tpm_tcti: Option<String>,
-    /// Unseal only while these PCRs have their present values, such as 7 for the Secure Boot state
+    /// Unseal only while these PCRs have their present values, such as 7 for the Secure Boot state; at most 8
     #[arg(long, value_name = "N,...", value_delimiter = ',', help_heading = HEADING)]
     #[arg(value_parser = clap::value_parser!(u8).range(..24))]
     tpm_pcrs: Vec<u8>,
@@ -79,7 +82,17 @@ impl SealArgs {
             }))
         } else if self.tpm {
             let tcti = self.tpm_tcti.unwrap_or_else(|| DEFAULT_TCTI.to_owned());
-            Some(Seal::Tpm(Tpm { tcti, pcrs: self.tpm_pcrs.into_iter().collect() }))
+            let tpm = Tpm { tcti, pcrs: self.tpm_pcrs.into_iter().collect() };
+            if tpm.pcrs.len() > MAX_PCRS {
+                return Err(format!("--tpm-pcrs: a seal can be bound to at most {MAX_PCRS} PCRs"));
+            }
+            for pcr in RESETTABLE_PCRS.iter().filter(|pcr| tpm.pcrs.contains(pcr)) {
+                warn(&format!("any program can reset PCR {pcr}, so binding to it protects nothing"));
+            }
+            for pcr in tpm.unmeasured_pcrs().iter().filter(|pcr| !RESETTABLE_PCRS.contains(pcr)) {
+                warn(&format!("nothing was measured into PCR {pcr}, so binding to it protects nothing"));
+            }
+            Some(Seal::Tpm(tpm))
         } else if self.passphrase {
             Some(Seal::Passphrase(PassphraseSource::Terminal))
         } else {

@@ -76,7 +76,8 @@ pub(super) trait Device {
 
     fn wrap(&self, root: &Secret32) -> Result<Self::Wrapped, String>;
 
-    fn unwrap_key(&self, wrapped: &Self::Wrapped) -> Result<Secret32, String>;
+    /// `data` is the node's directory, once the seal is in use.
+    fn unwrap_key(&self, wrapped: &Self::Wrapped, data: Option<&Path>) -> Result<Secret32, String>;
 }
 
 #[derive(Serialize, serde::Deserialize)]
@@ -97,10 +98,15 @@ impl Seal {
         }
     }
 
-    /// Whether the seal key depends on a device. The node's identity is then sealed too.
+    /// Whether the seal key depends on a device.
     #[must_use]
     pub const fn is_hardware(&self) -> bool {
         matches!(self, Self::Pkcs11(_) | Self::Tpm(_))
+    }
+
+    /// Whether the node's identity is sealed too.
+    pub(crate) const fn covers_identity(&self) -> bool {
+        !matches!(self, Self::KeyFile)
     }
 
     /// Generates a seal key, and writes this method's file, which must not exist.
@@ -139,7 +145,7 @@ impl Seal {
 fn create_wrapped(device: &impl Device, file: &Path) -> Result<SealKey, String> {
     let root = Secret32::generate(&mut OsRng).map_err(|error| error.to_string())?;
     let key = device.wrap(&root)?;
-    if !bool::from(device.unwrap_key(&key)?.ct_eq(&root)) {
+    if !bool::from(device.unwrap_key(&key, None)?.ct_eq(&root)) {
         return Err("the device does not return the key that it wrapped, so it cannot seal this node".to_owned());
     }
     let text = serde_json::to_string(&WrappedFile { format: FORMAT, key }).map_err(|error| error.to_string())?;
@@ -148,7 +154,7 @@ fn create_wrapped(device: &impl Device, file: &Path) -> Result<SealKey, String> 
 }
 
 fn open_wrapped<D: Device>(device: &D, file: &Path) -> Result<SealKey, String> {
-    device.unwrap_key(&read_wrapped(file)?).map(SealKey::from_secret)
+    device.unwrap_key(&read_wrapped(file)?, file.parent()).map(SealKey::from_secret)
 }
 
 fn read_wrapped<T: DeserializeOwned>(file: &Path) -> Result<T, String> {

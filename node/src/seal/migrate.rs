@@ -87,8 +87,8 @@ fn stage(staging: &Staging<'_>, target: &Seal) -> Result<(String, Vec<SlotFile>)
     }
 
     let new_key = target.create(&staged(&new_file))?;
-    if target.is_hardware() || matches!(IdentityFile::read(&config.identity)?, IdentityFile::Sealed(_)) {
-        IdentityFile::create(&staged(&config.identity), &identity, target.is_hardware().then_some(&new_key))?;
+    if target.covers_identity() || matches!(IdentityFile::read(&config.identity)?, IdentityFile::Sealed(_)) {
+        IdentityFile::create(&staged(&config.identity), &identity, target.covers_identity().then_some(&new_key))?;
         open_identity(config, IdentityFile::read(&staged(&config.identity))?, &new_key)?;
     }
     let resealed = slots.first().map(|old| old.resealed(&staged(&config.slots()), &new_key));

@@ -1,33 +1,28 @@
-//! Wraps the seal key with AES-256-GCM under a key that cannot leave a PKCS#11 token.
+//! Wraps the seal key under an AES key that cannot leave a PKCS#11 token.
+
+mod cipher;
+mod pin;
 
 use std::os::unix::fs::MetadataExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use cryptoki::context::{CInitializeArgs, CInitializeFlags, Pkcs11 as Module};
-use cryptoki::error::{Error, RvError};
+use cryptoki::error::Error;
 use cryptoki::mechanism::Mechanism;
-use cryptoki::mechanism::aead::GcmParams;
 use cryptoki::object::{Attribute, AttributeType, KeyType, ObjectClass, ObjectHandle};
-use cryptoki::session::{Session, UserType};
-use cryptoki::slot::Slot;
-use cryptoki::types::RawAuthPin;
-use rand_core::OsRng;
+use cryptoki::session::Session;
+use cryptoki::slot::{Slot, TokenInfo};
 use serde::{Deserialize, Serialize};
 use symbolon_files::escape::excerpt;
-use symbolon_files::secret::{NO_SUCH_SECRET_FILE, show_path};
-use zeroize::Zeroizing;
+use symbolon_files::secret::show_path;
 
-use super::files::{random, read_private};
-use super::method::{Device, Hex};
-use super::record::NONCE_LEN;
+use self::cipher::{Cipher, Wrapped};
+use self::pin::RefusedPins;
+use super::method::Device;
 use super::secret::Secret32;
 
 /// Label of the wrapping key, unless another is configured.
 pub(super) const DEFAULT_KEY_LABEL: &str = "symbolon-seal";
-
-const ASSOCIATED_DATA: &[u8] = b"symbolon/seal/pkcs11/v1";
-const TAG_BITS: std::ffi::c_ulong = 128;
-const MAX_PIN_BYTES: usize = 1024;
 
 /// A key in a PKCS#11 token: the `[pkcs11]` table of the configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,69 +44,61 @@ fn default_key_label() -> String {
     DEFAULT_KEY_LABEL.to_owned()
 }
 
-#[derive(Serialize, Deserialize)]
-pub(super) struct Wrapped {
-    nonce: Hex,
-    ciphertext: Hex,
+/// A session with a token, after the login.
+struct Open {
+    session: Session,
+    /// The token's ciphers, the preferred one first.
+    ciphers: Vec<Cipher>,
 }
 
 impl Device for Pkcs11 {
     type Wrapped = Wrapped;
 
     fn wrap(&self, root: &Secret32) -> Result<Wrapped, String> {
-        self.with_session(Module::open_rw_session, "seal", |session| {
-            let key = self.find_key(session)?.map_or_else(|| self.generate_key(session), Ok)?;
-            self.check_confined(session, key)?;
-            let mut nonce = vec![0; NONCE_LEN];
-            random(&mut OsRng, &mut nonce).map_err(|error| error.to_string())?;
-            // Some tokens overwrite the nonce with one of their own.
-            let encrypted = gcm(&mut nonce).and_then(|mechanism| session.encrypt(&mechanism, key, root.expose()));
-            let ciphertext = encrypted.map_err(|error| self.failed("encrypt with AES-GCM", &error))?;
-            Ok(Wrapped { nonce: Hex(nonce), ciphertext: Hex(ciphertext) })
+        self.with_session("seal", None, |Open { session, ciphers }| {
+            if ciphers.is_empty() {
+                return Err(format!("token `{}` has neither AES-GCM nor AES-CBC", excerpt(&self.token)));
+            }
+            let existing = self.find_key(session)?;
+            let key = existing.map_or_else(|| self.generate_key(session), Ok)?;
+            let wrapped = self.check_confined(session, key).and_then(|()| {
+                cipher::wrap(session, key, ciphers, root)
+                    .map_err(|why| format!("token `{}` cannot encrypt: {why}", excerpt(&self.token)))
+            });
+            if wrapped.is_err() && existing.is_none() {
+                let _ = session.destroy_object(key);
+            }
+            wrapped
         })
     }
 
-    fn unwrap_key(&self, wrapped: &Wrapped) -> Result<Secret32, String> {
-        self.with_session(Module::open_ro_session, "unseal", |session| {
+    fn unwrap_key(&self, wrapped: &Wrapped, data: Option<&Path>) -> Result<Secret32, String> {
+        let refused = data.map(|directory| RefusedPins { directory, salt: wrapped.ciphertext() });
+        self.with_session("unseal", refused.as_ref(), |Open { session, .. }| {
             let (token, label) = (excerpt(&self.token), excerpt(&self.key));
             let key = self.find_key(session)?.ok_or_else(|| format!("token `{token}` has no AES key `{label}`"))?;
-            let mut nonce = wrapped.nonce.0.clone();
-            let root = gcm(&mut nonce).and_then(|mechanism| session.decrypt(&mechanism, key, &wrapped.ciphertext.0));
-            let root = root.and_then(|root| Secret32::from_slice(&Zeroizing::new(root)).ok_or(Error::InvalidValue));
-            root.map_err(|error| {
-                format!("key `{label}` of token `{token}` does not decrypt this node's seal key: {}", describe(&error))
-            })
+            wrapped
+                .open(session, key)
+                .map_err(|why| format!("key `{label}` of token `{token}` does not decrypt this node's seal key: {why}"))
         })
     }
-}
-
-/// What an editor adds to a PIN file would use up one of the token's attempts.
-fn trimmed(text: Zeroizing<Vec<u8>>) -> Zeroizing<Vec<u8>> {
-    Zeroizing::new(text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&text).trim_ascii().to_vec())
-}
-
-fn gcm(nonce: &mut [u8]) -> Result<Mechanism<'_>, Error> {
-    GcmParams::new(nonce, ASSOCIATED_DATA, TAG_BITS.into()).map(Mechanism::AesGcm)
 }
 
 impl Pkcs11 {
     /// Loads the module only for as long as `work` takes: a running node does not need the token.
     fn with_session<T>(
         &self,
-        open: fn(&Module, Slot) -> Result<Session, Error>,
         purpose: &str,
-        work: impl FnOnce(&Session) -> Result<T, String>,
+        refused: Option<&RefusedPins<'_>>,
+        work: impl FnOnce(&Open) -> Result<T, String>,
     ) -> Result<T, String> {
         let module = self.load()?;
-        let result = self.find_token(&module).and_then(|slot| {
-            let session = open(&module, slot).map_err(|error| self.failed("open a session", &error))?;
-            session.login_with_raw(UserType::User, &self.pin(purpose)?).map_err(|error| match error {
-                Error::Pkcs11(RvError::PinIncorrect | RvError::PinInvalid | RvError::PinLenRange, _) => {
-                    format!("wrong PIN for token `{}`", excerpt(&self.token))
-                }
-                _ => self.failed("log in", &error),
-            })?;
-            work(&session)
+        let result = self.find_token(&module).and_then(|(slot, info)| {
+            // Some tokens have no read-only sessions, and a write-protected one has no others.
+            let session = module.open_rw_session(slot).or_else(|error| module.open_ro_session(slot).map_err(|_| error));
+            let session = session.map_err(|error| self.failed("open a session", &error))?;
+            self.log_in(&session, &info, purpose, refused)?;
+            work(&Open { session, ciphers: Cipher::of(&module, slot) })
         });
         let _ = module.finalize();
         result
@@ -131,10 +118,11 @@ impl Pkcs11 {
         Ok(module)
     }
 
-    fn find_token(&self, module: &Module) -> Result<Slot, String> {
-        let slots = module.get_slots_with_initialized_token().map_err(|error| self.failed("be found", &error))?;
-        let tokens: Vec<_> =
-            slots.into_iter().filter_map(|slot| Some((slot, module.get_token_info(slot).ok()?))).collect();
+    fn find_token(&self, module: &Module) -> Result<(Slot, TokenInfo), String> {
+        let slots = module.get_slots_with_token().map_err(|error| self.failed("be found", &error))?;
+        // An unreadable card in another reader must not stop the node.
+        let tokens = slots.into_iter().filter_map(|slot| Some((slot, module.get_token_info(slot).ok()?)));
+        let tokens: Vec<_> = tokens.filter(|(_, info)| info.token_initialized()).collect();
         let (mut matching, label) =
             (tokens.iter().filter(|(_, info)| info.label() == self.token), excerpt(&self.token));
         match (matching.next(), matching.next()) {
@@ -149,28 +137,8 @@ impl Pkcs11 {
             (Some((_, info)), None) if info.user_pin_final_try() => Err(format!(
                 "another wrong PIN would lock token `{label}`, so none is tried: log in once with the vendor's tool"
             )),
-            (Some((slot, _)), None) => Ok(*slot),
+            (Some(token), None) => Ok(token.clone()),
         }
-    }
-
-    fn pin(&self, purpose: &str) -> Result<RawAuthPin, String> {
-        let pin = match &self.pin_file {
-            Some(path) if matches!(path.try_exists(), Ok(false)) => {
-                return Err(format!("pin_file: {NO_SUCH_SECRET_FILE}"));
-            }
-            Some(path) => read_private(path, "PIN file", MAX_PIN_BYTES).map_err(|e| e.to_string())?.map(trimmed),
-            None => {
-                let typed =
-                    rpassword::prompt_password(format!("PIN of token `{}`, to {purpose}: ", excerpt(&self.token)));
-                let typed =
-                    typed.map_err(|e| format!("cannot read the PIN from the terminal ({e}): give a PIN file"))?;
-                Some(Zeroizing::new(typed.into_bytes()))
-            }
-        };
-        let pin = pin
-            .filter(|pin| !pin.is_empty())
-            .ok_or(format!("the PIN or its file is empty, or exceeds {MAX_PIN_BYTES} bytes"))?;
-        Ok(RawAuthPin::new(Box::new(pin.to_vec())))
     }
 
     fn key_template(&self) -> Vec<Attribute> {
@@ -195,12 +163,19 @@ impl Pkcs11 {
     }
 
     fn check_confined(&self, session: &Session, key: ObjectHandle) -> Result<(), String> {
-        let found = session.get_attributes(key, &[AttributeType::Sensitive, AttributeType::Extractable]);
+        let found = session.get_attributes(
+            key,
+            &[AttributeType::Sensitive, AttributeType::Extractable, AttributeType::NeverExtractable],
+        );
         let found = found.map_err(|error| self.failed("describe its key", &error))?;
-        if found.contains(&Attribute::Sensitive(true)) && found.contains(&Attribute::Extractable(false)) {
+        let flaw = if !found.contains(&Attribute::Sensitive(true)) || !found.contains(&Attribute::Extractable(false)) {
+            "can be read out of the token"
+        } else if found.contains(&Attribute::NeverExtractable(false)) {
+            "was imported or was once extractable, so a copy may exist"
+        } else {
             return Ok(());
-        }
-        Err(format!("key `{}` can be read out of the token: name another, or a new one", excerpt(&self.key)))
+        };
+        Err(format!("key `{}` {flaw}: name another, or a new one", excerpt(&self.key)))
     }
 
     fn failed(&self, action: &str, error: &Error) -> String {

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 use std::{fs, io};
@@ -29,6 +30,9 @@ const QUOTED_PCRS: [u8; 14] = [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 11, 12, 13, 14];
 const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 const OUTPUT_BYTES: u64 = 16 * 1024;
+
+/// `TPM_RC_SESSION_HANDLES`, as tpm2-tools prints it.
+const OUT_OF_SESSIONS: &str = "(0x905)";
 
 /// `noda`: these keys have no password to guess, and a power cut must not count as a failed attempt.
 const PRIMARY_ATTRIBUTES: &str = "fixedtpm|fixedparent|sensitivedataorigin|userwithauth|noda|restricted";
@@ -55,6 +59,14 @@ impl Tpm {
     /// The public half of the key that signs quotes, in DER.
     pub(crate) fn attestation_key(&self) -> Result<Vec<u8>, String> {
         Tools::new(self)?.create_attestation_key()
+    }
+
+    /// Those of its PCRs that still have their initial value. None if the TPM cannot say.
+    pub(super) fn unmeasured_pcrs(&self) -> Vec<u8> {
+        let read = (!self.pcrs.is_empty()).then(|| Tools::new(self)?.read_pcrs(&self.pcrs));
+        let values = read.and_then(Result::ok).unwrap_or_default();
+        let is_initial = |value: &[u8; 32]| [[0; 32], [0xff; 32]].contains(value);
+        self.pcrs.iter().zip(values.as_chunks().0).filter(|(_, value)| is_initial(value)).map(|(pcr, _)| *pcr).collect()
     }
 
     pub(crate) fn quote(&self, data: &Digest) -> Result<Quote, String> {
@@ -106,7 +118,7 @@ impl Device for Tpm {
         })
     }
 
-    fn unwrap_key(&self, wrapped: &Wrapped) -> Result<Secret32, String> {
+    fn unwrap_key(&self, wrapped: &Wrapped, _: Option<&Path>) -> Result<Secret32, String> {
         let tools = Tools::new(self)?;
         tools.create_storage_key()?;
         tools.write("public", &wrapped.public.0)?;
@@ -184,7 +196,10 @@ impl<'a> Tools<'a> {
             "createprimary --hierarchy {hierarchy} --hash-algorithm sha256 --key-algorithm {algorithm} \
              --attributes {PRIMARY_ATTRIBUTES}|{usage} --key-context primary"
         ));
-        created.map(drop).map_err(|why| format!("{why}; the TPM's {hierarchy} hierarchy must have no password"))
+        created.map(drop).map_err(|why| match why.contains("authoriz") {
+            true => format!("{why}; the TPM's {hierarchy} hierarchy must have no password"),
+            false => why,
+        })
     }
 
     fn read_pcrs(&self, pcrs: &BTreeSet<u8>) -> Result<Vec<u8>, String> {
@@ -210,8 +225,15 @@ impl<'a> Tools<'a> {
 
     /// Runs a command, whose words are all ours, and unloads the objects that it used.
     fn feed(&self, command: &str, input: &[u8]) -> Result<Zeroizing<Vec<u8>>, String> {
-        let result = self.execute(command, input).map_err(|error| match error.kind() {
-            io::ErrorKind::NotFound => "the program `tpm2` is not installed: install tpm2-tools".to_owned(),
+        let mut result = self.execute(command, input);
+        // A process that is stopped while it unseals leaves a saved session. Those of other programs go too, so only now.
+        if result.as_ref().is_err_and(|error| error.to_string().contains(OUT_OF_SESSIONS)) {
+            result = self.execute("flushcontext --saved-session", &[]).and_then(|_| self.execute(command, input));
+        }
+        let result = result.map_err(|error| match error.kind() {
+            io::ErrorKind::NotFound => {
+                "the program `tpm2` is not installed: install tpm2-tools 5.1 or newer".to_owned()
+            }
             _ => format!("`tpm2 {}` failed: {error}", command.split(' ').next().unwrap_or_default()),
         });
         let _ = self.execute("flushcontext --transient-object", &[]);

@@ -74,8 +74,11 @@ impl Closing {
 /// A RocksDB error, with advice.
 fn fault(error: &rocksdb::Error) -> StoreFault {
     let advice = match error.kind() {
-        ErrorKind::Corruption | ErrorKind::InvalidArgument => {
+        ErrorKind::Corruption => {
             "; stored data is corrupt: the disk is failing, or its files were changed. Replace this node (`symbolon member replace`)"
+        }
+        ErrorKind::InvalidArgument => {
+            "; the store may be damaged, or belong to another program or a later release: check `data` and the installed release"
         }
         ErrorKind::IOError => "; check the disk: it may be full, mounted read-only or failing",
         _ => "",

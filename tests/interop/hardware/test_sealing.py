@@ -30,7 +30,8 @@ def refuses(cause, directory, *args):
     done = symbolond(*args, check=False)
     assert done.returncode == 1 and cause in done.stderr, done.stderr
     assert PIN not in done.stderr
-    assert snapshot(directory) == before
+    after = snapshot(directory)
+    assert all(after.get(name) == before.get(name) for name in {*before, *after} if "pin-refused" not in name)
 
 
 def test_a_node_signs_under_every_seal_in_turn(own_cluster, config, token, start_tpm, tmp_path):
@@ -53,7 +54,7 @@ def test_a_node_signs_under_every_seal_in_turn(own_cluster, config, token, start
         after = snapshot(node)
         assert [name for name in after if name.startswith("seal") or "migrating" in name] == [file]
         assert after[file] != before.get(file)
-        assert (seed in after["identity"].decode()) == (file in ("seal.key", "seal.params"))
+        assert (seed in after["identity"].decode()) == (file == "seal.key")
         assert "# rack 7" in config.read_text() and "every_seconds = 61" in config.read_text()
         own_cluster.start(1)
         eventually(lambda: own_cluster.cli("sign", "all", "-", input="message"), despite=AssertionError)
