@@ -97,7 +97,8 @@ pub fn plan(
     finish(roster, spares, threshold)
 }
 
-/// The plan for a new version of a key: like the version before, with the other members as spares.
+/// The plan for a new version of a key: like the version before, with the other members as spares. They also take the
+/// places of holders that have left the cluster.
 ///
 /// # Errors
 /// `invalid_argument` when the options do not fit the cluster.
@@ -112,9 +113,11 @@ pub fn plan_like(
         return plan_move(before, members, options);
     }
     let others = members.iter().filter(|(node, _)| !before.roster.contains(node));
-    let mut spares = ordered(key, others, reachable);
-    spares.truncate(limits::SPARES);
-    finish(before.roster.clone(), spares, Some(options.threshold.unwrap_or(before.threshold.get())))
+    let mut others = ordered(key, others, reachable).into_iter();
+    let roster =
+        before.roster.iter().filter_map(|node| if members.contains_key(node) { Some(*node) } else { others.next() });
+    let roster = roster.collect();
+    finish(roster, others.take(limits::SPARES).collect(), Some(options.threshold.unwrap_or(before.threshold.get())))
 }
 
 /// The plan for moving the shares of a version: to the roster that is named, else to the one that it has. Without spares.
@@ -298,6 +301,15 @@ mod tests {
         let (members, none) = (genesis().members, BTreeSet::new());
         let plan = plan_like(&before, &name("release"), &members, &PlanOptions::default(), &none).unwrap();
         assert_eq!((plan.roster, plan.spares, plan.threshold.get()), (nodes(&[2, 3]), nodes(&[1]), 2));
+        let with_departed = Holders { roster: nodes(&[9, 3]), ..before.clone() };
+        let plan = plan_like(
+            &with_departed,
+            &name("release"),
+            &members,
+            &PlanOptions::default(),
+            &nodes(&[2]).into_iter().collect(),
+        );
+        assert_eq!(plan.map(|plan| (plan.roster, plan.spares)), Ok((nodes(&[2, 3]), nodes(&[1]))));
         let three = PlanOptions {
             threshold: Some(3),
             roster: vec![name("node1"), name("node2"), name("node3")],

@@ -6,19 +6,20 @@ use std::time::{Duration, Instant};
 
 use symbolon_client::degraded::awaited;
 use symbolon_client::roster::{self, Holders};
-use symbolon_client::{Client, Error, MembershipChange, Name, PlanOptions, ShareMove, deletion};
+use symbolon_client::{Client, Error, MembershipChange, Name, PlanOptions, Proposal, ShareMove, deletion};
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::genesis::Member;
 use symbolon_protocol::id::{KeyVersion, NodeId, Threshold};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::purpose::KeyPurpose;
-use symbolon_protocol::request::RosterPlan;
+use symbolon_protocol::request::{Action, RosterPlan, VersionSelector};
+use symbolon_protocol::state::proposals::ProposalState;
 use symbolon_protocol::state::view::{MemberView, VersionView};
 
 use super::context::{Context, node_names, versioned};
-use super::keys;
 use super::member::{Limit, leave};
 use super::out::{Done, Stop, usage};
+use super::{approvers, keys};
 
 /// All keys are looked through again after so long: one may have been made with the node meanwhile.
 const AGAIN: Duration = Duration::from_secs(5);
@@ -54,24 +55,48 @@ impl Drain<'_> {
         }
     }
 
-    /// Moves the shares of every key version that has the node in its roster. One that fails does not stop the others.
+    /// Reshares every key version that has the node in its roster. One that fails or waits does not stop the others.
     pub(super) async fn move_shares(&self) -> Done {
-        let mut failed = Vec::new();
-        for (key, version) in self.survey().await? {
-            match self.move_version(&key, version).await {
+        let (versions, proposed) = (self.survey().await?, self.waiting_proposals().await);
+        let mut left = Vec::new();
+        for (key, version) in versions {
+            let is_about = |proposal: &&Proposal| {
+                proposal.view.key.as_ref() == Some(&key) && proposal.body.version == VersionSelector::Number(version)
+            };
+            let moved = match proposed.iter().find(is_about) {
+                Some(Proposal { digest, .. }) => {
+                    let refusal = Refusal::new(
+                        ErrorCode::ApprovalNeeded,
+                        format!("this waits for approvals, as proposal {digest}"),
+                    );
+                    Err(approvers::with_proposals(refusal, &[*digest]).into())
+                }
+                None => self.move_version(&key, version).await,
+            };
+            match moved {
                 Err(Stop::Error(error)) if concerns_one_key(error.code()) && !error.may_take_effect() => {
-                    failed.push(format!("{}: {}", versioned(&key, version), error.message()));
+                    left.push((versioned(&key, version), *error));
                 }
                 done => done?,
             }
         }
-        if failed.is_empty() {
+        if left.is_empty() {
             return Ok(());
         }
-        let message = format!("resharing failed for some keys: {}", failed.join("; "));
-        let refusal = Refusal::new(ErrorCode::RosterUnreachable, message).with("keys", Detail::List(failed));
-        let hint = "fix the reported problem and run the same command again; completed resharings are kept";
-        Err(Error::from(refusal).with_hint(hint).into())
+        let approvals =
+            self.waiting_proposals().await.into_iter().flat_map(|proposal| proposal.view.approvals).collect();
+        approvers::warn_of_small_groups(self.context, self.client, &approvals, "this resharing").await;
+        Err(unfinished(&left).into())
+    }
+
+    /// The resharings away from the node that wait for approval, so that a second run does not propose them again.
+    async fn waiting_proposals(&self) -> Vec<Proposal> {
+        let mut proposals = self.client.proposals().await.unwrap_or_default();
+        proposals.retain(|Proposal { body, view, .. }| {
+            let is_away = matches!(&body.action, Action::ReshareKey { plan, .. } if !plan.roster.contains(&self.from));
+            is_away && view.state == ProposalState::Waiting
+        });
+        proposals
     }
 
     /// What has to be moved. When the node could not leave all the same, that is said before anything is moved.
@@ -211,15 +236,26 @@ impl Drain<'_> {
 
 /// Whether the next key may fare better.
 const fn concerns_one_key(code: ErrorCode) -> bool {
-    !matches!(
-        code,
-        ErrorCode::ApprovalNeeded
-            | ErrorCode::SecondFactorNeeded
-            | ErrorCode::PermissionDenied
-            | ErrorCode::Unreachable
-            | ErrorCode::NoQuorum
-            | ErrorCode::DeadlineExceeded
-    )
+    !matches!(code, ErrorCode::Unreachable | ErrorCode::NoQuorum | ErrorCode::DeadlineExceeded)
+}
+
+/// The error that lists the versions that were not reshared. A missing permission or approval determines its code.
+fn unfinished(left: &[(String, Error)]) -> Error {
+    let is_about_rights = |code: &ErrorCode| {
+        matches!(code, ErrorCode::ApprovalNeeded | ErrorCode::SecondFactorNeeded | ErrorCode::PermissionDenied)
+    };
+    let code = left.iter().map(|(_, error)| error.code()).find(is_about_rights).unwrap_or(ErrorCode::RosterUnreachable);
+    let proposals = Vec::from_iter(left.iter().filter_map(|(_, error)| error.proposal()));
+    let lines = Vec::from_iter(left.iter().map(|(version, error)| format!("{version}: {}", error.message())));
+    let (what, step) = match proposals.len() == left.len() {
+        true => ("resharing waits for some keys", "have each proposal approved with `symbolon approval approve`,"),
+        false => ("resharing failed for some keys", "fix the reported problem"),
+    };
+    let more = lines.len().checked_sub(NAMED + 1).map(|more| format!("and {} more", more + 1));
+    let shown = Vec::from_iter(lines.iter().take(NAMED).cloned().chain(more)).join("; ");
+    let refusal = Refusal::new(code, format!("{what}: {shown}")).with("keys", Detail::List(lines));
+    let hint = format!("{step} and run the same command again; all other keys are reshared");
+    Error::from(approvers::with_proposals(refusal, &proposals)).with_hint(hint)
 }
 
 /// Refuses to let a node leave with its shares where it answers or a key would end with it, unless its name is confirmed.

@@ -151,7 +151,7 @@ impl Entry {
             Some(out) => {
                 out.write(ticket.as_bytes())?;
                 context.out.note(&format!(
-                    "start the node with `symbolond run --config FILE --ticket {}`",
+                    "start the node with `symbolond join --dir DIR --ticket {} --start GENESIS`",
                     escape::shell(&out.path)
                 ));
             }

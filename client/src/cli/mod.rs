@@ -1,6 +1,7 @@
 //! The command line: arguments here, one file per group of verbs.
 
 mod approvals;
+mod approvers;
 mod audit;
 mod backup;
 mod bench;
@@ -43,6 +44,7 @@ mod policies;
 mod profile;
 mod report;
 mod revocations;
+mod roles;
 mod rotation;
 mod schedule;
 mod secrets;
@@ -52,6 +54,7 @@ mod shares;
 mod sign;
 mod status;
 mod tenants;
+mod usage_logs;
 mod verify;
 
 use std::future::Future;

@@ -179,7 +179,10 @@ fn finish(context: &Context, args: &Args, document: &impl serde::Serialize) -> D
 /// What was refused, in one table: the history has what was ordered, the usage log of each node what it decided by itself.
 async fn refused(context: &Context, client: &Client, args: &Args) -> Done {
     if args.follow {
-        return usage("cannot follow refusals on all nodes at once", "name one node with --node NODE");
+        return usage(
+            "cannot follow refusals on all nodes at once",
+            "name one node with --node NODE, or use `symbolon audit follow`",
+        );
     }
     let (ordered, _) = newest::<LogLine>(client, args).await?;
     let ordered =
@@ -238,10 +241,20 @@ async fn shown<L: Line>(context: &Context, client: &Client, args: &Args) -> Done
     if is_json {
         lines.iter().try_for_each(|line| context.out.json(&line.json(client)))?;
     }
+    let mut is_failing = false;
     loop {
         tokio::time::sleep(LOOK).await;
         let page = Page { from: end, down: false, limit: limits::PAGE_ITEMS };
-        let (page, next, size) = L::page(client, args, page).await?;
+        let (page, next, size) = match L::page(client, args, page).await {
+            Err(Stop::Error(error)) if error.is_retryable() => {
+                if !std::mem::replace(&mut is_failing, true) {
+                    context.out.warn_now(&format!("{}; trying again", error.message()));
+                }
+                continue;
+            }
+            read => read?,
+        };
+        is_failing = false;
         for line in &page {
             if is_json {
                 context.out.json(&line.json(client))?;

@@ -64,6 +64,8 @@ pub(crate) struct Log {
 /// A record of a usage log.
 #[derive(Debug, Serialize)]
 pub(crate) struct UsageEntry {
+    /// The node whose log has it.
+    pub(crate) node: String,
     pub(crate) number: u64,
     pub(crate) time: String,
     pub(crate) request_id: String,
@@ -81,6 +83,7 @@ impl UsageEntry {
     pub(crate) fn new(nodes: &Client, line: &UsageLine) -> Self {
         let view = &line.view;
         Self {
+            node: nodes.node_name(view.node),
             number: line.sequence,
             time: rfc3339(view.time_ms),
             request_id: view.request.to_string(),

@@ -1,8 +1,8 @@
 //! `symbolon monitor`: feeds the nodes' usage logs to a detector, and its findings to standard output, metrics and a webhook.
 
 mod detector;
-mod logs;
 mod metrics;
+mod requests;
 mod state;
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "tests")]
@@ -19,19 +19,17 @@ use symbolon_protocol::error::{ErrorCode, Fault};
 use symbolon_protocol::state::log_key::LOG_KEY;
 
 use self::detector::{CAPACITY, Kind, Thresholds, Use};
-use self::logs::Logs;
 use self::metrics::Metrics;
+use self::requests::Requests;
 use self::state::State;
-use self::webhook::Webhook;
+use self::webhook::{Queued, Webhook};
 use super::context::Context;
 use super::out::{Done, Out, Stop};
+use super::outputs::Output;
 use super::parse::{self, When};
+use super::usage_logs::{DEADLINE, Item, Logs, POLL_INTERVAL};
 
-/// Short, because a silent node holds up the others.
-const DEADLINE: Duration = Duration::from_secs(3);
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const SAVE_INTERVAL: Duration = Duration::from_secs(30);
-const MEMBERSHIP_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("start").args(["since", "state"]).multiple(true))]
@@ -43,7 +41,7 @@ pub(crate) struct Args {
     /// Stop at the end of the logs; exit 5 if anything was reported, and 4 if a node could not be read
     #[arg(long, requires = "start")]
     once: bool,
-    /// Save the baseline in this file, and resume where the last run stopped
+    /// Save the baseline and the webhook's queue in this file, and resume where the last run stopped
     #[arg(long, value_name = "FILE")]
     state: Option<PathBuf>,
     /// Number of past records to read from each node at the start
@@ -94,34 +92,32 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
     if args.since.is_some() && !state.cursors.is_empty() {
         context.out.note("--since applies to the first run only; resuming from --state");
     }
-    let webhook = args.webhook.start(&context.out, &metrics)?;
+    let webhook = args.webhook.start(&context.out, &metrics, &state.undelivered)?;
     if let Some(address) = &args.metrics {
         metrics.listen(address).await?;
     }
-    let mut logs = Logs::new(state.cursors.clone(), args.history);
+    let mut logs = Logs::new(state.cursors.clone(), Some(args.history));
     let mut monitor = Monitor { out: &context.out, client, thresholds: &args.thresholds, state, metrics, webhook };
-    let (mut saved, mut listed) = (None::<Instant>, None::<Instant>);
+    let (mut requests, mut saved) = (Requests::default(), None::<Instant>);
     loop {
-        if listed.is_none_or(|at| at.elapsed() >= MEMBERSHIP_INTERVAL) {
-            // Teaches the client of new members. An outage shows when the logs are read.
-            let _ = monitor.client.list_members().await;
-            listed = Some(Instant::now());
-        }
         let mut has_news = false;
-        for line in logs.next(&monitor.client).await {
-            has_news |= monitor.examine(&line).await?;
+        for item in logs.next(&monitor.client, monitor.out).await? {
+            match item {
+                Item::Record(line) if requests.is_new(&line) => has_news |= monitor.examine(&line).await?,
+                Item::Record(_) => {}
+                Item::Gap(gap) => monitor.out.warn_now(&gap.to_string()),
+            }
         }
-        monitor.note_health(&logs)?;
+        monitor.note_health(&logs);
         let is_done = args.once && logs.is_caught_up();
-        if let Some(file) =
-            file.as_ref().filter(|_| has_news || is_done || saved.is_none_or(|at| at.elapsed() >= SAVE_INTERVAL))
-        {
-            monitor.state.cursors.extend(logs.cursors());
-            file.write_private(&monitor.state.to_bytes())?;
+        has_news |= monitor.webhook.as_ref().is_some_and(|webhook| webhook.undelivered() != monitor.state.undelivered);
+        if has_news || is_done || saved.is_none_or(|at| at.elapsed() >= SAVE_INTERVAL) {
+            monitor.state.cursors = logs.cursors();
+            monitor.save(file.as_ref())?;
             saved = Some(Instant::now());
         }
         if is_done {
-            return monitor.finish().await;
+            return monitor.finish(file.as_ref()).await;
         }
         if logs.is_caught_up() {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -179,7 +175,8 @@ impl Monitor<'_> {
         };
         *self.metrics.counts().anomalies.entry(kind).or_default() += 1;
         if let Some(webhook) = &self.webhook
-            && !webhook.send(anomaly.id.clone(), serde_json::to_string(&anomaly).unwrap_or_default())
+            && !webhook
+                .send(Queued { id: anomaly.id.clone(), body: serde_json::to_string(&anomaly).unwrap_or_default() })
         {
             self.out.warn_now(&format!("anomaly {} was not delivered: the webhook's queue is full", anomaly.id));
         }
@@ -190,32 +187,26 @@ impl Monitor<'_> {
         self.out.line(&format!("{time}  {kind}  client {client}  key {}  {reason}", key.unwrap_or("-")))
     }
 
-    /// Says when a node stops answering. Fails if every node that answers refuses this client.
-    fn note_health(&self, logs: &Logs) -> Done {
-        let is_denied = |code| {
-            matches!(code, ErrorCode::PermissionDenied | ErrorCode::UnknownClient | ErrorCode::SecondFactorNeeded)
-        };
-        let errors: Option<Vec<_>> = logs.health().map(|(_, error)| error).collect();
-        if let Some(error) = errors.into_iter().flatten().find(|error| is_denied(error.code())) {
-            return Err(error.clone().into());
+    fn save(&mut self, file: Option<&Output>) -> Done {
+        if let Some(webhook) = &self.webhook {
+            self.state.undelivered = webhook.undelivered();
         }
+        file.map_or(Ok(()), |file| file.write_private(&self.state.to_bytes()))
+    }
+
+    fn note_health(&self, logs: &Logs) {
         let mut counts = self.metrics.counts();
-        for (node, error) in logs.health() {
-            if let Some(error) = error.filter(|_| counts.is_readable.get(node.as_str()) != Some(&false)) {
-                self.out.warn_now(&format!("cannot read the usage log of {node}: {}", error.message()));
-            }
-        }
         counts.is_readable = logs.health().map(|(node, error)| (node.to_string(), error.is_none())).collect();
         if !counts.is_following && logs.is_caught_up() && logs.health().any(|(_, error)| error.is_none()) {
             counts.is_following = true;
             self.out.note(&format!("read the usage logs to their end: {} requests", counts.records));
         }
-        Ok(())
     }
 
-    async fn finish(self) -> Done {
-        if let Some(webhook) = self.webhook {
-            webhook.finish().await;
+    async fn finish(mut self, file: Option<&Output>) -> Done {
+        if let Some(webhook) = &self.webhook {
+            webhook.drain().await;
+            self.save(file)?;
         }
         let counts = self.metrics.counts();
         match (counts.anomalies.is_empty(), counts.is_readable.values().all(|is| *is)) {

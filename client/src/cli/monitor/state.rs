@@ -3,17 +3,14 @@
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
-use symbolon_client::Error;
-use symbolon_files::input;
-use symbolon_protocol::error::ErrorCode;
 
 use super::detector::Detector;
-use super::logs::Cursors;
-use crate::cli::files;
+use super::webhook::Queued;
 use crate::cli::out::Done;
+use crate::cli::usage_logs::{Cursors, SavedKind};
 
-const FORMAT: &str = "symbolon-monitor-v1";
-const FILE_BYTES: usize = 512 << 20;
+const KIND: SavedKind =
+    SavedKind { format: "symbolon-monitor-v1", name: "a state file of `symbolon monitor`", flag: "--state" };
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct State {
@@ -23,35 +20,23 @@ pub(super) struct State {
     pub(super) report_from_ms: u64,
     pub(super) cursors: Cursors,
     pub(super) detector: Detector,
+    /// The webhook's queue.
+    #[serde(default)]
+    pub(super) undelivered: Vec<Queued>,
 }
 
 impl State {
     /// A new state if there is no such file.
     pub(super) fn load(path: Option<&Path>, cluster_id: String, report_from_ms: u64) -> Done<Self> {
-        let Some(path) = path.filter(|path| path.exists()) else {
-            let format = FORMAT.to_owned();
-            return Ok(Self {
-                format,
-                cluster_id,
-                report_from_ms,
-                cursors: Cursors::new(),
-                detector: Detector::default(),
-            });
-        };
-        let bytes = input::read(path, FILE_BYTES).map_err(files::refused(ErrorCode::LocalFile, path))?;
-        let problem = match serde_json::from_slice::<Self>(&bytes) {
-            Ok(state) if state.format == FORMAT && state.cluster_id == cluster_id => return Ok(state),
-            Ok(state) if state.format == FORMAT => "is the state of another cluster's monitor".to_owned(),
-            Ok(_) => "is not a state file of this release".to_owned(),
-            Err(error) => format!(
-                "is not a state file of `symbolon monitor`: see line {}, column {}",
-                error.line(),
-                error.column()
-            ),
-        };
-        Err(Error::new(ErrorCode::LocalFile, format!("{} {problem}", path.display()))
-            .with_hint("give --state a new file")
-            .into())
+        let saved = path.map(|path| KIND.load(path, &cluster_id)).transpose()?.flatten();
+        Ok(saved.unwrap_or_else(|| Self {
+            format: KIND.format.to_owned(),
+            cluster_id,
+            report_from_ms,
+            cursors: Cursors::new(),
+            detector: Detector::default(),
+            undelivered: Vec::new(),
+        }))
     }
 
     pub(super) fn to_bytes(&self) -> Vec<u8> {

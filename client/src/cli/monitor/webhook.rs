@@ -1,15 +1,16 @@
 //! Sends anomalies to a webhook in the background, signed as Standard Webhooks.
 
+use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use symbolon_client::{Error, now_ms};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::events::webhook::{ID, Message, SIGNATURE, Secret, TIMESTAMP};
 use symbolon_rpc::http::post::{Receiver, ReceiverError};
-use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use zeroize::Zeroizing;
 
@@ -36,10 +37,15 @@ pub(super) struct Args {
     webhook_ca_file: Option<PathBuf>,
 }
 
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Queued {
+    pub(super) id: String,
+    pub(super) body: String,
+}
+
 pub(super) struct Webhook {
-    /// Ids and bodies.
-    queue: mpsc::Sender<(String, String)>,
-    sender: JoinHandle<()>,
+    /// An anomaly stays at the front until it is delivered or dropped.
+    queue: watch::Sender<VecDeque<Queued>>,
     metrics: Metrics,
 }
 
@@ -48,7 +54,7 @@ impl Args {
         [&self.webhook_url_file, &self.webhook_secret_file, &self.webhook_ca_file].into_iter().flatten()
     }
 
-    pub(super) fn start(&self, out: &Arc<Out>, metrics: &Metrics) -> Done<Option<Webhook>> {
+    pub(super) fn start(&self, out: &Arc<Out>, metrics: &Metrics, undelivered: &[Queued]) -> Done<Option<Webhook>> {
         let Some(path) = &self.webhook_url_file else { return Ok(None) };
         let url = Zeroizing::new(files::read_lines(path, ErrorCode::LocalFile)?);
         let receiver = Receiver::parse(url.trim(), self.webhook_ca_file.as_deref(), false).map_err(|error| {
@@ -63,10 +69,13 @@ impl Args {
         if secrets.as_ref().is_some_and(Vec::is_empty) {
             return fail(ErrorCode::LocalFile, "the file of --webhook-secret-file has no secret");
         }
-        let ((queue, mut waiting), out, counted) =
-            (mpsc::channel::<(String, String)>(QUEUE), Arc::clone(out), metrics.clone());
-        let sender = tokio::spawn(async move {
-            while let Some((id, body)) = waiting.recv().await {
+        let queue = watch::Sender::new(VecDeque::from(undelivered.to_vec()));
+        let (shared, out, counted) = (queue.clone(), Arc::clone(out), metrics.clone());
+        tokio::spawn(async move {
+            let mut changes = shared.subscribe();
+            while let Ok(Some(Queued { id, body })) =
+                changes.wait_for(|queue| !queue.is_empty()).await.map(|queue| queue.front().cloned())
+            {
                 match deliver(&receiver, secrets.as_deref(), &id, &body).await {
                     Ok(()) => counted.counts().delivered += 1,
                     Err(why) => {
@@ -74,22 +83,31 @@ impl Args {
                         out.warn_now(&format!("anomaly {id} was not delivered: {why}"));
                     }
                 }
+                shared.send_modify(|queue| _ = queue.pop_front());
             }
         });
-        Ok(Some(Webhook { queue, sender, metrics: metrics.clone() }))
+        Ok(Some(Webhook { queue, metrics: metrics.clone() }))
     }
 }
 
 impl Webhook {
     /// A slow receiver must not hold up detection, so a full queue drops the anomaly. Returns whether it was queued.
-    pub(super) fn send(&self, id: String, body: String) -> bool {
-        self.queue.try_send((id, body)).inspect_err(|_| self.metrics.counts().dropped += 1).is_ok()
+    pub(super) fn send(&self, anomaly: Queued) -> bool {
+        if self.queue.borrow().len() >= QUEUE {
+            self.metrics.counts().dropped += 1;
+            return false;
+        }
+        self.queue.send_modify(|queue| queue.push_back(anomaly));
+        true
+    }
+
+    pub(super) fn undelivered(&self) -> Vec<Queued> {
+        self.queue.borrow().iter().cloned().collect()
     }
 
     /// Waits for the queue to empty.
-    pub(super) async fn finish(self) {
-        drop(self.queue);
-        let _ = self.sender.await;
+    pub(super) async fn drain(&self) {
+        let _ = self.queue.subscribe().wait_for(VecDeque::is_empty).await;
     }
 }
 
