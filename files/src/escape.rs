@@ -23,6 +23,12 @@ fn replace_invisible(text: &str, keep: &[char], escape: fn(char) -> String) -> S
     safe
 }
 
+/// Splits text at its backticks, and says of each part whether it stood between two. An unpaired one stays text.
+pub fn code_spans(text: &str) -> impl Iterator<Item = (bool, &str)> {
+    let parts = text.matches('`').count() / 2 * 2 + 1;
+    [false, true].into_iter().cycle().zip(text.splitn(parts, '`'))
+}
+
 /// Text on one line, with invisible characters as escapes such as `\n` and `\u{202e}`.
 #[must_use]
 pub fn line(text: &str) -> String {

@@ -8,7 +8,7 @@ use symbolon_protocol::date::rfc3339;
 use symbolon_protocol::events::question::Filter as EventFilter;
 use symbolon_protocol::events::{Event, Severity};
 
-use super::page::{Cell, Page, Query, Section, Tone, code, date, key_link, list, optional, text};
+use super::page::{Cell, Page, Query, Section, Tone, code, date, key_link, list, optional, text, version_ranges};
 
 const ROWS: u32 = 100;
 const KEYS_EXAMINED: usize = 1_024;
@@ -58,7 +58,7 @@ fn unsaved_keys(BackupStatus { overview, exposures, .. }: &BackupStatus) -> Sect
             _ if key.inclusion.from_ms.is_some() => "symbolon backup run --dir DIR".to_owned(),
             _ => format!("symbolon backup include {}", key.name),
         };
-        [key_link(&key.name), list(&key.unsaved), code(step)]
+        [key_link(&key.name), text(version_ranges(key.unsaved.iter().copied())), code(step)]
     });
     let is_partial = overview.next.is_some() || unsaved.len() > ROWS as usize;
     let empty =

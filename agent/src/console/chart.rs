@@ -3,10 +3,11 @@
 use std::ops::Range;
 
 use symbolon_protocol::date::rfc3339;
+use symbolon_protocol::readiness::span;
 
-const BARS: u64 = 48;
+const BARS: u64 = 24;
 /// In the units of the template's `viewBox`.
-const BAR_WIDTH: u64 = 20;
+const BAR_WIDTH: u64 = 40;
 const HEIGHT: u64 = 100;
 
 pub(super) struct Chart {
@@ -14,6 +15,8 @@ pub(super) struct Chart {
     pub(super) from: String,
     pub(super) until: String,
     pub(super) summary: String,
+    /// What the full height stands for.
+    pub(super) scale: String,
 }
 
 /// Refusals are stacked on the granted requests.
@@ -26,19 +29,21 @@ pub(super) struct Bar {
 }
 
 impl Chart {
-    /// Of requests, each with its time and whether it was granted.
-    pub(super) fn new(period_ms: Range<u64>, requests: impl Iterator<Item = (u64, bool)>) -> Self {
+    /// Of times, each with its numbers of granted and refused requests.
+    pub(super) fn new(period_ms: Range<u64>, requests: impl Iterator<Item = (u64, u64, u64)>) -> Self {
         let step_ms = period_ms.end.saturating_sub(period_ms.start).div_ceil(BARS).max(1);
         let mut counts = std::collections::BTreeMap::<u64, (u64, u64)>::new();
-        for (time_ms, is_granted) in requests {
+        for (time_ms, more_granted, more_refused) in requests {
             let (granted, refused) =
                 counts.entry((time_ms.saturating_sub(period_ms.start) / step_ms).min(BARS - 1)).or_default();
-            *if is_granted { granted } else { refused } += 1;
+            // Nodes report these numbers, and the geometry must not overflow.
+            (*granted, *refused) =
+                (*granted + more_granted.min(u32::MAX.into()), *refused + more_refused.min(u32::MAX.into()));
         }
         let tallest = counts.values().map(|(granted, refused)| granted + refused).max().unwrap_or(0);
         let (granted, refused) = counts.values().fold((0, 0), |sum, bar| (sum.0 + bar.0, sum.1 + bar.1));
         // Rounded up, so that a single request shows; the two parts may thus exceed the scale by one.
-        let height = |count: u64| (count * (HEIGHT - 1)).div_ceil(tallest);
+        let height = |count: u64| (count * (HEIGHT - 1)).div_ceil(tallest.max(1));
         let bar = |(number, (granted, refused)): (u64, (u64, u64))| Bar {
             x: number * BAR_WIDTH,
             granted: height(granted),
@@ -48,12 +53,13 @@ impl Chart {
                 rfc3339(period_ms.start.saturating_add(number * step_ms))
             ),
         };
-        let summary = format!("{granted} granted, {refused} refused; the tallest bar is {tallest}");
+        let summary = format!("{granted} granted, {refused} refused");
         Self {
             bars: counts.into_iter().map(bar).collect(),
             from: rfc3339(period_ms.start),
             until: rfc3339(period_ms.end),
             summary,
+            scale: format!("{tallest} in {}", span(step_ms)),
         }
     }
 }
@@ -64,9 +70,9 @@ mod tests {
 
     #[test]
     fn bars_are_scaled_to_the_tallest_and_stay_inside() {
-        let chart = Chart::new(0..4_800, [(0, true), (99, true), (50, false), (100, true), (9_000, false)].into_iter());
+        let chart = Chart::new(0..2_400, [(0, 1, 0), (99, 1, 1), (100, 1, 0), (9_000, 0, 1)].into_iter());
         let bars: Vec<_> = chart.bars.iter().map(|bar| (bar.x, bar.granted, bar.refused)).collect();
-        assert_eq!(bars, [(0, 66, 33), (20, 33, 0), (940, 0, 33)]);
+        assert_eq!(bars, [(0, 66, 33), (40, 33, 0), (920, 0, 33)]);
         assert!(Chart::new(5..5, std::iter::empty()).bars.is_empty());
     }
 }

@@ -1,28 +1,24 @@
 //! The list of keys, and the page of one key.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use symbolon_client::{Client, Error, Name, VerifiedKey, now_ms};
-use symbolon_protocol::audit::event::Filter;
-use symbolon_protocol::date::{DAY_MS, rfc3339};
+use symbolon_client::{Client, Error, Health, Name, VerifiedKey};
+use symbolon_protocol::date::rfc3339;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::lifecycle::KeyState;
-use symbolon_protocol::readiness::span;
-use symbolon_protocol::state::view::{StatusView, VersionView};
+use symbolon_protocol::readiness::{Impact, span};
+use symbolon_protocol::state::view::VersionView;
 
-use super::chart::Chart;
+use super::key_access;
 use super::page::{self, Cell, Page, Query, Section, Tone, code, date, key_link, nodes, optional, text};
 
 const KEYS_SHOWN: u32 = 50;
 const VERSIONS_SHOWN: usize = 100;
-/// Pages of each node's usage log that a chart reads.
-const USAGE_PAGES: usize = 4;
+const ALIAS_PAGES: usize = 8;
 
-pub(super) async fn list(
-    client: &Client,
-    query: &Query,
-    status: impl Future<Output = Result<StatusView, Error>>,
-) -> Page {
+type Aliases = BTreeMap<Name, Vec<String>>;
+
+pub(super) async fn list(client: &Client, query: &Query, health: impl Future<Output = Result<Health, Error>>) -> Page {
     let read = async {
         let tag = query.parsed("tag", "NAME=VALUE", |tag| {
             tag.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned()))
@@ -36,10 +32,11 @@ pub(super) async fn list(
             )
             .await
     };
-    let (keys, status) = tokio::join!(read, status);
+    let (keys, health) = tokio::join!(read, health);
+    let aliases = aliases(client, keys.as_ref().map_or(&[], |page| &page.keys)).await;
     let sections = vec![Section::of("Keys", keys, |heading, page| {
-        let columns = &["Key", "Margin", "Kind", "State", "Version", "Class", "Expires", "Tags"];
-        let rows = page.keys.iter().map(|key| row(key, status.as_ref().ok()));
+        let columns = &["Key", "Margin", "Kind", "State", "Version", "Class", "Expires", "Aliases", "Tags"];
+        let rows = page.keys.iter().map(|key| row(key, health.as_ref().ok(), &aliases));
         let empty = if page.next.is_some() { "None so far." } else { "No key matches." };
         Section::table(heading, columns, rows, empty)
             .with(page.next.map(|after| query.link("Next page", "/keys", ("after", &after))))
@@ -54,21 +51,22 @@ fn just_before(name: &str) -> String {
     letters.chain(lower).chain(std::iter::repeat('z')).take(symbolon_protocol::limits::NAME_BYTES).collect()
 }
 
-fn row(key: &VerifiedKey, status: Option<&StatusView>) -> [Cell; 8] {
+fn row(key: &VerifiedKey, health: Option<&Health>, aliases: &Aliases) -> [Cell; 9] {
     let view = &key.view;
     let shown = view.current.and_then(|number| view.version(number)).or(view.latest());
     let in_use = view.versions.iter().filter(|version| key.purpose().maintains(version.state));
-    let worst = status.and_then(|status| {
-        in_use.min_by_key(|version| usable(version, status).checked_signed_diff(version.threshold.get()))
+    let worst = health.and_then(|health| {
+        in_use.min_by_key(|version| usable(version, health).checked_signed_diff(version.threshold.get()))
     });
     [
         key_link(&view.name),
-        worst.map_or_else(|| text("-"), |version| margin(version, status)),
+        worst.map_or_else(|| text("-"), |version| margin(version, health)),
         text(kind(key)),
         optional(shown.map(|version| version.state)),
         optional(shown.map(|version| version.number)),
         optional(view.policy.class),
         date(shown.and_then(|version| version.expires_ms)),
+        aliases_of(key, aliases),
         tags(key),
     ]
 }
@@ -81,25 +79,23 @@ fn tags(key: &VerifiedKey) -> Cell {
     page::list(key.view.tags.iter().map(|(name, value)| format!("{name}={value}")))
 }
 
-fn usable(version: &VersionView, status: &StatusView) -> usize {
+fn usable(version: &VersionView, Health { status, problems, .. }: &Health) -> usize {
     let holds = |node| {
         version.shares.as_ref().is_some_and(|shares| shares.holders.contains(&node) && !shares.stale.contains(&node))
     };
-    status.nodes.iter().filter(|node| node.reachable && holds(node.id)).count()
+    let is_stopped =
+        |node| problems.iter().any(|problem| (problem.node, problem.impact) == (Some(node), Impact::HolderStopped));
+    status.nodes.iter().filter(|node| node.reachable && holds(node.id) && !is_stopped(node.id)).count()
 }
 
-fn margin(version: &VersionView, status: Option<&StatusView>) -> Cell {
+fn margin(version: &VersionView, health: Option<&Health>) -> Cell {
     let has_shares = version.shares.is_some() && !matches!(version.state, KeyState::Destroying | KeyState::Destroyed);
-    status
+    health
         .filter(|_| has_shares)
-        .map_or_else(|| text("-"), |status| page::margin(usable(version, status), version.threshold.get()))
+        .map_or_else(|| text("-"), |health| page::margin(usable(version, health), version.threshold.get()))
 }
 
-pub(super) async fn one(
-    client: &Client,
-    query: &Query,
-    status: impl Future<Output = Result<StatusView, Error>>,
-) -> Page {
+pub(super) async fn one(client: &Client, query: &Query, health: impl Future<Output = Result<Health, Error>>) -> Page {
     let name = match query
         .name("name")
         .and_then(|name| name.ok_or_else(|| Error::new(ErrorCode::InvalidArgument, "no key is named")))
@@ -107,13 +103,24 @@ pub(super) async fn one(
         Ok(name) => name,
         Err(error) => return Page::new(client, "Key", vec![Section::of("Key", Err(error), |_, section| section)]),
     };
-    let (key, status, usage) = tokio::join!(client.peek_key(&name), status, usage(client, &name));
-    let versions = key.as_ref().ok().map(|key| versions(client, key, status.as_ref().ok()));
-    let sections = [Section::of("Rules", key, |heading, key| rules(heading, &key)), usage].into_iter().chain(versions);
-    Page::new(client, &format!("Key {name}"), sections.collect())
+    let (key, health) = tokio::join!(client.peek_key(&name), health);
+    let (title, health) = (format!("Key {name}"), health.ok());
+    let key = match key {
+        Ok(key) => key,
+        Err(error) => return Page::new(client, &title, vec![Section::of("Rules", Err(error), |_, section| section)]),
+    };
+    let has_counts = health.as_ref().is_none_or(|health| health.status.state_version >= 3);
+    let (aliases, permitted, usage, backup) = tokio::join!(
+        aliases(client, std::slice::from_ref(&key)),
+        key_access::permitted(client, &key),
+        key_access::usage(client, &key, has_counts),
+        key_access::backup(client, &key)
+    );
+    let sections = vec![rules(&key, &aliases), backup, usage, permitted, versions(client, &key, health.as_ref())];
+    Page::new(client, &title, sections)
 }
 
-fn rules(heading: &'static str, key: &VerifiedKey) -> Section {
+fn rules(key: &VerifiedKey, aliases: &Aliases) -> Section {
     let (view, every) = (&key.view, |ms: Option<u64>| optional(ms.map(span)));
     let (policy, name) = (&view.policy, view.name.as_str());
     let row = [
@@ -123,6 +130,7 @@ fn rules(heading: &'static str, key: &VerifiedKey) -> Section {
         every(policy.rotate_every_ms),
         every(policy.refresh_every_ms),
         text(&view.created_by),
+        aliases_of(key, aliases),
         tags(key),
     ];
     let schedules = view
@@ -132,8 +140,8 @@ fn rules(heading: &'static str, key: &VerifiedKey) -> Section {
     let public_key =
         view.current.and_then(|version| key.verifying_key(version)).filter(|_| !key.purpose().protects_data());
     Section::table(
-        heading,
-        &["Kind", "Signs", "Class", "Rotated every", "Refreshed every", "Created by", "Tags"],
+        "Rules",
+        &["Kind", "Signs", "Class", "Rotated every", "Refreshed every", "Created by", "Aliases", "Tags"],
         [row],
         "",
     )
@@ -142,40 +150,60 @@ fn rules(heading: &'static str, key: &VerifiedKey) -> Section {
     .with([text("Audit records").linked("/audit", [("key", name)]), text("Events").linked("/events", [("key", name)])])
 }
 
-fn versions(client: &Client, key: &VerifiedKey, status: Option<&StatusView>) -> Section {
-    let row = |version: &VersionView| {
-        let (shares, reason) = (version.shares.as_ref(), version.reason.as_ref().map(|reason| format!(": {reason}")));
-        [
-            text(version.number),
-            text(format!("{}{}", version.state, reason.unwrap_or_default())),
-            margin(version, status),
-            text(version.threshold.get()),
-            nodes(client, &version.roster),
-            nodes(client, shares.map_or(&[], |shares| &shares.stale)),
-            date(version.created_ms),
-            date(shares.map(|shares| shares.committed_ms)),
-            date(version.expires_ms),
-        ]
+/// Consecutive versions that differ only in their dates share a row, which has the earliest dates.
+fn versions(client: &Client, key: &VerifiedKey, health: Option<&Health>) -> Section {
+    let stale = |version: &VersionView| version.shares.as_ref().map(|shares| shares.stale.clone()).unwrap_or_default();
+    let is_like = |one: &VersionView, other: &VersionView| {
+        (one.state, &one.reason, one.threshold, &one.roster)
+            == (other.state, &other.reason, other.threshold, &other.roster)
+            && stale(one) == stale(other)
+            && health.is_none_or(|health| usable(one, health) == usable(other, health))
+    };
+    let row = |run: &[VersionView]| {
+        let first = run.first()?;
+        let reason = first.reason.as_ref().map(|reason| format!(": {reason}"));
+        Some([
+            text(page::version_ranges(run.iter().map(|version| version.number))),
+            text(format!("{}{}", first.state, reason.unwrap_or_default())),
+            margin(first, health),
+            text(first.threshold.get()),
+            nodes(client, &first.roster),
+            nodes(client, &stale(first)),
+            date(first.created_ms),
+            date(run.iter().filter_map(|version| Some(version.shares.as_ref()?.committed_ms)).min()),
+            date(run.iter().filter_map(|version| version.expires_ms).min()),
+        ])
     };
     let columns =
         &["Version", "State", "Margin", "Needed", "Holders", "Without a share", "Created", "Shares made", "Expires"];
-    let more = (key.view.versions.len() > VERSIONS_SHOWN).then(|| text("`symbolon key show` has the older versions."));
-    Section::table("Versions", columns, key.view.versions.iter().rev().take(VERSIONS_SHOWN).map(row), "It has none.")
+    let runs = Vec::from_iter(key.view.versions.chunk_by(is_like).rev());
+    let more = (runs.len() > VERSIONS_SHOWN).then(|| text("`symbolon key show` has the older versions."));
+    Section::table("Versions", columns, runs.into_iter().take(VERSIONS_SHOWN).filter_map(row), "It has none.")
         .with(more)
 }
 
-async fn usage(client: &Client, name: &Name) -> Section {
-    let filter = Filter { key: Some(name.clone()), since_ms: now_ms().saturating_sub(DAY_MS), ..Filter::default() };
-    Section::of("Usage", client.recent_uses(&filter, USAGE_PAGES).await, |heading, uses| {
-        let truncated = uses.truncated_at_ms.map(|_| text("The usage logs are too long to show a whole day."));
-        let unread = uses.unread.iter().map(|(node, _)| {
-            text(format!("{node} does not answer, so its records are not counted.")).toned(Tone::Warning)
-        });
-        let mut section = Section::new(heading).with(truncated).with(unread);
-        let requests = uses.lines.iter().map(|line| (line.view.time_ms, line.view.granted));
-        section.chart = Some(Chart::new(uses.truncated_at_ms.unwrap_or(filter.since_ms)..now_ms(), requests));
-        section
-    })
+/// The AWS aliases of those of these keys that were created through AWS's API, whose names say nothing.
+async fn aliases(client: &Client, keys: &[VerifiedKey]) -> Aliases {
+    let roots: BTreeSet<&str> =
+        keys.iter().filter_map(|key| Some(key.view.name.as_str().rsplit_once("aws/")?.0)).collect();
+    let mut aliases = Aliases::new();
+    for root in roots {
+        let (prefix, mut after) = (format!("{root}aws/alias/"), String::new());
+        for _ in 0..ALIAS_PAGES {
+            let Ok(page) = client.list_catalog(&prefix, &after).await else { break };
+            for entry in page.entries {
+                let alias = entry.name.as_str().strip_prefix(&prefix).map(|own| format!("alias/{own}"));
+                entry.target.into_iter().for_each(|key| aliases.entry(key).or_default().extend(alias.clone()));
+            }
+            let Some(next) = page.next else { break };
+            after = next.to_string();
+        }
+    }
+    aliases
+}
+
+fn aliases_of(key: &VerifiedKey, aliases: &Aliases) -> Cell {
+    page::list(aliases.get(&key.view.name).into_iter().flatten())
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 mod activity;
 mod chart;
+mod key_access;
 mod keys;
 mod overview;
 mod page;
@@ -14,10 +15,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures::FutureExt as _;
 use hyper::header::HeaderValue;
-use symbolon_client::{Client, Error};
+use symbolon_client::{Client, Error, Health};
 use symbolon_files::escape;
 use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::state::view::StatusView;
 use zeroize::Zeroizing;
 
 use self::page::{Page, Query};
@@ -78,10 +78,10 @@ impl http::Api for Api {
         let bearer = bearer.ok_or_else(|| Failure::new(401, "give a token as the password, with any user name"))?;
         let client = &bearer.backend.client().with_deadline(DEADLINE);
         let query = &Query::parse(request.uri().query().unwrap_or_default());
-        let status = client.node_status().shared();
-        let (page, status) = tokio::join!(page(client, request.path(), query, status.clone()), status);
+        let health = client.health().shared();
+        let (page, health) = tokio::join!(page(client, request.path(), query, health.clone()), health);
         let mut page = page.ok_or_else(|| Failure::new(404, "there is no such page"))?;
-        if page.verdict.is_none() && status.is_ok_and(|status| !status.causes().is_empty()) {
+        if page.verdict.is_none() && health.is_ok_and(|health| !health.status.causes().is_empty()) {
             page.notice =
                 Some("The node that answers is not ready, so this may be out of date. The overview says why.");
         }
@@ -97,12 +97,12 @@ async fn page(
     client: &Client,
     path: &str,
     query: &Query,
-    status: impl Future<Output = Result<StatusView, Error>>,
+    health: impl Future<Output = Result<Health, Error>>,
 ) -> Option<Page> {
     Some(match path {
-        "/" => overview::page(client).await,
-        "/keys" => keys::list(client, query, status).await,
-        "/key" => keys::one(client, query, status).await,
+        "/" => overview::page(client, health).await,
+        "/keys" => keys::list(client, query, health).await,
+        "/key" => keys::one(client, query, health).await,
         "/backups" => activity::backups(client).await,
         "/events" => activity::events(client, query).await,
         "/audit" => activity::audit(client, query).await,

@@ -1,6 +1,6 @@
 //! The first page: the verdict, margins, nodes, running operations and pending approvals.
 
-use symbolon_client::{Client, Error, Proposal};
+use symbolon_client::{Client, Error, Health, Proposal};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::request::Command;
 use symbolon_protocol::state::proposals::ProposalState;
@@ -11,16 +11,17 @@ use super::page::{Cell, Page, Section, Tone, code, date, key_link, list, margin,
 const KEYS_SHOWN: usize = 12;
 const OPERATIONS_SHOWN: u32 = 50;
 
-pub(super) async fn page(client: &Client) -> Page {
-    let (status, operations, proposals) =
-        tokio::join!(status(client), client.list_operations(&[], OPERATIONS_SHOWN), client.all_proposals());
-    let verdict = match &status {
-        Ok(status) => verdict(status),
+pub(super) async fn page(client: &Client, first: impl Future<Output = Result<Health, Error>>) -> Page {
+    let (health, operations, proposals) =
+        tokio::join!(health(client, first), client.list_operations(&[], OPERATIONS_SHOWN), client.all_proposals());
+    let verdict = match &health {
+        Ok(health) => verdict(health),
         Err(error) => (
             text(if error.is_retryable() { "No node answers" } else { "The status cannot be read" }).toned(Tone::Bad),
             vec![text(error.message())],
         ),
     };
+    let status = health.map(|health| health.status);
     let sections = vec![
         Section::of("Margins", status.as_ref().map_err(Error::clone), margins),
         Section::of("Nodes", status, |heading, status| members(heading, client, &status)),
@@ -36,19 +37,16 @@ pub(super) async fn page(client: &Client) -> Page {
 }
 
 /// The view of a ready node if there is one, since the first that answers may be cut off from the rest.
-async fn status(client: &Client) -> Result<StatusView, Error> {
-    let first = client.status().await?;
-    let mut status = if first.causes().is_empty() { first } else { ready_status(client).await.unwrap_or(first) };
-    client.discount_full_nodes(&mut status).await?;
-    Ok(status)
-}
-
-async fn ready_status(client: &Client) -> Option<StatusView> {
+async fn health(client: &Client, first: impl Future<Output = Result<Health, Error>>) -> Result<Health, Error> {
+    let (first, is_ready) = (first.await?, |health: &Health| health.status.causes().is_empty());
+    if is_ready(&first) {
+        return Ok(first);
+    }
     let handles: Vec<Client> = (0..client.members().members.len())
         .map(|node| client.starting_at(node).with_deadline(client.deadline() / 3))
         .collect();
-    let views = futures::future::join_all(handles.iter().map(Client::status)).await;
-    views.into_iter().flatten().find(|status| status.causes().is_empty())
+    let views = futures::future::join_all(handles.iter().map(Client::health)).await;
+    Ok(views.into_iter().flatten().find(is_ready).unwrap_or(first))
 }
 
 /// Whether a key's margin says anything: it has shares, and they are needed.
@@ -56,7 +54,7 @@ fn is_watched(key: &KeyStatus) -> bool {
     matches!(key.state, KeyState::Active | KeyState::Suspended | KeyState::Rotated)
 }
 
-fn verdict(status: &StatusView) -> (Cell, Vec<Cell>) {
+fn verdict(Health { status, problems, .. }: &Health) -> (Cell, Vec<Cell>) {
     let worst = status
         .keys
         .iter()
@@ -64,25 +62,18 @@ fn verdict(status: &StatusView) -> (Cell, Vec<Cell>) {
         .map(|key| margin(key.usable.len(), key.threshold.get()).tone)
         .max();
     let down: Vec<&str> = status.nodes.iter().filter(|node| !node.reachable).map(|node| node.name.as_str()).collect();
-    let blamed = status
-        .nodes
-        .iter()
-        .filter(|node| node.blamed.is_some())
-        .map(|node| format!("{} broke the signing protocol", node.name));
     let (headline, tone) = match worst {
         _ if !status.causes().is_empty() => ("The cluster cannot serve requests", Tone::Bad),
         Some(Tone::Bad) => ("Some keys cannot be used", Tone::Bad),
         Some(Tone::Warning) => ("Working, but some keys have no holder to spare", Tone::Warning),
-        _ if !down.is_empty() || blamed.clone().next().is_some() || !status.warnings.is_empty() => {
-            ("Working, with warnings", Tone::Warning)
-        }
+        _ if !down.is_empty() || !problems.is_empty() => ("Working, with warnings", Tone::Warning),
         _ => ("Healthy", Tone::Good),
     };
     let (all, more) = (status.nodes.len(), if status.all_counted { "" } else { "more than " });
     let plural = if status.key_count == 1 { "" } else { "s" };
     let summary = format!("{} of {all} nodes reachable, {more}{} key{plural}", all - down.len(), status.key_count);
     let unreachable = (!down.is_empty()).then(|| format!("Unreachable: {}", down.join(", ")));
-    let reasons = [summary].into_iter().chain(unreachable).chain(blamed).chain(status.warnings.iter().cloned());
+    let reasons = [summary].into_iter().chain(unreachable).chain(problems.iter().map(ToString::to_string));
     (text(headline).toned(tone), reasons.map(text).collect())
 }
 

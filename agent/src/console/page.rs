@@ -8,7 +8,7 @@ use symbolon_client::{Client, Error, Name, now_ms};
 use symbolon_files::escape;
 use symbolon_protocol::date::rfc3339;
 use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::id::NodeId;
+use symbolon_protocol::id::{KeyVersion, NodeId};
 
 use super::chart::Chart;
 
@@ -157,6 +157,16 @@ pub(super) fn date(ms: impl Into<Option<u64>>) -> Cell {
 pub(super) fn list(items: impl IntoIterator<Item = impl Display>) -> Cell {
     let items: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
     optional((!items.is_empty()).then(|| items.join(", ")))
+}
+
+/// Ascending versions, with consecutive ones as a range.
+pub(super) fn version_ranges(versions: impl IntoIterator<Item = KeyVersion>) -> String {
+    let numbers = Vec::from_iter(versions.into_iter().map(KeyVersion::get));
+    let ranges = numbers.chunk_by(|before, after| before.checked_add(1) == Some(*after)).map(|run| match run {
+        [first, .., last] => format!("{first}–{last}"),
+        _ => run.iter().map(u32::to_string).collect(),
+    });
+    Vec::from_iter(ranges).join(", ")
 }
 
 pub(super) fn nodes(client: &Client, nodes: &[NodeId]) -> Cell {

@@ -147,6 +147,14 @@ def test_a_link_leads_to_a_keys_versions_and_usage(browser, cluster):
     browser.reload_until(f"/key?name={key}", "3 granted, 1 refused")
     for bars in (".granted", ".refused"):
         assert browser.evaluate(f"[...document.querySelectorAll('{bars}')].some(bar => bar.getBBox().height > 0)")
+    uses = {row["Client"]: (row["Last day"], row["Last 30 days"]) for row in browser.rows("Usage")}
+    assert uses == {"admin": ("3", "3"), "onlooker": ("0, and 1 refused",) * 2}
+    assert browser.column("Client or login role", "Who may use it") == ["admin"]
+    assert f"symbolon backup include {key}" in browser.texts("code")
+    for _ in range(2):
+        cluster.cli("key", "rotate", key)
+    browser.open(f"/key?name={key}")
+    assert browser.column("Version", "Versions") == ["4", "1\u20133"]
     browser.click("Audit records")
     assert set(browser.column("On")) == {key}
 
