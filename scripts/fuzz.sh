@@ -13,11 +13,17 @@ fuzz() {
   scripts/tool.sh fuzz "$1" --fuzz-dir tests/fuzz --target-dir target/fuzz --sanitizer none --dev --features fuzz "${@:2}"
 }
 
-# Prints valid inputs in hexadecimal: frozen log records and their entries, or the payload vectors.
+# Prints valid inputs in hexadecimal: frozen log records and their entries, frozen files without header and checksum, or payloads.
 seeds() {
   case $1 in
     wire) tar -xOf tests/fixtures/log-v1.tar.gz --wildcards '*/log' | awk 'NR % 5 == 0 { print $2; print substr($2, 29) }' ;;
     checkpoint) printf 'example.org/log\n1\n%s\n' "$(head -c 32 /dev/zero | base64)" | basenc --base16 -w 1000 ;;
+    crl | csr | tls) sed -n "s/^$1 //p" tests/fuzz/seeds.txt ;;
+    backup)
+      for file in backup-v1:{keys.backup,alice.handover} folder-v1:./folder/state/00000000000000000034.full; do
+        tar -xOf "tests/fixtures/${file%:*}.tar.gz" "${file#*:}" | tail -n +2 | head -c -32 | basenc --base16 -w 0 && echo
+      done
+      ;;
     *) sed -n 's/.*"payload": "\(.*\)".*/\1/p' protocol/tests/vectors/payloads.json ;;
   esac
 }

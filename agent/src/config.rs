@@ -147,6 +147,14 @@ impl Settings {
         let invalid =
             |problem: &str| misconfigured(format!("{}: {problem}", show_path(path)), "correct the configuration file");
         settings.problem().map_or(Ok(()), |problem| Err(invalid(&problem)))?;
+        if let (Some(threshold), Some(holders)) = (settings.new_keys.threshold, settings.new_keys.holders)
+            && threshold > holders
+        {
+            tracing::warn!(
+                "{}: `threshold` {threshold} exceeds `holders` {holders}, so no key can be created",
+                show_path(path)
+            );
+        }
         let directory = path.parent().unwrap_or(Path::new(""));
         let tls = settings.tls.iter_mut().flat_map(|tls| [&mut tls.certificate, &mut tls.key]);
         let clients = settings.clients.iter_mut().flat_map(|client| {

@@ -25,6 +25,13 @@ token_file = "token"
 aws_credentials = "aws-credentials"
 "#;
 
+/// A value of `--host`.
+pub(crate) fn host(text: &str) -> Result<String, &'static str> {
+    let text = text.trim();
+    let is_valid = rustls::pki_types::ServerName::try_from(text.strip_prefix("*.").unwrap_or(text)).is_ok();
+    is_valid.then(|| text.to_owned()).ok_or("a DNS name or an IP address is expected, without a scheme or port")
+}
+
 /// Files that exist stay as they are, so it can run at every start.
 pub(crate) fn write(directory: &Path, hosts: &[String]) -> Result<(), Error> {
     let invalid =

@@ -95,7 +95,7 @@ struct Args {
     #[arg(long, value_name = "DIR", group = "task", conflicts_with_all = ["ssh", "vault", "aws", "gcp", "console", "kubernetes", "tls"])]
     init: Option<PathBuf>,
     /// A further name or address for the certificate of --init
-    #[arg(long = "host", value_name = "NAME", requires = "init")]
+    #[arg(long = "host", value_name = "NAME", requires = "init", value_delimiter = ',', value_parser = init::host)]
     hosts: Vec<String>,
     #[command(flatten)]
     connection: ConnectionArgs,

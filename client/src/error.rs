@@ -15,6 +15,7 @@ const PROPOSAL: &str = "proposal";
 
 const UNKNOWN_HINT: &str =
     "the request may still take effect: look before you repeat it (`symbolon key show`, `client list`, `member list`)";
+const UPGRADE_HINT: &str = "install this release on every node, raise the state version, and repeat the command";
 const COMMITTED_HINT: &str = "the change stays in effect: do not repeat it before you have checked the current state";
 
 /// That the cluster keeps a request until others have approved it.
@@ -86,6 +87,8 @@ impl Error {
             (Some(Certainty::Unknown), _) => UNKNOWN_HINT,
             (_, Some(hint)) => hint,
             (Some(Certainty::Committed), None) => COMMITTED_HINT,
+            // No code tells a missing state version from a wrong argument.
+            _ if self.message().contains("`symbolon cluster upgrade") => UPGRADE_HINT,
             _ => self.code().row().hint,
         }
     }

@@ -91,7 +91,8 @@ impl WrappedKey {
         if self.context == expected.context {
             return Ok(());
         }
-        let names = escape::excerpt(&self.context.keys().map(String::as_str).collect::<Vec<_>>().join(", "));
+        let shown = |name: &String| if name.trim() == name { name.clone() } else { format!("{name:?}") };
+        let names = escape::excerpt(&self.context.keys().map(shown).collect::<Vec<_>>().join(", "));
         let hint = match self.context.is_empty() {
             true => "it has no context: leave out --context".to_owned(),
             false if self.context.keys().eq(expected.context.keys()) => {
@@ -121,7 +122,11 @@ impl FromStr for WrappedKey {
             return Err(Error::new(ErrorCode::VerificationFailed, message).with_hint(hint));
         };
         let parsed = rest.split_once(':').and_then(|(key, body)| Self::from_parts(key, &STANDARD.decode(body).ok()?));
-        parsed.ok_or_else(|| damaged("the wrapped data key is malformed"))
+        parsed.ok_or_else(|| match rest.contains(PREFIX) {
+            true => Error::new(ErrorCode::VerificationFailed, "these are several wrapped data keys")
+                .with_hint("give one at a time"),
+            false => damaged("the wrapped data key is malformed"),
+        })
     }
 }
 

@@ -22,10 +22,18 @@ fn describe(text: &str, error: &toml::de::Error) -> String {
     for integer in ["usize", "u64", "u32", "u16"] {
         problem = problem.replace(&format!("expected {integer}"), "expected a whole number without quotes or sign");
     }
+    problem = problem.replace("expected f64", "expected a number without quotes, unit or currency sign");
     let Some((before, after)) = error.span().and_then(|span| text.split_at_checked(span.start)) else {
         return excerpt(&problem);
     };
     let line = before.matches('\n').count() + 1;
+    if let Some(blank) = after
+        .lines()
+        .next()
+        .and_then(|rest| rest.chars().take_while(|c| !"\"'#".contains(*c)).find(|c| c.is_whitespace() && !c.is_ascii()))
+    {
+        return format!("line {line} has the invisible character U+{:04X}: replace it with a space", u32::from(blank));
+    }
     let Some((key, _)) = before.rsplit('\n').next().and_then(|start| start.split_once('=')) else {
         return format!("line {line}: {}", excerpt(&problem));
     };
@@ -33,6 +41,11 @@ fn describe(text: &str, error: &toml::de::Error) -> String {
     let is_bare = ["invalid float", "invalid boolean"].iter().any(|start| problem.starts_with(start));
     if is_bare && !after.starts_with(['"', '\'']) {
         "text must be in quotes; only numbers, dates, true and false go without".clone_into(&mut problem);
+    }
+    if problem.starts_with("string values must be quoted")
+        && after.trim_start_matches(['$', '€', '£']).starts_with(|c: char| c.is_ascii_digit())
+    {
+        "a number has no unit or currency sign, and text must be in quotes".clone_into(&mut problem);
     }
     format!("line {line}, key `{}`: {}", excerpt(key.trim()), excerpt(&problem))
 }

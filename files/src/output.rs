@@ -3,7 +3,7 @@
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, BufWriter, Read as _, Write};
 use std::os::fd::AsFd as _;
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
 use ed25519_dalek::pkcs8::PrivateKeyInfo;
@@ -53,7 +53,7 @@ impl FileId {
 
 /// A place that a result can be written to.
 #[derive(Debug, Clone)]
-pub struct Output(Target);
+pub struct Output(Target, Option<Replaced>);
 
 #[derive(Debug, Clone)]
 enum Target {
@@ -70,7 +70,7 @@ impl Output {
     /// # Errors
     /// When the path is a directory, holds a private key or a backup, or lies in a directory that is missing or read-only.
     pub fn new(path: &Path) -> io::Result<Self> {
-        let target = resolve(path)?;
+        let (target, mut replaced) = (resolve(path)?, None);
         if let Target::File(resolved) = &target {
             if holds_secret(path) || holds_secret(resolved) {
                 return Err(io::Error::other("it holds a private key or secret, which would be lost"));
@@ -78,9 +78,10 @@ impl Output {
             if holds_backup(resolved) {
                 return Err(io::Error::other("it holds a backup, which would be lost"));
             }
-            temporary(resolved, PRIVATE)?;
+            let own_uid = temporary(resolved, PRIVATE)?.as_file().metadata()?.uid();
+            replaced = Replaced::of(path, resolved, own_uid);
         }
-        Ok(Self(target))
+        Ok(Self(target, replaced))
     }
 
     /// Whether this is standard output, by any of its names.
@@ -99,12 +100,13 @@ impl Output {
         }
     }
 
-    /// Starts writing. A regular file keeps its old content until [`Writer::commit`].
+    /// Starts writing. A regular file keeps its old content until [`Writer::commit`], and then its owner, group and mode
+    /// if this user may set them.
     ///
     /// # Errors
     /// When the file cannot be opened.
     pub fn open(&self) -> io::Result<Writer> {
-        self.open_with(|path| fs::metadata(path).map_or(PUBLIC, |old| old.mode() & PUBLIC))
+        self.open_with(false)
     }
 
     /// As [`Output::open`], for a secret: a regular file gets mode 600, whatever it had.
@@ -112,15 +114,15 @@ impl Output {
     /// # Errors
     /// As [`Output::open`].
     pub fn open_private(&self) -> io::Result<Writer> {
-        self.open_with(|_| PRIVATE)
+        self.open_with(true)
     }
 
-    fn open_with(&self, mode: fn(&Path) -> u32) -> io::Result<Writer> {
+    fn open_with(&self, is_secret: bool) -> io::Result<Writer> {
         let (file, rename) = match &self.0 {
             Target::Stdout => (io::stdout().as_fd().try_clone_to_owned()?.into(), None),
             Target::Stream(path) => (OpenOptions::new().append(true).open(path)?, None),
             Target::File(path) => {
-                let (file, temporary) = temporary(path, mode(path))?.into_parts();
+                let (file, temporary) = replacement(path, self.1, is_secret)?.into_parts();
                 (file, Some((temporary, path.clone())))
             }
         };
@@ -256,6 +258,44 @@ fn holds_backup(path: &Path) -> bool {
 
 fn directory_of(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+/// The owner and mode of a file that an output replaces.
+#[derive(Debug, Clone, Copy)]
+struct Replaced {
+    uid: u32,
+    gid: u32,
+    mode: u32,
+    /// Whether another user may have put it there, or a link to it, in order to receive a secret.
+    may_be_planted: bool,
+}
+
+impl Replaced {
+    fn of(given: &Path, resolved: &Path, own_uid: u32) -> Option<Self> {
+        let old = fs::metadata(resolved).ok()?;
+        let is_planted = |entry: &Path| {
+            let is_shared = fs::metadata(directory_of(entry)).map_or(true, |directory| directory.mode() & 0o022 != 0);
+            is_shared && !fs::symlink_metadata(entry).is_ok_and(|found| [0, own_uid].contains(&found.uid()))
+        };
+        let may_be_planted = std::path::absolute(given)
+            .ok()?
+            .ancestors()
+            .chain(resolved.ancestors())
+            .filter(|entry| entry.parent().is_some())
+            .any(is_planted);
+        Some(Self { uid: old.uid(), gid: old.gid(), mode: old.mode() & 0o777, may_be_planted })
+    }
+}
+
+/// A temporary file with the owner of the file that it will replace, and with its mode unless it is for a secret.
+fn replacement(path: &Path, old: Option<Replaced>, is_secret: bool) -> io::Result<NamedTempFile> {
+    let mode = if is_secret { PRIVATE } else { old.map_or(PUBLIC, |old| old.mode) };
+    let new = temporary(path, mode & PUBLIC)?;
+    if old.is_some_and(|old| !(is_secret && old.may_be_planted) && fchown(&new, Some(old.uid), Some(old.gid)).is_ok()) {
+        // Some file systems have no modes.
+        let _ = new.as_file().set_permissions(Permissions::from_mode(mode));
+    }
+    Ok(new)
 }
 
 fn temporary(beside: &Path, mode: u32) -> io::Result<NamedTempFile> {

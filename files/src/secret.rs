@@ -12,7 +12,7 @@ pub const NO_SUCH_SECRET_FILE: &str =
 /// First line of an identity file.
 pub const IDENTITY_HEADER: &str = "symbolon-identity-v1";
 
-/// First line of a node's identity file under a hardware seal.
+/// First line of a node's identity file that is sealed.
 pub const SEALED_IDENTITY_HEADER: &str = "symbolon-sealed-identity-v1";
 
 /// Shortest run of hexadecimal or base64 characters that is treated as key material.
@@ -47,7 +47,8 @@ pub fn is_secret(path: &Path) -> bool {
     let is_bare_key = word.len() >= ENCODED_CHARS
         && word.chars().all(|c| is_encoded(c) || matches!(c, '\r' | '\n'))
         && !is_anchored(path);
-    contains_secret(&text) || is_bare_key
+    let is_aws_profile = text.to_ascii_lowercase().contains("aws_secret_access_key") && text.contains('=');
+    contains_secret(&text) || is_bare_key || is_aws_profile
 }
 
 /// A path for a message, or [`HIDDEN`] if it [is a secret](is_secret).

@@ -43,7 +43,24 @@ approach_snapshot() {
 take_snapshot() { while (($(applied) < due)); do add_entry; done; }
 install_snapshot() { timed 'an empty node, until it has the keys' wait_for 'node4 to catch up' 600 knows 4 last; }
 
+time_console() {
+  local address=127.0.0.1:$((BASE_PORT + 2)) page
+  "$BIN/symbolon-agent" --init "$WORK/kms" &>/dev/null
+  "$BIN/symbolon-agent" --console "$address" --token-file "$WORK/kms/token" 2>"$WORK/agent.log" &
+  RESTARTED+=($!)
+  wait_for 'the console' 30 curl -qsf --noproxy '*' -o /dev/null "http://$address/console.css"
+  for page in / /keys '/key?name=last'; do
+    timed "the console's $page" curl -qsSf --noproxy '*' --header @<(echo "Authorization: Bearer $(<"$WORK/kms/token")") "http://$address$page"
+  done
+}
+
+BASE_PORT=${BASE_PORT:-$(free_base_port 4)}
+METRICS=127.0.0.1:$((BASE_PORT + 1))
 start_cluster 4
+kill_node 2 TERM
+printf '\n[metrics]\nlisten = "%s"\n' "$METRICS" >>"$CLUSTER/node2/symbolond.toml"
+start_node 2
+wait_for 'node2 to be healthy' 60 is_healthy 2
 quietly key create first "${HOLDERS[@]}"
 quietly audit init "${HOLDERS[@]}"
 kill_node 4
@@ -56,6 +73,9 @@ timed 'key create' symbolon key create last "${HOLDERS[@]}"
 timed 'key show' symbolon key show last
 timed 'key list, a page of 100' symbolon key list --limit 100
 timed 'status' symbolon status
+timed 'status, again' symbolon status
+timed 'a scrape of the metrics' curl -qsSf --noproxy '*' "http://$METRICS/metrics"
+time_console
 symbolon bench audit
 
 signing 'signing with one key' 10 --key first

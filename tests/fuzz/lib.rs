@@ -5,11 +5,15 @@ use std::sync::LazyLock;
 
 use serde_json::Value;
 use symbolon_protocol::audit::Record;
+use symbolon_protocol::backup::archive::Archive;
+use symbolon_protocol::backup::file::File;
+use symbolon_protocol::backup::handover::{Handover, Invitation};
 use symbolon_protocol::blame::Proofs;
 use symbolon_protocol::certificate::{CertificateCore, KeyCertificate};
 use symbolon_protocol::entry::Entry;
 use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::id::{ClusterId, Digest, Epoch, KeyId, KeyVersion, Name, Threshold};
+use symbolon_protocol::internal::backup::{Dealings, Receipts, StateFile};
 use symbolon_protocol::membership::JoinTicket;
 use symbolon_protocol::payload::{
     CertificateKind, Checkpoint, ContentRule, Dsse, Jws, Pattern, SshCertificate, SshUserauth, Sshsig, X509,
@@ -39,6 +43,21 @@ pub fn wire(bytes: &[u8]) {
     canonical::<Genesis>(bytes);
     canonical::<JoinTicket>(bytes);
     canonical::<Proofs>(bytes);
+}
+
+/// Reads the bytes as each kind of file, and as the content behind a correct checksum. Returns whether they are a valid backup.
+pub fn backup_file(bytes: &[u8]) -> bool {
+    fn read<F: File>(bytes: &[u8]) -> Option<F> {
+        let _ = F::from_file(bytes);
+        let file = decode::<F>(bytes).ok()?.to_file();
+        let read = F::from_file(&file).unwrap();
+        assert_eq!(encode(&read), bytes, "{}", F::KIND);
+        Some(read)
+    }
+    let _ = read::<StateFile>(bytes).map(|state| state.verify());
+    let _ = read::<Handover>(bytes).map(|handover| handover.verify(&KEY.transcript, &KEY.cluster));
+    let _ = (read::<Dealings>(bytes), read::<Receipts>(bytes), read::<Invitation>(bytes));
+    read::<Archive>(bytes).is_some_and(|archive| archive.verify(&mut || ()).is_ok())
 }
 
 /// No payload of one type is also one of another. Returns whether it is one of this type.
@@ -72,7 +91,7 @@ static KEY: LazyLock<CertificateCore> = LazyLock::new(|| CertificateCore {
 });
 
 /// A rule of each type that allows every name.
-static RULES: LazyLock<[ContentRule; 7]> = LazyLock::new(|| {
+static RULES: LazyLock<[ContentRule; 8]> = LazyLock::new(|| {
     let any = || [Pattern::new("*").unwrap()].into();
     let (kind, max_validity_ms) = (CertificateKind::User, 365 * 24 * 3_600_000);
     [
@@ -89,6 +108,7 @@ static RULES: LazyLock<[ContentRule; 7]> = LazyLock::new(|| {
         ContentRule::Jws(Jws { types: any(), issuers: any(), audiences: any(), max_validity_ms }),
         ContentRule::Dsse(Dsse { payload_types: any(), predicate_types: any() }),
         ContentRule::Checkpoint(Checkpoint { origins: any() }),
+        ContentRule::tls13_server(),
     ]
 });
 
@@ -99,5 +119,13 @@ fn the_corpus_reaches_the_end_of_each_parser() {
         vectors.iter().map(|one| hex::decode(one["payload"].as_str().unwrap()).unwrap()).collect();
     for kind in vectors.iter().map(|one| one["type"].as_str().unwrap()) {
         assert!(seeds.iter().any(|seed| payload(kind, seed)), "{kind}");
+    }
+}
+
+#[test]
+fn the_further_seeds_are_admitted() {
+    for (target, digits) in include_str!("seeds.txt").lines().filter_map(|line| line.split_once(' ')) {
+        let kind = if target == "tls" { "tls13-server" } else { "x509" };
+        assert!(payload(kind, &hex::decode(digits).unwrap()), "{target}");
     }
 }

@@ -167,6 +167,7 @@ impl<A: Api> Server<A> {
         stream.set_nodelay(true)?;
         let tls = self.access.borrow().tls.clone();
         match tls {
+            Some(_) if starts_with_plain_http(&stream).await? => return refuse_plain_http(stream).await,
             Some(mut tls) => {
                 let protocols = A::SERVES_HTTP2.then_some("h2").into_iter().chain(["http/1.1"]);
                 tls.alpn_protocols = protocols.map(Vec::from).collect();
@@ -208,6 +209,11 @@ impl<A: Api> Server<A> {
     }
 
     async fn answer(&self, mut request: Request) -> Response {
+        // The server's own limit is that of a buffer, which may be larger.
+        let header_bytes: usize = request.headers().iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
+        if header_bytes > HEADER_BYTES.into() {
+            return respond(431, "text/plain", format!("the headers exceed {HEADER_BYTES} bytes\n"));
+        }
         let access = Arc::clone(&self.access.borrow());
         let result = match admit(&access, &request) {
             Ok(()) => self.api.handle(&access.credentials, &mut request).await,
@@ -232,6 +238,24 @@ impl<A: Api> Server<A> {
     }
 }
 
+/// A TLS record starts with a control character, and a request with its method.
+async fn starts_with_plain_http(stream: &TcpStream) -> std::io::Result<bool> {
+    let mut first = [0];
+    timeout(HANDSHAKE_TIMEOUT, stream.peek(&mut first)).await??;
+    Ok(first.iter().all(u8::is_ascii_uppercase))
+}
+
+async fn refuse_plain_http(mut stream: TcpStream) -> std::io::Result<()> {
+    use tokio::io::AsyncWriteExt as _;
+    stream
+        .write_all(b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\n\r\nthis port needs TLS: use https://\n")
+        .await?;
+    stream.shutdown().await?;
+    // Closing with unread input would reset the connection before the client has the answer.
+    let _ = timeout(HANDSHAKE_TIMEOUT, tokio::io::copy(&mut stream, &mut tokio::io::sink())).await;
+    Err(std::io::Error::other("a client sent plain HTTP to a port with TLS"))
+}
+
 fn admit(access: &Access, request: &Request) -> Result<(), Rejection> {
     if request.headers().contains_key("origin") {
         return Err(Rejection::Forbidden("requests from web pages are refused"));
@@ -246,8 +270,10 @@ fn admit(access: &Access, request: &Request) -> Result<(), Rejection> {
 fn is_known_host(header: &str, hosts: &[String]) -> bool {
     let Ok(authority) = header.parse::<Authority>() else { return false };
     let host = authority.host();
+    // A configured port says nothing about rebinding.
+    let known = hosts.iter().map(|known| known.rsplit_once(':').map_or(known.as_str(), |(name, _)| name));
     host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
-        || hosts.iter().map(String::as_str).chain(["localhost"]).any(|known| known.eq_ignore_ascii_case(host))
+        || known.chain(["localhost"]).any(|known| known.eq_ignore_ascii_case(host))
 }
 
 #[cfg(test)]
@@ -256,8 +282,8 @@ mod tests {
 
     #[test]
     fn only_addresses_and_configured_names_are_known_hosts() {
-        let hosts = ["kms.example".to_owned()];
-        for host in ["127.0.0.1:8200", "[::1]:1", "localhost", "KMS.example:443"] {
+        let hosts = ["kms.example".to_owned(), "other.example:8200".to_owned()];
+        for host in ["127.0.0.1:8200", "[::1]:1", "localhost", "KMS.example:443", "other.example:8200"] {
             assert!(is_known_host(host, &hosts), "{host}");
         }
         for host in ["", "other.example", "localhost.example", "127.0.0.1.example:80", "localhost@other.example"] {

@@ -431,6 +431,7 @@ fn rotation_period(fields: &Fields) -> Result<Option<u64>> {
     match fields.get("auto_rotate_period").map_or(Some(0), seconds) {
         Some(0) => Ok(None),
         Some(seconds @ 3600..) => Ok(Some(seconds.saturating_mul(1000))),
-        _ => bad("auto rotate period must be 0 to disable or at least an hour"),
+        None => bad("auto_rotate_period is not a duration: give seconds, or a number with a unit such as 720h or 90d"),
+        Some(_) => bad("auto rotate period must be 0 to disable or at least an hour"),
     }
 }

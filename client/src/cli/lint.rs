@@ -17,6 +17,9 @@ pub(super) fn warnings(mut matches: &ArgMatches) -> Vec<String> {
         let mut names = BTreeSet::new();
         for (name, value) in of_type::<(String, String)>(matches, id) {
             values.push(format!("{name}={value}"));
+            if name.trim() != name || value.trim() != value {
+                warnings.push(format!("the blanks in {:?} are part of its name or value", format!("{name}={value}")));
+            }
             if !names.insert(name) && id == "context" && !encrypts {
                 warnings.push(format!("--context {name} is given twice: only the last value is sent"));
             }

@@ -29,7 +29,7 @@ impl<'a> Outputs<'a> {
         self
     }
 
-    /// Claims a path. `-` claims standard output, so the command's summary goes to standard error.
+    /// Claims a path. Any name of standard output claims that, so the command's summary goes to standard error.
     pub(crate) fn claim(&mut self, path: &Path) -> Done<Output> {
         let target = output::Output::new(path).map_err(|error| Error::file("write", path, &error))?;
         if let Some(role) = target.id().and_then(|file| self.used.insert(file, "another output")) {
@@ -40,7 +40,7 @@ impl<'a> Outputs<'a> {
             let message = format!("{} holds a wrapped data key, without which its data would be lost", path.display());
             return usage(message, "name a new file, or delete that one first");
         }
-        if is_stdio(path) || (target.is_stdout() && !self.out.is_json()) {
+        if target.is_stdout() {
             self.out.release_stdout();
         }
         Ok(Output { path: path.to_owned(), target })

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Mutex;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use symbolon_protocol::id::Name;
 
@@ -109,6 +109,8 @@ impl DataKeyCache {
 struct Entry<V> {
     value: V,
     asked: Instant,
+    /// An `Instant` stands still while the machine is suspended.
+    stored: SystemTime,
     uses: u64,
 }
 
@@ -125,7 +127,10 @@ impl<K: Ord + Clone, V: Clone> Entries<K, V> {
 
     /// Takes one use.
     fn take(&mut self, key: &K, now: Instant) -> Option<V> {
-        let is_fresh = |entry: &Entry<V>| now.saturating_duration_since(entry.asked) < self.limits.max_age;
+        let is_fresh = |entry: &Entry<V>| {
+            now.saturating_duration_since(entry.asked).max(entry.stored.elapsed().unwrap_or_default())
+                < self.limits.max_age
+        };
         let Some(entry) = self.entries.get_mut(key).filter(|entry| is_fresh(entry)) else {
             self.entries.retain(|_, entry| is_fresh(entry));
             return None;
@@ -142,7 +147,7 @@ impl<K: Ord + Clone, V: Clone> Entries<K, V> {
         if self.limits.max_uses <= 1 || self.cleared.is_some_and(|cleared| asked <= cleared) {
             return;
         }
-        self.entries.insert(key, Entry { value, asked, uses: 1 });
+        self.entries.insert(key, Entry { value, asked, stored: SystemTime::now(), uses: 1 });
         if self.entries.len() > self.limits.max_entries
             && let Some(oldest) = self.entries.iter().min_by_key(|(_, entry)| entry.asked).map(|(key, _)| key.clone())
         {
@@ -181,5 +186,14 @@ mod tests {
         cache.clear(at(24));
         cache.insert("late", 4, at(23));
         assert_eq!(["a", "late"].map(|key| cache.take(&key, at(25))), [None, None]);
+    }
+
+    #[test]
+    fn time_in_suspension_counts() {
+        let (mut entries, now) = (Entries::new(CacheLimits::new(Duration::from_secs(60), 9)), Instant::now());
+        entries.insert(1, "key", now);
+        assert_eq!(entries.take(&1, now), Some("key"));
+        entries.entries.values_mut().for_each(|entry| entry.stored -= entries.limits.max_age);
+        assert_eq!(entries.take(&1, now), None);
     }
 }

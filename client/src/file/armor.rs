@@ -10,6 +10,7 @@ use crate::wrapped;
 pub const SNIFF_BYTES: usize = 512;
 /// The longest line of armor, with the blanks around it.
 const LINE_BYTES: u64 = 1024;
+const BEGIN: &str = "-----BEGIN AGE ENCRYPTED FILE-----";
 
 /// The two encodings of an age file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,7 +30,7 @@ impl Encoding {
         if start.starts_with(VERSION_LINE.trim_ascii_end()) {
             return Some(Self::Binary);
         }
-        starts_with_text(start, "-----BEGIN AGE ENCRYPTED FILE-----").then_some(Self::Armor)
+        starts_with_text(start, BEGIN).then_some(Self::Armor)
     }
 }
 
@@ -37,6 +38,12 @@ impl Encoding {
 #[must_use]
 pub fn is_wrapped_key(start: &[u8]) -> bool {
     starts_with_text(start, wrapped::PREFIX)
+}
+
+/// Whether armor with this start has lost its line feeds.
+pub(super) fn is_joined(start: &[u8]) -> bool {
+    let first_line = start.split(|byte| *byte == b'\n').find(|line| line.contains(&b'-')).unwrap_or_default();
+    first_line.iter().filter(|byte| byte.is_ascii_graphic()).count() > BEGIN.len()
 }
 
 /// In UTF-8 or UTF-16, after any byte order mark and blanks.

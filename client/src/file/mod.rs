@@ -176,6 +176,11 @@ impl<'a> EncryptedFile<'a> {
             true => invalid("it is a wrapped data key, which `symbolon datakey unwrap` opens"),
             false => invalid("it is not an age file"),
         })?;
+        if encoding == Encoding::Armor && armor::is_joined(&start) {
+            return Err(invalid(
+                "its armor was joined into one line, or ends lines with CR alone: restore the line feeds",
+            ));
+        }
         let is_utf16 = start.contains(&0);
         let input = BufReader::new(Cursor::new(start).chain(input));
         let mut body: Body<'a> = match encoding {

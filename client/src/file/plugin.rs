@@ -184,6 +184,11 @@ impl Plugin {
     }
 
     fn unwrap(&self, age: &mut Replies<'_>, file: &str, stanzas: &[Stanza], bindings: &[Binding]) -> io::Result<()> {
+        for (index, one) in stanzas.iter().enumerate() {
+            if let Err(error) = stanza::wrapped_keys(std::slice::from_ref(one)) {
+                return tell(age, "error", &["stanza", file, &index.to_string()], &error);
+            }
+        }
         let is_ours = !stanza::wrapped_keys(stanzas).is_ok_and(|found| found.is_empty());
         let mut reasons = Vec::new();
         for binding in bindings.iter().filter(|one| is_ours || (one.is_for_agreement() && stanza::has_x25519(stanzas)))
@@ -196,8 +201,13 @@ impl Plugin {
         }
         // An error ends the decryption. After a message, age goes on to its other identities.
         match reasons.iter().find(|reason| matches!(reason, Locked::Failed(_))).or(reasons.first()) {
+            // A recovery key must still work while the cluster is away.
+            Some(Locked::Failed(error)) if self.client.is_err() || error.is_retryable() => tell(age, "msg", &[], error),
             Some(Locked::Failed(error)) => tell(age, "error", &["internal"], error),
-            Some(Locked::NoMatch(error)) => tell(age, "msg", &[], error),
+            Some(Locked::NoMatch(error)) => {
+                let hint = "`symbolon age identity KEY --context NAME=VALUE` makes an identity for a key and context";
+                tell(age, "msg", &[], &error.clone().with_hint(hint))
+            }
             None => Ok(()),
         }
     }
@@ -219,10 +229,7 @@ fn receive(age: &mut Age, [a, b, c]: [&str; 3]) -> io::Result<[Vec<Stanza>; 3]> 
 }
 
 fn tell(age: &mut Replies<'_>, command: &str, metadata: &[&str], error: &Error) -> io::Result<()> {
-    let hint = match command {
-        "msg" => "`symbolon age identity KEY --context NAME=VALUE` makes an identity for a key and context",
-        _ => error.hint(),
-    };
+    let hint = error.hint();
     let text = escape::line(&redact(&format!("{error} (hint: {hint})")));
     age.send(command, metadata, text.as_bytes()).map(drop)
 }

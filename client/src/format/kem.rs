@@ -18,6 +18,7 @@ use zeroize::Zeroizing;
 use crate::Error;
 
 const AGE: Hrp = Hrp::parse_unchecked("age");
+const AGE_PQ: Hrp = Hrp::parse_unchecked("age1pq");
 
 /// A key encapsulation mechanism.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,7 +83,7 @@ impl PublicKey {
         Self { kem: Kem::X25519, bytes: key.to_vec() }
     }
 
-    /// Reads PEM, DER, a JWK, an `age1` recipient, or the bare key as hexadecimal, base64 or bytes.
+    /// Reads PEM, DER, a JWK, an `age1` or `age1pq1` recipient, or the bare key as hexadecimal, base64 or bytes.
     ///
     /// # Errors
     /// `invalid_argument`.
@@ -150,7 +151,12 @@ fn public_from_text(text: &str) -> Option<Vec<u8>> {
         return URL_SAFE_NO_PAD.decode(x.as_str()?).ok();
     }
     let word: String = text.lines().filter(|line| !line.starts_with('#')).collect();
-    let age = bech32_decode(&word, drop, |hrp| (hrp == AGE).then_some(()).ok_or(()), |_, bytes| Ok(bytes.collect()));
+    let age = bech32_decode(
+        &word,
+        drop,
+        |hrp| [AGE, AGE_PQ].contains(&hrp).then_some(()).ok_or(()),
+        |_, bytes| Ok(bytes.collect()),
+    );
     age.ok().or_else(|| hex::decode(&word).ok()).or_else(|| STANDARD.decode(&word).ok())
 }
 
@@ -175,19 +181,23 @@ impl PrivateKey {
         Self { kem, bytes }
     }
 
-    /// Reads unencrypted PKCS#8, as PEM or DER.
+    /// Reads unencrypted PKCS#8 as PEM or DER, or a file with one age identity.
     ///
     /// # Errors
     /// `invalid_argument`.
     pub fn parse(input: &[u8]) -> Result<Self, Error> {
         let text = text::decode(input).ok().map(Zeroizing::new);
+        if let Some(key) = text.as_ref().and_then(|text| Self::from_age(text)) {
+            return Ok(key);
+        }
         let pem = text.and_then(|text| from_pem("PRIVATE KEY", &Zeroizing::new(text::tidy(&text)))).map(Zeroizing::new);
         let der = pem.as_ref().map_or(input, |der| der.as_slice());
         let of_kem = |kem: Kem| {
             Some(Self { kem, bytes: Zeroizing::new(der.strip_prefix(kem.private_prefix())?.try_into().ok()?) })
         };
         Kem::ALL.into_iter().find_map(of_kem).ok_or_else(|| {
-            let hint = "give the file from `symbolon datakey keygen` or `openssl genpkey -algorithm x25519`";
+            let hint =
+                "give the file from `symbolon datakey keygen`, `age-keygen` or `openssl genpkey -algorithm x25519`";
             invalid("this is not an X25519 or X-Wing private key in unencrypted PKCS#8", hint)
         })
     }
@@ -207,6 +217,21 @@ impl PrivateKey {
         };
         // Any 32 bytes are a private key of either mechanism.
         PublicKey { kem: self.kem, bytes: bytes.unwrap_or_default() }
+    }
+
+    fn from_age(text: &str) -> Option<Self> {
+        let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
+        let only = lines.next().filter(|_| lines.next().is_none())?;
+        let parse = |hrp: Hrp, bytes: bech32::primitives::decode::ByteIter<'_>| {
+            let kem = match hrp.to_lowercase().as_str() {
+                "age-secret-key-" => Kem::X25519,
+                "age-secret-key-pq-" => Kem::XWing,
+                _ => return Err(()),
+            };
+            let bytes = Zeroizing::new(Vec::from_iter(bytes));
+            Ok(Self { kem, bytes: Zeroizing::new(bytes.as_slice().try_into().map_err(drop)?) })
+        };
+        bech32_decode(only, drop, |_| Ok(()), parse).ok()
     }
 
     fn public_in<K: hpke::Kem>(&self) -> Option<Vec<u8>> {

@@ -17,7 +17,7 @@ def test_the_cbom_passes_the_schema_and_its_references_resolve(cluster, name, tm
 
     text, validator = (tmp_path / "cbom.json").read_text(), JsonStrictValidator(SchemaVersion.V1_6)
     assert validator.validate_str(text) is None
-    assert validator.validate_str(text.replace('"compromised"', '"revoked"')) is not None
+    assert validator.validate_str(text.replace('"deactivated"', '"revoked"')) is not None
     components = json.loads(text)["components"]
     names = {component["bom-ref"]: component["name"] for component in components}
     assert len(names) == len(components)
@@ -28,4 +28,4 @@ def test_the_cbom_passes_the_schema_and_its_references_resolve(cluster, name, tm
         for key in [component["cryptoProperties"]["relatedCryptoMaterialProperties"]]
     ]
     assert len(found) == len(kinds) + 1
-    assert {("Ed25519", "deactivated"), ("BIP-340", "compromised"), ("Ed25519+ML-DSA-65", "active")} <= set(found)
+    assert {("Ed25519", "deactivated"), ("BIP-340", "deactivated"), ("Ed25519+ML-DSA-65", "active")} <= set(found)

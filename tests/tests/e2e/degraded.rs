@@ -55,7 +55,7 @@ fn keys_made_without_a_node_heal_when_it_returns() {
     cli.ok(&["key", "rotate", "created"]).says("node3");
     cli.ok(&["key", "refresh", "created"]).says("node3");
     cli.ok(&["status"]).says("key `created` is degraded and has no spare holder");
-    assert!(cli.call(&["doctor"]).text().contains("3 with no holder to spare"));
+    assert!(cli.call(&["doctor"]).text().contains("`: no holder to spare"));
     for key in KEYS {
         sh.ok(&format!("symbolon key export-public {key} --format pem --out {key}.pem"));
         assert_verifies(&sh, key);

@@ -337,3 +337,40 @@ fn a_node_is_drained_and_leaves_nothing_behind() {
     cli.refused(3, "unknown_client", &["member", "list"]);
     second.refused(5, "last_administrator", &["client", "remove", "second"]);
 }
+
+#[test]
+fn a_replacement_moves_the_other_keys_while_one_waits_for_approval() {
+    let mut cluster = Cluster::start(3);
+    let cli = cluster.cli().clone();
+    let (approver, _) = cluster.new_client("approver", "auditor", "*");
+    cli.ok(&["group", "add", "custodians", "approver"]);
+    cli.ok(&["key", "create", "a-root", "--class", "master", "--threshold", "2"]);
+    let public = cli.create_key("later", &[]);
+    let cursor = cluster.scratch("cursor");
+    let follow = ["audit", "follow", "--once", "--cursor", cursor.to_str().unwrap()];
+    cli.ok(&follow);
+    cluster.kill(3);
+    wait_until("node3 to count as down", PATIENCE, || {
+        cli.status().is_some() && member(&cli, "node3").unwrap()["reachable"] == false
+    });
+
+    let mut fourth = Newcomer::init(&cluster, "node4");
+    let (ticket, line) = (fourth.ticket(), fourth.line.clone());
+    let replace = ["member", "replace", "node3", &line, "--id", "4", "--lost", "--ticket", ticket.to_str().unwrap()];
+    let waiting = scope(|scope| {
+        let replacing = scope.spawn(|| cli.refused(5, "approval_needed", &replace).says("key `a-root`").error());
+        wait_until("the ticket of the new node", PATIENCE, || ticket.exists() || replacing.is_finished());
+        fourth.start(Some(&ticket));
+        replacing.join().unwrap()
+    });
+    assert!(holders(&cli, "later").contains(&"node4".to_owned()));
+    assert_signs(&cli, "later", &public, b"moved");
+    assert_eq!(cli.refused(5, "approval_needed", &replace).error()["details"], waiting["details"], "proposed twice");
+    cli.ok(&follow).prints(r#""node":"node3""#).prints("node_left");
+    assert!(!cli.ok(&follow).text().contains("node_left"));
+    cli.ok(&follow[..3]).prints(r#""node":"node3","from":1,"to":null"#);
+
+    approver.ok(&["approval", "approve", waiting["details"]["proposal"].as_str().unwrap()]);
+    wait_until("the approved resharing", PATIENCE, || holders(&cli, "a-root").contains(&"node4".to_owned()));
+    cli.ok(&replace);
+}

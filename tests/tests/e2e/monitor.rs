@@ -60,3 +60,22 @@ fn a_run_resumes_where_the_last_one_stopped() {
     sh.run("symbolon monitor --once --since 1h --identity app").exits(3);
     sh.fails(1, "is not a state file", "symbolon monitor --once --state m");
 }
+
+#[test]
+fn an_undelivered_anomaly_survives_a_restart() {
+    let cluster = Cluster::start(3);
+    let (sh, busy, ready) = (prepare(&cluster), Receiver::start(None, &["503 Busy"; 5]), Receiver::start(None, &[]));
+    sh.ok(&format!("echo http://127.0.0.1:{}/ >url; symbolon monitor --once --state state", busy.port));
+    let monitor = sh.spawn("exec symbolon monitor --state state --webhook-url-file url");
+    sh.ok("symbolon sign release m --identity app");
+    wait_until("the queue to be saved", PATIENCE, || sh.read("state").contains("new_client-"));
+    let refused = busy.wait_for(1);
+    drop(monitor);
+    let again = format!(
+        "echo http://127.0.0.1:{}/ >url; symbolon monitor --once --state state --webhook-url-file url",
+        ready.port
+    );
+    sh.ok(&again);
+    sh.ok(&again);
+    assert_eq!(ready.wait_for(1), refused[..1]);
+}

@@ -101,7 +101,7 @@ fn doctor_names_what_is_wrong() {
         let told = (told.code == 4).then(|| told.json())?;
         (check(&told, "node1", "peers")["level"] == "failure").then_some(told)
     });
-    assert!(check(&told, "node1", "peers")["detail"].as_str().unwrap().contains("unreachable: node3"), "{told}");
+    assert!(check(&told, "node1", "peers")["detail"].as_str().unwrap().contains("node3 cannot be reached"), "{told}");
     let keys = check(&told, "node1", "keys");
     assert!(keys["level"] == "warning" && keys["detail"].as_str().unwrap().contains("release"), "{keys}");
 

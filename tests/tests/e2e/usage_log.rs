@@ -47,9 +47,10 @@ fn a_full_log_is_reported_and_trimming_makes_room() {
     assert!(cluster.log(1).lines().any(|line| line.contains("ERROR") && line.contains("the usage log is full")));
     symbolond(&cluster.config(1), "ready").exits(1).says("usage_log_full");
     assert!(cli.call(&["doctor"]).exits(4).text().contains("usage_log_full"));
-    cluster.cli_at(1).call(&["status"]).exits(4).says("usage_log_full").says("over 80 %").says("over 95 %");
-    // Also when another node is asked first.
-    cli.endpoints(&[cluster.endpoint(3), cluster.endpoint(1)]).call(&["status"]).exits(4).says("usage_log_full");
+    cluster.cli_at(1).call(&["status"]).exits(4).says("not ready (usage_log_full)").says("--node node1");
+    // Also for a client that cannot ask that node.
+    wait_until("another node to know", PATIENCE, || cluster.cli_at(3).call(&["status"]).code == 4);
+    cluster.cli_at(3).call(&["status"]).says("node1 is not ready (usage_log_full)").says("not ready (no_usable_key)");
     // The log key needs this node too.
     cli.ok(&["revocations"]);
     cli.ok(&["audit", "checkpoint"]);

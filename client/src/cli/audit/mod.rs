@@ -1,6 +1,7 @@
 //! `symbolon audit`: the log of everything that was ordered, and proofs of it.
 
 mod archive;
+mod follow;
 mod log;
 mod proofs;
 mod stores;
@@ -13,7 +14,7 @@ use symbolon_client::{Client, Error, Name, PlanOptions};
 use symbolon_protocol::audit::note::VerifierKey;
 use symbolon_protocol::error::ErrorCode;
 
-pub(super) use self::proofs::{FILE_BYTES, current_checkpoint, write_export};
+pub(super) use self::proofs::{FILE_BYTES, current_checkpoint, read_audit_file, write_export};
 use super::context::{Context, DEADLINE, KEY_DEADLINE};
 use super::keys::warn_if_fragile;
 use super::out::Done;
@@ -30,6 +31,8 @@ pub(crate) enum Command {
     Key,
     /// Show committed entries, newest last
     Log(log::Args),
+    /// Print every use of a key as a JSON line, from all nodes' usage logs, and keep following them
+    Follow(follow::Args),
     /// Write an inclusion proof for an entry, verifiable with only the public log key
     Prove(proofs::Prove),
     /// Print the latest checkpoint: the signed size and root hash of the history
@@ -60,6 +63,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
         Command::Init(args) => init(context, args).await,
         Command::Key => key(context).await,
         Command::Log(args) => log::run(context, args).await,
+        Command::Follow(args) => follow::run(context, args).await,
         Command::Prove(args) => proofs::prove(context, args).await,
         Command::Checkpoint(args) => proofs::checkpoint(context, args).await,
         Command::Verify(args) if args.cluster => stores::run(context).await,

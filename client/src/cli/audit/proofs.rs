@@ -25,6 +25,15 @@ use crate::cli::{files, json};
 /// The longest file that is verified, bytes.
 pub(in crate::cli) const FILE_BYTES: usize = 1 << 30;
 
+/// Reads a proof, checkpoint or export. Only an export, which is JSON, can be large.
+pub(in crate::cli) fn read_audit_file(path: &Path) -> std::io::Result<String> {
+    let is_json = |start: Vec<u8>| start.into_iter().find(u8::is_ascii_graphic) == Some(b'{');
+    if !symbolon_files::input::start_if_large(path).is_none_or(is_json) {
+        return Err(std::io::Error::new(std::io::ErrorKind::InvalidData, "it is not an export of the audit log"));
+    }
+    read_lines(path, FILE_BYTES)
+}
+
 #[derive(Debug, clap::Args)]
 pub(crate) struct Prove {
     /// Index or request id of the entry
@@ -113,7 +122,7 @@ pub(crate) async fn verify(context: &Context, args: Verify) -> Done {
             let message = format!("{}: {}", path.display(), excerpt(error.message()));
             Error::new(error.code(), message).with_hint(error.hint().to_owned())
         };
-        let text = read_lines(path, FILE_BYTES).map_err(files::refused(ErrorCode::InvalidArgument, path))?;
+        let text = read_audit_file(path).map_err(files::refused(ErrorCode::InvalidArgument, path))?;
         verifier.take(&text).map_err(named)?;
         has_export |= is_export(&text);
     }

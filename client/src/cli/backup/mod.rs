@@ -158,13 +158,18 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
 
 /// Reads a file of one kind. Text kinds may have passed through an editor or a mail client.
 fn load<F: File>(path: &Path) -> Done<F> {
+    let invalid = |cause: String| {
+        let error = Error::new(ErrorCode::VerificationFailed, format!("{} {cause}", path.display()));
+        error.with_hint("check the path, or use another copy of the file")
+    };
+    if let Some(start) = input::start_if_large(path).filter(|_| !F::IS_TEXT) {
+        F::body_of(&start).map_err(invalid)?;
+    }
     let bytes = input::read(path, if F::IS_TEXT { SMALL_BYTES } else { LARGE_BYTES });
     let bytes = zeroize::Zeroizing::new(bytes.map_err(files::refused(ErrorCode::VerificationFailed, path))?);
     let text = F::IS_TEXT.then(|| symbolon_files::text::decode(&bytes).ok()).flatten().map(zeroize::Zeroizing::new);
-    F::from_file(text.as_ref().map_or(&bytes, |text| text.trim_start().as_bytes())).map_err(|cause| {
-        let error = Error::new(ErrorCode::VerificationFailed, format!("{} {cause}", path.display()));
-        error.with_hint("check the path, or use another copy of the file").into()
-    })
+    F::from_file(text.as_ref().map_or(&bytes, |text| text.trim_start().as_bytes()))
+        .map_err(|cause| invalid(cause).into())
 }
 
 /// Whether a path is the folder of a backup service, which some options need.

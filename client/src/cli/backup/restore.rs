@@ -8,7 +8,7 @@ use rand_core::OsRng;
 use symbolon_client::backup::folder::Folder;
 use symbolon_client::backup::{Confirmation, Evidence, HandoverFile};
 use symbolon_client::{Client, Error, Name, load_genesis};
-use symbolon_files::input::{read_lines, read_text};
+use symbolon_files::input::read_text;
 use symbolon_protocol::backup::archive::Archive;
 use symbolon_protocol::backup::file::File as _;
 use symbolon_protocol::backup::handover::{Handover, Invitation, Terms};
@@ -18,7 +18,7 @@ use symbolon_protocol::internal::backup::StateFile;
 use symbolon_protocol::state::restore::Stage;
 use symbolon_protocol::state::restore::view::RestoreView;
 
-use super::super::audit::{FILE_BYTES, log_key};
+use super::super::audit::{FILE_BYTES, log_key, read_audit_file};
 use super::super::context::{Context, DEADLINE, KEY_DEADLINE};
 use super::super::json::backup as json;
 use super::super::meter::Meter;
@@ -251,8 +251,7 @@ async fn apply(context: &Context, args: Apply) -> Done {
     let mut evidence = Evidence::default();
     evidence.revocations =
         args.revocations.as_deref().map(|path| read_text(path, FILE_BYTES).map_err(refused(path))).transpose()?;
-    evidence.history =
-        args.history.as_deref().map(|path| read_lines(path, FILE_BYTES).map_err(refused(path))).transpose()?;
+    evidence.history = args.history.as_deref().map(|path| read_audit_file(path).map_err(refused(path))).transpose()?;
     if let Some(given) = &args.log_key {
         evidence.log_key = Some(log_key(context, Some(given)).await?);
     }

@@ -10,6 +10,9 @@ use crate::cli::json::encryption as json;
 use crate::cli::out::Done;
 use crate::cli::parse;
 
+/// The longest line that age reads from a file of recipients.
+const RECIPIENT_LINE_BYTES: usize = 8_192;
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Print a recipient for `age -r`, with any --context and time lock
@@ -37,6 +40,9 @@ pub(super) async fn run(context: &Context, command: Command) -> Done {
             let options = encrypt_options(context, &lock)?;
             let recipient =
                 plugin::recipient(&context.encrypting_client().await?.show_recipient_key(&key).await?, &options)?;
+            if recipient.len() > RECIPIENT_LINE_BYTES {
+                context.out.warn("this recipient is too long for `age -R FILE`: use `age -r`, or a shorter --context");
+            }
             if context.out.is_json() {
                 return context.out.json(&json::AgeRecipient { key: key.to_string(), recipient });
             }

@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 use symbolon_client::format::sshsig::HashAlgorithm;
 use symbolon_protocol::payload::ContentRule;
 
-use super::{Common, Issuer, invalid, only_allowed, read_object};
+use super::object::Object;
+use super::{Common, Issuer, invalid, only_allowed};
 use crate::cli::context::Context;
 use crate::cli::json::Document;
 use crate::cli::out::Done;
@@ -55,7 +56,7 @@ fn resource(name: &str, sha256: &[u8]) -> Value {
 pub(crate) async fn run(context: &Context, args: Args) -> Done {
     let inputs = args.files.iter().chain(&args.predicate).chain(&args.statement);
     let issuer = Issuer::new(context, &args.common, "dsse", &inputs.map(PathBuf::as_path).collect::<Vec<_>>()).await?;
-    let statement = args.statement.as_deref().map_or_else(|| build_statement(&args), read_statement)?.to_string();
+    let statement = args.statement.as_deref().map_or_else(|| build_statement(&args), read_statement)?.to_json();
     let of_key = match &issuer.rule {
         ContentRule::Dsse(rule) if rule.allows_statements() => only_allowed(&rule.payload_types),
         _ => None,
@@ -73,25 +74,28 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
     issuer.deliver(&signed, Document::new(&envelope.to_string(), None, None))
 }
 
-fn read_statement(path: &Path) -> Done<Value> {
-    let statement = read_object(path)?;
-    match ["_type", "subject", "predicateType"].into_iter().find(|name| !statement.contains_key(*name)) {
+fn read_statement(path: &Path) -> Done<Object> {
+    let statement = Object::read(path)?;
+    match ["_type", "subject", "predicateType"].into_iter().find(|name| !statement.members.contains_key(*name)) {
         Some(missing) => Err(invalid(path, format!("not an in-toto statement: `{missing}` is missing"))),
-        None => Ok(statement.into()),
+        None => Ok(statement),
     }
 }
 
-fn build_statement(args: &Args) -> Done<Value> {
-    let predicate = args.predicate.as_deref().map(read_object).transpose()?.unwrap_or_default();
+fn build_statement(args: &Args) -> Done<Object> {
+    let predicate = args.predicate.as_deref().map(Object::read).transpose()?.unwrap_or_default();
     let mut subjects = args.subjects.clone();
     for file in &args.files {
         let digest = HashAlgorithm::Sha256.hash_reader(files::open(file)?);
         subjects.push(resource(&file.to_string_lossy(), &digest.map_err(|error| files::unreadable(file, &error))?));
     }
-    Ok(json!({
-        "_type": "https://in-toto.io/Statement/v1",
-        "subject": subjects,
-        "predicateType": args.predicate_type,
-        "predicate": predicate,
-    }))
+    let mut statement = Object::default();
+    let members = [
+        ("_type", json!("https://in-toto.io/Statement/v1")),
+        ("subject", json!(subjects)),
+        ("predicateType", json!(args.predicate_type)),
+    ];
+    statement.members.extend(members.map(|(name, value)| (name.to_owned(), value)));
+    statement.nest("predicate", predicate);
+    Ok(statement)
 }

@@ -8,6 +8,7 @@ use symbolon_files::{input, text};
 use symbolon_protocol::error::ErrorCode;
 use x509_cert::Certificate;
 use x509_cert::der::oid::AssociatedOid as _;
+use x509_cert::der::oid::db::rfc4519;
 use x509_cert::der::{self, Any, Decode as _, Encode as _};
 use x509_cert::ext::Extension;
 use x509_cert::ext::pkix::SubjectAltName;
@@ -18,6 +19,8 @@ use x509_cert::request::{CertReq, ExtensionReq};
 use super::invalid;
 use crate::cli::files;
 use crate::cli::out::Done;
+
+const SUBJECT_BYTES: usize = 1024;
 
 /// Reads a CSR and checks its self-signature.
 pub(super) fn read_request(path: &Path) -> Done<Subject> {
@@ -77,6 +80,14 @@ pub(super) fn read_der(path: &Path, label: &str, limit: usize) -> Done<Vec<Vec<u
 pub(super) fn distinguished_name(text: &str) -> Result<Name, &'static str> {
     const EXPECTED: &str =
         r"a name such as 'CN=Example Root,O=Example\, Inc.' or '/O=Example/CN=Example Root' is expected";
+    if text.len() > SUBJECT_BYTES {
+        return Err("a name has at most 1,024 bytes");
+    }
+    if !text.trim().starts_with('/')
+        && ["/C=", "/ST=", "/L=", "/O=", "/OU=", "/CN="].iter().any(|part| text.replace(r"\/", "").contains(part))
+    {
+        return Err(r"a name with slashes must also start with one; write \/ for a slash in a value");
+    }
     let parts: Vec<String> = match text.trim().strip_prefix('/') {
         Some(path) => {
             split(path, '/').iter().rev().map(|part| part.replace(',', r"\2c").replace('+', r"\2b")).collect()
@@ -88,7 +99,26 @@ pub(super) fn distinguished_name(text: &str) -> Result<Name, &'static str> {
         _ => Err(EXPECTED),
     });
     let name = trimmed.collect::<Result<Vec<_>, _>>()?.join(",").parse::<Name>().ok();
-    name.filter(|name| !name.is_empty() && !text.contains(char::is_control)).ok_or(EXPECTED)
+    name.filter(|name| !name.is_empty() && !text.contains(char::is_control))
+        .ok_or(EXPECTED)
+        .and_then(|name| check_name(&name).map(|()| name))
+}
+
+/// The bounds of RFC 5280 that verifiers enforce.
+pub(super) fn check_name(name: &Name) -> Result<(), &'static str> {
+    for attribute in name.iter() {
+        let value = attribute.value.value();
+        if attribute.oid == rfc4519::COUNTRY_NAME
+            && !matches!(value, [_, _] if value.iter().all(u8::is_ascii_alphabetic))
+        {
+            return Err("a country (C) is a code of two letters, such as DE");
+        }
+    }
+    let common_name = name.common_name().ok().flatten();
+    if common_name.is_some_and(|name| name.value().chars().count() > 64) {
+        return Err("a common name (CN) has at most 64 characters");
+    }
+    Ok(())
 }
 
 /// Splits at a separator; escaped separators become RFC 4514's hexadecimal escapes.
@@ -109,7 +139,18 @@ mod tests {
         for text in [expected, spaced, r"/C=DE/O=Example, Inc./CN=Wurzel ä\/1/"] {
             assert_eq!(distinguished_name(text).map(|name| name.to_string()).as_deref(), Ok(expected), "{text}");
         }
-        for wrong in ["", "/", "Root", "CN=", "O=Example, Inc.", "XYZ=1", "CN=a\nb"] {
+        for wrong in [
+            "",
+            "/",
+            "Root",
+            "CN=",
+            "O=Example, Inc.",
+            "XYZ=1",
+            "CN=a\nb",
+            "C=US/O=Example/CN=Root",
+            "O=Example/CN=Root",
+            "C=Germany",
+        ] {
             assert!(distinguished_name(wrong).is_err(), "{wrong}");
         }
     }

@@ -9,7 +9,8 @@ use clap::Subcommand;
 use serde_json::{Map, Value};
 use symbolon_protocol::payload::ContentRule;
 
-use super::{Common, Issuer, only_allowed, read_object};
+use super::object::Object;
+use super::{Common, Issuer, only_allowed};
 use crate::cli::context::Context;
 use crate::cli::out::{Done, usage};
 use crate::cli::{json, parse};
@@ -49,7 +50,8 @@ pub(crate) struct Sign {
 }
 
 pub(crate) async fn run(context: &Context, Command::Sign(args): Command) -> Done {
-    let mut claims = given_claims(&args)?;
+    let mut payload = given_claims(&args)?;
+    let claims = &mut payload.members;
     let issuer = Issuer::new(context, &args.common, "jws", args.claims.as_deref().as_slice()).await?;
     let mut token_type = args.token_type.clone();
     if let ContentRule::Jws(rule) = &issuer.rule {
@@ -61,27 +63,35 @@ pub(crate) async fn run(context: &Context, Command::Sign(args): Command) -> Done
         }
     }
     claims.entry("iat").or_insert(issuer.now_s.into());
-    let expiry_s = match claims.get("exp").and_then(Value::as_u64) {
+    let expiry_s = match claims.get("exp").and_then(seconds) {
         Some(given) if args.valid_for.is_none() => given,
-        _ => issuer.expiry_s(args.valid_for, DEFAULT_VALIDITY)?,
+        _ => {
+            let expiry_s = issuer.expiry_s(args.valid_for, DEFAULT_VALIDITY)?;
+            claims.insert("exp".to_owned(), expiry_s.into());
+            expiry_s
+        }
     };
-    if claims.get("nbf").and_then(Value::as_u64) >= Some(expiry_s) {
+    if claims.get("nbf").and_then(seconds) >= Some(expiry_s) {
         return usage("the token would expire before its `nbf`", "give a later `exp`, or a longer --valid-for");
     }
     if expiry_s <= issuer.now_s {
         context.out.warn("`exp` is in the past: the token is already expired");
     }
-    claims.insert("exp".to_owned(), expiry_s.into());
 
     let header = serde_json::json!({"alg": issuer.public_key.suite().jws_algorithms().first(), "typ": token_type.as_deref().unwrap_or("JWT"), "kid": issuer.key_id()});
-    let payload = [header, claims.into()].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+    let payload = [header.to_string(), payload.to_json()].map(|part| URL_SAFE_NO_PAD.encode(part)).join(".");
     let (signed, signature) = issuer.sign(payload.as_bytes(), Some(expiry_s)).await?;
     let token = format!("{payload}.{}", URL_SAFE_NO_PAD.encode(signature));
     issuer.deliver(&signed, json::Document::new(&token, None, Some(expiry_s)))
 }
 
-fn given_claims(args: &Sign) -> Done<Map<String, Value>> {
-    let mut claims = args.claims.as_deref().map(read_object).transpose()?.unwrap_or_default();
+/// A date, which may have a fraction.
+fn seconds(time: &Value) -> Option<u64> {
+    time.as_u64().or_else(|| Some(Duration::try_from_secs_f64(time.as_f64()?).ok()?.as_secs()))
+}
+
+fn given_claims(args: &Sign) -> Done<Object> {
+    let mut claims = args.claims.as_deref().map(Object::read).transpose()?.unwrap_or_default();
     let audience = match args.audiences.as_slice() {
         [] => Value::Null,
         [only] => only.clone().into(),
@@ -95,10 +105,13 @@ fn given_claims(args: &Sign) -> Done<Map<String, Value>> {
             return usage(format!("claim `{name}` is given twice"), "put a list of values into a claims file");
         }
     }
-    claims.extend(flags);
-    match ["exp", "nbf", "iat"].into_iter().find(|name| claims.get(*name).is_some_and(|time| !time.is_u64())) {
+    claims.members.extend(flags);
+    match ["exp", "nbf", "iat"]
+        .into_iter()
+        .find(|name| claims.members.get(*name).is_some_and(|time| seconds(time).is_none()))
+    {
         Some(name) => usage(
-            format!("claim `{name}` must be a whole number of seconds since 1970"),
+            format!("claim `{name}` must be a number of seconds since 1970"),
             "use --valid-for, or a JSON number in a claims file",
         ),
         None => Ok(claims),

@@ -3,6 +3,7 @@
 pub(super) mod attest;
 mod csr;
 pub(super) mod jwt;
+mod object;
 pub(super) mod ssh;
 pub(super) mod x509;
 mod x509_crl;
@@ -13,12 +14,10 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use serde_json::{Map, Value};
 use symbolon_client::{Client, Error, Name, Signed, VerifyingKey, now_ms};
-use symbolon_files::{input, is_stdio};
+use symbolon_files::is_stdio;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{Digest, KeyVersion};
-use symbolon_protocol::limits;
 use symbolon_protocol::payload::{ContentRule, Pattern, Patterns};
 use symbolon_protocol::state::proposals::ProposalState;
 
@@ -27,7 +26,7 @@ use super::export::key_id;
 use super::out::{Done, Stop, fail, usage};
 use super::outputs::Output;
 use super::payload::signs;
-use super::{files, json, keys, parse, sign};
+use super::{json, keys, parse, sign};
 
 /// Certificates start this long ago, for verifiers whose clocks are behind.
 const BACKDATE_S: u64 = 60;
@@ -188,15 +187,4 @@ fn only_allowed(patterns: &Patterns) -> Option<&str> {
 fn invalid(input: impl AsRef<Path>, why: impl Display) -> Stop {
     Error::new(ErrorCode::InvalidArgument, format!("{}: {why}", symbolon_files::secret::show_path(input.as_ref())))
         .into()
-}
-
-/// Reads a file with one JSON object.
-fn read_object(path: &Path) -> Done<Map<String, Value>> {
-    let text =
-        input::read_text(path, limits::MESSAGE_BYTES).map_err(files::refused(ErrorCode::InvalidArgument, path))?;
-    match serde_json::from_str(&text) {
-        Ok(Value::Object(object)) => Ok(object),
-        Ok(_) => Err(invalid(path, "a JSON object is expected")),
-        Err(error) => Err(invalid(path, format!("invalid JSON: {error}"))),
-    }
 }

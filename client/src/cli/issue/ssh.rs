@@ -21,6 +21,7 @@ use crate::cli::out::{Done, usage};
 use crate::cli::{files, json, parse};
 
 const DEFAULT_VALIDITY: Duration = Duration::from_hours(8);
+const MAX_PRINCIPALS: usize = 256;
 /// What ssh-keygen grants a user certificate.
 const DEFAULT_EXTENSIONS: [&str; 5] =
     ["permit-X11-forwarding", "permit-agent-forwarding", "permit-port-forwarding", "permit-pty", "permit-user-rc"];
@@ -80,18 +81,26 @@ fn option(text: &str) -> Result<CertificateOption, String> {
             Err(format!("the options are {known}, no-touch-required and NAME@DOMAIN"))
         }
         _ if name == "source-address" && !value.split(',').all(is_network) => {
-            Err("addresses or networks such as 192.0.2.0/24 are expected, separated by commas".to_owned())
+            Err("addresses or networks such as 192.0.2.0/24 are expected, without host bits, separated by commas"
+                .to_owned())
         }
         _ => Ok(CertificateOption { name: name.to_owned(), value: value.to_owned() }),
     }
 }
 
 fn is_network(text: &str) -> bool {
-    let (address, prefix) = text.split_once('/').unwrap_or((text, "0"));
-    matches!((address.parse(), prefix.parse::<u8>()), (Ok(IpAddr::V4(_)), Ok(..=32)) | (Ok(IpAddr::V6(_)), Ok(..=128)))
+    let Some((address, prefix)) = text.split_once('/') else { return text.parse::<IpAddr>().is_ok() };
+    match (address.parse(), prefix.parse::<u32>()) {
+        (Ok(IpAddr::V4(address)), Ok(prefix @ ..=32)) => address.to_bits().trailing_zeros() >= 32 - prefix,
+        (Ok(IpAddr::V6(address)), Ok(prefix @ ..=128)) => address.to_bits().trailing_zeros() >= 128 - prefix,
+        _ => false,
+    }
 }
 
 pub(crate) async fn run(context: &Context, Command::Issue(mut args): Command) -> Done {
+    if args.principals.len() > MAX_PRINCIPALS {
+        return usage(format!("OpenSSH reads at most {MAX_PRINCIPALS} principals"), "issue several certificates");
+    }
     let subject = read_subject(&args.public_key)?;
     let issuer = Issuer::new(context, &args.common, "ssh-certificate", &[Path::new(&args.public_key)]).await?;
     args.host |= matches!(&issuer.rule, ContentRule::SshCertificate(rule) if rule.kind == CertificateKind::Host);

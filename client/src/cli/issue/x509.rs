@@ -10,17 +10,18 @@ use symbolon_client::x509::{ClusterKey, Profile, Subject, Unsigned, Usage};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::payload::ContentRule;
 use x509_cert::der::asn1::BitString;
+use x509_cert::der::oid::db::rfc5280::ANY_EXTENDED_KEY_USAGE;
 use x509_cert::der::pem::LineEnding;
 use x509_cert::der::{DateTime, EncodePem as _};
 use x509_cert::ext::pkix::name::GeneralName;
-use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage};
+use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage, NameConstraints};
 use x509_cert::name::Name;
 use x509_cert::spki::{AlgorithmIdentifierOwned, DynSignatureAlgorithmIdentifier as _, SubjectPublicKeyInfoOwned};
 use x509_cert::time::{Time, Validity};
 use x509_cert::{Certificate, TbsCertificate};
 
-use super::csr::{distinguished_name, read_certificates, read_request};
-use super::x509_names::{AlternativeNames, dns_name, uri};
+use super::csr::{check_name, distinguished_name, read_certificates, read_request};
+use super::x509_names::{AlternativeNames, dns_name, is_permitted, is_well_formed, uri};
 use super::{BACKDATE_S, Common, Issuer, invalid, x509_crl, x509_request};
 use crate::cli::context::{Context, versioned};
 use crate::cli::out::{Done, Stop, fail, usage};
@@ -128,11 +129,12 @@ async fn issue(context: &Context, args: Issue) -> Done {
         let message = format!("the issuer's certificate is valid only until {}", parent.validity().not_after);
         return usage(message, "shorten --valid-for, or renew the issuer's certificate");
     }
-    let usages = &usages(&args, parent)?;
+    let usages = &usages(context, &args, parent)?;
     let subject = subject(&issuer, &args, !args.ca && usages.contains(&Usage::Server)).await?;
     if subject.name == *parent.subject() {
         return usage("the subject equals the issuer's name, so it would look self-signed", "give another --subject");
     }
+    check_name_constraints(&args, &subject, parent, &certificates)?;
     let constraints = BasicConstraints { ca: args.ca, path_len_constraint: args.ca.then_some(args.path_length) };
     let is_root = |one: &Certificate| one.tbs_certificate().subject() == one.tbs_certificate().issuer();
     let chain: Vec<&Certificate> = certificates.iter().filter(|one| args.chain && !is_root(one)).collect();
@@ -170,15 +172,42 @@ fn parent<'a>(issuer: &Issuer<'_>, args: &Issue, certificates: &'a [Certificate]
 }
 
 /// Verifiers accept only usages that the issuer's certificate also has.
-fn usages(args: &Issue, parent: &TbsCertificate) -> Done<Vec<Usage>> {
+fn usages(context: &Context, args: &Issue, parent: &TbsCertificate) -> Done<Vec<Usage>> {
     let limit = parent.get_extension::<ExtendedKeyUsage>().map_err(|error| invalid(&args.issuer, error))?;
-    let is_allowed = |usage: &Usage| limit.as_ref().is_none_or(|(_, allowed)| allowed.0.contains(&usage.oid()));
+    let lists = |oid| limit.as_ref().is_none_or(|(_, allowed)| allowed.0.contains(&oid));
+    let is_allowed = |usage: &Usage| lists(usage.oid()) || lists(ANY_EXTENDED_KEY_USAGE);
     let defaults = [Usage::Server, Usage::Client].into_iter().filter(|usage| !args.ca && is_allowed(usage));
+    let lists_one = defaults.clone().any(|usage| lists(usage.oid()));
+    let defaults = defaults.filter(|usage| !lists_one || lists(usage.oid()));
     let usages = if args.usages.is_empty() { defaults.collect() } else { args.usages.clone() };
     if !usages.iter().all(is_allowed) || (usages.is_empty() && !args.ca) {
         return usage("the issuer's certificate does not allow this usage", "give a --usage that it lists");
     }
+    if !usages.iter().all(|usage| lists(usage.oid())) {
+        context
+            .out
+            .warn("the issuer allows this usage only through anyExtendedKeyUsage, which OpenSSL does not honour");
+    }
     Ok(usages)
+}
+
+/// Refuses names that the issuer or a CA above it may not certify.
+fn check_name_constraints(args: &Issue, subject: &Subject, parent: &TbsCertificate, file: &[Certificate]) -> Done {
+    let issuer_of = |below: &&TbsCertificate| {
+        file.iter()
+            .map(Certificate::tbs_certificate)
+            .find(|one| one.subject() == below.issuer() && one.subject() != below.subject())
+    };
+    for ca in std::iter::successors(Some(parent), issuer_of).take(file.len()) {
+        let constraints = ca.get_extension::<NameConstraints>().map_err(|error| invalid(&args.issuer, error))?;
+        if constraints
+            .is_some_and(|(_, found)| !subject.alternative_names.iter().all(|name| is_permitted(&found, name)))
+        {
+            let message = format!("the name constraints of `{}` do not permit {}", ca.subject(), describe(subject));
+            return usage(message, "verifiers would reject it: choose other names, or another issuer");
+        }
+    }
+    Ok(())
 }
 
 async fn subject(issuer: &Issuer<'_>, args: &Issue, is_server: bool) -> Done<Subject> {
@@ -198,6 +227,13 @@ async fn subject(issuer: &Issuer<'_>, args: &Issue, is_server: bool) -> Done<Sub
     subject.name = args.subject.clone().unwrap_or(subject.name);
     if let Some(names) = args.names.given() {
         subject.alternative_names = names;
+    }
+    if let Err(problem) = check_name(&subject.name) {
+        return usage(format!("the request's subject is invalid: {problem}"), "replace it with --subject");
+    }
+    if !subject.alternative_names.iter().all(is_well_formed) {
+        let message = format!("the request has a malformed alternative name: {}", describe(&subject));
+        return usage(message, "replace its names with --dns, --ip or --uri");
     }
     let is_host = |name: &GeneralName| matches!(name, GeneralName::DnsName(_) | GeneralName::IpAddress(_));
     if !args.all_names && args.names.given().is_none() && !subject.alternative_names.iter().all(is_host) {

@@ -81,7 +81,7 @@ mod tests {
         let expected = serde_json::json!({"error": {
             "code": "below_threshold",
             "message": "2 of 3 needed signers can be reached",
-            "hint": "bring back enough of the unreachable holders",
+            "hint": "bring back enough holders; if they are lost for good, see `symbolon restore --help`",
             "request_id": null,
             "retryable": true,
             "details": {"reachable": 2, "needed": 3, "unreachable": ["node4"]},

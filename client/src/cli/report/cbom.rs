@@ -72,8 +72,8 @@ const fn state(state: KeyState) -> &'static str {
         KeyState::Pending => "pre-activation",
         KeyState::Active => "active",
         KeyState::Suspended => "suspended",
-        KeyState::Rotated | KeyState::Expired | KeyState::Destroying => "deactivated",
-        KeyState::Revoked => "compromised",
+        // The cluster does not know whether a revoked key was compromised.
+        KeyState::Rotated | KeyState::Expired | KeyState::Revoked | KeyState::Destroying => "deactivated",
         KeyState::Destroyed | KeyState::Failed => "destroyed",
     }
 }

@@ -8,6 +8,7 @@ use symbolon_tests::load::{Load, Traffic};
 use symbolon_tests::{Cluster, PATIENCE, assert_signs, eventually, public_key, skip, wait_until};
 
 use super::{assert_others_sign, doctor};
+use crate::startup::symbolond;
 
 /// Size of a disk, MiB.
 const DISK: u64 = 1024;
@@ -26,12 +27,20 @@ fn on_a_full_disk_nobody_signs_and_a_right_is_still_taken_away() {
     let kept = public_key(&cli, "kept", None);
     assert_signs(&cli, "kept", &kept, b"while there is room");
 
+    wait_until("a warning about every disk", PATIENCE, || {
+        let status = cli.json(&["status"]);
+        status["problems"].as_array().unwrap().iter().filter(|problem| problem["condition"] == "disk_low").count() == 3
+    });
+
     // So much is left that the nodes run, and not enough for shares.
     disks.iter().for_each(|disk| disk.fill(64));
     let refused = cli.refused(4, "storage_failed", &["sign", "kept", cluster.config(1).to_str().unwrap()]);
     assert!(refused.error()["message"].as_str().unwrap().contains("nearly full"), "{refused}");
     let space = doctor(&cluster, 1, "disk_space").unwrap();
     assert!(space["level"] == "failure" && space["detail"].as_str().unwrap().contains("stopped signing"), "{space}");
+    symbolond(&cluster.config(1), "ready").exits(1).says("disk_full");
+    cli.call(&["status"]).exits(4).says("disk_full").says("free space in the data directory of node");
+    wait_until("an event", PATIENCE, || cli.ok(&["events"]).text().contains("disk_full"));
     cli.ok(&["key", "revoke", "revoked", "--reason", "the disk is full"]);
     assert_eq!(cli.state("revoked", 1), "revoked");
 

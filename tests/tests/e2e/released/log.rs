@@ -17,7 +17,7 @@ use symbolon_tests::Shell;
 use super::{Lines, assert_recorded, fixture};
 
 /// The tags of `Command` that select an area, with the type whose tag follows.
-const AREAS: [(u8, &str); 16] = [
+const AREAS: [(u8, &str); 17] = [
     (120, "BackupCommand"),
     (121, "TimeCommand"),
     (123, "UsageCommand"),
@@ -34,6 +34,7 @@ const AREAS: [(u8, &str); 16] = [
     (134, "LoginCommand"),
     (135, "SessionCommand"),
     (136, "MountCommand"),
+    (137, "ClientCommand"),
 ];
 
 type Tags = &'static [(&'static str, &'static [RangeInclusive<u8>])];
@@ -67,6 +68,7 @@ const VERSION_3: Tags = &[
     ("LoginCommand", &[1..=3, 6..=7]),
     ("SessionCommand", &[1..=5]),
     ("MountCommand", &[1..=2]),
+    ("ClientCommand", &[1..=2]),
 ];
 
 fn each(tags: Tags) -> BTreeSet<(&'static str, u8)> {
