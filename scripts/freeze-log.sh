@@ -264,6 +264,9 @@ logins() {
   symbolon identity new --file app2
   symbolon client set-identity app --public-key app2.pub --overlap 1h
   symbolon key refresh acme/release --identity app
+  for identity in olga olga2; do symbolon identity new --file "$identity"; done
+  symbolon client add olga --public-key olga.pub --role operator
+  wait_for 'the seat to move' 30 symbolon client set-identity olga --public-key olga2.pub
   symbolon identity new --file broker
   symbolon client add broker --public-key broker.pub --role broker
 

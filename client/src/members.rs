@@ -1,14 +1,17 @@
 //! Listing and changing the members.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::genesis::{Enrolment, Member, MemberRole};
-use symbolon_protocol::id::{NodeId, RequestId};
+use symbolon_protocol::id::{Name, NodeId, RequestId};
+use symbolon_protocol::internal::SEAT_ONLY;
 use symbolon_protocol::limits;
 use symbolon_protocol::membership::{JoinTicket, Membership};
 use symbolon_protocol::outcome::Outcome;
-use symbolon_protocol::request::Action;
+use symbolon_protocol::request::{Action, Role, SettingsCommand};
+use symbolon_protocol::state::records::ClientRecord;
 use symbolon_protocol::state::view::MembersView;
 use symbolon_rpc::v1;
 
@@ -98,6 +101,28 @@ impl Client {
         self.change_membership(Action::MoveMember { id, peer_address, client_address }).await
     }
 
+    /// Completes [`Client::set_identity`] for an administrator or operator: the membership then lists the new identity,
+    /// which can change the membership from then on. It does nothing for other clients, and resumes if it is repeated.
+    ///
+    /// # Errors
+    /// What the table has for ordered requests.
+    pub async fn move_seats(&self, client: &ClientRecord) -> Result<(), Error> {
+        let mut context = self.context().clone();
+        context.insert(SEAT_ONLY.to_owned(), String::new());
+        self.list_members().await?;
+        while let Some(action) = next_seat_change(&self.members(), client) {
+            // Below state version 3 the attribute means nothing, and the client would be removed or appointed.
+            self.ask_majority("the state version", |client: Self, node: Name| async move {
+                let request = client.prepare(SettingsCommand::Show)?;
+                client.query_node::<BTreeSet<String>>(&node, "settings", request, Vec::new()).await.map(drop)
+            })
+            .await?;
+            let change = self.twin_with(context.clone()).change_membership(action).await?;
+            self.ticket(change.version).await?;
+        }
+        Ok(())
+    }
+
     async fn change_membership(&self, action: Action) -> Result<MembershipChange, Error> {
         let prepared = self.prepare(action)?;
         let request_id = prepared.id;
@@ -136,4 +161,14 @@ impl Client {
     pub fn members(&self) -> std::sync::Arc<Membership> {
         self.trust().membership()
     }
+}
+
+fn next_seat_change(membership: &Membership, ClientRecord { name, key, grants, .. }: &ClientRecord) -> Option<Action> {
+    let seat = |role| if role == Role::Admin { &membership.administrators } else { &membership.operators }.get(name);
+    let mut roles = grants.iter().filter(|grant| grant.role.is_steward());
+    if roles.clone().any(|grant| seat(grant.role).is_some_and(|listed| listed != key)) {
+        return Some(Action::RemoveClient { name: name.clone() });
+    }
+    let grant = roles.find(|grant| seat(grant.role).is_none())?.clone();
+    Some(Action::AddClient { name: name.clone(), key: *key, grant })
 }

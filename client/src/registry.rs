@@ -150,11 +150,10 @@ impl Client {
 
     /// Gives a client a new identity. It keeps its name, roles, groups, schedules and shared secrets; its sessions end.
     /// Earlier identities work for at most `overlap`. Given the current identity, this only shortens that time. Needs
-    /// state version 3.
+    /// state version 3. For an administrator or operator, another administrator calls this and then [`Client::move_seats`].
     ///
     /// # Errors
-    /// `already_exists` for an identity that was used before, `unsupported` for an administrator or operator, and what
-    /// the table has for ordered requests.
+    /// `already_exists` for an identity that was used before, and what the table has for ordered requests.
     pub async fn set_identity(&self, name: &Name, key: PublicKey, overlap: Duration) -> Result<AccessChange, Error> {
         let overlap_ms = u64::try_from(overlap.as_millis()).unwrap_or(u64::MAX);
         self.change_access(name, ClientCommand::SetIdentity { name: name.clone(), key, overlap_ms }).await

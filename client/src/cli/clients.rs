@@ -107,15 +107,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
         }
         Command::RemoveRole { name, roles } => remove_roles(context, &name, &roles.assignments()?).await,
         Command::SetIdentity { name, public_key: key, overlap } => {
-            let (key, overlap) = (public_key(&key)?, overlap.unwrap_or_default());
-            let client = context.client(BARRIER_DEADLINE).await?;
-            let change = client.set_identity(&name, key, overlap).await?;
-            let earlier = match u64::try_from(overlap.as_millis()).unwrap_or(u64::MAX) {
-                0 => "no longer work".to_owned(),
-                ms => format!("work for at most {}", span(ms)),
-            };
-            let text = format!("client {name} has identity {key}; earlier identities {earlier}");
-            policies::changed(context, &client, &name, &change, &text)
+            set_identity(context, &name, public_key(&key)?, overlap.unwrap_or_default()).await
         }
         Command::Remove { name } => {
             let client = context.client(BARRIER_DEADLINE).await?;
@@ -205,6 +197,49 @@ async fn assign(client: &Client, name: &Name, key: PublicKey, assignment: &Assig
 
 async fn is_registered(client: &Client, name: &Name, key: PublicKey) -> bool {
     all(client).await.is_ok_and(|clients| clients.iter().any(|known| (&known.name, known.key) == (name, key)))
+}
+
+async fn set_identity(context: &Context, name: &Name, key: PublicKey, overlap: Duration) -> Done {
+    let client = context.client(BARRIER_DEADLINE).await?;
+    // Not everybody who may change a client may list them.
+    let steward = all(&client)
+        .await
+        .unwrap_or_default()
+        .into_iter()
+        .find(|known| known.name == *name && known.grants.iter().any(|grant| grant.role.is_steward()));
+    let move_seats = async |steward: ClientRecord| {
+        client.move_seats(&ClientRecord { key, ..steward }).await.map_err(|error| {
+            error.with_hint("the membership does not list the new identity yet: run this command again")
+        })
+    };
+    // An earlier run may have stopped halfway, or at an approval.
+    if let Some(steward) = steward.clone().filter(|steward| steward.key == key) {
+        move_seats(steward).await?;
+        if let Some(request) = client.last_committed() {
+            return changed(
+                context,
+                name,
+                &request.to_string(),
+                &format!("has identity {key}"),
+                json::Enforcement::new(&client, None),
+            );
+        }
+    }
+    let change = client.set_identity(name, key, overlap).await?;
+    if let Some(steward) = steward {
+        move_seats(steward).await?;
+    }
+    let earlier = match u64::try_from(overlap.as_millis()).unwrap_or(u64::MAX) {
+        0 => "no longer work".to_owned(),
+        ms => format!("work for at most {}", span(ms)),
+    };
+    policies::changed(
+        context,
+        &client,
+        name,
+        &change,
+        &format!("client {name} has identity {key}; earlier identities {earlier}"),
+    )
 }
 
 async fn remove_roles(context: &Context, name: &Name, assignments: &[Assignment]) -> Done {

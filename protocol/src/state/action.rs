@@ -89,6 +89,12 @@ impl Handler for Action {
                     format!("the rules of key `{}` were changed", saved.record.name)
                 });
             }
+            Self::RemoveClient { .. }
+                if cx.body.context.contains_key(crate::internal::SEAT_ONLY)
+                    && matches!(cx.outcome, crate::format::v1::outcome::Outcome::MembershipChanged { .. }) =>
+            {
+                return;
+            }
             Self::RemoveClient { name } => {
                 for removed in snapshot.clients.extract_if(.., |client| client.record.name == *name) {
                     snapshot.secrets.unshare_all(&removed.record.key);

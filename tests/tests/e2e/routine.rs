@@ -55,6 +55,26 @@ fn a_client_changes_its_identity_with_an_overlap() {
 }
 
 #[test]
+fn an_administrator_changes_its_identity_and_keeps_its_seats() {
+    let cluster = Cluster::start(3);
+    let sh = prepare(&cluster);
+    sh.ok("symbolon client add bob --public-key app.pub --role admin; symbolon group add leads bob");
+    wait_until("the second seat", PATIENCE, || {
+        sh.run("symbolon client add bob --public-key app.pub --role operator").code == 0
+    });
+    sh.fails(3, "another administrator", "symbolon client set-identity bob --public-key next.pub --identity app");
+    sh.ok("symbolon client set-identity bob --public-key next.pub --overlap 1h
+           for identity in app next; do symbolon sign release m --identity $identity; done");
+    sh.ok("symbolon group list").prints("bob");
+    let relocate = "symbolon member move node3 --client 127.0.0.1:1 --identity";
+    sh.fails(3, "use the client's new one", &format!("{relocate} app"));
+    sh.ok(&format!("{relocate} next; symbolon client set-identity bob --public-key next.pub"));
+    sh.run("symbolon sign release m --identity app").exits(3);
+    // A client that knows only the genesis file follows every link.
+    assert!(!sh.ok("XDG_STATE_HOME=$PWD/fresh symbolon member list").stderr.contains("proved"));
+}
+
+#[test]
 fn a_node_reloads_its_settings_and_keeps_them_if_the_file_is_wrong() {
     let mut cluster = Cluster::start(3);
     let (sh, receiver) = (prepare(&cluster), Receiver::start(None, &[]));

@@ -34,7 +34,7 @@ impl Subject {
                 let key = body.key.map_or(Ok(None), |id| read::<KeyRecord>(tables, &schema::key_record(&id)))?;
                 Ok(key.filter(|key| means_current(body.version, key.current)).map(|key| Self::Key(key.id)))
             }
-            Action::RemoveClient { name } => {
+            Action::RemoveClient { name } if !crate::state::access::seats::is_requested(tables, body)? => {
                 let client: Option<ClientRecord> = read(tables, &schema::client(name))?;
                 Ok(client.map(|client| Self::Client(client.key)))
             }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::principals::Rights;
-use super::{consents, data_grants, identities, login_roles, policies, rights, tenants};
+use super::{consents, data_grants, identities, login_roles, policies, rights, seats, tenants};
 use crate::base::error::ErrorCode;
 use crate::base::id::Name;
 use crate::base::identity::PublicKey;
@@ -52,6 +52,9 @@ pub(crate) fn add<T: Tables>(
     key: &PublicKey,
     grant: &Grant,
 ) -> Result<Change, Stop> {
+    if seats::is_requested(tables, cx.body())? {
+        return seats::take(tables, cx, name, key, grant);
+    }
     let mut client = register(tables, cx.cluster, name, key)?;
     if !client.grants.insert(grant.clone()) {
         let message = format!("client `{name}` has role `{}` on `{}` already", grant.role, grant.keys);
@@ -64,7 +67,6 @@ pub(crate) fn add<T: Tables>(
     tables.put(schema::client(name), &client);
     if grant.role.is_steward() {
         tenants::check_client(tables, name)?;
-        identities::check_no_overlap(tables, name, cx.cluster.time_ms)?;
         return members::change(tables, cx);
     }
     Ok(Change::Client { name: name.clone() })
@@ -72,6 +74,9 @@ pub(crate) fn add<T: Tables>(
 
 /// Removes a client with its grants, group memberships and access to shared secrets. Refuses the last administrator.
 pub(crate) fn remove<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>, name: &Name) -> Result<Change, Stop> {
+    if seats::is_requested(tables, cx.body())? {
+        return seats::vacate(tables, cx, name);
+    }
     let client = named(tables, name)?;
     tables.remove(schema::client(name));
     tables.remove(schema::client_name(&client.key));
@@ -83,7 +88,7 @@ pub(crate) fn remove<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>,
     login_roles::forget(tables, &client)?;
     identities::forget(tables, name)?;
     secrets::unshare_all(tables, &client.key)?;
-    if client.is_steward() {
+    if client.is_steward() && members::membership(tables)?.is_steward(name) {
         return members::change(tables, cx);
     }
     Ok(Change::Client { name: name.clone() })

@@ -3,13 +3,14 @@
 //! One stays valid for an overlap. After that it signs nothing, but still names the client in the schedules, proposals
 //! and records that it made.
 
-use super::{clients, consents, login_roles};
+use super::{clients, consents, login_roles, seats};
 use crate::base::error::ErrorCode;
 use crate::base::id::Name;
 use crate::base::identity::PublicKey;
 use crate::base::table::{Overlay, StoreFault, Tables, read, rows};
 use crate::base::wire::decode;
 use crate::format::schema::replicated as schema;
+use crate::state::cluster::members;
 use crate::state::handler::Execution;
 use crate::state::records::{self, ClientRecord};
 use crate::state::{Stop, refuse, secrets};
@@ -50,17 +51,6 @@ pub(crate) fn check_current(tables: &impl Tables, client: &ClientRecord, signer:
     )
 }
 
-/// Refuses while a former identity is valid. It could otherwise sign a membership change that no client accepts.
-pub(super) fn check_no_overlap(tables: &impl Tables, client: &Name, time_ms: u64) -> Result<(), Stop> {
-    if former(tables, client)?.iter().all(|former| former.until_ms <= Some(time_ms)) {
-        return Ok(());
-    }
-    refuse(
-        ErrorCode::WrongState,
-        format!("client `{client}` has two identities: first end the overlap with `symbolon client set-identity`"),
-    )
-}
-
 /// Gives a client an identity, and limits the overlap of all others. The sessions that it opened or brokered end.
 pub(super) fn set<T: Tables>(
     tables: &mut Overlay<'_, T>,
@@ -71,11 +61,13 @@ pub(super) fn set<T: Tables>(
 ) -> Result<(), Stop> {
     let client = clients::named(tables, name)?;
     if client.is_steward() {
-        let message = format!(
-            "`{name}` is an administrator or operator, whose identity is part of the signed membership: register the new \
-             identity under another name, then remove this one"
-        );
-        return refuse(ErrorCode::Unsupported, message);
+        if cx.client.name == *name {
+            return refuse(
+                ErrorCode::PermissionDenied,
+                "only another administrator can change an administrator's identity",
+            );
+        }
+        seats::check_some_can_sign(tables, &members::membership(tables)?, Some(name))?;
     }
     let (mut former, until_ms) = (former(tables, name)?, cx.cluster.time_ms.saturating_add(overlap_ms));
     let until_ms = Some(until_ms).filter(|_| overlap_ms > 0);
@@ -105,6 +97,11 @@ fn check_unused(tables: &impl Tables, client: &ClientRecord, key: &PublicKey) ->
         if tables.get(&row(key))?.is_some() {
             return refuse(ErrorCode::AlreadyExists, format!("identity {key} is or was in use: make a new one"));
         }
+    }
+    let membership = members::membership(tables)?;
+    if membership.members.values().map(|member| &member.key).chain(membership.departed.values()).any(|node| node == key)
+    {
+        return refuse(ErrorCode::AlreadyExists, format!("identity {key} is or was that of a node: make a new one"));
     }
     if client.credentials.contains_key(key) {
         return refuse(ErrorCode::InvalidArgument, format!("this is a second factor of client `{}`", client.name));

@@ -11,6 +11,7 @@ pub mod policy;
 pub mod principals;
 pub mod proposals;
 pub(crate) mod rights;
+pub(crate) mod seats;
 pub mod sessions;
 pub(crate) mod signing;
 pub(crate) mod tenants;

@@ -135,8 +135,10 @@ fn find_cases(
         cases.push(find_case(tables, client, body, "add to group", time_ms)?);
     }
     // Whoever chooses a client's identity can become that client, with its roles and groups.
-    if let Command::Client(ClientCommand::SetIdentity { .. }) = &body.action {
-        for verb in ["add client", "add to group"] {
+    if let Command::Client(ClientCommand::SetIdentity { name, .. }) = &body.action {
+        let is_steward = read::<ClientRecord>(tables, &schema::client(name))?.is_some_and(|target| target.is_steward());
+        let of_steward = ["appoint", "dismiss"].into_iter().filter(|_| is_steward);
+        for verb in ["add client", "add to group"].into_iter().chain(of_steward) {
             cases.push(find_case(tables, client, body, verb, time_ms)?);
         }
     }

@@ -179,6 +179,15 @@ pub(crate) fn change<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>)
     let Some(after) = before.after_under(Rules::of(cluster.state_version)?.membership, action)? else {
         return refuse(ErrorCode::Internal, NO_CHANGE);
     };
+    if Rules::of(cluster.state_version)?.has_movable_seats {
+        // No client would accept such a link.
+        if !before.accepts(&cx.body().client, action) {
+            let message =
+                "the membership does not list this identity: use the client's new one, once its change is complete";
+            return refuse(ErrorCode::PermissionDenied, message);
+        }
+        crate::state::access::seats::check_some_can_sign(tables, &after, None)?;
+    }
     if !links::is_proved(tables, before.version)? {
         let message =
             format!("the change that made membership {} is not signed by a majority of the voters yet", before.version);

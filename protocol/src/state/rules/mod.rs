@@ -78,6 +78,8 @@ pub(crate) struct Rules {
     pub(crate) has_tenants: bool,
     /// Whether an AWS alias never means two keys: the one of its name, and the target of its entry in the catalog.
     pub(crate) has_implied_aliases: bool,
+    /// Whether the identity of an administrator or operator can change, and so differ from that in the membership.
+    pub(crate) has_movable_seats: bool,
 }
 
 /// The maximum numbers of records that `apply` allows. [`crate::limits`] describes each quota and has its newest value.

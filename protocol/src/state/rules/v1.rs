@@ -38,6 +38,7 @@ pub(super) const RULES: Rules = Rules {
     disables_every_version: false,
     has_tenants: false,
     has_implied_aliases: false,
+    has_movable_seats: false,
 };
 
 static POLICIES: Dialect = Dialect::new(include_str!("v1.cedarschema"), include_str!("v1.cedar"));

@@ -18,6 +18,7 @@ pub(super) const RULES: Rules = Rules {
     disables_every_version: true,
     has_tenants: true,
     has_implied_aliases: true,
+    has_movable_seats: true,
     ..v2::RULES
 };
 

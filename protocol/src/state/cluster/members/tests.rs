@@ -52,7 +52,7 @@ pub(crate) fn dismiss(text: &str) -> Action {
 pub(crate) struct World {
     pub(crate) genesis: Genesis,
     pub(crate) tables: BTreeMap<Vec<u8>, Vec<u8>>,
-    pub(super) index: u64,
+    pub(crate) index: u64,
     requests: u8,
 }
 

@@ -9,7 +9,7 @@ use crate::state::access::signing::{Clocks, Standing};
 use crate::state::backup::increment::{Increment, Secrets};
 use crate::state::handler::Query;
 use crate::state::{KeyUsers, principals};
-use ErrorCode::{AlreadyExists, InvalidArgument, NotFound, PermissionDenied, UnknownClient, Unsupported, WrongState};
+use ErrorCode::{AlreadyExists, InvalidArgument, NotFound, PermissionDenied, UnknownClient, Unsupported};
 
 const NEXT: u16 = 150;
 const THIRD: u16 = 151;
@@ -88,27 +88,20 @@ fn an_overlap_ends_early_with_the_client_or_when_time_is_set_back() {
 }
 
 #[test]
-fn a_client_with_two_identities_gets_no_seat_in_the_membership() {
-    let (mut cluster, _) = Cluster::with_signer();
-    cluster.ask(set("app", NEXT, HOUR_MS)).unwrap();
-    let promote = |role| Action::AddClient { name: name("app"), key: identity(NEXT).public(), grant: grant(role) };
-    assert_eq!([Role::Admin, Role::Operator].map(|role| code(cluster.ask(promote(role)))), [WrongState; 2]);
-    cluster.wait(HOUR_MS);
-    cluster.ask(promote(Role::Operator)).unwrap();
-}
-
-#[test]
 fn an_identity_is_never_used_twice() {
     let (mut cluster, _) = Cluster::with_signer();
     assert_eq!(code(cluster.ask(set("app", APP, 0))), AlreadyExists);
     cluster.ask(set("app", NEXT, 0)).unwrap();
-    assert_eq!([APP, ROOT, BROKER, SESSION].map(|taken| code(cluster.ask(set("app", taken, 0)))), [AlreadyExists; 4]);
+    assert_eq!(
+        [APP, ROOT, BROKER, SESSION, 1].map(|taken| code(cluster.ask(set("app", taken, 0)))),
+        [AlreadyExists; 5]
+    );
     for client in ["app", "other"] {
         let back = Action::AddClient { name: name(client), key: identity(APP).public(), grant: grant(Role::Auditor) };
         assert_eq!(code(cluster.ask(back)), AlreadyExists);
     }
     assert_eq!(code(Command::from(set("app", THIRD, ClientCommand::MAX_OVERLAP_MS + 1)).check()), InvalidArgument);
-    assert_eq!(code(cluster.ask(set("root", THIRD, 0))), Unsupported);
+    assert_eq!(code(cluster.ask(set("root", THIRD, 0))), PermissionDenied);
     assert_eq!(code(cluster.ask_about(NEXT, None, set("app", THIRD, 0))), PermissionDenied);
 }
 
