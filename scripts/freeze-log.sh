@@ -259,7 +259,7 @@ logins() {
   symbolon key create acme/release --identity app
   fails key create outside --identity app
   symbolon client subjects app alice@example.com
-  symbolon client add app --role signer,decrypter --key '*'
+  symbolon client add app --public-key app.pub --role signer,decrypter --key '*'
   symbolon client remove-role app --role signer,decrypter --key '*'
   symbolon identity new --file app2
   symbolon client set-identity app --public-key app2.pub --overlap 1h

@@ -18,7 +18,7 @@ seeds() {
   case $1 in
     wire) tar -xOf tests/fixtures/log-v1.tar.gz --wildcards '*/log' | awk 'NR % 5 == 0 { print $2; print substr($2, 29) }' ;;
     checkpoint) printf 'example.org/log\n1\n%s\n' "$(head -c 32 /dev/zero | base64)" | basenc --base16 -w 1000 ;;
-    crl | csr | tls) sed -n "s/^$1 //p" tests/fuzz/seeds.txt ;;
+    crl | csr | tls | token) sed -n "s/^$1 //p" tests/fuzz/seeds.txt ;;
     backup)
       for file in backup-v1:{keys.backup,alice.handover} folder-v1:./folder/state/00000000000000000034.full; do
         tar -xOf "tests/fixtures/${file%:*}.tar.gz" "${file#*:}" | tail -n +2 | head -c -32 | basenc --base16 -w 0 && echo

@@ -6,9 +6,8 @@ use std::time::Duration;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::genesis::{Enrolment, Member, MemberRole};
 use symbolon_protocol::id::{Name, NodeId, RequestId};
-use symbolon_protocol::internal::SEAT_ONLY;
 use symbolon_protocol::limits;
-use symbolon_protocol::membership::{JoinTicket, Membership};
+use symbolon_protocol::membership::{JoinTicket, Membership, SEAT_ONLY};
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::{Action, Role, SettingsCommand};
 use symbolon_protocol::state::records::ClientRecord;
@@ -117,8 +116,9 @@ impl Client {
                 client.query_node::<BTreeSet<String>>(&node, "settings", request, Vec::new()).await.map(drop)
             })
             .await?;
+            let next_version = self.members().version.saturating_add(1);
             let change = self.twin_with(context.clone()).change_membership(action).await?;
-            self.ticket(change.version).await?;
+            self.ticket(change.version.max(next_version)).await?;
         }
         Ok(())
     }

@@ -207,6 +207,9 @@ impl Client {
     }
 
     async fn order_client(&self, action: Action) -> Result<(RequestId, Option<Enforcement>), Error> {
+        if self.context().contains_key(symbolon_protocol::membership::SEAT_ONLY) {
+            return Err(Error::new(ErrorCode::InvalidArgument, "the attribute `symbolon.seat-only` is reserved"));
+        }
         let prepared = self.prepare(action)?;
         let id = prepared.id;
         self.order(prepared, None, None).await.map(|ordered| (id, ordered.enforcement))

@@ -27,11 +27,8 @@ fn describe(text: &str, error: &toml::de::Error) -> String {
         return excerpt(&problem);
     };
     let line = before.matches('\n').count() + 1;
-    if let Some(blank) = after
-        .lines()
-        .next()
-        .and_then(|rest| rest.chars().take_while(|c| !"\"'#".contains(*c)).find(|c| c.is_whitespace() && !c.is_ascii()))
-    {
+    let mut unquoted = text.lines().nth(line - 1).unwrap_or_default().chars().take_while(|c| !"\"'#".contains(*c));
+    if let Some(blank) = unquoted.find(|c| c.is_whitespace() && !c.is_ascii()) {
         return format!("line {line} has the invisible character U+{:04X}: replace it with a space", u32::from(blank));
     }
     let Some((key, _)) = before.rsplit('\n').next().and_then(|start| start.split_once('=')) else {

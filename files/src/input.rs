@@ -50,10 +50,12 @@ pub fn read_open(file: &File, limit: usize) -> io::Result<Vec<u8>> {
     if bytes.len() > limit { Err(too_large()) } else { Ok(bytes) }
 }
 
-/// The first bytes of a regular file over 16 MiB, so that one of the wrong kind is refused before it is read whole.
+/// The first bytes of a regular file between 16 MiB and its limit, so that one of the wrong kind is refused before it is read whole.
 #[must_use]
-pub fn start_if_large(path: &Path) -> Option<Vec<u8>> {
-    path.metadata().ok().filter(|found| found.is_file() && found.len() > 16 << 20 && !is_stdio(path))?;
+pub fn start_if_large(path: &Path, limit: usize) -> Option<Vec<u8>> {
+    path.metadata()
+        .ok()
+        .filter(|found| found.is_file() && (16 << 20..=limit as u64).contains(&found.len()) && !is_stdio(path))?;
     let mut start = vec![0; 4096];
     File::open(path).and_then(|mut file| file.read_exact(&mut start)).ok().map(|()| start)
 }
@@ -64,7 +66,7 @@ pub fn start_if_large(path: &Path) -> Option<Vec<u8>> {
 /// As [`read`], and [`ErrorKind::InvalidData`] when it is not text.
 pub fn read_text(path: &Path, limit: usize) -> io::Result<String> {
     // Two zero bytes are in no text, not even in UTF-16.
-    if let Some(start) = start_if_large(path).filter(|start| start.as_chunks().0.contains(&[0, 0])) {
+    if let Some(start) = start_if_large(path, limit).filter(|start| start.as_chunks().0.contains(&[0, 0])) {
         text::decode(&start)?;
     }
     text::decode(&read(path, limit)?)

@@ -53,7 +53,12 @@ impl FileId {
 
 /// A place that a result can be written to.
 #[derive(Debug, Clone)]
-pub struct Output(Target, Option<Replaced>);
+pub struct Output {
+    target: Target,
+    /// The file that it replaces.
+    old: Option<fs::Metadata>,
+    may_be_planted: bool,
+}
 
 #[derive(Debug, Clone)]
 enum Target {
@@ -70,7 +75,9 @@ impl Output {
     /// # Errors
     /// When the path is a directory, holds a private key or a backup, or lies in a directory that is missing or read-only.
     pub fn new(path: &Path) -> io::Result<Self> {
-        let (target, mut replaced) = (resolve(path)?, None);
+        let mut may_be_planted = false;
+        let target = resolve(path, &mut may_be_planted)?;
+        let mut old = None;
         if let Target::File(resolved) = &target {
             if holds_secret(path) || holds_secret(resolved) {
                 return Err(io::Error::other("it holds a private key or secret, which would be lost"));
@@ -78,22 +85,22 @@ impl Output {
             if holds_backup(resolved) {
                 return Err(io::Error::other("it holds a backup, which would be lost"));
             }
-            let own_uid = temporary(resolved, PRIVATE)?.as_file().metadata()?.uid();
-            replaced = Replaced::of(path, resolved, own_uid);
+            temporary(resolved, PRIVATE)?;
+            old = fs::metadata(resolved).ok();
         }
-        Ok(Self(target, replaced))
+        Ok(Self { target, old, may_be_planted })
     }
 
     /// Whether this is standard output, by any of its names.
     #[must_use]
     pub const fn is_stdout(&self) -> bool {
-        matches!(self.0, Target::Stdout)
+        matches!(self.target, Target::Stdout)
     }
 
     /// The regular file that writing would change, if any.
     #[must_use]
     pub fn id(&self) -> Option<FileId> {
-        match &self.0 {
+        match &self.target {
             Target::Stdout => FileId::existing(Path::new("/dev/stdout")),
             Target::Stream(path) => FileId::existing(path),
             Target::File(path) => FileId::existing(path).or_else(|| Some(FileId(Location::Missing(path.clone())))),
@@ -118,15 +125,32 @@ impl Output {
     }
 
     fn open_with(&self, is_secret: bool) -> io::Result<Writer> {
-        let (file, rename) = match &self.0 {
+        let (file, rename) = match &self.target {
             Target::Stdout => (io::stdout().as_fd().try_clone_to_owned()?.into(), None),
+            Target::Stream(_) if is_secret && self.may_be_planted => {
+                return Err(io::Error::other(
+                    "it is another user's pipe or link in a shared directory, so it gets no secret",
+                ));
+            }
             Target::Stream(path) => (OpenOptions::new().append(true).open(path)?, None),
             Target::File(path) => {
-                let (file, temporary) = replacement(path, self.1, is_secret)?.into_parts();
+                let (file, temporary) = self.replacement(path, is_secret)?.into_parts();
                 (file, Some((temporary, path.clone())))
             }
         };
         Ok(Writer { file: BufWriter::new(file), rename })
+    }
+
+    /// A temporary file with the old file's owner, and with its mode unless it is for a secret.
+    fn replacement(&self, path: &Path, is_secret: bool) -> io::Result<NamedTempFile> {
+        let mode = if is_secret { PRIVATE } else { self.old.as_ref().map_or(PUBLIC, |old| old.mode() & 0o777) };
+        let new = temporary(path, mode & PUBLIC)?;
+        let old = self.old.as_ref().filter(|_| !(is_secret && self.may_be_planted));
+        if old.is_some_and(|old| fchown(&new, Some(old.uid()), Some(old.gid())).is_ok()) {
+            // Some file systems have no modes.
+            let _ = new.as_file().set_permissions(Permissions::from_mode(mode));
+        }
+        Ok(new)
     }
 
     /// Writes the whole content.
@@ -211,7 +235,7 @@ pub fn is_temporary(path: &Path) -> bool {
 }
 
 /// Follows links one at a time: `/dev/stdout` names a descriptor, and the file behind it must not be replaced.
-fn resolve(path: &Path) -> io::Result<Target> {
+fn resolve(path: &Path, is_planted: &mut bool) -> io::Result<Target> {
     if is_stdio(path) {
         return Ok(Target::Stdout);
     }
@@ -221,7 +245,9 @@ fn resolve(path: &Path) -> io::Result<Target> {
     let mut path = path.to_owned();
     for _ in 0..MAX_LINKS {
         let directory = fs::canonicalize(directory_of(&path))?;
-        path = directory.join(path.file_name().ok_or(io::ErrorKind::NotFound)?);
+        let resolved = directory.join(path.file_name().ok_or(io::ErrorKind::NotFound)?);
+        *is_planted |= may_be_planted(&path) || may_be_planted(&resolved);
+        path = resolved;
         if directory.starts_with("/proc") && directory.ends_with("fd") {
             let is_stdout = path == fs::canonicalize("/proc/self/fd")?.join("1");
             return fs::metadata(&path).map(|_| if is_stdout { Target::Stdout } else { Target::Stream(path) });
@@ -260,42 +286,13 @@ fn directory_of(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-/// The owner and mode of a file that an output replaces.
-#[derive(Debug, Clone, Copy)]
-struct Replaced {
-    uid: u32,
-    gid: u32,
-    mode: u32,
-    /// Whether another user may have put it there, or a link to it, in order to receive a secret.
-    may_be_planted: bool,
-}
-
-impl Replaced {
-    fn of(given: &Path, resolved: &Path, own_uid: u32) -> Option<Self> {
-        let old = fs::metadata(resolved).ok()?;
-        let is_planted = |entry: &Path| {
-            let is_shared = fs::metadata(directory_of(entry)).map_or(true, |directory| directory.mode() & 0o022 != 0);
-            is_shared && !fs::symlink_metadata(entry).is_ok_and(|found| [0, own_uid].contains(&found.uid()))
-        };
-        let may_be_planted = std::path::absolute(given)
-            .ok()?
-            .ancestors()
-            .chain(resolved.ancestors())
-            .filter(|entry| entry.parent().is_some())
-            .any(is_planted);
-        Some(Self { uid: old.uid(), gid: old.gid(), mode: old.mode() & 0o777, may_be_planted })
-    }
-}
-
-/// A temporary file with the owner of the file that it will replace, and with its mode unless it is for a secret.
-fn replacement(path: &Path, old: Option<Replaced>, is_secret: bool) -> io::Result<NamedTempFile> {
-    let mode = if is_secret { PRIVATE } else { old.map_or(PUBLIC, |old| old.mode) };
-    let new = temporary(path, mode & PUBLIC)?;
-    if old.is_some_and(|old| !(is_secret && old.may_be_planted) && fchown(&new, Some(old.uid), Some(old.gid)).is_ok()) {
-        // Some file systems have no modes.
-        let _ = new.as_file().set_permissions(Permissions::from_mode(mode));
-    }
-    Ok(new)
+/// Whether another user may have put this, or a directory above it, in the way of a secret.
+fn may_be_planted(path: &Path) -> bool {
+    let trusted = [0, rustix::process::geteuid().as_raw()];
+    path.ancestors().filter(|entry| entry.file_name().is_some()).any(|entry| {
+        let is_shared = fs::metadata(directory_of(entry)).map_or(true, |directory| directory.mode() & 0o022 != 0);
+        is_shared && !fs::symlink_metadata(entry).is_ok_and(|found| trusted.contains(&found.uid()))
+    })
 }
 
 fn temporary(beside: &Path, mode: u32) -> io::Result<NamedTempFile> {

@@ -6,7 +6,6 @@ pub use crate::model::suite::spec::{
     Algorithm, ClientTimeouts, EcdsaCurve, GroupId, Multiparty, Preparation, Protocol, SshNames, SuiteSpec, Timeouts,
     X509Names,
 };
-pub use crate::state::access::seats::SEAT_ONLY;
 pub use crate::state::backup::restore::gap::{SHORTEST_GAP, is_beyond_gap};
 pub use crate::state::cluster::settings::enabled as enabled_settings;
 pub use crate::state::handler::Query;

@@ -45,12 +45,12 @@ install_snapshot() { timed 'an empty node, until it has the keys' wait_for 'node
 
 time_console() {
   local address=127.0.0.1:$((BASE_PORT + 2)) page
-  "$BIN/symbolon-agent" --init "$WORK/kms" &>/dev/null
-  "$BIN/symbolon-agent" --console "$address" --token-file "$WORK/kms/token" 2>"$WORK/agent.log" &
+  "$BIN/symbolon-agent" --init "$CLUSTER/kms" &>/dev/null
+  "$BIN/symbolon-agent" --console "$address" --token-file "$CLUSTER/kms/token" 2>"$CLUSTER/agent.log" &
   RESTARTED+=($!)
   wait_for 'the console' 30 curl -qsf --noproxy '*' -o /dev/null "http://$address/console.css"
   for page in / /keys '/key?name=last'; do
-    timed "the console's $page" curl -qsSf --noproxy '*' --header @<(echo "Authorization: Bearer $(<"$WORK/kms/token")") "http://$address$page"
+    timed "the console's $page" curl -qsSf --noproxy '*' --header @<(echo "Authorization: Bearer $(<"$CLUSTER/kms/token")") "http://$address$page"
   done
 }
 

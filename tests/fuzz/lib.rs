@@ -125,7 +125,11 @@ fn the_corpus_reaches_the_end_of_each_parser() {
 #[test]
 fn the_further_seeds_are_admitted() {
     for (target, digits) in include_str!("seeds.txt").lines().filter_map(|line| line.split_once(' ')) {
-        let kind = if target == "tls" { "tls13-server" } else { "x509" };
+        let kind = match target {
+            "crl" | "csr" => "x509",
+            "tls" => "tls13-server",
+            _ => continue,
+        };
         assert!(payload(kind, &hex::decode(digits).unwrap()), "{target}");
     }
 }

@@ -59,7 +59,7 @@ impl Chart {
             from: rfc3339(period_ms.start),
             until: rfc3339(period_ms.end),
             summary,
-            scale: format!("{tallest} in {}", span(step_ms)),
+            scale: format!("{tallest} requests in {}", span(step_ms)),
         }
     }
 }

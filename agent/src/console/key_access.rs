@@ -53,8 +53,8 @@ pub(super) async fn usage(client: &Client, key: &VerifiedKey, has_counts: bool) 
         return recent_usage(client, key).await;
     }
     let threshold = key.view.latest().map_or(1, |version| version.threshold.get()) as u64;
-    // A threshold of holders counts each granted request.
-    let requests = |counts: &UseCounts| (counts.granted.div_ceil(threshold), counts.refused);
+    // A threshold of holders counts each granted request, and a client has a second node confirm a refusal.
+    let requests = |counts: &UseCounts| (counts.granted.div_ceil(threshold), counts.refused.div_ceil(2));
     Section::of("Usage", client.usage_summary(key.view.id).await, |heading, (summary, unread)| {
         let cell = |counts| match requests(counts) {
             (granted, 0) => text(granted),

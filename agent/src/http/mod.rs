@@ -282,8 +282,8 @@ mod tests {
 
     #[test]
     fn only_addresses_and_configured_names_are_known_hosts() {
-        let hosts = ["kms.example".to_owned(), "other.example:8200".to_owned()];
-        for host in ["127.0.0.1:8200", "[::1]:1", "localhost", "KMS.example:443", "other.example:8200"] {
+        let hosts = ["kms.example".to_owned(), "port.example:8200".to_owned()];
+        for host in ["127.0.0.1:8200", "[::1]:1", "localhost", "KMS.example:443", "port.example:8200"] {
             assert!(is_known_host(host, &hosts), "{host}");
         }
         for host in ["", "other.example", "localhost.example", "127.0.0.1.example:80", "localhost@other.example"] {

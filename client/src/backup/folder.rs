@@ -71,7 +71,7 @@ impl StatePath {
 /// `local_file` if it cannot be read, and `verification_failed` if it is damaged.
 pub fn read<F: Format>(path: &Path) -> Result<F, Error> {
     let invalid = |cause| Error::new(ErrorCode::VerificationFailed, format!("{} {cause}", path.display()));
-    if let Some(start) = input::start_if_large(path) {
+    if let Some(start) = input::start_if_large(path, LARGE_BYTES) {
         F::body_of(&start).map_err(invalid)?;
     }
     let bytes = input::read(path, LARGE_BYTES).map_err(|error| Error::file("read", path, &error))?;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use symbolon_client::{Client, Name};
-use symbolon_protocol::error::{Detail, Refusal};
+use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::id::Digest;
 use symbolon_protocol::policy::{self, Approval};
 
@@ -59,6 +59,12 @@ pub(super) async fn note_if_no_approvers(context: &Context, client: &Client) {
              empty: see `symbolon group add`"
         ));
     }
+}
+
+/// The refusal of a change that an earlier run has proposed.
+pub(super) fn waiting_as(proposal: Digest) -> Refusal {
+    let message = format!("this waits for approvals, as proposal {proposal}");
+    with_proposals(Refusal::new(ErrorCode::ApprovalNeeded, message), &[proposal])
 }
 
 /// Adds the details `proposals`, and `proposal` with the first.

@@ -6,19 +6,20 @@ use std::time::Duration;
 use clap::Subcommand;
 use symbolon_client::format::parse_public;
 use symbolon_client::tenants::Tenant;
-use symbolon_client::{Client, Error, Name};
+use symbolon_client::{Client, Error, Name, Proposal};
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::RequestId;
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::internal::backup::BACKUP_GROUP;
 use symbolon_protocol::limits;
 use symbolon_protocol::readiness::span;
-use symbolon_protocol::request::{Grant, Role};
+use symbolon_protocol::request::{Command as Request, Grant, Role};
+use symbolon_protocol::state::proposals::ProposalState;
 use symbolon_protocol::state::records::ClientRecord;
 
 use super::change::{BARRIER_DEADLINE, enforced};
 use super::context::{Context, DEADLINE};
-use super::out::{Done, Stop, usage};
+use super::out::{Done, Stop, fail, usage};
 use super::roles::{self, Assignment};
 use super::{approvers, credentials, files, json, parse, policies, tenants};
 
@@ -158,8 +159,16 @@ async fn add(context: &Context, Add { name, public_key: key, roles, tenant }: Ad
 /// One request for each. Those that the client has are skipped, so repeating the command completes it.
 async fn assign_all(client: &Client, name: &Name, key: PublicKey, assignments: &[Assignment]) -> Done<RequestId> {
     let (mut last, mut waiting) = (Err(Error::new(ErrorCode::InvalidArgument, "no role was given")), Vec::new());
+    let proposed = if assignments.len() > 1 { client.all_proposals().await.unwrap_or_default() } else { Vec::new() };
     for assignment in assignments {
-        match assign(client, name, key, assignment).await {
+        let is_about = |proposal: &&Proposal<Request>| {
+            proposal.view.state == ProposalState::Waiting && assignment.is_granted_by(&proposal.body.action, name, key)
+        };
+        let assigned = match proposed.iter().find(is_about) {
+            Some(proposal) => Err(approvers::waiting_as(proposal.digest).into()),
+            None => assign(client, name, key, assignment).await,
+        };
+        match assigned {
             Ok(request) => last = Ok(request),
             Err(error) if error.proposal().is_some() => waiting.push(error),
             Err(error) if error.code() != ErrorCode::AlreadyExists => return Err(error.into()),
@@ -201,37 +210,41 @@ async fn is_registered(client: &Client, name: &Name, key: PublicKey) -> bool {
 
 async fn set_identity(context: &Context, name: &Name, key: PublicKey, overlap: Duration) -> Done {
     let client = context.client(BARRIER_DEADLINE).await?;
-    // Not everybody who may change a client may list them.
-    let steward = all(&client)
-        .await
-        .unwrap_or_default()
-        .into_iter()
-        .find(|known| known.name == *name && known.grants.iter().any(|grant| grant.role.is_steward()));
-    let move_seats = async |steward: ClientRecord| {
-        client.move_seats(&ClientRecord { key, ..steward }).await.map_err(|error| {
-            error.with_hint("the membership does not list the new identity yet: run this command again")
-        })
-    };
+    // Not everybody who may change a client may list them, but only an administrator changes another.
+    let listed = all(&client).await.unwrap_or_default().into_iter().find(|known| known.name == *name);
     // An earlier run may have stopped halfway, or at an approval.
-    if let Some(steward) = steward.clone().filter(|steward| steward.key == key) {
-        move_seats(steward).await?;
-        if let Some(request) = client.last_committed() {
-            return changed(
-                context,
-                name,
-                &request.to_string(),
-                &format!("has identity {key}"),
-                json::Enforcement::new(&client, None),
-            );
+    let is_resumed = listed.as_ref().is_some_and(|known| known.key == key);
+    let steward = listed.filter(|known| known.grants.iter().any(|grant| grant.role.is_steward()));
+    client.list_members().await?;
+    if steward.is_none() && client.members().is_steward(name) {
+        return fail(
+            ErrorCode::PermissionDenied,
+            format!("`{name}` is an administrator or operator, and its roles cannot be read"),
+        );
+    }
+    let move_seats = async || {
+        let Some(steward) = steward.clone() else { return Ok(()) };
+        client
+            .move_seats(&ClientRecord { key, ..steward })
+            .await
+            .map_err(|error| error.with_hint("the change is not complete: run this command again"))
+    };
+    if is_resumed {
+        move_seats().await?;
+    }
+    let change = client.set_identity(name, key, overlap).await.map_err(|error| match error.proposal() {
+        Some(_) if is_resumed => error.with_hint(
+            "the change of identity is complete; this proposal only limits the overlap, and can be withdrawn",
+        ),
+        _ if error.code() == ErrorCode::AlreadyExists => {
+            error.with_hint("make another identity with `symbolon identity new`")
         }
-    }
-    let change = client.set_identity(name, key, overlap).await?;
-    if let Some(steward) = steward {
-        move_seats(steward).await?;
-    }
+        _ => error,
+    })?;
+    move_seats().await?;
     let earlier = match u64::try_from(overlap.as_millis()).unwrap_or(u64::MAX) {
         0 => "no longer work".to_owned(),
-        ms => format!("work for at most {}", span(ms)),
+        ms => format!("work for at most {}; an overlap is never extended", span(ms)),
     };
     policies::changed(
         context,
@@ -265,6 +278,7 @@ async fn remove_roles(context: &Context, name: &Name, assignments: &[Assignment]
     let change = client.remove_grants(name, grants, data_grants).await.map_err(Stop::from);
     let change = change.map_err(|stop| {
         stop.with_hint_for(ErrorCode::NotFound, "`symbolon client list` shows each role with its pattern")
+            .with_hint_for(ErrorCode::Unsupported, "leave that role out, or use `symbolon client remove`")
     })?;
     policies::changed(
         context,

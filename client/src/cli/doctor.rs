@@ -36,7 +36,12 @@ fn rows(nodes: &[json::NodeExamined], all: bool) -> Vec<Vec<String>> {
         for node in nodes {
             if let Some(error) = node.error.as_ref().filter(|_| level == Level::Failure) {
                 add([&node.node, "answer", level.name(), &format!("{}: {}", error.code, error.message)]);
-                add(["", "", "", "-> look whether it runs and can be reached; its log says why it stopped"]);
+                add([
+                    "",
+                    "",
+                    "",
+                    "-> check that it runs, can be reached and is still a member; its log says why it stopped",
+                ]);
             }
             let checks: Vec<_> = node.checks.iter().filter(|check| check.level == level.name()).collect();
             if level == Level::Ok && !all && !checks.is_empty() {

@@ -64,13 +64,7 @@ impl Drain<'_> {
                 proposal.view.key.as_ref() == Some(&key) && proposal.body.version == VersionSelector::Number(version)
             };
             let moved = match proposed.iter().find(is_about) {
-                Some(Proposal { digest, .. }) => {
-                    let refusal = Refusal::new(
-                        ErrorCode::ApprovalNeeded,
-                        format!("this waits for approvals, as proposal {digest}"),
-                    );
-                    Err(approvers::with_proposals(refusal, &[*digest]).into())
-                }
+                Some(proposal) => Err(approvers::waiting_as(proposal.digest).into()),
                 None => self.move_version(&key, version).await,
             };
             match moved {

@@ -151,7 +151,7 @@ impl Entry {
             Some(out) => {
                 out.write(ticket.as_bytes())?;
                 context.out.note(&format!(
-                    "start the node with `symbolond join --dir DIR --ticket {} --start GENESIS`",
+                    "unless it is running, start the node with `symbolond join --dir DIR --ticket {} --start GENESIS`",
                     escape::shell(&out.path)
                 ));
             }
@@ -290,6 +290,9 @@ async fn replace(context: &Context, args: Replace) -> Done {
     }
     // Of a node that is lost they move without it.
     let moved = drain.move_shares().await;
+    if moved.is_ok() {
+        context.out.note(&format!("{} has replaced {}", enrolment.member.name, client.node_name(old)));
+    }
     moved.and(done(context, &client, enrolment.member.name.as_str(), last.as_ref(), Some(ticket)))
 }
 

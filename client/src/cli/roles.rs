@@ -2,8 +2,9 @@
 
 use std::fmt;
 
-use symbolon_client::DataGrant;
-use symbolon_protocol::request::Grant;
+use symbolon_client::{DataGrant, Name};
+use symbolon_protocol::identity::PublicKey;
+use symbolon_protocol::request::{Action, Command, Grant, GrantCommand};
 
 use super::out::{Done, usage};
 use super::parse::{self, AnyRole};
@@ -107,6 +108,16 @@ impl Assignment {
             Self::Plain(Grant { keys: pattern, .. }) | Self::Data(DataGrant { pattern, .. }) => Some(pattern),
             Self::Backup => Some("*"),
             Self::Broker => None,
+        }
+    }
+
+    /// Whether a command gives exactly this to a client.
+    pub(super) fn is_granted_by(&self, command: &Command, name: &Name, key: PublicKey) -> bool {
+        let name = name.clone();
+        match self.clone() {
+            Self::Plain(grant) => *command == Action::AddClient { name, key, grant }.into(),
+            Self::Data(grant) => *command == Command::Grant(GrantCommand::Add { name, key, grant }),
+            Self::Backup | Self::Broker => false,
         }
     }
 

@@ -166,10 +166,9 @@ impl Logs {
 
     /// Opens the logs of new members, and returns a gap for each node that has left.
     async fn follow_membership(&mut self, client: &Client) -> Vec<Item> {
-        let mut departed = Vec::new();
         if self.listed.is_none_or(|at| at.elapsed() >= MEMBERSHIP_INTERVAL) {
             // This also teaches the client of new members. An outage shows when the logs are read.
-            departed = client.list_members().await.map(|view| view.departed).unwrap_or_default();
+            let _ = client.list_members().await;
             self.listed = Some(Instant::now());
         }
         let membership = client.members();
@@ -180,14 +179,14 @@ impl Logs {
             let next = self.unclaimed.remove(&id.get());
             self.logs.entry((*id, member.name.clone())).or_insert_with(|| Log { next, ..Log::default() });
         }
-        let gaps = departed.into_iter().filter_map(|gone| {
-            let is_open = self.logs.keys().any(|(id, _)| *id == gone.id);
-            if is_open || !self.departed.insert(gone.id.get()) {
+        let gaps = membership.departed.keys().filter_map(|gone| {
+            let is_open = self.logs.keys().any(|(id, _)| id == gone);
+            if is_open || !self.departed.insert(gone.get()) {
                 return None;
             }
             // A node may have come and gone while nobody followed.
-            let from = self.unclaimed.remove(&gone.id.get()).or(self.history.is_none().then_some(1))?;
-            Some(Item::Gap(Gap { node: gone.name.to_string(), from, to: None, cause: GapCause::NodeLeft }))
+            let from = self.unclaimed.remove(&gone.get()).or(self.history.is_none().then_some(1))?;
+            Some(Item::Gap(Gap { node: client.node_name(*gone), from, to: None, cause: GapCause::NodeLeft }))
         });
         gaps.collect()
     }
@@ -273,7 +272,7 @@ impl SavedKind {
         };
         loaded.map(Some).map_err(|problem| {
             let error = Error::new(ErrorCode::LocalFile, format!("{} {problem}", path.display()));
-            error.with_hint(format!("give {flag} a new file")).into()
+            error.with_hint(format!("restore it, or give {flag} a new file to read the logs again")).into()
         })
     }
 }

@@ -77,6 +77,8 @@ conditions! {
     // Consensus.
     NotStarted = "not_started", NotReady, "ready", ClusterWarning "not-ready/not_started",
         "start every voter listed in the genesis file; `symbolon status` shows which are up";
+    Removed = "removed", NotReady, "ready", ClusterWarning "not-ready/removed",
+        "stop it, and destroy its directory; `symbolon member list` shows the members";
     NoMajority = "no_majority", NotReady, "ready", ClusterWarning "not-ready/no_majority",
         "bring back a majority of the voters; if they are lost for good, see `symbolon restore --help`";
     NoLeader = "no_leader", NotReady, "ready", ClusterWarning "not-ready/no_leader",
@@ -97,9 +99,10 @@ conditions! {
 
     // Other members.
     MemberUnreachable = "member_unreachable", Risk, "peers", MemberUnreachable "",
-        "restart NODE or check the network; if it is lost, run `symbolon member replace NODE`";
+        "restart NODE or check the network; if it is lost, initialise a new node and run \
+         `symbolon member replace NODE ENROLMENT --id NUMBER --lost`";
     MemberQuarantined = "member_quarantined", Risk, "peers", MemberQuarantined "",
-        "take it out of service, and run `symbolon member replace NODE`";
+        "stop it, initialise a new node and run `symbolon member replace NODE ENROLMENT --id NUMBER --lost`";
     MemberBlamed = "member_blamed", Risk, "peers", MemberBlamed "",
         "`symbolon blame show NODE` has the proof; check the node's release and hardware";
     MemberEquivocated = "member_equivocated", Risk, "freshness", MemberEquivocated "",

@@ -61,6 +61,7 @@ impl Reloader {
         let (filter, hooks) = (log_filter(&config)?, open_all(&config.webhook)?);
         self.log_filter.reload(filter).map_err(|error| error.to_string())?;
         core.set_usage_log_limit(config.usage_log_max_mib.saturating_mul(1 << 20));
+        config.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
         let pending = needing_restart(&self.started, &config);
         if !pending.is_empty() {
             tracing::warn!(settings = pending.join(", "), "these changed settings need a restart");
@@ -71,7 +72,9 @@ impl Reloader {
 }
 
 fn log_filter(config: &Config) -> Result<EnvFilter, String> {
-    EnvFilter::try_new(&config.log_filter).map_err(|error| format!("log_filter: {error}"))
+    // Whoever reloads must see the result, also under a mistyped filter.
+    let with_reloads = |_| EnvFilter::try_new(format!("{},{}=info", config.log_filter, module_path!()));
+    EnvFilter::try_new(&config.log_filter).and_then(with_reloads).map_err(|error| format!("log_filter: {error}"))
 }
 
 fn needing_restart(started: &Config, now: &Config) -> Vec<String> {

@@ -88,7 +88,7 @@ error_table! {
     /// The request was made for another cluster.
     WrongCluster = 4, "wrong_cluster", Caller, 7, 3, false, "use the genesis file of this cluster (SYMBOLON_GENESIS)";
     /// Nobody registered this client identity.
-    UnknownClient = 5, "unknown_client", Caller, 16, 3, false, "ask an administrator to run `symbolon client add NAME --public-key KEY --role ROLE`";
+    UnknownClient = 5, "unknown_client", Caller, 16, 3, false, "ask an administrator to run `symbolon client add NAME --public-key KEY --role ROLE`, unless this identity was replaced";
     /// The signature over the request does not verify.
     BadSignature = 6, "bad_signature", Caller, 16, 3, false, "sign the request with the identity that it names";
     /// The client may not do this.

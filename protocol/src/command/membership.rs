@@ -56,6 +56,9 @@ pub struct Membership {
 }
 crate::wire_struct!(Membership { version, members, administrators, operators, departed });
 
+/// The attribute of an `AddClient` or `RemoveClient` that changes only the client's entry in the membership.
+pub const SEAT_ONLY: &str = "symbolon.seat-only";
+
 fn refuse<T>(code: ErrorCode, message: impl Into<String>) -> Result<T, Refusal> {
     Err(Refusal::new(code, message))
 }

@@ -71,8 +71,8 @@ def test_the_vault_command_accepts_the_certificate_of_init(tls_agent, shared_key
 
 
 def test_a_tls_listener_answers_no_plain_http(tls_agent):
-    with pytest.raises(requests.ConnectionError):
-        requests.get(tls_agent.vault.replace("https:", "http:") + "/v1/sys/health", timeout=60)
+    plain = requests.get(tls_agent.vault.replace("https:", "http:") + "/v1/sys/health", timeout=60)
+    assert (plain.status_code, plain.text) == (400, "this port needs TLS: use https://\n")
     assert requests.get(f"{tls_agent.vault}/v1/sys/health", verify=tls_agent.ca, timeout=60).ok
 
 

@@ -187,7 +187,7 @@ def test_events_can_be_searched(browser, cluster, name):
     browser.search(key=name, severity="warning")
     assert browser.rows() == [row for row in everything if row["Severity"] != "info"]
     browser.search(severity="loud")
-    assert "`loud` is not info, warning or critical" in browser.text()
+    assert "loud is not info, warning or critical" in browser.text()
 
 
 def test_changes_and_uses_can_be_searched(browser, cluster, name):
@@ -200,7 +200,7 @@ def test_changes_and_uses_can_be_searched(browser, cluster, name):
         browser.search(key=name, **nothing)
         assert not browser.rows() and "Nothing here matches" in browser.text(), nothing
     browser.search(since="yesterday")
-    assert "`yesterday` is not a date" in browser.text()
+    assert "yesterday is not a date" in browser.text()
 
     browser.reload_until(f"/audit?key={name}&node=node2", "granted")
     assert [(row["Client"], row["Action"], row["Key"]) for row in browser.rows("Uses")] == [("builder", "sign", name)]

@@ -103,7 +103,7 @@ print(json.dumps(jwt.decode(token, key.key, ["EdDSA"], audience="api", issuer="m
     sh.fails(2, "before its `nbf`", r#"echo '{"nbf": 99999999999}' | symbolon jwt sign t -"#);
     sh.fails(3, "max validity 10m", "symbolon jwt sign t --valid-for 1y");
     sh.fails(3, "audience", "symbolon jwt sign t --audience other");
-    sh.fails(2, "whole number", "symbolon jwt sign t --claim exp=tomorrow");
+    sh.fails(2, "must be a number", "symbolon jwt sign t --claim exp=tomorrow");
 }
 
 #[test]

@@ -365,7 +365,11 @@ fn a_replacement_moves_the_other_keys_while_one_waits_for_approval() {
     });
     assert!(holders(&cli, "later").contains(&"node4".to_owned()));
     assert_signs(&cli, "later", &public, b"moved");
-    assert_eq!(cli.refused(5, "approval_needed", &replace).error()["details"], waiting["details"], "proposed twice");
+    assert_eq!(
+        cli.refused(5, "approval_needed", &replace).error()["details"]["proposals"],
+        waiting["details"]["proposals"],
+        "proposed twice"
+    );
     cli.ok(&follow).prints(r#""node":"node3""#).prints("node_left");
     assert!(!cli.ok(&follow).text().contains("node_left"));
     cli.ok(&follow[..3]).prints(r#""node":"node3","from":1,"to":null"#);

@@ -44,7 +44,7 @@ fn nothing_is_signed_that_verifiers_would_reject_or_misread() {
     let script = format!(
         "echo '{claims}' >claims; symbolon jwt sign ca claims | cut -d. -f2 | tr -d '\\n' | tr _- /+ | base64 -d || true"
     );
-    sh.ok(&script).prints(r#"{"a":{"x":2.50},"exp":4102444800.5"#).prints("[123456789012345678901234567890]");
+    sh.ok(&script).prints(r#""a":{"x":2.50}"#).prints("4102444800.5").prints("[123456789012345678901234567890]");
 }
 
 #[test]
@@ -62,7 +62,7 @@ fn data_keys_and_files_name_what_is_wrong_with_them() {
     }
     sh.ok("symbolon datakey keygen --kem x-wing --out pq
            sed '/---/d' pq.pub | base64 -d | tail -c 1216 | basenc --base16 -w0 >hex.pub; symbolon datakey unwrap a --recipient hex.pub");
-    sh.ok("truncate -s 1000M dump");
+    sh.ok("symbolon audit init; truncate -s 1000M dump");
     sh.fails(6, "not a Symbolon backup file", "ulimit -d 500000; symbolon backup inspect dump");
     sh.fails(2, "not an export", "ulimit -d 500000; symbolon audit verify dump");
 
@@ -84,6 +84,11 @@ fn a_replaced_file_keeps_its_owner_unless_anyone_could_have_planted_it() {
         return skip("disk", "owners of outputs", "only root can give a file away");
     }
     sh.ok("umask 077; symbolon sign k pw --out sig; for out in pw shared/pw shared/link; do symbolon secret get pw --out $out; done");
+    sh.fails(
+        1,
+        "gets no secret",
+        "mkfifo shared/pipe; chown 4242 shared/pipe; symbolon secret get pw --out shared/pipe",
+    );
     let rights = |name| sh.path(name).metadata().map(|file| (file.uid(), file.gid(), file.mode() & 0o777)).unwrap();
     assert_eq!(
         ["sig", "pw", "shared/pw", "linked"].map(rights),

@@ -33,6 +33,13 @@ fn roles_are_added_together_and_removed_one_by_one() {
     sh.ok("symbolon client list").prints("signer on app-*").prints("decrypter on release");
 
     sh.ok("symbolon group add custodians app");
+    sh.ok(r#"echo '@approval("1 of custodians") forbid (principal, action == Action::"add client", resource);' | symbolon policy put two -"#);
+    let proposals = || {
+        sh.run(&format!("{add} --role auditor,encrypter --key x -o json")).exits(5).error()["details"]["proposals"]
+            .clone()
+    };
+    let first = proposals();
+    assert_eq!((first.as_array().unwrap().len(), &first), (2, &proposals()));
     sh.ok("symbolon client remove app").says("group `custodians` has 0 of the 1 clients");
 }
 
@@ -88,6 +95,7 @@ fn a_node_reloads_its_settings_and_keeps_them_if_the_file_is_wrong() {
         receiver.port
     );
     reload("max_mib = 16384", "max_mib = 77", "reloaded the configuration");
+    reload("log_filter = \"info", "log_filter = \"inof", "`inof` is not a level");
     reload("max_requests = 1024", "max_requests = 7", "need a restart settings=\"max_requests\"");
     reload("max_mib = 77", "max_mib = \"many\"", "the previous one stays in use");
     sh.run("symbolon doctor --all").prints("of 77 MiB");

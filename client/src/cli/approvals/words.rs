@@ -46,7 +46,9 @@ pub(super) fn describe_request(client: &Client, body: &RequestBody<Command>, key
     for (name, value) in &body.context {
         text.push_str(&format!("\nwith {name:?} = {value:?}"));
     }
-    if body.context.contains_key(symbolon_protocol::internal::SEAT_ONLY) {
+    let is_about_client =
+        matches!(&body.action, Command::Action(Action::AddClient { .. } | Action::RemoveClient { .. }));
+    if is_about_client && body.context.contains_key(symbolon_protocol::membership::SEAT_ONLY) {
         text.push_str("\nfrom state version 3, this only updates the membership after a change of identity: the client keeps its roles");
     }
     if let Some(absent) = degraded::declared(&body.context).ok().flatten().filter(|absent| !absent.is_empty()) {

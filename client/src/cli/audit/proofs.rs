@@ -28,7 +28,7 @@ pub(in crate::cli) const FILE_BYTES: usize = 1 << 30;
 /// Reads a proof, checkpoint or export. Only an export, which is JSON, can be large.
 pub(in crate::cli) fn read_audit_file(path: &Path) -> std::io::Result<String> {
     let is_json = |start: Vec<u8>| start.into_iter().find(u8::is_ascii_graphic) == Some(b'{');
-    if !symbolon_files::input::start_if_large(path).is_none_or(is_json) {
+    if !symbolon_files::input::start_if_large(path, FILE_BYTES).is_none_or(is_json) {
         return Err(std::io::Error::new(std::io::ErrorKind::InvalidData, "it is not an export of the audit log"));
     }
     read_lines(path, FILE_BYTES)

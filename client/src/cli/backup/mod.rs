@@ -162,7 +162,7 @@ fn load<F: File>(path: &Path) -> Done<F> {
         let error = Error::new(ErrorCode::VerificationFailed, format!("{} {cause}", path.display()));
         error.with_hint("check the path, or use another copy of the file")
     };
-    if let Some(start) = input::start_if_large(path).filter(|_| !F::IS_TEXT) {
+    if let Some(start) = input::start_if_large(path, LARGE_BYTES).filter(|_| !F::IS_TEXT) {
         F::body_of(&start).map_err(invalid)?;
     }
     let bytes = input::read(path, if F::IS_TEXT { SMALL_BYTES } else { LARGE_BYTES });

@@ -38,7 +38,7 @@ impl Object {
             let is_unchanged =
                 |written: &&RawValue| serde_json::from_str::<Value>(written.get()).is_ok_and(|read| read == *value);
             let written = self.written.get(name).map(Box::as_ref).filter(is_unchanged);
-            (name, written.map_or_else(|| value.to_string(), compact))
+            (name, written.map_or_else(|| value.to_string(), |written| compact(value, written)))
         });
         object(members)
     }
@@ -51,15 +51,24 @@ impl Object {
 }
 
 /// What serialising the parsed value gives, except that numbers keep their digits.
-fn compact(value: &RawValue) -> String {
-    let text = value.get();
-    if let Ok(members) = serde_json::from_str::<BTreeMap<String, &RawValue>>(text) {
-        return object(members.iter().map(|(name, value)| (name, compact(value))));
+fn compact(value: &Value, written: &RawValue) -> String {
+    match value {
+        Value::Object(members) => {
+            let written: BTreeMap<String, &RawValue> = serde_json::from_str(written.get()).unwrap_or_default();
+            object(members.iter().map(|(name, value)| {
+                (name, written.get(name).map_or_else(|| value.to_string(), |written| compact(value, written)))
+            }))
+        }
+        Value::Array(items) => {
+            let Ok(written) = serde_json::from_str::<Vec<&RawValue>>(written.get()) else { return value.to_string() };
+            format!(
+                "[{}]",
+                Vec::from_iter(items.iter().zip(written).map(|(item, written)| compact(item, written))).join(",")
+            )
+        }
+        Value::Number(_) => written.get().to_owned(),
+        _ => value.to_string(),
     }
-    if let Ok(items) = serde_json::from_str::<Vec<&RawValue>>(text) {
-        return format!("[{}]", Vec::from_iter(items.into_iter().map(compact)).join(","));
-    }
-    serde_json::from_str::<String>(text).map_or_else(|_| text.to_owned(), |string| Value::from(string).to_string())
 }
 
 fn object<'a>(members: impl Iterator<Item = (&'a String, String)>) -> String {

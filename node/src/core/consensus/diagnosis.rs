@@ -29,7 +29,10 @@ impl<P: Platform> Replica<P> {
             let detail = format!("replicated state time is {} ahead of this node's clock", span(ahead_ms));
             causes.push(Problem::new(Condition::StateTimeAhead, detail));
         }
-        if self.live_leader().is_none() {
+        let (membership, me) = (self.members.current(), self.cx.me);
+        if membership.ever.contains(&me) && !membership.members.contains_key(&me) {
+            causes.push(Problem::new(Condition::Removed, "this node was removed from the cluster"));
+        } else if self.live_leader().is_none() {
             causes.extend(self.quarantines()?);
             causes.push(self.leaderless(cluster.started));
         } else if !cluster.started {

@@ -79,8 +79,11 @@ impl Alarms {
             }
         }
         let now: BTreeSet<String> = alarms.iter().map(Alarm::name).collect();
+        let is_below_threshold = alarms.iter().any(|alarm| alarm.kind == Kind::KeyBelowThreshold);
         self.states.retain(|name, state| {
-            let over = !now.contains(name);
+            // "No holder to spare" has not ended if it got worse.
+            let has_worsened = state.kind == Kind::KeyAtMargin && is_below_threshold && state.reported_ms.is_some();
+            let over = !now.contains(name) && !has_worsened;
             if over && state.reported_ms.is_some() && state.kind.ends() {
                 let keys = state.keys.iter().cloned().collect();
                 news.push(finding(name.clone(), state, keys, true));

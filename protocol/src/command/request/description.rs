@@ -46,6 +46,11 @@ impl RequestBody<Command> {
             (Command::Action(Action::CreateKey { .. }), Purpose::Checkpoint) => {
                 self.action.describe().after("signs checkpoints")
             }
+            (Command::Action(Action::AddClient { .. } | Action::RemoveClient { .. }), _)
+                if self.context.contains_key(crate::command::membership::SEAT_ONLY) =>
+            {
+                self.action.describe().with_summary("only its entry in the membership, for a new identity".to_owned())
+            }
             _ => self.action.describe(),
         }
     }

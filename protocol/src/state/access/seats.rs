@@ -8,7 +8,7 @@ use crate::base::error::ErrorCode;
 use crate::base::id::Name;
 use crate::base::identity::PublicKey;
 use crate::base::table::{Overlay, StoreFault, Tables, read};
-use crate::command::membership::Membership;
+use crate::command::membership::{Membership, SEAT_ONLY};
 use crate::command::request::{Grant, RequestBody};
 use crate::format::schema::replicated as schema;
 use crate::model::change::Change;
@@ -17,9 +17,6 @@ use crate::state::handler::Execution;
 use crate::state::records::ClientRecord;
 use crate::state::rules::Rules;
 use crate::state::{Stop, refuse};
-
-/// The attribute of a request that changes only a client's entry in the membership.
-pub const SEAT_ONLY: &str = "symbolon.seat-only";
 
 pub(crate) fn is_requested<A>(tables: &impl Tables, body: &RequestBody<A>) -> Result<bool, StoreFault> {
     Ok(body.context.contains_key(SEAT_ONLY) && Rules::in_force(tables)?.has_movable_seats)

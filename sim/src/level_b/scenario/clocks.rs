@@ -106,7 +106,8 @@ async fn fall_behind(world: &Keyed) -> Result<(), String> {
     cluster.restart(victim, remains).await?;
     until_right(world).await?;
     let first = cluster.log_after(victim, None)?.first_key_value().map(|(index, _)| *index);
-    if first.is_none_or(|first| first <= before) {
+    // The log is empty if the checkpoint has every entry.
+    if first.is_some_and(|first| first <= before) {
         return Err(format!("node {victim} took no checkpoint: its log begins at {first:?}, it left at {before}"));
     }
     Ok(())

@@ -147,7 +147,7 @@ fn a_client_that_fills_the_usage_log_stops_signatures_and_nothing_else() {
     cluster.start_node(3);
     wait_until("the node to return", PATIENCE, || cluster.is_healthy(3) && cluster.reaches(3));
     let percent = |node| doctor(&cluster, node, "usage_log").unwrap()["detail"].as_str().unwrap().to_owned();
-    assert_eq!(percent(3), percent(2));
+    assert_eq!(percent(3), percent(2).replace("node2", "node3"));
     assert!(full(b"y"), "a restart makes room in a full log");
 
     // Whoever may take rights away still can.

@@ -40,8 +40,10 @@ fn provoked(condition: Condition) -> Vitals {
     let (peer, keys) = (vitals.peers.last_mut().unwrap(), &mut vitals.keys);
     match condition {
         // These take a running node to detect; the end-to-end tests of readiness and of clocks do that.
-        StateTimeAhead | StateTimeBehind | NotStarted | NoMajority | NoLeader | CannotCommit | Quarantined
-        | PeersQuarantined | NoUsableKey => vitals.readiness.push(Problem::new(condition, "what is wrong")),
+        StateTimeAhead | StateTimeBehind | NotStarted | Removed | NoMajority | NoLeader | CannotCommit
+        | Quarantined | PeersQuarantined | NoUsableKey => {
+            vitals.readiness.push(Problem::new(condition, "what is wrong"))
+        }
         ClockJump => vitals.readiness = with_capacity(|capacity| capacity.clock_jump_ms = Some(1 << 30)),
         DiskLow => vitals.readiness = with_capacity(|capacity| capacity.disk_free_bytes = (4 << 30) - 1),
         DiskFull => vitals.readiness = with_capacity(|capacity| capacity.disk_free_bytes = (256 << 20) - 1),
@@ -164,6 +166,18 @@ fn alarms_keep_their_released_names() {
     ] {
         assert_eq!(problem(condition).into_alarm().name(), name);
     }
+}
+
+#[test]
+fn an_alarm_is_not_over_when_it_gets_worse() {
+    let (mut alarms, mut now_ms) = (Alarms::default(), 0);
+    let mut ended = |conditions: &[Condition]| {
+        let raised = Vec::from_iter(conditions.iter().map(|condition| problem(*condition).into_alarm()));
+        now_ms += limits::ALARM_LASTS_MS;
+        alarms.look(now_ms, Place::of_entry(0), &raised).iter().filter(|event| event.over).count()
+    };
+    let (at, below) = (&[Condition::KeysAtThreshold][..], &[Condition::KeysBelowThreshold][..]);
+    assert_eq!([at, at, below, below, &[]].map(&mut ended), [0, 0, 0, 0, 2]);
 }
 
 #[test]

@@ -47,7 +47,9 @@ fn both_identities_work_during_the_overlap_and_only_the_new_one_after_it() {
     assert_eq!([APP, NEXT].map(|by| cluster.signs(by, key)), [Ok(()); 2]);
 
     // A holder ends the overlap by its own clock, without an entry.
+    cluster.time_ms += HOUR_MS;
     let request = cluster.signing(APP, key);
+    cluster.time_ms -= HOUR_MS;
     let standing = Standing::of(&cluster.world.tables, &request).unwrap().unwrap();
     let later = Clocks { now_ms: cluster.time_ms + HOUR_MS, state_ms: cluster.time_ms };
     assert_eq!(code(standing.allows(later, &request).map(drop)), UnknownClient);

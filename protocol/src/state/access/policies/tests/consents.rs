@@ -193,7 +193,8 @@ fn what_a_group_approved_is_gone_when_a_member_changes_its_identity() {
     let key = identity(177).public();
     let change = crate::command::request::ClientCommand::SetIdentity { name: name("alice"), key, overlap_ms: 0 };
     let (cluster, root) = (bench.world.genesis.cluster_id(), identity(100));
-    let body = RequestBody::for_test(cluster, root.public(), 1_000, crate::command::request::Command::from(change));
+    let mut body = RequestBody::for_test(cluster, root.public(), 1_000, crate::command::request::Command::from(change));
+    body.request_id = RequestId::from_bytes([0xee; 16]);
     bench.world.submit(crate::command::request::SignedRequest::sign_command(&body, &root)).unwrap();
     assert_eq!(bench.signs(|_| ()), Err(ErrorCode::ApprovalNeeded));
 }
