@@ -203,7 +203,8 @@ def test_sts_gives_temporary_credentials(broker, cluster, issuer, role):
     with pytest.raises(ClientError, match="would not be enforced"):
         assume_role(broker, role, issuer.token(), Policy='{"Statement": []}')
     cluster.cli("session", "revoke", session["id"])
-    with pytest.raises(ClientError, match="AccessDenied|ExpiredToken"):
+    # The holders refuse at once, and the agent itself when its cached view of the session ends.
+    with pytest.raises(ClientError, match="AccessDenied|UnrecognizedClient"):
         aws_client.decrypt(kms, blob)
 
 
