@@ -191,10 +191,7 @@ fn classify(
         Outcome::AccessChanged { name } => (Kind::PolicyChanged, acted(name.as_str())),
         Outcome::MembershipChanged { .. } => {
             let named = asked.and_then(|asked| asked.done.describe().named);
-            let is_seat_only = matches!(action, Some(Action::AddClient { .. } | Action::RemoveClient { .. }))
-                && asked.is_some_and(|asked| asked.done.context.contains_key(crate::command::membership::SEAT_ONLY));
-            let note = if is_seat_only { ", only in the membership, for a new identity" } else { "" };
-            (Kind::MemberChanged, acted(named.as_ref().map_or("", Name::as_str)) + note)
+            (Kind::MemberChanged, acted(named.as_ref().map_or("", Name::as_str)))
         }
         // An approval other than the last one yields no event.
         Outcome::Waiting { .. } if asked.is_some_and(|asked| asked.body.action.proposal().is_none()) => (
