@@ -172,6 +172,19 @@ impl Client {
         self.change_access(name, ClientCommand::RemoveGrants { name: name.clone(), grants, data_grants }).await
     }
 
+    /// Whether every former identity of a client stops working within a time, according to a majority of the voters. Needs
+    /// state version 3.
+    ///
+    /// # Errors
+    /// `no_quorum`, and what the table has for reads.
+    pub async fn overlaps_end_within(&self, name: &Name, time: Duration) -> Result<bool, Error> {
+        let ask = |client: Self, node: Name| async move {
+            let request = client.prepare(ClientCommand::ShowOverlap(name.clone()))?;
+            Ok(Duration::from_millis(client.query_node(&node, "overlap", request, Vec::new()).await?) <= time)
+        };
+        self.ask_majority("the overlap", ask).await
+    }
+
     /// The clients and login roles that may use a key, according to one node. Needs state version 3.
     ///
     /// # Errors

@@ -57,7 +57,15 @@ pub struct Output {
     target: Target,
     /// The file that it replaces.
     old: Option<fs::Metadata>,
-    may_be_planted: bool,
+    planted: Planted,
+}
+
+/// What another user could have put on the path.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Planted {
+    Nothing,
+    Entry,
+    Link,
 }
 
 #[derive(Debug, Clone)]
@@ -75,8 +83,8 @@ impl Output {
     /// # Errors
     /// When the path is a directory, holds a private key or a backup, or lies in a directory that is missing or read-only.
     pub fn new(path: &Path) -> io::Result<Self> {
-        let mut may_be_planted = false;
-        let target = resolve(path, &mut may_be_planted)?;
+        let mut planted = Planted::Nothing;
+        let target = resolve(path, &mut planted)?;
         let mut old = None;
         if let Target::File(resolved) = &target {
             if holds_secret(path) || holds_secret(resolved) {
@@ -88,7 +96,7 @@ impl Output {
             temporary(resolved, PRIVATE)?;
             old = fs::metadata(resolved).ok();
         }
-        Ok(Self { target, old, may_be_planted })
+        Ok(Self { target, old, planted })
     }
 
     /// Whether this is standard output, by any of its names.
@@ -125,13 +133,14 @@ impl Output {
     }
 
     fn open_with(&self, is_secret: bool) -> io::Result<Writer> {
+        let is_stream = matches!(self.target, Target::Stream(_));
+        if is_secret && self.planted >= if is_stream { Planted::Entry } else { Planted::Link } {
+            return Err(io::Error::other(
+                "it is another user's pipe or link in a shared directory, so it gets no secret",
+            ));
+        }
         let (file, rename) = match &self.target {
             Target::Stdout => (io::stdout().as_fd().try_clone_to_owned()?.into(), None),
-            Target::Stream(_) if is_secret && self.may_be_planted => {
-                return Err(io::Error::other(
-                    "it is another user's pipe or link in a shared directory, so it gets no secret",
-                ));
-            }
             Target::Stream(path) => (OpenOptions::new().append(true).open(path)?, None),
             Target::File(path) => {
                 let (file, temporary) = self.replacement(path, is_secret)?.into_parts();
@@ -145,7 +154,7 @@ impl Output {
     fn replacement(&self, path: &Path, is_secret: bool) -> io::Result<NamedTempFile> {
         let mode = if is_secret { PRIVATE } else { self.old.as_ref().map_or(PUBLIC, |old| old.mode() & 0o777) };
         let new = temporary(path, mode & PUBLIC)?;
-        let old = self.old.as_ref().filter(|_| !(is_secret && self.may_be_planted));
+        let old = self.old.as_ref().filter(|_| !is_secret || self.planted == Planted::Nothing);
         if old.is_some_and(|old| fchown(&new, Some(old.uid()), Some(old.gid())).is_ok()) {
             // Some file systems have no modes.
             let _ = new.as_file().set_permissions(Permissions::from_mode(mode));
@@ -235,7 +244,7 @@ pub fn is_temporary(path: &Path) -> bool {
 }
 
 /// Follows links one at a time: `/dev/stdout` names a descriptor, and the file behind it must not be replaced.
-fn resolve(path: &Path, is_planted: &mut bool) -> io::Result<Target> {
+fn resolve(path: &Path, planted: &mut Planted) -> io::Result<Target> {
     if is_stdio(path) {
         return Ok(Target::Stdout);
     }
@@ -246,10 +255,10 @@ fn resolve(path: &Path, is_planted: &mut bool) -> io::Result<Target> {
     for _ in 0..MAX_LINKS {
         let directory = fs::canonicalize(directory_of(&path))?;
         let resolved = directory.join(path.file_name().ok_or(io::ErrorKind::NotFound)?);
-        *is_planted |= may_be_planted(&path) || may_be_planted(&resolved);
+        *planted = (*planted).max(planted_on(&path)).max(planted_on(&resolved));
         path = resolved;
         if directory.starts_with("/proc") && directory.ends_with("fd") {
-            let is_stdout = path == fs::canonicalize("/proc/self/fd")?.join("1");
+            let is_stdout = *planted == Planted::Nothing && path == fs::canonicalize("/proc/self/fd")?.join("1");
             return fs::metadata(&path).map(|_| if is_stdout { Target::Stdout } else { Target::Stream(path) });
         }
         match fs::symlink_metadata(&path) {
@@ -287,12 +296,18 @@ fn directory_of(path: &Path) -> &Path {
 }
 
 /// Whether another user may have put this, or a directory above it, in the way of a secret.
-fn may_be_planted(path: &Path) -> bool {
+fn planted_on(path: &Path) -> Planted {
     let trusted = [0, rustix::process::geteuid().as_raw()];
-    path.ancestors().filter(|entry| entry.file_name().is_some()).any(|entry| {
+    let entries = Vec::from_iter(path.ancestors().filter(|entry| entry.file_name().is_some()));
+    // Whatever lies below another user's entry is theirs too.
+    let foreign = entries.into_iter().rev().skip_while(|entry| {
         let is_shared = fs::metadata(directory_of(entry)).map_or(true, |directory| directory.mode() & 0o022 != 0);
-        is_shared && !fs::symlink_metadata(entry).is_ok_and(|found| trusted.contains(&found.uid()))
-    })
+        !is_shared || fs::symlink_metadata(entry).is_ok_and(|found| trusted.contains(&found.uid()))
+    });
+    foreign
+        .map(|entry| if entry.is_symlink() { Planted::Link } else { Planted::Entry })
+        .max()
+        .unwrap_or(Planted::Nothing)
 }
 
 fn temporary(beside: &Path, mode: u32) -> io::Result<NamedTempFile> {

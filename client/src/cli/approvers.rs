@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use symbolon_client::{Client, Name};
+use symbolon_client::{Client, Name, Proposal};
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::id::Digest;
 use symbolon_protocol::policy::{self, Approval};
+use symbolon_protocol::request::Command;
+use symbolon_protocol::state::proposals::ProposalState;
 
 use super::context::Context;
 
@@ -72,4 +74,13 @@ pub(super) fn with_proposals(refusal: Refusal, proposals: &[Digest]) -> Refusal 
     let Some(first) = proposals.first() else { return refusal };
     let all = Detail::List(proposals.iter().map(Digest::to_string).collect());
     refusal.with("proposal", Detail::Text(first.to_string())).with("proposals", all)
+}
+
+/// This client's proposals that wait, so that a second run need not propose them again. Those of others may never run,
+/// because their client may be gone.
+pub(super) async fn own_waiting(client: &Client) -> Vec<Proposal<Command>> {
+    let mut proposals = client.all_proposals().await.unwrap_or_default();
+    proposals
+        .retain(|Proposal { body, view, .. }| view.state == ProposalState::Waiting && body.client == client.identity());
+    proposals
 }

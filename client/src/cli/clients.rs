@@ -13,8 +13,7 @@ use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::internal::backup::BACKUP_GROUP;
 use symbolon_protocol::limits;
 use symbolon_protocol::readiness::span;
-use symbolon_protocol::request::{Command as Request, Grant, Role};
-use symbolon_protocol::state::proposals::ProposalState;
+use symbolon_protocol::request::{ClientCommand, Command as Request, Grant, Role};
 use symbolon_protocol::state::records::ClientRecord;
 
 use super::change::{BARRIER_DEADLINE, enforced};
@@ -159,11 +158,9 @@ async fn add(context: &Context, Add { name, public_key: key, roles, tenant }: Ad
 /// One request for each. Those that the client has are skipped, so repeating the command completes it.
 async fn assign_all(client: &Client, name: &Name, key: PublicKey, assignments: &[Assignment]) -> Done<RequestId> {
     let (mut last, mut waiting) = (Err(Error::new(ErrorCode::InvalidArgument, "no role was given")), Vec::new());
-    let proposed = if assignments.len() > 1 { client.all_proposals().await.unwrap_or_default() } else { Vec::new() };
+    let proposed = if assignments.len() > 1 { approvers::own_waiting(client).await } else { Vec::new() };
     for assignment in assignments {
-        let is_about = |proposal: &&Proposal<Request>| {
-            proposal.view.state == ProposalState::Waiting && assignment.is_granted_by(&proposal.body.action, name, key)
-        };
+        let is_about = |proposal: &&Proposal<Request>| assignment.is_granted_by(&proposal.body.action, name, key);
         let assigned = match proposed.iter().find(is_about) {
             Some(proposal) => Err(approvers::waiting_as(proposal.digest).into()),
             None => assign(client, name, key, assignment).await,
@@ -211,7 +208,10 @@ async fn is_registered(client: &Client, name: &Name, key: PublicKey) -> bool {
 async fn set_identity(context: &Context, name: &Name, key: PublicKey, overlap: Duration) -> Done {
     let client = context.client(BARRIER_DEADLINE).await?;
     // Not everybody who may change a client may list them, but only an administrator changes another.
-    let listed = all(&client).await.unwrap_or_default().into_iter().find(|known| known.name == *name);
+    let listed = match all(&client).await {
+        Err(Stop::Error(error)) if error.code() == ErrorCode::PermissionDenied => None,
+        listed => listed?.into_iter().find(|known| known.name == *name),
+    };
     // An earlier run may have stopped halfway, or at an approval.
     let is_resumed = listed.as_ref().is_some_and(|known| known.key == key);
     let steward = listed.filter(|known| known.grants.iter().any(|grant| grant.role.is_steward()));
@@ -232,27 +232,32 @@ async fn set_identity(context: &Context, name: &Name, key: PublicKey, overlap: D
     if is_resumed {
         move_seats().await?;
     }
-    let change = client.set_identity(name, key, overlap).await.map_err(|error| match error.proposal() {
-        Some(_) if is_resumed => error.with_hint(
-            "the change of identity is complete; this proposal only limits the overlap, and can be withdrawn",
-        ),
-        _ if error.code() == ErrorCode::AlreadyExists => {
-            error.with_hint("make another identity with `symbolon identity new`")
-        }
-        _ => error,
-    })?;
-    move_seats().await?;
-    let earlier = match u64::try_from(overlap.as_millis()).unwrap_or(u64::MAX) {
+    let overlap_ms = u64::try_from(overlap.as_millis()).unwrap_or(u64::MAX);
+    let command = Request::from(ClientCommand::SetIdentity { name: name.clone(), key, overlap_ms });
+    if let Some(waiting) = approvers::own_waiting(&client).await.iter().find(|waiting| waiting.body.action == command) {
+        return Err(approvers::waiting_as(waiting.digest).into());
+    }
+    let earlier = match overlap_ms {
         0 => "no longer work".to_owned(),
         ms => format!("work for at most {}; an overlap is never extended", span(ms)),
     };
-    policies::changed(
-        context,
-        &client,
-        name,
-        &change,
-        &format!("client {name} has identity {key}; earlier identities {earlier}"),
-    )
+    let text = format!("has identity {key}; earlier identities {earlier}");
+    let change = match client.set_identity(name, key, overlap).await {
+        // It was approved before, and another approval would change nothing.
+        Err(error)
+            if let Some(proposal) = error.proposal().filter(|_| is_resumed)
+                && client.overlaps_end_within(name, overlap).await? =>
+        {
+            let (request, _) = client.withdraw(&client.any_proposal(&proposal.to_string()).await?).await?;
+            return changed(context, name, &request.to_string(), &text, json::Enforcement::new(&client, None));
+        }
+        Err(error) if error.code() == ErrorCode::AlreadyExists => {
+            return Err(error.with_hint("make another identity with `symbolon identity new`").into());
+        }
+        change => change?,
+    };
+    move_seats().await?;
+    policies::changed(context, &client, name, &change, &format!("client {name} {text}"))
 }
 
 async fn remove_roles(context: &Context, name: &Name, assignments: &[Assignment]) -> Done {

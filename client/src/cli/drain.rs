@@ -83,12 +83,12 @@ impl Drain<'_> {
         Err(unfinished(&left).into())
     }
 
-    /// The resharings away from the node that wait for approval, so that a second run does not propose them again.
+    /// This client's resharings away from the node that wait for approval, so that a second run does not propose them again.
     async fn waiting_proposals(&self) -> Vec<Proposal> {
         let mut proposals = self.client.proposals().await.unwrap_or_default();
         proposals.retain(|Proposal { body, view, .. }| {
             let is_away = matches!(&body.action, Action::ReshareKey { plan, .. } if !plan.roster.contains(&self.from));
-            is_away && view.state == ProposalState::Waiting
+            is_away && view.state == ProposalState::Waiting && body.client == self.client.identity()
         });
         proposals
     }

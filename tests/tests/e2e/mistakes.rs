@@ -83,17 +83,20 @@ fn a_replaced_file_keeps_its_owner_unless_anyone_could_have_planted_it() {
     if sh.run("chown -h 4242:4243 sig pw shared/pw linked shared/link").code != 0 {
         return skip("disk", "owners of outputs", "only root can give a file away");
     }
-    sh.ok("umask 077; symbolon sign k pw --out sig; for out in pw shared/pw shared/link; do symbolon secret get pw --out $out; done");
+    sh.ok(
+        "umask 077; symbolon sign k pw --out sig; for out in pw shared/pw; do symbolon secret get pw --out $out; done",
+    );
     sh.fails(
         1,
         "gets no secret",
         "mkfifo shared/pipe; chown 4242 shared/pipe; symbolon secret get pw --out shared/pipe",
     );
+    sh.ok("ln -s /dev/stdout shared/log; ln -s .. shared/up; mkdir shared/own; ln -s ../../linked shared/own/link; chown -h 4242 shared/{log,up,own}");
+    for out in ["link", "log", "up/linked", "own/link"] {
+        assert!(sh.fails(1, "gets no secret", &format!("symbolon secret get pw --out shared/{out}")).stdout.is_empty());
+    }
     let rights = |name| sh.path(name).metadata().map(|file| (file.uid(), file.gid(), file.mode() & 0o777)).unwrap();
-    assert_eq!(
-        ["sig", "pw", "shared/pw", "linked"].map(rights),
-        [(4242, 4243, 0o664), (4242, 4243, 0o600), (0, 0, 0o600), (0, 0, 0o600)]
-    );
+    assert_eq!(["sig", "pw", "shared/pw"].map(rights), [(4242, 4243, 0o664), (4242, 4243, 0o600), (0, 0, 0o600)]);
 }
 
 #[test]

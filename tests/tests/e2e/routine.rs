@@ -62,6 +62,21 @@ fn a_client_changes_its_identity_with_an_overlap() {
 }
 
 #[test]
+fn a_change_of_identity_is_proposed_once_and_succeeds_when_it_is_approved() {
+    let cluster = Cluster::start(3);
+    let (sh, (approver, _)) = (prepare(&cluster), cluster.new_client("approver", "auditor", "*"));
+    sh.ok(r#"symbolon client add app --public-key app.pub --role signer --key release; symbolon group add leads approver
+             echo '@approval("1 of leads") forbid (principal, action == Action::"add client", resource);' | symbolon policy put two -"#);
+    let change = "symbolon client set-identity app --public-key next.pub -o json --overlap";
+    let proposal = |overlap| sh.run(&format!("{change} {overlap}")).exits(5).error()["details"]["proposal"].clone();
+    let first = proposal("1h");
+    assert_eq!(first, proposal("1h"));
+    approver.ok(&["approval", "approve", first.as_str().unwrap()]);
+    sh.ok(&format!("{change} 1h; symbolon sign release m --identity app"));
+    assert!(proposal("1m").is_string(), "a shorter overlap is another change");
+}
+
+#[test]
 fn an_administrator_changes_its_identity_and_keeps_its_seats() {
     let cluster = Cluster::start(3);
     let sh = prepare(&cluster);

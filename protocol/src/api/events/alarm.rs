@@ -79,11 +79,16 @@ impl Alarms {
             }
         }
         let now: BTreeSet<String> = alarms.iter().map(Alarm::name).collect();
-        let is_below_threshold = alarms.iter().any(|alarm| alarm.kind == Kind::KeyBelowThreshold);
+        let below_threshold = alarms.iter().find(|alarm| alarm.kind == Kind::KeyBelowThreshold);
         self.states.retain(|name, state| {
-            // "No holder to spare" has not ended if it got worse.
-            let has_worsened = state.kind == Kind::KeyAtMargin && is_below_threshold && state.reported_ms.is_some();
-            let over = !now.contains(name) && !has_worsened;
+            let mut over = !now.contains(name);
+            // "No holder to spare" has not ended for the keys that got worse.
+            if let Some(worse) = below_threshold.filter(|_| over && state.kind == Kind::KeyAtMargin)
+                && !state.keys.is_disjoint(&worse.keys)
+            {
+                state.keys.retain(|key| worse.keys.contains(key));
+                over = false;
+            }
             if over && state.reported_ms.is_some() && state.kind.ends() {
                 let keys = state.keys.iter().cloned().collect();
                 news.push(finding(name.clone(), state, keys, true));

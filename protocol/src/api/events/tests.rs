@@ -163,6 +163,22 @@ fn what_comes_and_goes_is_told_when_it_lasts_and_when_it_is_over() {
 }
 
 #[test]
+fn a_key_below_its_threshold_hides_nothing_about_another() {
+    let (mut alarms, mut now_ms) = (Alarms::default(), 0);
+    let mut told = |at_risk: &[&str], lost: &[&str]| {
+        let all = [at_margin(at_risk), Alarm { kind: Kind::KeyBelowThreshold, ..at_margin(lost) }];
+        let all = Vec::from_iter(all.into_iter().filter(|alarm| !alarm.keys.is_empty()));
+        now_ms += 2 * limits::ALARM_LASTS_MS;
+        let events = [now_ms, now_ms + limits::ALARM_LASTS_MS].map(|at_ms| alarms.look(at_ms, NEXT, &all)).concat();
+        Vec::from_iter(events.iter().filter(|event| event.kind == Kind::KeyAtMargin).map(|event| event.over))
+    };
+    assert_eq!(told(&["a"], &["b"]), [false]);
+    assert_eq!(told(&[], &["b"]), [true]);
+    assert_eq!(told(&["a"], &["b"]), [false]);
+    assert!(told(&[], &["a", "b"]).is_empty());
+}
+
+#[test]
 fn what_gets_worse_is_told_now_and_then() {
     let mut alarms = Alarms::default();
     let blamed = |weight| [Alarm { weight, ..Alarm::new(Kind::MemberBlamed, "node3", "broke the protocol") }];

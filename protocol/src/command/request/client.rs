@@ -34,11 +34,14 @@ pub enum ClientCommand {
     },
     /// Asks who may use a key. The answer is a [`crate::state::KeyUsers`].
     ListUsers(Name),
+    /// Asks for how many more milliseconds a former identity of a client is valid.
+    ShowOverlap(Name),
 }
 crate::wire_enum!(ClientCommand {
     1 => SetIdentity { name, key, overlap_ms },
     2 => RemoveGrants { name, grants, data_grants },
     3 => ListUsers(key),
+    4 => ShowOverlap(name),
 });
 
 impl ClientCommand {
@@ -58,6 +61,10 @@ impl Area for ClientCommand {
                 row("list users", Path::Read, About::Cluster, Effect::Neutral, Access::Roles(&[Role::Auditor]))
                     .decided_as("check policy")
             }
+            Self::ShowOverlap(_) => {
+                row("show overlap", Path::Read, About::Cluster, Effect::Neutral, Access::Roles(&[Role::Auditor]))
+                    .decided_as("list clients")
+            }
         }
     }
 
@@ -70,7 +77,7 @@ impl Area for ClientCommand {
             Self::RemoveGrants { grants, data_grants, .. } if grants.is_empty() && data_grants.is_empty() => {
                 invalid("no role is named".to_owned())
             }
-            Self::SetIdentity { .. } | Self::RemoveGrants { .. } | Self::ListUsers(_) => Ok(()),
+            Self::SetIdentity { .. } | Self::RemoveGrants { .. } | Self::ListUsers(_) | Self::ShowOverlap(_) => Ok(()),
         }
     }
 
@@ -87,13 +94,14 @@ impl Area for ClientCommand {
                 Description::new(format!("client `{name}` loses {roles}")).naming(name).with_summary(roles)
             }
             Self::ListUsers(key) => Description::new(format!("key `{key}`")),
+            Self::ShowOverlap(name) => Description::new(format!("client `{name}`")),
         }
     }
 
     fn event(&self) -> Option<Kind> {
         match self {
             Self::SetIdentity { .. } | Self::RemoveGrants { .. } => Some(Kind::ClientChanged),
-            Self::ListUsers(_) => None,
+            Self::ListUsers(_) | Self::ShowOverlap(_) => None,
         }
     }
 }

@@ -49,7 +49,12 @@ impl RequestBody<Command> {
             (Command::Action(Action::AddClient { .. } | Action::RemoveClient { .. }), _)
                 if self.context.contains_key(crate::command::membership::SEAT_ONLY) =>
             {
-                self.action.describe().with_summary("only its entry in the membership, for a new identity".to_owned())
+                // The arguments stay, because below state version 3 the attribute has no effect.
+                let description = self.action.describe();
+                let parts =
+                    [description.detail(), "only its seat in the membership, if the state version was 3 or later"];
+                let summary = Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join("; ");
+                description.with_summary(summary)
             }
             _ => self.action.describe(),
         }

@@ -177,7 +177,7 @@ impl Handler for ClientCommand {
             Self::RemoveGrants { name, grants, data_grants } => {
                 remove_grants(tables, name, grants, data_grants).map(|()| name)?
             }
-            Self::ListUsers(_) => return cx.not_ordered(),
+            Self::ListUsers(_) | Self::ShowOverlap(_) => return cx.not_ordered(),
         };
         policies::check_lockout(tables, cx.cluster)?;
         Ok(Change::Access { name: name.clone() })
@@ -186,6 +186,9 @@ impl Handler for ClientCommand {
     fn read(&self, tables: &impl Tables, cx: &Query<'_>) -> Result<Vec<u8>, Stop> {
         match self {
             Self::ListUsers(key) => Ok(encode(&rights::users_of(tables, cx, key)?)),
+            Self::ShowOverlap(name) => {
+                Ok(encode(&identities::last_overlap_end(tables, name)?.saturating_sub(cx.now_ms)))
+            }
             Self::SetIdentity { .. } | Self::RemoveGrants { .. } => cx.not_from_tables(),
         }
     }
@@ -207,7 +210,7 @@ impl Handler for ClientCommand {
                 }
                 format!("client `{name}` lost a role")
             }
-            Self::ListUsers(_) => return,
+            Self::ListUsers(_) | Self::ShowOverlap(_) => return,
         };
         updater.report(change);
     }

@@ -35,6 +35,11 @@ pub(super) fn overlap_end(tables: &impl Tables, client: &Name, key: &PublicKey) 
     Ok(former(tables, client)?.into_iter().find(|former| former.key == *key).and_then(|former| former.until_ms))
 }
 
+/// When the last overlap of a client ends; 0 if it has none.
+pub(super) fn last_overlap_end(tables: &impl Tables, client: &Name) -> Result<u64, StoreFault> {
+    Ok(former(tables, client)?.into_iter().filter_map(|former| former.until_ms).max().unwrap_or(0))
+}
+
 /// The identity that a client has now, given any that it had. Any other identity is returned unchanged.
 pub(crate) fn current(tables: &impl Tables, key: &PublicKey) -> Result<PublicKey, StoreFault> {
     Ok(records::client_of(tables, key)?.map_or(*key, |client| client.key))
