@@ -14,8 +14,8 @@ use symbolon_protocol::state::custody;
 use symbolon_protocol::state::log_key::LOG_KEY;
 use symbolon_protocol::state::records::{self, KeyRecord, VersionRecord};
 use symbolon_protocol::state::view::{Coming, Due};
-use symbolon_protocol::table::{StoreFault, Tables as _};
-use symbolon_protocol::wire::decode;
+use symbolon_protocol::table::{StoreFault, Tables as _, read};
+use symbolon_protocol::wire::{Reader, Wire as _};
 
 use super::capacity::Stopped;
 use crate::core::consensus::{Consensus, Members, Peers};
@@ -51,6 +51,8 @@ impl Sharing {
 #[derive(Debug)]
 pub(crate) struct KeySummary {
     pub(crate) id: KeyId,
+    /// The key's revision before it was read.
+    revision: u64,
     /// The active, or else latest, version.
     pub(crate) version: KeyVersion,
     pub(crate) name: Name,
@@ -105,6 +107,25 @@ pub(crate) struct KeySummaries {
 struct Shard {
     revision: u64,
     keys: Vec<Arc<KeySummary>>,
+}
+
+/// Lets other tasks run during a long scan.
+#[derive(Default)]
+struct Pace {
+    spent: usize,
+}
+
+impl Pace {
+    /// The cost of summarising a key, where passing over one costs 1.
+    const SUMMARY: usize = 16;
+
+    async fn spend(&mut self, cost: usize) {
+        self.spent += cost;
+        if self.spent >= KEYS_PER_YIELD * Self::SUMMARY {
+            self.spent = 0;
+            tokio::task::yield_now().await;
+        }
+    }
 }
 
 impl KeySummaries {
@@ -166,11 +187,14 @@ impl<P: Platform> KeyInventory<P> {
             return Ok(cached);
         }
         let mut summaries = KeySummaries { revision: Some(revision), custody, ..KeySummaries::default() };
+        let mut pace = Pace::default();
         for first in 0..=u8::MAX {
-            let revision = self.cx.revisions.of_keys(first);
-            let shard = match cached.shards.get(usize::from(first)).filter(|shard| shard.revision == revision) {
-                Some(shard) => Arc::clone(shard),
-                None => Arc::new(self.read_shard(first, revision, custody).await?),
+            let shard = match cached.shards.get(usize::from(first)) {
+                Some(shard) if shard.revision == self.cx.revisions.of_keys(first) => Arc::clone(shard),
+                stale => {
+                    let known = stale.map(|shard| shard.keys.as_slice()).unwrap_or_default();
+                    Arc::new(self.read_shard(first, known, custody, &mut pace).await?)
+                }
             };
             summaries.keys.extend(shard.keys.iter().cloned());
             summaries.shards.push(shard);
@@ -209,22 +233,38 @@ impl<P: Platform> KeyInventory<P> {
         ranked
     }
 
-    async fn read_shard(&self, first: u8, revision: u64, custody: Option<Digest>) -> Result<Shard, Refusal> {
-        let prefix = [schema::KEYS, &[first]].concat();
-        let (mut shard, mut after) = (Shard { revision, keys: Vec::new() }, Vec::new());
+    /// `known` are the shard's earlier summaries, by id. Those of unchanged keys are kept.
+    async fn read_shard(
+        &self,
+        first: u8,
+        known: &[Arc<KeySummary>],
+        custody: Option<Digest>,
+        pace: &mut Pace,
+    ) -> Result<Shard, Refusal> {
+        let (prefix, revisions) = ([schema::KEYS, &[first]].concat(), &self.cx.revisions);
+        let (mut shard, mut after) = (Shard { revision: revisions.of_keys(first), keys: Vec::new() }, Vec::new());
         loop {
             let page = self.cx.tables().scan(&prefix, &after, KEYS_PER_YIELD).or_stop(&self.cx)?;
             let Some((last, _)) = page.last() else { return Ok(shard) };
             after.clone_from(last);
-            for (_, key) in page {
-                shard.keys.extend(self.summarise(decode(&key)?, custody).or_stop(&self.cx)?.map(Arc::new));
+            for (row, _) in page {
+                let id = KeyId::take(&mut Reader::new(row.get(schema::KEYS.len()..).unwrap_or_default()))?;
+                let earlier = known.binary_search_by_key(&id, |key| key.id).ok().and_then(|at| known.get(at));
+                if let Some(unchanged) = earlier.filter(|key| key.revision == revisions.of_key(&id)) {
+                    shard.keys.push(Arc::clone(unchanged));
+                    pace.spend(1).await;
+                } else {
+                    shard.keys.extend(self.summarise(id, custody).or_stop(&self.cx)?.map(Arc::new));
+                    pace.spend(Pace::SUMMARY).await;
+                }
             }
-            tokio::task::yield_now().await;
         }
     }
 
-    fn summarise(&self, key: KeyRecord, custody: Option<Digest>) -> Result<Option<KeySummary>, StoreFault> {
-        let (id, name, version) = (key.id, key.name.clone(), key.current.unwrap_or(key.latest));
+    fn summarise(&self, id: KeyId, custody: Option<Digest>) -> Result<Option<KeySummary>, StoreFault> {
+        let revision = self.cx.revisions.of_key(&id);
+        let Some(key) = read::<KeyRecord>(&self.cx.tables(), &schema::key_record(&id))? else { return Ok(None) };
+        let (name, version) = (key.name.clone(), key.current.unwrap_or(key.latest));
         let Some(record) = self.cx.version_record(&id, version)? else { return Ok(None) };
         let state = record.state_at(self.cx.now_ms());
         let (purpose, mut sharings) = (id.purpose(), Vec::new());
@@ -258,6 +298,7 @@ impl<P: Platform> KeyInventory<P> {
         let facts = KeyFacts::of_version(&self.cx.tables(), key, &record)?;
         Ok(Some(KeySummary {
             id,
+            revision,
             version,
             name,
             facts,

@@ -29,6 +29,13 @@ const RIGHTS: usize = KEYS;
 const SESSIONS: usize = KEYS + 1;
 /// Index of the counter that every write raises.
 const ANY: usize = KEYS + 2;
+/// Index of the first of the finer counters for keys, by the first 12 bits of their ids.
+const NEIGHBOURS: usize = ANY + 1;
+const COUNTERS: usize = NEIGHBOURS + (1 << 12);
+
+fn neighbours([first, second]: [u8; 2]) -> usize {
+    NEIGHBOURS + usize::from(u16::from_be_bytes([first, second]) >> 4)
+}
 
 /// Client, key, version number if the request names one, action, and further action.
 type Subject = ([u8; 32], Option<KeyId>, Option<KeyVersion>, &'static str, Option<&'static str>);
@@ -131,14 +138,14 @@ impl Permissions {
 /// Counters that are raised before and after each write to the tables. A lookup stays valid while its counters are
 /// unchanged.
 pub struct Revisions {
-    counters: [AtomicU64; ANY + 1],
+    counters: Box<[AtomicU64]>,
     /// Held exclusively during a write.
     tables: RwLock<()>,
 }
 
 impl Default for Revisions {
     fn default() -> Self {
-        Self { counters: std::array::from_fn(|_| AtomicU64::new(0)), tables: RwLock::default() }
+        Self { counters: (0..COUNTERS).map(|_| AtomicU64::new(0)).collect(), tables: RwLock::default() }
     }
 }
 
@@ -158,6 +165,13 @@ impl Revisions {
     #[must_use]
     pub fn of_keys(&self, first: u8) -> u64 {
         self.get(first.into())
+    }
+
+    /// The revision of a key, which it shares with one in 4,096 others.
+    #[must_use]
+    pub fn of_key(&self, key: &KeyId) -> u64 {
+        let [first, second, ..] = *key.as_bytes();
+        self.get(neighbours([first, second]))
     }
 
     /// The revision of revoked sessions.
@@ -205,7 +219,7 @@ pub struct Touched(BTreeSet<usize>);
 impl Touched {
     /// Everything that a permission can depend on.
     fn all() -> Self {
-        Self((0..=SESSIONS).collect())
+        Self((0..=SESSIONS).chain(NEIGHBOURS..COUNTERS).collect())
     }
 
     /// Classifies an entry by the rows that it writes.
@@ -240,7 +254,11 @@ impl Touched {
             _ if is_one(row, &[schema::SESSION_REVOCATION, schema::LOGIN_ROLES]) => Some(SESSIONS),
             _ => is_one(row, &of_rights).then_some(RIGHTS),
         };
-        Self(writes.keys().filter_map(changed).collect())
+        let finer = |row: &Vec<u8>| match **row {
+            [_, first, second, ..] if is_one(row, &of_key) => Some(neighbours([first, second])),
+            _ => None,
+        };
+        Self(writes.keys().flat_map(|row| [changed(row), finer(row)]).flatten().collect())
     }
 }
 
@@ -292,6 +310,10 @@ mod tests {
         assert_eq!(after([schema::GROUPS, b"x"].concat()), [true; 3]);
         assert_eq!(after([schema::CLIENTS, b"x"].concat()), [true; 3]);
         assert_eq!(after([schema::MEMBERS, b"x"].concat()), [true; 3], "members ask for signatures of the history");
+        let neighbour = KeyId::from_bytes(std::array::from_fn(|at| [1, 0x11].get(at).copied().unwrap_or(0)));
+        let before = [one, neighbour].map(|key| revisions.of_key(&key));
+        after(schema::key_record(&one));
+        assert_eq!([one, neighbour].map(|key| revisions.of_key(&key)), [before[0] + 2, before[1]]);
         let before = now();
         let meanwhile = revisions.replace(now);
         let differ = |a: [u64; 3], b: [u64; 3]| a.iter().zip(b).all(|(a, b)| *a != b);
