@@ -46,11 +46,11 @@ quick: setup ## one crate's unit tests: CRATE=protocol, and TESTS=FILTER to narr
 test: ## every test but the long ones; TESTS="--test e2e shares::" selects some
 	@scripts/test.sh $(TESTS)
 
-long: ## the long tests: containers, ECDSA, outside test suites, heavy simulations
+long: ## the long tests: containers, outside test suites, heavy simulations
 	@SYMBOLON_REQUIRE=$${SYMBOLON_REQUIRE-docker,interop} scripts/test.sh --long
 
 interop: setup ## the agent with real clients, Vault and Kubernetes; TESTS="-k kubernetes" selects some
-	@cargo build $(DEVELOPMENT) $(PROGRAMS) --bin seed-primes
+	@cargo build $(DEVELOPMENT) $(PROGRAMS)
 	@scripts/interop.sh --install-long
 	@scripts/interop.sh --all --numprocesses 3 $(TESTS)
 
@@ -67,7 +67,7 @@ fuzz: setup ## fuzz the wire codec, backup files, login tokens and each payload 
 	@scripts/fuzz.sh $(FUZZ_SECONDS) $(TARGETS)
 
 compat: setup ## check against every release: rolling upgrade, its client and agent, the libraries' API
-	@cargo build $(DEVELOPMENT) $(PROGRAMS)
+	@cargo build $(DEVELOPMENT) $(PROGRAMS) --bin seed-primes
 	@scripts/compat.sh
 
 lint: setup ## formatting and clippy

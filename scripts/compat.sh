@@ -94,6 +94,25 @@ use_agent() {
   stop_agent
 }
 
+# Both nodes of its roster sign, whichever releases they run. A restarted node first needs new set-ups at state version 3.
+use_ecdsa_key() {
+  symbolon sign ecdsa "$SYMBOLON_GENESIS" --format raw --out "$round.der"
+  openssl dgst -sha256 -verify ecdsa.pem -signature "$round.der" "$SYMBOLON_GENESIS"
+}
+
+# Below state version 3, nodes would search for their primes for minutes.
+create_ecdsa_key() {
+  local node
+  for node in 1 2; do
+    kill_node "$node" TERM
+    "$NEW/seed-primes" "$CLUSTER/node$node/symbolond.toml" 4
+    start_node "$node"
+    wait_for "all nodes to sign" 60 all_nodes_sign
+  done
+  symbolon key create ecdsa --suite ecdsa-p256 --roster node1,node2 --threshold 2
+  symbolon key export-public ecdsa --out ecdsa.pem
+}
+
 # The released programs and today's each use all that they and the cluster's state version have.
 exercise() {
   local BIN=$NEW current
@@ -103,6 +122,7 @@ exercise() {
   for BIN in "$OLD" "$NEW"; do
     ((++round))
     use_signing_keys
+    [[ ! -e ecdsa.pem ]] || use_ecdsa_key
     if [[ -x $BIN/symbolon-agent ]] && ((current >= 2)); then
       use_data_keys
       use_agent
@@ -137,6 +157,7 @@ rolling_upgrade() (
   symbolon audit init
   symbolon key create all-nodes --threshold 3
   symbolon key export-public all-nodes --out "$WORK/all-nodes.pem"
+  ((released < 2)) || create_ecdsa_key
   exercise "the released nodes"
   for node in 1 2 3; do
     if symbolon cluster upgrade --to $((released + 1)) 2>refusal; then fail "the state version rose while node$node lacks it"; fi

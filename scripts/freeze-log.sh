@@ -186,7 +186,7 @@ deadlines() {
   save 06-deadlines
 }
 
-# Settings, staged versions, the backup service and deletions.
+# Settings, earlier and staged versions, the backup service and deletions.
 service() {
   local name rotation
   start_cluster 3
@@ -198,6 +198,10 @@ service() {
   symbolon key create loose --purpose derive --no-backup
   symbolon key create deleted --purpose derive
   printf first | symbolon secret put db --key data
+  symbolon key create ca --backup
+  symbolon key policy ca --earlier-versions-sign 1y
+  symbolon key rotate ca
+  symbolon member unban node3
   symbolon identity new --file approver
   symbolon client add approver --public-key approver.pub --role auditor --key '*'
   symbolon group add custodians approver
@@ -241,6 +245,7 @@ folder() {
   fails key create loose
   symbolon restore release loose
   symbolon key undelete deleted
+  symbolon key policy ca --earlier-versions-sign never
   symbolon key rotate data
   printf second | symbolon secret put db
   save 08-folder

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Freezes a cluster that has one of everything, made by the programs in SYMBOLON_BIN. A released fixture is never made again.
-# Needs curl, age, and `seed-primes` in target/debug.
+# Needs curl and age.
 #
 #   scripts/freeze-store.sh FILE.tar.gz
 set -euo pipefail
@@ -155,7 +155,6 @@ make_work_directory
 start_nodes 3 --base-port $BASE_PORT --checkpoint-entries 64
 stop_nodes
 for config in "$CLUSTER"/node*/symbolond.toml; do
-  "$ROOT/target/debug/seed-primes" "$config" 4
   # So that the usage logs are anchored.
   printf '[audit]\nevery_seconds = 10\n' >>"$config"
 done
@@ -173,7 +172,7 @@ symbolon backup create --out keys.backup
 for name in alice bob; do symbolon backup verify keys.backup --key $name.key --out $name.receipt; done
 symbolon backup confirm ./*.receipt
 
-# Node 3 misses the last entries, and its share of one key. The other two store their ECDSA set-up.
+# Node 3 misses the last entries, and its share of one key.
 kill_node 3 TERM
 wait_for "a degraded key" 60 create_degraded
 for key in ecdsa-p256 ecdsa-secp256k1; do symbolon sign $key message --out $key.sig; done

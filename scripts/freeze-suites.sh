@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Writes a public key and a signature of every later suite, a migration statement and a backup of those keys into a fixture.
-# A released fixture is never made again. The first ECDSA signature takes minutes.
+# A released fixture is never made again.
 #
 #   scripts/freeze-suites.sh FILE.tar.gz
 set -euo pipefail

@@ -64,7 +64,7 @@ case ${1:-} in
     source scripts/parts.sh
     prepare
     beside idle doctests
-    run_tests "not $LONG" 'not long and not ecdsa'
+    run_tests "not $LONG" 'not long'
     ;;
   --checks)
     source scripts/parts.sh
@@ -72,7 +72,7 @@ case ${1:-} in
     part tree clean_tree
     prepare source_checks
     beside idle cargo_checks
-    run_tests "not $LONG" 'not long and not ecdsa'
+    run_tests "not $LONG" 'not long'
     part clean same_tree
     ;;
   --long)
@@ -80,9 +80,7 @@ case ${1:-} in
     prepare
     part tools scripts/interop.sh --install-long
     queue docker real-time "$DOCKER"
-    run_tests "$LONG" 'long and not ecdsa'
-    # Paillier arithmetic takes both cores: beside the other clusters, either it or they would time out.
-    interop ecdsa ecdsa 0
+    run_tests "$LONG" long
     ;;
   *)
     scripts/setup.sh --tests

@@ -200,7 +200,7 @@ impl Client {
     pub async fn propose_signatures(&self, key: &Name, messages: Vec<MessageDigest>) -> Result<Digest, Error> {
         let key = self.look_up(key).await?;
         let (id, signs) = (Trust::certified_id(&key)?, key.view.policy.content.name());
-        self.propose_use(signs, Action::AllowSignatures.into(), (id, VersionSelector::Active), (messages, true)).await
+        self.propose_use(signs, Action::AllowSignatures.into(), (id, self.signing_version()), (messages, true)).await
     }
 
     /// Asks for approval of a use of a key, unless the same request waits already. Its messages are compared if they are approved.

@@ -23,6 +23,9 @@ use crate::key_cache::KeyCache;
 use crate::link::Link;
 use crate::trust::Trust;
 use crate::{keyfile, lock};
+use symbolon_protocol::id::KeyVersion;
+use symbolon_protocol::request::VersionSelector;
+use symbolon_protocol::suite::TaprootTweak;
 
 /// Called for each node that answered with something that does not verify, when the client goes on elsewhere.
 pub type Report = Arc<dyn Fn(&Refusal) + Send + Sync>;
@@ -133,6 +136,8 @@ pub struct Client {
     /// Attributes of its requests.
     context: Arc<BTreeMap<String, String>>,
     proposes: bool,
+    /// The version with which it signs.
+    signing_version: VersionSelector,
 }
 
 impl fmt::Debug for Client {
@@ -164,8 +169,14 @@ impl Client {
         let Config { identity, second_factor, report, .. } = config;
         let shared = Shared::new(Arc::new(Network { trust, links, report, signing }), identity, second_factor);
         let preferred = Arc::new(AtomicUsize::new(first));
-        let client =
-            Self { shared, preferred, deadline: config.deadline, context: Arc::new(config.context), proposes: true };
+        let client = Self {
+            shared,
+            preferred,
+            deadline: config.deadline,
+            context: Arc::new(config.context),
+            proposes: true,
+            signing_version: VersionSelector::Active,
+        };
         client.add_links();
         Ok(client)
     }
@@ -215,6 +226,26 @@ impl Client {
         Self { proposes: false, ..self.twin() }
     }
 
+    /// A handle on the same connections that signs with this version of a key, and no other. An earlier version signs
+    /// only by its key's rule: see [`Client::set_earlier_signing`]. Needs state version 3.
+    #[must_use]
+    pub fn with_signing_version(&self, version: KeyVersion) -> Self {
+        Self { signing_version: VersionSelector::Number(version), ..self.twin() }
+    }
+
+    /// A handle on the same connections that signs with `bip340` keys under a Taproot tweak. A signature's
+    /// `public_key` is then the output key. Needs state version 3.
+    #[must_use]
+    pub fn with_taproot(&self, tweak: TaprootTweak) -> Self {
+        let mut context = self.context().clone();
+        context.insert(TaprootTweak::ATTRIBUTE.to_owned(), tweak.attribute_value());
+        self.twin_with(context)
+    }
+
+    pub(crate) const fn signing_version(&self) -> VersionSelector {
+        self.signing_version
+    }
+
     /// Whether this error of a use is to be answered with a proposal.
     pub(crate) fn proposes_after(&self, error: &Error) -> bool {
         self.proposes && error.code() == ErrorCode::ApprovalNeeded
@@ -236,7 +267,14 @@ impl Client {
 
     fn handle(&self, first: usize) -> Self {
         let (shared, preferred) = (Arc::clone(&self.shared), Arc::new(AtomicUsize::new(first)));
-        Self { shared, preferred, deadline: self.deadline, context: Arc::clone(&self.context), proposes: self.proposes }
+        Self {
+            shared,
+            preferred,
+            deadline: self.deadline,
+            context: Arc::clone(&self.context),
+            proposes: self.proposes,
+            signing_version: self.signing_version,
+        }
     }
 
     /// What certificates are checked against.

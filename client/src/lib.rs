@@ -86,6 +86,7 @@ mod client;
 mod controls;
 mod data_grants;
 mod discovery;
+mod earlier;
 mod evaluation;
 mod events;
 mod key_cache;
@@ -127,8 +128,10 @@ pub use shares::{NewShares, OperationPage, PolicyChange, ShareMove};
 pub use signing::{SignOutcome, Signed};
 pub use symbolon_protocol::id::Name;
 pub use symbolon_protocol::purpose::KeyPurpose;
-pub use symbolon_protocol::request::{ClassRules, DataGrant, DataRole, KeyClass, KeyPolicy, Planned, Quorum};
-pub use symbolon_protocol::suite::{KeySuite, VerifyingKey};
+pub use symbolon_protocol::request::{
+    ClassRules, DataGrant, DataRole, EarlierSigning, EarlierVersions, KeyClass, KeyPolicy, Planned, Quorum,
+};
+pub use symbolon_protocol::suite::{KeySuite, TaprootTweak, VerifyingKey};
 pub use trust::VerifiedKey;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

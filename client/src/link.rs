@@ -1,5 +1,6 @@
 //! One endpoint: its connection, the identity behind it, and the version handshake.
 
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -33,6 +34,8 @@ pub(crate) struct Link {
     identity: Arc<Mutex<Option<PublicKey>>>,
     /// How far this machine's clock is ahead of the node's, milliseconds. None until the handshake is done.
     ahead_ms: Mutex<Option<i64>>,
+    /// The state version that the node reported in the handshake; 0 if none.
+    state_version: AtomicU32,
     /// Lets concurrent calls share one handshake.
     greeting: tokio::sync::Mutex<()>,
     load: Arc<Load>,
@@ -82,6 +85,7 @@ impl Link {
             pipeline: Mutex::new(None),
             identity,
             ahead_ms: Mutex::new(None),
+            state_version: AtomicU32::new(0),
             greeting: tokio::sync::Mutex::default(),
             load: Arc::default(),
         })
@@ -176,8 +180,14 @@ impl Link {
             ));
         }
         let ahead_ms = i64::try_from(here).unwrap_or(i64::MAX).saturating_sub_unsigned(reply.time_ms);
+        self.state_version.store(reply.state_version, Ordering::Relaxed);
         *lock(&self.ahead_ms) = Some(ahead_ms);
         Ok(())
+    }
+
+    /// The node's unverified word on the state version, or 0.
+    pub(crate) fn state_version(&self) -> u32 {
+        self.state_version.load(Ordering::Relaxed)
     }
 
     /// Requires a new handshake, after the connection broke.

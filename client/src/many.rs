@@ -9,6 +9,7 @@ use futures::FutureExt as _;
 use futures::stream::{self, Stream, StreamExt as _};
 use symbolon_protocol::id::{KeyVersion, Name};
 use symbolon_protocol::identity::{PublicKey, Signature};
+use symbolon_protocol::internal::session::MESSAGES_PER_REQUEST as DKLS23_MESSAGES;
 use symbolon_protocol::limits;
 use symbolon_protocol::multiparty::messages_per_request;
 use symbolon_protocol::suite::KeySuite;
@@ -75,15 +76,31 @@ pub fn in_requests(messages: Vec<Vec<u8>>) -> Vec<Vec<Vec<u8>>> {
     in_requests_for(KeySuite::Ed25519, messages)
 }
 
-/// The same for a key of any suite. A request has one message for ECDSA, and eight for `ed25519-mldsa65`.
+/// The same for a key of any suite, at any state version. A request has one message for ECDSA, and eight for `ed25519-mldsa65`.
 #[must_use]
 pub fn in_requests_for(suite: KeySuite, messages: Vec<Vec<u8>>) -> Vec<Vec<Vec<u8>>> {
+    split(messages, messages_per_request(suite))
+}
+
+impl Client {
+    /// Like [`in_requests_for`] for a key of this cluster. From state version 3, an ECDSA request has six messages.
+    ///
+    /// # Errors
+    /// What the table has for reads.
+    pub async fn in_requests_for(&self, key: &Name, messages: Vec<Vec<u8>>) -> Result<Vec<Vec<Vec<u8>>>, Error> {
+        let suite = self.suite_of(key).await?;
+        let is_dkls23 = suite.is_ecdsa() && self.has_dkls23();
+        Ok(split(messages, if is_dkls23 { DKLS23_MESSAGES } else { messages_per_request(suite) }))
+    }
+}
+
+fn split(messages: Vec<Vec<u8>>, most: usize) -> Vec<Vec<Vec<u8>>> {
     let mut requests: Vec<Vec<Vec<u8>>> = Vec::new();
     let mut bytes = 0_usize;
     for message in messages {
         let sum = bytes.saturating_add(message.len());
         match requests.last_mut() {
-            Some(last) if sum <= limits::MESSAGES_BYTES && last.len() < messages_per_request(suite) => {
+            Some(last) if sum <= limits::MESSAGES_BYTES && last.len() < most => {
                 bytes = sum;
                 last.push(message);
             }

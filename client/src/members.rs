@@ -33,6 +33,15 @@ pub struct MembershipChange {
 }
 
 impl Client {
+    /// Lifts the bans from ECDSA signing that other nodes have placed on a member after a failed check. They then make new
+    /// set-ups with it.
+    ///
+    /// # Errors
+    /// `not_found`; `invalid_argument` below state version 3; and what the table has for ordered requests.
+    pub async fn unban_member(&self, node: NodeId) -> Result<(), Error> {
+        self.order_command(symbolon_protocol::request::SigningCommand::LiftBans(node)).await.map(drop)
+    }
+
     /// The members as the asked node sees them. Who they are is proved, up to the version that the links of this client lead to;
     /// how they are is the node's word.
     ///

@@ -1,6 +1,7 @@
 //! Signatures: asked for by name, verified before they are returned.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use prost::bytes::Bytes;
 use symbolon_protocol::certificate::KeyCertificate;
@@ -8,7 +9,7 @@ use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{Epoch, KeyId, KeyVersion, Name, NodeId, RequestId};
 use symbolon_protocol::identity::{PublicKey, Signature, verify_batch};
 use symbolon_protocol::request::{Action, MessageDigest, VersionSelector};
-use symbolon_protocol::suite::{KeySuite, VerifyingKey};
+use symbolon_protocol::suite::{KeySuite, TaprootTweak, VerifyingKey};
 use symbolon_protocol::{limits, multiparty, payload};
 use symbolon_rpc::v1;
 
@@ -57,6 +58,17 @@ impl Signed {
     }
 }
 
+/// The first state version with DKLs23.
+const FAST_ECDSA: u32 = 3;
+
+/// The timeouts of a call that may have to wait for the holders' set-up.
+#[derive(Clone, Copy)]
+struct Patience {
+    deadline: Duration,
+    /// For one node.
+    attempt: Duration,
+}
+
 /// What a call accepts.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Wanted {
@@ -86,10 +98,10 @@ impl Client {
         self.sign_as(Wanted::Ed25519, key, messages).await?.ed25519(key)
     }
 
-    /// Like [`Client::sign_batch`], for a key of any suite. [`crate::in_requests_for`] says how many messages one call takes.
+    /// Like [`Client::sign_batch`], for a key of any suite. [`Client::in_requests_for`] says how many messages one call takes.
     ///
-    /// An ECDSA signature takes seconds, and the first one minutes, while the holders' progress goes to [`crate::Config::report`].
-    /// So if this client has the default deadline, ECDSA gets 15 minutes instead.
+    /// The first ECDSA signature may wait for the holders' set-up, whose progress goes to [`crate::Config::report`]. So if this
+    /// client has the default deadline, ECDSA gets 2 minutes instead, and 15 below state version 3.
     ///
     /// # Errors
     /// As [`Client::sign`].
@@ -168,21 +180,21 @@ impl Client {
         // If the node lied about it, the holders refuse.
         let signs = if wanted == Wanted::Digest { payload::DIGEST } else { key.view.policy.content.name() };
         suite.check_signs(signs)?;
-        let slow = suite.spec().timeouts.client;
+        let signers = known.map_or(1, |known| known.core.threshold.get());
+        let slow = suite.is_ecdsa().then(|| self.ecdsa_patience(signers));
         // A deadline that the caller chose stays.
         let patient = slow.filter(|_| self.deadline() == DEADLINE).map(|slow| self.with_deadline(slow.deadline));
         let client = patient.as_ref().unwrap_or(self);
         let known_certificate = known.map(|k| Bytes::copy_from_slice(k.digest.as_bytes())).unwrap_or_default();
         let mut failover =
             Failover::preferring(client, known.map(|known| known.core.holders.as_slice()).unwrap_or_default());
-        if let Some((known, slow)) = known.zip(slow) {
-            failover.limit_attempts(slow.attempt_per_signer * u32::try_from(known.core.threshold.get()).unwrap_or(1));
+        if let Some(slow) = slow {
+            failover.limit_attempts(slow.attempt);
         }
         let (outcome, certified) = loop {
             // A node may need every session that holders give it for one request. So it gets each request once: when
             // everybody is asked again, it is with another one.
-            let prepared =
-                client.prepare_as(signs, Action::Sign, Some(id), VersionSelector::Active, digests.clone())?;
+            let prepared = client.prepare_as(signs, Action::Sign, Some(id), self.signing_version(), digests.clone())?;
             let rpc = Sign(v1::SignCall {
                 call: Some(prepared.call),
                 messages: messages.to_vec(),
@@ -202,9 +214,25 @@ impl Client {
                     self.key_cache().renew(certified);
                 }
             }
+            Some(known) if known.core.version > outcome.version => {}
             _ => self.key_cache().remove(&key.view.name),
         }
         Ok(outcome)
+    }
+
+    /// Whether a node has reported a state version with DKLs23.
+    pub(crate) fn has_dkls23(&self) -> bool {
+        self.links().iter().any(|link| link.state_version() >= FAST_ECDSA)
+    }
+
+    fn ecdsa_patience(&self, signers: usize) -> Patience {
+        if self.has_dkls23() {
+            return Patience { deadline: Duration::from_mins(2), attempt: DEADLINE / 2 };
+        }
+        Patience {
+            deadline: Duration::from_mins(15),
+            attempt: Duration::from_secs(30) * u32::try_from(signers).unwrap_or(1),
+        }
     }
 
     /// Takes a reply only when each signature verifies under the certified key of the version that it names; with that.
@@ -220,7 +248,11 @@ impl Client {
         // The certificate may be of another epoch, right before or after the shares changed: it certifies the same public key.
         let certified = self.certified_signer(key, version, &reply.certificate)?;
         // What an earlier version signed of these messages is still there, and may have been revoked with it.
-        if let Some(newest) = self.trust().newest_version(&key.view.id).filter(|newest| *newest > version) {
+        if let VersionSelector::Number(asked) = self.signing_version() {
+            if asked != version {
+                return Err(bad(format!("signs with version {version} instead of {asked}")));
+            }
+        } else if let Some(newest) = self.trust().newest_version(&key.view.id).filter(|newest| *newest > version) {
             // No lie, if the answer was on its way meanwhile.
             let message = format!("version {version} signed, and version {newest} has taken its place");
             return Err(Refusal::new(ErrorCode::EpochChanged, message));
@@ -229,14 +261,15 @@ impl Client {
             let (given, asked) = (reply.signatures.len(), messages.len());
             return Err(bad(format!("gives {given} signatures for {asked} messages")));
         }
-        if !are_valid(&certified.public_key, payload_type, messages, &reply.signatures) {
+        let public_key = TaprootTweak::apply(self.context(), certified.public_key.clone())?;
+        if !are_valid(&public_key, payload_type, messages, &reply.signatures) {
             return Err(bad(format!("gives a signature that does not verify under version {version}")));
         }
         let outcome = SignOutcome {
             signatures: reply.signatures.iter().map(|signature| signature.to_vec()).collect(),
             key_id: key.view.id,
             version,
-            public_key: certified.public_key.clone(),
+            public_key,
             epoch,
             coordinator: node_id(reply.coordinator),
             holders: reply.holders.into_iter().filter_map(node_id).collect(),

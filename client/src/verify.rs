@@ -64,6 +64,26 @@ pub fn verifies(key: &VerifyingKey, message: &[u8], signature: &[u8]) -> bool {
 /// protects data has made none.
 #[must_use]
 pub fn any_signer(key: &VerifiedKey, message: &[u8], signature: &[u8]) -> Option<Signer<VerifyingKey>> {
+    signer_under(key, |public_key| Some(public_key.clone()), message, signature)
+}
+
+/// Like [`any_signer`], for a signature under a Taproot tweak. The signer's public key is the output key.
+#[must_use]
+pub fn taproot_signer(
+    key: &VerifiedKey,
+    tweak: crate::TaprootTweak,
+    message: &[u8],
+    signature: &[u8],
+) -> Option<Signer<VerifyingKey>> {
+    signer_under(key, |internal| tweak.output_key(internal).ok(), message, signature)
+}
+
+fn signer_under(
+    key: &VerifiedKey,
+    derive: impl Fn(&VerifyingKey) -> Option<VerifyingKey>,
+    message: &[u8],
+    signature: &[u8],
+) -> Option<Signer<VerifyingKey>> {
     if key.purpose().protects_data() {
         return None;
     }
@@ -71,12 +91,12 @@ pub fn any_signer(key: &VerifiedKey, message: &[u8], signature: &[u8]) -> Option
     let counting = newest_first().filter(|version| may_verify(key, version));
     let others = newest_first().filter(|version| !may_verify(key, version));
     counting.chain(others).find_map(|version| {
-        let public_key = key.verifying_key(version.number)?;
-        verifies(public_key, message, signature).then(|| Signer {
+        let public_key = derive(key.verifying_key(version.number)?)?;
+        verifies(&public_key, message, signature).then(|| Signer {
             version: version.number,
             state: version.state,
             reason: version.reason.clone(),
-            public_key: public_key.clone(),
+            public_key,
             is_too_old: is_too_old(key, version),
         })
     })

@@ -8,6 +8,7 @@ pub mod handover;
 mod overrides;
 mod reload;
 mod threads;
+mod workers;
 
 use std::collections::BTreeMap;
 use std::future::{Ready, pending, ready};
@@ -120,25 +121,15 @@ impl Surroundings for System {
     }
 
     fn spawn_worker(&self, priority: Priority, work: Box<dyn FnOnce() + Send>) {
-        let niceness = match priority {
-            Priority::Normal => 0,
-            Priority::Low => 10,
-            Priority::Idle => 19,
-        };
-        // The stack holds expanded ML-DSA keys.
-        let spawned =
-            std::thread::Builder::new().name("signing-session".to_owned()).stack_size(8 << 20).spawn(move || {
-                // On Linux this affects the calling thread only.
-                let _ = rustix::process::nice(niceness);
-                work();
-            });
-        if let Err(error) = spawned {
-            tracing::error!(%error, "failed to start a worker thread");
-        }
+        workers::spawn(priority, work);
+    }
+
+    fn compute(&self, priority: Priority, work: Box<dyn FnOnce() + Send>) {
+        workers::queue(priority, work);
     }
 
     fn cores(&self) -> usize {
-        std::thread::available_parallelism().map_or(1, usize::from)
+        workers::cores()
     }
 
     fn thread_time(&self) -> Duration {

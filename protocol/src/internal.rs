@@ -3,13 +3,25 @@
 pub use crate::model::deletion::{COMPANION_SUFFIX, SCHEDULED_DELETION_REASON};
 pub use crate::model::login::{LOGIN_GROUP_PREFIX, SESSIONS_GROUP, check_subject, secret_id_hash};
 pub use crate::model::suite::spec::{
-    Algorithm, ClientTimeouts, EcdsaCurve, GroupId, Multiparty, Preparation, Protocol, SshNames, SuiteSpec, Timeouts,
-    X509Names,
+    Algorithm, EcdsaCurve, GroupId, Multiparty, Protocol, SshNames, SuiteSpec, X509Names,
 };
 pub use crate::state::backup::restore::gap::{SHORTEST_GAP, is_beyond_gap};
 pub use crate::state::cluster::settings::enabled as enabled_settings;
 pub use crate::state::handler::Query;
 pub use crate::state::rules::is_known_at;
+
+/// Earlier versions that keep signing.
+pub mod earlier {
+    pub use crate::state::keys::earlier::{covered, is_maintained};
+}
+
+/// Multiparty sessions as state machines without I/O.
+pub mod session {
+    pub use crate::schemes::multiparty::dkls23::{MESSAGES_PER_REQUEST, PairSetup, SIGNATURES_PER_SHARE, set_up_pair};
+    pub use crate::schemes::multiparty::rounds::{Inbox, Messages, Outgoing, Round, Seat, Step};
+    pub use crate::schemes::multiparty::selection::Pairs;
+    pub use crate::state::signing::bans_lifted_at;
+}
 
 /// The backup service, its folder, and restores from it.
 pub mod backup {

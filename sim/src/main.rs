@@ -50,7 +50,7 @@ struct Arguments {
     /// Plants a bug: the simulator must find it.
     #[arg(long, value_parser = bug)]
     bug: Option<Bug>,
-    /// Prints every event of the run.
+    /// Prints every event of the run; at level b, the messages and logs of the nodes.
     #[arg(long, conflicts_with_all = ["minutes", "seeds", "matrix"])]
     trace: bool,
     /// a: the protocol layer alone; b: the node core with Raft. With b, --seeds and --from count in each scenario.
@@ -87,7 +87,7 @@ fn main() -> ExitCode {
     let drawn = || arguments.seed.map(Options::draw);
     let done = match (arguments.level, arguments.seed) {
         _ if arguments.matrix => print_matrix(&mut out),
-        (Level::B, Some(seed)) => replay_b(&mut out, seed),
+        (Level::B, Some(seed)) => replay_b(&mut out, seed, arguments.trace),
         (Level::B, None) => play_b(&mut out, &arguments),
         (Level::A, _) => match arguments.options.clone().or_else(drawn) {
             Some(options) if arguments.shrink => shrink_a(&mut out, &options, arguments.bug),
@@ -105,7 +105,21 @@ fn print_matrix(out: &mut impl Write) -> io::Result<u8> {
     Ok(if rows.iter().all(|row| row.found.is_some()) { 0 } else { OTHER })
 }
 
-fn replay_b(out: &mut impl Write, seed: u64) -> io::Result<u8> {
+/// Stamps a log line with the simulated time since the first.
+#[derive(Default)]
+struct SimulatedTime(std::sync::OnceLock<tokio::time::Instant>);
+
+impl tracing_subscriber::fmt::time::FormatTime for SimulatedTime {
+    fn format_time(&self, w: &mut tracing_subscriber::fmt::format::Writer<'_>) -> std::fmt::Result {
+        write!(w, "{:.3}", self.0.get_or_init(tokio::time::Instant::now).elapsed().as_secs_f64())
+    }
+}
+
+fn replay_b(out: &mut impl Write, seed: u64, is_traced: bool) -> io::Result<u8> {
+    if is_traced {
+        let logs = tracing_subscriber::fmt().with_max_level(tracing::Level::DEBUG).with_timer(SimulatedTime::default());
+        logs.with_ansi(false).with_writer(io::stderr).init();
+    }
     match level_b::run(seed) {
         Ok(hash) => writeln!(out, "{hash}").map(|()| 0),
         Err(why) => writeln!(io::stderr(), "{why}").map(|()| OTHER),
@@ -206,4 +220,22 @@ fn search(out: &mut impl Write, arguments: &Arguments) -> io::Result<u8> {
         (false, true) => SAFETY,
         (false, false) => LIVENESS,
     })
+}
+
+/// Takes the place of the C library's function in this process, so that a seed also decides what ECDSA draws.
+///
+/// # Safety
+/// `buffer` must be valid for `length` bytes of writes.
+#[expect(unsafe_code, reason = "the only way to seed `dkls23-core`")]
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn getrandom(buffer: *mut u8, length: usize, _flags: u32) -> isize {
+    if length > 0 {
+        // SAFETY: the caller owns these bytes, and they are initialised before a slice refers to them.
+        let bytes = unsafe {
+            buffer.write_bytes(0, length);
+            std::slice::from_raw_parts_mut(buffer, length)
+        };
+        sim::level_b::system_entropy::fill(bytes);
+    }
+    length.cast_signed()
 }

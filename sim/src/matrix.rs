@@ -106,6 +106,10 @@ const PROMISES: &[Promise] = &[
     scenario("client: opens no altered ciphertext, and none under another context", Scenario::NoContext),
     scenario("client: the right to encrypt decrypts nothing", Scenario::WideGrant),
     scenario("client: the right to decrypt opens no secret", Scenario::SharedDomain),
+    scenario("co-signer: no session message without a durable record of it", Scenario::EarlySessionSync),
+    scenario("co-signer: every session has fresh nonces", Scenario::StuckSessionEntropy),
+    scenario("co-signer: gets nothing after a failed check of ECDSA", Scenario::ForgetsBans),
+    scenario("co-signer: gets nothing after a revocation is enforced", Scenario::LostRevocation),
 ];
 
 /// A line of the matrix as it came out.

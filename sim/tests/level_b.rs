@@ -195,6 +195,21 @@ fn a_lost_cluster_is_restored_from_its_backup_folder() {
     succeeds(Scenario::Restore, 0);
 }
 
+/// ECDSA is played twice, because it takes its randomness from the operating system.
+#[test]
+fn every_multiparty_suite_survives_faults_and_a_cheater() {
+    succeeds(Scenario::Suites, 2);
+}
+
+#[test]
+fn bugs_around_multiparty_sessions_are_found() {
+    for scenario in [Scenario::EarlySessionSync, Scenario::StuckSessionEntropy, Scenario::ForgetsBans] {
+        is_caught(scenario, 1);
+    }
+    let lost = play(Scenario::LostRevocation.seed(1)).end().unwrap_err();
+    assert!(lost.contains(Scenario::LostRevocation.fails_with().unwrap()), "{lost}");
+}
+
 /// One seed has one liar, the other two.
 #[test]
 fn false_contributions_cause_no_wrong_result() {

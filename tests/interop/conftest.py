@@ -19,7 +19,7 @@ from harness import Agent, Argument, Cluster
 TOOLS = Path(sys.prefix).parent
 TOOL_PARTS = ("venv", "servers", "cosign", "sops", "terraform")
 # These start first, so that no worker ends long after the others.
-SLOWEST_GROUPS = ("ecdsa", "test_sealing", "test_kube_apiserver", "test_hvac_suite", "test_attestation")
+SLOWEST_GROUPS = ("suites", "test_sealing", "test_kube_apiserver", "test_hvac_suite", "test_attestation")
 # Settings that would send a client elsewhere, or give it the developer's credentials.
 FOREIGN_VARIABLES = re.compile(
     r"(AWS|BOTO|CLOUDSDK|ETCD|GOOGLE|GRPC|KUBE|SOPS|SYMBOLON_(?!BIN|REQUIRE)|TF_|VAULT|XDG).*|.*_(PROXY|CA_BUNDLE)",
@@ -32,17 +32,12 @@ def pytest_configure() -> None:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
 
 
-def pytest_itemcollected(item: pytest.Function) -> None:
-    if "unprepared_cluster" in item.fixturenames:
-        item.add_marker(pytest.mark.ecdsa)
-
-
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
-    """Groups the tests for pytest-xdist: those that share the ECDSA cluster, and the rest by file."""
+    """Groups the tests for pytest-xdist: those of the suites, which share their ECDSA set-ups, and the rest by file."""
 
     def group(item: pytest.Function) -> str:
-        return "ecdsa" if item.get_closest_marker("ecdsa") else item.path.stem
+        return "suites" if item.path.parent.name == "suites" else item.path.stem
 
     for item in items:
         item.add_marker(pytest.mark.xdist_group(group(item)))

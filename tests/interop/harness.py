@@ -135,6 +135,8 @@ class Cluster:
     """Three nodes, numbered from 1. Leaving its `with` block kills them."""
 
     NODES = (1, 2, 3)
+    # The command that nodes are started under.
+    launcher: Sequence[str] = ()
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -189,24 +191,13 @@ class Cluster:
         """Starts the nodes. Waits until they are ready if a majority then runs, and linked if all do."""
         for node in nodes:
             config = self.config(node)
-            command: list[Argument] = [*self.launcher(node), BIN / "symbolond", "run", "--config", config]
+            command: list[Argument] = [*self.launcher, BIN / "symbolond", "run", "--config", config]
             self._nodes[node] = Process(command, config.with_name("log"))
         if 2 * len(self._nodes) > len(self.NODES):
             for node in nodes:
                 self._wait_until_ready(node)
         if len(self._nodes) == len(self.NODES):
             self._wait_until_connected()
-
-    def launcher(self, node: int) -> Sequence[str]:
-        """The command that a node is started under, if any."""
-        return ()
-
-    def seed_primes(self, counts: Mapping[int, int]) -> None:
-        """Restarts these nodes with so many of their four Paillier primes, which would take minutes to find."""
-        self.kill(*counts)
-        for node, count in counts.items():
-            run(ROOT / "target/debug/seed-primes", self.config(node), str(count))
-        self.start(*counts)
 
     def _wait_until_ready(self, node: int) -> None:
         ready: list[Argument] = [BIN / "symbolond", "ready", "--config", self.config(node)]

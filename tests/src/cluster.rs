@@ -13,12 +13,11 @@ use rand_core::OsRng;
 use serde_json::Value;
 use symbolon_protocol::genesis::{Genesis, Member};
 use symbolon_protocol::identity::{Identity, PublicKey};
-use symbolon_protocol::multiparty::paillier::PRIMES;
 use tempfile::TempDir;
 
 use crate::cli::{Cli, public_key, run};
 use crate::network::Network;
-use crate::{PATIENCE, Slot, binary, eventually, primes, say, wait_until, workspace};
+use crate::{PATIENCE, Slot, binary, eventually, say, wait_until, workspace};
 
 /// How long a node may take to stop when it is asked to.
 const STOP: Duration = Duration::from_secs(20);
@@ -104,16 +103,6 @@ impl Cluster {
     pub fn restart(&mut self, node: usize) {
         self.stop(node);
         self.rejoin(node);
-    }
-
-    /// Restarts the cluster with Paillier primes on its first three nodes, so that ECDSA waits only for the set-up.
-    #[track_caller]
-    pub fn seed_primes(&mut self) {
-        self.kill_all();
-        for node in 1..=self.count().min(3) {
-            primes::seed(&self.config(node), PRIMES);
-        }
-        self.start_all();
     }
 
     /// Makes a cluster with further arguments of `dev init`, and starts nothing.
@@ -210,7 +199,16 @@ impl Cluster {
         found.unwrap_or_else(|| panic!("genesis names no {name}"))
     }
 
-    /// Starts nodes at niceness -10 from now on. They compute ECDSA at +10, where parallel tests would starve them until the
+    /// Like [`Cluster::start`], at a [raised priority](Cluster::raise_priority).
+    #[track_caller]
+    pub fn start_for_ecdsa(count: usize) -> Self {
+        let mut cluster = Self::made(count);
+        cluster.raise_priority();
+        cluster.start_all();
+        cluster
+    }
+
+    /// Starts nodes at niceness -10 from now on. They set up ECDSA at +10, where parallel tests would starve them until the
     /// request times out. Only root can raise a priority; for other users `nice` just warns.
     pub const fn raise_priority(&mut self) {
         self.has_raised_priority = true;

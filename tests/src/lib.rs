@@ -6,7 +6,7 @@
 //! - [`hurt`] hurts the disks of nodes.
 //! - [`tamper`] changes rows in the store of a node that does not run, as whoever has the machine could.
 //! - [`network`] stands between the nodes and delays, holds, loses or cuts what they say; [`proxy`] is how.
-//! - [`primes`] spares nodes the search for the Paillier primes of ECDSA.
+//! - [`primes`] spares nodes below state version 3 the search for Paillier primes.
 //! - [`load`] signs while something else happens.
 //! - [`metrics`] reads what a node counts.
 //! - [`agent`] is an SSH agent with a security key that is software.

@@ -180,7 +180,8 @@ fn input<'a>(call: &Call<'_>, target: &Target, message: &'a [u8]) -> Result<Inpu
 pub(super) async fn sign(call: &Call<'_>) -> Result<Value> {
     let (target, message) = signing(call).await?;
     let (_, signature) =
-        explained(call, &target, call.backend.sign_der(&target.key, input(call, &target, &message)?).await).await?;
+        explained(call, &target, call.backend.sign_der(&target.key, None, input(call, &target, &message)?).await)
+            .await?;
     Ok(json!({"KeyId": target.arn, "Signature": base64(signature), "SigningAlgorithm": algorithm(&target.key)}))
 }
 

@@ -48,6 +48,16 @@ pub(crate) fn ecdsa_client(client: &Client) -> Client {
     client.with_deadline(std::time::Duration::from_mins(5))
 }
 
+async fn sign_with(client: &Client, key: &Key, input: Input<'_>) -> Result<(KeyVersion, Vec<u8>), Error> {
+    let patient = key.suite().is_ecdsa().then(|| ecdsa_client(client));
+    let client = patient.as_ref().unwrap_or(client);
+    let signed = match input {
+        Input::Message(message) => client.sign_any_approved(key.name(), vec![message.to_vec()]).await?,
+        Input::Digest(digest) => client.sign_digest(key.name(), digest).await?,
+    };
+    Ok((signed.version, signed.signatures.concat()))
+}
+
 pub(crate) fn random(length: usize) -> Bytes {
     let mut bytes = Bytes::new(vec![0; length]);
     OsRng.fill_bytes(&mut bytes);
@@ -207,23 +217,44 @@ impl Backend {
         })
     }
 
-    /// With the active version. An ECDSA signature is r and s.
-    pub(crate) async fn sign(&self, key: &Key, input: Input<'_>) -> Result<(KeyVersion, Vec<u8>), Error> {
-        let signed = match input {
-            Input::Message(message) if key.algorithm == SigningAlgorithm::Ed25519 => {
-                return self.signatures.submit(key.name(), message.to_vec()).await;
+    /// With the version that is named, or else the active one. An ECDSA signature is r and s.
+    pub(crate) async fn sign(
+        &self,
+        key: &Key,
+        version: Option<KeyVersion>,
+        input: Input<'_>,
+    ) -> Result<(KeyVersion, Vec<u8>), Error> {
+        // The active version is asked for without its number, which shares requests and works at every state version.
+        if version.is_none_or(|version| version >= key.current) {
+            let (used, signature) = match input {
+                Input::Message(message) if key.algorithm == SigningAlgorithm::Ed25519 => {
+                    self.signatures.submit(key.name(), message.to_vec()).await?
+                }
+                input => sign_with(&self.client, key, input).await?,
+            };
+            if version.is_none_or(|version| version == used) {
+                return Ok((used, signature));
             }
-            Input::Message(message) => {
-                ecdsa_client(&self.client).sign_any_approved(key.name(), vec![message.to_vec()]).await?
-            }
-            Input::Digest(digest) => ecdsa_client(&self.client).sign_digest(key.name(), digest).await?,
-        };
-        Ok((signed.version, signed.signatures.concat()))
+        }
+        let version = version.unwrap_or(key.current);
+        sign_with(&self.client.with_signing_version(version), key, input).await.map_err(|error| match error.code() {
+            // Below state version 3.
+            ErrorCode::Unsupported => Error::new(
+                ErrorCode::WrongState,
+                format!("version {version} of key `{}` does not sign: only the latest does", key.name()),
+            ),
+            _ => error,
+        })
     }
 
     /// The same, with an ECDSA signature in DER.
-    pub(crate) async fn sign_der(&self, key: &Key, input: Input<'_>) -> Result<(KeyVersion, Vec<u8>), Error> {
-        let (version, signature) = self.sign(key, input).await?;
+    pub(crate) async fn sign_der(
+        &self,
+        key: &Key,
+        version: Option<KeyVersion>,
+        input: Input<'_>,
+    ) -> Result<(KeyVersion, Vec<u8>), Error> {
+        let (version, signature) = self.sign(key, version, input).await?;
         Ok((version, key.suite().signature_to_der(&signature)))
     }
 }

@@ -69,7 +69,7 @@ fn check_newest(key: &CryptoKey, wanted: KeyVersion, newest: KeyVersion) -> Resu
     if wanted >= newest {
         Ok(())
     } else {
-        precondition(format!("only the newest version encrypts and signs: {}", key.version_resource(newest)))
+        precondition(format!("only the newest version encrypts: {}", key.version_resource(newest)))
     }
 }
 
@@ -117,9 +117,7 @@ pub(super) async fn sign(call: &Call<'_>, key: &CryptoKey, version: KeyVersion) 
     }
     let (data, verified) = if is_digest { digest(call)? } else { required(call, "data", DATA_BYTES)? };
     let input = data.first_chunk().filter(|_| is_digest).map_or(Input::Message(&data), Input::Digest);
-    check_newest(key, version, key.key.current)?;
-    let (used, signature) = call.backend.sign_der(&key.key, input).await?;
-    check_newest(key, version, used)?;
+    let (used, signature) = call.backend.sign_der(&key.key, Some(version), input).await?;
     Ok(json!({
         "name": key.version_resource(used), "signature": base64(&signature), "signatureCrc32c": checksum(&signature),
         if is_digest { "verifiedDigestCrc32c" } else { "verifiedDataCrc32c" }: verified, "protectionLevel": PROTECTION,

@@ -2,6 +2,8 @@
 //!
 //! The holders refuse a whole key, or its versions below a minimum. So a version can be disabled once all older ones are.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 use symbolon_client::KeyPurpose;
 use symbolon_client::deletion::scheduled_steps;
@@ -21,27 +23,44 @@ const ENABLED: &str = "ENABLED";
 const DISABLED: &str = "DISABLED";
 const DESTROY_SCHEDULED: &str = "DESTROY_SCHEDULED";
 
-/// Whether the holders would use a version. Only the newest signs.
-fn is_usable(key: &Key, controls: Controls, version: KeyVersion) -> bool {
-    match key.purpose() {
-        KeyPurpose::Sign => key.state(version) == Some(KeyState::Active),
-        _ => key.is_open(version) && !controls.suspended && version >= controls.min_version,
+/// What decides, beside their states, which versions of a key the holders would use.
+struct Usable {
+    suspended: bool,
+    min_version: KeyVersion,
+    /// The earlier versions that sign while the key is active.
+    earlier: BTreeSet<KeyVersion>,
+}
+
+impl Usable {
+    async fn of(call: &Call<'_>, key: &Key) -> Result<Self> {
+        let Controls { suspended, min_version, .. } = call.backend.lifecycle.controls(key).await?;
+        let earlier = call.backend.client().earlier_signers(key).await?.into_keys().collect();
+        Ok(Self { suspended, min_version, earlier })
     }
 }
 
-fn state(key: &Key, controls: Controls, version: KeyVersion) -> &'static str {
+fn is_usable(key: &Key, usable: &Usable, version: KeyVersion) -> bool {
+    match key.purpose() {
+        KeyPurpose::Sign => {
+            key.state(if usable.earlier.contains(&version) { key.current } else { version }) == Some(KeyState::Active)
+        }
+        _ => key.is_open(version) && !usable.suspended && version >= usable.min_version,
+    }
+}
+
+fn state(key: &Key, usable: &Usable, version: KeyVersion) -> &'static str {
     match key.state(version) {
         Some(KeyState::Destroyed) => "DESTROYED",
         Some(KeyState::Destroying) => DESTROY_SCHEDULED,
-        _ if is_usable(key, controls, version) => ENABLED,
+        _ if is_usable(key, usable, version) => ENABLED,
         _ if key.deletion_ms(Some(version)).is_some() => DESTROY_SCHEDULED,
         _ => DISABLED,
     }
 }
 
-fn shown(crypto_key: &CryptoKey, controls: Controls, version: &VersionView) -> Value {
+fn shown(crypto_key: &CryptoKey, usable: &Usable, version: &VersionView) -> Value {
     let (key, time) = (&crypto_key.key, rfc3339_ms(version.created_ms));
-    let state = state(key, controls, version.number);
+    let state = state(key, usable, version.number);
     let mut shown = json!({
         "name": crypto_key.version_resource(version.number), "state": state, "algorithm": algorithm(key),
         "protectionLevel": PROTECTION, "createTime": time, "generateTime": time,
@@ -54,12 +73,12 @@ fn shown(crypto_key: &CryptoKey, controls: Controls, version: &VersionView) -> V
 }
 
 pub(super) async fn get(call: &Call<'_>, key: &CryptoKey, version: KeyVersion) -> Result<Value> {
-    let controls = call.backend.lifecycle.controls(&key.key).await?;
-    Ok(key.key.view.version(version).map_or(Value::Null, |version| shown(key, controls, version)))
+    let usable = &Usable::of(call, &key.key).await?;
+    Ok(key.key.view.version(version).map_or(Value::Null, |version| shown(key, usable, version)))
 }
 
 pub(super) async fn list(call: &Call<'_>, key: &CryptoKey) -> Result<Value> {
-    let controls = call.backend.lifecycle.controls(&key.key).await?;
+    let usable = &Usable::of(call, &key.key).await?;
     let filter = call.query.text("filter")?.unwrap_or_default().replace([' ', '"'], "");
     let only = filter.strip_prefix("state").and_then(|rest| rest.strip_prefix(['=', ':']));
     if !filter.is_empty()
@@ -67,8 +86,8 @@ pub(super) async fn list(call: &Call<'_>, key: &CryptoKey) -> Result<Value> {
     {
         return invalid("the only supported filter is `state=STATE`");
     }
-    let wanted = key.key.versions().filter(|one| only.is_none_or(|only| only == state(&key.key, controls, one.number)));
-    let mut all: Vec<_> = wanted.map(|one| (one.number.to_string(), shown(key, controls, one))).collect();
+    let wanted = key.key.versions().filter(|one| only.is_none_or(|only| only == state(&key.key, usable, one.number)));
+    let mut all: Vec<_> = wanted.map(|one| (one.number.to_string(), shown(key, usable, one))).collect();
     match call.query.text("orderBy")?.unwrap_or_default() {
         "" | "name" => {}
         "name desc" => all.reverse(),
@@ -79,9 +98,9 @@ pub(super) async fn list(call: &Call<'_>, key: &CryptoKey) -> Result<Value> {
 
 pub(super) async fn create(call: &Call<'_>, before: &CryptoKey) -> Result<Value> {
     enumerated(&call.body, "state", &[(1, ENABLED)])?;
-    let controls = call.backend.lifecycle.controls(&before.key).await?;
-    let key = match controls.suspended && !before.key.is_deleted() {
-        true => rotate_disabled(call, &before.key, controls).await?,
+    let usable = &Usable::of(call, &before.key).await?;
+    let key = match usable.suspended && !before.key.is_deleted() {
+        true => rotate_disabled(call, &before.key, usable).await?,
         false => call.backend.generator.rotate(&before.key).await?,
     };
     let key = CryptoKey { key, resource: before.resource.clone() };
@@ -90,7 +109,7 @@ pub(super) async fn create(call: &Call<'_>, before: &CryptoKey) -> Result<Value>
 
 /// A suspended key does not rotate. It is resumed, and the minimum keeps its old versions disabled. Below state
 /// version 3 that can be raised only after the rotation.
-async fn rotate_disabled(call: &Call<'_>, key: &Key, before: Controls) -> Result<Key> {
+async fn rotate_disabled(call: &Call<'_>, key: &Key, before: &Usable) -> Result<Key> {
     let lifecycle = &call.backend.lifecycle;
     let steps = async {
         if let Some(next) = key.current.next()
@@ -114,20 +133,21 @@ async fn rotate_disabled(call: &Call<'_>, key: &Key, before: Controls) -> Result
     Ok(result?)
 }
 
-/// Whether disabling a version would disable no other.
-fn can_disable(key: &Key, controls: Controls, version: KeyVersion) -> bool {
-    !key.versions().any(|one| one.number < version && is_usable(key, controls, one.number))
+/// Whether a version can be disabled, and no other with it.
+fn can_disable(key: &Key, usable: &Usable, version: KeyVersion) -> bool {
+    !usable.earlier.contains(&version)
+        && !key.versions().any(|one| one.number < version && is_usable(key, usable, one.number))
 }
 
 async fn disable(
     call: &Call<'_>,
     key: &Key,
-    controls: Controls,
+    usable: &Usable,
     version: KeyVersion,
 ) -> std::result::Result<(), symbolon_client::Error> {
     let lifecycle = &call.backend.lifecycle;
     match version.next() {
-        Some(next) if version < key.current && key.purpose().protects_data() && next > controls.min_version => {
+        Some(next) if version < key.current && key.purpose().protects_data() && next > usable.min_version => {
             lifecycle.set_min_version(key, next).await
         }
         _ if version == key.current => lifecycle.set_enabled(key, false).await,
@@ -135,14 +155,14 @@ async fn disable(
     }
 }
 
-async fn enable(call: &Call<'_>, key: &Key, controls: Controls, version: KeyVersion) -> Result<()> {
+async fn enable(call: &Call<'_>, key: &Key, usable: &Usable, version: KeyVersion) -> Result<()> {
     let lifecycle = &call.backend.lifecycle;
     let would_enable =
-        |one: &VersionView| one.number > version && one.number < controls.min_version && key.is_open(one.number);
+        |one: &VersionView| one.number > version && one.number < usable.min_version && key.is_open(one.number);
     if key.purpose() == KeyPurpose::Sign && version < key.current {
-        return precondition("only the newest version of a key signs");
+        return precondition("an earlier version of a signing key cannot be enabled");
     }
-    if version < key.current && (controls.suspended || key.versions().any(would_enable)) {
+    if version < key.current && (usable.suspended || key.versions().any(would_enable)) {
         return precondition("enable the newer versions first");
     }
     if version < key.current {
@@ -151,7 +171,7 @@ async fn enable(call: &Call<'_>, key: &Key, controls: Controls, version: KeyVers
     if key.state(version) == Some(KeyState::Revoked) {
         lifecycle.reopen(key, version).await?;
     }
-    if version < controls.min_version {
+    if version < usable.min_version {
         lifecycle.set_min_version(key, version).await?;
     }
     if version == key.current {
@@ -165,12 +185,15 @@ pub(super) async fn update(call: &Call<'_>, crypto_key: &CryptoKey, version: Key
     if call.update_mask()? != ["state"] || wanted.is_none() {
         return invalid("only `state` can be updated, to ENABLED or DISABLED");
     }
-    let controls = call.backend.lifecycle.controls(key).await?;
-    match state(key, controls, version) {
+    let usable = &Usable::of(call, key).await?;
+    match state(key, usable, version) {
         now if Some(now) == wanted => {}
-        ENABLED if can_disable(key, controls, version) => disable(call, key, controls, version).await?,
+        ENABLED if can_disable(key, usable, version) => disable(call, key, usable, version).await?,
+        ENABLED if usable.earlier.contains(&version) => {
+            return precondition("an earlier version of a signing key cannot be disabled: destroy it");
+        }
         ENABLED => return precondition("disable or destroy the older versions first"),
-        DISABLED => enable(call, key, controls, version).await?,
+        DISABLED => enable(call, key, usable, version).await?,
         now => return precondition(format!("{} is {now}", crypto_key.version_resource(version))),
     }
     get(call, &crypto_key.reloaded(call).await?, version).await
@@ -178,18 +201,18 @@ pub(super) async fn update(call: &Call<'_>, crypto_key: &CryptoKey, version: Key
 
 pub(super) async fn destroy(call: &Call<'_>, crypto_key: &CryptoKey, version: KeyVersion) -> Result<Value> {
     let (key, lifecycle) = (&crypto_key.key, &call.backend.lifecycle);
-    let controls = lifecycle.controls(key).await?;
-    let now = state(key, controls, version);
+    let usable = &Usable::of(call, key).await?;
+    let now = state(key, usable, version);
     if !matches!(now, ENABLED | DISABLED) {
         return precondition(format!("{} is {now}", crypto_key.version_resource(version)));
     }
-    if version == key.current && !can_disable(key, controls, version) {
+    if version == key.current && !can_disable(key, usable, version) {
         return precondition("destroy the older versions first, or create a newer one");
     }
     let stop = async {
         match now {
             DISABLED => Ok(()),
-            _ if can_disable(key, controls, version) => disable(call, key, controls, version).await,
+            _ if can_disable(key, usable, version) => disable(call, key, usable, version).await,
             _ => lifecycle.revoke(key, version).await,
         }
     };
@@ -200,20 +223,19 @@ pub(super) async fn destroy(call: &Call<'_>, crypto_key: &CryptoKey, version: Ke
 /// The version comes back disabled. One that cannot be disabled alone is revoked, and enabling it takes an approval.
 pub(super) async fn restore(call: &Call<'_>, crypto_key: &CryptoKey, version: KeyVersion) -> Result<Value> {
     let (key, lifecycle) = (&crypto_key.key, &call.backend.lifecycle);
-    let controls = lifecycle.controls(key).await?;
+    let usable = &Usable::of(call, key).await?;
     // An interrupted deletion may have left a scheduled step on a version that is in use.
-    if state(key, controls, version) != DESTROY_SCHEDULED && scheduled_steps(&key.view, Some(version)).next().is_none()
-    {
+    if state(key, usable, version) != DESTROY_SCHEDULED && scheduled_steps(&key.view, Some(version)).next().is_none() {
         return precondition(format!("{} is not scheduled for destruction", crypto_key.version_resource(version)));
     }
     let would_open = key.purpose().protects_data()
-        && (controls.min_version..key.current).contains(&version)
-        && !controls.suspended
+        && (usable.min_version..key.current).contains(&version)
+        && !usable.suspended
         && key.view.version(version).is_some_and(|one| one.state == KeyState::Destroying && one.reason.is_none());
     // The deletion is cancelled first, since that matters more than the state afterwards.
     lifecycle.undelete(key, Some(version)).await?;
-    if would_open && can_disable(key, controls, version) {
-        disable(call, key, controls, version).await?;
+    if would_open && can_disable(key, usable, version) {
+        disable(call, key, usable, version).await?;
     } else if would_open {
         lifecycle.revoke(key, version).await?;
     }

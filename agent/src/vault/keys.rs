@@ -74,10 +74,23 @@ pub(super) fn companion_template(key: &Key, deletion: DeletionRules) -> Template
 pub(super) fn check_newest(fields: &Fields, used: KeyVersion) -> Result<()> {
     match fields.integer("key_version")? {
         Some(wanted) if wanted != 0 && wanted != i64::from(used.get()) => {
-            bad(format!("requested version {wanted} is not available: only the latest, {used}, encrypts and signs"))
+            bad(format!("requested version {wanted} is not available: only the latest, {used}, encrypts"))
         }
         _ => Ok(()),
     }
+}
+
+/// The version that a request to sign names, if any.
+pub(super) async fn signing_version(backend: &Backend, key: &Key, fields: &Fields) -> Result<Option<KeyVersion>> {
+    let wanted = match fields.integer("key_version")? {
+        None | Some(0) => return Ok(None),
+        Some(wanted) => wanted,
+    };
+    let Some(number) = version(wanted) else { return bad(format!("requested version {wanted} is invalid")) };
+    if number < key.current && wanted < Config::of(backend, key).await?.min_encryption {
+        return bad("requested version for signing is less than the minimum encryption key version");
+    }
+    Ok(Some(number))
 }
 
 pub(super) async fn min_decryption_version(backend: &Backend, key: &Key) -> Result<KeyVersion> {

@@ -10,7 +10,7 @@ use symbolon_protocol::id::KeyVersion;
 use super::batch::{self, OnFailure};
 use super::crypto::{split, versioned};
 use super::keys::{
-    Named, check_newest, companion_template, is_companion, mac_version, min_decryption_version, type_of,
+    Named, companion_template, is_companion, mac_version, min_decryption_version, signing_version, type_of,
 };
 use super::{Call, Error, Reply, Result, bad, mounts, tools};
 use crate::backend::mac::{self, Hash};
@@ -83,11 +83,11 @@ fn input(call: &Call<'_>, item: &Fields) -> Result<Bytes> {
 
 pub(super) async fn sign(call: &Call<'_>, named: &Named<'_>, hash: &[&str]) -> Result<Reply> {
     let key = &named.find(Age::Recent).await?.ok_or_else(|| Error::bad("signing key not found"))?;
-    let form = signature_form(key, &call.fields, hash)?;
+    let (form, version) =
+        (signature_form(key, &call.fields, hash)?, signing_version(call.backend, key, &call.fields).await?);
     batch::run(call, on_failure(json!({"key_version": 0})), |item| async move {
-        let (used, signature) = call.backend.sign(key, form.input(&input(call, &item)?)?).await?;
+        let (used, signature) = call.backend.sign(key, version, form.input(&input(call, &item)?)?).await?;
         let signature = if form.is_jws { signature } else { key.suite().signature_to_der(&signature) };
-        check_newest(&call.fields, used)?;
         Ok(json!({"signature": versioned(used, &form.encoding().encode(signature)), "key_version": used.get()}))
     })
     .await

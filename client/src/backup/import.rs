@@ -174,7 +174,8 @@ impl Client {
             }
             Provenance::File { .. } => warnings.push(
                 "a backup file holds no schedules, deletion locks, minimum waiting times or settings: set them again, \
-                 and also tenants, login roles, mounts, and the rules and labels of secrets"
+                 and also tenants, login roles, mounts, and the rules and labels of secrets. Earlier versions of \
+                 signing keys no longer sign"
                     .to_owned(),
             ),
             Provenance::Folder | Provenance::Directory { .. } => {}

@@ -114,6 +114,7 @@ impl Symbolon for Node {
             cluster_id,
             time_ms: crate::now_ms(),
             release: String::new(),
+            state_version: 0,
         }))
     }
     async fn query(&self, _: Request<symbolon_rpc::v1::QueryCall>) -> Answer<symbolon_rpc::v1::QueryReply> {

@@ -16,6 +16,7 @@ use symbolon_protocol::wire::{Wire, decode, encode};
 
 use super::{body_of, page, spoken};
 use crate::error::Error;
+use symbolon_protocol::request::AsCommand as _;
 
 const FORMAT: &str = "symbolon-ceremony-v1";
 
@@ -207,7 +208,8 @@ impl CeremonyFile {
             Ok(Holder { node, identity, attested_by: name_of(spoken)?, attested })
         };
         let (core, head) = (&self.record.certificate.core, &self.record.certificate.activation.head);
-        let Action::CreateKey { expires_ms, tags, .. } = body_of(&self.record.plan)?.action else {
+        let Some(Action::CreateKey { expires_ms, tags, .. }) = body_of(&self.record.plan)?.action.as_action().cloned()
+        else {
             return Err(failed("the plan is not a request for a key".to_owned()));
         };
         Ok(Document {
@@ -216,8 +218,8 @@ impl CeremonyFile {
             cluster_id: genesis.cluster_id().to_string(),
             key: facts.name.to_string(),
             key_id: facts.key.to_string(),
-            algorithm: core.suite.to_string(),
-            public_key: hex::encode(facts.public_key),
+            algorithm: core.key.suite().to_string(),
+            public_key: core.verifying_key().map_or_else(|| hex::encode(facts.public_key), |key| key.to_string()),
             check_value: spoken(&facts.check),
             threshold: facts.plan.threshold.get(),
             release: facts.ceremony.release.clone(),

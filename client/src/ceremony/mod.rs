@@ -14,7 +14,7 @@ use symbolon_protocol::certificate::KeyCertificate;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{Digest, KeyId, KeyVersion, Name, NodeId, RequestId};
 use symbolon_protocol::membership::Link as SignedLink;
-use symbolon_protocol::request::{Action, RequestBody, VersionSelector, check_value};
+use symbolon_protocol::request::{Action, AsCommand, RequestBody, VersionSelector, check_value_of};
 use symbolon_protocol::state::ceremonies::{CeremonyRecord, Spoken};
 use symbolon_protocol::state::view::StatusView;
 use symbolon_protocol::wire::decode;
@@ -26,6 +26,7 @@ use crate::error::Error;
 use crate::keys::{Created, NewKey};
 use crate::rpc::{ReadPolicies, ShowStatus};
 use crate::trust::{bad, read};
+use crate::{CreateOptions, KeyKind, KeyPurpose, KeySuite};
 
 /// Digits of a check value that people compare, and how many stand together.
 const DIGITS: (usize, usize) = (32, 4);
@@ -76,7 +77,15 @@ impl Client {
     /// # Errors
     /// As [`Client::create_key`], and `invalid_argument` or `not_found` for participants that do not fit.
     pub async fn plan_ceremony(&self, name: &Name, key: NewKey) -> Result<Digest, Error> {
-        match self.create_key(name, key).await {
+        self.plan_ceremony_with(name, KeySuite::Ed25519, key).await
+    }
+
+    /// Like [`Client::plan_ceremony`], for a key of any suite. Other suites than Ed25519 need state version 3.
+    ///
+    /// # Errors
+    /// As [`Client::plan_ceremony`].
+    pub async fn plan_ceremony_with(&self, name: &Name, suite: KeySuite, key: NewKey) -> Result<Digest, Error> {
+        match self.create_key_with(name, KeyKind::new(KeyPurpose::Sign, suite), key, CreateOptions::default()).await {
             Err(error) => error.proposal().ok_or(error),
             Ok(_) => Err(Error::new(ErrorCode::Internal, "the key was made without its ceremony")),
         }
@@ -86,9 +95,9 @@ impl Client {
     ///
     /// # Errors
     /// `approval_needed` whose detail `missing` names who has not confirmed the plan, and as [`Client::create_key`].
-    pub async fn run_ceremony(&self, proposal: &Proposal) -> Result<Created, Error> {
+    pub async fn run_ceremony(&self, proposal: &Proposal<impl AsCommand>) -> Result<Created, Error> {
         let started = Instant::now();
-        let Action::CreateKey { name, ceremony: Some(_), .. } = &proposal.body.action else {
+        let Some(Action::CreateKey { name, ceremony: Some(_), .. }) = proposal.body.action.as_action() else {
             return Err(Error::new(ErrorCode::InvalidArgument, "this is not a plan of a key ceremony"));
         };
         // The approval of anybody else only confirms the plan.
@@ -127,18 +136,18 @@ impl Client {
         let request = self.prepare(Action::ShowCeremony { name: key.clone() })?;
         let reply = self.attempt(&link, &ReadPolicies(request.call), self.deadline()).await?;
         let (record, certificate): Answer = read("ceremony", &reply.answer)?;
-        let id = KeyId::from_bytes(*record.plan.request.digest().as_bytes());
+        let id = record.plan.request.verify_command(&self.trust().cluster())?.key_id();
         let Some(certificate) = certificate else {
             return Err(Error::new(ErrorCode::WrongState, format!("{node} shows no certificate of key `{key}` yet")));
         };
-        let certified = self.trust().check_certificate(&certificate, &id, key, KeyVersion::FIRST)?;
+        let certified = self.trust().check_any_certificate(&certificate, &id, key, KeyVersion::FIRST)?;
         let request = self.prepare(Action::Status)?;
         let reply = self.attempt(&link, &ShowStatus(request.call), self.deadline()).await?;
         let status: StatusView = read("status", &reply.status)?;
         let own =
             status.nodes.iter().find(|one| one.id == status.asked).filter(|_| link.name(self.trust()) == node.as_str());
         let own = own.ok_or_else(|| bad(format!("answers in the place of {node}")))?;
-        let check = check_value(certified.public_key.as_bytes(), &id);
+        let check = check_value_of(&certified.core);
         Ok(Shown { key: id, node: own.id, check, release: own.release.clone() })
     }
 
@@ -197,7 +206,7 @@ impl Client {
 }
 
 /// The body of what was signed; it was checked before.
-fn body_of(spoken: &Spoken) -> Result<RequestBody, Refusal> {
+fn body_of(spoken: &Spoken) -> Result<RequestBody<symbolon_protocol::request::Command>, Refusal> {
     Ok(decode(&spoken.request.body.0)?)
 }
 

@@ -8,8 +8,10 @@ use symbolon_client::ceremony::{Ceremony, CeremonyFile, Shown, is_spoken, spoken
 use symbolon_client::{Client, Error, KeyPurpose, Name, NewKey};
 use symbolon_files::input::read_lines;
 use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::id::{Digest, KeyId, NodeId};
-use symbolon_protocol::request::{Action, KeyCeremony, KeyClass, Participant, RosterPlan, check_value};
+use symbolon_protocol::id::{Digest, NodeId};
+use symbolon_protocol::request::{
+    Action, AsCommand as _, KeyCeremony, KeyClass, Participant, RosterPlan, check_value_of,
+};
 
 use super::context::{Context, DEADLINE, KEY_DEADLINE, node_names};
 use super::out::{Done, fail, usage};
@@ -52,6 +54,9 @@ pub(crate) enum Command {
 pub(crate) struct Plan {
     #[command(flatten)]
     key: keys::Create,
+    /// Signature suite of the key
+    #[arg(long, value_parser = parse::suite, default_value = "ed25519")]
+    suite: symbolon_client::KeySuite,
     /// A participant and the nodes they are responsible for; may be repeated. This client must be a participant
     #[arg(long = "participant", value_name = "CLIENT[=NODE,...]", value_parser = participant, required = true)]
     participants: Vec<(Name, Vec<Name>)>,
@@ -116,7 +121,7 @@ async fn plan(context: &Context, mut args: Plan) -> Done {
     // Who holds shares is confirmed before: nobody steps in.
     key.plan.spares = Vec::new();
     let ceremony = ceremony(&client, &key.plan, args.participants).await?;
-    let digest = client.plan_ceremony(&name, NewKey { ceremony: Some(ceremony), ..key }).await?;
+    let digest = client.plan_ceremony_with(&name, args.suite, NewKey { ceremony: Some(ceremony), ..key }).await?;
     if context.out.is_json() {
         return context.out.json(&json::CeremonyPlanned { key: name.to_string(), digest: digest.to_string() });
     }
@@ -169,12 +174,12 @@ async fn ceremony(client: &Client, plan: &RosterPlan, named: Vec<(Name, Vec<Name
 
 async fn make(context: &Context, digest: Digest) -> Done {
     let client = context.client(KEY_DEADLINE).await?;
-    let created = client.run_ceremony(&client.proposal(&digest.to_string()).await?).await?;
-    let Some(certified) = created.key.certified(created.version) else {
+    let created = client.run_ceremony(&client.any_proposal(&digest.to_string()).await?).await?;
+    let Some(certified) = created.key.any_certified(created.version) else {
         return fail(ErrorCode::Internal, "a key was created without a certificate");
     };
     let name = &created.key.view.name;
-    let check = spoken(&check_value(certified.public_key.as_bytes(), &created.key.view.id));
+    let check = spoken(&check_value_of(&certified.core));
     if context.out.is_json() {
         return context.out.json(&json::CeremonyRun {
             key: name.to_string(),
@@ -194,11 +199,11 @@ async fn make(context: &Context, digest: Digest) -> Done {
 async fn show(context: &Context, key: &Name) -> Done {
     let client = context.client(DEADLINE).await?;
     let Ceremony { record, certificate } = client.ceremony(key).await?;
-    let id = KeyId::from_bytes(*record.plan.request.digest().as_bytes());
-    let check = certificate.map(|certificate| spoken(&check_value(&certificate.core.public_key, &id)));
-    let request = record.plan.request.verify(&client.trust().cluster())?;
-    let holders: Vec<NodeId> = match &request.body().action {
-        Action::CreateKey { plan, .. } => plan.roster.clone(),
+    let check = certificate.map(|certificate| spoken(&check_value_of(&certificate.core)));
+    let request = record.plan.request.verify_command(&client.trust().cluster())?;
+    let id = request.key_id();
+    let holders: Vec<NodeId> = match request.body().action.as_action() {
+        Some(Action::CreateKey { plan, .. }) => plan.roster.clone(),
         _ => Vec::new(),
     };
     let attested: Vec<NodeId> = record.attestations.keys().copied().collect();
@@ -216,7 +221,7 @@ async fn show(context: &Context, key: &Name) -> Done {
         return context.out.json(&document);
     }
     let list = |names: &[String]| if names.is_empty() { "none".to_owned() } else { names.join(", ") };
-    context.out.line(&format!("key {key}, plan {id}"))?;
+    context.out.line(&format!("key {key}, plan {}", request.digest()))?;
     context.out.line(&format!("check value {}", document.check_value.as_deref().unwrap_or("not there yet")))?;
     context.out.line(&format!("confirmed by {}", list(&document.confirmed)))?;
     context.out.line(&format!("attested {}; not yet {}", list(&document.attested), list(&document.not_attested)))?;
@@ -301,7 +306,12 @@ fn print_record(context: &Context, file: &CeremonyFile, genesis: &symbolon_proto
     let document = json::CeremonyProved {
         key: facts.name.to_string(),
         key_id: facts.key.to_string(),
-        public_key: hex::encode(facts.public_key),
+        public_key: file
+            .record
+            .certificate
+            .core
+            .verifying_key()
+            .map_or_else(|| hex::encode(facts.public_key), |key| key.to_string()),
         check_value: spoken(&facts.check),
         participants: facts.ceremony.participants.keys().map(ToString::to_string).collect(),
         record: file.record.digest().to_string(),

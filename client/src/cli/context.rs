@@ -51,9 +51,11 @@ impl Context {
         let mut config = self.connection()?.load()?;
         config.deadline = self.global.timeout.unwrap_or(deadline);
         config.context = self.attributes();
-        let out = Arc::clone(&self.out);
+        let (out, told) = (Arc::clone(&self.out), Mutex::new(std::collections::BTreeSet::new()));
+        let is_new = move |text: String| told.lock().unwrap_or_else(PoisonError::into_inner).insert(text);
         config.report = Some(Arc::new(move |refusal: &Refusal| match refusal.details.get(PROGRESS) {
-            Some(progress) => out.note(&format!("preparing for ECDSA, which takes minutes: {progress}")),
+            Some(progress) if is_new(progress.to_string()) => out.note(&format!("preparing for ECDSA: {progress}")),
+            Some(_) => {}
             None => out.warn(&format!("{}: {}; trying another node", refusal.code, refusal.message)),
         }));
         let client = Client::connect(config).await?;

@@ -266,7 +266,14 @@ pub(super) async fn check_loss(client: &Client, leaving: &MemberView, confirm: O
     let (mut ending, mut data) = (Vec::new(), Vec::new());
     for key in keys::all(client, &BTreeMap::new(), None).await? {
         let purpose = key.purpose();
-        if key.view.versions.iter().any(|version| ends_without(purpose, version, leaving.id, &membership.members)) {
+        let mut needing = key
+            .view
+            .versions
+            .iter()
+            .filter(|version| ends_without(version, leaving.id, &membership.members))
+            .peekable();
+        let maintained = if needing.peek().is_some() { client.maintained_versions(&key).await? } else { Vec::new() };
+        if needing.any(|version| maintained.contains(&version.number)) {
             if purpose.protects_data() { &mut data } else { &mut ending }.push(key.view.name.to_string());
         }
     }
@@ -297,9 +304,9 @@ fn first_of(list: &mut Vec<String>) -> String {
     format!("{}{and}", list.join(", "))
 }
 
-/// Whether a version that is maintained has fewer holders than it needs once a node has left.
-fn ends_without(purpose: KeyPurpose, version: &VersionView, node: NodeId, members: &BTreeMap<NodeId, Member>) -> bool {
-    let Some(shares) = version.shares.as_ref().filter(|_| purpose.maintains(version.state)) else { return false };
+/// Whether a version has fewer holders than it needs once a node has left.
+fn ends_without(version: &VersionView, node: NodeId, members: &BTreeMap<NodeId, Member>) -> bool {
+    let Some(shares) = &version.shares else { return false };
     let has_share = |holder: &NodeId| members.contains_key(holder) && !shares.stale.contains(holder);
     let holders: Vec<NodeId> = shares.holders.iter().copied().filter(has_share).collect();
     holders.contains(&node) && holders.len() <= version.threshold.get()
@@ -450,17 +457,16 @@ mod tests {
             let mut members = members();
             members.remove(&node(gone));
             let threshold = Threshold::new(threshold, 3).unwrap();
-            ends_without(KeyPurpose::Sign, &VersionView { threshold, ..version(state, None, &[]) }, node(1), &members)
+            ends_without(&VersionView { threshold, ..version(state, None, &[]) }, node(1), &members)
         };
         assert!(!ends(KeyState::Active, 2, 9));
         assert!(ends(KeyState::Active, 3, 9));
         assert!(ends(KeyState::Suspended, 3, 9), "it may sign again");
         assert!(ends(KeyState::Active, 2, 3), "another holder left before");
         assert!(!ends(KeyState::Active, 3, 1), "it has left");
-        assert!(!ends(KeyState::Rotated, 3, 9), "it does not sign");
         for state in [KeyState::Rotated, KeyState::Expired, KeyState::Revoked] {
             let needs_all = VersionView { threshold: Threshold::new(3, 3).unwrap(), ..version(state, None, &[]) };
-            assert!(ends_without(KeyPurpose::Encrypt, &needs_all, node(1), &members()), "{state}");
+            assert!(ends_without(&needs_all, node(1), &members()), "{state}");
             assert!(is_held(KeyPurpose::Encrypt, &needs_all, node(1)), "{state}");
         }
     }

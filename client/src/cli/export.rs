@@ -12,7 +12,7 @@ use symbolon_client::file::plugin;
 use symbolon_client::format::any::{encode_public, to_jwk};
 use symbolon_client::format::{PublicFormat, kem};
 use symbolon_client::verify::may_verify;
-use symbolon_client::{Client, Error, KeyPurpose, Name, VerifiedKey};
+use symbolon_client::{Client, Error, KeyPurpose, KeySuite, Name, TaprootTweak, VerifiedKey};
 use symbolon_files::is_stdio;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
@@ -33,6 +33,9 @@ pub(crate) struct Args {
     /// Key version [default: the active one, otherwise the latest certified one]
     #[arg(long, value_parser = parse::version)]
     version: Option<KeyVersion>,
+    /// Export the Taproot output key of a bip340 key: `bip86`, or the Merkle root of its scripts in hexadecimal
+    #[arg(long, value_name = "TWEAK", value_parser = parse::taproot)]
+    taproot: Option<TaprootTweak>,
     /// Write to a file
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
@@ -143,12 +146,15 @@ pub(crate) async fn run(context: &Context, mut args: Args) -> Done {
         return fail(ErrorCode::WrongState, format!("{} has no public key", versioned(&args.key, version)));
     };
     let (kid, x25519) = (key_id(&view.name, version), key.x25519_public_key(version));
+    let public_key =
+        args.taproot.map_or(Ok(certified.public_key.clone()), |tweak| tweak.output_key(&certified.public_key))?;
+    if key.suite() == KeySuite::Bip340 && args.taproot.is_none() {
+        context.out.note("never use this key as a Taproot output key; --taproot exports one that is safe");
+    }
     let bytes = match (key.purpose(), args.format, &x25519) {
-        (KeyPurpose::Sign, Format::One(format), _) => {
-            encode_public(&certified.public_key, format, &kid).map_err(unnamed)?
-        }
+        (KeyPurpose::Sign, Format::One(format), _) => encode_public(&public_key, format, &kid).map_err(unnamed)?,
         (KeyPurpose::Sign, Format::Jwks, _) => jwks(&client, &key, args.version).await?,
-        (KeyPurpose::Sign, Format::Hex, _) => line(&certified.public_key),
+        (KeyPurpose::Sign, Format::Hex, _) => line(&public_key),
         (KeyPurpose::Encrypt, Format::Age, _) if args.version.is_none() => {
             line(plugin::recipient(&key, &EncryptOptions::default())?)
         }
@@ -178,7 +184,7 @@ pub(crate) async fn run(context: &Context, mut args: Args) -> Done {
             },
             format: args.format.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default(),
             public_key: text,
-            hex: x25519.map_or_else(|| certified.public_key.to_string(), hex::encode),
+            hex: x25519.map_or_else(|| public_key.to_string(), hex::encode),
         });
     }
     if args.out.is_some() { Ok(()) } else { context.out.raw(&bytes) }

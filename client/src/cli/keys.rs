@@ -3,6 +3,7 @@
 mod attest;
 mod create;
 mod deletion;
+pub(super) mod earlier;
 mod list;
 mod migrate;
 mod policy;

@@ -32,6 +32,12 @@ pub(crate) enum Command {
     Replace(Replace),
     /// Change a node's addresses
     Move(Relocate),
+    /// Let a node that failed a check of ECDSA signing take part again
+    Unban {
+        /// Name or number of the node
+        #[arg(value_parser = parse::name)]
+        node: Name,
+    },
     /// List current and former members
     List,
 }
@@ -115,6 +121,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
         Command::Remove(args) => remove(context, args).await,
         Command::Replace(args) => replace(context, args).await,
         Command::Move(args) => relocate(context, args).await,
+        Command::Unban { node } => unban(context, &node).await,
         Command::List => list(context).await,
     }
 }
@@ -246,6 +253,18 @@ async fn relocate(context: &Context, args: Relocate) -> Done {
     let name = moving.member.name.to_string();
     context.out.note(&format!("{name} is at {peer} for peers and at {address} for clients"));
     done(context, &client, &name, Some(&change), None)
+}
+
+async fn unban(context: &Context, node: &Name) -> Done {
+    let client = context.client(DEADLINE).await?;
+    let MemberView { id, member, .. } = member(&client, node).await?;
+    client.unban_member(id).await?;
+    if context.out.is_json() {
+        return context.out.json(&json::Unbanned { node: member.name.to_string() });
+    }
+    context
+        .out
+        .line(&format!("any bans of {} are lifted; `symbolon status` shows those that nodes still have", member.name))
 }
 
 /// The plan: the new node is a member, its shares are there, the old one leaves. Each step is passed over when it is done.

@@ -189,6 +189,10 @@ pub(crate) fn every(text: &str) -> Result<Every, String> {
     Ok(Every(Some(millis(span))))
 }
 
+pub(crate) fn taproot(text: &str) -> Result<symbolon_client::TaprootTweak, String> {
+    text.parse().map_err(|refusal: symbolon_protocol::error::Refusal| refusal.message)
+}
+
 /// A class of keys.
 pub(crate) fn class(text: &str) -> Result<KeyClass, String> {
     KeyClass::ALL.into_iter().find(|class| class.name() == text).ok_or_else(|| {

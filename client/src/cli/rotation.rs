@@ -184,6 +184,7 @@ async fn rotate(
         Err(error) => return error.proposal().map(Step::Waiting).ok_or(error),
     };
     keys::warn_left_behind(context, &key, &created);
+    keys::earlier::warn_of_rotated_authority(context, client, &key).await;
     keys::next_step(name, key.purpose()).iter().for_each(|advice| context.out.note(advice));
     if let Some(version) = created.key.view.version(created.version) {
         degraded::warn_of(&context.out, client, name, version);

@@ -17,7 +17,7 @@ use super::{json, keys, parse};
 /// What both ways to move shares take.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Move {
-    /// Key version [default: the active one; for a key that does not sign, all that are not destroyed]
+    /// Key version [default: all that sign; for a key that does not sign, all that are not destroyed]
     #[arg(long, value_parser = parse::version)]
     version: Option<KeyVersion>,
     /// Members to leave out [default: unreachable members]
@@ -107,8 +107,7 @@ fn absent(client: &Client, how: &Move) -> Done<Option<Vec<NodeId>>> {
     Ok(Some(roster::named(&client.trust().membership().members, &how.absent)?))
 }
 
-/// Moves the version that is named or active. Of a key that protects data it moves every version that is maintained, oldest
-/// first, and a failure stops nothing.
+/// Moves the version that is named, or else every version that is maintained, oldest first. A failure stops nothing.
 async fn each_version(
     context: &Context,
     client: &Client,
@@ -120,11 +119,8 @@ async fn each_version(
         finish(context, client, &begin(version).await?, started, how.no_wait).await
     };
     let key = client.peek_key(name).await?;
-    let is_meant = |version: &&VersionView| {
-        how.version.is_none() && key.purpose().protects_data() && key.purpose().maintains(version.state)
-    };
-    let numbers: Vec<KeyVersion> = key.view.versions.iter().filter(is_meant).map(|version| version.number).collect();
-    if numbers.is_empty() {
+    let numbers = if how.version.is_none() { client.maintained_versions(&key).await? } else { Vec::new() };
+    if numbers.is_empty() || (numbers.len() == 1 && !key.purpose().protects_data()) {
         let moved = one(how.version).await?;
         return if context.out.is_json() { context.out.json(&moved) } else { Ok(()) };
     }

@@ -10,9 +10,10 @@ use clap::ValueEnum as _;
 use symbolon_client::format::any::to_sshsig;
 use symbolon_client::format::sshsig::{self, SshsigHasher};
 use symbolon_client::format::{FormatError, SignatureFormat};
-use symbolon_client::{Client, Error, KeyClass, Name, Signed, in_requests_for};
+use symbolon_client::{Client, Error, KeyClass, Name, Signed, TaprootTweak};
 use symbolon_files::{input, is_stdio};
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
+use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::limits;
 use symbolon_protocol::request::MessageDigest;
@@ -54,6 +55,12 @@ pub(crate) struct Args {
     /// digest-signer
     #[arg(long, conflicts_with = "namespace")]
     digest: bool,
+    /// Sign with this version and no other; an earlier one needs the key's --earlier-versions-sign [default: the active one]
+    #[arg(long, value_parser = parse::version)]
+    version: Option<KeyVersion>,
+    /// Sign for the Taproot output key of a bip340 key: `bip86`, or the Merkle root of its scripts in hexadecimal
+    #[arg(long, value_name = "TWEAK", value_parser = parse::taproot, conflicts_with = "digest")]
+    taproot: Option<TaprootTweak>,
     /// Write the signature to a file
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
@@ -79,11 +86,21 @@ pub(crate) async fn run(context: &Context, mut args: Args) -> Done {
     let several = if args.files.len() > 1 { files.as_slice() } else { &[] };
     let several = several.iter().map(|file| Ok((*file, outputs.claim(&beside(file))?))).collect::<Done<Vec<_>>>()?;
     let messages = files.iter().map(|file| message(&args, file)).collect::<Done<Vec<_>>>()?;
-    let client = context.client(DEADLINE).await?;
+    let is_hex_digest = |message: &Vec<u8>| hex::decode(message.trim_ascii()).is_ok_and(|bytes| bytes.len() == 32);
+    if args.taproot.is_some() && messages.iter().any(is_hex_digest) {
+        context.out.warn("the input is signed as text; a transaction needs its signature hash as 32 raw bytes");
+    }
+    let mut client = context.client(DEADLINE).await?;
     let key = match named {
         Some(name) => name,
         None => meant(&client, args.tags.clone(), args.class).await?,
     };
+    if let Some(version) = args.version {
+        client = client.with_signing_version(version);
+    }
+    if let Some(tweak) = args.taproot {
+        client = client.with_taproot(tweak);
+    }
     if args.format == SignatureFormat::Sshsig {
         client.suite_of(&key).await?.check_signs("sshsig")?;
     }
@@ -124,7 +141,7 @@ async fn each(
     (files, messages): (&[(&PathBuf, Output)], Vec<Vec<u8>>),
 ) -> Done {
     let (mut files, mut documents) = (files.iter(), Vec::new());
-    for request in in_requests_for(client.suite_of(key).await?, messages) {
+    for request in client.in_requests_for(key, messages).await? {
         let signed = sign(client, args, key, request).await?;
         for (signature, (file, out)) in signed.signatures.iter().zip(&mut files) {
             let bytes = encode(args, &signed, signature)?;

@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use symbolon_client::format::any::{AnySignature, parse_any_public, parse_any_signature};
-use symbolon_client::verify::{any_signed_bytes, any_signer, verifies};
-use symbolon_client::{Error, KeySuite, Name, VerifiedKey, VerifyingKey};
+use symbolon_client::verify::{any_signed_bytes, any_signer, taproot_signer, verifies};
+use symbolon_client::{Error, KeySuite, Name, TaprootTweak, VerifiedKey, VerifyingKey};
 use symbolon_files::input;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::limits;
@@ -59,6 +59,9 @@ pub(crate) struct Args {
     /// Required namespace of an SSH signature [default: file]
     #[arg(long, value_name = "NS")]
     namespace: Option<String>,
+    /// Verify under the Taproot output key of a bip340 key: `bip86`, or the Merkle root of its scripts in hexadecimal
+    #[arg(long, value_name = "TWEAK", value_parser = parse::taproot)]
+    taproot: Option<TaprootTweak>,
     #[command(flatten)]
     given: GivenKey,
 }
@@ -68,7 +71,8 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
     let parsed = signature(&args.signature)?;
     check_namespace(&parsed, args.namespace.as_deref())?;
     let message = message(&parsed, &args.file)?;
-    if let Some(key) = args.given.read_as(KeySuite::Ed25519)? {
+    if let Some(key) = args.given.read_as(if args.taproot.is_some() { KeySuite::Bip340 } else { KeySuite::Ed25519 })? {
+        let key = args.taproot.map_or(Ok(key.clone()), |tweak| tweak.output_key(&key))?;
         check_named(&parsed, &key)?;
         if !verifies(&key, &message, &parsed.bytes) {
             return no_match(&args, &format!("the given public key, read as {}", key.suite()));
@@ -77,8 +81,16 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
     }
     let key = context.client(DEADLINE).await?.show_key(&args.key).await?;
     keys::check_signs(&key)?;
-    let Some(signer) = any_signer(&key, &message, &parsed.bytes) else {
-        return no_match(&args, &format!("any certified version of key `{}`", args.key));
+    if let Some((tweak, current)) = args.taproot.zip(key.any_current()) {
+        tweak.output_key(&current.public_key)?;
+    }
+    let signer = match args.taproot {
+        Some(tweak) => taproot_signer(&key, tweak, &message, &parsed.bytes),
+        None => any_signer(&key, &message, &parsed.bytes),
+    };
+    let Some(signer) = signer else {
+        let tweak = if key.suite() == KeySuite::Bip340 { "; --taproot must be as it was for `sign`" } else { "" };
+        return no_match(&args, &format!("any certified version of key `{}`{tweak}", args.key));
     };
     check_named(&parsed, &signer.public_key)?;
     if !signer.counts() && !args.allow_revoked {
@@ -232,6 +244,7 @@ mod tests {
     #[test]
     fn standard_input_is_read_once() {
         let args = |file: &str, signature: &str, public_key: Option<&str>| Args {
+            taproot: None,
             key: Name::new("release").unwrap(),
             file: file.into(),
             signature: signature.to_owned(),

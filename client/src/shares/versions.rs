@@ -1,4 +1,4 @@
-//! Moves the shares of all versions of a key that protects data. Each version takes a request, and approvals, of its own.
+//! Moves the shares of all maintained versions of a key. Each version takes a request, and approvals, of its own.
 
 use futures::future::join_all;
 use symbolon_protocol::id::KeyVersion;
@@ -19,10 +19,8 @@ impl Client {
         version: Option<KeyVersion>,
         begin: impl Fn(Option<KeyVersion>) -> F,
     ) -> Result<ShareMove, Error> {
-        let purpose = key.purpose();
-        let maintained = key.view.versions.iter().filter(|shown| purpose.maintains(shown.state));
-        let mut older: Vec<KeyVersion> = maintained.map(|shown| shown.number).collect();
-        let Some(newest) = older.pop().filter(|_| version.is_none() && purpose.protects_data()) else {
+        let mut older = if version.is_none() { self.maintained_versions(key).await? } else { Vec::new() };
+        let Some(newest) = older.pop().filter(|_| key.purpose().protects_data() || !older.is_empty()) else {
             return begin(version).await;
         };
         let (mut failed, mut first) = (Vec::new(), None);

@@ -69,7 +69,7 @@ impl<P: Platform> Components<P> {
 
         let consensus = Consensus::start(Arc::clone(&cx), parts.transport, machine, config).await?;
         let history = History::new(&consensus, records);
-        let holder = Holder::new(&consensus, parts.vault, (usage, replays), history.clone(), parts.backend);
+        let holder = Holder::open(&consensus, parts.vault, (usage, replays), history.clone(), parts.backend)?;
         let dealing = Dealing::new(&consensus, &holder);
         let backup = Backup::new(&consensus, &holder);
         let audit = Audit::new(&consensus, &holder, history, parts.auditing);
@@ -87,7 +87,7 @@ impl<P: Platform> Components<P> {
         P::spawn(Arc::clone(&node).maintain());
         P::spawn(Arc::clone(&node.consensus.bootstrap).run());
         P::spawn(Arc::clone(&node.holder.pool).sweep_nonces());
-        P::spawn(Arc::clone(&node.holder.multiparty).search_primes());
+        P::spawn(Arc::clone(&node.holder.multiparty).prepare());
         P::spawn(Arc::clone(&node.audit.maintenance).run());
         P::spawn(Arc::clone(&node.audit.trimmer).run());
         P::spawn(Arc::clone(&node.health.alarms).run());
@@ -124,6 +124,7 @@ impl<P: Platform> Components<P> {
                 self.holder.frost.unload(None);
                 replica.set_applied(index);
                 lease.on_applied(index, None);
+                self.holder.multiparty.on_snapshot();
                 reconfiguration.follow_membership()?;
                 P::spawn(Arc::clone(&self.dealing.reconciler).survey());
             }
@@ -150,6 +151,7 @@ impl<P: Platform> Components<P> {
             }
             Outcome::Activated { key, version, .. } => {
                 reconciler.on_activated(*key, *version);
+                self.holder.multiparty.on_activated(key, *version)?;
                 self.holder.frost.unload(Some(key));
                 attempts.leave_operation(&operation_id(key, *version))?;
             }
@@ -203,6 +205,7 @@ impl<P: Platform> Components<P> {
         self.backup.intake.erase_leftovers().await?;
         bootstrap.announce_version().await?;
         reconciler.ask_for_shares().await?;
+        self.holder.multiparty.maintain().await?;
         scheduler.start_due().await?;
         if replica.is_leader() {
             scheduler.tick().await?;

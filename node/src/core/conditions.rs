@@ -109,6 +109,10 @@ conditions! {
         "replace it; `symbolon blame show NODE` has the proof";
     MemberDiverged = "member_diverged", Risk, "peers", MemberDiverged "",
         "find the node that differs from the others with `symbolon audit verify --cluster`";
+    MemberBanned = "member_banned", Degraded, "peers", ClusterWarning "banned",
+        "treat NODE as compromised or faulty, and replace it; if it is sound, run `symbolon member unban NODE`";
+    PairingFails = "pairing_fails", Degraded, "peers", ClusterWarning "pairing",
+        "`symbolon status` at NODE shows whether it has banned this node; otherwise look for `pairwise set-up` in both logs";
     SharesLeaked = "shares_leaked", Risk, "members", ClusterWarning "left",
         "run `symbolon member replace NODE` again, or `symbolon key reshare KEY --version N`; a revoked version of a \
          signing key cannot be reshared, so destroy it with `symbolon key destroy KEY --version N`";
@@ -131,6 +135,8 @@ conditions! {
     KeysAtThreshold = "keys_at_threshold", Risk, "keys", KeyAtMargin "", HOLDERS_ADVICE;
     SharesUnreadable = "shares_unreadable", Risk, "shares", ClusterWarning "shares-unreadable",
         "check the disk and the slot file of NODE; `symbolon key refresh KEY` gives it a new share if enough other holders remain";
+    SharesWorn = "shares_worn", Risk, "shares", ClusterWarning "shares-worn",
+        "the automatic refresh has not succeeded: run `symbolon key refresh KEY`";
     KeyDue = "key_due", Risk, "key_dates", KeyWarning "", "`symbolon key show KEY` shows its dates and schedules";
     KeyExpired = "key_expired", Degraded, "key_dates", KeyExpired "", "run `symbolon key rotate KEY`";
     RotationStopped = "rotation_stopped", Risk, "key_dates", ClusterWarning "rotation-stopped",

@@ -70,6 +70,7 @@ use self::consensus::boots::Arrival;
 use self::holder::coordinator::{Signed, SigningCoordinator};
 pub use self::holder::evaluation::Evaluated;
 use self::holder::evaluation::Evaluations;
+pub use self::holder::multiparty::Signatures;
 pub use self::parts::Parts;
 pub use self::paths::*;
 use self::types::{Lane, NodeTypes, Surroundings, Transport};
@@ -226,6 +227,15 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         self.coordinator().coordinate(request, messages).await
     }
 
+    /// Coordinates a client's signing request for a key of another suite than Ed25519.
+    pub async fn coordinate_multiparty(
+        &self,
+        request: SignedRequest,
+        messages: &[Bytes],
+    ) -> Result<Signatures, Refusal> {
+        let verified = request.verify(&self.cluster())?;
+        self.multiparty().coordinate(&request, verified, messages).await
+    }
     /// Coordinates a client's request to evaluate, without the holders that the client has excluded.
     pub async fn evaluate(
         &self,

@@ -186,6 +186,11 @@ pub trait Surroundings: Clone + Send + Sync + 'static {
     /// Runs blocking work on a thread of its own. Where there are no threads, as in a simulation, the work is dropped.
     fn spawn_worker(&self, _priority: Priority, _work: Box<dyn FnOnce() + Send>) {}
 
+    /// Queues a computation for a bounded pool of threads. Where there are none, as in a simulation, it runs at once.
+    fn compute(&self, _priority: Priority, work: Box<dyn FnOnce() + Send>) {
+        work();
+    }
+
     /// How many threads can run at once.
     fn cores(&self) -> usize {
         1

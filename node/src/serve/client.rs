@@ -12,6 +12,7 @@ use symbolon_protocol::identity::{PublicKey, Signature};
 use symbolon_protocol::internal::Protocol;
 use symbolon_protocol::limits;
 use symbolon_protocol::request::{AsCommand, RequestBody, RequestSignature, SignatureRole, SignedRequest};
+use symbolon_protocol::state::records;
 use symbolon_protocol::state::sessions;
 use symbolon_protocol::state::view::KeyView;
 use symbolon_protocol::suite::KeySuite;
@@ -32,9 +33,8 @@ use tokio::runtime::Handle;
 use tokio::sync::SemaphorePermit;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::core::holder::multiparty::Signatures;
 use crate::core::types::{NodeTypes, Surroundings, Transport};
-use crate::core::{Core, Evaluated};
+use crate::core::{Core, Evaluated, Signatures};
 use crate::metrics::Entered;
 use crate::store::Store;
 
@@ -275,6 +275,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Symbolon for ClientS
             cluster_id: self.core.cluster().as_bytes().to_vec().into(),
             time_ms: self.core.clock_ms(),
             release: env!("CARGO_PKG_VERSION").to_owned(),
+            state_version: records::cluster(&self.core.state_tables()).map_or(0, |cluster| cluster.state_version),
         }))
     }
 

@@ -6,7 +6,9 @@ use crate::base::id::{ClusterId, Digest, KeyId, KeyVersion, Name, NodeId};
 use crate::base::identity::{PublicKey, tagged_hash};
 use crate::base::wire::encode;
 use crate::command::membership::Followed;
-use crate::command::request::{Action, KeyCeremony, SignedRequest, VerifiedRequest, check_value};
+use crate::command::request::{
+    Action, AsCommand as _, Command, KeyCeremony, SignedRequest, VerifiedRequest, check_value_of,
+};
 use crate::format::v1::certificate::KeyCertificate;
 use crate::format::v1::outcome::Outcome;
 use crate::holder::fresh::{Claim, Expected, Report};
@@ -47,7 +49,7 @@ pub struct Facts {
     pub name: Name,
     /// Its id, and that of the ceremony.
     pub key: KeyId,
-    /// Its public key.
+    /// Its public key; of other suites than Ed25519, the 32 bytes that identify it. The certificate has the whole.
     pub public_key: [u8; 32],
     /// The check value that the participants compared.
     pub check: Digest,
@@ -60,8 +62,9 @@ pub struct Facts {
 }
 
 /// Verifies a recorded request: its signature, and that it was valid at the time of its log entry.
-fn verify_recorded(cluster: &ClusterId, spoken: &Spoken, what: &str) -> Result<VerifiedRequest, String> {
-    let verified = spoken.request.verify(cluster).and_then(|good| good.check_time(spoken.time_ms).map(|()| good));
+fn verify_recorded(cluster: &ClusterId, spoken: &Spoken, what: &str) -> Result<VerifiedRequest<Command>, String> {
+    let verified =
+        spoken.request.verify_command(cluster).and_then(|good| good.check_time(spoken.time_ms).map(|()| good));
     verified.map_err(|refusal| format!("{what} does not hold: {}", refusal.message))
 }
 
@@ -80,7 +83,9 @@ impl Record {
         let cluster = followed.cluster();
         let plan = verify_recorded(&cluster, &self.plan, "the plan")?;
         let planned_by = plan.body().client;
-        let Action::CreateKey { name, plan: roster, ceremony: Some(ceremony), .. } = &plan.body().action else {
+        let Some(Action::CreateKey { name, plan: roster, ceremony: Some(ceremony), .. }) =
+            plan.body().action.as_action()
+        else {
             return Err("the plan is no request for a key before witnesses".to_owned());
         };
         if !ceremony.has(&planned_by) {
@@ -90,7 +95,7 @@ impl Record {
         self.check_certificate(followed, name, &key, roster)?;
         self.check_confirmations(&cluster, ceremony, &plan.digest())?;
         let public_key = self.certificate.core.public_key;
-        let check = check_value(&public_key, &key);
+        let check = check_value_of(&self.certificate.core);
         self.check_attestations(&cluster, ceremony, &key, &check)?;
         let (name, plan, ceremony) = (name.clone(), roster.clone(), ceremony.clone());
         Ok(Facts { name, key, public_key, check, plan, ceremony, planned_by })
@@ -129,7 +134,9 @@ impl Record {
             let what = format!("the confirmation of `{name}`");
             let request = verify_recorded(cluster, spoken, &what)?;
             let by = ceremony.participants.get(name).map(|participant| participant.identity);
-            if by != Some(request.body().client) || request.body().action != (Action::Approve { proposal: *plan }) {
+            if by != Some(request.body().client)
+                || request.body().action != Command::from(Action::Approve { proposal: *plan })
+            {
                 return Err(format!("{what} is of another plan, or by somebody else"));
             }
         }
@@ -151,7 +158,10 @@ impl Record {
             let request = verify_recorded(cluster, spoken, &what)?;
             let (body, release) = (request.body(), ceremony.release.clone());
             let expected = Action::AttestCeremony { node: *node, check: *check, release };
-            if body.action != expected || body.key != Some(*key) || !ceremony.answers(&body.client, *node) {
+            if body.action != Command::from(expected)
+                || body.key != Some(*key)
+                || !ceremony.answers(&body.client, *node)
+            {
                 return Err(format!("{what} is another check value or release, or said by somebody else"));
             }
         }

@@ -16,6 +16,7 @@ use crate::format::v1::genesis::{NewStore, StartCertificate};
 use crate::format::v1::outcome::Outcome;
 use crate::format::v1::signing::{Commitments, Round2, Shares};
 use crate::holder::fresh::{Question, SignedPosition};
+use crate::model::suite::KeySuite;
 use crate::schemes::evaluate::{self, Contribution};
 use crate::schemes::multiparty;
 use crate::schemes::sign::lot::{ANY_KEY, Lot};
@@ -180,6 +181,8 @@ pub enum PeerCall {
     Session(multiparty::Message),
     /// Requests the node's [`Capacity`]. Answered with a [`CapacityAnswer`].
     Capacity,
+    /// Invites the node to a pairwise set-up for an ECDSA suite. Answered with a [`multiparty::Answer`].
+    SetUpPair(KeySuite),
 }
 
 const EVALUATE: u8 = 50;
@@ -187,6 +190,7 @@ const TICK: u8 = 51;
 const MULTIPARTY: u8 = 52;
 const SESSION: u8 = 53;
 const CAPACITY: u8 = 54;
+const SET_UP_PAIR: u8 = 55;
 
 impl PeerCall {
     /// Whether an encoded call is a FROST round, a request for a nonce batch or an evaluation.
@@ -206,6 +210,7 @@ impl Wire for PeerCall {
             }
             Self::Tick => TICK.put(w),
             Self::Capacity => CAPACITY.put(w),
+            Self::SetUpPair(suite) => (SET_UP_PAIR, *suite).put(w),
             Self::Multiparty(call) => {
                 MULTIPARTY.put(w);
                 call.put(w);
@@ -217,13 +222,14 @@ impl Wire for PeerCall {
         }
     }
     fn take(r: &mut Reader<'_>) -> Result<Self, WireError> {
-        if !(EVALUATE..=CAPACITY).any(|tag| r.starts_with(tag)) {
+        if !(EVALUATE..=SET_UP_PAIR).any(|tag| r.starts_with(tag)) {
             return WorkCall::take(r).map(Self::Work);
         }
         match u8::take(r)? {
             EVALUATE => Wire::take(r).map(Self::Evaluate),
             TICK => Ok(Self::Tick),
             CAPACITY => Ok(Self::Capacity),
+            SET_UP_PAIR => Wire::take(r).map(Self::SetUpPair),
             MULTIPARTY => Wire::take(r).map(Self::Multiparty),
             _ => Wire::take(r).map(Self::Session),
         }

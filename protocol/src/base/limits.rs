@@ -126,6 +126,8 @@ pub const REDISTRIBUTIONS_AT_ONCE: usize = 32;
 pub const SCHEDULED_AT_ONCE: usize = REDISTRIBUTIONS_AT_ONCE / 2;
 /// Minimum interval between a node's requests to be healed for one key, milliseconds.
 pub const HEAL_MS: u64 = 3_600_000;
+/// The age from which a member may have the shares of an ECDSA key refreshed, milliseconds.
+pub const EARLY_REFRESH_MS: u64 = 300_000;
 /// Delay from the start of a failed scheduled refresh or rotation to its retry, milliseconds. It doubles with each
 /// further failure since the last commit.
 pub const REFRESH_RETRY_MS: u64 = 60_000;
@@ -331,6 +333,8 @@ pub const EVENT_KEYS: usize = 100;
 pub const FINDINGS: u64 = 10_000;
 /// Requests that a holder remembers for replay protection.
 pub const SEEN_REQUESTS: usize = 1 << 20;
+/// The multiparty sessions and repeated contributions that a holder grants one coordinator for one request.
+pub const SESSIONS_PER_REQUEST: u8 = 32;
 
 // The limits and thresholds of `doctor`. It fails a clock that is off by more than `ENTRY_AHEAD_MS`, since that node's
 // entries are refused.

@@ -17,6 +17,7 @@ impl From<Change> for Outcome {
             Change::KeyPolicy { key }
             | Change::MinVersion { key }
             | Change::DeletionRules { key }
+            | Change::EarlierSigning { key }
             | Change::ScheduleCancelled { key }
             | Change::BackupInclusion { key } => Self::PolicyChanged { key },
             Change::Scheduled { key, number } => Self::Scheduled { key, number },
@@ -42,6 +43,7 @@ impl From<Change> for Outcome {
             | Change::BackupConfirmed
             | Change::BackupWritten
             | Change::Settings
+            | Change::BansLifted
             | Change::Session
             | Change::Mount
             | Change::RestoreAdvanced

@@ -212,6 +212,10 @@ pub mod replicated {
         CATALOG = b'+', catalog(name: &Name => name.as_str().as_bytes());
         /// The stored size of the catalog (singleton).
         CATALOG_SIZE = b'=', catalog_size();
+        /// The last entry that lifted the bans of a node from ECDSA sessions.
+        BAN_LIFTS = b'.', ban_lift(node: NodeId => node.get().to_be_bytes());
+        /// A key's rule for its earlier versions, and the versions that it covers.
+        EARLIER_SIGNING = b'`', earlier_signing(id: &KeyId => id.as_bytes());
         /// Node of the history tree, by level and position.
         TREE = b'T', tree(level: u8 => [level], position: u64 => position.to_be_bytes());
         /// Root of the history right after an index.
@@ -312,8 +316,12 @@ pub mod private {
         USE_COUNTS = b'c', use_counts(day: u64 => day.to_be_bytes(), key_id: &KeyId => key_id.as_bytes(), client: &str => client.as_bytes());
         /// When this node began to count uses (singleton).
         COUNTED_SINCE = b'C', counted_since();
-        /// The node's sealed Paillier primes and set-ups, for ECDSA (singleton).
+        /// The node's sealed Paillier primes and set-ups, for ECDSA below state version 3 (singleton).
         PAILLIER = b'E', paillier();
+        /// A node that is banned from ECDSA sessions with this one, and the last entry applied when that happened.
+        BANS = b'x', ban(node: NodeId => node.get().to_be_bytes());
+        /// How many ECDSA signatures a share has contributed to.
+        SHARE_USES = b'n', share_uses(key_id: &KeyId => key_id.as_bytes(), version: KeyVersion => version.get().to_be_bytes(), epoch: Epoch => epoch.get().to_be_bytes());
         /// A scratch row that `doctor` writes to time the disk (singleton).
         PROBE = b'z', probe();
     }

@@ -14,8 +14,8 @@ use crate::state::Serials;
 #[derive(Debug, Default)]
 pub struct Meter {
     rates: BTreeMap<(PublicKey, KeyId), Bucket>,
-    /// The newest block of serials for each key and coordinator.
-    blocks: BTreeMap<(KeyId, NodeId), Block>,
+    /// The newest block of serials for each key version and coordinator.
+    blocks: BTreeMap<(KeyId, KeyVersion, NodeId), Block>,
 }
 
 /// A token bucket for one client and key. One signature costs [`MINUTE_MS`] parts. The balance is negative after a
@@ -49,7 +49,6 @@ fn parts(signatures: u64, of: u64) -> i64 {
 /// The serials of one block that this holder has seen used.
 #[derive(Debug)]
 struct Block {
-    version: KeyVersion,
     first: u64,
     /// The index of the entry that granted the block.
     index: u64,
@@ -148,13 +147,13 @@ impl Meter {
         if given.index <= since {
             return refuse("it was given before this holder started, which does not know what was used then");
         }
-        let block = self.blocks.get(&(used.key, used.coordinator));
+        let block = self.blocks.get(&(used.key, used.version, used.coordinator));
         // Another thread may have seen a later block since `given` was read. Going back would forget what was used of
         // both.
         if block.is_some_and(|block| block.index > given.index) {
             return refuse("a later block has replaced its own");
         }
-        let is_same = |block: &&Block| (block.version, block.first) == (used.version, given.first);
+        let is_same = |block: &&Block| block.first == given.first;
         let Some(block) = block.filter(is_same) else { return Ok(()) };
         let is_other = |serial: u64| {
             let at = usize::try_from(serial.saturating_sub(block.first)).unwrap_or(usize::MAX);
@@ -172,14 +171,13 @@ impl Meter {
         self.takes(used, given, since)?;
         let Some(given) = given else { return Ok(()) };
         let new = || Block {
-            version: used.version,
             first: given.first,
             index: given.index,
             seen: vec![false; usize::try_from(limits::SERIALS).unwrap_or(0)],
             requests: BTreeMap::new(),
         };
-        let block = self.blocks.entry((used.key, used.coordinator)).or_insert_with(new);
-        if (block.version, block.first) != (used.version, given.first) {
+        let block = self.blocks.entry((used.key, used.version, used.coordinator)).or_insert_with(new);
+        if block.first != given.first {
             *block = new();
         }
         block.requests.retain(|_, (_, expires_ms)| *expires_ms > now_ms);

@@ -32,6 +32,9 @@ pub(crate) enum Change {
     DeletionRules {
         key: KeyId,
     },
+    EarlierSigning {
+        key: KeyId,
+    },
     Class(KeyClass),
     Scheduled {
         key: KeyId,
@@ -118,6 +121,7 @@ pub(crate) enum Change {
     /// The cluster had already reached the state version that was asked for.
     AlreadyUpgraded,
     Settings,
+    BansLifted,
     TimeSet,
     UsageLogTrimmed,
 }

@@ -3,6 +3,7 @@
 pub(crate) mod change;
 pub(crate) mod class;
 pub(crate) mod deletion;
+pub(crate) mod earlier;
 pub(crate) mod electorate;
 pub(crate) mod event_kind;
 pub mod kind;

@@ -18,6 +18,7 @@ pub mod records;
 pub(crate) mod rules;
 pub mod secrets;
 pub(crate) mod shares;
+pub(crate) mod signing;
 pub mod view;
 
 pub use self::access::rights::{KeyUser, KeyUsers, Viewer, decide_right, foresee};
@@ -276,7 +277,7 @@ fn apply_request<T: Tables>(
         return Ok(Outcome::Refused(refusal));
     }
     let verified = request.verify_ordered(&cluster.cluster);
-    let verified = match verified.and_then(|verified| rules.admit(&verified.body().action).map(|()| verified)) {
+    let verified = match verified.and_then(|verified| rules.admit(verified.body()).map(|()| verified)) {
         Ok(verified) => verified,
         Err(refusal) => return Ok(Outcome::Refused(refusal)),
     };

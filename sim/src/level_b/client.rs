@@ -143,7 +143,7 @@ impl Client {
     }
 
     /// Repeats an attempt while it ends in a retryable refusal, until the timeout.
-    async fn retry<T>(&self, attempt: impl AsyncFn() -> Answer<T>) -> Answer<T> {
+    pub(crate) async fn retry<T>(&self, attempt: impl AsyncFn() -> Answer<T>) -> Answer<T> {
         let begun = Instant::now();
         loop {
             match attempt().await? {

@@ -4,6 +4,8 @@
 //! The node is observed from outside only. A holder's share leaves in an answer on the network. The coordinator's own share
 //! leaves inside the signature that it returns to the client, and its nonces are named in the packages that it sends.
 
+mod sessions;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
@@ -16,6 +18,7 @@ use symbolon_protocol::sign::drawn::DrawnSigner;
 use symbolon_protocol::sign::{CommitmentPair, Commitments, Round1};
 use symbolon_protocol::wire::decode;
 
+use self::sessions::Sessions;
 use super::store::SimStore;
 use super::types::lock;
 use crate::invariants::nonce_once::Nonces;
@@ -35,6 +38,7 @@ struct Seen {
     /// The request bodies for which each holder sent shares.
     released: BTreeSet<(NodeId, Vec<u8>)>,
     nonces: Nonces,
+    multiparty: Sessions,
     one_round: u64,
     two_rounds: u64,
     contributions: u64,
@@ -50,6 +54,21 @@ impl Ledger {
         if let Err(violation) = seen.answered(coordinator, holder, disk, call, answer) {
             seen.violation.get_or_insert(violation.to_string());
         }
+    }
+
+    /// Observes a work call at the moment it leaves.
+    pub(crate) fn called(&self, (from, to): (NodeId, NodeId), disk: &SimStore, call: &[u8]) {
+        let Ok(call) = decode(call) else { return };
+        let Seen { multiparty, released, violation, .. } = &mut *lock(&self.0);
+        match multiparty.sent((from, to), disk, call) {
+            Ok(request) => released.extend(request.map(|request| (from, request.body.0.clone()))),
+            Err(found) => drop(violation.get_or_insert(found.to_string())),
+        }
+    }
+
+    /// Reads or resets what was seen of multiparty sessions.
+    pub(crate) fn sessions<T>(&self, look: impl FnOnce(&mut Sessions) -> T) -> T {
+        look(&mut lock(&self.0).multiparty)
     }
 
     /// Observes a signature or an evaluation at the moment its coordinator returns it. Every other holder's share must have been

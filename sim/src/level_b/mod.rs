@@ -6,7 +6,7 @@
 //!
 //! - `types`: Raft's types, seeds, the life of a boot. `trace`: the hash of everything that happened.
 //! - `store`: a disk that loses what was not synced. `attic`: what copies of it keep. `vault`: key slots.
-//! - `surroundings`: clocks and entropy.
+//! - `surroundings`, `system_entropy`: clocks and entropy.
 //! - `network`: delays, losses, cut links, lies. `pause`: nodes that stand still.
 //! - `cluster`: nodes that join, start, crash and start again from bytes.
 //! - `heard`: what they write to their logs. `wiretap`: what they send and store. `ledger`: checks of every signature share and
@@ -30,6 +30,7 @@ mod pause;
 pub mod scenario;
 mod store;
 mod surroundings;
+pub mod system_entropy;
 mod trace;
 mod types;
 mod vault;
@@ -45,6 +46,7 @@ use types::{SimRuntime, derive, derive_number};
 /// # Errors
 /// What went wrong, or what was waited for in vain, and how it is played again.
 pub fn run(seed: u64) -> Result<String, String> {
+    system_entropy::seed(seed);
     let runtime = Builder::new_current_thread()
         .enable_time()
         .start_paused(true)

@@ -230,12 +230,16 @@ type Reply = oneshot::Sender<Result<Vec<u8>, LinkError>>;
 
 impl SimTransport {
     fn hop(&self, kind: Kind, to: NodeId, lane: Lane, payload: &[u8]) {
+        tracing::debug!(from = %self.me, %to, ?kind, ?lane, bytes = payload.len(), tag = payload.get(1));
         self.network.trace.hop(kind, (self.me, to), lane, payload);
     }
 
     /// Carries a call to a peer and its answer back. Where the reply is dropped, nobody ever answers.
     async fn carry(self, to: NodeId, lane: Lane, call: Vec<u8>, reply: Reply) {
         let fate = self.network.fate();
+        if let Some(own) = self.network.seat(self.me).filter(|_| lane == Lane::Work && self.life.lasts()) {
+            self.network.ledger.called((self.me, to), &own.store, &call);
+        }
         let call = match self.network.deceit(self.me) {
             Some(deceit) => match deceit.calls(to, lane, call) {
                 Some(bent) => bent,

@@ -25,6 +25,7 @@ mod staging;
 mod standstill;
 mod stores;
 mod story;
+mod suites;
 mod timing;
 mod upgrade;
 mod upkeep;
@@ -177,6 +178,16 @@ scenarios! {
     Staging("staging") => staging::play();
     /// A backup service follows a cluster through crashes. The cluster is then lost, and restored from the folder.
     Restore("restore") => restore::play();
+    /// ECDSA, BIP-340 and hybrid keys sign through crashes, refreshes, a slow holder and a cheater, until they are revoked.
+    Suites("suites") => suites::play(None);
+    /// Injected fault: the disks of multiparty signers acknowledge a sync before they flush.
+    EarlySessionSync("early-session-sync") => suites::play(Some(suites::Bug::EarlySync)), fails with USAGE_FIRST;
+    /// Injected fault: their entropy repeats.
+    StuckSessionEntropy("stuck-session-entropy") => suites::play(Some(suites::Bug::StuckEntropy)), fails with NONCE_ONCE;
+    /// Planted bug: a node forgets whom it has banned when it restarts.
+    ForgetsBans("forgets-bans") => suites::play(Some(suites::Bug::ForgetsBans)), fails with suites::BANNED_SILENT;
+    /// Planted bug: the revocation is reported although nobody ordered it.
+    LostRevocation("lost-revocation") => suites::play(Some(suites::Bug::LostRevocation)), fails with suites::REVOKED_SILENT;
 }
 
 impl Scenario {

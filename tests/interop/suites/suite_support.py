@@ -17,8 +17,8 @@ from harness import BIN, Process, run
 MESSAGE = b"a message"
 DIGEST = hashlib.sha256(MESSAGE).digest()
 CURVES = {"ecdsa-p256": ec.SECP256R1(), "ecdsa-secp256k1": ec.SECP256K1()}
-# Longer than the command line waits for Paillier primes and a set-up.
-ECDSA_PATIENCE_SECONDS = 1000
+# Set-ups run at a low priority, so other tests delay them.
+ECDSA_PATIENCE_SECONDS = 300
 # Exit codes.
 USAGE, DENIED, NOT_VERIFIED = 2, 3, 6
 MLDSA_KEY_BYTES, MLDSA_SIGNATURE_BYTES = 1952, 3309

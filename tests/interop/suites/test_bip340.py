@@ -1,11 +1,13 @@
 """BIP-340, against libsecp256k1 and the BIP's test vectors."""
 
+import hashlib
 import secrets
 from concurrent.futures import ThreadPoolExecutor
 
 import coincurve
+import pytest
 
-from suite_support import MESSAGE, NOT_VERIFIED, USAGE, Key, offline, symbolon, written
+from suite_support import MESSAGE, NOT_VERIFIED, USAGE, Key, assert_refused, offline, symbolon, written
 
 # An x-only key hides its parity. This many all have the same one with probability 2^-23.
 KEYS = 24
@@ -60,3 +62,29 @@ def test_formats_without_a_name_for_the_suite_refuse_it(cluster, name):
     ]:
         done = symbolon(cluster, *command, input="00" * 32, check=False)
         assert done.returncode == USAGE and "bip340" in done.stderr and not done.stdout, (command, done.stderr)
+
+
+@pytest.mark.parametrize("root", [b"", bytes(range(32))], ids=["bip86", "scripts"])
+def test_libsecp256k1_derives_the_same_taproot_key_and_accepts_its_signatures(cluster, name, tmp_path, root):
+    tag, tweak = hashlib.sha256(b"TapTweak").digest(), ["--taproot", root.hex() or "bip86"]
+    for number in range(8):
+        key = Key(cluster, f"{name}-{number}", "bip340")
+        output = coincurve.PublicKeyXOnly(key.public)
+        output.tweak_add(hashlib.sha256(tag + tag + key.public + root).digest())
+        assert cluster.cli("key", "export-public", key.name, "--format", "hex", *tweak).strip() == output.format().hex()
+        signature, _ = key.sign(MESSAGE, *tweak)
+        assert output.verify(signature, MESSAGE) and not key.verifies(signature)
+    verify = ["verify", key.name, written(tmp_path / "message", MESSAGE), signature.hex()]
+    cluster.cli(*verify, *tweak)
+    assert offline(*verify, *tweak, "--public-key", key.public.hex()).returncode == 0
+    assert symbolon(cluster, *verify, check=False).returncode == NOT_VERIFIED
+
+
+def test_only_a_tweaked_bip340_key_is_offered_for_taproot(cluster, name):
+    Key(cluster, name, "bip340")
+    assert "never use this key as a Taproot output" in symbolon(cluster, "key", "export-public", name).stderr
+    assert "32 raw bytes" in symbolon(cluster, "sign", name, "-", "--taproot", "bip86", input="ab" * 32).stderr
+    Key(cluster, f"{name}-other", "ed25519")
+    other = f"{name}-other"
+    for command in ("key", "export-public", other), ("sign", other, "-"), ("verify", other, "-", "00" * 64):
+        assert_refused(symbolon(cluster, *command, "--taproot", "bip86", input="text", check=False), USAGE, "bip340")

@@ -50,23 +50,32 @@ def browse(url, home, trusted=None):
     return run(*CHROMIUM, f"--user-data-dir={home / 'profile'}", url, env=env, check=False)
 
 
-@pytest.mark.long
-def test_curl_completes_a_handshake_that_the_cluster_signs(ecdsa_cluster, name, tmp_path, upstream, require):
+@pytest.fixture
+def keyless(cluster, p256_ca, name, tmp_path, upstream):
+    """An agent whose TLS key is a P-256 key of the cluster, certified by `p256_ca`."""
+    Key(cluster, name, "ecdsa-p256", "--payload", "tls13-server")
+    certificate, names = tmp_path / "www.crt", ["--dns", "www.example.org", "--ip", "127.0.0.1"]
+    subject = ["--subject-key", name, "--subject", "CN=www", *names]
+    cluster.cli("x509", "issue", p256_ca.name, "--issuer", p256_ca.root, *subject, "--out", certificate)
+    with tls_agent(cluster, tmp_path, upstream, name, certificate) as agent:
+        yield agent
+
+
+def test_curl_completes_a_handshake_that_the_cluster_signs(keyless, p256_ca, require):
     require("curl")
-    ca, root, certificate = f"{name}-ca", tmp_path / "root.crt", tmp_path / "www.crt"
-    Key(ecdsa_cluster, ca, "ed25519")
-    Key(ecdsa_cluster, name, "ecdsa-p256", "--payload", "tls13-server")
-    ecdsa_cluster.cli("x509", "root", ca, "--subject", "CN=Root", "--out", root)
-    subject = ["--subject-key", name, "--subject", "CN=www", "--ip", "127.0.0.1"]
-    ecdsa_cluster.cli("x509", "issue", ca, "--issuer", root, *subject, "--out", certificate)
-    with tls_agent(ecdsa_cluster, tmp_path, upstream, name, certificate) as agent:
-        assert curl(agent, root).stdout == "upstream", agent.log()
+    assert curl(keyless, p256_ca.root).stdout == "upstream", keyless.log()
 
 
 @pytest.mark.long
-def test_chromium_loads_a_page_only_if_it_trusts_the_root(ecdsa_cluster, p256_ca, tmp_path, upstream, require):
+def test_chromium_completes_a_handshake_that_the_cluster_signs(keyless, p256_ca, tmp_path, require):
     require("chromium", "certutil")
-    with tls_agent(ecdsa_cluster, tmp_path, upstream, p256_ca.name, p256_ca.root, "--leaf", "127.0.0.1") as agent:
+    assert ">upstream<" in browse(keyless.url, tmp_path / "home", p256_ca.root).stdout, keyless.log()
+
+
+@pytest.mark.long
+def test_chromium_loads_a_page_only_if_it_trusts_the_root(cluster, p256_ca, tmp_path, upstream, require):
+    require("chromium", "certutil")
+    with tls_agent(cluster, tmp_path, upstream, p256_ca.name, p256_ca.root, "--leaf", "127.0.0.1") as agent:
         assert ">upstream<" in browse(agent.url, tmp_path / "trusting", p256_ca.root).stdout
         refused = browse(agent.url, tmp_path / "plain")
         assert "ERR_CERT_AUTHORITY_INVALID" in refused.stderr and ">upstream<" not in refused.stdout

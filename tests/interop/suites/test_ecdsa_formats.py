@@ -2,7 +2,6 @@
 
 import base64
 import json
-import re
 
 import jwt
 import pytest
@@ -23,28 +22,14 @@ from suite_support import (
     written,
 )
 
-pytestmark = pytest.mark.long
-
-
-def test_a_signature_reports_the_search_for_primes(own_cluster, name, tmp_path):
-    Key(own_cluster, name, "ecdsa-p256")
-    command = [BIN / "symbolon", "sign", name, written(tmp_path / "message", MESSAGE)]
-    with Process(command, tmp_path / "log", own_cluster.env()) as sign:
-        sign.wait_for("progress", lambda: re.search(r"searching for Paillier primes: node\d has \d of 4", sign.log()))
-
-
-def test_the_first_signature_reports_the_preparation(p256):
-    assert "Paillier" in p256.first.stderr
-    assert p256.verifies(base64.b64decode(p256.first.stdout), b"first")
-
 
 @pytest.mark.parametrize(("suite", "curve"), [("ecdsa-p256", "prime256v1"), ("ecdsa-secp256k1", "secp256k1")])
-def test_openssl_and_symbolon_verify_each_other(ecdsa_cluster, name, tmp_path, suite, curve):
-    key, signature = Key(ecdsa_cluster, name, suite), tmp_path / "signature"
+def test_openssl_and_symbolon_verify_each_other(cluster, name, tmp_path, suite, curve):
+    key, signature = Key(cluster, name, suite), tmp_path / "signature"
     message, other = written(tmp_path / "message", MESSAGE), written(tmp_path / "other", b"other")
     public = written(tmp_path / "key.pem", key.export("pem"))
     assert f"ASN1 OID: {curve}" in run("openssl", "pkey", "-pubin", "-in", public, "-text").stdout
-    symbolon(ecdsa_cluster, "sign", name, message, "--format", "raw", "--out", signature)
+    symbolon(cluster, "sign", name, message, "--format", "raw", "--out", signature)
     verify = ["openssl", "dgst", "-sha256", "-verify", public, "-signature", signature]
     assert run(*verify, message).stdout == "Verified OK\n"
     assert run(*verify, other, check=False).returncode == 1
@@ -62,47 +47,47 @@ def test_openssl_and_symbolon_verify_each_other(ecdsa_cluster, name, tmp_path, s
     assert offline("verify", name, other, signature, "--public-key", public).returncode == NOT_VERIFIED
 
 
-def test_only_a_digest_signer_signs_digests(ecdsa_cluster, p256, name):
-    signer = ecdsa_cluster.identity(f"{name}-plain", ("signer", p256.name))
-    done = symbolon(ecdsa_cluster, "sign", p256.name, "-", "--digest", input=DIGEST.hex(), identity=signer, check=False)
+def test_only_a_digest_signer_signs_digests(cluster, p256, name):
+    signer = cluster.identity(f"{name}-plain", ("signer", p256.name))
+    done = symbolon(cluster, "sign", p256.name, "-", "--digest", input=DIGEST.hex(), identity=signer, check=False)
     assert_refused(done, DENIED, "digest")
-    digest_signer = ecdsa_cluster.identity(name, ("digest-signer", p256.name))
+    digest_signer = cluster.identity(name, ("digest-signer", p256.name))
     signature, _ = p256.sign(DIGEST.hex().encode(), "--digest", identity=digest_signer)
     assert p256.verifies(signature, MESSAGE)
 
 
-def test_a_digest_has_32_bytes(ecdsa_cluster, p256):
-    done = symbolon(ecdsa_cluster, "sign", p256.name, "-", "--digest", input="00" * 48, check=False)
+def test_a_digest_has_32_bytes(cluster, p256):
+    done = symbolon(cluster, "sign", p256.name, "-", "--digest", input="00" * 48, check=False)
     assert_refused(done, USAGE, "32 bytes")
 
 
-def test_a_key_with_a_payload_rule_refuses_digests(ecdsa_cluster, p256_ca, name):
-    for identity in None, ecdsa_cluster.identity(name, ("digest-signer", p256_ca.name)):
+def test_a_key_with_a_payload_rule_refuses_digests(cluster, p256_ca, name):
+    for identity in None, cluster.identity(name, ("digest-signer", p256_ca.name)):
         command = ["sign", p256_ca.name, "-", "--digest"]
-        done = symbolon(ecdsa_cluster, *command, input=DIGEST.hex(), identity=identity, check=False)
+        done = symbolon(cluster, *command, input=DIGEST.hex(), identity=identity, check=False)
         assert_refused(done, DENIED, "x509")
 
 
-def test_openssl_accepts_a_leaf_until_the_crl_lists_it(ecdsa_cluster, p256_ca, tmp_path):
+def test_openssl_accepts_a_leaf_until_the_crl_lists_it(cluster, p256_ca, tmp_path):
     request, leaf, crl = tmp_path / "www.csr", tmp_path / "www.crt", tmp_path / "root.crl"
     new_key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", tmp_path / "www.key"]
     names = ["-subj", "/CN=www.example.org", "-addext", "subjectAltName=DNS:www.example.org"]
     run("openssl", "req", "-new", *new_key, *names, "-out", request)
     issuer = [p256_ca.name, "--issuer", p256_ca.root]
-    symbolon(ecdsa_cluster, "x509", "issue", *issuer, request, "--out", leaf)
+    symbolon(cluster, "x509", "issue", *issuer, request, "--out", leaf)
     verify = ["openssl", "verify", "-x509_strict", "-check_ss_sig", "-CAfile", p256_ca.root]
     run(*verify, "-verify_hostname", "www.example.org", leaf)
     root, issued = (x509.load_pem_x509_certificate(file.read_bytes()) for file in (p256_ca.root, leaf))
     for certificate in root, issued:
         verify_ecdsa(root.public_key(), certificate.signature, certificate.tbs_certificate_bytes)
 
-    symbolon(ecdsa_cluster, "x509", "crl", *issuer, "--first", "--revoke", leaf, "--out", crl)
+    symbolon(cluster, "x509", "crl", *issuer, "--first", "--revoke", leaf, "--out", crl)
     assert "verify OK" in run("openssl", "crl", "-in", crl, "-CAfile", p256_ca.root, "-noout").stderr
     assert_refused(run(*verify, "-crl_check", "-CRLfile", crl, leaf, check=False), 2, "certificate revoked")
 
 
-def test_openssl_accepts_a_certificate_request(ecdsa_cluster, p256_ca):
-    request = symbolon(ecdsa_cluster, "x509", "csr", p256_ca.name, "--ca", "--subject", "CN=Issuing").stdout
+def test_openssl_accepts_a_certificate_request(cluster, p256_ca):
+    request = symbolon(cluster, "x509", "csr", p256_ca.name, "--ca", "--subject", "CN=Issuing").stdout
     done = run("openssl", "req", "-verify", "-noout", "-pubkey", input=request)
     assert "verify OK" in done.stderr and done.stdout == p256_ca.export("pem")
 
@@ -114,33 +99,33 @@ def ssh_verifies(directory, allowed, signature, message=MESSAGE):
     return run(*command, input=message.decode(), check=False).returncode == 0
 
 
-def test_openssh_verifies_a_file_signature(ecdsa_cluster, p256, tmp_path):
+def test_openssh_verifies_a_file_signature(cluster, p256, tmp_path):
     message, public = written(tmp_path / "message", MESSAGE), p256.export("ssh")
-    signature = symbolon(ecdsa_cluster, "sign", p256.name, message, "--format", "sshsig").stdout
+    signature = symbolon(cluster, "sign", p256.name, message, "--format", "sshsig").stdout
     assert public.startswith("ecdsa-sha2-nistp256 ")
     assert ssh_verifies(tmp_path, public, signature)
     assert not ssh_verifies(tmp_path, public, signature, b"other")
-    ecdsa_cluster.cli("verify", p256.name, message, "-", input=signature)
+    cluster.cli("verify", p256.name, message, "-", input=signature)
 
 
-def test_openssh_trusts_a_certificate(ecdsa_cluster, p256, name, tmp_path):
+def test_openssh_trusts_a_certificate(cluster, p256, name, tmp_path):
     rule = ["--payload", "ssh-certificate", "--certificate", "user", "--principal", "deploy", "--option", "permit-*"]
-    ca, user = Key(ecdsa_cluster, name, "ecdsa-p256", *rule, "--max-validity", "8h"), tmp_path / "id"
+    ca, user = Key(cluster, name, "ecdsa-p256", *rule, "--max-validity", "8h"), tmp_path / "id"
     run("ssh-keygen", "-q", "-t", "ecdsa", "-N", "", "-f", user)
     certificate = tmp_path / "id-cert.pub"
-    symbolon(ecdsa_cluster, "ssh-cert", "issue", name, f"{user}.pub", "--principal", "deploy", "--out", certificate)
+    symbolon(cluster, "ssh-cert", "issue", name, f"{user}.pub", "--principal", "deploy", "--out", certificate)
     sign = ["ssh-keygen", "-Y", "sign", "-f", certificate, "-n", "file"]
     signature = run(*sign, input=MESSAGE.decode(), env={"SSH_AUTH_SOCK": ""}).stdout
     assert ssh_verifies(tmp_path, f"cert-authority {ca.export('ssh')}", signature)
     assert not ssh_verifies(tmp_path, f"cert-authority {p256.export('ssh')}", signature)
 
 
-def test_openssh_signs_through_the_agent(ecdsa_cluster, name, tmp_path_factory):
+def test_openssh_signs_through_the_agent(cluster, name, tmp_path_factory):
     # The path of a socket must be short.
     directory = tmp_path_factory.mktemp("ssh")
-    public = Key(ecdsa_cluster, name, "ecdsa-p256", "--payload", "sshsig", "--namespace", "file").export("ssh")
-    socket, identity = directory / "socket", ecdsa_cluster.identity(name, ("signer", name))
-    with Process([BIN / "symbolon-agent", "--ssh", socket], directory / "log", ecdsa_cluster.env(identity)) as agent:
+    public = Key(cluster, name, "ecdsa-p256", "--payload", "sshsig", "--namespace", "file").export("ssh")
+    socket, identity = directory / "socket", cluster.identity(name, ("signer", name))
+    with Process([BIN / "symbolon-agent", "--ssh", socket], directory / "log", cluster.env(identity)) as agent:
         agent.wait_for("--ssh", lambda: "listening" in agent.log())
         env = {"SSH_AUTH_SOCK": str(socket)}
         assert run("ssh-add", "-L", env=env).stdout.split()[:2] == public.split()[:2]
@@ -150,10 +135,10 @@ def test_openssh_signs_through_the_agent(ecdsa_cluster, name, tmp_path_factory):
 
 
 @pytest.mark.parametrize(("suite", "algorithm"), [("ecdsa-p256", "ES256"), ("ecdsa-secp256k1", "ES256K")])
-def test_pyjwt_verifies_a_token_with_the_key_set(ecdsa_cluster, name, suite, algorithm):
+def test_pyjwt_verifies_a_token_with_the_key_set(cluster, name, suite, algorithm):
     rule = ["--payload", "jws", "--issuer", "issuer", "--audience", "api", "--max-validity", "15m"]
-    keys = jwt.PyJWKSet.from_json(Key(ecdsa_cluster, name, suite, *rule).export("jwks"))
-    token = symbolon(ecdsa_cluster, "jwt", "sign", name, "--subject", "build").stdout.strip()
+    keys = jwt.PyJWKSet.from_json(Key(cluster, name, suite, *rule).export("jwks"))
+    token = symbolon(cluster, "jwt", "sign", name, "--subject", "build").stdout.strip()
     key = keys[jwt.get_unverified_header(token)["kid"]]
     assert jwt.decode(token, key, [algorithm], audience="api", issuer="issuer")["sub"] == "build"
     header, _, signature = token.split(".")
@@ -161,11 +146,11 @@ def test_pyjwt_verifies_a_token_with_the_key_set(ecdsa_cluster, name, suite, alg
         jwt.decode(f"{header}.e30.{signature}", key, [algorithm])
 
 
-def test_an_attestation_is_a_dsse_envelope_with_a_der_signature(ecdsa_cluster, name, tmp_path):
+def test_an_attestation_is_a_dsse_envelope_with_a_der_signature(cluster, name, tmp_path):
     kind, predicate = "application/vnd.in-toto+json", ["--predicate-type", "https://example.org/tests/v1"]
-    key = Key(ecdsa_cluster, name, "ecdsa-p256", "--payload", "dsse", "--payload-type", kind, *predicate)
+    key = Key(cluster, name, "ecdsa-p256", "--payload", "dsse", "--payload-type", kind, *predicate)
     files = [written(tmp_path / "app", MESSAGE), "--predicate", written(tmp_path / "tests.json", "{}")]
-    envelope = json.loads(symbolon(ecdsa_cluster, "attest", name, *files, *predicate).stdout)
+    envelope = json.loads(symbolon(cluster, "attest", name, *files, *predicate).stdout)
     payload, [signature] = base64.b64decode(envelope["payload"]), envelope["signatures"]
     assert json.loads(payload)["subject"][0]["digest"]["sha256"] == DIGEST.hex()
     signed = f"DSSEv1 {len(kind)} {kind} {len(payload)} ".encode() + payload

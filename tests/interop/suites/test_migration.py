@@ -99,10 +99,10 @@ def test_a_suite_must_fit_the_payload_rule(cluster, name):
 
 
 @pytest.mark.long
-def test_a_ca_migrates_to_ecdsa_and_keeps_its_rule(ecdsa_cluster, name, tmp_path):
+def test_a_ca_migrates_to_ecdsa_and_keeps_its_rule(cluster, name, tmp_path):
     rule = ["--payload", "x509", "--subject", "CN=Root", "--authority", "--max-validity", "1y"]
-    successor = Migration(Key(ecdsa_cluster, name, "ed25519", *rule), "ecdsa-p256", tmp_path).successor
+    successor = Migration(Key(cluster, name, "ed25519", *rule), "ecdsa-p256", tmp_path).successor
     for key in name, successor:
-        assert_refused(symbolon(ecdsa_cluster, "sign", key, "-", input="x", check=False), DENIED, "signs only `x509`")
-        done = symbolon(ecdsa_cluster, "x509", "root", key, "--subject", "CN=Other", check=False)
+        assert_refused(symbolon(cluster, "sign", key, "-", input="x", check=False), DENIED, "signs only `x509`")
+        done = symbolon(cluster, "x509", "root", key, "--subject", "CN=Other", check=False)
         assert_refused(done, DENIED, "CN=Other")

@@ -1,7 +1,5 @@
 """A key of any suite stays the same key when its shares change."""
 
-import pytest
-
 from suite_support import MESSAGE, USAGE, Key, assert_refused, symbolon, written
 
 
@@ -33,23 +31,8 @@ def test_a_hybrid_key_is_refreshed_but_not_reshared(cluster, name, tmp_path):
     assert_refused(done, USAGE, "cannot be reshared: use `symbolon key rotate")
 
 
-@pytest.mark.long
-def test_ecdsa_signs_after_new_shares_and_without_one_of_its_signers(ecdsa_cluster, name, tmp_path):
-    key = Key(ecdsa_cluster, name, "ecdsa-secp256k1")
-    before, _ = key.sign()
-    ecdsa_cluster.cli("key", "refresh", name)
-    assert_unchanged(key, before, tmp_path)
-    refreshed, signers = key.sign()
-    assert key.verifies(refreshed)
-
-    for threshold in "3", "2":
-        ecdsa_cluster.cli("key", "reshare", name, "--threshold", threshold)
-        assert_unchanged(key, before, tmp_path)
-    lost = min(signers)
-    ecdsa_cluster.kill(lost)
-    try:
-        signature, signers = key.sign()
-    finally:
-        ecdsa_cluster.start(lost)
-    assert key.verifies(signature) and signers == set(ecdsa_cluster.NODES) - {lost}
-    assert 3 in signers and ecdsa_cluster.log(3).count("found a safe prime") == 1
+def test_ecdsa_signs_across_a_refresh_and_a_resharing(cluster, name, tmp_path):
+    key = Key(cluster, name, "ecdsa-secp256k1")
+    assert len(assert_survives(key, tmp_path, "refresh")) == 2
+    assert assert_survives(key, tmp_path, "reshare", "--threshold", "3") == {1, 2, 3}
+    assert assert_survives(key, tmp_path, "reshare", "--roster", "node2,node3", "--threshold", "2") == {2, 3}

@@ -10,7 +10,7 @@ class Difference(NamedTuple):
 
 
 NO_WHOLE_KEY = Difference("export, RSA, convergent encryption and derived signing keys need a whole key", status=400)
-NEWEST_ONLY = Difference("only the newest version encrypts and signs", status=400)
+NEWEST_ONLY = Difference("only the newest version encrypts, and earlier ones sign only by a key's rule", status=400)
 CONTEXT_BOUND = Difference("a context is bound to the ciphertext, also if the key is not derived", status=400)
 OWN_KDF = Difference("a derived key does not use HKDF", field="kdf")
 NOT_DERIVABLE = Difference("a signing key cannot be derived", field="supports_derivation")

@@ -1,4 +1,4 @@
-//! [`symbolon_tests::primes::seed`] for Python and shell tests: `seed-primes CONFIG COUNT`.
+//! [`symbolon_tests::primes::seed`] for shell tests: `seed-primes CONFIG COUNT`.
 
 use std::error::Error;
 

@@ -15,12 +15,12 @@ use symbolon_tests::{Background, Cluster, PATIENCE, Shell, eventually, hurt, ski
 
 use crate::backup::successor;
 
-const ONCE: &str = "symbolon --identity job backup run --dir folder --once";
+pub(crate) const ONCE: &str = "symbolon --identity job backup run --dir folder --once";
 const VERIFY: &str = "for name in alice bob; do symbolon backup verify folder --key $name.key --out $name.receipt; done
     symbolon backup confirm alice.receipt bob.receipt";
 
 /// With two of three custodians, the client `job` in the role `backup`, and the included key `data`.
-fn prepared(cluster: &Cluster) -> Shell {
+pub(crate) fn prepared(cluster: &Cluster) -> Shell {
     let sh = Shell::new(cluster.cli());
     sh.ok("for name in alice bob carol; do symbolon custodian new $name; done
            symbolon custodian set --threshold 2 --delay 10s *.custodian
@@ -49,7 +49,7 @@ fn files(sh: &Shell, directory: &str) -> Vec<PathBuf> {
 }
 
 /// Deals from the folder and applies the handovers.
-fn restore(new: &Cluster, custodians: &str, options: &str) -> String {
+pub(crate) fn restore(new: &Cluster, custodians: &str, options: &str) -> String {
     format!(
         "symbolon restore begin --from folder --out invitation
          for name in {custodians}; do

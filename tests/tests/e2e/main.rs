@@ -15,6 +15,7 @@ mod deletion;
 mod disk;
 mod dkg_crash;
 mod docker;
+mod earlier_versions;
 mod encryption;
 mod evaluation;
 mod events;

@@ -1,4 +1,4 @@
-//! Suites other than Ed25519 on real processes. Signing with ECDSA takes minutes of set-up, so `tests/interop/suites` has that.
+//! Suites other than Ed25519 on real processes.
 
 use std::fs;
 
@@ -23,7 +23,7 @@ fn assert_signs(sh: &Shell, key: &str) {
 
 #[test]
 fn keys_sign_without_a_holder_and_after_healing() {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_for_ecdsa(3);
     let sh = Shell::new(cluster.cli());
     sh.ok("symbolon audit init");
     create(&sh, "schnorr", "--suite bip340");
@@ -34,11 +34,11 @@ fn keys_sign_without_a_holder_and_after_healing() {
     sh.fails(2, "needs every node of its roster", "symbolon key rotate hybrid --allow-degraded");
     create(&sh, "late", "--suite bip340 --allow-degraded");
     sh.ok("for key in schnorr hybrid ecdsa; do symbolon key refresh $key --allow-degraded; done");
-    let signing = ["schnorr", "hybrid", "late"];
+    let signing = ["schnorr", "hybrid", "late", "ecdsa"];
     signing.iter().for_each(|key| assert_signs(&sh, key));
 
     cluster.rejoin(1);
-    signing.iter().chain(&["ecdsa"]).for_each(|key| wait_healed(cluster.cli(), key));
+    signing.iter().for_each(|key| wait_healed(cluster.cli(), key));
     sh.ok("symbolon key export-public ecdsa | cmp - ecdsa.pem; symbolon audit verify --cluster");
     take_down(&mut cluster, 2);
     signing.iter().for_each(|key| assert_signs(&sh, key));
@@ -46,10 +46,10 @@ fn keys_sign_without_a_holder_and_after_healing() {
 
 #[test]
 fn limits_roles_and_revocation_bind_every_suite() {
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::start_for_ecdsa(3);
     let sh = Shell::new(cluster.cli());
     sh.ok("symbolon identity new --file app; symbolon client add app --public-key app.pub --role signer --key other");
-    for (key, suite) in [("schnorr", "bip340"), ("hybrid", "ed25519-mldsa65")] {
+    for (key, suite) in [("schnorr", "bip340"), ("hybrid", "ed25519-mldsa65"), ("ecdsa", "ecdsa-secp256k1")] {
         create(&sh, key, &format!("--suite {suite} --uses 2"));
         assert_signs(&sh, key);
         sh.run(&format!("symbolon sign {key} message --identity app")).exits(3);
@@ -93,7 +93,7 @@ fn a_key_that_only_claims_to_be_the_successor_is_not_vouched_for() {
 
 #[test]
 fn the_frozen_signatures_verify_and_their_keys_restore() {
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::start_for_ecdsa(3);
     let sh = Shell::new(cluster.cli());
     sh.ok(&format!("tar -xzf {}; chmod 600 *.key", workspace().join("tests/fixtures/suites-v1.tar.gz").display()));
     sh.ok("symbolon key verify-migration migration.json --public-key old.pem | cmp - successor.pem
@@ -110,6 +110,61 @@ fn the_frozen_signatures_verify_and_their_keys_restore() {
         });
     }
     assert_signs(&sh, "bip340");
+    assert_signs(&sh, "ecdsa-p256");
+    sh.ok("openssl dgst -sha256 -verify ecdsa-p256.pem -signature signature message");
     sh.fails(5, "key rotate", "symbolon sign ed25519-mldsa65 message");
     sh.ok("symbolon key rotate ed25519-mldsa65; symbolon sign ed25519-mldsa65 message");
+}
+
+#[test]
+fn only_the_holders_of_an_ecdsa_key_set_up_and_nobody_searches_for_primes() {
+    let mut cluster = Cluster::start_for_ecdsa(4);
+    let sh = Shell::new(cluster.cli());
+    sh.ok("symbolon key create plain; symbolon key create schnorr --suite bip340");
+    create(&sh, "ecdsa", "--suite ecdsa-secp256k1 --roster node1,node2,node3 --threshold 2");
+    let setups = |cluster: &Cluster, node| cluster.log(node).matches("finished a pairwise set-up").count();
+    wait_until("set-ups that no request has asked for", 4 * PATIENCE, || {
+        (1..=3).all(|node| setups(&cluster, node) >= 2)
+    });
+    sh.ok("for n in {1..8}; do echo $n >$n; done; symbolon sign ecdsa {1..8} --format raw
+           for n in {1..8}; do openssl dgst -sha256 -verify ecdsa.pem -signature $n.sig $n; done");
+
+    sh.ok("symbolon bench sign --key ecdsa --seconds 1 --clients 1 --messages 6");
+    sh.fails(2, "at most 6 messages", "symbolon bench sign --key ecdsa --seconds 1 --clients 1 --messages 7");
+
+    // A restart loses the set-ups.
+    cluster.restart(1);
+    cluster.kill(2);
+    assert_signs(&sh, "ecdsa");
+    assert_eq!(setups(&cluster, 4), 0);
+    assert!((1..=4).all(|node| !cluster.log(node).contains("prime")));
+    sh.fails(2, "node9", "symbolon member unban node9");
+    let (signer, _) = cluster.new_client("app", "signer", "*");
+    signer.refused(3, "permission_denied", &["member", "unban", "node1"]);
+}
+
+#[test]
+fn every_suite_has_a_benchmark_and_a_ceremony() {
+    let cluster = Cluster::start_for_ecdsa(3);
+    let sh = Shell::new(cluster.cli());
+    sh.ok("symbolon identity new --file alice; symbolon client add alice --public-key alice.pub --role auditor --key none");
+    for suite in ["bip340", "ed25519-mldsa65", "ecdsa-secp256k1"] {
+        let people = "--participant admin=node1 --participant alice=node2,node3";
+        let plan = sh.ok(&format!("symbolon ceremony plan {suite} --suite {suite} --class signing {people} -o json"));
+        let digest = &plan.json()["digest"];
+        let made = sh.ok(&format!(
+            "symbolon ceremony confirm {digest} --identity alice >&2; symbolon ceremony run {digest} -o json"
+        ));
+        let attest = format!("symbolon ceremony attest {suite} --check {}", made.json()["check_value"]);
+        sh.ok(&format!(
+            "{attest} --node node1; for node in node2 node3; do {attest} --node $node --identity alice; done
+             symbolon ceremony record {suite} --out {suite}.json; symbolon key export-public {suite} --out {suite}.pem"
+        ));
+        let recorded = sh.ok(&format!("symbolon ceremony verify {suite}.json -o json")).json();
+        assert_eq!(recorded["public_key"], sh.ok(&format!("symbolon key export-public {suite} --format hex")).text());
+        assert_signs(&sh, suite);
+        let report =
+            sh.ok(&format!("symbolon bench sign --key {suite} --seconds 1 --clients 1 --messages 2 -o json")).json();
+        assert!(report["suite"] == suite && report["signatures"].as_u64() >= Some(2), "{report}");
+    }
 }

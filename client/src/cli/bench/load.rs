@@ -39,11 +39,12 @@ struct Report {
     errors: u64,
     /// The same by code.
     error_codes: BTreeMap<&'static str, u64>,
-    /// What the frost crate reaches.
+    /// What the frost crate reaches; for Ed25519 only.
     #[serde(flatten)]
-    limit: Limit,
-    /// What arithmetic leaves room for, in its fastest form.
-    arithmetic: Limit,
+    limit: Option<Limit>,
+    /// What arithmetic leaves room for, in its fastest form; for Ed25519 only.
+    arithmetic: Option<Limit>,
+    suite: &'static str,
     /// The first key.
     key: String,
     /// The number of keys.
@@ -89,22 +90,13 @@ pub(crate) async fn run(context: &Context, args: Sign) -> Done {
     let keys = keys_of(&client, &args).await?;
     let Some(name) = keys.first() else { return fail(ErrorCode::InvalidArgument, "there is no key to sign with") };
     let key = client.show_key(name).await?;
-    if key.suite() != KeySuite::Ed25519 {
-        return fail(
-            ErrorCode::InvalidArgument,
-            format!("this benchmark takes an ed25519 key, and `{name}` is {}", key.suite()),
-        );
-    }
-    let Some(core) = key.current().map(|certified| certified.core.clone()) else {
+    let Some(core) = key.any_current().map(|certified| certified.core.clone()) else {
         return fail(ErrorCode::WrongState, format!("key `{name}` has no active version"));
     };
     let (t, n) = (u16::try_from(core.threshold.get()), u16::try_from(core.roster.len()));
     let (Ok(t), Ok(n)) = (t, n) else { return fail(ErrorCode::Internal, "the roster is too large") };
     warm_up(&client, &keys).await?;
-    let methods = (limit::METHOD, arithmetic::METHOD);
-    context.out.note(&format!("measuring the limits ({}, {}; {t} of {n}, {} cores)", methods.0, methods.1, cores()));
-    let limit = measured(move || limit::per_second(t, n).map_err(|error| error.to_string())).await?;
-    let arithmetic = measured(move || arithmetic::per_second(t, n).map_err(|error| error.to_string())).await?;
+    let limits = if key.suite() == KeySuite::Ed25519 { Some(ed25519_limits(context, t, n).await?) } else { None };
     context.out.note(&format!("signing with {} clients for {} s", args.clients, args.seconds));
     let (tally, seconds) = load(&client, &keys, &args).await?;
     let signatures = signatures_in(&tally, &args);
@@ -118,8 +110,9 @@ pub(crate) async fn run(context: &Context, args: Sign) -> Done {
         histogram: times.histogram(),
         errors: tally.errors.values().sum(),
         error_codes: tally.errors,
-        limit: Limit::new(limit::METHOD, limit, rate),
-        arithmetic: Limit::new(arithmetic::METHOD, arithmetic, rate),
+        limit: limits.map(|(limit, _)| Limit::new(limit::METHOD, limit, rate)),
+        arithmetic: limits.map(|(_, arithmetic)| Limit::new(arithmetic::METHOD, arithmetic, rate)),
+        suite: key.suite().name(),
         key: name.to_string(),
         keys: keys.len(),
         clients: args.clients,
@@ -133,6 +126,14 @@ pub(crate) async fn run(context: &Context, args: Sign) -> Done {
         release: env!("CARGO_PKG_VERSION"),
     };
     print(context, &report)
+}
+
+/// Signatures a second without a cluster: with the frost crate, and with the fastest arithmetic.
+async fn ed25519_limits(context: &Context, t: u16, n: u16) -> Done<(f64, f64)> {
+    let methods = (limit::METHOD, arithmetic::METHOD);
+    context.out.note(&format!("measuring the limits ({}, {}; {t} of {n}, {} cores)", methods.0, methods.1, cores()));
+    let limit = measured(move || limit::per_second(t, n).map_err(|error| error.to_string())).await?;
+    Ok((limit, measured(move || arithmetic::per_second(t, n).map_err(|error| error.to_string())).await?))
 }
 
 pub(super) async fn measured(limit: impl FnOnce() -> Result<f64, String> + Send + 'static) -> Done<f64> {
@@ -185,15 +186,7 @@ fn signatures_in(tally: &Tally, args: &Sign) -> u64 {
 
 async fn keys_of(client: &Client, args: &Sign) -> Done<Vec<Name>> {
     match &args.prefix {
-        Some(prefix) => {
-            existing(
-                client,
-                prefix,
-                |key| key.suite() == KeySuite::Ed25519 && !key.purpose().protects_data(),
-                usize::MAX,
-            )
-            .await
-        }
+        Some(prefix) => existing(client, prefix, |key| !key.purpose().protects_data(), usize::MAX).await,
         None => Ok(args.key.iter().chain(&args.also).cloned().collect()),
     }
 }
@@ -203,7 +196,7 @@ pub(super) async fn warm_up(client: &Client, keys: &[Name]) -> Done {
     let nodes = client.trust().membership().members.len();
     let sign = |key| async move {
         for node in 0..nodes {
-            client.starting_at(node).sign(key, &random_message()).await?;
+            client.starting_at(node).sign_any(key, vec![random_message()]).await?;
         }
         Ok::<(), symbolon_client::Error>(())
     };
@@ -284,7 +277,7 @@ async fn one_client(client: Client, keys: Arc<Keys>, messages: u32, schedule: Ar
         && let Some(key) = keys.next()
     {
         let batch = (0..messages).map(|_| random_message()).collect();
-        tally.note_and_back_off(asked, client.sign_batch(key, batch).await).await;
+        tally.note_and_back_off(asked, client.sign_any(key, batch).await).await;
     }
     tally
 }
@@ -303,7 +296,7 @@ fn print(context: &Context, report: &Report) -> Done {
     let Report { signatures_per_second, p50_ms, p99_ms, max_ms, errors, .. } = report;
     out.line(&format!("{signatures_per_second:.0} signatures per second with {} clients", report.clients))?;
     out.line(&format!("p50 {p50_ms:.2} ms, p99 {p99_ms:.2} ms, max {max_ms:.2} ms, {errors} errors"))?;
-    for limit in [&report.limit, &report.arithmetic] {
+    for limit in report.limit.iter().chain(&report.arithmetic) {
         out.line(&limit.line(report.threshold, report.holders.len()))?;
     }
     for (code, count) in &report.error_codes {

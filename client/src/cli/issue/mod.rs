@@ -14,7 +14,7 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use symbolon_client::{Client, Error, Name, Signed, VerifyingKey, now_ms};
+use symbolon_client::{Client, Error, Name, Signed, VerifiedKey, VerifyingKey, now_ms};
 use symbolon_files::is_stdio;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{Digest, KeyVersion};
@@ -56,6 +56,7 @@ struct Issuer<'a> {
     context: &'a Context,
     args: &'a Common,
     client: Client,
+    key: VerifiedKey,
     version: KeyVersion,
     public_key: VerifyingKey,
     rule: ContentRule,
@@ -88,7 +89,20 @@ impl<'a> Issuer<'a> {
         };
         let (version, public_key, rule) =
             (current.core.version, current.public_key.clone(), key.view.policy.content.clone());
-        Ok(Self { context, args, client, version, public_key, rule, now_s: now_ms() / 1000, out, payload_out })
+        Ok(Self { context, args, client, key, version, public_key, rule, now_s: now_ms() / 1000, out, payload_out })
+    }
+
+    /// Switches to the newest version whose public key is wanted, if that is an earlier one.
+    fn with_version(mut self, is_wanted: impl Fn(&VerifyingKey) -> bool) -> Self {
+        let mut versions =
+            self.key.view.versions.iter().rev().map(|version| version.number).filter(|number| *number <= self.version);
+        let found = versions
+            .find_map(|number| Some((number, self.key.verifying_key(number).filter(|key| is_wanted(key))?.clone())));
+        if let Some((version, public_key)) = found.filter(|(version, _)| *version != self.version) {
+            (self.client, self.version, self.public_key) =
+                (self.client.with_signing_version(version), version, public_key);
+        }
+        self
     }
 
     /// The `kid` of this version in `key export-public --format jwks`.

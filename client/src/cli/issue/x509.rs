@@ -114,7 +114,9 @@ async fn root(context: &Context, args: Root) -> Done {
     let subject = Subject { name: args.subject, key: key_info(&issuer.public_key)?, alternative_names: Vec::new() };
     let constraints = BasicConstraints { ca: true, path_len_constraint: args.path_length };
     let expiry_s = issuer.expiry_s(args.valid_for, ROOT_VALIDITY)?;
-    certify(&issuer, Profile { subject, parent: None, constraints, usages: &[], crl_url: None }, expiry_s, &[]).await
+    certify(&issuer, Profile { subject, parent: None, constraints, usages: &[], crl_url: None }, expiry_s, &[]).await?;
+    crate::cli::keys::earlier::note_missing_rule(context, &issuer.client, &issuer.key).await;
+    Ok(())
 }
 
 async fn issue(context: &Context, args: Issue) -> Done {

@@ -33,7 +33,7 @@ const VALIDITY: Duration = Duration::from_hours(7 * 24);
 pub(crate) struct Args {
     #[command(flatten)]
     common: Common,
-    /// The CA certificate of KEY
+    /// The CA certificate of KEY, or of an earlier version that still signs
     #[arg(long, value_name = "FILE")]
     issuer: PathBuf,
     /// The CA's latest list, whose entries are kept; it may also be --out
@@ -91,6 +91,10 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
     let inputs: Vec<&Path> = args.certificates.iter().chain([&args.issuer]).map(PathBuf::as_path).collect();
     let issuer = Issuer::replacing(context, &args.common, "x509", &inputs).await?;
     let certificates = read_certificates(&args.issuer)?;
+    let issuer = issuer.with_version(|key| {
+        key_info(key)
+            .is_ok_and(|key| certificates.iter().any(|one| *one.tbs_certificate().subject_public_key_info() == key))
+    });
     let authority = own_certificate(&issuer, &args.issuer, &certificates)?;
     let usage = authority.get_extension::<KeyUsage>().map_err(|error| invalid(&args.issuer, error))?;
     if usage.is_some_and(|(_, usage)| !usage.crl_sign()) {

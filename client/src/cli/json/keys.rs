@@ -34,6 +34,8 @@ pub(crate) struct Key {
     min_version: Option<u32>,
     /// Null in a list.
     deletion: Option<Deletion>,
+    /// Null unless earlier versions sign, and in lists.
+    earlier_signing: Option<EarlierSigning>,
     policy: Policy,
     /// Ascending.
     versions: Vec<Version>,
@@ -41,6 +43,21 @@ pub(crate) struct Key {
     scheduled: Vec<ScheduledAction>,
     /// Index of the state that this was read from.
     index: u64,
+}
+
+/// The rule by which earlier versions sign.
+#[derive(Debug, Serialize)]
+pub(crate) struct EarlierSigning {
+    pub(crate) duration_ms: u64,
+    pub(crate) only_crls: bool,
+    pub(crate) versions: Vec<EarlierVersion>,
+}
+
+/// An earlier version that signs.
+#[derive(Debug, Serialize)]
+pub(crate) struct EarlierVersion {
+    pub(crate) version: u32,
+    pub(crate) until: String,
 }
 
 /// A key's deletion rules, and its deletion as a whole.
@@ -123,6 +140,10 @@ impl Key {
         Self { deletion, ..self }
     }
 
+    pub(crate) fn with_earlier_signing(self, earlier_signing: Option<EarlierSigning>) -> Self {
+        Self { earlier_signing, ..self }
+    }
+
     pub(crate) fn new(client: &Client, key: &VerifiedKey, known: Option<&ControlsView>) -> Self {
         let view = &key.view;
         Self {
@@ -136,6 +157,7 @@ impl Key {
             current: view.current.map(|version| version.get()),
             suspended: known.map(|known| known.controls.suspended),
             deletion: None,
+            earlier_signing: None,
             min_version: known.map(|known| known.controls.min_version.get()),
             policy: (&view.policy).into(),
             versions: view.versions.iter().map(|version| Version::new(client, key, version, known)).collect(),

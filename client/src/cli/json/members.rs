@@ -118,3 +118,9 @@ pub(crate) struct Authorities {
     /// The TLS server name to connect with.
     pub(crate) server_name: &'static str,
 }
+
+/// A node whose bans from ECDSA signing were lifted.
+#[derive(Debug, Serialize)]
+pub(crate) struct Unbanned {
+    pub(crate) node: String,
+}

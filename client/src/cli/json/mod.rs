@@ -48,8 +48,11 @@ pub(crate) use doctor::{Doctor, NodeExamined};
 pub(crate) use errors::{ErrorDocument, ErrorRow};
 pub(crate) use events::{Event, EventKinds, EventVerified, Events};
 pub(crate) use issued::{Document, Issued};
-pub(crate) use keys::{Changed, Deletion, Enforcement, Exported, Key, Keys, Made, Planned, Rotations, VersionState};
-pub(crate) use members::{Authorities, MemberChanged, Members};
+pub(crate) use keys::{
+    Changed, Deletion, EarlierSigning, EarlierVersion, Enforcement, Exported, Key, Keys, Made, Planned, Rotations,
+    VersionState,
+};
+pub(crate) use members::{Authorities, MemberChanged, Members, Unbanned};
 pub(crate) use payload::Payload;
 pub(crate) use policies::{
     AccessChanged, BuiltInPolicy, Decided, Expectations, Groups, Missed, Policies, Policy, WhoMay,

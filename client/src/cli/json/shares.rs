@@ -94,6 +94,8 @@ pub(crate) struct KeptBy {
     /// Earlier versions are refused; null for a signing key.
     pub(crate) min_version: Option<u32>,
     pub(crate) deletion: Option<super::Deletion>,
+    /// Null unless earlier versions sign.
+    pub(crate) earlier_signing: Option<super::EarlierSigning>,
     /// Null when nothing was changed.
     pub(crate) request_id: Option<String>,
     #[serde(flatten)]

@@ -142,6 +142,9 @@ pub(super) async fn create(
             ),
         });
     }
+    if created.key.view.policy.rotate_every_ms.is_some() {
+        super::earlier::warn_of_automatic_rotation(context, &client, &created.key).await;
+    }
     if let Some(notice) = suite.spec().preview {
         context.out.note(notice);
     }
@@ -167,6 +170,7 @@ pub(super) async fn rotate(context: &Context, args: Rotate) -> Done {
     let made = rotation::rotate_key(&client, &name, plan, expires_ms, args.degraded);
     let created = watched(context, &client, &name, made).await?;
     warn_left_behind(context, &key, &created);
+    super::earlier::warn_of_rotated_authority(context, &client, &key).await;
     print_created(context, &client, &created, started)?;
     next_step(&name, key.purpose()).iter().for_each(|advice| context.out.note(advice));
     change::enforced(&context.out, &client, created.enforcement.as_ref())

@@ -5,6 +5,7 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{KeyVersion, RequestId};
 
 use super::deletion::{DeletionOptions, Summary};
+use super::earlier::{self, EarlierOptions};
 use super::rules::{self, PolicyOptions};
 use super::{controls, secrets, warn_if_inexact};
 use crate::cli::context::{Context, DEADLINE};
@@ -29,6 +30,8 @@ pub(crate) struct Policy {
     payload: PayloadOptions,
     #[command(flatten)]
     deletion: DeletionOptions,
+    #[command(flatten)]
+    earlier: EarlierOptions,
 }
 
 #[derive(Debug, clap::Args)]
@@ -51,6 +54,9 @@ pub(super) async fn policy(context: &Context, args: Policy) -> Done {
     if !args.deletion.is_empty() && (is_change || args.min_version.is_some()) {
         return usage("deletion rules cannot be combined with other changes", "run two commands");
     }
+    if !args.earlier.is_empty() && (is_change || args.min_version.is_some() || !args.deletion.is_empty()) {
+        return usage("--earlier-versions-sign cannot be combined with other changes", "run two commands");
+    }
     let client = context.client(change::BARRIER_DEADLINE).await?;
     let key = client.peek_key(&args.key).await?;
     let (purpose, before_ms) = (key.purpose(), key.view.policy.max_staleness_ms);
@@ -72,8 +78,16 @@ pub(super) async fn policy(context: &Context, args: Policy) -> Done {
             Some((changed.request_id, changed.enforcement))
         }
         None if !args.deletion.is_empty() => Some((args.deletion.apply(&client, &args.key).await?.request_id, None)),
+        None if !args.earlier.is_empty() => {
+            let changed = args.earlier.apply(context, &client, &key).await?;
+            Some((changed.request_id, changed.enforcement))
+        }
         None => None,
     };
+    if changed.is_some() && policy.rotate_every_ms.is_some() {
+        earlier::warn_of_automatic_rotation(context, &client, &key).await;
+    }
+    let earlier_signing = earlier::summary(context, &client, &key).await;
     let deletion = Summary::of(context, &client, &key).await;
     let min_version = args.min_version.or(known.map(|known| known.controls.min_version));
     let enforcement = changed.as_ref().and_then(|(_, enforcement)| enforcement.as_ref());
@@ -84,6 +98,7 @@ pub(super) async fn policy(context: &Context, args: Policy) -> Done {
             policy: (&policy).into(),
             min_version: min_version.map(|version| version.get()),
             deletion: deletion.as_ref().map(Summary::json),
+            earlier_signing,
             request_id: changed.as_ref().map(|(request_id, _)| request_id.to_string()),
             enforcement: json::Enforcement::new(&client, enforcement),
         })?;
@@ -92,6 +107,7 @@ pub(super) async fn policy(context: &Context, args: Policy) -> Done {
         context.out.line(&rules::serves(&policy, purpose))?;
         min_version.iter().try_for_each(|version| context.out.line(&format!("minimum version {version}")))?;
         deletion.iter().flat_map(Summary::lines).try_for_each(|line| context.out.line(&line))?;
+        earlier_signing.iter().try_for_each(|rule| context.out.line(&earlier::line(rule)))?;
     }
     if policy.max_staleness_ms < before_ms {
         let old = parse::span(before_ms.into());

@@ -19,17 +19,20 @@ pub(super) async fn show(context: &Context, name: &Name, version: Option<KeyVers
         // What is being made is shown too, with or without a certificate.
         None => client.peek_key(name).await?,
     };
-    let deletion = Summary::of(context, &client, &key).await;
+    let (deletion, earlier) =
+        tokio::join!(Summary::of(context, &client, &key), super::earlier::summary(context, &client, &key));
     if let Some(version) = version {
         key.view.versions.retain(|shown| shown.number == version);
     }
     let (backup, known) = tokio::join!(coverage::of_key(&client, name), controls(context, &client, &key));
     if context.out.is_json() {
-        let document =
-            &json::Key::new(&client, &key, known.as_ref()).with_deletion(deletion.as_ref().map(Summary::json));
+        let document = &json::Key::new(&client, &key, known.as_ref())
+            .with_deletion(deletion.as_ref().map(Summary::json))
+            .with_earlier_signing(earlier);
         return context.out.json(&json::backup::With { document, backup });
     }
     print_key(context, &client, &key, known.as_ref(), deletion.as_ref())?;
+    earlier.iter().try_for_each(|rule| context.out.line(&super::earlier::line(rule)))?;
     backup.iter().flat_map(coverage::key_lines).try_for_each(|line| context.out.line(&line))
 }
 

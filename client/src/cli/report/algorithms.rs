@@ -77,7 +77,7 @@ pub(super) const INFRASTRUCTURE: [(&str, Algorithm); 8] = [
         classical("ECDHE with X25519 or P-256", "key-agree", "Curve25519", Exposure::Retroactive),
     ),
     (
-        "Sessions of ECDSA keys, if there are any",
+        "Sessions of ECDSA keys below state version 3, if there are any",
         Algorithm { exposure: Exposure::Retroactive, ..resistant("Paillier-3072", "pke", 0) },
     ),
     ("The contents of encrypted files, under a key of the cluster", resistant("ChaCha20-Poly1305", "ae", 1)),

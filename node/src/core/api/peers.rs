@@ -147,6 +147,10 @@ impl<P: Platform> PeerRouter<P> {
                 charge(limits::PEER_CALLS)?;
                 Ok(encode(&self.multiparty.deliver(from, message)?))
             }
+            PeerCall::SetUpPair(suite) => {
+                charge(limits::PEER_CALLS)?;
+                Ok(encode(&self.multiparty.set_up_pair(from, suite)?))
+            }
             PeerCall::Capacity => {
                 charge(limits::PEER_CALLS)?;
                 Ok(encode(&CapacityAnswer::Capacity(self.usage.capacity())))

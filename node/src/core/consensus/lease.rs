@@ -11,6 +11,7 @@ use symbolon_protocol::fresh::{
 };
 use symbolon_protocol::id::{NodeId, RequestId};
 use symbolon_protocol::identity::PublicKey;
+use symbolon_protocol::internal::earlier;
 use symbolon_protocol::limits;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::peer::{WorkAnswer, WorkCall};
@@ -403,7 +404,13 @@ impl<P: Platform> LeaseKeeper<P> {
         let (tables, purpose) = (self.cx.tables(), key.id.purpose());
         let versions: Vec<VersionRecord> = match key.current {
             Some(_) if purpose.protects_data() => records::versions(&tables, &key.id)?,
-            Some(current) => Vec::from_iter(read(&tables, &replicated::version(&key.id, current))?),
+            Some(current) => {
+                let earlier = earlier::covered(&tables, &key.id)?;
+                if earlier.iter().any(|version| version.roster.contains(&self.cx.me)) {
+                    self.track_staleness(key);
+                }
+                Vec::from_iter(read(&tables, &replicated::version(&key.id, current))?)
+            }
             None => Vec::new(),
         };
         let is_used = |version: &&VersionRecord| {

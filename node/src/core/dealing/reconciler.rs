@@ -10,6 +10,7 @@ use symbolon_protocol::dealing::reconcile::{self, Heal};
 use symbolon_protocol::entry::Payload;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{KeyId, KeyVersion};
+use symbolon_protocol::internal::earlier;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::schema::replicated;
 use symbolon_protocol::state::owes_witness;
@@ -99,11 +100,9 @@ impl<P: Platform> Reconciler<P> {
             if reconcile::missing_share(&*self.host, &version).is_some() {
                 self.shares.note_need(key, number);
             }
-            let may_open = key.purpose().maintains(version.state) || version.is_pending_deletion(self.cx.now_ms());
-            let opens_data = key.purpose().protects_data() && may_open;
-            if let Some(record) =
-                self.cx.key_record(&key)?.filter(|record| opens_data || record.current == Some(number))
-            {
+            let is_used = earlier::is_maintained(&tables, &key, number, version.state)?
+                || (key.purpose().protects_data() && version.is_pending_deletion(self.cx.now_ms()));
+            if let Some(record) = self.cx.key_record(&key)?.filter(|record| is_used || record.current == Some(number)) {
                 self.lease.track_staleness(&record);
             }
         }

@@ -15,12 +15,14 @@ const OPEN_FILES_PERCENT: u64 = 90;
 impl Vitals {
     /// Every condition that holds, root causes first.
     pub(super) fn problems(&self) -> Vec<Problem> {
-        let own = [lease, lag, open_files, overload, unreadable_shares].into_iter().filter_map(|find| find(self));
+        let own = [lease, lag, open_files, overload, unreadable_shares, worn_shares]
+            .into_iter()
+            .filter_map(|find| find(self));
         let shared = [unconfirmed_time, clock_skew, round_trip::problem, voters, secrets];
         (self.readiness.iter().cloned())
             .chain(own.map(|problem| problem.on(self.me, &self.name)))
             .chain(shared.into_iter().filter_map(|find| find(self)))
-            .chain(self.peers.iter().flat_map(|peer| of_peer(peer, &self.name)))
+            .chain(self.peers.iter().flat_map(|peer| of_peer(peer, self)))
             .chain(self.departed.iter().map(leaked_shares))
             .chain(self.keys.problems(self.now_ms))
             .collect()
@@ -58,6 +60,11 @@ fn unreadable_shares(vitals: &Vitals) -> Option<Problem> {
     Problem::new(Condition::SharesUnreadable, detail).failing_if(true).of_keys(vitals.unreadable.iter().cloned())
 }
 
+fn worn_shares(vitals: &Vitals) -> Option<Problem> {
+    let detail = format!("the share of {} has made most of the ECDSA signatures that it may", vitals.name);
+    Problem::new(Condition::SharesWorn, detail).of_keys(vitals.ecdsa.worn.iter().cloned())
+}
+
 fn unconfirmed_time(vitals: &Vitals) -> Option<Problem> {
     let detail = format!("state time skipped {}, through downtime or a wrong clock", span(vitals.unconfirmed_ms));
     (vitals.unconfirmed_ms > limits::UNCONFIRMED_WARN_MS).then(|| Problem::new(Condition::TimeUnconfirmed, detail))
@@ -84,8 +91,8 @@ fn secrets(vitals: &Vitals) -> Option<Problem> {
     (percent > SECRETS_WARN_PERCENT).then(|| Problem::new(Condition::SecretsQuota, detail))
 }
 
-fn of_peer(peer: &Peer, me: &str) -> Vec<Problem> {
-    let name = &peer.name;
+fn of_peer(peer: &Peer, vitals: &Vitals) -> Vec<Problem> {
+    let (name, me) = (&peer.name, &vitals.name);
     let failure = |condition, detail: String| Problem::new(condition, detail).failing_if(true);
     let all = [
         (!peer.reachable).then(|| failure(Condition::MemberUnreachable, format!("{name} cannot be reached from {me}"))),
@@ -104,6 +111,12 @@ fn of_peer(peer: &Peer, me: &str) -> Vec<Problem> {
         }),
         peer.diverged_at.map(|index| {
             Problem::new(Condition::MemberDiverged, format!("{name} has another history than {me} at index {index}"))
+        }),
+        vitals.ecdsa.banned.contains(&peer.id).then(|| {
+            failure(Condition::MemberBanned, format!("{name} failed a check of ECDSA signing, so {me} has banned it"))
+        }),
+        vitals.ecdsa.unpaired.contains(&peer.id).then(|| {
+            Problem::new(Condition::PairingFails, format!("the set-up for ECDSA between {me} and {name} keeps failing"))
         }),
     ];
     all.into_iter().flatten().map(|problem| problem.on(peer.id, name)).collect()

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use symbolon_protocol::error::Refusal;
 use symbolon_protocol::id::{Digest, KeyId, KeyVersion, Name, NodeId};
 use symbolon_protocol::internal::backup::Exposure;
+use symbolon_protocol::internal::earlier;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::policy::KeyFacts;
 use symbolon_protocol::schema::replicated as schema;
@@ -59,7 +60,7 @@ pub(crate) struct KeySummary {
     pub(crate) facts: KeyFacts,
     /// Whether one of its versions is maintained.
     is_maintained: bool,
-    /// Of that version or, if the key protects data, of all that are maintained.
+    /// Of that version, and of the others that are maintained.
     pub(crate) sharings: Vec<Sharing>,
     /// Scheduled transitions.
     pub(crate) due: Due,
@@ -254,7 +255,8 @@ impl<P: Platform> KeyInventory<P> {
                     shard.keys.push(Arc::clone(unchanged));
                     pace.spend(1).await;
                 } else {
-                    shard.keys.extend(self.summarise(id, custody).or_stop(&self.cx)?.map(Arc::new));
+                    let summary = revisions.read(|| self.summarise(id, custody)).or_stop(&self.cx)?;
+                    shard.keys.extend(summary.map(Arc::new));
                     pace.spend(Pace::SUMMARY).await;
                 }
             }
@@ -287,6 +289,9 @@ impl<P: Platform> KeyInventory<P> {
                 return Ok(None);
             }
             sharings.push(Sharing::of(&record, has_shares(record.state)));
+        }
+        if !purpose.protects_data() && version != KeyVersion::FIRST {
+            sharings.extend(earlier::covered(&self.cx.tables(), &id)?.iter().map(|version| Sharing::of(version, true)));
         }
         let due = Due::of(&key, &record);
         // Expiry takes effect without an entry, so readers compare it with their own time.

@@ -25,6 +25,7 @@ use crate::core::consensus::{Consensus, LeaseKeeper, Members, Peers, Replica};
 use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::holder::Holder;
 use crate::core::holder::blames::Blames;
+use crate::core::holder::multiparty::{EcdsaHealth, MultipartySigner};
 use crate::core::holder::shares::ShareStore;
 use crate::core::lock;
 use crate::core::types::{Platform, Surroundings as _};
@@ -103,6 +104,7 @@ pub(crate) struct Vitals {
     pub(super) lease: Freshness,
     /// The keys whose shares this node cannot unseal.
     pub(super) unreadable: BTreeSet<Name>,
+    pub(super) ecdsa: EcdsaHealth,
     pub(super) keys: KeyHealth,
 }
 
@@ -146,6 +148,7 @@ pub(crate) struct VitalsReader<P: Platform> {
     lease: Arc<LeaseKeeper<P>>,
     blames: Arc<Blames<P::Store>>,
     shares: Arc<ShareStore<P>>,
+    multiparty: Arc<MultipartySigner<P>>,
     inventory: Arc<KeyInventory<P>>,
     capacities: Arc<Capacities<P>>,
     readiness: Arc<Readiness<P>>,
@@ -170,6 +173,7 @@ impl<P: Platform> VitalsReader<P> {
             lease,
             blames,
             shares,
+            multiparty: Arc::clone(&holder.multiparty),
             inventory,
             capacities,
             readiness,
@@ -193,6 +197,7 @@ impl<P: Platform> VitalsReader<P> {
         };
         vitals.keys = KeyHealth::of(&self.cx.tables(), keys, vitals.now_ms).or_stop(&self.cx)?;
         vitals.unreadable = among_them(self.shares.unreadable()?);
+        vitals.ecdsa.worn = among_them(self.multiparty.health().worn);
         for departed in &mut vitals.departed {
             let versions = members::needed_versions(&self.cx.tables(), departed.id, limits::EVENT_KEYS);
             departed.keys = among_them(versions.or_stop(&self.cx)?.into_iter().map(|(key, _)| key).collect());
@@ -236,6 +241,7 @@ impl<P: Platform> VitalsReader<P> {
                 secrets_bytes: secrets::store::size(&tables)?,
                 lease: Freshness { age_ms, staleness_ms, not_fresh },
                 unreadable: BTreeSet::new(),
+                ecdsa: EcdsaHealth { worn: BTreeSet::new(), ..self.multiparty.health() },
                 keys: KeyHealth::default(),
             })
         };
@@ -362,6 +368,7 @@ pub(crate) mod tests {
             secrets_bytes: 0,
             lease: Freshness { age_ms: Some(250), staleness_ms: Some(1_000), not_fresh: None },
             unreadable: BTreeSet::new(),
+            ecdsa: EcdsaHealth::default(),
             keys: KeyHealth { margins: vec![margin("release", 1)], ..KeyHealth::default() },
         }
     }

@@ -72,7 +72,8 @@ impl<P: Platform> Coordination<P> {
                     | ErrorCode::ApprovalNeeded
                     | ErrorCode::PayloadRefused
                     // The request may need a state version that this node has yet to apply.
-                    | ErrorCode::InvalidArgument,
+                    | ErrorCode::InvalidArgument
+                    | ErrorCode::Unsupported,
                 ..
             }) => {
                 let current = match self.cx.client(request)? {
@@ -202,7 +203,7 @@ impl<P: Platform> Coordination<P> {
 
     /// Replaces node numbers with names.
     fn with_names(&self, mut refusal: Refusal) -> Refusal {
-        if refusal.code == ErrorCode::BelowThreshold {
+        if refusal.code == ErrorCode::BelowThreshold && refusal.details.contains_key("needed") {
             for list in ["unreachable", "excluded"] {
                 if let Some(Detail::List(ids)) = refusal.details.get_mut(list) {
                     for id in ids {

@@ -24,6 +24,7 @@ use symbolon_protocol::release::{Gate, ReplayWindow};
 use symbolon_protocol::request::RequestBody;
 use symbolon_protocol::sign::arithmetic::Backend;
 use symbolon_protocol::sign::frost::Frost;
+use symbolon_protocol::table::StoreFault;
 
 use self::blames::Blames;
 use self::coordination::Coordination;
@@ -63,13 +64,13 @@ pub(crate) struct Holder<P: Platform> {
 }
 
 impl<P: Platform> Holder<P> {
-    pub(super) fn new(
+    pub(super) fn open(
         consensus: &Consensus<P>,
         vault: Box<dyn Vault>,
         (log, replays): (UsageLog<P::Store>, ReplayWindow),
         statements: Arc<dyn StatementCheck>,
         backend: Backend,
-    ) -> Self {
+    ) -> Result<Self, StoreFault> {
         let cx = &consensus.cx;
         let (frost, blames) = (Arc::new(Frost::new(cx.me, cx.boot, backend)), Arc::new(Blames::new(cx.store.clone())));
         let usage = UsageRecorder::new(consensus, log);
@@ -90,9 +91,9 @@ impl<P: Platform> Holder<P> {
         let shared = Coordination::new(consensus, usage.clone(), signer.clone());
         let coordinator = SigningCoordinator::new(consensus, signer.clone(), pool.clone(), shared.clone());
         let evaluations = Evaluations::new(consensus, signer.clone(), shared.clone());
-        let multiparty = MultipartySigner::new(consensus, signer.clone());
+        let multiparty = MultipartySigner::open(consensus, signer.clone())?;
         let multiparty_coordinator = MultipartyCoordinator::new(consensus, multiparty.clone(), shared);
-        Self {
+        Ok(Self {
             frost,
             blames,
             usage,
@@ -103,6 +104,6 @@ impl<P: Platform> Holder<P> {
             evaluations,
             multiparty,
             multiparty_coordinator,
-        }
+        })
     }
 }

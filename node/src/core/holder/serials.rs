@@ -95,7 +95,7 @@ pub(crate) struct SerialPool<P: Platform> {
     replica: Arc<Replica<P>>,
     /// Client rates. Holders count too late to keep a client from using up serials.
     rates: Mutex<Meter>,
-    blocks: Mutex<BTreeMap<KeyId, Arc<Block>>>,
+    blocks: Mutex<BTreeMap<(KeyId, KeyVersion), Arc<Block>>>,
 }
 
 impl<P: Platform> SerialPool<P> {
@@ -124,7 +124,7 @@ impl<P: Platform> SerialPool<P> {
     }
 
     async fn allocate(&self, core: &CertificateCore, count: usize) -> Result<Allocation, Refusal> {
-        let block = Arc::clone(lock(&self.blocks).entry(core.key).or_default());
+        let block = Arc::clone(lock(&self.blocks).entry((core.key, core.version)).or_default());
         for _ in 0..BLOCKS {
             let using = Arc::clone(&block.using).read_owned().await;
             if let Some(first) = block.take(core, count) {
@@ -166,7 +166,7 @@ impl<P: Platform> SerialPool<P> {
 
     /// Drops the rest of a block that holders refuse.
     pub(super) fn discard(&self, core: &CertificateCore, claim: &mut Claim) {
-        let block = lock(&self.blocks).get(&core.key).cloned();
+        let block = lock(&self.blocks).get(&(core.key, core.version)).cloned();
         if let Some((refused, block)) = claim.serials.take().zip(block) {
             lock(&block.left).take_if(|left| (left.version, left.epoch) == refused.of);
         }

@@ -13,13 +13,12 @@ use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::generate::ShareSecret;
 use symbolon_protocol::id::{Digest, Epoch, KeyId, KeyVersion, Name};
 use symbolon_protocol::identity::tagged_hash;
-use symbolon_protocol::internal::Preparation;
+use symbolon_protocol::internal::earlier;
 use symbolon_protocol::limits;
 use symbolon_protocol::schema::private;
 use symbolon_protocol::sign::frost::Frost;
 use symbolon_protocol::table::StoreFault;
 use symbolon_protocol::wire::{Bytes, decode, encode};
-use tokio::sync::Notify;
 use zeroize::Zeroizing;
 
 use super::multiparty::PAILLIER_SLOT;
@@ -90,7 +89,9 @@ pub fn check_shares<S: Store>(
 /// an old slot file. No share may be being staged, since its slot precedes its record.
 pub(crate) async fn erase_lone_slots<S: Store>(store: &S, vault: &dyn Vault) -> Result<(), String> {
     let mut lone: BTreeSet<[u8; 32]> = vault.records().into_iter().collect();
-    lone.remove(&PAILLIER_SLOT);
+    if store.get(Column::Private, &private::paillier()).map_err(|e| e.to_string())?.is_some() {
+        lone.remove(&PAILLIER_SLOT);
+    }
     let mut after = Vec::new();
     loop {
         let page = store.scan(Column::Private, private::SHARES, &after, 256).map_err(|e| e.to_string())?;
@@ -120,30 +121,17 @@ pub(crate) struct ShareStore<P: Platform> {
     healing: Mutex<Healing>,
     /// The versions whose share has failed to unseal.
     failed: Mutex<BTreeSet<(KeyId, KeyVersion)>>,
-    /// Notified when an ECDSA share is stored or used, for which this node needs Paillier primes.
-    pub(super) primes_needed: Notify,
 }
 
 impl<P: Platform> ShareStore<P> {
     pub(super) fn new(consensus: &Consensus<P>, vault: Box<dyn Vault>, frost: Arc<Frost>) -> Arc<Self> {
         let Consensus { cx, members, .. } = consensus.clone();
-        Arc::new(Self {
-            cx,
-            members,
-            vault,
-            frost,
-            healing: Mutex::default(),
-            failed: Mutex::default(),
-            primes_needed: Notify::new(),
-        })
+        Arc::new(Self { cx, members, vault, frost, healing: Mutex::default(), failed: Mutex::default() })
     }
 
     /// Seals and durably stores a share. Returns it as read back from the store.
     pub(crate) async fn stage(&self, core: &CertificateCore, secret: &ShareSecret) -> Result<ShareSecret, Refusal> {
         self.write(ShareId::of(core), core.digest(), secret).await?;
-        if core.key.suite().spec().preparation == Preparation::Paillier {
-            self.primes_needed.notify_one();
-        }
         Ok(ShareSecret::new(&*self.read(core)?))
     }
 
@@ -192,7 +180,9 @@ impl<P: Platform> ShareStore<P> {
         let (failed, mut names) = (std::mem::take(&mut *lock(&self.failed)), BTreeSet::new());
         for (key, version) in failed {
             let record = self.cx.version_record(&key, version).or_stop(&self.cx)?;
-            let record = record.filter(|record| key.purpose().maintains(record.state));
+            let is_maintained =
+                |state| earlier::is_maintained(&self.cx.tables(), &key, version, state).or_stop(&self.cx);
+            let record = record.filter(|record| is_maintained(record.state).unwrap_or(false));
             let core =
                 record.as_ref().and_then(|record| record.core()).filter(|core| core.holders.contains(&self.cx.me));
             // Another failure notes the share again.
@@ -225,7 +215,7 @@ impl<P: Platform> ShareStore<P> {
     }
 
     async fn finish_erasure(&self, intent: &[u8], record: &[u8], id: [u8; 32]) -> Result<(), Refusal> {
-        let key = ShareId::from_record_key(record)?.key;
+        let ShareId { key, version, epoch } = ShareId::from_record_key(record)?;
         // In this order, so that no worker thread unseals the share again in between.
         let erased = self.vault.erase(id);
         self.frost.unload(Some(&key));
@@ -239,6 +229,9 @@ impl<P: Platform> ShareStore<P> {
         })?;
         let mut batch = Batch::default();
         batch.remove(Column::Private, record.to_vec());
+        if key.suite().is_ecdsa() {
+            batch.remove(Column::Private, private::share_uses(&key, version, epoch));
+        }
         batch.remove(Column::Private, intent.to_vec());
         self.cx.store.write(batch).or_stop(&self.cx)?;
         self.cx.store.sync().await.or_stop(&self.cx)

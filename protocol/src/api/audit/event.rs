@@ -184,6 +184,7 @@ pub fn data_detail(command: &Command, attributes: &BTreeMap<String, String>) -> 
             | Command::Grant(_)
             | Command::Catalog(_)
             | Command::Deletion(_)
+            | Command::Signing(_)
     ) {
         return None;
     }

@@ -146,6 +146,11 @@ impl SavedState {
             if let Some((number, version)) =
                 self.staged.remove(&id).filter(|(number, _)| dealt.contains(&(id, *number)))
             {
+                let earlier = self.supplement.keys.get_mut(&id).map(|extras| &mut extras.earlier);
+                if let Some(earlier) = earlier.filter(|earlier| earlier.rule.is_some()) {
+                    let active = key.versions.iter().filter(|(_, before)| before.state == KeyState::Active);
+                    earlier.rotated_ms.extend(active.map(|(number, _)| (*number, self.origin.time_ms)));
+                }
                 let before = key.versions.values_mut();
                 let before = before.filter(|before| matches!(before.state, KeyState::Active | KeyState::Suspended));
                 before.for_each(|before| before.state = KeyState::Rotated);

@@ -6,7 +6,9 @@ use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Digest, KeyId, Name, NodeId};
 use crate::base::identity::{PublicKey, tagged_hash};
 use crate::base::limits;
+use crate::format::v1::certificate::CertificateCore;
 use crate::model::roster::RosterPlan;
+use crate::model::suite::KeySuite;
 
 /// A participant in a key ceremony.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -86,4 +88,13 @@ impl KeyCeremony {
 #[must_use]
 pub fn check_value(public_key: &[u8; 32], ceremony: &KeyId) -> Digest {
     tagged_hash("symbolon/key-check/v1", &[public_key.as_slice(), ceremony.as_bytes()].concat())
+}
+
+/// The [`check_value`] of a key of any suite. It covers the whole public key, with the ML-DSA keys of a hybrid one.
+#[must_use]
+pub fn check_value_of(core: &CertificateCore) -> Digest {
+    match core.verifying_key().filter(|key| key.suite() != KeySuite::Ed25519) {
+        Some(key) => tagged_hash("symbolon/suite-key-check/v1", &[key.as_bytes(), core.key.as_bytes()].concat()),
+        None => check_value(&core.public_key, &core.key),
+    }
 }

@@ -49,8 +49,10 @@ pub(super) fn check_body(body: &RequestBody<impl AsCommand>, is_in_log: bool) ->
         let message = format!("a request has at most {} messages", limits::MESSAGES_PER_REQUEST);
         return Err(Refusal::new(ErrorCode::TooLarge, message));
     }
-    if is_sign && body.version != VersionSelector::Active {
-        return Err(Refusal::new(ErrorCode::Unsupported, "only the active version signs; leave the version out"));
+    let may_name_version = body.key.is_some() && body.purpose != Purpose::Checkpoint;
+    let names_version = may_name_version && matches!(body.version, VersionSelector::Number(_));
+    if is_sign && body.version != VersionSelector::Active && !names_version {
+        return Err(Refusal::new(ErrorCode::Unsupported, "one version signs: the active one, or one that is named"));
     }
     if command.names_key() != body.key.is_some() {
         let verb = if command.names_key() { "needs" } else { "takes no" };

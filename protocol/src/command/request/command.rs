@@ -7,7 +7,7 @@ use super::properties::{About, Effect, Properties};
 use super::{
     Action, BackupCommand, CatalogCommand, ClientCommand, DeletionCommand, Description, EvaluateCommand, GrantCommand,
     KeyCommand, LoginCommand, MountCommand, Path, RestoreCommand, SecretCommand, ServiceCommand, SessionCommand,
-    SettingsCommand, TenantCommand,
+    SettingsCommand, SigningCommand, TenantCommand,
 };
 use crate::base::error::Refusal;
 use crate::base::id::{Digest, KeyId};
@@ -59,6 +59,8 @@ pub enum Command {
     Mount(MountCommand),
     /// The identities and roles of registered clients.
     Client(ClientCommand),
+    /// Earlier versions that sign, and bans from ECDSA sessions.
+    Signing(SigningCommand),
 }
 
 /// Classifies, validates and describes the commands of one area. `state::handler::Handler` executes them.
@@ -126,6 +128,7 @@ areas! {
     135 => Session,
     136 => Mount,
     137 => Client,
+    138 => Signing,
 }
 
 impl Command {
@@ -232,7 +235,8 @@ from_areas!(
     Login(LoginCommand),
     Session(SessionCommand),
     Mount(MountCommand),
-    Client(ClientCommand)
+    Client(ClientCommand),
+    Signing(SigningCommand)
 );
 
 mod sealed {

@@ -163,8 +163,15 @@ impl Area for KeyCommand {
         }
         let Some((kind, action)) = self.wrapped() else { return Ok(()) };
         match action {
+            Action::CreateKey { ceremony: Some(_), policy, .. }
+                if matches!(self, Self::CreateWithSuite { .. }) && kind != KeyKind::ED25519 =>
+            {
+                // State version 2 refuses every such request with this code, and the history records it.
+                let checked = policy.check_for(kind).and_then(|()| action.check());
+                checked.map_err(|refusal| Refusal { code: ErrorCode::InvalidArgument, ..refusal })
+            }
             Action::CreateKey { ceremony: Some(_), .. } => {
-                invalid("only signing keys are created in a ceremony, with suite ed25519 and without deletion rules")
+                invalid("only signing keys are created in a ceremony, and without deletion rules")
             }
             Action::CreateKey { policy, .. } if let Self::CreateWithRules { suite, rules, .. } = self => {
                 if kind.suite() != *suite {

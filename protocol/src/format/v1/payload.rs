@@ -12,6 +12,7 @@ use super::certificate::CertificateCore;
 use crate::base::error::Refusal;
 use crate::base::id::Name;
 use crate::base::wire::Bytes;
+use crate::model::payload::RevocationLists;
 use crate::model::payload::SigningKey;
 pub use crate::model::payload::{
     CertificateKind, Checkpoint, DIGEST, Dsse, IpNetwork, Jws, Pattern, Patterns, PayloadRule, RAW, SshCertificate,
@@ -69,6 +70,22 @@ impl ContentRule {
         Self::Dsse(Dsse { payload_types: Patterns::new(), predicate_types: Patterns::new() })
     }
 
+    /// The rule in a permit of an earlier version that signs only revocation lists, if this rule allows those: an X.509
+    /// rule without names, which no key can have either.
+    pub(crate) fn only_crls(&self) -> Option<Self> {
+        let max_validity_ms = match self.decoded() {
+            PayloadRule::Raw => u64::MAX,
+            PayloadRule::X509(rule) if rule.allows(X509::CRL) => rule.max_validity_ms,
+            _ => return None,
+        };
+        Some(Self::X509(X509 {
+            subjects: Patterns::new(),
+            dns_names: Patterns::new(),
+            authority: true,
+            max_validity_ms,
+        }))
+    }
+
     /// The rule that a key with this stored rule has.
     #[must_use]
     pub fn decoded(&self) -> PayloadRule<'_> {
@@ -115,7 +132,13 @@ impl ContentRule {
     /// # Errors
     /// `payload_refused`, with the reason for the first message that is refused.
     pub fn admit(&self, key: &CertificateCore, now_ms: u64, messages: &[Bytes]) -> Result<(), Refusal> {
-        let rule = if *self == Self::migration() { PayloadRule::Migration } else { self.decoded() };
+        let rule = match self.decoded() {
+            _ if *self == Self::migration() => PayloadRule::Migration,
+            PayloadRule::X509(rule) if rule.subjects.is_empty() && rule.dns_names.is_empty() => {
+                PayloadRule::RevocationLists(&RevocationLists { max_validity_ms: rule.max_validity_ms })
+            }
+            rule => rule,
+        };
         rule.admit(key, now_ms, messages)
     }
 }

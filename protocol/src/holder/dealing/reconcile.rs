@@ -19,6 +19,7 @@ use crate::format::v1::genesis::MemberRole;
 use crate::model::lifecycle::KeyState;
 use crate::sharing::generate::activated_vote;
 use crate::state::cluster::members;
+use crate::state::keys::earlier;
 use crate::state::records::{self, ShareSet, Trigger, VersionRecord};
 use crate::state::{OwedErasure, owed_erasures, owes_witness};
 
@@ -128,15 +129,15 @@ pub(super) fn is_abandoned(state: &impl Tables, me: NodeId, share: ShareId) -> R
 /// The epoch of which this node lacks a usable share, although it is awaited, or in the roster of a version that is
 /// maintained.
 pub fn missing_share(host: &impl Host, record: &VersionRecord) -> Option<Epoch> {
-    let purpose = record.core()?.key.purpose();
+    let key = record.core()?.key;
     let state = match record.state {
         KeyState::Destroying => record.upkeep_state(&records::cluster(&host.state()).ok()?),
         state => state,
     };
     // Without a spare holder, a version that only verifies could not be moved off a lost node.
-    let is_awaited = record.awaits(host.me()) && purpose.redistributes(state);
-    let core =
-        record.core().filter(|core| is_awaited || (purpose.maintains(state) && core.roster.contains(&host.me())))?;
+    let is_awaited = record.awaits(host.me()) && key.purpose().redistributes(state);
+    let is_maintained = earlier::is_maintained(&host.state(), &key, record.number, state).ok()?;
+    let core = record.core().filter(|core| is_awaited || (is_maintained && core.roster.contains(&host.me())))?;
     (!core.holders.contains(&host.me()) || host.share(core).is_err()).then_some(core.epoch)
 }
 

@@ -13,10 +13,11 @@ use crate::crypto::merkle::Leaf;
 use crate::format::schema::replicated as schema;
 use crate::format::v1::outcome::Outcome;
 use crate::model::electorate::{self, Electorate, Enforced};
-use crate::model::lifecycle::{Event, Verdict, decide};
+use crate::model::lifecycle::{Event, KeyState, Verdict, decide};
 use crate::state::audit::history;
 use crate::state::cluster::links::LinkRecord;
 use crate::state::keys::controls::Controls;
+use crate::state::keys::earlier;
 use crate::state::records::{self, ClientRecord, KeyRecord, VersionRecord};
 
 /// The level at which a withdrawal is enforced, with the evidence.
@@ -167,7 +168,10 @@ fn is_still_withdrawn(tables: &impl Tables, action: Option<&Action>, outcome: &O
                     return Ok(false);
                 }
             }
-            Ok(true)
+            let is_back = |record: &VersionRecord| {
+                record.state == KeyState::Rotated && versions.iter().any(|(number, _)| *number == record.number)
+            };
+            Ok(!earlier::covered(tables, key)?.iter().any(is_back))
         }
         Outcome::ClientChanged { name } => {
             let client: Option<ClientRecord> = read(tables, &schema::client(name))?;

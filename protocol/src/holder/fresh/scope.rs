@@ -13,6 +13,7 @@ use crate::format::schema::replicated as schema;
 use crate::format::v1::outcome::Outcome;
 use crate::model::lifecycle::KeyState;
 use crate::state::cluster::members::departed;
+use crate::state::keys::earlier;
 use crate::state::records::{self, KeyRecord, VersionRecord};
 
 /// Holders, each with the largest staleness bound that it may be using, in milliseconds.
@@ -32,6 +33,10 @@ pub fn holders_of_change(
     match outcome {
         // Its controls and limits apply to every version.
         Outcome::KeyChanged { key, .. } | Outcome::PolicyChanged { key } if key.purpose().protects_data() => {
+            holders_of_versions(tables, key, |_| true, known)
+        }
+        // Earlier versions that sign depend on the current one, and on the key's rules.
+        Outcome::KeyChanged { key, .. } | Outcome::PolicyChanged { key } if earlier::had_rule(tables, key)? => {
             holders_of_versions(tables, key, |_| true, known)
         }
         Outcome::KeyChanged { key, versions } => {

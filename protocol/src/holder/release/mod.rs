@@ -14,6 +14,7 @@ mod limits;
 mod parties;
 mod permissions;
 mod replay;
+mod sessions;
 
 use std::sync::{Arc, Mutex};
 
@@ -23,6 +24,7 @@ use self::permissions::Permissions;
 pub use self::permissions::{Revisions, Touched};
 pub use self::replay::ReplayWindow;
 use self::replay::Use;
+use self::sessions::SessionCounts;
 use super::contribute::Permit;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{NodeId, SigningSession};
@@ -32,10 +34,10 @@ use crate::command::request::{SignedRequest, VerifiedRequest};
 use crate::command::usage::Decision;
 use crate::state::access::evaluation;
 use crate::state::access::signing::{Clocks, Standing};
-use crate::state::sessions;
+use crate::state::sessions::requester;
 
-/// What a holder remembers between requests in order to decide on them: permissions, granted request ids and usage
-/// meters.
+/// What a holder remembers between requests in order to decide on them: permissions, granted request ids, their
+/// sessions, and usage meters.
 ///
 /// It holds no lock while a scheme computes. Copies of one request that run on several threads at once may each count
 /// against the rate.
@@ -43,6 +45,7 @@ pub struct Gate {
     me: NodeId,
     permissions: Permissions,
     replays: Mutex<ReplayWindow>,
+    sessions: Mutex<SessionCounts>,
     limits: Limits,
 }
 
@@ -61,7 +64,7 @@ impl Gate {
     #[must_use]
     pub fn new(me: NodeId, applied: Option<u64>, revisions: Arc<Revisions>, replays: ReplayWindow) -> Self {
         let (permissions, limits) = (Permissions::new(revisions), Limits::after(applied));
-        Self { me, permissions, replays: Mutex::new(replays), limits }
+        Self { me, permissions, replays: Mutex::new(replays), sessions: Mutex::default(), limits }
     }
 
     /// Looks up the authorisation context for the client and key of a request.
@@ -150,6 +153,13 @@ impl Gate {
         inspected.or_else(|refusal| log_refusal(host, caller, request, &refusal).and(Err(refusal)))
     }
 
+    /// Counts a session against what its request allows its coordinator.
+    pub(crate) fn count_session(&self, context: &Context<'_, impl UseRequest>) -> Result<(), Refusal> {
+        let (request, clocks) = (context.caller.request.verified(), self.clocks(context.host)?);
+        let past_ms = clocks.now_ms.min(clocks.state_ms);
+        lock(&self.sessions).count((request.digest(), request.body().expires_ms), context.caller.coordinator, past_ms)
+    }
+
     /// Begins the round in which a contribution leaves.
     ///
     /// # Errors
@@ -172,7 +182,11 @@ impl Gate {
             Validated::New(job) => job,
         };
         let (request, session) = S::subject(&job);
-        self.limits.count(&context, session, || lock(&self.replays).is_repeat(used)).map_err(refuse)?;
+        let is_repeat = lock(&self.replays).is_repeat(used);
+        if is_repeat && !S::IS_COUNTED_EARLIER {
+            self.count_session(&context).map_err(refuse)?;
+        }
+        self.limits.count(&context, session, || is_repeat).map_err(refuse)?;
         let nonces = scheme.take_nonces(&context, &job).map_err(refuse)?;
         self.record(&context, request, used)?;
         let ticket = Ticket::default();
@@ -215,7 +229,7 @@ pub fn log_refusal(
     refusal: &Refusal,
 ) -> Result<(), Refusal> {
     let identity = &caller.request.verified().body().client;
-    let client = || sessions::requester(&host.tables(), identity, host.now_ms()).map_err(|e| host.fail(&e));
+    let client = || requester(&host.tables(), identity, host.now_ms()).map_err(|e| host.fail(&e));
     if refusal.code == ErrorCode::RequestExpired || client()?.is_none() {
         return Ok(());
     }

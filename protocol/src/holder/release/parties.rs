@@ -200,6 +200,8 @@ pub trait Scheme: Sized {
     type Nonces;
     /// The contribution.
     type Reply;
+    /// Whether its session was counted against the request when it was authorised.
+    const IS_COUNTED_EARLIER: bool = false;
 
     /// The signed request, if it arrives with this input and not in an earlier round. Only then is a refused input
     /// logged.

@@ -234,6 +234,7 @@ impl Touched {
             schema::VERSIONS,
             schema::CONSENTS,
             schema::KEY_CONTROLS,
+            schema::EARLIER_SIGNING,
             // A node's summary of keys uses these counters too.
             schema::INCLUSIONS,
             schema::EXCLUSIONS,

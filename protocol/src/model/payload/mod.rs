@@ -25,6 +25,7 @@ pub use self::ssh_certificate::{CertificateKind, SshCertificate};
 pub use self::ssh_userauth::SshUserauth;
 pub use self::sshsig::Sshsig;
 pub use self::tls::TLS13_SERVER;
+pub(crate) use self::x509::RevocationLists;
 pub use self::x509::{IpNetwork, X509};
 use super::suite::KeySuite;
 use super::suite::migration::Statement;
@@ -68,6 +69,8 @@ pub enum PayloadRule<'a> {
     /// A statement that names the key's successor. No key has this rule: it applies to one request of a client who may
     /// rotate the key.
     Migration,
+    /// X.509 revocation lists alone. No key has this rule: it applies to an earlier version.
+    RevocationLists(&'a RevocationLists),
 }
 
 /// The constraints of one type.
@@ -94,6 +97,7 @@ impl<'a> PayloadRule<'a> {
             Self::Checkpoint(rule) => Some(rule),
             Self::Tls13Server => Some(&tls::Tls13Server),
             Self::Migration => Some(&migration::Migration),
+            Self::RevocationLists(rule) => Some(rule),
         }
     }
 

@@ -131,11 +131,7 @@ impl X509 {
                 "it is a revocation list, which takes --allow-crl or --authority in the key's rule",
             ));
         }
-        let list: TbsCertList = read(payload, "the revocation list")?;
-        check_algorithm(signer, &list.signature)?;
-        let until = list.next_update.ok_or("it has no nextUpdate, so it would never expire")?;
-        let [from_s, until_s] = [list.this_update, until].map(|time| time.to_unix_duration().as_secs());
-        signer.check_validity(self.max_validity_ms, Some(from_s), until_s)
+        RevocationLists { max_validity_ms: self.max_validity_ms }.admit(signer, payload)
     }
 
     /// The names in a request are not constrained: they are the key owner's, and the issuing CA checks them.
@@ -236,6 +232,28 @@ fn check_form(signer: &Signer<'_>, certificate: &TbsCertificate) -> Checked {
         read::<Any>(extension.extn_value.as_bytes(), "an extension")?;
     }
     Ok(())
+}
+
+/// Constraints of revocation lists.
+#[derive(Debug, PartialEq, Eq)]
+pub struct RevocationLists {
+    pub(crate) max_validity_ms: u64,
+}
+
+impl Typed for RevocationLists {
+    fn name(&self) -> &'static str {
+        "revocation lists"
+    }
+    fn check(&self) -> Checked {
+        require_max_validity(self.max_validity_ms)
+    }
+    fn admit(&self, signer: &Signer<'_>, payload: &[u8]) -> Checked {
+        let list: TbsCertList = read(payload, "the revocation list")?;
+        check_algorithm(signer, &list.signature)?;
+        let until = list.next_update.ok_or("it has no nextUpdate, so it would never expire")?;
+        let [from_s, until_s] = [list.this_update, until].map(|time| time.to_unix_duration().as_secs());
+        signer.check_validity(self.max_validity_ms, Some(from_s), until_s)
+    }
 }
 
 impl Typed for X509 {

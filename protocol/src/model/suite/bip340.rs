@@ -3,7 +3,7 @@
 use k256::schnorr;
 
 use super::VerifyingKey;
-use super::spec::{Algorithm, GroupId, Multiparty, Preparation, Protocol, SuiteSpec, Timeouts, Verifier};
+use super::spec::{Algorithm, GroupId, Multiparty, Protocol, SuiteSpec, Verifier};
 use crate::base::limits;
 
 pub(super) static SPEC: SuiteSpec = SuiteSpec {
@@ -11,8 +11,6 @@ pub(super) static SPEC: SuiteSpec = SuiteSpec {
     algorithm: Algorithm::Bip340,
     group: GroupId::Secp256k1,
     protocol: Protocol::Multiparty(Multiparty::FrostBip340),
-    preparation: Preparation::None,
-    timeouts: Timeouts::FAST,
     messages_per_request: limits::MESSAGES_PER_REQUEST,
     signs_digests: false,
     has_holder_keys: false,

@@ -1,25 +1,18 @@
 //! ECDSA with SHA-256, on P-256 and secp256k1. A public key is a compressed point of 33 bytes. A signature is r and s,
 //! 32 bytes each.
 
-use std::time::Duration;
-
 use k256::ecdsa::signature::hazmat::PrehashVerifier as _;
 use sha2::{Digest as _, Sha256};
 use x509_cert::spki::ObjectIdentifier as Oid;
 
 use super::VerifyingKey;
-use super::spec::{
-    Algorithm, ClientTimeouts, EcdsaCurve, GroupId, Multiparty, Preparation, Protocol, SshNames, SuiteSpec, Timeouts,
-    Verifier, X509Names,
-};
+use super::spec::{Algorithm, EcdsaCurve, GroupId, Multiparty, Protocol, SshNames, SuiteSpec, Verifier, X509Names};
 
 pub(super) static P256: SuiteSpec = SuiteSpec {
     name: "ecdsa-p256",
     algorithm: Algorithm::Ecdsa(EcdsaCurve::P256),
     group: GroupId::P256,
-    protocol: Protocol::Multiparty(Multiparty::Cggmp24(EcdsaCurve::P256)),
-    preparation: Preparation::Paillier,
-    timeouts: TIMEOUTS,
+    protocol: Protocol::Multiparty(Multiparty::Dkls23(EcdsaCurve::P256)),
     messages_per_request: 1,
     signs_digests: true,
     has_holder_keys: false,
@@ -36,9 +29,7 @@ pub(super) static SECP256K1: SuiteSpec = SuiteSpec {
     name: "ecdsa-secp256k1",
     algorithm: Algorithm::Ecdsa(EcdsaCurve::Secp256k1),
     group: GroupId::Secp256k1,
-    protocol: Protocol::Multiparty(Multiparty::Cggmp24(EcdsaCurve::Secp256k1)),
-    preparation: Preparation::Paillier,
-    timeouts: TIMEOUTS,
+    protocol: Protocol::Multiparty(Multiparty::Dkls23(EcdsaCurve::Secp256k1)),
     messages_per_request: 1,
     signs_digests: true,
     has_holder_keys: false,
@@ -51,14 +42,7 @@ pub(super) static SECP256K1: SuiteSpec = SuiteSpec {
     verifier: &OnSecp256k1,
 };
 
-const PREVIEW: &str = "ECDSA is a preview: a signature takes seconds, and the holders' first one takes minutes";
-
-/// The work of CGGMP24 grows with the number of signers.
-const TIMEOUTS: Timeouts = Timeouts {
-    session: Duration::ZERO,
-    session_per_signer: Duration::from_secs(20),
-    client: Some(ClientTimeouts { deadline: Duration::from_mins(15), attempt_per_signer: Duration::from_secs(30) }),
-};
+const PREVIEW: &str = "ECDSA is a preview: the library that signs with it has not been audited";
 
 const fn x509_names(curve: &str) -> X509Names {
     X509Names {

@@ -3,7 +3,7 @@
 use x509_cert::spki::ObjectIdentifier as Oid;
 
 use super::VerifyingKey;
-use super::spec::{Algorithm, GroupId, Preparation, Protocol, SshNames, SuiteSpec, Timeouts, Verifier, X509Names};
+use super::spec::{Algorithm, GroupId, Protocol, SshNames, SuiteSpec, Verifier, X509Names};
 use crate::base::identity::{PublicKey, Signature};
 use crate::base::limits;
 
@@ -14,8 +14,6 @@ pub(super) static SPEC: SuiteSpec = SuiteSpec {
     algorithm: Algorithm::Ed25519,
     group: GroupId::Ed25519,
     protocol: Protocol::CoordinatedFrost,
-    preparation: Preparation::None,
-    timeouts: Timeouts::FAST,
     messages_per_request: limits::MESSAGES_PER_REQUEST,
     signs_digests: false,
     has_holder_keys: false,

@@ -1,7 +1,7 @@
 //! Ed25519 and ML-DSA-65 together. [`quorum`] has the layout of keys and signatures.
 
 use super::ed25519::Ed25519;
-use super::spec::{Algorithm, GroupId, Multiparty, Preparation, Protocol, SuiteSpec, Timeouts, Verifier};
+use super::spec::{Algorithm, GroupId, Multiparty, Protocol, SuiteSpec, Verifier};
 use super::{VerifyingKey, quorum};
 
 pub(super) static SPEC: SuiteSpec = SuiteSpec {
@@ -9,8 +9,6 @@ pub(super) static SPEC: SuiteSpec = SuiteSpec {
     algorithm: Algorithm::Ed25519MlDsa65,
     group: GroupId::Ed25519,
     protocol: Protocol::Multiparty(Multiparty::FrostEd25519),
-    preparation: Preparation::None,
-    timeouts: Timeouts::FAST,
     messages_per_request: 8,
     signs_digests: false,
     has_holder_keys: true,

@@ -7,6 +7,7 @@ mod hybrid;
 pub mod migration;
 pub mod quorum;
 pub(crate) mod spec;
+mod taproot;
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "tests")]
 pub(crate) mod tests;
@@ -17,6 +18,7 @@ use std::str::FromStr;
 use x509_cert::spki::{AlgorithmIdentifierOwned, ObjectIdentifier as Oid};
 
 use self::spec::{Algorithm, SuiteSpec};
+pub use self::taproot::TaprootTweak;
 pub use self::verifying_key::VerifyingKey;
 use crate::base::error::{ErrorCode, Refusal};
 
@@ -101,7 +103,7 @@ impl KeySuite {
         self.spec().name
     }
 
-    /// Whether it is ECDSA, which costs seconds per signature and can sign a bare digest.
+    /// Whether it is ECDSA, which can sign a bare digest.
     #[must_use]
     pub const fn is_ecdsa(self) -> bool {
         matches!(self.spec().algorithm, Algorithm::Ecdsa(_))

@@ -1,8 +1,6 @@
 //! What differs between suites, as data. Code reads a [`SuiteSpec`], or matches on one of its enums without a wildcard,
 //! so a new suite does not compile until every such place handles it.
 
-use std::time::Duration;
-
 use x509_cert::spki::ObjectIdentifier as Oid;
 
 use super::VerifyingKey;
@@ -15,13 +13,9 @@ pub struct SuiteSpec {
     pub algorithm: Algorithm,
     /// The group in which its keys are shared.
     pub group: GroupId,
-    /// The protocol by which holders sign.
+    /// The protocol by which holders sign at the newest state version.
     pub protocol: Protocol,
-    /// What a set of signers needs before its first signature.
-    pub preparation: Preparation,
-    /// How long signing may take.
-    pub timeouts: Timeouts,
-    /// The most messages in one request.
+    /// The most messages in one request, at every state version.
     pub messages_per_request: usize,
     /// Whether it can sign a bare SHA-256 digest.
     pub signs_digests: bool,
@@ -92,49 +86,11 @@ pub enum Multiparty {
     FrostEd25519,
     /// FROST with the challenge and the even points of BIP-340.
     FrostBip340,
-    /// CGGMP24, which computes for seconds.
+    /// DKLs23, which needs a set-up between each pair of signers.
+    Dkls23(EcdsaCurve),
+    /// CGGMP24, which computes for seconds and needs a Paillier set-up. It takes the place of DKLs23 below state
+    /// version 3.
     Cggmp24(EcdsaCurve),
-}
-
-/// What a set of signers needs before its first signature.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Preparation {
-    /// Nothing.
-    None,
-    /// Safe primes on each node, and a Paillier set-up among the signers. That takes minutes.
-    Paillier,
-}
-
-/// How long signing may take.
-#[derive(Debug, Clone, Copy)]
-pub struct Timeouts {
-    /// The fixed part of a multiparty session's timeout.
-    pub session: Duration,
-    /// The part that each signer adds.
-    pub session_per_signer: Duration,
-    /// What replaces a client's default timeouts, where those are too short.
-    pub client: Option<ClientTimeouts>,
-}
-
-/// A client's timeouts for a slow suite.
-#[derive(Debug, Clone, Copy)]
-pub struct ClientTimeouts {
-    /// For the whole call, including the signers' preparation.
-    pub deadline: Duration,
-    /// For one node's attempt, per signer.
-    pub attempt_per_signer: Duration,
-}
-
-impl Timeouts {
-    /// For protocols that take milliseconds.
-    pub(super) const FAST: Self =
-        Self { session: Duration::from_secs(3), session_per_signer: Duration::ZERO, client: None };
-
-    /// The timeout of a multiparty session.
-    #[must_use]
-    pub fn session_of(&self, signers: usize) -> Duration {
-        self.session + self.session_per_signer * u32::try_from(signers).unwrap_or(u32::MAX)
-    }
 }
 
 /// A suite's names in SSH.

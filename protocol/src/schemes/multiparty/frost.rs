@@ -2,55 +2,98 @@
 //! share.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use frost_core::keys::{KeyPackage, PublicKeyPackage, SigningShare, VerifyingShare};
-use frost_core::round1::{self, SigningCommitments};
+use frost_core::round1::{self, SigningCommitments, SigningNonces};
 use frost_core::round2::{self, SignatureShare};
 use frost_core::{Ciphersuite, Error, Identifier, SigningPackage};
 use rand_core::CryptoRngCore;
 
-use super::Contribution;
-use super::session::{Session, Signer, aborted, malformed};
+use super::Signer;
+use super::rounds::{Seat, Step, aborted, malformed};
 use crate::base::error::Refusal;
 use crate::base::id::NodeId;
-use crate::base::wire::{Bytes, encode};
+use crate::base::wire::Bytes;
 use crate::crypto::group::Group;
 use crate::model::suite::{VerifyingKey, quorum};
 
-pub(super) fn sign<G: Group, C: Ciphersuite>(
-    session: &mut Session<'_>,
-    signer: &Signer,
-    key: &VerifyingKey,
+/// A signature share, and an ML-DSA part that is empty unless the key is hybrid.
+type Share = (Bytes, Bytes);
+
+/// A signer's share and the signers' public shares, as frost-core takes them.
+pub(super) struct Packages<C: Ciphersuite> {
+    pub(super) own: KeyPackage<C>,
+    pub(super) public: PublicKeyPackage<C>,
+}
+
+struct Signing<C: Ciphersuite> {
+    seat: Seat,
+    packages: Packages<C>,
+    ml_dsa: Option<Arc<quorum::HolderKey>>,
+    key: VerifyingKey,
+    messages: Vec<Bytes>,
+}
+
+/// Round 1: commits to a pair of nonces for each message.
+pub(super) fn start<C: Ciphersuite>(
+    seat: Seat,
+    (packages, ml_dsa): (Packages<C>, Option<Arc<quorum::HolderKey>>),
+    key: VerifyingKey,
     messages: &[Bytes],
-    rng: &mut impl CryptoRngCore,
-) -> Result<Vec<Bytes>, Refusal> {
-    let (own, public) =
-        packages::<G, C>(session, signer).ok_or_else(|| aborted("the key's certificate is malformed"))?;
+    mut rng: &mut dyn CryptoRngCore,
+) -> Result<Step<Vec<Bytes>>, Refusal> {
     let (nonces, commitments): (Vec<_>, Vec<_>) =
-        messages.iter().map(|_| round1::commit(own.signing_share(), rng)).unzip();
-    let commitments: Result<Vec<_>, _> = commitments.iter().map(|one| one.serialize().map(Bytes)).collect();
-    let commitments: BTreeMap<NodeId, Vec<Bytes>> = session.exchange(encode(&commitments.map_err(aborted)?))?;
+        messages.iter().map(|_| round1::commit(packages.own.signing_share(), &mut rng)).unzip();
+    let commitments: Vec<Bytes> =
+        commitments.iter().map(|one| one.serialize().map(Bytes)).collect::<Result<_, _>>().map_err(aborted)?;
+    let signing = Signing { seat, packages, ml_dsa, key, messages: messages.to_vec() };
+    Ok(Step::send(signing.seat.to_all(&commitments), move |received, rng| {
+        let commitments = signing.seat.gather(commitments, &received)?;
+        signing.sign(nonces, &commitments, rng)
+    }))
+}
 
-    let (mut packages, mut shares) = (Vec::new(), Vec::new());
-    for (at, (Bytes(message), nonces)) in messages.iter().zip(nonces).enumerate() {
-        let package =
-            SigningPackage::new(column(&commitments, at, |one| SigningCommitments::deserialize(&one.0))?, message);
-        let share = round2::sign(&package, &nonces, &own).map_err(aborted)?;
-        let part = signer.ml_dsa.as_ref().map(|ml_dsa| ml_dsa.sign(key, message, rng));
-        shares.push((Bytes(share.serialize()), Bytes(part.unwrap_or_default())));
-        packages.push(package);
+impl<C: Ciphersuite> Signing<C> {
+    /// Round 2.
+    fn sign(
+        self,
+        nonces: Vec<SigningNonces<C>>,
+        commitments: &BTreeMap<NodeId, Vec<Bytes>>,
+        mut rng: &mut dyn CryptoRngCore,
+    ) -> Result<Step<Vec<Bytes>>, Refusal> {
+        let (mut packages, mut shares) = (Vec::new(), Vec::new());
+        for (at, (Bytes(message), nonces)) in self.messages.iter().zip(nonces).enumerate() {
+            let commitments = column(commitments, at, |one| SigningCommitments::deserialize(&one.0))?;
+            let package = SigningPackage::new(commitments, message);
+            let share = round2::sign(&package, &nonces, &self.packages.own).map_err(aborted)?;
+            let part = self.ml_dsa.as_ref().map(|ml_dsa| ml_dsa.sign(&self.key, message, &mut rng));
+            shares.push((Bytes(share.serialize()), Bytes(part.unwrap_or_default())));
+            packages.push(package);
+        }
+        Ok(Step::withhold(&self.seat.to_all(&shares), move |received, _| {
+            let shares = self.seat.gather(shares, &received)?;
+            let signatures = packages.iter().enumerate().map(|(at, package)| self.aggregate(package, &shares, at));
+            signatures.collect::<Result<_, _>>().map(Step::Done)
+        }))
     }
-    let released = session.channel.release(Contribution(encode(&shares)))?;
-    let shares: BTreeMap<NodeId, Vec<(Bytes, Bytes)>> = session.exchange(released)?;
 
-    let aggregate = |(at, package): (usize, &SigningPackage<C>)| {
-        let all = column(&shares, at, |(share, _)| SignatureShare::deserialize(&share.0))?;
-        let signature = frost_core::aggregate(package, &all, &public).and_then(|signature| signature.serialize());
-        let parts = shares.values().filter_map(|shares| Some(shares.get(at)?.1.0.as_slice())).collect();
-        let parts = if signer.ml_dsa.is_some() { quorum::join(key, parts) } else { Vec::new() };
-        Ok(Bytes([signature.map_err(aborted)?, parts].concat()))
-    };
-    packages.iter().enumerate().map(aggregate).collect()
+    fn aggregate(
+        &self,
+        package: &SigningPackage<C>,
+        shares: &BTreeMap<NodeId, Vec<Share>>,
+        at: usize,
+    ) -> Result<Bytes, Refusal> {
+        let all = column(shares, at, |(share, _)| SignatureShare::deserialize(&share.0))?;
+        let signature = frost_core::aggregate(package, &all, &self.packages.public).map_err(aborted)?;
+        let mut signature = signature.serialize().map_err(aborted)?;
+        if self.ml_dsa.is_some() {
+            let parts = shares.values().filter_map(|shares| Some(shares.get(at)?.1.0.as_slice())).collect();
+            signature.extend(quorum::join(&self.key, parts));
+        }
+        let is_valid = self.key.verifies(package.message(), &signature);
+        is_valid.then_some(Bytes(signature)).ok_or_else(|| aborted("a signature is invalid"))
+    }
 }
 
 /// What every signer sent for one of the messages.
@@ -63,17 +106,22 @@ fn column<C: Ciphersuite, Sent, Read>(
     all.iter().map(|(node, sent)| entry(*node, sent).ok_or_else(|| malformed(*node))).collect()
 }
 
-fn packages<G: Group, C: Ciphersuite>(
-    session: &Session<'_>,
-    signer: &Signer,
-) -> Option<(KeyPackage<C>, PublicKeyPackage<C>)> {
-    let (public, t) = (signer.core.public_shares::<G>()?, u16::try_from(session.signers.len()).ok()?);
-    let key = frost_core::VerifyingKey::deserialize(public.public_key.as_ref()).ok()?;
-    let verifying = |node: &NodeId| {
-        let share = VerifyingShare::deserialize(public.of(*node)?.as_ref()).ok()?;
-        Some((Identifier::try_from(node.get()).ok()?, share))
-    };
-    let (id, share) = verifying(&session.me)?;
-    let own = KeyPackage::new(id, SigningShare::deserialize(signer.share.expose()).ok()?, share, key, t);
-    Some((own, PublicKeyPackage::new(session.signers.iter().map(verifying).collect::<Option<_>>()?, key, Some(t))))
+impl<C: Ciphersuite> Packages<C> {
+    pub(super) fn of<G: Group>(seat: &Seat, signer: &Signer) -> Result<Self, Refusal> {
+        Self::read::<G>(seat, signer).ok_or_else(|| aborted("the key's certificate is malformed"))
+    }
+
+    fn read<G: Group>(seat: &Seat, signer: &Signer) -> Option<Self> {
+        let (public, t) = (signer.core.public_shares::<G>()?, u16::try_from(seat.signers.len()).ok()?);
+        let key = frost_core::VerifyingKey::deserialize(public.public_key.as_ref()).ok()?;
+        let verifying = |node: &NodeId| {
+            let share = VerifyingShare::deserialize(public.of(*node)?.as_ref()).ok()?;
+            Some((Identifier::try_from(node.get()).ok()?, share))
+        };
+        let (id, share) = verifying(&seat.me)?;
+        Some(Self {
+            own: KeyPackage::new(id, SigningShare::deserialize(signer.share.expose()).ok()?, share, key, t),
+            public: PublicKeyPackage::new(seat.signers.iter().map(verifying).collect::<Option<_>>()?, key, Some(t)),
+        })
+    }
 }

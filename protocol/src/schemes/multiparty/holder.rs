@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Call, Task, check_messages};
+use super::{Call, Task};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{NodeId, SigningSession};
 use crate::command::request::{SignedRequest, VerifiedRequest};
@@ -10,7 +10,7 @@ use crate::format::v1::certificate::CertificateCore;
 use crate::holder::contribute::Permit;
 use crate::holder::release::{Caller, Context, Gate, Host, Scheme, Validated};
 use crate::model::suite::quorum;
-use crate::model::suite::spec::{Preparation, Protocol};
+use crate::model::suite::spec::Multiparty;
 
 /// A message that depends on the share. Only [`Release`] and [`release_again`] open it.
 pub struct Contribution(pub(super) Vec<u8>);
@@ -27,7 +27,7 @@ pub fn authorise(
     let step = |context: &Context<'_>| {
         let core = context.permit.core();
         check(context, call)?;
-        if let Task::SetUp(signers) | Task::Sign(signers, _) = &call.task {
+        if let Task::SetUp(signers) | Task::Sign(signers, _) | Task::SignPaired(signers, ..) = &call.task {
             let are_holders =
                 signers.is_sorted_by(|a, b| a < b) && signers.iter().all(|node| core.holders.contains(node));
             if !are_holders || !signers.contains(&me) || signers.len() != core.threshold.get() {
@@ -38,7 +38,10 @@ pub fn authorise(
         Ok(Arc::clone(core))
     };
     match call.task {
-        Task::Sign(..) => gate.prepare(host, caller, (&call.request, call.session), step),
+        Task::Sign(..) | Task::SignPaired(..) => gate.prepare(host, caller, (&call.request, call.session), |context| {
+            // Counted here, because a session costs work even if it never comes to a contribution.
+            step(context).and_then(|core| gate.count_session(context).map(|()| core))
+        }),
         Task::Probe | Task::SetUp(_) => gate.inspect(host, caller, &call.request, step),
     }
 }
@@ -46,20 +49,25 @@ pub fn authorise(
 fn check(context: &Context<'_>, call: &Call) -> Result<(), Refusal> {
     let (permit, request): (&Permit, _) = (&context.permit, &context.caller.request);
     let suite = permit.key().suite();
-    let has_step = match (suite.spec().protocol, &call.task) {
-        (Protocol::CoordinatedFrost, _) => false,
-        (Protocol::Multiparty(_), Task::SetUp(_)) => suite.spec().preparation == Preparation::Paillier,
-        (Protocol::Multiparty(_), Task::Probe | Task::Sign(..)) => true,
+    let protocol = Multiparty::in_force(suite, &context.host.tables()).map_err(|fault| context.host.fail(&fault))?;
+    let protocol = match (protocol, &call.task) {
+        (Some(protocol), Task::Probe)
+        | (Some(protocol @ (Multiparty::FrostEd25519 | Multiparty::FrostBip340)), Task::Sign(..))
+        | (Some(protocol @ Multiparty::Dkls23(_)), Task::SignPaired(..))
+        | (Some(protocol @ Multiparty::Cggmp24(_)), Task::Sign(..) | Task::SetUp(_)) => protocol,
+        (Some(Multiparty::Dkls23(_) | Multiparty::Cggmp24(_)), _) => {
+            return Err(Refusal::new(ErrorCode::EpochChanged, "this node has applied another state version"));
+        }
+        (None | Some(Multiparty::FrostEd25519 | Multiparty::FrostBip340), _) => {
+            return Err(Refusal::new(ErrorCode::InvalidArgument, format!("suite {suite} has no such step")));
+        }
     };
-    if !has_step {
-        return Err(Refusal::new(ErrorCode::InvalidArgument, format!("suite {suite} has no such step")));
-    }
     if (permit.version(), permit.epoch()) != (call.version, call.epoch) {
         return Err(Refusal::new(ErrorCode::EpochChanged, "this node holds other shares of the key"));
     }
-    let Task::Sign(_, messages) = &call.task else { return Ok(()) };
+    let Some((_, messages)) = call.task.signing() else { return Ok(()) };
     request.check_messages(messages)?;
-    check_messages(suite, request.body(), messages)?;
+    protocol.check_messages(suite, request.body(), messages)?;
     permit.content().admit(permit.core(), context.host.now_ms(), messages)
 }
 
@@ -99,6 +107,7 @@ impl Scheme for Release {
     type Job = (Arc<Call>, Contribution);
     type Nonces = ();
     type Reply = Vec<u8>;
+    const IS_COUNTED_EARLIER: bool = true;
 
     fn carried_request((call, _): &Self::Input) -> Option<&SignedRequest> {
         Some(&call.request)

@@ -1,36 +1,46 @@
 //! Signing for every suite but plain Ed25519: t holders run a protocol among themselves (`docs/spec/suites.md`).
 //!
 //! The coordinator probes the holders, [chooses](Selection) t signers and asks each to sign. They talk to each other
-//! directly, in a [`Session`]. A message that depends on the share is a [`Contribution`], which leaves through
+//! directly, in rounds. A message that depends on the share is a [`Contribution`], which leaves through
 //! [`crate::release`] like any other.
 //!
-//! The protocols are blocking functions over a [`Channel`], because ECDSA computes for seconds and needs a thread of
-//! its own.
+//! The protocols are state machines without I/O, and a [`Session`] drives them over a blocking [`Channel`]. Only
+//! CGGMP24, the ECDSA of clusters below state version 3, needs that.
 
 pub(crate) mod cggmp24;
+pub(crate) mod dkls23;
 pub(crate) mod frost;
 mod holder;
-mod selection;
+pub(crate) mod rounds;
+pub(crate) mod selection;
 mod session;
+mod signer;
 #[cfg(test)]
 #[expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 mod tests;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 pub use self::cggmp24::paillier;
 pub use self::holder::{Contribution, Release, authorise, release_again};
+pub use self::rounds::aborted;
+use self::selection::Pairs;
 pub use self::selection::{Choice, Selection};
-pub use self::session::{Channel, Session, Signer, aborted};
+pub use self::session::{Channel, Session};
+pub use self::signer::Signer;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Digest, Epoch, KeyVersion, NodeId, SigningSession};
 use crate::base::identity::tagged_hash;
+use crate::base::table::{StoreFault, Tables};
 use crate::base::wire::{Bytes, Wire as _, joined};
 use crate::command::request::{RequestBody, SignedRequest};
 use crate::model::payload;
+use crate::model::suite::spec::{Multiparty, Protocol};
 use crate::model::suite::{KeySuite, VerifyingKey};
+use crate::state::rules::Rules;
 
-/// The detail of a refusal that says how far the Paillier set-up is. The client should wait and ask again.
+/// The detail of a refusal that says how far the set-up for ECDSA is. The client should wait and ask again.
 pub const PROGRESS: &str = "progress";
 
 /// Nodes that sign together, ascending.
@@ -62,8 +72,63 @@ pub enum Task {
     SetUp(Signers),
     /// Sign these messages with these signers.
     Sign(Signers, Vec<Bytes>),
+    /// The same with DKLs23, and the ids of the pairwise set-ups to use.
+    SignPaired(Signers, Vec<Bytes>, Vec<Digest>),
 }
-crate::wire_enum!(Task { 1 => Probe, 2 => SetUp(signers), 3 => Sign(signers, messages) });
+crate::wire_enum!(Task {
+    1 => Probe,
+    2 => SetUp(signers),
+    3 => Sign(signers, messages),
+    4 => SignPaired(signers, messages, setups),
+});
+
+impl Task {
+    /// The signers and messages, if it asks for signatures.
+    #[must_use]
+    pub fn signing(&self) -> Option<(&Signers, &[Bytes])> {
+        match self {
+            Self::Sign(signers, messages) | Self::SignPaired(signers, messages, _) => Some((signers, messages)),
+            Self::Probe | Self::SetUp(_) => None,
+        }
+    }
+}
+
+impl Multiparty {
+    /// The protocol by which a suite signs under the rules in force; none for plain Ed25519.
+    ///
+    /// # Errors
+    /// The tables cannot be read.
+    pub fn in_force(suite: KeySuite, tables: &impl Tables) -> Result<Option<Self>, StoreFault> {
+        Ok(match suite.spec().protocol {
+            Protocol::CoordinatedFrost => None,
+            Protocol::Multiparty(Self::Dkls23(curve)) if !Rules::in_force(tables)?.has_dkls23 => {
+                Some(Self::Cggmp24(curve))
+            }
+            Protocol::Multiparty(protocol) => Some(protocol),
+        })
+    }
+
+    /// The timeout of a whole signing session.
+    #[must_use]
+    pub fn session_timeout(self, signers: usize) -> Duration {
+        match self {
+            Self::FrostEd25519 | Self::FrostBip340 | Self::Dkls23(_) => Duration::from_secs(4),
+            Self::Cggmp24(_) => Duration::from_secs(20) * u32::try_from(signers).unwrap_or(u32::MAX),
+        }
+    }
+
+    /// Like [`check_messages`], with the limit of this protocol.
+    ///
+    /// # Errors
+    /// `too_large` or `invalid_argument`.
+    pub fn check_messages(self, suite: KeySuite, body: &RequestBody, messages: &[Bytes]) -> Result<(), Refusal> {
+        let most = match self {
+            Self::Dkls23(_) => dkls23::MESSAGES_PER_REQUEST,
+            Self::FrostEd25519 | Self::FrostBip340 | Self::Cggmp24(_) => messages_per_request(suite),
+        };
+        check_at_most(most, suite, body, messages)
+    }
+}
 
 impl Call {
     /// The id of the session that it starts. A set-up has the same id whoever asks for it, so concurrent requests share
@@ -71,7 +136,7 @@ impl Call {
     #[must_use]
     pub fn session_id(&self, coordinator: NodeId) -> Digest {
         match &self.task {
-            Task::Sign(signers, _) => {
+            Task::Sign(signers, _) | Task::SignPaired(signers, ..) => {
                 let Self { request, version, epoch, session, .. } = self;
                 tagged_hash(
                     "symbolon/multiparty/sign/v1",
@@ -106,8 +171,16 @@ pub enum Answer {
     Status(Status),
     /// One signature for each message.
     Signatures(Vec<Bytes>),
+    /// The answer to a probe for DKLs23.
+    Paired(Status, Pairs),
 }
-crate::wire_enum!(Answer { 1 => Taken, 2 => Refused(refusal), 52 => Status(status), 53 => Signatures(signatures) });
+crate::wire_enum!(Answer {
+    1 => Taken,
+    2 => Refused(refusal),
+    52 => Status(status),
+    53 => Signatures(signatures),
+    54 => Paired(status, pairs),
+});
 
 /// How ready a holder is.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -131,7 +204,7 @@ pub struct SetStatus {
 }
 crate::wire_struct!(SetStatus { setup, is_setting_up, has_failed });
 
-/// How many messages one request may have.
+/// How many messages one request may have at every state version. From version 3, ECDSA takes up to six.
 #[must_use]
 pub const fn messages_per_request(suite: KeySuite) -> usize {
     suite.spec().messages_per_request
@@ -142,7 +215,10 @@ pub const fn messages_per_request(suite: KeySuite) -> usize {
 /// # Errors
 /// `too_large` or `invalid_argument`.
 pub fn check_messages(suite: KeySuite, body: &RequestBody, messages: &[Bytes]) -> Result<(), Refusal> {
-    let most = messages_per_request(suite);
+    check_at_most(messages_per_request(suite), suite, body, messages)
+}
+
+fn check_at_most(most: usize, suite: KeySuite, body: &RequestBody, messages: &[Bytes]) -> Result<(), Refusal> {
     if messages.len() > most {
         return Err(Refusal::new(
             ErrorCode::TooLarge,

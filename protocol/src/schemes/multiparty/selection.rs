@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::cggmp24::paillier::PRIMES;
-use super::{SetStatus, Signers, Status};
+use super::{SetStatus, Signers, Status, Task};
 use crate::base::error::{ErrorCode, Refusal};
-use crate::base::id::NodeId;
+use crate::base::id::{Digest, NodeId};
+use crate::base::wire::Bytes;
 use crate::format::v1::certificate::CertificateCore;
-use crate::model::suite::spec::Preparation;
+use crate::model::suite::spec::Multiparty;
 use crate::schemes::sign::coordinator::Shortfall;
 
 /// How many signer sets one request tries.
@@ -27,24 +28,97 @@ pub enum Choice {
     AwaitPrimes(BTreeMap<NodeId, u8>),
     /// Give up.
     Fail(Refusal),
+    /// Tell the client to wait for the set-ups of these pairs.
+    AwaitPairs(Vec<[NodeId; 2]>),
+    /// Give up, because the only sets left have one of these pairs, whose first node has banned the second.
+    Banned(Vec<[NodeId; 2]>),
+}
+
+/// With which other nodes a holder can sign in DKLs23, on one curve.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Pairs {
+    /// The id of its set-up with each.
+    pub setups: BTreeMap<NodeId, Digest>,
+    /// The nodes that it has banned.
+    pub banned: BTreeSet<NodeId>,
+}
+crate::wire_struct!(Pairs { setups, banned });
+
+/// What a set of signers needs before it can sign.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Preparation {
+    None,
+    Paillier,
+    Pairwise,
 }
 
 /// What the coordinator of one request knows about the holders.
 pub struct Selection {
     core: Arc<CertificateCore>,
+    preparation: Preparation,
+    /// Among equally good sets, those with the earlier of these holders are chosen.
+    preference: Vec<NodeId>,
     available: BTreeMap<NodeId, Status>,
+    pairs: BTreeMap<NodeId, Pairs>,
     /// Holders that failed, each with its refusal if it answered.
     failed: BTreeMap<NodeId, Option<Refusal>>,
+    /// Signers that were silent when their session failed.
+    silent: BTreeSet<NodeId>,
     tried: BTreeSet<Signers>,
     /// The sets that failed this coordinator's recent requests.
     failed_before: BTreeSet<Signers>,
 }
 
 impl Selection {
-    /// Starts a selection in which no holder has answered yet.
+    /// Starts a selection in which no holder has answered yet. ECDSA uses CGGMP24.
     #[must_use]
     pub fn new(core: Arc<CertificateCore>, failed_before: BTreeSet<Signers>) -> Self {
-        Self { core, available: BTreeMap::new(), failed: BTreeMap::new(), tried: BTreeSet::new(), failed_before }
+        Self {
+            preparation: if core.key.suite().is_ecdsa() { Preparation::Paillier } else { Preparation::None },
+            core,
+            preference: Vec::new(),
+            available: BTreeMap::new(),
+            pairs: BTreeMap::new(),
+            failed: BTreeMap::new(),
+            silent: BTreeSet::new(),
+            tried: BTreeSet::new(),
+            failed_before,
+        }
+    }
+
+    /// Sets the protocol, and the order in which holders are preferred. Not part of the public API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn using(self, protocol: Multiparty, preference: Vec<NodeId>) -> Self {
+        let preparation = match protocol {
+            Multiparty::FrostEd25519 | Multiparty::FrostBip340 => Preparation::None,
+            Multiparty::Cggmp24(_) => Preparation::Paillier,
+            Multiparty::Dkls23(_) => Preparation::Pairwise,
+        };
+        Self { preparation, preference, ..self }
+    }
+
+    /// A holder answered the probe for DKLs23. Not part of the public API.
+    #[doc(hidden)]
+    pub fn probed_pairs(&mut self, node: NodeId, status: Status, pairs: Pairs) {
+        if self.preparation != Preparation::Pairwise {
+            let message = format!("node {node} has applied a later state version");
+            return self.exclude(node, Some(Refusal::new(ErrorCode::EpochChanged, message)));
+        }
+        self.probed(node, status);
+        self.pairs.insert(node, pairs);
+    }
+
+    /// The task for signers that were chosen.
+    #[must_use]
+    pub fn task(&self, signers: &[NodeId], messages: &[Bytes]) -> Task {
+        let (set, messages) = (signers.to_vec(), messages.to_vec());
+        match self.preparation {
+            Preparation::None | Preparation::Paillier => Task::Sign(set, messages),
+            Preparation::Pairwise => {
+                Task::SignPaired(set, messages, pairs(signers).filter_map(|pair| self.setup_of(pair)).collect())
+            }
+        }
     }
 
     /// A holder answered the probe.
@@ -57,6 +131,11 @@ impl Selection {
     pub fn exclude(&mut self, node: NodeId, refusal: Option<Refusal>) {
         self.available.remove(&node);
         self.failed.insert(node, refusal);
+    }
+
+    /// A signer was silent when its session failed. It may have been waiting for a cheater, so it stays a candidate.
+    pub fn demote(&mut self, node: NodeId) {
+        self.silent.insert(node);
     }
 
     /// Whether a threshold of holders has answered.
@@ -73,35 +152,69 @@ impl Selection {
 
     /// The next step. A set is asked to sign only once.
     pub fn choose(&mut self) -> Choice {
-        let needs_setup = match self.core.key.suite().spec().preparation {
-            Preparation::None => false,
-            Preparation::Paillier => true,
-        };
-        let (prepared, searching): (Vec<_>, Vec<_>) =
-            self.available.iter().partition(|(_, status)| !needs_setup || status.primes >= PRIMES);
+        let is_searching = |status: &Status| self.preparation == Preparation::Paillier && status.primes < PRIMES;
+        let (searching, prepared): (Vec<_>, Vec<_>) =
+            self.available.iter().partition(|(_, status)| is_searching(status));
         let nodes: Vec<NodeId> = prepared.into_iter().map(|(node, _)| *node).collect();
         let sets = subsets(&nodes, self.core.threshold.get());
-        let failed: Vec<&Signers> = sets.iter().filter(|set| self.has_failed(set)).collect();
-        let is_suspect = |node: &&NodeId| !failed.is_empty() && failed.iter().all(|set| set.contains(node));
-        let rank = |set: &&Signers| {
-            let is_ready = !needs_setup || self.is_set_up(set);
-            let is_running = self.reports(set).all(|report| report.is_setting_up);
-            // A member that denies having any set-up must not cause endless set-ups of its sets.
-            let was_set_up = self.reports(set).any(|report| report.setup.is_some());
-            (self.has_failed(set), !is_ready, set.iter().filter(is_suspect).count(), !is_running, was_set_up)
-        };
-        let best = sets.iter().filter(|set| !self.tried.contains(*set)).min_by_key(rank);
-        match best.filter(|_| self.tried.len() < ATTEMPTS).cloned() {
-            Some(set) if needs_setup && !self.is_set_up(&set) => Choice::SetUp(set),
-            Some(set) => {
+        match self.best(&sets).filter(|_| self.tried.len() < ATTEMPTS).cloned() {
+            Some(set) if self.is_ready(&set) => {
                 self.tried.insert(set.clone());
                 Choice::Sign(set)
             }
+            Some(set) if self.preparation == Preparation::Paillier => Choice::SetUp(set),
+            Some(set) => Choice::AwaitPairs(pairs(&set).filter(|pair| self.setup_of(*pair).is_none()).collect()),
             None if self.has_threshold() && !searching.is_empty() => {
                 Choice::AwaitPrimes(searching.into_iter().map(|(node, status)| (*node, status.primes)).collect())
             }
-            None => Choice::Fail(self.failure()),
+            None => match Vec::from_iter(self.bans(&nodes)) {
+                bans if bans.is_empty() || sets.is_empty() || !self.tried.is_empty() => Choice::Fail(self.failure()),
+                bans => Choice::Banned(bans),
+            },
         }
+    }
+
+    fn best<'a>(&self, sets: &'a [Signers]) -> Option<&'a Signers> {
+        let failed: Vec<&Signers> = sets.iter().filter(|set| self.has_failed(set)).collect();
+        let is_suspect = |node: &NodeId| !failed.is_empty() && failed.iter().all(|set| set.contains(node));
+        let suspects = Vec::from_iter(self.available.keys().copied().filter(is_suspect));
+        let rank = |set: &&Signers| {
+            let is_ready = self.is_ready(set);
+            // Pairwise set-ups do not wait for a request, so one that is missing may stay so.
+            let is_stuck = !is_ready && self.preparation == Preparation::Pairwise;
+            let suspects = set.iter().filter(|node| suspects.contains(node)).count();
+            let is_running = self.reports(set).all(|report| report.is_setting_up);
+            // A member that denies having any set-up must not cause endless set-ups of its sets.
+            let was_set_up = self.reports(set).any(|report| report.setup.is_some());
+            let places: usize = set.iter().filter_map(|node| self.preference.iter().position(|at| at == node)).sum();
+            let silent = set.iter().filter(|node| self.silent.contains(node)).count();
+            // A Paillier set-up takes far longer than a timeout.
+            let silent = if self.preparation == Preparation::Paillier { 0 } else { silent };
+            (is_stuck, silent, self.has_failed(set), !is_ready, suspects, !is_running, was_set_up, places)
+        };
+        sets.iter().filter(|set| !self.tried.contains(*set) && self.bans(set).next().is_none()).min_by_key(rank)
+    }
+
+    fn is_ready(&self, set: &Signers) -> bool {
+        match self.preparation {
+            Preparation::None => true,
+            Preparation::Paillier => self.is_set_up(set),
+            Preparation::Pairwise => pairs(set).all(|pair| self.setup_of(pair).is_some()),
+        }
+    }
+
+    /// The set-up that both nodes report.
+    fn setup_of(&self, [a, b]: [NodeId; 2]) -> Option<Digest> {
+        let reported = |by, with| self.pairs.get(&by)?.setups.get(&with).copied();
+        reported(a, b).filter(|id| reported(b, a) == Some(*id))
+    }
+
+    /// The bans among these nodes.
+    fn bans(&self, nodes: &[NodeId]) -> impl Iterator<Item = [NodeId; 2]> {
+        let banned = nodes.iter().filter_map(|by| Some((*by, &self.pairs.get(by)?.banned)));
+        banned.flat_map(move |(by, banned)| {
+            nodes.iter().filter(move |node| **node != by && banned.contains(node)).map(move |node| [by, *node])
+        })
     }
 
     fn reports(&self, set: &Signers) -> impl Iterator<Item = SetStatus> {
@@ -133,6 +246,10 @@ impl Selection {
             Refusal::new(ErrorCode::PeerMisbehaved, message)
         })
     }
+}
+
+fn pairs(nodes: &[NodeId]) -> impl Iterator<Item = [NodeId; 2]> {
+    nodes.iter().flat_map(move |a| nodes.iter().filter(move |b| a < *b).map(move |b| [*a, *b]))
 }
 
 /// Every subset of a size, in lexicographic order. A roster has at most 6,435.

@@ -312,3 +312,46 @@ fn ecdsa_prefers_a_ready_set_then_a_running_set_up_and_avoids_a_failed_set() {
     dead.exclude(node(2), None);
     assert!(matches!(dead.choose(), Choice::Fail(refusal) if refusal.code == ErrorCode::BelowThreshold));
 }
+
+/// A holder's set-ups, each as peer and id, and its bans.
+type Report<'a> = (&'a [(u16, u8)], &'a [u16]);
+
+/// 2 of 3 with DKLs23.
+fn paired(reports: [Report<'_>; 3]) -> Selection {
+    let core = Key::new(KeySuite::EcdsaP256, (2, 3), 1).core;
+    let protocol = Multiparty::Dkls23(crate::model::suite::spec::EcdsaCurve::P256);
+    let mut selection = Selection::new(core, Default::default()).using(protocol, nodes(&[1, 2, 3]));
+    for (number, (setups, banned)) in (1..).zip(reports) {
+        let setups = setups.iter().map(|(peer, id)| (node(*peer), Digest::from_bytes([*id; 32]))).collect();
+        let pairs = Pairs { setups, banned: nodes(banned).into_iter().collect() };
+        selection.probed_pairs(node(number), Status::default(), pairs);
+    }
+    selection
+}
+
+#[test]
+fn a_pair_signs_only_if_both_report_the_same_set_up_and_neither_bans_the_other() {
+    let pair = |a, b| [node(a), node(b)];
+    let choose = |reports| paired(reports).choose();
+    assert_eq!(choose([(&[], &[]); 3]), Choice::AwaitPairs(vec![pair(1, 2)]));
+    let disagree = [(&[(2, 1), (3, 2)][..], &[][..]), (&[(1, 9)], &[]), (&[(1, 2)], &[])];
+    assert_eq!(choose(disagree), Choice::Sign(nodes(&[1, 3])));
+    let task = paired(disagree).task(&nodes(&[1, 3]), &[]);
+    assert!(matches!(task, Task::SignPaired(_, _, ids) if ids == [Digest::from_bytes([2; 32])]));
+
+    // One node's bans cannot stop the other two.
+    let slanders = [(&[(2, 1)][..], &[2, 3][..]), (&[(1, 1), (3, 3)], &[]), (&[(2, 3)], &[])];
+    assert_eq!(choose(slanders), Choice::Sign(nodes(&[2, 3])));
+    let mut without_third = paired(slanders);
+    without_third.exclude(node(3), None);
+    assert_eq!(without_third.choose(), Choice::Banned(vec![pair(1, 2)]));
+}
+
+#[test]
+fn a_silent_holder_costs_one_timeout_even_if_the_others_failed_earlier() {
+    let failed = SetStatus { has_failed: true, ..SetStatus::default() };
+    let mut selection = selection(KeySuite::Bip340, 2, &[0; 3], &[(&[1, 2], failed)]);
+    assert!(matches!(selection.choose(), Choice::Sign(signers) if signers.contains(&node(3))));
+    selection.demote(node(3));
+    assert_eq!(selection.choose(), Choice::Sign(nodes(&[1, 2])));
+}

@@ -12,8 +12,8 @@ use crate::base::id::{Digest, KeyId, Name};
 use crate::base::identity::{PublicKey, tagged_hash};
 use crate::base::limits;
 use crate::base::table::{Overlay, StoreFault, Tables};
-use crate::base::wire::{Wire as _, decode, joined};
-use crate::command::request::{EvaluateCommand, RequestBody};
+use crate::base::wire::{Wire as _, decode, encode, joined};
+use crate::command::request::{EvaluateCommand, RequestBody, VersionSelector};
 use crate::format::schema::replicated as schema;
 use crate::format::v1::certificate::CertificateCore;
 use crate::model::change::Change;
@@ -68,9 +68,15 @@ impl Consents {
     }
 }
 
-/// What a consent for a signing request binds: the payload type, context and messages.
+/// What a consent for a signing request binds: the payload type, context and messages, and the version if it is named.
 fn signing_digest<A>(body: &RequestBody<A>) -> Digest {
-    tagged_hash("symbolon/consent/v1", &joined!(body.payload_type, body.context, body.messages))
+    let content = joined!(body.payload_type, body.context, body.messages);
+    match body.version {
+        VersionSelector::Number(number) => {
+            tagged_hash("symbolon/version-consent/v1", &[encode(&number), content].concat())
+        }
+        VersionSelector::Active | VersionSelector::All => tagged_hash("symbolon/consent/v1", &content),
+    }
 }
 
 /// Stores the consent for an approved signing request. Refuses a request that could not be signed, needs no approval,

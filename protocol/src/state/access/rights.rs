@@ -391,7 +391,7 @@ pub(crate) fn approvals_of(
 pub(crate) fn check_version(tables: &impl Tables, body: &RequestBody<Command>) -> Result<(), Stop> {
     let rules = Rules::in_force(tables)?;
     rules.decode::<RequestBody<Command>>(&encode(body))?;
-    Ok(rules.admit(&body.action)?)
+    Ok(rules.admit(body)?)
 }
 
 /// The policy case for a client and any request with the same action and subject as `body`.

@@ -13,19 +13,22 @@ use crate::base::identity::PublicKey;
 use crate::base::limits;
 use crate::base::table::{StoreFault, Tables, read};
 use crate::base::wire::Bytes;
-use crate::command::request::{Action, AsCommand, Command, Credentials, ROTATE, RequestBody, VerifiedRequest};
+use crate::command::request::{
+    Action, AsCommand, Command, Credentials, ROTATE, RequestBody, VerifiedRequest, VersionSelector,
+};
 use crate::format::schema::replicated as schema;
 use crate::format::v1::certificate::CertificateCore;
 use crate::format::v1::key::Purpose;
 use crate::format::v1::payload::ContentRule;
 use crate::model::lifecycle::{Event, Verdict, decide};
 use crate::model::payload;
-use crate::model::suite::migration;
+use crate::model::suite::{KeySuite, TaprootTweak, migration};
 use crate::state::audit::log_key::check_member;
+use crate::state::keys::earlier::EarlierTerms;
 use crate::state::keys::staging;
 use crate::state::records::{self, ClientRecord, VersionRecord};
 use crate::state::rules::Rules;
-use crate::state::{case_of, split_stop, unknown_client};
+use crate::state::{Stop, case_of, split_stop, unknown_client};
 
 /// The action that policies must permit in addition to `sign`, if the request is for a bare digest or for a statement
 /// that names a key's successor.
@@ -59,6 +62,10 @@ pub struct Standing {
     additional: Option<(&'static str, Case)>,
     /// Whether the state version knows additional actions.
     has_suites: bool,
+    /// The refusal of a Taproot tweak, if the key or the state version takes none.
+    no_tweaks: Option<&'static str>,
+    /// Set if the request names another version than the current one.
+    earlier: Option<EarlierTerms>,
     /// The client's approved signing requests for this key.
     consents: Consents,
     content: Arc<ContentRule>,
@@ -140,7 +147,11 @@ impl Standing {
         if key.purpose != body.purpose {
             return refuse(ErrorCode::WrongState, format!("key `{}` is not for this", key.name));
         }
-        let has_suites = Rules::in_force(tables)?.has_suites;
+        let rules = Rules::in_force(tables)?;
+        if let Err(refusal) = rules.admit(body) {
+            return Ok(Err(refusal));
+        }
+        let has_suites = rules.has_suites;
         let additional = match (additional_action(body).filter(|_| has_suites), &case) {
             (None, _) => None,
             (Some(action), Some(_)) if let Some(client) = client => {
@@ -161,11 +172,20 @@ impl Standing {
             Some(number) => read::<VersionRecord>(tables, &schema::version(&key.id, number))?,
             None => None,
         };
-        let Some(mut version) = version else { return Ok(Err(staging::no_active_version(tables, &key)?)) };
+        let Some(version) = version else { return Ok(Err(staging::no_active_version(tables, &key)?)) };
         let time_ms = records::cluster(tables)?.time_ms;
         if let Err(refusal) = crate::state::split_stop(staging::check_successor(tables, &key, &version, time_ms))? {
             return Ok(Err(refusal));
         }
+        let (mut version, earlier) = match split_stop(named_version(tables, &key, version, body.version))? {
+            Ok(named) => named,
+            Err(refusal) => return Ok(Err(refusal)),
+        };
+        let no_tweaks = match key.id.suite() {
+            _ if !rules.has_signing_options => Some("a Taproot tweak needs `symbolon cluster upgrade --to 3`"),
+            KeySuite::Bip340 => None,
+            _ => Some("a Taproot tweak needs a key of suite bip340"),
+        };
         match version.certificate.take() {
             Some(certificate) => Ok(Ok(Self {
                 core: Arc::new(certificate.core),
@@ -175,6 +195,8 @@ impl Standing {
                 case,
                 additional,
                 has_suites,
+                no_tweaks,
+                earlier,
                 consents,
                 limits: UseLimits { rate: key.policy.rate, uses: key.policy.uses },
                 two_rounds: key.policy.takes_two_rounds(),
@@ -191,7 +213,7 @@ impl Standing {
         self.staleness_ms
     }
 
-    /// The certificate core of the current version.
+    /// The certificate core of the version that signs.
     #[must_use]
     pub fn core(&self) -> &Arc<CertificateCore> {
         &self.core
@@ -236,6 +258,9 @@ impl Standing {
         request.check_time(clocks.state_ms.max(body.not_before_ms))?;
         let latest_ms = clocks.state_ms.max(clocks.now_ms);
         self.term.iter().try_for_each(|term| term.check(latest_ms))?;
+        if let Some(why) = TaprootTweak::of_request(&body.context)?.and(self.no_tweaks) {
+            return Err(Refusal::new(ErrorCode::InvalidArgument, why));
+        }
         let needed = self.approvals(clocks.state_ms, request)?;
         if !needed.is_empty() {
             self.consents.check(latest_ms, body, &needed)?;
@@ -277,7 +302,10 @@ impl Standing {
             return Err(Refusal::new(ErrorCode::WrongState, format!("key `{name}` is not for this")));
         }
         let state = self.version.state_at(time_ms);
-        if decide(state, Event::Sign) == Verdict::No {
+        if let Some(earlier) = &self.earlier {
+            earlier.check(name.as_str(), &self.version, time_ms)?;
+            self.check_earlier_content(earlier, additional)?;
+        } else if decide(state, Event::Sign) == Verdict::No {
             let mut message = format!("key `{name}` is {state}: it does not sign");
             if self.version.is_pending_deletion(time_ms) {
                 message.push_str(&format!("; `symbolon key undelete {name}` cancels that during its waiting time"));
@@ -294,10 +322,27 @@ impl Standing {
         Ok(&self.core)
     }
 
+    /// An earlier version names no successor, and one that is limited to revocation lists must see what it signs.
+    fn check_earlier_content(&self, earlier: &EarlierTerms, additional: Option<&str>) -> Result<(), Refusal> {
+        let what = match additional {
+            Some(ROTATE) => "names no successor",
+            Some(_) if earlier.only_crls => "signs only revocation lists, and no digest",
+            None if earlier.only_crls && self.content.only_crls().is_none() => {
+                "signs only revocation lists, which its payload rule does not allow"
+            }
+            Some(_) | None => return Ok(()),
+        };
+        let message = format!("version {} of key `{}` {what}", self.core.version, self.core.name);
+        Err(Refusal::new(ErrorCode::PayloadRefused, message))
+    }
+
     /// The rule for a request's messages.
     pub(crate) fn content(&self) -> Arc<ContentRule> {
+        let only_crls = self.earlier.as_ref().is_some_and(|earlier| earlier.only_crls);
         if matches!(self.additional, Some((ROTATE, _))) {
             Arc::new(ContentRule::migration())
+        } else if let Some(crls) = only_crls.then(|| self.content.only_crls()).flatten() {
+            Arc::new(crls)
         } else {
             Arc::clone(&self.content)
         }
@@ -317,6 +362,24 @@ impl Standing {
         let core = self.allows(clocks, request)?;
         self.content().admit(core, clocks.now_ms, messages)?;
         Ok(core)
+    }
+}
+
+/// The version that a request selects, with its terms unless it is the current one.
+fn named_version(
+    tables: &impl Tables,
+    key: &records::KeyRecord,
+    current: VersionRecord,
+    selector: VersionSelector,
+) -> Result<(VersionRecord, Option<EarlierTerms>), Stop> {
+    match selector {
+        VersionSelector::Number(number) if number != current.number => {
+            let missing = || Refusal::new(ErrorCode::NotFound, format!("key `{}` has no version {number}", key.name));
+            let version = read(tables, &schema::version(&key.id, number))?.ok_or_else(missing)?;
+            let terms = EarlierTerms::of(tables, key, VersionRecord { certificate: None, ..current }, number)?;
+            Ok((version, Some(terms)))
+        }
+        VersionSelector::Number(_) | VersionSelector::Active | VersionSelector::All => Ok((current, None)),
     }
 }
 
@@ -354,6 +417,8 @@ impl Standing {
             case: None,
             additional: None,
             has_suites: true,
+            no_tweaks: None,
+            earlier: None,
             consents: Consents::default(),
             content: Arc::default(),
             two_rounds: false,

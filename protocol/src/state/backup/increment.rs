@@ -64,6 +64,7 @@ impl KeyEntry {
             extras: KeyExtras {
                 deletion: DeletionStatus::of(tables, id)?,
                 is_excluded: inclusions::is_excluded(tables, id)?,
+                earlier: crate::state::keys::earlier::of(tables, id)?,
             },
             staged: staged.and_then(SavedVersion::of),
             schedules: record

@@ -24,11 +24,12 @@ const FORGET_PER_ENTRY: usize = 4;
 const COUNTED: usize = 1_000;
 
 /// Tables whose row keys begin with a key id.
-const OF_KEY: [&[u8]; 7] = [
+const OF_KEY: [&[u8]; 8] = [
     schema::KEYS,
     schema::VERSIONS,
     schema::KEY_CONTROLS,
     schema::DELETIONS,
+    schema::EARLIER_SIGNING,
     schema::INCLUSIONS,
     schema::EXCLUSIONS,
     schema::STAGED,

@@ -6,7 +6,9 @@ use crate::base::error::{Detail, ErrorCode, Refusal};
 use crate::base::id::{Digest, KeyId, KeyVersion, Name, NodeId};
 use crate::base::identity::PublicKey;
 use crate::base::table::{Overlay, StoreFault, Tables, read};
-use crate::command::request::{Action, Command, KeyCeremony, RequestBody, SignedRequest, VerifiedRequest, check_value};
+use crate::command::request::{
+    Action, Command, KeyCeremony, RequestBody, SignedRequest, VerifiedRequest, check_value_of,
+};
 use crate::format::schema::replicated as schema;
 use crate::format::v1::certificate::KeyCertificate;
 use crate::model::change::Change;
@@ -171,10 +173,9 @@ fn check_attestation(
     release: &str,
 ) -> Result<(), Stop> {
     let version: Option<VersionRecord> = read(tables, &schema::version(key, KeyVersion::FIRST))?;
-    let Some(public_key) = version.as_ref().and_then(VersionRecord::core).map(|core| core.public_key) else {
+    let Some(expected) = version.as_ref().and_then(VersionRecord::core).map(check_value_of) else {
         return refuse(ErrorCode::WrongState, "the key is not made yet: there is nothing to compare");
     };
-    let expected = check_value(&public_key, key);
     if *check != expected {
         return refuse(ErrorCode::WrongCheckValue, format!("the check value is {expected}, and {check} was shown"));
     }

@@ -61,6 +61,7 @@ pub(crate) fn check_key(tables: &impl Tables, key: &KeyRecord) -> Result<(), Sto
         let in_use = |version: &VersionRecord| key.id.purpose().maintains(version.state);
         numbers.extend(records::versions(tables, &key.id)?.into_iter().filter(in_use).map(|version| version.number));
     }
+    numbers.extend(super::earlier::covered(tables, &key.id)?.iter().map(|version| version.number));
     for number in numbers {
         let version: Option<VersionRecord> = read(tables, &schema::version(&key.id, number))?;
         if let Some(version) = version.filter(|version| version.state != KeyState::Failed) {

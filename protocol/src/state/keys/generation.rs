@@ -113,6 +113,7 @@ fn begin_successor<T: Tables>(
     place: impl FnOnce(&VersionRecord) -> Result<Placement, Stop>,
 ) -> Result<Change, Stop> {
     check_expiry(cluster, expires_ms)?;
+    super::earlier::check_rotation(tables, &key)?;
     check_members(tables, plan)?;
     deletion::check_not_deleted(tables, &key)?;
     check_idle(tables, cluster, &key)?;

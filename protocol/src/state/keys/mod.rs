@@ -5,6 +5,7 @@ pub mod classes;
 pub mod controls;
 pub mod degraded;
 pub mod deletion;
+pub(crate) mod earlier;
 pub(crate) mod generation;
 pub(crate) mod parents;
 pub(crate) mod rotations;
@@ -207,8 +208,8 @@ fn change_version<T: Tables>(
         _ => {}
     }
     version.state = to;
-    if event == Event::CancelDestroy && key.id.purpose().maintains(to) {
-        upkeep::plan(tables, cluster, key, version);
+    if event == Event::CancelDestroy && earlier::is_maintained(tables, &key.id, version.number, to)? {
+        upkeep::plan(tables, cluster, key, version)?;
     }
     rotations::plan(tables, cluster, key, version);
     tables.put(schema::version(&key.id, version.number), version);
@@ -227,13 +228,18 @@ pub(crate) fn activate<T: Tables>(
         // An expired version gets a grace period too: its expiry limits when it signs, not how long its signatures are
         // accepted.
         before.grace_ends_ms = key.policy.grace_ms.map(|grace| cluster.time_ms.saturating_add(grace));
-        if let Verdict::To(state) = decide(before.state_at(cluster.time_ms), Event::Superseded) {
+        let was = before.state_at(cluster.time_ms);
+        if let Verdict::To(state) = decide(was, Event::Superseded) {
             before.state = state;
-            if !id.purpose().maintains(state) {
+            // A rotation must not undo the suspension of the version that it replaces.
+            let keeps_signing = was == KeyState::Active && earlier::on_rotated(tables, cluster, id, before.number)?;
+            if !keeps_signing && !id.purpose().maintains(state) {
                 redistributions::withdraw(tables, cluster, id, &mut before)?;
             }
             rotations::plan(tables, cluster, &key, &mut before);
-            serials::forget(tables, id, before.number)?;
+            if !keeps_signing {
+                serials::forget(tables, id, before.number)?;
+            }
         }
         tables.put(schema::version(id, before.number), &before);
     }
@@ -262,12 +268,12 @@ pub(crate) fn set_policy<T: Tables>(
     }
     let versions = match key.id.purpose().protects_data() {
         true => records::versions(tables, &key.id)?,
-        false => Vec::from_iter(current(tables, &key)?),
+        false => current(tables, &key)?.into_iter().chain(earlier::covered(tables, &key.id)?).collect(),
     };
     for mut version in versions {
         // Reschedule only if the interval changed, so that an unrelated change cannot postpone the next refresh.
         if key.policy.refresh_every_ms != before.refresh_every_ms {
-            upkeep::plan(tables, cluster, &key, &mut version);
+            upkeep::plan(tables, cluster, &key, &mut version)?;
         }
         if (key.policy.rotate_every_ms, key.policy.uses) != (before.rotate_every_ms, before.uses) {
             rotations::plan(tables, cluster, &key, &mut version);

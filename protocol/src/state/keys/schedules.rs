@@ -318,7 +318,8 @@ fn execute<T: Tables>(
             generation::renew(tables, cluster, key.clone(), plan, *expires_ms)
         }
         Action::RefreshKey { .. } => {
-            if key.id.purpose().protects_data() && body.version == VersionSelector::Active {
+            let has_others = key.id.purpose().protects_data() || keys::earlier::had_rule(tables, &key.id)?;
+            if has_others && body.version == VersionSelector::Active {
                 upkeep::refresh_soon(tables, cluster, &key.id, key.current)?;
             }
             redistributions::begin_requested(tables, cluster, &body)

@@ -1,7 +1,7 @@
 //! Serial numbers for the signatures of a version with a use limit (`docs/spec/rules.md`). Coordinators are granted
 //! them in blocks.
 
-use super::rotations;
+use super::{earlier, rotations};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Epoch, KeyId, KeyVersion, NodeId};
 use crate::base::identity::Domain;
@@ -87,7 +87,10 @@ pub(crate) fn grant<T: Tables>(
         return refuse(ErrorCode::WrongState, format!("signatures of key `{}` have no serials", key.name));
     };
     let epoch = version.core().map(|core| core.epoch);
-    let Some(epoch) = epoch.filter(|_| version.state_at(cluster.time_ms) == KeyState::Active) else {
+    let state = version.state_at(cluster.time_ms);
+    let signs = state == KeyState::Active
+        || (state == KeyState::Rotated && earlier::of(tables, id)?.covers(*number, cluster.time_ms));
+    let Some(epoch) = epoch.filter(|_| signs) else {
         return refuse(ErrorCode::WrongState, format!("version {number} of key `{}` does not sign", key.name));
     };
     if !(1..=limits::MESSAGES_PER_REQUEST).contains(&usize::try_from(*least).unwrap_or(usize::MAX)) {

@@ -17,7 +17,7 @@ use crate::base::limits;
 use crate::base::table::{StoreFault, Tables};
 use crate::base::wire::{Tags, Wire, decode, decode_within};
 use crate::command::membership::MembershipRules;
-use crate::command::request::{Action, Command, RequestBody, SignedRequest};
+use crate::command::request::{Action, AsCommand as _, Command, RequestBody, SignedRequest, VersionSelector};
 use crate::format::STATE_VERSION;
 
 /// The rules of the newest version that this release supports.
@@ -80,6 +80,10 @@ pub(crate) struct Rules {
     pub(crate) has_implied_aliases: bool,
     /// Whether the identity of an administrator or operator can change, and so differ from that in the membership.
     pub(crate) has_movable_seats: bool,
+    /// Whether ECDSA keys sign with DKLs23 instead of CGGMP24, and a member can have their shares refreshed early.
+    pub(crate) has_dkls23: bool,
+    /// Whether a signing request can name a version or a Taproot tweak, and keys of every suite have ceremonies.
+    pub(crate) has_signing_options: bool,
 }
 
 /// The maximum numbers of records that `apply` allows. [`crate::limits`] describes each quota and has its newest value.
@@ -152,8 +156,16 @@ impl Rules {
     }
 
     /// Refuses a later feature that earlier releases decode, and then find invalid.
-    pub(crate) fn admit(&self, command: &Command) -> Result<(), Refusal> {
-        let policy = match command {
+    pub(crate) fn admit(&self, body: &RequestBody<Command>) -> Result<(), Refusal> {
+        let signs = body.action.as_action().is_some_and(Action::names_messages);
+        if signs && body.version != VersionSelector::Active && !self.has_signing_options {
+            return Err(Refusal { code: ErrorCode::Unsupported, ..self.needs_upgrade() });
+        }
+        let is_ceremony = body.action.creates_key().is_some_and(|create| create.ceremony.is_some());
+        if is_ceremony && !matches!(body.action, Command::Action(_)) && !self.has_signing_options {
+            return Err(self.needs_upgrade());
+        }
+        let policy = match &body.action {
             Command::Action(Action::SetKeyPolicy { policy }) => Some(policy),
             command => command.creates_key().map(|create| create.policy),
         };

@@ -39,6 +39,8 @@ pub(super) const RULES: Rules = Rules {
     has_tenants: false,
     has_implied_aliases: false,
     has_movable_seats: false,
+    has_dkls23: false,
+    has_signing_options: false,
 };
 
 static POLICIES: Dialect = Dialect::new(include_str!("v1.cedarschema"), include_str!("v1.cedar"));

@@ -19,6 +19,8 @@ pub(super) const RULES: Rules = Rules {
     has_tenants: true,
     has_implied_aliases: true,
     has_movable_seats: true,
+    has_dkls23: true,
+    has_signing_options: true,
     ..v2::RULES
 };
 
@@ -28,7 +30,7 @@ static POLICIES: Dialect = Dialect::new(
 );
 
 const TAGS: Tags = &[
-    ("Action", &[130..=137]),
+    ("Action", &[130..=138]),
     ("BackupCommand", &[15..=15]),
     ("ClientCommand", &[1..=4]),
     ("DeletionCommand", &[1..=4]),
@@ -44,6 +46,7 @@ const TAGS: Tags = &[
     ("SessionSelector", &[1..=3]),
     ("Setting", &[1..=3]),
     ("SettingsCommand", &[1..=2]),
+    ("SigningCommand", &[1..=3]),
     ("TenantCommand", &[1..=4]),
     ("UsageCommand", &[3..=3]),
 ];

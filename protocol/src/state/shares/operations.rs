@@ -178,7 +178,7 @@ pub(crate) fn commit<T: Tables>(
     } else {
         schedules::complete_refreshes(tables, &mut key, ceremony.version, running.begun_ms);
     }
-    upkeep::plan(tables, cluster, &key, &mut version);
+    upkeep::plan(tables, cluster, &key, &mut version)?;
     tables.put(schema::version(&ceremony.key, ceremony.version), &version);
     Ok(outcome)
 }

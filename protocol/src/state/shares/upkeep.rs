@@ -12,12 +12,22 @@ use crate::command::entry::Need;
 use crate::format::schema::replicated as schema;
 use crate::format::v1::genesis::Member;
 use crate::format::v1::outcome::Outcome;
+use crate::state::keys::earlier;
 use crate::state::records::{self, ClusterRecord, KeyRecord, Trigger, VersionRecord};
+use crate::state::rules::Rules;
 use crate::state::{Stop, key_of, keys, refuse, shares};
 
 /// Whether a version's state allows automatic refreshes.
-fn is_maintained(key: &KeyRecord, version: &VersionRecord, cluster: &ClusterRecord) -> bool {
-    key.id.purpose().maintains(version.pending_state(cluster).unwrap_or_else(|| version.state_at(cluster.time_ms)))
+fn is_maintained(
+    tables: &impl Tables,
+    key: &KeyRecord,
+    version: &VersionRecord,
+    cluster: &ClusterRecord,
+) -> Result<bool, StoreFault> {
+    let state = version.pending_state(cluster).unwrap_or_else(|| version.state_at(cluster.time_ms));
+    // While time is set back, the stored cluster record still has the old time.
+    Ok(key.id.purpose().maintains(state)
+        || earlier::is_covered(tables, &key.id, (version.number, state), cluster.time_ms)?)
 }
 
 /// Schedules the next automatic refresh, one policy interval after the last commit. It is due at once if that time has
@@ -27,10 +37,12 @@ pub(crate) fn plan<T: Tables>(
     cluster: &ClusterRecord,
     key: &KeyRecord,
     version: &mut VersionRecord,
-) {
-    let every = key.policy.refresh_every_ms.filter(|_| is_maintained(key, version, cluster));
+) -> Result<(), StoreFault> {
+    let is_maintained = is_maintained(tables, key, version, cluster)?;
+    let every = key.policy.refresh_every_ms.filter(|_| is_maintained);
     let due = every.map(|every| version.committed_ms.saturating_add(every).max(cluster.time_ms));
     shares::schedule(tables, &key.id, version, due);
+    Ok(())
 }
 
 /// Makes a refresh due now for every maintained version of a key other than `except`.
@@ -41,7 +53,9 @@ pub(crate) fn refresh_soon<T: Tables>(
     except: Option<KeyVersion>,
 ) -> Result<(), StoreFault> {
     for mut version in records::versions(tables, key)? {
-        if Some(version.number) != except && key.purpose().maintains(version.upkeep_state(cluster)) {
+        if Some(version.number) != except
+            && earlier::is_maintained(tables, key, version.number, version.upkeep_state(cluster))?
+        {
             shares::schedule(tables, key, &mut version, Some(cluster.time_ms));
             tables.put(schema::version(key, version.number), &version);
         }
@@ -72,6 +86,22 @@ fn behind_on_erasure(version: &VersionRecord) -> Vec<NodeId> {
     version.roster.iter().copied().filter(|node| owed(node) >= limits::OWED_EPOCHS).collect()
 }
 
+/// An ECDSA share wears with use, which only its holder sees. So any member may have it refreshed, unless it is new, a
+/// failed refresh will be retried anyway, or that would crowd out scheduled refreshes.
+fn may_refresh_early(
+    tables: &impl Tables,
+    key: &KeyRecord,
+    version: &VersionRecord,
+    cluster: &ClusterRecord,
+) -> Result<bool, StoreFault> {
+    const ROOM_FOR_SCHEDULES: usize = 12;
+    let retried_ms = cluster.time_ms.saturating_add(limits::REFRESH_RETRY_MAX_MS);
+    Ok(key.id.suite().is_ecdsa()
+        && version.committed_ms.saturating_add(limits::EARLY_REFRESH_MS) <= cluster.time_ms
+        && (failed_attempts(version) == 0 || version.refresh_ms.is_none_or(|due| due > retried_ms))
+        && turns::room_for_schedules(tables)? > ROOM_FOR_SCHEDULES)
+}
+
 /// Starts an automatic refresh, or refuses if none is due. A refresh that cannot begin is postponed.
 pub(crate) fn start_due_refresh<T: Tables>(
     tables: &mut Overlay<'_, T>,
@@ -81,11 +111,15 @@ pub(crate) fn start_due_refresh<T: Tables>(
 ) -> Result<Outcome, Stop> {
     let key = key_of(tables, Some(*id))?;
     let mut version = version(tables, id, number)?;
-    if version.refresh_ms.is_none_or(|due| due > cluster.time_ms) {
+    let is_due = version.refresh_ms.is_some_and(|due| due <= cluster.time_ms);
+    let is_maintained = is_maintained(tables, &key, &version, cluster)?;
+    let is_allowed_early =
+        is_maintained && Rules::in_force(tables)?.has_dkls23 && may_refresh_early(tables, &key, &version, cluster)?;
+    if !is_due && !is_allowed_early {
         return refuse(ErrorCode::WrongState, "this refresh is not due");
     }
     let again = |wait_ms: u64| Some(cluster.time_ms.saturating_add(wait_ms));
-    let later = again(limits::REFRESH_REFUSED_MS).filter(|_| is_maintained(&key, &version, cluster));
+    let later = again(limits::REFRESH_REFUSED_MS).filter(|_| is_maintained);
     if later.is_some() {
         let next = again(retry_delay_ms(failed_attempts(&version)));
         shares::schedule(tables, id, &mut version, next);

@@ -123,6 +123,13 @@ fn the_store_of_state_version_2_opens_and_survives_an_upgrade() {
     let (sh, agent) = shell_with_agent(&thawed.cluster, &cli.endpoints(&[2, 3].map(|node| thawed.endpoint(node))));
     wait_for_signatures(&sh);
     assert_all_is_there(&sh, true);
+    sh.ok("for key in ecdsa-p256 ecdsa-secp256k1; do
+             symbolon sign $key message --format raw --out upgraded.der
+             openssl dgst -sha256 -verify $key.pem -signature upgraded.der message
+           done");
+    for node in [2, 3] {
+        wait_until("the erasure of the primes", PATIENCE, || thawed.cluster.log(node).contains("erased the Paillier"));
+    }
 
     thawed.cluster.start_node_with(1, &environment);
     thawed.wait_ready();

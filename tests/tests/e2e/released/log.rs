@@ -17,7 +17,7 @@ use symbolon_tests::Shell;
 use super::{Lines, assert_recorded, fixture};
 
 /// The tags of `Command` that select an area, with the type whose tag follows.
-const AREAS: [(u8, &str); 17] = [
+const AREAS: [(u8, &str); 18] = [
     (120, "BackupCommand"),
     (121, "TimeCommand"),
     (123, "UsageCommand"),
@@ -35,6 +35,7 @@ const AREAS: [(u8, &str); 17] = [
     (135, "SessionCommand"),
     (136, "MountCommand"),
     (137, "ClientCommand"),
+    (138, "SigningCommand"),
 ];
 
 type Tags = &'static [(&'static str, &'static [RangeInclusive<u8>])];
@@ -69,6 +70,7 @@ const VERSION_3: Tags = &[
     ("SessionCommand", &[1..=5]),
     ("MountCommand", &[1..=2]),
     ("ClientCommand", &[1..=2]),
+    ("SigningCommand", &[1..=1, 3..=3]),
 ];
 
 fn each(tags: Tags) -> BTreeSet<(&'static str, u8)> {

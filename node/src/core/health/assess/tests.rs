@@ -61,6 +61,9 @@ fn provoked(condition: Condition) -> Vitals {
         MemberBlamed => peer.blamed = Some(BlamedView { count: 1, kind: BlameKind::BadShare, time_ms: 0 }),
         MemberEquivocated => peer.equivocated_at = Some(7),
         MemberDiverged => peer.diverged_at = Some(7),
+        MemberBanned => vitals.ecdsa.banned = [peer.id].into(),
+        PairingFails => vitals.ecdsa.unpaired = [peer.id].into(),
+        SharesWorn => vitals.ecdsa.worn = [key()].into(),
         SharesLeaked => {
             vitals.departed.push(Departed {
                 id: node(4),

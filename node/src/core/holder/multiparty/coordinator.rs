@@ -1,5 +1,6 @@
 //! This node as a coordinator: it probes the holders, asks a set of them to sign, and tries other sets if that fails.
 
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,30 +13,38 @@ use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::contribute::Standing;
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::id::NodeId;
+use symbolon_protocol::internal::Multiparty;
 use symbolon_protocol::multiparty::paillier::PRIMES;
 use symbolon_protocol::multiparty::{self, Answer, Call, Choice, PROGRESS, Selection, Task};
 use symbolon_protocol::peer::PeerCall;
 use symbolon_protocol::release::Caller;
 use symbolon_protocol::request::{SignedRequest, VerifiedRequest};
+use symbolon_protocol::suite::{TaprootTweak, VerifyingKey};
 use symbolon_protocol::wire::{Bytes, encode};
 
 use super::recent::{FAILURE_MS, RecentSets};
-use super::sessions::DELIVERY;
 use super::signer::MultipartySigner;
+use crate::core::conditions::listed;
 use crate::core::consensus::{Consensus, Members, Peers};
 use crate::core::context::NodeContext;
 use crate::core::holder::coordination::{Coordination, ROUND};
 use crate::core::holder::serials::Claim;
 use crate::core::types::{Platform, Surroundings};
 
+/// Once a signer has aborted, how long the others get to say why.
+const GRACE: Duration = Duration::from_millis(250);
+
 /// The result of a signing request.
-pub(crate) struct Signatures {
+#[non_exhaustive]
+pub struct Signatures {
     /// One per message.
-    pub(crate) signatures: Vec<Bytes>,
-    pub(crate) core: Arc<CertificateCore>,
-    pub(crate) holders: Vec<NodeId>,
+    pub signatures: Vec<Bytes>,
+    /// The certificate core of the shares that signed.
+    pub core: Arc<CertificateCore>,
+    /// The signers.
+    pub holders: Vec<NodeId>,
     /// The number of signer sets tried.
-    pub(crate) attempts: u32,
+    pub attempts: u32,
 }
 
 /// A holder and its answer, unless it was silent.
@@ -47,6 +56,9 @@ struct Job<'a> {
     caller: &'a Caller,
     messages: &'a [Bytes],
     core: &'a Arc<CertificateCore>,
+    protocol: Multiparty,
+    /// The key under which the signatures must verify.
+    key: VerifyingKey,
 }
 
 pub(crate) struct MultipartyCoordinator<P: Platform> {
@@ -77,18 +89,18 @@ impl<P: Platform> MultipartyCoordinator<P> {
         messages: &[Bytes],
     ) -> Result<Signatures, Refusal> {
         verified.check_messages(messages)?;
-        multiparty::check_messages(
-            verified.body().key.map(|key| key.suite()).unwrap_or_default(),
-            verified.body(),
-            messages,
-        )?;
         let caller = &Caller { coordinator: self.cx.me, request: Arc::new(verified) };
         let (mut claim, mut retries) = (Claim::default(), 0);
         loop {
             let admitted = self.shared.authorise_signing(&caller.request, messages).await;
             let standing = admitted.map_err(|refusal| self.shared.turn_down(caller, request, refusal))?;
             let core = standing.core();
-            match self.run(&Job { request, caller, messages, core }, &standing, &mut claim).await {
+            let (suite, body) = (core.key.suite(), caller.request.body());
+            let protocol = self.signer.protocol_of(suite)?;
+            protocol.check_messages(suite, body, messages)?;
+            let key = core.verifying_key().ok_or_else(|| Refusal::new(ErrorCode::Internal, "the key is malformed"))?;
+            let job = Job { request, caller, messages, core, protocol, key: TaprootTweak::apply(&body.context, key)? };
+            match self.run(&job, &standing, &mut claim).await {
                 Ok(signed) => return Ok(signed),
                 Err(refusal) => self.shared.prepare_retry(refusal, (core, &mut claim), retries).await?,
             }
@@ -97,10 +109,14 @@ impl<P: Platform> MultipartyCoordinator<P> {
     }
 
     async fn run(&self, job: &Job<'_>, standing: &Standing, claim: &mut Claim) -> Result<Signatures, Refusal> {
-        let is_reachable = |node: &NodeId| *node == self.cx.me || self.peers.is_reachable(*node);
-        let holders: Vec<NodeId> = job.core.holders.iter().copied().filter(is_reachable).collect();
+        let [chance, ..] = self.cx.new_nonce();
+        let me = job.core.holders.contains(&self.cx.me).then_some(self.cx.me);
+        let holders = Vec::from_iter(me.into_iter().chain(self.shared.other_holders(job.core, chance)));
         let mut probes = self.ask(job, &holders, (Task::Probe, &Claim::default()), ROUND);
-        let mut selection = Selection::new(Arc::clone(job.core), self.failures.at(self.cx.boot_ms()));
+        // Below state version 3 every new set costs a set-up of minutes, so the load is not spread.
+        let preference = if matches!(job.protocol, Multiparty::Cggmp24(_)) { Vec::new() } else { holders };
+        let mut selection =
+            Selection::new(Arc::clone(job.core), self.failures.at(self.cx.boot_ms())).using(job.protocol, preference);
         self.await_threshold(&mut probes, &mut selection).await;
         loop {
             match selection.choose() {
@@ -132,10 +148,28 @@ impl<P: Platform> MultipartyCoordinator<P> {
                         Vec::from_iter(found).join(", ")
                     )));
                 }
+                Choice::AwaitPairs(pairs) => {
+                    return Err(preparing(format!("pairing {}", self.name_pairs(&pairs, "with"))));
+                }
+                Choice::Banned(pairs) => {
+                    let message = format!(
+                        "the available holders cannot sign together, because {} after a failed check: \
+                         investigate, then run `symbolon member unban NODE`",
+                        self.name_pairs(&pairs, "has banned")
+                    );
+                    return Err(Refusal::new(ErrorCode::BelowThreshold, message)
+                        .with("banned", Detail::Number(pairs.len() as u64)));
+                }
                 Choice::Fail(refusal) => return Err(refusal),
                 _ => return Err(Refusal::new(ErrorCode::Internal, "an unknown step of signing was chosen")),
             }
         }
+    }
+
+    fn name_pairs(&self, pairs: &[[NodeId; 2]], between: &str) -> String {
+        listed(
+            pairs.iter().map(|[a, b]| format!("{} {between} {}", self.members.name_of(*a), self.members.name_of(*b))),
+        )
     }
 
     /// Once a threshold of holders has answered the probe, the rest get only the hedging delay.
@@ -157,13 +191,23 @@ impl<P: Platform> MultipartyCoordinator<P> {
         (signers, claim): (&[NodeId], &Claim),
         selection: &mut Selection,
     ) -> Option<Vec<Bytes>> {
-        let (key, payload_type) = (job.core.verifying_key()?, &job.caller.request.body().payload_type);
+        let (key, payload_type) = (&job.key, &job.caller.request.body().payload_type);
         let is_valid =
-            |(message, signature): (&Bytes, &Bytes)| multiparty::verifies(&key, payload_type, &message.0, &signature.0);
-        let task = Task::Sign(signers.to_vec(), job.messages.to_vec());
-        let timeout = key.suite().spec().timeouts.session_of(signers.len()) + DELIVERY / 5;
-        let mut answers = self.ask(job, signers, (task, claim), timeout);
-        while let Some((node, answer)) = answers.next().await {
+            |(message, signature): (&Bytes, &Bytes)| multiparty::verifies(key, payload_type, &message.0, &signature.0);
+        let timeout = self.cx.round_trips.extend(job.protocol.session_timeout(signers.len()), 4) + GRACE;
+        let mut answers = self.ask(job, signers, (selection.task(signers, job.messages), claim), timeout);
+        let mut silent = BTreeSet::from_iter(signers.iter().copied());
+        loop {
+            let next = if silent.len() == signers.len() {
+                answers.next().await
+            } else {
+                P::timeout(self.cx.round_trips.extend(GRACE, 1), answers.next()).await.ok().flatten()
+            };
+            let Some((node, answer)) = next else {
+                silent.into_iter().for_each(|node| selection.demote(node));
+                break;
+            };
+            silent.remove(&node);
             match answer {
                 Some(Answer::Signatures(all))
                     if all.len() == job.messages.len() && job.messages.iter().zip(&all).all(is_valid) =>
@@ -215,12 +259,13 @@ impl<P: Platform> MultipartyCoordinator<P> {
 fn note_probe(selection: &mut Selection, (node, answer): Reply) {
     match answer {
         Some(Answer::Status(status)) => selection.probed(node, status),
+        Some(Answer::Paired(status, pairs)) => selection.probed_pairs(node, status, pairs),
         Some(Answer::Refused(refusal)) => selection.exclude(node, Some(refusal)),
         _ => selection.exclude(node, None),
     }
 }
 
 fn preparing(progress: String) -> Refusal {
-    let message = format!("the holders are preparing for ECDSA, which takes minutes: {progress}");
+    let message = format!("the holders are preparing for ECDSA: {progress}");
     Refusal::new(ErrorCode::Overloaded, message).with(PROGRESS, Detail::Text(progress))
 }

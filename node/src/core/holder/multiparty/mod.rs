@@ -1,11 +1,17 @@
-//! Signing with suites other than Ed25519, as coordinator and as signer. The protocols run on worker threads, never on the runtime.
+//! Signing with suites other than Ed25519, as coordinator and as signer. The arithmetic runs on worker threads.
 
+mod bans;
+mod cggmp24;
 mod coordinator;
-mod paillier;
+mod pair;
+mod pairs;
 mod recent;
 mod sessions;
 mod signer;
+mod slots;
+mod wear;
 
-pub(crate) use self::coordinator::{MultipartyCoordinator, Signatures};
-pub(super) use self::paillier::SLOT as PAILLIER_SLOT;
-pub(crate) use self::signer::MultipartySigner;
+pub(super) use self::cggmp24::PAILLIER_SLOT;
+pub(crate) use self::coordinator::MultipartyCoordinator;
+pub use self::coordinator::Signatures;
+pub(crate) use self::signer::{EcdsaHealth, MultipartySigner};

@@ -1,33 +1,44 @@
-//! Runs a session's protocol on a worker thread, and carries its messages to and from the other signers.
+//! Carries the messages of sessions to and from the other parties, and drives their state machines.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, ready, try_join, try_join_all};
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{Digest, NodeId};
-use symbolon_protocol::multiparty::{Answer, Channel, Contribution, Message, Session, Signers, aborted};
+use symbolon_protocol::internal::session::{Inbox, Messages, Outgoing, Seat, Step};
+use symbolon_protocol::limits;
+use symbolon_protocol::multiparty::{Answer, Contribution, Message, Signers, aborted};
 use symbolon_protocol::peer::PeerCall;
 use symbolon_protocol::wire::{Bytes, encode};
-use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 
 use crate::core::consensus::Peers;
 use crate::core::context::NodeContext;
 use crate::core::lock;
 use crate::core::types::{Platform, Priority, Surroundings};
 
-/// How long a signer waits for another to open the session, and for the delivery of a message.
-pub(super) const DELIVERY: Duration = Duration::from_secs(5);
-/// The pause before a message is offered again to a signer that has not opened the session.
-const RETRY: Duration = Duration::from_millis(5);
+/// How long a party waits for the delivery of a message, and for another to open the session.
+const DELIVERY: Duration = Duration::from_secs(5);
+/// The first pause before a message is offered again to a party that has not opened the session.
+const RETRY: Duration = Duration::from_millis(2);
+/// How often a waiting party checks that the others are reachable.
+const WATCH: Duration = Duration::from_millis(250);
 /// What a message costs of its sender's quota beside its bytes.
 const OVERHEAD_BYTES: usize = 4_096;
 
-type Received = (NodeId, Vec<u8>);
-type Rng<P> = <<P as Platform>::Surroundings as Surroundings>::Rng;
+type Received = (NodeId, Bytes);
+pub(super) type Rng<P> = <<P as Platform>::Surroundings as Surroundings>::Rng;
+/// Takes a contribution through the release path.
 pub(super) type Releaser<'a> = &'a (dyn Fn(Contribution) -> BoxFuture<'a, Result<Vec<u8>, Refusal>> + Sync);
+
+/// The [`Releaser`] of a set-up.
+pub(super) fn no_release<'a>(_: Contribution) -> BoxFuture<'a, Result<Vec<u8>, Refusal>> {
+    ready(Err(aborted("a set-up releases nothing"))).boxed()
+}
 
 /// The terms of one session.
 pub(super) struct Terms {
@@ -35,14 +46,16 @@ pub(super) struct Terms {
     pub(super) signers: Signers,
     pub(super) priority: Priority,
     pub(super) timeout: Duration,
-    /// How many bytes each other signer may send.
+    /// The longest wait for the others in one round.
+    pub(super) round_timeout: Duration,
+    /// How many bytes each other party may send.
     pub(super) quota: usize,
 }
 
 /// How a session ended.
 pub(super) struct Ended<T> {
     pub(super) result: Result<T, Refusal>,
-    /// Whether every signer had joined it.
+    /// Whether every party had joined it.
     pub(super) was_opened: bool,
 }
 
@@ -51,45 +64,9 @@ struct Mailbox {
     quotas: BTreeMap<NodeId, usize>,
 }
 
-/// What a worker asks of the runtime.
-enum Want<T> {
-    Send(NodeId, Vec<u8>),
-    Receive(oneshot::Sender<Received>),
-    Release(Contribution, oneshot::Sender<Vec<u8>>),
-    Opened,
-    Done(Result<T, Refusal>),
-}
-
-/// The worker's end. When the session ends, its calls fail and the worker returns.
-struct Link<T>(mpsc::UnboundedSender<Want<T>>);
-
-impl<T> Link<T> {
-    fn ask<R>(&self, want: impl FnOnce(oneshot::Sender<R>) -> Want<T>) -> Result<R, Refusal> {
-        let (reply, answer) = oneshot::channel();
-        self.tell(want(reply))?;
-        answer.blocking_recv().map_err(aborted)
-    }
-
-    fn tell(&self, want: Want<T>) -> Result<(), Refusal> {
-        self.0.send(want).map_err(aborted)
-    }
-}
-
-impl<T> Channel for Link<T> {
-    fn send(&mut self, to: NodeId, message: Vec<u8>) -> Result<(), Refusal> {
-        self.tell(Want::Send(to, message))
-    }
-    fn receive(&mut self) -> Result<Received, Refusal> {
-        self.ask(Want::Receive)
-    }
-    fn release(&mut self, contribution: Contribution) -> Result<Vec<u8>, Refusal> {
-        self.ask(|reply| Want::Release(contribution, reply))
-    }
-}
-
 /// The open sessions of this node.
 pub(super) struct Sessions<P: Platform> {
-    cx: Arc<NodeContext<P>>,
+    pub(super) cx: Arc<NodeContext<P>>,
     peers: Arc<Peers<P>>,
     mailboxes: Mutex<BTreeMap<Digest, Mailbox>>,
 }
@@ -99,7 +76,7 @@ impl<P: Platform> Sessions<P> {
         Arc::new(Self { cx, peers, mailboxes: Mutex::default() })
     }
 
-    /// Takes a message from another signer.
+    /// Takes a message from another party.
     pub(super) fn deliver(&self, from: NodeId, message: Message) -> Result<(), Refusal> {
         let mut mailboxes = lock(&self.mailboxes);
         let unknown = || Refusal::new(ErrorCode::NotFound, "no such session is open");
@@ -107,82 +84,68 @@ impl<P: Platform> Sessions<P> {
         let quota = quotas.get_mut(&from).ok_or_else(unknown)?;
         let left = quota.checked_sub(message.body.0.len() + OVERHEAD_BYTES);
         *quota = left.ok_or_else(|| Refusal::new(ErrorCode::TooLarge, "more was sent than a session needs"))?;
-        sender.send((from, message.body.0)).map_err(|_| unknown())
+        sender.send((from, message.body)).map_err(|_| unknown())
     }
 
-    /// Runs a session to its end. The worker holds `slot` for as long as it computes.
+    /// Opens this node's mailbox for a session.
+    pub(super) fn join<'a>(self: &'a Arc<Self>, terms: &'a Terms) -> Result<Link<'a, P>, Refusal> {
+        let (me, (sender, received)) = (self.cx.me, mpsc::unbounded_channel());
+        let quotas = terms.signers.iter().filter(|node| **node != me).map(|node| (*node, terms.quota)).collect();
+        match lock(&self.mailboxes).entry(terms.id) {
+            Entry::Vacant(entry) => entry.insert(Mailbox { sender, quotas }),
+            Entry::Occupied(_) => return Err(aborted("it is open already")),
+        };
+        Ok(Link { sessions: self, terms, received, inbox: Inbox::new(me, &terms.signers), is_opened: false })
+    }
+
+    /// Runs the opening round, and then the state machine that `start` begins.
     pub(super) async fn run<T: Send + 'static>(
         self: &Arc<Self>,
-        (terms, slot): (&Terms, OwnedSemaphorePermit),
+        terms: &Terms,
         release: Releaser<'_>,
-        protocol: impl FnOnce(Session<'_>, &mut Rng<P>) -> Result<T, Refusal> + Send + 'static,
+        start: impl FnOnce(Seat, &mut Rng<P>) -> Result<Step<T>, Refusal> + Send + 'static,
     ) -> Ended<T> {
-        let (me, id, signers) = (self.cx.me, terms.id, terms.signers.clone());
-        let (sender, inbox) = mpsc::unbounded_channel();
-        let quotas = signers.iter().filter(|node| **node != me).map(|node| (*node, terms.quota)).collect();
-        match lock(&self.mailboxes).entry(id) {
-            Entry::Vacant(entry) => entry.insert(Mailbox { sender, quotas }),
-            Entry::Occupied(_) => return Ended { result: Err(aborted("it is open already")), was_opened: false },
+        let mut link = match self.join(terms) {
+            Ok(link) => link,
+            Err(refusal) => return Ended { result: Err(refusal), was_opened: false },
         };
-        let ((link, wants), mut rng) = (mpsc::unbounded_channel(), self.cx.surroundings.rng());
-        let work = move || {
-            let result = Session::open(id, (me, &signers), &mut Link(link.clone()), &mut rng).and_then(|session| {
-                let _ = link.send(Want::Opened);
-                protocol(session, &mut rng)
-            });
-            drop(slot);
-            let _ = link.send(Want::Done(result));
+        let session = async {
+            let opening = Seat::open(terms.id, self.cx.me, &terms.signers, &mut self.cx.surroundings.rng());
+            let seat = link.drive(opening, release).await?;
+            link.is_opened = true;
+            let first = self.compute(terms.priority, move |rng| start(seat, rng)).await?;
+            link.drive(first, release).await
         };
-        self.cx.surroundings.spawn_worker(terms.priority, Box::new(work));
-        let mut was_opened = false;
-        let result = P::timeout(terms.timeout, self.serve(id, (wants, inbox), release, &mut was_opened)).await;
-        lock(&self.mailboxes).remove(&id);
-        let result = result.unwrap_or_else(|_| Err(aborted(format_args!("it took more than {:?}", terms.timeout))));
-        if result.is_err() && was_opened {
-            self.abort(id, &terms.signers, false);
-        }
-        Ended { result, was_opened }
+        let result = within::<P, _>(terms.timeout, session).await;
+        link.end(result)
     }
 
-    /// Tells the other signers not to wait for this node. `patiently`, if they may not have opened the session yet.
+    /// Tells the other parties not to wait for this node. `patiently`, if they may not have opened the session yet.
     pub(super) fn abort(self: &Arc<Self>, id: Digest, signers: &[NodeId], patiently: bool) {
-        for to in signers.iter().copied().filter(|node| *node != self.cx.me) {
+        for to in signers.iter().copied().take(limits::ROSTER_NODES).filter(|node| *node != self.cx.me) {
             let this = Arc::clone(self);
-            P::spawn(async move { drop(this.send(id, (to, Vec::new()), patiently).await) });
+            P::spawn(async move { drop(this.send(id, (to, Bytes(Vec::new())), patiently).await) });
         }
     }
 
-    async fn serve<T>(
+    async fn compute<T: Send + 'static>(
         &self,
-        id: Digest,
-        (mut wants, mut inbox): (mpsc::UnboundedReceiver<Want<T>>, mpsc::UnboundedReceiver<Received>),
-        release: Releaser<'_>,
-        was_opened: &mut bool,
+        priority: Priority,
+        work: impl FnOnce(&mut Rng<P>) -> Result<T, Refusal> + Send + 'static,
     ) -> Result<T, Refusal> {
-        while let Some(want) = wants.recv().await {
-            match want {
-                Want::Send(to, message) => self.send(id, (to, message), !*was_opened).await?,
-                Want::Receive(reply) => {
-                    let received = if *was_opened {
-                        inbox.recv().await
-                    } else {
-                        P::timeout(DELIVERY, inbox.recv()).await.ok().flatten()
-                    };
-                    match received.ok_or_else(|| aborted("a signer did not join"))? {
-                        (from, message) if message.is_empty() => return Err(aborted(format_args!("node {from} left"))),
-                        received => drop(reply.send(received)),
-                    }
-                }
-                Want::Release(contribution, reply) => drop(reply.send(release(contribution).await?)),
-                Want::Opened => *was_opened = true,
-                Want::Done(result) => return result,
+        let ((done, result), mut rng) = (oneshot::channel(), self.cx.surroundings.rng());
+        let work = move || {
+            // The session may have ended while this was queued.
+            if !done.is_closed() {
+                drop(done.send(work(&mut rng)));
             }
-        }
-        Err(Refusal::new(ErrorCode::Internal, "the worker thread of a signing session ended without a result"))
+        };
+        self.cx.surroundings.compute(priority, Box::new(work));
+        result.await.map_err(|_| lost_worker())?
     }
 
     async fn send(&self, session: Digest, (to, body): Received, patiently: bool) -> Result<(), Refusal> {
-        let call = encode(&PeerCall::Session(Message { session, body: Bytes(body) }));
+        let call = encode(&PeerCall::Session(Message { session, body }));
         let (mut pause, mut waited) = (RETRY, Duration::ZERO);
         loop {
             match self.peers.call_encoded(to, call.clone(), DELIVERY).await.map_err(aborted)? {
@@ -195,4 +158,100 @@ impl<P: Platform> Sessions<P> {
             (pause, waited) = (pause * 2, waited + pause);
         }
     }
+}
+
+/// This node's end of a session. Dropping it closes the mailbox.
+pub(super) struct Link<'a, P: Platform> {
+    sessions: &'a Arc<Sessions<P>>,
+    terms: &'a Terms,
+    received: mpsc::UnboundedReceiver<Received>,
+    inbox: Inbox,
+    /// Whether every party has joined.
+    pub(super) is_opened: bool,
+}
+
+impl<'a, P: Platform> Link<'a, P> {
+    async fn drive<T: Send + 'static>(&mut self, mut step: Step<T>, release: Releaser<'_>) -> Result<T, Refusal> {
+        loop {
+            let (messages, round) = match step {
+                Step::Done(result) => return Ok(result),
+                Step::Send(Outgoing::Open(messages), round) => (messages, round),
+                Step::Send(Outgoing::Withheld(withheld), round) => {
+                    (Outgoing::released(&release(withheld).await?)?, round)
+                }
+            };
+            let timeout =
+                if self.is_opened { self.terms.round_timeout } else { self.terms.round_timeout.min(DELIVERY) };
+            let timeout = self.sessions.cx.round_trips.extend(timeout, 1);
+            let received = within::<P, _>(timeout, self.exchange(messages)).await?;
+            step = if self.is_opened {
+                self.sessions.compute(self.terms.priority, move |rng| round.finish(received, rng)).await?
+            } else {
+                // The opening round only hashes.
+                round.finish(received, &mut self.sessions.cx.surroundings.rng())?
+            };
+        }
+    }
+
+    /// Listens while it sends, because a party that refuses the session says so, but never takes a message.
+    async fn exchange(&mut self, messages: Messages) -> Result<Messages, Refusal> {
+        try_join(self.send(messages), self.receive_round()).await.map(|((), round)| round)
+    }
+
+    async fn receive_round(&mut self) -> Result<Messages, Refusal> {
+        loop {
+            if let Some(round) = self.inbox.take_round() {
+                return Ok(round);
+            }
+            match P::timeout(WATCH, self.receive()).await {
+                Ok(received) => received.map(|(from, message)| self.inbox.push(from, message))?,
+                Err(_) => {
+                    if let Some(lost) = self.inbox.awaited().find(|node| !self.sessions.peers.is_reachable(*node)) {
+                        return Err(aborted(format_args!("node {lost} is unreachable")));
+                    }
+                }
+            }
+        }
+    }
+
+    pub(super) fn send(&self, messages: Messages) -> impl Future<Output = Result<(), Refusal>> + use<'a, P> {
+        let (sessions, id, patiently) = (self.sessions, self.terms.id, !self.is_opened);
+        let sends = Vec::from_iter(messages.into_iter().map(|message| sessions.send(id, message, patiently)));
+        try_join_all(sends).map(|sent| sent.map(drop))
+    }
+
+    /// The next message of any party.
+    pub(super) async fn receive(&mut self) -> Result<Received, Refusal> {
+        let timeout = if self.is_opened { self.terms.round_timeout } else { DELIVERY };
+        match P::timeout(timeout, self.received.recv()).await.ok().flatten() {
+            Some((from, message)) if message.0.is_empty() => Err(aborted(format_args!("node {from} left"))),
+            Some(received) => Ok(received),
+            None => Err(aborted("a signer did not answer")),
+        }
+    }
+
+    /// Closes the session, and tells the others if it failed.
+    pub(super) fn end<T>(self, result: Result<T, Refusal>) -> Ended<T> {
+        if result.is_err() && self.is_opened {
+            self.sessions.abort(self.terms.id, &self.terms.signers, false);
+        }
+        Ended { result, was_opened: self.is_opened }
+    }
+}
+
+impl<P: Platform> Drop for Link<'_, P> {
+    fn drop(&mut self) {
+        lock(&self.sessions.mailboxes).remove(&self.terms.id);
+    }
+}
+
+pub(super) async fn within<P: Platform, T>(
+    timeout: Duration,
+    work: impl Future<Output = Result<T, Refusal>> + Send,
+) -> Result<T, Refusal> {
+    P::timeout(timeout, work).await.unwrap_or_else(|_| Err(aborted(format_args!("it took more than {timeout:?}"))))
+}
+
+pub(super) fn lost_worker() -> Refusal {
+    Refusal::new(ErrorCode::Internal, "the worker thread of a signing session ended without a result")
 }

@@ -1,84 +1,135 @@
-//! This node as one of the signers: it authorises each step itself, and bounds the threads that sessions take.
+//! This node as one of the signers: it authorises each step itself, and bounds the work that sessions take.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use futures::future::ready;
+use futures::future::join;
 use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::generate::ShareSecret;
-use symbolon_protocol::id::{Digest, NodeId};
-use symbolon_protocol::internal::{Multiparty, Preparation, Protocol};
-use symbolon_protocol::multiparty::paillier::Material;
-use symbolon_protocol::multiparty::{self, Answer, Call, Message, Release, Signers, Status, Task, aborted};
+use symbolon_protocol::id::{KeyId, KeyVersion, Name, NodeId};
+use symbolon_protocol::internal::Multiparty;
+use symbolon_protocol::multiparty::{self, Answer, Call, Message, Release, Status, Task, aborted};
 use symbolon_protocol::release::{Caller, Host as _};
+use symbolon_protocol::suite::{KeySuite, TaprootTweak};
+use symbolon_protocol::table::StoreFault;
 use symbolon_protocol::wire::Bytes;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::oneshot;
 
-use super::paillier::PaillierStore;
-use super::recent::{FAILURE_MS, RecentSets};
-use super::sessions::{Ended, Sessions, Terms};
+use super::cggmp24::Cggmp24;
+use super::pairs::PairSetups;
+use super::recent::Failures;
+use super::sessions::{Sessions, Terms};
+use super::slots::{Slots, Taken};
+use super::wear::Wear;
 use crate::core::consensus::{Consensus, Replica};
-use crate::core::context::NodeContext;
+use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::holder::CATCH_UP;
 use crate::core::holder::signer::Signer;
-use crate::core::lock;
-use crate::core::types::{Platform, Priority, Surroundings};
+use crate::core::types::{Platform, Priority, Surroundings as _};
 
-/// Concurrent sessions of the suites that take milliseconds.
-const LIGHT_SESSIONS: usize = 64;
-/// Concurrent Paillier set-ups.
-const SETUPS: usize = 2;
-/// The timeout of a set-up, for each signer.
-const SETUP_TIMEOUT: Duration = Duration::from_secs(150);
-/// How long a finished set-up is not run again, in milliseconds. Slower members are still at it.
-const COOL_DOWN_MS: u64 = 60_000;
+/// Concurrent BIP-340 and hybrid sessions.
+const FROST_SESSIONS: usize = 128;
+/// ECDSA signatures in progress for each core, each counted once for every other signer. That is a third of a second.
+const ECDSA_SLOTS_PER_CORE: usize = 32;
+/// What a dead or slow signer costs a session.
+const ROUND_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// How many bytes one signer may send to another in a session.
+const QUOTA: usize = 512 << 10;
+
+/// What keeps this node from signing with ECDSA keys, or soon will.
+#[derive(Debug, Default)]
+pub(crate) struct EcdsaHealth {
+    pub(crate) banned: BTreeSet<NodeId>,
+    /// The peers with which set-ups keep failing.
+    pub(crate) unpaired: BTreeSet<NodeId>,
+    /// The keys whose shares are overdue for a refresh.
+    pub(crate) worn: BTreeSet<Name>,
+}
 
 pub(crate) struct MultipartySigner<P: Platform> {
     cx: Arc<NodeContext<P>>,
     replica: Arc<Replica<P>>,
     signer: Arc<Signer<P>>,
-    paillier: Arc<PaillierStore<P>>,
     sessions: Arc<Sessions<P>>,
-    /// One for each core.
-    ecdsa_slots: Arc<Semaphore>,
-    light_slots: Arc<Semaphore>,
-    setup_slots: Arc<Semaphore>,
-    setting_up: Mutex<Vec<Signers>>,
-    just_set_up: RecentSets,
-    /// The sets whose last session failed.
-    failures: RecentSets,
+    failures: Arc<Failures<P>>,
+    pairs: Arc<PairSetups<P>>,
+    wear: Wear<P>,
+    cggmp24: Arc<Cggmp24<P>>,
+    frost_slots: Slots,
+    ecdsa_slots: Slots,
 }
 
 impl<P: Platform> MultipartySigner<P> {
-    pub(in crate::core::holder) fn new(consensus: &Consensus<P>, signer: Arc<Signer<P>>) -> Arc<Self> {
+    pub(in crate::core::holder) fn open(
+        consensus: &Consensus<P>,
+        signer: Arc<Signer<P>>,
+    ) -> Result<Arc<Self>, StoreFault> {
         let Consensus { cx, peers, replica, .. } = consensus.clone();
-        let slots = |count| Arc::new(Semaphore::new(count));
-        Arc::new(Self {
-            paillier: PaillierStore::open(Arc::clone(&cx), Arc::clone(&signer.host.shares)),
-            sessions: Sessions::new(Arc::clone(&cx), peers),
-            ecdsa_slots: slots(cx.surroundings.cores()),
-            light_slots: slots(LIGHT_SESSIONS),
-            setup_slots: slots(SETUPS),
-            setting_up: Mutex::default(),
-            just_set_up: RecentSets::default(),
-            failures: RecentSets::default(),
+        let (sessions, failures) = (Sessions::new(Arc::clone(&cx), peers), Failures::new(Arc::clone(&cx)));
+        Ok(Arc::new(Self {
+            pairs: PairSetups::open(consensus, Arc::clone(&sessions))?,
+            wear: Wear::new(Arc::clone(&cx), Arc::clone(&replica)),
+            cggmp24: Cggmp24::new(Arc::clone(&sessions), Arc::clone(&signer.host.shares), Arc::clone(&failures)),
+            frost_slots: Slots::new(cx.me, FROST_SESSIONS),
+            ecdsa_slots: Slots::new(cx.me, ECDSA_SLOTS_PER_CORE * cx.surroundings.cores()),
             cx,
             replica,
             signer,
-        })
+            sessions,
+            failures,
+        }))
     }
 
-    /// The background task that finds Paillier primes.
-    pub(crate) async fn search_primes(self: Arc<Self>) {
-        Arc::clone(&self.paillier).search().await;
+    /// The background task that prepares for ECDSA.
+    pub(crate) async fn prepare(self: Arc<Self>) {
+        join(Arc::clone(&self.pairs).run(), Arc::clone(&self.cggmp24.paillier).search()).await;
+    }
+
+    /// Its part of a maintenance round.
+    pub(crate) async fn maintain(&self) -> Result<(), Refusal> {
+        if let Err(what) = self.cggmp24.paillier.erase_if_retired().await {
+            self.cx.stop(format!("the Paillier keys cannot be erased: {what}"));
+        }
+        self.wear.request_refreshes().await
+    }
+
+    /// A version was activated with new shares.
+    pub(crate) fn on_activated(&self, key: &KeyId, version: KeyVersion) -> Result<(), StoreFault> {
+        let record = if key.suite().is_ecdsa() { self.cx.version_record(key, version)? } else { None };
+        if let Some(core) = record.as_ref().and_then(|record| record.core())
+            && core.holders.contains(&self.cx.me)
+        {
+            self.pairs.on_activated(core);
+            self.cggmp24.paillier.wake.notify_one();
+        }
+        Ok(())
+    }
+
+    /// A snapshot was installed.
+    pub(crate) fn on_snapshot(&self) {
+        self.pairs.on_snapshot();
+    }
+
+    pub(crate) fn health(&self) -> EcdsaHealth {
+        EcdsaHealth {
+            banned: self.pairs.bans.all(),
+            unpaired: self.pairs.failing(),
+            worn: self.wear.overdue().collect(),
+        }
     }
 
     /// Takes a message from another signer.
     pub(crate) fn deliver(&self, from: NodeId, message: Message) -> Result<Answer, Refusal> {
         self.sessions.deliver(from, message).map(|()| Answer::Taken)
+    }
+
+    /// Answers a peer's invitation to a pairwise set-up.
+    pub(crate) fn set_up_pair(&self, from: NodeId, suite: KeySuite) -> Result<Answer, Refusal> {
+        self.pairs.accept((suite, from)).map(|()| Answer::Taken)
     }
 
     /// Answers a peer that coordinates.
@@ -98,94 +149,88 @@ impl<P: Platform> MultipartySigner<P> {
     pub(super) async fn perform(self: &Arc<Self>, caller: Caller, call: Arc<Call>) -> Result<Answer, Refusal> {
         let Signer { gate, host, .. } = &*self.signer;
         host.lease.await_fresh(&caller.request).await;
-        let core = multiparty::authorise((self.cx.me, gate, host), &caller, &call)?;
+        let core = multiparty::authorise((self.cx.me, gate, host), &caller, &call).inspect_err(|_| {
+            if let Some((signers, _)) = call.task.signing().filter(|(signers, _)| signers.is_sorted_by(|a, b| a < b)) {
+                self.sessions.abort(call.session_id(caller.coordinator), signers, true);
+            }
+        })?;
+        let protocol = self.protocol_of(core.key.suite())?;
         match &call.task {
-            Task::SetUp(signers) => self.set_up(call.session_id(caller.coordinator), signers).map(|()| Answer::Taken),
-            Task::Sign(..) => {
+            Task::Probe => self.status(protocol, &core),
+            Task::SetUp(signers) => {
+                self.cggmp24.set_up(call.session_id(caller.coordinator), signers).map(|()| Answer::Taken)
+            }
+            _ => {
                 // In a task of its own, so that the session is closed even if the coordinator hangs up.
                 let (this, (done, result)) = (Arc::clone(self), oneshot::channel());
-                P::spawn(async move { drop(done.send(this.sign(&caller, &call, core).await)) });
+                P::spawn(async move { drop(done.send(this.sign(protocol, &caller, &call, core).await)) });
                 result.await.map_err(aborted)?.map(Answer::Signatures)
             }
-            _ => self.status(&core).map(Answer::Status),
         }
     }
 
-    fn status(&self, core: &CertificateCore) -> Result<Status, Refusal> {
-        let shares = &self.signer.host.shares;
+    /// The protocol by which a suite signs now.
+    pub(super) fn protocol_of(&self, suite: KeySuite) -> Result<Multiparty, Refusal> {
+        Multiparty::in_force(suite, &self.cx.tables()).or_stop(&self.cx)?.ok_or_else(|| {
+            Refusal::new(ErrorCode::InvalidArgument, format!("suite {suite} does not sign in a multiparty session"))
+        })
+    }
+
+    fn status(&self, protocol: Multiparty, core: &CertificateCore) -> Result<Answer, Refusal> {
         // A node that has lost its share is no candidate, and starts to heal.
         drop(self.signer.host.share(core)?);
         let mut status = Status::default();
-        for signers in self.failures.at(self.cx.boot_ms()) {
+        for signers in self.failures.sets() {
             status.sets.entry(signers).or_default().has_failed = true;
         }
-        if core.key.suite().spec().preparation == Preparation::Paillier {
-            shares.primes_needed.notify_one();
-            for signers in lock(&self.setting_up).iter().chain(&self.just_set_up.at(self.cx.boot_ms())) {
-                status.sets.entry(signers.clone()).or_default().is_setting_up = true;
-            }
-            let material = self.paillier.material();
-            status.primes = material.found();
-            for (signers, setup) in material.setups() {
-                status.sets.entry(signers.clone()).or_default().setup = Some(setup.digest());
-            }
+        match protocol {
+            Multiparty::FrostEd25519 | Multiparty::FrostBip340 => {}
+            Multiparty::Cggmp24(_) => self.cggmp24.report(&mut status),
+            Multiparty::Dkls23(_) => return Ok(Answer::Paired(status, self.pairs.report(core))),
         }
-        Ok(status)
+        Ok(Answer::Status(status))
     }
 
-    fn set_up(self: &Arc<Self>, id: Digest, signers: &Signers) -> Result<(), Refusal> {
-        let mut running = lock(&self.setting_up);
-        if running.contains(signers) || self.just_set_up.at(self.cx.boot_ms()).contains(signers) {
-            return Ok(());
-        }
-        let (primes, generation) = {
-            let material = self.paillier.material();
-            (material.primes(), material.generation())
-        };
-        let primes =
-            primes.ok_or_else(|| Refusal::new(ErrorCode::Overloaded, "this node is still searching for primes"))?;
-        let (this, slot) = (Arc::clone(self), take(&self.setup_slots)?);
-        running.push(signers.clone());
-        let timeout = SETUP_TIMEOUT * u32::try_from(signers.len()).unwrap_or(1);
-        let terms = Terms { id, signers: signers.clone(), priority: Priority::Low, timeout, quota: 4 << 20 };
-        P::spawn(async move {
-            tracing::info!(signers = ?terms.signers, "starting a Paillier set-up");
-            let no_release = |_| ready(Err(aborted("a set-up releases nothing"))).boxed();
-            let ended =
-                this.sessions.run((&terms, slot), &no_release, move |session, rng| session.set_up(&primes, rng));
-            // An absent signer counts too: nothing else would make coordinators try another set.
-            if let Ok(setup) = this.note(&terms.signers, Ended { was_opened: true, ..ended.await }) {
-                // Keeping it after the primes were replaced would keep the old ones.
-                let keep = |material: &mut Material| {
-                    if material.generation() == generation {
-                        material.add_setup(terms.signers.clone(), setup)
-                    }
-                };
-                this.paillier.update(keep).await;
-                this.just_set_up.insert(&terms.signers, this.cx.boot_ms() + COOL_DOWN_MS);
-                tracing::info!(signers = ?terms.signers, "finished a Paillier set-up");
+    /// Reserves capacity for a session, and gathers its secrets.
+    fn equip(
+        &self,
+        protocol: Multiparty,
+        (caller, task): (&Caller, &Task),
+        core: Arc<CertificateCore>,
+    ) -> Result<(Taken, multiparty::Signer), Refusal> {
+        let share = ShareSecret::new(&*self.signer.host.shares.read(&core)?);
+        let signer = |core, setup| multiparty::Signer::new(core, share, &self.cx.identity, setup);
+        match (protocol, task) {
+            (Multiparty::FrostEd25519 | Multiparty::FrostBip340, _) => {
+                let tweak = TaprootTweak::of_request(&caller.request.body().context)?;
+                Ok((self.frost_slots.take(caller.coordinator, 1)?, signer(core, None).tweaked(tweak)))
             }
-            lock(&this.setting_up).retain(|signers| *signers != terms.signers);
-        });
-        Ok(())
+            (Multiparty::Cggmp24(_), Task::Sign(signers, _)) => {
+                Ok((self.cggmp24.signing_slots.take(self.cx.me, 1)?, signer(core, self.cggmp24.setup_of(signers))))
+            }
+            (Multiparty::Dkls23(_), Task::SignPaired(signers, messages, ids)) => {
+                let setups = self.pairs.select(core.key.suite(), signers, ids)?;
+                let slots = self.ecdsa_slots.take(caller.coordinator, messages.len() * setups.len())?;
+                self.wear.count(&core, messages.len())?;
+                Ok((slots, signer(core, None).paired(setups)))
+            }
+            (Multiparty::Cggmp24(_) | Multiparty::Dkls23(_), _) => {
+                Err(Refusal::new(ErrorCode::EpochChanged, "the state version has just changed"))
+            }
+        }
     }
 
-    async fn sign(&self, caller: &Caller, call: &Arc<Call>, core: Arc<CertificateCore>) -> Result<Vec<Bytes>, Refusal> {
-        let Task::Sign(signers, messages) = call.task.clone() else { return Err(aborted("there is nothing to sign")) };
-        let (suite, id) = (core.key.suite(), call.session_id(caller.coordinator));
-        let (slots, priority) = match suite.spec().protocol {
-            Protocol::Multiparty(Multiparty::Cggmp24(_)) => (&self.ecdsa_slots, Priority::Low),
-            Protocol::Multiparty(Multiparty::FrostEd25519 | Multiparty::FrostBip340) | Protocol::CoordinatedFrost => {
-                (&self.light_slots, Priority::Normal)
-            }
-        };
-        let prepared = take(slots).and_then(|slot| Ok((slot, self.signer.host.shares.read(&core)?)));
-        let (slot, share) = prepared.inspect_err(|_| self.sessions.abort(id, &signers, true))?;
-        let setup = self.paillier.material().setups().get(&signers).cloned();
-        let signer = multiparty::Signer::new(core, ShareSecret::new(&share), &self.cx.identity, setup);
-        let payload_type = caller.request.body().payload_type.clone();
-        let terms =
-            Terms { id, priority, timeout: suite.spec().timeouts.session_of(signers.len()), signers, quota: 512 << 10 };
+    async fn sign(
+        &self,
+        protocol: Multiparty,
+        caller: &Caller,
+        call: &Arc<Call>,
+        core: Arc<CertificateCore>,
+    ) -> Result<Vec<Bytes>, Refusal> {
+        let (signers, messages) = call.task.signing().ok_or_else(|| aborted("there is nothing to sign"))?;
+        let id = call.session_id(caller.coordinator);
+        let equipped = self.equip(protocol, (caller, &call.task), core);
+        let (slots, signer) = equipped.inspect_err(|_| self.sessions.abort(id, signers, true))?;
         let is_recorded = AtomicBool::new(false);
         let release = |contribution| {
             if is_recorded.swap(true, Ordering::Relaxed) {
@@ -196,28 +241,32 @@ impl<P: Platform> MultipartySigner<P> {
             let released = self.signer.release(&Release, caller, (Arc::clone(call), contribution));
             released.inspect(|result| self.cx.counters.share(result)).boxed()
         };
-        let ended = self
-            .sessions
-            .run((&terms, slot), &release, move |session, rng| session.sign(&signer, (&payload_type, &messages), rng));
-        self.note(&terms.signers, ended.await)
-    }
-
-    /// Remembers a set whose session failed through another signer, until one of its sessions succeeds.
-    fn note<T>(&self, signers: &Signers, Ended { result, was_opened }: Ended<T>) -> Result<T, Refusal> {
-        match &result {
-            Ok(_) => self.failures.remove(signers),
-            Err(refusal) if was_opened && matches!(refusal.code, ErrorCode::PeerMisbehaved | ErrorCode::Internal) => {
-                tracing::warn!(?signers, %refusal, "multiparty session failed");
-                self.failures.insert(signers, self.cx.boot_ms() + FAILURE_MS);
+        let (payload_type, messages) = (caller.request.body().payload_type.clone(), messages.to_vec());
+        let timeout = self.cx.round_trips.extend(protocol.session_timeout(signers.len()), 4);
+        let terms = |priority, round_timeout| Terms {
+            id,
+            signers: signers.clone(),
+            priority,
+            timeout,
+            round_timeout,
+            quota: QUOTA,
+        };
+        let ended = match protocol {
+            Multiparty::Cggmp24(_) => {
+                self.cggmp24
+                    .sign((&terms(Priority::Low, timeout), slots), &release, (signer, payload_type, messages))
+                    .await
             }
-            Err(_) => {}
+            Multiparty::FrostEd25519 | Multiparty::FrostBip340 | Multiparty::Dkls23(_) => {
+                let terms = terms(Priority::Normal, ROUND_TIMEOUT);
+                self.sessions
+                    .run(&terms, &release, move |seat, rng| signer.start(seat, (&payload_type, &messages), rng))
+                    .await
+            }
+        };
+        if ended.result.is_err() {
+            self.pairs.ban_cheaters();
         }
-        result
+        self.failures.note(signers, ended)
     }
-}
-
-fn take(slots: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, Refusal> {
-    let busy =
-        |_| Refusal::new(ErrorCode::Overloaded, "every worker thread of a holder is busy with another signature");
-    Arc::clone(slots).try_acquire_owned().map_err(busy)
 }

@@ -1,4 +1,4 @@
-//! Threshold ECDSA: the `cggmp24` crate over shares from our DKG. Its messages travel as JSON.
+//! ECDSA below state version 3: the `cggmp24` crate over shares from our DKG. Its messages travel as JSON.
 //!
 //! Signing is always interactive, with the digest fixed before the first round. A presignature would allow forgery.
 
@@ -22,8 +22,8 @@ use sha2::{Digest as _, Sha256};
 
 use self::paillier::{Primes, Setup};
 use self::range_proofs::RangeProofs;
-use super::Contribution;
-use super::session::{Session, Signer, aborted, malformed};
+use super::rounds::{aborted, malformed};
+use super::{Contribution, Session, Signer};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::NodeId;
 use crate::base::wire::Bytes;
@@ -39,7 +39,7 @@ pub(super) fn set_up(
     primes: &Primes,
     rng: &mut impl CryptoRngCore,
 ) -> Result<Setup, Refusal> {
-    let (execution, (i, n)) = (session.execution, place(session).ok_or_else(unusable)?);
+    let (execution, (i, n)) = (session.seat.execution, place(session).ok_or_else(unusable)?);
     let builder =
         cggmp24::aux_info_gen(ExecutionId::new(execution.as_bytes()), i, n, primes.read().ok_or_else(unusable)?);
     let aux = drive(session, builder.into_state_machine(rng), |_, _| true, |_| false)?;
@@ -78,7 +78,7 @@ where
     Point<E>: HasAffineX<E>,
     NonZero<Point<E>>: AlwaysHasAffineX<E>,
 {
-    let (execution, (i, n)) = (session.execution, place(session).ok_or_else(unusable)?);
+    let (execution, (i, n)) = (session.seat.execution, place(session).ok_or_else(unusable)?);
     let share = key_share::<G, E>(session, signer, setup).ok_or_else(unusable)?;
     let (all, digest) =
         (Vec::from_iter(0..n), PrehashedDataToSign::from_scalar(Scalar::from_be_bytes_mod_order(digest)));
@@ -94,11 +94,11 @@ where
 fn key_share<G: Group, E: Curve>(session: &Session<'_>, signer: &Signer, setup: &Setup) -> Option<KeyShare<E>> {
     let (public, (i, n)) = (signer.core.public_shares::<G>()?, place(session)?);
     let point = |bytes: &G::Encoding| NonZero::from_point(Point::from_bytes(bytes).ok()?);
-    let abscissas = session.signers.iter().map(|node| NonZero::from_scalar(Scalar::from(node.get())));
+    let abscissas = session.seat.signers.iter().map(|node| NonZero::from_scalar(Scalar::from(node.get())));
     let key_info = DirtyKeyInfo {
         curve: Default::default(),
         shared_public_key: point(&public.public_key)?,
-        public_shares: session.signers.iter().map(|node| point(&public.of(*node)?)).collect::<Option<_>>()?,
+        public_shares: session.seat.signers.iter().map(|node| point(&public.of(*node)?)).collect::<Option<_>>()?,
         vss_setup: Some(VssSetup { min_signers: n, I: abscissas.collect::<Option<_>>()? }),
     };
     let x = NonZero::from_secret_scalar(SecretScalar::from_be_bytes(signer.share.expose()).ok()?)?;
@@ -107,11 +107,11 @@ fn key_share<G: Group, E: Curve>(session: &Session<'_>, signer: &Signer, setup: 
 
 /// This signer's index, and the number of signers.
 fn place(session: &Session<'_>) -> Option<(u16, u16)> {
-    Some((index(session, session.me)?, session.signers.len().try_into().ok()?))
+    Some((index(session, session.seat.me)?, session.seat.signers.len().try_into().ok()?))
 }
 
 fn index(session: &Session<'_>, node: NodeId) -> Option<u16> {
-    session.signers.iter().position(|signer| *signer == node)?.try_into().ok()
+    session.seat.signers.iter().position(|signer| *signer == node)?.try_into().ok()
 }
 
 /// Runs one of the crate's protocols. A message is a flag, which says whether it is broadcast, and JSON.
@@ -132,7 +132,9 @@ fn drive<T, F: Error, M: Serialize + DeserializeOwned>(
                 match outgoing.recipient {
                     MessageDestination::AllParties => session.broadcast(&message)?,
                     MessageDestination::OneParty(to) => {
-                        session.channel.send(*session.signers.get(usize::from(to)).ok_or_else(unusable)?, message)?;
+                        session
+                            .channel
+                            .send(*session.seat.signers.get(usize::from(to)).ok_or_else(unusable)?, message)?;
                     }
                 }
             }

@@ -217,7 +217,11 @@ pub(super) fn activate<T: Tables>(
     if protects_data {
         tables.put(schema::key_controls(id), &Controls { suspended: true, ..controls });
     }
-    let KeyExtras { deletion, is_excluded } = read(tables, &schema::restored_extras(id))?.unwrap_or_default();
+    let KeyExtras { deletion, is_excluded, earlier } = read(tables, &schema::restored_extras(id))?.unwrap_or_default();
+    // An administrator may have changed it since another version was restored.
+    if earlier.rule.is_some() && !crate::state::keys::earlier::had_rule(tables, id)? {
+        tables.put(schema::earlier_signing(id), &earlier);
+    }
     let is_covered = match &deletion.deleted {
         Some(covered) => covered.contains(&number) && state == KeyState::Destroying,
         // A version below the minimum was trimmed before the key was deleted, so undeleting the key does not cover it.
@@ -246,7 +250,7 @@ pub(super) fn activate<T: Tables>(
         uses: saved.uses,
         ..VersionRecord::pending(number, core.roster.clone(), core.threshold, saved.created_ms)
     };
-    upkeep::plan(tables, cluster, &key, &mut version);
+    upkeep::plan(tables, cluster, &key, &mut version)?;
     gap::reserve(tables, &key)?;
     tables.put(schema::key_name(&key.name), id);
     tables.put(schema::key_record(id), &key);

@@ -9,6 +9,7 @@ use crate::base::table::{Overlay, Tables};
 use crate::base::wire::{Wire as _, joined};
 use crate::format::schema::replicated as schema;
 use crate::model::deletion::check_wait;
+use crate::model::earlier::{EarlierSigning, EarlierVersions};
 use crate::model::secret::SecretPath;
 use crate::model::settings::Setting;
 use crate::state::Stop;
@@ -25,8 +26,10 @@ pub struct KeyExtras {
     pub deletion: DeletionStatus,
     /// Whether somebody chose to leave it out of backups.
     pub is_excluded: bool,
+    /// Its earlier versions that sign.
+    pub earlier: EarlierVersions,
 }
-crate::wire_struct!(KeyExtras { deletion, is_excluded });
+crate::wire_struct!(KeyExtras { deletion, is_excluded, earlier });
 
 /// The supplement of a snapshot.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -64,6 +67,7 @@ impl Supplement {
         self.secret_metadata.iter().try_for_each(|(path, saved)| metadata::import(tables, path, saved))?;
         for (id, extras) in &self.keys {
             check_wait(extras.deletion.rules.min_wait_ms)?;
+            extras.earlier.rule.map_or(Ok(()), EarlierSigning::check)?;
             tables.put(schema::restored_extras(id), extras);
         }
         self.lost_names.iter().for_each(|name| lost_names::reserve(tables, name));

@@ -58,8 +58,9 @@ pub(super) fn tables<T: Tables>(
     metadata::rewind(tables, shift.from_ms, shift.to_ms)?;
     update(tables, schema::KEYS, |key: &mut KeyRecord| clamp(&mut key.created_ms))?;
     for key in all::<KeyRecord>(tables, schema::KEYS)? {
+        crate::state::keys::earlier::rewind(tables, &key.id, cluster.time_ms)?;
         for version in records::versions(tables, &key.id)? {
-            rewind_version(tables, cluster, &key, version);
+            rewind_version(tables, cluster, &key, version)?;
         }
     }
     for operation in all::<OperationRecord>(tables, schema::OPERATIONS)? {
@@ -124,7 +125,7 @@ fn rewind_version<T: Tables>(
     cluster: &ClusterRecord,
     key: &KeyRecord,
     stored: VersionRecord,
-) {
+) -> Result<(), StoreFault> {
     let (now, mut version) = (cluster.time_ms, stored.clone());
     let early_ms = version.created_ms.saturating_sub(now);
     version.ends_ms = version.ends_ms.map(|ends_ms| ends_ms.saturating_sub(early_ms));
@@ -141,11 +142,12 @@ fn rewind_version<T: Tables>(
     {
         version.state = state;
     }
-    upkeep::plan(tables, cluster, key, &mut version);
+    upkeep::plan(tables, cluster, key, &mut version)?;
     rotations::plan(tables, cluster, key, &mut version);
     if version != stored {
         tables.put(schema::version(&key.id, version.number), &version);
     }
+    Ok(())
 }
 
 fn all<V: Wire>(tables: &impl Tables, prefix: &[u8]) -> Result<Vec<V>, StoreFault> {

@@ -3,6 +3,7 @@
 use super::*;
 use crate::base::limits;
 use crate::base::wire::encode;
+use crate::command::request::check_value;
 use crate::command::request::{Grant, KeyPolicy, Participant, Role};
 use crate::format::v1::outcome::Outcome;
 use crate::schemes::sign::arithmetic::testing::core_of;

@@ -163,7 +163,7 @@ pub(super) fn order_destruction<T: Tables>(
     }
     tables.put(schema::destruction(destruction.at_ms, &key.id, version.number), &true);
     (version.state, version.destruction) = (KeyState::Destroying, Some(destruction));
-    if !key.id.purpose().maintains(version.upkeep_state(cluster)) {
+    if !super::earlier::is_maintained(tables, &key.id, version.number, version.upkeep_state(cluster))? {
         redistributions::withdraw(tables, cluster, &key.id, version)?;
     }
     Ok(Ok(()))

@@ -1,0 +1,121 @@
+//! The rule by which earlier versions of a key keep signing: its options, and how it is shown.
+
+use symbolon_client::{Client, EarlierSigning, EarlierVersions, KeyChange, VerifiedKey, now_ms};
+use symbolon_protocol::id::KeyVersion;
+use symbolon_protocol::lifecycle::KeyState;
+use symbolon_protocol::payload::{PayloadRule, X509};
+
+use crate::cli::context::Context;
+use crate::cli::out::Done;
+use crate::cli::{json, parse};
+
+#[derive(Debug, clap::Args)]
+pub(super) struct EarlierOptions {
+    /// How long a version keeps signing after a later rotation, for requests that name it; `never` ends that for good
+    #[arg(long, value_name = "TIME", value_parser = parse::every)]
+    earlier_versions_sign: Option<parse::Every>,
+    /// With --earlier-versions-sign: they sign nothing but X.509 revocation lists. That stays until --only-crls=false
+    #[arg(long, requires = "earlier_versions_sign", value_name = "BOOL")]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    only_crls: Option<bool>,
+}
+
+impl EarlierOptions {
+    pub(super) const fn is_empty(&self) -> bool {
+        self.earlier_versions_sign.is_none()
+    }
+
+    /// Sets the rule, and warns of the versions that it does not help.
+    pub(super) async fn apply(&self, context: &Context, client: &Client, key: &VerifiedKey) -> Done<KeyChange> {
+        let before = client.earlier_versions(key).await?;
+        let only_crls = self.only_crls.or(before.rule.map(|rule| rule.only_crls)).unwrap_or(false);
+        let rule = if only_crls { EarlierSigning::crls } else { EarlierSigning::anything };
+        let rule = self.earlier_versions_sign.and_then(parse::Every::milliseconds).map(rule);
+        let changed = context.patiently(client.set_earlier_signing(&key.view.name, rule)).await?;
+        if let Some(rule) = rule {
+            warn_of_early_expiry(context, key, rule);
+            let signing = key.earlier_signers(&before);
+            let is_silent = |number: &KeyVersion| !signing.contains_key(number);
+            let rotated = key.view.versions.iter().filter(|version| version.state == KeyState::Rotated);
+            if let Some(number) = rotated.map(|version| version.number).rfind(is_silent) {
+                context.out.warn(&format!("version {number} has stopped signing, and this rule does not revive it"));
+            }
+        }
+        Ok(changed)
+    }
+}
+
+/// The rule and the versions that sign by it; none without a rule, or if it cannot be read.
+pub(super) async fn summary(context: &Context, client: &Client, key: &VerifiedKey) -> Option<json::EarlierSigning> {
+    let earlier = client.earlier_versions(key).await;
+    let earlier =
+        earlier.inspect_err(|error| context.out.warn(&format!("earlier versions: {}", error.message()))).ok()?;
+    let rule = earlier.rule?;
+    let signing = (key.earlier_signers(&earlier).into_iter())
+        .map(|(version, until_ms)| json::EarlierVersion { version: version.get(), until: parse::rfc3339(until_ms) });
+    Some(json::EarlierSigning { duration_ms: rule.duration_ms, only_crls: rule.only_crls, versions: signing.collect() })
+}
+
+pub(super) fn line(earlier: &json::EarlierSigning) -> String {
+    let what = if earlier.only_crls { " revocation lists" } else { "" };
+    let versions: String =
+        earlier.versions.iter().map(|one| format!("; version {} until {}", one.version, one.until)).collect();
+    format!("earlier versions sign{what} for {} after their rotation{versions}", parse::span(earlier.duration_ms))
+}
+
+/// The command that keeps a CA's revocation lists alive across rotations.
+fn advice(key: &VerifiedKey) -> String {
+    format!("`symbolon key policy {} --earlier-versions-sign TIME --only-crls`", key.view.name)
+}
+
+/// The earlier versions of a key whose payload rule allows revocation lists; none for other keys.
+async fn of_authority(client: &Client, key: &VerifiedKey) -> Option<EarlierVersions> {
+    let is_authority = matches!(key.view.policy.content.decoded(), PayloadRule::X509(rule) if rule.allows(X509::CRL));
+    if is_authority { client.earlier_versions(key).await.ok() } else { None }
+}
+
+/// Warns if the current version, rotated now, would expire before the rule's time is over.
+fn warn_of_early_expiry(context: &Context, key: &VerifiedKey, rule: EarlierSigning) {
+    let Some(current) = key.view.current.and_then(|number| key.view.version(number)) else { return };
+    let grace_ends_ms = key.view.policy.grace_ms.map(|grace_ms| now_ms().saturating_add(grace_ms));
+    let expires_ms = current.expires_ms.into_iter().chain(grace_ends_ms).min();
+    if let Some(at_ms) = expires_ms.filter(|at_ms| *at_ms < now_ms().saturating_add(rule.duration_ms)) {
+        context.out.warn(&format!(
+            "version {} of key `{}` expires first, by its --expires, --max-age or --grace: rotated now, it signs only until {}",
+            current.number,
+            key.view.name,
+            parse::rfc3339(at_ms)
+        ));
+    }
+}
+
+/// Warns if the version of a CA that a rotation has replaced signs no revocation lists. `key` was read before it.
+pub(crate) async fn warn_of_rotated_authority(context: &Context, client: &Client, key: &VerifiedKey) {
+    let Some((earlier, before)) = of_authority(client, key).await.zip(key.view.current) else { return };
+    if let Some(rule) = earlier.rule.filter(|_| earlier.covers(before, now_ms())) {
+        warn_of_early_expiry(context, key, rule);
+    } else {
+        context.out.warn(&format!(
+            "version {before} of CA `{}` can no longer sign CRLs, so its certificates cannot be revoked, and verifiers that \
+             check CRLs will reject them: reissue them. Before the next rotation, run {}",
+            key.view.name,
+            advice(key)
+        ));
+    }
+}
+
+/// Says, while there is still time, that a rotation would end a CA's revocation lists.
+pub(crate) async fn note_missing_rule(context: &Context, client: &Client, key: &VerifiedKey) {
+    if client.earlier_versions(key).await.is_ok_and(|earlier| earlier.rule.is_none()) {
+        context.out.note(&format!("before this CA's key is rotated, run {}: otherwise its CRLs end", advice(key)));
+    }
+}
+
+/// The same, if a CA is to rotate by itself.
+pub(super) async fn warn_of_automatic_rotation(context: &Context, client: &Client, key: &VerifiedKey) {
+    if of_authority(client, key).await.is_some_and(|earlier| earlier.rule.is_none()) {
+        context
+            .out
+            .warn(&format!("an automatic rotation ends the CRLs of this CA's certificates: run {}", advice(key)));
+    }
+}

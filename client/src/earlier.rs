@@ -1,0 +1,76 @@
+//! Earlier versions of a key that keep signing after a rotation.
+
+use std::collections::BTreeMap;
+
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::{KeyVersion, Name};
+use symbolon_protocol::lifecycle::KeyState;
+use symbolon_protocol::request::{EarlierSigning, EarlierVersions, SigningCommand, VersionSelector};
+
+use crate::client::Client;
+use crate::error::Error;
+use crate::keys::KeyChange;
+use crate::now_ms;
+use crate::trust::VerifiedKey;
+
+impl Client {
+    /// Lets the versions that are rotated from now on keep signing for a time; see [`Client::with_signing_version`].
+    /// A changed rule also applies to the versions that still sign. `None` stops them all, for good.
+    ///
+    /// # Errors
+    /// `invalid_argument` below state version 3, `wrong_state` for a key that does not sign, and what the table has
+    /// for ordered requests.
+    pub async fn set_earlier_signing(&self, name: &Name, rule: Option<EarlierSigning>) -> Result<KeyChange, Error> {
+        self.change(name, SigningCommand::SetEarlier(rule), VersionSelector::All).await
+    }
+
+    /// A key's rule for its earlier versions, and those that it covers, according to one node.
+    ///
+    /// # Errors
+    /// What the table has for reads.
+    pub async fn earlier_versions(&self, key: &VerifiedKey) -> Result<EarlierVersions, Error> {
+        if key.purpose().protects_data() || key.view.is_log_key() {
+            return Ok(EarlierVersions::default());
+        }
+        let request = self.prepare_for(SigningCommand::ShowEarlier, key.view.id, VersionSelector::All)?;
+        match self.query_any("rule for earlier versions", request).await {
+            // Below state version 3 no key has a rule.
+            Err(error) if error.code() == ErrorCode::InvalidArgument => Ok(EarlierVersions::default()),
+            answer => answer,
+        }
+    }
+
+    /// The versions whose shares the cluster refreshes and heals, ascending.
+    ///
+    /// # Errors
+    /// What the table has for reads.
+    pub async fn maintained_versions(&self, key: &VerifiedKey) -> Result<Vec<KeyVersion>, Error> {
+        let earlier = self.earlier_signers(key).await?;
+        let versions = key.view.versions.iter();
+        let maintained = versions.filter(|one| key.purpose().maintains(one.state) || earlier.contains_key(&one.number));
+        Ok(maintained.map(|version| version.number).collect())
+    }
+
+    /// The earlier versions that sign while the key is active, each with the time at which it stops.
+    ///
+    /// # Errors
+    /// What the table has for reads.
+    pub async fn earlier_signers(&self, key: &VerifiedKey) -> Result<BTreeMap<KeyVersion, u64>, Error> {
+        if key.view.versions.iter().all(|version| version.state != KeyState::Rotated) {
+            return Ok(BTreeMap::new());
+        }
+        Ok(key.earlier_signers(&self.earlier_versions(key).await?))
+    }
+}
+
+impl VerifiedKey {
+    /// Like [`Client::earlier_signers`], given the key's rule. A version also stops when it expires.
+    #[must_use]
+    pub fn earlier_signers(&self, earlier: &EarlierVersions) -> BTreeMap<KeyVersion, u64> {
+        let rotated = self.view.versions.iter().filter(|version| version.state == KeyState::Rotated);
+        let ends = rotated.filter_map(|version| {
+            Some((version.number, earlier.until_ms(version.number)?.min(version.expires_ms.unwrap_or(u64::MAX))))
+        });
+        ends.filter(|(_, until_ms)| now_ms() < *until_ms).collect()
+    }
+}

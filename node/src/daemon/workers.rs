@@ -1,0 +1,57 @@
+//! The threads on which multiparty sessions compute.
+
+use std::sync::LazyLock;
+
+use tokio::runtime::{Builder, Runtime};
+
+use crate::core::types::Priority;
+
+const NAME: &str = "signing-session";
+/// The stack holds expanded ML-DSA keys.
+const STACK_BYTES: usize = 8 << 20;
+
+type Work = Box<dyn FnOnce() + Send>;
+
+static FOREGROUND: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| pool(Priority::Normal, cores()));
+static BACKGROUND: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| pool(Priority::Low, cores().div_ceil(2)));
+
+pub(super) fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
+
+/// A runtime of which only the blocking pool is used. It starts threads on demand, and ends idle ones.
+fn pool(priority: Priority, threads: usize) -> std::io::Result<Runtime> {
+    Builder::new_current_thread()
+        .max_blocking_threads(threads)
+        .thread_name(NAME)
+        .thread_stack_size(STACK_BYTES)
+        .on_thread_start(move || lower(priority))
+        .build()
+}
+
+/// On Linux this affects the calling thread only.
+fn lower(priority: Priority) {
+    let _ = rustix::process::nice(match priority {
+        Priority::Normal => 0,
+        Priority::Low => 10,
+        Priority::Idle => 19,
+    });
+}
+
+pub(super) fn queue(priority: Priority, work: Work) {
+    match if priority == Priority::Normal { &*FOREGROUND } else { &*BACKGROUND } {
+        Ok(pool) => drop(pool.spawn_blocking(work)),
+        Err(error) => tracing::error!(%error, "failed to start a pool of worker threads"),
+    }
+}
+
+/// For work that blocks while it waits.
+pub(super) fn spawn(priority: Priority, work: Work) {
+    let spawned = std::thread::Builder::new().name(NAME.to_owned()).stack_size(STACK_BYTES).spawn(move || {
+        lower(priority);
+        work();
+    });
+    if let Err(error) = spawned {
+        tracing::error!(%error, "failed to start a worker thread");
+    }
+}
