@@ -63,7 +63,7 @@ soak: setup ## the simulations at full size (3,000 seeds, every crash point), 10
 	@SYMBOLON_SOAK=1 cargo test $(DEVELOPMENT) --test level_a --test level_b
 	@target/debug/sim --minutes $(MINUTES)
 
-fuzz: setup ## fuzz the wire codec, backup files, login tokens and each payload parser for FUZZ_SECONDS=180; TARGETS=x509 selects
+fuzz: setup ## fuzz the wire codec, backup files, login tokens, CRLs, CSRs, TLS handshakes and payloads for FUZZ_SECONDS=180; TARGETS=x509 selects
 	@scripts/fuzz.sh $(FUZZ_SECONDS) $(TARGETS)
 
 compat: setup ## check against every release: rolling upgrade, its client and agent, the libraries' API
@@ -75,7 +75,7 @@ lint: setup ## formatting and clippy
 	@cargo clippy $(DEVELOPMENT) --all-targets -- -D warnings
 
 bench: setup ## measure clusters on loopback
-	@cargo build --release $(SHIPPED) -p symbolon-tests
+	@cargo build --release $(SHIPPED) -p symbolon-tests -p symbolon-dkls
 	@scripts/interop.sh --install
 	@scripts/bench/all.sh
 

@@ -20,7 +20,6 @@ use tokio::time::timeout;
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use crate::backend::ecdsa_client;
 use crate::http::tls::read_chain;
 use crate::leaf::Leaf;
 use crate::{misconfigured, socket};
@@ -55,7 +54,9 @@ impl Source {
             let key = ServerKey::new(client, &self.key, chain)?;
             return Ok((Credential::Cluster(Arc::new(key.server_config()?)), key.check().await));
         };
-        let leaf = Arc::new(Leaf::new(Authority::new(&ecdsa_client(client), &self.key, chain)?, hosts, lifetime));
+        // The CA's key may be an ECDSA key.
+        let client = client.with_deadline_for(symbolon_client::KeySuite::EcdsaP256);
+        let leaf = Arc::new(Leaf::new(Authority::new(&client, &self.key, chain)?, hosts, lifetime));
         let renewed = leaf.renew().await;
         leaf.keep_renewed();
         Ok((Credential::Leaf(leaf), renewed))

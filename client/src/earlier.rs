@@ -35,7 +35,9 @@ impl Client {
         let request = self.prepare_for(SigningCommand::ShowEarlier, key.view.id, VersionSelector::All)?;
         match self.query_any("rule for earlier versions", request).await {
             // Below state version 3 no key has a rule.
-            Err(error) if error.code() == ErrorCode::InvalidArgument => Ok(EarlierVersions::default()),
+            Err(error) if matches!(error.code(), ErrorCode::InvalidArgument | ErrorCode::VersionUnknown) => {
+                Ok(EarlierVersions::default())
+            }
             answer => answer,
         }
     }
@@ -59,14 +61,14 @@ impl Client {
         if key.view.versions.iter().all(|version| version.state != KeyState::Rotated) {
             return Ok(BTreeMap::new());
         }
-        Ok(key.earlier_signers(&self.earlier_versions(key).await?))
+        Ok(key.signers_under(&self.earlier_versions(key).await?))
     }
 }
 
 impl VerifiedKey {
-    /// Like [`Client::earlier_signers`], given the key's rule. A version also stops when it expires.
+    /// The earlier versions that a rule covers now, each with the time at which the rule ends or the version expires.
     #[must_use]
-    pub fn earlier_signers(&self, earlier: &EarlierVersions) -> BTreeMap<KeyVersion, u64> {
+    pub fn signers_under(&self, earlier: &EarlierVersions) -> BTreeMap<KeyVersion, u64> {
         let rotated = self.view.versions.iter().filter(|version| version.state == KeyState::Rotated);
         let ends = rotated.filter_map(|version| {
             Some((version.number, earlier.until_ms(version.number)?.min(version.expires_ms.unwrap_or(u64::MAX))))

@@ -143,6 +143,12 @@ impl Client {
         }
     }
 
+    /// A handle for signing with a suite. For ECDSA it has the deadline of [`Client::sign_any`], whatever this one has.
+    #[must_use]
+    pub fn with_deadline_for(&self, suite: KeySuite) -> Self {
+        if suite.is_ecdsa() { self.with_deadline(DEADLINE) } else { self.twin() }
+    }
+
     /// The suite of a key. The answer is cached for the next signature.
     ///
     /// # Errors

@@ -56,15 +56,31 @@ pub fn signer(key: &VerifiedKey, message: &[u8], signature: &Signature) -> Optio
 /// Whether a signature is valid. An ECDSA signature may be in DER, or r and s.
 #[must_use]
 pub fn verifies(key: &VerifyingKey, message: &[u8], signature: &[u8]) -> bool {
+    in_either_encoding(key, signature, |signature| key.verifies(message, signature))
+}
+
+/// Like [`verifies`], for an ECDSA signature of a SHA-256 digest.
+#[must_use]
+pub fn verifies_digest(key: &VerifyingKey, digest: &[u8; 32], signature: &[u8]) -> bool {
+    in_either_encoding(key, signature, |signature| key.verifies_digest(digest, signature))
+}
+
+fn in_either_encoding(key: &VerifyingKey, signature: &[u8], is_valid: impl Fn(&[u8]) -> bool) -> bool {
     let from_der = key.suite().signature_from_der(signature).filter(|fixed| fixed != signature);
-    key.verifies(message, signature) || from_der.is_some_and(|fixed| key.verifies(message, &fixed))
+    is_valid(signature) || from_der.is_some_and(|fixed| is_valid(&fixed))
 }
 
 /// Finds the version that made a signature over a message: of those that count the newest, else of the others. A key that
 /// protects data has made none.
 #[must_use]
 pub fn any_signer(key: &VerifiedKey, message: &[u8], signature: &[u8]) -> Option<Signer<VerifyingKey>> {
-    signer_under(key, |public_key| Some(public_key.clone()), message, signature)
+    find_signer(key, |public_key| verifies(public_key, message, signature).then(|| public_key.clone()))
+}
+
+/// Like [`any_signer`], for an ECDSA signature of a SHA-256 digest.
+#[must_use]
+pub fn digest_signer(key: &VerifiedKey, digest: &[u8; 32], signature: &[u8]) -> Option<Signer<VerifyingKey>> {
+    find_signer(key, |public_key| verifies_digest(public_key, digest, signature).then(|| public_key.clone()))
 }
 
 /// Like [`any_signer`], for a signature under a Taproot tweak. The signer's public key is the output key.
@@ -75,14 +91,13 @@ pub fn taproot_signer(
     message: &[u8],
     signature: &[u8],
 ) -> Option<Signer<VerifyingKey>> {
-    signer_under(key, |internal| tweak.output_key(internal).ok(), message, signature)
+    find_signer(key, |internal| tweak.output_key(internal).ok().filter(|output| verifies(output, message, signature)))
 }
 
-fn signer_under(
+/// `verify` is given a version's public key, and returns the key under which the signature is valid.
+fn find_signer(
     key: &VerifiedKey,
-    derive: impl Fn(&VerifyingKey) -> Option<VerifyingKey>,
-    message: &[u8],
-    signature: &[u8],
+    verify: impl Fn(&VerifyingKey) -> Option<VerifyingKey>,
 ) -> Option<Signer<VerifyingKey>> {
     if key.purpose().protects_data() {
         return None;
@@ -91,8 +106,8 @@ fn signer_under(
     let counting = newest_first().filter(|version| may_verify(key, version));
     let others = newest_first().filter(|version| !may_verify(key, version));
     counting.chain(others).find_map(|version| {
-        let public_key = derive(key.verifying_key(version.number)?)?;
-        verifies(&public_key, message, signature).then(|| Signer {
+        let public_key = verify(key.verifying_key(version.number)?)?;
+        Some(Signer {
             version: version.number,
             state: version.state,
             reason: version.reason.clone(),

@@ -262,6 +262,9 @@ fn resolve(path: &Path, planted: &mut Planted) -> io::Result<Target> {
             return fs::metadata(&path).map(|_| if is_stdout { Target::Stdout } else { Target::Stream(path) });
         }
         match fs::symlink_metadata(&path) {
+            Ok(found) if found.is_symlink() && is_protected(&found, &fs::metadata(&directory)?) => {
+                return Err(io::Error::other("it is another user's link in a shared directory"));
+            }
             Ok(found) if found.is_symlink() => path = directory.join(fs::read_link(&path)?),
             Ok(found) if !found.is_file() => return Ok(Target::Stream(path)),
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -269,6 +272,13 @@ fn resolve(path: &Path, planted: &mut Planted) -> io::Result<Target> {
         }
     }
     Err(io::Error::other("too many levels of symbolic links"))
+}
+
+/// Whether Linux's `fs.protected_symlinks` forbids following a link. [`resolve`] would bypass that check.
+fn is_protected(link: &fs::Metadata, directory: &fs::Metadata) -> bool {
+    const STICKY_AND_PUBLIC: u32 = 0o1002;
+    directory.mode() & STICKY_AND_PUBLIC == STICKY_AND_PUBLIC
+        && ![directory.uid(), rustix::process::geteuid().as_raw()].contains(&link.uid())
 }
 
 fn holds_secret(path: &Path) -> bool {

@@ -12,7 +12,7 @@ pub use crate::state::rules::is_known_at;
 
 /// Earlier versions that keep signing.
 pub mod earlier {
-    pub use crate::state::keys::earlier::{covered, is_maintained};
+    pub use crate::state::keys::earlier::{covered, is_maintained, of};
 }
 
 /// Multiparty sessions as state machines without I/O.

@@ -43,14 +43,8 @@ use crate::fields::Bytes;
 /// A change may wait for a key generation, or for a lost node's lease to end.
 const CHANGE_TIMEOUT_FACTOR: f32 = 2.5;
 
-/// A handle with time for an ECDSA signature, and for the holders' preparation of their first.
-pub(crate) fn ecdsa_client(client: &Client) -> Client {
-    client.with_deadline(std::time::Duration::from_mins(5))
-}
-
 async fn sign_with(client: &Client, key: &Key, input: Input<'_>) -> Result<(KeyVersion, Vec<u8>), Error> {
-    let patient = key.suite().is_ecdsa().then(|| ecdsa_client(client));
-    let client = patient.as_ref().unwrap_or(client);
+    let client = client.with_deadline_for(key.suite());
     let signed = match input {
         Input::Message(message) => client.sign_any_approved(key.name(), vec![message.to_vec()]).await?,
         Input::Digest(digest) => client.sign_digest(key.name(), digest).await?,

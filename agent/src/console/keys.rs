@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use symbolon_client::{Client, Error, Health, Name, VerifiedKey};
 use symbolon_protocol::date::rfc3339;
 use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::readiness::{Impact, span};
 use symbolon_protocol::state::view::VersionView;
@@ -17,6 +18,7 @@ const VERSIONS_SHOWN: usize = 100;
 const ALIAS_PAGES: usize = 8;
 
 type Aliases = BTreeMap<Name, Vec<String>>;
+type EarlierSigners = BTreeMap<KeyVersion, u64>;
 
 pub(super) async fn list(client: &Client, query: &Query, health: impl Future<Output = Result<Health, Error>>) -> Page {
     let read = async {
@@ -33,10 +35,13 @@ pub(super) async fn list(client: &Client, query: &Query, health: impl Future<Out
             .await
     };
     let (keys, health) = tokio::join!(read, health);
-    let aliases = aliases(client, keys.as_ref().map_or(&[], |page| &page.keys)).await;
+    let listed = keys.as_ref().map_or(&[][..], |page| &page.keys);
+    let earlier = futures::future::join_all(listed.iter().map(|key| earlier_signers(client, key)));
+    let (aliases, earlier) = tokio::join!(aliases(client, listed), earlier);
     let sections = vec![Section::of("Keys", keys, |heading, page| {
         let columns = &["Key", "Margin", "Kind", "State", "Version", "Class", "Expires", "Aliases", "Tags"];
-        let rows = page.keys.iter().map(|key| row(key, health.as_ref().ok(), &aliases));
+        let rows =
+            page.keys.iter().zip(&earlier).map(|(key, earlier)| row(key, earlier, health.as_ref().ok(), &aliases));
         let empty = if page.next.is_some() { "None so far." } else { "No key matches." };
         Section::table(heading, columns, rows, empty)
             .with(page.next.map(|after| query.link("Next page", "/keys", ("after", &after))))
@@ -51,10 +56,16 @@ fn just_before(name: &str) -> String {
     letters.chain(lower).chain(std::iter::repeat('z')).take(symbolon_protocol::limits::NAME_BYTES).collect()
 }
 
-fn row(key: &VerifiedKey, health: Option<&Health>, aliases: &Aliases) -> [Cell; 9] {
+/// The earlier versions that sign, with the time at which each stops; none if that cannot be read.
+async fn earlier_signers(client: &Client, key: &VerifiedKey) -> EarlierSigners {
+    client.earlier_signers(key).await.unwrap_or_default()
+}
+
+fn row(key: &VerifiedKey, earlier: &EarlierSigners, health: Option<&Health>, aliases: &Aliases) -> [Cell; 9] {
     let view = &key.view;
     let shown = view.current.and_then(|number| view.version(number)).or(view.latest());
-    let in_use = view.versions.iter().filter(|version| key.purpose().maintains(version.state));
+    let in_use =
+        view.versions.iter().filter(|one| key.purpose().maintains(one.state) || earlier.contains_key(&one.number));
     let worst = health.and_then(|health| {
         in_use.min_by_key(|version| usable(version, health).checked_signed_diff(version.threshold.get()))
     });
@@ -110,13 +121,18 @@ pub(super) async fn one(client: &Client, query: &Query, health: impl Future<Outp
         Err(error) => return Page::new(client, &title, vec![Section::of("Rules", Err(error), |_, section| section)]),
     };
     let has_counts = health.as_ref().is_none_or(|health| health.status.state_version >= 3);
-    let (aliases, permitted, usage, backup) = tokio::join!(
+    let (earlier, aliases, permitted, usage, backup) = tokio::join!(
+        earlier_signers(client, &key),
         aliases(client, std::slice::from_ref(&key)),
         key_access::permitted(client, &key),
         key_access::usage(client, &key, has_counts),
         key_access::backup(client, &key)
     );
-    let sections = vec![rules(&key, &aliases), backup, usage, permitted, versions(client, &key, health.as_ref())];
+    let still_signs = |(number, until_ms)| {
+        text(format!("While the key is active, version {number} signs until {}.", rfc3339(until_ms)))
+    };
+    let versions = versions(client, &key, health.as_ref()).with(earlier.into_iter().map(still_signs));
+    let sections = vec![rules(&key, &aliases), backup, usage, permitted, versions];
     Page::new(client, &title, sections)
 }
 

@@ -123,8 +123,7 @@ impl Keys {
     }
 
     pub(super) async fn sign(&self, key: &Offered, data: &[u8]) -> Result<Signature, Error> {
-        let patient = key.suite.is_ecdsa().then(|| crate::backend::ecdsa_client(&self.client));
-        let client = patient.as_ref().unwrap_or(&self.client);
+        let client = self.client.with_deadline_for(key.suite);
         // Only a file signature is the same when it is tried again, so only there can an approval help.
         let signed = if data.starts_with(b"SSHSIG") {
             client.sign_any_approved(&key.name, vec![data.to_vec()]).await?

@@ -175,10 +175,13 @@ impl Client {
         // Whoever certified it may be a member that is not known here yet.
         self.list_members().await?;
         let CeremonyRecord { plan, confirmations, attestations, .. } = record;
+        if let Some(node) = certificate.core.roster.iter().find(|node| !attestations.contains_key(node)) {
+            let error = Error::new(ErrorCode::WrongState, format!("{} is not attested yet", self.node_name(*node)));
+            return Err(error.with_hint("`symbolon ceremony show` says who has attested which node"));
+        }
         let record = Record { plan, confirmations, attestations, certificate };
         let file = CeremonyFile { record, anchor: None, links: self.links_now() };
-        let hint = "`symbolon ceremony show` says who has attested which node";
-        file.verify(self.trust().genesis()).map_err(|what| Error::new(ErrorCode::WrongState, what).with_hint(hint))?;
+        file.verify(self.trust().genesis()).map_err(|what| Error::new(ErrorCode::WrongState, what))?;
         Ok(file)
     }
 

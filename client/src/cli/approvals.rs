@@ -206,12 +206,9 @@ async fn show(context: &Context, args: Show) -> Done {
         body.client,
         parse::rfc3339(view.proposed_ms)
     ))?;
-    out.line(&format!(
-        "{} until {}; takes {}",
-        view.state.name(),
-        parse::rfc3339(view.expires_ms),
-        needed(&view.approvals)
-    ))?;
+    // A ceremony has participants, and may need no approvals.
+    let takes = if view.approvals.is_empty() { String::new() } else { format!("; takes {}", needed(&view.approvals)) };
+    out.line(&format!("{} until {}{takes}", view.state.name(), parse::rfc3339(view.expires_ms)))?;
     out.line(&format!("approved by {}, rejected by {}", names(&view.approved), names(&view.rejected)))?;
     out.line(&format!("digest {digest}"))?;
     if !files.is_empty() {

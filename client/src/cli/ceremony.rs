@@ -296,7 +296,9 @@ fn verify(context: &Context, path: &std::path::Path) -> Done {
         let hint = "the participant who planned it must run `symbolon ceremony record` again with this file";
         return Err(Error::new(ErrorCode::VerificationFailed, message).with_hint(hint).into());
     }
-    print_record(context, &file, &genesis)
+    print_record(context, &file, &genesis)?;
+    context.out.note(&format!("the record is valid; the key's suite is {}", file.record.certificate.core.key.suite()));
+    Ok(())
 }
 
 /// What a record proves, in short.

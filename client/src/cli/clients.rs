@@ -249,6 +249,9 @@ async fn set_identity(context: &Context, name: &Name, key: PublicKey, overlap: D
                 && client.overlaps_end_within(name, overlap).await? =>
         {
             let (request, _) = client.withdraw(&client.any_proposal(&proposal.to_string()).await?).await?;
+            context
+                .out
+                .note("the change was approved before; the last approval reported whether every holder enforces it");
             return changed(context, name, &request.to_string(), &text, json::Enforcement::new(&client, None));
         }
         Err(error) if error.code() == ErrorCode::AlreadyExists => {

@@ -116,7 +116,7 @@ pub(crate) async fn run(context: &Context, mut args: Args) -> Done {
         out.write(&bytes)?;
     }
     if context.out.is_json() {
-        return context.out.json(&document(&client, (&key, args.format), &signed, signature, &bytes));
+        return context.out.json(&document(&client, (&key, &args), &signed, signature, &bytes));
     }
     if bare {
         context.out.raw(&bytes)?;
@@ -148,7 +148,7 @@ async fn each(
             out.write(&bytes)?;
             let out = out.path.display().to_string();
             if context.out.is_json() {
-                let signed = document(client, (key, args.format), &signed, signature, &bytes);
+                let signed = document(client, (key, args), &signed, signature, &bytes);
                 documents.push(json::SignedFile { file: file.display().to_string(), out, signed });
             } else {
                 context.out.line(&out)?;
@@ -250,20 +250,22 @@ fn only(found: Vec<(KeyState, Name)>) -> Result<Name, Error> {
 /// What is signed for a file.
 fn message(args: &Args, file: &Path) -> Done<Vec<u8>> {
     match args.format {
-        _ if args.digest => digest(file),
+        _ if args.digest => read_digest(file).map(Vec::from),
         SignatureFormat::Sshsig => hashed(file, args.namespace()),
         SignatureFormat::Base64 | SignatureFormat::Raw => whole(file),
     }
 }
 
 /// A digest, raw or as `sha256sum` prints it.
-fn digest(file: &Path) -> Done<Vec<u8>> {
+pub(super) fn read_digest(file: &Path) -> Done<[u8; 32]> {
     let bytes = files::read_small(file)?;
     let text = symbolon_files::text::decode(&bytes).unwrap_or_default();
     let digits = text.split_whitespace().next().filter(|_| text.trim().lines().count() == 1);
-    match digits.and_then(|digits| hex::decode(digits).ok()).unwrap_or(bytes) {
-        digest if digest.len() == 32 => Ok(digest),
-        _ => usage(format!("{} is not a SHA-256 digest", file.display()), "give 32 bytes, or 64 hexadecimal digits"),
+    match digits.and_then(|digits| hex::decode(digits).ok()).unwrap_or(bytes).try_into() {
+        Ok(digest) => Ok(digest),
+        Err(_) => {
+            usage(format!("{} is not a SHA-256 digest", file.display()), "give 32 bytes, or 64 hexadecimal digits")
+        }
     }
 }
 
@@ -271,7 +273,8 @@ fn digest(file: &Path) -> Done<Vec<u8>> {
 fn whole(file: &Path) -> Done<Vec<u8>> {
     input::read(file, limits::MESSAGE_BYTES).map_err(|error| match error.kind() {
         std::io::ErrorKind::FileTooLarge => {
-            Error::new(ErrorCode::TooLarge, format!("{}: {error}", file.display())).into()
+            let hint = "use --format sshsig, or with an ECDSA key sign the file's SHA-256 with --digest";
+            Error::new(ErrorCode::TooLarge, format!("{}: {error}", file.display())).with_hint(hint).into()
         }
         _ => files::unreadable(file, &error),
     })
@@ -315,12 +318,12 @@ fn encode(args: &Args, signed: &Signed, signature: &[u8]) -> Done<Vec<u8>> {
 
 fn document(
     client: &Client,
-    (key, format): (&Name, SignatureFormat),
+    (key, args): (&Name, &Args),
     signed: &Signed,
     signature: &[u8],
     bytes: &[u8],
 ) -> json::Signed {
-    let text = match format {
+    let text = match args.format {
         SignatureFormat::Sshsig => String::from_utf8_lossy(bytes).into_owned(),
         SignatureFormat::Base64 | SignatureFormat::Raw => {
             STANDARD.encode(signed.public_key.suite().signature_to_der(signature))
@@ -331,8 +334,9 @@ fn document(
         key_id: signed.key_id.to_string(),
         version: signed.version.get(),
         algorithm: signed.public_key.suite().to_string(),
-        format: format.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default(),
+        format: args.format.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default(),
         signature: text,
+        taproot_output_key: args.taproot.map(|_| signed.public_key.to_string()),
         request_id: signed.request_id.to_string(),
         epoch: signed.epoch.get(),
         coordinator: signed.coordinator.map(|node| client.node_name(node)),

@@ -2,8 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
+use sha2::{Digest as _, Sha256};
 use symbolon_client::format::any::{AnySignature, parse_any_public, parse_any_signature};
-use symbolon_client::verify::{any_signed_bytes, any_signer, taproot_signer, verifies};
+use symbolon_client::verify::{any_signed_bytes, any_signer, digest_signer, taproot_signer, verifies, verifies_digest};
 use symbolon_client::{Error, KeySuite, Name, TaprootTweak, VerifiedKey, VerifyingKey};
 use symbolon_files::input;
 use symbolon_protocol::error::ErrorCode;
@@ -12,7 +13,7 @@ use symbolon_protocol::limits;
 use super::clients::read_public_key;
 use super::context::{Context, DEADLINE, versioned};
 use super::out::{Done, fail, usage};
-use super::sign::NAMESPACE;
+use super::sign::{NAMESPACE, read_digest};
 use super::{files, json, keys, parse};
 
 /// The largest signature file: a hybrid signature of 15 holders, in hexadecimal.
@@ -36,7 +37,10 @@ impl GivenKey {
     pub(super) fn read_as(&self, default: KeySuite) -> Done<Option<VerifyingKey>> {
         let read = |text: &str| {
             read_public_key(text, |bytes| {
-                parse_any_public(bytes, self.suite.unwrap_or(default)).map_err(|error| error.to_string())
+                let is_bare = hex::decode(bytes.trim_ascii()).is_ok() && self.suite.is_none();
+                let advice =
+                    if is_bare { format!("; it is read as {default} unless --suite is given") } else { String::new() };
+                parse_any_public(bytes, self.suite.unwrap_or(default)).map_err(|error| format!("{error}{advice}"))
             })
         };
         self.public_key.as_deref().map(read).transpose()
@@ -59,6 +63,9 @@ pub(crate) struct Args {
     /// Required namespace of an SSH signature [default: file]
     #[arg(long, value_name = "NS")]
     namespace: Option<String>,
+    /// FILE holds the SHA-256 digest that an ECDSA key signed, raw or in hexadecimal
+    #[arg(long, conflicts_with_all = ["namespace", "taproot"])]
+    digest: bool,
     /// Verify under the Taproot output key of a bip340 key: `bip86`, or the Merkle root of its scripts in hexadecimal
     #[arg(long, value_name = "TWEAK", value_parser = parse::taproot)]
     taproot: Option<TaprootTweak>,
@@ -70,11 +77,15 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
     check_input(&args)?;
     let parsed = signature(&args.signature)?;
     check_namespace(&parsed, args.namespace.as_deref())?;
-    let message = message(&parsed, &args.file)?;
+    let input = read_input(&args, &parsed)?;
     if let Some(key) = args.given.read_as(if args.taproot.is_some() { KeySuite::Bip340 } else { KeySuite::Ed25519 })? {
         let key = args.taproot.map_or(Ok(key.clone()), |tweak| tweak.output_key(&key))?;
         check_named(&parsed, &key)?;
-        if !verifies(&key, &message, &parsed.bytes) {
+        let is_valid = match input.content(&args, key.suite())? {
+            Content::Message(message) => verifies(&key, &message, &parsed.bytes),
+            Content::Digest(digest) => verifies_digest(&key, &digest, &parsed.bytes),
+        };
+        if !is_valid {
             return no_match(&args, &format!("the given public key, read as {}", key.suite()));
         }
         return print_verdict(context, &args, &parsed, &key, None);
@@ -84,9 +95,10 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
     if let Some((tweak, current)) = args.taproot.zip(key.any_current()) {
         tweak.output_key(&current.public_key)?;
     }
-    let signer = match args.taproot {
-        Some(tweak) => taproot_signer(&key, tweak, &message, &parsed.bytes),
-        None => any_signer(&key, &message, &parsed.bytes),
+    let signer = match (input.content(&args, key.suite())?, args.taproot) {
+        (Content::Message(message), Some(tweak)) => taproot_signer(&key, tweak, &message, &parsed.bytes),
+        (Content::Message(message), None) => any_signer(&key, &message, &parsed.bytes),
+        (Content::Digest(digest), _) => digest_signer(&key, &digest, &parsed.bytes),
     };
     let Some(signer) = signer else {
         let tweak = if key.suite() == KeySuite::Bip340 { "; --taproot must be as it was for `sign`" } else { "" };
@@ -167,15 +179,65 @@ fn check_named(parsed: &AnySignature, key: &VerifyingKey) -> Done {
 }
 
 /// What the signature has to be over.
-fn message(parsed: &AnySignature, file: &Path) -> Done<Vec<u8>> {
-    let read = any_signed_bytes(parsed, files::open(file)?, limits::MESSAGE_BYTES);
-    match read.map_err(|error| files::unreadable(file, &error))? {
-        Ok(Some(message)) => Ok(message),
-        Ok(None) => {
-            let message = format!("the file has more than {} bytes", limits::MESSAGE_BYTES);
-            fail(ErrorCode::VerificationFailed, format!("{message}: only SSH signatures support files this large"))
+enum Content {
+    Message(Vec<u8>),
+    Digest([u8; 32]),
+}
+
+enum Input {
+    Read(Content),
+    /// A file that is too large to be a message. The rest is read only for a suite that signs its digest.
+    Large(Hashing),
+}
+
+impl Input {
+    fn content(self, args: &Args, suite: KeySuite) -> Done<Content> {
+        match self {
+            Self::Read(Content::Digest(_)) if !suite.is_ecdsa() => {
+                usage(format!("a key of suite {suite} signs no digests"), "give the signed file, without --digest")
+            }
+            Self::Read(content) => Ok(content),
+            Self::Large(mut rest) if suite.is_ecdsa() => {
+                std::io::copy(&mut rest, &mut std::io::sink())
+                    .map_err(|error| files::unreadable(&args.file, &error))?;
+                Ok(Content::Digest(rest.hasher.finalize().into()))
+            }
+            Self::Large(_) => {
+                let message = format!("the file has more than {} bytes", limits::MESSAGE_BYTES);
+                fail(
+                    ErrorCode::VerificationFailed,
+                    format!("{message}: only SSH and ECDSA signatures support files this large"),
+                )
+            }
         }
+    }
+}
+
+fn read_input(args: &Args, parsed: &AnySignature) -> Done<Input> {
+    if args.digest && parsed.ssh.is_some() {
+        return usage("an SSH signature cannot be verified from a digest", "give the signed file, without --digest");
+    }
+    if args.digest {
+        return Ok(Input::Read(Content::Digest(read_digest(&args.file)?)));
+    }
+    let mut file = Hashing { file: files::open(&args.file)?, hasher: Sha256::new() };
+    let read = any_signed_bytes(parsed, &mut file, limits::MESSAGE_BYTES);
+    match read.map_err(|error| files::unreadable(&args.file, &error))? {
+        Ok(Some(message)) => Ok(Input::Read(Content::Message(message))),
+        Ok(None) => Ok(Input::Large(file)),
         Err(error) => fail(ErrorCode::VerificationFailed, error.to_string()),
+    }
+}
+
+/// Hashes what is read, since standard input cannot be read again.
+struct Hashing {
+    file: std::fs::File,
+    hasher: Sha256,
+}
+
+impl std::io::Read for Hashing {
+    fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
+        self.file.read(buffer).inspect(|count| self.hasher.update(buffer.get(..*count).unwrap_or_default()))
     }
 }
 
@@ -244,6 +306,7 @@ mod tests {
     #[test]
     fn standard_input_is_read_once() {
         let args = |file: &str, signature: &str, public_key: Option<&str>| Args {
+            digest: false,
             taproot: None,
             key: Name::new("release").unwrap(),
             file: file.into(),

@@ -256,6 +256,18 @@ mod tests {
     }
 
     #[test]
+    fn a_block_of_another_version_leaves_used_serials_used() {
+        let given = |first, index| Serials { first, count: 6, index, epoch: Epoch::FIRST };
+        let of_second = |first, request| Numbered { version: KeyVersion::new(2).unwrap(), ..numbered(first, request) };
+        let mut meter = Meter::default();
+        meter.spend(&numbered(10, 1), Some(&given(10, 8)), 7, 0).unwrap();
+        meter.spend(&of_second(0, 2), Some(&given(0, 9)), 7, 0).unwrap();
+        assert!(meter.takes(&numbered(10, 3), Some(&given(10, 8)), 7).is_err());
+        meter.spend(&numbered(12, 3), Some(&given(10, 8)), 7, 0).unwrap();
+        assert!(meter.takes(&of_second(0, 4), Some(&given(0, 9)), 7).is_err());
+    }
+
+    #[test]
     fn only_the_newest_block_counts_and_none_of_before() {
         let given = |first, index| Serials { first, count: 6, index, epoch: Epoch::FIRST };
         let mut meter = Meter::default();

@@ -90,7 +90,8 @@ impl Handler for Action {
                 });
             }
             Self::RemoveClient { .. }
-                if cx.body.context.contains_key(crate::command::membership::SEAT_ONLY)
+                if updater.has_movable_seats
+                    && cx.body.context.contains_key(crate::command::membership::SEAT_ONLY)
                     && matches!(cx.outcome, crate::format::v1::outcome::Outcome::MembershipChanged { .. }) =>
             {
                 return;

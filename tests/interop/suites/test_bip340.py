@@ -1,6 +1,7 @@
 """BIP-340, against libsecp256k1 and the BIP's test vectors."""
 
 import hashlib
+import json
 import secrets
 from concurrent.futures import ThreadPoolExecutor
 
@@ -76,6 +77,8 @@ def test_libsecp256k1_derives_the_same_taproot_key_and_accepts_its_signatures(cl
         assert output.verify(signature, MESSAGE) and not key.verifies(signature)
     verify = ["verify", key.name, written(tmp_path / "message", MESSAGE), signature.hex()]
     cluster.cli(*verify, *tweak)
+    document = json.loads(cluster.cli("sign", key.name, verify[2], *tweak, "-o", "json"))
+    assert document["taproot_output_key"] == output.format().hex()
     assert offline(*verify, *tweak, "--public-key", key.public.hex()).returncode == 0
     assert symbolon(cluster, *verify, check=False).returncode == NOT_VERIFIED
 

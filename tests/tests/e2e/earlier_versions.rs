@@ -38,6 +38,9 @@ fn a_rotated_ca_revokes_what_it_issued_and_issues_nothing() {
     sh.ok("symbolon key policy careless --earlier-versions-sign 1y").says("version 1 has stopped signing");
     sh.fails(5, "does not sign", "symbolon x509 crl careless --issuer careless.crt --first");
 
+    sh.ok(&format!("symbolon key create brief {rule} --expires 1d; symbolon x509 root brief --subject CN=Brief"))
+        .says("outlasts its key");
+
     let issue = "symbolon x509 issue ca --issuer old.crt --subject-key leaf --subject CN=www --dns www.example.org";
     sh.ok(&format!(
         "symbolon x509 root ca --subject CN=Root --out old.crt; {issue} --out kept.crt
@@ -50,7 +53,7 @@ fn a_rotated_ca_revokes_what_it_issued_and_issues_nothing() {
     sh.ok(&format!("{verify} kept.crt"));
     sh.fails(2, "certificate revoked", &format!("{verify} stolen.crt"));
     sh.ok("symbolon sign ca stolen.tbs");
-    sh.run("symbolon sign ca stolen.tbs --version 1").exits(3);
+    sh.fails(3, "signs only revocation lists", "symbolon sign ca stolen.tbs --version 1");
     sh.ok("symbolon key show ca").prints("earlier versions sign revocation lists");
     sh.ok("symbolon key policy ca --earlier-versions-sign 2y").prints("sign revocation lists");
     sh.ok(
@@ -70,6 +73,7 @@ fn whatever_stops_the_key_or_the_version_stops_an_earlier_version() {
         sh.fails(5, "no version 3", &format!("symbolon sign {key} message --version 3"));
         sh.ok(&format!("symbolon key suspend {key}"));
         sh.fails(5, "suspended", &sign);
+        assert!(!sh.ok(&format!("symbolon key show {key}")).text().contains("version 1 until"));
         sh.fails(5, "would sign again", &format!("symbolon key rotate {key}"));
         sh.ok(&format!("symbolon key resume {key}; {sign}; symbolon key delete {key} --confirm {key}"));
         sh.run(&sign).exits(5);
@@ -91,6 +95,8 @@ fn whatever_stops_the_key_or_the_version_stops_an_earlier_version() {
     sh.ok("symbolon key policy dated --earlier-versions-sign 30d").says("expires first");
     let dated = sh.ok("symbolon key rotate dated >&2; symbolon key show dated -o json").json();
     assert_eq!(dated["earlier_signing"]["versions"][0]["until"], dated["versions"][0]["expires"]);
+    rotated(&sh, "graced", "", "30d");
+    sh.ok("symbolon key policy graced --grace 1d").says("expires first");
 
     // Alternating between versions wastes none of their uses.
     rotated(&sh, "shared", "--uses 640", "30d");
@@ -143,6 +149,20 @@ fn an_earlier_version_is_refreshed_and_healed() {
     wait_healed(cluster.cli(), "ca");
     take_down(&mut cluster, 2);
     wait_until("a signature with the healed share", PATIENCE, || sh.run(&first_signs("ca")).code == 0);
+}
+
+#[test]
+fn an_earlier_version_counts_for_health_while_it_signs() {
+    let mut cluster = Cluster::start(3);
+    let sh = Shell::new(cluster.cli());
+    sh.ok(
+        "symbolon key create ca --roster node1,node2 --threshold 2; symbolon key policy ca --earlier-versions-sign 20s
+           symbolon key rotate ca --roster node1,node3 --threshold 2",
+    );
+    take_down(&mut cluster, 2);
+    let is_reported = || sh.run("symbolon status -o json").text().contains("keys_below_threshold");
+    wait_until("the alarm", PATIENCE, is_reported);
+    wait_until("its end", 2 * PATIENCE, || !is_reported());
 }
 
 #[test]

@@ -93,8 +93,10 @@ fn a_replaced_file_keeps_its_owner_unless_anyone_could_have_planted_it() {
     );
     sh.ok("ln -s /dev/stdout shared/log; ln -s .. shared/up; mkdir shared/own; ln -s ../../linked shared/own/link; chown -h 4242 shared/{log,up,own}");
     for out in ["link", "log", "up/linked", "own/link"] {
-        assert!(sh.fails(1, "gets no secret", &format!("symbolon secret get pw --out shared/{out}")).stdout.is_empty());
+        assert!(sh.fails(1, "another user's", &format!("symbolon secret get pw --out shared/{out}")).stdout.is_empty());
     }
+    sh.fails(1, "another user's link", "symbolon sign k pw --out shared/link");
+    sh.ok("test ! -s linked");
     let rights = |name| sh.path(name).metadata().map(|file| (file.uid(), file.gid(), file.mode() & 0o777)).unwrap();
     assert_eq!(["sig", "pw", "shared/pw"].map(rights), [(4242, 4243, 0o664), (4242, 4243, 0o600), (0, 0, 0o600)]);
 }

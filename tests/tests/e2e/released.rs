@@ -66,7 +66,9 @@ fn flags(section: &str) -> Vec<String> {
     let mut found = Vec::new();
     for entry in section.replace("\n      --", "\n  --").split("\n  -").skip(1) {
         let entry = format!("-{}", entry.split_whitespace().collect::<Vec<_>>().join(" "));
-        let names = entry.split(' ').take_while(|word| word.starts_with('-')).map(|name| name.trim_end_matches(','));
+        let names = entry.split(' ').take_while(|word| word.starts_with('-'));
+        // A flag with an optional value is shown as `--flag[=<VALUE>]`.
+        let names = names.filter_map(|name| name.split([',', '[']).next());
         for name in names.filter(|name| !["-h", "--help"].contains(name)) {
             found.push(name.to_owned());
             for (label, sigil) in [("[possible values: ", ""), ("[env: ", "$")] {

@@ -75,7 +75,7 @@ fn action(
 ) -> String {
     let loss = if purpose.protects_data() { "; whatever depends on it is lost" } else { "" };
     let at = |ms: &Option<u64>| {
-        ms.map_or_else(|| "does not expire".to_owned(), |ms| format!("expires {}", parse::rfc3339(ms)))
+        ms.map_or_else(|| "no fixed expiry date".to_owned(), |ms| format!("expires {}", parse::rfc3339(ms)))
     };
     let absent = |list: &[NodeId]| if list.is_empty() { String::new() } else { format!(", without {}", nodes(list)) };
     match action {

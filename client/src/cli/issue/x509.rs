@@ -115,6 +115,11 @@ async fn root(context: &Context, args: Root) -> Done {
     let constraints = BasicConstraints { ca: true, path_len_constraint: args.path_length };
     let expiry_s = issuer.expiry_s(args.valid_for, ROOT_VALIDITY)?;
     certify(&issuer, Profile { subject, parent: None, constraints, usages: &[], crl_url: None }, expiry_s, &[]).await?;
+    let key_expires_ms = issuer.key.view.version(issuer.version).and_then(|version| version.expires_ms);
+    if let Some(at_ms) = key_expires_ms.filter(|at_ms| at_ms / 1000 < expiry_s) {
+        let at = parse::rfc3339(at_ms);
+        context.out.warn(&format!("the certificate outlasts its key, which signs no certificates or CRLs after {at}"));
+    }
     crate::cli::keys::earlier::note_missing_rule(context, &issuer.client, &issuer.key).await;
     Ok(())
 }

@@ -123,7 +123,7 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
         let number = CrlNumber(Uint::new(&number.to_be_bytes())?);
         Ok(vec![(false, &authority_id).to_extension(name, &[])?, (false, &number).to_extension(name, &[])?])
     };
-    context.out.note(&format!("list {number} of `{name}`; revoked certificates: {}", entries.len()));
+    let summary = format!("list {number} of `{name}`; revoked certificates: {}", entries.len());
     let list: TbsCertList = TbsCertList {
         version: Version::V2,
         signature: algorithm(&issuer)?,
@@ -134,6 +134,7 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
         crl_extensions: Some(extensions().map_err(unencodable)?),
     };
     let (signed, signature) = issuer.sign(&list.to_der().map_err(unencodable)?, Some(expiry_s)).await?;
+    context.out.note(&summary);
     let signature = bits(&issuer, &signature)?;
     let list = CertificateList { tbs_cert_list: list, signature_algorithm: algorithm(&issuer)?, signature };
     let pem = list.to_pem(LineEnding::LF).map_err(unencodable)?;

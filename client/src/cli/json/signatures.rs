@@ -18,6 +18,9 @@ pub(crate) struct Signed {
     pub(crate) format: String,
     /// The armored file for `sshsig`, else the signature in base64.
     pub(crate) signature: String,
+    /// The key under which a signature with `--taproot` verifies.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) taproot_output_key: Option<String>,
     pub(crate) request_id: String,
     pub(crate) epoch: u32,
     pub(crate) coordinator: Option<String>,

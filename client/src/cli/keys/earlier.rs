@@ -33,8 +33,8 @@ impl EarlierOptions {
         let rule = self.earlier_versions_sign.and_then(parse::Every::milliseconds).map(rule);
         let changed = context.patiently(client.set_earlier_signing(&key.view.name, rule)).await?;
         if let Some(rule) = rule {
-            warn_of_early_expiry(context, key, rule);
-            let signing = key.earlier_signers(&before);
+            warn_of_early_expiry(context, key, key.view.policy.grace_ms, rule.duration_ms);
+            let signing = key.signers_under(&before);
             let is_silent = |number: &KeyVersion| !signing.contains_key(number);
             let rotated = key.view.versions.iter().filter(|version| version.state == KeyState::Rotated);
             if let Some(number) = rotated.map(|version| version.number).rfind(is_silent) {
@@ -51,7 +51,9 @@ pub(super) async fn summary(context: &Context, client: &Client, key: &VerifiedKe
     let earlier =
         earlier.inspect_err(|error| context.out.warn(&format!("earlier versions: {}", error.message()))).ok()?;
     let rule = earlier.rule?;
-    let signing = (key.earlier_signers(&earlier).into_iter())
+    let current = key.view.current.and_then(|number| key.view.version(number));
+    let is_active = current.is_some_and(|current| current.state == KeyState::Active);
+    let signing = (key.signers_under(&earlier).into_iter().filter(|_| is_active))
         .map(|(version, until_ms)| json::EarlierVersion { version: version.get(), until: parse::rfc3339(until_ms) });
     Some(json::EarlierSigning { duration_ms: rule.duration_ms, only_crls: rule.only_crls, versions: signing.collect() })
 }
@@ -75,11 +77,11 @@ async fn of_authority(client: &Client, key: &VerifiedKey) -> Option<EarlierVersi
 }
 
 /// Warns if the current version, rotated now, would expire before the rule's time is over.
-fn warn_of_early_expiry(context: &Context, key: &VerifiedKey, rule: EarlierSigning) {
+pub(super) fn warn_of_early_expiry(context: &Context, key: &VerifiedKey, grace_ms: Option<u64>, duration_ms: u64) {
     let Some(current) = key.view.current.and_then(|number| key.view.version(number)) else { return };
-    let grace_ends_ms = key.view.policy.grace_ms.map(|grace_ms| now_ms().saturating_add(grace_ms));
+    let grace_ends_ms = grace_ms.map(|grace_ms| now_ms().saturating_add(grace_ms));
     let expires_ms = current.expires_ms.into_iter().chain(grace_ends_ms).min();
-    if let Some(at_ms) = expires_ms.filter(|at_ms| *at_ms < now_ms().saturating_add(rule.duration_ms)) {
+    if let Some(at_ms) = expires_ms.filter(|at_ms| *at_ms < now_ms().saturating_add(duration_ms)) {
         context.out.warn(&format!(
             "version {} of key `{}` expires first, by its --expires, --max-age or --grace: rotated now, it signs only until {}",
             current.number,
@@ -93,7 +95,7 @@ fn warn_of_early_expiry(context: &Context, key: &VerifiedKey, rule: EarlierSigni
 pub(crate) async fn warn_of_rotated_authority(context: &Context, client: &Client, key: &VerifiedKey) {
     let Some((earlier, before)) = of_authority(client, key).await.zip(key.view.current) else { return };
     if let Some(rule) = earlier.rule.filter(|_| earlier.covers(before, now_ms())) {
-        warn_of_early_expiry(context, key, rule);
+        warn_of_early_expiry(context, key, key.view.policy.grace_ms, rule.duration_ms);
     } else {
         context.out.warn(&format!(
             "version {before} of CA `{}` can no longer sign CRLs, so its certificates cannot be revoked, and verifiers that \

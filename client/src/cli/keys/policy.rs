@@ -88,6 +88,9 @@ pub(super) async fn policy(context: &Context, args: Policy) -> Done {
         earlier::warn_of_automatic_rotation(context, &client, &key).await;
     }
     let earlier_signing = earlier::summary(context, &client, &key).await;
+    if let Some(rule) = earlier_signing.as_ref().filter(|_| policy.grace_ms != key.view.policy.grace_ms) {
+        earlier::warn_of_early_expiry(context, &key, policy.grace_ms, rule.duration_ms);
+    }
     let deletion = Summary::of(context, &client, &key).await;
     let min_version = args.min_version.or(known.map(|known| known.controls.min_version));
     let enforcement = changed.as_ref().and_then(|(_, enforcement)| enforcement.as_ref());

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures::{StreamExt as _, TryStreamExt as _};
 use symbolon_client::migration::PREDECESSOR;
 use symbolon_client::{Client, KeyPurpose, KeySuite, Name, VerifiedKey};
 use symbolon_protocol::id::{KeyId, KeyVersion, NodeId};
@@ -11,6 +12,8 @@ use symbolon_protocol::state::log_key::LOG_KEY;
 use symbolon_protocol::state::view::VersionView;
 
 use crate::cli::out::Done;
+
+const CONCURRENT_READS: usize = 8;
 
 #[derive(Debug, Clone)]
 pub(super) struct Key {
@@ -22,6 +25,8 @@ pub(super) struct Key {
     /// The key that it claims to succeed.
     pub(super) predecessor: Option<String>,
     pub(super) versions: Vec<Version>,
+    /// The versions that sign, or on which data depends.
+    pub(super) maintained: Vec<KeyVersion>,
 }
 
 #[derive(Debug, Clone)]
@@ -52,27 +57,28 @@ impl Key {
         self.name.as_str() == LOG_KEY
     }
 
-    /// The versions that sign, or on which data depends.
     pub(super) fn in_use(&self) -> impl Iterator<Item = &Version> {
-        self.versions.iter().filter(|version| self.purpose().maintains(version.state))
+        self.versions.iter().filter(|version| self.maintained.contains(&version.number))
     }
 
     pub(super) fn is_in_use(&self) -> bool {
         self.in_use().next().is_some()
     }
 
-    fn of(VerifiedKey { view, .. }: VerifiedKey) -> Self {
+    async fn of(client: &Client, key: VerifiedKey) -> Done<Self> {
+        let (maintained, view) = (client.maintained_versions(&key).await?, key.view);
         let versions =
             view.versions.iter().filter(|version| version.state != KeyState::Failed).map(Version::of).collect();
         let (payload, is_refreshed) = (view.policy.content.name(), view.policy.refresh_every_ms.is_some());
-        Self {
+        Ok(Self {
             predecessor: view.tags.get(PREDECESSOR).cloned(),
             name: view.name,
             id: view.id,
             payload,
             is_refreshed,
             versions,
-        }
+            maintained,
+        })
     }
 }
 
@@ -99,7 +105,8 @@ pub(super) async fn read(client: &Client) -> Done<Vec<Key>> {
     let (mut keys, mut after) = (Vec::new(), Some(String::new()));
     while let Some(name) = after {
         let page = client.list_keys(&name, PAGE_ITEMS, &BTreeMap::new()).await?;
-        keys.extend(page.keys.into_iter().map(Key::of));
+        let read = futures::stream::iter(page.keys).map(|key| Key::of(client, key)).buffered(CONCURRENT_READS);
+        keys.extend(read.try_collect::<Vec<_>>().await?);
         after = page.next;
     }
     Ok(keys)

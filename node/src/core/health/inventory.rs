@@ -54,6 +54,8 @@ pub(crate) struct KeySummary {
     pub(crate) id: KeyId,
     /// The key's revision before it was read.
     revision: u64,
+    /// The state time at which an earlier version stops signing, which changes the summary without an entry.
+    stale_ms: u64,
     /// The active, or else latest, version.
     pub(crate) version: KeyVersion,
     pub(crate) name: Name,
@@ -97,16 +99,25 @@ impl KeySummary {
 pub(crate) struct KeySummaries {
     /// The cache revision at which they were read, if they were.
     revision: Option<u64>,
-    /// The digest of the custodians in force then. They change without an entry.
-    custody: Option<Digest>,
+    backups: BackupTerms,
     /// The keys by the first byte of their id, so that only the shards that an entry touched are read again.
     shards: Vec<Arc<Shard>>,
     pub(crate) keys: Vec<Arc<KeySummary>>,
 }
 
+/// What every key's [`Exposure`] depends on, and which changes without a key's revision.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct BackupTerms {
+    /// The digest of the custodians in force.
+    custody: Option<Digest>,
+    has_service: bool,
+}
+
 #[derive(Debug)]
 struct Shard {
     revision: u64,
+    /// The earliest of its keys'.
+    stale_ms: u64,
     keys: Vec<Arc<KeySummary>>,
 }
 
@@ -180,18 +191,21 @@ impl<P: Platform> KeyInventory<P> {
     /// The summaries, refreshed if an entry changed any key.
     pub(super) async fn keys(&self) -> Result<Arc<KeySummaries>, Refusal> {
         let revision = self.cx.revisions.of_all();
-        let custody = custody::at(&self.cx.tables(), self.cx.cluster_record()?.time_ms).or_stop(&self.cx)?;
-        let custody = custody.map(|record| record.current.digest());
+        let time_ms = self.cx.cluster_record()?.time_ms;
+        let custody = custody::at(&self.cx.tables(), time_ms).or_stop(&self.cx)?.map(|record| record.current.digest());
+        let backups = BackupTerms { custody, has_service: Exposure::has_service(&self.cx.tables()).or_stop(&self.cx)? };
         let cached =
-            Some(Arc::clone(&lock(&self.cache))).filter(|cached| cached.custody == custody).unwrap_or_default();
-        if cached.revision == Some(revision) {
+            Some(Arc::clone(&lock(&self.cache))).filter(|cached| cached.backups == backups).unwrap_or_default();
+        if cached.revision == Some(revision) && cached.shards.iter().all(|shard| time_ms < shard.stale_ms) {
             return Ok(cached);
         }
-        let mut summaries = KeySummaries { revision: Some(revision), custody, ..KeySummaries::default() };
+        let mut summaries = KeySummaries { revision: Some(revision), backups, ..KeySummaries::default() };
         let mut pace = Pace::default();
         for first in 0..=u8::MAX {
             let shard = match cached.shards.get(usize::from(first)) {
-                Some(shard) if shard.revision == self.cx.revisions.of_keys(first) => Arc::clone(shard),
+                Some(shard) if shard.revision == self.cx.revisions.of_keys(first) && time_ms < shard.stale_ms => {
+                    Arc::clone(shard)
+                }
                 stale => {
                     let known = stale.map(|shard| shard.keys.as_slice()).unwrap_or_default();
                     Arc::new(self.read_shard(first, known, custody, &mut pace).await?)
@@ -243,20 +257,26 @@ impl<P: Platform> KeyInventory<P> {
         pace: &mut Pace,
     ) -> Result<Shard, Refusal> {
         let (prefix, revisions) = ([schema::KEYS, &[first]].concat(), &self.cx.revisions);
-        let (mut shard, mut after) = (Shard { revision: revisions.of_keys(first), keys: Vec::new() }, Vec::new());
+        let (revision, time_ms) = (revisions.of_keys(first), self.cx.cluster_record()?.time_ms);
+        let (mut keys, mut after) = (Vec::<Arc<KeySummary>>::new(), Vec::new());
         loop {
             let page = self.cx.tables().scan(&prefix, &after, KEYS_PER_YIELD).or_stop(&self.cx)?;
-            let Some((last, _)) = page.last() else { return Ok(shard) };
+            let Some((last, _)) = page.last() else {
+                let stale_ms = keys.iter().map(|key| key.stale_ms).min().unwrap_or(u64::MAX);
+                return Ok(Shard { revision, stale_ms, keys });
+            };
             after.clone_from(last);
             for (row, _) in page {
                 let id = KeyId::take(&mut Reader::new(row.get(schema::KEYS.len()..).unwrap_or_default()))?;
                 let earlier = known.binary_search_by_key(&id, |key| key.id).ok().and_then(|at| known.get(at));
-                if let Some(unchanged) = earlier.filter(|key| key.revision == revisions.of_key(&id)) {
-                    shard.keys.push(Arc::clone(unchanged));
+                if let Some(unchanged) =
+                    earlier.filter(|key| key.revision == revisions.of_key(&id) && time_ms < key.stale_ms)
+                {
+                    keys.push(Arc::clone(unchanged));
                     pace.spend(1).await;
                 } else {
                     let summary = revisions.read(|| self.summarise(id, custody)).or_stop(&self.cx)?;
-                    shard.keys.extend(summary.map(Arc::new));
+                    keys.extend(summary.map(Arc::new));
                     pace.spend(Pace::SUMMARY).await;
                 }
             }
@@ -290,8 +310,16 @@ impl<P: Platform> KeyInventory<P> {
             }
             sharings.push(Sharing::of(&record, has_shares(record.state)));
         }
+        let mut stale_ms = u64::MAX;
         if !purpose.protects_data() && version != KeyVersion::FIRST {
-            sharings.extend(earlier::covered(&self.cx.tables(), &id)?.iter().map(|version| Sharing::of(version, true)));
+            let (rule, time_ms) = (earlier::of(&self.cx.tables(), &id)?, records::cluster(&self.cx.tables())?.time_ms);
+            for version in earlier::covered(&self.cx.tables(), &id)? {
+                let end_ms = rule.until_ms(version.number).into_iter().chain(version.expiry_ms()).min();
+                if let Some(end_ms) = end_ms.filter(|end_ms| time_ms < *end_ms) {
+                    sharings.push(Sharing::of(&version, true));
+                    stale_ms = stale_ms.min(end_ms);
+                }
+            }
         }
         let due = Due::of(&key, &record);
         // Expiry takes effect without an entry, so readers compare it with their own time.
@@ -304,6 +332,7 @@ impl<P: Platform> KeyInventory<P> {
         Ok(Some(KeySummary {
             id,
             revision,
+            stale_ms,
             version,
             name,
             facts,

@@ -140,7 +140,7 @@ impl SavedState {
     }
 
     /// A staged version that was dealt may have been promoted since, and counts as that. Any other has served nothing.
-    fn promote_staged(&mut self, dealt: &BTreeSet<VersionId>) {
+    pub(super) fn promote_staged(&mut self, dealt: &BTreeSet<VersionId>) {
         for key in &mut self.snapshot.keys {
             let id = key.record.id;
             if let Some((number, version)) =

@@ -131,7 +131,8 @@ impl X509 {
                 "it is a revocation list, which takes --allow-crl or --authority in the key's rule",
             ));
         }
-        RevocationLists { max_validity_ms: self.max_validity_ms }.admit(signer, payload)
+        RevocationLists { max_validity_ms: self.max_validity_ms }
+            .admit_list(signer, &read(payload, "the revocation list")?)
     }
 
     /// The names in a request are not constrained: they are the key owner's, and the issuing CA checks them.
@@ -248,7 +249,16 @@ impl Typed for RevocationLists {
         require_max_validity(self.max_validity_ms)
     }
     fn admit(&self, signer: &Signer<'_>, payload: &[u8]) -> Checked {
-        let list: TbsCertList = read(payload, "the revocation list")?;
+        let list = read(payload, "the revocation list");
+        self.admit_list(
+            signer,
+            &list.map_err(|_| "this earlier version signs only revocation lists, and it is not one")?,
+        )
+    }
+}
+
+impl RevocationLists {
+    fn admit_list(&self, signer: &Signer<'_>, list: &TbsCertList) -> Checked {
         check_algorithm(signer, &list.signature)?;
         let until = list.next_update.ok_or("it has no nextUpdate, so it would never expire")?;
         let [from_s, until_s] = [list.this_update, until].map(|time| time.to_unix_duration().as_secs());

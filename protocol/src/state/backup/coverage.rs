@@ -157,6 +157,14 @@ pub struct Exposure {
 crate::wire_struct!(Exposure { needs_backup, is_excluded, written, unwritten, degraded, staged, has_newer_secrets });
 
 impl Exposure {
+    /// Whether a backup service has ever run.
+    ///
+    /// # Errors
+    /// [`StoreFault`] when the tables cannot be read.
+    pub fn has_service(tables: &impl Tables) -> Result<bool, StoreFault> {
+        Ok(journal::head(tables)?.is_some())
+    }
+
     /// The exposure of a key, given the digest of the custodians in force.
     ///
     /// # Errors
@@ -167,7 +175,7 @@ impl Exposure {
             needs_backup: inclusion.from_ms.is_some() || (key.purpose().protects_data() && !is_excluded),
             is_excluded,
             staged: staging::version(tables, key)?,
-            has_newer_secrets: inclusion.has_newer_secrets() && journal::head(tables)?.is_none(),
+            has_newer_secrets: inclusion.has_newer_secrets() && !Self::has_service(tables)?,
             ..Self::default()
         };
         let saved = inclusion.saved.filter(|saved| Some(saved.custody) == custody);
@@ -199,7 +207,7 @@ crate::wire_struct!(KeyBackups { was_backed_up, has_service, exposure });
 
 impl KeyBackups {
     pub(crate) fn of(tables: &impl Tables, key: &KeyId) -> Result<Self, StoreFault> {
-        let (time_ms, has_service) = (records::cluster(tables)?.time_ms, journal::head(tables)?.is_some());
+        let (time_ms, has_service) = (records::cluster(tables)?.time_ms, Exposure::has_service(tables)?);
         let custody = custody::at(tables, time_ms)?.map(|record| record.current.digest());
         let was_backed_up = backups::inclusion(tables, key)?.may_have_copies(has_service, time_ms);
         Ok(Self { was_backed_up, has_service, exposure: Exposure::of(tables, key, custody)? })

@@ -22,6 +22,8 @@ pub struct Updater<'a> {
     supplement: Option<&'a mut Supplement>,
     /// Whether the supplement has all rules of secrets and mounts. That of a backup file has none.
     has_secret_rules: bool,
+    /// Whether the cluster is known to have had movable seats. Without them, every removal of a client is one.
+    pub(crate) has_movable_seats: bool,
     changes: Vec<String>,
     /// The changes that are reported only once.
     reported: BTreeSet<String>,
@@ -35,6 +37,7 @@ impl<'a> Updater<'a> {
             snapshot,
             supplement: None,
             has_secret_rules: false,
+            has_movable_seats: false,
             changes: Vec::new(),
             reported: BTreeSet::new(),
             lost_names: BTreeSet::new(),
@@ -43,7 +46,8 @@ impl<'a> Updater<'a> {
 
     /// Brings the snapshot's supplement up to date too.
     pub(crate) fn with_supplement(self, supplement: &'a mut Supplement, has_secret_rules: bool) -> Self {
-        Self { supplement: Some(supplement), has_secret_rules, ..self }
+        // Only state version 3 has such a supplement.
+        Self { supplement: Some(supplement), has_secret_rules, has_movable_seats: has_secret_rules, ..self }
     }
 
     /// The part of some later rules that can be restored. The larger limit of a secret and its mount counts, so one
@@ -120,6 +124,7 @@ impl<'a> Updater<'a> {
                 Some(proposal) => requests.get(&proposal),
                 None => body.as_ref(),
             };
+            self.has_movable_seats |= done.is_some_and(|body| matches!(body.action, Command::Client(_)));
             if record.index <= after || matches!(record.outcome, Outcome::Waiting { .. } | Outcome::Dropped { .. }) {
                 continue;
             }

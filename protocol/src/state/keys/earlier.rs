@@ -16,7 +16,7 @@ use crate::state::{Stop, refuse};
 ///
 /// # Errors
 /// [`StoreFault`] when the tables cannot be read.
-pub(crate) fn of(tables: &impl Tables, key: &KeyId) -> Result<EarlierVersions, StoreFault> {
+pub fn of(tables: &impl Tables, key: &KeyId) -> Result<EarlierVersions, StoreFault> {
     Ok(read(tables, &schema::earlier_signing(key))?.unwrap_or_default())
 }
 

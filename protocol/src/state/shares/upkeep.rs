@@ -88,7 +88,7 @@ fn behind_on_erasure(version: &VersionRecord) -> Vec<NodeId> {
 
 /// An ECDSA share wears with use, which only its holder sees. So any member may have it refreshed, unless it is new, a
 /// failed refresh will be retried anyway, or that would crowd out scheduled refreshes.
-fn may_refresh_early(
+pub(super) fn may_refresh_early(
     tables: &impl Tables,
     key: &KeyRecord,
     version: &VersionRecord,

@@ -3,6 +3,7 @@
 mod bans;
 mod cggmp24;
 mod coordinator;
+mod loans;
 mod pair;
 mod pairs;
 mod recent;

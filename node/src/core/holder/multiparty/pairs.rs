@@ -22,6 +22,7 @@ use symbolon_protocol::wire::encode;
 use tokio::sync::Notify;
 
 use super::bans::Bans;
+use super::loans::Loans;
 use super::pair::Pair;
 use super::sessions::{Sessions, Terms, no_release};
 use crate::core::consensus::{Consensus, Members, Peers, Replica};
@@ -52,8 +53,7 @@ pub(super) struct PairSetups<P: Platform> {
     sessions: Arc<Sessions<P>>,
     pub(super) bans: Bans<P>,
     pairs: Mutex<BTreeMap<Partner, Pair<Arc<PairSetup>>>>,
-    /// The set-ups that sessions have had. One may be burnt after its pair has dropped it.
-    lent: Mutex<Vec<(NodeId, Arc<PairSetup>)>>,
+    lent: Mutex<Loans<PairSetup>>,
     wake: Notify,
 }
 
@@ -155,27 +155,17 @@ impl<P: Platform> PairSetups<P> {
             let mut setups = pairs.get(&(suite, peer)).into_iter().flat_map(Pair::setups);
             let setup = setups.find(|setup| ids.contains(&Digest::from_bytes(setup.id())));
             let setup = setup.ok_or_else(|| aborted(format_args!("no such set-up with node {peer}")))?;
-            let mut lent = lock(&self.lent);
-            if !lent.iter().any(|(_, known)| Arc::ptr_eq(known, setup)) {
-                lent.push((peer, Arc::clone(setup)));
-            }
-            Ok((peer, Arc::clone(setup)))
+            Ok((peer, lock(&self.lent).lend(peer, setup)))
         };
         signers.iter().copied().filter(|node| *node != self.cx.me).map(select).collect()
     }
 
     /// Bans the peers whose set-up a session has burnt, and stops their sessions on both curves.
     pub(super) fn ban_cheaters(&self) {
-        let (mut pairs, mut lent, mut cheaters) = (lock(&self.pairs), lock(&self.lent), BTreeSet::new());
-        lent.retain_mut(|(peer, setup)| {
-            // In this order, because a session burns a set-up before it lets go of it.
-            let is_in_use = Arc::get_mut(setup).is_none();
-            cheaters.extend(setup.is_burnt().then_some(*peer));
-            is_in_use
-        });
-        for cheater in cheaters {
+        let (mut pairs, mut lent) = (lock(&self.pairs), lock(&self.lent));
+        for cheater in lent.cheaters(PairSetup::is_burnt) {
             self.bans.add(cheater, self.replica.applied_index().unwrap_or(0));
-            lent.extract_if(.., |(peer, _)| *peer == cheater).for_each(|(_, setup)| setup.burn());
+            lent.recall(cheater).for_each(|setup| setup.burn());
             pairs.iter_mut().filter(|((_, peer), _)| *peer == cheater).for_each(|(_, pair)| pair.clear());
         }
     }

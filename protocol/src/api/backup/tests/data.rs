@@ -1,6 +1,7 @@
 //! Keys that protect data, and their secrets: a restore loses nothing and widens no access.
 
 mod deletion;
+mod earlier;
 mod history;
 mod identities;
 mod numbers;

@@ -3,8 +3,7 @@
 use super::*;
 use crate::base::limits;
 use crate::base::wire::encode;
-use crate::command::request::check_value;
-use crate::command::request::{Grant, KeyPolicy, Participant, Role};
+use crate::command::request::{Grant, KeyPolicy, Participant, Role, check_value};
 use crate::format::v1::outcome::Outcome;
 use crate::schemes::sign::arithmetic::testing::core_of;
 use crate::state::cluster::members::tests::World;
@@ -146,7 +145,8 @@ fn made(world: &mut World) -> KeyId {
 fn certify(world: &mut World, id: &KeyId) {
     let row = schema::version(id, KeyVersion::FIRST);
     let mut version: VersionRecord = read(&world.tables, &row).unwrap().unwrap();
-    let core = core_of(PUBLIC, 2, &[1, 2, 3].map(|number| (node(number), [2; 32])));
+    let mut core = core_of(PUBLIC, 2, &[1, 2, 3].map(|number| (node(number), [2; 32])));
+    core.key = *id;
     let (ready, activated, heads) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
     version.certificate = Some(StoredCertificate { core, ready, activated, heads });
     world.tables.insert(row, encode(&version));

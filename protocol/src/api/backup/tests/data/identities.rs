@@ -207,6 +207,23 @@ fn shared_secrets_move_and_a_restore_brings_back_neither_identity_nor_role() {
 }
 
 #[test]
+fn a_restore_takes_a_removal_for_a_seat_move_only_where_seats_could_move() {
+    for has_moved in [false, true] {
+        let mut cluster = Cluster::with_custodians();
+        let mut snapshot = Snapshot::of(&cluster.world.tables, []).unwrap();
+        cluster.ask(set("second", NEXT, HOUR_MS)).unwrap();
+        let after = cluster.history.len() as u64;
+        let mut removal = cluster.body(ROOT, None, Action::RemoveClient { name: name("second") });
+        removal.context.insert(crate::command::membership::SEAT_ONLY.to_owned(), String::new());
+        cluster.submit(ROOT, &removal).unwrap();
+        // Without the change of identity, this is what state version 2 records for a real removal.
+        let history = cluster.history.iter().filter(|record| has_moved || record.index > after);
+        crate::state::backup::updates::Updater::new(&mut snapshot).replay(history, after);
+        assert_eq!(snapshot.clients.iter().any(|client| client.record.name == name("second")), has_moved);
+    }
+}
+
+#[test]
 fn the_users_of_a_key_follow_roles_and_policies() {
     let (mut cluster, _) = Cluster::with_signer();
     cluster.add_approver("lead", THIRD);

@@ -2,6 +2,8 @@
 
 use super::*;
 use crate::command::entry::{Need, Witness};
+use crate::model::kind::KeyKind;
+use crate::model::suite::KeySuite::{Bip340, EcdsaP256};
 use crate::state::records::{AttemptRecord, Trigger};
 use crate::state::rehearse;
 
@@ -49,6 +51,26 @@ fn a_refresh_counts_once_it_is_due() {
     bench.time_ms += 1;
     assert!(matches!(bench.scheduled(), Outcome::Redistributing { .. }));
     assert_eq!(bench.trigger(), Some(Trigger::Schedule));
+}
+
+#[test]
+fn an_early_refresh_is_for_ecdsa_shares_that_are_not_new_and_await_no_retry() {
+    let mut bench = Bench::active(3, 2);
+    let is_allowed = |bench: &Bench, suite: crate::model::suite::KeySuite, time_ms: u64| {
+        let mut key = crate::state::key_of(&bench.tables, Some(bench.key)).ok().unwrap();
+        key.id = KeyKind::Sign(suite).key_id(&Digest::from_bytes([1; 32]));
+        let cluster = records::ClusterRecord { time_ms, ..records::cluster(&bench.tables).unwrap() };
+        crate::state::shares::upkeep::may_refresh_early(&bench.tables, &key, &bench.version(), &cluster).unwrap()
+    };
+    let earliest_ms = bench.version().committed_ms + limits::EARLY_REFRESH_MS;
+    assert!(is_allowed(&bench, EcdsaP256, earliest_ms));
+    assert!(!is_allowed(&bench, EcdsaP256, earliest_ms - 1) && !is_allowed(&bench, Bip340, earliest_ms));
+
+    bench.keep(Some(DAY_MS), 1_000);
+    bench.time_ms = bench.version().refresh_ms.unwrap();
+    bench.scheduled();
+    bench.expire();
+    assert!(!is_allowed(&bench, EcdsaP256, bench.time_ms));
 }
 
 /// Whoever changes something else, again and again, does not put the next refresh off.

@@ -1,0 +1,42 @@
+//! Earlier versions that sign, across a restore and a correction of the time.
+
+use super::*;
+use crate::api::backup::saved::{Provenance, SavedState};
+use crate::command::request::{EarlierSigning, SigningCommand, TimeCommand};
+use crate::model::settings::Setting;
+use crate::state::backup::increment::{Increment, Secrets};
+use crate::state::keys::earlier;
+
+/// With an included key whose earlier versions sign for an hour.
+fn with_rule() -> (Cluster, KeyId) {
+    let mut cluster = Cluster::with_custodians();
+    let key = cluster.create("ca", true);
+    cluster.change(key, VersionSelector::All, SigningCommand::SetEarlier(Some(EarlierSigning::anything(HOUR_MS))));
+    (cluster, key)
+}
+
+#[test]
+fn the_version_before_a_staged_one_keeps_signing_if_a_restore_promotes_that() {
+    let (mut cluster, key) = with_rule();
+    cluster.ask(SettingsCommand::Change { enable: [Setting::BackupRequire].into(), disable: [].into() }).unwrap();
+    cluster.rotate(key, None);
+    let tables = &cluster.world.tables;
+    for (dealt, until_ms) in [(1, None), (2, Some(cluster.time_ms + HOUR_MS))] {
+        let (origin, full) = (Origin::of(tables).unwrap(), Increment::full(tables, Secrets::All).unwrap());
+        let mut saved = SavedState::of_increment(origin, full, Provenance::Folder).unwrap();
+        saved.promote_staged(&(1..=dealt).map(|number| (key, v(number))).collect());
+        assert_eq!(saved.supplement.keys[&key].earlier.until_ms(v(1)), until_ms);
+    }
+}
+
+#[test]
+fn setting_the_time_back_does_not_prolong_an_earlier_version() {
+    let (mut cluster, key) = with_rule();
+    let right_ms = cluster.time_ms;
+    cluster.time_ms += 1_000 * HOUR_MS;
+    cluster.order(Payload::Tick).unwrap();
+    cluster.rotate(key, None);
+    let state_ms = std::mem::replace(&mut cluster.time_ms, right_ms);
+    cluster.ask(Command::Time(TimeCommand::Set { time_ms: right_ms, state_ms, sequence: 0 })).unwrap();
+    assert_eq!(earlier::of(&cluster.world.tables, &key).unwrap().until_ms(v(1)), Some(right_ms + HOUR_MS));
+}
