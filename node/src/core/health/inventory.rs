@@ -9,6 +9,7 @@ use symbolon_protocol::id::{Digest, KeyId, KeyVersion, Name, NodeId};
 use symbolon_protocol::internal::backup::Exposure;
 use symbolon_protocol::internal::earlier;
 use symbolon_protocol::lifecycle::KeyState;
+use symbolon_protocol::limits;
 use symbolon_protocol::policy::KeyFacts;
 use symbolon_protocol::schema::replicated as schema;
 use symbolon_protocol::state::custody;
@@ -63,7 +64,7 @@ pub(crate) struct KeySummary {
     /// Whether one of its versions is maintained.
     is_maintained: bool,
     /// Of that version, and of the others that are maintained.
-    pub(crate) sharings: Vec<Sharing>,
+    pub(crate) sharings: Box<[Sharing]>,
     /// Scheduled transitions.
     pub(crate) due: Due,
     /// When the active version expires or expired.
@@ -123,7 +124,7 @@ struct Shard {
 
 /// Lets other tasks run during a long scan.
 #[derive(Default)]
-struct Pace {
+pub(super) struct Pace {
     spent: usize,
 }
 
@@ -131,7 +132,7 @@ impl Pace {
     /// The cost of summarising a key, where passing over one costs 1.
     const SUMMARY: usize = 16;
 
-    async fn spend(&mut self, cost: usize) {
+    pub(super) async fn spend(&mut self, cost: usize) {
         self.spent += cost;
         if self.spent >= KEYS_PER_YIELD * Self::SUMMARY {
             self.spent = 0;
@@ -173,6 +174,12 @@ impl Ranked<'_> {
     pub(super) fn to_margin(&self) -> Margin {
         Margin { margin: self.margin, key: self.key.name.clone(), version: self.version }
     }
+}
+
+/// Moves the `count` lowest items to the front, in order.
+fn sort_lowest<T, K: Ord>(items: &mut [T], count: usize, key: impl Fn(&T) -> K) {
+    let lowest = if count < items.len() { items.select_nth_unstable_by_key(count, &key).0 } else { items };
+    lowest.sort_unstable_by_key(key);
 }
 
 pub(crate) struct KeyInventory<P: Platform> {
@@ -241,10 +248,15 @@ impl<P: Platform> KeyInventory<P> {
         })
     }
 
-    /// All keys, smallest margin first. Those that are not in use come last.
-    pub(super) fn by_margin<'a>(&self, keys: &'a KeySummaries, stopped: &Stopped) -> Vec<Ranked<'a>> {
-        let mut ranked: Vec<Ranked<'a>> = self.margins(keys.all(), stopped).collect();
-        ranked.sort_unstable_by_key(|ranked| (!ranked.key.is_maintained, ranked.margin, &ranked.key.name));
+    /// All keys. The first [`limits::MARGIN_KEYS`] are those with the smallest margins, in order, where keys that are not in use
+    /// come last. Sorting the rest would hold up signing.
+    pub(super) async fn by_margin<'a>(&self, keys: &'a KeySummaries, stopped: &Stopped) -> Vec<Ranked<'a>> {
+        let (mut ranked, mut pace) = (Vec::with_capacity(keys.keys.len()), Pace::default());
+        for one in self.margins(keys.all(), stopped) {
+            ranked.push(one);
+            pace.spend(1).await;
+        }
+        sort_lowest(&mut ranked, limits::MARGIN_KEYS, |one| (!one.key.is_maintained, one.margin, &one.key.name));
         ranked
     }
 
@@ -337,7 +349,7 @@ impl<P: Platform> KeyInventory<P> {
             name,
             facts,
             is_maintained,
-            sharings,
+            sharings: sharings.into(),
             due,
             expires_ms,
             refreshes,
@@ -345,5 +357,20 @@ impl<P: Platform> KeyInventory<P> {
             needs_rotation: purpose.protects_data() && record.state == KeyState::Rotated,
             exposure: Exposure::of(&self.cx.tables(), &id, custody)?,
         }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lowest_come_first_in_order_and_none_is_lost() {
+        for count in [0, 7, 100, 200] {
+            let mut items = Vec::from_iter((0..100_usize).map(|number| number * 37 % 100));
+            sort_lowest(&mut items, count, |item| *item);
+            assert!(items.iter().copied().take(count).eq(0..count.min(100)));
+            assert_eq!(BTreeSet::from_iter(items).len(), 100);
+        }
     }
 }

@@ -5,10 +5,9 @@ use std::collections::BTreeSet;
 use symbolon_protocol::date::DAY_MS;
 use symbolon_protocol::id::{KeyVersion, Name};
 use symbolon_protocol::limits::SCHEDULED_VERSIONS;
-use symbolon_protocol::table::{StoreFault, Tables};
 
 use super::backup::BackupHealth;
-use super::inventory::{Margin, Ranked};
+use super::inventory::{Margin, Pace, Ranked};
 use crate::core::conditions::{Condition, Problem};
 
 /// An upcoming transition of a key, within its warning period.
@@ -31,7 +30,7 @@ pub(super) struct Expired {
 
 #[derive(Debug, Default)]
 pub(super) struct KeyHealth {
-    /// The margins of the keys in use, smallest first.
+    /// The margins of the keys in use, in the order of `KeyInventory::by_margin`.
     pub(super) margins: Vec<Margin>,
     /// How many keys expire within their warning period.
     pub(super) expiring: usize,
@@ -44,10 +43,11 @@ pub(super) struct KeyHealth {
 }
 
 impl KeyHealth {
-    pub(super) fn of(tables: &impl Tables, keys: &[Ranked<'_>], now_ms: u64) -> Result<Self, StoreFault> {
-        let backup = BackupHealth::of(tables, keys.iter().map(|ranked| ranked.key), now_ms)?;
-        let mut health = Self { backup, ..Self::default() };
+    pub(super) async fn of(keys: &[Ranked<'_>], backup: BackupHealth, now_ms: u64) -> Self {
+        let mut health = Self { margins: Vec::with_capacity(keys.len()), backup, ..Self::default() };
+        let mut pace = Pace::default();
         for ranked @ Ranked { key, .. } in keys {
+            pace.spend(1).await;
             let name = || key.name.clone();
             if key.is_in_use(now_ms) {
                 health.margins.push(ranked.to_margin());
@@ -64,7 +64,7 @@ impl KeyHealth {
             }
         }
         health.upcoming.sort_unstable();
-        Ok(health)
+        health
     }
 
     /// Keys share one problem where they share its cause, since losing one member may affect them all.

@@ -54,10 +54,10 @@ impl<P: Platform> StatusReporter<P> {
     ) -> Result<(StatusView, Vec<ProblemView>), Refusal> {
         let mut vitals = self.vitals.without_keys().await?;
         let summaries = if with_keys { self.inventory.keys().await? } else { Arc::default() };
-        let ranked = self.inventory.by_margin(&summaries, &vitals.stopped());
+        let ranked = self.inventory.by_margin(&summaries, &vitals.stopped()).await;
         let (visible, all_counted) = self.visible(viewer, ranked).await?;
         if with_keys {
-            self.vitals.add_keys(&mut vitals, &visible)?;
+            self.vitals.add_keys(&mut vitals, &visible).await?;
         }
         let (cluster, (warnings, problems)) = (self.cx.cluster_record()?, reported(vitals.problems()));
         let key_count = u64::try_from(visible.len()).unwrap_or(u64::MAX);

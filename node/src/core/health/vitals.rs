@@ -15,6 +15,7 @@ use symbolon_protocol::state::view::BlamedView;
 use symbolon_protocol::state::{members, running_operations, secrets};
 use symbolon_protocol::table::StoreFault;
 
+use super::backup::BackupHealth;
 use super::capacity::{Capacities, Stopped};
 use super::inventory::{KeyInventory, Ranked};
 use super::keys::KeyHealth;
@@ -184,18 +185,19 @@ impl<P: Platform> VitalsReader<P> {
     /// With all keys.
     pub(crate) async fn read(&self) -> Result<Vitals, Refusal> {
         let (mut vitals, summaries) = (self.without_keys().await?, self.inventory.keys().await?);
-        let keys = self.inventory.by_margin(&summaries, &vitals.stopped());
-        self.add_keys(&mut vitals, &keys)?;
+        let keys = self.inventory.by_margin(&summaries, &vitals.stopped()).await;
+        self.add_keys(&mut vitals, &keys).await?;
         Ok(vitals)
     }
 
     /// Adds what concerns these keys. No other key is named.
-    pub(super) fn add_keys(&self, vitals: &mut Vitals, keys: &[Ranked<'_>]) -> Result<(), Refusal> {
+    pub(super) async fn add_keys(&self, vitals: &mut Vitals, keys: &[Ranked<'_>]) -> Result<(), Refusal> {
         let among_them = |names: BTreeSet<Name>| -> BTreeSet<Name> {
             let known = keys.iter().map(|ranked| &ranked.key.name);
             if names.is_empty() { names } else { known.filter(|name| names.contains(name)).cloned().collect() }
         };
-        vitals.keys = KeyHealth::of(&self.cx.tables(), keys, vitals.now_ms).or_stop(&self.cx)?;
+        let backup = BackupHealth::of(&self.cx.tables(), keys.iter().map(|ranked| ranked.key), vitals.now_ms);
+        vitals.keys = KeyHealth::of(keys, backup.or_stop(&self.cx)?, vitals.now_ms).await;
         vitals.unreadable = among_them(self.shares.unreadable()?);
         vitals.ecdsa.worn = among_them(self.multiparty.health().worn);
         for departed in &mut vitals.departed {
