@@ -1,6 +1,7 @@
 //! A holder's secrets for one session, and the choice of the protocol that uses them.
 
 use std::collections::BTreeMap;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 
 use frost_ed25519::Ed25519Sha512;
@@ -31,6 +32,10 @@ pub struct Signer {
     pub(super) pairs: BTreeMap<NodeId, Arc<PairSetup>>,
     tweak: Option<TaprootTweak>,
 }
+
+// Part of the released API. A set-up hides its curve behind `dyn Any`, but that part never changes.
+impl UnwindSafe for Signer {}
+impl RefUnwindSafe for Signer {}
 
 impl Signer {
     /// A holder's secrets for one key. CGGMP24 needs the Paillier set-up of the signers.
