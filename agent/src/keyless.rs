@@ -54,7 +54,7 @@ impl Source {
             let key = ServerKey::new(client, &self.key, chain)?;
             return Ok((Credential::Cluster(Arc::new(key.server_config()?)), key.check().await));
         };
-        // The CA's key may be an ECDSA key.
+        // Whatever --timeout says, an ECDSA key gets time for its set-up, and any other the library's default deadline.
         let client = client.with_deadline_for(symbolon_client::KeySuite::EcdsaP256);
         let leaf = Arc::new(Leaf::new(Authority::new(&client, &self.key, chain)?, hosts, lifetime));
         let renewed = leaf.renew().await;

@@ -18,7 +18,6 @@ const VERSIONS_SHOWN: usize = 100;
 const ALIAS_PAGES: usize = 8;
 
 type Aliases = BTreeMap<Name, Vec<String>>;
-type EarlierSigners = BTreeMap<KeyVersion, u64>;
 
 pub(super) async fn list(client: &Client, query: &Query, health: impl Future<Output = Result<Health, Error>>) -> Page {
     let read = async {
@@ -36,12 +35,12 @@ pub(super) async fn list(client: &Client, query: &Query, health: impl Future<Out
     };
     let (keys, health) = tokio::join!(read, health);
     let listed = keys.as_ref().map_or(&[][..], |page| &page.keys);
-    let earlier = futures::future::join_all(listed.iter().map(|key| earlier_signers(client, key)));
-    let (aliases, earlier) = tokio::join!(aliases(client, listed), earlier);
+    let maintained = futures::future::join_all(listed.iter().map(|key| client.maintained_versions(key)));
+    let (aliases, maintained) = tokio::join!(aliases(client, listed), maintained);
     let sections = vec![Section::of("Keys", keys, |heading, page| {
         let columns = &["Key", "Margin", "Kind", "State", "Version", "Class", "Expires", "Aliases", "Tags"];
         let rows =
-            page.keys.iter().zip(&earlier).map(|(key, earlier)| row(key, earlier, health.as_ref().ok(), &aliases));
+            page.keys.iter().zip(&maintained).map(|(key, in_use)| row(key, in_use.as_deref().ok(), health.as_ref().ok(), &aliases));
         let empty = if page.next.is_some() { "None so far." } else { "No key matches." };
         Section::table(heading, columns, rows, empty)
             .with(page.next.map(|after| query.link("Next page", "/keys", ("after", &after))))
@@ -56,16 +55,11 @@ fn just_before(name: &str) -> String {
     letters.chain(lower).chain(std::iter::repeat('z')).take(symbolon_protocol::limits::NAME_BYTES).collect()
 }
 
-/// The earlier versions that sign, with the time at which each stops; none if that cannot be read.
-async fn earlier_signers(client: &Client, key: &VerifiedKey) -> EarlierSigners {
-    client.earlier_signers(key).await.unwrap_or_default()
-}
-
-fn row(key: &VerifiedKey, earlier: &EarlierSigners, health: Option<&Health>, aliases: &Aliases) -> [Cell; 9] {
+/// `in_use` is `None` if the versions in use could not be read. No margin is shown then.
+fn row(key: &VerifiedKey, in_use: Option<&[KeyVersion]>, health: Option<&Health>, aliases: &Aliases) -> [Cell; 9] {
     let view = &key.view;
     let shown = view.current.and_then(|number| view.version(number)).or(view.latest());
-    let in_use =
-        view.versions.iter().filter(|one| key.purpose().maintains(one.state) || earlier.contains_key(&one.number));
+    let in_use = in_use.into_iter().flatten().filter_map(|number| view.version(*number));
     let worst = health.and_then(|health| {
         in_use.min_by_key(|version| usable(version, health).checked_signed_diff(version.threshold.get()))
     });
@@ -122,7 +116,7 @@ pub(super) async fn one(client: &Client, query: &Query, health: impl Future<Outp
     };
     let has_counts = health.as_ref().is_none_or(|health| health.status.state_version >= 3);
     let (earlier, aliases, permitted, usage, backup) = tokio::join!(
-        earlier_signers(client, &key),
+        client.earlier_signers(&key),
         aliases(client, std::slice::from_ref(&key)),
         key_access::permitted(client, &key),
         key_access::usage(client, &key, has_counts),
@@ -131,7 +125,11 @@ pub(super) async fn one(client: &Client, query: &Query, health: impl Future<Outp
     let still_signs = |(number, until_ms)| {
         text(format!("While the key is active, version {number} signs until {}.", rfc3339(until_ms)))
     };
-    let versions = versions(client, &key, health.as_ref()).with(earlier.into_iter().map(still_signs));
+    let earlier = match earlier {
+        Ok(earlier) => earlier.into_iter().map(still_signs).collect(),
+        Err(error) => vec![text(format!("Cannot read which earlier versions sign: {error}")).toned(Tone::Warning)],
+    };
+    let versions = versions(client, &key, health.as_ref()).with(earlier);
     let sections = vec![rules(&key, &aliases), backup, usage, permitted, versions];
     Page::new(client, &title, sections)
 }

@@ -221,7 +221,9 @@ fn read_input(args: &Args, parsed: &AnySignature) -> Done<Input> {
         return Ok(Input::Read(Content::Digest(read_digest(&args.file)?)));
     }
     let mut file = Hashing { file: files::open(&args.file)?, hasher: Sha256::new() };
-    let read = any_signed_bytes(parsed, &mut file, limits::MESSAGE_BYTES);
+    // An SSH signature has its own hash of the file.
+    let mut source: &mut dyn std::io::Read = if parsed.ssh.is_some() { &mut file.file } else { &mut file };
+    let read = any_signed_bytes(parsed, &mut source, limits::MESSAGE_BYTES);
     match read.map_err(|error| files::unreadable(&args.file, &error))? {
         Ok(Some(message)) => Ok(Input::Read(Content::Message(message))),
         Ok(None) => Ok(Input::Large(file)),

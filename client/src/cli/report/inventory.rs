@@ -26,7 +26,7 @@ pub(super) struct Key {
     pub(super) predecessor: Option<String>,
     pub(super) versions: Vec<Version>,
     /// The versions that sign, or on which data depends.
-    pub(super) maintained: Vec<KeyVersion>,
+    pub(super) maintained: BTreeSet<KeyVersion>,
 }
 
 #[derive(Debug, Clone)]
@@ -77,7 +77,7 @@ impl Key {
             payload,
             is_refreshed,
             versions,
-            maintained,
+            maintained: maintained.into_iter().collect(),
         })
     }
 }

@@ -117,7 +117,7 @@ struct BackupTerms {
 #[derive(Debug)]
 struct Shard {
     revision: u64,
-    /// The earliest of its keys'.
+    /// The earliest `stale_ms` of its keys.
     stale_ms: u64,
     keys: Vec<Arc<KeySummary>>,
 }

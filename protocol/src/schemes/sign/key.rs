@@ -1,6 +1,5 @@
 //! Decoded keys for signing: the public data of a version and epoch, and a holder's share.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use curve25519_dalek_5::{EdwardsPoint, Scalar};
@@ -20,7 +19,7 @@ pub struct KeyGroup {
     public_key: PublicKey,
     public_point: EdwardsPoint,
     /// The verifying shares, decoded on first use. Those that are not points of prime order are omitted.
-    verifying: OnceLock<BTreeMap<NodeId, EdwardsPoint>>,
+    verifying: OnceLock<Box<[(NodeId, EdwardsPoint)]>>,
     lagrange: LagrangeCache,
 }
 
@@ -72,7 +71,8 @@ impl KeyGroup {
     /// A node's verifying share, if it is a point of prime order.
     pub(super) fn verifying_point(&self, node: NodeId) -> Option<&EdwardsPoint> {
         let decode = |node: &NodeId| Some((*node, decode_point(self.core.verifying_share(*node)?)?));
-        self.verifying.get_or_init(|| self.core.roster.iter().filter_map(decode).collect()).get(&node)
+        let points = self.verifying.get_or_init(|| self.core.roster.iter().filter_map(decode).collect());
+        points.iter().find_map(|(holder, point)| (*holder == node).then_some(point))
     }
     pub(super) fn lagrange(&self) -> &LagrangeCache {
         &self.lagrange

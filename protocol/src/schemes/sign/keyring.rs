@@ -12,7 +12,7 @@ use crate::base::memo::lock;
 use crate::format::v1::certificate::CertificateCore;
 use crate::holder::release::Host;
 
-/// How many key versions are kept decoded, at about 4 KiB each.
+/// How many key versions are kept decoded, at about 2 KiB each.
 const LOADED: usize = 16_384;
 
 /// One epoch of a key version, decoded.
@@ -62,6 +62,8 @@ struct Cache {
     keys: BTreeMap<(KeyId, KeyVersion), Arc<LoadedKey>>,
     /// Counts calls of [`Keyring::unload`].
     unloads: u64,
+    /// The members of the key that was loaded last. Most keys have the same roster, and share one copy.
+    members: Arc<BTreeMap<NodeId, PublicKey>>,
 }
 
 impl Keyring {
@@ -87,8 +89,12 @@ impl Keyring {
             Err(Refusal::new(ErrorCode::EpochChanged, message))
         };
         let members = core.roster.iter().filter_map(|node| Some((*node, host.member_key(*node)?))).collect();
-        let loaded = Arc::new(LoadedKey { group, members: Arc::new(members), share, loaded_ms: host.now_ms() });
+        let loaded_ms = host.now_ms();
         let mut cache = lock(&self.cache);
+        if *cache.members != members {
+            cache.members = Arc::new(members);
+        }
+        let loaded = Arc::new(LoadedKey { group, members: Arc::clone(&cache.members), share, loaded_ms });
         // Another thread may have erased this share meanwhile, and then it must not stay in memory.
         if cache.unloads != unloads {
             return Ok(loaded);
@@ -105,7 +111,7 @@ impl Keyring {
 
     /// Drops every version of a key with its unsealed share; with `None`, of all keys.
     pub(super) fn unload(&self, key: Option<&KeyId>) {
-        let Cache { keys, unloads } = &mut *lock(&self.cache);
+        let Cache { keys, unloads, .. } = &mut *lock(&self.cache);
         *unloads = unloads.wrapping_add(1);
         let Some(key) = key else { return keys.clear() };
         while let Some(id) = keys.range((*key, KeyVersion::FIRST)..).next().map(|(id, _)| *id).filter(|id| id.0 == *key)

@@ -22,7 +22,8 @@ pub struct Updater<'a> {
     supplement: Option<&'a mut Supplement>,
     /// Whether the supplement has all rules of secrets and mounts. That of a backup file has none.
     has_secret_rules: bool,
-    /// Whether the cluster is known to have had movable seats. Without them, every removal of a client is one.
+    /// Whether the cluster is known to have reached state version 3, where a `RemoveClient` may only move a seat. A backup
+    /// file does not record its state version, so in doubt the client is removed.
     pub(crate) has_movable_seats: bool,
     changes: Vec<String>,
     /// The changes that are reported only once.

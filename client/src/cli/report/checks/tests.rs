@@ -37,7 +37,7 @@ fn sound() -> Evidence {
             is_refreshed: true,
             predecessor: None,
             versions: vec![version.clone()],
-            maintained: vec![version.number],
+            maintained: [version.number].into(),
         }
     };
     let safeguards = Safeguards { seal: "tpm".to_owned(), retention_days: Some(366), usage_log_keep_mib: None };
