@@ -1,5 +1,5 @@
--- wrk's part of agent.sh, for one thread: posts the lines of $BODIES in turn with $TOKEN, and appends requests per second,
--- p50 and p99 in milliseconds to $RESULTS. Any answer but a 2xx fails the run.
+-- wrk's part of agent.sh, for one thread: makes the calls in $CALLS in turn with $TOKEN, and appends requests per second, p50 and p99
+-- in milliseconds to $RESULTS. A line is a path below /v1 and, for a POST, a space and the body. Any answer but a 2xx fails the run.
 local worker
 local requests, sent = {}, 0
 refused = 0 -- Global, so that done() can ask the thread for it.
@@ -10,8 +10,9 @@ end
 
 function init()
   local headers = { ["X-Vault-Token"] = os.getenv("TOKEN"), ["Content-Type"] = "application/json" }
-  for body in io.lines(os.getenv("BODIES")) do
-    table.insert(requests, wrk.format("POST", nil, headers, body))
+  for line in io.lines(os.getenv("CALLS")) do
+    local path, body = line:match("^(%S+) (.+)$")
+    table.insert(requests, wrk.format(body and "POST" or "GET", "/v1/" .. (path or line), headers, body))
   end
 end
 

@@ -1,19 +1,31 @@
 #!/usr/bin/env bash
-# Transit's sign and decrypt under wrk with 64 connections: the agent in front of three nodes with 2-of-3 keys, against a Vault
-# dev server with its file audit device. Both get the same calls over plain HTTP on loopback, in turns. `symbolon bench` takes a turn
-# too, with the same keys and without the agent.
+# Transit and KV under wrk: the agent in front of three nodes with 2-of-3 keys, against a Vault dev server with its file audit device.
+# Both get the same calls over plain HTTP on loopback, in turns.
 #
-#   scripts/bench/agent.sh [SECONDS] [ROUNDS]   by default 5 seconds for each measurement, and 3 rounds
+#   scripts/bench/agent.sh [SECONDS [ROUNDS [WORKLOAD...]]]   by default 4 seconds for each measurement, 3 rounds and all workloads
 #
 # Exits with 77 if wrk, curl or Vault is missing. Debian has the first two, and `scripts/interop.sh --install` installs Vault.
 set -euo pipefail
 # shellcheck source=scripts/cluster.sh
 . "$(dirname "${BASH_SOURCE[0]}")/../cluster.sh"
-seconds=${1:-5} rounds=${2:-3}
-[[ $seconds =~ ^[1-9][0-9]*$ && $rounds =~ ^[1-9][0-9]*$ ]] || fail 'usage: scripts/bench/agent.sh [SECONDS] [ROUNDS]'
+seconds=${1:-4} rounds=${2:-3} workloads=("${@:3}")
+[[ $seconds =~ ^[1-9][0-9]*$ && $rounds =~ ^[1-9][0-9]*$ ]] || fail 'usage: scripts/bench/agent.sh [SECONDS [ROUNDS [WORKLOAD...]]]'
 CONNECTIONS=64
-# Distinct messages of 32 bytes, so that no two open requests are the same.
-MESSAGES=1024
+# The distinct calls of a workload, and the keys or secrets over which some spread them.
+CALLS=500
+KEYS=50
+declare -A TITLES=(
+  [sign]='sign, one key'
+  [sign-keys]="sign, $KEYS keys"
+  [decrypt]='decrypt, one key'
+  [decrypt-contexts]='decrypt, a context per call'
+  [datakey-contexts]='data key, a context per call'
+  [decrypt-keys]="decrypt, $KEYS keys"
+  [secrets]="KV read, $KEYS secrets"
+  [decrypt-alone]='decrypt, one caller'
+)
+((${#workloads[@]})) || workloads=(sign sign-keys decrypt decrypt-contexts datakey-contexts decrypt-keys secrets decrypt-alone)
+for workload in "${workloads[@]}"; do [[ -v TITLES[$workload] ]] || fail "the workloads are: ${!TITLES[*]}"; done
 VAULT=${CARGO_HOME:-$HOME/.cargo}/symbolon-tools/interop/servers/bin/vault
 declare -A url pid
 
@@ -56,65 +68,97 @@ start_vault() {
   post vault sys/audit/file "{\"type\": \"file\", \"options\": {\"file_path\": \"$WORK/audit.log\"}}"
 }
 
-# prepare SERVER : creates a key named after each operation, and writes the bodies of its requests, one on each line.
-prepare() {
-  post "$1" transit/keys/sign '{"type": "ed25519"}'
-  post "$1" transit/keys/decrypt '{"type": "aes256-gcm96"}'
-  sed 's/.*/{"input":"&"}/' "$WORK/messages" >"$WORK/$1.sign"
-  post "$1" transit/encrypt/decrypt "{\"batch_input\": [$(sed 's/.*/{"plaintext":"&"}/' "$WORK/messages" | paste -sd,)]}"
-  grep -o '"ciphertext":"[^"]*"' "$WORK/answer" | sed 's/.*/{&}/' >"$WORK/$1.decrypt"
-  post "$1" transit/decrypt/decrypt "$(tail -n 1 "$WORK/$1.decrypt")"
-  grep -qF "$(tail -n 1 "$WORK/messages")" "$WORK/answer" || fail "$1 does not decrypt what it encrypted"
+# signatures SERVER KEYS
+signatures() {
+  local key number
+  for ((key = 0; key < $2; key++)); do post "$1" "transit/keys/sign$key" '{"type": "ed25519"}'; done
+  for ((number = 0; number < CALLS; number++)); do echo "transit/sign/sign$((number % $2)) {\"input\":\"${messages[number]}\"}"; done
 }
 
-# measure SERVER OPERATION : appends requests per second, p50 and p99 to its results.
+# decryptions SERVER KEYS [derived] : with a derived key, each ciphertext has a context of its own.
+decryptions() {
+  local key name number inputs contexts ciphertexts
+  for ((key = 0; key < $2; key++)); do
+    name=${3:-decrypt}$key inputs=() contexts=()
+    post "$1" "transit/keys/$name" "{\"type\": \"aes256-gcm96\"${3:+, \"derived\": true}}"
+    for ((number = key; number < CALLS; number += $2)); do
+      contexts+=("${3:+,\"context\":\"${messages[number]}\"}")
+      inputs+=("{\"plaintext\":\"${messages[number]}\"${contexts[-1]}}")
+    done
+    post "$1" "transit/encrypt/$name" "{\"batch_input\": [$(IFS=, && echo "${inputs[*]}")]}"
+    mapfile -t ciphertexts < <(grep -o '"ciphertext":"[^"]*"' "$WORK/answer")
+    post "$1" "transit/decrypt/$name" "{${ciphertexts[0]}${contexts[0]}}"
+    grep -qF "${messages[key]}" "$WORK/answer" || fail "$1 does not decrypt what it encrypted"
+    for number in "${!ciphertexts[@]}"; do echo "$number transit/decrypt/$name {${ciphertexts[number]}${contexts[number]}}"; done
+  done | sort --stable --numeric-sort --key 1,1 | cut -d' ' -f2-
+}
+
+data_keys() {
+  post "$1" transit/keys/derived0 '{"type": "aes256-gcm96", "derived": true}'
+  printf 'transit/datakey/plaintext/derived0 {"context":"%s"}\n' "${messages[@]}"
+}
+
+secret_reads() {
+  local number
+  for ((number = 0; number < KEYS; number++)); do
+    post "$1" "secret/data/app$number" "{\"data\": {\"password\": \"${messages[number]}\"}}"
+    echo "secret/data/app$number"
+  done
+}
+
+# calls SERVER WORKLOAD : creates what the workload needs, and prints its calls for agent.lua.
+calls() {
+  case $2 in
+    sign) signatures "$1" 1 ;;
+    sign-keys) signatures "$1" "$KEYS" ;;
+    decrypt | decrypt-alone) decryptions "$1" 1 ;;
+    decrypt-contexts) decryptions "$1" 1 derived ;;
+    decrypt-keys) decryptions "$1" "$KEYS" ;;
+    datakey-contexts) data_keys "$1" ;;
+    secrets) secret_reads "$1" ;;
+  esac
+}
+
+# measure SERVER WORKLOAD : appends requests per second, p50 and p99 to its results.
 measure() {
-  TOKEN=$token BODIES=$WORK/$1.$2 RESULTS=$WORK/$1.$2.results \
-    wrk --threads 1 --connections "$CONNECTIONS" --duration "$seconds" --timeout 30 --script "$ROOT/scripts/bench/agent.lua" \
-    "${url[$1]}/v1/transit/$2/$2" >"$WORK/notes" 2>&1 || fail "$1, $2: $(cat "$WORK/notes" && tail -n 5 "$WORK/$1.log")"
+  local connections=$CONNECTIONS
+  [[ $2 != *-alone ]] || connections=1
+  env TOKEN="$token" CALLS="$WORK/$1.$2" RESULTS="$WORK/$1.$2.results" \
+    wrk --threads 1 --connections "$connections" --duration "$seconds" --timeout 30 --script "$ROOT/scripts/bench/agent.lua" \
+    "${url[$1]}" >"$WORK/notes" 2>&1 || fail "$1, $2: $(cat "$WORK/notes" && tail -n 5 "$WORK/$1.log")"
   if [[ $1 == vault ]]; then
-    grep -q "transit/$2/$2" "$WORK/audit.log" || fail "Vault did not audit $2"
+    grep -qF "$(head -n 1 "$WORK/$1.$2" | cut -d' ' -f1)" "$WORK/audit.log" || fail "Vault did not audit $2"
     # Otherwise the kernel would write it back during the agent's turn.
     : >"$WORK/audit.log"
   fi
 }
 
-# measure_library OPERATION : the same for 64 clients of the library, one message or ciphertext in each request.
-measure_library() {
-  bench "$1" --key "$1" --clients "$CONNECTIONS" --seconds "$seconds"
-  echo "$(figure "$([[ $1 == sign ]] && echo signatures_)per_second") $(figure p50_ms) $(figure p99_ms)" >>"$WORK/library.$1.results"
-}
-
 print_results() {
-  local operation server results
-  printf '%-52s%11s%10s%10s\n' "$CONNECTIONS connections, median of $rounds x $seconds s" 'per second' 'p50 ms' 'p99 ms'
-  for operation in sign decrypt; do
-    for server in library agent vault; do
-      results=$WORK/$server.$operation.results
-      printf '%-52s%11.0f%10.1f%10.1f  rounds: %s\n' "$operation, $server" \
-        "$(median "$results" 1)" "$(median "$results" 2)" "$(median "$results" 3)" "$(cut -d' ' -f1 "$results" | paste -sd' ')"
-    done
-    for server in library agent; do
-      paste -d' ' "$WORK"/{"$server",vault}."$operation".results | awk '{ print $1 / $4 }' >"$WORK/ratios"
-      printf '%-52s%11.2f\n' "$operation, $server / vault" "$(median "$WORK/ratios" 1)"
-    done
+  local workload agent vault
+  printf '%-32s%10s%10s%8s%14s%14s\n' "median of $rounds x $seconds s" 'agent/s' 'Vault/s' ratio 'agent p99 ms' 'Vault p99 ms'
+  for workload in "${workloads[@]}"; do
+    agent=$WORK/agent.$workload.results vault=$WORK/vault.$workload.results
+    paste -d' ' "$agent" "$vault" | awk '{ print $1 / $4 }' >"$WORK/ratios"
+    printf '%-32s%10.0f%10.0f%8.2f%14.1f%14.1f\n' "${TITLES[$workload]}" "$(median "$agent" 1)" "$(median "$vault" 1)" \
+      "$(median "$WORK/ratios" 1)" "$(median "$agent" 3)" "$(median "$vault" 3)"
   done
-  awk '/^VmHWM/ { printf "%-52s%11.0f MB\n", "peak resident memory of the agent", $2 * 1024 / 1e6 }' "/proc/${pid[agent]}/status"
+  awk '/^VmHWM/ { printf "peak resident memory of the agent: %.0f MB\n", $2 * 1024 / 1e6 }' "/proc/${pid[agent]}/status"
   "$VAULT" version
 }
 
 export LC_ALL=C
 token=$(openssl rand -hex 32)
+mapfile -t messages < <(for ((number = 0; number < CALLS; number++)); do printf '%032d' "$number" | base64; done)
 start_cluster 3
-for ((message = 0; message < MESSAGES; message++)); do printf '%032d' "$message" | base64; done >"$WORK/messages"
 start_agent
 start_vault
 servers=(agent vault)
-for server in "${servers[@]}"; do prepare "$server"; done
+for workload in "${workloads[@]}"; do
+  for server in "${servers[@]}"; do calls "$server" "$workload" >"$WORK/$server.$workload"; done
+done
 for ((round = 0; round < rounds; round++)); do
-  for operation in sign decrypt; do
-    for server in "${servers[@]}"; do measure "$server" "$operation"; done
-    measure_library "$operation"
+  for workload in "${workloads[@]}"; do
+    for server in "${servers[@]}"; do measure "$server" "$workload"; done
   done
   servers=("${servers[1]}" "${servers[0]}")
 done

@@ -28,8 +28,8 @@ log_in() {
 
 # measure NAME [DIRECTORY] : appends requests per second, p50 and p99 of the cluster in that directory to that file.
 measure() {
-  TOKEN=$(<"${2:-.}/kms/token") BODIES=bodies RESULTS=$1 wrk --threads 1 --connections 64 --duration "$seconds" --timeout 30 \
-    --script "$ROOT/scripts/bench/agent.lua" "http://$(<"${2:-.}/address")/v1/transit/sign/release" >notes 2>&1 || fail "$(<notes)"
+  TOKEN=$(<"${2:-.}/kms/token") CALLS=calls RESULTS=$1 wrk --threads 1 --connections 64 --duration "$seconds" --timeout 30 \
+    --script "$ROOT/scripts/bench/agent.lua" "http://$(<"${2:-.}/address")" >notes 2>&1 || fail "$(<notes)"
 }
 
 # Starts a cluster and its agent, and enters their directory.
@@ -61,7 +61,9 @@ quietly login-role add hosts --method approle --broker admin --grant signer=rele
 for ((caller = 0; caller < CALLERS; caller++)); do
   printf '{"role_id": "hosts", "secret_id": "%s"}' "$(symbolon login-role secret-id hosts "host$caller" --out -)" >"login.$caller"
 done
-for ((message = 0; message < 1024; message++)); do printf '{"input":"%s"}\n' "$(printf '%032d' "$message" | base64)"; done >bodies
+for ((message = 0; message < 1024; message++)); do
+  printf 'transit/sign/release {"input":"%s"}\n' "$(printf '%032d' "$message" | base64)"
+done >calls
 
 log_in "$sessions" 95
 # Each session signs once, which fills the caches of the agent and the holders.
