@@ -88,6 +88,11 @@ impl Header {
         &self.stanzas
     }
 
+    /// Whether a passphrase's stanza stands beside others, which the format forbids.
+    pub(super) fn mixes_passphrase(&self) -> bool {
+        self.stanzas.len() > 1 && self.stanzas.iter().any(|stanza| stanza.tag == "scrypt")
+    }
+
     pub(crate) fn verify(&self, file_key: &FileKey) -> Result<(), Error> {
         mac(file_key, &self.text).verify_slice(&self.mac).map_err(|_| damaged("the header of the file was altered"))
     }

@@ -27,29 +27,25 @@
 
 mod armor;
 pub(crate) mod header;
+mod payload;
 pub mod plugin;
 pub(crate) mod stanza;
 
-use std::collections::HashSet;
 use std::fmt;
 use std::io::{self, BufRead, BufReader, Cursor, Read, Write};
-use std::iter::once;
-use std::sync::{Mutex, mpsc};
 
 use age::armor::{ArmoredReader, ArmoredWriter, Format};
-use age::secrecy::ExposeSecret as _;
-use age::stream::{StreamReader, StreamWriter};
-use age_core::format::{FileKey, Stanza};
-use symbolon_protocol::error::ErrorCode;
+use age_core::format::FileKey;
+use rand_core::{OsRng, RngCore as _};
 use symbolon_protocol::id::{KeyVersion, Name};
-use tokio::sync::oneshot;
 
 pub use self::armor::{Encoding, SNIFF_BYTES, is_wrapped_key};
 pub use self::header::{HEADER_BYTES, Header, STANZAS};
+use self::payload::{Decrypting, Encrypting};
 pub use self::stanza::{STANZAS_TRIED, Unlocked};
 use crate::encryption::EncryptOptions;
 use crate::wrapped::DecryptOptions;
-use crate::{Client, Error, lock};
+use crate::{Client, Error};
 
 impl Client {
     /// Draws the key of one new file, and wraps it under the active version of `key`.
@@ -59,13 +55,9 @@ impl Client {
     /// # Errors
     /// `invalid_argument` for a context or time lock with an `agree` key, otherwise as [`Client::encrypt`].
     pub async fn file_encryptor(&self, key: &Name, options: &EncryptOptions) -> Result<Encryptor, Error> {
-        let ((ask, asked), (answer, answered)) = (oneshot::channel(), mpsc::channel());
-        let relay = Relay { ask: Mutex::new(Some(ask)), answered };
-        let age = tokio::task::spawn_blocking(move || age::Encryptor::with_recipients(once(&relay as _)).ok());
-        let stopped = || Error::new(ErrorCode::Internal, "the age encryptor stopped");
-        let (stanza, version) = self.make_stanza(key, &asked.await.map_err(|_| stopped())?, options).await?;
-        answer.send(stanza).map_err(|_| stopped())?;
-        Ok(Encryptor { age: age.await.ok().flatten().ok_or_else(stopped)?, version })
+        let file_key = FileKey::init_with_mut(|bytes| OsRng.fill_bytes(bytes));
+        let (stanza, version) = self.make_stanza(key, &file_key, options).await?;
+        Ok(Encryptor { header: Header::new(vec![stanza], &file_key)?, file_key, version })
     }
 
     /// Unwraps the key of a file, and authenticates the header with it.
@@ -80,27 +72,10 @@ impl Client {
     }
 }
 
-/// The age crate draws the file key itself and wants its stanza at once. This waits for the cluster, on a thread of its own.
-struct Relay {
-    ask: Mutex<Option<oneshot::Sender<FileKey>>>,
-    answered: mpsc::Receiver<Stanza>,
-}
-
-impl age::Recipient for Relay {
-    fn wrap_file_key(&self, file_key: &FileKey) -> Result<(Vec<Stanza>, HashSet<String>), age::EncryptError> {
-        let asked = lock(&self.ask).take().and_then(|ask| ask.send(duplicate(file_key)).ok());
-        let stanza = asked.and_then(|()| self.answered.recv().ok()).ok_or(age::EncryptError::MissingRecipients)?;
-        Ok((vec![stanza], HashSet::new()))
-    }
-}
-
-fn duplicate(file_key: &FileKey) -> FileKey {
-    FileKey::init_with_mut(|copy| *copy = *file_key.expose_secret())
-}
-
 /// The key and header of one new file.
 pub struct Encryptor {
-    age: age::Encryptor,
+    header: Header,
+    file_key: FileKey,
     version: KeyVersion,
 }
 
@@ -122,7 +97,9 @@ impl Encryptor {
     /// # Errors
     /// Those of `output`.
     pub fn writer<W: Write>(self, output: W, encoding: Encoding) -> io::Result<Writer<W>> {
-        self.age.wrap_output(encoded(output, encoding)?).map(Writer)
+        let mut output = encoded(output, encoding)?;
+        output.write_all(&self.header.to_bytes())?;
+        Encrypting::begin(&self.file_key, output).map(Writer)
     }
 }
 
@@ -132,7 +109,7 @@ fn encoded<W: Write>(output: W, encoding: Encoding) -> io::Result<ArmoredWriter<
 
 /// Encrypts what is written to it. Without [`Writer::finish`] the file is incomplete and does not decrypt.
 #[must_use = "the file is incomplete until `finish` is called"]
-pub struct Writer<W>(StreamWriter<ArmoredWriter<W>>);
+pub struct Writer<W>(Encrypting<ArmoredWriter<W>>);
 
 impl<W: Write> Writer<W> {
     /// Writes the last chunk.
@@ -207,13 +184,10 @@ impl<'a> EncryptedFile<'a> {
     /// # Errors
     /// [`io::ErrorKind::InvalidData`] if `key` is another file's or the file ends early, and those of the input.
     pub fn decrypt(self, key: &Unlocked) -> io::Result<Reader<'a>> {
-        let input: Body<'a> = Box::new(Cursor::new(self.header.to_bytes()).chain(self.body));
-        let known = Known(&key.file_key);
-        match age::Decryptor::new_buffered(input).and_then(|file| file.decrypt(once(&known as _))) {
-            Ok(reader) => Ok(Reader(reader)),
-            Err(age::DecryptError::Io(error)) => Err(in_body(error)),
-            Err(_) => Err(invalid("its header is invalid, or the key is another file's")),
+        if self.header.verify(&key.file_key).is_err() || self.header.mixes_passphrase() {
+            return Err(invalid("its header is invalid, or the key is another file's"));
         }
+        Decrypting::begin(&key.file_key, self.body).map(Reader).map_err(in_body)
     }
 
     /// Writes the file with the header from [`Client::rewrap_file`], in the same encoding. The body is copied, not checked.
@@ -228,18 +202,9 @@ impl<'a> EncryptedFile<'a> {
     }
 }
 
-/// A file key that is already unwrapped.
-struct Known<'a>(&'a FileKey);
-
-impl age::Identity for Known<'_> {
-    fn unwrap_stanza(&self, _: &Stanza) -> Option<Result<FileKey, age::DecryptError>> {
-        Some(Ok(duplicate(self.0)))
-    }
-}
-
 /// Yields the plaintext in authenticated chunks of 64 KiB. Only its end proves that the file is whole: a changed, missing or added
 /// byte gives [`io::ErrorKind::InvalidData`] after the chunks before it.
-pub struct Reader<'a>(StreamReader<Body<'a>>);
+pub struct Reader<'a>(Decrypting<Body<'a>>);
 
 impl Read for Reader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {

@@ -21,7 +21,22 @@ const QUEUED: usize = 16;
 /// The disk starts on each such part while the next is made, so that the final sync is short.
 const SYNC_BYTES: usize = 32 << 20;
 
-type Buffer = Zeroizing<Vec<u8>>;
+/// Aligned like the kernel's pages. Some CPUs copy four times slower at the offset that the allocator would choose.
+#[repr(C, align(4096))]
+struct Buffer {
+    bytes: Zeroizing<[u8; BUFFER_BYTES]>,
+    length: usize,
+}
+
+impl Buffer {
+    fn new() -> Box<Self> {
+        Box::new(Self { bytes: Zeroizing::new([0; BUFFER_BYTES]), length: 0 })
+    }
+
+    fn filled(&self) -> &[u8] {
+        self.bytes.get(..self.length).unwrap_or_default()
+    }
+}
 
 /// Which side of a transfer failed.
 pub(super) enum Failed {
@@ -91,11 +106,11 @@ pub(super) async fn fill<T: Send + 'static>(
 
 /// Runs `produce` here, and the writing on another thread.
 pub(super) fn spool<T>(writer: &Writer, produce: impl FnOnce(&mut Spool) -> io::Result<T>) -> Result<T, Failed> {
-    let ((full, queue), (written, empty)) = (sync_channel::<Buffer>(QUEUED), channel());
+    let ((full, queue), (written, empty)) = (sync_channel::<Box<Buffer>>(QUEUED), channel());
     let (file, is_durable) = (writer.file(), writer.temporary_path().is_some());
     thread::scope(|scope| {
         let writing = scope.spawn(move || drain(file, is_durable, queue, |buffer| drop(written.send(buffer))));
-        let mut spool = Spool { buffer: Buffer::new(Vec::with_capacity(BUFFER_BYTES)), full, empty };
+        let mut spool = Spool { buffer: Buffer::new(), full, empty };
         let produced = produce(&mut spool).and_then(|produced| spool.flush().map(|()| produced));
         drop(spool);
         // A failed write also fails the producer, so it comes first.
@@ -104,18 +119,23 @@ pub(super) fn spool<T>(writer: &Writer, produce: impl FnOnce(&mut Spool) -> io::
     })
 }
 
-fn drain(mut file: &File, is_durable: bool, queue: Receiver<Buffer>, recycle: impl Fn(Buffer)) -> io::Result<()> {
+fn drain(
+    mut file: &File,
+    is_durable: bool,
+    queue: Receiver<Box<Buffer>>,
+    recycle: impl Fn(Box<Buffer>),
+) -> io::Result<()> {
     let (due, syncs) = sync_channel(1);
     thread::scope(|scope| {
         let syncing = scope.spawn(move || syncs.iter().try_for_each(|()| file.sync_data()));
         let (due, mut unsynced) = (due, 0);
         for mut buffer in queue {
-            file.write_all(&buffer)?;
-            unsynced += if is_durable { buffer.len() } else { 0 };
+            file.write_all(buffer.filled())?;
+            unsynced += if is_durable { buffer.length } else { 0 };
             if unsynced >= SYNC_BYTES && due.try_send(()).is_ok() {
                 unsynced = 0;
             }
-            buffer.clear();
+            buffer.length = 0;
             recycle(buffer);
         }
         drop(due);
@@ -130,35 +150,36 @@ fn join(thread: thread::ScopedJoinHandle<'_, io::Result<()>>) -> io::Result<()> 
 
 /// Collects bytes for the writing thread.
 pub(super) struct Spool {
-    buffer: Buffer,
-    full: SyncSender<Buffer>,
-    empty: Receiver<Buffer>,
+    buffer: Box<Buffer>,
+    full: SyncSender<Box<Buffer>>,
+    empty: Receiver<Box<Buffer>>,
 }
 
 impl Write for Spool {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.buffer.len() == BUFFER_BYTES {
+        if self.buffer.length == BUFFER_BYTES {
             self.flush()?;
         }
-        let fitting = bytes.get(..BUFFER_BYTES - self.buffer.len()).unwrap_or(bytes);
-        self.buffer.extend_from_slice(fitting);
-        Ok(fitting.len())
+        let Buffer { bytes: all, length } = &mut *self.buffer;
+        let written = all.get_mut(*length..).unwrap_or_default().write(bytes)?;
+        *length += written;
+        Ok(written)
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        let next = self.empty.try_recv().unwrap_or_else(|_| Buffer::new(Vec::with_capacity(BUFFER_BYTES)));
+        let next = self.empty.try_recv().unwrap_or_else(|_| Buffer::new());
         self.full.send(std::mem::replace(&mut self.buffer, next)).map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
 }
 
 /// As `io::copy`, through a large buffer that is wiped.
 pub(super) fn copy(mut input: impl Read, output: &mut impl Write) -> io::Result<u64> {
-    let (mut buffer, mut copied) = (Buffer::new(vec![0; BUFFER_BYTES]), 0);
+    let (mut buffer, mut copied) = (Buffer::new(), 0);
     loop {
-        match input.read(&mut buffer) {
+        match input.read(buffer.bytes.as_mut_slice()) {
             Ok(0) => return Ok(copied),
             Ok(read) => {
-                output.write_all(buffer.get(..read).unwrap_or_default())?;
+                output.write_all(buffer.bytes.get(..read).unwrap_or_default())?;
                 copied += read as u64;
             }
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
