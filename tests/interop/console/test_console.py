@@ -210,6 +210,14 @@ def test_changes_and_uses_can_be_searched(browser, cluster, name):
     cluster.cli("key", "destroy", name, "--confirm", name)
 
 
+def test_an_earlier_version_that_signs_is_named(browser, cluster, name):
+    cluster.cli("key", "create", name)
+    cluster.cli("key", "policy", name, "--earlier-versions-sign", "30d")
+    cluster.cli("key", "rotate", name)
+    browser.reload_until(f"/key?name={name}", "version 1 signs until")
+    assert "version 2 signs" not in browser.text()
+
+
 def test_a_signers_token_sees_no_other_key(chromium, cluster, start_agent, name, tmp_path):
     cluster.cli("key", "create", name)
     assert sign(cluster, name)

@@ -247,6 +247,18 @@ fn the_service_does_not_refill_the_mount_point_of_its_volume() {
 }
 
 #[test]
+fn the_first_run_of_the_service_ends_the_warning_about_secrets_newer_than_a_backup_file() {
+    let cluster = Cluster::start(3);
+    let sh = prepared(&cluster);
+    sh.ok("echo value | symbolon secret put one --key data; symbolon backup create --out keys.backup");
+    sh.ok("echo value | symbolon secret put two --key data");
+    let warns = || sh.ok("symbolon status").stderr.contains("no backup of");
+    wait_until("the warning", PATIENCE, warns);
+    sh.ok(ONCE);
+    wait_until("the warning to end", PATIENCE, || !warns());
+}
+
+#[test]
 fn a_version_waits_for_its_backup_and_raises_every_alarm() {
     let mut cluster = Cluster::made(3);
     let address = serve_metrics(&cluster, 1, 0);

@@ -108,3 +108,13 @@ fn a_role_on_all_keys_does_not_show_those_that_a_policy_hides() {
         |cli: &symbolon_tests::Cli| cli.ok(&["report", "algorithms", "-o", "json"]).json()["has_all_keys"].clone();
     assert_eq!([&auditor, cluster.cli()].map(has_all_keys), [false, true]);
 }
+
+#[test]
+fn an_earlier_version_counts_as_in_use_only_while_it_signs() {
+    let cluster = Cluster::start(3);
+    let sh = Shell::new(cluster.cli());
+    sh.ok("symbolon key create kept; symbolon key create plain; symbolon key policy kept --earlier-versions-sign 30d
+           for key in kept plain; do symbolon key rotate $key; symbolon key revoke $key --version 2 --reason test; done");
+    let report = sh.ok("symbolon report algorithms -o json").json();
+    assert_eq!(report["inventory"][0]["keys"], json!(["kept"]), "{report}");
+}
