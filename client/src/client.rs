@@ -17,6 +17,7 @@ use symbolon_protocol::limits;
 use symbolon_rpc::serve::STREAMED;
 
 use crate::admission::{Admission, Admitted};
+use crate::envelopes::Outbox;
 use crate::error::Error;
 use crate::factor::SecondFactor;
 use crate::key_cache::KeyCache;
@@ -114,6 +115,7 @@ struct Shared {
     identity: Identity,
     second_factor: Option<SecondFactor>,
     keys: KeyCache,
+    outbox: Outbox,
     committed: Mutex<Option<RequestId>>,
     /// Held while a use is proposed, so that concurrent calls make one proposal.
     proposing: tokio::sync::Mutex<()>,
@@ -121,8 +123,8 @@ struct Shared {
 
 impl Shared {
     fn new(network: Arc<Network>, identity: Identity, second_factor: Option<SecondFactor>) -> Arc<Self> {
-        let (committed, proposing) = Default::default();
-        Arc::new(Self { network, identity, second_factor, keys: KeyCache::default(), committed, proposing })
+        let (keys, outbox, committed, proposing) = Default::default();
+        Arc::new(Self { network, identity, second_factor, keys, outbox, committed, proposing })
     }
 }
 
@@ -314,6 +316,9 @@ impl Client {
     }
     pub(crate) fn key_cache(&self) -> &KeyCache {
         &self.shared.keys
+    }
+    pub(crate) fn outbox(&self) -> &Outbox {
+        &self.shared.outbox
     }
     pub(crate) fn links(&self) -> Arc<Vec<Arc<Link>>> {
         Arc::clone(&lock(&self.shared.network.links))

@@ -1,24 +1,28 @@
 //! The exchange behind encryption, derivation, key agreement and secrets: one request, and a result that is always proved.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use prost::bytes::Bytes;
 use rand_core::OsRng;
 use symbolon_protocol::certificate::KeyCertificate;
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::evaluate::{self, Contribution, Flaw, Item, Operation, Output, Session, logged_context};
 use symbolon_protocol::id::{Digest, KeyId, KeyVersion, Name, NodeId, RequestId};
+use symbolon_protocol::internal::envelope::{Enclosed, Proved, Recipient};
 use symbolon_protocol::payload;
-use symbolon_protocol::request::{EvaluateCommand, MessageDigest, VersionSelector};
+use symbolon_protocol::request::{EvaluateCommand, MessageDigest, SignedRequest, VersionSelector};
+use symbolon_protocol::wire::Bytes;
 use symbolon_rpc::v1;
 use tonic::Status;
 
 use crate::client::Client;
+use crate::envelopes::{Delivered, Invalid, Letter};
 use crate::error::{Error, waits};
 use crate::key_cache::Need;
 use crate::keys::selector;
 use crate::link::Link;
+use crate::request::to_call;
 use crate::rpc::{Rpc, Sign};
 use crate::trust::{Certified, Trust, bad, read};
 
@@ -60,10 +64,14 @@ impl Client {
     ) -> Result<Evaluated, Error> {
         let client =
             if operation.has_encryption_context() { self.twin_with(logged_context(&items)) } else { self.twin() };
-        let session = Session::new(operation, items, &mut OsRng)?;
-        let messages: Vec<Bytes> = session.messages().into_iter().map(|message| message.0.into()).collect();
-        let digests: Vec<MessageDigest> = messages.iter().map(|message| MessageDigest::of(message)).collect();
-        let error = match client.exchange((key, version), &session, messages, digests.clone()).await {
+        let recipient = if operation == Operation::Agree { None } else { self.recipient() };
+        let session = Arc::new(match &recipient {
+            Some(recipient) => recipient.session(operation, items)?,
+            None => Session::new(operation, items, &mut OsRng)?,
+        });
+        let items = session.messages();
+        let digests: Vec<MessageDigest> = items.iter().map(|item| MessageDigest::of(&item.0)).collect();
+        let error = match client.exchange((key, version), (&session, recipient), items, digests.clone()).await {
             Err(error) if self.proposes_after(&error) => error,
             result => return result,
         };
@@ -80,23 +88,16 @@ impl Client {
     async fn exchange(
         &self,
         (key, version): (KeyId, Option<KeyVersion>),
-        session: &Session,
-        messages: Vec<Bytes>,
+        (session, recipient): (&Arc<Session>, Option<Arc<Recipient>>),
+        items: Vec<Bytes>,
         digests: Vec<MessageDigest>,
     ) -> Result<Evaluated, Error> {
         let permit = self.signing_permit().await?;
-        let prepared = self.prepare_as(
-            payload::RAW,
-            session.command(),
-            Some(key),
-            selector(version, VersionSelector::Active),
-            digests,
-        )?;
-        let (request, known) = ((prepared.id, prepared.digest()), self.key_cache().certified(key, version));
-        let known_certificate =
-            known.as_ref().map(|known| Bytes::copy_from_slice(known.digest.as_bytes())).unwrap_or_default();
-        let call = v1::SignCall { call: Some(prepared.call), messages, known_certificate, excluded: Vec::new() };
-        let exchange = Exchange { client: self, session, call, request, key, version, known: known.clone() };
+        let target = (Some(key), selector(version, VersionSelector::Active));
+        let (body, signed) = self.sign_request(payload::RAW, session.command().into(), target, digests)?;
+        let (request, known) = ((body.request_id, signed.digest()), self.key_cache().certified(key, version));
+        let exchange =
+            Exchange { client: self, session, recipient, signed, items, request, key, version, known: known.clone() };
         let holders = known.as_ref().map(|known| known.core.holders.as_slice());
         let evaluated = self.call_preferring(exchange, holders.unwrap_or_default(), |checked| checked).await;
         evaluated.inspect(|_| permit.succeeded()).map_err(|refusal| Error::from(refusal).of_request(request.0))
@@ -111,19 +112,27 @@ fn version_in(error: &Error) -> Option<KeyVersion> {
 /// A request as it goes to each coordinator in turn.
 struct Exchange<'a> {
     client: &'a Client,
-    session: &'a Session,
-    call: v1::SignCall,
+    session: &'a Arc<Session>,
+    /// The keys for its replies, if it can go in an envelope.
+    recipient: Option<Arc<Recipient>>,
+    signed: SignedRequest,
+    items: Vec<Bytes>,
     request: (RequestId, Digest),
     key: KeyId,
     version: Option<KeyVersion>,
     known: Option<Arc<Certified>>,
 }
 
+/// A coordinator's reply, before it is checked.
+enum Received {
+    Single(v1::SignReply),
+    Enclosed(Delivered),
+}
+
 /// A reply that is well formed.
 enum Checked {
     Proved(Evaluated),
-    /// This holder's contribution is invalid.
-    Invalid(Contribution),
+    Invalid(Invalid),
 }
 
 impl Rpc for Exchange<'_> {
@@ -132,54 +141,77 @@ impl Rpc for Exchange<'_> {
     /// A holder whose contribution is invalid is excluded, and the coordinator asked again. The next coordinator starts without
     /// exclusions, because this one may have spoiled the contributions itself.
     async fn send(&self, link: &Link, budget: Duration) -> Result<Self::Reply, Status> {
-        let mut call = Sign(self.call.clone());
+        let mut excluded = BTreeSet::new();
         loop {
-            let mut checked = self.check(call.send(link, budget).await?, &call.0.excluded);
-            if let Err((refusal, reply)) = &checked
-                && crate::trust::is_newer(refusal)
+            let received = self.ask(link, budget, &excluded).await?;
+            let mut checked = self.check(&received);
+            if checked.as_ref().is_err_and(crate::trust::is_newer)
                 && Box::pin(self.client.follow_at(link, budget)).await.is_ok()
             {
-                checked = self.check(reply.as_ref().clone(), &call.0.excluded);
+                checked = self.check(&received);
             }
             match checked {
                 Ok(Checked::Proved(evaluated)) => return Ok(Ok(evaluated)),
-                Ok(Checked::Invalid(contribution)) => {
-                    self.report(link, &contribution);
-                    call.0.excluded.push(contribution.node.get().into());
+                Ok(Checked::Invalid(invalid)) => {
+                    if excluded.len() >= symbolon_protocol::limits::ROSTER_NODES || !excluded.insert(invalid.node) {
+                        return Ok(Err(bad("keeps giving contributions that are invalid")));
+                    }
+                    self.report(link, invalid);
                 }
-                Err((refusal, _)) => return Ok(Err(refusal)),
+                Err(refusal) => return Ok(Err(refusal)),
             }
         }
     }
 }
 
 impl Exchange<'_> {
-    fn check(&self, reply: v1::SignReply, excluded: &[u32]) -> Result<Checked, (Refusal, Box<v1::SignReply>)> {
-        self.verify(&reply, excluded).map_err(|refusal| (refusal, Box::new(reply)))
+    async fn ask(&self, link: &Link, budget: Duration, excluded: &BTreeSet<NodeId>) -> Result<Received, Status> {
+        let (request, items, known) = (self.signed.clone(), self.items.clone(), self.known.as_ref());
+        let known_certificate = known.map(|known| known.digest);
+        if let Some(recipient) = self.recipient.clone().filter(|_| link.takes_envelopes()) {
+            let enclosed = Enclosed { request, items, known_certificate, excluded: excluded.iter().copied().collect() };
+            let letter = Letter { enclosed, digest: self.request.1, session: Arc::clone(self.session), recipient };
+            return self.client.post(link, letter, budget).await.map(Received::Enclosed);
+        }
+        let call = v1::SignCall {
+            call: Some(to_call(request)),
+            messages: items.into_iter().map(|item| item.0.into()).collect(),
+            known_certificate: known_certificate.map(|digest| digest.as_bytes().to_vec().into()).unwrap_or_default(),
+            excluded: excluded.iter().map(|node| node.get().into()).collect(),
+            ..v1::SignCall::default()
+        };
+        Box::pin(Sign(call).send(link, budget)).await.map(Received::Single)
     }
 
-    fn verify(&self, reply: &v1::SignReply, excluded: &[u32]) -> Result<Checked, Refusal> {
-        let certified = self.certified(reply)?;
-        let contributions = reply.contributions.iter().map(|bytes| read("contribution", bytes));
-        let contributions: Vec<Contribution> = contributions.collect::<Result<_, _>>()?;
-        let is_excluded = |node: NodeId| excluded.contains(&node.get().into());
-        if contributions.iter().any(|one| is_excluded(one.node))
-            || excluded.len() >= symbolon_protocol::limits::ROSTER_NODES
-        {
-            return Err(bad("keeps giving contributions that are invalid"));
-        }
-        match self.session.finish(&certified.core, &self.request.1, &contributions) {
-            Ok(outputs) => Ok(Checked::Proved(Evaluated { certified, outputs, request_id: self.request.0 })),
-            Err(flaw) => {
-                let invalid = contributions.into_iter().find(|one| flaw == Flaw::Invalid(one.node));
-                invalid.map(Checked::Invalid).ok_or_else(|| bad("gives contributions that do not make up the key"))
+    fn check(&self, received: &Received) -> Result<Checked, Refusal> {
+        let (certified, outputs) = match received {
+            Received::Single(reply) => {
+                let certified = self.certified(KeyVersion::new(reply.version), &reply.certificate)?;
+                let contributions = reply.contributions.iter().map(|bytes| read("contribution", bytes));
+                let contributions: Vec<Contribution> = contributions.collect::<Result<_, _>>()?;
+                let outputs = self.session.finish(&certified.core, &self.request.1, &contributions);
+                let is_invalid = |one: &&Contribution| outputs.as_ref().err() == Some(&Flaw::Invalid(one.node));
+                if let Some(invalid) = contributions.iter().find(is_invalid) {
+                    return Ok(Checked::Invalid(Invalid { node: invalid.node, is_signed: self.is_signed(invalid) }));
+                }
+                (certified, outputs)
             }
-        }
+            Received::Enclosed(Delivered { version, certificate, partials }) => {
+                let certified = self.certified(Some(*version), &certificate.0)?;
+                let outputs = match partials {
+                    Ok(partials) => Proved::combine(&certified.core, &self.request.1, partials),
+                    Err(invalid) => return Ok(Checked::Invalid(*invalid)),
+                };
+                (certified, outputs)
+            }
+        };
+        let outputs = outputs.map_err(|_| bad("gives contributions that do not make up the key"))?;
+        Ok(Checked::Proved(Evaluated { certified, outputs, request_id: self.request.0 }))
     }
 
     /// The certificate under which a reply is judged: the one in it, or the one that was known.
-    fn certified(&self, reply: &v1::SignReply) -> Result<Arc<Certified>, Refusal> {
-        let version = KeyVersion::new(reply.version).filter(|used| self.version.is_none_or(|asked| asked == *used));
+    fn certified(&self, used: Option<KeyVersion>, certificate: &[u8]) -> Result<Arc<Certified>, Refusal> {
+        let version = used.filter(|used| self.version.is_none_or(|asked| asked == *used));
         let version = version.ok_or_else(|| bad("answers for another version of the key"))?;
         let trust = self.client.trust();
         // New data must not go under a version that is known to be replaced: it may have been replaced for a reason.
@@ -189,23 +221,27 @@ impl Exchange<'_> {
             let message = format!("version {version} answered, and version {newest} has taken its place");
             return Err(Refusal::new(ErrorCode::EpochChanged, message));
         }
-        if reply.certificate.is_empty() {
+        if certificate.is_empty() {
             let known = self.known.clone().filter(|known| known.core.version == version);
             return known.ok_or_else(|| bad(format!("shows no certificate for version {version}")));
         }
-        let certificate: KeyCertificate = read("key certificate", &reply.certificate)?;
+        let certificate: KeyCertificate = read("key certificate", certificate)?;
         let certified = Arc::new(trust.check_certificate(&certificate, &self.key, &certificate.core.name, version)?);
         self.client.key_cache().insert_certified(&certified);
         Ok(certified)
     }
 
-    /// Names the holder if it signed its invalid contribution, and otherwise the coordinator too.
-    fn report(&self, coordinator: &Link, contribution: &Contribution) {
+    fn is_signed(&self, contribution: &Contribution) -> bool {
         let trust = self.client.trust();
-        let (followed, holder) = (trust.followed(), trust.node_name(contribution.node));
-        let signer = followed.member(contribution.node).map(|member| member.key);
-        let message = match signer.is_some_and(|key| contribution.is_signed_by(&key, &trust.cluster(), &self.request.1))
-        {
+        let signer = trust.followed().member(contribution.node).map(|member| member.key);
+        signer.is_some_and(|key| contribution.is_signed_by(&key, &trust.cluster(), &self.request.1))
+    }
+
+    /// Names the holder if it signed its invalid contribution, and otherwise the coordinator too.
+    fn report(&self, coordinator: &Link, invalid: Invalid) {
+        let trust = self.client.trust();
+        let holder = trust.node_name(invalid.node);
+        let message = match invalid.is_signed {
             true => format!("node {holder} signed a contribution whose proof fails"),
             false => {
                 format!("node {} passed on an invalid contribution in the name of {holder}", coordinator.name(trust))

@@ -87,6 +87,7 @@ mod controls;
 mod data_grants;
 mod discovery;
 mod earlier;
+mod envelopes;
 mod evaluation;
 mod events;
 mod key_cache;

@@ -56,7 +56,7 @@ impl Prepared {
 }
 
 /// The wire form of a signed request.
-fn to_call(request: SignedRequest) -> v1::Call {
+pub(crate) fn to_call(request: SignedRequest) -> v1::Call {
     let signatures = request.signatures.iter().map(|signature| {
         let (role, touch) = signature.role.to_parts();
         v1::RoleSignature {
@@ -85,21 +85,18 @@ impl Client {
         self.prepare_as(payload::RAW, action, Some(key), version, Vec::new())
     }
 
-    /// Signs a request whose messages are payloads of a type.
-    pub(crate) fn prepare_as(
+    /// Builds and signs a request whose messages are payloads of a type.
+    pub(crate) fn sign_request(
         &self,
         payload_type: &str,
-        action: impl Into<Command>,
-        key: Option<KeyId>,
-        version: VersionSelector,
+        action: Command,
+        (key, version): (Option<KeyId>, VersionSelector),
         messages: Vec<MessageDigest>,
-    ) -> Result<Prepared, Error> {
-        let action: Command = action.into();
+    ) -> Result<(RequestBody<Command>, SignedRequest), Error> {
         let (identity, second_factor) = self.credentials();
         let mut id = [0; 16];
         OsRng.fill_bytes(&mut id);
         let id = RequestId::from_bytes(id);
-        let is_direct = action.path() == Path::Direct;
         // Name and purpose of the key that signs the history belong together.
         let purpose = match action.as_action() {
             Some(Action::CreateKey { name, .. }) if name.as_str() == LOG_KEY => Purpose::Checkpoint,
@@ -132,7 +129,21 @@ impl Client {
             let signature = factor.sign(&body.cluster, &signed)?;
             signed = signed.with_factor(signature);
         }
-        if is_direct {
+        Ok((body, signed))
+    }
+
+    /// [`Client::sign_request`], with what is needed to send the request and to check its reply.
+    pub(crate) fn prepare_as(
+        &self,
+        payload_type: &str,
+        action: impl Into<Command>,
+        key: Option<KeyId>,
+        version: VersionSelector,
+        messages: Vec<MessageDigest>,
+    ) -> Result<Prepared, Error> {
+        let (body, signed) = self.sign_request(payload_type, action.into(), (key, version), messages)?;
+        let id = body.request_id;
+        if body.action.path() == Path::Direct {
             return Ok(Prepared {
                 call: to_call(signed),
                 id,

@@ -205,7 +205,7 @@ impl Client {
                 call: Some(prepared.call),
                 messages: messages.to_vec(),
                 known_certificate: known_certificate.clone(),
-                excluded: Vec::new(),
+                ..v1::SignCall::default()
             });
             let request = prepared.id;
             let check = |reply| self.check_signatures(key, (signs, messages), request, reply);

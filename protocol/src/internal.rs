@@ -15,6 +15,11 @@ pub mod earlier {
     pub use crate::state::keys::earlier::{covered, is_maintained, of};
 }
 
+/// Evaluations that travel together.
+pub mod envelope {
+    pub use crate::schemes::evaluate::envelope::*;
+}
+
 /// Multiparty sessions as state machines without I/O.
 pub mod session {
     pub use crate::schemes::multiparty::dkls23::{MESSAGES_PER_REQUEST, PairSetup, SIGNATURES_PER_SHARE, set_up_pair};

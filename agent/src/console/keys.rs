@@ -39,8 +39,11 @@ pub(super) async fn list(client: &Client, query: &Query, health: impl Future<Out
     let (aliases, maintained) = tokio::join!(aliases(client, listed), maintained);
     let sections = vec![Section::of("Keys", keys, |heading, page| {
         let columns = &["Key", "Margin", "Kind", "State", "Version", "Class", "Expires", "Aliases", "Tags"];
-        let rows =
-            page.keys.iter().zip(&maintained).map(|(key, in_use)| row(key, in_use.as_deref().ok(), health.as_ref().ok(), &aliases));
+        let rows = page
+            .keys
+            .iter()
+            .zip(&maintained)
+            .map(|(key, in_use)| row(key, in_use.as_deref().ok(), health.as_ref().ok(), &aliases));
         let empty = if page.next.is_some() { "None so far." } else { "No key matches." };
         Section::table(heading, columns, rows, empty)
             .with(page.next.map(|after| query.link("Next page", "/keys", ("after", &after))))

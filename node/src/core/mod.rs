@@ -54,6 +54,7 @@ use symbolon_protocol::events::webhook::{self, Secret};
 use symbolon_protocol::fresh::LeaseView;
 use symbolon_protocol::id::{ClusterId, NodeId};
 use symbolon_protocol::identity::Signature;
+use symbolon_protocol::internal::envelope::{Enclosed, Envelope};
 use symbolon_protocol::membership::Followed;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::readiness::{Cause, ProblemView};
@@ -70,6 +71,7 @@ use self::consensus::boots::Arrival;
 use self::holder::coordinator::{Signed, SigningCoordinator};
 pub use self::holder::evaluation::Evaluated;
 use self::holder::evaluation::Evaluations;
+pub use self::holder::evaluation::envelopes::{Collected, Served};
 pub use self::holder::multiparty::Signatures;
 pub use self::parts::Parts;
 pub use self::paths::*;
@@ -245,6 +247,17 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
     ) -> Result<Evaluated, Refusal> {
         let verified = self.coordinator().verify_arrival(&request).await?;
         self.evaluations().coordinate((request, verified), items, excluded).await
+    }
+
+    /// Coordinates a client's envelope. Unlike the client service, it refuses all requests if one is malformed.
+    pub async fn evaluate_envelope(&self, envelope: Envelope) -> Result<Collected, Refusal> {
+        envelope.check(&self.cluster())?;
+        let mut jobs = Vec::new();
+        for Enclosed { request, items, excluded, .. } in envelope.requests {
+            let verified = request.verify_command(&self.cluster())?;
+            jobs.push(self.evaluations().job((request, verified), items, excluded.into_iter().collect())?);
+        }
+        Ok(self.evaluations().coordinate_envelope(&envelope.offer, jobs).await)
     }
 
     /// Refuses with `not_fresh` while this node is too far behind the log to coordinate.

@@ -1,5 +1,7 @@
 //! The client service: decode, ask the core, encode.
 
+mod envelope;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -118,10 +120,14 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> ClientService<C, T, 
 
     /// Coordinates a request for signatures or for an evaluation.
     async fn use_shares(&self, account: &Account, call: SignCall) -> Result<SignReply, Status> {
-        let SignCall { call, messages, known_certificate, excluded } = call;
+        let SignCall { call, messages, known_certificate, excluded, envelope } = call;
         // Where there is no room, nothing is verified. And a request has no place while it waits for that: anybody can name a client.
         drop(self.enter()?);
         self.core.check_not_far_behind().map_err(|refusal| to_status(&refusal))?;
+        if !envelope.is_empty() {
+            let answer = Box::pin(self.answer_envelope(account, &envelope)).await?;
+            return Ok(SignReply { envelope: bytes_of(&answer), ..SignReply::default() });
+        }
         let request = take_request(call.unwrap_or_default())?;
         self.authenticate(account, &request);
         let verified = self.core.coordinator().verify_arrival(&request).await;

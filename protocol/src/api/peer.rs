@@ -17,6 +17,7 @@ use crate::format::v1::outcome::Outcome;
 use crate::format::v1::signing::{Commitments, Round2, Shares};
 use crate::holder::fresh::{Question, SignedPosition};
 use crate::model::suite::KeySuite;
+use crate::schemes::evaluate::envelope::HolderCall;
 use crate::schemes::evaluate::{self, Contribution};
 use crate::schemes::multiparty;
 use crate::schemes::sign::lot::{ANY_KEY, Lot};
@@ -183,6 +184,9 @@ pub enum PeerCall {
     Capacity,
     /// Invites the node to a pairwise set-up for an ECDSA suite. Answered with a [`multiparty::Answer`].
     SetUpPair(KeySuite),
+    /// Requests contributions to the evaluations in an envelope. Answered with a `HolderAnswer`.
+    #[doc(hidden)]
+    Envelope(HolderCall),
 }
 
 const EVALUATE: u8 = 50;
@@ -191,12 +195,13 @@ const MULTIPARTY: u8 = 52;
 const SESSION: u8 = 53;
 const CAPACITY: u8 = 54;
 const SET_UP_PAIR: u8 = 55;
+const ENVELOPE: u8 = 56;
 
 impl PeerCall {
     /// Whether an encoded call is a FROST round, a request for a nonce batch or an evaluation.
     #[must_use]
     pub fn is_holder_call(encoded: &[u8]) -> bool {
-        matches!(encoded, [_, 8 | 9 | 13 | 14 | EVALUATE, ..])
+        matches!(encoded, [_, 8 | 9 | 13 | 14 | EVALUATE | ENVELOPE, ..])
     }
 }
 
@@ -206,6 +211,10 @@ impl Wire for PeerCall {
             Self::Work(call) => call.put(w),
             Self::Evaluate(call) => {
                 EVALUATE.put(w);
+                call.put(w);
+            }
+            Self::Envelope(call) => {
+                ENVELOPE.put(w);
                 call.put(w);
             }
             Self::Tick => TICK.put(w),
@@ -222,11 +231,12 @@ impl Wire for PeerCall {
         }
     }
     fn take(r: &mut Reader<'_>) -> Result<Self, WireError> {
-        if !(EVALUATE..=SET_UP_PAIR).any(|tag| r.starts_with(tag)) {
+        if !(EVALUATE..=ENVELOPE).any(|tag| r.starts_with(tag)) {
             return WorkCall::take(r).map(Self::Work);
         }
         match u8::take(r)? {
             EVALUATE => Wire::take(r).map(Self::Evaluate),
+            ENVELOPE => Wire::take(r).map(Self::Envelope),
             TICK => Ok(Self::Tick),
             CAPACITY => Ok(Self::Capacity),
             SET_UP_PAIR => Wire::take(r).map(Self::SetUpPair),

@@ -283,7 +283,7 @@ impl Header {
     }
 }
 
-/// The public half of a client's one-time key.
+/// The public half of a client's key for replies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReplyKey(pub(crate) [u8; 32]);
 wire_newtype!(ReplyKey, |bytes: [u8; 32]| Ok(Self(bytes)));

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Checks evaluation.json against docs/spec/encryption.md, with no code in common with Symbolon.
+"""Checks evaluation.json and envelope.json against docs/spec/, with no code in common with Symbolon.
 
 The curve arithmetic is written out, slowly and in variable time: this is a reference, not a library.
 Needs the `cryptography` package.
@@ -7,11 +7,14 @@ Needs the `cryptography` package.
 
 import hashlib
 import hmac
+import io
 import json
 import sys
+from functools import reduce
 from pathlib import Path
 from typing import Any
 
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey, X25519PublicKey
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM, ChaCha20Poly1305
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
@@ -159,9 +162,13 @@ def exchange(key: Json, record: Json, point: Point, is_hashed: bool) -> bytes:
     return output
 
 
-def evaluate(key: Json, record: Json, domain: str, subject: bytes, item: bytes) -> bytes:
+def hash_to_point(key: Json, domain: str, subject: bytes, item: bytes) -> Point:
     uniform = h("sha512", f"{domain}/point", bytes.fromhex(key["public_key"]), subject, item)
-    return exchange(key, record, add(elligator(uniform[:32]), elligator(uniform[32:])), is_hashed=True)
+    return add(elligator(uniform[:32]), elligator(uniform[32:]))
+
+
+def evaluate(key: Json, record: Json, domain: str, subject: bytes, item: bytes) -> bytes:
+    return exchange(key, record, hash_to_point(key, domain, subject, item), is_hashed=True)
 
 
 def check_ciphertext(key: Json, case: Json, domain: str, subject: bytes) -> None:
@@ -177,8 +184,66 @@ def check_ciphertext(key: Json, case: Json, domain: str, subject: bytes) -> None
     same(header + body, bytes.fromhex(case["ciphertext"]))
 
 
+def points_of(request: Json) -> list[Point]:
+    if request["derive_path"] is not None:
+        return [hash_to_point(request, "derive", request["derive_path"].encode(), b"")]
+    return [hash_to_point(request, "mac", b"", bytes.fromhex(value)) for value in request["mac_values"]]
+
+
+def check_reply(offer_digest: bytes, requests: list[Json], record: Json) -> tuple[int, list[Point]]:
+    """Opens a reply to an envelope and checks its batched proof. Returns the holder and its partials."""
+    reply = io.BytesIO(bytes.fromhex(record["reply"])[1:])
+    node = int.from_bytes(reply.read(2), "big")
+    reply.read(32 + 1120 + 64)  # The agreement. X-Wing is not written out here, so the vector states the reply key.
+    claims = u32(len(requests))
+    items: list[tuple[Point, Point, Point]] = []
+    for request in requests:
+        share = number(bytes.fromhex(request["shares"][node - 1]))
+        verifying = mul(share, BASE)
+        claims += bytes.fromhex(request["digest"]) + u32(1) + u32(1) + bytes.fromhex(request["public_key"])
+        claims += edwards(verifying)
+        items += [(verifying, point, mul(share, point)) for point in points_of(request)]
+    same(reply.read(len(claims)), claims)
+    binding, nonce = offer_digest + node.to_bytes(2, "big") + claims, reply.read(12)
+    proof = AESGCM(bytes.fromhex(record["reply_key"])).decrypt(nonce, reply.read()[4:], binding)
+
+    shares = sorted({verifying for verifying, _, _ in items}, key=edwards)
+    c, *responses = (number(proof[32 * i : 32 * i + 32]) for i in range(1 + len(shares)))
+    z, partials = dict(zip(shares, responses, strict=True)), proof[32 * (1 + len(shares)) :]
+    same(partials, b"".join(ristretto(partial) for _, _, partial in items))
+    seed, total = h("sha512", "evaluate/batch", binding, partials), (0, 1)
+    for i, (verifying, point, partial) in enumerate(items):
+        weight = int.from_bytes(h("sha512", "evaluate/weight", seed, u32(i))[:16], "big")
+        total = add(total, add(mul(weight * z[verifying], point), mul(-c * weight, partial)))
+    bases = b"".join(edwards(add(mul(z[verifying], BASE), mul(-c, verifying))) for verifying in shares)
+    challenge = h("sha512", "evaluate/batch-challenge", seed, bases, ristretto(total))
+    same((number(challenge) % ORDER).to_bytes(32, "little"), proof[:32])
+    return node, [partial for _, _, partial in items]
+
+
+def check_envelope(vectors: Json) -> int:
+    """Returns the number of outputs."""
+    offer, tag = bytes.fromhex(vectors["offer"])[1:], framed(b"symbolon/evaluate/offer/v1")
+    digest = hashlib.sha256(tag + offer[:-64]).digest()
+    signed = tag + bytes.fromhex(vectors["cluster"]) + framed(digest)
+    Ed25519PublicKey.from_public_bytes(offer[:32]).verify(offer[-64:], signed)
+    partials = dict(check_reply(digest, vectors["requests"], record) for record in vectors["replies"])
+    weights = {own: other * pow(other - own, -1, ORDER) for own in partials for other in partials if other != own}
+    points = [point for request in vectors["requests"] for point in points_of(request)]
+    outputs = [bytes.fromhex(output) for request in vectors["requests"] for output in request["outputs"]]
+    for i, (point, output) in enumerate(zip(points, outputs, strict=True)):
+        total = reduce(add, [mul(weight, partials[node][i]) for node, weight in weights.items()])
+        same(h("sha256", "evaluate/output", ristretto(point), ristretto(total)), output)
+    return len(outputs)
+
+
+def load(name: str) -> Json:
+    vectors: Json = json.loads(Path(__file__).with_name(name).read_text(encoding="utf-8"))
+    return vectors
+
+
 def main() -> None:
-    vectors = json.loads(Path(__file__).with_name("evaluation.json").read_text(encoding="utf-8"))
+    vectors = load("evaluation.json")
     keys = vectors.pop("keys")
     for key in keys.values():
         same(edwards(mul(number(bytes.fromhex(key["secret"])), BASE)), bytes.fromhex(key["public_key"]))
@@ -202,6 +267,7 @@ def main() -> None:
         shared = exchange(keys["agree"], case["exchange"], with_y((u - 1) * pow(u + 1, -1, P)), is_hashed=False)
         same(shared, sender.exchange(X25519PublicKey.from_public_bytes(bytes.fromhex(case["x25519_public_key"]))))
     print(f"{sum(map(len, vectors.values()))} vectors agree")
+    print(f"{check_envelope(load('envelope.json'))} outputs of an envelope agree")
 
 
 if __name__ == "__main__":

@@ -41,7 +41,7 @@ type Answer<T> = Result<Result<T, Refusal>, String>;
 /// The administrator of the simulated cluster.
 pub(crate) struct Client {
     pub(super) cluster: Rc<Cluster>,
-    identity: Identity,
+    pub(super) identity: Identity,
     rng: SharedRng,
     /// Who belongs to the cluster, as far as links led.
     followed: Mutex<Followed>,

@@ -2,6 +2,7 @@
 //! `evaluation.rs` does over gRPC. `operations` builds encryption, derivation and secrets on it.
 
 pub(crate) mod checks;
+mod envelopes;
 mod operations;
 
 use std::cell::RefCell;
@@ -22,6 +23,7 @@ use symbolon_protocol::wire::{decode, encode};
 use tokio::time::{Instant, sleep, timeout};
 
 use self::checks::Bug;
+use self::envelopes::Recipients;
 use super::client::{AGAIN, Client};
 use super::cluster::{Cluster, PATIENCE};
 use super::evil::Liar;
@@ -77,11 +79,13 @@ pub(crate) struct Library {
     pub(crate) liars: RefCell<BTreeMap<NodeId, Arc<Liar>>>,
     /// Everything that no node may learn.
     pub(crate) secrets: RefCell<Secrets>,
+    recipients: RefCell<Recipients>,
 }
 
 impl Library {
     pub(crate) fn new(rng: SharedRng, bug: Option<Bug>) -> Self {
-        Self { bug, rng, certified: RefCell::default(), liars: RefCell::default(), secrets: RefCell::default() }
+        let (certified, liars, secrets, recipients) = Default::default();
+        Self { bug, rng, certified, liars, secrets, recipients }
     }
 
     pub(crate) fn has(&self, bug: Bug) -> bool {
@@ -153,8 +157,16 @@ impl User<'_> {
 
     /// Returns the version that answered, and its output.
     pub(crate) async fn evaluate(&self, question: &Question) -> Result<(KeyVersion, Output), Failure> {
+        if let Some(recipient) = self.recipient_for(question) {
+            return self.evaluate_enclosed(&recipient, question).await;
+        }
         let items = vec![question.item.clone()];
         let session = Session::new(question.operation.clone(), items, &mut self.library.rng.clone())?;
+        let exchange = self.sign(question, session);
+        self.fail_over(async |on| self.exchange(on, &exchange).await).await
+    }
+
+    fn sign<'a>(&self, question: &'a Question, session: Session) -> Exchange<'a> {
         let mut command = session.command();
         if let (EvaluateCommand::Run { operation, .. }, Some(disguise)) = (&mut command, &question.disguise) {
             *operation = disguise.clone();
@@ -163,8 +175,7 @@ impl User<'_> {
         let (messages, context) = (session.messages(), logged_context(session.items()));
         let messages: Vec<&[u8]> = messages.iter().map(|message| message.0.as_slice()).collect();
         let request = self.client.signed(command.into(), Some(question.key), version, &messages, context);
-        let exchange = Exchange { question, session, request };
-        self.fail_over(async |on| self.exchange(on, &exchange).await).await
+        Exchange { question, session, request }
     }
 
     /// Makes attempts along the route. It is stricter than the library: one honest node's refusal is final, unless it is retryable.

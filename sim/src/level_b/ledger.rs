@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex};
 use symbolon_node::store::Column;
 use symbolon_protocol::id::{BootId, NodeId, SigningSession};
 use symbolon_protocol::identity::tagged_hash;
+use symbolon_protocol::internal::envelope::{HolderAnswer, HolderCall};
 use symbolon_protocol::peer::{EvaluateAnswer, PeerCall, WorkAnswer, WorkCall};
 use symbolon_protocol::request::SignedRequest;
 use symbolon_protocol::sign::drawn::DrawnSigner;
@@ -116,6 +117,18 @@ impl Seen {
             self.contributions += 1;
             self.released.insert((holder, call.request.body.0.clone()));
             return usage_first::check(holder, &call.request, &disk.durable(Column::Usage));
+        }
+        if let Ok(HolderAnswer::Decided { reply: Some(reply), .. }) = decode(answer)
+            && let Ok(PeerCall::Envelope(HolderCall { calls, .. })) = decode(call)
+        {
+            for request in calls.iter().map(|call| &call.request) {
+                if reply.claims.iter().any(|claim| claim.request == request.digest()) {
+                    self.contributions += 1;
+                    self.released.insert((holder, request.body.0.clone()));
+                    usage_first::check(holder, request, &disk.durable(Column::Usage))?;
+                }
+            }
+            return Ok(());
         }
         let (round1, signers): (_, Vec<Signer>) = match (decode(call), decode(answer)) {
             (Ok(WorkCall::SignRound1(round1)), Ok(WorkAnswer::Commitments(_))) => {

@@ -6,6 +6,7 @@
 mod aborted;
 mod accuser;
 mod cheat;
+mod envelopes;
 mod liar;
 mod member;
 mod raft_door;

@@ -169,5 +169,8 @@ fn an_independent_implementation_agrees_with_the_vectors() {
         return skip("interop", "the reference implementation", "python3-cryptography is not installed");
     }
     let script = workspace().join("protocol/tests/vectors/check_evaluation.py");
-    sh.run(&format!("/usr/bin/python3 -B '{}'", script.display())).exits(0).prints("10 vectors agree");
+    sh.run(&format!("/usr/bin/python3 -B '{}'", script.display()))
+        .exits(0)
+        .prints("10 vectors agree")
+        .prints("8 outputs of an envelope agree");
 }

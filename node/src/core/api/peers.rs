@@ -139,6 +139,11 @@ impl<P: Platform> PeerRouter<P> {
                 charge(limits::PEER_CALLS)?;
                 Ok(encode(&EvaluateAnswer::Contribution(self.evaluations.answer(from, call).await?)))
             }
+            PeerCall::Envelope(call) => {
+                let requests = u32::try_from(call.calls.len()).unwrap_or(u32::MAX).max(1);
+                charge(limits::PEER_CALLS / requests)?;
+                Ok(encode(&self.evaluations.answer_envelope(from, call).await?))
+            }
             PeerCall::Multiparty(call) => {
                 charge(limits::PEER_CALLS)?;
                 Ok(encode(&self.multiparty.answer(from, call).await?))

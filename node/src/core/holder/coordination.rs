@@ -37,6 +37,18 @@ const BACKOFF: Duration = Duration::from_millis(100);
 /// How long a busy node keeps to the same holders, in milliseconds.
 const AFFINITY_MS: u64 = 64;
 
+/// The pause before another attempt after holders refused, if one can help.
+pub(super) fn backoff(refusal: &Refusal, retries: u32) -> Option<Duration> {
+    match refusal.code {
+        _ if retries >= RETRIES => None,
+        // A holder that restarted does not know which serials were used.
+        ErrorCode::SerialsRefused => Some(Duration::ZERO),
+        // The holders disagree about the epoch, an approval, or a session that was just opened.
+        ErrorCode::EpochChanged | ErrorCode::ApprovalNeeded | ErrorCode::UnknownClient => Some(BACKOFF * retries),
+        _ => None,
+    }
+}
+
 pub(super) struct Coordination<P: Platform> {
     cx: Arc<NodeContext<P>>,
     members: Arc<Members<P>>,
@@ -137,22 +149,19 @@ impl<P: Platform> Coordination<P> {
         (core, claim): (&CertificateCore, &mut Claim),
         retries: u32,
     ) -> Result<(), Refusal> {
-        let backoff = match refusal.code {
-            _ if retries >= RETRIES => None,
-            // A holder that restarted does not know which serials were used.
-            ErrorCode::SerialsRefused => {
-                self.serials.discard(core, claim);
-                Some(Duration::ZERO)
-            }
-            // The holders disagree about the epoch, an approval, or a session that was just opened.
-            ErrorCode::EpochChanged | ErrorCode::ApprovalNeeded | ErrorCode::UnknownClient => Some(BACKOFF * retries),
-            _ => None,
-        };
-        let Some(backoff) = backoff else { return Err(self.replica.explain(self.with_names(refusal))) };
+        let Some(backoff) = backoff(&refusal, retries) else { return Err(self.final_refusal(refusal)) };
+        if refusal.code == ErrorCode::SerialsRefused {
+            self.serials.discard(core, claim);
+        }
         tracing::info!(key = %core.name, %refusal, "retrying with updated state");
         self.replica.catch_up(CATCH_UP).await;
         P::sleep(backoff).await;
         Ok(())
+    }
+
+    /// The reply to a client whose request the holders have refused.
+    pub(super) fn final_refusal(&self, refusal: Refusal) -> Refusal {
+        self.replica.explain(self.with_names(refusal))
     }
 
     /// How long to wait before more holders are asked.

@@ -1,5 +1,7 @@
 //! This node's part in evaluations, as holder and as coordinator. It sees neither plaintexts nor the partials of other holders.
 
+pub(crate) mod envelopes;
+
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
@@ -12,7 +14,7 @@ use rand_core::RngCore as _;
 use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::evaluate::{Call, Collector, Contribution, Evaluator, NOT_BEFORE, Progress, Request, Standing};
-use symbolon_protocol::id::NodeId;
+use symbolon_protocol::id::{KeyVersion, NodeId};
 use symbolon_protocol::peer::{EvaluateAnswer, PeerCall};
 use symbolon_protocol::release::{Caller, UseRequest as _};
 use symbolon_protocol::request::{Command, SignedRequest, VerifiedRequest};
@@ -34,6 +36,25 @@ pub struct Evaluated {
     pub contributions: Vec<Contribution>,
     /// The certificate core of their shares.
     pub core: Arc<CertificateCore>,
+}
+
+/// A client's request at its coordinator.
+pub(crate) struct Job {
+    caller: Caller<Request>,
+    request: SignedRequest,
+    items: Vec<Bytes>,
+    /// The holders that the client has excluded.
+    excluded: BTreeSet<NodeId>,
+}
+
+/// One attempt at a job, with one epoch of its key.
+struct Attempt {
+    caller: Caller<Request>,
+    call: Arc<Call>,
+    core: Arc<CertificateCore>,
+    /// The reachable holders, the best first.
+    preference: Vec<NodeId>,
+    excluded: BTreeSet<NodeId>,
 }
 
 pub(crate) struct Evaluations<P: Platform> {
@@ -65,50 +86,94 @@ impl<P: Platform> Evaluations<P> {
     pub(crate) async fn answer(&self, coordinator: NodeId, call: Arc<Call>) -> Result<Contribution, Refusal> {
         let _open = self.cx.counters.signing_open.enter();
         let request = Request::new(self.signer.arrivals.verify(&call.request).await?, &call.items)?;
-        // The coordinator accepted it, so a refusal here most likely means that this node is behind.
-        match self.decide(&request) {
+        if self.is_behind(coordinator, &request, &call).await {
+            self.replica.catch_up(CATCH_UP).await;
+        }
+        self.contribute(&Caller { coordinator, request: Arc::new(request) }, call).await
+    }
+
+    /// Waits for the serials that a call claims. The coordinator accepted the request, so if this node would refuse it, it is most
+    /// likely behind.
+    async fn is_behind(&self, coordinator: NodeId, request: &Request, call: &Call) -> bool {
+        match self.decide(request) {
             Ok(standing) if (standing.core().version, standing.core().epoch) >= (call.version, call.epoch) => {
                 let limits = standing.limits(request.operation());
                 self.signer.await_serials((standing.core(), limits), coordinator, call.session).await;
+                false
             }
-            _ => drop(self.replica.catch_up(CATCH_UP).await),
+            _ => true,
         }
-        self.contribute(&Caller { coordinator, request: Arc::new(request) }, call).await
     }
 
     async fn contribute(&self, caller: &Caller<Request>, call: Arc<Call>) -> Result<Contribution, Refusal> {
         let result = self.signer.release(&self.scheme, caller, call).await;
         self.cx.counters.share(&result);
         let contribution = result?;
-        if let Some(key) = caller.request.verified().body().key.filter(|_| !caller.request.operation().encrypts()) {
-            self.last_uses.note(key, contribution.version, self.cx.now_ms()).or_stop(&self.cx)?;
-        }
+        self.note_use(&caller.request, contribution.version)?;
         Ok(contribution)
+    }
+
+    fn note_use(&self, request: &Request, version: KeyVersion) -> Result<(), Refusal> {
+        match request.verified().body().key.filter(|_| !request.operation().encrypts()) {
+            Some(key) => self.last_uses.note(key, version, self.cx.now_ms()).or_stop(&self.cx),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks that a verified request asks for an evaluation of these items.
+    pub(crate) fn job(
+        &self,
+        (request, verified): (SignedRequest, VerifiedRequest<Command>),
+        items: Vec<Bytes>,
+        excluded: BTreeSet<NodeId>,
+    ) -> Result<Job, Refusal> {
+        let caller = Caller { coordinator: self.cx.me, request: Arc::new(Request::new(verified, &items)?) };
+        Ok(Job { caller, request, items, excluded })
     }
 
     /// Coordinates a client's request, without the holders that the client has excluded.
     pub(crate) async fn coordinate(
         &self,
-        (request, verified): (SignedRequest, VerifiedRequest<Command>),
+        request: (SignedRequest, VerifiedRequest<Command>),
         items: Vec<Bytes>,
         excluded: BTreeSet<NodeId>,
     ) -> Result<Evaluated, Refusal> {
-        let caller = Caller { coordinator: self.cx.me, request: Arc::new(Request::new(verified, &items)?) };
+        self.with_retries(&self.job(request, items, excluded)?, |attempt| self.collect(attempt)).await
+    }
+
+    /// Authorises a job, and makes attempts until one succeeds or no other can help.
+    async fn with_retries<T, F>(&self, job: &Job, run: impl Fn(Attempt) -> F) -> Result<T, Refusal>
+    where
+        F: Future<Output = Result<T, Refusal>>,
+    {
         let (mut claim, mut retries) = (Claim::default(), 0);
         loop {
-            let admitted = self.admit(&caller.request, &mut claim).await;
-            let core = admitted.map_err(|refusal| self.shared.turn_down(&caller, &request, refusal))?;
-            let mut random = [0; 16];
-            self.cx.surroundings.rng().fill_bytes(&mut random);
-            let (version, epoch, session, [chance, ..]) = (core.version, core.epoch, claim.session(random), random);
-            let call = Arc::new(Call { request: request.clone(), items: items.clone(), version, epoch, session });
-            let own = core.holders.contains(&self.cx.me).then_some(self.cx.me);
-            let preference = own.into_iter().chain(self.shared.other_holders(&core, chance)).collect();
-            match self.collect(Collector::new(Arc::clone(&core), preference, excluded.clone()), &caller, &call).await {
-                Ok(contributions) => return Ok(Evaluated { contributions, core }),
-                Err(refusal) => self.shared.prepare_retry(refusal, (&core, &mut claim), retries).await?,
-            }
+            let admitted = self.admit(&job.caller.request, &mut claim).await;
+            let core = admitted.map_err(|refusal| self.shared.turn_down(&job.caller, &job.request, refusal))?;
+            let refusal = match run(self.attempt(job, &core, &claim, self.random())).await {
+                Ok(result) => return Ok(result),
+                Err(refusal) => refusal,
+            };
+            self.shared.prepare_retry(refusal, (&core, &mut claim), retries).await?;
             retries += 1;
+        }
+    }
+
+    fn random(&self) -> [u8; 16] {
+        let mut random = [0; 16];
+        self.cx.surroundings.rng().fill_bytes(&mut random);
+        random
+    }
+
+    fn attempt(&self, job: &Job, core: &Arc<CertificateCore>, claim: &Claim, random: [u8; 16]) -> Attempt {
+        let (version, epoch, session, [chance, ..]) = (core.version, core.epoch, claim.session(random), random);
+        let own = core.holders.contains(&self.cx.me).then_some(self.cx.me);
+        Attempt {
+            caller: job.caller.clone(),
+            call: Arc::new(Call { request: job.request.clone(), items: job.items.clone(), version, epoch, session }),
+            core: Arc::clone(core),
+            preference: own.into_iter().chain(self.shared.other_holders(core, chance)).collect(),
+            excluded: job.excluded.clone(),
         }
     }
 
@@ -128,24 +193,19 @@ impl<P: Platform> Evaluations<P> {
     }
 
     /// Drives the collector. Calls that are still open at the end are dropped.
-    async fn collect(
-        &self,
-        mut collector: Collector,
-        caller: &Caller<Request>,
-        call: &Arc<Call>,
-    ) -> Result<Vec<Contribution>, Refusal> {
+    async fn collect(&self, attempt: Attempt) -> Result<Evaluated, Refusal> {
+        let Attempt { caller, call, core, preference, excluded } = attempt;
+        let (caller, call, mut collector) = (&caller, &call, Collector::new(Arc::clone(&core), preference, excluded));
         let (mut answers, mut hedge) = (FuturesUnordered::new(), pin!(P::sleep(self.shared.hedge_delay()).fuse()));
         loop {
             match collector.progress() {
                 Progress::Ask(nodes) => answers.extend(nodes.into_iter().map(|node| self.ask(node, caller, call))),
-                Progress::Done(contributions) => return Ok(contributions),
+                Progress::Done(contributions) => return Ok(Evaluated { contributions, core }),
                 Progress::Failed(refusal) => return Err(refusal),
             }
             match select(answers.next(), hedge.as_mut()).await {
                 Either::Left((Some((node, answer)), _)) => collector.answered(node, answer),
-                Either::Left((None, _)) => {
-                    return Err(Refusal::new(ErrorCode::Internal, "an evaluation waits for nobody"));
-                }
+                Either::Left((None, _)) => return Err(stalled()),
                 Either::Right(_) => collector.hedge(),
             }
         }
@@ -173,4 +233,8 @@ impl<P: Platform> Evaluations<P> {
         };
         (node, answer)
     }
+}
+
+fn stalled() -> Refusal {
+    Refusal::new(ErrorCode::Internal, "an evaluation waits for nobody")
 }

@@ -86,11 +86,12 @@ impl<P: Platform> CommitmentPool<P> {
         Some((lot, commitments))
     }
 
-    /// Wipes expired nonces and drops expired commitments.
+    /// Wipes expired nonces and reply keys, and drops expired commitments.
     pub(crate) async fn sweep_nonces(self: Arc<Self>) {
         loop {
             P::sleep(SWEEP).await;
             self.signer.frost.expire(self.cx.now_ms());
+            self.signer.reply_keys.expire(self.cx.boot_ms());
             lock(&self.stock).expire(self.cx.now_ms());
         }
     }

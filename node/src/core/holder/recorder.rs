@@ -162,9 +162,12 @@ impl<P: Platform> UsageRecorder<P> {
         self.cx.counters.signing_open.get() >= BUSY
     }
 
-    /// Starts to sync a record, and yields its receipt once it is durable.
-    pub(super) fn sync(self: &Arc<Self>, record: Unsynced) -> impl Future<Output = Result<Receipt, StoreFault>> + Send {
-        self.synced().map_ok(|()| record.durable())
+    /// Starts to sync records, and yields their receipts once they are durable.
+    pub(super) fn sync(
+        self: &Arc<Self>,
+        records: Vec<Unsynced>,
+    ) -> impl Future<Output = Result<Vec<Receipt>, StoreFault>> + Send {
+        self.synced().map_ok(|()| records.into_iter().map(Unsynced::durable).collect())
     }
 
     /// Completes once every usage record from before the call is durable.

@@ -1,11 +1,14 @@
 //! This node as a holder. It drives the release path of `symbolon-protocol`, and adds the waiting: for a lease, the log and the disk.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use futures::future::join_all;
 use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::contribute::UseLimits;
-use symbolon_protocol::error::Refusal;
+use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{NodeId, SigningSession};
+use symbolon_protocol::internal::envelope::ReplyKeys;
 use symbolon_protocol::limits::LOT_PAIRS_OPEN;
 use symbolon_protocol::release::{Begun, Caller, Gate, Scheme, UseRequest};
 use symbolon_protocol::sign::arithmetic::Commitment;
@@ -34,12 +37,14 @@ pub(crate) struct Signer<P: Platform> {
     pub(super) gate: Gate,
     pub(super) frost: Arc<Frost>,
     pub(super) arrivals: Arrivals,
+    pub(super) reply_keys: ReplyKeys,
 }
 
 impl<P: Platform> Signer<P> {
     pub(super) fn new(consensus: &Consensus<P>, host: NodeHost<P>, gate: Gate, frost: &Arc<Frost>) -> Arc<Self> {
         let (cx, replica) = (Arc::clone(&consensus.cx), Arc::clone(&consensus.replica));
-        Arc::new(Self { arrivals: Arrivals::new(cx.cluster), cx, replica, host, gate, frost: Arc::clone(frost) })
+        let (arrivals, reply_keys) = (Arrivals::new(cx.cluster), ReplyKeys::default());
+        Arc::new(Self { cx, replica, host, gate, frost: Arc::clone(frost), arrivals, reply_keys })
     }
 
     /// Takes a contribution of any scheme through the release path.
@@ -52,20 +57,63 @@ impl<P: Platform> Signer<P> {
     where
         S: Scheme<Request: UseRequest<Action: Sync>>,
     {
-        let (Self { host, gate, .. }, request) = (self, caller.request.verified());
-        host.lease.await_fresh(request).await;
-        let (recorded, unsynced) = match gate.begin(host, scheme, caller, &input)? {
-            Begun::Repeated(reply) => return Ok(reply),
-            Begun::Recorded(recorded, unsynced) => (recorded, unsynced),
-        };
-        // The contribution is computed while the disk syncs.
+        let result = self.release_all(scheme, vec![(caller.clone(), input)]).await.pop();
+        result.unwrap_or_else(|| Err(Refusal::new(ErrorCode::Internal, "a request got no decision")))
+    }
+
+    /// The same for several requests, which share one sync of the usage log. Each has its own result, in their order.
+    pub(super) async fn release_all<S>(
+        &self,
+        scheme: &S,
+        inputs: Vec<(Caller<S::Request>, S::Input)>,
+    ) -> Vec<Result<S::Reply, Refusal>>
+    where
+        S: Scheme<Request: UseRequest<Action: Sync>>,
+    {
+        let Self { host, gate, .. } = self;
+        let (callers, inputs): (Vec<_>, Vec<_>) = inputs.into_iter().unzip();
+        self.await_fresh(callers.iter().collect()).await;
+        let (mut results, mut recorded, mut unsynced) = (BTreeMap::new(), Vec::new(), Vec::new());
+        for (index, (caller, input)) in callers.iter().zip(inputs).enumerate() {
+            match gate.begin(host, scheme, caller, &input) {
+                Ok(Begun::Recorded(granted, record)) => {
+                    recorded.push((index, granted));
+                    unsynced.push(record);
+                }
+                Ok(Begun::Repeated(reply)) => drop(results.insert(index, Ok(reply))),
+                Err(refusal) => drop(results.insert(index, Err(refusal))),
+            }
+        }
+        if recorded.is_empty() {
+            return results.into_values().collect();
+        }
+        // The contributions are computed while the disk syncs.
         let syncing = host.usage.sync(unsynced);
-        let withheld = recorded.compute(host, scheme)?;
-        let receipt = syncing.await.or_stop(&self.cx)?;
-        host.lease.await_fresh(request).await;
-        let reply = withheld.release(gate, host, scheme, &receipt)?;
-        tracing::debug!(request = %request.body().request_id, coordinator = %caller.coordinator, "releasing contribution");
-        Ok(reply)
+        let withheld: Vec<_> = recorded.into_iter().map(|(index, one)| (index, one.compute(host, scheme))).collect();
+        let receipts = match syncing.await.or_stop(&self.cx) {
+            Ok(receipts) => receipts,
+            Err(failure) => return callers.iter().map(|_| Err(failure.clone())).collect(),
+        };
+        let granted = withheld.iter().filter_map(|(index, _)| callers.get(*index)).collect();
+        self.await_fresh(granted).await;
+        for ((index, withheld), receipt) in withheld.into_iter().zip(receipts) {
+            let result = withheld.and_then(|withheld| withheld.release(gate, host, scheme, &receipt));
+            if let Some(caller) = callers.get(index).filter(|_| result.is_ok()) {
+                let request = caller.request.verified().body().request_id;
+                tracing::debug!(%request, coordinator = %caller.coordinator, "releasing contribution");
+            }
+            results.insert(index, result);
+        }
+        results.into_values().collect()
+    }
+
+    /// Waits briefly for a lease, for all requests at once.
+    async fn await_fresh<R: UseRequest<Action: Sync>>(&self, callers: Vec<&Caller<R>>) {
+        let mut waits = Vec::with_capacity(callers.len());
+        for caller in callers {
+            waits.push(self.host.lease.await_fresh(caller.request.verified()));
+        }
+        join_all(waits).await;
     }
 
     /// Round 1 for a peer.

@@ -14,7 +14,7 @@ pub enum EvaluateCommand {
     Run {
         /// The operation.
         operation: Operation,
-        /// The client's one-time key, to which holders seal their contributions.
+        /// The client's key, to which holders seal their contributions.
         reply_key: ReplyKey,
     },
     /// Requests approval to run the operation.

@@ -12,18 +12,49 @@ use crate::schemes::sign::coordinator::Shortfall;
 
 /// What the driver does next.
 #[derive(Debug)]
-pub enum Progress {
+pub enum Progress<C = Contribution> {
     /// Calls these holders, if any, and waits for the next answer.
     Ask(Vec<NodeId>),
     /// Replies with a threshold of contributions.
-    Done(Vec<Contribution>),
+    Done(Vec<C>),
     /// Replies with this refusal.
     Failed(Refusal),
 }
 
 /// Collects contributions for one epoch of a key version.
 #[derive(Debug)]
-pub struct Collector {
+pub struct Collector(Tally<Contribution>);
+
+impl Collector {
+    /// Begins with holders in order of preference, without those that the client has excluded.
+    #[must_use]
+    pub fn new(core: Arc<CertificateCore>, preference: Vec<NodeId>, excluded: BTreeSet<NodeId>) -> Self {
+        Self(Tally::new(core, preference, excluded))
+    }
+
+    /// Records a holder's answer; `None` if it did not answer.
+    pub fn answered(&mut self, from: NodeId, answer: Option<Result<Contribution, Refusal>>) {
+        self.0.answered(from, answer, |one, core| {
+            (one.node, one.version, one.epoch) == (from, core.version, core.epoch)
+                && core.verifying_share(from) == Some(&one.verifying_share)
+                && one.sealed.0.len() <= Contribution::SEALED_BYTES
+        });
+    }
+
+    /// Asks one more holder for each that was asked so far, because those are slow.
+    pub const fn hedge(&mut self) {
+        self.0.hedge();
+    }
+
+    /// The next step, given the answers so far.
+    pub fn progress(&mut self) -> Progress {
+        self.0.progress()
+    }
+}
+
+/// A [`Collector`] for any form of contribution.
+#[derive(Debug)]
+pub struct Tally<C> {
     core: Arc<CertificateCore>,
     /// The reachable holders, the best first.
     preference: Vec<NodeId>,
@@ -31,13 +62,13 @@ pub struct Collector {
     asked: usize,
     /// How many holders may be asked beyond those that are needed.
     hedges: usize,
-    received: BTreeMap<NodeId, Contribution>,
+    received: BTreeMap<NodeId, C>,
     /// Holders that failed, each with its refusal if it answered.
     failed: BTreeMap<NodeId, Option<Refusal>>,
 }
 
-impl Collector {
-    /// Begins with holders in order of preference, without those that the client has excluded.
+impl<C: Clone> Tally<C> {
+    /// As [`Collector::new`].
     #[must_use]
     pub fn new(core: Arc<CertificateCore>, mut preference: Vec<NodeId>, mut excluded: BTreeSet<NodeId>) -> Self {
         excluded.retain(|node| core.holders.contains(node));
@@ -45,16 +76,17 @@ impl Collector {
         Self { core, preference, excluded, asked: 0, hedges: 0, received: BTreeMap::new(), failed: BTreeMap::new() }
     }
 
-    /// Records a holder's answer; `None` if it did not answer.
-    pub fn answered(&mut self, from: NodeId, answer: Option<Result<Contribution, Refusal>>) {
-        let core = &self.core;
-        let fits = |one: &Contribution| {
-            (one.node, one.version, one.epoch) == (from, core.version, core.epoch)
-                && core.verifying_share(from) == Some(&one.verifying_share)
-                && one.sealed.0.len() <= Contribution::SEALED_BYTES
-        };
+    /// As [`Collector::answered`]. `fits` says whether a contribution is for the share that was asked for.
+    pub fn answered(
+        &mut self,
+        from: NodeId,
+        answer: Option<Result<C, Refusal>>,
+        fits: impl Fn(&C, &CertificateCore) -> bool,
+    ) {
         let refusal = match answer {
-            Some(Ok(contribution)) if fits(&contribution) => return drop(self.received.insert(from, contribution)),
+            Some(Ok(contribution)) if fits(&contribution, &self.core) => {
+                return drop(self.received.insert(from, contribution));
+            }
             Some(Ok(_)) => {
                 Some(Refusal::new(ErrorCode::PeerMisbehaved, format!("node {from} answered for another share")))
             }
@@ -64,13 +96,13 @@ impl Collector {
         self.failed.insert(from, refusal);
     }
 
-    /// Asks one more holder for each that was asked so far, because those are slow.
+    /// As [`Collector::hedge`].
     pub const fn hedge(&mut self) {
         self.hedges = self.asked;
     }
 
-    /// The next step, given the answers so far.
-    pub fn progress(&mut self) -> Progress {
+    /// As [`Collector::progress`].
+    pub fn progress(&mut self) -> Progress<C> {
         let needed = self.core.threshold.get();
         if self.received.len() >= needed {
             return Progress::Done(self.received.values().take(needed).cloned().collect());

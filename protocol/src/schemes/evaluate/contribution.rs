@@ -21,7 +21,7 @@ const INFO: &[u8] = b"symbolon/evaluate/reply/v1";
 const SIGNED: &str = "symbolon/evaluate/contribution/v1";
 
 /// The private half. Wiped when dropped.
-pub(super) struct ReplySecret(<X25519 as Kem>::PrivateKey);
+pub(super) struct ReplySecret(pub(super) <X25519 as Kem>::PrivateKey);
 
 impl ReplySecret {
     pub(super) fn generate(rng: &mut (impl RngCore + CryptoRng)) -> (Self, ReplyKey) {

@@ -45,6 +45,24 @@ impl Evaluator {
     pub const fn new(keys: Arc<Keyring>) -> Self {
         Self(keys)
     }
+
+    /// Checks a call against its permit, loads the share and computes the points.
+    pub(super) fn prepare(
+        &self,
+        context: &Context<'_, Request>,
+        call: &Call,
+    ) -> Result<(Arc<LoadedKey>, Points), Refusal> {
+        let (core, request) = (context.permit.core(), &context.caller.request);
+        if (core.version, core.epoch) != (call.version, call.epoch) {
+            let message = format!("key `{}` is at version {} epoch {} here", core.name, core.version, core.epoch);
+            return Err(Refusal::new(ErrorCode::EpochChanged, message));
+        }
+        // The permit may come from a cache. Whatever that holds, a key serves only its own purpose.
+        request.operation().check_key(&core.key, &core.name)?;
+        let key = self.0.load(context.host, core)?;
+        key.share()?;
+        Ok((key, request.operation().points(&core.public_key, &request.digest(), request.items())?))
+    }
 }
 
 /// A call that is ready to be computed.
@@ -70,16 +88,7 @@ impl Scheme for Evaluator {
     }
 
     fn validate(&self, context: &Context<'_, Request>, call: &Arc<Call>) -> Result<Validated<Self>, Refusal> {
-        let (core, request) = (context.permit.core(), &context.caller.request);
-        if (core.version, core.epoch) != (call.version, call.epoch) {
-            let message = format!("key `{}` is at version {} epoch {} here", core.name, core.version, core.epoch);
-            return Err(Refusal::new(ErrorCode::EpochChanged, message));
-        }
-        // The permit may come from a cache. Whatever that holds, a key serves only its own purpose.
-        request.operation().check_key(&core.key, &core.name)?;
-        let key = self.0.load(context.host, core)?;
-        key.share()?;
-        let points = request.operation().points(&core.public_key, &request.digest(), request.items())?;
+        let (key, points) = self.prepare(context, call)?;
         Ok(Validated::New(Job { call: Arc::clone(call), key, points }))
     }
 

@@ -15,7 +15,9 @@ mod ciphertext;
 mod collector;
 mod contribution;
 pub mod derive;
+pub(crate) mod envelope;
 mod holder;
+mod interpolation;
 mod proof;
 mod session;
 #[cfg(test)]

@@ -29,6 +29,12 @@ impl Target for Ed25519 {
     }
 }
 
+/// The 128-bit weight of a point in a random linear combination.
+pub(super) fn weight(seed: &[u8; 64], index: u32) -> Scalar {
+    let hash = hash64("symbolon/evaluate/weight/v1", &[seed, &index.to_be_bytes()]);
+    Scalar::from(hash.iter().take(16).fold(0_u128, |sum, byte| sum << 8 | u128::from(*byte)))
+}
+
 /// What a proof is about.
 pub(super) struct Statement<'a, G: Target> {
     /// Binds the request, the holder, and its verifying share.
@@ -52,11 +58,7 @@ impl<G: Target> Statement<'_, G> {
             "symbolon/evaluate/weights/v1",
             &[self.context, self.encoded.as_flattened(), partials.as_flattened()],
         );
-        let weight = |index: u32| {
-            let hash = hash64("symbolon/evaluate/weight/v1", &[seed.as_slice(), &index.to_be_bytes()]);
-            Scalar::from(hash.iter().take(16).fold(0_u128, |sum, byte| sum << 8 | u128::from(*byte)))
-        };
-        (1..).take(self.points.len().saturating_sub(1)).map(weight).collect()
+        (1..).take(self.points.len().saturating_sub(1)).map(|index| weight(&seed, index)).collect()
     }
 
     fn combine(weights: &[Scalar], points: &[G::Point]) -> G::Point {

@@ -1,20 +1,21 @@
 //! A client's side of one evaluation. It trusts the certified public key and nothing else.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use curve25519_dalek_5::{EdwardsPoint, Scalar};
+use curve25519_dalek_5::{EdwardsPoint, RistrettoPoint};
 use rand_core::{CryptoRng, RngCore};
 use zeroize::Zeroizing;
 
 use super::contribution::{Contribution, ReplySecret};
+use super::interpolation::Interpolation;
 use super::proof::{Statement, Target};
 use crate::base::error::Refusal;
-use crate::base::id::{Digest, NodeId};
+use crate::base::id::{Digest, KeyVersion, NodeId};
 use crate::base::limits;
 use crate::base::wire::{Bytes, encode};
 use crate::command::operation::{Item, Operation, Points, ReplyKey, nonce, sender};
 use crate::command::request::EvaluateCommand;
-use crate::crypto::group::polynomial::{lagrange, weighted_sum};
 use crate::crypto::group::{Ed25519, Group as _, Ristretto255};
 use crate::crypto::hash::hash32;
 use crate::format::v1::certificate::CertificateCore;
@@ -47,11 +48,11 @@ pub enum Flaw {
     Invalid(NodeId),
 }
 
-/// One operation with its items and its one-time key.
+/// One operation with its items and the key to which contributions are sealed.
 pub struct Session {
     operation: Operation,
     items: Vec<Item>,
-    secret: ReplySecret,
+    secret: Arc<ReplySecret>,
     reply_key: ReplyKey,
 }
 
@@ -61,12 +62,23 @@ impl Session {
     /// # Errors
     /// `invalid_argument` for what every holder would refuse.
     pub fn new(operation: Operation, items: Vec<Item>, rng: &mut (impl RngCore + CryptoRng)) -> Result<Self, Refusal> {
+        Self::with_reply_key(operation, items, || {
+            let (secret, reply_key) = ReplySecret::generate(rng);
+            (Arc::new(secret), reply_key)
+        })
+    }
+
+    pub(super) fn with_reply_key(
+        operation: Operation,
+        items: Vec<Item>,
+        keys: impl FnOnce() -> (Arc<ReplySecret>, ReplyKey),
+    ) -> Result<Self, Refusal> {
         operation.check()?;
         operation.check_items(&items)?;
         if operation == Operation::Agree {
             items.iter().try_for_each(|item| sender(item).map(drop))?;
         }
-        let (secret, reply_key) = ReplySecret::generate(rng);
+        let (secret, reply_key) = keys();
         Ok(Self { operation, items, secret, reply_key })
     }
 
@@ -106,20 +118,16 @@ impl Session {
         request: &Digest,
         contributions: &[Contribution],
     ) -> Result<Vec<Output>, Flaw> {
-        let holders = Holders::check(certified, contributions).ok_or(Flaw::Mismatched)?;
+        let shares = Vec::from_iter(contributions.iter().map(|one| (one.node, one.version, one.verifying_share)));
+        let holders = (&Holders::check(certified, &shares).ok_or(Flaw::Mismatched)?, contributions);
         let values = match self.operation.points(&certified.public_key, request, &self.items) {
-            Ok(Points::Hashed(points)) => self.combine::<Ristretto255>(&holders, request, &points, |point, result| {
-                hash32("symbolon/evaluate/output/v1", &[point, Zeroizing::new(Ristretto255::encode(result)).as_slice()])
-            }),
-            Ok(Points::Senders(points)) => self
-                .combine::<Ed25519>(&holders, request, &points, |_, result| Zeroizing::new(result.to_montgomery().0)),
+            Ok(Points::Hashed(points)) => self.combine::<Ristretto255>(holders, request, &points, hashed_output),
+            Ok(Points::Senders(points)) => {
+                self.combine::<Ed25519>(holders, request, &points, |_, result| Zeroizing::new(result.to_montgomery().0))
+            }
             Err(_) => Err(Flaw::Mismatched),
         }?;
-        Ok(values
-            .into_iter()
-            .enumerate()
-            .map(|(index, value)| Output { value, nonce: nonce(request, index) })
-            .collect())
+        Ok(outputs(request, values.into_iter()))
     }
 
     /// The proof and the partials in a contribution, unchecked. It lets tests search for them where they must not be.
@@ -131,14 +139,14 @@ impl Session {
 
     fn combine<G: Target>(
         &self,
-        holders: &Holders<'_>,
+        (holders, contributions): (&Holders, &[Contribution]),
         request: &Digest,
         points: &[G::Point],
         finish: impl Fn(&[u8; 32], &G::Point) -> Zeroizing<[u8; 32]>,
     ) -> Result<Vec<Zeroizing<[u8; 32]>>, Flaw> {
         let encoded: Vec<[u8; 32]> = points.iter().map(G::encode).collect();
         let mut partials = Vec::new();
-        for (contribution, verifying_share) in holders.contributions.iter().zip(&holders.verifying_shares) {
+        for (contribution, verifying_share) in contributions.iter().zip(&holders.verifying_shares) {
             let context = &contribution.binding(request);
             let proof = self.secret.open(context, &contribution.sealed.0);
             let proved = proof.and_then(|proof| {
@@ -147,40 +155,44 @@ impl Session {
             partials.push(proved.ok_or(Flaw::Invalid(contribution.node))?);
         }
         let result = |(index, point): (usize, &[u8; 32])| {
-            finish(
-                point,
-                &weighted_sum::<G>(&holders.weights, partials.iter().filter_map(|own| own.get(index).copied())),
-            )
+            finish(point, &holders.interpolation.apply::<G>(partials.iter().filter_map(|own| own.get(index).copied())))
         };
         Ok(encoded.iter().enumerate().map(result).collect())
     }
 }
 
-/// Contributions whose verifying shares interpolate to the public key.
-struct Holders<'a> {
-    contributions: &'a [Contribution],
-    verifying_shares: Vec<EdwardsPoint>,
-    /// Lagrange coefficients.
-    weights: Vec<Scalar>,
+/// The pseudorandom value of a hashed point, given its encoding and its multiple by the key.
+pub(super) fn hashed_output(point: &[u8; 32], result: &RistrettoPoint) -> Zeroizing<[u8; 32]> {
+    hash32("symbolon/evaluate/output/v1", &[point, Zeroizing::new(Ristretto255::encode(result)).as_slice()])
 }
 
-impl<'a> Holders<'a> {
-    fn check(certified: &CertificateCore, contributions: &'a [Contribution]) -> Option<Self> {
-        let nodes: Vec<NodeId> = contributions.iter().map(|contribution| contribution.node).collect();
+pub(super) fn outputs(request: &Digest, values: impl Iterator<Item = Zeroizing<[u8; 32]>>) -> Vec<Output> {
+    values.enumerate().map(|(index, value)| Output { value, nonce: nonce(request, index) }).collect()
+}
+
+/// Holders whose verifying shares interpolate to the public key.
+pub(super) struct Holders {
+    verifying_shares: Vec<EdwardsPoint>,
+    pub(super) interpolation: Interpolation,
+}
+
+impl Holders {
+    /// Each holder comes with the version and the verifying share that it claims.
+    pub(super) fn check(certified: &CertificateCore, shares: &[(NodeId, KeyVersion, [u8; 32])]) -> Option<Self> {
+        let nodes: Vec<NodeId> = shares.iter().map(|(node, ..)| *node).collect();
         let is_distinct = nodes.len() <= limits::ROSTER_NODES && BTreeSet::from_iter(&nodes).len() == nodes.len();
-        if !is_distinct || contributions.iter().any(|contribution| contribution.version != certified.version) {
+        if !is_distinct || shares.iter().any(|(_, version, _)| *version != certified.version) {
             return None;
         }
-        let shares = contributions.iter().map(|contribution| Ed25519::decode(&contribution.verifying_share));
-        let (verifying_shares, weights) =
-            (shares.collect::<Option<Vec<_>>>()?, lagrange::<Ed25519>(&nodes, Scalar::ZERO));
-        let is_listed = |one: &Contribution| certified.verifying_share(one.node) == Some(&one.verifying_share);
-        let is_certified = nodes.len() >= certified.threshold.get() && contributions.iter().all(is_listed);
+        let verifying_shares: Vec<_> =
+            shares.iter().map(|(.., share)| Ed25519::decode(share)).collect::<Option<_>>()?;
+        let interpolation = Interpolation::of(&nodes);
+        let are_listed = shares.iter().all(|(node, _, share)| certified.verifying_share(*node) == Some(share));
+        let is_certified = nodes.len() >= certified.threshold.get() && are_listed;
         let interpolates = || {
-            Ed25519::encode(&weighted_sum::<Ed25519>(&weights, verifying_shares.iter().copied()))
-                == certified.public_key
+            Ed25519::encode(&interpolation.apply::<Ed25519>(verifying_shares.iter().copied())) == certified.public_key
         };
-        (is_certified || interpolates()).then_some(Self { contributions, verifying_shares, weights })
+        (is_certified || interpolates()).then_some(Self { verifying_shares, interpolation })
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod catalog;
 mod collector;
+mod envelopes;
 mod gate;
 mod lies;
 mod rules;

@@ -1,4 +1,4 @@
-//! A node that spoils the contributions in its replies to the client library.
+//! A node that spoils the contributions in its replies to the client library. No client here makes enough calls to use envelopes.
 
 use std::sync::{Arc, Mutex};
 
@@ -16,19 +16,19 @@ use tokio::runtime::Runtime;
 
 use super::node;
 
-const LIAR: usize = 4;
-const HONEST: usize = 2;
-const PLAINTEXT: &[u8] = b"card number";
+pub(super) const LIAR: usize = 4;
+pub(super) const HONEST: usize = 2;
+pub(super) const PLAINTEXT: &[u8] = b"card number";
 
 /// A library client, and what it has reported.
-struct Witness {
-    client: Client,
-    reports: Arc<Mutex<Vec<String>>>,
+pub(super) struct Witness {
+    pub(super) client: Client,
+    pub(super) reports: Arc<Mutex<Vec<String>>>,
 }
 
 impl Witness {
     /// It asks these nodes, in this order.
-    async fn connect(cluster: &Cluster, nodes: &[usize]) -> Self {
+    pub(super) async fn connect(cluster: &Cluster, nodes: &[usize]) -> Self {
         let reports: Arc<Mutex<Vec<String>>> = Arc::default();
         let kept = Arc::clone(&reports);
         let config = Config {
@@ -40,16 +40,16 @@ impl Witness {
         Self { client: Client::connect(config).await.unwrap(), reports }
     }
 
-    async fn encrypt(&self) -> Result<Ciphertext, symbolon_client::Error> {
+    pub(super) async fn encrypt(&self) -> Result<Ciphertext, symbolon_client::Error> {
         self.client.encrypt(&Name::new("data").unwrap(), PLAINTEXT, &EncryptOptions::default()).await
     }
 
-    async fn decrypt(&self, ciphertext: &Ciphertext) -> Result<Vec<u8>, symbolon_client::Error> {
+    pub(super) async fn decrypt(&self, ciphertext: &Ciphertext) -> Result<Vec<u8>, symbolon_client::Error> {
         Ok(self.client.decrypt(ciphertext, &EncryptionContext::new()).await?.plaintext.to_vec())
     }
 
     #[track_caller]
-    fn assert_reported(&self, expected: &str) {
+    pub(super) fn assert_reported(&self, expected: &str) {
         let reports = self.reports.lock().unwrap();
         assert!(reports.iter().any(|report| report.contains(expected)), "`{expected}` is not in {reports:?}");
     }
@@ -120,7 +120,7 @@ fn the_library_reports_spoiled_contributions_and_accepts_none() {
         for (lie, report) in lies {
             tell(lie);
             // The reply that is replayed from here on.
-            drop(truthful.encrypt().await);
+            drop(Witness::connect(&cluster, &[LIAR]).await.encrypt().await);
             let deceived = Witness::connect(&cluster, &[LIAR]).await;
             assert!(deceived.encrypt().await.is_err(), "{report}");
             assert!(deceived.decrypt(&ciphertext).await.is_err(), "{report}");

@@ -17,11 +17,12 @@ use crate::schemes::sign::arithmetic::Backend;
 use crate::schemes::sign::frost::Frost;
 use crate::testing::node;
 
-/// Node 1, with a valid lease.
-struct Holder<'a> {
+/// A node with a valid lease.
+pub(super) struct Holder<'a> {
     cluster: &'a Cluster,
+    number: u16,
     identity: Identity,
-    gate: Gate,
+    pub(super) gate: Gate,
     frost: Frost,
     unsealed: Cell<usize>,
     /// Whether the key is unloaded while its share is being unsealed, as another thread's erasure would.
@@ -29,18 +30,19 @@ struct Holder<'a> {
 }
 
 impl<'a> Holder<'a> {
-    fn of(cluster: &'a Cluster) -> Self {
+    pub(super) fn of(cluster: &'a Cluster, number: u16) -> Self {
         Self {
             cluster,
-            identity: identity(1),
-            gate: Gate::new(node(1), None, Arc::default(), ReplayWindow::default()),
-            frost: Frost::new(node(1), BootId { counter: 1, random: [1; 16] }, Backend::default()),
+            number,
+            identity: identity(number),
+            gate: Gate::new(node(number), None, Arc::default(), ReplayWindow::default()),
+            frost: Frost::new(node(number), BootId { counter: 1, random: [1; 16] }, Backend::default()),
             unsealed: Cell::new(0),
             erases_meanwhile: Cell::new(false),
         }
     }
 
-    fn evaluator(&self) -> Evaluator {
+    pub(super) fn evaluator(&self) -> Evaluator {
         Evaluator::new(Arc::clone(self.frost.keyring()))
     }
 
@@ -82,7 +84,9 @@ impl Host for Holder<'_> {
         if self.erases_meanwhile.take() {
             self.frost.unload(Some(&core.key));
         }
-        Ok(Zeroizing::new(self.cluster.shares[&(core.key, core.version)][0].secret().to_bytes()))
+        Ok(Zeroizing::new(
+            self.cluster.shares[&(core.key, core.version)][usize::from(self.number - 1)].secret().to_bytes(),
+        ))
     }
     fn append(&self, _: Body<'_>, _: &Decision<'_>) -> Result<(), Refusal> {
         Ok(())
@@ -112,7 +116,7 @@ fn a_permit_to_decrypt_never_serves_key_agreement() {
     let decrypt = call(&mut cluster, key, Operation::Decrypt, header.item(context("")));
     let point = curve25519_dalek_5::constants::X25519_BASEPOINT.0;
     let agree = call(&mut cluster, key, Operation::Agree, Item::Value(point));
-    let holder = Holder::of(&cluster);
+    let holder = Holder::of(&cluster, 1);
     assert_eq!(holder.begin(&decrypt), Ok(()));
     assert_eq!(holder.begin(&agree), Err(ErrorCode::WrongState));
 
@@ -129,7 +133,7 @@ fn a_share_that_is_erased_while_it_is_loaded_is_not_cached() {
     let mut cluster = Cluster::new();
     let key = cluster.create("tokens", KeyPurpose::Derive);
     let core = cluster.shares[&(key, KeyVersion::FIRST)][0].group().core();
-    let holder = Holder::of(&cluster);
+    let holder = Holder::of(&cluster, 1);
     holder.erases_meanwhile.set(true);
     let unsealed = [(); 3].map(|()| holder.frost.key(&holder, core).map(|_| holder.unsealed.get()).unwrap());
     assert_eq!(unsealed, [1, 2, 2]);

@@ -1,0 +1,314 @@
+//! Puts one identity's concurrent evaluations at one node into envelopes (`docs/spec/envelopes.md`).
+//!
+//! This sits below failover: each request keeps its own deadline, retries and choice of node. A request to an idle node goes at once.
+//! Under load about three envelopes of equal size are under way, so that client, coordinator and holders all have work.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use rand_core::OsRng;
+use symbolon_protocol::error::{ErrorCode, Refusal};
+use symbolon_protocol::evaluate::Session;
+use symbolon_protocol::id::{Digest, KeyVersion, NodeId};
+use symbolon_protocol::internal::envelope::{
+    ENVELOPE_ITEMS, Enclosed, Envelope, EnvelopeAnswer, Opened, Outcome, Proved, REPLY_KEY_MS, Recipient, Reply,
+};
+use symbolon_protocol::limits::ROSTER_NODES;
+use symbolon_protocol::wire::{Bytes, encode};
+use symbolon_rpc::convert::to_status;
+use symbolon_rpc::v1;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep_until, timeout};
+use tonic::Status;
+
+use crate::client::Client;
+use crate::link::Link;
+use crate::lock;
+use crate::pipeline::Pipeline;
+use crate::trust::{bad, read};
+
+/// The first state version with envelopes.
+const STATE_VERSION: u32 = 3;
+/// Agreeing on reply keys costs about as much as this many single requests, so a client makes that many first.
+const SINGLE_REQUESTS: u32 = 3;
+/// The longest that a request waits for others to join it.
+const LINGER: Duration = Duration::from_millis(5);
+
+/// One identity's reply keys and waiting requests.
+#[derive(Default)]
+pub(crate) struct Outbox {
+    period: Arc<Mutex<Option<Period>>>,
+    /// By the address of the node.
+    queues: Mutex<BTreeMap<String, Arc<Mutex<Queue<Waiting>>>>>,
+}
+
+/// The lifetime of one offer.
+struct Period {
+    ends: Instant,
+    requests: u32,
+    recipient: Option<Arc<Recipient>>,
+}
+
+/// A request with what it takes to open its replies.
+#[derive(Clone)]
+pub(crate) struct Letter {
+    pub(crate) enclosed: Enclosed,
+    pub(crate) digest: Digest,
+    pub(crate) session: Arc<Session>,
+    pub(crate) recipient: Arc<Recipient>,
+}
+
+/// What the holders gave for one request. It has yet to be checked against the key's certificate.
+pub(crate) struct Delivered {
+    pub(crate) version: KeyVersion,
+    pub(crate) certificate: Bytes,
+    pub(crate) partials: Result<Vec<Proved>, Invalid>,
+}
+
+/// A holder in whose name something invalid came.
+#[derive(Clone, Copy)]
+pub(crate) struct Invalid {
+    pub(crate) node: NodeId,
+    /// Whether the holder vouched for it. Otherwise the coordinator may be at fault.
+    pub(crate) is_signed: bool,
+}
+
+/// None if the request was deferred.
+type Answer = Result<Option<Delivered>, Status>;
+
+struct Waiting {
+    letter: Letter,
+    pipeline: Arc<Pipeline>,
+    deadline: Instant,
+    answer: oneshot::Sender<Answer>,
+}
+
+/// Requests that wait for an envelope, each with its number of items and its arrival.
+struct Queue<T> {
+    waiting: VecDeque<(T, usize, Instant)>,
+    /// The items in envelopes that are not answered yet.
+    under_way: usize,
+    has_timer: bool,
+}
+
+impl<T> Queue<T> {
+    const fn new() -> Self {
+        Self { waiting: VecDeque::new(), under_way: 0, has_timer: false }
+    }
+
+    /// When the oldest request goes at the latest.
+    fn due(&self) -> Option<Instant> {
+        self.waiting.front().map(|(.., since)| *since + LINGER)
+    }
+
+    /// The next envelope and its number of items, if one is due. `may_join` says whether two requests can share one.
+    fn next_envelope(&mut self, now: Instant, may_join: impl Fn(&T, &T) -> bool) -> Option<(Vec<T>, usize)> {
+        let waiting: usize = self.waiting.iter().map(|(_, items, _)| items).sum();
+        if now < self.due()? && waiting < ENVELOPE_ITEMS && 2 * waiting < self.under_way {
+            return None;
+        }
+        let (first, mut total, _) = self.waiting.pop_front()?;
+        let mut envelope = vec![first];
+        while let Some((next, items, _)) = self.waiting.pop_front_if(|(next, items, _)| {
+            total + *items <= ENVELOPE_ITEMS && envelope.last().is_some_and(|last| may_join(last, next))
+        }) {
+            envelope.push(next);
+            total += items;
+        }
+        self.under_way += total;
+        Some((envelope, total))
+    }
+}
+
+impl Link {
+    pub(crate) fn takes_envelopes(&self) -> bool {
+        self.state_version() >= STATE_VERSION
+    }
+}
+
+impl Client {
+    /// Counts an evaluation, and returns the keys for its replies if it can go in an envelope.
+    pub(crate) fn recipient(&self) -> Option<Arc<Recipient>> {
+        let (shared, now) = (&self.outbox().period, Instant::now());
+        let mut period = lock(shared);
+        period.take_if(|period| period.ends <= now);
+        let ends = now + Duration::from_millis(REPLY_KEY_MS);
+        let period = period.get_or_insert(Period { ends, requests: 0, recipient: None });
+        period.requests = period.requests.saturating_add(1);
+        if period.recipient.is_none()
+            && period.requests > SINGLE_REQUESTS
+            && self.links().iter().any(|link| link.takes_envelopes())
+        {
+            let recipient = Recipient::generate(self.credentials().0, &self.trust().cluster(), &mut OsRng);
+            period.recipient = Some(Arc::new(recipient));
+            // An idle client wipes its keys too.
+            let (shared, ends) = (Arc::downgrade(shared), period.ends);
+            tokio::spawn(async move {
+                sleep_until(ends).await;
+                shared.upgrade().and_then(|period| lock(&period).take_if(|period| period.ends <= ends));
+            });
+        }
+        period.recipient.clone()
+    }
+
+    /// Sends a request with whichever others are ready, and again by itself if the node defers it.
+    pub(crate) async fn post(&self, link: &Link, letter: Letter, budget: Duration) -> Result<Delivered, Status> {
+        let queue = {
+            let mut queues = lock(&self.outbox().queues);
+            Arc::clone(queues.entry(link.address().to_owned()).or_insert_with(|| Arc::new(Mutex::new(Queue::new()))))
+        };
+        let ((answer, answered), now, items) = (oneshot::channel(), Instant::now(), letter.enclosed.items.len());
+        let waiting = Waiting { letter: letter.clone(), pipeline: link.pipeline(), deadline: now + budget, answer };
+        self.dispatch(&queue, |queue| queue.waiting.push_back((waiting, items, now)));
+        if let Some(delivered) = answered.await.map_err(|_| Status::unavailable("the envelope was not sent"))?? {
+            return Ok(delivered);
+        }
+        let alone = self.exchange_envelope(&link.pipeline(), vec![letter], now + budget).await?.pop();
+        alone.transpose()?.flatten().ok_or_else(|| to_status(&bad("defers a request that came by itself")))
+    }
+
+    /// Changes a queue, and sends the envelopes that are then due.
+    fn dispatch(&self, shared: &Arc<Mutex<Queue<Waiting>>>, change: impl FnOnce(&mut Queue<Waiting>)) {
+        let mut queue = lock(shared);
+        change(&mut queue);
+        queue.waiting.retain(|(waiting, ..)| !waiting.answer.is_closed());
+        let may_join = |one: &Waiting, next: &Waiting| {
+            Arc::ptr_eq(&one.letter.recipient, &next.letter.recipient) && Arc::ptr_eq(&one.pipeline, &next.pipeline)
+        };
+        while let Some((envelope, items)) = queue.next_envelope(Instant::now(), may_join) {
+            self.spawn_send(shared, envelope, items);
+        }
+        if let Some(due) = queue.due().filter(|_| !queue.has_timer) {
+            queue.has_timer = true;
+            self.spawn_timer(shared, due);
+        }
+    }
+
+    fn spawn_timer(&self, queue: &Arc<Mutex<Queue<Waiting>>>, due: Instant) {
+        let (client, queue) = (self.twin(), Arc::clone(queue));
+        tokio::spawn(async move {
+            sleep_until(due).await;
+            client.dispatch(&queue, |queue| queue.has_timer = false);
+        });
+    }
+
+    /// In a task of its own, so that one caller who gives up does not cancel the others.
+    fn spawn_send(&self, queue: &Arc<Mutex<Queue<Waiting>>>, envelope: Vec<Waiting>, items: usize) {
+        let (client, queue) = (self.twin(), Arc::clone(queue));
+        let Some(last) = envelope.iter().max_by_key(|waiting| waiting.deadline) else { return };
+        let (pipeline, deadline) = (Arc::clone(&last.pipeline), last.deadline);
+        let (letters, mut callers): (Vec<_>, Vec<_>) = envelope.into_iter().map(|one| (one.letter, one.answer)).unzip();
+        tokio::spawn(async move {
+            let answers = tokio::select! {
+                biased;
+                answers = client.exchange_envelope(&pipeline, letters, deadline) => answers,
+                () = abandoned(&mut callers) => Ok(Vec::new()),
+            };
+            client.dispatch(&queue, |queue| queue.under_way -= items);
+            let answers = answers.unwrap_or_else(|status| callers.iter().map(|_| Err(status.clone())).collect());
+            for (caller, answer) in callers.into_iter().zip(answers) {
+                // The caller may have given up.
+                let _ = caller.send(answer);
+            }
+        });
+    }
+
+    /// One answer for each request. All of them have the same recipient.
+    async fn exchange_envelope(
+        &self,
+        pipeline: &Pipeline,
+        letters: Vec<Letter>,
+        deadline: Instant,
+    ) -> Result<Vec<Answer>, Status> {
+        let Some(recipient) = letters.first().map(|first| Arc::clone(&first.recipient)) else { return Ok(Vec::new()) };
+        let (requests, sessions): (Vec<_>, Vec<_>) =
+            letters.into_iter().map(|letter| (letter.enclosed, (letter.digest, letter.session))).unzip();
+        let envelope = encode(&Envelope { offer: Arc::clone(recipient.offer()), requests }).into();
+        let budget = deadline.saturating_duration_since(Instant::now());
+        let reply = timeout(budget, pipeline.sign(v1::SignCall { envelope, ..v1::SignCall::default() }, budget)).await;
+        let late =
+            || Refusal::new(ErrorCode::DeadlineExceeded, format!("no answer within {:.1} s", budget.as_secs_f64()));
+        let reply = reply.map_err(|_| to_status(&late()))??;
+        let answer = read("answer to an envelope", &reply.envelope);
+        answer.and_then(|answer| self.unpack(&recipient, &sessions, answer)).map_err(|refusal| to_status(&refusal))
+    }
+
+    fn unpack(
+        &self,
+        recipient: &Recipient,
+        sessions: &[(Digest, Arc<Session>)],
+        EnvelopeAnswer { outcomes, replies }: EnvelopeAnswer,
+    ) -> Result<Vec<Answer>, Refusal> {
+        if outcomes.len() != sessions.len() {
+            return Err(bad("gives an answer that does not fit the envelope"));
+        }
+        let by_digest = sessions.iter().map(|(digest, session)| (*digest, &**session)).collect();
+        let mut opened = recipient.open(&by_digest, &replies);
+        let mut take = |request: &Digest, index: u16| {
+            let (reply, opened) = replies.get(usize::from(index)).zip(opened.get_mut(usize::from(index)))?;
+            let invalid = |is_signed| Invalid { node: reply.node, is_signed };
+            Some(match opened {
+                Opened::Proved(proved) => proved.remove(request).ok_or(invalid(false)),
+                Opened::Unreadable => Err(invalid(false)),
+                Opened::Disproved => Err(invalid(self.is_from_holder(recipient, reply))),
+            })
+        };
+        let answers = outcomes.into_iter().zip(sessions).map(|(outcome, (request, _))| match outcome {
+            Outcome::Served { version, certificate, replies } => {
+                let partials = replies.into_iter().take(ROSTER_NODES).filter_map(|index| take(request, index));
+                Ok(Some(Delivered { version, certificate, partials: partials.collect() }))
+            }
+            Outcome::Refused(refusal) => Err(to_status(&refusal)),
+            Outcome::Deferred => Ok(None),
+        });
+        Ok(answers.collect())
+    }
+
+    fn is_from_holder(&self, recipient: &Recipient, reply: &Reply) -> bool {
+        let holder = self.trust().followed().member(reply.node).map(|member| member.key);
+        holder.is_some_and(|key| recipient.is_agreed_by(reply, &key, &self.trust().cluster()))
+    }
+}
+
+/// Completes when every caller has given up.
+async fn abandoned(callers: &mut [oneshot::Sender<Answer>]) {
+    for caller in callers {
+        caller.closed().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Adds requests, each with its number of items, and returns the envelopes that leave meanwhile.
+    fn add(queue: &mut Queue<usize>, now: Instant, requests: &[usize]) -> Vec<Vec<usize>> {
+        let mut sent = Vec::new();
+        for items in requests {
+            queue.waiting.push_back((*items, *items, now));
+            sent.extend(std::iter::from_fn(|| queue.next_envelope(now, |_, _| true)).map(|(envelope, _)| envelope));
+        }
+        sent
+    }
+
+    #[test]
+    fn few_callers_never_wait_and_many_share_envelopes() {
+        let (mut queue, now) = (Queue::new(), Instant::now());
+        let sizes = Vec::from_iter(add(&mut queue, now, &[1; 20]).iter().map(Vec::len));
+        assert_eq!(sizes, [1, 1, 1, 2, 3, 4, 6]);
+        // The last two go when their time is up, however long the others take.
+        assert_eq!(queue.next_envelope(now + LINGER / 2, |_, _| true), None);
+        assert_eq!(queue.next_envelope(now + LINGER, |_, _| true), Some((vec![1, 1], 2)));
+        assert_eq!((queue.under_way, queue.due()), (20, None));
+    }
+
+    #[test]
+    fn an_envelope_holds_only_what_fits_and_belongs_together() {
+        let (mut queue, now) = (Queue::new(), Instant::now());
+        queue.under_way = 1_000;
+        assert_eq!(add(&mut queue, now, &[30, 30, 30, 64]), [vec![30, 30], vec![30], vec![64]]);
+        assert!(add(&mut queue, now, &[2, 2, 3]).is_empty());
+        assert_eq!(queue.next_envelope(now + LINGER, |one, next| one == next), Some((vec![2, 2], 4)));
+    }
+}

@@ -1,0 +1,220 @@
+//! This node's part in envelopes, as holder and as coordinator.
+//!
+//! So that one request does not hold up the others in its envelope, the coordinator defers each that would have to wait. The client
+//! sends it again in an envelope of its own, where it is treated like any single request.
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::Arc;
+
+use futures::future::{Either, select};
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
+use openraft::async_runtime::Instant as _;
+use symbolon_protocol::certificate::CertificateCore;
+use symbolon_protocol::error::{Fault, Refusal};
+use symbolon_protocol::evaluate::{Call, Progress, Request};
+use symbolon_protocol::id::NodeId;
+use symbolon_protocol::internal::envelope::{Claim, HolderAnswer, HolderCall, Offer, Prover, Reply, Tally};
+use symbolon_protocol::peer::PeerCall;
+use symbolon_protocol::release::{Caller, UseRequest as _};
+use symbolon_protocol::request::SignedRequest;
+use symbolon_protocol::wire::encode;
+
+use super::{Attempt, Evaluations, Job, stalled};
+use crate::core::holder::CATCH_UP;
+use crate::core::holder::coordination::{ROUND, backoff};
+use crate::core::holder::serials;
+use crate::core::types::{Platform, Surroundings};
+
+/// A request that a threshold of holders has served.
+pub struct Served {
+    /// Indexes of their replies.
+    pub replies: Vec<u16>,
+    /// The certificate core of their shares.
+    pub core: Arc<CertificateCore>,
+}
+
+/// The results of an envelope's requests, in their order.
+pub struct Collected {
+    /// None for a request that is deferred.
+    pub results: Vec<Option<Result<Served, Refusal>>>,
+    /// The holders' replies.
+    pub replies: Vec<Reply>,
+}
+
+type Use = (Caller<Request>, Arc<Call>);
+
+/// A request whose holders are being asked.
+struct Open {
+    input: Use,
+    core: Arc<CertificateCore>,
+    tally: Tally<u16>,
+}
+
+impl Open {
+    fn new(Attempt { caller, call, core, preference, excluded }: Attempt) -> Self {
+        Self { input: (caller, call), tally: Tally::new(Arc::clone(&core), preference, excluded), core }
+    }
+
+    /// Records what a holder's answer says about this request. Its reply, if any, gets the index `reply_index`.
+    fn answered(&mut self, node: NodeId, answer: Option<&HolderAnswer>, reply_index: u16) {
+        let request = self.input.0.request.digest();
+        let (reply, refusal) = match answer {
+            Some(HolderAnswer::Decided { reply, refusals }) => (reply.as_ref(), refusals.get(&request)),
+            Some(HolderAnswer::Refused(refusal)) => (None, Some(refusal)),
+            None => return self.tally.answered(node, None, |_, _| false),
+        };
+        let fits = |_: &u16, core: &CertificateCore| {
+            reply.is_some_and(|reply| reply.fits(node) && reply.claims.contains(&Claim::of(request, node, core)))
+        };
+        self.tally.answered(node, Some(refusal.cloned().map_or(Ok(reply_index), Err)), fits);
+    }
+}
+
+impl<P: Platform> Evaluations<P> {
+    /// Answers a peer that coordinates. A request that does not verify fails the whole call, since no honest peer sends one.
+    pub(crate) async fn answer_envelope(&self, coordinator: NodeId, call: HolderCall) -> Result<HolderAnswer, Refusal> {
+        let _open = self.cx.counters.signing_open.enter();
+        call.check(&self.cx.cluster)?;
+        let HolderCall { offer, calls } = call;
+        let signed = Vec::from_iter(calls.iter().map(|call| call.request.clone()));
+        let (mut uses, mut is_behind) = (Vec::with_capacity(calls.len()), false);
+        for (verified, call) in SignedRequest::verify_all(&signed, &self.cx.cluster).into_iter().zip(calls) {
+            let request = Arc::new(Request::new(verified?, &call.items)?);
+            is_behind = is_behind || self.is_behind(coordinator, &request, &call).await;
+            uses.push((Caller { coordinator, request }, call));
+        }
+        if is_behind {
+            self.replica.catch_up(CATCH_UP).await;
+        }
+        self.contribute_all(&offer, uses).await
+    }
+
+    async fn contribute_all(&self, offer: &Offer, uses: Vec<Use>) -> Result<HolderAnswer, Refusal> {
+        let requests = Vec::from_iter(uses.iter().map(|(caller, _)| Arc::clone(&caller.request)));
+        let (prover, mut released, mut refusals) = (Prover::new(&self.scheme, offer), Vec::new(), BTreeMap::new());
+        let results = self.signer.release_all(&prover, uses).await;
+        for (result, request) in results.into_iter().zip(requests) {
+            self.cx.counters.share(&result);
+            match result {
+                Ok(partials) => {
+                    self.note_use(&request, partials.version())?;
+                    released.push(partials);
+                }
+                Err(refusal) => drop(refusals.insert(request.digest(), refusal)),
+            }
+        }
+        let reply =
+            prover.seal((&self.signer.host, &self.signer.reply_keys), &released, &mut self.cx.surroundings.rng())?;
+        Ok(HolderAnswer::Decided { reply, refusals })
+    }
+
+    /// Coordinates the requests of an envelope whose offer has been checked.
+    pub(crate) async fn coordinate_envelope(&self, offer: &Arc<Offer>, jobs: Vec<Job>) -> Collected {
+        if let [only] = jobs.as_slice() {
+            return match self.with_retries(only, |attempt| self.collect_alone(offer, attempt)).await {
+                Ok((served, replies)) => Collected { results: vec![Some(Ok(served))], replies },
+                Err(refusal) => Collected { results: vec![Some(Err(refusal))], replies: Vec::new() },
+            };
+        }
+        // The same for all, so that keys with the same holders ask the same ones.
+        let random = self.random();
+        let attempt = |job: &Job| {
+            // A refusal is final only after catching up, and serials may take an entry in the log.
+            let standing = self.decide(&job.caller.request).ok()?;
+            // If this node would wait for a lease, so would the holders.
+            self.signer.host.lease.await_fresh(job.caller.request.verified()).now_or_never()?;
+            let has_serials = standing.limits(job.caller.request.operation()).uses.is_some();
+            (!has_serials).then(|| self.attempt(job, standing.core(), &serials::Claim::default(), random))
+        };
+        let attempts = jobs.iter().map(attempt).collect();
+        let Collected { results, replies } = self.collect_all(offer, attempts).await;
+        let results = results.into_iter().map(|result| match result? {
+            // What is not the caller's fault may be that of another request in the envelope.
+            Err(refusal) if refusal.code.row().fault != Fault::Caller || backoff(&refusal, 0).is_some() => None,
+            result => Some(result.map_err(|refusal| self.shared.final_refusal(refusal))),
+        });
+        Collected { results: results.collect(), replies }
+    }
+
+    async fn collect_alone(&self, offer: &Arc<Offer>, attempt: Attempt) -> Result<(Served, Vec<Reply>), Refusal> {
+        let Collected { mut results, replies } = self.collect_all(offer, vec![Some(attempt)]).await;
+        Ok((results.pop().flatten().ok_or_else(stalled)??, replies))
+    }
+
+    /// Asks each holder once for all requests that are due for it. Once holders are late, it ends as soon as any is not open.
+    async fn collect_all(&self, offer: &Arc<Offer>, attempts: Vec<Option<Attempt>>) -> Collected {
+        let mut collected = Collected { results: attempts.iter().map(|_| None).collect(), replies: Vec::new() };
+        let mut open: BTreeMap<usize, Open> =
+            attempts.into_iter().enumerate().filter_map(|(index, one)| Some((index, Open::new(one?)))).collect();
+        let (mut answers, mut hedge) = (FuturesUnordered::new(), pin!(P::sleep(self.shared.hedge_delay()).fuse()));
+        let (total, mut is_late) = (collected.results.len(), false);
+        loop {
+            let due = advance(&mut open, &mut collected);
+            if open.is_empty() || (is_late && open.len() < total) {
+                return collected;
+            }
+            for (node, uses) in due {
+                answers.push(self.ask_all(node, offer, uses));
+            }
+            match select(answers.next(), hedge.as_mut()).await {
+                Either::Left((Some((node, indexes, answer)), _)) => {
+                    let reply_index = u16::try_from(collected.replies.len()).unwrap_or(u16::MAX);
+                    for (_, one) in open.iter_mut().filter(|(index, _)| indexes.contains(index)) {
+                        one.answered(node, answer.as_ref(), reply_index);
+                    }
+                    if let Some(HolderAnswer::Decided { reply, .. }) = answer {
+                        collected.replies.extend(reply.filter(|reply| reply.fits(node)));
+                    }
+                }
+                Either::Left((None, _)) => return collected,
+                Either::Right(_) => {
+                    is_late = true;
+                    open.values_mut().for_each(|one| one.tally.hedge());
+                }
+            }
+        }
+    }
+
+    async fn ask_all(
+        &self,
+        node: NodeId,
+        offer: &Arc<Offer>,
+        uses: Vec<(usize, Use)>,
+    ) -> (NodeId, Vec<usize>, Option<HolderAnswer>) {
+        let (indexes, uses): (Vec<usize>, Vec<Use>) = uses.into_iter().unzip();
+        if node == self.cx.me {
+            // Let the calls to peers leave before computing.
+            tokio::task::yield_now().await;
+            return (node, indexes, Some(self.contribute_all(offer, uses).await.unwrap_or_else(HolderAnswer::Refused)));
+        }
+        let calls = uses.into_iter().map(|(_, call)| call).collect();
+        let (asked, call) = (P::now(), encode(&PeerCall::Envelope(HolderCall { offer: Arc::clone(offer), calls })));
+        let answer = self.peers.call_encoded(node, call, ROUND).await.ok();
+        if matches!(answer, Some(HolderAnswer::Decided { reply: Some(_), .. })) {
+            self.shared.record_latency(node, asked.elapsed());
+        }
+        (node, indexes, answer)
+    }
+}
+
+/// Closes the requests that have a result, and returns what to ask of each holder next.
+fn advance(open: &mut BTreeMap<usize, Open>, collected: &mut Collected) -> BTreeMap<NodeId, Vec<(usize, Use)>> {
+    let mut due = BTreeMap::<_, Vec<_>>::new();
+    open.retain(|index, one| {
+        let result = match one.tally.progress() {
+            Progress::Ask(nodes) => {
+                nodes.into_iter().for_each(|node| due.entry(node).or_default().push((*index, one.input.clone())));
+                return true;
+            }
+            Progress::Done(replies) => Ok(Served { replies, core: Arc::clone(&one.core) }),
+            Progress::Failed(refusal) => Err(refusal),
+        };
+        if let Some(slot) = collected.results.get_mut(*index) {
+            *slot = Some(result);
+        }
+        false
+    });
+    due
+}

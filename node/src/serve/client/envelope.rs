@@ -1,0 +1,81 @@
+//! Envelopes at the client service. Each request takes its own place, and is counted and logged by itself.
+
+use symbolon_protocol::certificate::CertificateCore;
+use symbolon_protocol::error::Refusal;
+use symbolon_protocol::id::Digest;
+use symbolon_protocol::internal::envelope::{Enclosed, Envelope, EnvelopeAnswer, Offer, Outcome};
+use symbolon_protocol::request::{Command, SignedRequest, VerifiedRequest};
+use symbolon_protocol::wire::{Bytes, decode};
+use symbolon_rpc::anonymous::Account;
+use symbolon_rpc::convert::{from_status, to_status};
+use tonic::Status;
+
+use super::{ClientService, Place};
+use crate::core::holder::evaluation::Job;
+use crate::core::holder::evaluation::envelopes::{Collected, Served};
+use crate::core::types::{NodeTypes, Surroundings, Transport};
+use crate::serve::room::Share;
+use crate::store::Store;
+
+/// A request that is being worked on.
+struct Admitted<'a> {
+    place: Place<'a>,
+    _share: Option<Share<'a>>,
+    what: &'static str,
+    request: SignedRequest,
+    known_certificate: Option<Digest>,
+}
+
+impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> ClientService<C, T, S, E> {
+    pub(super) async fn answer_envelope(&self, account: &Account, bytes: &[u8]) -> Result<EnvelopeAnswer, Status> {
+        let cluster = self.core.cluster();
+        let envelope: Envelope = decode(bytes).map_err(|error| to_status(&error.into()))?;
+        envelope.check(&cluster).map_err(|refusal| to_status(&refusal))?;
+        let Envelope { offer, requests } = envelope;
+        requests.iter().take(1).for_each(|first| self.authenticate(account, &first.request));
+        // An anonymous connection pays for one request in each call.
+        if account.is_anonymous() && requests.len() > 1 {
+            return Ok(EnvelopeAnswer { outcomes: vec![Outcome::Deferred; requests.len()], replies: Vec::new() });
+        }
+        let _signing = self.core.counters().signing_open.enter();
+        let signed = Vec::from_iter(requests.iter().map(|one| one.request.clone()));
+        let (mut admitted, mut jobs) = (Vec::new(), Vec::new());
+        for (enclosed, verified) in requests.into_iter().zip(SignedRequest::verify_all(&signed, &cluster)) {
+            admitted.push(self.admit(&offer, enclosed, verified).map(|(admitted, job)| {
+                jobs.push(job);
+                admitted
+            }));
+        }
+        let Collected { results, replies } = self.core.evaluations().coordinate_envelope(&offer, jobs).await;
+        let mut results = results.into_iter();
+        let outcomes = admitted.into_iter().map(|admitted| {
+            let outcome = admitted.and_then(|admitted| self.outcome(&admitted, results.next().flatten()));
+            outcome.unwrap_or_else(|status| Outcome::Refused(from_status(&status)))
+        });
+        Ok(EnvelopeAnswer { outcomes: outcomes.collect(), replies })
+    }
+
+    fn admit(
+        &self,
+        offer: &Offer,
+        Enclosed { request, items, known_certificate, excluded }: Enclosed,
+        verified: Result<VerifiedRequest<Command>, Refusal>,
+    ) -> Result<(Admitted<'_>, Job), Status> {
+        let place = self.enter()?;
+        // So all places that an envelope takes count as one client's.
+        let verified = verified.and_then(|verified| offer.check_request(verified.body()).map(|()| verified));
+        let verified = verified.or_else(|refusal| self.note(&place, "sign", &request, Err(refusal)))?;
+        let (share, what) = (self.share(verified.body(), items.len())?, verified.body().action.name());
+        let job = self.core.evaluations().job((request.clone(), verified), items, excluded.into_iter().collect());
+        let job = job.or_else(|refusal| self.note(&place, what, &request, Err(refusal)))?;
+        Ok((Admitted { place, _share: share, what, request, known_certificate }, job))
+    }
+
+    fn outcome(&self, admitted: &Admitted<'_>, result: Option<Result<Served, Refusal>>) -> Result<Outcome, Status> {
+        let Some(result) = result else { return Ok(Outcome::Deferred) };
+        let Served { replies, core } = self.note(&admitted.place, admitted.what, &admitted.request, result)?;
+        let is_new = |core: &&CertificateCore| admitted.known_certificate != Some(core.digest());
+        let certificate = Some(&*core).filter(is_new).and_then(|core| self.core.certificate_bytes(core));
+        Ok(Outcome::Served { version: core.version, certificate: Bytes(certificate.unwrap_or_default()), replies })
+    }
+}

@@ -1,0 +1,134 @@
+//! A holder's side of an envelope. Each request passes the release path by itself, and only what that releases is
+//! proved and sealed.
+
+use std::sync::Arc;
+
+use curve25519_dalek_5::RistrettoPoint;
+use rand_core::{CryptoRng, RngCore};
+use zeroize::Zeroizing;
+
+use super::proof::Statement;
+use super::reply_key::{Offer, ReplyKeys};
+use super::{Claim, Reply};
+use crate::base::error::{ErrorCode, Refusal};
+use crate::base::id::{KeyVersion, SigningSession};
+use crate::base::wire::Bytes;
+use crate::command::operation::Points;
+use crate::command::request::SignedRequest;
+use crate::holder::release::{Caller, Context, Host, Scheme, Validated};
+use crate::schemes::evaluate::{Call, Evaluator};
+use crate::schemes::sign::keyring::LoadedKey;
+use crate::state::access::evaluation::Request;
+
+/// Evaluates the requests of one offer.
+pub struct Prover<'a> {
+    evaluator: &'a Evaluator,
+    offer: &'a Offer,
+}
+
+/// A call that is ready to be computed.
+pub struct Job {
+    call: Arc<Call>,
+    key: Arc<LoadedKey>,
+    points: Vec<RistrettoPoint>,
+}
+
+/// The partials of one request. Only [`Prover::seal`] can read them.
+pub struct Partials {
+    claim: Claim,
+    key: Arc<LoadedKey>,
+    points: Vec<RistrettoPoint>,
+    /// Half of each partial, because doubling is what lets many points be encoded with one inversion.
+    halves: Zeroizing<Vec<RistrettoPoint>>,
+}
+
+impl Partials {
+    /// The key version that was used.
+    #[must_use]
+    pub const fn version(&self) -> KeyVersion {
+        self.claim.version
+    }
+}
+
+impl<'a> Prover<'a> {
+    /// The offer must have been checked.
+    #[must_use]
+    pub const fn new(evaluator: &'a Evaluator, offer: &'a Offer) -> Self {
+        Self { evaluator, offer }
+    }
+
+    /// Proves and seals the partials that this prover has had released. None if there are none.
+    ///
+    /// # Errors
+    /// `invalid_argument` if a key of the offer is invalid.
+    pub fn seal(
+        &self,
+        (host, keys): (&dyn Host, &ReplyKeys),
+        released: &[Partials],
+        rng: &mut (impl RngCore + CryptoRng),
+    ) -> Result<Option<Reply>, Refusal> {
+        let Some(first) = released.first() else { return Ok(None) };
+        let (node, cluster) = (first.key.share()?.node(), &first.key.core().cluster);
+        let invalid = || Refusal::new(ErrorCode::InvalidArgument, "the client's keys for replies are invalid");
+        let agreed = keys.get_or_agree((self.offer, cluster), (node, host.identity()), host.boot_ms(), rng);
+        let agreed = agreed.ok_or_else(invalid)?;
+        let (mut nonce, mut random) = ([0; 12], Zeroizing::new([0; 32]));
+        rng.fill_bytes(&mut nonce);
+        rng.fill_bytes(random.as_mut_slice());
+        let claims = released.iter().map(|one| one.claim).collect();
+        let reply = Reply { node, agreement: Arc::clone(&agreed.agreement), claims, nonce, sealed: Bytes(Vec::new()) };
+        let binding = reply.binding(&self.offer.digest());
+
+        let encoded = Zeroizing::new(RistrettoPoint::double_and_compress_batch(
+            released.iter().flat_map(|one| one.halves.iter()),
+        ));
+        let partials = Zeroizing::new(Vec::from_iter(encoded.iter().map(|partial| partial.0)));
+        let shares = released.iter().map(|one| Ok(one.key.share()?.secret())).collect::<Result<Vec<_>, Refusal>>()?;
+        let requests = released.iter().map(|one| (&one.claim.verifying_share, one.points.as_slice())).collect();
+        let proof = Statement { context: &binding, requests }.prove(&shares, &partials, &random);
+        let sealed = agreed.key.seal(&nonce, &binding, &proof).ok_or_else(invalid)?;
+        Ok(Some(Reply { sealed: Bytes(sealed), ..reply }))
+    }
+}
+
+impl Scheme for Prover<'_> {
+    type Request = Request;
+    type Input = Arc<Call>;
+    type Job = Job;
+    type Nonces = ();
+    type Reply = Partials;
+
+    fn carried_request(call: &Arc<Call>) -> Option<&SignedRequest> {
+        Some(&call.request)
+    }
+
+    fn subject(job: &Job) -> (&SignedRequest, SigningSession) {
+        (&job.call.request, job.call.session)
+    }
+
+    fn validate(&self, context: &Context<'_, Request>, call: &Arc<Call>) -> Result<Validated<Self>, Refusal> {
+        // Otherwise a coordinator could have the partials sealed to keys of its choice.
+        self.offer.check_request(context.caller.request.verified.body())?;
+        match self.evaluator.prepare(context, call)? {
+            (key, Points::Hashed(points)) => Ok(Validated::New(Job { call: Arc::clone(call), key, points })),
+            (_, Points::Senders(_)) => {
+                Err(Refusal::new(ErrorCode::InvalidArgument, "key agreement does not go in an envelope"))
+            }
+        }
+    }
+
+    fn take_nonces(&self, _: &Context<'_, Request>, _: &Job) -> Result<(), Refusal> {
+        Ok(())
+    }
+
+    fn compute(&self, _: &dyn Host, caller: &Caller<Request>, job: &Job, (): ()) -> Result<Partials, Refusal> {
+        let share = job.key.share()?;
+        let half = Zeroizing::new(share.secret().div_by_2());
+        Ok(Partials {
+            claim: Claim::of(caller.request.digest(), share.node(), job.key.core()),
+            key: Arc::clone(&job.key),
+            points: job.points.clone(),
+            halves: Zeroizing::new(job.points.iter().map(|point| point * *half).collect()),
+        })
+    }
+}

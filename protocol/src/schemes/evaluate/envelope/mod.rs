@@ -1,0 +1,264 @@
+//! Envelopes: one client's concurrent evaluations travel together (`docs/spec/envelopes.md`).
+//!
+//! Each request is still signed, authorised, limited, recorded and answered by itself. They share the messages, a
+//! holder's sync of its usage log, one proof, and a reply key that is agreed once in some minutes.
+//!
+//! ```text
+//! client       Recipient::session    requests that name the reply key of its Offer, in an Envelope
+//! coordinator  Tally                 one for each request; one HolderCall for all that go to the same holder
+//! holder       Prover                takes each through `release`, then proves and seals all partials in one Reply
+//! client       Recipient::open       checks each Reply's proof; Proved::combine then serves each request
+//! ```
+
+mod holder;
+mod proof;
+mod recipient;
+mod reply_key;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+pub use self::holder::{Partials, Prover};
+pub use self::recipient::{Opened, Proved, Recipient};
+pub use self::reply_key::{Agreement, Offer, REPLY_KEY_MS, ReplyKeys};
+use super::Call;
+pub use super::collector::Tally;
+use crate::base::error::{ErrorCode, Refusal};
+use crate::base::id::{ClusterId, Digest, Epoch, KeyVersion, NodeId};
+use crate::base::limits;
+use crate::base::wire::{Bytes, Reader, Wire, WireError, Writer, joined};
+use crate::command::request::SignedRequest;
+use crate::format::v1::certificate::CertificateCore;
+
+/// The most items of all requests in an envelope.
+pub const ENVELOPE_ITEMS: usize = limits::MESSAGES_PER_REQUEST;
+
+/// What a client sends to a coordinator.
+#[derive(Debug, Clone)]
+pub struct Envelope {
+    /// The keys to which holders seal their replies.
+    pub offer: Arc<Offer>,
+    /// The requests.
+    pub requests: Vec<Enclosed>,
+}
+
+impl Wire for Envelope {
+    fn put(&self, w: &mut Writer) {
+        self.offer.put(w);
+        self.requests.put(w);
+    }
+    fn take(r: &mut Reader<'_>) -> Result<Self, WireError> {
+        Ok(Self {
+            offer: Wire::take(r)?,
+            requests: take_list(r, ENVELOPE_ITEMS, "an envelope of at most 64 requests")?,
+        })
+    }
+}
+
+/// Refuses a long list before it decodes an element, which may cost far more than its encoding.
+fn take_list<T: Wire>(r: &mut Reader<'_>, most: usize, what: &'static str) -> Result<Vec<T>, WireError> {
+    let count = usize::try_from(u32::take(r)?).ok().filter(|count| *count <= most).ok_or(WireError::Invalid(what))?;
+    (0..count).map(|_| T::take(r)).collect()
+}
+
+/// One request in an envelope.
+#[derive(Debug, Clone)]
+pub struct Enclosed {
+    /// The signed request.
+    pub request: SignedRequest,
+    /// Its encoded items.
+    pub items: Vec<Bytes>,
+    /// The digest of a certificate that the client need not be sent again.
+    pub known_certificate: Option<Digest>,
+    /// Holders whose replies the client found invalid.
+    pub excluded: Vec<NodeId>,
+}
+
+impl Wire for Enclosed {
+    fn put(&self, w: &mut Writer) {
+        self.request.put(w);
+        self.items.put(w);
+        self.known_certificate.put(w);
+        self.excluded.put(w);
+    }
+    fn take(r: &mut Reader<'_>) -> Result<Self, WireError> {
+        let (body, signatures) = (Wire::take(r)?, take_list(r, 2, "a request with at most 2 signatures")?);
+        Ok(Self {
+            request: SignedRequest { body, signatures },
+            items: take_list(r, ENVELOPE_ITEMS, "a request with at most 64 items")?,
+            known_certificate: Wire::take(r)?,
+            excluded: take_list(r, limits::ROSTER_NODES, "a list of at most 15 holders")?,
+        })
+    }
+}
+
+/// What a coordinator sends to a holder.
+#[derive(Debug, Clone)]
+pub struct HolderCall {
+    /// The client's offer.
+    pub offer: Arc<Offer>,
+    /// The requests that this holder is to serve.
+    pub calls: Vec<Arc<Call>>,
+}
+
+impl Wire for HolderCall {
+    fn put(&self, w: &mut Writer) {
+        self.offer.put(w);
+        self.calls.put(w);
+    }
+    fn take(r: &mut Reader<'_>) -> Result<Self, WireError> {
+        Ok(Self { offer: Wire::take(r)?, calls: take_list(r, ENVELOPE_ITEMS, "an envelope of at most 64 requests")? })
+    }
+}
+
+impl Envelope {
+    /// Checks the limits, and that the offer is its client's.
+    ///
+    /// # Errors
+    /// `invalid_argument` or `bad_signature`.
+    pub fn check(&self, cluster: &ClusterId) -> Result<(), Refusal> {
+        check_requests(self.requests.iter().map(|one| (&one.request, one.items.len())))?;
+        self.offer.check(cluster)
+    }
+}
+
+impl HolderCall {
+    /// As [`Envelope::check`].
+    ///
+    /// # Errors
+    /// `invalid_argument` or `bad_signature`.
+    pub fn check(&self, cluster: &ClusterId) -> Result<(), Refusal> {
+        check_requests(self.calls.iter().map(|call| (&call.request, call.items.len())))?;
+        self.offer.check(cluster)
+    }
+}
+
+fn check_requests<'a>(requests: impl Iterator<Item = (&'a SignedRequest, usize)>) -> Result<(), Refusal> {
+    let invalid = || {
+        let message = format!("an envelope has distinct requests, with 1 to {ENVELOPE_ITEMS} items in all");
+        Err(Refusal::new(ErrorCode::InvalidArgument, message))
+    };
+    let (mut bodies, mut total) = (BTreeSet::new(), 0_usize);
+    for (request, items) in requests {
+        total = total.saturating_add(items.max(1));
+        if total > ENVELOPE_ITEMS || !bodies.insert(&request.body.0) {
+            return invalid();
+        }
+    }
+    if bodies.is_empty() { invalid() } else { Ok(()) }
+}
+
+/// A holder's statement of the share that it used for one request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Claim {
+    /// The request's digest.
+    pub request: Digest,
+    /// The key version.
+    pub version: KeyVersion,
+    /// The epoch of the share.
+    pub epoch: Epoch,
+    /// The version's public key, on which the request's points depend.
+    pub public_key: [u8; 32],
+    /// What the proof is checked against.
+    pub verifying_share: [u8; 32],
+}
+crate::wire_struct!(Claim { request, version, epoch, public_key, verifying_share });
+
+impl Claim {
+    /// What an honest holder claims.
+    #[must_use]
+    pub fn of(request: Digest, holder: NodeId, core: &CertificateCore) -> Self {
+        let verifying_share = core.verifying_share(holder).copied().unwrap_or_default();
+        Self { request, version: core.version, epoch: core.epoch, public_key: core.public_key, verifying_share }
+    }
+}
+
+/// One holder's partials for some requests. Only the client can open it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Reply {
+    /// The holder.
+    pub node: NodeId,
+    /// Gives the client the reply key.
+    pub agreement: Arc<Agreement>,
+    /// One for each request, in the order of their partials.
+    pub claims: Vec<Claim>,
+    /// The cipher's random nonce.
+    pub nonce: [u8; 12],
+    /// The encrypted proof and partials.
+    pub sealed: Bytes,
+}
+crate::wire_struct!(Reply { node, agreement, claims, nonce, sealed });
+
+impl Reply {
+    /// The longest sealed part: the challenge, a response and a partial for each item, and the tag.
+    const SEALED_BYTES: usize = 32 * (1 + 2 * ENVELOPE_ITEMS) + 16;
+
+    /// Whether it is this holder's, no larger than a valid one can be, and has at most one claim for each request. With
+    /// two, a holder could have the coordinator accept one and the client the other.
+    #[must_use]
+    pub fn fits(&self, holder: NodeId) -> bool {
+        let is_bounded = self.claims.len() <= ENVELOPE_ITEMS && self.sealed.0.len() <= Self::SEALED_BYTES;
+        let requests = || BTreeSet::from_iter(self.claims.iter().map(|claim| claim.request));
+        self.node == holder && is_bounded && requests().len() == self.claims.len()
+    }
+
+    /// What the proof and the seal are bound to.
+    fn binding(&self, offer: &Digest) -> Vec<u8> {
+        joined!(offer, self.node, self.claims)
+    }
+}
+
+/// A holder's answer to a [`HolderCall`].
+#[derive(Debug, Clone)]
+pub enum HolderAnswer {
+    /// Of the whole call. Encoded like [`WorkAnswer::Refused`](crate::peer::WorkAnswer::Refused).
+    Refused(Refusal),
+    /// A decision on each request.
+    Decided {
+        /// For those that it granted, if any.
+        reply: Option<Reply>,
+        /// The others, by their digests.
+        refusals: BTreeMap<Digest, Refusal>,
+    },
+}
+crate::wire_enum!(HolderAnswer { 2 => Refused(refusal), 56 => Decided { reply, refusals } });
+
+/// A coordinator's answer to an [`Envelope`].
+#[derive(Debug, Clone)]
+pub struct EnvelopeAnswer {
+    /// One for each request, in their order.
+    pub outcomes: Vec<Outcome>,
+    /// The holders' replies.
+    pub replies: Vec<Reply>,
+}
+
+impl Wire for EnvelopeAnswer {
+    fn put(&self, w: &mut Writer) {
+        self.outcomes.put(w);
+        self.replies.put(w);
+    }
+    fn take(r: &mut Reader<'_>) -> Result<Self, WireError> {
+        let outcomes: Vec<Outcome> = take_list(r, ENVELOPE_ITEMS, "an answer to at most 64 requests")?;
+        let replies = take_list(r, outcomes.len() * limits::ROSTER_NODES, "an answer with a reply for each holder")?;
+        Ok(Self { outcomes, replies })
+    }
+}
+
+/// What became of one request in an envelope.
+#[derive(Debug, Clone)]
+pub enum Outcome {
+    /// A threshold of holders served it.
+    Served {
+        /// The key version.
+        version: KeyVersion,
+        /// Its certificate; empty if the client knows it.
+        certificate: Bytes,
+        /// Indexes into [`EnvelopeAnswer::replies`].
+        replies: Vec<u16>,
+    },
+    /// It was refused.
+    Refused(Refusal),
+    /// It would have delayed the others, and is to be sent in an envelope of its own.
+    Deferred,
+}
+crate::wire_enum!(Outcome { 1 => Served { version, certificate, replies }, 2 => Refused(refusal), 3 => Deferred });

@@ -1,0 +1,229 @@
+//! Reply keys: what a client and a holder agree on once, so that a reply costs only symmetric cryptography.
+//!
+//! A reply key depends on two encapsulations. One is to the X25519 key that each request names, so nobody can redirect
+//! the reply to a signed request. The other is to an X-Wing key, so a quantum computer cannot open a recorded reply.
+//! That alone does not protect the outputs from one: it gets the whole key from the public key.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use aes_gcm::aead::{Aead as _, Payload};
+use aes_gcm::{Aes256Gcm, KeyInit as _};
+use hpke::aead::ExportOnlyAead;
+use hpke::kdf::HkdfSha256;
+use hpke::kem::{X25519HkdfSha256 as X25519, XWing};
+use hpke::{Deserializable as _, Kem, OpModeR, OpModeS, Serializable as _};
+use rand_core::{CryptoRng, RngCore};
+use zeroize::Zeroizing;
+
+use crate::base::error::{ErrorCode, Refusal};
+use crate::base::id::{ClusterId, Digest, NodeId};
+use crate::base::identity::{Identity, PublicKey, Signature, tagged_hash};
+use crate::base::memo::{Memo, lock};
+use crate::base::wire::{Wire as _, joined};
+use crate::command::operation::ReplyKey;
+use crate::command::request::{Command, EvaluateCommand, RequestBody};
+use crate::crypto::hash::hash32;
+use crate::crypto::rng::Rng;
+use crate::schemes::evaluate::contribution::ReplySecret;
+
+/// How long clients and holders keep a reply key, in milliseconds.
+pub const REPLY_KEY_MS: u64 = 300_000;
+/// The most reply keys that a holder keeps, at about 1.5 KiB each. One that was evicted is agreed again.
+const REPLY_KEYS: usize = 4_096;
+
+const OFFER: &str = "symbolon/evaluate/offer/v1";
+const AGREEMENT: &str = "symbolon/evaluate/agreement/v1";
+const XWING_KEY_BYTES: usize = 1_216;
+const XWING_ENCAPSULATED_BYTES: usize = 1_120;
+
+/// A client's public keys for replies, signed by its identity.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Offer {
+    client: PublicKey,
+    pub(super) x25519: ReplyKey,
+    xwing: [u8; XWING_KEY_BYTES],
+    signature: Signature,
+}
+crate::wire_struct!(Offer { client, x25519, xwing, signature });
+
+/// Recently verified offers. Every envelope carries one.
+static VERIFIED: Memo<(), 4_096> = Memo::new();
+
+impl Offer {
+    /// The hash of its keys.
+    pub(super) fn digest(&self) -> Digest {
+        tagged_hash(OFFER, &joined!(self.client, self.x25519, self.xwing))
+    }
+
+    /// Checks that a request is this client's, and names this X25519 key.
+    ///
+    /// # Errors
+    /// `invalid_argument`.
+    pub fn check_request(&self, body: &RequestBody<Command>) -> Result<(), Refusal> {
+        match &body.action {
+            Command::Evaluate(EvaluateCommand::Run { reply_key, .. })
+                if body.client == self.client && *reply_key == self.x25519 =>
+            {
+                Ok(())
+            }
+            _ => Err(Refusal::new(
+                ErrorCode::InvalidArgument,
+                "the request does not name the reply keys of its envelope",
+            )),
+        }
+    }
+
+    pub(super) fn check(&self, cluster: &ClusterId) -> Result<(), Refusal> {
+        let digest = self.digest();
+        let id = tagged_hash(OFFER, &joined!(cluster, digest, self.signature));
+        let verify = || self.client.verifies_tagged(OFFER, cluster, digest.as_bytes(), &self.signature).then_some(());
+        let unsigned = || Refusal::new(ErrorCode::BadSignature, "the client did not sign these reply keys");
+        VERIFIED.get_or_compute(id.as_bytes(), verify).ok_or_else(unsigned)
+    }
+}
+
+/// The private keys of an offer. Wiped when dropped.
+pub(super) struct OfferSecrets {
+    pub(super) x25519: Arc<ReplySecret>,
+    xwing: Box<<XWing as Kem>::PrivateKey>,
+}
+
+impl OfferSecrets {
+    pub(super) fn generate(
+        client: &Identity,
+        cluster: &ClusterId,
+        rng: &mut (impl RngCore + CryptoRng),
+    ) -> (Self, Offer) {
+        let ((x25519, reply_key), (xwing, public)) =
+            (ReplySecret::generate(rng), XWing::gen_keypair_with_rng(&mut Rng(rng)));
+        let signature = Signature::from_bytes([0; 64]);
+        let mut offer = Offer { client: client.public(), x25519: reply_key, xwing: [0; XWING_KEY_BYTES], signature };
+        public.write_exact(&mut offer.xwing);
+        offer.signature = client.sign_tagged(OFFER, cluster, offer.digest().as_bytes());
+        (Self { x25519: Arc::new(x25519), xwing: Box::new(xwing) }, offer)
+    }
+
+    /// The key that a holder has encapsulated for this offer.
+    pub(super) fn accept(&self, (offer, holder): (&Digest, NodeId), agreement: &Agreement) -> Option<SharedKey> {
+        let info = joined!(offer, holder);
+        let classical = decapsulate::<X25519>(&self.x25519.0, &agreement.x25519, &info)?;
+        let hybrid = decapsulate::<XWing>(&self.xwing, &agreement.xwing, &info)?;
+        Some(SharedKey::of(&classical, &hybrid))
+    }
+}
+
+/// A holder's encapsulations to an offer, signed by its identity.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Agreement {
+    x25519: [u8; 32],
+    xwing: [u8; XWING_ENCAPSULATED_BYTES],
+    signature: Signature,
+}
+crate::wire_struct!(Agreement { x25519, xwing, signature });
+
+impl Agreement {
+    /// None if a key of the offer is invalid.
+    fn make(
+        (offer, cluster): (&Offer, &ClusterId),
+        (node, identity): (NodeId, &Identity),
+        rng: &mut (impl RngCore + CryptoRng),
+    ) -> Option<(Self, SharedKey)> {
+        let digest = offer.digest();
+        let info = joined!(digest, node);
+        let (x25519, classical) = encapsulate::<X25519, _>(&offer.x25519.0, &info, rng)?;
+        let (xwing, hybrid) = encapsulate::<XWing, _>(&offer.xwing, &info, rng)?;
+        let mut agreement = Self { x25519, xwing, signature: Signature::from_bytes([0; 64]) };
+        agreement.signature = identity.sign_tagged(AGREEMENT, cluster, &agreement.payload((&digest, node)));
+        Some((agreement, SharedKey::of(&classical, &hybrid)))
+    }
+
+    fn payload(&self, (offer, holder): (&Digest, NodeId)) -> Vec<u8> {
+        joined!(offer, holder, self.x25519, self.xwing)
+    }
+
+    pub(super) fn is_signed_by(&self, key: &PublicKey, cluster: &ClusterId, parties: (&Digest, NodeId)) -> bool {
+        key.verifies_tagged(AGREEMENT, cluster, &self.payload(parties), &self.signature)
+    }
+}
+
+type Secret = Zeroizing<[u8; 32]>;
+
+fn encapsulate<K: Kem, const N: usize>(
+    public_key: &[u8],
+    info: &[u8],
+    rng: &mut (impl RngCore + CryptoRng),
+) -> Option<([u8; N], Secret)> {
+    let (recipient, mut secret) = (K::PublicKey::from_bytes(public_key).ok()?, Secret::default());
+    let (encapsulated, context) =
+        hpke::setup_sender_with_rng::<ExportOnlyAead, HkdfSha256, K>(&OpModeS::Base, &recipient, info, &mut Rng(rng))
+            .ok()?;
+    context.export(AGREEMENT.as_bytes(), secret.as_mut_slice()).ok()?;
+    Some((encapsulated.to_bytes().as_slice().try_into().ok()?, secret))
+}
+
+fn decapsulate<K: Kem>(private_key: &K::PrivateKey, encapsulated: &[u8], info: &[u8]) -> Option<Secret> {
+    let (encapsulated, mut secret) = (K::EncappedKey::from_bytes(encapsulated).ok()?, Secret::default());
+    let context =
+        hpke::setup_receiver::<ExportOnlyAead, HkdfSha256, K>(&OpModeR::Base, private_key, &encapsulated, info).ok()?;
+    context.export(AGREEMENT.as_bytes(), secret.as_mut_slice()).ok()?;
+    Some(secret)
+}
+
+/// A reply key. Wiped when dropped.
+pub(super) struct SharedKey(pub(super) Secret);
+
+impl SharedKey {
+    fn of(classical: &Secret, hybrid: &Secret) -> Self {
+        Self(hash32("symbolon/evaluate/reply-key/v1", &[classical.as_slice(), hybrid.as_slice()]))
+    }
+
+    pub(super) fn seal(&self, nonce: &[u8; 12], aad: &[u8], msg: &[u8]) -> Option<Vec<u8>> {
+        Aes256Gcm::new((&*self.0).into()).encrypt(nonce.into(), Payload { msg, aad }).ok()
+    }
+
+    pub(super) fn open(&self, nonce: &[u8; 12], aad: &[u8], msg: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
+        Aes256Gcm::new((&*self.0).into()).decrypt(nonce.into(), Payload { msg, aad }).ok().map(Zeroizing::new)
+    }
+}
+
+/// A reply key with the agreement that it came from.
+pub(super) struct Agreed {
+    pub(super) agreement: Arc<Agreement>,
+    pub(super) key: SharedKey,
+}
+
+/// A holder's reply keys, by the digests of their offers, each with its expiry. Nothing in it survives a restart.
+#[derive(Default)]
+pub struct ReplyKeys(Mutex<BTreeMap<Digest, (u64, Arc<Agreed>)>>);
+
+impl ReplyKeys {
+    /// The key for an offer, which is agreed if there is none. None if the offer has an invalid key.
+    pub(super) fn get_or_agree(
+        &self,
+        (offer, cluster): (&Offer, &ClusterId),
+        holder: (NodeId, &Identity),
+        boot_ms: u64,
+        rng: &mut (impl RngCore + CryptoRng),
+    ) -> Option<Arc<Agreed>> {
+        let digest = offer.digest();
+        if let Some((_, agreed)) = lock(&self.0).get(&digest).filter(|(expires_ms, _)| boot_ms < *expires_ms) {
+            return Some(Arc::clone(agreed));
+        }
+        let (agreement, key) = Agreement::make((offer, cluster), holder, rng)?;
+        let agreed = Arc::new(Agreed { agreement: Arc::new(agreement), key });
+        let mut keys = lock(&self.0);
+        if keys.len() >= REPLY_KEYS {
+            // Digests are random, so evicting the next one is random eviction.
+            let next = keys.range(digest..).next().or_else(|| keys.first_key_value()).map(|(next, _)| *next);
+            next.and_then(|next| keys.remove(&next));
+        }
+        keys.insert(digest, (boot_ms.saturating_add(REPLY_KEY_MS), Arc::clone(&agreed)));
+        Some(agreed)
+    }
+
+    /// Wipes the keys that have expired by this reading of the monotonic clock.
+    pub fn expire(&self, boot_ms: u64) {
+        lock(&self.0).retain(|_, (expires_ms, _)| boot_ms < *expires_ms);
+    }
+}

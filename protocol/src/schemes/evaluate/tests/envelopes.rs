@@ -1,0 +1,274 @@
+//! Envelopes from the client through the holders' release paths and back.
+
+mod vectors;
+
+use std::sync::Arc;
+
+use super::super::envelope::{self, *};
+use super::gate::Holder;
+use super::*;
+use crate::base::id::{Epoch, SigningSession};
+use crate::base::wire::{Bytes, decode, encode};
+use crate::holder::release::{Begun, Caller};
+use crate::testing::node;
+
+/// A request that names a recipient's reply key.
+struct Asked {
+    session: Session,
+    request: Arc<Request>,
+    call: Arc<Call>,
+    core: CertificateCore,
+}
+
+impl Cluster {
+    fn recipient(&mut self, by: u16) -> Recipient {
+        Recipient::generate(&identity(by), &self.world.genesis.cluster_id(), &mut self.rng)
+    }
+
+    fn enclose(&mut self, (by, to): (u16, &Recipient), key: KeyId, operation: Operation, items: Vec<Item>) -> Asked {
+        let (session, version) = (to.session(operation, items).unwrap(), KeyVersion::FIRST);
+        let body = self.request(by, (key, Some(version)), &session);
+        let (signed, items) = (SignedRequest::sign_command(&body, &identity(by)), session.messages());
+        let request = Arc::new(Request::new(signed.verify_command(&body.cluster).unwrap(), &items).unwrap());
+        let serials = SigningSession::from_bytes([0; 16]);
+        let call = Arc::new(Call { request: signed, items, version, epoch: Epoch::FIRST, session: serials });
+        Asked { session, request, call, core: self.shares[&(key, version)][0].group().core().clone() }
+    }
+
+    /// A holder's reply, and its refusals.
+    fn serve(&mut self, (number, keys): (u16, &ReplyKeys), offer: &Offer, all: &[Asked]) -> Served {
+        let mut rng = ChaCha20Rng::seed_from_u64(self.rng.next_u64());
+        let holder = Holder::of(self, number);
+        let evaluator = holder.evaluator();
+        let prover = Prover::new(&evaluator, offer);
+        let release = |asked: &Asked| {
+            let caller = Caller { coordinator: node(2), request: Arc::clone(&asked.request) };
+            let Begun::Recorded(recorded, record) = holder.gate.begin(&holder, &prover, &caller, &asked.call)? else {
+                unreachable!("an evaluation is never cached")
+            };
+            recorded.compute(&holder, &prover)?.release(&holder.gate, &holder, &prover, &record.durable())
+        };
+        let (mut released, mut refusals) = (Vec::new(), Vec::new());
+        for result in all.iter().map(release) {
+            result.map_or_else(|refusal| refusals.push(refusal.code), |partials| released.push(partials));
+        }
+        (prover.seal((&holder, keys), &released, &mut rng).unwrap(), refusals)
+    }
+
+    fn replies(&mut self, holders: [u16; 2], to: &Recipient, all: &[Asked]) -> [Reply; 2] {
+        holders.map(|number| self.serve((number, &ReplyKeys::default()), to.offer(), all).0.unwrap())
+    }
+
+    /// MACs under two keys, with enough items of one that they are added up first, and a derivation.
+    fn mixed(&mut self, to: &Recipient) -> Vec<Asked> {
+        let [one, other] = ["one", "other"].map(|called| self.create(called, KeyPurpose::Derive));
+        let values = |count: u8| (0..count).map(|byte| Item::Value([byte; 32])).collect();
+        vec![
+            self.enclose((ROOT, to), one, Operation::Mac, values(5)),
+            self.enclose((ROOT, to), other, Operation::Mac, values(2)),
+            self.enclose((ROOT, to), one, Operation::Derive { path: "tenants/acme".to_owned() }, vec![Item::Empty]),
+        ]
+    }
+}
+
+type Served = (Option<Reply>, Vec<ErrorCode>);
+
+fn open(recipient: &Recipient, all: &[Asked], replies: &[Reply]) -> Vec<Opened> {
+    recipient.open(&all.iter().map(|asked| (asked.request.digest(), &asked.session)).collect(), replies)
+}
+
+/// What the replies that are valid have for one request.
+fn take(opened: &mut [Opened], request: &Digest) -> Vec<Proved> {
+    let take = |one: &mut Opened| if let Opened::Proved(proved) = one { proved.remove(request) } else { None };
+    opened.iter_mut().filter_map(take).collect()
+}
+
+fn values(outputs: Vec<Output>) -> Vec<[u8; 32]> {
+    outputs.iter().map(|output| *output.expose()).collect()
+}
+
+#[test]
+fn any_holders_give_what_single_requests_give() {
+    let mut cluster = Cluster::new();
+    let recipient = cluster.recipient(ROOT);
+    let all = cluster.mixed(&recipient);
+    for holders in [[1, 2], [3, 1], [2, 3]] {
+        let mut opened = open(&recipient, &all, &cluster.replies(holders, &recipient, &all));
+        for Asked { session, request, core, .. } in &all {
+            // The same signed request, as a node that knows no envelopes serves it.
+            let (shares, digest) = (&cluster.shares[&(core.key, core.version)][..2], request.digest());
+            let alone = Vec::from_iter(shares.iter().map(|share| contribute(share, &identity(1), request).unwrap()));
+            let outputs = Proved::combine(core, &digest, &take(&mut opened, &digest)).unwrap();
+            assert_eq!(values(outputs), values(session.finish(core, &digest, &alone).unwrap()));
+        }
+    }
+}
+
+#[test]
+fn each_request_is_authorised_by_itself() {
+    let mut cluster = Cluster::new();
+    let [mine, theirs] = ["mine", "theirs"].map(|called| cluster.create(called, KeyPurpose::Encrypt));
+    let app = cluster.grant(120, DataRole::Decrypter, "mine");
+    let recipient = cluster.recipient(app);
+    let ciphertexts = [(theirs, 0), (mine, 9_000_000), (mine, 0)]
+        .map(|(key, not_before_ms)| cluster.encrypt(ROOT, key, "a", not_before_ms).unwrap());
+    let all = ciphertexts.each_ref().map(|Ciphertext { header, .. }| {
+        cluster.enclose((app, &recipient), header.key, Operation::Decrypt, vec![header.item(context("a"))])
+    });
+    let (reply, refusals) = cluster.serve((1, &ReplyKeys::default()), recipient.offer(), &all);
+    assert_eq!(refusals, [ErrorCode::PermissionDenied, ErrorCode::WrongState]);
+    assert_eq!(reply.unwrap().claims, [Claim::of(all[2].request.digest(), node(1), &all[2].core)]);
+
+    let (mut opened, digest) =
+        (open(&recipient, &all, &cluster.replies([1, 2], &recipient, &all)), all[2].request.digest());
+    let outputs = Proved::combine(&all[2].core, &digest, &take(&mut opened, &digest)).unwrap();
+    assert_eq!(*ciphertexts[2].clone().unwrap_seed(&outputs[0]).unwrap().plaintext().unwrap(), PLAINTEXT);
+}
+
+#[test]
+fn partials_are_sealed_only_to_the_keys_that_the_request_and_its_client_name() {
+    let mut cluster = Cluster::new();
+    let (id, rng) = (cluster.world.genesis.cluster_id(), cluster.rng.clone());
+    let recipient = cluster.recipient(ROOT);
+    let all = cluster.mixed(&recipient);
+    // Another identity offers the request's X25519 key, and the right identity offers another one.
+    let impostor = Recipient::generate(&identity(120), &id, &mut rng.clone());
+    for other in [impostor, cluster.recipient(ROOT)] {
+        let served = cluster.serve((1, &ReplyKeys::default()), other.offer(), &all);
+        assert_eq!(served, (None, vec![ErrorCode::InvalidArgument; 3]));
+    }
+
+    let calls = Vec::from_iter(all.iter().map(|asked| Arc::clone(&asked.call)));
+    let check = |offer: &[u8], calls: &[Arc<Call>]| {
+        let call = HolderCall { offer: decode(offer).unwrap(), calls: calls.to_vec() };
+        call.check(&id).map_err(|refusal| refusal.code)
+    };
+    let offer = encode(recipient.offer());
+    assert_eq!(check(&offer, &calls), Ok(()));
+    // In the X25519 key, the X-Wing key and the signature.
+    for at in [40, 100, offer.len() - 40] {
+        let mut changed = offer.clone();
+        changed[at] ^= 1;
+        assert_eq!(check(&changed, &calls), Err(ErrorCode::BadSignature));
+    }
+    let large = Arc::new(Call { items: vec![Bytes(Vec::new()); ENVELOPE_ITEMS], ..Call::clone(&calls[0]) });
+    for calls in [&[][..], &[calls[1].clone(), calls[1].clone()], &[large, calls[2].clone()]] {
+        assert_eq!(check(&offer, calls), Err(ErrorCode::InvalidArgument));
+    }
+}
+
+#[test]
+fn a_reply_with_two_claims_for_one_request_is_invalid() {
+    let mut cluster = Cluster::new();
+    let recipient = cluster.recipient(ROOT);
+    let mut all = cluster.mixed(&recipient);
+    (all[1].request, all[1].call) = (Arc::clone(&all[2].request), Arc::clone(&all[2].call));
+    let reply = cluster.serve((1, &ReplyKeys::default()), recipient.offer(), &all).0.unwrap();
+    assert!(reply.claims.len() == 3 && !reply.fits(node(1)));
+    assert!(matches!(open(&recipient, &all, &[reply])[..], [Opened::Unreadable]));
+}
+
+#[test]
+fn long_lists_are_not_decoded() {
+    let mut cluster = Cluster::new();
+    let recipient = cluster.recipient(ROOT);
+    let Call { request, items, .. } = Call::clone(&cluster.mixed(&recipient)[2].call);
+    let decodes = |[requests, signatures, item_count, excluded]: [usize; 4]| {
+        let request = SignedRequest { signatures: vec![request.signatures[0]; signatures], ..request.clone() };
+        let (items, excluded) = (vec![items[0].clone(); item_count], vec![node(1); excluded]);
+        let requests = vec![Enclosed { request, items, known_certificate: None, excluded }; requests];
+        decode::<Envelope>(&encode(&Envelope { offer: Arc::clone(recipient.offer()), requests })).is_ok()
+    };
+    assert!(decodes([64, 2, 64, 15]));
+    assert_eq!([[65, 1, 1, 0], [1, 3, 1, 0], [1, 1, 65, 0], [1, 1, 1, 16]].map(decodes), [false; 4]);
+    let answer =
+        |count| encode(&EnvelopeAnswer { outcomes: vec![envelope::Outcome::Deferred; count], replies: Vec::new() });
+    assert_eq!([64, 65].map(|count| decode::<EnvelopeAnswer>(&answer(count)).is_ok()), [true, false]);
+}
+
+#[test]
+fn key_agreement_is_refused() {
+    let mut cluster = Cluster::new();
+    let (key, recipient) = (cluster.create("inbox", KeyPurpose::Agree), cluster.recipient(ROOT));
+    let sender = Item::Value(curve25519_dalek_5::constants::X25519_BASEPOINT.0);
+    let asked = cluster.enclose((ROOT, &recipient), key, Operation::Agree, vec![sender]);
+    let served = cluster.serve((1, &ReplyKeys::default()), recipient.offer(), &[asked]);
+    assert_eq!(served, (None, vec![ErrorCode::InvalidArgument]));
+}
+
+#[test]
+fn a_changed_reply_is_not_accepted_and_only_a_lying_holder_is_blamed() {
+    let mut cluster = Cluster::new();
+    let (recipient, id) = (cluster.recipient(ROOT), cluster.world.genesis.cluster_id());
+    let all = cluster.mixed(&recipient);
+    let [reply, other] = cluster.replies([1, 2], &recipient, &all);
+    let verdict = |all: &[Asked], reply: &Reply| open(&recipient, all, std::slice::from_ref(reply)).remove(0);
+    let changes: [&dyn Fn(&mut Reply); 7] = [
+        &|reply| reply.node = node(2),
+        &|reply| reply.agreement = Arc::clone(&other.agreement),
+        &|reply| reply.claims.swap(0, 1),
+        &|reply| reply.claims[0].verifying_share = other.claims[0].verifying_share,
+        &|reply| reply.claims.truncate(2),
+        &|reply| reply.nonce[0] ^= 1,
+        &|reply| reply.sealed.0[40] ^= 1,
+    ];
+    for change in changes {
+        let mut changed = reply.clone();
+        change(&mut changed);
+        assert!(matches!(verdict(&all, &changed), Opened::Unreadable));
+    }
+    // A coordinator may send a holder the requests of several envelopes.
+    assert!(matches!(verdict(&all[1..], &reply), Opened::Unreadable));
+
+    let (_, proof) = recipient.unseal(&reply).unwrap();
+    let with_proof = |proof: &[u8]| verdict(&all, &recipient.reseal(&reply, proof).unwrap());
+    assert!(matches!(with_proof(&proof), Opened::Proved(_)));
+    for word in 0..proof.len() / 32 {
+        let mut changed = proof.clone();
+        changed[32 * word + 1] ^= 1;
+        assert!(matches!(with_proof(&changed), Opened::Disproved), "word {word}");
+        assert!(matches!(with_proof(&proof[..32 * word]), Opened::Disproved), "{word} words");
+    }
+    assert_eq!([1, 2].map(|holder| recipient.is_agreed_by(&reply, &identity(holder).public(), &id)), [true, false]);
+}
+
+#[test]
+fn proved_partials_count_only_for_their_request_and_a_threshold_of_their_key() {
+    let mut cluster = Cluster::new();
+    let recipient = cluster.recipient(ROOT);
+    let all = cluster.mixed(&recipient);
+    let [first, second] = cluster.replies([1, 2], &recipient, &all);
+    let (core, digest) = (&all[0].core, all[0].request.digest());
+    let combine = |core: &CertificateCore, request: &Digest, replies: &[&Reply]| {
+        let replies = Vec::from_iter(replies.iter().copied().cloned());
+        Proved::combine(core, request, &take(&mut open(&recipient, &all, &replies), &digest)).map(drop)
+    };
+    assert_eq!(combine(core, &digest, &[&first, &second]), Ok(()));
+    for replies in [&[][..], &[&first], &[&first, &first]] {
+        assert_eq!(combine(core, &digest, replies), Err(Flaw::Mismatched));
+    }
+    assert_eq!(combine(core, &all[2].request.digest(), &[&first, &second]), Err(Flaw::Mismatched));
+    let other = &all[1].core;
+    for core in [
+        CertificateCore { public_key: other.public_key, ..core.clone() },
+        CertificateCore { version: KeyVersion::new(2).unwrap(), ..core.clone() },
+        other.clone(),
+    ] {
+        assert_eq!(combine(&core, &digest, &[&first, &second]), Err(Flaw::Mismatched));
+    }
+}
+
+#[test]
+fn a_reply_key_is_agreed_once_until_it_expires() {
+    let mut cluster = Cluster::new();
+    let (recipient, keys) = (cluster.recipient(ROOT), ReplyKeys::default());
+    let all = cluster.mixed(&recipient);
+    let [first, second, third] = [0, REPLY_KEY_MS - 1, REPLY_KEY_MS].map(|boot_ms| {
+        keys.expire(boot_ms);
+        let reply = cluster.serve((1, &keys), recipient.offer(), &all).0.unwrap();
+        assert!(matches!(open(&recipient, &all, std::slice::from_ref(&reply))[..], [Opened::Proved(_)]));
+        reply
+    });
+    assert!(first.agreement == second.agreement && first.nonce != second.nonce);
+    assert_ne!(recipient.unseal(&second).unwrap().0, recipient.unseal(&third).unwrap().0);
+}
