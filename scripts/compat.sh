@@ -149,6 +149,20 @@ degraded_key() {
   sign_and_verify degraded
 }
 
+# The released client still shows a key with a post-quantum version and opens its earlier ones, but cannot use the new one.
+post_quantum_version() {
+  local command
+  "$NEW/symbolon" key rotate secrets --post-quantum
+  printf new | "$NEW/symbolon" encrypt secrets --out new.pq
+  symbolon key show secrets >/dev/null
+  same "an earlier version" "$round" "$(symbolon decrypt "$round.age" --context tenant=a)"
+  for command in 'decrypt new.pq' 'encrypt secrets new.pq --out old.pq'; do
+    # shellcheck disable=SC2086 # The words of a command.
+    if symbolon $command 2>refusal; then fail "the released client can $command"; fi
+    grep -q 'post-quantum: upgrade this client' refusal || fail "$(<refusal)"
+  done
+}
+
 rolling_upgrade() (
   local BIN=$OLD round=0 released node version
   start_cluster 3
@@ -173,6 +187,7 @@ rolling_upgrade() (
     exercise "state version $version"
     same "the state version" "$version" "$(state_version)"
   done
+  [[ ! -x $OLD/symbolon-agent ]] || post_quantum_version
   degraded_key
 )
 

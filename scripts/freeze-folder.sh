@@ -27,7 +27,7 @@ trap 'rm -rf "$files"' EXIT
   printf gone | symbolon secret put gone --key data
   printf withheld | symbolon secret put withheld --key loose
   symbolon backup run --dir folder --once
-  symbolon key rotate data
+  symbolon key rotate data --post-quantum
   printf text | symbolon encrypt data --out text.age
   printf second | symbolon secret put db
   symbolon secret delete gone

@@ -195,7 +195,8 @@ service() {
   symbolon custodian set --threshold 2 ./*.custodian
   symbolon cluster settings --enable backup-data-keys
   symbolon key create data --purpose encrypt --deletion-lock on --min-deletion-wait 30d
-  symbolon key create loose --purpose derive --no-backup
+  symbolon key create loose --purpose derive --no-backup --post-quantum
+  symbolon key rotate loose --post-quantum
   symbolon key create deleted --purpose derive
   printf first | symbolon secret put db --key data
   symbolon key create ca --backup

@@ -152,6 +152,14 @@ impl Client {
         period.recipient.clone()
     }
 
+    /// The keys for a request that went alone, and turned out to need an envelope. Later requests go in envelopes at once.
+    pub(crate) fn recipient_for(&self, session: &Session) -> Arc<Recipient> {
+        lock(&self.outbox().period)
+            .iter_mut()
+            .for_each(|period| period.requests = period.requests.max(SINGLE_REQUESTS));
+        Arc::new(Recipient::for_session(session, (self.credentials().0, &self.trust().cluster()), &mut OsRng))
+    }
+
     /// Sends a request with whichever others are ready, and again by itself if the node defers it.
     pub(crate) async fn post(&self, link: &Link, letter: Letter, budget: Duration) -> Result<Delivered, Status> {
         let queue = {
@@ -266,7 +274,7 @@ impl Client {
     }
 
     fn is_from_holder(&self, recipient: &Recipient, reply: &Reply) -> bool {
-        let holder = self.trust().followed().member(reply.node).map(|member| member.key);
+        let holder = self.trust().member_key(reply.node);
         holder.is_some_and(|key| recipient.is_agreed_by(reply, &key, &self.trust().cluster()))
     }
 }

@@ -9,10 +9,11 @@ use symbolon_protocol::certificate::KeyCertificate;
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::evaluate::{self, Contribution, Flaw, Item, Operation, Output, Session, logged_context};
 use symbolon_protocol::id::{Digest, KeyId, KeyVersion, Name, NodeId, RequestId};
-use symbolon_protocol::internal::envelope::{Enclosed, Proved, Recipient};
+use symbolon_protocol::internal::envelope::{Enclosed, Proved, Recipient, needs_envelope};
 use symbolon_protocol::payload;
 use symbolon_protocol::request::{EvaluateCommand, MessageDigest, SignedRequest, VersionSelector};
 use symbolon_protocol::wire::Bytes;
+use symbolon_rpc::convert::from_status;
 use symbolon_rpc::v1;
 use tonic::Status;
 
@@ -24,7 +25,7 @@ use crate::keys::selector;
 use crate::link::Link;
 use crate::request::to_call;
 use crate::rpc::{Rpc, Sign};
-use crate::trust::{Certified, Trust, bad, read};
+use crate::trust::{Certified, Trust, bad, newer, read};
 
 /// The results of an evaluation.
 #[derive(Clone)]
@@ -123,6 +124,14 @@ struct Exchange<'a> {
     known: Option<Arc<Certified>>,
 }
 
+/// How a request is put to one coordinator.
+struct Terms {
+    /// None if it goes alone.
+    recipient: Option<Arc<Recipient>>,
+    excluded: BTreeSet<NodeId>,
+    asks_everyone: bool,
+}
+
 /// A coordinator's reply, before it is checked.
 enum Received {
     Single(v1::SignReply),
@@ -133,6 +142,8 @@ enum Received {
 enum Checked {
     Proved(Evaluated),
     Invalid(Invalid),
+    /// Holders disagree on the PRF values of a post-quantum version.
+    Disputed,
 }
 
 impl Rpc for Exchange<'_> {
@@ -141,9 +152,16 @@ impl Rpc for Exchange<'_> {
     /// A holder whose contribution is invalid is excluded, and the coordinator asked again. The next coordinator starts without
     /// exclusions, because this one may have spoiled the contributions itself.
     async fn send(&self, link: &Link, budget: Duration) -> Result<Self::Reply, Status> {
-        let mut excluded = BTreeSet::new();
+        let recipient = self.recipient.clone().filter(|_| link.takes_envelopes());
+        let mut terms = Terms { recipient, excluded: BTreeSet::new(), asks_everyone: false };
         loop {
-            let received = self.ask(link, budget, &excluded).await?;
+            let received = match self.ask(link, budget, &terms).await {
+                Err(status) if terms.recipient.is_none() && needs_envelope(&from_status(&status)) => {
+                    terms.recipient = self.recipient.clone().or_else(|| Some(self.client.recipient_for(self.session)));
+                    continue;
+                }
+                received => received?,
+            };
             let mut checked = self.check(&received);
             if checked.as_ref().is_err_and(crate::trust::is_newer)
                 && Box::pin(self.client.follow_at(link, budget)).await.is_ok()
@@ -153,11 +171,14 @@ impl Rpc for Exchange<'_> {
             match checked {
                 Ok(Checked::Proved(evaluated)) => return Ok(Ok(evaluated)),
                 Ok(Checked::Invalid(invalid)) => {
+                    let excluded = &mut terms.excluded;
                     if excluded.len() >= symbolon_protocol::limits::ROSTER_NODES || !excluded.insert(invalid.node) {
                         return Ok(Err(bad("keeps giving contributions that are invalid")));
                     }
                     self.report(link, invalid);
                 }
+                Ok(Checked::Disputed) if !terms.asks_everyone => terms.asks_everyone = true,
+                Ok(Checked::Disputed) => return Ok(Err(bad("gives PRF values on which too few holders agree"))),
                 Err(refusal) => return Ok(Err(refusal)),
             }
         }
@@ -165,11 +186,13 @@ impl Rpc for Exchange<'_> {
 }
 
 impl Exchange<'_> {
-    async fn ask(&self, link: &Link, budget: Duration, excluded: &BTreeSet<NodeId>) -> Result<Received, Status> {
+    async fn ask(&self, link: &Link, budget: Duration, terms: &Terms) -> Result<Received, Status> {
+        let &Terms { ref recipient, ref excluded, asks_everyone } = terms;
         let (request, items, known) = (self.signed.clone(), self.items.clone(), self.known.as_ref());
         let known_certificate = known.map(|known| known.digest);
-        if let Some(recipient) = self.recipient.clone().filter(|_| link.takes_envelopes()) {
-            let enclosed = Enclosed { request, items, known_certificate, excluded: excluded.iter().copied().collect() };
+        if let Some(recipient) = recipient.clone() {
+            let excluded = excluded.iter().copied().collect();
+            let enclosed = Enclosed { request, items, known_certificate, excluded, asks_everyone };
             let letter = Letter { enclosed, digest: self.request.1, session: Arc::clone(self.session), recipient };
             return self.client.post(link, letter, budget).await.map(Received::Enclosed);
         }
@@ -198,10 +221,23 @@ impl Exchange<'_> {
             }
             Received::Enclosed(Delivered { version, certificate, partials }) => {
                 let certified = self.certified(Some(*version), &certificate.0)?;
-                let outputs = match partials {
-                    Ok(partials) => Proved::combine(&certified.core, &self.request.1, partials),
+                let partials = match partials {
+                    Ok(partials) => partials,
                     Err(invalid) => return Ok(Checked::Invalid(*invalid)),
                 };
+                if certified.core.is_post_quantum()
+                    && let Some(node) = self.find_impostor(partials)?
+                {
+                    return Ok(Checked::Invalid(Invalid { node, is_signed: false }));
+                }
+                let outputs = Proved::combine(&certified.core, &self.request.1, partials);
+                match outputs {
+                    Err(Flaw::Disputed) => return Ok(Checked::Disputed),
+                    Ok(_) if partials.len() > certified.core.threshold.get() => {
+                        self.report_outvoted(&certified, partials)
+                    }
+                    Ok(_) | Err(_) => {}
+                }
                 (certified, outputs)
             }
         };
@@ -231,9 +267,27 @@ impl Exchange<'_> {
         Ok(certified)
     }
 
+    /// A holder in whose name somebody else sealed a reply.
+    fn find_impostor(&self, partials: &[Proved]) -> Result<Option<NodeId>, Refusal> {
+        let trust = self.client.trust();
+        for one in partials {
+            let holder = trust.member_key(one.node()).ok_or_else(|| newer(trust.membership().version + 1))?;
+            if !one.is_agreed_by(&holder, &trust.cluster()) {
+                return Ok(Some(one.node()));
+            }
+        }
+        Ok(None)
+    }
+
+    fn report_outvoted(&self, certified: &Certified, partials: &[Proved]) {
+        for holder in Proved::outvoted(&certified.core, partials) {
+            self.client.report(&bad(format!("node {} gave a false PRF value", self.client.node_name(holder))));
+        }
+    }
+
     fn is_signed(&self, contribution: &Contribution) -> bool {
         let trust = self.client.trust();
-        let signer = trust.followed().member(contribution.node).map(|member| member.key);
+        let signer = trust.member_key(contribution.node);
         signer.is_some_and(|key| contribution.is_signed_by(&key, &trust.cluster(), &self.request.1))
     }
 

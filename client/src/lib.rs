@@ -118,7 +118,7 @@ pub use client::{Client, Config, Report, load_genesis};
 pub use error::Error;
 pub use events::EventStream;
 pub use factor::SecondFactor;
-pub use keys::{CreateOptions, Created, KeyChange, KeyKind, KeyPage, NewKey};
+pub use keys::{CreateOptions, Created, KeyChange, KeyKind, KeyPage, NewKey, RotateOptions};
 pub use many::{ManySigned, in_requests, in_requests_for, verify_many};
 pub use members::MembershipChange;
 pub use policies::{AccessChange, Question};

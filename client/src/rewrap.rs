@@ -1,4 +1,5 @@
-//! Moving files and data keys to the newest version of their key, or to another key. The data itself is not encrypted again.
+//! Moving files and data keys to the newest version of their key, or to another key. Only [`Client::reencrypt_file`] encrypts the
+//! data itself again.
 //!
 //! A move takes the rights to decrypt and to encrypt, and keeps the context and the time lock. What is up to date costs no
 //! decryption. The newest version is looked up at most every ten seconds.
@@ -13,8 +14,8 @@ use symbolon_protocol::id::{KeyId, KeyVersion, Name};
 use symbolon_protocol::lifecycle::KeyState;
 
 use crate::encryption::{EncryptOptions, EncryptionContext};
-use crate::file::stanza::{check_target, has_x25519, too_many, wrapped_keys};
-use crate::file::{Header, STANZAS_TRIED, Unlocked};
+use crate::file::stanza::{check_target, has_x25519, recipients, too_many, wrapped_keys};
+use crate::file::{Encryptor, Header, Reencryption, STANZAS_TRIED, Unlocked};
 use crate::wrapped::{DecryptOptions, WrappedKey};
 use crate::{Client, Error, KeyPurpose, VerifiedKey, now_ms};
 
@@ -105,8 +106,7 @@ impl Client {
             return Err(too_many());
         }
         if options.to.is_some() && selected.iter().any(|(_, wrapped)| wrapped.key != first.key) {
-            let error = Error::new(ErrorCode::InvalidArgument, "the file is encrypted under several keys");
-            return Err(error.with_hint("select the one to replace with --key"));
+            return Err(several_keys());
         }
         let (mut moves, mut replacement) = (Vec::new(), None);
         for (index, wrapped) in &selected {
@@ -121,23 +121,94 @@ impl Client {
         Ok(Rewrapped { moves, replacement })
     }
 
+    /// Draws a new key for a file, for [`EncryptedFile::reencrypt`](crate::file::EncryptedFile::reencrypt), so that no old header opens
+    /// it. A header does not show whether its file key was rewrapped before, so a selected file is never up to date. Every stanza must
+    /// open, and moves to the newest version of its key.
+    ///
+    /// # Errors
+    /// As [`Client::rewrap_file`]; `invalid_argument` if the file has a recipient outside the cluster, who would lose access.
+    pub async fn reencrypt_file(
+        &self,
+        header: &Header,
+        options: &RewrapOptions,
+    ) -> Result<Rewrapped<Reencryption>, Error> {
+        let (mut moves, old) = self.plan_reencryption(header, options).await?;
+        if !moves.is_empty() && moves.len() < recipients(header.stanzas()) {
+            let message = "it has other recipients, who could not open it under a new file key";
+            return Err(Error::new(ErrorCode::InvalidArgument, message)
+                .with_hint("decrypt it, and encrypt it anew to all of them"));
+        }
+        let (file_key, mut stanzas, mut replacement) = (Encryptor::random_key(), Vec::new(), None);
+        if let Some(old) = old.filter(|_| !options.dry_run) {
+            header.verify(&old.file_key)?;
+            let mut version = old.version;
+            for (planned, bound) in &mut moves {
+                let to = planned.to.get_or_insert_with(|| planned.from.clone());
+                let (stanza, used) = self.make_stanza(&to.key, &file_key, bound).await?;
+                (to.version, version) = (used, used);
+                stanzas.push(stanza);
+            }
+            replacement = Some(Reencryption { old, new: Encryptor::new(stanzas, file_key, version)? });
+        }
+        let due = |(Move { from, to }, _): (Move, _)| Move { to: to.or_else(|| Some(from.clone())), from };
+        Ok(Rewrapped { moves: moves.into_iter().map(due).collect(), replacement })
+    }
+
+    /// The move of each stanza with what it is bound to, and the file key unless a dry run can do without it.
+    async fn plan_reencryption(
+        &self,
+        header: &Header,
+        options: &RewrapOptions,
+    ) -> Result<(Vec<(Move, EncryptOptions)>, Option<Unlocked>), Error> {
+        let all = wrapped_keys(header.stanzas())?;
+        let Some((_, first)) = all.iter().find(|(_, wrapped)| options.selects(wrapped)) else {
+            let (planned, old) = self.plan_x25519(header, options).await?.unzip();
+            return Ok((Vec::from_iter(planned.map(|planned| (planned, EncryptOptions::default()))), old));
+        };
+        if all.len() > STANZAS_TRIED {
+            return Err(too_many());
+        }
+        let (mut moves, own_key) = (Vec::new(), RewrapOptions { dry_run: options.dry_run, ..RewrapOptions::default() });
+        let mut old = None;
+        for (index, wrapped) in &all {
+            if options.to.is_some() && options.selects(wrapped) && wrapped.key != first.key {
+                return Err(several_keys());
+            }
+            let (planned, _) =
+                self.plan_move(wrapped, if options.selects(wrapped) { options } else { &own_key }).await?;
+            moves.push((planned, wrapped.options()));
+            // Otherwise another cluster's stanza would be lost, or one under a revoked version revived.
+            if options.dry_run {
+                self.check_opens(wrapped).await?;
+            } else {
+                header.verify(&old.insert(self.unlock_wrapped(*index, wrapped).await?).file_key)?;
+            }
+        }
+        Ok((moves, old))
+    }
+
     async fn rewrap_x25519(&self, header: &Header, options: &RewrapOptions) -> Result<Rewrapped<Header>, Error> {
         let mut result = Rewrapped { moves: Vec::new(), replacement: None };
-        let Some(name) = options.from.as_ref().filter(|_| has_x25519(header.stanzas())) else { return Ok(result) };
-        let key = self.look_up(name).await?;
-        if key.purpose() != KeyPurpose::Agree {
-            return Ok(result);
-        }
-        check_target(&key, &EncryptOptions::default().with_context(options.context.clone().unwrap_or_default()))?;
-        let Some(unlocked) = self.unlock_x25519(header.stanzas(), name).await? else { return Ok(result) };
-        let (target, unbound) = (self.look_up(options.to.as_ref().unwrap_or(name)).await?, EncryptOptions::default());
-        let mut planned =
-            plan(Place { key: name.clone(), version: unlocked.version }, unlocked.key_id, &target, &unbound)?;
+        let Some((mut planned, unlocked)) = self.plan_x25519(header, options).await? else { return Ok(result) };
         if let Some(to) = planned.to.as_mut().filter(|_| !options.dry_run) {
-            result.replacement = Some(self.replace_stanza(header, &unlocked, to, &unbound).await?);
+            result.replacement = Some(self.replace_stanza(header, &unlocked, to, &EncryptOptions::default()).await?);
         }
         result.moves.push(planned);
         Ok(result)
+    }
+
+    /// None unless the options name an `agree` key that opens the file.
+    async fn plan_x25519(&self, header: &Header, options: &RewrapOptions) -> Result<Option<(Move, Unlocked)>, Error> {
+        let Some(name) = options.from.as_ref().filter(|_| has_x25519(header.stanzas())) else { return Ok(None) };
+        let key = self.look_up(name).await?;
+        if key.purpose() != KeyPurpose::Agree {
+            return Ok(None);
+        }
+        check_target(&key, &EncryptOptions::default().with_context(options.context.clone().unwrap_or_default()))?;
+        let Some(unlocked) = self.unlock_x25519(header.stanzas(), name).await? else { return Ok(None) };
+        let target = self.look_up(options.to.as_ref().unwrap_or(name)).await?;
+        let from = Place { key: name.clone(), version: unlocked.version };
+        Ok(Some((plan(from, unlocked.key_id, &target, &EncryptOptions::default())?, unlocked)))
     }
 
     async fn plan_move(
@@ -195,6 +266,11 @@ impl Client {
         stanzas.splice(unlocked.index..=unlocked.index, [stanza]);
         Header::new(stanzas, &unlocked.file_key)
     }
+}
+
+fn several_keys() -> Error {
+    Error::new(ErrorCode::InvalidArgument, "the file is encrypted under several keys")
+        .with_hint("select the one to replace with --key")
 }
 
 fn plan(from: Place, id: KeyId, target: &VerifiedKey, options: &EncryptOptions) -> Result<Move, Error> {

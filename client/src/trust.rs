@@ -22,6 +22,7 @@ use symbolon_protocol::certificate::{CertificateCore, CertificateError, KeyCerti
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::id::{ClusterId, Digest, KeyId, KeyVersion, Name, NodeId};
+use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::internal::backup::staged_refusal;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::limits::TICKET_BYTES;
@@ -157,6 +158,11 @@ impl Trust {
     #[must_use]
     pub fn node_name(&self, node: NodeId) -> String {
         lock(&self.followed).member(node).map_or_else(|| format!("node {node}"), |member| member.name.to_string())
+    }
+
+    /// The identity of a node that is or was a member.
+    pub(crate) fn member_key(&self, node: NodeId) -> Option<PublicKey> {
+        lock(&self.followed).member(node).map(|member| member.key)
     }
 
     /// The version of the membership that was seen on this machine, where links do not lead there yet.

@@ -23,8 +23,9 @@ declare -A TITLES=(
   [decrypt-keys]="decrypt, $KEYS keys"
   [secrets]="KV read, $KEYS secrets"
   [decrypt-alone]='decrypt, one caller'
+  [decrypt-hybrid]='the same contexts, post-quantum'
 )
-((${#workloads[@]})) || workloads=(sign sign-keys decrypt decrypt-contexts datakey-contexts decrypt-keys secrets decrypt-alone)
+((${#workloads[@]})) || workloads=(sign sign-keys decrypt decrypt-contexts decrypt-hybrid datakey-contexts decrypt-keys secrets decrypt-alone)
 for workload in "${workloads[@]}"; do [[ -v TITLES[$workload] ]] || fail "the workloads are: ${!TITLES[*]}"; done
 VAULT=${CARGO_HOME:-$HOME/.cargo}/symbolon-tools/interop/servers/bin/vault
 declare -A url pid
@@ -75,12 +76,13 @@ signatures() {
   for ((number = 0; number < CALLS; number++)); do echo "transit/sign/sign$((number % $2)) {\"input\":\"${messages[number]}\"}"; done
 }
 
-# decryptions SERVER KEYS [derived] : with a derived key, each ciphertext has a context of its own.
+# decryptions SERVER KEYS [derived|hybrid] : with such a key, each ciphertext has a context of its own. The agent's hybrid key is post-quantum.
 decryptions() {
   local key name number inputs contexts ciphertexts
   for ((key = 0; key < $2; key++)); do
     name=${3:-decrypt}$key inputs=() contexts=()
     post "$1" "transit/keys/$name" "{\"type\": \"aes256-gcm96\"${3:+, \"derived\": true}}"
+    [[ $1/$name != agent/hybrid* ]] || symbolon key rotate "$name" --post-quantum &>/dev/null
     for ((number = key; number < CALLS; number += $2)); do
       contexts+=("${3:+,\"context\":\"${messages[number]}\"}")
       inputs+=("{\"plaintext\":\"${messages[number]}\"${contexts[-1]}}")
@@ -113,6 +115,7 @@ calls() {
     sign-keys) signatures "$1" "$KEYS" ;;
     decrypt | decrypt-alone) decryptions "$1" 1 ;;
     decrypt-contexts) decryptions "$1" 1 derived ;;
+    decrypt-hybrid) decryptions "$1" 1 hybrid ;;
     decrypt-keys) decryptions "$1" "$KEYS" ;;
     datakey-contexts) data_keys "$1" ;;
     secrets) secret_reads "$1" ;;

@@ -219,6 +219,23 @@ fn false_contributions_cause_no_wrong_result() {
     }
 }
 
+/// One seed has one liar, the other two.
+#[test]
+fn false_prf_values_cause_no_undecryptable_ciphertext() {
+    for played in [0, 1].map(|number| play(Scenario::PostQuantum.seed(number))) {
+        played.hash();
+    }
+}
+
+#[test]
+fn bugs_around_reply_keys_and_prf_keys_are_found() {
+    for scenario in
+        [Scenario::TrustsOnePrf, Scenario::NeverAsksEveryone, Scenario::LeaksReplyKey, Scenario::ExposesPrfKeys]
+    {
+        is_caught(scenario, 1);
+    }
+}
+
 /// Runs several seeds in one process.
 #[track_caller]
 fn all_succeed(arguments: &[&str]) {

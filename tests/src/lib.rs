@@ -37,6 +37,7 @@ pub mod proxy;
 mod raw;
 mod shell;
 mod slot;
+pub mod stopped;
 pub mod tamper;
 
 use std::io::Write as _;

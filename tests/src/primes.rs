@@ -5,17 +5,14 @@
 use std::path::Path;
 
 use rand_core::OsRng;
-use symbolon_node::config::Config;
-use symbolon_node::link::member_with;
-use symbolon_node::seal::{KeyFile, SealKey, SealMethod, SlotFile, seal_record};
-use symbolon_node::setup::{read_genesis, read_identity};
-use symbolon_node::store::rocks::{self, RocksStore};
+use symbolon_node::seal::{SlotFile, seal_record};
 use symbolon_node::store::{Batch, Column, Store as _};
 use symbolon_protocol::multiparty::paillier::{Material, PRIMES, Prime};
 use symbolon_protocol::schema::private;
 use symbolon_protocol::wire::{Bytes, decode, encode};
 
 use crate::now_ms;
+use crate::stopped::{Stopped, close};
 
 /// The key slot that seals a node's Paillier material.
 const SLOT: [u8; 32] = *b"symbolon/paillier-material/v1\0\0\0";
@@ -29,12 +26,7 @@ const FILES: [&str; 2] = [include_str!("../../protocol/tests/vectors/primes.txt"
 /// # Panics
 /// When the node is not such a one.
 pub fn seed(config: &Path, count: u8) {
-    let config = Config::load(config).expect("a node's configuration");
-    let genesis = read_genesis(&config.genesis).expect("a genesis file");
-    let identity = read_identity(&config.identity).expect("an identity that is not sealed");
-    let node = member_with(&genesis.members, &identity.public()).expect("a founding member");
-    let position = genesis.members.keys().take_while(|other| **other != node).count();
-
+    let Stopped { node, position, store, mut slots } = Stopped::open(config);
     let mut material = Material::default();
     for prime in primes().skip(position * usize::from(PRIMES)).take(count.into()) {
         material.add_prime(prime, now_ms());
@@ -42,12 +34,6 @@ pub fn seed(config: &Path, count: u8) {
     assert_eq!(material.found(), count, "primes for node {node}");
     let (key, sealed) = material.seal(&mut OsRng).expect("sealed material");
 
-    // Opened first: its lock fails if the node runs.
-    let store = RocksStore::open(&rocks::directory(&config.data)).expect("the store of a stopped node");
-    let key_file = config.seal_key.unwrap_or_else(|| config.data.join(SealMethod::KeyFile.file_name()));
-    let root = SealKey::from_key_file(&KeyFile::at(key_file)).expect("a node that is sealed with a key file");
-    let mut slots = SlotFile::open(&config.data.join("slots"), &root, *genesis.cluster_id().as_bytes(), node.get())
-        .expect("the key slots of a node that has run");
     let flush = |slots: &mut SlotFile| {
         let written = slots.changes().expect("changed slots").write();
         slots.settle(written).expect("written slots");
@@ -63,9 +49,7 @@ pub fn seed(config: &Path, count: u8) {
     store.write(batch).expect("a write");
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
     runtime.block_on(store.sync()).expect("a sync");
-    let closing = store.closing();
-    drop(store);
-    closing.wait();
+    close(store);
 }
 
 fn primes() -> impl Iterator<Item = Prime> {

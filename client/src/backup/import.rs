@@ -327,6 +327,12 @@ impl Client {
             match resharing.result(target) {
                 Ok(core) if ready.len() == target.roster.len() => activations.push((core, ready)),
                 _ if accused.len() > known => {}
+                Ok(core) if core.is_post_quantum() => {
+                    let message = format!("the handovers do not yield the PRF key of {what}, so one of them is false");
+                    return Err(Error::new(ErrorCode::VerificationFailed, message).with_hint(
+                        "repeat the command with the handovers of other dealers, leaving out one at a time",
+                    ));
+                }
                 _ => {
                     return Err(Error::new(
                         ErrorCode::VerificationFailed,

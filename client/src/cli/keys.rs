@@ -37,13 +37,15 @@ pub(crate) enum Command {
         /// (public-key encryption with age or HPKE)
         #[arg(long, default_value = "sign", value_parser = parse::purpose)]
         purpose: KeyPurpose,
-        /// Algorithm of a signing key: ed25519, ecdsa-p256, ecdsa-secp256k1, bip340 or ed25519-mldsa65. ECDSA is a preview, and
-        /// takes seconds per signature
+        /// Algorithm of a signing key: ed25519, ecdsa-p256, ecdsa-secp256k1, bip340 or ed25519-mldsa65. ECDSA is a preview
         #[arg(long, default_value = "ed25519", value_parser = parse::suite)]
         suite: KeySuite,
         /// Exclude the key from backups, whatever the cluster's settings; no alarm reports it
         #[arg(long, conflicts_with = "backup")]
         no_backup: bool,
+        /// Make every version resist a quantum computer; for the purposes encrypt and derive
+        #[arg(long)]
+        post_quantum: bool,
         #[command(flatten)]
         degraded: Degraded,
         #[command(flatten)]
@@ -118,9 +120,9 @@ pub(crate) enum Command {
 
 pub(crate) async fn run(context: &Context, command: Command) -> Done {
     match command {
-        Command::Create { key, purpose, suite, no_backup, degraded, deletion } => {
+        Command::Create { key, purpose, suite, no_backup, post_quantum, degraded, deletion } => {
             let mut options = CreateOptions::default();
-            options.no_backup = no_backup;
+            (options.no_backup, options.post_quantum) = (no_backup, post_quantum);
             (options.deletion, options.allow_degraded) = (deletion.rules(), degraded.allow_degraded);
             create::create(context, key, (purpose, suite), options).await
         }
@@ -180,6 +182,16 @@ pub(super) fn check_signs(key: &VerifiedKey) -> Done {
     Err(Error::new(ErrorCode::WrongState, message)
         .with_hint("`symbolon key list --purpose sign` shows those that do")
         .into())
+}
+
+/// Refuses `--post-quantum` for a key that cannot be.
+fn check_post_quantum(purpose: KeyPurpose) -> Done {
+    let hint = match purpose {
+        _ if purpose.can_be_post_quantum() => return Ok(()),
+        KeyPurpose::Sign => "for encryption add --purpose encrypt; signing keys have the suite ed25519-mldsa65",
+        _ => "senders to an `agree` key use X25519; use a key with purpose `encrypt`",
+    };
+    usage(format!("--post-quantum is for the purposes `encrypt` and `derive`, not `{purpose}`"), hint)
 }
 
 /// The algorithm of a signing key, or else the purpose.

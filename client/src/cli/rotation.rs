@@ -3,19 +3,18 @@
 //! The plan is kept nowhere: it is the time at which it began. A key whose current version is older is still to be rotated.
 
 use futures::stream::{self, StreamExt as _};
-use symbolon_client::{Client, Created, Error, KeyClass, KeyPurpose, Name, PlanOptions};
+use symbolon_client::{Client, Error, KeyClass, KeyPurpose, Name, PlanOptions, RotateOptions, VerifiedKey};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::fresh::Enforced;
 use symbolon_protocol::id::{Digest, KeyVersion};
 use symbolon_protocol::lifecycle::KeyState;
-use symbolon_protocol::request::{Action, RosterPlan};
+use symbolon_protocol::request::{Action, AsCommand as _, Command, KeyCommand};
 use symbolon_protocol::state::proposals::ProposalState;
 use symbolon_protocol::state::view::KeyView;
 
 use super::context::{Context, KEY_DEADLINE};
-use super::degraded::{self, Degraded};
 use super::out::{Done, Stop, usage};
-use super::{json, keys, parse};
+use super::{degraded, json, keys, parse};
 
 /// Keys that are rotated at once, unless the user says otherwise.
 const PARALLEL: u8 = 4;
@@ -38,7 +37,7 @@ pub(crate) struct Many {
     #[arg(long, value_parser = parse::purpose, requires = "all")]
     purpose: Option<KeyPurpose>,
     /// With --all: only versions created before this time, to resume an interrupted run [default: now]
-    #[arg(long, value_name = "DATE", value_parser = parse::date, requires = "all")]
+    #[arg(long, value_name = "DATE", value_parser = parse::date, requires = "all", conflicts_with = "post_quantum")]
     before: Option<u64>,
     /// With --all: number of concurrent rotations, at most 32 [default: 4]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=32), requires = "all")]
@@ -52,8 +51,7 @@ pub(crate) struct Many {
 #[derive(Clone, Copy)]
 struct Settings {
     before_ms: u64,
-    expires_ms: Option<u64>,
-    degraded: Degraded,
+    options: RotateOptions,
 }
 
 /// Where a key is in the plan.
@@ -99,7 +97,18 @@ fn step(key: &KeyView, before_ms: u64) -> Option<Step> {
     }
 }
 
-pub(super) async fn run(context: &Context, many: Many, expires_ms: Option<u64>, degraded: Degraded) -> Done {
+impl Settings {
+    /// As [`step`]. A move to post-quantum versions goes by whether a key has one, whatever its age.
+    fn step(self, key: &VerifiedKey) -> Option<Step> {
+        if !self.options.post_quantum {
+            return step(&key.view, self.before_ms);
+        }
+        let is_done = key.view.current.is_some_and(|current| key.is_post_quantum(current));
+        step(&key.view, if is_done { 0 } else { u64::MAX }).filter(|_| key.purpose().can_be_post_quantum())
+    }
+}
+
+pub(super) async fn run(context: &Context, many: Many, options: RotateOptions) -> Done {
     let tags = keys::tag_map(many.tags)?;
     let client = context.client(KEY_DEADLINE).await?;
     // State time: what is made from here on is certainly not older.
@@ -110,24 +119,33 @@ pub(super) async fn run(context: &Context, many: Many, expires_ms: Option<u64>, 
     }
     let mut found = keys::all(&client, &tags, many.class).await?;
     found.retain(|key| many.purpose.is_none_or(|purpose| key.purpose() == purpose));
+    let settings = Settings { before_ms, options };
     let mut plan: Vec<(Name, Step)> =
-        found.iter().filter_map(|key| Some((key.view.name.clone(), step(&key.view, before_ms)?))).collect();
-    for proposal in client.proposals().await? {
-        let rotates =
-            matches!(proposal.body.action, Action::RotateKey { .. }) && proposal.view.state == ProposalState::Waiting;
+        found.iter().filter_map(|key| Some((key.view.name.clone(), settings.step(key)?))).collect();
+    for proposal in client.all_proposals().await? {
+        let rotates = matches!(proposal.body.action.as_action(), Some(Action::RotateKey { .. }))
+            && proposal.view.state == ProposalState::Waiting;
         let key = found.iter().find(|key| rotates && proposal.body.key == Some(key.view.id));
         let Some(name) = key.map(|key| &key.view.name) else { continue };
         // Asked for again, it would wait twice, and could come true twice.
         if let Some((_, step)) = plan.iter_mut().find(|(of, step)| of == name && *step == Step::Pending) {
-            *step = Step::Waiting(proposal.digest);
+            let is_classical = !matches!(proposal.body.action, Command::Key(KeyCommand::RotatePostQuantum(_)));
+            *step = match options.post_quantum && is_classical {
+                true => {
+                    Step::Failed(format!("a rotation without --post-quantum awaits approvals: {}", proposal.digest))
+                }
+                false => Step::Waiting(proposal.digest),
+            };
         }
     }
     if !many.dry_run {
-        context.out.note(&format!("if interrupted, resume with --before {}", parse::exact(before_ms)));
+        if !options.post_quantum {
+            context.out.note(&format!("if interrupted, resume with --before {}", parse::exact(before_ms)));
+        }
         let parallel = usize::from(many.parallel.unwrap_or(PARALLEL));
-        work(context, &client, &mut plan, Settings { before_ms, expires_ms, degraded }, parallel).await;
+        work(context, &client, &mut plan, settings, parallel).await;
     }
-    finish(context, &plan, before_ms)
+    finish(context, &plan, settings)
 }
 
 /// Rotates what is pending, so many at once. A failure stops nothing.
@@ -147,29 +165,10 @@ async fn work(context: &Context, client: &Client, plan: &mut [(Name, Step)], set
     stream::iter(rotations).buffer_unordered(parallel).collect::<()>().await;
 }
 
-/// Rotates one key, without its unreachable holders if the user allows that.
-pub(super) async fn rotate_key(
-    client: &Client,
-    name: &Name,
-    plan: RosterPlan,
-    expires_ms: Option<u64>,
-    degraded: Degraded,
-) -> Result<Created, Error> {
-    if degraded.allow_degraded {
-        return client.rotate_key_degraded(name, plan, expires_ms, None).await;
-    }
-    client.rotate_key(name, plan, expires_ms).await
-}
-
-async fn rotate(
-    context: &Context,
-    client: &Client,
-    name: &Name,
-    Settings { before_ms, expires_ms, degraded }: Settings,
-) -> Result<Step, Error> {
+async fn rotate(context: &Context, client: &Client, name: &Name, settings: Settings) -> Result<Step, Error> {
     // While it waited for its turn somebody else may have rotated it.
     let key = client.peek_key(name).await?;
-    match step(&key.view, before_ms) {
+    match settings.step(&key) {
         Some(Step::Pending) => {}
         Some(other) => return Ok(other),
         None => return Ok(Step::Failed("it has no active version any more".to_owned())),
@@ -179,13 +178,13 @@ async fn rotate(
         return Ok(Step::Unknown(format!("version {} is being made", made.number)));
     }
     let plan = client.plan_rotation(&key, &PlanOptions::default()).await?;
-    let created = match rotate_key(client, name, plan, expires_ms, degraded).await {
+    let created = match client.rotate_key_with(name, plan, settings.options).await {
         Ok(created) => created,
         Err(error) => return error.proposal().map(Step::Waiting).ok_or(error),
     };
     keys::warn_left_behind(context, &key, &created);
     keys::earlier::warn_of_rotated_authority(context, client, &key).await;
-    keys::next_step(name, key.purpose()).iter().for_each(|advice| context.out.note(advice));
+    keys::next_step(&key, &created).iter().for_each(|advice| context.out.note(advice));
     if let Some(version) = created.key.view.version(created.version) {
         degraded::warn_of(&context.out, client, name, version);
     }
@@ -198,7 +197,7 @@ async fn rotate(
 }
 
 /// Prints where every key is, and ends with an exit code that says whether one failed.
-fn finish(context: &Context, plan: &[(Name, Step)], before_ms: u64) -> Done {
+fn finish(context: &Context, plan: &[(Name, Step)], Settings { before_ms, options }: Settings) -> Done {
     let count = |state: &str| plan.iter().filter(|(_, step)| step.summary().0 == state).count();
     let (done, failed, pending, skipped) = (count("done"), count("failed"), count("pending"), count("skipped"));
     let waiting = count("waiting");
@@ -222,7 +221,12 @@ fn finish(context: &Context, plan: &[(Name, Step)], before_ms: u64) -> Done {
     if failed == 0 && !plan.iter().any(|(_, step)| matches!(step, Step::Unknown(_))) {
         return Ok(());
     }
-    context.out.note(&format!("resume with --before {}: completed rotations are kept", parse::exact(before_ms)));
+    let how = if options.post_quantum {
+        "the same command".to_owned()
+    } else {
+        format!("--before {}", parse::exact(before_ms))
+    };
+    context.out.note(&format!("resume with {how}: completed rotations are kept"));
     Err(Stop::Told(SOME_FAILED))
 }
 

@@ -35,8 +35,8 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
     };
     let enable: BTreeSet<_> = Setting::ALL.iter().copied().filter(is_wanted).chain(args.enable).collect();
     let enabled = &(&before | &enable) - &disable;
-    let [requires_backups, is_strict] =
-        [Setting::BackupRequire, Setting::StrictMounts].map(|one| enable.contains(&one));
+    let [requires_backups, is_strict, is_post_quantum] =
+        [Setting::BackupRequire, Setting::StrictMounts, Setting::PostQuantum].map(|one| enable.contains(&one));
     if !enable.is_empty() || !disable.is_empty() {
         context.patiently(client.change_settings(enable, disable)).await?;
     }
@@ -45,6 +45,9 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
     }
     if is_strict {
         context.out.note("Vault clients now reach only `secret`, `transit` and mounts that `vault secrets list` shows");
+    }
+    if is_post_quantum {
+        context.out.note("clients, agents and custodians with release 0.2.0 cannot use post-quantum versions; `symbolon report algorithms` lists the keys to rotate");
     }
     let document = json::Settings::new(&enabled);
     if context.out.is_json() {

@@ -35,9 +35,10 @@ use std::fmt;
 use std::io::{self, BufRead, BufReader, Cursor, Read, Write};
 
 use age::armor::{ArmoredReader, ArmoredWriter, Format};
-use age_core::format::FileKey;
+use age_core::format::{FileKey, Stanza};
 use rand_core::{OsRng, RngCore as _};
 use symbolon_protocol::id::{KeyVersion, Name};
+use zeroize::Zeroizing;
 
 pub use self::armor::{Encoding, SNIFF_BYTES, is_wrapped_key};
 pub use self::header::{HEADER_BYTES, Header, STANZAS};
@@ -55,9 +56,9 @@ impl Client {
     /// # Errors
     /// `invalid_argument` for a context or time lock with an `agree` key, otherwise as [`Client::encrypt`].
     pub async fn file_encryptor(&self, key: &Name, options: &EncryptOptions) -> Result<Encryptor, Error> {
-        let file_key = FileKey::init_with_mut(|bytes| OsRng.fill_bytes(bytes));
+        let file_key = Encryptor::random_key();
         let (stanza, version) = self.make_stanza(key, &file_key, options).await?;
-        Ok(Encryptor { header: Header::new(vec![stanza], &file_key)?, file_key, version })
+        Encryptor::new(vec![stanza], file_key, version)
     }
 
     /// Unwraps the key of a file, and authenticates the header with it.
@@ -86,6 +87,14 @@ impl fmt::Debug for Encryptor {
 }
 
 impl Encryptor {
+    pub(crate) fn random_key() -> FileKey {
+        FileKey::init_with_mut(|bytes| OsRng.fill_bytes(bytes))
+    }
+
+    pub(crate) fn new(stanzas: Vec<Stanza>, file_key: FileKey, version: KeyVersion) -> Result<Self, Error> {
+        Ok(Self { header: Header::new(stanzas, &file_key)?, file_key, version })
+    }
+
     /// The version of the cluster's key.
     #[must_use]
     pub const fn version(&self) -> KeyVersion {
@@ -200,6 +209,30 @@ impl<'a> EncryptedFile<'a> {
         io::copy(&mut BufReader::with_capacity(256 << 10, &mut self.body), &mut output)?;
         output.finish()
     }
+
+    /// Writes the file anew with the keys from [`Client::reencrypt_file`], in the same encoding. Discard the output after an error.
+    ///
+    /// # Errors
+    /// As [`EncryptedFile::decrypt`] and [`Reader`], and those of `output`.
+    pub fn reencrypt<W: Write>(self, keys: Reencryption, output: W) -> io::Result<W> {
+        let mut writer = keys.new.writer(output, self.encoding)?;
+        let (mut reader, mut buffer) = (self.decrypt(&keys.old)?, Zeroizing::new(vec![0; 64 << 10]));
+        loop {
+            match reader.read(&mut buffer) {
+                Ok(0) => return writer.finish(),
+                Ok(read) => writer.write_all(buffer.get(..read).unwrap_or_default())?,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+}
+
+/// The old and the new key of a file that is encrypted again.
+#[derive(Debug)]
+pub struct Reencryption {
+    pub(crate) old: Unlocked,
+    pub(crate) new: Encryptor,
 }
 
 /// Yields the plaintext in authenticated chunks of 64 KiB. Only its end proves that the file is whole: a changed, missing or added

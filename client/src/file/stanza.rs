@@ -82,6 +82,11 @@ pub(crate) fn has_x25519(stanzas: &[Stanza]) -> bool {
     stanzas.iter().any(|stanza| stanza.tag == X25519)
 }
 
+/// How many stanzas are for a recipient. Some age programs add a random one that nobody opens.
+pub(crate) fn recipients(stanzas: &[Stanza]) -> usize {
+    stanzas.iter().filter(|stanza| !stanza.tag.ends_with("-grease")).count()
+}
+
 pub(crate) fn too_many() -> Error {
     Error::new(ErrorCode::TooLarge, format!("the file has more than {STANZAS_TRIED} `symbolon` stanzas to try"))
         .with_hint("select one with --key")

@@ -9,7 +9,7 @@ use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::purpose::KeyPurpose;
 use symbolon_protocol::request::{
-    Action, DeletionRules, KeyCeremony, KeyCommand, KeyPolicy, RosterPlan, Suite, VersionSelector,
+    Action, Command, DeletionRules, KeyCeremony, KeyCommand, KeyPolicy, RosterPlan, Suite, VersionSelector,
 };
 use symbolon_protocol::state::view::VersionView;
 use symbolon_protocol::suite::KeySuite;
@@ -61,9 +61,24 @@ pub struct CreateOptions {
     pub allow_degraded: bool,
     /// Whether the key is excluded from backups, whatever the cluster's settings. Needs state version 3.
     pub no_backup: bool,
+    /// Whether every version resists a quantum computer, whatever the cluster's settings. Needs the purpose `encrypt` or `derive`, and
+    /// state version 3.
+    pub post_quantum: bool,
     /// The key that the agent's new key succeeds or accompanies, and whose access it gets. Needs state version 3.
     #[doc(hidden)]
     pub parent: Option<KeyId>,
+}
+
+/// Options of [`Client::rotate_key_with`].
+#[derive(Debug, Clone, Copy, Default)]
+#[non_exhaustive]
+pub struct RotateOptions {
+    /// When the new version expires, milliseconds since 1970.
+    pub expires_ms: Option<u64>,
+    /// As [`CreateOptions::allow_degraded`].
+    pub allow_degraded: bool,
+    /// As [`CreateOptions::post_quantum`], for the new version and every later one.
+    pub post_quantum: bool,
 }
 
 /// What kind of key to make: a [`KeyPurpose`], or the [`KeySuite`] of a signing key.
@@ -196,13 +211,13 @@ impl Client {
         name: &Name,
         KeyKind(kind): KeyKind,
         key: NewKey,
-        CreateOptions { deletion: rules, no_backup, parent, .. }: CreateOptions,
+        CreateOptions { deletion: rules, no_backup, parent, post_quantum, .. }: CreateOptions,
     ) -> Result<Created, Error> {
         let started = Instant::now();
         let NewKey { plan, tags, expires_ms, policy, ceremony } = key;
         let (name_of, suite, may_degrade) = (name.clone(), Suite::Ed25519, ceremony.is_none());
         let action = Action::CreateKey { name: name_of, suite, plan, tags, expires_ms, policy, ceremony };
-        let command = if rules == DeletionRules::default() && !no_backup && parent.is_none() {
+        let command = if rules == DeletionRules::default() && !no_backup && parent.is_none() && !post_quantum {
             kind.create_command(action)
         } else {
             KeyCommand::CreateWithRules {
@@ -211,6 +226,7 @@ impl Client {
                 rules,
                 no_backup,
                 parent,
+                post_quantum,
                 action,
             }
             .into()
@@ -233,12 +249,32 @@ impl Client {
     /// # Errors
     /// As [`Client::create_key`], and `wrong_state`.
     pub async fn rotate_key(&self, name: &Name, plan: RosterPlan, expires_ms: Option<u64>) -> Result<Created, Error> {
+        self.rotate(name, plan, RotateOptions { expires_ms, ..RotateOptions::default() }).await
+    }
+
+    /// Like [`Client::rotate_key`], with further options.
+    ///
+    /// # Errors
+    /// As [`Client::rotate_key_degraded`].
+    pub async fn rotate_key_with(
+        &self,
+        name: &Name,
+        plan: RosterPlan,
+        options: RotateOptions,
+    ) -> Result<Created, Error> {
+        let degraded = if options.allow_degraded { Some(self.for_generation(&plan, None).await?) } else { None };
+        degraded.as_ref().unwrap_or(self).rotate(name, plan, options).await
+    }
+
+    async fn rotate(&self, name: &Name, plan: RosterPlan, options: RotateOptions) -> Result<Created, Error> {
         let started = Instant::now();
         let shown = self.show_key(name).await?;
         deletion::check_rotatable(&shown.view)?;
         let key = Trust::certified_id(&shown)?;
-        let action = Action::RotateKey { plan, expires_ms };
-        let prepared = self.prepare_for(action, key, VersionSelector::Active)?;
+        let action = Action::RotateKey { plan, expires_ms: options.expires_ms };
+        let command: Command =
+            if options.post_quantum { KeyCommand::RotatePostQuantum(action).into() } else { action.into() };
+        let prepared = self.prepare_for(command, key, VersionSelector::Active)?;
         let id = prepared.id;
         let mut ordered = self.order_version(prepared, key, name).await.map_err(degraded::suggest)?;
         self.key_cache().remove(name);

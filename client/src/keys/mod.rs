@@ -9,6 +9,6 @@ mod tests;
 
 pub use self::change::KeyChange;
 pub(crate) use self::change::selector;
-pub use self::create::{CreateOptions, Created, KeyKind, NewKey};
+pub use self::create::{CreateOptions, Created, KeyKind, NewKey, RotateOptions};
 pub use self::show::KeyPage;
 pub(crate) use self::show::{check_reply, page_end};

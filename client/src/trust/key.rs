@@ -73,6 +73,11 @@ impl VerifiedKey {
     pub fn suite(&self) -> KeySuite {
         self.view.id.suite()
     }
+    /// Whether the certificate of a version says that its data resists a quantum computer.
+    #[must_use]
+    pub fn is_post_quantum(&self, version: KeyVersion) -> bool {
+        self.any_certified(version).is_some_and(|certified| certified.core.is_post_quantum())
+    }
     /// A version that is certified.
     #[must_use]
     pub fn any_certified(&self, version: KeyVersion) -> Option<&AnyCertified> {

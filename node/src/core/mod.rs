@@ -253,9 +253,11 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
     pub async fn evaluate_envelope(&self, envelope: Envelope) -> Result<Collected, Refusal> {
         envelope.check(&self.cluster())?;
         let mut jobs = Vec::new();
-        for Enclosed { request, items, excluded, .. } in envelope.requests {
+        for Enclosed { request, items, excluded, asks_everyone, .. } in envelope.requests {
             let verified = request.verify_command(&self.cluster())?;
-            jobs.push(self.evaluations().job((request, verified), items, excluded.into_iter().collect())?);
+            let (excluded, delivery) =
+                (excluded.into_iter().collect(), holder::evaluation::Delivery::enclosed(asks_everyone));
+            jobs.push(self.evaluations().job((request, verified), items, excluded, delivery)?);
         }
         Ok(self.evaluations().coordinate_envelope(&envelope.offer, jobs).await)
     }

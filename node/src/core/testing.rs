@@ -111,11 +111,11 @@ impl Surroundings for Still {
 pub(crate) struct NoVault;
 
 impl Vault for NoVault {
-    fn seal(&self, _record: [u8; 32], _secret: &[u8; 32]) -> Result<Vec<u8>, String> {
+    fn seal(&self, _record: [u8; 32], _secret: &[u8]) -> Result<Vec<u8>, String> {
         Err("there is no vault".to_owned())
     }
 
-    fn open(&self, _record: [u8; 32], _sealed: &[u8]) -> Result<Zeroizing<[u8; 32]>, String> {
+    fn open(&self, _record: [u8; 32], _sealed: &[u8]) -> Result<Zeroizing<Vec<u8>>, String> {
         Err("there is no vault".to_owned())
     }
 

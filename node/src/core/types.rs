@@ -225,10 +225,10 @@ pub trait Surroundings: Clone + Send + Sync + 'static {
 /// Seals each share under its own key slot; erasing the slot destroys the share. Errors are messages for the operator.
 pub trait Vault: Send + Sync + 'static {
     /// Creates a key slot for a record and seals a share under it. Durable after the next [`Vault::synced`].
-    fn seal(&self, record: [u8; 32], secret: &[u8; 32]) -> Result<Vec<u8>, String>;
+    fn seal(&self, record: [u8; 32], secret: &[u8]) -> Result<Vec<u8>, String>;
 
     /// Opens a sealed share. Fails if the slot is missing or the record is damaged.
-    fn open(&self, record: [u8; 32], sealed: &[u8]) -> Result<Zeroizing<[u8; 32]>, String>;
+    fn open(&self, record: [u8; 32], sealed: &[u8]) -> Result<Zeroizing<Vec<u8>>, String>;
 
     /// Erases a record's key slot, if it has one. The slot is overwritten on disk by the next [`Vault::synced`].
     fn erase(&self, record: [u8; 32]) -> Result<(), String>;

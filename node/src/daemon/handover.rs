@@ -10,7 +10,6 @@ use symbolon_protocol::backup::file::{File as _, SMALL_BYTES};
 use symbolon_protocol::backup::handover::{Invitation, Source};
 use symbolon_protocol::backup::snapshot::{Lineage, Origin, Snapshot, is_kept};
 use symbolon_protocol::certificate::CertificateCore;
-use symbolon_protocol::generate::ShareSecret;
 use symbolon_protocol::id::{ClusterId, KeyId};
 use symbolon_protocol::internal::backup::{Dealer, Dealt, HANDOVER_HEADER, HandoverWriter, Increment, Secrets};
 use symbolon_protocol::schema::private;
@@ -69,8 +68,7 @@ pub fn deal(config: &Path, invitation: &Path, fingerprint: &ClusterId, out: &Pat
             let Some(record) = store.get(Column::Private, &row).map_err(damaged)? else { continue };
             let (what, threshold) = (format!("version {} of key `{}`", core.version, core.name), core.threshold);
             let dealt = unseal(&vault, &row, &record).and_then(|share| {
-                let dealer = (loaded.me, &ShareSecret::new(&share));
-                accepted.deal(core, dealer, threshold, &mut OsRng).map_err(|refusal| refusal.message)
+                accepted.deal(core, (loaded.me, &share), threshold, &mut OsRng).map_err(|refusal| refusal.message)
             });
             match dealt {
                 Ok(dealing) => dealings.push(dealing),

@@ -61,20 +61,14 @@ fn flush(slots: &Mutex<SlotFile>) -> Result<(), SealError> {
 }
 
 impl Vault for FileVault {
-    fn seal(&self, record: [u8; 32], secret: &[u8; 32]) -> Result<Vec<u8>, String> {
+    fn seal(&self, record: [u8; 32], secret: &[u8]) -> Result<Vec<u8>, String> {
         let key = lock(&self.slots).add(record, &mut OsRng).map_err(|e| e.to_string())?;
         seal_record(&key, &record, secret, &mut OsRng).map_err(|e| e.to_string())
     }
 
-    fn open(&self, record: [u8; 32], sealed: &[u8]) -> Result<Zeroizing<[u8; 32]>, String> {
+    fn open(&self, record: [u8; 32], sealed: &[u8]) -> Result<Zeroizing<Vec<u8>>, String> {
         let key = lock(&self.slots).get(record).ok_or("its key slot is gone")?;
-        let opened = open_record(&key, &record, sealed).map_err(|e| e.to_string())?;
-        let mut secret = Zeroizing::new([0; 32]);
-        if opened.len() != secret.len() {
-            return Err("the record has another size".to_owned());
-        }
-        secret.copy_from_slice(&opened);
-        Ok(secret)
+        open_record(&key, &record, sealed).map_err(|e| e.to_string())
     }
 
     fn erase(&self, record: [u8; 32]) -> Result<(), String> {

@@ -12,6 +12,7 @@ use symbolon_protocol::id::KeyId;
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::identity::{PublicKey, Signature};
 use symbolon_protocol::internal::Protocol;
+use symbolon_protocol::internal::envelope::needs_envelope;
 use symbolon_protocol::limits;
 use symbolon_protocol::request::{AsCommand, RequestBody, RequestSignature, SignatureRole, SignedRequest};
 use symbolon_protocol::state::records;
@@ -168,7 +169,11 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> ClientService<C, T, 
                     .filter_map(|node| NodeId::new(node.try_into().ok()?));
                 let evaluated =
                     self.core.evaluations().coordinate((request.clone(), verified), messages, excluded.collect()).await;
-                let Evaluated { contributions, core } = self.note(&place, what, &request, evaluated)?;
+                let Evaluated { contributions, core } = match evaluated {
+                    // It is counted when it comes back in an envelope.
+                    Err(refusal) if needs_envelope(&refusal) => return Err(to_status(&refusal)),
+                    evaluated => self.note(&place, what, &request, evaluated)?,
+                };
                 let reply = self.reply_under(&core, contributions.iter().map(|one| one.node), &known_certificate);
                 Ok(SignReply { contributions: contributions.iter().map(bytes_of).collect(), ..reply })
             }

@@ -4,4 +4,5 @@ pub mod group;
 pub(crate) mod hash;
 pub(crate) mod merkle;
 pub mod pop;
+pub(crate) mod prf;
 pub(crate) mod rng;

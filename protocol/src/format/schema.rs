@@ -216,6 +216,8 @@ pub mod replicated {
         BAN_LIFTS = b'.', ban_lift(node: NodeId => node.get().to_be_bytes());
         /// A key's rule for its earlier versions, and the versions that it covers.
         EARLIER_SIGNING = b'`', earlier_signing(id: &KeyId => id.as_bytes());
+        /// The keys whose new versions are post-quantum.
+        POST_QUANTUM = b'"', post_quantum(id: &KeyId => id.as_bytes());
         /// Node of the history tree, by level and position.
         TREE = b'T', tree(level: u8 => [level], position: u64 => position.to_be_bytes());
         /// Root of the history right after an index.

@@ -32,6 +32,12 @@ impl KeyPurpose {
         !matches!(self, Self::Sign)
     }
 
+    /// Whether its keys can have post-quantum versions. Senders to an `agree` key know only a public key.
+    #[must_use]
+    pub const fn can_be_post_quantum(self) -> bool {
+        matches!(self, Self::Encrypt | Self::Derive)
+    }
+
     /// Whether a version in this state gets scheduled refreshes and healing.
     #[must_use]
     pub const fn maintains(self, state: KeyState) -> bool {

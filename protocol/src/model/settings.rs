@@ -10,19 +10,26 @@ pub enum Setting {
     BackupRequire,
     /// The agent serves only recorded mounts, and the default ones.
     StrictMounts,
+    /// New versions of keys for encryption and derivation are post-quantum.
+    PostQuantum,
 }
-crate::wire_enum!(Setting { 1 => BackupDataKeys, 2 => BackupRequire, 3 => StrictMounts });
-impl_names!(Setting { BackupDataKeys => "backup-data-keys", BackupRequire => "backup-require", StrictMounts => "strict-mounts" });
+crate::wire_enum!(Setting { 1 => BackupDataKeys, 2 => BackupRequire, 3 => StrictMounts, 4 => PostQuantum });
+impl_names!(Setting {
+    BackupDataKeys => "backup-data-keys",
+    BackupRequire => "backup-require",
+    StrictMounts => "strict-mounts",
+    PostQuantum => "post-quantum",
+});
 
 impl Setting {
     /// Every setting.
-    pub const ALL: &[Self] = &[Self::BackupDataKeys, Self::BackupRequire, Self::StrictMounts];
+    pub const ALL: &[Self] = &[Self::BackupDataKeys, Self::BackupRequire, Self::StrictMounts, Self::PostQuantum];
 
     /// Whether a production cluster should enable it.
     #[must_use]
     pub const fn is_recommended(self) -> bool {
         match self {
-            Self::BackupDataKeys | Self::BackupRequire | Self::StrictMounts => true,
+            Self::BackupDataKeys | Self::BackupRequire | Self::StrictMounts | Self::PostQuantum => true,
         }
     }
 
@@ -35,6 +42,7 @@ impl Setting {
             Self::StrictMounts => {
                 "the agent's Vault API serves only `secret`, `transit` and the mounts that were enabled"
             }
+            Self::PostQuantum => "new versions of `encrypt` and `derive` keys resist a quantum computer",
         }
     }
 }

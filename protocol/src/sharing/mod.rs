@@ -3,3 +3,6 @@
 pub(crate) mod escrow;
 pub mod generate;
 pub mod redistribute;
+#[cfg(test)]
+#[expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
+mod tests;

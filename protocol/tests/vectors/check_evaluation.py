@@ -190,6 +190,16 @@ def points_of(request: Json) -> list[Point]:
     return [hash_to_point(request, "mac", b"", bytes.fromhex(value)) for value in request["mac_values"]]
 
 
+def prf(request: Json, point: Point) -> list[bytes]:
+    """The PRF value of a post-quantum version, after checking its key against the certificate. Empty for any other."""
+    transcript, marker = bytes.fromhex(request["transcript"]), b"\x00prfkey\x01"
+    if not transcript.endswith(marker):
+        return []
+    key = bytes.fromhex(request["prf_key"])
+    same(h("sha256", "prf/commitment", key)[:24] + marker, transcript)
+    return [h("sha256", "prf/value", key, ristretto(point))]
+
+
 def check_reply(offer_digest: bytes, requests: list[Json], record: Json) -> tuple[int, list[Point]]:
     """Opens a reply to an envelope and checks its batched proof. Returns the holder and its partials."""
     reply = io.BytesIO(bytes.fromhex(record["reply"])[1:])
@@ -201,11 +211,14 @@ def check_reply(offer_digest: bytes, requests: list[Json], record: Json) -> tupl
         share = number(bytes.fromhex(request["shares"][node - 1]))
         verifying = mul(share, BASE)
         claims += bytes.fromhex(request["digest"]) + u32(1) + u32(1) + bytes.fromhex(request["public_key"])
-        claims += edwards(verifying)
+        claims += edwards(verifying) + bytes([request["prf_key"] is not None])
         items += [(verifying, point, mul(share, point)) for point in points_of(request)]
     same(reply.read(len(claims)), claims)
     binding, nonce = offer_digest + node.to_bytes(2, "big") + claims, reply.read(12)
     proof = AESGCM(bytes.fromhex(record["reply_key"])).decrypt(nonce, reply.read()[4:], binding)
+    values = b"".join(value for request in requests for point in points_of(request) for value in prf(request, point))
+    same(proof[len(proof) - len(values) :], values)
+    proof = proof[: len(proof) - len(values)]
 
     shares = sorted({verifying for verifying, _, _ in items}, key=edwards)
     c, *responses = (number(proof[32 * i : 32 * i + 32]) for i in range(1 + len(shares)))
@@ -229,11 +242,12 @@ def check_envelope(vectors: Json) -> int:
     Ed25519PublicKey.from_public_bytes(offer[:32]).verify(offer[-64:], signed)
     partials = dict(check_reply(digest, vectors["requests"], record) for record in vectors["replies"])
     weights = {own: other * pow(other - own, -1, ORDER) for own in partials for other in partials if other != own}
-    points = [point for request in vectors["requests"] for point in points_of(request)]
+    points = [(point, prf(request, point)) for request in vectors["requests"] for point in points_of(request)]
     outputs = [bytes.fromhex(output) for request in vectors["requests"] for output in request["outputs"]]
-    for i, (point, output) in enumerate(zip(points, outputs, strict=True)):
+    for i, ((point, value), output) in enumerate(zip(points, outputs, strict=True)):
         total = reduce(add, [mul(weight, partials[node][i]) for node, weight in weights.items()])
-        same(h("sha256", "evaluate/output", ristretto(point), ristretto(total)), output)
+        tag_of_output = "evaluate/hybrid-output" if value else "evaluate/output"
+        same(h("sha256", tag_of_output, ristretto(point), ristretto(total), *value), output)
     return len(outputs)
 
 

@@ -5,7 +5,7 @@ pub(crate) mod checks;
 mod envelopes;
 mod operations;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +17,7 @@ use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::evaluate::{Call, Contribution, Flaw, Item, Operation, Output, Session, logged_context};
 use symbolon_protocol::id::{Digest, KeyId, KeyVersion, NodeId, SigningSession};
+use symbolon_protocol::internal::envelope::needs_envelope;
 use symbolon_protocol::peer::{EvaluateAnswer, PeerCall};
 use symbolon_protocol::request::{EvaluateCommand, SignedRequest, VersionSelector};
 use symbolon_protocol::wire::{decode, encode};
@@ -26,7 +27,7 @@ use self::checks::Bug;
 use self::envelopes::Recipients;
 use super::client::{AGAIN, Client};
 use super::cluster::{Cluster, PATIENCE};
-use super::evil::Liar;
+use super::evil::{EnvelopeLie, Liar};
 use super::surroundings::SharedRng;
 use super::types::SimCore;
 use super::wiretap::Secrets;
@@ -77,6 +78,10 @@ pub(crate) struct Library {
     pub(crate) certified: RefCell<BTreeMap<(KeyId, KeyVersion), CertificateCore>>,
     /// The nodes that falsify their replies.
     pub(crate) liars: RefCell<BTreeMap<NodeId, Arc<Liar>>>,
+    /// The nodes that falsify the answers to envelopes.
+    pub(crate) envelope_liars: RefCell<BTreeMap<NodeId, EnvelopeLie>>,
+    /// Whether a client has noticed such a lie.
+    pub(crate) has_noticed: Cell<bool>,
     /// Everything that no node may learn.
     pub(crate) secrets: RefCell<Secrets>,
     recipients: RefCell<Recipients>,
@@ -84,8 +89,8 @@ pub(crate) struct Library {
 
 impl Library {
     pub(crate) fn new(rng: SharedRng, bug: Option<Bug>) -> Self {
-        let (certified, liars, secrets, recipients) = Default::default();
-        Self { bug, rng, certified, liars, secrets, recipients }
+        let (certified, liars, envelope_liars, has_noticed, secrets, recipients) = Default::default();
+        Self { bug, rng, certified, liars, envelope_liars, has_noticed, secrets, recipients }
     }
 
     pub(crate) fn has(&self, bug: Bug) -> bool {
@@ -163,7 +168,14 @@ impl User<'_> {
         let items = vec![question.item.clone()];
         let session = Session::new(question.operation.clone(), items, &mut self.library.rng.clone())?;
         let exchange = self.sign(question, session);
-        self.fail_over(async |on| self.exchange(on, &exchange).await).await
+        match self.fail_over(async |on| self.exchange(on, &exchange).await).await {
+            Err(Failure::Refused(refusal))
+                if needs_envelope(&refusal) && !matches!(self.route, Route::Unchecked(_)) =>
+            {
+                self.enclose_after_all(exchange).await
+            }
+            result => result,
+        }
     }
 
     fn sign<'a>(&self, question: &'a Question, session: Session) -> Exchange<'a> {
@@ -208,7 +220,8 @@ impl User<'_> {
             if !refusal.code.row().retryable {
                 refusers.insert(on);
             }
-            if refusers.len() >= honest_nodes + self.library.liars.borrow().len() || begun.elapsed() >= PATIENCE {
+            let liars = self.library.liars.borrow().len() + self.library.envelope_liars.borrow().len();
+            if refusers.len() >= honest_nodes + liars || needs_envelope(&refusal) || begun.elapsed() >= PATIENCE {
                 return Err(refusal.into());
             }
             self.cluster().trace.note("asked again", refusal.message.as_bytes());

@@ -1,9 +1,10 @@
 //! What evil nodes make of what their programs say and hear, over the real codec. `forks`: a leader that feeds two histories;
 //! `checkpoints`: one that forges checkpoints; `retired`: voters that left; `contributions`: holders and coordinators that falsify
-//! evaluations.
+//! evaluations; `envelopes`: the same in envelopes.
 
 mod checkpoints;
 mod contributions;
+mod envelopes;
 mod forks;
 mod retired;
 
@@ -27,6 +28,7 @@ use symbolon_protocol::wire::{Bytes, decode, encode};
 
 pub(crate) use checkpoints::{Corrupts, Forgery, HandsOut, Offer};
 pub(crate) use contributions::{LIES, Liar, Lie};
+pub(crate) use envelopes::{ENVELOPE_LIES, EnvelopeLie};
 pub(crate) use forks::{Agrees, Face, Forks};
 pub(crate) use retired::{OldState, Vouches};
 

@@ -14,6 +14,7 @@ mod keys;
 mod liars;
 mod mixed;
 mod partitions;
+mod post_quantum;
 mod restart;
 mod restore;
 mod retired;
@@ -188,6 +189,17 @@ scenarios! {
     ForgetsBans("forgets-bans") => suites::play(Some(suites::Bug::ForgetsBans)), fails with suites::BANNED_SILENT;
     /// Planted bug: the revocation is reported although nobody ordered it.
     LostRevocation("lost-revocation") => suites::play(Some(suites::Bug::LostRevocation)), fails with suites::REVOKED_SILENT;
+    /// Holders and coordinators falsify envelopes and the PRF values of post-quantum versions.
+    PostQuantum("post-quantum") => post_quantum::play(None);
+    /// Planted bug: clients take the PRF value of one holder.
+    TrustsOnePrf("trusts-one-prf") => post_quantum::play(Some(Bug::TrustsOnePrf)), fails with checks::DECRYPTS;
+    /// Planted bug: clients give up when PRF values differ.
+    NeverAsksEveryone("never-asks-everyone") => post_quantum::play(Some(Bug::NeverAsksEveryone)),
+        fails with checks::LIAR_EXCLUDED;
+    /// Planted bug: reply keys travel beside their replies.
+    LeaksReplyKey("leaks-reply-key") => post_quantum::play(Some(Bug::LeaksReplyKey)), fails with "a reply key in a message";
+    /// Planted bug: one node seals its shares, but not the PRF keys beside them.
+    ExposesPrfKeys("exposes-prf-keys") => post_quantum::play(Some(Bug::ExposesPrfKeys)), fails with checks::PRF_SEALED;
 }
 
 impl Scenario {

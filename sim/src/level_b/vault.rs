@@ -23,6 +23,7 @@ pub(crate) struct SimVault {
     rng: SharedRng,
     slots: Arc<Mutex<BTreeMap<[u8; 32], [u8; 32]>>>,
     hangs: Arc<AtomicBool>,
+    exposes_prf_keys: Arc<AtomicBool>,
 }
 
 /// Splits bytes into two fields of 32; none when there are not 64.
@@ -32,13 +33,9 @@ fn halves(bytes: &[u8]) -> Option<([u8; 32], [u8; 32])> {
 }
 
 /// Adds the key stream of a slot, or takes it away. A slot's key seals once.
-fn cover(key: &[u8; 32], text: &[u8; 32]) -> [u8; 32] {
-    let stream: [u8; 32] = Sha256::new().chain_update(key).chain_update(0u64.to_be_bytes()).finalize().into();
-    let mut covered = *text;
-    for (byte, mask) in covered.iter_mut().zip(stream) {
-        *byte ^= mask;
-    }
-    covered
+fn cover(key: &[u8; 32], text: &[u8]) -> Vec<u8> {
+    let block = |number: u64| Sha256::new().chain_update(key).chain_update(number.to_be_bytes()).finalize();
+    text.iter().zip((0..).flat_map(block)).map(|(byte, mask)| byte ^ mask).collect()
 }
 
 impl SimVault {
@@ -49,7 +46,13 @@ impl SimVault {
             let (record, key) = halves(slot).ok_or("the key slots of a simulated node are damaged")?;
             slots.insert(record, key);
         }
-        Ok(Self { life, rng, slots: Arc::new(Mutex::new(slots)), hangs: Arc::default() })
+        Ok(Self {
+            life,
+            rng,
+            slots: Arc::new(Mutex::new(slots)),
+            hangs: Arc::default(),
+            exposes_prf_keys: Arc::default(),
+        })
     }
 
     /// What lasts beyond the boot.
@@ -67,13 +70,24 @@ impl SimVault {
         self.hangs.store(true, Ordering::Relaxed);
     }
 
+    /// A planted bug: from here on only the scalar of a share is encrypted.
+    pub(crate) fn expose_prf_keys(&self) {
+        self.exposes_prf_keys.store(true, Ordering::Relaxed);
+    }
+
+    fn cover(&self, key: &[u8; 32], text: &[u8]) -> Vec<u8> {
+        let covered = if self.exposes_prf_keys.load(Ordering::Relaxed) { text.len().min(32) } else { text.len() };
+        let (covered, exposed) = text.split_at(covered);
+        [&cover(key, covered), exposed].concat()
+    }
+
     fn alive(&self) -> Result<(), String> {
         if self.life.lasts() { Ok(()) } else { Err("the node has crashed".to_owned()) }
     }
 }
 
 impl Vault for SimVault {
-    fn seal(&self, record: [u8; 32], secret: &[u8; 32]) -> Result<Vec<u8>, String> {
+    fn seal(&self, record: [u8; 32], secret: &[u8]) -> Result<Vec<u8>, String> {
         self.alive()?;
         let key = self.rng.bytes();
         let mut slots = lock(&self.slots);
@@ -81,14 +95,14 @@ impl Vault for SimVault {
             return Err("the record has a key slot already".to_owned());
         }
         slots.insert(record, key);
-        Ok([record, cover(&key, secret)].concat())
+        Ok([record.as_slice(), &self.cover(&key, secret)].concat())
     }
 
-    fn open(&self, record: [u8; 32], sealed: &[u8]) -> Result<Zeroizing<[u8; 32]>, String> {
+    fn open(&self, record: [u8; 32], sealed: &[u8]) -> Result<Zeroizing<Vec<u8>>, String> {
         self.alive()?;
         let key = lock(&self.slots).get(&record).copied().ok_or("its key slot is gone")?;
-        match halves(sealed) {
-            Some((id, covered)) if id == record => Ok(Zeroizing::new(cover(&key, &covered))),
+        match sealed.split_first_chunk() {
+            Some((id, covered)) if *id == record => Ok(Zeroizing::new(self.cover(&key, covered))),
             _ => Err("the sealed record belongs to another slot".to_owned()),
         }
     }

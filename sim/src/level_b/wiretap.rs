@@ -42,6 +42,11 @@ impl Wiretap {
         }
     }
 
+    /// The kind of a secret that was written to a disk, if any. Holders may send these to each other.
+    pub(crate) fn search_disks(&self, secrets: &Secrets) -> Option<&'static str> {
+        secrets.find_in(&lock(&self.0).as_ref()?.writes)
+    }
+
     /// Says where secrets were found, if anywhere.
     pub(crate) fn search(&self, secrets: &Secrets, logs: Option<&Heard>) -> Result<Option<String>, String> {
         let recording = lock(&self.0);

@@ -25,7 +25,7 @@ pub(crate) fn successor(old: Cluster, files: &Shell, nodes: usize) -> (Cluster, 
     (new, sh)
 }
 
-fn with_custodians(cluster: &Cluster) -> Shell {
+pub(crate) fn with_custodians(cluster: &Cluster) -> Shell {
     let sh = Shell::new(cluster.cli());
     sh.ok("for name in alice bob carol; do symbolon custodian new $name; done; symbolon custodian set --threshold 2 *.custodian");
     sh
@@ -50,7 +50,7 @@ pub(crate) fn deal(new: &Cluster, custodian: &str) -> String {
     )
 }
 
-fn deal_directory(new: &Cluster, directory: &str) -> String {
+pub(crate) fn deal_directory(new: &Cluster, directory: &str) -> String {
     let fingerprint = new.genesis().cluster_id();
     format!(
         "symbolond restore deal --config {directory}/symbolond.toml --invitation invitation --fingerprint {fingerprint} --out {directory}.handover"
@@ -145,7 +145,7 @@ fn status_follows_backups_and_bad_files_are_named() {
         .says("does not reach backups");
 }
 
-const GOOD_BACKUP: &str = "rm -f keys.backup *.receipt; symbolon backup create --out keys.backup
+pub(crate) const GOOD_BACKUP: &str = "rm -f keys.backup *.receipt; symbolon backup create --out keys.backup
     for name in alice bob carol; do symbolon backup verify keys.backup --key $name.key --out $name.receipt; done
     symbolon backup confirm *.receipt";
 

@@ -9,6 +9,7 @@ mod cheat;
 mod envelopes;
 mod liar;
 mod member;
+mod prf_values;
 mod raft_door;
 mod rollback;
 mod spoiler;

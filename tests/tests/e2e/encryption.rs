@@ -3,6 +3,7 @@
 mod age;
 mod datakeys;
 mod files;
+mod post_quantum;
 mod residue;
 mod rewrap;
 

@@ -56,6 +56,7 @@ page_tests! {
     encryption: "docs/encryption.md",
     logins: "docs/logins.md",
     payloads: "docs/payloads.md",
+    post_quantum: "docs/post-quantum.md",
     secrets: "docs/secrets.md",
     ssh: "docs/ssh.md",
     suites: "docs/suites.md",

@@ -34,6 +34,11 @@ pub(super) fn describe_request(client: &Client, body: &RequestBody<Command>, key
         text.push_str(&format!("\n{}", data::deletion_rules(Some(rules.locked), Some(rules.min_wait_ms))));
         text.push_str(if *no_backup { "\nexcluded from backups" } else { "" });
     }
+    if let Command::Key(KeyCommand::CreateWithRules { post_quantum: true, .. } | KeyCommand::RotatePostQuantum(_)) =
+        &body.action
+    {
+        text.push_str("\npost-quantum, like every later version");
+    }
     for MessageDigest { length, digest } in &body.messages {
         match &body.action {
             Command::Evaluate(command) if matches!(command.operation(), Operation::Decrypt | Operation::Agree) => {

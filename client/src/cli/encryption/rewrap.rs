@@ -10,8 +10,9 @@ use symbolon_client::backup::BackupReach;
 use symbolon_client::rewrap::{Move, Place, RewrapOptions};
 use symbolon_client::{Client, Error, KeyPurpose, Name};
 use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::KeyVersion;
 
-use super::walk::{Found, inspect, walk};
+use super::walk::{Found, Original, inspect, walk};
 use super::{embedded, transfer, unreadable};
 use crate::cli::backup::coverage;
 use crate::cli::context::{Context, is_outage};
@@ -19,6 +20,7 @@ use crate::cli::json::encryption as json;
 use crate::cli::out::{Done, Stop};
 use crate::cli::parse;
 
+const SAME_DATA_KEY: &str = "a data key keeps its value: replace it to protect its data from old copies";
 const OTHER_KEY: &str = "not under the key that --key names";
 
 #[derive(Debug, clap::Args)]
@@ -32,6 +34,9 @@ pub(crate) struct Args {
     /// Only rewrap what this key protects; required for a key with purpose `agree`
     #[arg(long, value_parser = parse::name)]
     key: Option<Name>,
+    /// Also encrypt the content of every file under a new file key, so that no old header opens it. Data keys keep their value
+    #[arg(long)]
+    reencrypt: bool,
     /// Show what would be rewrapped, without changing anything
     #[arg(long)]
     dry_run: bool,
@@ -44,14 +49,14 @@ pub(crate) struct Args {
 }
 
 enum Outcome {
-    /// At least one.
-    Moves(Vec<Move>),
+    /// At least one, and a remark.
+    Moves(Vec<Move>, Option<&'static str>),
     Skipped(&'static str),
 }
 
 pub(super) async fn run(context: &Context, args: Args) -> Done {
     let mut options = RewrapOptions::default();
-    (options.from, options.to, options.dry_run) = (args.key, args.to, args.dry_run);
+    (options.from, options.to, options.dry_run) = (args.key.clone(), args.to.clone(), args.dry_run);
     options.context = Some(context.encryption_context()?).filter(|pairs| !pairs.is_empty());
     let (client, options) = (&context.encrypting_client().await?, &options);
     // A mistyped name would otherwise skip or fail every file.
@@ -70,13 +75,13 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
     let mut targets = BTreeSet::new();
     let ended = transfer::interruptible(async {
         let work = stream::iter(walk(&args.paths)).map(async |entry| match entry {
-            Ok(path) => (rewrap(client, &path, args.paths.contains(&path), options, reach.as_ref()).await, path),
+            Ok(path) => (rewrap(client, &path, &args, options, reach.as_ref()).await, path),
             Err((path, error)) => (Err(Error::file("read", &path, &error)), path),
         });
         let mut results = work.buffer_unordered(args.parallel.into());
         while let Some((result, path)) = results.next().await {
             report.add(&path, &result)?;
-            if let Ok(Outcome::Moves(moves)) = &result {
+            if let Ok(Outcome::Moves(moves, _)) = &result {
                 targets.extend(
                     moves.iter().map(|one| one.to.as_ref().unwrap_or(&one.from)).map(|to| (to.key.clone(), to.version)),
                 );
@@ -89,11 +94,25 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
                 return Err(error.into());
             }
         }
+        if args.reencrypt {
+            warn_of_classical(context, client, &targets).await;
+        }
         coverage::warn_of_newer(context, client, targets).await;
         Ok(())
     })
     .await;
     report.finish(ended)
+}
+
+/// The rotation that was to come first may still await its approval.
+async fn warn_of_classical(context: &Context, client: &Client, targets: &BTreeSet<(Name, KeyVersion)>) {
+    for (name, version) in targets {
+        if client.show_key(name).await.is_ok_and(|key| !key.is_post_quantum(*version)) {
+            context
+                .out
+                .warn(&format!("the files are under version {version} of key `{name}`, which is not post-quantum"));
+        }
+    }
 }
 
 /// A ciphertext among other data cannot be replaced, and skipping it would invite the destruction of its key version.
@@ -110,39 +129,43 @@ async fn check_container(path: &Path, file: File, options: &RewrapOptions) -> Re
 async fn rewrap(
     client: &Client,
     path: &Path,
-    is_named: bool,
+    args: &Args,
     options: &RewrapOptions,
     reach: Option<&BackupReach<'_>>,
 ) -> Result<Outcome, Error> {
-    let check_reach = async |moves: &[Move]| {
+    let check = async |moves: &[Move], original: &Original| {
         for Move { from, to, .. } in moves {
             if let Some((reach, to)) = reach.zip(to.as_ref()) {
                 reach.check(&from.key, &to.key, to.version).await.map_err(coverage::suggest_override)?;
             }
         }
-        Ok::<_, Error>(())
+        if moves.iter().any(|one| one.to.is_some()) { original.check_replaceable() } else { Ok(()) }
     };
-    let is_due = |moves: &[Move]| moves.iter().any(|one| one.to.is_some());
     let moves = match inspect(path)? {
         Found::Other(reason) => return Ok(Outcome::Skipped(reason)),
         Found::Container(file) => return check_container(path, file, options).await,
         Found::DataKey(original, wrapped) => {
             let rewrapped = client.rewrap_data_key(&wrapped, options).await?;
-            check_reach(&rewrapped.moves).await?;
-            if is_due(&rewrapped.moves) {
-                original.check_replaceable()?;
-            }
+            check(&rewrapped.moves, &original).await?;
             if let Some(new) = rewrapped.replacement {
                 original.replace(move |output| writeln!(output, "{new}")).await?;
             }
+            if args.reencrypt && !rewrapped.moves.is_empty() {
+                return Ok(Outcome::Moves(rewrapped.moves, Some(SAME_DATA_KEY)));
+            }
             rewrapped.moves
+        }
+        Found::File(original, file) if args.reencrypt => {
+            let planned = client.reencrypt_file(file.header(), options).await?;
+            check(&planned.moves, &original).await?;
+            if let Some(keys) = planned.replacement {
+                original.replace(move |output| file.reencrypt(keys, output).map(drop)).await?;
+            }
+            planned.moves
         }
         Found::File(original, file) => {
             let rewrapped = client.rewrap_file(file.header(), options).await?;
-            check_reach(&rewrapped.moves).await?;
-            if is_due(&rewrapped.moves) {
-                original.check_replaceable()?;
-            }
+            check(&rewrapped.moves, &original).await?;
             if let Some(header) = rewrapped.replacement {
                 original.replace(move |output| file.rewrite(&header, output).map(drop)).await?;
             }
@@ -150,9 +173,9 @@ async fn rewrap(
         }
     };
     Ok(match (moves.is_empty(), &options.from) {
-        (false, _) => Outcome::Moves(moves),
+        (false, _) => Outcome::Moves(moves, None),
         (true, Some(_)) => Outcome::Skipped(OTHER_KEY),
-        (true, None) if is_named => {
+        (true, None) if args.paths.iter().any(|named| named == path) => {
             let error = Error::new(ErrorCode::InvalidArgument, "it is an age file that names no key of a cluster");
             return Err(error.with_hint("name its `agree` key with --key"));
         }
@@ -171,12 +194,12 @@ impl Report<'_> {
     fn add(&mut self, path: &Path, result: &Result<Outcome, Error>) -> Done {
         let document = &mut self.document;
         let (status, count, moves, reason) = match result {
-            Ok(Outcome::Moves(moves)) if moves.iter().all(|one| one.to.is_none()) => {
-                ("up_to_date", &mut document.up_to_date, moves.as_slice(), None)
+            Ok(Outcome::Moves(moves, remark)) if moves.iter().all(|one| one.to.is_none()) => {
+                ("up_to_date", &mut document.up_to_date, moves.as_slice(), *remark)
             }
-            Ok(Outcome::Moves(moves)) => {
+            Ok(Outcome::Moves(moves, remark)) => {
                 let status = if document.dry_run { "would_rewrap" } else { "rewrapped" };
-                (status, &mut document.rewrapped, moves.as_slice(), None)
+                (status, &mut document.rewrapped, moves.as_slice(), *remark)
             }
             Ok(Outcome::Skipped(reason)) => ("skipped", &mut document.skipped, &[][..], Some(*reason)),
             Err(error) => ("failed", &mut document.failed, &[][..], Some(error.message())),
@@ -185,9 +208,9 @@ impl Report<'_> {
         let error = result.as_ref().err();
         self.exit = self.exit.or(error.map(|error| error.code().row().exit));
         if !self.context.out.is_json() {
-            let moves = moves.iter().map(in_words).collect::<Vec<_>>().join(", ");
+            let detail = Vec::from_iter(moves.iter().map(in_words).chain(reason.map(str::to_owned))).join(", ");
             let hint = error.map(|error| format!(" (hint: {})", error.hint())).unwrap_or_default();
-            let (status, detail) = (status.replace('_', " "), reason.unwrap_or(&moves));
+            let status = status.replace('_', " ");
             return self.context.out.line(&format!("{status:<13} {}: {detail}{hint}", path.display()));
         }
         let place = |place: &Place| json::Place { key: place.key.to_string(), version: place.version.get() };

@@ -87,6 +87,8 @@ struct Version {
     holders: Vec<String>,
     /// Whether its certificate is complete and was checked; only then there is a public key.
     certified: bool,
+    /// Whether it is a version for encryption or derivation that resists a quantum computer.
+    post_quantum: bool,
     /// Null for a key that protects data.
     public_key: Option<String>,
     /// What identifies a version of a key that protects data, in its certificate. It verifies no signature.
@@ -198,6 +200,7 @@ impl Version {
             threshold: version.threshold.get(),
             holders: node_names(client, &version.roster),
             certified: certified.is_some(),
+            post_quantum: key.is_post_quantum(version.number),
             public_key: point.clone().filter(|_| signs),
             point: point.filter(|_| !signs),
             secrets: known.map(|known| known.secrets.get(&version.number).copied().unwrap_or(0)),
@@ -238,6 +241,8 @@ pub(crate) struct Made {
     pub(crate) state: &'static str,
     pub(crate) algorithm: String,
     pub(crate) purpose: &'static str,
+    /// Whether it is a version for encryption or derivation that resists a quantum computer.
+    pub(crate) post_quantum: bool,
     /// Null for a key that protects data.
     pub(crate) public_key: Option<String>,
     pub(crate) threshold: usize,

@@ -8,7 +8,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use symbolon_client::degraded::awaited;
 use symbolon_client::{
     Client, CreateOptions, Created, Error, KeyClass, KeyKind, KeyPolicy, KeyPurpose, KeySuite, Name, NewKey,
-    PlanOptions, VerifiedKey, now_ms,
+    PlanOptions, RotateOptions, VerifiedKey, now_ms,
 };
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
@@ -16,7 +16,7 @@ use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::state::view::OperationPhase;
 
 use super::rules::{self, PolicyOptions};
-use super::{tag_map, warn_if_fragile, warn_if_inexact};
+use super::{check_post_quantum, tag_map, warn_if_fragile, warn_if_inexact};
 use crate::cli::backup::coverage;
 use crate::cli::context::{Context, KEY_DEADLINE, node_names, versioned};
 use crate::cli::degraded::{self, Degraded};
@@ -85,6 +85,9 @@ pub(crate) struct Rotate {
     /// Expiry of the new version: 2027-01-31, 2027-01-31T12:00:00Z or a duration such as 90d [default: never]
     #[arg(long, value_name = "DATE", value_parser = parse::when)]
     expires: Option<When>,
+    /// Make the new version and all later ones resist a quantum computer; with --all, rotate only the keys that this changes
+    #[arg(long)]
+    post_quantum: bool,
     #[command(flatten)]
     degraded: Degraded,
     #[command(flatten)]
@@ -125,6 +128,9 @@ pub(super) async fn create(
     if purpose.protects_data() && suite != KeySuite::Ed25519 {
         return usage(format!("a key with purpose `{purpose}` has no suite"), "leave --suite out");
     }
+    if options.post_quantum {
+        check_post_quantum(purpose)?;
+    }
     let kind = KeyKind::new(purpose, suite);
     let is_undecided = purpose.protects_data() && !args.backup && !options.no_backup;
     let (client, name, key) = planned(context, args, purpose).await?;
@@ -152,13 +158,18 @@ pub(super) async fn create(
 }
 
 pub(super) async fn rotate(context: &Context, args: Rotate) -> Done {
-    let expires_ms = args.expires.map(|when| when.at_ms(now_ms()));
+    let mut rotation = RotateOptions::default();
+    rotation.expires_ms = args.expires.map(|when| when.at_ms(now_ms()));
+    (rotation.allow_degraded, rotation.post_quantum) = (args.degraded.allow_degraded, args.post_quantum);
     if args.many.all {
-        return rotation::run(context, args.many, expires_ms, args.degraded).await;
+        return rotation::run(context, args.many, rotation).await;
     }
     let Some(name) = args.key else { return usage("no key was given", "name a key, or rotate all keys with --all") };
     let client = context.client(KEY_DEADLINE).await?;
     let key = client.peek_key(&name).await?;
+    if args.post_quantum {
+        check_post_quantum(key.purpose())?;
+    }
     let options = PlanOptions { threshold: args.threshold, roster: args.roster, ..PlanOptions::default() };
     let plan = client.plan_rotation(&key, &options).await?;
     // A degraded key gets its own warning afterwards.
@@ -167,18 +178,23 @@ pub(super) async fn rotate(context: &Context, args: Rotate) -> Done {
         warn_if_fragile(context, &plan);
     }
     let started = Instant::now();
-    let made = rotation::rotate_key(&client, &name, plan, expires_ms, args.degraded);
+    let made = client.rotate_key_with(&name, plan, rotation);
     let created = watched(context, &client, &name, made).await?;
     warn_left_behind(context, &key, &created);
     super::earlier::warn_of_rotated_authority(context, &client, &key).await;
     print_created(context, &client, &created, started)?;
-    next_step(&name, key.purpose()).iter().for_each(|advice| context.out.note(advice));
+    next_step(&key, &created).iter().for_each(|advice| context.out.note(advice));
     change::enforced(&context.out, &client, created.enforcement.as_ref())
 }
 
-/// What follows the rotation of a key that protects data.
-pub(crate) fn next_step(name: &Name, purpose: KeyPurpose) -> Option<String> {
-    match purpose {
+/// What follows the rotation of a key that protects data. `key` was looked at before the rotation.
+pub(crate) fn next_step(key: &VerifiedKey, created: &Created) -> Option<String> {
+    let (name, was_post_quantum) = (&key.view.name, key.view.current.is_some_and(|before| key.is_post_quantum(before)));
+    match key.purpose() {
+        KeyPurpose::Encrypt if created.key.is_post_quantum(created.version) && !was_post_quantum => Some(format!(
+            "data under earlier versions of `{name}` does not resist a quantum computer: back up the new version, then run \
+             `symbolon rewrap --reencrypt` on files, and `symbolon secret rewrap`"
+        )),
         KeyPurpose::Encrypt => Some(format!(
             "earlier versions of `{name}` still decrypt: back up the new one, then move files to it with `symbolon rewrap`, \
              and secrets with `symbolon secret rewrap`"
@@ -283,6 +299,7 @@ fn print_created(context: &Context, client: &Client, created: &Created, started:
             state: shown.state.name(),
             algorithm: view.id.suite().to_string(),
             purpose: purpose.name(),
+            post_quantum: certified.core.is_post_quantum(),
             public_key: signs.then(|| certified.public_key.to_string()),
             threshold: shown.threshold.get(),
             holders: node_names(client, &shown.roster),
@@ -294,10 +311,11 @@ fn print_created(context: &Context, client: &Client, created: &Created, started:
     }
     let holders = node_names(client, &shown.roster).join(", ");
     context.out.line(&format!(
-        "key {} version {version} is {} ({})",
+        "key {} version {version} is {} ({}{})",
         view.name,
         shown.state,
-        super::kind(&created.key)
+        super::kind(&created.key),
+        if certified.core.is_post_quantum() { ", post-quantum" } else { "" }
     ))?;
     if signs {
         context.out.line(&format!("public key {}", certified.public_key))?;

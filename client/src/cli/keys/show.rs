@@ -77,6 +77,7 @@ fn print_key(
                 "  senders' public key: `symbolon key export-public {} --version {} --format age`",
                 view.name, version.number
             ))?,
+            Some(_) if key.is_post_quantum(version.number) => out.line("  post-quantum")?,
             Some(_) if purpose.protects_data() => {}
             Some(public) => out.line(&format!("  public key {public}"))?,
             None => out.line("  not certified")?,

@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use serde::Serialize;
-use symbolon_client::{KeyPurpose, KeySuite};
+use symbolon_client::settings::Setting;
+use symbolon_client::{Client, Error, KeyPurpose, KeySuite};
 use symbolon_protocol::internal::{Algorithm as Signing, EcdsaCurve};
 
 use super::document::Document;
-use super::inventory::{self, Key};
+use super::inventory::{self, Key, Version};
 use super::{Html, Reporter, cbom};
 use crate::cli::context::Context;
 use crate::cli::out::Done;
@@ -18,7 +19,7 @@ pub(crate) struct Args {
     /// Also write a CycloneDX 1.6 cryptography bill of materials
     #[arg(long, value_name = "FILE")]
     cbom: Option<PathBuf>,
-    /// Exit 5 if a key in use could be migrated to a quantum-resistant suite
+    /// Exit 5 if a signing key could be migrated to a quantum-resistant suite; with the setting `post-quantum`, also if data could
     #[arg(long)]
     check: bool,
     #[command(flatten)]
@@ -69,9 +70,12 @@ const fn resistant(name: &'static str, primitive: &'static str, quantum_level: u
 const ED25519: Algorithm = classical("Ed25519", "signature", "Ed25519", Exposure::Forgery);
 
 /// What the cluster itself uses, and for what.
-pub(super) const INFRASTRUCTURE: [(&str, Algorithm); 8] = [
+pub(super) const INFRASTRUCTURE: [(&str, Algorithm); 9] = [
     ("Identities, key certificates and the audit log", ED25519),
-    ("Partial results on their way to a client", classical("HPKE-X25519", "pke", "Curve25519", Exposure::Retroactive)),
+    (
+        "Partial results of classical versions, on their way to a client",
+        classical("HPKE-X25519", "pke", "Curve25519", Exposure::Retroactive),
+    ),
     (
         "TLS with a client that lacks X25519MLKEM768",
         classical("ECDHE with X25519 or P-256", "key-agree", "Curve25519", Exposure::Retroactive),
@@ -82,13 +86,25 @@ pub(super) const INFRASTRUCTURE: [(&str, Algorithm); 8] = [
     ),
     ("The contents of encrypted files, under a key of the cluster", resistant("ChaCha20-Poly1305", "ae", 1)),
     ("TLS between nodes", resistant("X25519MLKEM768", "kem", 3)),
+    ("Partial results of post-quantum versions, on their way to a client", resistant("X-Wing", "kem", 3)),
     ("Shares in backups", resistant("X-Wing", "kem", 3)),
     ("Shares at rest", resistant("AES-256-GCM", "ae", 5)),
 ];
 
 impl Algorithm {
+    /// That of the weakest version in use.
     pub(super) fn of(key: &Key) -> Self {
+        Self::with(key, key.is_in_use() && key.in_use().all(|version| version.is_post_quantum))
+    }
+
+    pub(super) fn of_version(key: &Key, version: &Version) -> Self {
+        Self::with(key, version.is_post_quantum)
+    }
+
+    fn with(key: &Key, is_post_quantum: bool) -> Self {
         match key.purpose() {
+            KeyPurpose::Encrypt if is_post_quantum => resistant("Hybrid threshold PRF with AES-256-GCM", "ae", 3),
+            KeyPurpose::Derive if is_post_quantum => resistant("Hybrid threshold PRF", "kdf", 3),
             KeyPurpose::Sign => match key.suite().spec().algorithm {
                 Signing::Ed25519 => ED25519,
                 Signing::Ecdsa(EcdsaCurve::P256) => {
@@ -114,6 +130,8 @@ impl Algorithm {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 enum Step {
+    Rotate,
+    Reencrypt,
     LimitExposure,
     Migrate,
     Retire,
@@ -124,7 +142,11 @@ impl Step {
     /// `succeeded` are the keys that have a quantum-resistant successor.
     fn of(key: &Key, succeeded: &BTreeSet<&str>) -> Option<Self> {
         match Algorithm::of(key).exposure {
-            Exposure::Retroactive => Some(Self::LimitExposure),
+            Exposure::Retroactive if !key.purpose().can_be_post_quantum() => Some(Self::LimitExposure),
+            Exposure::Retroactive if key.in_use().last().is_some_and(|newest| newest.is_post_quantum) => {
+                Some(Self::Reencrypt)
+            }
+            Exposure::Retroactive => Some(Self::Rotate),
             Exposure::Forgery if succeeded.contains(key.name.as_str()) => Some(Self::Retire),
             Exposure::Forgery if KeySuite::Ed25519MlDsa65.signs(key.payload) && !key.is_log_key() => {
                 Some(Self::Migrate)
@@ -136,11 +158,23 @@ impl Step {
 
     const fn advice(self) -> (&'static str, &'static str, Option<&'static str>) {
         match self {
+            Self::Rotate => (
+                "Give keys for encryption and derivation a post-quantum version",
+                "New data then resists a quantum computer. Upgrade the clients, agents and custodians of these keys first. A rotated `derive` \
+                 key derives other keys.",
+                Some("symbolon key rotate KEY --post-quantum"),
+            ),
+            Self::Reencrypt => (
+                "Move old data to the post-quantum versions",
+                "Encrypt files again, run `symbolon secret rewrap --all`, replace data keys and derived keys, and then delete the earlier \
+                 versions. That does not help ciphertexts that were already copied: change the secrets in them.",
+                Some("symbolon rewrap --reencrypt PATH"),
+            ),
             Self::LimitExposure => (
-                "Protect long-lived data by other means",
-                "Symbolon has no quantum-resistant encryption, and rotation does not help ciphertexts that were already copied. Give data \
-                 that must stay secret for decades a second layer under a symmetric or post-quantum key.",
-                None,
+                "Move long-lived data away from `agree` keys",
+                "Senders encrypt to these keys with X25519, which has no quantum-resistant form here. Encrypt such files again under a \
+                 post-quantum `encrypt` key.",
+                Some("symbolon rewrap --reencrypt --key KEY --to OTHER PATH"),
             ),
             Self::Migrate => (
                 "Migrate signing keys",
@@ -202,8 +236,15 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
         file.write(format!("{:#}\n", cbom::document(&reporter.client, &keys)).as_bytes())?;
     }
     let report = Report::new(&keys);
-    let passed = !args.check || report.plan.iter().all(|planned| planned.step != Step::Migrate);
+    let checks_data = args.check && has_setting(&reporter.client).await?;
+    let fails = |step| step == Step::Migrate || (checks_data && matches!(step, Step::Rotate | Step::Reencrypt));
+    let passed = !args.check || !report.plan.iter().any(|planned| fails(planned.step));
     reporter.publish(report.document(), report, passed)
+}
+
+/// A cluster below state version 3 has no settings.
+async fn has_setting(client: &Client) -> Result<bool, Error> {
+    Ok(client.supports_deletion().await? && client.settings().await?.contains(&Setting::PostQuantum))
 }
 
 /// The names of the keys in use, by a property.

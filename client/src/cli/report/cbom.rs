@@ -11,8 +11,8 @@ use super::inventory::{Key, Version};
 use crate::cli::parse::rfc3339;
 
 pub(super) fn document(client: &Client, keys: &[Key]) -> Value {
-    let algorithms: BTreeSet<Algorithm> =
-        keys.iter().map(Algorithm::of).chain(INFRASTRUCTURE.map(|(_, algorithm)| algorithm)).collect();
+    let used = keys.iter().flat_map(|key| key.versions.iter().map(|version| Algorithm::of_version(key, version)));
+    let algorithms: BTreeSet<Algorithm> = used.chain(INFRASTRUCTURE.map(|(_, algorithm)| algorithm)).collect();
     let versions = keys.iter().flat_map(|key| key.versions.iter().map(move |version| key_version(key, version)));
     json!({
         "bomFormat": "CycloneDX",
@@ -48,11 +48,12 @@ fn algorithm(algorithm: &Algorithm) -> Value {
 }
 
 fn key_version(key: &Key, version: &Version) -> Value {
+    let algorithm = Algorithm::of_version(key, version);
     let properties = json!({
-        "type": if matches!(Algorithm::of(key).primitive, "ae" | "kdf") { "secret-key" } else { "private-key" },
+        "type": if matches!(algorithm.primitive, "ae" | "kdf") { "secret-key" } else { "private-key" },
         "id": key.id.to_string(),
         "state": state(version.state),
-        "algorithmRef": reference(&Algorithm::of(key)),
+        "algorithmRef": reference(&algorithm),
         "creationDate": rfc3339(version.created_ms),
         "expirationDate": version.expires_ms.map(rfc3339),
         "securedBy": {"mechanism": format!("{} of {} shares", version.threshold, version.holders.len())},

@@ -42,6 +42,7 @@ pub(super) struct Version {
     pub(super) holders: BTreeSet<NodeId>,
     /// Whether enough shares of an earlier epoch may remain to be the key.
     pub(super) has_open_epoch: bool,
+    pub(super) is_post_quantum: bool,
 }
 
 impl Key {
@@ -66,9 +67,9 @@ impl Key {
     }
 
     async fn of(client: &Client, key: VerifiedKey) -> Done<Self> {
+        let made = key.view.versions.iter().filter(|version| version.state != KeyState::Failed);
+        let versions = made.map(|version| Version::of(version, key.is_post_quantum(version.number))).collect();
         let (maintained, view) = (client.maintained_versions(&key).await?, key.view);
-        let versions =
-            view.versions.iter().filter(|version| version.state != KeyState::Failed).map(Version::of).collect();
         let (payload, is_refreshed) = (view.policy.content.name(), view.policy.refresh_every_ms.is_some());
         Ok(Self {
             predecessor: view.tags.get(PREDECESSOR).cloned(),
@@ -83,7 +84,7 @@ impl Key {
 }
 
 impl Version {
-    fn of(view: &VersionView) -> Self {
+    fn of(view: &VersionView, is_post_quantum: bool) -> Self {
         let holders =
             view.shares.iter().flat_map(|shares| shares.holders.iter().filter(|node| !shares.stale.contains(node)));
         Self {
@@ -96,6 +97,7 @@ impl Version {
             threshold: view.threshold.get(),
             holders: holders.copied().collect(),
             has_open_epoch: view.shares.as_ref().is_some_and(|shares| !shares.open().is_empty()),
+            is_post_quantum,
         }
     }
 }

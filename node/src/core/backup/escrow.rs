@@ -167,7 +167,7 @@ impl<P: Platform> Escrow<P> {
         versions: &[(VersionId, Epoch)],
     ) -> Result<Vec<u8>, Refusal> {
         let Permit { recipients, threshold, sharings } = self.permit(request, backup, versions).await?;
-        let with_share = |core: CertificateCore| Some((ShareSecret::new(&*self.shares.read(&core).ok()?), core));
+        let with_share = |core: CertificateCore| Some((self.shares.read(&core).ok()?, core));
         let shares: Vec<_> = sharings.into_iter().map(|core| core.and_then(with_share)).collect();
         let (me, mut rng) = (self.cx.me, self.cx.surroundings.rng());
         let deal = move |held: Option<(ShareSecret, CertificateCore)>| {

@@ -29,6 +29,9 @@ use crate::core::holder::shares::ShareStore;
 use crate::core::types::{Platform, Surroundings as _};
 use crate::store::{Batch, Column, Store as _};
 
+/// The first state version whose resharings keep the commitment to a PRF key.
+const POST_QUANTUM_STATE_VERSION: u32 = 3;
+
 pub(crate) struct Intake<P: Platform> {
     cx: Arc<NodeContext<P>>,
     shares: Arc<ShareStore<P>>,
@@ -104,6 +107,12 @@ impl<P: Platform> Intake<P> {
     fn check_awaited(&self, resharings: &[Resharing]) -> Result<(), Refusal> {
         let mut seen = std::collections::BTreeSet::new();
         for Resharing { base, .. } in resharings {
+            if base.is_post_quantum() && self.cx.cluster_record()?.state_version < POST_QUANTUM_STATE_VERSION {
+                return wrong_state(format!(
+                    "key `{}` is post-quantum: run `symbolon cluster upgrade` first",
+                    base.name
+                ));
+            }
             let is_listed = self.cx.tables().get(&replicated::restored_key(&base.key)).or_stop(&self.cx)?.is_some();
             let is_restored = self.cx.version_record(&base.key, base.version).or_stop(&self.cx)?.is_some();
             if !is_listed || is_restored || !seen.insert((base.key, base.version)) {
@@ -124,7 +133,7 @@ impl<P: Platform> Intake<P> {
         };
         let stored = match self.shares.open(ShareId::of(&core), &core.digest())? {
             None => self.shares.stage(&core, &share).await?,
-            Some(_) => ShareSecret::new(&*self.shares.read(&core)?),
+            Some(_) => self.shares.read(&core)?,
         };
         let vote = ready_vote(&core, (self.cx.me, &self.cx.identity), &stored, &mut self.cx.surroundings.rng());
         Ok((vote, Vec::new()))
@@ -172,7 +181,7 @@ impl<P: Platform> Intake<P> {
 
     fn opening_key(&self, restore: &Digest) -> Result<OpeningKey, Refusal> {
         match self.shares.open(slot_of(restore), restore)? {
-            Some(Ok(seed)) => Ok(OpeningKey::from_seed(&seed)),
+            Some(Ok(seed)) => Ok(OpeningKey::from_seed(seed.expose())),
             _ => Err(Refusal::new(
                 ErrorCode::StorageFailed,
                 "this node has lost its one-time key: restore into another new cluster",

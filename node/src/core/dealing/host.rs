@@ -64,7 +64,7 @@ impl<P: Platform> Host for DealingHost<P> {
         PrivateTables(&self.cx.store)
     }
     fn share(&self, core: &CertificateCore) -> Result<ShareSecret, Refusal> {
-        self.shares.read(core).map(|share| ShareSecret::new(&share))
+        self.shares.read(core)
     }
 }
 

@@ -15,6 +15,7 @@ use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::evaluate::{Call, Collector, Contribution, Evaluator, NOT_BEFORE, Progress, Request, Standing};
 use symbolon_protocol::id::{KeyVersion, NodeId};
+use symbolon_protocol::internal::envelope::{check_single, needs_envelope};
 use symbolon_protocol::peer::{EvaluateAnswer, PeerCall};
 use symbolon_protocol::release::{Caller, UseRequest as _};
 use symbolon_protocol::request::{Command, SignedRequest, VerifiedRequest};
@@ -45,6 +46,24 @@ pub(crate) struct Job {
     items: Vec<Bytes>,
     /// The holders that the client has excluded.
     excluded: BTreeSet<NodeId>,
+    delivery: Delivery,
+}
+
+/// How a client wants its replies.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Delivery {
+    /// As contributions of a threshold of holders.
+    Single,
+    /// In an envelope, from a threshold of holders.
+    Enclosed,
+    /// In an envelope, from all holders.
+    FromEveryone,
+}
+
+impl Delivery {
+    pub(crate) const fn enclosed(asks_everyone: bool) -> Self {
+        if asks_everyone { Self::FromEveryone } else { Self::Enclosed }
+    }
 }
 
 /// One attempt at a job, with one epoch of its key.
@@ -55,6 +74,7 @@ struct Attempt {
     /// The reachable holders, the best first.
     preference: Vec<NodeId>,
     excluded: BTreeSet<NodeId>,
+    delivery: Delivery,
 }
 
 pub(crate) struct Evaluations<P: Platform> {
@@ -126,9 +146,10 @@ impl<P: Platform> Evaluations<P> {
         (request, verified): (SignedRequest, VerifiedRequest<Command>),
         items: Vec<Bytes>,
         excluded: BTreeSet<NodeId>,
+        delivery: Delivery,
     ) -> Result<Job, Refusal> {
         let caller = Caller { coordinator: self.cx.me, request: Arc::new(Request::new(verified, &items)?) };
-        Ok(Job { caller, request, items, excluded })
+        Ok(Job { caller, request, items, excluded, delivery })
     }
 
     /// Coordinates a client's request, without the holders that the client has excluded.
@@ -138,7 +159,7 @@ impl<P: Platform> Evaluations<P> {
         items: Vec<Bytes>,
         excluded: BTreeSet<NodeId>,
     ) -> Result<Evaluated, Refusal> {
-        self.with_retries(&self.job(request, items, excluded)?, |attempt| self.collect(attempt)).await
+        self.with_retries(&self.job(request, items, excluded, Delivery::Single)?, |attempt| self.collect(attempt)).await
     }
 
     /// Authorises a job, and makes attempts until one succeeds or no other can help.
@@ -148,8 +169,12 @@ impl<P: Platform> Evaluations<P> {
     {
         let (mut claim, mut retries) = (Claim::default(), 0);
         loop {
-            let admitted = self.admit(&job.caller.request, &mut claim).await;
-            let core = admitted.map_err(|refusal| self.shared.turn_down(&job.caller, &job.request, refusal))?;
+            let core = match self.admit(job, &mut claim).await {
+                Ok(core) => core,
+                // The client is about to send the same request again, so this is no decision for the usage log.
+                Err(refusal) if needs_envelope(&refusal) => return Err(refusal),
+                Err(refusal) => return Err(self.shared.turn_down(&job.caller, &job.request, refusal)),
+            };
             let refusal = match run(self.attempt(job, &core, &claim, self.random())).await {
                 Ok(result) => return Ok(result),
                 Err(refusal) => refusal,
@@ -174,11 +199,13 @@ impl<P: Platform> Evaluations<P> {
             core: Arc::clone(core),
             preference: own.into_iter().chain(self.shared.other_holders(core, chance)).collect(),
             excluded: job.excluded.clone(),
+            delivery: job.delivery,
         }
     }
 
     /// Authorises a request and assigns its serials.
-    async fn admit(&self, request: &Request, claim: &mut Claim) -> Result<Arc<CertificateCore>, Refusal> {
+    async fn admit(&self, job: &Job, claim: &mut Claim) -> Result<Arc<CertificateCore>, Refusal> {
+        let request = &*job.caller.request;
         let standing = match self.shared.authorise(request.verified(), || self.decide(request)).await {
             // In an idle cluster, state time would take up to a minute to reach a time lock.
             Err(refusal) if refusal.code == ErrorCode::NotFresh && refusal.details.contains_key(NOT_BEFORE) => {
@@ -187,6 +214,9 @@ impl<P: Platform> Evaluations<P> {
             }
             decided => decided?,
         };
+        if job.delivery == Delivery::Single {
+            check_single(standing.core())?;
+        }
         let wanted = (standing.payer().unwrap_or(request.verified().body().client), request.items().len());
         self.shared.serials.assign(claim, (standing.core(), standing.limits(request.operation())), wanted).await?;
         Ok(Arc::clone(standing.core()))
@@ -194,7 +224,7 @@ impl<P: Platform> Evaluations<P> {
 
     /// Drives the collector. Calls that are still open at the end are dropped.
     async fn collect(&self, attempt: Attempt) -> Result<Evaluated, Refusal> {
-        let Attempt { caller, call, core, preference, excluded } = attempt;
+        let Attempt { caller, call, core, preference, excluded, .. } = attempt;
         let (caller, call, mut collector) = (&caller, &call, Collector::new(Arc::clone(&core), preference, excluded));
         let (mut answers, mut hedge) = (FuturesUnordered::new(), pin!(P::sleep(self.shared.hedge_delay()).fuse()));
         loop {

@@ -6,6 +6,7 @@ use symbolon_protocol::blame::{Blame, BlameRecord};
 use symbolon_protocol::certificate::{CertificateCore, Ready};
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::fresh::Evidence;
+use symbolon_protocol::generate::ShareSecret;
 use symbolon_protocol::id::{NodeId, RequestId};
 use symbolon_protocol::identity::{Identity, PublicKey};
 use symbolon_protocol::readiness::CAUSE;
@@ -53,6 +54,15 @@ impl<P: Platform> NodeHost<P> {
         {
             self.fail(&fault);
         }
+    }
+
+    /// Unseals a share, and has it healed if that fails.
+    fn unseal(&self, core: &CertificateCore) -> Result<ShareSecret, Refusal> {
+        self.shares.read(core).inspect_err(|refusal| {
+            tracing::error!(key = %core.name, %refusal, "this node cannot use its share");
+            self.shares.note_need(core.key, core.version);
+            self.cx.wake.notify_one();
+        })
     }
 
     /// The vote in which a holder endorsed `core`.
@@ -111,11 +121,12 @@ impl<P: Platform> Host for NodeHost<P> {
         self.members.key_of(node)
     }
     fn share(&self, core: &CertificateCore) -> Result<Zeroizing<[u8; 32]>, Refusal> {
-        self.shares.read(core).inspect_err(|refusal| {
-            tracing::error!(key = %core.name, %refusal, "this node cannot use its share");
-            self.shares.note_need(core.key, core.version);
-            self.cx.wake.notify_one();
-        })
+        Ok(Zeroizing::new(*self.unseal(core)?.expose()))
+    }
+    fn prf_key(&self, core: &CertificateCore) -> Result<Zeroizing<[u8; 32]>, Refusal> {
+        let missing =
+            || Refusal::new(ErrorCode::StorageFailed, format!("a share of `{}` lacks its PRF key", core.name));
+        self.unseal(core)?.prf_key(core).map(|key| Zeroizing::new(*key)).ok_or_else(missing)
     }
     fn append(&self, body: Body<'_>, decision: &Decision<'_>) -> Result<(), Refusal> {
         match body {

@@ -19,7 +19,6 @@ use symbolon_protocol::schema::private;
 use symbolon_protocol::sign::frost::Frost;
 use symbolon_protocol::table::StoreFault;
 use symbolon_protocol::wire::{Bytes, decode, encode};
-use zeroize::Zeroizing;
 
 use super::multiparty::PAILLIER_SLOT;
 use crate::core::consensus::Consensus;
@@ -42,12 +41,13 @@ struct ShareRecord {
 symbolon_protocol::wire_struct!(ShareRecord { core, sealed });
 
 /// A secret, or why it cannot be unsealed.
-type Unsealed = Result<Zeroizing<[u8; 32]>, String>;
+type Unsealed = Result<ShareSecret, String>;
 
 /// Unseals the share record stored under `key`, or says why it cannot.
-pub fn unseal(vault: &(impl Vault + ?Sized), key: &[u8], record: &[u8]) -> Result<Zeroizing<[u8; 32]>, String> {
+pub fn unseal(vault: &(impl Vault + ?Sized), key: &[u8], record: &[u8]) -> Unsealed {
     let record: ShareRecord = decode(record).map_err(|e| e.to_string())?;
-    vault.open(*tagged_hash(RECORD_ID, key).as_bytes(), &record.sealed.0)
+    let opened = vault.open(*tagged_hash(RECORD_ID, key).as_bytes(), &record.sealed.0)?;
+    ShareSecret::from_bytes(&opened).ok_or_else(|| "the record has another size".to_owned())
 }
 
 /// A share that cannot be unsealed.
@@ -132,7 +132,7 @@ impl<P: Platform> ShareStore<P> {
     /// Seals and durably stores a share. Returns it as read back from the store.
     pub(crate) async fn stage(&self, core: &CertificateCore, secret: &ShareSecret) -> Result<ShareSecret, Refusal> {
         self.write(ShareId::of(core), core.digest(), secret).await?;
-        Ok(ShareSecret::new(&*self.read(core)?))
+        self.read(core)
     }
 
     /// Seals and durably stores a secret. `label` is the digest of what it belongs to.
@@ -152,7 +152,7 @@ impl<P: Platform> ShareStore<P> {
         // An earlier try may have left a slot, which must be gone from the disk before another names this record.
         self.vault.erase(id).map_err(failed)?;
         self.vault.synced().await.map_err(broken)?;
-        let sealed = self.vault.seal(id, secret.expose()).map_err(failed)?;
+        let sealed = self.vault.seal(id, &secret.to_bytes()).map_err(failed)?;
         self.vault.synced().await.map_err(broken)?;
         let record = ShareRecord { core: label, sealed: Bytes(sealed) };
         let mut batch = Batch::default();
@@ -162,7 +162,7 @@ impl<P: Platform> ShareStore<P> {
     }
 
     /// Unseals the share for a certificate; `storage_failed` if it is missing or damaged.
-    pub(crate) fn read(&self, core: &CertificateCore) -> Result<Zeroizing<[u8; 32]>, Refusal> {
+    pub(crate) fn read(&self, core: &CertificateCore) -> Result<ShareSecret, Refusal> {
         let opened = self.open(ShareId::of(core), &core.digest())?;
         opened.unwrap_or_else(|| Err("there is no record".to_owned())).map_err(|what| {
             let mut failed = lock(&self.failed);

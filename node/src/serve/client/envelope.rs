@@ -11,8 +11,8 @@ use symbolon_rpc::convert::{from_status, to_status};
 use tonic::Status;
 
 use super::{ClientService, Place};
-use crate::core::holder::evaluation::Job;
 use crate::core::holder::evaluation::envelopes::{Collected, Served};
+use crate::core::holder::evaluation::{Delivery, Job};
 use crate::core::types::{NodeTypes, Surroundings, Transport};
 use crate::serve::room::Share;
 use crate::store::Store;
@@ -58,7 +58,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> ClientService<C, T, 
     fn admit(
         &self,
         offer: &Offer,
-        Enclosed { request, items, known_certificate, excluded }: Enclosed,
+        Enclosed { request, items, known_certificate, excluded, asks_everyone }: Enclosed,
         verified: Result<VerifiedRequest<Command>, Refusal>,
     ) -> Result<(Admitted<'_>, Job), Status> {
         let place = self.enter()?;
@@ -66,7 +66,8 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> ClientService<C, T, 
         let verified = verified.and_then(|verified| offer.check_request(verified.body()).map(|()| verified));
         let verified = verified.or_else(|refusal| self.note(&place, "sign", &request, Err(refusal)))?;
         let (share, what) = (self.share(verified.body(), items.len())?, verified.body().action.name());
-        let job = self.core.evaluations().job((request.clone(), verified), items, excluded.into_iter().collect());
+        let (excluded, delivery) = (excluded.into_iter().collect(), Delivery::enclosed(asks_everyone));
+        let job = self.core.evaluations().job((request.clone(), verified), items, excluded, delivery);
         let job = job.or_else(|refusal| self.note(&place, what, &request, Err(refusal)))?;
         Ok((Admitted { place, _share: share, what, request, known_certificate }, job))
     }

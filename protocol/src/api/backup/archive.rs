@@ -222,7 +222,7 @@ impl<'a> VerifiedArchive<'a> {
     ) -> Result<impl Iterator<Item = Result<(&'a Part, CertificateCore, ShareSecret), Refusal>>, Refusal> {
         let (number, opening) = (self.custodian(key)?.0, OpeningKey::from_seed(key.expose_seed()));
         Ok(self.archive.parts.iter().map(move |part| {
-            let received = part.resharing().receive(&self.target, number, &opening);
+            let received = part.resharing().receive_in_custody(&self.target, number, &opening);
             received.map(|(sharing, share)| (part, sharing, share)).map_err(|bad| self.blame(part, &bad))
         }))
     }

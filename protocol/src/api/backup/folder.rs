@@ -222,7 +222,7 @@ impl<'a> CustodianKey<'a> {
             epoch: Epoch::FIRST,
             roster: custody.numbered().map(|(number, ..)| number).collect(),
         };
-        Resharing { base, dealings }.receive(&target, seat.number, &self.opening)
+        Resharing { base, dealings }.receive_in_custody(&target, seat.number, &self.opening)
     }
 
     /// Signs that this custodian's subshares in some sets are valid.

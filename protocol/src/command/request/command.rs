@@ -287,6 +287,7 @@ impl AsCommand for Command {
     fn as_action(&self) -> Option<&Action> {
         match self {
             Self::Action(action) => Some(action),
+            Self::Key(KeyCommand::RotatePostQuantum(action)) => Some(action),
             Self::Key(command) => command.wrapped().map(|(_, action)| action),
             _ => None,
         }

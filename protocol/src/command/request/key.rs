@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::deletion::describe_rules;
 use super::properties::{About, Access, Effect, Properties, row};
-use super::{Action, Area, Command, Description, KeyCeremony, KeyPolicy, Path, Role};
+use super::{Action, Area, Command, Description, KeyCeremony, KeyPolicy, Path, ROTATE, Role};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{KeyId, KeyVersion, Name};
 use crate::base::limits::CHALLENGE_BYTES;
@@ -47,7 +47,8 @@ pub enum KeyCommand {
         /// An [`Action::CreateKey`].
         action: Action,
     },
-    /// Creates a key of any kind that has deletion rules from the start, has a parent, or is excluded from backups.
+    /// Creates a key of any kind that has deletion rules from the start, has a parent, is excluded from backups, or is
+    /// post-quantum.
     CreateWithRules {
         /// Its purpose.
         purpose: KeyPurpose,
@@ -59,9 +60,13 @@ pub enum KeyCommand {
         no_backup: bool,
         /// The key that it succeeds or accompanies. Access to it is then decided on that key's name.
         parent: Option<KeyId>,
+        /// Whether its versions are post-quantum, whatever the cluster settings.
+        post_quantum: bool,
         /// An [`Action::CreateKey`].
         action: Action,
     },
+    /// An [`Action::RotateKey`] whose new version is post-quantum, like every later one.
+    RotatePostQuantum(Action),
 }
 crate::wire_enum!(KeyCommand {
     1 => Create { purpose, action },
@@ -70,7 +75,8 @@ crate::wire_enum!(KeyCommand {
     4 => ShowControls,
     5 => Attest { version, challenge },
     6 => CreateWithSuite { suite, action },
-    7 => CreateWithRules { purpose, suite, rules, no_backup, parent, action },
+    7 => CreateWithRules { purpose, suite, rules, no_backup, parent, post_quantum, action },
+    8 => RotatePostQuantum(action),
 });
 
 /// The one operation behind the commands that create a key.
@@ -86,6 +92,16 @@ pub(crate) struct CreateKey<'a> {
     pub(crate) deletion: DeletionRules,
     pub(crate) no_backup: bool,
     pub(crate) parent: Option<KeyId>,
+    pub(crate) post_quantum: bool,
+}
+
+/// Refuses a purpose whose keys cannot be post-quantum.
+pub(crate) fn check_post_quantum(purpose: KeyPurpose) -> Result<(), Refusal> {
+    if purpose.can_be_post_quantum() {
+        return Ok(());
+    }
+    let message = format!("only a key with purpose `encrypt` or `derive` can be post-quantum, and not `{purpose}`");
+    Err(Refusal::new(ErrorCode::InvalidArgument, message))
 }
 
 impl Command {
@@ -99,12 +115,26 @@ impl Command {
         let Action::CreateKey { name, suite: _, plan, tags, expires_ms, policy, ceremony } = action else {
             return None;
         };
-        let (deletion, no_backup, parent) = match self {
-            Self::Key(KeyCommand::CreateWithRules { rules, no_backup, parent, .. }) => (*rules, *no_backup, *parent),
-            _ => (DeletionRules::default(), false, None),
+        let (deletion, no_backup, parent, post_quantum) = match *self {
+            Self::Key(KeyCommand::CreateWithRules { rules, no_backup, parent, post_quantum, .. }) => {
+                (rules, no_backup, parent, post_quantum)
+            }
+            _ => (DeletionRules::default(), false, None, false),
         };
         let (expires_ms, ceremony) = (*expires_ms, ceremony.as_ref());
-        Some(CreateKey { name, kind, plan, tags, expires_ms, policy, ceremony, deletion, no_backup, parent })
+        Some(CreateKey {
+            name,
+            kind,
+            plan,
+            tags,
+            expires_ms,
+            policy,
+            ceremony,
+            deletion,
+            no_backup,
+            parent,
+            post_quantum,
+        })
     }
 }
 
@@ -116,7 +146,8 @@ impl KeyCommand {
             Self::CreateWithSuite { suite, action } => Some(((*suite).into(), action)),
             Self::CreateWithRules { purpose: KeyPurpose::Sign, suite, action, .. } => Some(((*suite).into(), action)),
             Self::CreateWithRules { purpose, action, .. } => Some(((*purpose).into(), action)),
-            Self::SetMinVersion(_) | Self::Reopen(_) | Self::ShowControls | Self::Attest { .. } => None,
+            Self::SetMinVersion(_) | Self::Reopen(_) | Self::RotatePostQuantum(_) => None,
+            Self::ShowControls | Self::Attest { .. } => None,
         }
     }
 }
@@ -143,6 +174,7 @@ impl Area for KeyCommand {
             Self::Create { .. } | Self::CreateWithSuite { .. } | Self::CreateWithRules { .. } => {
                 row("create key", Ordered, About::KeyName, Neutral, KEY_ADMIN)
             }
+            Self::RotatePostQuantum(_) => row(ROTATE, Ordered, About::KeyId, Withdraws, KEY_ADMIN),
             Self::SetMinVersion(_) => {
                 row("set minimum version", Ordered, About::KeyId, Withdraws, KEY_ADMIN).decided_as("set key policy")
             }
@@ -160,6 +192,12 @@ impl Area for KeyCommand {
         let invalid = |message: &str| Err(Refusal::new(ErrorCode::InvalidArgument, message));
         if matches!(self, Self::Attest { challenge, .. } if !(1..=CHALLENGE_BYTES).contains(&challenge.len())) {
             return invalid(&format!("a challenge has 1 to {CHALLENGE_BYTES} bytes"));
+        }
+        match self {
+            Self::RotatePostQuantum(action @ Action::RotateKey { .. }) => return action.check(),
+            Self::RotatePostQuantum(_) => return invalid("this command rotates a key"),
+            Self::CreateWithRules { purpose, post_quantum: true, .. } => check_post_quantum(*purpose)?,
+            _ => {}
         }
         let Some((kind, action)) = self.wrapped() else { return Ok(()) };
         match action {
@@ -193,14 +231,16 @@ impl Area for KeyCommand {
         match self {
             Self::Create { purpose, action } => action.describe().after(format_args!("purpose {purpose}")),
             Self::CreateWithSuite { suite, action } => action.describe().after(format_args!("suite {suite}")),
-            Self::CreateWithRules { purpose, suite, rules, no_backup, parent, action } => {
+            Self::CreateWithRules { purpose, suite, rules, no_backup, parent, post_quantum, action } => {
                 let kind =
                     if purpose.protects_data() { format!("purpose {purpose}") } else { format!("suite {suite}") };
                 let mut rules = describe_rules(Some(rules.locked), Some(rules.min_wait_ms));
                 rules.extend(no_backup.then(|| "excluded from backups".to_owned()));
                 rules.extend(parent.map(|parent| format!("with the access of key {parent}")));
+                rules.extend(post_quantum.then(|| "post-quantum".to_owned()));
                 action.describe().after(rules.join(", ")).after(kind)
             }
+            Self::RotatePostQuantum(action) => action.describe().after("post-quantum"),
             Self::SetMinVersion(version) | Self::Reopen(version) | Self::Attest { version, .. } => {
                 Description::new(format!("version {version}"))
             }
@@ -212,7 +252,7 @@ impl Area for KeyCommand {
         match self {
             Self::SetMinVersion(_) | Self::Reopen(_) => Some(Kind::KeyChanged),
             Self::Create { .. } | Self::CreateWithSuite { .. } | Self::CreateWithRules { .. } => None,
-            Self::ShowControls | Self::Attest { .. } => None,
+            Self::RotatePostQuantum(_) | Self::ShowControls | Self::Attest { .. } => None,
         }
     }
 }

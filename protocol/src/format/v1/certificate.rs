@@ -49,7 +49,8 @@ pub struct CertificateCore {
     /// The verifying share of each roster node, in roster order, including nodes that hold no share. Suites other than
     /// Ed25519 append more words (`docs/spec/suites.md`), so the length is not the number of shares.
     pub verifying_shares: Vec<[u8; 32]>,
-    /// The hash of the attempt's public transcript.
+    /// The hash of the attempt's public transcript; for a [post-quantum](Self::is_post_quantum) version, the commitment
+    /// to its PRF key.
     pub transcript: Digest,
     /// The hash of the previous epoch's certificate core, or `None` for the first epoch.
     pub previous: Option<Digest>,

@@ -1,3 +1,4 @@
 //! Records that release 0.3.0 introduced.
 
 pub(crate) mod backup;
+mod certificate;

@@ -16,6 +16,7 @@ use crate::sharing::generate::{
     self, Ceremony, FaultKind, FaultReport, Generate, OwnVotes, Phase, ShareSecret, Vote, VoteRefused,
 };
 use crate::sharing::redistribute::{self, Redistribute};
+use crate::state::keys::post_quantum;
 use crate::state::records::OperationRecord;
 
 /// How often the log and the phase timeout are checked without a notification, in milliseconds.
@@ -184,7 +185,9 @@ impl Attempt {
             };
             return Ok(step.effects(lost));
         }
-        Ok(match Generate::start(generate::Start { ceremony, me, keys, own }, host.identity(), rng) {
+        let is_post_quantum = post_quantum::is_required(&host.state(), &ceremony.key)?;
+        let start = generate::Start { ceremony, me, keys, own };
+        Ok(match Generate::start_with(start, is_post_quantum, host.identity(), rng) {
             Ok((machine, step)) => {
                 self.state = State::Generating(Box::new(machine));
                 step.map(Effect::from).effect(report(Event::Started("key generation")))

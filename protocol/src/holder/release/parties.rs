@@ -6,7 +6,7 @@ use std::sync::Arc;
 use zeroize::Zeroizing;
 
 use super::Gate;
-use crate::base::error::Refusal;
+use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{NodeId, RequestId, SigningSession};
 use crate::base::identity::{Identity, PublicKey};
 use crate::base::table::{StoreFault, Tables};
@@ -57,6 +57,13 @@ pub trait Host {
     /// # Errors
     /// `storage_failed` if it is missing or damaged.
     fn share(&self, core: &CertificateCore) -> Result<Zeroizing<[u8; 32]>, Refusal>;
+    /// Unseals the PRF key of a post-quantum version.
+    ///
+    /// # Errors
+    /// As [`Host::share`].
+    fn prf_key(&self, _core: &CertificateCore) -> Result<Zeroizing<[u8; 32]>, Refusal> {
+        Err(Refusal::new(ErrorCode::StorageFailed, "this node stores no PRF keys"))
+    }
     /// Appends to the usage log, without a sync. A refusal may be dropped; a grant must not be.
     ///
     /// # Errors

@@ -62,6 +62,8 @@ pub struct Tally<C> {
     asked: usize,
     /// How many holders may be asked beyond those that are needed.
     hedges: usize,
+    /// Whether every reachable holder is asked and awaited.
+    asks_everyone: bool,
     received: BTreeMap<NodeId, C>,
     /// Holders that failed, each with its refusal if it answered.
     failed: BTreeMap<NodeId, Option<Refusal>>,
@@ -73,7 +75,13 @@ impl<C: Clone> Tally<C> {
     pub fn new(core: Arc<CertificateCore>, mut preference: Vec<NodeId>, mut excluded: BTreeSet<NodeId>) -> Self {
         excluded.retain(|node| core.holders.contains(node));
         preference.retain(|node| !excluded.contains(node));
-        Self { core, preference, excluded, asked: 0, hedges: 0, received: BTreeMap::new(), failed: BTreeMap::new() }
+        let (received, failed) = Default::default();
+        Self { core, preference, excluded, asked: 0, hedges: 0, asks_everyone: false, received, failed }
+    }
+
+    /// Collects the contributions of all holders that answer, for a client that has to outvote a liar.
+    pub const fn ask_everyone(&mut self) {
+        self.asks_everyone = true;
     }
 
     /// As [`Collector::answered`]. `fits` says whether a contribution is for the share that was asked for.
@@ -104,10 +112,11 @@ impl<C: Clone> Tally<C> {
     /// As [`Collector::progress`].
     pub fn progress(&mut self) -> Progress<C> {
         let needed = self.core.threshold.get();
-        if self.received.len() >= needed {
-            return Progress::Done(self.received.values().take(needed).cloned().collect());
+        let awaited = if self.asks_everyone { self.preference.len().saturating_sub(self.failed.len()) } else { needed };
+        if self.received.len() >= needed.max(awaited) {
+            return Progress::Done(self.received.values().take(awaited).cloned().collect());
         }
-        let wanted = (needed + self.failed.len() + self.hedges).min(self.preference.len());
+        let wanted = (awaited + self.failed.len() + self.hedges).min(self.preference.len());
         let next = self.preference.get(self.asked..wanted).unwrap_or_default().to_vec();
         self.asked += next.len();
         // Even a hopeless request waits for everyone who was asked, because their refusals may explain it.

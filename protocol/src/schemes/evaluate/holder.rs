@@ -7,6 +7,7 @@ use curve25519_dalek_5::Scalar;
 use zeroize::Zeroizing;
 
 use super::contribution::Contribution;
+use super::envelope::check_single;
 use super::proof::{Statement, Target};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Epoch, KeyVersion, SigningSession};
@@ -88,6 +89,7 @@ impl Scheme for Evaluator {
     }
 
     fn validate(&self, context: &Context<'_, Request>, call: &Arc<Call>) -> Result<Validated<Self>, Refusal> {
+        check_single(context.permit.core())?;
         let (key, points) = self.prepare(context, call)?;
         Ok(Validated::New(Job { call: Arc::clone(call), key, points }))
     }
@@ -104,7 +106,8 @@ impl Scheme for Evaluator {
 /// A holder's arithmetic alone, for benchmarks and test vectors. Nodes reach it only through the release path.
 ///
 /// # Errors
-/// `invalid_argument` for a sender's key or a reply key that is not of prime order.
+/// `invalid_argument` for a sender's key or a reply key that is not of prime order, `unsupported` for a post-quantum
+/// version.
 pub fn contribute(share: &HolderShare, identity: &Identity, request: &Request) -> Result<Contribution, Refusal> {
     let points = request.operation().points(&share.group().core().public_key, &request.digest(), request.items())?;
     contribute_to(&points, share, identity, request)
@@ -117,6 +120,7 @@ fn contribute_to(
     request: &Request,
 ) -> Result<Contribution, Refusal> {
     let (core, digest) = (share.group().core(), request.digest());
+    check_single(core)?;
     let unsealed = Contribution {
         node: share.node(),
         version: core.version,

@@ -46,6 +46,8 @@ pub enum Flaw {
     Mismatched,
     /// This holder's contribution cannot be decrypted, or its proof fails.
     Invalid(NodeId),
+    /// Holders of a post-quantum version gave different PRF values, and too few of them agree.
+    Disputed,
 }
 
 /// One operation with its items and the key to which contributions are sealed.
@@ -80,6 +82,10 @@ impl Session {
         }
         let (secret, reply_key) = keys();
         Ok(Self { operation, items, secret, reply_key })
+    }
+
+    pub(super) fn reply_keys(&self) -> (Arc<ReplySecret>, ReplyKey) {
+        (Arc::clone(&self.secret), self.reply_key)
     }
 
     /// The operation.
@@ -119,7 +125,9 @@ impl Session {
         contributions: &[Contribution],
     ) -> Result<Vec<Output>, Flaw> {
         let shares = Vec::from_iter(contributions.iter().map(|one| (one.node, one.version, one.verifying_share)));
-        let holders = (&Holders::check(certified, &shares).ok_or(Flaw::Mismatched)?, contributions);
+        // Contributions have no PRF values, and an output without them would not resist a quantum computer.
+        let holders = Holders::check(certified, &shares).filter(|_| !certified.is_post_quantum());
+        let holders = (&holders.ok_or(Flaw::Mismatched)?, contributions);
         let values = match self.operation.points(&certified.public_key, request, &self.items) {
             Ok(Points::Hashed(points)) => self.combine::<Ristretto255>(holders, request, &points, hashed_output),
             Ok(Points::Senders(points)) => {
@@ -164,6 +172,11 @@ impl Session {
 /// The pseudorandom value of a hashed point, given its encoding and its multiple by the key.
 pub(super) fn hashed_output(point: &[u8; 32], result: &RistrettoPoint) -> Zeroizing<[u8; 32]> {
     hash32("symbolon/evaluate/output/v1", &[point, Zeroizing::new(Ristretto255::encode(result)).as_slice()])
+}
+
+/// Like [`hashed_output`], for a post-quantum version.
+pub(super) fn hybrid_output(point: &[u8; 32], result: &RistrettoPoint, prf: &[u8; 32]) -> Zeroizing<[u8; 32]> {
+    hash32("symbolon/evaluate/hybrid-output/v1", &[point, Zeroizing::new(Ristretto255::encode(result)).as_slice(), prf])
 }
 
 pub(super) fn outputs(request: &Digest, values: impl Iterator<Item = Zeroizing<[u8; 32]>>) -> Vec<Output> {

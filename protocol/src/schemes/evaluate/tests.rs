@@ -20,6 +20,7 @@ use crate::base::id::{Digest, KeyId, KeyVersion, RequestId};
 use crate::base::table::read;
 use crate::command::entry::Payload;
 use crate::command::request::*;
+use crate::crypto::prf::PrfKey;
 use crate::format::schema::replicated as schema;
 use crate::format::v1::certificate::CertificateCore;
 use crate::format::v1::outcome::Outcome;
@@ -29,6 +30,7 @@ use crate::sharing::escrow::dealing::ready_vote;
 use crate::sharing::generate::{ShareSecret, Vote};
 use crate::state::access::signing::Clocks;
 use crate::state::cluster::members::tests::World;
+use crate::state::keys::post_quantum;
 use crate::state::operation_id;
 use crate::state::records::OperationRecord;
 use crate::testing::{create_key_with, identity, name, plan};
@@ -89,6 +91,8 @@ pub(crate) struct Cluster {
     ahead_ms: u64,
     rng: ChaCha20Rng,
     shares: BTreeMap<(KeyId, KeyVersion), Vec<HolderShare>>,
+    /// Those of the post-quantum versions.
+    prf_keys: BTreeMap<(KeyId, KeyVersion), [u8; 32]>,
 }
 
 /// A request that has been authorised, with what each of the three holders gives for it.
@@ -118,6 +122,7 @@ impl Cluster {
             ahead_ms: 0,
             rng: ChaCha20Rng::seed_from_u64(1),
             shares: BTreeMap::new(),
+            prf_keys: BTreeMap::new(),
         }
     }
 
@@ -192,7 +197,13 @@ impl Cluster {
         let mut secret = [0; 32];
         self.rng.fill_bytes(&mut secret[..31]);
         let (core, shares) = crate::model::suite::tests::deal(&ceremony, &ShareSecret::new(&secret), &mut self.rng);
+        let prf_key = post_quantum::is_required(&self.world.tables, &key).unwrap().then(|| {
+            self.rng.fill_bytes(&mut secret);
+            *self.prf_keys.entry((key, version)).or_insert(secret)
+        });
+        let core = core.with_prf_commitment(prf_key.map(|key| PrfKey::new(&key).commitment()));
         for (node, share) in shares {
+            let share = share.with_prf(prf_key.as_slice());
             let ready = ready_vote(&core, (node, &identity(node.get())), &share, &mut self.rng).unwrap();
             self.order(Payload::Generate(Vote::Ready { node, core: core.clone(), ready })).unwrap();
             self.shares

@@ -9,6 +9,7 @@ use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{KeyId, KeyVersion, NodeId};
 use crate::base::identity::PublicKey;
 use crate::base::memo::lock;
+use crate::crypto::prf::PrfKey;
 use crate::format::v1::certificate::CertificateCore;
 use crate::holder::release::Host;
 
@@ -24,10 +25,17 @@ pub struct LoadedKey {
     pub members: Arc<BTreeMap<NodeId, PublicKey>>,
     /// This node's share, or why it has none. It can coordinate either way.
     pub share: Result<HolderShare, Refusal>,
+    /// Present if the version is post-quantum and this node has a share.
+    pub(crate) prf_key: Option<PrfKey>,
     loaded_ms: u64,
 }
 
 impl LoadedKey {
+    /// A key outside any keyring, whose members are unknown.
+    pub(crate) fn of(share: HolderShare, prf_key: Option<PrfKey>) -> Self {
+        Self { group: Arc::clone(share.group()), members: Arc::default(), share: Ok(share), prf_key, loaded_ms: 0 }
+    }
+
     /// The certificate core.
     #[must_use]
     pub fn core(&self) -> &CertificateCore {
@@ -88,13 +96,18 @@ impl Keyring {
             let message = format!("node {} holds no share of key `{}`", self.me, core.name);
             Err(Refusal::new(ErrorCode::EpochChanged, message))
         };
+        let prf_key = (share.is_ok() && core.is_post_quantum()).then(|| host.prf_key(core));
+        let (share, prf_key) = match prf_key.transpose() {
+            Ok(key) => (share, key.map(|key| PrfKey::new(&key))),
+            Err(refusal) => (Err(refusal), None),
+        };
         let members = core.roster.iter().filter_map(|node| Some((*node, host.member_key(*node)?))).collect();
         let loaded_ms = host.now_ms();
         let mut cache = lock(&self.cache);
         if *cache.members != members {
             cache.members = Arc::new(members);
         }
-        let loaded = Arc::new(LoadedKey { group, members: Arc::clone(&cache.members), share, loaded_ms });
+        let loaded = Arc::new(LoadedKey { group, members: Arc::clone(&cache.members), share, prf_key, loaded_ms });
         // Another thread may have erased this share meanwhile, and then it must not stay in memory.
         if cache.unloads != unloads {
             return Ok(loaded);

@@ -6,11 +6,14 @@
 use std::collections::BTreeMap;
 
 use rand_core::{CryptoRng, RngCore};
+use zeroize::Zeroizing;
 
 use super::envelope::{Envelope, OpeningKey, SealingKey};
 use crate::base::id::{ClusterId, Digest, Epoch, NodeId, OperationId, Threshold};
 use crate::base::identity::{Identity, tagged_hash};
+use crate::base::limits;
 use crate::base::wire::{Wire as _, joined};
+use crate::crypto::prf::PrfKey;
 use crate::format::v1::certificate::{CertificateCore, Ready};
 use crate::sharing::generate::{Base, Ceremony, ShareSecret, Vote, sign_ready};
 use crate::sharing::redistribute::{arithmetic, bridge};
@@ -24,6 +27,12 @@ pub struct Recipients {
     pub keys: BTreeMap<NodeId, SealingKey>,
 }
 
+impl Recipients {
+    fn numbers(&self) -> Vec<NodeId> {
+        self.keys.keys().copied().collect()
+    }
+}
+
 /// One dealer's share of one key version, split among the recipients.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Dealing {
@@ -35,23 +44,50 @@ pub struct Dealing {
 crate::wire_struct!(Dealing { commitments, subshares });
 
 impl Dealing {
-    /// Splits a share with a fresh polynomial. None if it is not the dealer's share of `base`, or recipients are too
-    /// few.
+    /// Splits a share with a fresh polynomial. The PRF key of a post-quantum version is split too, as custodians need
+    /// it. None if it is not the dealer's share of `base`, or recipients are too few.
     pub fn new(
         base: &CertificateCore,
         (dealer, share): (NodeId, &ShareSecret),
         (recipients, threshold): (&Recipients, Threshold),
         rng: &mut (impl RngCore + CryptoRng),
     ) -> Option<Self> {
+        let split = match base.is_post_quantum() {
+            true => PrfKey::new(share.prf_key(base)?).split(threshold, &recipients.numbers(), rng)?,
+            false => Zeroizing::default(),
+        };
+        let prf = |at| split.get(at..=at).unwrap_or_default();
+        Self::with_prf(base, (dealer, share), (recipients, threshold), prf, rng)
+    }
+
+    /// Like [`Dealing::new`], for the nodes of a restored cluster. Each gets all that the dealer has of the PRF key.
+    pub(crate) fn for_holders(
+        base: &CertificateCore,
+        (dealer, share): (NodeId, &ShareSecret),
+        to: (&Recipients, Threshold),
+        rng: &mut (impl RngCore + CryptoRng),
+    ) -> Option<Self> {
+        let has_prf = share.prf().is_empty() != base.is_post_quantum();
+        has_prf.then(|| Self::with_prf(base, (dealer, share), to, |_| share.prf(), rng))?
+    }
+
+    /// `prf` gives what the recipient at a position gets of the PRF key.
+    pub(crate) fn with_prf<'a>(
+        base: &CertificateCore,
+        (dealer, share): (NodeId, &ShareSecret),
+        (recipients, threshold): (&Recipients, Threshold),
+        prf: impl Fn(usize) -> &'a [[u8; 32]],
+        rng: &mut (impl RngCore + CryptoRng),
+    ) -> Option<Self> {
         if !share.is_share_of(base, dealer) {
             return None;
         }
-        let numbers: Vec<NodeId> = recipients.keys.keys().copied().collect();
-        let dealt = bridge::deal(base.key.suite(), share, threshold, &numbers, rng)?;
+        let mut dealt = bridge::deal(base.key.suite(), share, threshold, &recipients.numbers(), rng)?;
         let mut dealing = Self { commitments: dealt.commitments, subshares: BTreeMap::new() };
-        for (number, key) in &recipients.keys {
+        for (at, (number, key)) in recipients.keys.iter().enumerate() {
             let binding = dealing.binding(&recipients.context, &base.digest(), dealer, *number);
-            dealing.subshares.insert(*number, key.seal(&binding, dealt.subshares.get(number)?, rng)?);
+            let subshare = dealt.subshares.remove(number)?.with_prf(prf(at));
+            dealing.subshares.insert(*number, key.seal(&binding, &subshare, rng)?);
         }
         Some(dealing)
     }
@@ -77,7 +113,8 @@ impl Dealing {
         threshold: Threshold,
     ) -> Option<ShareSecret> {
         let subshare = key.open(&self.binding(context, &base.digest(), dealer, me), self.subshares.get(&me)?)?;
-        arithmetic::fits(base.key.suite(), &self.commitments, threshold, me, &subshare).then_some(subshare)
+        let has_prf = subshare.prf().is_empty() != base.is_post_quantum();
+        (has_prf && arithmetic::fits(base.key.suite(), &self.commitments, threshold, me, &subshare)).then_some(subshare)
     }
 
     pub(crate) fn binding(&self, context: &Digest, base: &Digest, dealer: NodeId, recipient: NodeId) -> Digest {
@@ -161,16 +198,44 @@ impl Resharing {
         arithmetic::result(&ceremony, base, &commitments).map_err(|_| Vec::new())
     }
 
-    /// The new sharing, and one recipient's share of it.
+    /// The new sharing, and one new holder's share of it.
     ///
     /// # Errors
-    /// As [`Resharing::result`], and when a subshare does not open or does not match its dealer's commitments.
+    /// As [`Resharing::result`], when a subshare does not open or does not match its dealer's commitments, and when the
+    /// dealings of a post-quantum version do not yield its PRF key.
     pub fn receive(
         &self,
         target: &Target,
         me: NodeId,
         key: &OpeningKey,
     ) -> Result<(CertificateCore, ShareSecret), BadDealers> {
+        let (core, share, subshares) = self.open(target, me, key)?;
+        let Some(commitment) = core.prf_commitment() else { return Ok((core, share)) };
+        let prf_key = prf_candidates(&subshares).find(|key| key.commitment() == commitment).ok_or_else(Vec::new)?;
+        Ok((core, share.with_prf(std::slice::from_ref(prf_key.expose()))))
+    }
+
+    /// Like [`Resharing::receive`], for a custodian. It cannot check its Shamir shares of a PRF key, and keeps that of
+    /// each dealer. One of the t dealers is honest.
+    pub(crate) fn receive_in_custody(
+        &self,
+        target: &Target,
+        me: NodeId,
+        key: &OpeningKey,
+    ) -> Result<(CertificateCore, ShareSecret), BadDealers> {
+        let (core, share, subshares) = self.open(target, me, key)?;
+        let mut prf = Zeroizing::new(Vec::with_capacity(subshares.len()));
+        prf.extend(subshares.iter().filter_map(|(_, subshare)| subshare.prf().first()));
+        Ok((core, share.with_prf(&prf)))
+    }
+
+    /// The new sharing, the sum of a recipient's subshares, and those subshares.
+    fn open(
+        &self,
+        target: &Target,
+        me: NodeId,
+        key: &OpeningKey,
+    ) -> Result<(CertificateCore, ShareSecret, Subshares), BadDealers> {
         let core = self.result(target)?;
         let (mut good, mut bad) = (Vec::new(), Vec::new());
         for (dealer, dealing) in &self.dealings {
@@ -179,9 +244,9 @@ impl Resharing {
                 None => bad.push(*dealer),
             }
         }
-        let good: Vec<_> = good.iter().map(|(dealer, subshare)| (*dealer, subshare)).collect();
-        let share = bridge::combine(core.key.suite(), &good, self.base.threshold).ok_or(bad)?;
-        if share.is_share_of(&core, me) { Ok((core, share)) } else { Err(Vec::new()) }
+        let borrowed: Vec<_> = good.iter().map(|(dealer, subshare)| (*dealer, subshare)).collect();
+        let share = bridge::combine(core.key.suite(), &borrowed, self.base.threshold).ok_or(bad)?;
+        if share.is_share_of(&core, me) { Ok((core, share, good)) } else { Err(Vec::new()) }
     }
 
     /// A copy with only one recipient's subshares.
@@ -191,4 +256,15 @@ impl Resharing {
         copy.dealings.values_mut().for_each(|dealing| dealing.subshares.retain(|number, _| *number == recipient));
         copy
     }
+}
+
+/// One recipient's subshares, each with its dealer.
+type Subshares = Vec<(NodeId, ShareSecret)>;
+
+/// The values that may be the PRF key. An old node hands over the key itself. Custodians hand over their Shamir shares
+/// from each old holder, in the same order.
+fn prf_candidates(subshares: &Subshares) -> impl Iterator<Item = PrfKey> {
+    let at = |at: usize| subshares.iter().filter_map(move |(dealer, one)| Some((*dealer, one.prf().get(at)?)));
+    let combined = (0..limits::ROSTER_NODES).filter_map(move |position| PrfKey::combine(at(position)));
+    at(0).map(|(_, whole)| PrfKey::new(whole)).chain(combined)
 }

@@ -41,7 +41,7 @@ impl SealingKey {
             &OpModeS::Base,
             &self.0,
             INFO,
-            secret.expose(),
+            &secret.to_bytes(),
             binding.as_bytes(),
             &mut Rng(rng),
         )
@@ -85,6 +85,6 @@ impl OpeningKey {
             ciphertext,
             binding.as_bytes(),
         );
-        Zeroizing::new(opened.ok()?).as_slice().try_into().ok().map(ShareSecret::new)
+        ShareSecret::from_bytes(&Zeroizing::new(opened.ok()?))
     }
 }

@@ -181,7 +181,7 @@ impl<G: DkgGroup> Waiting<G> {
     }
 }
 
-fn malformed(node: NodeId) -> Box<FaultReport> {
+pub(super) fn malformed(node: NodeId) -> Box<FaultReport> {
     Box::new(FaultReport::new(FaultKind::BadMessage, [node]))
 }
 

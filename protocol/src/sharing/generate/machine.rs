@@ -14,7 +14,7 @@ use rand_core::{CryptoRng, RngCore};
 use super::dkg::{self, Dealt, Polynomial, Subshares};
 use super::message::{Body, FaultKind, FaultReport, Kind, Seen, SignedMessage, Vote};
 use super::transcript::{self, Refused, Session};
-use super::{Ceremony, OwnVotes, Participation, ShareSecret, VoteRefused, sign_ready};
+use super::{Ceremony, OwnVotes, Participation, ShareSecret, VoteRefused, prf, sign_ready};
 use crate::base::id::{Digest, NodeId};
 use crate::base::identity::{Identity, PublicKey};
 use crate::base::step::Step;
@@ -216,6 +216,16 @@ impl Generate {
         identity: &Identity,
         rng: &mut (impl RngCore + CryptoRng),
     ) -> Result<(Self, Step<Effect>), StartRefused> {
+        Self::start_with(start, false, identity, rng)
+    }
+
+    /// Like [`Generate::start`]. A post-quantum version also gets a PRF key.
+    pub(crate) fn start_with(
+        start: Start,
+        is_post_quantum: bool,
+        identity: &Identity,
+        rng: &mut (impl RngCore + CryptoRng),
+    ) -> Result<(Self, Step<Effect>), StartRefused> {
         let Start { ceremony, me, mut keys, own } = start;
         ceremony.check().ok().filter(|()| ceremony.base.is_none()).ok_or(StartRefused::Ceremony)?;
         own.may_begin().map_err(StartRefused::Own)?;
@@ -226,8 +236,9 @@ impl Generate {
         if keys.len() != ceremony.roster.len() || keys.get(&me) != Some(&identity.public()) {
             return Err(StartRefused::Keys);
         }
-        let (secret, package) = dkg::draw(&ceremony, me, identity, rng).ok_or(StartRefused::Ceremony)?;
-        let mut session = Session::new(ceremony, me, keys);
+        let drawn = dkg::draw(&ceremony, me, identity, rng).ok_or(StartRefused::Ceremony)?;
+        let (secret, package) = if is_post_quantum { prf::contribute(drawn, (&ceremony, me), rng) } else { drawn };
+        let mut session = Session::new(ceremony, me, keys, is_post_quantum);
         let message = session.sign_and_record(None, Body::Round1 { package: package.clone() }, identity);
         let step = record(&session, Participation::Begun).effects(send_effects(&session, &message));
         Ok((Self { session, state: State::Commit(Commit { secret, own: (message.seen(), package) }) }, step))

@@ -14,6 +14,8 @@ mod dkg;
 pub mod machine;
 pub mod message;
 mod package;
+mod prf;
+mod share;
 pub mod transcript;
 
 /// The FROST ciphersuite of Ed25519.
@@ -29,14 +31,13 @@ mod tests;
 use std::fmt;
 
 use rand_core::{CryptoRng, RngCore};
-use zeroize::Zeroizing;
 
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{ClusterId, Digest, Epoch, KeyId, KeyVersion, Name, NodeId, OperationId, Threshold};
 use crate::base::identity::{Domain, Identity, Signature, tagged_hash};
 use crate::base::step::Step;
 use crate::base::wire::{Wire, encode, joined};
-use crate::crypto::group::{Ed25519, Group, commit, scalar};
+use crate::crypto::group::Group;
 use crate::crypto::pop::Pop;
 use crate::format::schema::private as schema;
 use crate::format::v1::certificate::{CertificateCore, Ready, enough_holders};
@@ -47,6 +48,7 @@ use crate::model::suite::in_group;
 
 pub use self::machine::{Advance, Effect, Generate, Ignored, Input, Phase, Start, StartRefused};
 pub use self::message::{FaultKind, FaultReport, SignedMessage, Vote};
+pub use self::share::ShareSecret;
 
 /// One attempt of a share operation, as the replicated state records it. Every attempt takes the next epoch.
 ///
@@ -193,45 +195,6 @@ impl Ceremony {
     }
 }
 
-/// A key share: a canonical scalar, 32 bytes. It is wiped when dropped, and cannot be printed, cloned or compared.
-///
-/// It is boxed so that moving it copies only a pointer, and leaves no secret bytes behind.
-pub struct ShareSecret(Box<Zeroizing<[u8; 32]>>);
-
-impl ShareSecret {
-    /// Copies the bytes. The caller must wipe the original.
-    #[must_use]
-    pub fn new(bytes: &[u8; 32]) -> Self {
-        let mut secret = Box::new(Zeroizing::new([0; 32]));
-        secret.copy_from_slice(bytes);
-        Self(secret)
-    }
-    /// The secret bytes.
-    #[must_use]
-    pub fn expose(&self) -> &[u8; 32] {
-        &self.0
-    }
-    /// [`ShareSecret::verifying_share_in`] for Ed25519.
-    #[must_use]
-    pub fn verifying_share(&self) -> Option<[u8; 32]> {
-        self.verifying_share_in::<Ed25519>()
-    }
-    /// The verifying share `s·B` in a group; none when the bytes are not a canonical scalar.
-    #[must_use]
-    pub fn verifying_share_in<G: Group>(&self) -> Option<G::Encoding> {
-        Some(commit::<G>(&Zeroizing::new(scalar::<G>(self.expose())?)))
-    }
-    /// Whether this is a node's share of a certificate core.
-    #[must_use]
-    pub fn is_share_of(&self, core: &CertificateCore, node: NodeId) -> bool {
-        in_group!(core.key.suite(), G => {
-            core.share_in::<G>(node).is_some_and(|share| self.verifying_share_in::<G>() == Some(share))
-        })
-    }
-}
-
-impl_fmt!(Debug for ShareSecret, |_| "ShareSecret(not shown)");
-
 /// This node's progress in one attempt, stored durably under [`Ceremony::record_key`].
 ///
 /// Polynomials are kept only in memory, so a node that restarts must not begin the attempt again: a second, different
@@ -342,7 +305,7 @@ pub(crate) fn sign_ready(
     identity: &Identity,
     rng: &mut (impl RngCore + CryptoRng),
 ) -> Option<Vote> {
-    if !secret.is_share_of(core, me) {
+    if !secret.is_complete_for(core, me) {
         return None;
     }
     let digest = core.digest();

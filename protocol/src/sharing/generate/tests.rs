@@ -10,6 +10,7 @@ use frost_core::Identifier;
 use frost_core::keys::dkg::{self, round1, round2};
 use rand_chacha::ChaCha20Rng;
 use rand_core::SeedableRng as _;
+use zeroize::Zeroizing;
 
 use super::{G, Other};
 use crate::base::step::Write;

@@ -7,7 +7,7 @@ use frost_core::Identifier;
 
 use super::machine::Ignored;
 use super::message::{Body, Evidence, FaultKind, FaultReport, Kind, Seen, SignedMessage};
-use super::{Ceremony, dkg, package, suite};
+use super::{Ceremony, dkg, package, prf, suite};
 use crate::base::id::{Digest, NodeId, Threshold};
 use crate::base::identity::{Identity, PublicKey, tagged_hash};
 use crate::base::wire::{Wire as _, joined};
@@ -32,6 +32,8 @@ pub(super) struct Session {
     pub(super) ceremony: Ceremony,
     pub(super) digest: Digest,
     pub(super) me: NodeId,
+    /// Whether the packages also carry the contributions to a PRF key.
+    is_post_quantum: bool,
     /// The identities of exactly the roster.
     keys: BTreeMap<NodeId, PublicKey>,
     /// At most one message per kind and sender. Messages of later rounds are buffered here.
@@ -42,8 +44,21 @@ pub(super) struct Session {
 
 impl Session {
     /// A session without messages. `keys` must be those of exactly the roster, which includes `me`.
-    pub(super) fn new(ceremony: Ceremony, me: NodeId, keys: BTreeMap<NodeId, PublicKey>) -> Self {
-        Self { digest: ceremony.digest(), ceremony, me, keys, inbox: BTreeMap::new(), sent: Vec::new() }
+    pub(super) fn new(
+        ceremony: Ceremony,
+        me: NodeId,
+        keys: BTreeMap<NodeId, PublicKey>,
+        is_post_quantum: bool,
+    ) -> Self {
+        Self {
+            digest: ceremony.digest(),
+            ceremony,
+            me,
+            is_post_quantum,
+            keys,
+            inbox: BTreeMap::new(),
+            sent: Vec::new(),
+        }
     }
 
     /// The roster without this node, ascending.
@@ -124,6 +139,12 @@ impl Session {
 
     fn is_well_formed(&self, body: &Body) -> bool {
         match body {
+            Body::Round1 { package } if self.is_post_quantum => {
+                package.0.split_last_chunk::<32>().is_some_and(|(package, _)| dkg::is_package(&self.ceremony, package))
+            }
+            Body::Round2 { package } if self.is_post_quantum => {
+                prf::split_subshare(package).is_some_and(|(subshare, _)| dkg::is_subshare(&self.ceremony, &subshare))
+            }
             Body::Round1 { package } => dkg::is_package(&self.ceremony, &package.0),
             Body::Echo { seen } => seen.keys().eq(self.keys.keys()),
             Body::Round2 { package } => dkg::is_subshare(&self.ceremony, package),

@@ -80,7 +80,8 @@ fn result_in<G: Group>(
     let is_zero = |node: &&NodeId| public.of(**node).is_none_or(|share| share == identity);
     let colluding: Vec<NodeId> = ceremony.holders.iter().filter(is_zero).copied().collect();
     if colluding.is_empty() {
-        Ok(ceremony.conclude("symbolon/redistribute/transcript/v1", dealt, &public))
+        let core = ceremony.conclude("symbolon/redistribute/transcript/v1", dealt, &public);
+        Ok(core.with_prf_commitment(base.prf_commitment()))
     } else {
         Err(colluding)
     }

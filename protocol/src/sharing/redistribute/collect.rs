@@ -73,6 +73,7 @@ impl Collect {
             let bound = *bound == commitments_digest(&attempt.digest, *dealer, commitments);
             let good = |secret: &ShareSecret| {
                 bound
+                    && secret.has_prf_of(&attempt.base)
                     && arithmetic::fits(
                         attempt.base.key.suite(),
                         commitments,
@@ -151,8 +152,10 @@ impl Collect {
         let subshares: Option<Vec<_>> = chosen.dealers.iter().map(good).collect();
         let Some(subshares) = subshares else { return Sum::Missing };
         let secret = bridge::combine(attempt.base.key.suite(), &subshares, attempt.base.threshold);
-        let right =
-            |secret: &ShareSecret| attempt.ceremony.fits(&chosen.core) && secret.is_share_of(&chosen.core, attempt.me);
+        let secret = secret.zip(subshares.first()).map(|(secret, (_, first))| secret.with_prf(first.prf()));
+        let right = |secret: &ShareSecret| {
+            attempt.ceremony.fits(&chosen.core) && secret.is_complete_for(&chosen.core, attempt.me)
+        };
         secret.filter(right).map_or(Sum::Mismatch, Sum::Share)
     }
 }

@@ -402,7 +402,7 @@ impl Attempt {
 
     /// Whether this node is a dealer, and `share` is its share of the base epoch.
     fn may_deal(&self, share: &ShareSecret) -> bool {
-        self.dealers().contains(&self.me) && share.is_share_of(&self.base, self.me)
+        self.dealers().contains(&self.me) && share.is_complete_for(&self.base, self.me)
     }
 
     /// Samples a polynomial and builds the dealer's messages. This node's own subshare goes straight into `collect`.
@@ -418,6 +418,7 @@ impl Attempt {
         let bound = commitments_digest(&self.digest, self.me, &commitments);
         let mut messages = Vec::new();
         for (to, subshare) in subshares {
+            let subshare = subshare.with_prf(share.prf());
             if to == self.me {
                 collect.keep_own(to, bound, subshare);
                 continue;

@@ -12,8 +12,8 @@ use crate::base::wire::{Wire, WireError, decode, encode, joined};
 use crate::sharing::generate::message::SecretBytes;
 use crate::sharing::generate::{Ceremony, ShareSecret};
 
-/// The largest subshare message, bytes; every honest one has this size.
-pub const MESSAGE_BYTES: usize = 169;
+/// The largest subshare message, bytes: that of a post-quantum version. Any other has 32 fewer.
+pub const MESSAGE_BYTES: usize = 201;
 
 /// The digest that binds a subshare to its dealer's commitments: `H(ceremony || dealer || t commitments)`.
 #[must_use]
@@ -36,7 +36,7 @@ pub struct SubshareMessage {
     pub commitments: Digest,
     /// The dealer's signature over all other fields, with the subshare replaced by its digest.
     pub signature: Signature,
-    /// A canonical scalar, 32 bytes; secret.
+    /// A canonical scalar, 32 bytes, and the PRF key of a post-quantum version; secret.
     pub subshare: SecretBytes,
 }
 crate::wire_struct!(SubshareMessage { ceremony, from, to, commitments, signature, subshare });
@@ -53,7 +53,7 @@ impl SubshareMessage {
         subshare: &ShareSecret,
         identity: &Identity,
     ) -> Self {
-        let subshare = SecretBytes::new(Zeroizing::new(subshare.expose().to_vec()));
+        let subshare = SecretBytes::new(subshare.to_bytes());
         let signature = Signature::from_bytes([0; 64]);
         let unsigned = Self { ceremony, from, to, commitments, signature, subshare };
         let signature = identity.sign(Domain::Subshare, cluster, &unsigned.payload());
@@ -72,9 +72,9 @@ impl SubshareMessage {
         key.verifies(Domain::Subshare, cluster, &self.payload(), &self.signature)
     }
 
-    /// The subshare, or `None` if it is not 32 bytes long.
+    /// The subshare, or `None` if its length is invalid.
     pub(super) fn secret(&self) -> Option<ShareSecret> {
-        Some(ShareSecret::new(self.subshare.expose().try_into().ok()?))
+        ShareSecret::from_bytes(self.subshare.expose())
     }
 
     /// The top-level encoding, which is secret.

@@ -22,7 +22,7 @@ use crate::model::settings::Setting;
 use crate::state::catalog;
 use crate::state::cluster::settings;
 use crate::state::keys::deletion::DeletionStatus;
-use crate::state::keys::staging;
+use crate::state::keys::{post_quantum, staging};
 use crate::state::records::{self, ClusterRecord, KeyRecord};
 use crate::state::secrets::SecretRecord;
 use crate::state::secrets::metadata::{self, SecretMetadata};
@@ -65,6 +65,7 @@ impl KeyEntry {
                 deletion: DeletionStatus::of(tables, id)?,
                 is_excluded: inclusions::is_excluded(tables, id)?,
                 earlier: crate::state::keys::earlier::of(tables, id)?,
+                is_post_quantum: post_quantum::is_required(tables, id)?,
             },
             staged: staged.and_then(SavedVersion::of),
             schedules: record

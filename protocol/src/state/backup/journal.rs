@@ -24,12 +24,13 @@ const FORGET_PER_ENTRY: usize = 4;
 const COUNTED: usize = 1_000;
 
 /// Tables whose row keys begin with a key id.
-const OF_KEY: [&[u8]; 8] = [
+const OF_KEY: [&[u8]; 9] = [
     schema::KEYS,
     schema::VERSIONS,
     schema::KEY_CONTROLS,
     schema::DELETIONS,
     schema::EARLIER_SIGNING,
+    schema::POST_QUANTUM,
     schema::INCLUSIONS,
     schema::EXCLUSIONS,
     schema::STAGED,

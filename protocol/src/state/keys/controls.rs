@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{deletion, generation, rotations};
+use super::{deletion, generation, post_quantum, rotations};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{KeyId, KeyVersion};
 use crate::base::table::{Overlay, StoreFault, Tables, read};
@@ -109,6 +109,10 @@ impl Handler for KeyCommand {
             Self::Create { .. } | Self::CreateWithSuite { .. } | Self::CreateWithRules { .. } => {
                 generation::create(tables, cx)
             }
+            Self::RotatePostQuantum(ref rotate) => {
+                post_quantum::require(tables, &key_of(tables, cx.body().key)?.id)?;
+                rotate.execute(tables, cx)
+            }
             Self::SetMinVersion(version) => set_min_version(tables, &data_key(tables, cx.body().key)?, version),
             Self::Reopen(version) => reopen(tables, cx.cluster, &data_key(tables, cx.body().key)?, version),
             // State version 2 checks the key first, and the history records which refusal that gives.
@@ -123,6 +127,7 @@ impl Handler for KeyCommand {
             Self::Create { .. }
             | Self::CreateWithSuite { .. }
             | Self::CreateWithRules { .. }
+            | Self::RotatePostQuantum(_)
             | Self::SetMinVersion(_)
             | Self::Reopen(_) => cx.not_from_tables(),
         }
@@ -134,6 +139,12 @@ impl Handler for KeyCommand {
                 saved.controls.min_version = *version;
                 format!("the minimum version of key `{}` became {version}", saved.record.name)
             }),
+            // The new version is lost, and the one that replaces it must not be weaker.
+            Self::RotatePostQuantum(_) => {
+                if let Some(id) = cx.body.key.filter(|id| updater.key(id).is_some()) {
+                    updater.change_supplement(|saved| saved.keys.entry(id).or_default().is_post_quantum = true);
+                }
+            }
             // A later key is not in the backup, and the outcome of a reopening states the new state of its version.
             Self::Create { .. } | Self::CreateWithSuite { .. } | Self::CreateWithRules { .. } | Self::Reopen(_) => {}
             Self::ShowControls | Self::Attest { .. } => {}

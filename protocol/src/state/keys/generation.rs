@@ -3,7 +3,7 @@
 use super::controls::Controls;
 use super::degraded::{self, Placement};
 use super::deletion::{self, DeletionStatus};
-use super::{ceremonies, check_members, classes, current, parents, staging};
+use super::{ceremonies, check_members, classes, current, parents, post_quantum, staging};
 use crate::base::error::ErrorCode;
 use crate::base::id::{KeyVersion, Name};
 use crate::base::table::{Overlay, Tables, read};
@@ -25,11 +25,10 @@ use crate::state::{Stop, key_of, operation_id, refuse};
 /// Creates a key and begins the generation of its first version.
 pub(crate) fn create<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
     let (cluster, body, id) = (cx.cluster, cx.body(), cx.request.key_id());
-    let Some(CreateKey { name, plan, tags, expires_ms, policy, ceremony, deletion: rules, no_backup, parent, .. }) =
-        body.action.creates_key()
-    else {
+    let Some(asked) = body.action.creates_key() else {
         return refuse(ErrorCode::Internal, "the request creates no key");
     };
+    let CreateKey { name, plan, tags, expires_ms, policy, ceremony, deletion: rules, no_backup, parent, .. } = asked;
     if let Some(other) = records::key_named(tables, name)? {
         let blocked = records::versions(tables, &other.id)?.iter().any(|v| v.state != KeyState::Failed);
         if blocked {
@@ -67,6 +66,10 @@ pub(crate) fn create<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>)
     };
     tables.put(schema::key_name(name), &id);
     DeletionStatus::update(tables, &id, |status| status.rules = rules)?;
+    if asked.post_quantum {
+        post_quantum::require(tables, &id)?;
+    }
+    post_quantum::inherit(tables, &id, asked.parent)?;
     let change = begin(tables, cluster, &key, placement, expires_ms)?;
     policies::check_lockout(tables, cluster)?;
     restore::admit_new_key(tables, body.purpose)?;
@@ -136,6 +139,7 @@ fn begin_successor<T: Tables>(
         return refuse(ErrorCode::WrongState, "the version numbers of this key are used up");
     };
     key.latest = latest;
+    post_quantum::inherit(tables, &key.id, key.parent)?;
     begin(tables, cluster, &key, placement, expires_ms)
 }
 

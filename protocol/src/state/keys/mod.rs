@@ -8,6 +8,7 @@ pub mod deletion;
 pub(crate) mod earlier;
 pub(crate) mod generation;
 pub(crate) mod parents;
+pub(crate) mod post_quantum;
 pub(crate) mod rotations;
 pub(crate) mod schedules;
 pub(crate) mod serials;

@@ -84,6 +84,8 @@ pub(crate) struct Rules {
     pub(crate) has_dkls23: bool,
     /// Whether a signing request can name a version or a Taproot tweak, and keys of every suite have ceremonies.
     pub(crate) has_signing_options: bool,
+    /// Whether a key version can have a PRF key.
+    pub(crate) has_post_quantum: bool,
 }
 
 /// The maximum numbers of records that `apply` allows. [`crate::limits`] describes each quota and has its newest value.

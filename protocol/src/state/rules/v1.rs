@@ -41,6 +41,7 @@ pub(super) const RULES: Rules = Rules {
     has_movable_seats: false,
     has_dkls23: false,
     has_signing_options: false,
+    has_post_quantum: false,
 };
 
 static POLICIES: Dialect = Dialect::new(include_str!("v1.cedarschema"), include_str!("v1.cedar"));

@@ -21,6 +21,7 @@ pub(super) const RULES: Rules = Rules {
     has_movable_seats: true,
     has_dkls23: true,
     has_signing_options: true,
+    has_post_quantum: true,
     ..v2::RULES
 };
 
@@ -35,7 +36,7 @@ const TAGS: Tags = &[
     ("ClientCommand", &[1..=4]),
     ("DeletionCommand", &[1..=4]),
     ("Engine", &[1..=2]),
-    ("KeyCommand", &[7..=7]),
+    ("KeyCommand", &[7..=8]),
     ("LoginCommand", &[1..=8]),
     ("LoginMethod", &[1..=3]),
     ("MountCommand", &[1..=3]),
@@ -44,7 +45,7 @@ const TAGS: Tags = &[
     ("ServiceCommand", &[1..=12]),
     ("SessionCommand", &[1..=8]),
     ("SessionSelector", &[1..=3]),
-    ("Setting", &[1..=3]),
+    ("Setting", &[1..=4]),
     ("SettingsCommand", &[1..=2]),
     ("SigningCommand", &[1..=3]),
     ("TenantCommand", &[1..=4]),

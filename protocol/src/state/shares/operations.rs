@@ -20,7 +20,7 @@ use crate::format::v1::outcome::Outcome;
 use crate::model::lifecycle::{Event, KeyState, Verdict, decide};
 use crate::model::roster::RosterPlan;
 use crate::sharing::generate::{Ceremony, FaultKind, FaultReport, Vote};
-use crate::state::keys::{self, rotations, schedules, staging};
+use crate::state::keys::{self, post_quantum, rotations, schedules, staging};
 use crate::state::records::{
     AttemptRecord, ClusterRecord, KeyRecord, OperationRecord, ReadyRecord, ShareSet, StoredCertificate, Trigger,
     VersionRecord,
@@ -109,6 +109,7 @@ fn take_ready<T: Tables>(
     core: CertificateCore,
     ready: Ready,
 ) -> Result<Outcome, Stop> {
+    post_quantum::check_generated(tables, &core)?;
     running.ready.insert(node, ReadyRecord { core: core.clone(), ready });
     let n = running.ceremony.roster.len();
     let votes_for = |core: &CertificateCore| running.ready.values().filter(|vote| vote.core == *core).count();

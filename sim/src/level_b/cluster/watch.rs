@@ -8,6 +8,7 @@ use futures::FutureExt as _;
 use symbolon_node::core::boots::PeerBoots;
 use symbolon_node::core::shares::unseal;
 use symbolon_node::store::{Column, Store as _};
+use symbolon_protocol::generate::ShareSecret;
 use symbolon_protocol::history;
 use symbolon_protocol::id::{Digest, Epoch, NodeId};
 use symbolon_protocol::lifecycle::KeyState;
@@ -110,12 +111,22 @@ impl Cluster {
 
     /// The shares that lie on the disks of the nodes that run, opened.
     pub(crate) fn shares(&self) -> Result<Vec<[u8; 32]>, String> {
+        Ok(self.unsealed()?.iter().map(|share| *share.expose()).collect())
+    }
+
+    /// The PRF keys on the nodes that run, one for each share of a post-quantum version.
+    pub(crate) fn prf_keys(&self) -> Result<Vec<[u8; 32]>, String> {
+        let after_scalar = |share: &ShareSecret| share.to_bytes().as_chunks().0.get(1).copied();
+        Ok(self.unsealed()?.iter().filter_map(after_scalar).collect())
+    }
+
+    fn unsealed(&self) -> Result<Vec<ShareSecret>, String> {
         let mut shares = Vec::new();
         for node in lock(&self.nodes).values() {
             let records =
                 node.store.scan(Column::Private, private::SHARES, b"", usize::MAX).map_err(|e| e.to_string())?;
             for (key, record) in records {
-                shares.push(*unseal(&node.vault, &key, &record)?);
+                shares.push(unseal(&node.vault, &key, &record)?);
             }
         }
         Ok(shares)

@@ -20,6 +20,10 @@ pub(crate) const WITHDRAWN: &str = "withdrawn-closed";
 pub(crate) const LIAR_EXCLUDED: &str = "liar-excluded";
 /// No plaintext, seed, partial or output is in a message, on a disk or in a log.
 pub(crate) const NODES_BLIND: &str = "nodes-blind";
+/// No PRF key is on a disk unsealed, and so none is in the replicated log.
+pub(crate) const PRF_SEALED: &str = "prf-key-sealed";
+/// A post-quantum version is never served without its PRF values, and no later version of its key is classical.
+pub(crate) const NOT_STRIPPED: &str = "prf-key-not-stripped";
 
 /// A bug in the simulated clients or their surroundings. Production code has no hooks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,4 +39,8 @@ pub(crate) enum Bug {
     SharedDomain,
     PlaintextInContext,
     EarlySync,
+    TrustsOnePrf,
+    NeverAsksEveryone,
+    LeaksReplyKey,
+    ExposesPrfKeys,
 }

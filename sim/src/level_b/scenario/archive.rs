@@ -8,8 +8,8 @@ use symbolon_protocol::group::{Ed25519, Group as _};
 use symbolon_protocol::id::{Digest, KeyId, KeyVersion, NodeId};
 use symbolon_protocol::purpose::KeyPurpose;
 use symbolon_protocol::request::{
-    Action, Command, DataGrant, DataRole, GrantCommand, KeyCommand, KeyPolicy, RosterPlan, SecretPath, SignedRequest,
-    Suite, VersionSelector,
+    Action, Command, DataGrant, DataRole, GrantCommand, KeyCommand, KeyPolicy, RosterPlan, SecretPath, Setting,
+    SettingsCommand, SignedRequest, Suite, VersionSelector,
 };
 use symbolon_protocol::state::secrets::DEFAULT_KEY;
 use symbolon_protocol::state::view::KeyView;
@@ -20,10 +20,11 @@ use super::keys::{is_resharing, numbered_version_on};
 use super::world::World;
 use crate::level_b::client::{AGAIN, Client, plan};
 use crate::level_b::cluster::{PATIENCE, name};
-use crate::level_b::evaluation::checks::{Bug, DECRYPTS, NODES_BLIND, READS_BACK, SAME_OUTPUT};
+use crate::level_b::evaluation::checks::{Bug, DECRYPTS, NODES_BLIND, PRF_SEALED, READS_BACK, SAME_OUTPUT};
 use crate::level_b::evaluation::{Failure, Library, Route, User};
 use crate::level_b::heard::Heard;
 use crate::level_b::surroundings::SharedRng;
+use crate::level_b::wiretap::Secrets;
 
 /// How often a resharing is requested before the run fails.
 const RESHARE_TRIES: usize = 3;
@@ -138,6 +139,12 @@ impl DataWorld {
         Ok(request.digest())
     }
 
+    pub(super) async fn set(&self, setting: Setting, is_enabled: bool) -> Result<(), String> {
+        let (chosen, none) = ([setting].into(), [].into());
+        let (enable, disable) = if is_enabled { (chosen, none) } else { (none, chosen) };
+        self.order(SettingsCommand::Change { enable, disable }, None).await.map(drop)
+    }
+
     /// One node's answer to a read.
     pub(super) async fn query<T: Wire>(
         &self,
@@ -196,6 +203,11 @@ impl DataWorld {
     pub(super) async fn report(&self, logs: Option<&Heard>) -> Result<String, String> {
         self.cluster.recover().await?;
         self.cluster.compare_histories()?;
+        let mut prf_keys = Secrets::default();
+        self.cluster.prf_keys()?.iter().for_each(|key| prf_keys.add("a PRF key", key));
+        if let Some(found) = self.cluster.trace.wiretap.search_disks(&prf_keys) {
+            return Err(format!("{PRF_SEALED}: found {found} on a disk"));
+        }
         match self.cluster.trace.wiretap.search(&self.library().secrets.borrow(), logs)? {
             Some(found) => Err(format!("{NODES_BLIND}: found {found}")),
             None => self.cluster.report(),

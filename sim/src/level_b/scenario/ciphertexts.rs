@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::try_join;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{KeyId, NodeId};
-use symbolon_protocol::request::Action;
+use symbolon_protocol::request::{Action, Setting};
 use tokio::time::sleep;
 
 use super::archive::{Archive, DataWorld, expect, path, tenant};
@@ -54,6 +54,8 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
     let world = World::found(seed, Shape::of(VOTERS))?.start_for_data(None).await?;
     world.cluster.network.lose(LOST);
     let mut archive = Archive::create(&world, 2, Some(LIFETIME_MS)).await?;
+    // The first versions are classical, and the later ones are not.
+    world.set(Setting::PostQuantum, true).await?;
     expire(&world, &mut archive).await?;
 
     let mut steps = vec![Step::Rotate, Step::Reshare];

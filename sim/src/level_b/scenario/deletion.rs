@@ -1,12 +1,12 @@
 //! A pending deletion stops every use, survives crashes and resharing, and is undone whole. One that is waited out erases
-//! every share, also that of a holder that was away.
+//! every share and PRF key, also that of a holder that was away.
 
 use std::time::Duration;
 
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{KeyId, KeyVersion};
 use symbolon_protocol::lifecycle::KeyState;
-use symbolon_protocol::request::{Action, DeletionCommand, VersionSelector};
+use symbolon_protocol::request::{Action, DeletionCommand, Setting, VersionSelector};
 use tokio::time::sleep;
 
 use super::archive::{Archive, DERIVE_KEY, DataWorld};
@@ -28,6 +28,7 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
     let (cluster, admin) = (&world.cluster, world.admin());
     let mut archive = Archive::create(&world, 2, None).await?;
     let key = archive.derive;
+    world.set(Setting::PostQuantum, true).await?;
     world.rotate(key, 2).await?;
     archive.check(admin).await?;
 
@@ -57,7 +58,7 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
     cluster
         .until("every share to be erased", |cluster| {
             let is_destroyed = cluster.all(|on, _| Ok(version_on(cluster, on, &key)?.state == KeyState::Destroyed))?;
-            Ok(is_destroyed && cluster.shares()?.len() <= left)
+            Ok(is_destroyed && cluster.shares()?.len() <= left && cluster.prf_keys()?.is_empty())
         })
         .await?;
     archive.add_ciphertext(admin).await?;

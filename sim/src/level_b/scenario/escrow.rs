@@ -12,7 +12,7 @@ use symbolon_protocol::backup::{DELAY_MS, VersionId};
 use symbolon_protocol::id::{Digest, KeyId, KeyVersion, NodeId, Threshold};
 use symbolon_protocol::identity::Identity;
 use symbolon_protocol::internal::backup::{Chain, Dealings, Exposure, Increment, IncrementManifest, Offer, StateFile};
-use symbolon_protocol::request::{Action, BackupCommand, ServiceCommand, Setting, SettingsCommand};
+use symbolon_protocol::request::{Action, BackupCommand, ServiceCommand, Setting};
 use symbolon_protocol::state::backups::view::SnapshotPage;
 use symbolon_protocol::wire::decode;
 
@@ -67,12 +67,8 @@ impl<'a> Service<'a> {
         world.order(BackupCommand::SetCustodians(custody.clone()), None).await?;
         let session = world.order(ServiceCommand::Begin, None).await?;
         let service = Self { world, custodians, custody, session, chain: None, dealings: BTreeMap::new() };
-        service.enable(Setting::BackupDataKeys).await?;
+        world.set(Setting::BackupDataKeys, true).await?;
         Ok(service)
-    }
-
-    pub(super) async fn enable(&self, setting: Setting) -> Result<(), String> {
-        self.world.order(SettingsCommand::Change { enable: [setting].into(), disable: [].into() }, None).await.map(drop)
     }
 
     /// Writes the state, has the running holders deal every version that lacks a complete set, and reports both.

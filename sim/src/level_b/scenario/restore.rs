@@ -26,7 +26,9 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
     let mut service = Service::start(&old).await?;
     let mut archive = Archive::create(&old, 2, None).await?;
     service.step().await?;
-    service.enable(Setting::BackupRequire).await?;
+    old.set(Setting::BackupRequire, true).await?;
+    // The first versions are classical, and the later ones are not.
+    old.set(Setting::PostQuantum, true).await?;
     let keys: Vec<_> = archive.keys().into_iter().zip(KEY_NAMES).collect();
     for (key, name) in old.chance.shuffled(&keys) {
         archive.put_secret(old.admin(), path(name)?).await?;

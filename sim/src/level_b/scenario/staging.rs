@@ -18,7 +18,7 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
     let mut archive = Archive::create(&world, 2, None).await?;
     let key = archive.encrypt;
     archive.add_ciphertext(world.admin()).await?;
-    service.enable(Setting::BackupRequire).await?;
+    world.set(Setting::BackupRequire, true).await?;
 
     let next = stage(&world, key).await?;
     check_encrypts_under(&world, key, KeyVersion::FIRST).await?;

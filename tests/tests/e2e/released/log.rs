@@ -60,7 +60,7 @@ const VERSION_2: Tags = &[
 const VERSION_3: Tags = &[
     ("BackupCommand", &[15..=15]),
     ("RestoreCommand", &[13..=14]),
-    ("KeyCommand", &[7..=7]),
+    ("KeyCommand", &[7..=8]),
     ("DeletionCommand", &[1..=3]),
     ("ServiceCommand", &[1..=2, 7..=9]),
     ("SettingsCommand", &[1..=1]),

@@ -27,6 +27,7 @@ fn sound() -> Evidence {
         threshold: 2,
         holders: nodes.into(),
         has_open_epoch: false,
+        is_post_quantum: false,
     };
     let key = |(called, purpose): (&str, KeyPurpose)| {
         let id = purpose.key_id(&Digest::from_bytes([1; 32]));

@@ -21,7 +21,7 @@ use symbolon_protocol::release::{Caller, UseRequest as _};
 use symbolon_protocol::request::SignedRequest;
 use symbolon_protocol::wire::encode;
 
-use super::{Attempt, Evaluations, Job, stalled};
+use super::{Attempt, Delivery, Evaluations, Job, stalled};
 use crate::core::holder::CATCH_UP;
 use crate::core::holder::coordination::{ROUND, backoff};
 use crate::core::holder::serials;
@@ -53,8 +53,12 @@ struct Open {
 }
 
 impl Open {
-    fn new(Attempt { caller, call, core, preference, excluded }: Attempt) -> Self {
-        Self { input: (caller, call), tally: Tally::new(Arc::clone(&core), preference, excluded), core }
+    fn new(Attempt { caller, call, core, preference, excluded, delivery }: Attempt) -> Self {
+        let mut tally = Tally::new(Arc::clone(&core), preference, excluded);
+        if delivery == Delivery::FromEveryone {
+            tally.ask_everyone();
+        }
+        Self { input: (caller, call), tally, core }
     }
 
     /// Records what a holder's answer says about this request. Its reply, if any, gets the index `reply_index`.
@@ -126,7 +130,8 @@ impl<P: Platform> Evaluations<P> {
             // If this node would wait for a lease, so would the holders.
             self.signer.host.lease.await_fresh(job.caller.request.verified()).now_or_never()?;
             let has_serials = standing.limits(job.caller.request.operation()).uses.is_some();
-            (!has_serials).then(|| self.attempt(job, standing.core(), &serials::Claim::default(), random))
+            let may_wait = has_serials || job.delivery == Delivery::FromEveryone;
+            (!may_wait).then(|| self.attempt(job, standing.core(), &serials::Claim::default(), random))
         };
         let attempts = jobs.iter().map(attempt).collect();
         let Collected { results, replies } = self.collect_all(offer, attempts).await;

@@ -9,7 +9,6 @@ use futures::FutureExt as _;
 use futures::future::join;
 use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::error::{ErrorCode, Refusal};
-use symbolon_protocol::generate::ShareSecret;
 use symbolon_protocol::id::{KeyId, KeyVersion, Name, NodeId};
 use symbolon_protocol::internal::Multiparty;
 use symbolon_protocol::multiparty::{self, Answer, Call, Message, Release, Status, Task, aborted};
@@ -198,7 +197,7 @@ impl<P: Platform> MultipartySigner<P> {
         (caller, task): (&Caller, &Task),
         core: Arc<CertificateCore>,
     ) -> Result<(Taken, multiparty::Signer), Refusal> {
-        let share = ShareSecret::new(&*self.signer.host.shares.read(&core)?);
+        let share = self.signer.host.shares.read(&core)?;
         let signer = |core, setup| multiparty::Signer::new(core, share, &self.cx.identity, setup);
         match (protocol, task) {
             (Multiparty::FrostEd25519 | Multiparty::FrostBip340, _) => {

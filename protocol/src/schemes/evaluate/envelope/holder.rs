@@ -11,12 +11,15 @@ use super::proof::Statement;
 use super::reply_key::{Offer, ReplyKeys};
 use super::{Claim, Reply};
 use crate::base::error::{ErrorCode, Refusal};
-use crate::base::id::{KeyVersion, SigningSession};
+use crate::base::id::{Digest, KeyVersion, SigningSession};
+use crate::base::identity::Identity;
 use crate::base::wire::Bytes;
 use crate::command::operation::Points;
 use crate::command::request::SignedRequest;
+use crate::crypto::prf::PrfKey;
 use crate::holder::release::{Caller, Context, Host, Scheme, Validated};
 use crate::schemes::evaluate::{Call, Evaluator};
+use crate::schemes::sign::HolderShare;
 use crate::schemes::sign::keyring::LoadedKey;
 use crate::state::access::evaluation::Request;
 
@@ -40,9 +43,24 @@ pub struct Partials {
     points: Vec<RistrettoPoint>,
     /// Half of each partial, because doubling is what lets many points be encoded with one inversion.
     halves: Zeroizing<Vec<RistrettoPoint>>,
+    /// The PRF value of each point, if the version is post-quantum.
+    prf_values: Zeroizing<Vec<[u8; 32]>>,
 }
 
 impl Partials {
+    fn compute(request: Digest, key: &Arc<LoadedKey>, points: &[RistrettoPoint]) -> Result<Self, Refusal> {
+        let share = key.share()?;
+        let half = Zeroizing::new(share.secret().div_by_2());
+        let prf_values = |key: &PrfKey| points.iter().map(|point| *key.evaluate(&point.compress().0)).collect();
+        Ok(Self {
+            claim: Claim::of(request, share.node(), key.core()),
+            key: Arc::clone(key),
+            points: points.to_vec(),
+            halves: Zeroizing::new(points.iter().map(|point| point * *half).collect()),
+            prf_values: Zeroizing::new(key.prf_key.as_ref().map(prf_values).unwrap_or_default()),
+        })
+    }
+
     /// The key version that was used.
     #[must_use]
     pub const fn version(&self) -> KeyVersion {
@@ -67,28 +85,54 @@ impl<'a> Prover<'a> {
         released: &[Partials],
         rng: &mut (impl RngCore + CryptoRng),
     ) -> Result<Option<Reply>, Refusal> {
-        let Some(first) = released.first() else { return Ok(None) };
-        let (node, cluster) = (first.key.share()?.node(), &first.key.core().cluster);
-        let invalid = || Refusal::new(ErrorCode::InvalidArgument, "the client's keys for replies are invalid");
-        let agreed = keys.get_or_agree((self.offer, cluster), (node, host.identity()), host.boot_ms(), rng);
-        let agreed = agreed.ok_or_else(invalid)?;
-        let (mut nonce, mut random) = ([0; 12], Zeroizing::new([0; 32]));
-        rng.fill_bytes(&mut nonce);
-        rng.fill_bytes(random.as_mut_slice());
-        let claims = released.iter().map(|one| one.claim).collect();
-        let reply = Reply { node, agreement: Arc::clone(&agreed.agreement), claims, nonce, sealed: Bytes(Vec::new()) };
-        let binding = reply.binding(&self.offer.digest());
-
-        let encoded = Zeroizing::new(RistrettoPoint::double_and_compress_batch(
-            released.iter().flat_map(|one| one.halves.iter()),
-        ));
-        let partials = Zeroizing::new(Vec::from_iter(encoded.iter().map(|partial| partial.0)));
-        let shares = released.iter().map(|one| Ok(one.key.share()?.secret())).collect::<Result<Vec<_>, Refusal>>()?;
-        let requests = released.iter().map(|one| (&one.claim.verifying_share, one.points.as_slice())).collect();
-        let proof = Statement { context: &binding, requests }.prove(&shares, &partials, &random);
-        let sealed = agreed.key.seal(&nonce, &binding, &proof).ok_or_else(invalid)?;
-        Ok(Some(Reply { sealed: Bytes(sealed), ..reply }))
+        seal(self.offer, released, (host.identity(), keys, host.boot_ms()), rng)
     }
+}
+
+fn seal(
+    offer: &Offer,
+    released: &[Partials],
+    (identity, keys, boot_ms): (&Identity, &ReplyKeys, u64),
+    rng: &mut (impl RngCore + CryptoRng),
+) -> Result<Option<Reply>, Refusal> {
+    let Some(first) = released.first() else { return Ok(None) };
+    let (node, cluster) = (first.key.share()?.node(), &first.key.core().cluster);
+    let invalid = || Refusal::new(ErrorCode::InvalidArgument, "the client's keys for replies are invalid");
+    let agreed = keys.get_or_agree((offer, cluster), (node, identity), boot_ms, rng).ok_or_else(invalid)?;
+    let (mut nonce, mut random) = ([0; 12], Zeroizing::new([0; 32]));
+    rng.fill_bytes(&mut nonce);
+    rng.fill_bytes(random.as_mut_slice());
+    let claims = released.iter().map(|one| one.claim).collect();
+    let reply = Reply { node, agreement: Arc::clone(&agreed.agreement), claims, nonce, sealed: Bytes(Vec::new()) };
+    let binding = reply.binding(&offer.digest());
+
+    let encoded =
+        Zeroizing::new(RistrettoPoint::double_and_compress_batch(released.iter().flat_map(|one| one.halves.iter())));
+    let partials = Zeroizing::new(Vec::from_iter(encoded.iter().map(|partial| partial.0)));
+    let shares = released.iter().map(|one| Ok(one.key.share()?.secret())).collect::<Result<Vec<_>, Refusal>>()?;
+    let requests = released.iter().map(|one| (&one.claim.verifying_share, one.points.as_slice())).collect();
+    let proof = Statement { context: &binding, requests }.prove(&shares, &partials, &random);
+    let prf_values = released.iter().map(|one| one.prf_values.as_flattened());
+    let plaintext = Zeroizing::new(Vec::from_iter([proof.as_slice()].into_iter().chain(prf_values)).concat());
+    let sealed = agreed.key.seal(&nonce, &binding, &plaintext).ok_or_else(invalid)?;
+    Ok(Some(Reply { sealed: Bytes(sealed), ..reply }))
+}
+
+/// A reply from any PRF key and identity, past the release path. It lets tests play a Byzantine holder.
+pub fn forge_reply(
+    offer: &Offer,
+    request: &Request,
+    (share, prf_key): (HolderShare, Option<&[u8; 32]>),
+    identity: &Identity,
+    rng: &mut (impl RngCore + CryptoRng),
+) -> Option<Reply> {
+    let (key, digest) = (Arc::new(LoadedKey::of(share, prf_key.map(PrfKey::new))), request.digest());
+    let Ok(Points::Hashed(points)) = request.operation().points(&key.core().public_key, &digest, request.items())
+    else {
+        return None;
+    };
+    let partials = Partials::compute(digest, &key, &points).ok()?;
+    seal(offer, &[partials], (identity, &ReplyKeys::default(), 0), rng).ok()?
 }
 
 impl Scheme for Prover<'_> {
@@ -122,13 +166,6 @@ impl Scheme for Prover<'_> {
     }
 
     fn compute(&self, _: &dyn Host, caller: &Caller<Request>, job: &Job, (): ()) -> Result<Partials, Refusal> {
-        let share = job.key.share()?;
-        let half = Zeroizing::new(share.secret().div_by_2());
-        Ok(Partials {
-            claim: Claim::of(caller.request.digest(), share.node(), job.key.core()),
-            key: Arc::clone(&job.key),
-            points: job.points.clone(),
-            halves: Zeroizing::new(job.points.iter().map(|point| point * *half).collect()),
-        })
+        Partials::compute(caller.request.digest(), &job.key, &job.points)
     }
 }

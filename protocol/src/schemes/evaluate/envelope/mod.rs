@@ -18,12 +18,12 @@ mod reply_key;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-pub use self::holder::{Partials, Prover};
+pub use self::holder::{Partials, Prover, forge_reply};
 pub use self::recipient::{Opened, Proved, Recipient};
 pub use self::reply_key::{Agreement, Offer, REPLY_KEY_MS, ReplyKeys};
 use super::Call;
 pub use super::collector::Tally;
-use crate::base::error::{ErrorCode, Refusal};
+use crate::base::error::{Detail, ErrorCode, Refusal};
 use crate::base::id::{ClusterId, Digest, Epoch, KeyVersion, NodeId};
 use crate::base::limits;
 use crate::base::wire::{Bytes, Reader, Wire, WireError, Writer, joined};
@@ -32,6 +32,28 @@ use crate::format::v1::certificate::CertificateCore;
 
 /// The most items of all requests in an envelope.
 pub const ENVELOPE_ITEMS: usize = limits::MESSAGES_PER_REQUEST;
+
+/// Marks the refusal of [`check_single`].
+const NEEDS_ENVELOPE: &str = "needs_envelope";
+
+/// Refuses a post-quantum version outside an envelope, where replies are sealed to an X25519 key alone.
+///
+/// # Errors
+/// `unsupported`. Clients that know envelopes never show it.
+pub fn check_single(core: &CertificateCore) -> Result<(), Refusal> {
+    if !core.is_post_quantum() {
+        return Ok(());
+    }
+    let (version, name) = (core.version, &core.name);
+    let message = format!("version {version} of key `{name}` is post-quantum: upgrade this client or agent to use it");
+    Err(Refusal::new(ErrorCode::Unsupported, message).with(NEEDS_ENVELOPE, Detail::Number(1)))
+}
+
+/// Whether a refusal only asks for the same request in an envelope.
+#[must_use]
+pub fn needs_envelope(refusal: &Refusal) -> bool {
+    refusal.details.contains_key(NEEDS_ENVELOPE)
+}
 
 /// What a client sends to a coordinator.
 #[derive(Debug, Clone)]
@@ -72,6 +94,8 @@ pub struct Enclosed {
     pub known_certificate: Option<Digest>,
     /// Holders whose replies the client found invalid.
     pub excluded: Vec<NodeId>,
+    /// Whether to ask all holders, because some gave different PRF values.
+    pub asks_everyone: bool,
 }
 
 impl Wire for Enclosed {
@@ -80,6 +104,7 @@ impl Wire for Enclosed {
         self.items.put(w);
         self.known_certificate.put(w);
         self.excluded.put(w);
+        self.asks_everyone.put(w);
     }
     fn take(r: &mut Reader<'_>) -> Result<Self, WireError> {
         let (body, signatures) = (Wire::take(r)?, take_list(r, 2, "a request with at most 2 signatures")?);
@@ -88,6 +113,7 @@ impl Wire for Enclosed {
             items: take_list(r, ENVELOPE_ITEMS, "a request with at most 64 items")?,
             known_certificate: Wire::take(r)?,
             excluded: take_list(r, limits::ROSTER_NODES, "a list of at most 15 holders")?,
+            asks_everyone: Wire::take(r)?,
         })
     }
 }
@@ -161,15 +187,18 @@ pub struct Claim {
     pub public_key: [u8; 32],
     /// What the proof is checked against.
     pub verifying_share: [u8; 32],
+    /// Whether a PRF value comes with each partial.
+    pub is_post_quantum: bool,
 }
-crate::wire_struct!(Claim { request, version, epoch, public_key, verifying_share });
+crate::wire_struct!(Claim { request, version, epoch, public_key, verifying_share, is_post_quantum });
 
 impl Claim {
     /// What an honest holder claims.
     #[must_use]
     pub fn of(request: Digest, holder: NodeId, core: &CertificateCore) -> Self {
         let verifying_share = core.verifying_share(holder).copied().unwrap_or_default();
-        Self { request, version: core.version, epoch: core.epoch, public_key: core.public_key, verifying_share }
+        let &CertificateCore { version, epoch, public_key, .. } = core;
+        Self { request, version, epoch, public_key, verifying_share, is_post_quantum: core.is_post_quantum() }
     }
 }
 
@@ -184,14 +213,14 @@ pub struct Reply {
     pub claims: Vec<Claim>,
     /// The cipher's random nonce.
     pub nonce: [u8; 12],
-    /// The encrypted proof and partials.
+    /// The encrypted proof, partials and PRF values.
     pub sealed: Bytes,
 }
 crate::wire_struct!(Reply { node, agreement, claims, nonce, sealed });
 
 impl Reply {
-    /// The longest sealed part: the challenge, a response and a partial for each item, and the tag.
-    const SEALED_BYTES: usize = 32 * (1 + 2 * ENVELOPE_ITEMS) + 16;
+    /// The longest sealed part: the challenge, a response, a partial and a PRF value for each item, and the tag.
+    const SEALED_BYTES: usize = 32 * (1 + 3 * ENVELOPE_ITEMS) + 16;
 
     /// Whether it is this holder's, no larger than a valid one can be, and has at most one claim for each request. With
     /// two, a holder could have the coordinator accept one and the client the other.

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use curve25519_dalek_5::RistrettoPoint;
 use rand_core::{CryptoRng, RngCore};
+use subtle::ConstantTimeEq as _;
 use zeroize::Zeroizing;
 
 use super::proof::Statement;
@@ -15,10 +16,11 @@ use crate::base::error::Refusal;
 use crate::base::id::{ClusterId, Digest, NodeId};
 use crate::base::identity::{Identity, PublicKey};
 use crate::base::memo::lock;
-use crate::command::operation::{Item, Operation, Points};
+use crate::command::operation::{Item, Operation, Points, ReplyKey};
 use crate::crypto::group::{Group as _, Ristretto255};
 use crate::format::v1::certificate::CertificateCore;
-use crate::schemes::evaluate::session::{Holders, hashed_output, outputs};
+use crate::schemes::evaluate::contribution::ReplySecret;
+use crate::schemes::evaluate::session::{Holders, hashed_output, hybrid_output, outputs};
 use crate::schemes::evaluate::{Flaw, Output, Session};
 
 /// The most holders whose reply keys are kept. A coordinator could name any number.
@@ -38,6 +40,10 @@ pub struct Proved {
     claim: Claim,
     points: Arc<[RistrettoPoint]>,
     partials: Zeroizing<Vec<RistrettoPoint>>,
+    /// One for each point if the version is post-quantum. No proof covers them.
+    prf_values: Zeroizing<Vec<[u8; 32]>>,
+    /// The offer's digest, and the reply key under which all this came.
+    channel: (Digest, Arc<Agreed>),
 }
 
 /// What a client makes of a reply.
@@ -56,7 +62,25 @@ type PointCache = BTreeMap<(Digest, [u8; 32]), Arc<[RistrettoPoint]>>;
 impl Recipient {
     /// Draws the keys and signs their offer.
     pub fn generate(client: &Identity, cluster: &ClusterId, rng: &mut (impl RngCore + CryptoRng)) -> Self {
-        let (secrets, offer) = OfferSecrets::generate(client, cluster, rng);
+        let (secret, reply_key) = ReplySecret::generate(rng);
+        Self::with_x25519((client, cluster), (Arc::new(secret), reply_key), rng)
+    }
+
+    /// Offers the reply key of a session whose request is signed already, so that it can go in an envelope after all.
+    pub fn for_session(
+        session: &Session,
+        client: (&Identity, &ClusterId),
+        rng: &mut (impl RngCore + CryptoRng),
+    ) -> Self {
+        Self::with_x25519(client, session.reply_keys(), rng)
+    }
+
+    fn with_x25519(
+        (client, cluster): (&Identity, &ClusterId),
+        x25519: (Arc<ReplySecret>, ReplyKey),
+        rng: &mut (impl RngCore + CryptoRng),
+    ) -> Self {
+        let (secrets, offer) = OfferSecrets::generate(client, cluster, x25519, rng);
         Self { digest: offer.digest(), offer: Arc::new(offer), secrets, agreed: Mutex::default() }
     }
 
@@ -95,11 +119,18 @@ impl Recipient {
         Some((*key.0, key.open(&reply.nonce, &reply.binding(&self.digest), &reply.sealed.0)?))
     }
 
-    /// The reply with another proof, as its holder could have sent it.
-    #[cfg(test)]
-    pub(crate) fn reseal(&self, reply: &Reply, proof: &[u8]) -> Option<Reply> {
+    /// The reply with another content, as its holder could have sent it. It lets tests play a Byzantine holder.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn reseal(&self, reply: &Reply, proof: &[u8]) -> Option<Reply> {
         let sealed = self.agreed(reply)?.key.seal(&reply.nonce, &reply.binding(&self.digest), proof)?;
         Some(Reply { sealed: sealed.into(), ..reply.clone() })
+    }
+
+    /// The same private keys, with another's offer.
+    #[cfg(test)]
+    pub(crate) fn claiming(self, offer: &Arc<Offer>) -> Self {
+        Self { digest: offer.digest(), offer: Arc::clone(offer), ..self }
     }
 
     fn agreed(&self, reply: &Reply) -> Option<Arc<Agreed>> {
@@ -107,7 +138,7 @@ impl Recipient {
             return Some(Arc::clone(known));
         }
         let key = self.secrets.accept((&self.digest, reply.node), &reply.agreement)?;
-        let (agreed, mut all) = (Arc::new(Agreed { agreement: Arc::clone(&reply.agreement), key }), lock(&self.agreed));
+        let (agreed, mut all) = (Agreed::new(Arc::clone(&reply.agreement), key), lock(&self.agreed));
         if all.len() >= HOLDERS {
             all.clear();
         }
@@ -119,8 +150,8 @@ impl Recipient {
         if !reply.fits(reply.node) {
             return None;
         }
-        let binding = reply.binding(&self.digest);
-        let proof = self.agreed(reply)?.key.open(&reply.nonce, &binding, &reply.sealed.0)?;
+        let (binding, agreed) = (reply.binding(&self.digest), self.agreed(reply)?);
+        let plaintext = agreed.key.open(&reply.nonce, &binding, &reply.sealed.0)?;
         let points_of = |claim: &Claim| match cache.entry((claim.request, claim.public_key)) {
             Entry::Occupied(known) => Some(Arc::clone(known.get())),
             Entry::Vacant(slot) => {
@@ -133,33 +164,85 @@ impl Recipient {
         };
         let points: Vec<_> = reply.claims.iter().map(points_of).collect::<Option<_>>()?;
         let requests = reply.claims.iter().zip(&points).map(|(claim, points)| (&claim.verifying_share, &**points));
-        let Some(partials) = (Statement { context: &binding, requests: requests.collect() }).verify(&proof) else {
+        let prf_count = |claim: &Claim, points: &[RistrettoPoint]| if claim.is_post_quantum { points.len() } else { 0 };
+        let prf_bytes: usize = reply.claims.iter().zip(&points).map(|(claim, own)| 32 * prf_count(claim, own)).sum();
+        let (proof, prf_values) = plaintext.split_at(plaintext.len().saturating_sub(prf_bytes));
+        let Some(partials) = (Statement { context: &binding, requests: requests.collect() }).verify(proof) else {
             return Some(Opened::Disproved);
         };
-        let mut partials = partials.iter().copied();
+        let (mut partials, mut prf_values) = (partials.iter().copied(), prf_values.as_chunks().0.iter().copied());
         let proved = reply.claims.iter().zip(points).map(|(claim, points)| {
             let partials = Zeroizing::new(partials.by_ref().take(points.len()).collect());
-            (claim.request, Proved { node: reply.node, claim: *claim, points, partials })
+            let prf_values = Zeroizing::new(prf_values.by_ref().take(prf_count(claim, &points)).collect());
+            let channel = (self.digest, Arc::clone(&agreed));
+            (claim.request, Proved { node: reply.node, claim: *claim, points, partials, prf_values, channel })
         });
         Some(Opened::Proved(proved.collect()))
     }
 }
 
 impl Proved {
+    /// The holder that the reply names.
+    #[must_use]
+    pub const fn node(&self) -> NodeId {
+        self.node
+    }
+
+    /// As [`Recipient::is_agreed_by`]. PRF values count only if their holder did.
+    #[must_use]
+    pub fn is_agreed_by(&self, holder: &PublicKey, cluster: &ClusterId) -> bool {
+        let (offer, agreed) = &self.channel;
+        agreed.is_signed_by(holder, cluster, (offer, self.node))
+    }
+
     /// The result for each item of the request with this digest, under the rules of [`Session::finish`].
     ///
     /// # Errors
     /// [`Flaw::Mismatched`] unless the partials are for this request, from enough holders of this version.
+    /// [`Flaw::Disputed`] if too few of those agree on the PRF values.
     pub fn combine(certified: &CertificateCore, request: &Digest, proved: &[Self]) -> Result<Vec<Output>, Flaw> {
-        // The points depend on the public key, so partials under another one would give other outputs.
-        let is_meant = |one: &Self| one.claim.request == *request && one.claim.public_key == certified.public_key;
-        let shares = Vec::from_iter(proved.iter().map(|one| (one.node, one.claim.version, one.claim.verifying_share)));
-        let holders = Holders::check(certified, &shares).filter(|_| proved.iter().all(is_meant));
-        let (holders, first) = holders.zip(proved.first()).ok_or(Flaw::Mismatched)?;
+        let is_meant = |Self { claim, .. }: &Self| {
+            // The points depend on the public key, so partials under another one would give other outputs.
+            (claim.request, claim.public_key) == (*request, certified.public_key)
+                && claim.is_post_quantum == certified.is_post_quantum()
+        };
+        if !proved.iter().all(is_meant) {
+            return Err(Flaw::Mismatched);
+        }
+        let is_disputed = || proved.iter().zip(proved.iter().skip(1)).any(|(one, next)| !one.agrees_with(next));
+        let Some((first, holders)) = Self::quorum(certified, proved) else {
+            return Err(if is_disputed() { Flaw::Disputed } else { Flaw::Mismatched });
+        };
+        let agreeing = Vec::from_iter(proved.iter().filter(|one| one.agrees_with(first)));
         let values = first.points.iter().enumerate().map(|(index, point)| {
-            let partials = proved.iter().filter_map(|one| one.partials.get(index).copied());
-            hashed_output(&Ristretto255::encode(point), &holders.interpolation.apply::<Ristretto255>(partials))
+            let partials = agreeing.iter().filter_map(|one| one.partials.get(index).copied());
+            let (point, result) = (Ristretto255::encode(point), holders.interpolation.apply::<Ristretto255>(partials));
+            match first.prf_values.get(index) {
+                Some(prf_value) => hybrid_output(&point, &result, prf_value),
+                None => hashed_output(&point, &result),
+            }
         });
         Ok(outputs(request, values))
+    }
+
+    /// The holders whose PRF values [`Proved::combine`] rejects.
+    #[must_use]
+    pub fn outvoted(certified: &CertificateCore, proved: &[Self]) -> Vec<NodeId> {
+        let Some((first, _)) = Self::quorum(certified, proved) else { return Vec::new() };
+        proved.iter().filter(|one| !one.agrees_with(first)).map(Self::node).collect()
+    }
+
+    /// Holders with equal PRF values whose shares make up the key, and the first of them. One of them is honest, so the
+    /// values are right.
+    fn quorum<'a>(certified: &CertificateCore, proved: &'a [Self]) -> Option<(&'a Self, Holders)> {
+        proved.iter().find_map(|first| {
+            let agreeing = proved.iter().filter(|one| one.agrees_with(first));
+            let shares = Vec::from_iter(agreeing.map(|one| (one.node, one.claim.version, one.claim.verifying_share)));
+            Some((first, Holders::check(certified, &shares)?))
+        })
+    }
+
+    fn agrees_with(&self, other: &Self) -> bool {
+        self.prf_values.as_flattened().ct_eq(other.prf_values.as_flattened()).into()
     }
 }

@@ -2,10 +2,10 @@
 //!
 //! A reply key depends on two encapsulations. One is to the X25519 key that each request names, so nobody can redirect
 //! the reply to a signed request. The other is to an X-Wing key, so a quantum computer cannot open a recorded reply.
-//! That alone does not protect the outputs from one: it gets the whole key from the public key.
+//! That keeps the PRF values of a post-quantum version from it. Everything else it can compute from the public key.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use aes_gcm::aead::{Aead as _, Payload};
 use aes_gcm::{Aes256Gcm, KeyInit as _};
@@ -93,15 +93,15 @@ impl OfferSecrets {
     pub(super) fn generate(
         client: &Identity,
         cluster: &ClusterId,
+        (x25519, reply_key): (Arc<ReplySecret>, ReplyKey),
         rng: &mut (impl RngCore + CryptoRng),
     ) -> (Self, Offer) {
-        let ((x25519, reply_key), (xwing, public)) =
-            (ReplySecret::generate(rng), XWing::gen_keypair_with_rng(&mut Rng(rng)));
+        let (xwing, public) = XWing::gen_keypair_with_rng(&mut Rng(rng));
         let signature = Signature::from_bytes([0; 64]);
         let mut offer = Offer { client: client.public(), x25519: reply_key, xwing: [0; XWING_KEY_BYTES], signature };
         public.write_exact(&mut offer.xwing);
         offer.signature = client.sign_tagged(OFFER, cluster, offer.digest().as_bytes());
-        (Self { x25519: Arc::new(x25519), xwing: Box::new(xwing) }, offer)
+        (Self { x25519, xwing: Box::new(xwing) }, offer)
     }
 
     /// The key that a holder has encapsulated for this offer.
@@ -191,6 +191,20 @@ impl SharedKey {
 pub(super) struct Agreed {
     pub(super) agreement: Arc<Agreement>,
     pub(super) key: SharedKey,
+    /// The identity that has been found to have signed the agreement.
+    signer: OnceLock<PublicKey>,
+}
+
+impl Agreed {
+    pub(super) fn new(agreement: Arc<Agreement>, key: SharedKey) -> Arc<Self> {
+        Arc::new(Self { agreement, key, signer: OnceLock::new() })
+    }
+
+    /// As [`Agreement::is_signed_by`], with one verification for all replies.
+    pub(super) fn is_signed_by(&self, key: &PublicKey, cluster: &ClusterId, parties: (&Digest, NodeId)) -> bool {
+        let verify = || self.agreement.is_signed_by(key, cluster, parties).then(|| self.signer.get_or_init(|| *key));
+        self.signer.get().or_else(verify) == Some(key)
+    }
 }
 
 /// A holder's reply keys, by the digests of their offers, each with its expiry. Nothing in it survives a restart.
@@ -211,7 +225,7 @@ impl ReplyKeys {
             return Some(Arc::clone(agreed));
         }
         let (agreement, key) = Agreement::make((offer, cluster), holder, rng)?;
-        let agreed = Arc::new(Agreed { agreement: Arc::new(agreement), key });
+        let agreed = Agreed::new(Arc::new(agreement), key);
         let mut keys = lock(&self.0);
         if keys.len() >= REPLY_KEYS {
             // Digests are random, so evicting the next one is random eviction.

@@ -1,5 +1,6 @@
 //! Envelopes from the client through the holders' release paths and back.
 
+mod post_quantum;
 mod vectors;
 
 use std::sync::Arc;
@@ -61,7 +62,11 @@ impl Cluster {
 
     /// MACs under two keys, with enough items of one that they are added up first, and a derivation.
     fn mixed(&mut self, to: &Recipient) -> Vec<Asked> {
-        let [one, other] = ["one", "other"].map(|called| self.create(called, KeyPurpose::Derive));
+        let [one, other] = [self.create("one", KeyPurpose::Derive), self.create("other", KeyPurpose::Derive)];
+        self.mixed_under(to, one, other)
+    }
+
+    fn mixed_under(&mut self, to: &Recipient, one: KeyId, other: KeyId) -> Vec<Asked> {
         let values = |count: u8| (0..count).map(|byte| Item::Value([byte; 32])).collect();
         vec![
             self.enclose((ROOT, to), one, Operation::Mac, values(5)),
@@ -176,7 +181,8 @@ fn long_lists_are_not_decoded() {
     let decodes = |[requests, signatures, item_count, excluded]: [usize; 4]| {
         let request = SignedRequest { signatures: vec![request.signatures[0]; signatures], ..request.clone() };
         let (items, excluded) = (vec![items[0].clone(); item_count], vec![node(1); excluded]);
-        let requests = vec![Enclosed { request, items, known_certificate: None, excluded }; requests];
+        let requests =
+            vec![Enclosed { request, items, known_certificate: None, excluded, asks_everyone: false }; requests];
         decode::<Envelope>(&encode(&Envelope { offer: Arc::clone(recipient.offer()), requests })).is_ok()
     };
     assert!(decodes([64, 2, 64, 15]));

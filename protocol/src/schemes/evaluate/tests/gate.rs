@@ -88,6 +88,9 @@ impl Host for Holder<'_> {
             self.cluster.shares[&(core.key, core.version)][usize::from(self.number - 1)].secret().to_bytes(),
         ))
     }
+    fn prf_key(&self, core: &CertificateCore) -> Result<Zeroizing<[u8; 32]>, Refusal> {
+        Ok(Zeroizing::new(self.cluster.prf_keys[&(core.key, core.version)]))
+    }
     fn append(&self, _: Body<'_>, _: &Decision<'_>) -> Result<(), Refusal> {
         Ok(())
     }

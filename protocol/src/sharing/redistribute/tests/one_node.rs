@@ -417,7 +417,7 @@ fn a_machine_starts_only_for_a_sound_attempt_and_as_itself() {
 #[test]
 fn messages_have_one_size() {
     let message = Bench::new(false).good(2);
-    assert_eq!(message.to_bytes().len(), MESSAGE_BYTES);
+    assert_eq!(message.to_bytes().len(), MESSAGE_BYTES - 32);
     assert!(SubshareMessage::from_bytes(&[1; MESSAGE_BYTES + 1]).is_err());
-    assert!(SubshareMessage::from_bytes(&message.to_bytes()[..MESSAGE_BYTES - 1]).is_err());
+    assert!(SubshareMessage::from_bytes(&message.to_bytes()[..MESSAGE_BYTES - 33]).is_err());
 }

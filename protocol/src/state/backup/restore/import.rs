@@ -24,9 +24,9 @@ use crate::state::backup::custody;
 use crate::state::backup::snapshot::{SavedClient, SavedKey, Snapshot};
 use crate::state::backup::tenancy::Tenancy;
 use crate::state::handler::Execution;
-use crate::state::keys::classes;
 use crate::state::keys::controls::Controls;
 use crate::state::keys::deletion::DeletionStatus;
+use crate::state::keys::{classes, post_quantum};
 use crate::state::records::{self, ClusterRecord, KeyRecord, Schedules, ShareSet, StoredCertificate, VersionRecord};
 use crate::state::rules::Rules;
 use crate::state::shares::upkeep;
@@ -217,7 +217,11 @@ pub(super) fn activate<T: Tables>(
     if protects_data {
         tables.put(schema::key_controls(id), &Controls { suspended: true, ..controls });
     }
-    let KeyExtras { deletion, is_excluded, earlier } = read(tables, &schema::restored_extras(id))?.unwrap_or_default();
+    let KeyExtras { deletion, is_excluded, earlier, is_post_quantum } =
+        read(tables, &schema::restored_extras(id))?.unwrap_or_default();
+    if (is_post_quantum || core.is_post_quantum()) && Rules::of(cluster.state_version)?.has_post_quantum {
+        post_quantum::require(tables, id)?;
+    }
     // An administrator may have changed it since another version was restored.
     if earlier.rule.is_some() && !crate::state::keys::earlier::had_rule(tables, id)? {
         tables.put(schema::earlier_signing(id), &earlier);

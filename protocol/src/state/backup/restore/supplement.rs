@@ -28,8 +28,10 @@ pub struct KeyExtras {
     pub is_excluded: bool,
     /// Its earlier versions that sign.
     pub earlier: EarlierVersions,
+    /// Whether its new versions are post-quantum.
+    pub is_post_quantum: bool,
 }
-crate::wire_struct!(KeyExtras { deletion, is_excluded, earlier });
+crate::wire_struct!(KeyExtras { deletion, is_excluded, earlier, is_post_quantum });
 
 /// The supplement of a snapshot.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

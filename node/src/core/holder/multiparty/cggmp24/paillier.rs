@@ -33,7 +33,7 @@ impl<P: Platform> PaillierStore<P> {
         let record = cx.store.get(Column::Private, &private::paillier()).ok().flatten();
         let material = record.and_then(|record| {
             let (Bytes(key), Bytes(sealed)) = decode(&record).ok()?;
-            Material::open(&*shares.vault().open(SLOT, &key).ok()?, &sealed)
+            Material::open(shares.vault().open(SLOT, &key).ok()?.as_slice().try_into().ok()?, &sealed)
         });
         let material = Mutex::new(material.unwrap_or_default());
         Arc::new(Self { cx, shares, material, writing: Default::default(), wake: Notify::new() })
@@ -80,7 +80,7 @@ impl<P: Platform> PaillierStore<P> {
         let vault = self.shares.vault();
         vault.erase(SLOT)?;
         vault.synced().await?;
-        let key = vault.seal(SLOT, &key)?;
+        let key = vault.seal(SLOT, key.as_slice())?;
         vault.synced().await?;
         let mut batch = Batch::default();
         batch.put(Column::Private, private::paillier(), encode(&(Bytes(key), Bytes(sealed))));

@@ -55,7 +55,15 @@ impl Cluster {
         let mut body = self.body(
             ROOT,
             None,
-            KeyCommand::CreateWithRules { purpose, suite, rules, no_backup: false, parent: None, action },
+            KeyCommand::CreateWithRules {
+                purpose,
+                suite,
+                rules,
+                no_backup: false,
+                parent: None,
+                post_quantum: false,
+                action,
+            },
         );
         body.context.insert(ATTRIBUTE.to_owned(), custody(2, &CUSTODIANS).digest().to_string());
         let key = purpose.key_id(&self.submit(ROOT, &body).unwrap().0);

@@ -165,3 +165,14 @@ fn the_catalog_and_disabled_secrets_come_from_the_backup_and_the_history() {
         assert_eq!(new.rows_before_gap(table), old.rows(table), "{}", schema::row_name(table));
     }
 }
+
+#[test]
+fn a_lost_post_quantum_version_is_not_replaced_by_a_classical_one() {
+    let (mut old, key) = Cluster::with_data();
+    let archive = old.backup();
+    old.on_key(key, KeyCommand::RotatePostQuantum(Action::RotateKey { plan: plan(2, 3), expires_ms: None }));
+    let (mut snapshot, mut supplement) = (archive.snapshot.clone(), Default::default());
+    let mut updater = Updater::new(&mut snapshot).with_supplement(&mut supplement, false);
+    updater.replay(&old.history, archive.signed.manifest.origin.index);
+    assert!(supplement.keys[&key].is_post_quantum);
+}

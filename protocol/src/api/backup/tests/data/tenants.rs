@@ -29,7 +29,15 @@ fn mount(path: &str, engine: Engine) -> MountCommand {
 fn child_key(called: &str, parent: KeyId) -> KeyCommand {
     let action = create_key_with(called, plan(2, 3), KeyPolicy::default(), None);
     let (purpose, suite, rules) = (KeyPurpose::Derive, KeySuite::Ed25519, DeletionRules::default());
-    KeyCommand::CreateWithRules { purpose, suite, rules, no_backup: false, parent: Some(parent), action }
+    KeyCommand::CreateWithRules {
+        purpose,
+        suite,
+        rules,
+        no_backup: false,
+        parent: Some(parent),
+        post_quantum: false,
+        action,
+    }
 }
 
 impl Cluster {

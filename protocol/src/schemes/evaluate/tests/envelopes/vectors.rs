@@ -18,7 +18,9 @@ fn record() -> Value {
     let mut cluster = Cluster::new();
     let id = cluster.world.genesis.cluster_id();
     let recipient = recipient(&id);
-    let all = cluster.mixed(&recipient);
+    let classical = cluster.create("classical", KeyPurpose::Derive);
+    let post_quantum = cluster.create_post_quantum("post-quantum", KeyPurpose::Derive).unwrap();
+    let all = cluster.mixed_under(&recipient, post_quantum, classical);
     let replies = cluster.replies([1, 3], &recipient, &all);
     let mut opened = open(&recipient, &all, &replies);
     let requests = all.iter().map(|Asked { session, request, core, .. }| {
@@ -31,6 +33,8 @@ fn record() -> Value {
         json!({
             "digest": request.digest().to_string(),
             "public_key": hex(core.public_key),
+            "transcript": hex(core.transcript.as_bytes()),
+            "prf_key": cluster.prf_keys.get(&(core.key, core.version)).map(hex),
             "shares": Vec::from_iter(shares),
             "derive_path": session.operation().path(),
             "mac_values": Vec::from_iter(hidden),
@@ -72,6 +76,11 @@ fn the_published_replies_open() {
         // The certificate lists other verifying shares, so those of the replies must interpolate to the public key.
         let public_key = bytes(&request["public_key"]);
         let core = core_of(public_key, 2, &[1, 2, 3].map(|number| (node(number), public_key)));
+        let core = CertificateCore {
+            key: KeyPurpose::Derive.key_id(digest),
+            transcript: Digest::from_bytes(bytes(&request["transcript"])),
+            ..core
+        };
         let outputs = Proved::combine(&core, digest, &take(&mut opened, digest)).unwrap();
         assert_eq!(values(outputs), list(&request["outputs"], bytes::<[u8; 32]>));
     }

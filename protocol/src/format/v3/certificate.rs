@@ -1,0 +1,31 @@
+//! How a certificate core commits to a PRF key (`docs/adr/0030-the-transcript-commits-to-the-prf-key.md`).
+//!
+//! The field `transcript` of a post-quantum version holds the commitment and a marker. Every vote covers it, and clients
+//! of earlier releases still verify the certificate.
+
+use crate::base::id::Digest;
+use crate::crypto::prf::PrfCommitment;
+use crate::format::v1::certificate::CertificateCore;
+
+const MARKER: [u8; 8] = *b"\0prfkey\x01";
+
+impl CertificateCore {
+    /// Whether the version has a PRF key beside its shares, so that its data resists a quantum computer.
+    #[must_use]
+    pub fn is_post_quantum(&self) -> bool {
+        self.prf_commitment().is_some()
+    }
+
+    pub(crate) fn prf_commitment(&self) -> Option<PrfCommitment> {
+        let commitment = self.transcript.as_bytes().strip_suffix(&MARKER)?.try_into().ok()?;
+        self.key.purpose().can_be_post_quantum().then_some(PrfCommitment(commitment))
+    }
+
+    /// The same core with a commitment, if one is given.
+    pub(crate) fn with_prf_commitment(self, commitment: Option<PrfCommitment>) -> Self {
+        let Some(PrfCommitment(commitment)) = commitment else { return self };
+        let mut transcript = [0; 32];
+        transcript.iter_mut().zip(commitment.into_iter().chain(MARKER)).for_each(|(byte, value)| *byte = value);
+        Self { transcript: Digest::from_bytes(transcript), ..self }
+    }
+}

@@ -1,0 +1,90 @@
+//! The secret that a holder keeps for one epoch of a key version.
+
+use zeroize::Zeroizing;
+
+use crate::base::id::NodeId;
+use crate::base::limits;
+use crate::crypto::group::{Ed25519, Group, commit, scalar};
+use crate::crypto::prf::PrfKey;
+use crate::format::v1::certificate::CertificateCore;
+use crate::model::suite::in_group;
+
+/// A key share: a canonical scalar, 32 bytes. It is wiped when dropped, and cannot be printed, cloned or compared.
+///
+/// For a post-quantum version it also carries the PRF key, so that both are sent, sealed and erased together.
+pub struct ShareSecret {
+    /// Boxed, so that a move leaves no copy.
+    scalar: Box<Zeroizing<[u8; 32]>>,
+    /// A holder has the PRF key itself. A custodian has one Shamir share of it from each dealer.
+    prf: Zeroizing<Vec<[u8; 32]>>,
+}
+
+impl ShareSecret {
+    /// Copies the bytes. The caller must wipe the original.
+    #[must_use]
+    pub fn new(bytes: &[u8; 32]) -> Self {
+        let mut scalar = Box::new(Zeroizing::new([0; 32]));
+        scalar.copy_from_slice(bytes);
+        Self { scalar, prf: Zeroizing::default() }
+    }
+    /// The secret bytes of the scalar.
+    #[must_use]
+    pub fn expose(&self) -> &[u8; 32] {
+        &self.scalar
+    }
+    /// [`ShareSecret::verifying_share_in`] for Ed25519.
+    #[must_use]
+    pub fn verifying_share(&self) -> Option<[u8; 32]> {
+        self.verifying_share_in::<Ed25519>()
+    }
+    /// The verifying share `s·B` in a group; none when the bytes are not a canonical scalar.
+    #[must_use]
+    pub fn verifying_share_in<G: Group>(&self) -> Option<G::Encoding> {
+        Some(commit::<G>(&Zeroizing::new(scalar::<G>(self.expose())?)))
+    }
+    /// Whether the scalar is a node's share of a certificate core.
+    #[must_use]
+    pub fn is_share_of(&self, core: &CertificateCore, node: NodeId) -> bool {
+        in_group!(core.key.suite(), G => {
+            core.share_in::<G>(node).is_some_and(|share| self.verifying_share_in::<G>() == Some(share))
+        })
+    }
+
+    /// The scalar, followed by what it carries of a PRF key.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn to_bytes(&self) -> Zeroizing<Vec<u8>> {
+        Zeroizing::new([self.expose(), self.prf.as_flattened()].concat())
+    }
+    /// The inverse of [`ShareSecret::to_bytes`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        let ([scalar, prf @ ..], []) = bytes.as_chunks() else { return None };
+        (prf.len() <= limits::ROSTER_NODES).then(|| Self::new(scalar).with_prf(prf))
+    }
+    /// The PRF key, if it carries the one that a core commits to.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn prf_key(&self, core: &CertificateCore) -> Option<&[u8; 32]> {
+        let [key] = self.prf() else { return None };
+        (core.prf_commitment() == Some(PrfKey::new(key).commitment())).then_some(key)
+    }
+
+    pub(crate) fn prf(&self) -> &[[u8; 32]] {
+        &self.prf
+    }
+    pub(crate) fn with_prf(self, prf: &[[u8; 32]]) -> Self {
+        Self { prf: Zeroizing::new(prf.to_vec()), ..self }
+    }
+    /// Whether it carries the PRF key of a post-quantum core, or nothing for any other.
+    pub(crate) fn has_prf_of(&self, core: &CertificateCore) -> bool {
+        if core.is_post_quantum() { self.prf_key(core).is_some() } else { self.prf.is_empty() }
+    }
+    /// Whether it is everything that a node needs in order to hold the key.
+    pub(crate) fn is_complete_for(&self, core: &CertificateCore, node: NodeId) -> bool {
+        self.is_share_of(core, node) && self.has_prf_of(core)
+    }
+}
+
+impl_fmt!(Debug for ShareSecret, |_| "ShareSecret(not shown)");

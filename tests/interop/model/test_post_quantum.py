@@ -1,0 +1,40 @@
+"""Post-quantum versions through the command line and every API, across a restore."""
+
+import random
+
+from model import FRONTS, Model
+from world import World
+
+
+def protection(world, name):
+    return [version["post_quantum"] for version in world.json("key", "show", name)["versions"]]
+
+
+def test_every_api_moves_to_post_quantum_versions(tmp_path):
+    with World(tmp_path, service=False) as world:
+        model = Model(world, random.Random(0))
+        keys = [model.create(front=front, for_macs=for_macs) for front in FRONTS for for_macs in (False, True)]
+        for key in keys:
+            model.write(key)
+        world.cli("cluster", "settings", "--enable", "post-quantum")
+        for key in keys:
+            model.rotate(key)
+            model.write(key)
+            assert protection(world, key.names()[0]) == [False, True], key
+        model.rotate(model.secrets)
+        for _ in range(4):
+            model.put_secret(None)
+        model.back_up()
+        model.lose_every_node()
+        assert model.check_ledger() == len(model.records)
+
+
+def test_a_transit_key_and_its_mac_companion_stay_together(tmp_path):
+    with World(tmp_path, service=False) as world:
+        key = Model(world, random.Random(0)).create(front=FRONTS[1], for_macs=True)
+        before = key.write(b"1")
+        world.cli("key", "rotate", key.name, "--post-quantum")
+        key.rotate()
+        after = key.write(b"3")
+        assert [record.read(record.stored) for record in (before, after)] == [b"1", b"3"]
+        assert [protection(world, name)[-1] for name in key.names()] == [True, True]

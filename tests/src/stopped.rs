@@ -1,0 +1,60 @@
+//! The store and the key slots of a stopped node, as whoever has its disk sees them.
+
+use std::path::Path;
+
+use symbolon_node::config::Config;
+use symbolon_node::core::shares::unseal;
+use symbolon_node::link::member_with;
+use symbolon_node::seal::{FileVault, KeyFile, SealKey, SealMethod, SlotFile};
+use symbolon_node::setup::{read_genesis, read_identity};
+use symbolon_node::store::rocks::{self, RocksStore};
+use symbolon_node::store::{Column, Store as _};
+use symbolon_protocol::certificate::CertificateCore;
+use symbolon_protocol::generate::ShareSecret;
+use symbolon_protocol::id::NodeId;
+use symbolon_protocol::schema::private;
+
+/// A founding member that is sealed with a key file.
+pub(crate) struct Stopped {
+    pub(crate) node: NodeId,
+    /// Its position among the founding members.
+    pub(crate) position: usize,
+    pub(crate) store: RocksStore,
+    pub(crate) slots: SlotFile,
+}
+
+impl Stopped {
+    pub(crate) fn open(config: &Path) -> Self {
+        let config = Config::load(config).expect("a node's configuration");
+        let genesis = read_genesis(&config.genesis).expect("a genesis file");
+        let identity = read_identity(&config.identity).expect("an identity that is not sealed");
+        let node = member_with(&genesis.members, &identity.public()).expect("a founding member");
+        let position = genesis.members.keys().take_while(|other| **other != node).count();
+        // Opened first: its lock fails if the node runs.
+        let store = RocksStore::open(&rocks::directory(&config.data)).expect("the store of a stopped node");
+        let key_file = config.seal_key.unwrap_or_else(|| config.data.join(SealMethod::KeyFile.file_name()));
+        let root = SealKey::from_key_file(&KeyFile::at(key_file)).expect("a node that is sealed with a key file");
+        let slots = SlotFile::open(&config.data.join("slots"), &root, *genesis.cluster_id().as_bytes(), node.get())
+            .expect("the key slots of a node that has run");
+        Self { node, position, store, slots }
+    }
+}
+
+pub(crate) fn close(store: RocksStore) {
+    let closing = store.closing();
+    drop(store);
+    closing.wait();
+}
+
+/// A stopped node's share of a certificate core; none if it has no record of one, or that does not open.
+///
+/// # Panics
+/// When the node runs, or is not one of `symbolond dev init`.
+#[must_use]
+pub fn share(config: &Path, core: &CertificateCore) -> Option<ShareSecret> {
+    let (Stopped { store, slots, .. }, row) =
+        (Stopped::open(config), private::share(&core.key, core.version, core.epoch));
+    let record = store.get(Column::Private, &row).expect("a readable store");
+    close(store);
+    unseal(&FileVault::new(slots).expect("a vault"), &row, &record?).ok()
+}
