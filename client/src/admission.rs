@@ -3,9 +3,7 @@
 //! A burst waits in a queue, as do callers that start together and each wait for their answer. Calls that keep arriving faster than they
 //! finish would only make that queue longer for everyone, so then the excess is refused at once. Retries count as arrivals.
 
-use std::pin::pin;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use symbolon_protocol::error::ErrorCode;
@@ -26,30 +24,10 @@ const REFUSAL_PAUSE: Duration = Duration::from_millis(1);
 /// Less growth in a window is noise.
 const NOISE: usize = 16;
 
-/// The cluster is near if a call has succeeded within this time.
-const NEAR: Duration = Duration::from_millis(10);
-/// This many calls in flight keep a near cluster busy. While calls are shed, more would only add latency.
-const ENOUGH: usize = 128;
-
 /// Limits the calls in flight.
 pub(crate) struct Admission {
     permits: Semaphore,
-    limit: usize,
-    is_near: AtomicBool,
     backlog: Mutex<Backlog>,
-}
-
-/// A call in flight.
-pub(crate) struct Admitted<'a> {
-    _permit: SemaphorePermit<'a>,
-    since: Instant,
-    is_near: &'a AtomicBool,
-}
-
-impl Admitted<'_> {
-    pub(crate) fn succeeded(&self) {
-        self.is_near.fetch_or(self.since.elapsed() < NEAR, Ordering::Relaxed);
-    }
 }
 
 /// The calls that found no free permit.
@@ -96,51 +74,22 @@ impl Admission {
     pub(crate) fn new(permits: usize) -> Self {
         let (window_start, growing) = (Instant::now(), Duration::ZERO);
         let backlog = Backlog { waiting: 0, window_start, waiting_at_start: 0, shed_in_window: 0, growing };
-        Self {
-            permits: Semaphore::new(permits),
-            limit: permits,
-            is_near: AtomicBool::new(false),
-            backlog: Mutex::new(backlog),
-        }
+        Self { permits: Semaphore::new(permits), backlog: Mutex::new(backlog) }
     }
 
     /// Admits a call with this deadline, or sheds it before any work is done.
-    pub(crate) async fn admit(&self, deadline: Duration) -> Result<Admitted<'_>, Error> {
-        let Some(permit) = self.permit(deadline).await else {
-            sleep(REFUSAL_PAUSE).await;
-            return Err(Error::new(ErrorCode::Overloaded, "this client asks for more than the cluster can do"));
-        };
-        Ok(Admitted { _permit: permit, since: Instant::now(), is_near: &self.is_near })
-    }
-
-    async fn permit(&self, deadline: Duration) -> Option<SemaphorePermit<'_>> {
-        let patience = deadline / GROWTH_DIVISOR;
-        let sheds = || lock(&self.backlog).sheds(Instant::now(), patience);
-        let has_enough =
-            self.limit - self.permits.available_permits() >= ENOUGH && self.is_near.load(Ordering::Relaxed);
-        if !(has_enough && sheds())
-            && let Ok(permit) = self.permits.try_acquire()
-        {
-            return Some(permit);
+    pub(crate) async fn admit(&self, deadline: Duration) -> Result<SemaphorePermit<'_>, Error> {
+        if let Ok(permit) = self.permits.try_acquire() {
+            return Ok(permit);
         }
-        if !lock(&self.backlog).join(Instant::now(), patience) {
-            return None;
-        }
-        let (_waiting, mut acquire) = (Waiting(&self.backlog), pin!(self.permits.acquire()));
-        // The calls in the queue are part of the excess too.
-        let wait = async {
-            loop {
-                match timeout(WINDOW, acquire.as_mut()).await {
-                    Ok(permit) => return permit.ok(),
-                    Err(_) if sheds() => {
-                        lock(&self.backlog).shed_in_window += 1;
-                        return None;
-                    }
-                    Err(_) => {}
-                }
+        if lock(&self.backlog).join(Instant::now(), deadline / GROWTH_DIVISOR) {
+            let _waiting = Waiting(&self.backlog);
+            if let Ok(Ok(permit)) = timeout(deadline / WAIT_DIVISOR, self.permits.acquire()).await {
+                return Ok(permit);
             }
-        };
-        timeout(deadline / WAIT_DIVISOR, wait).await.ok().flatten()
+        }
+        sleep(REFUSAL_PAUSE).await;
+        Err(Error::new(ErrorCode::Overloaded, "this client asks for more than the cluster can do"))
     }
 }
 

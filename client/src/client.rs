@@ -15,8 +15,9 @@ use symbolon_protocol::id::{NodeId, RequestId};
 use symbolon_protocol::identity::{Identity, PublicKey};
 use symbolon_protocol::limits;
 use symbolon_rpc::serve::STREAMED;
+use tokio::sync::SemaphorePermit;
 
-use crate::admission::{Admission, Admitted};
+use crate::admission::Admission;
 use crate::envelopes::Outbox;
 use crate::error::Error;
 use crate::factor::SecondFactor;
@@ -344,7 +345,7 @@ impl Client {
     }
 
     /// Admits a request that uses shares, or sheds it.
-    pub(crate) async fn signing_permit(&self) -> Result<Admitted<'_>, Error> {
+    pub(crate) async fn signing_permit(&self) -> Result<SemaphorePermit<'_>, Error> {
         self.shared.network.signing.admit(self.deadline).await
     }
 }

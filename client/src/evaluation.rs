@@ -20,7 +20,6 @@ use tonic::Status;
 use crate::client::Client;
 use crate::envelopes::{Delivered, Invalid, Letter};
 use crate::error::{Error, waits};
-use crate::key_cache::Need;
 use crate::keys::selector;
 use crate::link::Link;
 use crate::request::to_call;
@@ -51,7 +50,7 @@ impl Evaluated {
 impl Client {
     /// The certified id of a key that serves an operation.
     pub(crate) async fn key_for(&self, name: &Name, operation: &Operation) -> Result<KeyId, Error> {
-        let id = Trust::certified_id(&*self.look_up_for(name, Need::Use).await?)?;
+        let id = Trust::certified_id(&*self.look_up(name).await?)?;
         operation.check_key(&id, name)?;
         Ok(id)
     }
@@ -93,7 +92,7 @@ impl Client {
         items: Vec<Bytes>,
         digests: Vec<MessageDigest>,
     ) -> Result<Evaluated, Error> {
-        let permit = self.signing_permit().await?;
+        let _permit = self.signing_permit().await?;
         let target = (Some(key), selector(version, VersionSelector::Active));
         let (body, signed) = self.sign_request(payload::RAW, session.command().into(), target, digests)?;
         let (request, known) = ((body.request_id, signed.digest()), self.key_cache().certified(key, version));
@@ -101,7 +100,7 @@ impl Client {
             Exchange { client: self, session, recipient, signed, items, request, key, version, known: known.clone() };
         let holders = known.as_ref().map(|known| known.core.holders.as_slice());
         let evaluated = self.call_preferring(exchange, holders.unwrap_or_default(), |checked| checked).await;
-        evaluated.inspect(|_| permit.succeeded()).map_err(|refusal| Error::from(refusal).of_request(request.0))
+        evaluated.map_err(|refusal| Error::from(refusal).of_request(request.0))
     }
 }
 
