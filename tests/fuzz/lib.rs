@@ -14,6 +14,7 @@ use symbolon_protocol::entry::Entry;
 use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::id::{ClusterId, Digest, Epoch, KeyId, KeyVersion, Name, Threshold};
 use symbolon_protocol::internal::backup::{Dealings, Receipts, StateFile};
+use symbolon_protocol::internal::envelope::{Envelope, EnvelopeAnswer};
 use symbolon_protocol::membership::JoinTicket;
 use symbolon_protocol::payload::{
     CertificateKind, Checkpoint, ContentRule, Dsse, Jws, Pattern, SshCertificate, SshUserauth, Sshsig, X509,
@@ -43,6 +44,8 @@ pub fn wire(bytes: &[u8]) {
     canonical::<Genesis>(bytes);
     canonical::<JoinTicket>(bytes);
     canonical::<Proofs>(bytes);
+    canonical::<Envelope>(bytes);
+    canonical::<EnvelopeAnswer>(bytes);
 }
 
 /// Reads the bytes as each kind of file, and as the content behind a correct checksum. Returns whether they are a valid backup.

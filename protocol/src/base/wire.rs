@@ -281,6 +281,19 @@ impl<T: Wire> Wire for Arc<T> {
     }
 }
 
+/// Refuses a long list before it decodes an element, which may cost far more than its encoding.
+pub(crate) fn take_list<T: Wire>(r: &mut Reader<'_>, most: usize, what: &'static str) -> Result<Vec<T>, WireError> {
+    let count = usize::try_from(u32::take(r)?).ok().filter(|count| *count <= most).ok_or(WireError::Invalid(what))?;
+    (0..count).map(|_| T::take(r)).collect()
+}
+
+impl Wire for () {
+    fn put(&self, _: &mut Writer) {}
+    fn take(_: &mut Reader<'_>) -> Result<Self, WireError> {
+        Ok(())
+    }
+}
+
 impl<A: Wire, B: Wire> Wire for (A, B) {
     fn put(&self, w: &mut Writer) {
         self.0.put(w);

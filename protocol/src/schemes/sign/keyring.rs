@@ -8,7 +8,7 @@ use super::{HolderShare, KeyGroup};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{KeyId, KeyVersion, NodeId};
 use crate::base::identity::PublicKey;
-use crate::base::memo::lock;
+use crate::base::memo::{insert_evicting, lock};
 use crate::crypto::prf::PrfKey;
 use crate::format::v1::certificate::CertificateCore;
 use crate::holder::release::Host;
@@ -112,13 +112,7 @@ impl Keyring {
         if cache.unloads != unloads {
             return Ok(loaded);
         }
-        let keys = &mut cache.keys;
-        if keys.len() >= LOADED {
-            // Ids are random, so evicting the next one is random eviction.
-            let next = keys.range(id..).next().or_else(|| keys.first_key_value()).map(|(key, _)| *key);
-            next.and_then(|key| keys.remove(&key));
-        }
-        keys.insert(id, Arc::clone(&loaded));
+        insert_evicting(&mut cache.keys, LOADED, id, Arc::clone(&loaded));
         Ok(loaded)
     }
 

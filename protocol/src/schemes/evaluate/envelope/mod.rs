@@ -26,7 +26,7 @@ pub use super::collector::Tally;
 use crate::base::error::{Detail, ErrorCode, Refusal};
 use crate::base::id::{ClusterId, Digest, Epoch, KeyVersion, NodeId};
 use crate::base::limits;
-use crate::base::wire::{Bytes, Reader, Wire, WireError, Writer, joined};
+use crate::base::wire::{Bytes, Reader, Wire, WireError, Writer, joined, take_list};
 use crate::command::request::SignedRequest;
 use crate::format::v1::certificate::CertificateCore;
 
@@ -75,12 +75,6 @@ impl Wire for Envelope {
             requests: take_list(r, ENVELOPE_ITEMS, "an envelope of at most 64 requests")?,
         })
     }
-}
-
-/// Refuses a long list before it decodes an element, which may cost far more than its encoding.
-fn take_list<T: Wire>(r: &mut Reader<'_>, most: usize, what: &'static str) -> Result<Vec<T>, WireError> {
-    let count = usize::try_from(u32::take(r)?).ok().filter(|count| *count <= most).ok_or(WireError::Invalid(what))?;
-    (0..count).map(|_| T::take(r)).collect()
 }
 
 /// One request in an envelope.

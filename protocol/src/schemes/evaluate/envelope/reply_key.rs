@@ -19,7 +19,7 @@ use zeroize::Zeroizing;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{ClusterId, Digest, NodeId};
 use crate::base::identity::{Identity, PublicKey, Signature, tagged_hash};
-use crate::base::memo::{Memo, lock};
+use crate::base::memo::{Memo, insert_evicting, lock};
 use crate::base::wire::{Wire as _, joined};
 use crate::command::operation::ReplyKey;
 use crate::command::request::{Command, EvaluateCommand, RequestBody};
@@ -226,13 +226,8 @@ impl ReplyKeys {
         }
         let (agreement, key) = Agreement::make((offer, cluster), holder, rng)?;
         let agreed = Agreed::new(Arc::new(agreement), key);
-        let mut keys = lock(&self.0);
-        if keys.len() >= REPLY_KEYS {
-            // Digests are random, so evicting the next one is random eviction.
-            let next = keys.range(digest..).next().or_else(|| keys.first_key_value()).map(|(next, _)| *next);
-            next.and_then(|next| keys.remove(&next));
-        }
-        keys.insert(digest, (boot_ms.saturating_add(REPLY_KEY_MS), Arc::clone(&agreed)));
+        let expires_ms = boot_ms.saturating_add(REPLY_KEY_MS);
+        insert_evicting(&mut lock(&self.0), REPLY_KEYS, digest, (expires_ms, Arc::clone(&agreed)));
         Some(agreed)
     }
 
