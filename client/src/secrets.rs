@@ -32,6 +32,7 @@ pub use symbolon_protocol::state::secrets::metadata::{SecretDetails, SecretMetad
 use symbolon_protocol::state::secrets::view::{NextSecret, SealedSecret};
 pub use symbolon_protocol::state::secrets::view::{SecretPage, SecretView};
 pub use symbolon_protocol::state::secrets::{DEFAULT_KEY, SecretRecord, SecretVersion};
+use symbolon_protocol::wire::Wire;
 use symbolon_rpc::v1;
 use zeroize::Zeroizing;
 
@@ -225,8 +226,18 @@ impl Client {
     /// # Errors
     /// `not_found`, `permission_denied`, `approval_needed` as in [`crate::encryption`], and what else the error table has.
     pub async fn get_secret(&self, path: &SecretPath, version: Option<u32>) -> Result<Secret, Error> {
-        let (id, body) = self.open_secret(path, version).await?;
+        let (id, body, ()) =
+            self.open_secret(path, version, SecretCommand::Fetch { path: path.clone(), version }).await?;
         Ok(Secret { value: body.plaintext()?, version: id.version })
+    }
+
+    /// [`Client::get_secret`] for the current version and [`Client::secret_details`], with one request fewer. It needs state version 3.
+    ///
+    /// # Errors
+    /// Those of both.
+    pub async fn get_secret_with_details(&self, path: &SecretPath) -> Result<(Secret, SecretDetails), Error> {
+        let (id, body, details) = self.open_secret(path, None, SecretCommand::FetchWithDetails(path.clone())).await?;
+        Ok((Secret { value: body.plaintext()?, version: id.version }, details))
     }
 
     /// A secret's versions and shares, by one node's word.
@@ -315,7 +326,8 @@ impl Client {
         to: Option<&Name>,
     ) -> Result<SecretChange, Error> {
         let key = Trust::certified_id(&self.secret_key(path, to).await?)?;
-        let (secret, body) = self.open_secret(path, Some(version)).await?;
+        let fetch = SecretCommand::Fetch { path: path.clone(), version: Some(version) };
+        let (secret, body, ()) = self.open_secret(path, Some(version), fetch).await?;
         let header = self.seal(key, &secret, &body).await?.header;
         self.change_secret(
             self.prepare_for(
@@ -358,17 +370,21 @@ impl Client {
         Ok(body.wrap_seed(evaluated.key_version(), 0, evaluated.only()?))
     }
 
-    /// The ciphertext is one node's word. If the holders or its commitment contradict that, the next node is asked.
-    async fn open_secret(&self, path: &SecretPath, version: Option<u32>) -> Result<(SecretId, Unwrapped), Error> {
+    /// The ciphertext is one node's word. If the holders or its commitment contradict that, the next node is asked. `M` is what
+    /// follows the ciphertext in the answer to `fetch`.
+    async fn open_secret<M: Wire>(
+        &self,
+        path: &SecretPath,
+        version: Option<u32>,
+        fetch: SecretCommand,
+    ) -> Result<(SecretId, Unwrapped, M), Error> {
         let (mut retries, mut asked, mut others) =
             (Retries::default(), self.twin(), self.link_order().into_iter().skip(1));
         loop {
-            let error = match asked.fetch_secret(path, version).await {
-                Ok(sealed) => match self.unwrap_secret(sealed, version.is_none()).await {
-                    Ok(opened) => return Ok(opened),
-                    Err(error) => error,
-                },
-                Err(error) => return Err(error),
+            let (sealed, more) = asked.fetch_secret(path, version, fetch.clone()).await?;
+            let error = match self.unwrap_secret(sealed, version.is_none()).await {
+                Ok((id, body)) => return Ok((id, body, more)),
+                Err(error) => error,
             };
             let may_be_false = error.code().row().fault == Fault::Caller && error.proposal().is_none();
             match others.next().filter(|_| may_be_false) {
@@ -378,13 +394,18 @@ impl Client {
         }
     }
 
-    async fn fetch_secret(&self, path: &SecretPath, version: Option<u32>) -> Result<SealedSecret, Error> {
+    async fn fetch_secret<M: Wire>(
+        &self,
+        path: &SecretPath,
+        version: Option<u32>,
+        fetch: SecretCommand,
+    ) -> Result<(SealedSecret, M), Error> {
         let check = |reply: v1::QueryReply| {
-            let sealed: SealedSecret = read("secret", &reply.answer)?;
+            let (sealed, more): (SealedSecret, M) = read("secret", &reply.answer)?;
             let is_asked = sealed.id.path == *path && version.is_none_or(|version| version == sealed.id.version);
-            if is_asked { Ok(sealed) } else { Err(bad("answers with another secret")) }
+            if is_asked { Ok((sealed, more)) } else { Err(bad("answers with another secret")) }
         };
-        self.query(Query::of, self.prepare(SecretCommand::Fetch { path: path.clone(), version })?, check).await
+        self.query(Query::of, self.prepare(fetch)?, check).await
     }
 
     async fn unwrap_secret(&self, sealed: SealedSecret, as_current: bool) -> Result<(SecretId, Unwrapped), Error> {

@@ -46,7 +46,7 @@ impl FromStr for SecretPath {
 }
 
 /// Identifies one version of one secret. An id is never reused, and a ciphertext decrypts only under its own id.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SecretId {
     /// The path.
     pub path: SecretPath,

@@ -161,8 +161,15 @@ impl Secret<'_> {
     /// The value and metadata of the version that the query names. A deleted one has no value.
     async fn version(&self) -> Result<(Option<Box<RawValue>>, Value)> {
         let wanted = u32::try_from(self.call.fields.integer("version")?.unwrap_or(0)).ok().filter(|number| *number > 0);
-        let secret = found(self.backend.client().get_secret(&self.path, wanted).await)?;
-        let details = self.details().await?;
+        let client = self.backend.client();
+        let (secret, details) = match wanted.is_none() && self.backend.is_upgraded().await? {
+            true => found(client.get_secret_with_details(&self.path).await)?.unzip(),
+            false => (found(client.get_secret(&self.path, wanted).await)?, None),
+        };
+        let details = match details {
+            Some(details) => details,
+            None => self.details().await?,
+        };
         let record = details.record.as_ref().ok_or_else(Error::absent)?;
         let number = secret.as_ref().map_or(wanted.unwrap_or(record.current), |secret| secret.version);
         if number > record.latest {

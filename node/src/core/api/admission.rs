@@ -67,7 +67,7 @@ impl<P: Platform> Admission<P> {
             verified.check_time(state_ms)?;
         }
         let stale = match self.cx.client(&verified)? {
-            Some(_) => path == Path::Read && !self.replica.catch_up(CATCH_UP_TIMEOUT).await,
+            Some(_) => path == Path::Read && !self.replica.catch_up_for_read(CATCH_UP_TIMEOUT).await,
             None => !self.replica.catch_up_for_unknown_client(CATCH_UP_TIMEOUT).await,
         };
         let Some(client) = self.cx.client(&verified)? else {

@@ -22,6 +22,7 @@ pub mod raft_state;
 pub(crate) mod reconfiguration;
 pub(crate) mod records;
 pub(crate) mod replica;
+mod rounds;
 pub(crate) mod snapshot;
 mod stall;
 pub mod store_identity;

@@ -21,6 +21,7 @@ use tokio::sync::{Semaphore, watch};
 use super::members::Members;
 use super::peers::Peers;
 use super::raft_state::StateMachine;
+use super::rounds::Rounds;
 use super::{OrRefuse as _, node_id};
 use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::lock;
@@ -51,19 +52,11 @@ pub(crate) struct Replica<P: Platform> {
     ineligible: AtomicBool,
     /// The boot time at which a majority last confirmed the leader for this node.
     leader_confirmed_ms: Mutex<Option<u64>>,
-    /// The number of catch-ups that have begun for unknown clients.
-    unknown_client_rounds: AtomicU64,
+    read_rounds: Rounds,
+    unknown_client_rounds: Rounds,
     unknown_client_places: Semaphore,
-    last_unknown_client_round: tokio::sync::Mutex<Round>,
-}
-
-/// A catch-up for unknown clients.
-#[derive(Default)]
-struct Round {
-    /// Unix milliseconds.
-    begun_ms: u64,
-    /// `None` if it was cancelled.
-    caught_up: Option<bool>,
+    /// When the last catch-up for unknown clients began, in Unix milliseconds.
+    unknown_client_round_ms: AtomicU64,
 }
 
 impl<P: Platform> Replica<P> {
@@ -83,9 +76,10 @@ impl<P: Platform> Replica<P> {
             state_time: Mutex::default(),
             ineligible: AtomicBool::default(),
             leader_confirmed_ms: Mutex::default(),
-            unknown_client_rounds: AtomicU64::default(),
+            read_rounds: Rounds::default(),
+            unknown_client_rounds: Rounds::default(),
             unknown_client_places: Semaphore::new(UNKNOWN_CLIENTS_WAITING),
-            last_unknown_client_round: tokio::sync::Mutex::default(),
+            unknown_client_round_ms: AtomicU64::default(),
         })
     }
 
@@ -307,22 +301,23 @@ impl<P: Platform> Replica<P> {
         }
     }
 
+    /// Like [`Self::catch_up`], for a client's read. Concurrent reads share the round of heartbeats that it takes.
+    pub(crate) async fn catch_up_for_read(&self, timeout: Duration) -> bool {
+        self.read_rounds.join(std::future::ready(()), self.catch_up(timeout)).await
+    }
+
     /// Catches up for a client that may just have been registered, or have logged in. Anybody can ask for that, so
     /// those who wait share one catch-up, which begins after they have arrived and after a pause.
     pub(crate) async fn catch_up_for_unknown_client(&self, timeout: Duration) -> bool {
         let Ok(_place) = self.unknown_client_places.try_acquire() else { return false };
-        let begun = self.unknown_client_rounds.load(Ordering::SeqCst);
-        let mut last = self.last_unknown_client_round.lock().await;
-        if self.unknown_client_rounds.load(Ordering::SeqCst) == begun || last.caught_up.is_none() {
-            let pause_ms = UNKNOWN_CLIENT_INTERVAL_MS.saturating_sub(self.cx.now_ms().abs_diff(last.begun_ms));
-            if pause_ms > 0 {
-                P::sleep(Duration::from_millis(pause_ms)).await;
+        let pause = async {
+            let since_ms = self.cx.now_ms().abs_diff(self.unknown_client_round_ms.load(Ordering::Relaxed));
+            if since_ms < UNKNOWN_CLIENT_INTERVAL_MS {
+                P::sleep(Duration::from_millis(UNKNOWN_CLIENT_INTERVAL_MS - since_ms)).await;
             }
-            *last = Round { begun_ms: self.cx.now_ms(), caught_up: None };
-            self.unknown_client_rounds.fetch_add(1, Ordering::SeqCst);
-            last.caught_up = Some(self.catch_up(timeout).await);
-        }
-        last.caught_up == Some(true)
+            self.unknown_client_round_ms.store(self.cx.now_ms(), Ordering::Relaxed);
+        };
+        self.unknown_client_rounds.join(pause, self.catch_up(timeout)).await
     }
 
     /// Enables or disables heartbeats and candidacy. Returns whether the setting changed.
@@ -392,7 +387,8 @@ mod tests {
     async fn only_so_many_unknown_clients_wait_for_a_catch_up() {
         let voter = voter(1).await;
         let replica = &voter.0.consensus.replica;
-        let _running_round = replica.last_unknown_client_round.lock().await;
+        let mut running = Box::pin(replica.unknown_client_rounds.join(std::future::pending(), std::future::pending()));
+        assert_eq!((&mut running).now_or_never(), None);
         let arrive = || Box::pin(replica.catch_up_for_unknown_client(Duration::from_secs(60)));
         let mut waiting: Vec<_> = (0..UNKNOWN_CLIENTS_WAITING).map(|_| tokio::task::unconstrained(arrive())).collect();
         assert!(waiting.iter_mut().all(|client| client.now_or_never().is_none()));

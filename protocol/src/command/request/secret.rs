@@ -126,6 +126,8 @@ pub enum SecretCommand {
     },
     /// Asks for [`crate::state::secrets::metadata::SecretDetails`].
     ShowDetails(SecretPath),
+    /// Asks for the `SealedSecret` of the current version and the `SecretDetails`, which takes the rights to both.
+    FetchWithDetails(SecretPath),
 }
 crate::wire_enum!(SecretCommand {
     1 => Show(path),
@@ -141,6 +143,7 @@ crate::wire_enum!(SecretCommand {
     11 => SetAvailability { path, versions, to },
     12 => ChangeMetadata { path, labels, rules },
     13 => ShowDetails(path),
+    14 => FetchWithDetails(path),
 });
 
 impl SecretCommand {
@@ -152,6 +155,7 @@ impl SecretCommand {
             Self::Put { secret, .. } | Self::Rewrap { secret, .. } => Some(&secret.path),
             Self::Show(path)
             | Self::ShowDetails(path)
+            | Self::FetchWithDetails(path)
             | Self::ChangeMetadata { path, .. }
             | Self::Fetch { path, .. }
             | Self::Prepare { path, .. }
@@ -186,7 +190,9 @@ impl Area for SecretCommand {
             }
             Self::Show(_) | Self::ShowDetails(_) => row("show secret", Read, Secret, Neutral, VIEWER),
             Self::List { .. } => row("list secrets", Read, Cluster, Neutral, Access::Always),
-            Self::Fetch { .. } => row("fetch secret", Read, Secret, Neutral, READER).decided_as("read secret"),
+            Self::Fetch { .. } | Self::FetchWithDetails(_) => {
+                row("fetch secret", Read, Secret, Neutral, READER).decided_as("read secret")
+            }
             Self::Prepare { .. } => row("prepare secret", Read, Secret, Neutral, WRITER).decided_as("write secret"),
             Self::Put { grace_ms, .. } => row("write secret", Ordered, KeyId, replaces(grace_ms), WRITER),
             Self::Rewrap { .. } => row("rewrap secret", Ordered, KeyId, Neutral, WRITER).decided_as("write secret"),
@@ -221,6 +227,7 @@ impl Area for SecretCommand {
             Self::ChangeMetadata { rules, .. } => rules.as_ref().map_or(Ok(()), SecretRules::check),
             Self::Show(_)
             | Self::ShowDetails(_)
+            | Self::FetchWithDetails(_)
             | Self::List { .. }
             | Self::Fetch { .. }
             | Self::Prepare { .. }
@@ -254,6 +261,7 @@ impl Area for SecretCommand {
             }
             Self::Show(path)
             | Self::ShowDetails(path)
+            | Self::FetchWithDetails(path)
             | Self::Fetch { path, .. }
             | Self::Prepare { path, .. }
             | Self::Delete { path, .. } => {
@@ -269,9 +277,8 @@ impl Area for SecretCommand {
 
     fn event(&self) -> Option<Kind> {
         match self {
-            Self::Show(_) | Self::ShowDetails(_) | Self::List { .. } | Self::Fetch { .. } | Self::Prepare { .. } => {
-                None
-            }
+            Self::Show(_) | Self::ShowDetails(_) | Self::List { .. } | Self::Prepare { .. } => None,
+            Self::Fetch { .. } | Self::FetchWithDetails(_) => None,
             Self::Put { .. }
             | Self::Rewrap { .. }
             | Self::Rollback { .. }

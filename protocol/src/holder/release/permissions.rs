@@ -2,6 +2,7 @@
 //! changed.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
@@ -10,9 +11,11 @@ use crate::base::error::Refusal;
 use crate::base::id::{KeyId, KeyVersion};
 use crate::base::memo::lock;
 use crate::base::table::OrderedWrites;
+use crate::command::operation::Operation;
 use crate::command::request::{AsCommand, RequestBody, VerifiedRequest, VersionSelector};
 use crate::format::schema::replicated as schema;
 use crate::format::v1::outcome::Outcome;
+use crate::model::secret::SecretId;
 use crate::state::access::evaluation;
 use crate::state::access::sessions::SessionTerm;
 use crate::state::access::signing::{Standing, additional_action};
@@ -21,6 +24,8 @@ use crate::state::records;
 /// The cache is emptied when it reaches this size.
 const CAPACITY: usize = 65_536;
 
+/// The same for reads of secrets.
+const SECRET_READS: usize = 2_048;
 /// Keys whose ids begin with the same byte share a counter; there are this many.
 const KEYS: usize = 256;
 /// Index of the counter for clients, members, groups and policies.
@@ -40,6 +45,11 @@ fn neighbours([first, second]: [u8; 2]) -> usize {
 /// Client, key, version number if the request names one, action, and further action.
 type Subject = ([u8; 32], Option<KeyId>, Option<KeyVersion>, &'static str, Option<&'static str>);
 
+fn subject(body: &RequestBody<impl AsCommand>) -> Subject {
+    let version = if let VersionSelector::Number(number) = body.version { Some(number) } else { None };
+    (*body.client.as_bytes(), body.key, version, body.properties().name, additional_action(body))
+}
+
 /// A lookup in the tables.
 struct Known<S> {
     revision: u64,
@@ -58,8 +68,7 @@ impl<S> Cache<S> {
         look_up: impl FnOnce() -> Result<S, Refusal>,
         term: impl FnOnce(&S) -> Option<SessionTerm>,
     ) -> Result<Arc<S>, Refusal> {
-        let version = if let VersionSelector::Number(number) = body.version { Some(number) } else { None };
-        let subject = (*body.client.as_bytes(), body.key, version, body.properties().name, additional_action(body));
+        let subject = subject(body);
         let is_current = |known: &&Known<S>| {
             known.revision == revisions.of(body.key)
                 && known.session.is_none_or(|(at, ends_ms)| at == revisions.of_sessions() && host.now_ms() < ends_ms)
@@ -84,10 +93,23 @@ impl<S> Cache<S> {
     }
 }
 
+/// The version of a secret that is read, and whether as the current one.
+type SecretRead = (Subject, SecretId, bool);
+
+/// Lookups for reads of secrets. They depend on many tables, so any write drops them all.
+#[derive(Default)]
+struct SecretReads {
+    /// The value of the counter [`ANY`] at the lookups.
+    revision: u64,
+    /// Each with the times for which it holds.
+    standings: BTreeMap<SecretRead, (Range<u64>, Arc<evaluation::Standing>)>,
+}
+
 pub(super) struct Permissions {
     revisions: Arc<Revisions>,
     signing: Cache<Standing>,
     evaluation: Cache<evaluation::Standing>,
+    secret_reads: Mutex<SecretReads>,
     state_time: Mutex<Option<(u64, u64)>>,
 }
 
@@ -97,6 +119,7 @@ impl Permissions {
             revisions,
             signing: Cache(Mutex::default()),
             evaluation: Cache(Mutex::default()),
+            secret_reads: Mutex::default(),
             state_time: Mutex::default(),
         }
     }
@@ -106,21 +129,45 @@ impl Permissions {
         self.signing.get_or_look_up(request.body(), (&self.revisions, host), look_up, |standing| standing.term)
     }
 
-    /// Nothing about a secret is cached: its grace period and its shares end without an entry.
     pub(super) fn evaluation(
         &self,
         host: &dyn Host,
         request: &evaluation::Request,
     ) -> Result<Arc<evaluation::Standing>, Refusal> {
+        let (body, time_ms) = (request.verified().body(), self.state_ms(host)?.max(host.now_ms()));
         let look_up =
-            || request.look_up(&host.tables(), self.state_ms(host)?.max(host.now_ms())).map_err(|e| host.fail(&e))?;
-        match request.operation().secret() {
-            Some(_) => self.revisions.read(look_up).map(Arc::new),
-            None => {
-                let body = request.verified().body();
-                self.evaluation.get_or_look_up(body, (&self.revisions, host), look_up, |standing| standing.term)
+            || request.look_up(&host.tables(), self.state_ms(host)?.max(time_ms)).map_err(|e| host.fail(&e))?;
+        match request.operation() {
+            Operation::ReadSecret { secret, as_current } => {
+                self.secret_read((subject(body), secret.clone(), *as_current), time_ms, look_up)
             }
+            operation if operation.secret().is_some() => self.revisions.read(look_up).map(Arc::new),
+            _ => self.evaluation.get_or_look_up(body, (&self.revisions, host), look_up, |standing| standing.term),
         }
+    }
+
+    fn secret_read(
+        &self,
+        read: SecretRead,
+        time_ms: u64,
+        look_up: impl FnOnce() -> Result<evaluation::Standing, Refusal>,
+    ) -> Result<Arc<evaluation::Standing>, Refusal> {
+        if let known = lock(&self.secret_reads)
+            && known.revision == self.revisions.get(ANY)
+            && let Some((times, standing)) = known.standings.get(&read)
+            && times.contains(&time_ms)
+        {
+            return Ok(Arc::clone(standing));
+        }
+        let (revision, standing) = self.revisions.read(|| (self.revisions.get(ANY), look_up()));
+        let standing = Arc::new(standing?);
+        let ends = standing.outdated_ms.into_iter().chain(standing.term.map(|term| term.ends_ms));
+        let mut known = lock(&self.secret_reads);
+        if known.revision != revision || known.standings.len() >= SECRET_READS {
+            *known = SecretReads { revision, standings: BTreeMap::new() };
+        }
+        known.standings.insert(read, (time_ms..ends.min().unwrap_or(u64::MAX), Arc::clone(&standing)));
+        Ok(standing)
     }
 
     /// State time, read once for each write to the tables.

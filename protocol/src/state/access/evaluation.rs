@@ -108,6 +108,8 @@ pub struct Standing {
     consents: Consents,
     /// When reading a secret: the only item that may be evaluated, according to this node's state.
     stored: Option<Item>,
+    /// When reading a secret: the time at which this lookup may be outdated although no entry was applied.
+    pub(crate) outdated_ms: Option<u64>,
     /// The requester's session, if it is one.
     pub(crate) term: Option<SessionTerm>,
 }
@@ -132,7 +134,7 @@ impl Standing {
             let state_ms = records::cluster(tables)?.time_ms;
             case.judge_at(&Circumstances { with_factor: true, ..Circumstances::of(body, state_ms) }, operation.path())?;
         }
-        let (key, mut cases, mut stored) = (key_of(tables, body.key)?, vec![case], None);
+        let (key, mut cases, mut stored, mut outdated_ms) = (key_of(tables, body.key)?, vec![case], None, None);
         operation.check_key(&key.id, &key.name)?;
         let Some(mut version) = select_versions(tables, &key, body.version)?.pop() else {
             return refuse(ErrorCode::Internal, "a request to evaluate names no version");
@@ -149,6 +151,7 @@ impl Standing {
                 cases.push(find_case(tables, client, body, "read old secret", time_ms)?);
             }
             stored = Some(header.item(BTreeMap::new()));
+            outdated_ms = secrets::next_change_ms(tables, &secret.path, time_ms)?;
         }
         let Some(certificate) = version.certificate.take() else {
             return refuse(
@@ -163,7 +166,19 @@ impl Standing {
         let (controls, credentials) = (Controls::of(tables, &key.id)?, client.credentials.clone());
         let is_unconfirmed = controls.suspended && restore::unconfirmed(tables, &key.id)?.is_some();
         let core = Arc::new(certificate.core);
-        Ok(Self { key, version, core, controls, is_unconfirmed, cases, credentials, consents, stored, term: None })
+        Ok(Self {
+            key,
+            version,
+            core,
+            controls,
+            is_unconfirmed,
+            cases,
+            credentials,
+            consents,
+            stored,
+            outdated_ms,
+            term: None,
+        })
     }
 
     /// The certificate core of the version.

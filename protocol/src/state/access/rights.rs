@@ -131,6 +131,9 @@ fn find_cases(
     if inclusions::requested(tables, body)?.is_some() {
         cases.push(find_case(tables, client, body, "include in backups", time_ms)?);
     }
+    if matches!(body.action, Command::Secret(SecretCommand::FetchWithDetails(_))) {
+        cases.push(find_case(tables, client, body, "show secret", time_ms)?);
+    }
     if adds_to_group(tables, &body.action)? {
         cases.push(find_case(tables, client, body, "add to group", time_ms)?);
     }

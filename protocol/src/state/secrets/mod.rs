@@ -223,6 +223,15 @@ pub(crate) fn header_to_read(
     Ok((value(tables, &secret.path, secret.version)?.header, record.is_served(secret.version, time_ms)))
 }
 
+/// The next time after `time_ms` at which a secret's access changes without an entry: a grace period begins or ends, a share
+/// ends, or a version expires.
+pub(crate) fn next_change_ms(tables: &impl Tables, path: &SecretPath, time_ms: u64) -> Result<Option<u64>, Stop> {
+    let (record, metadata) = (existing(tables, path)?, metadata::of(tables, path)?.unwrap_or_default());
+    let graces = record.versions.values().filter_map(|version| version.grace).flat_map(<[u64; 2]>::from);
+    let times = graces.chain(record.shares.values().copied()).chain(metadata.expiries.into_values());
+    Ok(times.filter(|at_ms| *at_ms > time_ms).min())
+}
+
 /// Refuses to destroy a key version that protects secrets.
 pub(super) fn check_unused(
     tables: &impl Tables,
@@ -264,9 +273,12 @@ impl Handler for SecretCommand {
                 Ok(save(tables, &record)?)
             }
             Self::ChangeMetadata { path, labels, rules } => metadata::change(tables, path, (labels, *rules), time_ms),
-            Self::Show(_) | Self::ShowDetails(_) | Self::List { .. } | Self::Fetch { .. } | Self::Prepare { .. } => {
-                cx.not_ordered()
-            }
+            Self::Show(_)
+            | Self::ShowDetails(_)
+            | Self::List { .. }
+            | Self::Fetch { .. }
+            | Self::FetchWithDetails(_)
+            | Self::Prepare { .. } => cx.not_ordered(),
         }?;
         Ok(Change::Secret)
     }

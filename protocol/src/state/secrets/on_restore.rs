@@ -68,6 +68,7 @@ impl Updater<'_> {
             SecretCommand::Unshare { path, client } => self.end_share(path, client, time_ms, time_ms),
             SecretCommand::Show(_)
             | SecretCommand::ShowDetails(_)
+            | SecretCommand::FetchWithDetails(_)
             | SecretCommand::List { .. }
             | SecretCommand::Fetch { .. }
             | SecretCommand::Prepare { .. } => None,

@@ -80,17 +80,11 @@ pub fn answer(
 ) -> Result<Result<Vec<u8>, Refusal>, StoreFault> {
     let answer = || match command {
         SecretCommand::Show(path) => Ok(encode(&named(tables, existing(tables, path)?)?)),
-        SecretCommand::ShowDetails(path) => {
-            let (record, rules) = (super::record(tables, path)?, metadata::rules_in_force(tables, path)?);
-            Ok(encode(&SecretDetails { record, metadata: metadata::of(tables, path)?, rules }))
-        }
+        SecretCommand::ShowDetails(path) => Ok(encode(&details(tables, path)?)),
         SecretCommand::List { prefix, after } => Ok(encode(&page(tables, viewer, prefix, after)?)),
-        SecretCommand::Fetch { path, version } => {
-            let record = existing(tables, path)?;
-            let version = version.unwrap_or(record.current);
-            record.check_enabled(version)?;
-            metadata::check_unexpired(tables, &record.id(version), now_ms)?;
-            Ok(encode(&SealedSecret { id: record.id(version), ciphertext: value(tables, path, version)? }))
+        SecretCommand::Fetch { path, version } => Ok(encode(&sealed(tables, path, *version, now_ms)?)),
+        SecretCommand::FetchWithDetails(path) => {
+            Ok(encode(&(sealed(tables, path, None, now_ms)?, details(tables, path)?)))
         }
         SecretCommand::Prepare { path, key } => Ok(encode(&next(tables, path, key.as_ref(), now_ms)?)),
         SecretCommand::Put { .. }
@@ -105,6 +99,19 @@ pub fn answer(
         }
     };
     split_stop(answer())
+}
+
+fn details(tables: &impl Tables, path: &SecretPath) -> Result<SecretDetails, StoreFault> {
+    let (record, rules) = (super::record(tables, path)?, metadata::rules_in_force(tables, path)?);
+    Ok(SecretDetails { record, metadata: metadata::of(tables, path)?, rules })
+}
+
+fn sealed(tables: &impl Tables, path: &SecretPath, version: Option<u32>, now_ms: u64) -> Result<SealedSecret, Stop> {
+    let record = existing(tables, path)?;
+    let id = record.id(version.unwrap_or(record.current));
+    record.check_enabled(id.version)?;
+    metadata::check_unexpired(tables, &id, now_ms)?;
+    Ok(SealedSecret { ciphertext: value(tables, path, id.version)?, id })
 }
 
 fn named(tables: &impl Tables, record: SecretRecord) -> Result<SecretView, StoreFault> {

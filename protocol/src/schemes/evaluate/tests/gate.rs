@@ -12,7 +12,9 @@ use crate::base::table::{StoreFault, Tables};
 use crate::command::usage::{Decision, UsageRecord};
 use crate::holder::evidence::Blame;
 use crate::holder::fresh::{Evidence, Fresh};
-use crate::holder::release::{Body, Caller, Context, Gate, Host, ReplayWindow, Scheme as _, UseRequest as _};
+use crate::holder::release::{
+    Body, Caller, Context, Gate, Host, ReplayWindow, Revisions, Scheme as _, UseRequest as _,
+};
 use crate::schemes::sign::arithmetic::Backend;
 use crate::schemes::sign::frost::Frost;
 use crate::testing::node;
@@ -24,6 +26,9 @@ pub(super) struct Holder<'a> {
     identity: Identity,
     pub(super) gate: Gate,
     frost: Frost,
+    pub(super) revisions: Arc<Revisions>,
+    /// How far its clock is ahead of state time.
+    pub(super) ahead_ms: Cell<u64>,
     unsealed: Cell<usize>,
     /// Whether the key is unloaded while its share is being unsealed, as another thread's erasure would.
     erases_meanwhile: Cell<bool>,
@@ -31,11 +36,14 @@ pub(super) struct Holder<'a> {
 
 impl<'a> Holder<'a> {
     pub(super) fn of(cluster: &'a Cluster, number: u16) -> Self {
+        let revisions = Arc::<Revisions>::default();
         Self {
             cluster,
             number,
             identity: identity(number),
-            gate: Gate::new(node(number), None, Arc::default(), ReplayWindow::default()),
+            gate: Gate::new(node(number), None, Arc::clone(&revisions), ReplayWindow::default()),
+            revisions,
+            ahead_ms: Cell::new(0),
             frost: Frost::new(node(number), BootId { counter: 1, random: [1; 16] }, Backend::default()),
             unsealed: Cell::new(0),
             erases_meanwhile: Cell::new(false),
@@ -53,7 +61,7 @@ impl<'a> Holder<'a> {
 
 impl Host for Holder<'_> {
     fn now_ms(&self) -> u64 {
-        self.cluster.time_ms
+        self.cluster.time_ms + self.ahead_ms.get()
     }
     fn boot_ms(&self) -> u64 {
         0
@@ -102,9 +110,19 @@ impl Host for Holder<'_> {
 
 /// What a coordinator sends for an administrator's request.
 fn call(cluster: &mut Cluster, key: KeyId, operation: Operation, item: Item) -> (Caller<Request>, Arc<Call>) {
+    call_by(cluster, ROOT, key, operation, item)
+}
+
+pub(super) fn call_by(
+    cluster: &mut Cluster,
+    by: u16,
+    key: KeyId,
+    operation: Operation,
+    item: Item,
+) -> (Caller<Request>, Arc<Call>) {
     let session = Session::new(operation, vec![item], &mut cluster.rng).unwrap();
-    let body = cluster.request(ROOT, (key, Some(KeyVersion::FIRST)), &session);
-    let (signed, items) = (SignedRequest::sign_command(&body, &identity(ROOT)), session.messages());
+    let body = cluster.request(by, (key, Some(KeyVersion::FIRST)), &session);
+    let (signed, items) = (SignedRequest::sign_command(&body, &identity(by)), session.messages());
     let request = Arc::new(Request::new(signed.verify_command(&body.cluster).unwrap(), &items).unwrap());
     let (version, epoch, session) = (KeyVersion::FIRST, Epoch::FIRST, SigningSession::from_bytes([0; 16]));
     (Caller { coordinator: node(2), request }, Arc::new(Call { request: signed, items, version, epoch, session }))

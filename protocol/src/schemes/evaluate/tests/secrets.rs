@@ -1,12 +1,18 @@
 //! Secrets in the state, and what holders open of them.
 
+use std::sync::Arc;
+
 use ErrorCode::{InvalidArgument, NotFound, PermissionDenied, VerificationFailed, WrongState};
 
+use super::gate::{Holder, call_by};
 use super::*;
 use crate::base::limits;
 use crate::base::wire::{Wire, decode};
+use crate::holder::release::{Touched, UseRequest as _};
+use crate::model::secret::SecretRules;
+use crate::state::secrets::metadata::SecretDetails;
 use crate::state::secrets::view::{NextSecret, SealedSecret, SecretPage, answer};
-use crate::state::{Viewer, records};
+use crate::state::{Viewer, decide_right, records};
 
 const GRACE_MS: u64 = 10_000;
 
@@ -117,6 +123,64 @@ fn the_previous_version_is_served_for_its_grace_period() {
     );
     cluster.put(ROOT, key, "db", "four").unwrap();
     assert_eq!(cluster.fetch("db", None).unwrap().id.version, 4);
+}
+
+#[test]
+fn a_cached_lookup_ends_with_a_grace_period_a_share_a_lifetime_or_any_write() {
+    let (mut cluster, key) = with_key();
+    let (reader, guest) =
+        (cluster.grant(110, DataRole::SecretReader, "db"), cluster.grant(111, DataRole::Deriver, "none"));
+    cluster.put(ROOT, key, "db", "one").unwrap();
+    let rules = Some(SecretRules { lifetime_ms: Some(2 * GRACE_MS), ..SecretRules::default() });
+    cluster.ask(ROOT, None, SecretCommand::ChangeMetadata { path: path("db"), labels: [].into(), rules }).unwrap();
+    cluster.put(ROOT, key, "db", "two").unwrap();
+    let until_ms = cluster.time_ms + GRACE_MS / 2;
+    cluster.ask(ROOT, None, SecretCommand::Share { path: path("db"), client: name("c111"), until_ms }).unwrap();
+    let reads = [(guest, 2, true), (reader, 1, false), (reader, 2, true), (reader, 1, true)].map(
+        |(by, version, as_current)| {
+            let SealedSecret { id, ciphertext } = cluster.fetch("db", Some(version)).unwrap();
+            let item = ciphertext.header.item(EncryptionContext::new());
+            call_by(&mut cluster, by, key, Operation::ReadSecret { secret: id, as_current }, item).0.request
+        },
+    );
+    let holder = Holder::of(&cluster, 1);
+    let standing = |request: &Request| request.standing(&holder.gate, &holder).ok();
+    let served_after = |ms| {
+        holder.ahead_ms.set(ms);
+        let clocks = holder.gate.clocks(&holder).unwrap();
+        reads.each_ref().map(|request| standing(request).is_some_and(|found| found.allows(clocks, request).is_ok()))
+    };
+    assert_eq!(served_after(0), [true, true, true, false]);
+    let (first, is_same) = (standing(&reads[2]).unwrap(), Arc::ptr_eq);
+    assert!(is_same(&first, &standing(&reads[2]).unwrap()));
+    holder.revisions.change(&Touched::default(), || ());
+    assert!(!is_same(&first, &standing(&reads[2]).unwrap()));
+    let (yes, no) = (true, false);
+    assert_eq!(
+        [0, GRACE_MS / 2, GRACE_MS, 2 * GRACE_MS].map(served_after),
+        [[yes, yes, yes, no], [no, yes, yes, no], [no, no, yes, no], [no; 4]]
+    );
+}
+
+#[test]
+fn fetching_with_details_takes_both_rights() {
+    let (mut cluster, key) = with_key();
+    let (reader, writer) =
+        (cluster.grant(110, DataRole::SecretReader, "db"), cluster.grant(111, DataRole::SecretWriter, "db"));
+    cluster.put(ROOT, key, "db", "one").unwrap();
+    let command = SecretCommand::FetchWithDetails(path("db"));
+    let (sealed, details): (SealedSecret, SecretDetails) = cluster.query(reader, command.clone()).unwrap();
+    assert_eq!(sealed, cluster.fetch("db", None).unwrap());
+    assert_eq!(details, cluster.query(reader, SecretCommand::ShowDetails(path("db"))).unwrap());
+    let may = |cluster: &mut Cluster, by| {
+        let body = cluster.body(by, None, command.clone());
+        let request = SignedRequest::sign_command(&body, &identity(by)).verify_command(&body.cluster).unwrap();
+        let client = records::client_of(&cluster.world.tables, &body.client).unwrap().unwrap();
+        decide_right(&cluster.world.tables, &client, &request).unwrap().is_ok()
+    };
+    assert_eq!([reader, writer].map(|by| may(&mut cluster, by)), [true, false]);
+    cluster.policy(r#"forbid (principal, action == Action::"show secret", resource);"#);
+    assert!(!may(&mut cluster, reader));
 }
 
 #[test]
