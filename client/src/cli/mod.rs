@@ -42,6 +42,7 @@ mod parse;
 mod payload;
 mod policies;
 mod profile;
+mod protection;
 mod report;
 mod revocations;
 mod roles;

@@ -2,6 +2,7 @@
 
 import random
 
+from fronts import Aws, Vault
 from model import FRONTS, Model
 from world import World
 
@@ -18,7 +19,11 @@ def test_every_api_moves_to_post_quantum_versions(tmp_path):
             model.write(key)
         world.cli("cluster", "settings", "--enable", "post-quantum")
         for key in keys:
-            model.rotate(key)
+            if isinstance(key, Aws) and key.for_macs:
+                # The API rotates no HMAC key.
+                key.administer("rotate")
+            else:
+                key.rotate()
             model.write(key)
             assert protection(world, key.names()[0]) == [False, True], key
         model.rotate(model.secrets)
@@ -31,7 +36,7 @@ def test_every_api_moves_to_post_quantum_versions(tmp_path):
 
 def test_a_transit_key_and_its_mac_companion_stay_together(tmp_path):
     with World(tmp_path, service=False) as world:
-        key = Model(world, random.Random(0)).create(front=FRONTS[1], for_macs=True)
+        key = Model(world, random.Random(0)).create(front=Vault, for_macs=True)
         before = key.write(b"1")
         world.cli("key", "rotate", key.name, "--post-quantum")
         key.rotate()

@@ -78,7 +78,7 @@ fn algorithms_and_cost_follow_the_keys_and_their_use() {
     let plan = |report: Value| {
         Value::from_iter(report["plan"].as_array().unwrap().iter().map(|step| json!([step["step"], step["keys"]])))
     };
-    let expected = json!([["limit_exposure", ["data"]], ["migrate", ["release"]], ["await_standard", ["www"]]]);
+    let expected = json!([["rotate", ["data"]], ["migrate", ["release"]], ["await_standard", ["www"]]]);
     assert_eq!(plan(sh.run("symbolon report algorithms --check -o json").exits(5).json()), expected);
     sh.ok("symbolon key migrate release --suite ed25519-mldsa65 --name next");
     assert_eq!(plan(sh.ok("symbolon report algorithms --check -o json").json())[1], json!(["retire", ["release"]]));

@@ -10,7 +10,6 @@ use symbolon_client::backup::BackupReach;
 use symbolon_client::rewrap::{Move, Place, RewrapOptions};
 use symbolon_client::{Client, Error, KeyPurpose, Name};
 use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::id::KeyVersion;
 
 use super::walk::{Found, Original, inspect, walk};
 use super::{embedded, transfer, unreadable};
@@ -19,6 +18,7 @@ use crate::cli::context::{Context, is_outage};
 use crate::cli::json::encryption as json;
 use crate::cli::out::{Done, Stop};
 use crate::cli::parse;
+use crate::cli::protection::{self, Moved};
 
 const SAME_DATA_KEY: &str = "a data key keeps its value: replace it to protect its data from old copies";
 const OTHER_KEY: &str = "not under the key that --key names";
@@ -34,7 +34,8 @@ pub(crate) struct Args {
     /// Only rewrap what this key protects; required for a key with purpose `agree`
     #[arg(long, value_parser = parse::name)]
     key: Option<Name>,
-    /// Also encrypt the content of every file under a new file key, so that no old header opens it. Data keys keep their value
+    /// Also encrypt the content of every file under a new file key, so that no old header opens it. Data keys keep their value.
+    /// Every run rewrites every file
     #[arg(long)]
     reencrypt: bool,
     /// Show what would be rewrapped, without changing anything
@@ -72,7 +73,7 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
     let reach = (!args.without_backup).then(|| BackupReach::new(client));
     let mut report =
         Report { context, document: json::Rewrap { dry_run: args.dry_run, ..Default::default() }, exit: None };
-    let mut targets = BTreeSet::new();
+    let (mut targets, mut moved) = (BTreeSet::new(), BTreeSet::new());
     let ended = transfer::interruptible(async {
         let work = stream::iter(walk(&args.paths)).map(async |entry| match entry {
             Ok(path) => (rewrap(client, &path, &args, options, reach.as_ref()).await, path),
@@ -82,9 +83,9 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
         while let Some((result, path)) = results.next().await {
             report.add(&path, &result)?;
             if let Ok(Outcome::Moves(moves, _)) = &result {
-                targets.extend(
-                    moves.iter().map(|one| one.to.as_ref().unwrap_or(&one.from)).map(|to| (to.key.clone(), to.version)),
-                );
+                let pair = |place: &Place| (place.key.clone(), place.version);
+                targets.extend(moves.iter().map(|one| pair(one.to.as_ref().unwrap_or(&one.from))));
+                moved.extend(moves.iter().filter_map(|one| Some((pair(&one.from), pair(one.to.as_ref()?)))));
             }
             // Files that need no request never wait, and a signal must still get through.
             tokio::task::yield_now().await;
@@ -94,25 +95,12 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
                 return Err(error.into());
             }
         }
-        if args.reencrypt {
-            warn_of_classical(context, client, &targets).await;
-        }
+        protection::warn(context, client, &moved, if args.reencrypt { Moved::Contents } else { Moved::Headers }).await;
         coverage::warn_of_newer(context, client, targets).await;
         Ok(())
     })
     .await;
     report.finish(ended)
-}
-
-/// The rotation that was to come first may still await its approval.
-async fn warn_of_classical(context: &Context, client: &Client, targets: &BTreeSet<(Name, KeyVersion)>) {
-    for (name, version) in targets {
-        if client.show_key(name).await.is_ok_and(|key| !key.is_post_quantum(*version)) {
-            context
-                .out
-                .warn(&format!("the files are under version {version} of key `{name}`, which is not post-quantum"));
-        }
-    }
 }
 
 /// A ciphertext among other data cannot be replaced, and skipping it would invite the destruction of its key version.
@@ -236,7 +224,7 @@ impl Report<'_> {
             self.context.out.json(&self.document)?;
         }
         let done = if dry_run { "to rewrap" } else { "rewrapped" };
-        let rest = if interrupted { "; stopped early: run it again to continue" } else { "" };
+        let rest = if interrupted { "; stopped early: run it again for the rest" } else { "" };
         self.context
             .out
             .note(&format!("{rewrapped} {done}, {up_to_date} up to date, {skipped} skipped, {failed} failed{rest}"));

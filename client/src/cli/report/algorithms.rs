@@ -19,7 +19,8 @@ pub(crate) struct Args {
     /// Also write a CycloneDX 1.6 cryptography bill of materials
     #[arg(long, value_name = "FILE")]
     cbom: Option<PathBuf>,
-    /// Exit 5 if a signing key could be migrated to a quantum-resistant suite; with the setting `post-quantum`, also if data could
+    /// Exit 5 if a signing key could be migrated to a quantum-resistant suite; with the setting `post-quantum`, also while an
+    /// `encrypt` or `derive` key has a classical version
     #[arg(long)]
     check: bool,
     #[command(flatten)]
@@ -166,14 +167,15 @@ impl Step {
             ),
             Self::Reencrypt => (
                 "Move old data to the post-quantum versions",
-                "Encrypt files again, run `symbolon secret rewrap --all`, replace data keys and derived keys, and then delete the earlier \
-                 versions. That does not help ciphertexts that were already copied: change the secrets in them.",
+                "Re-encrypt files, run `symbolon secret rewrap --all`, rewrap the ciphertexts of the agent's APIs, and replace data keys, \
+                 derived keys and MACs. Then run `symbolon key delete KEY --version N` for each earlier version. That does not help \
+                 ciphertexts that were already copied: change the secrets in them.",
                 Some("symbolon rewrap --reencrypt PATH"),
             ),
             Self::LimitExposure => (
                 "Move long-lived data away from `agree` keys",
                 "Senders encrypt to these keys with X25519, which has no quantum-resistant form here. Encrypt such files again under a \
-                 post-quantum `encrypt` key.",
+                 post-quantum `encrypt` key, and then delete these keys.",
                 Some("symbolon rewrap --reencrypt --key KEY --to OTHER PATH"),
             ),
             Self::Migrate => (

@@ -1,7 +1,7 @@
 //! `symbolon secret rewrap`. Each version moves in one request, so an interrupted run leaves nothing half done.
 
 use std::cell::{OnceCell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::stream::{self, StreamExt as _};
 use indicatif::ProgressBar;
@@ -19,6 +19,7 @@ use crate::cli::context::{Context, DEADLINE, is_outage};
 use crate::cli::json::secrets::{Rewrap, Rewraps};
 use crate::cli::out::{Done, Stop, fail};
 use crate::cli::parse;
+use crate::cli::protection::{self, Moved, Version};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -80,6 +81,7 @@ struct Rewrapper<'a> {
     reach: BackupReach<'a>,
     /// By the key that protects a secret now.
     targets: RefCell<BTreeMap<Option<KeyId>, Target>>,
+    moved: RefCell<BTreeSet<(Version, Version)>>,
     /// Rewraps of an earlier run that wait for approvals. Asking again would make a second proposal.
     waiting: Vec<(SecretId, Option<KeyId>, Digest)>,
     /// Once set, the remaining versions fail with it at once.
@@ -100,6 +102,7 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
         args: &args,
         reach: BackupReach::new(&client),
         targets: RefCell::default(),
+        moved: RefCell::default(),
         waiting: waiting.collect(),
         outage: OnceCell::new(),
     };
@@ -108,6 +111,7 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
     let steps = work.inspect(|_| bar.inc(1)).concat().await;
     bar.finish_and_clear();
     let targets = rewrapper.targets.take().into_values().map(|target| (target.name, target.version));
+    protection::warn(context, &client, &rewrapper.moved.take(), Moved::Secrets).await;
     coverage::warn_of_newer(context, &client, targets.collect()).await;
     report(context, steps, args.dry_run)
 }
@@ -151,6 +155,11 @@ impl Rewrapper<'_> {
                 Ok(target) => self.version(&record.id(*number), secret.keys.get(&kept.key), target).await,
                 Err(error) => Step::Failed(error.clone()),
             };
+            if let (Step::Pending | Step::Done | Step::Waiting(_), Some(from), Ok(to)) =
+                (&step, secret.keys.get(&kept.key), &target)
+            {
+                self.moved.borrow_mut().insert(((from.clone(), kept.key_version), (to.name.clone(), to.version)));
+            }
             let (state, reason) = match &step {
                 Step::UpToDate => ("up to date", None),
                 Step::Pending => ("pending", None),

@@ -76,7 +76,12 @@ fn reencrypting_replaces_the_file_key() {
     sh.ok("symbolon encrypt data plain --out file --context tenant=a --not-before 2020-01-01; chmod 640 file; cp -p file old
         symbolon encrypt data plain --out armored --armor; symbolon encrypt inbox plain --out tip
         head -c -1 file >cut; cp cut cut.before
-        symbolon key rotate data --post-quantum; symbolon rewrap file; cp file rewrapped");
+        symbolon key rotate data --post-quantum");
+    sh.ok("symbolon rewrap file; cp file rewrapped").says("add --reencrypt");
+    sh.ok("symbolon key create weak --purpose encrypt; symbolon rewrap --dry-run --to weak file")
+        .says("loses that protection");
+    sh.ok("echo value | symbolon secret put db --key data; symbolon secret rewrap db --to weak")
+        .says("loses that protection");
     sh.ok("symbolon rewrap --reencrypt --dry-run file; cmp file rewrapped").prints("would rewrap");
     sh.ok("symbolon rewrap --reencrypt file armored").says("2 rewrapped");
     sh.ok("symbolon decrypt file --context tenant=a | cmp - plain; test $(stat -c %a file) = 640
