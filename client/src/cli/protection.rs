@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use symbolon_client::{Client, Name};
+use symbolon_client::settings::Setting;
+use symbolon_client::{Client, Error, Name};
 use symbolon_protocol::id::KeyVersion;
 
 use super::context::Context;
 
 /// A version of a key.
-pub(super) type Version = (Name, KeyVersion);
+type Version = (Name, KeyVersion);
 
 /// What a run of moves does to the keys below the moved ciphertexts.
 #[derive(Clone, Copy)]
@@ -17,7 +18,10 @@ pub(super) enum Moved {
     Headers,
     /// Files get new file keys.
     Contents,
-    Secrets,
+}
+
+pub(super) fn loss(name: &Name, version: KeyVersion) -> String {
+    format!("version {version} of key `{name}` is not post-quantum: data that moves to it loses that protection")
 }
 
 /// Looks at the distinct pairs of source and target. Nothing is said about a key that this client may not see.
@@ -29,9 +33,7 @@ pub(super) async fn warn(context: &Context, client: &Client, moves: &BTreeSet<(V
     let is_post_quantum = |(name, version): &Version| keys.get(name).map(|key| key.is_post_quantum(*version));
     let warnings = moves.iter().filter_map(|(from, to @ (name, version))| {
         match (is_post_quantum(from)?, is_post_quantum(to)?, moved) {
-            (true, false, _) => Some(format!(
-                "version {version} of key `{name}` is not post-quantum: data that moves to it loses that protection"
-            )),
+            (true, false, _) => Some(loss(name, *version)),
             // The rotation that was to come first may still await its approval.
             (false, false, Moved::Contents) => Some(format!("version {version} of key `{name}` is not post-quantum")),
             (false, true, Moved::Headers) => Some(
@@ -42,4 +44,9 @@ pub(super) async fn warn(context: &Context, client: &Client, moves: &BTreeSet<(V
         }
     });
     BTreeSet::from_iter(warnings).iter().for_each(|warning| context.out.warn(warning));
+}
+
+/// Whether the cluster setting `post-quantum` is on. A cluster below state version 3 has no settings.
+pub(super) async fn is_default(client: &Client) -> Result<bool, Error> {
+    Ok(client.supports_deletion().await? && client.settings().await?.contains(&Setting::PostQuantum))
 }

@@ -14,7 +14,7 @@ use symbolon_protocol::state::view::KeyView;
 
 use super::context::{Context, KEY_DEADLINE};
 use super::out::{Done, Stop, usage};
-use super::{degraded, json, keys, parse};
+use super::{degraded, json, keys, parse, protection};
 
 /// Keys that are rotated at once, unless the user says otherwise.
 const PARALLEL: u8 = 4;
@@ -122,19 +122,24 @@ pub(super) async fn run(context: &Context, many: Many, options: RotateOptions) -
     let settings = Settings { before_ms, options };
     let mut plan: Vec<(Name, Step)> =
         found.iter().filter_map(|key| Some((key.view.name.clone(), settings.step(key)?))).collect();
-    for proposal in client.all_proposals().await? {
-        let rotates = matches!(proposal.body.action.as_action(), Some(Action::RotateKey { .. }))
-            && proposal.view.state == ProposalState::Waiting;
-        let key = found.iter().find(|key| rotates && proposal.body.key == Some(key.view.id));
-        let Some(name) = key.map(|key| &key.view.name) else { continue };
+    let mut waiting = client.all_proposals().await?;
+    waiting.retain(|proposal| {
+        matches!(proposal.body.action.as_action(), Some(Action::RotateKey { .. }))
+            && proposal.view.state == ProposalState::Waiting
+    });
+    let any_will_do = !options.post_quantum || protection::is_default(&client).await?;
+    let will_do = |command: &Command| any_will_do || matches!(command, Command::Key(KeyCommand::RotatePostQuantum(_)));
+    waiting.sort_by_key(|proposal| !will_do(&proposal.body.action));
+    for proposal in waiting {
+        let Some(key) = found.iter().find(|key| proposal.body.key == Some(key.view.id)) else { continue };
         // Asked for again, it would wait twice, and could come true twice.
-        if let Some((_, step)) = plan.iter_mut().find(|(of, step)| of == name && *step == Step::Pending) {
-            let is_classical = !matches!(proposal.body.action, Command::Key(KeyCommand::RotatePostQuantum(_)));
-            *step = match options.post_quantum && is_classical {
-                true => {
-                    Step::Failed(format!("a rotation without --post-quantum awaits approvals: {}", proposal.digest))
-                }
-                false => Step::Waiting(proposal.digest),
+        if let Some((_, step)) = plan.iter_mut().find(|(name, step)| *name == key.view.name && *step == Step::Pending) {
+            let digest = proposal.digest;
+            *step = match will_do(&proposal.body.action) {
+                true => Step::Waiting(digest),
+                false => Step::Failed(format!(
+                    "a classical rotation awaits approvals: `symbolon approval withdraw {digest}`"
+                )),
             };
         }
     }

@@ -73,7 +73,7 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
     let reach = (!args.without_backup).then(|| BackupReach::new(client));
     let mut report =
         Report { context, document: json::Rewrap { dry_run: args.dry_run, ..Default::default() }, exit: None };
-    let (mut targets, mut moved) = (BTreeSet::new(), BTreeSet::new());
+    let mut moved = BTreeSet::new();
     let ended = transfer::interruptible(async {
         let work = stream::iter(walk(&args.paths)).map(async |entry| match entry {
             Ok(path) => (rewrap(client, &path, &args, options, reach.as_ref()).await, path),
@@ -84,8 +84,7 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
             report.add(&path, &result)?;
             if let Ok(Outcome::Moves(moves, _)) = &result {
                 let pair = |place: &Place| (place.key.clone(), place.version);
-                targets.extend(moves.iter().map(|one| pair(one.to.as_ref().unwrap_or(&one.from))));
-                moved.extend(moves.iter().filter_map(|one| Some((pair(&one.from), pair(one.to.as_ref()?)))));
+                moved.extend(moves.iter().map(|one| (pair(&one.from), pair(one.to.as_ref().unwrap_or(&one.from)))));
             }
             // Files that need no request never wait, and a signal must still get through.
             tokio::task::yield_now().await;
@@ -96,7 +95,7 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
             }
         }
         protection::warn(context, client, &moved, if args.reencrypt { Moved::Contents } else { Moved::Headers }).await;
-        coverage::warn_of_newer(context, client, targets).await;
+        coverage::warn_of_newer(context, client, moved.into_iter().map(|(_, to)| to).collect()).await;
         Ok(())
     })
     .await;

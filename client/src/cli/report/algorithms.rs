@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use serde::Serialize;
-use symbolon_client::settings::Setting;
-use symbolon_client::{Client, Error, KeyPurpose, KeySuite};
+use symbolon_client::{KeyPurpose, KeySuite};
 use symbolon_protocol::internal::{Algorithm as Signing, EcdsaCurve};
 
 use super::document::Document;
@@ -13,6 +12,7 @@ use super::inventory::{self, Key, Version};
 use super::{Html, Reporter, cbom};
 use crate::cli::context::Context;
 use crate::cli::out::Done;
+use crate::cli::protection;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -168,7 +168,7 @@ impl Step {
             Self::Reencrypt => (
                 "Move old data to the post-quantum versions",
                 "Re-encrypt files, run `symbolon secret rewrap --all`, rewrap the ciphertexts of the agent's APIs, and replace data keys, \
-                 derived keys and MACs. Then run `symbolon key delete KEY --version N` for each earlier version. That does not help \
+                 derived keys and MACs. Then run `symbolon key delete KEY --version N --confirm KEY` for each earlier version. That does not help \
                  ciphertexts that were already copied: change the secrets in them.",
                 Some("symbolon rewrap --reencrypt PATH"),
             ),
@@ -238,15 +238,10 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
         file.write(format!("{:#}\n", cbom::document(&reporter.client, &keys)).as_bytes())?;
     }
     let report = Report::new(&keys);
-    let checks_data = args.check && has_setting(&reporter.client).await?;
+    let checks_data = args.check && protection::is_default(&reporter.client).await?;
     let fails = |step| step == Step::Migrate || (checks_data && matches!(step, Step::Rotate | Step::Reencrypt));
     let passed = !args.check || !report.plan.iter().any(|planned| fails(planned.step));
     reporter.publish(report.document(), report, passed)
-}
-
-/// A cluster below state version 3 has no settings.
-async fn has_setting(client: &Client) -> Result<bool, Error> {
-    Ok(client.supports_deletion().await? && client.settings().await?.contains(&Setting::PostQuantum))
 }
 
 /// The names of the keys in use, by a property.

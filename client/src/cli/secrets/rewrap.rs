@@ -1,16 +1,16 @@
 //! `symbolon secret rewrap`. Each version moves in one request, so an interrupted run leaves nothing half done.
 
 use std::cell::{OnceCell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use futures::stream::{self, StreamExt as _};
 use indicatif::ProgressBar;
 use symbolon_client::backup::BackupReach;
 use symbolon_client::secrets::{SecretPath, SecretRecord, SecretView};
-use symbolon_client::{Client, Error, Name};
+use symbolon_client::{Client, Error, Name, VerifiedKey};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{Digest, KeyId, KeyVersion};
-use symbolon_protocol::request::{Command, SecretCommand, SecretId};
+use symbolon_protocol::request::{Command, KeyCommand, SecretCommand, SecretId};
 use symbolon_protocol::state::proposals::ProposalState;
 
 use super::list;
@@ -18,8 +18,7 @@ use crate::cli::backup::coverage;
 use crate::cli::context::{Context, DEADLINE, is_outage};
 use crate::cli::json::secrets::{Rewrap, Rewraps};
 use crate::cli::out::{Done, Stop, fail};
-use crate::cli::parse;
-use crate::cli::protection::{self, Moved, Version};
+use crate::cli::{parse, protection};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -73,6 +72,8 @@ struct Target {
     id: KeyId,
     version: KeyVersion,
     name: Name,
+    /// Whether it is classical, and the key that they come from is post-quantum.
+    loses_protection: bool,
 }
 
 struct Rewrapper<'a> {
@@ -81,7 +82,6 @@ struct Rewrapper<'a> {
     reach: BackupReach<'a>,
     /// By the key that protects a secret now.
     targets: RefCell<BTreeMap<Option<KeyId>, Target>>,
-    moved: RefCell<BTreeSet<(Version, Version)>>,
     /// Rewraps of an earlier run that wait for approvals. Asking again would make a second proposal.
     waiting: Vec<(SecretId, Option<KeyId>, Digest)>,
     /// Once set, the remaining versions fail with it at once.
@@ -91,27 +91,38 @@ struct Rewrapper<'a> {
 pub(super) async fn run(context: &Context, args: Args) -> Done {
     let client = context.client(DEADLINE).await?;
     let secrets = select(&client, &args).await?;
-    let waiting = client.all_proposals().await?.into_iter().filter_map(|proposal| match proposal.body.action {
-        Command::Secret(SecretCommand::Rewrap { secret, .. }) if proposal.view.state == ProposalState::Waiting => {
-            Some((secret, proposal.body.key, proposal.digest))
+    let (mut waiting, mut rotations) = (Vec::new(), Vec::new());
+    for proposal in client.all_proposals().await?.into_iter().filter(|one| one.view.state == ProposalState::Waiting) {
+        match proposal.body.action {
+            Command::Secret(SecretCommand::Rewrap { secret, .. }) => {
+                waiting.push((secret, proposal.body.key, proposal.digest))
+            }
+            Command::Key(KeyCommand::RotatePostQuantum(_)) => rotations.extend(proposal.body.key),
+            _ => {}
         }
-        _ => None,
-    });
+    }
     let rewrapper = Rewrapper {
         client: &client,
         args: &args,
         reach: BackupReach::new(&client),
         targets: RefCell::default(),
-        moved: RefCell::default(),
-        waiting: waiting.collect(),
+        waiting,
         outage: OnceCell::new(),
     };
     let bar = if context.out.is_json() { ProgressBar::hidden() } else { ProgressBar::new(secrets.len() as u64) };
     let work = stream::iter(secrets.values()).map(|secret| rewrapper.secret(secret)).buffered(args.parallel.into());
     let steps = work.inspect(|_| bar.inc(1)).concat().await;
     bar.finish_and_clear();
+    for Target { id, version, name, loses_protection } in rewrapper.targets.borrow().values() {
+        if *loses_protection {
+            context.out.warn(&protection::loss(name, *version));
+        } else if rotations.contains(id) {
+            context
+                .out
+                .warn(&format!("the post-quantum version of key `{name}` awaits approvals: rewrap again afterwards"));
+        }
+    }
     let targets = rewrapper.targets.take().into_values().map(|target| (target.name, target.version));
-    protection::warn(context, &client, &rewrapper.moved.take(), Moved::Secrets).await;
     coverage::warn_of_newer(context, &client, targets.collect()).await;
     report(context, steps, args.dry_run)
 }
@@ -155,11 +166,6 @@ impl Rewrapper<'_> {
                 Ok(target) => self.version(&record.id(*number), secret.keys.get(&kept.key), target).await,
                 Err(error) => Step::Failed(error.clone()),
             };
-            if let (Step::Pending | Step::Done | Step::Waiting(_), Some(from), Ok(to)) =
-                (&step, secret.keys.get(&kept.key), &target)
-            {
-                self.moved.borrow_mut().insert(((from.clone(), kept.key_version), (to.name.clone(), to.version)));
-            }
             let (state, reason) = match &step {
                 Step::UpToDate => ("up to date", None),
                 Step::Pending => ("pending", None),
@@ -188,11 +194,16 @@ impl Rewrapper<'_> {
         if let Some(known) = self.targets.borrow().get(&record.key()) {
             return Ok(known.clone());
         }
-        let key = self.unless_outage(self.client.secret_key(&record.path, self.args.to.as_ref())).await?.view;
-        let Some(version) = key.current else {
-            return Err(Error::new(ErrorCode::WrongState, format!("key `{}` has no active version", key.name)));
+        let key = self.unless_outage(self.client.secret_key(&record.path, self.args.to.as_ref())).await?;
+        let Some(version) = key.view.current else {
+            return Err(Error::new(ErrorCode::WrongState, format!("key `{}` has no active version", key.view.name)));
         };
-        let target = Target { id: key.id, version, name: key.name };
+        // The roles for secrets show no keys, except for the one that a write would use.
+        let is_post_quantum = |key: &VerifiedKey| key.view.current.is_some_and(|current| key.is_post_quantum(current));
+        let loses_protection = self.args.to.is_some()
+            && !is_post_quantum(&key)
+            && self.client.secret_key(&record.path, None).await.is_ok_and(|present| is_post_quantum(&present));
+        let target = Target { id: key.view.id, version, name: key.view.name, loses_protection };
         self.targets.borrow_mut().insert(record.key(), target.clone());
         Ok(target)
     }

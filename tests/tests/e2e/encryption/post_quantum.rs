@@ -125,6 +125,10 @@ fn a_waiting_classical_rotation_is_no_step_of_the_migration() {
         let plan = sh.run("symbolon key rotate --all --post-quantum -o json").exits(4).json();
         assert_eq!([&plan["keys"][0]["state"], &plan["keys"][1]["state"]], ["failed", "waiting"]);
     }
+    sh.ok("echo value | symbolon secret put db --key other; symbolon secret rewrap db").says("awaits approvals");
+    sh.ok("symbolon cluster settings --enable post-quantum; symbolon key rotate --all --post-quantum
+        symbolon cluster settings --disable post-quantum")
+        .prints("2 waiting");
     let proposals = sh.ok("symbolon approval list -o json").json();
     assert_eq!(proposals["proposals"].as_array().unwrap().len(), 2);
     for proposal in proposals["proposals"].as_array().unwrap() {
