@@ -20,6 +20,7 @@ use tonic::Status;
 use crate::client::Client;
 use crate::envelopes::{Delivered, Invalid, Letter};
 use crate::error::{Error, waits};
+use crate::key_cache::Need;
 use crate::keys::selector;
 use crate::link::Link;
 use crate::request::to_call;
@@ -50,7 +51,7 @@ impl Evaluated {
 impl Client {
     /// The certified id of a key that serves an operation.
     pub(crate) async fn key_for(&self, name: &Name, operation: &Operation) -> Result<KeyId, Error> {
-        let id = Trust::certified_id(&*self.look_up(name).await?)?;
+        let id = Trust::certified_id(&*self.look_up_for(name, Need::Use).await?)?;
         operation.check_key(&id, name)?;
         Ok(id)
     }

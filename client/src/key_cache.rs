@@ -9,10 +9,30 @@ use symbolon_protocol::id::{KeyId, KeyVersion, Name};
 use crate::lock;
 use crate::trust::{AnyCertified, Certified, VerifiedKey};
 
-/// Bounds how long a coordinator can hide a rotation from a client.
 const TTL: Duration = Duration::from_secs(10);
+/// With many keys, a request to the holders takes an older entry: each cached key adds this much, so that lookups stay few.
+const TTL_PER_KEY: Duration = Duration::from_millis(100);
+const LONGEST_TTL: Duration = Duration::from_mins(15);
 /// Beyond this many keys, an arbitrary one is evicted.
 const CAPACITY: usize = 16_384;
+
+/// What a key is looked up for.
+#[derive(Clone, Copy)]
+pub(crate) enum Need {
+    /// Its versions or their states.
+    View,
+    /// A request to the holders, who decide by their own state.
+    Use,
+}
+
+impl Need {
+    fn ttl(self, cached_keys: usize) -> Duration {
+        match self {
+            Self::View => TTL,
+            Self::Use => TTL_PER_KEY.saturating_mul(cached_keys.try_into().unwrap_or(u32::MAX)).clamp(TTL, LONGEST_TTL),
+        }
+    }
+}
 
 #[derive(Default)]
 pub(crate) struct KeyCache {
@@ -22,12 +42,13 @@ pub(crate) struct KeyCache {
 }
 
 impl KeyCache {
-    pub(crate) fn get(&self, name: &Name) -> Option<Arc<VerifiedKey>> {
-        self.get_at(name, Instant::now())
+    pub(crate) fn get(&self, name: &Name, need: Need) -> Option<Arc<VerifiedKey>> {
+        self.get_at(name, need, Instant::now())
     }
 
-    fn get_at(&self, name: &Name, now: Instant) -> Option<Arc<VerifiedKey>> {
-        lock(&self.by_name).get(name).filter(|(at, _)| now.duration_since(*at) < TTL).map(|(_, key)| Arc::clone(key))
+    fn get_at(&self, name: &Name, need: Need, now: Instant) -> Option<Arc<VerifiedKey>> {
+        let keys = lock(&self.by_name);
+        keys.get(name).filter(|(at, _)| now.duration_since(*at) < need.ttl(keys.len())).map(|(_, key)| Arc::clone(key))
     }
 
     pub(crate) fn insert(&self, name: &Name, key: &Arc<VerifiedKey>) {
@@ -82,10 +103,20 @@ mod tests {
     use crate::trust::tests::{name, verified};
 
     #[test]
-    fn an_entry_lasts_ten_seconds_however_many_there_are() {
+    fn only_uses_of_more_than_a_hundred_keys_take_older_entries() {
+        let seconds = |need: Need| [1, 100, 1_000, CAPACITY].map(|keys| need.ttl(keys).as_secs());
+        assert_eq!((seconds(Need::View), seconds(Need::Use)), ([10; 4], [10, 10, 100, 900]));
+
         let (cache, key) = (KeyCache::default(), Arc::new(verified(50, KeyState::Active)));
-        (0..1_000).for_each(|number| cache.insert(&name(&format!("key{number}")), &key));
-        let is_served = |age_s| cache.get_at(&name("key999"), Instant::now() + Duration::from_secs(age_s)).is_some();
-        assert_eq!([0, 10].map(is_served), [true, false]);
+        let insert =
+            |numbers: std::ops::Range<u32>| numbers.for_each(|n| cache.insert(&name(&format!("key{n}")), &key));
+        let is_served = |age_s| {
+            let now = Instant::now() + Duration::from_secs(age_s);
+            [Need::View, Need::Use].map(|need| cache.get_at(&name("key0"), need, now).is_some())
+        };
+        insert(0..100);
+        assert_eq!([is_served(0), is_served(11)], [[true, true], [false, false]]);
+        insert(100..1_000);
+        assert_eq!([is_served(11), is_served(101)], [[false, true], [false, false]]);
     }
 }

@@ -16,6 +16,7 @@ use symbolon_rpc::v1;
 use crate::call::Failover;
 use crate::client::{Client, DEADLINE};
 use crate::error::Error;
+use crate::key_cache::Need;
 use crate::rpc::Sign;
 use crate::trust::{AnyCertified, Trust, VerifiedKey, bad, not_ed25519, read};
 
@@ -123,7 +124,7 @@ impl Client {
         check_sizes(&messages)?;
         let _permit = self.signing_permit().await?;
         let messages: Vec<Bytes> = messages.into_iter().map(Bytes::from).collect();
-        let view = self.look_up(key).await?;
+        let view = self.look_up_for(key, Need::Use).await?;
         match self.sign_with(wanted, &view, &messages).await {
             Err(error)
                 if matches!(error.code(), ErrorCode::NotFound | ErrorCode::WrongState | ErrorCode::PayloadRefused) =>
@@ -153,12 +154,17 @@ impl Client {
     /// # Errors
     /// As [`Client::show_key`].
     pub async fn suite_of(&self, key: &Name) -> Result<KeySuite, Error> {
-        Ok(self.look_up(key).await?.suite())
+        Ok(self.look_up_for(key, Need::Use).await?.suite())
+    }
+
+    /// The key with a name, from a moment ago or anew.
+    pub(crate) async fn look_up(&self, name: &Name) -> Result<Arc<VerifiedKey>, Error> {
+        self.look_up_for(name, Need::View).await
     }
 
     /// The key with a name, from the cache if it is recent enough.
-    pub(crate) async fn look_up(&self, name: &Name) -> Result<Arc<VerifiedKey>, Error> {
-        if let Some(key) = self.key_cache().get(name) {
+    pub(crate) async fn look_up_for(&self, name: &Name, need: Need) -> Result<Arc<VerifiedKey>, Error> {
+        if let Some(key) = self.key_cache().get(name, need) {
             return Ok(key);
         }
         // Boxed, so that the future of every signature does not have its size.
