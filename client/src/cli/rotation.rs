@@ -120,6 +120,10 @@ pub(super) async fn run(context: &Context, many: Many, options: RotateOptions) -
     let mut found = keys::all(&client, &tags, many.class).await?;
     found.retain(|key| many.purpose.is_none_or(|purpose| key.purpose() == purpose));
     let settings = Settings { before_ms, options };
+    let is_left_out = |key: &&VerifiedKey| key.purpose() == KeyPurpose::Agree && step(&key.view, before_ms).is_some();
+    for key in found.iter().filter(|_| options.post_quantum).filter(is_left_out) {
+        context.out.warn(&format!("key `{}` stays classical: `agree` keys cannot be post-quantum", key.view.name));
+    }
     let mut plan: Vec<(Name, Step)> =
         found.iter().filter_map(|key| Some((key.view.name.clone(), settings.step(key)?))).collect();
     let mut waiting = client.all_proposals().await?;

@@ -240,8 +240,14 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
     let report = Report::new(&keys);
     let checks_data = args.check && protection::is_default(&reporter.client).await?;
     let fails = |step| step == Step::Migrate || (checks_data && matches!(step, Step::Rotate | Step::Reencrypt));
-    let passed = !args.check || !report.plan.iter().any(|planned| fails(planned.step));
-    reporter.publish(report.document(), report, passed)
+    let open = (1..).zip(&report.plan).filter(|(_, planned)| args.check && fails(planned.step));
+    let open = Vec::from_iter(open.map(|(number, _): (u32, _)| format!("step {number}")));
+    let mut document = report.document();
+    if !open.is_empty() {
+        document.heading("Check failed");
+        document.text(&format!("Still to be done: {}.", open.join(", ")));
+    }
+    reporter.publish(document, report, open.is_empty())
 }
 
 /// The names of the keys in use, by a property.
