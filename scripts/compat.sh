@@ -130,6 +130,13 @@ exercise() {
   done >"$WORK/exercise.out"
 }
 
+all_nodes_answer() {
+  local endpoint
+  for endpoint in ${SYMBOLON_ENDPOINTS//,/ }; do
+    symbolon --endpoints "$endpoint" status &>/dev/null || return 1
+  done
+}
+
 all_nodes_sign() {
   local endpoint
   for endpoint in ${SYMBOLON_ENDPOINTS//,/ }; do
@@ -199,20 +206,27 @@ released_client() {
   SYMBOLON_RELEASED_CLIENT=$1 SYMBOLON_BIN=$mixed cargo test --locked --workspace --test e2e -- released::json
 }
 
-# restore_into_released BACKUP : today's client restores a backup into new nodes of the release.
+# restore_into_released BACKUP [NODE...] : today's client restores a backup into a new cluster of the release. If nodes are named, they
+# run today's release, and the released client applies the handovers.
 restore_into_released() (
   BIN=$OLD BASE_PORT='' RESTARTED=()
   start_cluster 3
   BIN=$NEW
+  for node in "${@:2}"; do
+    kill_node "$node" TERM
+    start_node "$node"
+  done
+  wait_for "all nodes to answer" 60 all_nodes_answer
   fingerprint=$(symbolon status -o json | value cluster_id)
   symbolon restore begin --from "$1" --out "$WORK/invitation"
   for name in alice bob; do
     symbolon restore deal "$1" --key "$name.key" --invitation "$WORK/invitation" --fingerprint "$fingerprint" --out "$WORK/$name.handover"
   done
+  (($# == 1)) || BIN=$OLD
   symbolon restore apply "$WORK"/*.handover
 )
 
-# Today's backups restore at state version 2, unless they have a client that it would not confine.
+# Today's backups restore at state version 2, unless they have a client that it would not confine, or a post-quantum version.
 backups_into_released() (
   BIN=$NEW
   start_cluster 3
@@ -221,6 +235,8 @@ backups_into_released() (
   symbolon custodian set --threshold 2 ./*.custodian
   symbolon key create data --purpose encrypt --backup
   symbolon backup create --out plain.backup
+  symbolon key rotate data --post-quantum
+  symbolon backup create --out post-quantum.backup
   symbolon tenant add acme
   symbolon identity new --file app
   symbolon client add app --public-key app.pub --tenant acme --role decrypter --key '*'
@@ -228,6 +244,11 @@ backups_into_released() (
   restore_into_released plain.backup
   if restore_into_released tenants.backup 2>refusal; then fail "a tenant's client was restored without its confinement"; fi
   grep -q 'the backup has tenants' refusal || fail "$(<refusal)"
+  for upgraded in '' '1 2 3'; do
+    # shellcheck disable=SC2086 # A list of nodes.
+    if restore_into_released post-quantum.backup $upgraded 2>refusal; then fail "a post-quantum version was restored"; fi
+    grep -q 'is post-quantum' refusal || fail "$(<refusal)"
+  done
 )
 
 # The model test must find the four ways in which release 0.2.0 loses data, or it proves nothing about this tree.

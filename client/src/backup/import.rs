@@ -78,7 +78,8 @@ struct Import<'a> {
     excluded: BTreeSet<usize>,
     /// The origin and digest of the cluster's snapshot, once keys were restored from it.
     fixed: Option<(Origin, Digest)>,
-    restores_deletions: bool,
+    /// Whether the cluster has state version 3.
+    is_upgraded: bool,
     progress: Progress<'a>,
 }
 
@@ -97,7 +98,7 @@ impl Import<'_> {
         let mut awaited = Vec::new();
         for key in &self.state.snapshot.keys {
             let known = known.get(&key.record.id);
-            for (version, _) in key.versions.iter().filter(|(_, saved)| saved.is_restorable(self.restores_deletions)) {
+            for (version, _) in key.versions.iter().filter(|(_, saved)| saved.is_restorable(self.is_upgraded)) {
                 let is_restored = known.is_some_and(|known| known.restored.contains(version));
                 if !is_restored && (self.fixed.is_none() || known.is_some_and(|known| known.missing.contains(version)))
                 {
@@ -106,6 +107,22 @@ impl Import<'_> {
             }
         }
         awaited
+    }
+
+    /// Refuses a post-quantum version below state version 3, before anything is restored.
+    fn check_post_quantum(&self, view: &RestoreView) -> Result<(), Error> {
+        if self.is_upgraded || view.record.stage != Stage::Importing {
+            return Ok(());
+        }
+        for batch in self.awaited(view).chunks(BATCH) {
+            let choices = self.choose(batch, &mut Vec::new())?;
+            if let Some(base) = choices.iter().map(|choice| &choice.resharing.base).find(|base| base.is_post_quantum())
+            {
+                let error = Error::new(ErrorCode::WrongState, format!("key `{}` is post-quantum", base.name));
+                return Err(error.with_hint("run `symbolon cluster upgrade` first"));
+            }
+        }
+        Ok(())
     }
 
     /// The dealers of each version that has enough. The others are added to `missing`.
@@ -160,16 +177,16 @@ impl Client {
         evidence: &Evidence,
         progress: Progress<'_>,
     ) -> Result<Imported, Error> {
-        let (mut view, restores_deletions) = (self.restore_status().await?, self.supports_deletion().await?);
+        let (mut view, is_upgraded) = (self.restore_status().await?, self.supports_deletion().await?);
         let (handovers, mut state, mut warnings) = open(files, &view)?;
         let updates = evidence.apply(&mut state)?;
-        if !restores_deletions && relies_on_tenancy(&state.snapshot) {
+        if !is_upgraded && relies_on_tenancy(&state.snapshot) {
             let message = "the backup has tenants or keys with a parent, which this cluster would not enforce";
             return Err(Error::new(ErrorCode::WrongState, message).with_hint("run `symbolon cluster upgrade` first"));
         }
         match state.provenance {
             // Below state version 3 no name is reserved, and nothing else can be supplemented.
-            Provenance::File { .. } | Provenance::Directory { term: 0 } if !restores_deletions => {
+            Provenance::File { .. } | Provenance::Directory { term: 0 } if !is_upgraded => {
                 state.supplement.lost_names.clear();
             }
             Provenance::File { .. } => warnings.push(
@@ -194,7 +211,8 @@ impl Client {
             warnings.push(message.to_owned());
         }
 
-        let mut import = Import { state, handovers, excluded: BTreeSet::new(), fixed, restores_deletions, progress };
+        let mut import = Import { state, handovers, excluded: BTreeSet::new(), fixed, is_upgraded, progress };
+        import.check_post_quantum(&view)?;
         let mut missing = Vec::new();
         while view.record.stage == Stage::Importing {
             let attempt = self.attempt_import(&import, &view).await?;

@@ -29,9 +29,6 @@ use crate::core::holder::shares::ShareStore;
 use crate::core::types::{Platform, Surroundings as _};
 use crate::store::{Batch, Column, Store as _};
 
-/// The first state version whose resharings keep the commitment to a PRF key.
-const POST_QUANTUM_STATE_VERSION: u32 = 3;
-
 pub(crate) struct Intake<P: Platform> {
     cx: Arc<NodeContext<P>>,
     shares: Arc<ShareStore<P>>,
@@ -107,7 +104,7 @@ impl<P: Platform> Intake<P> {
     fn check_awaited(&self, resharings: &[Resharing]) -> Result<(), Refusal> {
         let mut seen = std::collections::BTreeSet::new();
         for Resharing { base, .. } in resharings {
-            if base.is_post_quantum() && self.cx.cluster_record()?.state_version < POST_QUANTUM_STATE_VERSION {
+            if base.is_post_quantum() && !self.cx.cluster_record()?.has_post_quantum() {
                 return wrong_state(format!(
                     "key `{}` is post-quantum: run `symbolon cluster upgrade` first",
                     base.name

@@ -9,8 +9,17 @@ use crate::format::schema::replicated as schema;
 use crate::format::v1::certificate::CertificateCore;
 use crate::model::settings::Setting;
 use crate::state::cluster::settings;
+use crate::state::records::ClusterRecord;
 use crate::state::rules::Rules;
 use crate::state::{Stop, refuse};
+
+impl ClusterRecord {
+    /// Whether its state version has post-quantum key versions.
+    #[must_use]
+    pub fn has_post_quantum(&self) -> bool {
+        Rules::of(self.state_version).is_ok_and(|rules| rules.has_post_quantum)
+    }
+}
 
 /// Whether the version of a key that is being generated, and every later one, is post-quantum.
 pub(crate) fn is_required(tables: &impl Tables, key: &KeyId) -> Result<bool, StoreFault> {

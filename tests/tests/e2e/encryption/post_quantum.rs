@@ -2,8 +2,13 @@
 
 use std::fs;
 
+use rand_core::OsRng;
 use serde_json::{Value, json};
+use symbolon_protocol::backup::file::File as _;
+use symbolon_protocol::backup::handover::{Handover, Invitation};
 use symbolon_protocol::certificate::CertificateCore;
+use symbolon_protocol::generate::ShareSecret;
+use symbolon_protocol::identity::Identity;
 use symbolon_tests::{Cluster, PATIENCE, Shell, hurt, skip, stopped, wait_until};
 
 use super::start;
@@ -49,10 +54,13 @@ fn the_report_leads_through_the_migration() {
     sh.fails(2, "not `agree`", "symbolon key rotate inbox --post-quantum");
     assert_eq!(steps(&sh), json!([["rotate", ["data", "tokens"]], ["limit_exposure", ["inbox"]]]));
     sh.ok("symbolon report algorithms --check; symbolon cluster settings --enable post-quantum");
-    sh.run("symbolon report algorithms --check").exits(5);
+    sh.run("symbolon report algorithms --check").exits(5).prints("Still to be done: step 1.");
     sh.ok("symbolon cluster settings --disable post-quantum");
 
-    sh.ok("symbolon key rotate --all --post-quantum").says("rewrap --reencrypt").prints("2 done");
+    sh.ok("symbolon key rotate --all --post-quantum")
+        .says("rewrap --reencrypt")
+        .says("`inbox` stays classical")
+        .prints("2 done");
     sh.ok("symbolon key rotate --all --post-quantum; symbolon key rotate tokens");
     let found = ["data", "tokens", "inbox"].map(|key| protection(&sh, key));
     assert_eq!(found, [json!([false, true]), json!([false, true, true]), json!([false])]);
@@ -178,6 +186,22 @@ async fn the_prf_key_moves_with_the_shares_and_is_erased_with_them() {
     }
 }
 
+/// Writes the handover of an old node that deals its real shares with a false PRF key.
+fn deal_false_prf_keys(sh: &Shell, node: usize, identity: &Identity) {
+    let read = |file: &str| fs::read(sh.path(file)).unwrap();
+    let invitation = Invitation::from_file(&read("invitation")).unwrap();
+    let accepted = invitation.accept(&invitation.genesis.cluster_id(), &invitation.terms.source).unwrap();
+    let content = Handover::from_file(&read(&format!("node{node}.handover"))).unwrap().content;
+    let deal = |(core, _): (CertificateCore, _)| {
+        let share = stopped::share(&sh.path(&format!("node{node}/symbolond.toml")), &core).unwrap();
+        let share = ShareSecret::from_bytes(&[*share.expose(), [9; 32]].concat()).unwrap();
+        accepted.deal(core.clone(), (content.dealer, &share), core.threshold, &mut OsRng).unwrap()
+    };
+    let dealings = content.dealings.into_iter().map(deal).collect();
+    let handover = accepted.handover(content.source, (content.dealer, identity), dealings);
+    fs::write(sh.path(&format!("false{node}.handover")), handover.to_file()).unwrap();
+}
+
 #[test]
 fn a_restore_brings_the_prf_key_back_from_custodians_and_from_disks() {
     let old = Cluster::start(3);
@@ -191,6 +215,7 @@ fn a_restore_brings_the_prf_key_back_from_custodians_and_from_disks() {
     sh.ok(&format!("symbolon restore confirm --all; {READ}; symbolon key rotate data"));
     assert_eq!(protection(&sh, "data"), json!([true, true]));
     sh.ok("cp $SYMBOLON_GENESIS second.genesis; rm invitation *.handover");
+    let dealers = [1, 2].map(|node| second.identity(node));
     second.kill_all();
     for node in 1..=3 {
         hurt::copy(&second.node_directory(node), &sh.path(&format!("node{node}")));
@@ -199,5 +224,7 @@ fn a_restore_brings_the_prf_key_back_from_custodians_and_from_disks() {
     let (third, sh) = successor(second, &sh, 3);
     sh.ok("symbolon restore begin --from second.genesis --out invitation");
     sh.ok(&["node1", "node2", "node3"].map(|directory| deal_directory(&third, directory)).join("\n"));
+    (1..).zip(&dealers).for_each(|(node, identity)| deal_false_prf_keys(&sh, node, identity));
+    sh.fails(6, "do not yield the PRF key", "symbolon restore apply false?.handover");
     sh.ok(&format!("symbolon restore apply node?.handover; symbolon restore confirm --all; {READ}"));
 }
