@@ -46,6 +46,7 @@ fn a_deleted_key_serves_nothing_until_it_is_undeleted_and_is_erased_otherwise() 
     assert_eq!(cluster.cli().json(&["key", "show", "data"])["deletion"], expected);
 
     sh.ok("symbolon key rotate data; symbolon key delete data --confirm data --version 1 --in 1h");
+    sh.fails(5, "add `--version 1`", "symbolon decrypt sealed");
     let deleted = sh.ok("symbolon key delete data --confirm data -o json").json();
     assert!(deleted["versions"][0]["erases_at"].is_string(), "{deleted}");
     sh.ok("symbolon key undelete data").says("stays suspended").says("version 1 is still pending deletion");

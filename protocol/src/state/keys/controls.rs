@@ -56,7 +56,8 @@ impl Controls {
         let message = match version.state {
             _ if self.opens(version) => return Ok(()),
             KeyState::Destroying => format!(
-                "version {number} of key `{name}` is destroying: `symbolon key undelete {name}` cancels that during its waiting time"
+                "version {number} of key `{name}` is destroying: `symbolon key undelete {name}` cancels that during its waiting time; \
+                 add `--version {number}` if only this version was deleted"
             ),
             _ if self.suspended && version.state != KeyState::Destroyed => {
                 format!("key `{name}` is suspended: `symbolon key resume {name}` lifts that")
