@@ -284,6 +284,7 @@ impl<T: Wire> Wire for Arc<T> {
 /// Refuses a long list before it decodes an element, which may cost far more than its encoding.
 pub(crate) fn take_list<T: Wire>(r: &mut Reader<'_>, most: usize, what: &'static str) -> Result<Vec<T>, WireError> {
     let count = usize::try_from(u32::take(r)?).ok().filter(|count| *count <= most).ok_or(WireError::Invalid(what))?;
+    // The count is untrusted. Collecting results preallocates nothing, so memory use is bounded by the size of the input.
     (0..count).map(|_| T::take(r)).collect()
 }
 
@@ -316,13 +317,7 @@ impl<T: Wire> Wire for Vec<T> {
         }
     }
     fn take(r: &mut Reader<'_>) -> Result<Self, WireError> {
-        // The count is untrusted, so nothing is preallocated: memory use is bounded by the size of the input.
-        let count = u32::take(r)?;
-        let mut items = Self::new();
-        for _ in 0..count {
-            items.push(T::take(r)?);
-        }
-        Ok(items)
+        take_list(r, usize::MAX, "a list")
     }
 }
 

@@ -16,6 +16,7 @@ use symbolon_rpc::v1::SignReply;
 use symbolon_tests::Cluster;
 use symbolon_tests::hostile::{Liar, Lies};
 use tokio::runtime::{Builder, Runtime};
+use tokio::sync::watch;
 
 use super::node;
 use super::spoiler::{HONEST, LIAR, PLAINTEXT, Witness};
@@ -101,6 +102,27 @@ fn calls_that_share_an_envelope_are_decided_and_logged_apart() {
     cluster.restart(2);
     cluster.restart(3);
     round();
+}
+
+#[test]
+fn callers_that_give_up_fail_no_other_call_in_their_envelope() {
+    let (cluster, liar, runtime) = start();
+    let (witness, ciphertexts) = runtime.block_on(warmed_up(&cluster, &[LIAR]));
+    let (signal, is_under_way) = watch::channel(false);
+    change_answers(&liar, move |answer| {
+        signal.send_if_modified(|seen| answer.outcomes.len() > 1 && !std::mem::replace(seen, true));
+    });
+    let call = async |number: usize| {
+        let mut is_under_way = is_under_way.clone();
+        tokio::select! {
+            biased;
+            _ = is_under_way.wait_for(|seen| *seen), if number % 2 == 1 => None,
+            plaintext = witness.decrypt(&ciphertexts[0]) => Some(plaintext.unwrap()),
+        }
+    };
+    let results = runtime.block_on(join_all((0..CALLERS).map(&call)));
+    assert!(results.contains(&None) && results.iter().flatten().all(|plaintext| plaintext == PLAINTEXT));
+    assert_eq!(*witness.reports.lock().unwrap(), [""; 0]);
 }
 
 #[tokio::test]

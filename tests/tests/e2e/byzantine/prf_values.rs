@@ -1,4 +1,4 @@
-//! A holder of a post-quantum version that lies about its PRF values, with its real share.
+//! A holder of a post-quantum version that lies about its PRF values or partials, with its real share.
 
 use std::sync::Arc;
 
@@ -19,8 +19,8 @@ use tokio::runtime::Runtime;
 use super::node;
 use super::spoiler::{HONEST, LIAR, PLAINTEXT, Witness};
 
-/// Replaces node 1's replies with ones from its share, this PRF key and this identity.
-fn forge(liar: &Liar, stolen: &Arc<(CertificateCore, ShareSecret)>, prf_key: [u8; 32], signer: Identity) {
+/// Replaces node 1's replies with ones from a multiple of its share, this PRF key and this identity.
+fn forge(liar: &Liar, stolen: &Arc<(CertificateCore, ShareSecret)>, factor: u8, prf_key: [u8; 32], signer: Identity) {
     let stolen = Arc::clone(stolen);
     let lie = move |call: &SignCall, reply: SignReply| {
         let (Ok(Envelope { offer, requests }), Ok(mut answer)) =
@@ -33,7 +33,7 @@ fn forge(liar: &Liar, stolen: &Arc<(CertificateCore, ShareSecret)>, prf_key: [u8
         let request = Request::new(verified, &requests[0].items).unwrap();
         for own in answer.replies.iter_mut().filter(|reply| reply.node == node(1)) {
             let share = HolderShare::new(node(1), (*share.expose()).into(), core).unwrap();
-            *own = forge_reply(&offer, &request, (share, Some(&prf_key)), &signer, &mut OsRng).unwrap();
+            *own = forge_reply(&offer, &request, (share, Some(&prf_key), factor), &signer, &mut OsRng).unwrap();
         }
         SignReply { envelope: encode(&answer).into(), ..reply }
     };
@@ -41,7 +41,7 @@ fn forge(liar: &Liar, stolen: &Arc<(CertificateCore, ShareSecret)>, prf_key: [u8
 }
 
 #[test]
-fn a_false_prf_value_causes_no_undecryptable_ciphertext() {
+fn a_false_prf_value_or_partial_causes_no_undecryptable_ciphertext() {
     let (mut cluster, runtime) = (Cluster::start(4), Runtime::new().unwrap());
     let create = "key create data --purpose encrypt --post-quantum --threshold 2 --roster node1,node2,node3";
     cluster.cli().ok(&Vec::from_iter(create.split(' ')));
@@ -62,10 +62,16 @@ fn a_false_prf_value_causes_no_undecryptable_ciphertext() {
         Ok::<_, symbolon_client::Error>(writer)
     };
 
-    forge(&liar, &stolen, prf_key, cluster.identity(1));
+    forge(&liar, &stolen, 1, prf_key, cluster.identity(1));
     assert_eq!(*runtime.block_on(write(&cluster)).unwrap().reports.lock().unwrap(), [""; 0]);
-    forge(&liar, &stolen, prf_key, cluster.identity(LIAR));
+    forge(&liar, &stolen, 1, prf_key, cluster.identity(LIAR));
     runtime.block_on(write(&cluster)).unwrap().assert_reported("an invalid contribution in the name of node1");
-    forge(&liar, &stolen, [0; 32], cluster.identity(1));
+    forge(&liar, &stolen, 1, [0; 32], cluster.identity(1));
     runtime.block_on(write(&cluster)).unwrap().assert_reported("node1 gave a false PRF value");
+
+    // A holder is blamed for a false partial only if the reply is its own.
+    forge(&liar, &stolen, 2, prf_key, cluster.identity(1));
+    runtime.block_on(write(&cluster)).unwrap().assert_reported("node1 signed a contribution whose proof fails");
+    forge(&liar, &stolen, 2, prf_key, cluster.identity(LIAR));
+    runtime.block_on(write(&cluster)).unwrap().assert_reported("an invalid contribution in the name of node1");
 }

@@ -118,11 +118,12 @@ fn seal(
     Ok(Some(Reply { sealed: Bytes(sealed), ..reply }))
 }
 
-/// A reply from any PRF key and identity, past the release path. It lets tests play a Byzantine holder.
+/// A reply from any PRF key and identity, past the release path, and with its partials multiplied by `factor`. It lets tests
+/// play a Byzantine holder.
 pub fn forge_reply(
     offer: &Offer,
     request: &Request,
-    (share, prf_key): (HolderShare, Option<&[u8; 32]>),
+    (share, prf_key, factor): (HolderShare, Option<&[u8; 32]>, u8),
     identity: &Identity,
     rng: &mut (impl RngCore + CryptoRng),
 ) -> Option<Reply> {
@@ -131,7 +132,8 @@ pub fn forge_reply(
     else {
         return None;
     };
-    let partials = Partials::compute(digest, &key, &points).ok()?;
+    let mut partials = Partials::compute(digest, &key, &points).ok()?;
+    partials.halves.iter_mut().for_each(|half| *half *= curve25519_dalek_5::Scalar::from(factor));
     seal(offer, &[partials], (identity, &ReplyKeys::default(), 0), rng).ok()?
 }
 
