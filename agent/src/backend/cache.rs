@@ -10,6 +10,8 @@ use symbolon_client::Error;
 
 /// How long a change that another client made can go unnoticed.
 const TTL: Duration = Duration::from_secs(1);
+/// From this age one caller renews an entry while the others still use it. Otherwise all of them would ask when it expires.
+const RENEWAL_AGE: Duration = Duration::from_millis(900);
 const CAPACITY: usize = 4096;
 
 /// Counts the changes made through this agent, by any identity. Each one ends all cached entries.
@@ -43,11 +45,15 @@ struct Entry<V> {
     value: V,
     asked: Instant,
     changes: u64,
+    is_being_renewed: bool,
 }
 
-impl<V> Entry<V> {
-    fn is_valid(&self, changes: u64) -> bool {
-        self.asked.elapsed() < TTL && self.changes == changes
+impl<V: Clone> Entry<V> {
+    /// The value, unless the caller has to ask the cluster.
+    fn serve(&mut self, now: Instant, changes: u64) -> Option<V> {
+        let age = now - self.asked;
+        let renews = age >= RENEWAL_AGE && !std::mem::replace(&mut self.is_being_renewed, true);
+        (age < TTL && self.changes == changes && !renews).then(|| self.value.clone())
     }
 }
 
@@ -77,22 +83,35 @@ impl<K: Hash + Eq + Clone, V: Clone> Cache<K, V> {
         fetch: impl Future<Output = Result<Option<V>, Error>>,
     ) -> Result<Option<V>, Error> {
         let lock = || self.entries.lock().unwrap_or_else(PoisonError::into_inner);
-        let changes = self.changes.load(Ordering::SeqCst);
-        let cached = lock()
-            .get(key)
-            .filter(|entry| age == Age::Recent && entry.is_valid(changes))
-            .map(|entry| entry.value.clone());
+        let (asked, changes) = (Instant::now(), self.changes.load(Ordering::SeqCst));
+        let cached = lock().get_mut(key).filter(|_| age == Age::Recent).and_then(|entry| entry.serve(asked, changes));
         if cached.is_some() {
             return Ok(cached);
         }
-        let asked = Instant::now();
         let found = Box::pin(fetch).await?;
         let mut entries = lock();
         if entries.len() >= CAPACITY {
             entries.clear();
         }
         entries.remove(key);
-        entries.extend(found.clone().map(|value| (key.clone(), Entry { value, asked, changes })));
+        entries
+            .extend(found.clone().map(|value| (key.clone(), Entry { value, asked, changes, is_being_renewed: false })));
         Ok(found)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_caller_renews_an_entry_and_none_gets_it_once_it_has_expired() {
+        let callers = |age_ms, changes| {
+            let mut entry = Entry { value: (), asked: Instant::now(), changes: 0, is_being_renewed: false };
+            let now = entry.asked + Duration::from_millis(age_ms);
+            [(); 3].map(|()| entry.serve(now, changes).is_some())
+        };
+        assert_eq!([callers(899, 0), callers(900, 0)], [[true; 3], [false, true, true]]);
+        assert_eq!([callers(1_000, 0), callers(0, 1)], [[false; 3]; 2]);
     }
 }

@@ -116,11 +116,9 @@ impl Generator {
 
     pub(crate) async fn rotate(&self, key: &Key) -> Result<Key, Error> {
         let (name, plan) = (key.name(), self.client.plan_rotation(key, &PlanOptions::default()).await?);
-        let created = match self.settings.allow_degraded {
-            true => changing(self.client.rotate_key_degraded(name, plan, None, None)).await?,
-            false => changing(self.client.rotate_key(name, plan, None)).await?,
-        };
-        usable(created.key)
+        let mut options = symbolon_client::RotateOptions::default();
+        options.allow_degraded = self.settings.allow_degraded;
+        usable(changing(self.client.rotate_key_with(name, plan, options)).await?.key)
     }
 
     /// Rotates a key until it has reached a version.
