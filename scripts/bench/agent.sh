@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Transit and KV under wrk: the agent in front of three nodes with 2-of-3 keys, against a Vault dev server with its file audit device.
-# Both get the same calls over plain HTTP on loopback, in turns.
+# Both get the same calls over plain HTTP on loopback, in turns. So does the library, without HTTP.
 #
 #   scripts/bench/agent.sh [SECONDS [ROUNDS [WORKLOAD...]]]   by default 4 seconds for each measurement, 3 rounds and all workloads
 #
@@ -126,6 +126,10 @@ calls() {
 measure() {
   local connections=$CONNECTIONS
   [[ $2 != *-alone ]] || connections=1
+  if [[ $1 == library ]]; then
+    "$BIN/callers" "$2" "$CALLS" "$KEYS" "$connections" "$seconds" >>"$WORK/$1.$2.results"
+    return
+  fi
   env TOKEN="$token" CALLS="$WORK/$1.$2" RESULTS="$WORK/$1.$2.results" \
     wrk --threads 1 --connections "$connections" --duration "$seconds" --timeout 30 --script "$ROOT/scripts/bench/agent.lua" \
     "${url[$1]}" >"$WORK/notes" 2>&1 || fail "$1, $2: $(cat "$WORK/notes" && tail -n 5 "$WORK/$1.log")"
@@ -138,12 +142,12 @@ measure() {
 
 print_results() {
   local workload agent vault
-  printf '%-32s%10s%10s%8s%14s%14s\n' "median of $rounds x $seconds s" 'agent/s' 'Vault/s' ratio 'agent p99 ms' 'Vault p99 ms'
+  printf '%-32s%10s%10s%8s%14s%14s%11s\n' "median of $rounds x $seconds s" 'agent/s' 'Vault/s' ratio 'agent p99 ms' 'Vault p99 ms' 'library/s'
   for workload in "${workloads[@]}"; do
     agent=$WORK/agent.$workload.results vault=$WORK/vault.$workload.results
     paste -d' ' "$agent" "$vault" | awk '{ print $1 / $4 }' >"$WORK/ratios"
-    printf '%-32s%10.0f%10.0f%8.2f%14.1f%14.1f\n' "${TITLES[$workload]}" "$(median "$agent" 1)" "$(median "$vault" 1)" \
-      "$(median "$WORK/ratios" 1)" "$(median "$agent" 3)" "$(median "$vault" 3)"
+    printf '%-32s%10.0f%10.0f%8.2f%14.1f%14.1f%11.0f\n' "${TITLES[$workload]}" "$(median "$agent" 1)" "$(median "$vault" 1)" \
+      "$(median "$WORK/ratios" 1)" "$(median "$agent" 3)" "$(median "$vault" 3)" "$(median "$WORK/library.$workload.results" 1)"
   done
   awk '/^VmHWM/ { printf "peak resident memory of the agent: %.0f MB\n", $2 * 1024 / 1e6 }' "/proc/${pid[agent]}/status"
   "$VAULT" version
@@ -161,7 +165,7 @@ for workload in "${workloads[@]}"; do
 done
 for ((round = 0; round < rounds; round++)); do
   for workload in "${workloads[@]}"; do
-    for server in "${servers[@]}"; do measure "$server" "$workload"; done
+    for server in "${servers[@]}" library; do measure "$server" "$workload"; done
   done
   servers=("${servers[1]}" "${servers[0]}")
 done
