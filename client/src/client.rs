@@ -21,6 +21,7 @@ use crate::admission::Admission;
 use crate::envelopes::Outbox;
 use crate::error::Error;
 use crate::factor::SecondFactor;
+use crate::fetches::Fetches;
 use crate::key_cache::KeyCache;
 use crate::link::Link;
 use crate::trust::Trust;
@@ -116,6 +117,7 @@ struct Shared {
     identity: Identity,
     second_factor: Option<SecondFactor>,
     keys: KeyCache,
+    fetches: Fetches,
     outbox: Outbox,
     committed: Mutex<Option<RequestId>>,
     /// Held while a use is proposed, so that concurrent calls make one proposal.
@@ -124,8 +126,8 @@ struct Shared {
 
 impl Shared {
     fn new(network: Arc<Network>, identity: Identity, second_factor: Option<SecondFactor>) -> Arc<Self> {
-        let (keys, outbox, committed, proposing) = Default::default();
-        Arc::new(Self { network, identity, second_factor, keys, outbox, committed, proposing })
+        let (keys, fetches, outbox, committed, proposing) = Default::default();
+        Arc::new(Self { network, identity, second_factor, keys, fetches, outbox, committed, proposing })
     }
 }
 
@@ -317,6 +319,9 @@ impl Client {
     }
     pub(crate) fn key_cache(&self) -> &KeyCache {
         &self.shared.keys
+    }
+    pub(crate) fn fetches(&self) -> &Fetches {
+        &self.shared.fetches
     }
     pub(crate) fn outbox(&self) -> &Outbox {
         &self.shared.outbox

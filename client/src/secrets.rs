@@ -24,7 +24,7 @@ use symbolon_protocol::internal::SHORTEST_GAP;
 use symbolon_protocol::limits;
 pub use symbolon_protocol::request::SecretRules;
 pub use symbolon_protocol::request::{Availability, SecretPath};
-use symbolon_protocol::request::{SecretCommand, SecretId, VersionSelector};
+use symbolon_protocol::request::{Command, SecretCommand, SecretId, VersionSelector};
 use symbolon_protocol::state::secrets::CONFLICT;
 use symbolon_protocol::state::secrets::MISSING_KEY;
 use symbolon_protocol::state::secrets::metadata::CHECK_AND_SET;
@@ -32,13 +32,14 @@ pub use symbolon_protocol::state::secrets::metadata::{SecretDetails, SecretMetad
 use symbolon_protocol::state::secrets::view::{NextSecret, SealedSecret};
 pub use symbolon_protocol::state::secrets::view::{SecretPage, SecretView};
 pub use symbolon_protocol::state::secrets::{DEFAULT_KEY, SecretRecord, SecretVersion};
-use symbolon_protocol::wire::Wire;
+use symbolon_protocol::wire::{Wire, encode};
 use symbolon_rpc::v1;
 use zeroize::Zeroizing;
 
 use crate::barrier::Enforcement;
 use crate::client::Client;
 use crate::error::Error;
+use crate::fetches::Fetched;
 use crate::keys::page_end;
 use crate::millis;
 use crate::request::Prepared;
@@ -380,32 +381,37 @@ impl Client {
     ) -> Result<(SecretId, Unwrapped, M), Error> {
         let (mut retries, mut asked, mut others) =
             (Retries::default(), self.twin(), self.link_order().into_iter().skip(1));
+        let question = (encode(&Command::from(fetch.clone())), self.context().clone());
+        let parse = |answer: &[u8]| {
+            let (sealed, more): (SealedSecret, M) = read("secret", answer)?;
+            let is_asked = sealed.id.path == *path && version.is_none_or(|version| version == sealed.id.version);
+            if is_asked { Ok((sealed, more)) } else { Err(bad("answers with another secret")) }
+        };
+        let mut is_retry = false;
         loop {
-            let (sealed, more) = asked.fetch_secret(path, version, fetch.clone()).await?;
+            let check = |reply: v1::QueryReply| parse(&reply.answer).map(|_| reply);
+            let query = Box::pin(async { asked.query(Query::of, asked.prepare(fetch.clone())?, check).await });
+            let fetched = match std::mem::replace(&mut is_retry, true) {
+                true => Fetched::New(query.await?),
+                false => self.fetches().get(&question, self.deadline() / 10, query).await?,
+            };
+            let (Fetched::New(v1::QueryReply { answer, .. }) | Fetched::Reused(answer)) = &fetched;
+            let (sealed, more) = parse(answer)?;
             let error = match self.unwrap_secret(sealed, version.is_none()).await {
                 Ok((id, body)) => return Ok((id, body, more)),
                 Err(error) => error,
             };
+            self.fetches().forget(&question);
             let may_be_false = error.code().row().fault == Fault::Caller && error.proposal().is_none();
+            // The version may have expired since, which takes no log entry.
+            if may_be_false && matches!(fetched, Fetched::Reused(_)) {
+                continue;
+            }
             match others.next().filter(|_| may_be_false) {
                 Some(next) => asked = self.starting_at(next),
                 None => retries.after(error).await?,
             }
         }
-    }
-
-    async fn fetch_secret<M: Wire>(
-        &self,
-        path: &SecretPath,
-        version: Option<u32>,
-        fetch: SecretCommand,
-    ) -> Result<(SealedSecret, M), Error> {
-        let check = |reply: v1::QueryReply| {
-            let (sealed, more): (SealedSecret, M) = read("secret", &reply.answer)?;
-            let is_asked = sealed.id.path == *path && version.is_none_or(|version| version == sealed.id.version);
-            if is_asked { Ok((sealed, more)) } else { Err(bad("answers with another secret")) }
-        };
-        self.query(Query::of, self.prepare(fetch)?, check).await
     }
 
     async fn unwrap_secret(&self, sealed: SealedSecret, as_current: bool) -> Result<(SecretId, Unwrapped), Error> {

@@ -1,6 +1,5 @@
 //! Signatures: asked for by name, verified before they are returned.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use prost::bytes::Bytes;
@@ -155,25 +154,6 @@ impl Client {
     /// As [`Client::show_key`].
     pub async fn suite_of(&self, key: &Name) -> Result<KeySuite, Error> {
         Ok(self.look_up_for(key, Need::Use).await?.suite())
-    }
-
-    /// The key with a name, from a moment ago or anew.
-    pub(crate) async fn look_up(&self, name: &Name) -> Result<Arc<VerifiedKey>, Error> {
-        self.look_up_for(name, Need::View).await
-    }
-
-    /// The key with a name, from the cache if it is recent enough.
-    pub(crate) async fn look_up_for(&self, name: &Name, need: Need) -> Result<Arc<VerifiedKey>, Error> {
-        if let Some(key) = self.key_cache().get(name, need) {
-            return Ok(key);
-        }
-        // Boxed, so that the future of every signature does not have its size.
-        let key = Arc::new(Box::pin(self.show_key(name)).await?);
-        // A key that is still being generated is about to change.
-        if Trust::certified_id(&key).is_ok() {
-            self.key_cache().insert(name, &key);
-        }
-        Ok(key)
     }
 
     async fn sign_with(&self, wanted: Wanted, key: &VerifiedKey, messages: &[Bytes]) -> Result<Signed, Error> {

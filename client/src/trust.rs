@@ -35,8 +35,8 @@ pub(crate) use self::key::not_ed25519;
 pub use self::key::{AnyCertified, Certified, VerifiedKey};
 use crate::lock;
 
-/// Certificates that are remembered as proven; then the memory starts anew.
-const PROVEN: usize = 4096;
+/// The most certificates that are remembered as verified. A client with more keys in use would verify each at every lookup.
+const PROVEN: usize = 32_768;
 /// Keys whose public keys are remembered; then the memory starts anew.
 const PUBLIC_KEYS: usize = 65_536;
 /// Where the links are kept, in the form of a join ticket.

@@ -103,6 +103,18 @@ impl Raw {
         let Self { runtime, client } = self;
         wait(runtime, client.show_key(call(request)))
     }
+
+    /// Sends a command that the node answers itself.
+    ///
+    /// # Errors
+    /// What the node answers.
+    ///
+    /// # Panics
+    /// When it does not answer.
+    pub fn query(&mut self, request: &SignedRequest) -> Result<v1::QueryReply, Refusal> {
+        let Self { runtime, client } = self;
+        wait(runtime, client.query(v1::QueryCall { call: Some(call(request)), ..Default::default() }))
+    }
 }
 
 fn wait<T>(

@@ -16,6 +16,8 @@ mod names;
 use std::sync::Arc;
 
 use rand_core::{OsRng, RngCore as _};
+use symbolon_client::batch::BatchSigner;
+use symbolon_client::batch::batcher::Batcher;
 use symbolon_client::connection::Connection;
 use symbolon_client::encryption::{Ciphertext, EncryptOptions, EncryptionContext};
 use symbolon_client::mounts::MountPage;
@@ -27,8 +29,8 @@ use symbolon_protocol::identity::{Identity, tagged_hash};
 use symbolon_protocol::limits;
 use zeroize::Zeroizing;
 
-pub(crate) use self::batch::{Batcher, LogIn};
-use self::batch::{Decrypt, Encrypt, Sign};
+pub(crate) use self::batch::LogIn;
+use self::batch::{Decrypt, Encrypt};
 pub(crate) use self::cache::{Age, Cache};
 use self::caller::Known;
 pub(crate) use self::failure::{Failure, describe};
@@ -83,7 +85,7 @@ pub(crate) struct Backend {
     is_alias: Cache<Name, bool>,
     encryptions: Arc<Batcher<Encrypt>>,
     decryptions: Arc<Batcher<Decrypt>>,
-    signatures: Arc<Batcher<Sign>>,
+    signatures: BatchSigner,
     pub(crate) generator: Generator,
     pub(crate) lifecycle: Lifecycle,
 }
@@ -118,7 +120,7 @@ impl Backend {
             is_alias: Cache::default(),
             encryptions: Batcher::new(&client),
             decryptions: Batcher::new(&client),
-            signatures: Batcher::new(&client),
+            signatures: BatchSigner::new(&client),
             generator: Generator::new(patient(), new_keys),
             lifecycle: Lifecycle::new(patient()),
             client,
@@ -222,7 +224,8 @@ impl Backend {
         if version.is_none_or(|version| version >= key.current) {
             let (used, signature) = match input {
                 Input::Message(message) if key.algorithm == SigningAlgorithm::Ed25519 => {
-                    self.signatures.submit(key.name(), message.to_vec()).await?
+                    let signed = self.signatures.sign(key.name(), message.to_vec()).await?;
+                    (signed.version, signed.signatures.concat())
                 }
                 input => sign_with(&self.client, key, input).await?,
             };

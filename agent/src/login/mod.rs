@@ -11,6 +11,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use symbolon_client::batch::batcher::Batcher;
 use symbolon_client::logins::{LoginRoleRecord, NewSession, SessionKey, TokenRule};
 use symbolon_client::oidc::{Discovery, Web};
 use symbolon_client::{Error, Name, millis};
@@ -23,7 +24,7 @@ use self::issuers::Issuers;
 pub(crate) use self::jwt::Nonce;
 use self::limiter::{Limiter, Source, network};
 pub(crate) use self::token::{Minter, Purpose, Sessions};
-use crate::backend::{Age, Backend, Batcher, Cache, LogIn};
+use crate::backend::{Age, Backend, Cache, LogIn};
 use crate::config::{ConsoleSettings, LoginSettings};
 use crate::credentials::read_secret;
 

@@ -34,6 +34,7 @@ use x509_cert::der::oid::db::rfc5280::ID_KP_SERVER_AUTH;
 use x509_cert::ext::pkix::ExtendedKeyUsage;
 
 pub use self::authority::Authority;
+use crate::batch::BatchSigner;
 use crate::client::Client;
 use crate::error::Error;
 use crate::format::any::{from_spki_der, to_spki_der};
@@ -50,6 +51,7 @@ pub struct ServerKey(Arc<Inner>);
 
 struct Inner {
     client: Client,
+    signer: BatchSigner,
     name: Name,
     chain: Vec<CertificateDer<'static>>,
     public_key: SubjectPublicKeyInfoDer<'static>,
@@ -75,7 +77,8 @@ impl ServerKey {
         let scheme = from_spki_der(&public_key).and_then(|key| key.suite().spec().tls13);
         let scheme = scheme.map_or(SignatureScheme::ED25519, SignatureScheme::from);
         let (client, handshakes) = (client.without_proposals(), Semaphore::new(MAX_HANDSHAKES));
-        Ok(Self(Arc::new(Inner { client, name: name.clone(), chain, public_key, scheme, runtime, handshakes })))
+        let signer = BatchSigner::new(&client);
+        Ok(Self(Arc::new(Inner { client, signer, name: name.clone(), chain, public_key, scheme, runtime, handshakes })))
     }
 
     /// Checks that the certificate is that of the key's current version, and that the key's payload rule allows handshakes.
@@ -151,7 +154,7 @@ impl ServerKey {
         let (key, message, (reply, result)) = (Arc::clone(&self.0), message.to_vec(), mpsc::channel());
         let wait = move || {
             // Spawned once this thread has given up its queue of tasks, where this one would be stuck.
-            self.0.runtime.spawn(async move { drop(reply.send(key.client.sign_any(&key.name, vec![message]).await)) });
+            self.0.runtime.spawn(async move { drop(reply.send(key.signer.sign(&key.name, message).await)) });
             result.recv()
         };
         let is_worker = Handle::try_current().is_ok_and(|current| is_multi_threaded(&current));

@@ -333,6 +333,15 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
 
     /// The encoded answer to a command that this node answers itself and that has no method of its own.
     pub async fn query(&self, request: &SignedRequest, attachment: &[u8]) -> Result<Vec<u8>, Refusal> {
+        Ok(self.indexed_query(request, attachment).await?.1)
+    }
+
+    /// The same, after the index up to which this node caught up for it, if it could.
+    pub async fn indexed_query(
+        &self,
+        request: &SignedRequest,
+        attachment: &[u8],
+    ) -> Result<(Option<u64>, Vec<u8>), Refusal> {
         self.0.api.reads.query(request, attachment).await
     }
 

@@ -361,8 +361,9 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Symbolon for ClientS
         let place = self.enter()?;
         let attachment = request.get_ref().attachment.clone();
         let (request, _share) = self.take(request.map(|query| query.call.unwrap_or_default()))?;
-        let answer = self.note(&place, "query", &request, self.core.query(&request, &attachment).await)?;
-        Ok(Response::new(QueryReply { answer: answer.into() }))
+        let (index, answer) =
+            self.note(&place, "query", &request, self.core.indexed_query(&request, &attachment).await)?;
+        Ok(Response::new(QueryReply { answer: answer.into(), index }))
     }
 
     async fn list_operations(&self, request: Request<Call>) -> Result<Response<ListOperationsReply>, Status> {

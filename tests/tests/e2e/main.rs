@@ -46,6 +46,7 @@ mod rules;
 mod second_factor;
 mod secrets;
 mod setup;
+mod shared_requests;
 mod shares;
 mod split;
 mod ssh;

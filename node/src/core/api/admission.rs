@@ -31,6 +31,8 @@ pub(super) const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
 pub(super) struct Admitted {
     pub(super) request: VerifiedRequest<Command>,
     pub(super) client: ClientRecord,
+    /// For a read: the index that this node had applied once it had caught up. None if it could not catch up.
+    pub(super) index: Option<u64>,
 }
 
 impl Admitted {
@@ -70,6 +72,7 @@ impl<P: Platform> Admission<P> {
             Some(_) => path == Path::Read && !self.replica.catch_up_for_read(CATCH_UP_TIMEOUT).await,
             None => !self.replica.catch_up_for_unknown_client(CATCH_UP_TIMEOUT).await,
         };
+        let index = self.replica.applied_index().filter(|_| path == Path::Read && !stale);
         let Some(client) = self.cx.client(&verified)? else {
             let refusal = unknown_client(&verified);
             return Err(if stale { self.replica.stale_refusal(&refusal) } else { refusal });
@@ -83,7 +86,7 @@ impl<P: Platform> Admission<P> {
             }
             return Err(refusal);
         }
-        Ok(Admitted { request: verified, client })
+        Ok(Admitted { request: verified, client, index })
     }
 
     /// Keeps unauthorised requests out of the permanent log, and records their refusal in the usage log instead. `from`

@@ -221,8 +221,16 @@ impl<P: Platform> Reads<P> {
         self.queries.answer(question).await
     }
 
-    pub(crate) async fn query(&self, request: &SignedRequest, attachment: &[u8]) -> Result<Vec<u8>, Refusal> {
+    pub(crate) async fn query(
+        &self,
+        request: &SignedRequest,
+        attachment: &[u8],
+    ) -> Result<(Option<u64>, Vec<u8>), Refusal> {
         let query = self.admit(request).await?;
+        Ok((query.index, self.answer(request, query, attachment).await?))
+    }
+
+    async fn answer(&self, request: &SignedRequest, query: Admitted, attachment: &[u8]) -> Result<Vec<u8>, Refusal> {
         match &query.request.body().action {
             &Command::Usage(UsageCommand::Read { from, limit }) => {
                 Ok(encode(&self.trimmer.records(from, limit).await?))
@@ -266,7 +274,7 @@ impl<P: Platform> Reads<P> {
     }
 
     /// Answers from one view of the tables, because a secret spans several rows.
-    fn read_tables(cx: &NodeContext<P>, Admitted { request, client }: &Admitted) -> Result<Vec<u8>, Refusal> {
+    fn read_tables(cx: &NodeContext<P>, Admitted { request, client, .. }: &Admitted) -> Result<Vec<u8>, Refusal> {
         Query { client, body: request.body(), now_ms: cx.now_ms() }.answer(&cx.store.view()).or_stop(cx)?
     }
 
