@@ -4,13 +4,13 @@
 //! same index, shows that nothing has changed. The reader then uses the earlier answer. Answers hold ciphertexts, never plaintexts.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use prost::bytes::Bytes;
 use symbolon_rpc::v1::QueryReply;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::Error;
 use crate::lock;
@@ -41,23 +41,21 @@ struct Answer {
 #[derive(Default)]
 struct Answers {
     by_question: HashMap<Question, Answer>,
-    /// Includes what was replaced since the last sweep.
     bytes: usize,
-    swept: Option<Instant>,
 }
 
 impl Answers {
     fn insert(&mut self, question: &Question, answer: Answer) {
-        if self.swept.is_none_or(|swept| swept.elapsed() >= TTL) {
-            self.by_question.retain(|_, answer| answer.asked.elapsed() < TTL);
-            self.bytes = self.by_question.iter().map(|(question, answer)| size(question, answer)).sum();
-            self.swept = Some(Instant::now());
-        }
+        self.remove(question);
         let bytes = self.bytes + size(question, &answer);
         if bytes <= CAPACITY {
             self.bytes = bytes;
             self.by_question.insert(question.clone(), answer);
         }
+    }
+
+    fn remove(&mut self, question: &Question) {
+        self.bytes -= self.by_question.remove(question).map_or(0, |answer| size(question, &answer));
     }
 }
 
@@ -76,7 +74,7 @@ enum Role {
 /// One identity's recent answers.
 #[derive(Default)]
 pub(crate) struct Fetches {
-    answers: Mutex<Answers>,
+    answers: Arc<Mutex<Answers>>,
     /// The index that the next shared query reports. That query has not been sent yet.
     next: Mutex<Option<watch::Receiver<Option<u64>>>>,
     /// Held during a shared query.
@@ -111,7 +109,7 @@ impl Fetches {
 
     /// Drops an answer that turned out to be of no use.
     pub(crate) fn forget(&self, question: &Question) {
-        lock(&self.answers).by_question.remove(question);
+        lock(&self.answers).remove(question);
     }
 
     fn recent(&self, question: &Question) -> Option<(Bytes, u64)> {
@@ -141,7 +139,16 @@ impl Fetches {
         let Some(index) = reply.index else { return Ok(reply) };
         // A copy, because the reply may be part of a larger buffer.
         let bytes = Bytes::copy_from_slice(&reply.answer);
-        lock(&self.answers).insert(question, Answer { bytes, index, asked });
+        let mut answers = lock(&self.answers);
+        if answers.by_question.is_empty() {
+            // So an idle identity keeps nothing.
+            let answers = Arc::clone(&self.answers);
+            tokio::spawn(async move {
+                sleep(TTL).await;
+                *lock(&answers) = Answers::default();
+            });
+        }
+        answers.insert(question, Answer { bytes, index, asked });
         Ok(reply)
     }
 }

@@ -108,9 +108,14 @@ impl KeyCache {
 
     /// The cursor, if it is time for the caller to read the events after it, with these attributes.
     pub(crate) fn begin_poll(&self, now: Instant) -> Option<(Place, Attributes)> {
-        let mut keys = lock(&self.keys);
-        let feed = keys.feed.as_mut().filter(|feed| now - feed.polled >= TTL / 2)?;
-        feed.polled = now;
+        let Keys { by_name, feed } = &mut *lock(&self.keys);
+        let due = feed.take_if(|feed| now - feed.polled >= TTL / 2)?;
+        // A feed that serves no key, perhaps because of its attributes, makes room for another.
+        if !by_name.values().any(|entry| entry.is_followed && now - entry.asked < LOOKUP_INTERVAL) {
+            by_name.values_mut().for_each(|entry| entry.is_followed = false);
+            return None;
+        }
+        let feed = feed.insert(Feed { polled: now, ..due });
         Some((feed.cursor, feed.attributes.clone()))
     }
 
@@ -227,6 +232,7 @@ mod tests {
 
         many.poll(895, &[]);
         assert_eq!([many.serves("key150", 899), many.serves("key150", 900)], [true, false]);
+        assert_eq!(many.cache.begin_poll(many.at(900)), None, "no key depends on the events any more");
     }
 
     #[test]

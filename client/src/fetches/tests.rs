@@ -87,12 +87,16 @@ async fn answers_are_kept_briefly_within_a_limit_and_for_the_same_attributes() {
     let (fetches, question) = (warm().await, (vec![0], BTreeMap::new()));
     assert!(fetches.recent(&question).is_some());
     assert!(fetches.recent(&(vec![0], BTreeMap::from([("team".to_owned(), "a".to_owned())]))).is_none());
-    tokio::time::advance(TTL).await;
-    assert!(fetches.recent(&question).is_none());
 
     let large = QueryReply { answer: vec![0; CAPACITY * 2 / 5].into(), index: Some(8) };
-    for secret in 10..20 {
+    for secret in [10, 10, 10, 11, 12] {
         read(&fetches, secret, ready(Ok(large.clone()))).await.unwrap();
     }
-    assert_eq!(lock(&fetches.answers).by_question.len(), 2, "expired answers go, and only two large ones fit");
+    assert_eq!(
+        [10, 11, 12].map(|secret| fetches.recent(&(vec![secret], BTreeMap::new())).is_some()),
+        [true, true, false]
+    );
+
+    sleep(TTL * 2).await;
+    assert!(lock(&fetches.answers).by_question.is_empty());
 }

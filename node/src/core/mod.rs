@@ -336,7 +336,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         Ok(self.indexed_query(request, attachment).await?.1)
     }
 
-    /// The same, after the index up to which this node caught up for it, if it could.
+    /// Like [`Core::query`], and also returns the index to which this node caught up, if it could.
     pub async fn indexed_query(
         &self,
         request: &SignedRequest,

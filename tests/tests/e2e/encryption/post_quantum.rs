@@ -5,10 +5,13 @@ use std::fs;
 use rand_core::OsRng;
 use serde_json::{Value, json};
 use symbolon_protocol::backup::file::File as _;
-use symbolon_protocol::backup::handover::{Handover, Invitation};
+use symbolon_protocol::backup::handover::Invitation;
 use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::generate::ShareSecret;
+use symbolon_protocol::id::Digest;
 use symbolon_protocol::identity::Identity;
+use symbolon_protocol::internal::backup::{Dealer, Dealt, HANDOVER_HEADER, HandoverWriter, Places};
+use symbolon_protocol::wire::decode;
 use symbolon_tests::{Cluster, PATIENCE, Shell, hurt, skip, stopped, wait_until};
 
 use super::start;
@@ -191,15 +194,21 @@ fn deal_false_prf_keys(sh: &Shell, node: usize, identity: &Identity) {
     let read = |file: &str| fs::read(sh.path(file)).unwrap();
     let invitation = Invitation::from_file(&read("invitation")).unwrap();
     let accepted = invitation.accept(&invitation.genesis.cluster_id(), &invitation.terms.source).unwrap();
-    let content = Handover::from_file(&read(&format!("node{node}.handover"))).unwrap().content;
-    let deal = |(core, _): (CertificateCore, _)| {
-        let share = stopped::share(&sh.path(&format!("node{node}/symbolond.toml")), &core).unwrap();
+    let file = read(&format!("node{node}.handover"));
+    // The file ends in its index, a signature, and the length of both.
+    let (rest, length) = file.split_last_chunk().unwrap();
+    let index = &rest[rest.len() - u64::from_be_bytes(*length) as usize..rest.len() - 64];
+    let (_, (source, places)): (Digest, (Dealer, Places)) = decode(index).unwrap();
+    let (mut forged, mut writer) = (HANDOVER_HEADER.to_vec(), HandoverWriter::default());
+    for place in places.into_values().flatten() {
+        let Dealt { dealer, base, .. } = place.decode(&file[place.offset as usize..][..place.length as usize]).unwrap();
+        let share = stopped::share(&sh.path(&format!("node{node}/symbolond.toml")), &base).unwrap();
         let share = ShareSecret::from_bytes(&[*share.expose(), [9; 32]].concat()).unwrap();
-        accepted.deal(core.clone(), (content.dealer, &share), core.threshold, &mut OsRng).unwrap()
-    };
-    let dealings = content.dealings.into_iter().map(deal).collect();
-    let handover = accepted.handover(content.source, (content.dealer, identity), dealings);
-    fs::write(sh.path(&format!("false{node}.handover")), handover.to_file()).unwrap();
+        let (base, dealing) = accepted.deal(base.clone(), (dealer, &share), base.threshold, &mut OsRng).unwrap();
+        forged.append(&mut writer.push(&Dealt { dealer, base, dealing }));
+    }
+    forged.append(&mut writer.finish(&accepted, source, identity));
+    fs::write(sh.path(&format!("false{node}.handover")), forged).unwrap();
 }
 
 #[test]
