@@ -30,7 +30,7 @@ const LOG_LINES: usize = 40;
 #[derive(Debug)]
 pub struct Cluster {
     nodes: Vec<Option<Child>>,
-    has_raised_priority: bool,
+    niceness: Option<i8>,
     cli: Cli,
     genesis: Genesis,
     directory: TempDir,
@@ -123,7 +123,7 @@ impl Cluster {
         let text = fs::read_to_string(cli.path("SYMBOLON_GENESIS")).expect("the genesis file that DIR/env names");
         let genesis = Genesis::parse_file(&text).expect("a genesis file");
         assert_eq!(genesis.members.len(), count, "members in genesis");
-        Self { nodes: (0..count).map(|_| None).collect(), has_raised_priority: false, cli, genesis, directory, slot }
+        Self { nodes: (0..count).map(|_| None).collect(), niceness: None, cli, genesis, directory, slot }
     }
 
     /// Number of nodes, running or not.
@@ -203,15 +203,15 @@ impl Cluster {
     #[track_caller]
     pub fn start_for_ecdsa(count: usize) -> Self {
         let mut cluster = Self::made(count);
-        cluster.raise_priority();
+        cluster.raise_priority(-10);
         cluster.start_all();
         cluster
     }
 
-    /// Starts nodes at niceness -10 from now on. They set up ECDSA at +10, where parallel tests would starve them until the
-    /// request times out. Only root can raise a priority; for other users `nice` just warns.
-    pub const fn raise_priority(&mut self) {
-        self.has_raised_priority = true;
+    /// Starts nodes at this niceness from now on. ECDSA set-ups, and signatures below state version 3, run at this niceness plus 10,
+    /// where parallel tests could starve them. Only root can raise a priority; for other users `nice` just warns.
+    pub const fn raise_priority(&mut self, niceness: i8) {
+        self.niceness = Some(niceness);
     }
 
     /// Starts a node that does not run.
@@ -232,9 +232,9 @@ impl Cluster {
         assert!(!self.runs(node), "{} runs already", name(node));
         let log = File::options().create(true).append(true).open(self.log_path(node)).expect("a log file");
         let mut command = Command::new(binary("symbolond"));
-        if self.has_raised_priority {
+        if let Some(niceness) = self.niceness {
             command = Command::new("nice");
-            command.args(["-n", "-10"]).arg(binary("symbolond"));
+            command.args(["-n", &niceness.to_string()]).arg(binary("symbolond"));
         }
         command.arg("run").arg("--config").arg(self.config(node)).stdin(Stdio::null());
         command.stdout(log.try_clone().expect("a second handle of the log")).stderr(log);

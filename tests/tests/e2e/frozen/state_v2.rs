@@ -93,7 +93,8 @@ fn thaw() -> Option<(Thawed, Vec<(&'static str, String)>)> {
 fn the_store_of_state_version_2_opens_and_survives_an_upgrade() {
     let _ports = lock("state-v2-ports");
     let Some((mut thawed, environment)) = thaw() else { return };
-    thawed.cluster.raise_priority();
+    // A Paillier signature takes seconds of CPU time, and must be done within 40 s.
+    thawed.cluster.raise_priority(-17);
     let cli = thawed.cli.clone();
 
     // As it was frozen: without node 3.
