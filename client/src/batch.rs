@@ -20,14 +20,15 @@ use crate::signing::{SignOutcome, Signed};
 #[derive(Debug, Clone)]
 pub struct BatchSigner {
     client: Arc<Client>,
-    batcher: Arc<Batcher<Sign>>,
+    lookups: Arc<Batcher<LookUp>>,
+    signatures: Arc<Batcher<Sign>>,
 }
 
 impl BatchSigner {
     /// Its requests have the deadline, attributes and signing version of this handle.
     #[must_use]
     pub fn new(client: &Client) -> Self {
-        Self { client: Arc::new(client.twin()), batcher: Batcher::new(client) }
+        Self { client: Arc::new(client.twin()), lookups: Batcher::new(client), signatures: Batcher::new(client) }
     }
 
     /// Signs one message with a key of any suite.
@@ -37,12 +38,27 @@ impl BatchSigner {
     pub async fn sign(&self, key: &Name, message: Vec<u8>) -> Result<Signed, Error> {
         let suite = match self.client.key_cache().suite(key) {
             Some(suite) => suite,
-            None => self.client.suite_of(key).await?,
+            None => self.lookups.submit(key, ()).await?,
         };
         if suite == KeySuite::Ed25519 {
-            return self.batcher.submit(key, message).await;
+            return self.signatures.submit(key, message).await;
         }
         Box::pin(self.client.sign_any_approved(key, vec![message])).await
+    }
+}
+
+/// Finds the suite of a key that is not cached.
+struct LookUp;
+
+impl Operation for LookUp {
+    type Input = ();
+    type Output = KeySuite;
+    type Context = ();
+
+    fn context((): &()) {}
+
+    async fn run(client: &Client, key: &Name, inputs: Vec<&()>) -> Result<Results<Self>, Error> {
+        Ok(vec![client.suite_of(key).await; inputs.len()])
     }
 }
 

@@ -33,6 +33,9 @@ use symbolon_protocol::suite::TaprootTweak;
 /// Called for each node that answered with something that does not verify, when the client goes on elsewhere.
 pub type Report = Arc<dyn Fn(&Refusal) + Send + Sync>;
 
+/// The attributes of a request, by name.
+pub(crate) type Attributes = BTreeMap<String, String>;
+
 /// Deadline of a call, unless another is set.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(10);
 
@@ -139,7 +142,7 @@ pub struct Client {
     preferred: Arc<AtomicUsize>,
     deadline: Duration,
     /// Attributes of its requests.
-    context: Arc<BTreeMap<String, String>>,
+    context: Arc<Attributes>,
     proposes: bool,
     /// The version with which it signs.
     signing_version: VersionSelector,
@@ -266,7 +269,7 @@ impl Client {
     }
 
     /// A twin whose requests have these attributes.
-    pub(crate) fn twin_with(&self, context: BTreeMap<String, String>) -> Self {
+    pub(crate) fn twin_with(&self, context: Attributes) -> Self {
         Self { context: Arc::new(context), ..self.twin() }
     }
 
@@ -306,7 +309,7 @@ impl Client {
         *lock(&self.shared.committed) = Some(request);
     }
     /// Attributes of its requests.
-    pub(crate) fn context(&self) -> &BTreeMap<String, String> {
+    pub(crate) fn context(&self) -> &Attributes {
         &self.context
     }
     /// The name of a node.

@@ -3,15 +3,17 @@
 //! A node's answer names the log index that it was read at. A query that is sent after a reader arrives, and that is answered at the
 //! same index, shows that nothing has changed. The reader then uses the earlier answer. Answers hold ciphertexts, never plaintexts.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use prost::bytes::Bytes;
 use symbolon_rpc::v1::QueryReply;
 use tokio::sync::watch;
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::client::Attributes;
 use crate::error::Error;
 use crate::lock;
 
@@ -23,7 +25,7 @@ const CAPACITY: usize = 1 << 20;
 const LINGER: Duration = Duration::from_millis(10);
 
 /// An encoded command, and the request attributes under which it was authorised.
-pub(crate) type Question = (Vec<u8>, BTreeMap<String, String>);
+pub(crate) type Question = (Vec<u8>, Attributes);
 
 pub(crate) enum Fetched {
     /// The reply to this reader's own query.
@@ -42,6 +44,8 @@ struct Answer {
 struct Answers {
     by_question: HashMap<Question, Answer>,
     bytes: usize,
+    /// The task that drops them all, so that an idle identity keeps nothing.
+    sweep: Option<JoinHandle<()>>,
 }
 
 impl Answers {
@@ -140,13 +144,12 @@ impl Fetches {
         // A copy, because the reply may be part of a larger buffer.
         let bytes = Bytes::copy_from_slice(&reply.answer);
         let mut answers = lock(&self.answers);
-        if answers.by_question.is_empty() {
-            // So an idle identity keeps nothing.
-            let answers = Arc::clone(&self.answers);
-            tokio::spawn(async move {
+        if answers.sweep.as_ref().is_none_or(JoinHandle::is_finished) {
+            let kept = Arc::clone(&self.answers);
+            answers.sweep = Some(tokio::spawn(async move {
                 sleep(TTL).await;
-                *lock(&answers) = Answers::default();
-            });
+                *lock(&kept) = Answers::default();
+            }));
         }
         answers.insert(question, Answer { bytes, index, asked });
         Ok(reply)

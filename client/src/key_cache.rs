@@ -7,11 +7,14 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::events::Place;
 use symbolon_protocol::id::{KeyId, KeyVersion, Name};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::suite::KeySuite;
 
+use crate::client::Attributes;
+use crate::error::Error;
 use crate::lock;
 use crate::trust::{AnyCertified, Certified, VerifiedKey};
 
@@ -20,6 +23,8 @@ const TTL: Duration = Duration::from_secs(10);
 const FEW_KEYS: usize = 100;
 /// A key is looked up this often even so, because a node can leave an event out.
 const LOOKUP_INTERVAL: Duration = Duration::from_mins(15);
+/// A client that is more than this many pages of events behind looks its keys up instead.
+const PAGES: usize = 8;
 /// Beyond this many keys, an arbitrary one is evicted.
 const CAPACITY: usize = 16_384;
 
@@ -32,14 +37,28 @@ pub(crate) enum Need {
     Use,
 }
 
-/// The attributes of a request. Policies may hide keys and their events by them.
-pub(crate) type Attributes = BTreeMap<String, String>;
-
 /// A cache miss, with what was known when its lookup began.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Miss {
     at: Instant,
-    cursor: Option<Place>,
+    cursor: Option<Cursor>,
+}
+
+/// How far a feed has read the events.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Cursor {
+    place: Place,
+    /// When the feed began. It tells feeds apart.
+    began: Instant,
+}
+
+/// The keys that a page of events names.
+pub(crate) struct Changes {
+    pub(crate) keys: Vec<Name>,
+    /// Where the next page starts.
+    pub(crate) next: Place,
+    /// Whether there may be more already.
+    pub(crate) more: bool,
 }
 
 struct Entry {
@@ -49,10 +68,11 @@ struct Entry {
     is_followed: bool,
 }
 
-/// How far the events have been read.
+/// The reading of events.
 struct Feed {
+    /// Policies may hide keys and their events by these.
     attributes: Attributes,
-    cursor: Place,
+    cursor: Cursor,
     /// When the request that reached the cursor was sent.
     confirmed: Instant,
     /// When the last reading began.
@@ -63,6 +83,13 @@ struct Feed {
 struct Keys {
     by_name: HashMap<Name, Entry>,
     feed: Option<Feed>,
+}
+
+impl Keys {
+    fn drop_feed(&mut self) {
+        self.feed = None;
+        self.by_name.values_mut().for_each(|entry| entry.is_followed = false);
+    }
 }
 
 #[derive(Default)]
@@ -94,45 +121,73 @@ impl KeyCache {
         }
         // If the cursor has moved meanwhile, an event about this key may have been read before the key was here.
         let covers = |feed: &Feed| {
-            miss.cursor == Some(feed.cursor) && feed.cursor.index <= key.index && feed.attributes == *attributes
+            miss.cursor == Some(feed.cursor) && feed.cursor.place.index <= key.index && feed.attributes == *attributes
         };
         // A staged version shows as pending, and its promotion is no event.
         let is_settled = key.view.versions.iter().all(|version| version.state != KeyState::Pending);
         let is_followed = is_settled && keys.feed.as_ref().is_some_and(covers);
         keys.by_name.insert(name.clone(), Entry { key: Arc::clone(key), asked: miss.at, is_followed });
         if keys.feed.is_none() && keys.by_name.len() > FEW_KEYS {
-            let (attributes, cursor) = (attributes.clone(), Place::of_entry(key.index));
+            let (attributes, cursor) =
+                (attributes.clone(), Cursor { place: Place::of_entry(key.index), began: miss.at });
             keys.feed = Some(Feed { attributes, cursor, confirmed: miss.at, polled: miss.at });
         }
     }
 
     /// The cursor, if it is time for the caller to read the events after it, with these attributes.
-    pub(crate) fn begin_poll(&self, now: Instant) -> Option<(Place, Attributes)> {
-        let Keys { by_name, feed } = &mut *lock(&self.keys);
-        let due = feed.take_if(|feed| now - feed.polled >= TTL / 2)?;
-        // A feed that serves no key, perhaps because of its attributes, makes room for another.
-        if !by_name.values().any(|entry| entry.is_followed && now - entry.asked < LOOKUP_INTERVAL) {
-            by_name.values_mut().for_each(|entry| entry.is_followed = false);
+    pub(crate) fn begin_poll(&self, now: Instant) -> Option<(Cursor, Attributes)> {
+        let keys = &mut *lock(&self.keys);
+        let feed = keys.feed.as_mut().filter(|feed| now - feed.polled >= TTL / 2)?;
+        // A feed that serves no key, perhaps because of its attributes, makes room for another. A new one serves none
+        // until the entries that are older than it have been renewed.
+        let is_served = |entry: &Entry| entry.is_followed && now - entry.asked < LOOKUP_INTERVAL;
+        if now - feed.cursor.began >= 2 * TTL && !keys.by_name.values().any(is_served) {
+            keys.drop_feed();
             return None;
         }
-        let feed = feed.insert(Feed { polled: now, ..due });
+        feed.polled = now;
         Some((feed.cursor, feed.attributes.clone()))
     }
 
+    /// Reads the events after a cursor, a page at a time, and confirms the keys that they do not name as of `sent`.
+    pub(crate) async fn poll<F: Future<Output = Result<Changes, Error>>>(
+        &self,
+        from: Cursor,
+        sent: Instant,
+        page_after: impl Fn(Place) -> F,
+    ) {
+        let (mut after, mut changed) = (from.place, Vec::new());
+        for _ in 0..PAGES {
+            let page = match page_after(after).await {
+                Ok(page) => page,
+                // The events were pruned.
+                Err(error) if error.code() == ErrorCode::NotFound => break,
+                // The next poll starts at the same place. Until then, the last confirmation runs out by itself.
+                Err(_) => return,
+            };
+            changed.extend(page.keys);
+            after = page.next;
+            if !page.more {
+                return self.confirm((from, after), &changed, sent);
+            }
+        }
+        self.stop_following(from);
+    }
+
     /// Drops the keys that changed between two places, and confirms the others as of `sent`.
-    pub(crate) fn confirm(&self, (from, to): (Place, Place), changed: &[Name], sent: Instant) {
+    fn confirm(&self, (from, to): (Cursor, Place), changed: &[Name], sent: Instant) {
         let Keys { by_name, feed } = &mut *lock(&self.keys);
         if let Some(feed) = feed.as_mut().filter(|feed| feed.cursor == from) {
             changed.iter().for_each(|name| drop(by_name.remove(name)));
-            (feed.cursor, feed.confirmed) = (to, sent);
+            (feed.cursor.place, feed.confirmed) = (to, sent);
         }
     }
 
     /// Gives up on the events after a place. Every key is looked up again, and a new cursor starts there.
-    pub(crate) fn stop_following(&self, from: Place) {
-        let Keys { by_name, feed } = &mut *lock(&self.keys);
-        if feed.take_if(|feed| feed.cursor == from).is_some() {
-            by_name.values_mut().for_each(|entry| entry.is_followed = false);
+    fn stop_following(&self, from: Cursor) {
+        let mut keys = lock(&self.keys);
+        if keys.feed.as_ref().is_some_and(|feed| feed.cursor == from) {
+            keys.drop_feed();
         }
     }
 
@@ -174,89 +229,4 @@ impl KeyCache {
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
-mod tests {
-    use super::*;
-    use crate::trust::tests::{name, verified};
-
-    struct Fixture {
-        cache: KeyCache,
-        start: Instant,
-    }
-
-    impl Fixture {
-        /// With keys `key0` and so on, looked up at second 0 and index 1.
-        fn with_keys(count: usize) -> Self {
-            let fixture = Self { cache: KeyCache::default(), start: Instant::now() };
-            let key = Arc::new(verified(50, KeyState::Active));
-            for own in (0..count).map(|number| name(&format!("key{number}"))) {
-                fixture.cache.insert(&own, &key, fixture.get(&own, Need::Use, 0).unwrap_err(), &Attributes::new());
-            }
-            fixture
-        }
-
-        fn at(&self, second: u64) -> Instant {
-            self.start + Duration::from_secs(second)
-        }
-
-        fn get(&self, name: &Name, need: Need, second: u64) -> Result<Arc<VerifiedKey>, Miss> {
-            self.cache.get(name, need, self.at(second))
-        }
-
-        fn serves(&self, key: &str, second: u64) -> bool {
-            self.get(&name(key), Need::Use, second).is_ok()
-        }
-
-        fn poll(&self, second: u64, changed: &[Name]) {
-            let (from, _) = self.cache.begin_poll(self.at(second)).unwrap();
-            self.cache.confirm((from, Place::of_entry(from.index + 1)), changed, self.at(second));
-        }
-    }
-
-    #[test]
-    fn few_keys_are_looked_up_every_ten_seconds() {
-        let few = Fixture::with_keys(FEW_KEYS);
-        assert_eq!([few.serves("key0", 9), few.serves("key0", 10)], [true, false]);
-        assert_eq!(few.cache.begin_poll(few.at(9)), None);
-    }
-
-    #[test]
-    fn events_confirm_the_keys_that_they_do_not_name_for_ten_seconds() {
-        let many = Fixture::with_keys(200);
-        assert_eq!(many.cache.begin_poll(many.at(4)), None);
-        many.poll(5, &[name("key151")]);
-        assert_eq!(many.cache.begin_poll(many.at(9)), None);
-        assert_eq!([many.serves("key150", 14), many.serves("key150", 15)], [true, false]);
-        assert!(!many.serves("key151", 5), "it has changed");
-        assert!(!many.serves("key0", 10), "it is older than the first cursor");
-        assert!(many.get(&name("key150"), Need::View, 10).is_err());
-
-        many.poll(895, &[]);
-        assert_eq!([many.serves("key150", 899), many.serves("key150", 900)], [true, false]);
-        assert_eq!(many.cache.begin_poll(many.at(900)), None, "no key depends on the events any more");
-    }
-
-    #[test]
-    fn a_key_whose_events_may_be_missed_is_not_confirmed() {
-        let (many, same) = (Fixture::with_keys(200), Attributes::new());
-        let miss = |second| many.get(&name("other"), Need::Use, second).unwrap_err();
-        let insert = |own: &str, (index, state), miss, attributes: &Attributes| {
-            let mut key = verified(50, KeyState::Active);
-            (key.index, key.view.versions[0].state) = (index, state);
-            many.cache.insert(&name(own), &Arc::new(key), miss, attributes);
-        };
-        let early = miss(4);
-        many.poll(5, &[name("overtaken")]);
-        insert("overtaken", (2, KeyState::Active), early, &same);
-        insert("stale", (1, KeyState::Active), miss(5), &same);
-        insert("staged", (2, KeyState::Pending), miss(5), &same);
-        insert("hidden", (2, KeyState::Active), miss(5), &[("team".to_owned(), "a".to_owned())].into());
-        insert("current", (2, KeyState::Active), miss(5), &same);
-        many.poll(15, &[]);
-        let served = ["overtaken", "stale", "staged", "hidden", "current"].map(|own| many.serves(own, 16));
-        assert_eq!(served, [false, false, false, false, true]);
-
-        many.cache.stop_following(many.cache.begin_poll(many.at(20)).unwrap().0);
-        insert("next", (3, KeyState::Active), miss(20), &same);
-        assert!(!many.serves("current", 20));
-    }
-}
+mod tests;

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::events::Place;
 use symbolon_protocol::events::question::Filter;
 use symbolon_protocol::id::Name;
@@ -11,11 +10,8 @@ use symbolon_protocol::limits;
 
 use crate::client::{Client, DEADLINE};
 use crate::error::Error;
-use crate::key_cache::Need;
+use crate::key_cache::{Changes, Cursor, Need};
 use crate::trust::{Trust, VerifiedKey};
-
-/// A client that is more pages of events behind looks its keys up instead.
-const PAGES: usize = 8;
 
 impl Client {
     /// The key with a name, as a node showed it in the last ten seconds.
@@ -42,25 +38,15 @@ impl Client {
         Ok(key)
     }
 
-    async fn poll_events(self, from: Place) {
+    async fn poll_events(self, from: Cursor) {
+        self.key_cache().poll(from, Instant::now(), |after| self.changes_after(after)).await;
+    }
+
+    async fn changes_after(&self, after: Place) -> Result<Changes, Error> {
         let filter = Filter { kinds: vec!["key.*".to_owned()], ..Filter::default() };
-        let (sent, mut after, mut changed) = (Instant::now(), from, Vec::new());
-        for _ in 0..PAGES {
-            let page = match self.events(Some(after), limits::PAGE_ITEMS, &filter).await {
-                Ok(page) => page,
-                // The events were pruned.
-                Err(error) if error.code() == ErrorCode::NotFound => break,
-                // The next poll starts at the same place. Until then, the last confirmation runs out by itself.
-                Err(_) => return,
-            };
-            // A node's own findings change no key.
-            let history = page.events.into_iter().filter(|event| event.place.node.is_none());
-            changed.extend(history.flat_map(|event| event.keys));
-            after = page.next;
-            if !page.more {
-                return self.key_cache().confirm((from, after), &changed, sent);
-            }
-        }
-        self.key_cache().stop_following(from);
+        let page = self.events(Some(after), limits::PAGE_ITEMS, &filter).await?;
+        // A node's own findings change no key.
+        let history = page.events.into_iter().filter(|event| event.place.node.is_none());
+        Ok(Changes { keys: history.flat_map(|event| event.keys).collect(), next: page.next, more: page.more })
     }
 }

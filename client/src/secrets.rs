@@ -403,7 +403,7 @@ impl Client {
             };
             self.fetches().forget(&question);
             let may_be_false = error.code().row().fault == Fault::Caller && error.proposal().is_none();
-            // The version may have expired since, which takes no log entry.
+            // A reused answer may be from any node, so the first one has not been asked yet.
             if may_be_false && matches!(fetched, Fetched::Reused(_)) {
                 continue;
             }

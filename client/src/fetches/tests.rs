@@ -19,7 +19,7 @@ fn reply(answer: &'static str, index: u64) -> Reply {
 
 fn read<'a>(fetches: &'a Fetches, secret: u8, query: impl Future<Output = Reply> + 'a) -> Read<'a> {
     Box::pin(async move {
-        Ok(match fetches.get(&(vec![secret], BTreeMap::new()), PATIENCE, query).await? {
+        Ok(match fetches.get(&(vec![secret], Attributes::new()), PATIENCE, query).await? {
             Fetched::New(reply) => (reply.answer, false),
             Fetched::Reused(answer) => (answer, true),
         })
@@ -84,19 +84,32 @@ async fn a_reader_does_not_wait_long_for_a_query_that_hangs() {
 
 #[tokio::test(start_paused = true)]
 async fn answers_are_kept_briefly_within_a_limit_and_for_the_same_attributes() {
-    let (fetches, question) = (warm().await, (vec![0], BTreeMap::new()));
+    let (fetches, question) = (warm().await, (vec![0], Attributes::new()));
     assert!(fetches.recent(&question).is_some());
-    assert!(fetches.recent(&(vec![0], BTreeMap::from([("team".to_owned(), "a".to_owned())]))).is_none());
+    assert!(fetches.recent(&(vec![0], Attributes::from([("team".to_owned(), "a".to_owned())]))).is_none());
 
     let large = QueryReply { answer: vec![0; CAPACITY * 2 / 5].into(), index: Some(8) };
     for secret in [10, 10, 10, 11, 12] {
         read(&fetches, secret, ready(Ok(large.clone()))).await.unwrap();
     }
     assert_eq!(
-        [10, 11, 12].map(|secret| fetches.recent(&(vec![secret], BTreeMap::new())).is_some()),
+        [10, 11, 12].map(|secret| fetches.recent(&(vec![secret], Attributes::new())).is_some()),
         [true, true, false]
     );
 
     sleep(TTL * 2).await;
     assert!(lock(&fetches.answers).by_question.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn answers_that_were_forgotten_do_not_shorten_the_life_of_later_ones() {
+    let (fetches, question) = (Fetches::default(), (vec![0], Attributes::new()));
+    for _ in 0..2 {
+        read(&fetches, 0, ready(reply("refused", 7))).await.unwrap();
+        fetches.forget(&question);
+        sleep(TTL * 3 / 5).await;
+    }
+    read(&fetches, 0, ready(reply("kept", 7))).await.unwrap();
+    sleep(TTL * 3 / 5).await;
+    assert!(fetches.recent(&question).is_some());
 }

@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use symbolon_client::batch::BatchSigner;
-use symbolon_client::secrets::{PutOptions, SecretPath};
+use symbolon_client::secrets::{PutOptions, SecretPath, SecretRules};
 use symbolon_client::{Client, Config, Name, NewKey, PlanOptions};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::request::{Action, Command, RequestBody, SecretCommand, SignedRequest, VersionSelector};
 use symbolon_tests::metrics::{ask, serve_metrics};
-use symbolon_tests::{Cluster, PATIENCE, Raw, Shell, body, wait_until};
+use symbolon_tests::{Cluster, PATIENCE, Raw, Shell, body, now_ms, wait_until};
 use tokio::time::sleep;
 
 /// A cluster, a client that asks its node 1, and the address of that node's metrics.
@@ -63,6 +63,32 @@ async fn concurrent_readers_share_queries_and_see_every_earlier_change() {
     assert!(read().await.into_iter().all(|read| read.is_err_and(|error| error.code() == ErrorCode::NotFound)));
 }
 
+/// No log entry marks the expiry, so the kept answer stays current, and only the holders can refuse it.
+#[tokio::test]
+async fn a_reused_ciphertext_does_not_outlive_its_version() {
+    const LIFETIME_MS: u64 = 3_000;
+    let (cluster, client, _) = start().await;
+    Shell::new(cluster.cli()).ok("symbolon key create secrets --purpose encrypt");
+    let [lasting, expiring] = ["lasting", "expiring"].map(|path| SecretPath::new(path).unwrap());
+    let mut rules = SecretRules::default();
+    rules.lifetime_ms = Some(LIFETIME_MS);
+    client.change_secret_metadata(&expiring, BTreeMap::new(), Some(rules)).await.unwrap();
+    for path in [&lasting, &expiring] {
+        client.put_secret(path, b"value", &PutOptions::default()).await.unwrap();
+    }
+    let (expired_by, mut is_expired) = (now_ms() + LIFETIME_MS, false);
+    while !is_expired {
+        is_expired = now_ms() > expired_by;
+        // The first query goes at once, and the third reader joins the second.
+        let reads = join_all([&lasting, &lasting, &expiring].map(|path| client.get_secret(path, None))).await;
+        assert!(reads[..2].iter().all(Result::is_ok));
+        match &reads[2] {
+            Ok(secret) => assert!(!is_expired && *secret.value == b"value"),
+            Err(error) => assert!(error.code() == ErrorCode::NotFound && error.to_string().contains("expired at")),
+        }
+    }
+}
+
 /// Its answer may be stale, so no reader may rely on it.
 #[test]
 fn a_node_that_cannot_catch_up_names_no_index() {
@@ -107,29 +133,37 @@ async fn a_client_with_many_keys_looks_up_only_those_that_change() {
     for name in &names {
         client.suite_of(name).await.unwrap();
     }
-    let (before, same, rotated) = (answered(&metrics, "show key"), &names[101], &names[102]);
-    let in_use = async {
-        loop {
-            client.suite_of(same).await.and(client.suite_of(rotated).await).unwrap();
-            sleep(Duration::from_millis(50)).await;
+    let (same, rotated, deadline) = (&names[101], &names[102], Instant::now() + PATIENCE);
+    // If the events are slow to come, the client rightly looks both keys up.
+    loop {
+        let before = answered(&metrics, "show key");
+        let in_use = async {
+            loop {
+                client.suite_of(same).await.and(client.suite_of(rotated).await).unwrap();
+                sleep(Duration::from_millis(50)).await;
+            }
+        };
+        let rotation = async {
+            admin.rotate_key(rotated, plan.clone(), None).await.unwrap();
+            // Longer than an entry lasts by itself, and than a client may miss a change.
+            sleep(Duration::from_secs(11)).await;
+        };
+        tokio::select! {
+            () = in_use => {}
+            () = rotation => {}
         }
-    };
-    let rotation = async {
-        admin.rotate_key(rotated, plan, None).await.unwrap();
-        // Longer than an entry lasts by itself, and than a client may miss a change.
-        sleep(Duration::from_secs(11)).await;
-    };
-    tokio::select! {
-        () = in_use => {}
-        () = rotation => {}
+        let lookups = answered(&metrics, "show key") - before;
+        if lookups == 1 {
+            break;
+        }
+        assert!(lookups > 0 && Instant::now() < deadline, "{lookups} lookups");
     }
-    assert_eq!(answered(&metrics, "show key") - before, 1);
 }
 
 #[tokio::test]
 async fn concurrent_signatures_share_requests_and_a_refused_one_fails_no_other() {
     const CALLERS: usize = 24;
-    let (cluster, client, _) = start().await;
+    let (cluster, client, metrics) = start().await;
     Shell::new(cluster.cli())
         .ok("symbolon key create www --payload tls13-server; symbolon key create other --suite bip340");
     let (signer, [www, other]) = (BatchSigner::new(&client), ["www", "other"].map(|name| Name::new(name).unwrap()));
@@ -140,11 +174,15 @@ async fn concurrent_signatures_share_requests_and_a_refused_one_fails_no_other()
         assert!(matches!(&signed.signatures[..], [one] if signed.public_key.verifies(&message, one)));
         Ok(signed.request_id)
     };
-    for key in [&other, &www] {
-        call(key, handshake(0)).await.unwrap();
-    }
-    let requests = join_all((0..CALLERS).map(|number| call(&www, handshake(number)))).await;
-    assert!(requests.into_iter().map(Result::unwrap).collect::<BTreeSet<_>>().len() < CALLERS / 2);
+    call(&other, handshake(0)).await.unwrap();
+    let before = answered(&metrics, "show key");
+    let sign_together = async || {
+        let requests = join_all((0..CALLERS).map(|number| call(&www, handshake(number)))).await;
+        requests.into_iter().map(Result::unwrap).collect::<BTreeSet<_>>()
+    };
+    sign_together().await;
+    assert!(answered(&metrics, "show key") - before < CALLERS / 2, "the callers share no lookup");
+    assert!(sign_together().await.len() < CALLERS / 2);
 
     let message = |number| if number % 5 == 3 { b"no handshake".to_vec() } else { handshake(number) };
     for (number, result) in join_all((0..CALLERS).map(|number| call(&www, message(number)))).await.iter().enumerate() {
