@@ -1,6 +1,8 @@
 #!/usr/bin/env bash
 # Checks with cargo-semver-checks that the libraries' API only grew since each release. The breaks that are found must be exactly
 # those in tests/fixtures/released/api-exceptions.txt.
+#
+#   scripts/api.sh [--if-prepared]   with the flag, only if an earlier run has built the tool and the releases' baselines
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 . scripts/releases.sh
@@ -36,10 +38,17 @@ breaks() {
   cat "$work/breaks"
 }
 
+# baseline_of RELEASE : both sides need the same version of rustdoc's format.
+baseline_of() { printf '%s/%s/api-%s' "$RELEASE_CACHE" "$1" "$(rustc --version | cut -d' ' -f2)"; }
+
+if [[ ${1:-} == --if-prepared && ! -d $(baseline_of "${RELEASES[-1]}") ]]; then
+  printf 'the API is not checked: this machine has no baselines yet; "make compat" builds them\n'
+  exit
+fi
+
 document "$work/current"
 for release in "${RELEASES[@]}"; do
-  # Both sides need the same version of rustdoc's format.
-  baseline=$RELEASE_CACHE/$release/api-$(rustc --version | cut -d' ' -f2)
+  baseline=$(baseline_of "$release")
   for crate in $CRATES; do
     [[ -s $baseline/$crate.json ]] || in_release "$release" document "$baseline"
     breaks "$baseline/$crate.json" "$work/current/$crate.json" | sed "s/^/${release%-*} $crate /"
