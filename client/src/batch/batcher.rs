@@ -135,7 +135,7 @@ impl<O: Operation> Batcher<O> {
     /// Its requests have the deadline and attributes of this handle.
     #[must_use]
     pub fn new(client: &Client) -> Arc<Self> {
-        let client = client.with_deadline(client.deadline());
+        let client = client.twin();
         Arc::new(Self { for_batches: client.without_proposals(), client, queues: Mutex::default() })
     }
 

@@ -102,7 +102,7 @@ async fn answers_are_kept_briefly_within_a_limit_and_for_the_same_attributes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn answers_that_were_forgotten_do_not_shorten_the_life_of_later_ones() {
+async fn forgotten_answers_leave_only_one_sweep_behind() {
     let (fetches, question) = (Fetches::default(), (vec![0], Attributes::new()));
     for _ in 0..2 {
         read(&fetches, 0, ready(reply("refused", 7))).await.unwrap();

@@ -66,26 +66,37 @@ async fn concurrent_readers_share_queries_and_see_every_earlier_change() {
 /// No log entry marks the expiry, so the kept answer stays current, and only the holders can refuse it.
 #[tokio::test]
 async fn a_reused_ciphertext_does_not_outlive_its_version() {
-    const LIFETIME_MS: u64 = 3_000;
-    let (cluster, client, _) = start().await;
+    // Midway between two sweeps of the kept answers.
+    const LIFETIME_MS: u64 = 2_500;
+    let (cluster, client, metrics) = start().await;
     Shell::new(cluster.cli()).ok("symbolon key create secrets --purpose encrypt");
     let [lasting, expiring] = ["lasting", "expiring"].map(|path| SecretPath::new(path).unwrap());
     let mut rules = SecretRules::default();
     rules.lifetime_ms = Some(LIFETIME_MS);
     client.change_secret_metadata(&expiring, BTreeMap::new(), Some(rules)).await.unwrap();
-    for path in [&lasting, &expiring] {
-        client.put_secret(path, b"value", &PutOptions::default()).await.unwrap();
-    }
-    let (expired_by, mut is_expired) = (now_ms() + LIFETIME_MS, false);
-    while !is_expired {
-        is_expired = now_ms() > expired_by;
-        // The first query goes at once, and the third reader joins the second.
-        let reads = join_all([&lasting, &lasting, &expiring].map(|path| client.get_secret(path, None))).await;
-        assert!(reads[..2].iter().all(Result::is_ok));
-        match &reads[2] {
-            Ok(secret) => assert!(!is_expired && *secret.value == b"value"),
-            Err(error) => assert!(error.code() == ErrorCode::NotFound && error.to_string().contains("expired at")),
+    let deadline = Instant::now() + PATIENCE;
+    // On a busy machine, no answer may be reused before it expires.
+    loop {
+        for path in [&lasting, &expiring] {
+            client.put_secret(path, b"value", &PutOptions::default()).await.unwrap();
         }
+        let (expired_by, mut is_expired) = (now_ms() + LIFETIME_MS, false);
+        let mut unshared = answered(&metrics, "query");
+        while !is_expired {
+            is_expired = now_ms() > expired_by;
+            // The first query goes at once, and the third reader joins the second.
+            let reads = join_all([&lasting, &lasting, &expiring].map(|path| client.get_secret(path, None))).await;
+            unshared += reads.len();
+            assert!(reads[..2].iter().all(Result::is_ok));
+            match &reads[2] {
+                Ok(secret) => assert!(!is_expired && *secret.value == b"value"),
+                Err(error) => assert!(error.code() == ErrorCode::NotFound && error.to_string().contains("expired at")),
+            }
+        }
+        if answered(&metrics, "query") < unshared {
+            break;
+        }
+        assert!(Instant::now() < deadline, "no answer was reused");
     }
 }
 
@@ -152,6 +163,8 @@ async fn a_client_with_many_keys_looks_up_only_those_that_change() {
             () = in_use => {}
             () = rotation => {}
         }
+        // This would take another lookup if the client had missed the rotation.
+        client.sign_any(rotated, vec![b"message".to_vec()]).await.unwrap();
         let lookups = answered(&metrics, "show key") - before;
         if lookups == 1 {
             break;
