@@ -170,6 +170,16 @@ post_quantum_version() {
   done
 }
 
+# The released client lists an imported key, and signs with it.
+imported_key() {
+  (umask 077 && openssl genpkey -algorithm ed25519 -out whole.pem)
+  openssl pkey -in whole.pem -pubout -out "$WORK/imported.pem"
+  "$NEW/symbolon" cluster settings --enable key-import
+  "$NEW/symbolon" key import imported whole.pem
+  symbolon key list >/dev/null
+  sign_and_verify imported
+}
+
 rolling_upgrade() (
   local BIN=$OLD round=0 released node version
   start_cluster 3
@@ -195,6 +205,7 @@ rolling_upgrade() (
     same "the state version" "$version" "$(state_version)"
   done
   [[ ! -x $OLD/symbolon-agent ]] || post_quantum_version
+  imported_key
   degraded_key
 )
 

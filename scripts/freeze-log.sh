@@ -29,8 +29,8 @@ fails() { if symbolon "$@"; then fail "symbolon $* succeeded"; fi; }
 quiet() { "$@" 2>/dev/null; }
 # approved ARGUMENTS... : proposes a command, and has the client `approver` approve it.
 approved() {
-  refused 5 "$@"
-  symbolon approval approve "$(field proposal)" --identity approver
+  fails "$@" -o json 2>proposed.json
+  symbolon approval approve "$(value proposal <proposed.json)" --identity approver
 }
 # replace NODE [ARGUMENTS...] : by a new one.
 replace() {
@@ -307,7 +307,27 @@ logins() {
   save 09-logins
 }
 
-scenarios=(service folder logins)
+# An import, and one that is superseded, approved and cancelled.
+imports() {
+  start_cluster 3
+  symbolon audit init
+  openssl genpkey -algorithm ed25519 -out key.pem
+  fails key import ca key.pem
+  symbolon cluster settings --enable key-import
+  symbolon key import ca key.pem
+  symbolon key rotate ca
+  symbolon identity new --file approver
+  symbolon client add approver --public-key approver.pub --role auditor --key '*'
+  symbolon group add custodians approver
+  echo '@approval("1 of custodians") forbid (principal, action == Action::"create key", resource)
+    when { resource.origin == "imported" };' | symbolon policy put imports -
+  approved key import abandoned key.pem
+  approved key import abandoned key.pem --threshold 3
+  symbolon key import abandoned --cancel
+  save 10-imports
+}
+
+scenarios=(service folder logins imports)
 if [[ -n $store ]]; then
   mkdir -p "$logs/01-store"
   tar --extract --file "$store" --to-stdout ./admin/genesis >"$logs/01-store/genesis"

@@ -55,6 +55,7 @@ pub mod error;
 pub mod factor;
 pub mod file;
 pub mod format;
+pub mod import;
 pub mod keyfile;
 pub mod logins;
 pub mod migration;
@@ -131,6 +132,7 @@ pub use roster::PlanOptions;
 pub use shares::{NewShares, OperationPage, PolicyChange, ShareMove};
 pub use signing::{SignOutcome, Signed};
 pub use symbolon_protocol::id::Name;
+pub use symbolon_protocol::kind::KeyOrigin;
 pub use symbolon_protocol::purpose::KeyPurpose;
 pub use symbolon_protocol::request::{
     ClassRules, DataGrant, DataRole, EarlierSigning, EarlierVersions, KeyClass, KeyPolicy, Planned, Quorum,

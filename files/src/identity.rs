@@ -66,7 +66,11 @@ pub fn read(path: &Path) -> Result<Seed, Error> {
     Ok(seed)
 }
 
-fn ask_passphrase(file: &str) -> io::Result<String> {
+/// Asks for the passphrase of a file at the terminal.
+///
+/// # Errors
+/// [`ErrorKind::Unsupported`] unless standard input or error is a terminal.
+pub fn ask_passphrase(file: &str) -> io::Result<String> {
     if !io::stdin().is_terminal() && !io::stderr().is_terminal() {
         return Err(ErrorKind::Unsupported.into());
     }

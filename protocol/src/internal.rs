@@ -44,3 +44,11 @@ pub mod backup {
     pub use crate::state::backup::service::{BACKUP_GROUP, BackupStatus, Changes, Offer};
     pub use crate::state::keys::staging::refusal as staged_refusal;
 }
+
+/// The import of existing keys.
+pub mod import {
+    pub use crate::holder::dealing::import::{Asked, Offer, OneTimeKeys, Received};
+    pub use crate::sharing::import::{Delivery, WholeKey};
+    pub use crate::state::keys::import::{ImportRecord, PROOF_ATTRIBUTE, proof_message};
+    pub use crate::state::shares::turns::pending_imports;
+}

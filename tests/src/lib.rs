@@ -30,6 +30,7 @@ pub mod hostile;
 pub mod hurt;
 pub mod impostor;
 pub mod load;
+pub mod memory;
 pub mod metrics;
 pub mod network;
 pub mod primes;

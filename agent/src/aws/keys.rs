@@ -21,7 +21,7 @@ const MIN_PENDING_WINDOW: Duration = Duration::from_millis(7 * DAY_MS);
 fn template(call: &Call<'_>) -> Result<Template> {
     if call.fields.text("Origin")?.is_some_and(|origin| origin != "AWS_KMS") || call.fields.is_set("MultiRegion") {
         return unsupported(
-            "no whole key exists anywhere, so none can be imported, replicated or kept in another store",
+            "no key can be replicated, kept in another store, or imported through the agent: see `symbolon key import`",
         );
     }
     let spec = match (call.fields.text("KeySpec")?, call.fields.text("CustomerMasterKeySpec")?) {

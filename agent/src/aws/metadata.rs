@@ -68,12 +68,16 @@ pub(super) async fn describe(call: &Call<'_>, Target { key, arn }: &Target) -> R
         (false, true) => "Enabled",
         (false, false) => "Disabled",
     };
+    let is_imported = key.is_imported(key.current);
     let mut metadata = json!({
         "AWSAccountId": arn.split(':').nth(4), "KeyId": call.key_id(key.name()), "Arn": arn, "CreationDate": timestamp(key.view.created_ms),
         "Enabled": state == "Enabled", "KeyState": state, "Description": labels.get(DESCRIPTION).map_or("", String::as_str),
-        "Origin": "AWS_KMS", "KeyManager": "CUSTOMER", "MultiRegion": false,
+        "Origin": if is_imported { "EXTERNAL" } else { "AWS_KMS" }, "KeyManager": "CUSTOMER", "MultiRegion": false,
     });
     extend(&mut metadata, kind(key));
+    if is_imported {
+        extend(&mut metadata, json!({"ExpirationModel": "KEY_MATERIAL_DOES_NOT_EXPIRE"}));
+    }
     if key.purpose() == KeyPurpose::Encrypt {
         extend(&mut metadata, json!({"CurrentKeyMaterialId": material_id(key, key.current)}));
     }

@@ -139,7 +139,7 @@ async fn manage(call: &Call<'_>, operation: &str) -> Result<Value> {
         "PutKeyPolicy" => policy::put(call).await,
         "ListKeyPolicies" => policy::list(call).await,
         "GetParametersForImport" | "ImportKeyMaterial" | "DeleteImportedKeyMaterial" => {
-            unsupported("no whole key exists anywhere, so none can be imported")
+            unsupported("no key can be imported through the agent: see `symbolon key import`")
         }
         _ if operation.contains("Grant") => {
             unsupported("grants would not be enforced: use `symbolon policy` and `symbolon client add`")

@@ -3,7 +3,7 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
-use symbolon_client::{Client, Error, KeyPurpose, KeySuite, Name, Planned, VerifiedKey, verify};
+use symbolon_client::{Client, Error, KeyOrigin, KeyPurpose, KeySuite, Name, Planned, VerifiedKey, verify};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::internal::{Algorithm, EcdsaCurve};
@@ -64,6 +64,11 @@ impl Key {
         let algorithm = SigningAlgorithm::of(key.suite())?;
         let is_usable = !key.view.is_log_key() && key.purpose() != KeyPurpose::Agree;
         Some(Self { current: key.view.current.filter(|_| is_usable)?, algorithm, key: Arc::new(key) })
+    }
+
+    /// Whether the private key of a version was once whole.
+    pub(crate) fn is_imported(&self, version: KeyVersion) -> bool {
+        self.view.id.origin_of(version) == KeyOrigin::Imported
     }
 
     pub(super) async fn fetch(client: &Client, name: &Name) -> Result<Option<Self>, Error> {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use symbolon_client::{Client, Error, Health, Name, VerifiedKey};
+use symbolon_client::{Client, Error, Health, KeyOrigin, Name, VerifiedKey};
 use symbolon_protocol::date::rfc3339;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
@@ -154,6 +154,8 @@ fn rules(key: &VerifiedKey, aliases: &Aliases) -> Section {
         .schedules
         .iter()
         .map(|one| text(format!("Scheduled: {} at {}", one.planned.name(), rfc3339(one.at_ms))).toned(Tone::Warning));
+    let imported = (view.id.origin() == KeyOrigin::Imported)
+        .then(|| text("Imported: the private key of version 1 was once whole.").toned(Tone::Warning));
     let public_key =
         view.current.and_then(|version| key.verifying_key(version)).filter(|_| !key.purpose().protects_data());
     Section::table(
@@ -162,6 +164,7 @@ fn rules(key: &VerifiedKey, aliases: &Aliases) -> Section {
         [row],
         "",
     )
+    .with(imported)
     .with(schedules)
     .with(public_key.into_iter().flat_map(|public_key| [text("Public key:"), code(public_key)]))
     .with([text("Audit records").linked("/audit", [("key", name)]), text("Events").linked("/events", [("key", name)])])

@@ -120,9 +120,7 @@ fn template(call: &Call<'_>) -> Result<Template> {
         || call.body.is_set("importOnly")
         || call.body.is_set("cryptoKeyBackend")
     {
-        return invalid(
-            "no whole key exists anywhere, so none can be imported or exported: every key starts with a generated version",
-        );
+        return invalid("a key starts with a generated version: import one with `symbolon key import`");
     }
     let versions = call.body.object("versionTemplate")?.renamed(camel_case);
     enumerated(&versions, "protectionLevel", &[(1, PROTECTION)])?;

@@ -133,7 +133,7 @@ async fn route(call: &Call<'_>, method: &str, path: &[&str], verb: &str) -> Resu
         }
         (_, _, "import" | "importTrustedKeyWrappedCryptoKeyVersion" | "exportTrustedKeyWrappedCryptoKeyVersion")
         | (_, [_, _, "importJobs", ..], _) => {
-            return unimplemented("no whole key exists anywhere, so none can be imported or exported");
+            return unimplemented("no key can be exported, or imported through the agent: see `symbolon key import`");
         }
         (_, _, "asymmetricDecrypt" | "rawEncrypt" | "rawDecrypt" | "decapsulate") => {
             return unimplemented("no key here has that purpose");

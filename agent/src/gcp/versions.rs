@@ -61,9 +61,10 @@ fn state(key: &Key, usable: &Usable, version: KeyVersion) -> &'static str {
 fn shown(crypto_key: &CryptoKey, usable: &Usable, version: &VersionView) -> Value {
     let (key, time) = (&crypto_key.key, rfc3339_ms(version.created_ms));
     let state = state(key, usable, version.number);
+    let origin_time = if key.is_imported(version.number) { "importTime" } else { "generateTime" };
     let mut shown = json!({
         "name": crypto_key.version_resource(version.number), "state": state, "algorithm": algorithm(key),
-        "protectionLevel": PROTECTION, "createTime": time, "generateTime": time,
+        "protectionLevel": PROTECTION, "createTime": time, origin_time: time,
     });
     if let Some(at_ms) = key.deletion_ms(Some(version.number)) {
         let field = if state == DESTROY_SCHEDULED { "destroyTime" } else { "destroyEventTime" };

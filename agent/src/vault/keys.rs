@@ -293,15 +293,20 @@ impl<'a> Named<'a> {
             };
             versions.insert(one.number.to_string(), shown);
         }
+        let is_imported = key.is_imported(KeyVersion::FIRST);
         let mut shown = json!({
             "name": self.id, "type": type_of(key), "derived": is_derived(key), "latest_version": key.current.get(),
             "min_decryption_version": config.min_decryption.get(), "min_encryption_version": config.min_encryption,
             "min_available_version": config.min_available, "deletion_allowed": deletion_allowed,
             "auto_rotate_period": key.view.policy.rotate_every_ms.unwrap_or(0) / 1000,
-            "exportable": false, "allow_plaintext_backup": false, "imported_key": false, "supports_encryption": encrypts,
+            "exportable": false, "allow_plaintext_backup": false, "imported_key": is_imported,
+            "supports_encryption": encrypts,
             "supports_decryption": encrypts, "supports_derivation": encrypts, "supports_signing": signs,
         });
         extend(&mut shown, if encrypts || signs { json!({"keys": versions}) } else { json!({"key_size": 32}) });
+        if is_imported {
+            extend(&mut shown, json!({"imported_key_allow_rotation": true}));
+        }
         if is_derived(key) {
             extend(&mut shown, json!({"kdf": "symbolon", "convergent_encryption": false}));
         }

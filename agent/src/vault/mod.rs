@@ -35,7 +35,7 @@ const BODY_BYTES: usize = 32 << 20;
 const NO_CONTENT: u16 = 204;
 const JSON: &str = "application/json";
 const MERGE_PATCH: &str = "application/merge-patch+json";
-const NO_EXPORT: &str = "no whole key exists anywhere, so none can be exported or imported: see `symbolon backup`";
+const NO_EXPORT: &str = "no whole key exists in the cluster, so none can be exported or sent to it: see `symbolon backup` and `symbolon key import`";
 
 type Result<T> = std::result::Result<T, Error>;
 

@@ -228,6 +228,9 @@ fn done(outcome: &Outcome, requester: &str) -> String {
             let what = if key.purpose().protects_data() { "repeat the command" } else { "have it signed" };
             format!("`{requester}` can {what} now, until {}", parse::rfc3339(*until_ms))
         }
+        Outcome::Generating { key, version } if key.origin_of(*version) == symbolon_client::KeyOrigin::Imported => {
+            format!("`{requester}` can repeat the import now, within a day")
+        }
         Outcome::Generating { .. } | Outcome::Redistributing { .. } => {
             "it has begun, and `symbolon key show` tells how far it is".to_owned()
         }

@@ -4,6 +4,7 @@ mod attest;
 mod create;
 mod deletion;
 pub(super) mod earlier;
+mod import;
 mod list;
 mod migrate;
 mod policy;
@@ -51,6 +52,11 @@ pub(crate) enum Command {
         #[command(flatten)]
         deletion: deletion::DeletionOptions,
     },
+    /// Split an existing Ed25519, P-256 or secp256k1 private key among the holders
+    ///
+    /// The key was once whole, and always says so. Needs the cluster setting `key-import`. If the command is interrupted or
+    /// waits for approvals, run it again. It does not delete the file.
+    Import(import::Import),
     /// List keys
     List(list::List),
     /// Show a key with its versions
@@ -126,6 +132,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
             (options.deletion, options.allow_degraded) = (deletion.rules(), degraded.allow_degraded);
             create::create(context, key, (purpose, suite), options).await
         }
+        Command::Import(args) => import::import(context, args).await,
         Command::List(args) => list::list(context, args).await,
         Command::Show { key, version } => show::show(context, &key, version).await,
         Command::Rotate(args) => create::rotate(context, args).await,

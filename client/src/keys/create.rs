@@ -302,17 +302,28 @@ impl Client {
         request: RequestId,
         started: Instant,
     ) -> Result<(VerifiedKey, KeyVersion), Error> {
-        let unfinished = |error: Error| error.of_request(request).after_commit(request);
         let (Outcome::Generating { key, version } | Outcome::Activated { key, version, .. }) = ordered.outcome else {
             let message = format!("a new version was asked for, the outcome is {:?}", ordered.outcome);
-            return Err(unfinished(Error::new(ErrorCode::Internal, message)));
+            return Err(Error::new(ErrorCode::Internal, message).of_request(request).after_commit(request));
         };
-        let mut seen = ordered.key;
+        Ok((self.await_certified(name, (key, version), ordered.key, (Some(request), started)).await?, version))
+    }
+
+    /// Waits until a version is certified. Errors name the request that asked for it, if that is known.
+    pub(crate) async fn await_certified(
+        &self,
+        name: &Name,
+        (key, version): (KeyId, KeyVersion),
+        mut seen: Option<VerifiedKey>,
+        (request, started): (Option<RequestId>, Instant),
+    ) -> Result<VerifiedKey, Error> {
+        let failed = |error| request.into_iter().fold(error, Error::of_request);
+        let unfinished = |error| request.into_iter().fold(failed(error), Error::after_commit);
         loop {
             if let Some(found) = seen.filter(|found| found.view.id == key)
-                && is_certified(&found, version, self.trust()).map_err(|error| error.of_request(request))?
+                && is_certified(&found, version, self.trust()).map_err(failed)?
             {
-                return Ok((found, version));
+                return Ok(found);
             }
             let left = self.deadline().saturating_sub(started.elapsed());
             if left.is_zero() {

@@ -115,6 +115,10 @@ pub const GENESIS_BYTES: usize = 64 * 1024;
 pub const GENERATE_ATTEMPTS: u32 = 3;
 /// Timeout of one Generate attempt in state time, milliseconds.
 pub const GENERATE_ATTEMPT_MS: u64 = 10_000;
+/// How long an import waits for its shares in state time, milliseconds.
+pub const IMPORT_MS: u64 = 86_400_000;
+/// Imports that wait for their shares at once.
+pub const PENDING_IMPORTS: usize = 256;
 /// Attempts of one Redistribute operation.
 pub const REDISTRIBUTE_ATTEMPTS: u32 = 4;
 /// Timeout of one Redistribute attempt in state time, milliseconds.

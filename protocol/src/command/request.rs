@@ -18,6 +18,7 @@ mod door;
 mod evaluate;
 mod factor;
 mod grant;
+mod import;
 mod key;
 mod key_policy;
 mod login;
@@ -40,7 +41,7 @@ use std::collections::BTreeMap;
 
 use sha2::{Digest as _, Sha256};
 
-pub(crate) use self::action::properties::{self, ROTATE};
+pub(crate) use self::action::properties::{self, CREATING_ACTIONS, IMPORT, ROTATE};
 pub use self::action::{Action, Path};
 pub use self::backup::BackupCommand;
 pub(crate) use self::catalog::check_labels;
@@ -56,6 +57,7 @@ pub(crate) use self::description::Description;
 pub use self::evaluate::EvaluateCommand;
 pub use self::factor::{CredentialKind, Credentials, NAMESPACE, Touch, application_digest};
 pub use self::grant::{Grant, Role};
+pub use self::import::ImportCommand;
 pub use self::key::KeyCommand;
 pub(crate) use self::key::{CreateKey, check_post_quantum};
 pub use self::key_policy::KeyPolicy;

@@ -3,11 +3,13 @@
 //!
 //! The id of an Ed25519 signing key is the digest of the request that created it. For any other kind, the last eight
 //! bytes are replaced by a marker and the wire tag of the purpose or suite. So whatever names a key also binds its
-//! kind.
+//! kind. The id of an imported key has another marker in the eight bytes before those
+//! (`docs/adr/0031-an-import-is-a-generation-with-an-outside-dealer.md`).
 
-use crate::base::id::{Digest, KeyId};
+use crate::base::id::{Digest, KeyId, KeyVersion};
 use crate::base::wire::{Reader, Wire, joined};
 use crate::model::kind::KeyKind;
+use crate::model::origin::KeyOrigin;
 use crate::model::purpose::KeyPurpose;
 use crate::model::suite::KeySuite;
 
@@ -15,6 +17,9 @@ type Marker = [u8; 7];
 
 const PURPOSE: Marker = *b"\0purpos";
 const SUITE: Marker = *b"\0suite\0";
+const IMPORTED: [u8; 8] = *b"\0import\0";
+/// Where [`IMPORTED`] begins.
+const ORIGIN_AT: usize = 16;
 
 impl KeyId {
     /// The kind of the key with this id.
@@ -39,6 +44,29 @@ impl KeyId {
     #[must_use]
     pub fn suite(&self) -> KeySuite {
         self.kind().suite()
+    }
+
+    /// Where the first version of the key with this id came from.
+    #[must_use]
+    pub fn origin(&self) -> KeyOrigin {
+        let is_marked = self.as_bytes().get(ORIGIN_AT..).is_some_and(|rest| rest.starts_with(&IMPORTED));
+        if is_marked { KeyOrigin::Imported } else { KeyOrigin::Generated }
+    }
+
+    /// Where one of its versions came from. A rotation generates the new version.
+    #[must_use]
+    pub fn origin_of(&self, version: KeyVersion) -> KeyOrigin {
+        if version == KeyVersion::FIRST { self.origin() } else { KeyOrigin::Generated }
+    }
+
+    /// The same id for a key of this origin.
+    pub(crate) fn with_origin(self, origin: KeyOrigin) -> Self {
+        let mut id = *self.as_bytes();
+        match origin {
+            KeyOrigin::Generated => {}
+            KeyOrigin::Imported => id.iter_mut().skip(ORIGIN_AT).zip(IMPORTED).for_each(|(byte, new)| *byte = new),
+        }
+        Self::from_bytes(id)
     }
 }
 
@@ -98,6 +126,18 @@ mod tests {
         assert_eq!(KeyPurpose::Sign.key_id(&DIGEST).as_bytes(), DIGEST.as_bytes());
         assert_eq!(KeyPurpose::Encrypt.key_id(&DIGEST).to_string(), "02".repeat(24) + "00707572706f7302");
         assert_eq!(KeyKind::Sign(KeySuite::Bip340).key_id(&DIGEST).to_string(), "02".repeat(24) + "0073756974650004");
+    }
+
+    #[test]
+    fn an_id_states_its_origin_beside_its_kind() {
+        for kind in KeySuite::ALL.map(KeyKind::from) {
+            let (generated, imported) = (kind.key_id(&DIGEST), kind.key_id(&DIGEST).with_origin(KeyOrigin::Imported));
+            assert_eq!((generated.origin(), imported.kind()), (KeyOrigin::Generated, kind));
+            let origins = [1, 2].map(|number| KeyVersion::new(number).map(|version| imported.origin_of(version)));
+            assert_eq!(origins, [Some(KeyOrigin::Imported), Some(KeyOrigin::Generated)]);
+        }
+        let imported = KeyKind::ED25519.key_id(&DIGEST).with_origin(KeyOrigin::Imported);
+        assert_eq!(imported.to_string(), "02".repeat(16) + "00696d706f727400" + &"02".repeat(8));
     }
 
     #[test]

@@ -218,6 +218,8 @@ pub mod replicated {
         EARLIER_SIGNING = b'`', earlier_signing(id: &KeyId => id.as_bytes());
         /// The keys whose new versions are post-quantum.
         POST_QUANTUM = b'"', post_quantum(id: &KeyId => id.as_bytes());
+        /// Who imports or imported a version into this cluster, and its public key.
+        IMPORTS = b'\'', import(id: &KeyId => id.as_bytes(), number: KeyVersion => number.get().to_be_bytes());
         /// Node of the history tree, by level and position.
         TREE = b'T', tree(level: u8 => [level], position: u64 => position.to_be_bytes());
         /// Root of the history right after an index.

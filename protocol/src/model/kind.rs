@@ -1,5 +1,6 @@
 //! What a key is: its purpose and, if it signs, its suite.
 
+pub use super::origin::KeyOrigin;
 use super::purpose::KeyPurpose;
 use super::suite::KeySuite;
 

@@ -10,6 +10,7 @@ pub mod kind;
 pub mod lifecycle;
 pub(crate) mod login;
 pub(crate) mod mount;
+pub(crate) mod origin;
 pub(crate) mod payload;
 pub(crate) mod public_shares;
 pub mod purpose;

@@ -1,4 +1,5 @@
-//! Cluster settings: safer defaults that would change what existing scripts do, and are off until they are enabled.
+//! Cluster settings, which are off until they are enabled. Most are safer defaults that would change what existing
+//! scripts do.
 
 /// A cluster setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -12,24 +13,29 @@ pub enum Setting {
     StrictMounts,
     /// New versions of keys for encryption and derivation are post-quantum.
     PostQuantum,
+    /// Existing private keys can be imported.
+    KeyImport,
 }
-crate::wire_enum!(Setting { 1 => BackupDataKeys, 2 => BackupRequire, 3 => StrictMounts, 4 => PostQuantum });
+crate::wire_enum!(Setting { 1 => BackupDataKeys, 2 => BackupRequire, 3 => StrictMounts, 4 => PostQuantum, 5 => KeyImport });
 impl_names!(Setting {
     BackupDataKeys => "backup-data-keys",
     BackupRequire => "backup-require",
     StrictMounts => "strict-mounts",
     PostQuantum => "post-quantum",
+    KeyImport => "key-import",
 });
 
 impl Setting {
     /// Every setting.
-    pub const ALL: &[Self] = &[Self::BackupDataKeys, Self::BackupRequire, Self::StrictMounts, Self::PostQuantum];
+    pub const ALL: &[Self] =
+        &[Self::BackupDataKeys, Self::BackupRequire, Self::StrictMounts, Self::PostQuantum, Self::KeyImport];
 
     /// Whether a production cluster should enable it.
     #[must_use]
     pub const fn is_recommended(self) -> bool {
         match self {
             Self::BackupDataKeys | Self::BackupRequire | Self::StrictMounts | Self::PostQuantum => true,
+            Self::KeyImport => false,
         }
     }
 
@@ -43,6 +49,7 @@ impl Setting {
                 "the agent's Vault API serves only `secret`, `transit` and the mounts that were enabled"
             }
             Self::PostQuantum => "new versions of `encrypt` and `derive` keys resist a quantum computer",
+            Self::KeyImport => "`key import` accepts existing private keys, which were once whole",
         }
     }
 }

@@ -1,7 +1,8 @@
-//! The protocols that create shares: key generation, resharing, and resharing to offline recipients.
+//! The protocols that create shares: key generation, import, resharing, and resharing to offline recipients.
 
 pub(crate) mod escrow;
 pub mod generate;
+pub(crate) mod import;
 pub mod redistribute;
 #[cfg(test)]
 #[expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]

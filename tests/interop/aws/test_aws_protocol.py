@@ -107,7 +107,7 @@ def test_every_other_operation_says_that_it_is_not_supported(kms):
     operations = set(kms.meta.service_model.operation_names)
     assert operations > set(SUPPORTED)
     for operation in operations.difference(SUPPORTED):
-        with refused("UnsupportedOperation", "not supported|not be enforced|no whole key"):
+        with refused("UnsupportedOperation", "not supported|not be enforced|key import"):
             getattr(kms, xform_name(operation))()
 
 

@@ -66,7 +66,7 @@ def test_what_cannot_be_honoured_creates_no_key(client, ring, name):
         ("algorithm", template("ASYMMETRIC_SIGN", algorithm="EC_SIGN_P384_SHA384")),
         ("algorithm", template("MAC", algorithm="HMAC_SHA1")),
         ("protectionLevel", template("ENCRYPT_DECRYPT", protection_level="HSM")),
-        ("no whole key", SYMMETRIC | {"import_only": True}),
+        ("key import", SYMMETRIC | {"import_only": True}),
         ("not be enforced", SYMMETRIC | {"key_access_justifications_policy": {}}),
         ("rotationPeriod", SYMMETRIC | {"rotation_period": timedelta(hours=23)}),
         ("rotate", ED25519 | {"rotation_period": timedelta(30), "next_rotation_time": in_days(1)}),
@@ -77,7 +77,7 @@ def test_what_cannot_be_honoured_creates_no_key(client, ring, name):
         with refused("INVALID_ARGUMENT", reason):
             create(client, ring, name, settings)
     for flag in "skip_initial_version_creation", "trusted_wrapping_enabled":
-        with refused("INVALID_ARGUMENT", "no whole key"):
+        with refused("INVALID_ARGUMENT", "key import"):
             client.create_crypto_key({"parent": ring, "crypto_key_id": name, "crypto_key": SYMMETRIC, flag: True})
     with refused("NOT_FOUND"):
         client.get_crypto_key(name=f"{ring}/cryptoKeys/{name}")

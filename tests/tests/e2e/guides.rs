@@ -54,6 +54,7 @@ page_tests! {
     connecting: "docs/connecting.md",
     derivation: "docs/derivation.md",
     encryption: "docs/encryption.md",
+    import: "docs/import.md",
     logins: "docs/logins.md",
     payloads: "docs/payloads.md",
     post_quantum: "docs/post-quantum.md",

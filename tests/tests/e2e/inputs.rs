@@ -5,7 +5,7 @@ use symbolon_tests::{Cluster, Shell};
 const INIT: &str = "symbolond init --name n --peer 127.0.0.1:1 --client 127.0.0.1:2";
 
 /// Filters that do to a file what editors, Windows and copying do.
-const VARIANTS: [&str; 7] = [
+pub(crate) const VARIANTS: [&str; 7] = [
     r"sed '1s/^/\xef\xbb\xbf/'",
     r"sed 's/$/\r/' | iconv -f UTF-8 -t UTF-16",
     r"sed 's/$/\r/'",

@@ -22,6 +22,7 @@ mod events;
 mod freshness;
 mod frozen;
 mod guides;
+mod import;
 mod inputs;
 mod issue;
 mod lifecycle;

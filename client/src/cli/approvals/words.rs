@@ -9,8 +9,8 @@ use symbolon_protocol::genesis::{Member, MemberRole};
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::limits;
 use symbolon_protocol::request::{
-    Action, AsCommand as _, Command, KeyCeremony, KeyCommand, KeyPolicy, MessageDigest, Participant, Planned,
-    RequestBody, RosterPlan, VersionSelector,
+    Action, AsCommand as _, Command, ImportCommand, KeyCeremony, KeyCommand, KeyPolicy, MessageDigest, Participant,
+    Planned, RequestBody, RosterPlan, VersionSelector,
 };
 use symbolon_protocol::state::degraded;
 use symbolon_protocol::suite::KeySuite;
@@ -30,7 +30,12 @@ pub(super) fn describe_request(client: &Client, body: &RequestBody<Command>, key
         let about = body.key.map(|_| format!(" ({what})")).unwrap_or_default();
         format!("{}{about}: {}", body.action.name(), body.action.arguments())
     });
-    if let Command::Key(KeyCommand::CreateWithRules { rules, no_backup, .. }) = &body.action {
+    if let Command::Import(ImportCommand::Begin { public_key, .. }) = &body.action {
+        text.push_str(&format!("\nimported, not generated: the requester has the whole private key of {public_key}"));
+    }
+    if let Command::Key(KeyCommand::CreateWithRules { rules, no_backup, .. })
+    | Command::Import(ImportCommand::Begin { rules, no_backup, .. }) = &body.action
+    {
         text.push_str(&format!("\n{}", data::deletion_rules(Some(rules.locked), Some(rules.min_wait_ms))));
         text.push_str(if *no_backup { "\nexcluded from backups" } else { "" });
     }

@@ -12,6 +12,8 @@ pub(crate) struct Attested {
     version: u32,
     epoch: u32,
     public_key: String,
+    /// `generated` or `imported`.
+    origin: &'static str,
     threshold: usize,
     challenge: String,
     holders: Vec<Holder>,
@@ -38,6 +40,7 @@ impl Attested {
             version: core.version.get(),
             epoch: core.epoch.get(),
             public_key: core.verifying_key().map(|key| key.to_string()).unwrap_or_default(),
+            origin: core.origin().name(),
             threshold: core.threshold.get(),
             challenge: attestation.challenge.clone(),
             holders: holders.iter().map(holder).collect(),

@@ -23,6 +23,8 @@ pub(crate) struct Key {
     purpose: &'static str,
     /// `ed25519`.
     algorithm: String,
+    /// `imported` if its first version was, and otherwise `generated`.
+    origin: &'static str,
     tags: BTreeMap<String, String>,
     created: String,
     created_by: String,
@@ -87,6 +89,8 @@ struct Version {
     holders: Vec<String>,
     /// Whether its certificate is complete and was checked; only then there is a public key.
     certified: bool,
+    /// `generated` or `imported`.
+    origin: &'static str,
     /// Whether it is a version for encryption or derivation that resists a quantum computer.
     post_quantum: bool,
     /// Null for a key that protects data.
@@ -153,6 +157,7 @@ impl Key {
             id: view.id.to_string(),
             purpose: key.purpose().name(),
             algorithm: view.id.suite().to_string(),
+            origin: view.id.origin().name(),
             tags: view.tags.clone(),
             created: rfc3339(view.created_ms),
             created_by: view.created_by.to_string(),
@@ -200,6 +205,7 @@ impl Version {
             threshold: version.threshold.get(),
             holders: node_names(client, &version.roster),
             certified: certified.is_some(),
+            origin: key.view.id.origin_of(version.number).name(),
             post_quantum: key.is_post_quantum(version.number),
             public_key: point.clone().filter(|_| signs),
             point: point.filter(|_| !signs),
@@ -241,6 +247,8 @@ pub(crate) struct Made {
     pub(crate) state: &'static str,
     pub(crate) algorithm: String,
     pub(crate) purpose: &'static str,
+    /// Always `generated`.
+    pub(crate) origin: &'static str,
     /// Whether it is a version for encryption or derivation that resists a quantum computer.
     pub(crate) post_quantum: bool,
     /// Null for a key that protects data.
@@ -340,4 +348,38 @@ pub(crate) struct Exported {
     pub(crate) public_key: String,
     /// The 32 bytes in hexadecimal, whatever the format.
     pub(crate) hex: String,
+}
+
+/// `key import`.
+#[derive(Debug, Serialize)]
+pub(crate) struct Imported {
+    pub(crate) key: String,
+    pub(crate) key_id: String,
+    pub(crate) version: u32,
+    pub(crate) state: &'static str,
+    pub(crate) algorithm: String,
+    /// Always `imported`.
+    pub(crate) origin: &'static str,
+    pub(crate) public_key: String,
+    /// The SHA-256 of the public key in DER; for `bip340`, of its 32 bytes.
+    pub(crate) fingerprint: String,
+    /// Null for a suite that SSH lacks.
+    pub(crate) ssh_fingerprint: Option<String>,
+    pub(crate) threshold: usize,
+    pub(crate) holders: Vec<String>,
+    pub(crate) epoch: u32,
+    /// False if it was imported before.
+    pub(crate) changed: bool,
+    /// In base64.
+    pub(crate) proof_message: String,
+    /// In base64. ECDSA is in DER.
+    pub(crate) proof_signature: String,
+}
+
+/// `key import --cancel`.
+#[derive(Debug, Serialize)]
+pub(crate) struct CancelledImport {
+    pub(crate) key: String,
+    /// Always `failed`.
+    pub(crate) state: &'static str,
 }

@@ -49,8 +49,8 @@ pub(crate) use errors::{ErrorDocument, ErrorRow};
 pub(crate) use events::{Event, EventKinds, EventVerified, Events};
 pub(crate) use issued::{Document, Issued};
 pub(crate) use keys::{
-    Changed, Deletion, EarlierSigning, EarlierVersion, Enforcement, Exported, Key, Keys, Made, Planned, Rotations,
-    VersionState,
+    CancelledImport, Changed, Deletion, EarlierSigning, EarlierVersion, Enforcement, Exported, Imported, Key, Keys,
+    Made, Planned, Rotations, VersionState,
 };
 pub(crate) use members::{Authorities, MemberChanged, Members, Unbanned};
 pub(crate) use payload::Payload;

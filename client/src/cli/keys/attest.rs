@@ -147,6 +147,7 @@ fn report(context: &Context, verb: &str, attestation: &Attestation, holders: &[A
     let attested = holders.iter().filter(|holder| holder.tpm_key.is_some()).count();
     context.out.line(&format!("{verb} {attested} of the {} holders of {key}", holders.len()))?;
     context.out.line(&format!("threshold {threshold}, epoch {}", core.epoch))?;
+    context.out.line(&format!("origin {}", core.origin()))?;
     context.out.line(&format!("public key {}", core.verifying_key().map(|key| key.to_string()).unwrap_or_default()))?;
     context.out.line(&format!("challenge {}", attestation.challenge))?;
     let row = |holder: &AttestedHolder| {

@@ -52,7 +52,7 @@ impl From<Holders> for PlanOptions {
 pub(crate) struct Create {
     /// Name of the key; cannot be reused once the key has had an active version
     #[arg(value_parser = parse::name)]
-    name: Name,
+    pub(super) name: Name,
     #[command(flatten)]
     holders: Holders,
     /// Expiry: 2027-01-31, 2027-01-31T12:00:00Z or a duration such as 90d
@@ -63,7 +63,7 @@ pub(crate) struct Create {
     tags: Vec<(String, String)>,
     /// Include the key in backups, which the cluster's custodians can restore
     #[arg(long)]
-    backup: bool,
+    pub(super) backup: bool,
     #[command(flatten)]
     pub(crate) policy: PolicyOptions,
     #[command(flatten)]
@@ -299,6 +299,7 @@ fn print_created(context: &Context, client: &Client, created: &Created, started:
             state: shown.state.name(),
             algorithm: view.id.suite().to_string(),
             purpose: purpose.name(),
+            origin: certified.core.origin().name(),
             post_quantum: certified.core.is_post_quantum(),
             public_key: signs.then(|| certified.public_key.to_string()),
             threshold: shown.threshold.get(),

@@ -1,6 +1,6 @@
 //! `symbolon key show`.
 
-use symbolon_client::{Client, KeyPurpose, Name, VerifiedKey};
+use symbolon_client::{Client, KeyOrigin, KeyPurpose, Name, VerifiedKey};
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::state::controls::ControlsView;
 use symbolon_protocol::state::view::Due;
@@ -81,6 +81,9 @@ fn print_key(
             Some(_) if purpose.protects_data() => {}
             Some(public) => out.line(&format!("  public key {public}"))?,
             None => out.line("  not certified")?,
+        }
+        if view.id.origin_of(version.number) == KeyOrigin::Imported {
+            out.line("  imported: the private key was once whole")?;
         }
         let holders = node_names(client, &version.roster).join(", ");
         out.line(&format!("  any {} of {holders}", version.threshold))?;

@@ -9,6 +9,7 @@ use symbolon_files::config::read_toml;
 use symbolon_files::escape::excerpt;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::internal::backup::BACKUP_GROUP;
+use symbolon_protocol::kind::KeyOrigin;
 use symbolon_protocol::lifecycle::{KeyState, STATES};
 use symbolon_protocol::payload;
 use symbolon_protocol::policy::{Asker, Circumstances, Decision, KeyFacts, Policies, Subject, is_about_key};
@@ -66,6 +67,8 @@ struct What {
     signs: Option<String>,
     /// `ed25519` unless said otherwise.
     suite: Option<String>,
+    /// Whether its origin is `imported`.
+    imported: bool,
 }
 
 /// A question with its answer.
@@ -269,5 +272,6 @@ fn key(name: Name, what: &What) -> Done<(Name, KeyFacts)> {
     }
     let facts = KeyFacts { tags, threshold, state: Some(state), class, signs, ..KeyFacts::missing(name.clone()) };
     let suite = what.suite.as_deref().map(parse::suite).transpose().or_else(wrong)?;
-    Ok((name, facts.for_purpose(purpose).with_suite(suite.unwrap_or_default())))
+    let origin = if what.imported { KeyOrigin::Imported } else { KeyOrigin::Generated };
+    Ok((name, facts.for_purpose(purpose).with_suite(suite.unwrap_or_default()).with_origin(origin)))
 }

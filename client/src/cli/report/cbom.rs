@@ -64,7 +64,11 @@ fn key_version(key: &Key, version: &Version) -> Value {
         "name": key.name.as_str(),
         "version": version.number.to_string(),
         "cryptoProperties": {"assetType": "related-crypto-material", "relatedCryptoMaterialProperties": without_nulls(properties)},
-        "properties": [{"name": "symbolon:purpose", "value": key.purpose().name()}, {"name": "symbolon:state", "value": version.state.name()}],
+        "properties": [
+            {"name": "symbolon:purpose", "value": key.purpose().name()},
+            {"name": "symbolon:state", "value": version.state.name()},
+            {"name": "symbolon:origin", "value": key.id.origin_of(version.number).name()},
+        ],
     })
 }
 

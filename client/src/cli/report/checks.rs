@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use symbolon_client::KeySuite;
+use symbolon_client::{KeyOrigin, KeySuite};
 use symbolon_protocol::date::DAY_MS;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::state::view::Safeguards;
@@ -232,6 +232,11 @@ fn split_knowledge(evidence: &Evidence) -> Vec<Option<Finding>> {
             |key| key.is_in_use() && !key.is_refreshed,
             "The shares of these keys are never refreshed, so they can be stolen one at a time.",
             "symbolon key policy KEY --refresh-every 30d",
+        ),
+        evidence.keys_that(
+            |key| key.in_use().any(|version| key.id.origin_of(version.number) == KeyOrigin::Imported),
+            Status::NeedsEvidence,
+            "These keys were imported, so they were once whole. Show that every copy was destroyed, or rotate them.",
         ),
     ]
 }

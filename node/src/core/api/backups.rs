@@ -6,7 +6,7 @@ use symbolon_protocol::error::Refusal;
 use symbolon_protocol::request::{BackupCommand, RestoreCommand, ServiceCommand, SignedRequest};
 
 use super::admission::Admitted;
-use super::reads::wrong_call;
+use super::reads::{run_to_end, wrong_call};
 use crate::core::backup::{Backup, Escrow, Intake};
 use crate::core::types::Platform;
 
@@ -53,21 +53,17 @@ impl<P: Platform> BackupQueries<P> {
     }
 
     pub(super) async fn restore(&self, command: &RestoreCommand, attachment: &[u8]) -> Result<Vec<u8>, Refusal> {
-        // A write that is abandoned halfway could outlive the erasure, so these finish even if the client has gone.
         let (intake, command, bytes) = (Arc::clone(&self.intake), command.clone(), attachment.to_vec());
-        let (answer, answered) = tokio::sync::oneshot::channel();
-        P::spawn(async move {
-            let _ = answer.send(match command {
+        let answer = async move {
+            match command {
                 RestoreCommand::Show => intake.show().await,
                 RestoreCommand::OneTimeKey { restore } => intake.one_time_key(&restore).await,
                 RestoreCommand::Stage { epoch, membership, attachment } => {
                     intake.stage((epoch, membership), (&attachment, &bytes)).await
                 }
                 _ => Err(wrong_call()),
-            });
-        });
-        answered
-            .await
-            .unwrap_or_else(|_| Err(Refusal::new(symbolon_protocol::error::ErrorCode::Unreachable, "the node stops")))
+            }
+        };
+        run_to_end::<P>(answer).await
     }
 }

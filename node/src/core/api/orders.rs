@@ -136,8 +136,10 @@ impl<P: Platform> Orders<P> {
     ) -> Result<Ordered, Refusal> {
         let action = &verified.body().action;
         let key = match &outcome {
-            // An approver did not request the key, and does not wait for it.
-            Outcome::Generating { key, version } if action.proposal().is_none() => {
+            // An approver did not request the key, and does not wait for it. An importer has yet to deal its shares.
+            Outcome::Generating { key, version }
+                if action.proposal().is_none() && !matches!(action, Command::Import(_)) =>
+            {
                 Some(self.await_certificate(*key, *version).await?)
             }
             _ => None,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::TryFutureExt as _;
 use symbolon_protocol::attestation::{HolderQuote, qualifying_data};
 use symbolon_protocol::blame::Proofs;
 use symbolon_protocol::certificate::CertificateCore;
@@ -13,8 +14,8 @@ use symbolon_protocol::id::{KeyId, KeyVersion};
 use symbolon_protocol::internal::{Query, is_known_at};
 use symbolon_protocol::readiness::ProblemView;
 use symbolon_protocol::request::{
-    Action, BackupCommand, CatalogCommand, ClientCommand, Command, KeyCommand, LoginCommand, Path, SecretCommand,
-    ServiceCommand, SessionCommand, SignedRequest, UsageCommand,
+    Action, BackupCommand, CatalogCommand, ClientCommand, Command, ImportCommand, KeyCommand, LoginCommand, Path,
+    SecretCommand, ServiceCommand, SessionCommand, SignedRequest, UsageCommand,
 };
 use symbolon_protocol::state::records::ClientRecord;
 use symbolon_protocol::state::view::{DoctorView, ExplainView, KeyView, MembersView, OperationView, StatusView};
@@ -30,6 +31,7 @@ use crate::core::consensus::{Consensus, Replica};
 use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::dealing::Dealing;
 use crate::core::dealing::attempts::Attempts;
+use crate::core::dealing::imports::Imports;
 use crate::core::health::{Doctor, EventFeed, Health, StatusReporter};
 use crate::core::holder::Holder;
 use crate::core::holder::evaluation::Evaluations;
@@ -49,6 +51,7 @@ pub(crate) struct Reads<P: Platform> {
     replica: Arc<Replica<P>>,
     evaluations: Arc<Evaluations<P>>,
     attempts: Arc<Attempts<P>>,
+    imports: Arc<Imports<P>>,
     queries: Arc<AuditQueries<P>>,
     trimmer: Arc<UsageTrimmer<P>>,
     usage: Arc<UsageRecorder<P>>,
@@ -75,6 +78,7 @@ impl<P: Platform> Reads<P> {
             replica: Arc::clone(&consensus.replica),
             evaluations: Arc::clone(&holder.evaluations),
             attempts: Arc::clone(&dealing.attempts),
+            imports: Arc::clone(&dealing.imports),
             queries: Arc::clone(&audit.queries),
             trimmer: Arc::clone(&audit.trimmer),
             usage: Arc::clone(&holder.usage),
@@ -245,6 +249,16 @@ impl<P: Platform> Reads<P> {
                 self.backups.service(&query, command).await
             }
             Command::Restore(command) => self.backups.restore(command, attachment).await,
+            &Command::Import(ImportCommand::Offer(version)) => {
+                let key = query.request.body().key.ok_or_else(wrong_call)?;
+                Ok(encode(&self.imports.offer((key, version, &query.client.key)).await?))
+            }
+            &Command::Import(ImportCommand::Deliver { version, attachment: digest }) => {
+                let (key, client) = (query.request.body().key.ok_or_else(wrong_call)?, query.client.key);
+                let (imports, bytes) = (Arc::clone(&self.imports), attachment.to_vec());
+                let deliver = async move { imports.deliver((key, version, &client), &digest, &bytes).await };
+                run_to_end::<P>(deliver.map_ok(|()| encode(&()))).await
+            }
             Command::Key(KeyCommand::ShowControls) => {
                 let key = query.request.body().key.ok_or_else(wrong_call)?;
                 let last_use = |version| self.evaluations.last_uses.get(key, version);
@@ -310,6 +324,16 @@ impl<P: Platform> Reads<P> {
 
 fn page_size(limit: u32) -> usize {
     usize::try_from(limit).unwrap_or(1)
+}
+
+/// Finishes work that stores a share even if the client has gone, because a write that is abandoned halfway could escape its
+/// erasure.
+pub(super) async fn run_to_end<P: Platform>(
+    work: impl Future<Output = Result<Vec<u8>, Refusal>> + Send + 'static,
+) -> Result<Vec<u8>, Refusal> {
+    let (answer, answered) = tokio::sync::oneshot::channel();
+    P::spawn(async move { drop(answer.send(work.await)) });
+    answered.await.unwrap_or_else(|_| Err(Refusal::new(ErrorCode::Unreachable, "the node stops")))
 }
 
 pub(super) fn wrong_call() -> Refusal {

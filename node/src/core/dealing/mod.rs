@@ -1,7 +1,8 @@
-//! The life of shares: DKG and resharing, then activation, healing and erasure.
+//! The life of shares: DKG, import and resharing, then activation, healing and erasure.
 
 pub(crate) mod attempts;
 mod host;
+pub(crate) mod imports;
 mod reconciler;
 mod scheduler;
 
@@ -9,6 +10,7 @@ use std::sync::Arc;
 
 use self::attempts::Attempts;
 use self::host::DealingHost;
+use self::imports::Imports;
 use self::reconciler::Reconciler;
 use self::scheduler::Scheduler;
 use super::consensus::Consensus;
@@ -18,6 +20,7 @@ use super::types::Platform;
 /// The dealing components.
 pub(crate) struct Dealing<P: Platform> {
     pub(crate) attempts: Arc<Attempts<P>>,
+    pub(crate) imports: Arc<Imports<P>>,
     pub(crate) reconciler: Arc<Reconciler<P>>,
     pub(crate) scheduler: Arc<Scheduler<P>>,
 }
@@ -27,6 +30,11 @@ impl<P: Platform> Dealing<P> {
         let host = DealingHost::new(consensus, holder);
         let (attempts, reconciler) =
             (Attempts::new(consensus, host.clone()), Reconciler::new(consensus, holder, &host));
-        Self { attempts, reconciler, scheduler: Scheduler::new(consensus) }
+        Self {
+            attempts,
+            imports: Imports::new(consensus, holder, &host),
+            reconciler,
+            scheduler: Scheduler::new(consensus),
+        }
     }
 }

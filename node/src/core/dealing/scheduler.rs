@@ -7,6 +7,7 @@ use std::time::Duration;
 use symbolon_protocol::entry::Payload;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{KeyId, KeyVersion, OperationId};
+use symbolon_protocol::internal::import::pending_imports;
 use symbolon_protocol::limits;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::state::{
@@ -131,8 +132,11 @@ impl<P: Platform> Scheduler<P> {
         let (tables, now) = (self.cx.tables(), self.cx.now_ms());
         let cluster = records::cluster(&tables).or_stop(&self.cx)?;
         let after = *lock(&self.expired);
-        for operation in next_operations(&tables, after.as_ref(), ATTEMPTS).or_stop(&self.cx)? {
-            *lock(&self.expired) = Some(operation.ceremony.operation);
+        let running = next_operations(&tables, after.as_ref(), ATTEMPTS).or_stop(&self.cx)?;
+        if let Some(last) = running.last() {
+            *lock(&self.expired) = Some(last.ceremony.operation);
+        }
+        for operation in running.into_iter().chain(pending_imports(&tables).or_stop(&self.cx)?) {
             if now > operation.deadline_ms {
                 let (operation, epoch) = (operation.ceremony.operation, operation.ceremony.epoch);
                 let _ = self.replica.propose_as_leader(&Payload::Expire { operation, epoch }).await;

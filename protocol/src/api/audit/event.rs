@@ -9,6 +9,7 @@ use crate::base::table::{StoreFault, Tables, read};
 use crate::command::entry::Payload;
 pub use crate::command::query::Filter;
 use crate::command::record::Record;
+use crate::command::request::CREATING_ACTIONS;
 use crate::command::request::{Command, RequestBody};
 use crate::format::schema::replicated as schema;
 use crate::format::v1::outcome::Outcome;
@@ -185,6 +186,7 @@ pub fn data_detail(command: &Command, attributes: &BTreeMap<String, String>) -> 
             | Command::Catalog(_)
             | Command::Deletion(_)
             | Command::Signing(_)
+            | Command::Import(_)
     ) {
         return None;
     }
@@ -251,7 +253,7 @@ impl Wanted {
     pub fn takes_from_anybody(&self, event: &Event) -> bool {
         let action = self.filter.action.as_ref();
         let key = self.key.as_ref().is_none_or(|(id, name)| {
-            event.key == Some(*id) || (event.action == "create key" && event.named.as_ref() == Some(name))
+            event.key == Some(*id) || (CREATING_ACTIONS.contains(&event.action) && event.named.as_ref() == Some(name))
         });
         // A filter that names an action also matches entries that nodes proposed.
         (self.filter.nodes || event.is_request() || event.is_by_schedule() || action.is_some())

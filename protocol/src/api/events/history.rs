@@ -15,6 +15,7 @@ use crate::format::v1::event_place::Place;
 use crate::format::v1::outcome::Outcome;
 use crate::model::event_kind::Kind;
 use crate::model::lifecycle::KeyState;
+use crate::model::origin::KeyOrigin;
 use crate::sharing::generate::Vote;
 use crate::state::access::proposals::ProposalRecord;
 use crate::state::records::{self, Appointment, KeyRecord, VersionRecord};
@@ -167,7 +168,8 @@ fn classify(
         Outcome::Upgraded { to } => {
             (Kind::ClusterChanged, format!("follows the rules of state version {to} now: asked"))
         }
-        Outcome::Activated { version, .. } if makes_key(&entry.payload) => match *version {
+        Outcome::Activated { key, version, .. } if makes_key(&entry.payload) => match *version {
+            KeyVersion::FIRST if key.origin() == KeyOrigin::Imported => (Kind::KeyCreated, "imported".to_owned()),
             KeyVersion::FIRST => (Kind::KeyCreated, "created".to_owned()),
             version => (Kind::KeyRotated, format!("version {version} is active from now on")),
         },

@@ -6,8 +6,8 @@ use std::borrow::Cow;
 use super::properties::{About, Effect, Properties};
 use super::{
     Action, BackupCommand, CatalogCommand, ClientCommand, DeletionCommand, Description, EvaluateCommand, GrantCommand,
-    KeyCommand, LoginCommand, MountCommand, Path, RestoreCommand, SecretCommand, ServiceCommand, SessionCommand,
-    SettingsCommand, SigningCommand, TenantCommand,
+    ImportCommand, KeyCommand, LoginCommand, MountCommand, Path, RestoreCommand, SecretCommand, ServiceCommand,
+    SessionCommand, SettingsCommand, SigningCommand, TenantCommand,
 };
 use crate::base::error::Refusal;
 use crate::base::id::{Digest, KeyId};
@@ -61,6 +61,8 @@ pub enum Command {
     Client(ClientCommand),
     /// Earlier versions that sign, and bans from ECDSA sessions.
     Signing(SigningCommand),
+    /// The import of existing keys.
+    Import(ImportCommand),
 }
 
 /// Classifies, validates and describes the commands of one area. `state::handler::Handler` executes them.
@@ -129,6 +131,7 @@ areas! {
     136 => Mount,
     137 => Client,
     138 => Signing,
+    139 => Import,
 }
 
 impl Command {
@@ -236,7 +239,8 @@ from_areas!(
     Session(SessionCommand),
     Mount(MountCommand),
     Client(ClientCommand),
-    Signing(SigningCommand)
+    Signing(SigningCommand),
+    Import(ImportCommand)
 );
 
 mod sealed {
@@ -289,11 +293,16 @@ impl AsCommand for Command {
             Self::Action(action) => Some(action),
             Self::Key(KeyCommand::RotatePostQuantum(action)) => Some(action),
             Self::Key(command) => command.wrapped().map(|(_, action)| action),
+            Self::Import(ImportCommand::Begin { action, .. }) => Some(action),
             _ => None,
         }
     }
     fn new_kind(&self) -> KeyKind {
         self.creates_key().map_or(KeyKind::ED25519, |create| create.kind)
+    }
+    fn new_key_id(&self, request: &Digest) -> KeyId {
+        let origin = self.creates_key().map(|create| create.origin).unwrap_or_default();
+        self.new_kind().key_id(request).with_origin(origin)
     }
 }
 

@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 
 use super::deletion::describe_rules;
 use super::properties::{About, Access, Effect, Properties, row};
-use super::{Action, Area, Command, Description, KeyCeremony, KeyPolicy, Path, ROTATE, Role};
+use super::{Action, Area, Command, Description, ImportCommand, KeyCeremony, KeyPolicy, Path, ROTATE, Role};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{KeyId, KeyVersion, Name};
 use crate::base::limits::CHALLENGE_BYTES;
 use crate::model::deletion::{DeletionRules, check_wait};
 use crate::model::event_kind::Kind;
 use crate::model::kind::KeyKind;
+use crate::model::origin::KeyOrigin;
 use crate::model::purpose::KeyPurpose;
 use crate::model::roster::RosterPlan;
 use crate::model::suite::KeySuite;
@@ -84,6 +85,7 @@ crate::wire_enum!(KeyCommand {
 pub(crate) struct CreateKey<'a> {
     pub(crate) name: &'a Name,
     pub(crate) kind: KeyKind,
+    pub(crate) origin: KeyOrigin,
     pub(crate) plan: &'a RosterPlan,
     pub(crate) tags: &'a BTreeMap<String, String>,
     pub(crate) expires_ms: Option<u64>,
@@ -110,6 +112,7 @@ impl Command {
         let (kind, action) = match self {
             Self::Action(action) => (KeyKind::ED25519, action),
             Self::Key(command) => command.wrapped()?,
+            Self::Import(ImportCommand::Begin { public_key, action, .. }) => (public_key.suite().into(), action),
             _ => return None,
         };
         let Action::CreateKey { name, suite: _, plan, tags, expires_ms, policy, ceremony } = action else {
@@ -119,12 +122,15 @@ impl Command {
             Self::Key(KeyCommand::CreateWithRules { rules, no_backup, parent, post_quantum, .. }) => {
                 (rules, no_backup, parent, post_quantum)
             }
+            Self::Import(ImportCommand::Begin { rules, no_backup, .. }) => (rules, no_backup, None, false),
             _ => (DeletionRules::default(), false, None, false),
         };
+        let origin = if matches!(self, Self::Import(_)) { KeyOrigin::Imported } else { KeyOrigin::Generated };
         let (expires_ms, ceremony) = (*expires_ms, ceremony.as_ref());
         Some(CreateKey {
             name,
             kind,
+            origin,
             plan,
             tags,
             expires_ms,

@@ -1,5 +1,5 @@
-//! The facts about a key that policies see. The released type has no fields for the real purpose and suite, so they are
-//! encoded in others.
+//! The facts about a key that policies see. The released type has no fields for the real purpose, suite and origin, so
+//! they are encoded in others.
 
 use std::collections::BTreeMap;
 
@@ -8,11 +8,15 @@ use crate::base::id::Name;
 use crate::model::class::KeyClass;
 use crate::model::kind::KeyKind;
 use crate::model::lifecycle::KeyState;
+use crate::model::origin::KeyOrigin;
 use crate::model::purpose::KeyPurpose;
 use crate::model::suite::KeySuite;
 
 /// [`KeyFacts`] is released and gains no field, so it holds a later suite under this name, which no tag can have.
 const SUITE_TAG: &str = "";
+/// Likewise, an imported key has this tag, whose name is too long for a real one.
+const IMPORTED_TAG: &str = "symbolon: this key was imported, so its first version was once whole";
+const _: () = assert!(IMPORTED_TAG.len() > crate::base::limits::TAG_BYTES);
 
 /// The attributes of a key that policies can test.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,9 +67,25 @@ impl KeyFacts {
         self.tags.get(SUITE_TAG).and_then(|name| name.parse().ok()).unwrap_or_default()
     }
 
+    /// The same facts about a key with this origin.
+    #[must_use]
+    pub fn with_origin(mut self, origin: KeyOrigin) -> Self {
+        match origin {
+            KeyOrigin::Generated => self.tags.remove(IMPORTED_TAG),
+            KeyOrigin::Imported => self.tags.insert(IMPORTED_TAG.to_owned(), String::new()),
+        };
+        self
+    }
+
+    /// What policies see as `resource.origin`.
+    #[must_use]
+    pub fn origin(&self) -> KeyOrigin {
+        if self.tags.contains_key(IMPORTED_TAG) { KeyOrigin::Imported } else { KeyOrigin::Generated }
+    }
+
     /// The tags that policies see.
     pub(crate) fn own_tags(&self) -> impl Iterator<Item = (&String, &String)> {
-        self.tags.iter().filter(|(name, _)| *name != SUITE_TAG)
+        self.tags.iter().filter(|(name, _)| ![SUITE_TAG, IMPORTED_TAG].contains(&name.as_str()))
     }
 
     /// What policies see as `resource.purpose`.

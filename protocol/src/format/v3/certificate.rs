@@ -1,4 +1,5 @@
-//! How a certificate core commits to a PRF key (`docs/adr/0030-the-transcript-commits-to-the-prf-key.md`).
+//! What a certificate core says from state version 3: its origin, and the commitment to a PRF key
+//! (`docs/adr/0030-the-transcript-commits-to-the-prf-key.md`).
 //!
 //! The field `transcript` of a post-quantum version holds the commitment and a marker. Every vote covers it, and clients
 //! of earlier releases still verify the certificate.
@@ -6,10 +7,17 @@
 use crate::base::id::Digest;
 use crate::crypto::prf::PrfCommitment;
 use crate::format::v1::certificate::CertificateCore;
+use crate::model::origin::KeyOrigin;
 
 const MARKER: [u8; 8] = *b"\0prfkey\x01";
 
 impl CertificateCore {
+    /// Where the version's private key came from.
+    #[must_use]
+    pub fn origin(&self) -> KeyOrigin {
+        self.key.origin_of(self.version)
+    }
+
     /// Whether the version has a PRF key beside its shares, so that its data resists a quantum computer.
     #[must_use]
     pub fn is_post_quantum(&self) -> bool {

@@ -310,7 +310,7 @@ fn deals(ceremony: &Ceremony, node: NodeId) -> bool {
 }
 
 /// This node's durable votes that constrain an attempt.
-fn own_votes(host: &impl Host, ceremony: &Ceremony) -> Result<OwnVotes, StoreFault> {
+pub(super) fn own_votes(host: &impl Host, ceremony: &Ceremony) -> Result<OwnVotes, StoreFault> {
     let store = host.private();
     // The keys of a version's ACTIVATED votes end in the epoch. A resharing starts from an activated epoch, so it
     // ignores earlier ones.

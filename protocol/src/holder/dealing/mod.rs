@@ -5,6 +5,7 @@
 //! simulator run the same code and supply only time, storage and transport.
 
 mod attempt;
+pub(crate) mod import;
 mod message;
 pub mod reconcile;
 #[cfg(test)]

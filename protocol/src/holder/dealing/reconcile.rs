@@ -17,6 +17,7 @@ use crate::command::membership::is_majority;
 use crate::format::schema::{private, replicated};
 use crate::format::v1::genesis::MemberRole;
 use crate::model::lifecycle::KeyState;
+use crate::model::origin::KeyOrigin;
 use crate::sharing::generate::activated_vote;
 use crate::state::cluster::members;
 use crate::state::keys::earlier;
@@ -98,7 +99,12 @@ pub fn orphans(host: &impl Host, now_ms: u64, cursor: &mut Vec<u8>, limit: usize
 fn is_orphan(host: &impl Host, share: ShareId, now_ms: u64) -> Result<bool, StoreFault> {
     // A lagging node keeps what its state does not explain yet.
     let Some(record) = version_record(host, &share.key, share.version)? else { return Ok(false) };
-    if record.state == KeyState::Failed && now_ms >= record.created_ms.saturating_add(FAILED_SHARE_MS) {
+    // These are shares of a key that is still in use elsewhere. Only a client's signed request ends an import without an
+    // attempt record, so no node can bring this about by forking the history.
+    let is_cancelled_import = share.key.origin_of(share.version) == KeyOrigin::Imported && record.attempts.is_empty();
+    if record.state == KeyState::Failed
+        && (is_cancelled_import || now_ms >= record.created_ms.saturating_add(FAILED_SHARE_MS))
+    {
         return Ok(true);
     }
     // A failed resharing leaves real shares of the key. Those are among the due erasures once a later epoch is final.

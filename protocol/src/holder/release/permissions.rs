@@ -19,6 +19,7 @@ use crate::model::secret::SecretId;
 use crate::state::access::evaluation;
 use crate::state::access::sessions::SessionTerm;
 use crate::state::access::signing::{Standing, additional_action};
+use crate::state::keys::import::version_to_prove;
 use crate::state::records;
 
 /// The cache is emptied when it reaches this size.
@@ -28,7 +29,7 @@ const CAPACITY: usize = 65_536;
 const SECRET_READS: usize = 2_048;
 /// Keys whose ids begin with the same byte share a counter; there are this many.
 const KEYS: usize = 256;
-/// Index of the counter for clients, members, groups and policies.
+/// Index of the counter for clients, members, groups, policies and settings.
 const RIGHTS: usize = KEYS;
 /// Index of the counter for revoked sessions. Only the lookups of sessions depend on it.
 const SESSIONS: usize = KEYS + 1;
@@ -42,12 +43,14 @@ fn neighbours([first, second]: [u8; 2]) -> usize {
     NEIGHBOURS + usize::from(u16::from_be_bytes([first, second]) >> 4)
 }
 
-/// Client, key, version number if the request names one, action, and further action.
-type Subject = ([u8; 32], Option<KeyId>, Option<KeyVersion>, &'static str, Option<&'static str>);
+/// Client, key, version number if the request names one, action, further action, and whether it is for the proof of an
+/// import.
+type Subject = ([u8; 32], Option<KeyId>, Option<KeyVersion>, &'static str, Option<&'static str>, bool);
 
 fn subject(body: &RequestBody<impl AsCommand>) -> Subject {
     let version = if let VersionSelector::Number(number) = body.version { Some(number) } else { None };
-    (*body.client.as_bytes(), body.key, version, body.properties().name, additional_action(body))
+    let proves_import = version_to_prove(body).is_some();
+    (*body.client.as_bytes(), body.key, version, body.properties().name, additional_action(body), proves_import)
 }
 
 /// A lookup in the tables.
@@ -295,6 +298,7 @@ impl Touched {
             schema::GROUPS,
             schema::POLICIES,
             schema::DATA_GRANTS,
+            schema::SETTINGS,
         ];
         let is_one = |row: &[u8], prefixes: &[&[u8]]| prefixes.iter().any(|prefix| row.starts_with(prefix));
         let changed = |row: &Vec<u8>| match row.get(1) {
@@ -355,6 +359,7 @@ mod tests {
         let (client, wanted) = (Identity::from_seed(&[2; 32]).public(), Digest::from_bytes([2; 32]));
         assert_eq!(after(schema::consent(&one, &client, &wanted)), [true, false, false], "approved, or over");
         assert_eq!(after([schema::POLICIES, b"x"].concat()), [true; 3]);
+        assert_eq!(after(schema::settings()), [true; 3], "the proof of an import needs a setting");
         assert_eq!(after([schema::GROUPS, b"x"].concat()), [true; 3]);
         assert_eq!(after([schema::CLIENTS, b"x"].concat()), [true; 3]);
         assert_eq!(after([schema::MEMBERS, b"x"].concat()), [true; 3], "members ask for signatures of the history");

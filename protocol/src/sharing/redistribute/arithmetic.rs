@@ -18,7 +18,7 @@ use crate::sharing::generate::{Ceremony, ShareSecret};
 pub(crate) type Commitments = BTreeMap<NodeId, Vec<Word>>;
 
 /// The points of a commitment to a polynomial of degree t-1; none unless there are exactly t and all are valid.
-fn decode<G: Group>(commitments: &[Word], t: Threshold) -> Option<Vec<G::Point>> {
+pub(crate) fn decode<G: Group>(commitments: &[Word], t: Threshold) -> Option<Vec<G::Point>> {
     words::unpack::<G>(commitments).filter(|points| points.len() == t.get())?.iter().map(G::decode).collect()
 }
 

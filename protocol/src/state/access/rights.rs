@@ -22,8 +22,8 @@ use crate::base::wire::encode;
 use crate::command::query::Question;
 use crate::command::request::properties::{About, Access};
 use crate::command::request::{
-    Action, AsCommand, ClientCommand, Command, CreateKey, KeyPolicy, LoginCommand, LoginRole, Path, ROTATE,
-    RequestBody, Role, SecretCommand, TenantCommand, VerifiedRequest,
+    Action, AsCommand, ClientCommand, Command, CreateKey, ImportCommand, KeyPolicy, LoginCommand, LoginRole, Path,
+    ROTATE, RequestBody, Role, SecretCommand, TenantCommand, VerifiedRequest,
 };
 use crate::format::schema::replicated as schema;
 use crate::format::v1::key::Suite;
@@ -76,10 +76,11 @@ fn subject_of(
             KeyFacts::missing(Name::new(&format!("{path}/mount")).map_err(Refusal::from)?)
         }
         (About::KeyName, command)
-            if let Some(CreateKey { name, kind, plan, tags, policy, parent, .. }) = command.creates_key() =>
+            if let Some(CreateKey { name, kind, origin, plan, tags, policy, parent, .. }) = command.creates_key() =>
         {
             let root = parent.map(|id| key_of(tables, Some(id)).map(|key| key.parent.unwrap_or(id))).transpose()?;
-            KeyFacts::planned(name, Suite::Ed25519, plan, tags, policy).with_kind(kind).under(tables, root)?
+            let planned = KeyFacts::planned(name, Suite::Ed25519, plan, tags, policy);
+            planned.with_kind(kind).with_origin(origin).under(tables, root)?
         }
         (About::KeyName, Command::Action(Action::ShowKey { name } | Action::ShowCeremony { name })) => {
             KeyFacts::named(tables, name)?
@@ -125,6 +126,9 @@ fn find_cases(
 ) -> Result<Vec<Case>, Stop> {
     let verb = verb(tables, &body.action)?;
     let mut cases = vec![find_case(tables, client, body, verb, time_ms)?];
+    if matches!(body.action, Command::Import(ImportCommand::Begin { .. })) {
+        cases.push(find_case(tables, client, body, "create key", time_ms)?);
+    }
     if changes_rotation(tables, body)? {
         cases.push(find_case(tables, client, body, ROTATE, time_ms)?);
     }

@@ -14,7 +14,7 @@ use crate::base::limits;
 use crate::base::table::{StoreFault, Tables, read};
 use crate::base::wire::Bytes;
 use crate::command::request::{
-    Action, AsCommand, Command, Credentials, ROTATE, RequestBody, VerifiedRequest, VersionSelector,
+    Action, AsCommand, Command, Credentials, MessageDigest, ROTATE, RequestBody, VerifiedRequest, VersionSelector,
 };
 use crate::format::schema::replicated as schema;
 use crate::format::v1::certificate::CertificateCore;
@@ -25,7 +25,7 @@ use crate::model::payload;
 use crate::model::suite::{KeySuite, TaprootTweak, migration};
 use crate::state::audit::log_key::check_member;
 use crate::state::keys::earlier::EarlierTerms;
-use crate::state::keys::staging;
+use crate::state::keys::{import, staging};
 use crate::state::records::{self, ClientRecord, VersionRecord};
 use crate::state::rules::Rules;
 use crate::state::{Stop, case_of, split_stop, unknown_client};
@@ -62,6 +62,8 @@ pub struct Standing {
     additional: Option<(&'static str, Case)>,
     /// Whether the state version knows additional actions.
     has_suites: bool,
+    /// Whether the importer of the version asks for the proof of the import, and for nothing else.
+    proves_import: bool,
     /// The refusal of a Taproot tweak, if the key or the state version takes none.
     no_tweaks: Option<&'static str>,
     /// Set if the request names another version than the current one.
@@ -122,7 +124,17 @@ impl Standing {
         if !matches!(&body.action, Command::Action(action) if action.names_messages()) {
             return Ok(Err(not_a_signing_request(body.action.name())));
         }
-        let case = match requester_case(tables, request, client)? {
+        let rules = Rules::in_force(tables)?;
+        let to_prove = import::version_to_prove(body).filter(|_| rules.has_import);
+        let case = match (to_prove, client) {
+            // No policy applies: the importer had the whole key, and could have signed that message itself.
+            (Some(version), Some(client)) => {
+                split_stop(import::check_prover(tables, &client.key, (body.key, version)))?.map(|()| None)
+            }
+            (Some(_), None) => Err(unknown_client(request)),
+            (None, _) => requester_case(tables, request, client)?,
+        };
+        let case = match case {
             Ok(case) => case,
             Err(refusal) => return Ok(Err(refusal)),
         };
@@ -147,7 +159,6 @@ impl Standing {
         if key.purpose != body.purpose {
             return refuse(ErrorCode::WrongState, format!("key `{}` is not for this", key.name));
         }
-        let rules = Rules::in_force(tables)?;
         if let Err(refusal) = rules.admit(body) {
             return Ok(Err(refusal));
         }
@@ -195,6 +206,7 @@ impl Standing {
                 case,
                 additional,
                 has_suites,
+                proves_import: to_prove.is_some(),
                 no_tweaks,
                 earlier,
                 consents,
@@ -301,6 +313,12 @@ impl Standing {
         {
             return Err(Refusal::new(ErrorCode::WrongState, format!("key `{name}` is not for this")));
         }
+        if self.proves_import {
+            let message = import::proof_message(&self.core.cluster, &self.core.key, self.core.version);
+            if body.messages != [MessageDigest::of(&message)] {
+                return Err(Refusal::new(ErrorCode::PayloadRefused, "this is not the message that proves the import"));
+            }
+        }
         let state = self.version.state_at(time_ms);
         if let Some(earlier) = &self.earlier {
             earlier.check(name.as_str(), &self.version, time_ms)?;
@@ -339,7 +357,10 @@ impl Standing {
     /// The rule for a request's messages.
     pub(crate) fn content(&self) -> Arc<ContentRule> {
         let only_crls = self.earlier.as_ref().is_some_and(|earlier| earlier.only_crls);
-        if matches!(self.additional, Some((ROTATE, _))) {
+        if self.proves_import {
+            // The request names the digest of the one message.
+            Arc::new(ContentRule::Raw)
+        } else if matches!(self.additional, Some((ROTATE, _))) {
             Arc::new(ContentRule::migration())
         } else if let Some(crls) = only_crls.then(|| self.content.only_crls()).flatten() {
             Arc::new(crls)
@@ -417,6 +438,7 @@ impl Standing {
             case: None,
             additional: None,
             has_suites: true,
+            proves_import: false,
             no_tweaks: None,
             earlier: None,
             consents: Consents::default(),

@@ -30,6 +30,11 @@ pub(crate) fn create<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>)
     };
     let CreateKey { name, plan, tags, expires_ms, policy, ceremony, deletion: rules, no_backup, parent, .. } = asked;
     if let Some(other) = records::key_named(tables, name)? {
+        if super::import::pending(tables, &other.id, other.latest)?.is_some() {
+            let message =
+                format!("an unfinished import named `{name}` exists: `symbolon key import {name} --cancel` ends it");
+            return refuse(ErrorCode::AlreadyExists, message);
+        }
         let blocked = records::versions(tables, &other.id)?.iter().any(|v| v.state != KeyState::Failed);
         if blocked {
             let message = format!("a key named `{name}` exists or existed, and its name is never used again");

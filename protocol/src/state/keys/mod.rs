@@ -7,6 +7,7 @@ pub mod degraded;
 pub mod deletion;
 pub(crate) mod earlier;
 pub(crate) mod generation;
+pub(crate) mod import;
 pub(crate) mod parents;
 pub(crate) mod post_quantum;
 pub(crate) mod rotations;

@@ -86,6 +86,8 @@ pub(crate) struct Rules {
     pub(crate) has_signing_options: bool,
     /// Whether a key version can have a PRF key.
     pub(crate) has_post_quantum: bool,
+    /// Whether a key can be imported, and then signs the proof of that for its importer.
+    pub(crate) has_import: bool,
 }
 
 /// The maximum numbers of records that `apply` allows. [`crate::limits`] describes each quota and has its newest value.

@@ -146,7 +146,7 @@ fn the_newest_version_lists_exactly_the_tags_that_this_release_reads() {
         BackupCommand, RestoreCommand, TimeCommand, UsageCommand, KeyCommand, KeyPurpose, EvaluateCommand, Operation,
         SecretCommand, GrantCommand, DataRole, CatalogCommand, Availability, KeySuite, KeyState, DeletionCommand,
         ServiceCommand, Setting, SettingsCommand, crate::command::request::ClientCommand,
-        crate::command::request::SigningCommand,
+        crate::command::request::SigningCommand, crate::command::request::ImportCommand,
     }
 }
 

@@ -42,6 +42,7 @@ pub(super) const RULES: Rules = Rules {
     has_dkls23: false,
     has_signing_options: false,
     has_post_quantum: false,
+    has_import: false,
 };
 
 static POLICIES: Dialect = Dialect::new(include_str!("v1.cedarschema"), include_str!("v1.cedar"));

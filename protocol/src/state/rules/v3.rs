@@ -22,20 +22,23 @@ pub(super) const RULES: Rules = Rules {
     has_dkls23: true,
     has_signing_options: true,
     has_post_quantum: true,
+    has_import: true,
     ..v2::RULES
 };
 
 static POLICIES: Dialect = Dialect::new(
     concat!(include_str!("v1.cedarschema"), include_str!("v2.cedarschema"), include_str!("v3.cedarschema")),
     concat!(include_str!("v1.cedar"), include_str!("v2.cedar"), include_str!("v3.cedar")),
-);
+)
+.with_origin();
 
 const TAGS: Tags = &[
-    ("Action", &[130..=138]),
+    ("Action", &[130..=139]),
     ("BackupCommand", &[15..=15]),
     ("ClientCommand", &[1..=4]),
     ("DeletionCommand", &[1..=4]),
     ("Engine", &[1..=2]),
+    ("ImportCommand", &[1..=5]),
     ("KeyCommand", &[7..=8]),
     ("LoginCommand", &[1..=8]),
     ("LoginMethod", &[1..=3]),
@@ -45,7 +48,7 @@ const TAGS: Tags = &[
     ("ServiceCommand", &[1..=12]),
     ("SessionCommand", &[1..=8]),
     ("SessionSelector", &[1..=3]),
-    ("Setting", &[1..=4]),
+    ("Setting", &[1..=5]),
     ("SettingsCommand", &[1..=2]),
     ("SigningCommand", &[1..=3]),
     ("TenantCommand", &[1..=4]),

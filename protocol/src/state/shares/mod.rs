@@ -22,6 +22,7 @@ use crate::format::v1::certificate::{Activation, verifies_activated};
 use crate::format::v1::genesis::Member;
 use crate::format::v1::outcome::Outcome;
 use crate::model::lifecycle::KeyState;
+use crate::model::origin::KeyOrigin;
 
 /// Adds a holder's ACTIVATED signature, a voter's signed head, or both to the current certificate.
 pub(crate) fn witness<T: Tables>(
@@ -40,6 +41,7 @@ pub(crate) fn witness<T: Tables>(
     };
     let bad_signature =
         || refuse(ErrorCode::BadSignature, format!("a witness of node {} that does not verify", witness.node));
+    let was_activated = certificate.activated.len() >= certificate.core.threshold.get();
     if let Some(signature) = witness.activated {
         let digest = certificate.core.digest();
         let holds = certificate.core.holders.contains(&witness.node);
@@ -61,6 +63,12 @@ pub(crate) fn witness<T: Tables>(
             return bad_signature();
         }
         certificate.heads.entry(witness.node).or_insert(signature);
+    }
+    // The importer knows the shares that it dealt, so they are replaced as soon as a refresh can begin.
+    let StoredCertificate { core, activated, .. } = &*certificate;
+    let is_dealt = core.previous.is_none() && core.origin() == KeyOrigin::Imported;
+    if is_dealt && !was_activated && activated.len() >= core.threshold.get() {
+        schedule(tables, &witness.key, &mut version, Some(cluster.time_ms));
     }
     settle(tables, &witness.key, &mut version)?;
     tables.put(key, &version);

@@ -20,7 +20,7 @@ use crate::format::v1::outcome::Outcome;
 use crate::model::lifecycle::{Event, KeyState, Verdict, decide};
 use crate::model::roster::RosterPlan;
 use crate::sharing::generate::{Ceremony, FaultKind, FaultReport, Vote};
-use crate::state::keys::{self, post_quantum, rotations, schedules, staging};
+use crate::state::keys::{self, import, post_quantum, rotations, schedules, staging};
 use crate::state::records::{
     AttemptRecord, ClusterRecord, KeyRecord, OperationRecord, ReadyRecord, ShareSet, StoredCertificate, Trigger,
     VersionRecord,
@@ -43,13 +43,14 @@ pub(crate) fn first_attempt(cluster: &ClusterRecord, key: &KeyRecord, plan: &Ros
         epoch: Epoch::FIRST,
         base: None,
     };
+    let timeout_ms = if ceremony.is_import() { limits::IMPORT_MS } else { limits::GENERATE_ATTEMPT_MS };
     OperationRecord {
         trigger: Trigger::Generate,
         ceremony,
         spares: plan.spares.clone(),
         attempt: 1,
         begun_ms: cluster.time_ms,
-        deadline_ms: cluster.time_ms.saturating_add(limits::GENERATE_ATTEMPT_MS),
+        deadline_ms: cluster.time_ms.saturating_add(timeout_ms),
         ready: BTreeMap::new(),
         moved: None,
     }
@@ -110,6 +111,7 @@ fn take_ready<T: Tables>(
     ready: Ready,
 ) -> Result<Outcome, Stop> {
     post_quantum::check_generated(tables, &core)?;
+    import::check_vote(tables, &running.ceremony, &core)?;
     running.ready.insert(node, ReadyRecord { core: core.clone(), ready });
     let n = running.ceremony.roster.len();
     let votes_for = |core: &CertificateCore| running.ready.values().filter(|vote| vote.core == *core).count();
@@ -233,14 +235,15 @@ pub(crate) fn expire<T: Tables>(
     if running.moved.is_some() {
         return redistributions::end_attempt(tables, cluster, running, None);
     }
-    // Silent nodes can be identified only if at least one node has voted.
+    // Silent nodes can be identified only if at least one node has voted, and if they depend on no importer.
     let silent = running.ceremony.roster.iter().filter(|node| !running.ready.contains_key(node));
-    let culprits = if running.ready.is_empty() { Vec::new() } else { silent.copied().collect() };
+    let culprits =
+        if running.ready.is_empty() || running.ceremony.is_import() { Vec::new() } else { silent.copied().collect() };
     end_attempt(tables, cluster, running, None, FaultReport::new(FaultKind::Unresponsive, culprits))
 }
 
 /// Ends a generation attempt and begins the next, with spares in place of the culprits. The version fails if the spares
-/// or the attempts run out.
+/// or the attempts run out. An import has one attempt.
 fn end_attempt<T: Tables>(
     tables: &mut Overlay<'_, T>,
     cluster: &ClusterRecord,
@@ -251,7 +254,7 @@ fn end_attempt<T: Tables>(
     let ended = running.ceremony.clone();
     let mut version = version_of(tables, &ended)?;
     version.remember(attempt_record(cluster, &running, Some(report.kind), reporter, report.culprits.clone()));
-    let replaced = replace(&mut running, &report.culprits);
+    let replaced = !ended.is_import() && replace(&mut running, &report.culprits);
     let next = ended.epoch.next().filter(|_| replaced && running.attempt < limits::GENERATE_ATTEMPTS);
     match next {
         Some(epoch) => {

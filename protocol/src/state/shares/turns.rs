@@ -2,7 +2,8 @@
 //! others wait in order of their start time. An attempt's timeout starts only when it leaves the queue, so waiting
 //! never makes it expire.
 //!
-//! Generations are never queued, because a new key is unusable until its generation ends.
+//! Generations are never queued, because a new key is unusable until its generation ends. Imports wait for a client,
+//! so they take no room from other operations.
 
 use std::collections::BTreeSet;
 
@@ -16,12 +17,15 @@ use crate::state::records::{ClusterRecord, OperationRecord};
 const GENERATING: u64 = 0;
 /// Rank of a running redistribution. A queued one is ranked by the time at which it was queued.
 const REDISTRIBUTING: u64 = 1;
+/// Rank of an import.
+const IMPORTING: u64 = u64::MAX;
 
 /// Sorts after every operation of the same rank.
 const LAST: OperationId = OperationId::from_bytes([0xff; 32]);
 
 fn rank(operation: &OperationRecord) -> u64 {
     match &operation.moved {
+        None if operation.ceremony.is_import() => IMPORTING,
         None => GENERATING,
         Some(_) if operation.waits() => operation.begun_ms.max(REDISTRIBUTING + 1),
         Some(_) => REDISTRIBUTING,
@@ -37,6 +41,13 @@ fn put<T: Tables>(tables: &mut Overlay<'_, T>, operation: &OperationRecord) {
 fn is_at_capacity(tables: &impl Tables) -> Result<bool, StoreFault> {
     let running = tables.scan(&schema::turns_of(REDISTRIBUTING), b"", limits::REDISTRIBUTIONS_AT_ONCE)?;
     Ok(running.len() >= limits::REDISTRIBUTIONS_AT_ONCE)
+}
+
+/// The first redistributions with a rank above this one.
+fn redistributions_after(tables: &impl Tables, rank: u64, limit: usize) -> Result<Vec<Pair>, StoreFault> {
+    let mut turns = tables.scan(schema::TURNS, &schema::turn(rank, &LAST), limit)?;
+    turns.retain(|(turn, _)| !turn.starts_with(&schema::turns_of(IMPORTING)));
+    Ok(turns)
 }
 
 /// Stores a new operation. A redistribution is queued if the maximum number is already running.
@@ -60,7 +71,7 @@ pub(crate) fn end<T: Tables>(
     if is_at_capacity(tables)? {
         return Ok(());
     }
-    for (turn, _) in tables.scan(schema::TURNS, &schema::turn(REDISTRIBUTING, &LAST), 1)? {
+    for (turn, _) in redistributions_after(tables, REDISTRIBUTING, 1)? {
         let Some(mut next) = operation_at(tables, &turn)? else { continue };
         tables.remove(turn);
         next.begun_ms = cluster.time_ms;
@@ -83,7 +94,7 @@ pub(crate) fn rewind<T: Tables>(tables: &mut Overlay<'_, T>, mut operation: Oper
 
 /// How many automatic refreshes may begin, given the running and queued redistributions.
 pub(crate) fn room_for_schedules(tables: &impl Tables) -> Result<usize, StoreFault> {
-    let others = tables.scan(schema::TURNS, &schema::turn(GENERATING, &LAST), limits::SCHEDULED_AT_ONCE)?;
+    let others = redistributions_after(tables, GENERATING, limits::SCHEDULED_AT_ONCE)?;
     Ok(limits::SCHEDULED_AT_ONCE.saturating_sub(others.len()))
 }
 
@@ -124,6 +135,14 @@ pub fn next_operations(
     operations(tables, redistributions.into_iter().chain(generations))
 }
 
+/// The imports that wait for their shares.
+///
+/// # Errors
+/// [`StoreFault`] when the store cannot be read.
+pub fn pending_imports(tables: &impl Tables) -> Result<Vec<OperationRecord>, StoreFault> {
+    operations(tables, tables.scan(&schema::turns_of(IMPORTING), b"", limits::PENDING_IMPORTS)?)
+}
+
 /// Like [`running_operations`], but skips those in `known` without reading their records.
 ///
 /// # Errors
@@ -139,7 +158,7 @@ pub fn other_operations(
     operations(tables, running.filter(|(turn, _)| !is_known(turn)))
 }
 
-/// The running operations, at most `limit`. Queued ones are omitted.
+/// The running operations, at most `limit`. Queued ones and imports are omitted.
 ///
 /// # Errors
 /// [`StoreFault`] when the store cannot be read.

@@ -1,41 +1,10 @@
 //! No plaintext or data key stays on a node, because none gets there.
 
-use std::fs::{self, File};
-use std::io::Write as _;
-use std::os::unix::fs::FileExt as _;
-use std::path::Path;
+use std::fs;
 
-use symbolon_tests::skip;
+use symbolon_tests::memory;
 
 use super::start;
-
-const PAGE: usize = 4096;
-
-/// The child of this process that runs with a configuration.
-fn pid_of(config: &Path) -> String {
-    let tasks = fs::read_dir("/proc/self/task").unwrap().map(|task| task.unwrap().path().join("children"));
-    let children: String = tasks.filter_map(|path| fs::read_to_string(path).ok()).collect();
-    let is_node = |pid: &&str| {
-        fs::read_to_string(format!("/proc/{pid}/cmdline")).is_ok_and(|line| line.contains(config.to_str().unwrap()))
-    };
-    children.split_whitespace().find(is_node).unwrap().to_owned()
-}
-
-/// Copies the writable pages that are not blank. A node lets only a privileged process read them.
-fn dump(pid: &str, to: &Path) -> std::io::Result<()> {
-    let (memory, mut to) = (File::open(format!("/proc/{pid}/mem"))?, File::create(to).unwrap());
-    for line in fs::read_to_string(format!("/proc/{pid}/maps"))?.lines().filter(|line| line.contains(" rw")) {
-        let (start, end) = line.split(' ').next().unwrap().split_once('-').unwrap();
-        let [start, end] = [start, end].map(|address| u64::from_str_radix(address, 16).unwrap());
-        let mut page = [0; PAGE];
-        for address in (start..end).step_by(PAGE) {
-            if memory.read_exact_at(&mut page, address).is_ok() && page != [0; PAGE] {
-                to.write_all(&page).unwrap();
-            }
-        }
-    }
-    Ok(())
-}
 
 #[test]
 fn no_plaintext_or_data_key_is_in_a_nodes_memory_disk_or_log() {
@@ -60,10 +29,8 @@ fn no_plaintext_or_data_key_is_in_a_nodes_memory_disk_or_log() {
     search(&disks, "control").exits(0);
     assert_eq!(search(&disks, "secrets").text(), "");
 
-    for node in 1..=3 {
-        if let Err(error) = dump(&pid_of(&cluster.config(node)), &sh.path(&format!("memory/{node}"))) {
-            return skip("memory", "searching the nodes' memory", &format!("it cannot be read: {error}"));
-        }
+    if !memory::dump_all(&cluster, &sh.path("memory")) {
+        return;
     }
     search("memory", "control").exits(0);
     search("memory", "secrets").exits(1);

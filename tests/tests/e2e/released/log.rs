@@ -17,7 +17,7 @@ use symbolon_tests::Shell;
 use super::{Lines, assert_recorded, fixture};
 
 /// The tags of `Command` that select an area, with the type whose tag follows.
-const AREAS: [(u8, &str); 18] = [
+const AREAS: [(u8, &str); 19] = [
     (120, "BackupCommand"),
     (121, "TimeCommand"),
     (123, "UsageCommand"),
@@ -36,6 +36,7 @@ const AREAS: [(u8, &str); 18] = [
     (136, "MountCommand"),
     (137, "ClientCommand"),
     (138, "SigningCommand"),
+    (139, "ImportCommand"),
 ];
 
 type Tags = &'static [(&'static str, &'static [RangeInclusive<u8>])];
@@ -71,6 +72,7 @@ const VERSION_3: Tags = &[
     ("MountCommand", &[1..=2]),
     ("ClientCommand", &[1..=2]),
     ("SigningCommand", &[1..=1, 3..=3]),
+    ("ImportCommand", &[1..=1, 5..=5]),
 ];
 
 fn each(tags: Tags) -> BTreeSet<(&'static str, u8)> {

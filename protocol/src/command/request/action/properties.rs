@@ -7,6 +7,10 @@ use crate::command::request::{DataRole, Planned, Role};
 
 /// The name of a rotation, whether requested or scheduled.
 pub(crate) const ROTATE: &str = "rotate key";
+/// The name of an import.
+pub(crate) const IMPORT: &str = "import key";
+/// The actions that name a key before it exists.
+pub(crate) const CREATING_ACTIONS: [&str; 2] = ["create key", IMPORT];
 
 /// Where a request is decided.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -232,7 +232,7 @@ impl Scope {
         let name = ("name".to_owned(), text(asker.name.as_str()));
         let client = Entity::new_with_tags(principal.clone(), [name], groups.chain(roles), []);
         let (resource, about) = match subject {
-            Subject::Key(key) => (uid(&language.key, key.name.as_str()), key_entity(&language.key, key)?),
+            Subject::Key(key) => (uid(&language.key, key.name.as_str()), key_entity(dialect, &language.key, key)?),
             Subject::Cluster(name) => {
                 let cluster = uid(&language.cluster, name.as_str());
                 let attributes = [("name".to_owned(), text(name.as_str()))];
@@ -260,7 +260,7 @@ fn number(number: usize) -> RestrictedExpression {
     RestrictedExpression::new_long(i64::try_from(number).unwrap_or(i64::MAX))
 }
 
-fn key_entity(kind: &EntityTypeName, key: &KeyFacts) -> Result<Entity, StoreFault> {
+fn key_entity(dialect: &Dialect, kind: &EntityTypeName, key: &KeyFacts) -> Result<Entity, StoreFault> {
     let attributes = [
         ("name", text(key.name.as_str())),
         ("purpose", text(key.purpose_name())),
@@ -270,7 +270,8 @@ fn key_entity(kind: &EntityTypeName, key: &KeyFacts) -> Result<Entity, StoreFaul
         ("class", text(key.class.map_or("none", crate::model::class::KeyClass::name))),
         ("signs", text(key.signs)),
     ];
-    let attributes = attributes.map(|(name, value)| (name.to_owned(), value));
+    let origin = dialect.has_origin.then(|| ("origin", text(key.origin().name())));
+    let attributes = attributes.into_iter().chain(origin).map(|(name, value)| (name.to_owned(), value));
     let tags = key.own_tags().map(|(name, value)| (name.clone(), text(value)));
     Entity::new_with_tags(uid(kind, key.name.as_str()), attributes, [], tags).map_err(|e| impossible(&e))
 }

@@ -86,6 +86,7 @@ impl KeyFacts {
         let (state, threshold) = (Some(version.state), version.threshold.get());
         Self { name, purpose, suite, tags, state, threshold, class: policy.class, signs: policy.content.name() }
             .with_kind(id.kind())
+            .with_origin(id.origin())
     }
 
     /// The facts of a key that does not exist.

@@ -35,6 +35,7 @@ fn commands() -> Vec<Command> {
     let set = TimeCommand::Set { time_ms: 1, state_ms: 1, sequence: 0 };
     commands.extend([TimeCommand::Show, set].map(Command::Time));
     commands.extend(tenancy());
+    commands.extend(crate::state::keys::import::tests::commands(KEY));
     commands
 }
 

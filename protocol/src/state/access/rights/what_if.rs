@@ -4,7 +4,9 @@ use super::{Principal, SIGN};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::table::{StoreFault, Tables, read};
 use crate::command::request::{Action, AsCommand, Command, RequestBody};
+use crate::command::request::{CREATING_ACTIONS, IMPORT};
 use crate::format::schema::replicated as schema;
+use crate::model::origin::KeyOrigin;
 use crate::model::secret::SecretPath;
 use crate::state::access::policy::{Circumstances, Decision, KeyFacts, Subject, is_about_secret};
 use crate::state::records::{self, ClientRecord};
@@ -38,9 +40,10 @@ fn find_decision(tables: &impl Tables, body: &RequestBody<Command>) -> Result<De
         (Some(false), Some(_)) => return refuse(ErrorCode::InvalidArgument, format!("`{action}` is about no key")),
         (Some(false), None) => Subject::Cluster(cluster.name),
         (Some(true), Some(name)) => match KeyFacts::named(tables, name)? {
-            KeyFacts { state: None, .. } if action != CREATE => {
+            KeyFacts { state: None, .. } if !CREATING_ACTIONS.contains(&action.as_str()) => {
                 return refuse(ErrorCode::NotFound, format!("there is no key named `{name}`"));
             }
+            key if key.state.is_none() && action == IMPORT => Subject::Key(key.with_origin(KeyOrigin::Imported)),
             key => Subject::Key(key),
         },
     };
@@ -61,7 +64,5 @@ fn find_decision(tables: &impl Tables, body: &RequestBody<Command>) -> Result<De
     Ok(case.decide_at(&circumstances, path))
 }
 
-/// The only key action for which the key need not exist.
-const CREATE: &str = "create key";
 /// The attribute of a policy check that holds the path of a secret or of a derived key.
 const PATH: &str = "path";

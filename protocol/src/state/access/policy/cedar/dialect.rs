@@ -14,23 +14,36 @@ use crate::command::request::{DataRole, Role};
 
 /// The id of the only `Request` entity: the request being decided.
 const THIS: &str = "this";
+/// Where a schema begins to list the attributes of a key.
+const KEY_ENTITY: &str = "entity Key = {";
 
 /// A schema, compiled on first use, and the roles that go with it.
 #[derive(Debug)]
 pub(crate) struct Dialect {
     pub(crate) schema: &'static str,
     pub(crate) roles: &'static str,
+    /// Whether a key has the attribute `origin`.
+    pub(super) has_origin: bool,
     compiled: OnceLock<Result<Language, String>>,
 }
 
 impl Dialect {
     pub(crate) const fn new(schema: &'static str, roles: &'static str) -> Self {
-        Self { schema, roles, compiled: OnceLock::new() }
+        Self { schema, roles, has_origin: false, compiled: OnceLock::new() }
+    }
+
+    /// Gives keys the attribute `origin`. A schema cannot add to an entity that an earlier part of it declares.
+    pub(crate) const fn with_origin(mut self) -> Self {
+        self.has_origin = true;
+        self
     }
 
     /// Fails only if a built-in schema is invalid, which tests rule out.
     pub(super) fn language(&self) -> Result<&Language, StoreFault> {
-        let compiled = self.compiled.get_or_init(|| Language::read(self.schema));
+        let compiled = self.compiled.get_or_init(|| {
+            let origin = if self.has_origin { " origin: String," } else { "" };
+            Language::read(&self.schema.replacen(KEY_ENTITY, &format!("{KEY_ENTITY}{origin}"), 1))
+        });
         compiled.as_ref().map_err(|error| StoreFault(format!("the schema of policies: {error}")))
     }
 

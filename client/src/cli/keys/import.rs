@@ -1,0 +1,168 @@
+//! `symbolon key import`.
+
+use std::path::{Path, PathBuf};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use sha2::{Digest as _, Sha256};
+use ssh_key::HashAlg;
+use symbolon_client::format::any::{to_spki_der, to_ssh};
+use symbolon_client::import::{Imported, Passphrase, PrivateKey};
+use symbolon_client::{Client, CreateOptions, Error, KeyPurpose, KeySuite};
+use symbolon_files::secret::{NO_SUCH_SECRET_FILE, is_anchored, show_path};
+use symbolon_files::{identity, input, is_stdio, text};
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::KeyVersion;
+use symbolon_protocol::suite::VerifyingKey;
+use zeroize::Zeroizing;
+
+use super::create::{Create, planned};
+use super::deletion::DeletionOptions;
+use crate::cli::context::{Context, DEADLINE, node_names};
+use crate::cli::degraded::{self, Degraded};
+use crate::cli::out::{Done, usage};
+use crate::cli::{files, json, parse};
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Import {
+    #[command(flatten)]
+    key: Create,
+    /// The private key: PKCS#8, SEC1 or OpenSSH, in PEM or DER; - reads standard input
+    #[arg(required_unless_present = "cancel")]
+    file: Option<PathBuf>,
+    /// File whose first line is the key's passphrase [default: ask at the terminal]
+    #[arg(long, value_name = "FILE")]
+    passphrase_file: Option<PathBuf>,
+    /// Suite of the key; a secp256k1 key can be ecdsa-secp256k1 or bip340 [default: by its curve, ed25519 or ECDSA]
+    #[arg(long, value_parser = parse::suite)]
+    suite: Option<KeySuite>,
+    /// Exclude the key from backups; no alarm reports it
+    #[arg(long, conflicts_with = "backup")]
+    no_backup: bool,
+    /// Give up an unfinished import under this name
+    #[arg(long, conflicts_with = "file")]
+    cancel: bool,
+    #[command(flatten)]
+    degraded: Degraded,
+    #[command(flatten)]
+    deletion: DeletionOptions,
+}
+
+pub(super) async fn import(context: &Context, args: Import) -> Done {
+    let Some(file) = &args.file else { return cancel(context, &args.key).await };
+    // No core dump, and no debugger of the same user, gets the key.
+    #[cfg(target_os = "linux")]
+    let _ = nix::sys::prctl::set_dumpable(false);
+    let (private, out) = (read_key(file, args.passphrase_file.as_deref(), args.suite)?, &context.out);
+    let mut options = CreateOptions::default();
+    (options.no_backup, options.allow_degraded) = (args.no_backup, args.degraded.allow_degraded);
+    options.deletion = args.deletion.rules();
+    let is_backed_up = args.key.backup;
+    let (client, name, key) = planned(context, args.key, KeyPurpose::Sign).await?;
+    let (expires_ms, roster) = (key.expires_ms, key.plan.roster.clone());
+    let imported = client.import_key(&name, &private, key, options).await?;
+    print(context, &client, &imported, expires_ms)?;
+    if !imported.is_new {
+        out.note("the key was imported before: it was only proved again");
+    }
+    let held = imported.key.view.version(KeyVersion::FIRST).map(|version| &version.roster);
+    if held.is_some_and(|held| held.iter().any(|node| !roster.contains(node))) {
+        out.warn(&format!("the key has other holders than were asked for: `symbolon key reshare {name}` moves it"));
+    }
+    if !imported.is_refreshed {
+        out.warn(&format!("the first refresh has not finished: `symbolon key show {name}` shows its progress"));
+    }
+    if imported.key.view.policy.rotate_every_ms.is_some() {
+        super::earlier::warn_of_automatic_rotation(context, &client, &imported.key).await;
+    }
+    imported.key.suite().spec().preview.iter().for_each(|notice| out.note(notice));
+    let source = if is_stdio(file) { "its source".to_owned() } else { show_path(file) };
+    let before = match (imported.is_refreshed, is_backed_up) {
+        (false, _) => "only after the refresh, and once you have decided on a backup",
+        (true, true) => "once a backup has the key",
+        (true, false) => "once you have decided on a backup",
+    };
+    out.warn(&format!("the whole key is still in {source}: destroy that and every copy of it {before}"));
+    Ok(())
+}
+
+async fn cancel(context: &Context, Create { name, .. }: &Create) -> Done {
+    context.patiently(context.client(DEADLINE).await?.cancel_import(name)).await?;
+    if context.out.is_json() {
+        return context.out.json(&json::CancelledImport { key: name.to_string(), state: "failed" });
+    }
+    context.out.line(&format!("the import of key {name} is cancelled"))
+}
+
+fn read_key(file: &Path, passphrase_file: Option<&Path>, suite: Option<KeySuite>) -> Done<PrivateKey> {
+    if is_stdio(file) && passphrase_file.is_some_and(is_stdio) {
+        return usage("the key and its passphrase cannot both come from standard input", "put one of them into a file");
+    }
+    let (bytes, shown) = (Zeroizing::new(files::read_small(file)?), show_path(file));
+    let given = passphrase_file.map(read_passphrase).transpose()?;
+    let ask = || {
+        identity::ask_passphrase(&shown).map(|typed| Passphrase::new(typed.into_bytes())).map_err(|_| {
+            Error::new(ErrorCode::InvalidArgument, "it is encrypted with a passphrase")
+                .with_hint("run this at a terminal, or give --passphrase-file")
+        })
+    };
+    let parsed = PrivateKey::parse(&bytes, || given.map_or_else(ask, Ok));
+    let private = parsed.and_then(|private| suite.iter().try_fold(private, |key, suite| key.with_suite(*suite)));
+    Ok(private.map_err(|error| {
+        Error::new(error.code(), format!("cannot import {shown}: {}", error.message())).with_hint(error.hint())
+    })?)
+}
+
+/// The first line, without its ending. Blanks count.
+fn read_passphrase(path: &Path) -> Done<Passphrase> {
+    let bytes = Zeroizing::new(input::read(path, input::SMALL_BYTES).map_err(|error| match is_anchored(path) {
+        true => Error::file("read", path, &error),
+        false => Error::new(ErrorCode::LocalFile, format!("--passphrase-file: {NO_SUCH_SECRET_FILE}")),
+    })?);
+    let bytes = text::decode(&bytes).map_or(bytes, |text| Zeroizing::new(text.into_bytes()));
+    Ok(Passphrase::new(bytes.split(|byte| matches!(byte, b'\r' | b'\n')).next().unwrap_or_default().to_vec()))
+}
+
+/// The SHA-256 of the SubjectPublicKeyInfo, or else of the raw key, and the fingerprint that SSH shows.
+fn fingerprints(key: &VerifyingKey) -> (String, Option<String>) {
+    let encoded = to_spki_der(key).unwrap_or_else(|_| key.as_bytes().to_vec());
+    (hex::encode(Sha256::digest(encoded)), to_ssh(key).ok().map(|key| key.fingerprint(HashAlg::Sha256).to_string()))
+}
+
+fn print(context: &Context, client: &Client, imported: &Imported, expires_ms: Option<u64>) -> Done {
+    let (out, view, first) = (&context.out, &imported.key.view, KeyVersion::FIRST);
+    let (Some(certified), Some(shown)) = (imported.key.any_certified(first), view.version(first)) else {
+        return Err(Error::new(ErrorCode::Internal, "a key was imported without a certificate").into());
+    };
+    degraded::warn_of(out, client, &view.name, shown);
+    if let Some(earlier_ms) = shown.expires_ms.filter(|_| shown.expires_ms != expires_ms) {
+        out.warn(&format!("the expiry of the first attempt stands: {}", parse::rfc3339(earlier_ms)));
+    }
+    let ((fingerprint, ssh_fingerprint), holders) =
+        (fingerprints(&certified.public_key), node_names(client, &shown.roster));
+    if out.is_json() {
+        return out.json(&json::Imported {
+            key: view.name.to_string(),
+            key_id: view.id.to_string(),
+            version: first.get(),
+            state: shown.state.name(),
+            algorithm: view.id.suite().to_string(),
+            origin: certified.core.origin().name(),
+            public_key: certified.public_key.to_string(),
+            fingerprint,
+            ssh_fingerprint,
+            threshold: shown.threshold.get(),
+            holders,
+            epoch: certified.core.epoch.get(),
+            changed: imported.is_new,
+            proof_message: STANDARD.encode(&imported.message),
+            proof_signature: STANDARD.encode(view.id.suite().signature_to_der(&imported.signature)),
+        });
+    }
+    out.line(&format!("key {} version {first} is {} ({}, imported)", view.name, shown.state, view.id.suite()))?;
+    out.line(&format!("public key {}", certified.public_key))?;
+    out.line(&format!("fingerprint {fingerprint}"))?;
+    ssh_fingerprint.iter().try_for_each(|fingerprint| out.line(&format!("SSH fingerprint {fingerprint}")))?;
+    out.line(&format!("signs with any {} of {}", shown.threshold, holders.join(", ")))?;
+    out.line("proved by a signature of the cluster that verifies under the file's public key")
+}

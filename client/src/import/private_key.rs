@@ -1,0 +1,242 @@
+//! Private keys as other tools store them: PKCS#8, SEC1 and OpenSSH, in PEM or DER, with or without a passphrase.
+
+mod openssh;
+mod traditional;
+
+use ed25519_dalek::SigningKey;
+use ed25519_dalek::pkcs8::DecodePrivateKey as _;
+use pkcs8::der::Decode as _;
+use pkcs8::{EncryptedPrivateKeyInfoRef, ObjectIdentifier as Oid, PrivateKeyInfoRef};
+use sec1::EcPrivateKey;
+use symbolon_files::text;
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::internal::import::WholeKey;
+use symbolon_protocol::suite::{KeySuite, VerifyingKey};
+use zeroize::Zeroizing;
+
+use crate::error::Error;
+use crate::format::any::parse_any_public;
+
+/// A random 32-byte secret has one byte value this often with a probability of 2^-60. Small numbers and fillers have.
+const WEAK_REPEATS: usize = 12;
+
+/// The most memory that a file may ask for to derive its key from the passphrase.
+const SCRYPT_BYTES: u128 = 1 << 31;
+
+/// Algorithms and curves that are refused by name.
+const UNSUPPORTED: [(&str, &str); 11] = [
+    ("1.2.840.113549.1.1.1", "RSA"),
+    ("1.2.840.113549.1.1.10", "RSA-PSS"),
+    ("1.2.840.10040.4.1", "DSA"),
+    ("1.3.101.110", "X25519"),
+    ("1.3.101.111", "X448"),
+    ("1.3.101.113", "Ed448"),
+    ("1.2.840.10045.3.1.1", "P-192"),
+    ("1.3.132.0.33", "P-224"),
+    ("1.3.132.0.34", "P-384"),
+    ("1.3.132.0.35", "P-521"),
+    ("1.3.36.3.3.2.8.1.1.7", "brainpoolP256r1"),
+];
+
+/// A passphrase. It is wiped when dropped.
+pub type Passphrase = Zeroizing<Vec<u8>>;
+
+/// Asks for the passphrase, and is called only for an encrypted key.
+trait Ask: FnOnce() -> Result<Passphrase, Error> {}
+impl<F: FnOnce() -> Result<Passphrase, Error>> Ask for F {}
+
+/// A whole private key, to be imported. Parsing may leave copies of it in this process's memory.
+#[derive(Debug)]
+pub struct PrivateKey(pub(super) WholeKey);
+
+impl PrivateKey {
+    /// Reads the contents of a key file. `passphrase` is called if it is encrypted. A secp256k1 key gets the suite
+    /// `ecdsa-secp256k1`.
+    ///
+    /// # Errors
+    /// `unsupported` naming the algorithm or the form; `invalid_argument` if the key is damaged or weak, or the passphrase is wrong.
+    pub fn parse(file: &[u8], passphrase: impl FnOnce() -> Result<Passphrase, Error>) -> Result<Self, Error> {
+        let decoded = Zeroizing::new(text::decode(file).unwrap_or_default());
+        let text = Zeroizing::new(text::tidy(&decoded));
+        if !text.contains("-----BEGIN ") {
+            return from_der(file, passphrase).unwrap_or_else(|| Err(no_key(file, &text)));
+        }
+        let mut blocks = pem::parse_many(&*text).map_err(|_| damaged("its PEM encoding is broken"))?;
+        blocks.retain(|block| block.tag().ends_with("PRIVATE KEY"));
+        let block = match blocks.as_slice() {
+            [block] => block,
+            [] if text.contains("PRIVATE KEY-----") => return Err(damaged("its PEM block has no end")),
+            [] => return Err(no_key(file, &text)),
+            _ => return Err(invalid("it holds several private keys", "put the one to import into a file of its own")),
+        };
+        match block.tag() {
+            "OPENSSH PRIVATE KEY" => openssh::parse(block.contents(), passphrase),
+            "RSA PRIVATE KEY" => Err(unsupported("RSA")),
+            "DSA PRIVATE KEY" => Err(unsupported("DSA")),
+            _ if let Some(cipher) = block.headers().get("DEK-Info") => {
+                let der = traditional::decrypt(cipher, block.contents(), passphrase)?;
+                from_plain_der(&der).unwrap_or_else(|| Err(wrong_passphrase()))
+            }
+            _ => from_der(block.contents(), passphrase).unwrap_or_else(|| Err(unreadable())),
+        }
+    }
+
+    /// Its public key, which names its suite.
+    #[must_use]
+    pub const fn public_key(&self) -> &VerifyingKey {
+        self.0.public_key()
+    }
+
+    /// The same key for another suite of its curve, such as `bip340`.
+    ///
+    /// # Errors
+    /// `invalid_argument` if the suite does not fit the key.
+    pub fn with_suite(&self, suite: KeySuite) -> Result<Self, Error> {
+        let message =
+            || format!("it is a key of suite {}, and cannot become one of suite {suite}", self.public_key().suite());
+        self.0.for_suite(suite).map(Self).ok_or_else(|| invalid(&message(), "leave the suite out"))
+    }
+
+    /// From an RFC 8032 seed.
+    fn ed25519(key: &SigningKey) -> Result<Self, Error> {
+        check_strength(key.as_bytes())?;
+        Self::from_scalar(KeySuite::Ed25519, &Zeroizing::new(key.to_scalar().to_bytes()))
+    }
+
+    /// From a big-endian number of any length.
+    fn ecdsa(suite: KeySuite, number: &[u8]) -> Result<Self, Error> {
+        let (excess, digits) = number.split_at(number.len().saturating_sub(32));
+        if excess.iter().any(|byte| *byte != 0) {
+            return Err(out_of_range());
+        }
+        let mut scalar = Zeroizing::new([0; 32]);
+        scalar.iter_mut().rev().zip(digits.iter().rev()).for_each(|(byte, digit)| *byte = *digit);
+        let key = Self::from_scalar(suite, &scalar)?;
+        check_strength(&scalar).map(|()| key)
+    }
+
+    fn from_scalar(suite: KeySuite, scalar: &[u8; 32]) -> Result<Self, Error> {
+        WholeKey::new(suite, scalar).map(Self).ok_or_else(out_of_range)
+    }
+
+    /// Compares it with the public key that its file states, if any.
+    fn matching(self, stated: Option<&[u8]>) -> Result<Self, Error> {
+        let own = self.public_key();
+        match stated.map(|bytes| VerifyingKey::from_bytes(own.suite(), bytes)) {
+            Some(stated) if stated.as_ref().ok() != Some(own) => Err(mismatch()),
+            _ => Ok(self),
+        }
+    }
+}
+
+/// None if it has no known structure.
+fn from_der(der: &[u8], passphrase: impl Ask) -> Option<Result<PrivateKey, Error>> {
+    let Ok(encrypted) = EncryptedPrivateKeyInfoRef::from_der(der) else { return from_plain_der(der) };
+    // The library panics on some of scrypt's parameters, and allocates whatever they ask for.
+    let is_usable = encrypted.encryption_algorithm.pbes2().is_some_and(|scheme| {
+        scheme.kdf.scrypt().is_none_or(|scrypt| {
+            let blocks = u128::from(scrypt.cost_parameter) + u128::from(scrypt.parallelization);
+            scrypt.cost_parameter >= 2 && 128 * u128::from(scrypt.block_size) * blocks <= SCRYPT_BYTES
+        })
+    });
+    if !is_usable {
+        return Some(Err(unreadable()));
+    }
+    Some(passphrase().and_then(|passphrase| {
+        let plain = encrypted.decrypt(&*passphrase).ok();
+        plain.and_then(|plain| from_plain_der(plain.as_bytes())).unwrap_or_else(|| Err(wrong_passphrase()))
+    }))
+}
+
+fn from_plain_der(der: &[u8]) -> Option<Result<PrivateKey, Error>> {
+    if let Ok(key) = EcPrivateKey::from_der(der) {
+        return Some(from_sec1(&key, None));
+    }
+    let Ok(info) = PrivateKeyInfoRef::from_der(der) else { return is_pkcs1(der).then(|| Err(unsupported("RSA"))) };
+    let is_algorithm_of = |suite: KeySuite| suite.spec().x509.is_some_and(|names| names.key == info.algorithm.oid);
+    Some(if is_algorithm_of(KeySuite::Ed25519) {
+        SigningKey::from_pkcs8_der(der).map_err(|_| mismatch()).and_then(|key| PrivateKey::ed25519(&key))
+    } else if is_algorithm_of(KeySuite::EcdsaP256) {
+        let key = EcPrivateKey::from_der(info.private_key.as_bytes()).map_err(|_| unreadable());
+        key.and_then(|key| from_sec1(&key, info.algorithm.parameters_oid().ok()))
+    } else {
+        Err(unsupported(&name_of(info.algorithm.oid)))
+    })
+}
+
+fn from_sec1(key: &EcPrivateKey<'_>, curve: Option<Oid>) -> Result<PrivateKey, Error> {
+    let curve = curve.or_else(|| key.parameters?.named_curve()).ok_or_else(unreadable)?;
+    let has_curve = |suite: &KeySuite| suite.spec().x509.is_some_and(|names| names.curve == Some(curve));
+    let suite = KeySuite::ALL.into_iter().find(has_curve).ok_or_else(|| unsupported(&name_of(curve)))?;
+    PrivateKey::ecdsa(suite, key.private_key)?.matching(key.public_key)
+}
+
+/// Whether it begins like an `RSAPrivateKey`: a long sequence, version 0 and a long integer.
+const fn is_pkcs1(der: &[u8]) -> bool {
+    matches!(der, [0x30, 0x82, _, _, 2, 1, 0, 2, 0x81 | 0x82, ..])
+}
+
+fn check_strength(secret: &[u8; 32]) -> Result<(), Error> {
+    let repeats = |value: &u8| secret.iter().filter(|byte| *byte == value).count();
+    if secret.iter().map(repeats).max() >= Some(WEAK_REPEATS) {
+        return Err(invalid("the key is weak: its secret is not random", "replace it with `symbolon key create`"));
+    }
+    Ok(())
+}
+
+fn name_of(oid: Oid) -> String {
+    let dotted = oid.to_string();
+    UNSUPPORTED.iter().find(|(known, _)| *known == dotted).map_or(dotted, |(_, name)| (*name).to_owned())
+}
+
+/// Says what a file is that holds no private key in a known form.
+fn no_key(file: &[u8], text: &str) -> Error {
+    let convert = |form: &str, command: &str| {
+        Error::new(ErrorCode::Unsupported, format!("it is a {form} file"))
+            .with_hint(format!("convert a copy: {command}"))
+    };
+    if matches!(file, [0x30, 0x82, _, _, 2, 1, 3, ..] | [0x30, 0x80, 2, 1, 3, ..]) {
+        convert("PKCS#12", "openssl pkcs12 -in FILE -nocerts -out COPY")
+    } else if text.starts_with("PuTTY-User-Key-File") {
+        convert("PuTTY", "puttygen FILE -O private-openssh -o COPY")
+    } else if text.contains("CERTIFICATE-----") {
+        invalid("it is a certificate", "name the file with its private key")
+    } else if text.contains("PUBLIC KEY-----") || (file.len() > 64 && parse_any_public(file, KeySuite::Ed25519).is_ok())
+    {
+        invalid("it is a public key", "name the private half, usually the same file name without .pub")
+    } else {
+        invalid("it holds no private key in a known form", "PKCS#8, SEC1 and OpenSSH keys are read, in PEM or DER")
+    }
+}
+
+fn invalid(message: &str, hint: &str) -> Error {
+    Error::new(ErrorCode::InvalidArgument, message).with_hint(hint)
+}
+
+fn unsupported(algorithm: &str) -> Error {
+    Error::new(ErrorCode::Unsupported, format!("its algorithm, {algorithm}, is not supported"))
+        .with_hint("Ed25519, P-256 and secp256k1 keys can be imported")
+}
+
+fn damaged(what: &str) -> Error {
+    invalid(&format!("the key is damaged: {what}"), "use an intact copy of the file")
+}
+
+fn out_of_range() -> Error {
+    damaged("its secret is 0 or not below the order of its curve")
+}
+
+fn mismatch() -> Error {
+    damaged("its public key does not belong to its private key")
+}
+
+fn unreadable() -> Error {
+    invalid(
+        "the key is damaged, spells out its curve, or is encrypted in an unsupported way",
+        "rewrite a copy: openssl pkey -in FILE -ec_param_enc named_curve -aes256 -out COPY",
+    )
+}
+
+fn wrong_passphrase() -> Error {
+    invalid("the passphrase is wrong, or the file is damaged", "try again; blanks at either end of a passphrase count")
+}

@@ -1,0 +1,52 @@
+//! OpenSSH's own format (its `PROTOCOL.key`). ssh-key's parser refuses the ECDSA keys whose secret has fewer than 32 bytes,
+//! which is one in 512.
+
+use ed25519_dalek::SigningKey;
+use ssh_encoding::Decode;
+use ssh_key::public::KeyData;
+use ssh_key::{Cipher, EcdsaCurve, Kdf};
+use symbolon_protocol::suite::KeySuite;
+use zeroize::Zeroizing;
+
+use super::{Ask, PrivateKey, damaged, unsupported, wrong_passphrase};
+use crate::error::Error;
+
+const MAGIC: &[u8] = b"openssh-key-v1\0";
+
+pub(super) fn parse(file: &[u8], passphrase: impl Ask) -> Result<PrivateKey, Error> {
+    let rest = &mut file.strip_prefix(MAGIC).ok_or_else(malformed)?;
+    let (cipher, kdf, count): (Cipher, Kdf, u32) = (take(rest)?, take(rest)?, take(rest)?);
+    let public: KeyData = take(&mut take::<Vec<u8>>(rest)?.as_slice())?;
+    let (suite, point) = match &public {
+        _ if count != 1 => return Err(malformed()),
+        KeyData::Ed25519(key) => (KeySuite::Ed25519, key.0.as_slice()),
+        KeyData::Ecdsa(key) if key.curve() == EcdsaCurve::NistP256 => (KeySuite::EcdsaP256, key.as_sec1_bytes()),
+        KeyData::Rsa(_) => return Err(unsupported("RSA")),
+        other => return Err(unsupported(other.algorithm().as_str())),
+    };
+    let mut private = Zeroizing::new(take::<Vec<u8>>(rest)?);
+    if cipher.is_some() {
+        let (key, iv) = kdf.derive_key_and_iv(cipher, &*passphrase()?).map_err(|_| wrong_passphrase())?;
+        let tag = rest.first_chunk().copied().filter(|_| cipher.has_tag());
+        cipher.decrypt(&key, &iv, &mut private, tag).map_err(|_| wrong_passphrase())?;
+    }
+    let rest = &mut private.as_slice();
+    if take::<u32>(rest)? != take::<u32>(rest)? {
+        return Err(if cipher.is_some() { wrong_passphrase() } else { malformed() });
+    }
+    // The public key comes again, before the secret.
+    let (_, secret) = (take::<KeyData>(rest)?, Zeroizing::new(take::<Vec<u8>>(rest)?));
+    let key = match suite {
+        KeySuite::Ed25519 => PrivateKey::ed25519(&SigningKey::from_bytes(secret.first_chunk().ok_or_else(malformed)?)),
+        _ => PrivateKey::ecdsa(suite, &secret),
+    };
+    key?.matching(Some(point))
+}
+
+fn take<T: Decode>(rest: &mut &[u8]) -> Result<T, Error> {
+    T::decode(rest).map_err(|_| malformed())
+}
+
+fn malformed() -> Error {
+    damaged("it does not follow OpenSSH's format")
+}

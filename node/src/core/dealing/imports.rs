@@ -1,0 +1,68 @@
+//! Receives this node's share of a key that a client imports.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use symbolon_protocol::error::{ErrorCode, Refusal};
+use symbolon_protocol::id::Digest;
+use symbolon_protocol::internal::import::{Asked, Delivery, Offer, OneTimeKeys};
+use symbolon_protocol::outcome::Outcome;
+use symbolon_protocol::request::MessageDigest;
+use symbolon_protocol::wire::decode;
+use tokio::sync::Mutex;
+
+use super::host::DealingHost;
+use crate::core::consensus::{Consensus, Replica};
+use crate::core::context::{NodeContext, OrStop as _};
+use crate::core::holder::Holder;
+use crate::core::holder::shares::ShareStore;
+use crate::core::types::{Platform, Surroundings as _};
+
+const VOTE_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(crate) struct Imports<P: Platform> {
+    cx: Arc<NodeContext<P>>,
+    replica: Arc<Replica<P>>,
+    shares: Arc<ShareStore<P>>,
+    host: Arc<DealingHost<P>>,
+    /// Locked from the check of a share until its vote is durable.
+    keys: Mutex<OneTimeKeys>,
+}
+
+impl<P: Platform> Imports<P> {
+    pub(super) fn new(consensus: &Consensus<P>, holder: &Holder<P>, host: &Arc<DealingHost<P>>) -> Arc<Self> {
+        let Consensus { cx, replica, .. } = consensus.clone();
+        Arc::new(Self {
+            cx,
+            replica,
+            shares: Arc::clone(&holder.shares),
+            host: Arc::clone(host),
+            keys: Mutex::default(),
+        })
+    }
+
+    pub(crate) async fn offer(&self, asked: Asked<'_>) -> Result<Offer, Refusal> {
+        let mut keys = self.keys.lock().await;
+        keys.offer(&*self.host, asked, &mut self.cx.surroundings.rng()).or_stop(&self.cx)?
+    }
+
+    /// Verifies and stores a share, and returns once the log has this node's vote for it.
+    pub(crate) async fn deliver(&self, asked: Asked<'_>, digest: &Digest, attachment: &[u8]) -> Result<(), Refusal> {
+        if MessageDigest::of(attachment).digest != *digest {
+            return Err(Refusal::new(ErrorCode::BadSignature, "the share is not the one that the client signed for"));
+        }
+        let (delivery, mut keys): (Delivery, _) = (decode(attachment)?, self.keys.lock().await);
+        let received = keys.receive(&*self.host, asked, &delivery).or_stop(&self.cx)??;
+        if let Some(share) = &received.share {
+            self.shares.stage(&received.core, share).await?;
+        }
+        let step = received.vote(&*self.host, &mut self.cx.surroundings.rng()).or_stop(&self.cx)??;
+        let vote = self.host.perform(step).await?.proposal;
+        drop((keys, received));
+        let vote = vote.ok_or_else(|| Refusal::new(ErrorCode::Internal, "a stored share has no vote"))?;
+        match self.replica.propose(&vote, VOTE_TIMEOUT).await?.1 {
+            Outcome::Refused(refusal) => Err(refusal),
+            _ => Ok(()),
+        }
+    }
+}

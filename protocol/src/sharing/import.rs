@@ -1,0 +1,118 @@
+//! The import of an existing key: a key generation whose only dealer is a client (`docs/spec/import.md`).
+
+use rand_chacha::ChaCha20Rng;
+use rand_core::{CryptoRngCore, SeedableRng as _};
+use zeroize::Zeroizing;
+
+use super::escrow::envelope::{Envelope, OpeningKey, SealingKey};
+use super::generate::{Ceremony, ShareSecret};
+use super::redistribute::{arithmetic, bridge};
+use crate::base::id::{Digest, NodeId};
+use crate::base::identity::tagged_hash;
+use crate::base::wire::{Wire as _, joined};
+use crate::crypto::group::Group;
+use crate::crypto::group::polynomial::evaluate;
+use crate::format::v1::certificate::CertificateCore;
+use crate::format::words::Word;
+use crate::model::origin::KeyOrigin;
+use crate::model::public_shares::PublicShares;
+use crate::model::suite::{KeySuite, VerifyingKey, in_group};
+
+/// The private key of a curve suite, whole. It is wiped when dropped.
+#[derive(Debug)]
+pub struct WholeKey {
+    scalar: ShareSecret,
+    public_key: VerifyingKey,
+}
+
+impl WholeKey {
+    /// From a scalar in the byte order of the suite's group. None if it is 0 or not below the group order, or if the suite
+    /// has holder keys.
+    #[must_use]
+    pub fn new(suite: KeySuite, scalar: &[u8; 32]) -> Option<Self> {
+        let scalar = ShareSecret::new(scalar);
+        let public_key = in_group!(suite, G => {
+            let point = scalar.verifying_share_in::<G>().filter(|point| G::decode(point).is_some())?;
+            VerifyingKey::from_parts(suite, point.as_ref(), &[])?
+        });
+        Some(Self { scalar, public_key })
+    }
+
+    /// Its public key.
+    #[must_use]
+    pub const fn public_key(&self) -> &VerifyingKey {
+        &self.public_key
+    }
+
+    /// The same scalar as a key of another suite. None unless both have the same group.
+    #[must_use]
+    pub fn for_suite(&self, suite: KeySuite) -> Option<Self> {
+        Self::new(suite, self.scalar.expose()).filter(|_| suite.spec().group == self.public_key.suite().spec().group)
+    }
+
+    /// Seals one holder's share. The polynomial depends only on the key and the attempt, so an importer that is
+    /// interrupted deals the same shares again.
+    pub fn deal(
+        &self,
+        ceremony: &Ceremony,
+        (holder, key): (NodeId, &SealingKey),
+        rng: &mut impl CryptoRngCore,
+    ) -> Option<Delivery> {
+        let input = Zeroizing::new([*self.scalar.expose(), *ceremony.digest().as_bytes()]);
+        let seed = tagged_hash("symbolon/import/polynomial/v1", input.as_flattened());
+        let coefficients = &mut ChaCha20Rng::from_seed(*seed.as_bytes());
+        let suite = self.public_key.suite();
+        let dealt = bridge::deal(suite, &self.scalar, ceremony.threshold, &ceremony.roster, coefficients)?;
+        let share = key.seal(&binding(ceremony, holder, &dealt.commitments), dealt.subshares.get(&holder)?, rng)?;
+        Some(Delivery { commitments: dealt.commitments, share })
+    }
+}
+
+/// What the importer sends to one holder.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Delivery {
+    /// Feldman commitments to the polynomial. The first is the public key.
+    commitments: Vec<Word>,
+    share: Envelope,
+}
+crate::wire_struct!(Delivery { commitments, share });
+
+impl Delivery {
+    /// The sharing that the commitments describe. None unless there are exactly t valid ones.
+    pub(crate) fn core(&self, ceremony: &Ceremony) -> Option<CertificateCore> {
+        in_group!(ceremony.key.suite(), G => self.core_in::<G>(ceremony))
+    }
+
+    fn core_in<G: Group>(&self, ceremony: &Ceremony) -> Option<CertificateCore> {
+        let polynomial = arithmetic::decode::<G>(&self.commitments, ceremony.threshold)?;
+        let share_of = |node: &NodeId| {
+            let share = G::encode(&evaluate::<G>(&polynomial, *node));
+            // A share of 0 could not sign.
+            G::decode(&share).map(|_| (*node, share))
+        };
+        let shares = ceremony.roster.iter().map(share_of).collect::<Option<_>>()?;
+        let public = PublicShares::<G> { public_key: G::encode(polynomial.first()?), shares, holder_keys: Vec::new() };
+        Some(ceremony.conclude("symbolon/import/transcript/v1", &self.commitments, &public))
+    }
+
+    /// A holder's share of `core`. None unless it opens and matches the holder's verifying share.
+    pub(crate) fn open(
+        &self,
+        (ceremony, core): (&Ceremony, &CertificateCore),
+        (holder, key): (NodeId, &OpeningKey),
+    ) -> Option<ShareSecret> {
+        let share = key.open(&binding(ceremony, holder, &self.commitments), &self.share)?;
+        share.is_complete_for(core, holder).then_some(share)
+    }
+}
+
+fn binding(ceremony: &Ceremony, holder: NodeId, commitments: &[Word]) -> Digest {
+    tagged_hash("symbolon/import/share/v1", &joined!(ceremony.digest(), holder, commitments.to_vec()))
+}
+
+impl Ceremony {
+    /// Whether a client deals the shares.
+    pub(crate) fn is_import(&self) -> bool {
+        self.base.is_none() && self.key.origin_of(self.version) == KeyOrigin::Imported
+    }
+}

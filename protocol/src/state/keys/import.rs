@@ -1,0 +1,185 @@
+//! Imports: versions that wait for a client to deal their shares (`docs/spec/import.md`). Also the [`ImportCommand`]
+//! handler.
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
+pub(crate) mod tests;
+
+use super::generation;
+use crate::base::error::{ErrorCode, Refusal};
+use crate::base::id::{ClusterId, Digest, KeyId, KeyVersion, Name};
+use crate::base::identity::PublicKey;
+use crate::base::limits;
+use crate::base::table::{Overlay, StoreFault, Tables, read};
+use crate::base::wire::{Wire as _, encode, joined};
+use crate::command::request::{AsCommand, ImportCommand, RequestBody, VersionSelector};
+use crate::format::schema::replicated as schema;
+use crate::format::v1::certificate::CertificateCore;
+use crate::format::v1::key::Purpose;
+use crate::model::change::Change;
+use crate::model::lifecycle::KeyState;
+use crate::model::settings::Setting;
+use crate::model::suite::VerifyingKey;
+use crate::sharing::generate::Ceremony;
+use crate::state::backup::updates::Updater;
+use crate::state::cluster::settings;
+use crate::state::handler::{Executed, Execution, Handler, Query};
+use crate::state::records::{self, ClusterRecord, OperationRecord};
+use crate::state::shares::{redistributions, turns, upkeep};
+use crate::state::{Stop, key_of, operation_id, refuse, split_stop};
+
+/// The attribute of a request to sign the [`proof_message`].
+pub const PROOF_ATTRIBUTE: &str = "symbolon.import";
+
+/// Who imports a version, and which key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ImportRecord {
+    /// The only client that may deal the shares.
+    pub importer: PublicKey,
+    /// The public key that the shares must have.
+    pub public_key: VerifyingKey,
+    /// See [`ImportCommand::Begin`].
+    pub token: Digest,
+}
+crate::wire_struct!(ImportRecord { importer, public_key, token });
+
+/// What an imported version signs to prove the import. It is valid as no type of payload.
+#[must_use]
+pub fn proof_message(cluster: &ClusterId, key: &KeyId, version: KeyVersion) -> Vec<u8> {
+    [b"symbolon key import v1\0".as_slice(), &joined!(cluster, key, version)].concat()
+}
+
+/// The version that a request asks to sign its [`proof_message`].
+pub(crate) fn version_to_prove(body: &RequestBody<impl AsCommand>) -> Option<KeyVersion> {
+    let VersionSelector::Number(version) = body.version else { return None };
+    body.context.contains_key(PROOF_ATTRIBUTE).then_some(version)
+}
+
+/// Checks that a client may have the [`proof_message`] signed.
+pub(crate) fn check_prover(
+    tables: &impl Tables,
+    client: &PublicKey,
+    version: (Option<KeyId>, KeyVersion),
+) -> Result<(), Stop> {
+    begun_by(tables, client, version)?;
+    check_enabled(tables)
+}
+
+/// The record of an import that `client` began.
+pub(crate) fn begun_by(
+    tables: &impl Tables,
+    client: &PublicKey,
+    (key, version): (Option<KeyId>, KeyVersion),
+) -> Result<ImportRecord, Stop> {
+    let record = key.map(|key| read::<ImportRecord>(tables, &schema::import(&key, version))).transpose()?.flatten();
+    let stranger = || Refusal::new(ErrorCode::PermissionDenied, "this client did not import that key version");
+    Ok(record.filter(|record| record.importer == *client).ok_or_else(stranger)?)
+}
+
+/// The attempt of an import that waits for its shares.
+pub(crate) fn pending(tables: &impl Tables, key: &KeyId, version: KeyVersion) -> Result<Option<Ceremony>, StoreFault> {
+    let operation: Option<OperationRecord> = read(tables, &schema::operation(&operation_id(key, version)))?;
+    Ok(operation.map(|operation| operation.ceremony).filter(Ceremony::is_import))
+}
+
+pub(crate) fn check_enabled(tables: &impl Tables) -> Result<(), Stop> {
+    if settings::is_enabled(tables, Setting::KeyImport)? {
+        return Ok(());
+    }
+    let message = "this cluster imports no keys: an administrator can allow that with `symbolon cluster settings --enable key-import`";
+    refuse(ErrorCode::PermissionDenied, message)
+}
+
+/// Refuses a vote in an import for any key but the one that was authorised.
+pub(crate) fn check_vote(tables: &impl Tables, ceremony: &Ceremony, core: &CertificateCore) -> Result<(), Stop> {
+    if ceremony.is_import() {
+        let record: Option<ImportRecord> = read(tables, &schema::import(&core.key, core.version))?;
+        if record.is_none_or(|record| core.verifying_key() != Some(record.public_key)) {
+            return refuse(ErrorCode::WrongState, "the shares belong to another key than the one that is imported");
+        }
+    }
+    Ok(())
+}
+
+fn begin<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>, record: &ImportRecord) -> Result<Change, Stop> {
+    check_enabled(tables)?;
+    let id = cx.request.key_id();
+    if cx.body().purpose != Purpose::Sign {
+        return refuse(ErrorCode::InvalidArgument, "the key that signs the history cannot be imported");
+    }
+    // The marker leaves too little of the request's digest to rule out a collision that one client has searched for.
+    if tables.get(&schema::key_record(&id))?.is_some() {
+        return refuse(ErrorCode::AlreadyExists, "a key with this id exists");
+    }
+    if let Some(create) = cx.body().action.creates_key() {
+        supersede(tables, cx, create.name)?;
+    }
+    if turns::pending_imports(tables)?.len() >= limits::PENDING_IMPORTS {
+        let message = format!("{} imports are waiting for their shares already", limits::PENDING_IMPORTS);
+        return refuse(ErrorCode::TooLarge, message);
+    }
+    tables.put(schema::import(&id, KeyVersion::FIRST), record);
+    generation::create(tables, cx)
+}
+
+/// Cancels the requester's own pending import under a name. Another client's needs a `Cancel`, which policies judge by
+/// that key's class and tags.
+fn supersede<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>, name: &Name) -> Result<(), Stop> {
+    let Some(key) = records::key_named(tables, name)? else { return Ok(()) };
+    let is_own = split_stop(begun_by(tables, &cx.client.key, (Some(key.id), key.latest)))?.is_ok();
+    if is_own && pending(tables, &key.id, key.latest)?.is_some() {
+        cancel(tables, cx.cluster, &key.id, key.latest)?;
+    }
+    Ok(())
+}
+
+fn cancel<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    cluster: &ClusterRecord,
+    key: &KeyId,
+    number: KeyVersion,
+) -> Result<Change, Stop> {
+    if pending(tables, key, number)?.is_none() {
+        return refuse(ErrorCode::WrongState, "no import of this key is waiting for its shares");
+    }
+    let mut version = upkeep::version(tables, key, number)?;
+    redistributions::withdraw(tables, cluster, key, &mut version)?;
+    version.state = KeyState::Failed;
+    tables.put(schema::version(key, number), &version);
+    Ok(Change::KeyStates { key: *key, versions: vec![(number, version.state)] })
+}
+
+impl Handler for ImportCommand {
+    fn execute<T: Tables>(&self, tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
+        match self {
+            Self::Begin { public_key, token, .. } => begin(
+                tables,
+                cx,
+                &ImportRecord { importer: cx.client.key, public_key: public_key.clone(), token: *token },
+            ),
+            Self::Cancel(version) => {
+                let key = key_of(tables, cx.body().key)?;
+                cancel(tables, cx.cluster, &key.id, *version)
+            }
+            Self::Show(_) | Self::Offer(_) | Self::Deliver { .. } => cx.not_ordered(),
+        }
+    }
+
+    fn read(&self, tables: &impl Tables, cx: &Query<'_>) -> Result<Vec<u8>, Stop> {
+        match self {
+            Self::Show(version) => {
+                let record = split_stop(begun_by(tables, &cx.client.key, (cx.body.key, *version)))?;
+                Ok(encode(&record.ok().map(|record| record.token)))
+            }
+            Self::Begin { .. } | Self::Offer(_) | Self::Deliver { .. } | Self::Cancel(_) => cx.not_from_tables(),
+        }
+    }
+
+    fn on_restore(&self, _: &mut Updater<'_>, _: &Executed<'_>) {
+        match self {
+            // A later key is not in the backup, and neither is a pending version.
+            Self::Begin { .. } | Self::Cancel(_) => {}
+            Self::Show(_) | Self::Offer(_) | Self::Deliver { .. } => {}
+        }
+    }
+}

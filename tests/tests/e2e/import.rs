@@ -1,0 +1,292 @@
+//! `symbolon key import`, with keys that OpenSSL and OpenSSH made.
+
+use std::fs;
+use std::time::Duration;
+
+use nix::sys::signal::Signal;
+use serde_json::json;
+use symbolon_tests::{Cluster, PATIENCE, Shell, memory, wait_until};
+
+use crate::backup::successor;
+use crate::backup_service::{ONCE, prepared, restore};
+use crate::inputs::VARIANTS;
+
+const ALLOW: &str = "symbolon cluster settings --enable key-import; umask 077; echo message >message
+    openssl genpkey -algorithm ed25519 -out ed.pem; openssl pkey -in ed.pem -pubout -out ed.pub";
+const P256: &str = "openssl ecparam -name prime256v1 -genkey -out ec.pem; openssl pkey -in ec.pem -pubout -out ec.pub";
+
+fn shell(cluster: &Cluster) -> Shell {
+    let sh = Shell::new(cluster.cli());
+    sh.ok(ALLOW);
+    sh
+}
+
+/// The key signs, and OpenSSL accepts that under the public key of `ed.pem`.
+fn signs_as_before(key: &str) -> String {
+    format!(
+        "symbolon sign {key} message --format raw --out signature
+         openssl pkeyutl -verify -pubin -inkey ed.pub -rawin -in message -sigfile signature"
+    )
+}
+
+/// Writes `NAME` with a P-256 key that has this secret, and no public key.
+fn p256_with_secret(name: &str, digits: &str) -> String {
+    format!("echo 30310201010420{digits:0>64}A00A06082A8648CE3D030107 | basenc -d --base16 >{name}")
+}
+
+/// Writes `f` with an encrypted key whose scrypt parameters N and r are these eight bytes of DER.
+fn with_scrypt_parameters(hex: &str) -> String {
+    format!(
+        "openssl pkcs8 -topk8 -in ec.pem -passout pass:a -scrypt -scrypt_N 256 -scrypt_r 256 -outform DER |
+         basenc -w0 --base16 | sed s/0202010002020100/{hex}/ | basenc -d --base16 >f"
+    )
+}
+
+#[test]
+fn every_form_of_a_key_gives_its_public_key() {
+    let cluster = Cluster::start_for_ecdsa(3);
+    let sh = shell(&cluster);
+    sh.ok(&format!(
+        "{P256}; echo ' open sesame ' >pass; out='-passout file:pass'
+         openssl pkey -in ed.pem -outform DER -out ed.der; openssl pkey -in ed.pem -aes128 $out -out ed.aes
+         openssl pkey -in ed.pem -text -out ed.text
+         openssl ec -in ec.pem -outform DER -out ec.der; openssl ec -in ec.pem -conv_form compressed -out ec.compressed
+         openssl ec -in ec.pem -no_public -out ec.bare; openssl pkcs8 -topk8 -nocrypt -in ec.pem -out ec.pkcs8
+         for cipher in aes128 aes192 aes256 des3; do openssl ec -in ec.pem -$cipher $out -out ec.$cipher; done
+         openssl pkcs8 -topk8 -in ec.pem $out -outform DER -out ec.pbkdf2; openssl pkcs8 -topk8 -in ec.pem $out -scrypt -out ec.scrypt
+         openssl pkcs8 -topk8 -in ec.pem $out -v2 des3 -v2prf hmacWithSHA1 -out ec.sha1
+         openssl req -x509 -key ec.pem -subj /CN=a | cat - ec.pkcs8 >ec.bundle
+         for cipher in aes256-ctr aes256-gcm@openssh.com chacha20-poly1305@openssh.com; do
+           cp ec.pem ec.${{cipher%@*}}; ssh-keygen -q -p -a1 -Z $cipher -N ' open sesame ' -f ec.${{cipher%@*}}
+         done"
+    ));
+    let encrypted = "aes128 aes192 aes256 des3 pbkdf2 scrypt sha1 aes256-ctr aes256-gcm chacha20-poly1305";
+    for (key, forms) in
+        [("ed", "pem der aes text".to_owned()), ("ec", format!("pem der compressed bare pkcs8 bundle {encrypted}"))]
+    {
+        let fingerprint =
+            sh.ok(&format!("openssl pkey -pubin -in {key}.pub -outform DER | sha256sum | cut -c-64")).text();
+        for form in forms.split(' ') {
+            // Only the same public key counts as a repetition.
+            let imported =
+                sh.ok(&format!("symbolon key import {key} {key}.{form} --passphrase-file pass -o json")).json();
+            assert_eq!(
+                (&imported["fingerprint"], &imported["changed"]),
+                (&json!(fingerprint.trim()), &json!(form == "pem")),
+                "{form}"
+            );
+        }
+    }
+    for filter in VARIANTS {
+        sh.ok(&format!("cat ec.aes256 | {filter} | symbolon key import ec - --passphrase-file pass"));
+    }
+    sh.ok(r"sed 's/$/\r/' pass | iconv -t UTF-16 | symbolon key import ec ec.aes256-ctr --passphrase-file -");
+    for form in encrypted.split(' ') {
+        sh.fails(
+            2,
+            "passphrase is wrong",
+            &format!("echo other | symbolon key import new ec.{form} --passphrase-file -"),
+        );
+        sh.fails(2, "--passphrase-file", &format!("symbolon key import new ec.{form}"));
+    }
+
+    let proof = sh.ok("symbolon key import ec ec.pem -o json").says("the whole key is still in ec.pem").json();
+    let [message, signature] =
+        ["proof_message", "proof_signature"].map(|field| proof[field].as_str().unwrap().to_owned());
+    sh.ok(&format!(
+        "base64 -d <<<{signature} >proof; base64 -d <<<{message} | openssl dgst -sha256 -verify ec.pub -signature proof
+         {}
+         ssh-keygen -q -t ed25519 -N '' -f ssh; symbolon key import ssh ssh | grep -F $(ssh-keygen -l -f ssh | cut -d' ' -f2)
+         {}; openssl ec -inform DER -in short.der -out short; ssh-keygen -q -p -N '' -f short
+         symbolon key import short short; symbolon key import short short.der",
+        signs_as_before("ed"),
+        p256_with_secret("short.der", "4FD9D1BE12C7E36A8B05F1349C2D7780AE5B6613F8C4A290D3E7415B8E6F21")
+    ));
+}
+
+#[test]
+fn a_secp256k1_key_signs_with_ecdsa_or_bip340() {
+    let cluster = Cluster::start_for_ecdsa(3);
+    let sh = shell(&cluster);
+    sh.ok("openssl ecparam -name secp256k1 -genkey -out key; openssl pkey -in key -pubout -out key.pub
+        symbolon key import wallet key; symbolon sign wallet message --format raw --out signature
+        openssl dgst -sha256 -verify key.pub -signature signature message");
+    // Secret 1 of the vectors of BIP-340.
+    sh.ok("echo 302E0201010420B7E151628AED2A6ABF7158809CF4F3C762E7160F38B4DA56A784D9045190CFEFA00706052B8104000A |
+        basenc -d --base16 | symbolon key import schnorr - --suite bip340")
+        .prints("public key dff1d77f2a671c5f36183726db2341be58feae1da2deced843240f7b502ba659");
+}
+
+#[test]
+fn a_wrong_weak_or_unsupported_key_is_refused_by_name_and_creates_nothing() {
+    let cluster = Cluster::start(3);
+    let sh = Shell::new(cluster.cli());
+    sh.fails(3, "--enable key-import", "openssl genpkey -algorithm ed25519 | symbolon key import new -");
+    sh.fails(
+        3,
+        "--enable key-import",
+        "symbolon cluster settings --recommended; openssl genpkey -algorithm ed25519 | symbolon key import new -",
+    );
+    sh.ok(&format!(
+        "{ALLOW}; {P256}; openssl req -x509 -key ec.pem -subj /CN=a -out crt; openssl genrsa -out rsa 2048"
+    ));
+    let other_public_key = "{ openssl ec -in ec.pem -outform DER | head -c -64
+        openssl ecparam -name prime256v1 -genkey -noout -outform DER | tail -c 64; } >f";
+    for (make, cause) in [
+        ("cp rsa f", "RSA, is not supported"),
+        ("openssl rsa -in rsa -traditional -out f", "RSA, is not supported"),
+        ("openssl rsa -in rsa -traditional -outform DER -out f", "RSA, is not supported"),
+        ("openssl ecparam -name secp384r1 -genkey -out f", "P-384"),
+        ("ssh-keygen -q -t ecdsa -b 521 -N '' -f f", "nistp521"),
+        ("openssl genpkey -algorithm x25519 -out f", "X25519"),
+        ("openssl ec -in ec.pem -param_enc explicit -out f", "spells out its curve"),
+        ("openssl pkcs8 -topk8 -v1 PBE-SHA1-3DES -in ec.pem -passout pass:a -out f", "encrypted in an unsupported way"),
+        (&with_scrypt_parameters("0201000203008000"), "encrypted in an unsupported way"),
+        (&with_scrypt_parameters("0202400002027FFF"), "encrypted in an unsupported way"),
+        ("openssl pkcs12 -export -inkey ec.pem -in crt -passout pass:a -out f", "PKCS#12"),
+        ("cp crt f", "it is a certificate"),
+        ("cp ec.pub f", "it is a public key"),
+        ("ssh-keygen -y -f ec.pem >f", "it is a public key"),
+        ("cat ec.pem ed.pem >f", "several private keys"),
+        ("head -n -1 ed.pem >f", "damaged"),
+        (": >f", "no private key"),
+        (other_public_key, "public key does not belong"),
+        (&p256_with_secret("f", "1"), "weak"),
+        (&p256_with_secret("f", "FFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632550"), "weak"),
+        (
+            &p256_with_secret("f", "FFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551"),
+            "not below the order",
+        ),
+        ("printf 302E020100300506032B657004220420%064d 0 | basenc -d --base16 >f", "weak"),
+    ] {
+        sh.ok(&format!("umask 077; rm -f f f.pub; {make}"));
+        sh.fails(2, cause, "symbolon key import new f");
+    }
+    sh.fails(2, "cannot become one of suite bip340", "symbolon key import new ec.pem --suite bip340");
+    sh.fails(2, "cannot become", "symbolon key import new ed.pem --suite ed25519-mldsa65");
+    sh.fails(2, "does not apply to the log key", "symbolon key import audit-log ed.pem");
+    assert_eq!(sh.ok("symbolon key list -o json").json()["keys"], json!([]));
+
+    sh.ok("symbolon key import new ed.pem --roster node1,node2 --threshold 2");
+    sh.ok("symbolon key import new ed.pem --roster node2,node3 --threshold 2").says("other holders");
+    for other in ["ec.pem", "ed.pem --threshold 3", "ed.pem --deletion-lock on", "ed.pem --tag a=b"] {
+        sh.fails(5, "exists", &format!("symbolon key import new {other}"));
+    }
+    sh.fails(
+        3,
+        "is imported, but",
+        "symbolon cluster settings --disable key-import; symbolon key import new ed.pem --threshold 2",
+    );
+}
+
+#[test]
+fn an_import_waits_for_approval_resumes_without_a_node_and_can_be_cancelled() {
+    let mut cluster = Cluster::start(3);
+    let sh = shell(&cluster);
+    sh.ok(r#"symbolon identity new --file ann; symbolon client add ann --public-key ann.pub --role auditor --key '*'
+        symbolon group add custodians ann
+        echo '@approval("1 of custodians") forbid (principal, action == Action::"create key", resource);' | symbolon policy put p -"#);
+    let approve = |import: &str| {
+        let proposals =
+            [0, 1].map(|_| sh.run(&format!("{import} -o json")).exits(5).error()["details"]["proposal"].clone());
+        assert_eq!(proposals[0], proposals[1]);
+        let digest = proposals[0].as_str().unwrap();
+        sh.ok(&format!("symbolon --identity ann approval show {digest}")).prints("imported, not generated");
+        sh.ok(&format!("symbolon --identity ann approval approve {digest} 2>&1")).prints("repeat the import");
+    };
+    approve("symbolon key import abandoned ed.pem");
+    sh.ok("symbolon key import abandoned --cancel; symbolon key show abandoned").prints("version 1 is failed");
+    sh.fails(5, "no import", "symbolon key import abandoned --cancel");
+
+    let import = "symbolon key import root ed.pem --class master --payload x509 --subject 'CN=*' --max-validity 1d --roster node1,node2,node3";
+    approve(import);
+    cluster.kill(3);
+    sh.fails(4, "repeat the import", &format!("{import} --timeout 4s"));
+    cluster.rejoin(3);
+    sh.ok(import).prints("proved by a signature");
+
+    sh.ok(r#"symbolon policy remove p
+        echo 'permit (principal == Client::"ann", action == Action::"import key", resource) when { resource.origin == "imported" };' |
+        symbolon policy put q -; symbolon policy check --client ann --action 'import key' --key unused"#);
+    cluster.kill(3);
+    let degraded = "symbolon key import degraded ed.pem --roster node1,node2,node3 --allow-degraded";
+    wait_until("a degraded import", PATIENCE, || sh.run(degraded).code == 0);
+    cluster.rejoin(3);
+    crate::degraded::wait_healed(cluster.cli(), "degraded");
+    cluster.kill(1);
+    wait_until("a signature", PATIENCE, || sh.run(&signs_as_before("degraded")).code == 0);
+}
+
+#[test]
+fn an_import_that_is_killed_at_any_time_can_be_repeated() {
+    let cluster = Cluster::start(3);
+    let sh = shell(&cluster);
+    for delay_ms in [10, 20, 30, 45, 60, 80, 120, 200, 400] {
+        let import = format!("symbolon key import key{delay_ms} ed.pem --expires 30d");
+        let running = sh.spawn(&format!("exec {import} 2>/dev/null"));
+        // The delay chooses where it is cut off; nothing waits for it.
+        std::thread::sleep(Duration::from_millis(delay_ms));
+        let _ = nix::sys::signal::kill(running.pid(), Signal::SIGKILL);
+        sh.ok(&format!("{import}; {}", signs_as_before(&format!("key{delay_ms}"))));
+    }
+}
+
+#[test]
+fn the_origin_outlasts_rotation_resharing_backup_and_restore() {
+    let old = Cluster::start(3);
+    let sh = prepared(&old);
+    sh.ok(&format!(
+        "{ALLOW}; symbolon key import kept ed.pem --backup; symbolon key import rotated ed.pem --backup
+         symbolon key rotate rotated; symbolon key reshare kept --threshold 3; {ONCE}"
+    ));
+    sh.ok("symbolon events").prints("imported");
+    sh.ok("symbolon report compliance --standard pci-dss || true").prints("These keys were imported");
+    let (new, sh) = successor(old, &sh, 3);
+    sh.ok(&format!("{}; symbolon restore confirm --all", restore(&new, "alice bob", "")));
+    wait_until("a signature", PATIENCE, || sh.run(&signs_as_before("kept")).code == 0);
+    sh.ok("symbolon key show kept").prints("imported: the private key was once whole");
+    let shown = sh.ok("symbolon key show rotated -o json").json();
+    let origins = [&shown, &shown["versions"][0], &shown["versions"][1]].map(|one| one["origin"].clone());
+    assert_eq!(origins, ["imported", "imported", "generated"]);
+    assert_eq!(sh.ok("symbolon key show data -o json").json()["origin"], "generated");
+    sh.fails(
+        3,
+        "forbid",
+        r#"echo 'forbid (principal, action == Action::"sign", resource) when { resource.origin == "imported" };' |
+        symbolon policy put p -; symbolon sign kept message"#,
+    );
+}
+
+#[test]
+fn the_whole_key_is_in_no_nodes_memory_disk_or_log() {
+    let cluster = Cluster::start_for_ecdsa(3);
+    let sh = shell(&cluster);
+    sh.ok(&format!(
+        "{P256}; openssl ec -in ec.pem -outform DER -out ec.der; openssl pkey -in ed.pem -outform DER | tail -c 32 >seed
+         openssl dgst -sha512 -binary seed >hash
+         for key in ec ed; do symbolon key import $key $key.pem -o json >$key.json; symbolon sign $key message; done
+         mkdir memory; tar -cf disks -C {} node1 node2 node3 || test -s disks",
+        cluster.root().display()
+    ));
+    if !memory::dump_all(&cluster, &sh.path("memory")) {
+        return;
+    }
+    let read = |name: &str| fs::read(sh.path(name)).unwrap();
+    let mut clamped: [u8; 32] = read("hash")[..32].try_into().unwrap();
+    (clamped[0], clamped[31]) = (clamped[0] & 248, clamped[31] & 127 | 64);
+    let reduced = curve25519_dalek::Scalar::from_bytes_mod_order(clamped).to_bytes();
+    let secrets = [read("ec.der")[7..39].to_vec(), read("seed"), clamped.to_vec(), reduced.to_vec()];
+    // Arithmetic keeps a number in either byte order.
+    let forms =
+        secrets.iter().flat_map(|one| [one.clone(), one.iter().rev().copied().collect(), hex::encode(one).into()]);
+    let forms: Vec<Vec<u8>> = forms.collect();
+    // The public key is the control: it does reach the nodes, so the same search must find it.
+    let shown: serde_json::Value = serde_json::from_str(&sh.read("ed.json")).unwrap();
+    let control = hex::decode(shown["public_key"].as_str().unwrap()).unwrap();
+    for place in ["disks", "memory/1", "memory/2", "memory/3"] {
+        let content = read(place);
+        let has = |wanted: &[u8]| memchr::memmem::find(&content, wanted).is_some();
+        assert!(has(&control) && !forms.iter().any(|form| has(form)), "{place}");
+    }
+    assert!((1..=3).all(|node| secrets.iter().all(|secret| !cluster.log(node).contains(&hex::encode(secret)))));
+}
