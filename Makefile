@@ -11,10 +11,10 @@ export PATH := $(PATH):$(or $(CARGO_HOME),$(HOME)/.cargo)/bin
 unexport RUSTFLAGS RUSTDOCFLAGS CARGO_ENCODED_RUSTFLAGS CARGO_ENCODED_RUSTDOCFLAGS CARGO_BUILD_RUSTFLAGS
 unexport CARGO_INCREMENTAL CARGO_TARGET_DIR CARGO_BUILD_TARGET_DIR CARGO_BUILD_BUILD_DIR CARGO_BUILD_TARGET
 
-PROGRAMS := --bin symbolond --bin symbolon --bin symbolon-agent --bin age-plugin-symbolon
+PROGRAMS := --bin symbolond --bin symbolon --bin symbolon-agent --bin age-plugin-symbolon --lib
 # Development builds select the whole workspace, so that they all resolve the same features. Shipped builds leave the tests' out.
 DEVELOPMENT := --locked --workspace
-SHIPPED := --locked -p symbolon-node -p symbolon-client -p symbolon-agent
+SHIPPED := --locked -p symbolon-node -p symbolon-client -p symbolon-agent -p symbolon-pkcs11
 
 PREFIX ?= /usr/local
 DESTDIR ?=
@@ -96,7 +96,7 @@ install: ## programs, man pages, completions and the systemd units, under PREFIX
 	@echo "then docs/operating/deploy.md: symbolond init, genesis and join"
 
 uninstall: ## remove what install added; a node's data and the user stay
-	@rm -rf "$(DESTDIR)$(PREFIX)"/{bin/{symbolond,symbolon,symbolon-agent,age-plugin-symbolon},lib/symbolon,share/doc/symbolon} \
+	@rm -rf "$(DESTDIR)$(PREFIX)"/{bin/{symbolond,symbolon,symbolon-agent,age-plugin-symbolon},lib/{symbolon,libsymbolon_pkcs11.so},share/doc/symbolon} \
 	  "$(DESTDIR)$(PREFIX)"/lib/{systemd/system/{symbolond,symbolon-agent,symbolon-backup}.service,sysusers.d/symbolon.conf} \
 	  "$(DESTDIR)$(PREFIX)"/share/{man/man1/symbolon{,-*}.1,bash-completion/completions/symbolon} \
 	  "$(DESTDIR)$(PREFIX)"/share/{zsh/site-functions/_symbolon,fish/vendor_completions.d/symbolon.fish}

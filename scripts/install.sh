@@ -8,11 +8,13 @@ umask 022
 bin=${1:?usage: scripts/install.sh PROGRAM-DIRECTORY PREFIX} prefix=${2?}
 root=${DESTDIR:-}$prefix
 programs=("$bin"/{symbolond,symbolon,symbolon-agent,age-plugin-symbolon})
+module=$bin/libsymbolon_pkcs11.so
 
-for program in "${programs[@]}"; do
+for program in "${programs[@]}" "$module"; do
   [[ -x $program ]] || { printf '%s is missing: run "make build" first, as the user who builds\n' "$program" >&2 && exit 1; }
 done
 install -D -m 755 -t "$root/bin" "${programs[@]}"
+install -D -m 644 -t "$root/lib" "$module"
 
 # A prebuilt RocksDB lies in the builder's home, which the service can neither read nor trust: give the node its own copy.
 mapfile -t libraries < <(ldd "$bin/symbolond" | sed -n 's|.* => \(.*/symbolon-tools/.*\) (0x.*|\1|p')

@@ -149,7 +149,8 @@ fi
 
 # What only tests need. No reason to stop: a test says when it is skipped.
 install_for_tests() {
-  local -a wanted=() faketime=(/usr/lib/*/faketime/libfaketimeMT.so.1)
+  local -a wanted=() faketime=(/usr/lib/*/faketime/libfaketimeMT.so.1) engine=(/usr/lib/*/engines-*/pkcs11.so) services=()
+  local service
   ((${#faketime[@]})) || wanted+=(libfaketime)
   have curl || wanted+=(curl)
   have age || wanted+=(age)
@@ -166,20 +167,26 @@ install_for_tests() {
     printf 'creating /etc/ssh/sshd_not_to_be_run, so that the SSH service stays off; remove it to run one\n' >&2
     mkdir -p /etc/ssh && touch /etc/ssh/sshd_not_to_be_run && wanted+=(openssh-server)
   fi
-  if ! have prometheus; then
-    # The tests start their own on loopback. Installing it must not open port 9090.
-    printf 'masking prometheus.service, so that it stays off; unmask it to run one\n' >&2
-    mkdir -p /etc/systemd/system && ln -s /dev/null /etc/systemd/system/prometheus.service
-    wanted+=(prometheus)
-  fi
+  have pkcs11-tool || wanted+=(opensc)
+  have osslsigncode || wanted+=(osslsigncode)
+  have jarsigner || wanted+=(default-jdk-headless)
+  ((${#engine[@]})) || wanted+=(libengine-pkcs11-openssl)
+  # The tests start their own on loopback. Installing these must not open a port.
+  for service in prometheus nginx; do
+    ! PATH=$PATH:/usr/sbin have "$service" || continue
+    printf 'masking %s.service, so that it stays off; unmask it to run one\n' "$service" >&2
+    mkdir -p /etc/systemd/system && ln -sf /dev/null "/etc/systemd/system/$service.service"
+    wanted+=("$service") services+=("$service")
+  done
   ((${#wanted[@]})) || return 0
   printf 'installing with apt-get: %s\n' "${wanted[*]}" >&2
   timeout 60 apt-get update -qq
   DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${wanted[@]}" || return
   # Only systemd heeds the mask.
-  if [[ ${wanted[*]} == *prometheus* && ! -d /run/systemd/system ]]; then
-    update-rc.d prometheus disable && invoke-rc.d prometheus stop
-  fi
+  [[ ! -d /run/systemd/system ]] || return 0
+  for service in "${services[@]}"; do
+    update-rc.d "$service" disable && invoke-rc.d "$service" stop
+  done
 }
 # From PyPI, whose build has BoringSSL. Debian's uses OpenSSL, which accepts more.
 install_grpcio() {

@@ -7,15 +7,16 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::LocalBoxFuture;
 use symbolon_client::connection::Connection;
-use symbolon_client::{Error, Name};
+use symbolon_client::{Client, Error, Name};
 use symbolon_files::escape;
 use tokio::sync::watch;
 
 use crate::access::{Access, Identities};
 use crate::http::Listener;
 use crate::reload::Reloader;
-use crate::socket::{self, Socket};
-use crate::{Args, aws, console, gcp, keyless, kubernetes, misconfigured, ssh, vault};
+use crate::signing_keys::SigningKeys;
+use crate::socket::{self, Socket, Users};
+use crate::{Args, aws, console, gcp, keyless, kubernetes, misconfigured, pkcs11, ssh, vault};
 
 type Listeners = Vec<LocalBoxFuture<'static, ()>>;
 
@@ -27,7 +28,7 @@ pub(crate) async fn bind(args: Args, connection: Connection) -> Result<(Listener
     if let Some(path) = &args.kubernetes {
         let key = only_key(&args, "--kubernetes")?;
         let plugin = kubernetes::Plugin::new(identities.own().await?, key.clone());
-        listeners.push(plugin.serve(socket(path)?).boxed_local());
+        listeners.push(plugin.serve(socket(path, Users::Owner)?).boxed_local());
     } else if let (Some(address), Some(upstream), Some(certificate)) = (&args.tls, &args.upstream, &args.cert) {
         let (key, address) = (only_key(&args, "--tls")?, socket::resolve("tls", address).await?);
         if socket::resolve("upstream", upstream).await.is_ok_and(|upstream| upstream == address) {
@@ -37,22 +38,40 @@ pub(crate) async fn bind(args: Args, connection: Connection) -> Result<(Listener
         let source = keyless::Source { key: key.clone(), certificate: certificate.clone(), leaf };
         let new = proxy.insert(keyless::Proxy::new(identities.own().await?.client(), source, upstream).await?);
         listeners.push(Arc::clone(new).serve(socket::listen(address).await?).boxed_local());
-    } else if let Some(path) = &args.ssh {
-        let own = identities.own().await?;
-        let client = own.client().with_deadline(own.client().deadline());
-        let (keys, socket) = (Arc::new(ssh::Keys::new(client, args.keys.clone())), socket(path)?);
-        let serve = async move {
-            tracing::info!("listening: export SSH_AUTH_SOCK={}", escape::line(&escape::shell(socket.path())));
-            tokio::join!(keys.announce(), socket.serve(|stream| ssh::session(stream, Arc::clone(&keys))));
-        };
-        listeners.push(serve.boxed_local());
+    } else if args.ssh.is_some() || args.pkcs11.is_some() {
+        listeners.extend(bind_signers(&args, identities.own().await?.client())?);
     } else if !args.keys.is_empty() {
         return Err(misconfigured(
-            "--key applies to --ssh, --kubernetes and --tls only",
+            "--key applies to --ssh, --pkcs11, --kubernetes and --tls only",
             "limit other listeners by the identity's roles",
         ));
     }
     Ok((listeners, Reloader { args, connection, access, proxy }))
+}
+
+fn bind_signers(args: &Args, client: &Client) -> Result<Listeners, Error> {
+    let (mut listeners, keys) = (Vec::new(), || SigningKeys::new(client, args.keys.clone()));
+    let log = |variable: &str, socket: &Socket| {
+        tracing::info!("listening: export {variable}={}", escape::line(&escape::shell(socket.path())));
+    };
+    if let Some(path) = &args.ssh {
+        let (keys, socket) = (Arc::new(ssh::Keys(keys())), socket(path, Users::Owner)?);
+        let serve = async move {
+            log("SSH_AUTH_SOCK", &socket);
+            tokio::join!(keys.announce(), socket.serve(|stream| ssh::session(stream, Arc::clone(&keys))));
+        };
+        listeners.push(serve.boxed_local());
+    }
+    if let Some(path) = &args.pkcs11 {
+        let users = if args.pkcs11_group { Users::Group } else { Users::Owner };
+        let (tokens, socket) = (pkcs11::Tokens::new(keys(), args.cert.clone())?, socket(path, users)?);
+        let serve = async move {
+            log("SYMBOLON_PKCS11_SOCKET", &socket);
+            tokio::join!(tokens.announce(), socket.serve(|stream| Arc::clone(&tokens).answer(stream)));
+        };
+        listeners.push(serve.boxed_local());
+    }
+    Ok(listeners)
 }
 
 async fn bind_http(args: &Args, access: &watch::Sender<Arc<Access>>) -> Result<Listeners, Error> {
@@ -84,6 +103,6 @@ fn only_key<'a>(args: &'a Args, flag: &str) -> Result<&'a Name, Error> {
     Ok(key)
 }
 
-fn socket(path: &Path) -> Result<Socket, Error> {
-    Socket::bind(path).map_err(|error| Error::file("listen on", path, &error))
+fn socket(path: &Path, users: Users) -> Result<Socket, Error> {
+    Socket::bind(path, users).map_err(|error| Error::file("listen on", path, &error))
 }

@@ -18,7 +18,9 @@ mod kubernetes;
 mod leaf;
 mod listeners;
 mod login;
+mod pkcs11;
 mod reload;
+mod signing_keys;
 mod socket;
 mod ssh;
 mod vault;
@@ -35,17 +37,24 @@ use symbolon_files::{escape, secret};
 use symbolon_protocol::error::ErrorCode;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Lets ssh, git, TLS servers, Kubernetes, and clients of Vault, AWS KMS and Google Cloud KMS use the keys of a Symbolon cluster.
+/// Lets ssh, git, TLS servers, PKCS#11 programs, Kubernetes, and clients of Vault, AWS KMS and Google Cloud KMS use the keys of a Symbolon cluster.
 ///
 /// Runs in the foreground until SIGINT or SIGTERM, and reloads credentials and certificates on SIGHUP. Logs the reason for each
-/// refusal, and each SSH signature, to standard error.
+/// refusal, and each SSH or PKCS#11 signature, to standard error.
 #[derive(Debug, Parser)]
 #[command(name = "symbolon-agent", version, arg_required_else_help = true)]
 #[command(group = ArgGroup::new("task").required(true).multiple(true))]
+#[command(group = ArgGroup::new("certified").args(["tls", "pkcs11"]))]
 struct Args {
     /// Serve the SSH agent protocol on this Unix socket, created with mode 0600
     #[arg(long, value_name = "SOCKET", group = "task")]
     ssh: Option<PathBuf>,
+    /// Serve libsymbolon_pkcs11.so on this Unix socket, created with mode 0600
+    #[arg(long, value_name = "SOCKET", group = "task", conflicts_with = "kubernetes")]
+    pkcs11: Option<PathBuf>,
+    /// Create the socket of --pkcs11 with mode 0660, so that members of the agent's group can sign
+    #[arg(long, requires = "pkcs11")]
+    pkcs11_group: bool,
     /// Serve Vault's Transit and KV version 2 APIs on this HOST:PORT
     #[arg(long, value_name = "ADDR", group = "task")]
     vault: Option<String>,
@@ -67,8 +76,8 @@ struct Args {
     /// The HOST:PORT to which --tls relays connections, unencrypted
     #[arg(long, value_name = "ADDR", requires = "tls")]
     upstream: Option<String>,
-    /// The certificate of --tls, followed by its intermediates, in PEM
-    #[arg(long, value_name = "FILE", requires = "tls")]
+    /// In PEM: the certificate of --tls, followed by its intermediates; or those of the keys of --pkcs11 and of their issuers
+    #[arg(long, value_name = "FILE", requires = "certified")]
     cert: Option<PathBuf>,
     /// For browsers: --key and --cert are those of a CA, which certifies a short-lived local key for these DNS names or addresses
     #[arg(long, value_name = "HOST,...", value_delimiter = ',', requires = "tls")]
@@ -76,7 +85,7 @@ struct Args {
     /// The lifetime of a --leaf certificate, which is renewed halfway
     #[arg(long, value_name = "SECONDS", requires = "leaf", default_value_t = 3600, value_parser = clap::value_parser!(u64).range(20..=90 * 86_400))]
     leaf_seconds: u64,
-    /// For --kubernetes or --tls, its key. For --ssh, offer only these keys, in this order [default: every key that the identity may sign with]
+    /// For --kubernetes or --tls, its key. For --ssh and --pkcs11, offer only these keys, in this order [default: every key that the identity may sign with]
     #[arg(long = "key", value_name = "KEY,...", value_delimiter = ',', value_parser = |text: &str| Name::new(text.trim()))]
     keys: Vec<Name>,
     /// Tokens that --vault, --gcp and --console accept, one on each line
@@ -92,7 +101,7 @@ struct Args {
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Write a token, an access key, a TLS certificate and agent.toml into this directory, unless they exist, and exit
-    #[arg(long, value_name = "DIR", group = "task", conflicts_with_all = ["ssh", "vault", "aws", "gcp", "console", "kubernetes", "tls"])]
+    #[arg(long, value_name = "DIR", group = "task", conflicts_with_all = ["ssh", "pkcs11", "vault", "aws", "gcp", "console", "kubernetes", "tls"])]
     init: Option<PathBuf>,
     /// A further name or address for the certificate of --init
     #[arg(long = "host", value_name = "NAME", requires = "init", value_delimiter = ',', value_parser = init::host)]

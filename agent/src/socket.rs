@@ -1,4 +1,4 @@
-//! Listening: on TCP, or on a Unix socket that only its owner can use.
+//! Listening: on TCP, or on a Unix socket that only its owner, or also its group, can use.
 
 use std::net::SocketAddr;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
@@ -21,6 +21,13 @@ const MAX_CONNECTIONS: usize = 256;
 /// Pause after `accept` fails, which means that descriptors or memory ran out.
 const ACCEPT_BACKOFF: Duration = Duration::from_secs(1);
 
+/// Who may connect to a Unix socket.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Users {
+    Owner,
+    Group,
+}
+
 /// A listening socket, removed on drop.
 pub(crate) struct Socket {
     listener: UnixListener,
@@ -29,8 +36,8 @@ pub(crate) struct Socket {
 }
 
 impl Socket {
-    /// Binds with mode 0600. Replaces the socket of a dead agent, but never a live one or another file.
-    pub(crate) fn bind(path: &Path) -> io::Result<Self> {
+    /// Binds with mode 0600, or 0660 for the group. Replaces the socket of a dead agent, but never a live one or another file.
+    pub(crate) fn bind(path: &Path, users: Users) -> io::Result<Self> {
         if let Ok(found) = fs::symlink_metadata(path) {
             if !found.file_type().is_socket() {
                 return Err(io::Error::other("it exists and is not a socket"));
@@ -42,7 +49,7 @@ impl Socket {
             }
         }
         // A chmod after binding would leave a moment in which others can connect.
-        let before = umask(Mode::from_bits_truncate(0o177));
+        let before = umask(Mode::from_bits_truncate(if users == Users::Group { 0o117 } else { 0o177 }));
         let listener = UnixListener::bind(path);
         umask(before);
         Ok(Self { listener: listener?, path: std::path::absolute(path)?, inode: fs::metadata(path)?.ino() })

@@ -9,7 +9,6 @@ use ssh_agent_lib::proto::{Identity, Request, Response, SignRequest};
 use ssh_encoding::{Decode as _, Encode as _};
 use ssh_key::HashAlg;
 use symbolon_client::Error;
-use symbolon_files::escape;
 use symbolon_protocol::error::ErrorCode;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
@@ -17,6 +16,7 @@ use zeroize::Zeroizing;
 
 pub(crate) use self::keys::Keys;
 use self::keys::Offered;
+use crate::signing_keys::log_refusal;
 
 /// The same as in OpenSSH's agent.
 const MAX_MESSAGE_BYTES: usize = 256 * 1024;
@@ -43,12 +43,6 @@ pub(crate) async fn session(mut stream: UnixStream, keys: Arc<Keys>) -> io::Resu
         response.encode_prefixed(&mut reply).map_err(io::Error::other)?;
         stream.write_all(&reply).await?;
     }
-}
-
-/// The protocol's failure message has no room for a reason, so the log is the only place for it.
-fn log_refusal(error: &Error) {
-    let request = error.request_id().map(tracing::field::display);
-    tracing::warn!(code = %error.code(), request, "refused: {}", escape::line(error.message()));
 }
 
 struct Session {

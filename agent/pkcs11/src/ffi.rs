@@ -1,0 +1,348 @@
+//! The C interface. Each function checks its pointers for null, and otherwise trusts them to be as PKCS#11 describes.
+
+use std::ffi::c_void;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+#[allow(clippy::wildcard_imports, reason = "the names of the standard")]
+use cryptoki_sys::*;
+
+use crate::Result;
+use crate::module::{self, MAX_SESSIONS, with_session, with_slot};
+use crate::process::{self, with_module};
+
+const CRYPTOKI: CK_VERSION = CK_VERSION { major: 2, minor: 40 };
+const MAKER: &str = "Symbolon";
+
+/// The module's only exported symbol.
+///
+/// # Safety
+/// `list` is null or valid for writing.
+#[unsafe(no_mangle)]
+unsafe extern "C" fn C_GetFunctionList(list: *mut *mut CK_FUNCTION_LIST) -> CK_RV {
+    guard(|| unsafe { put(list, (&raw const FUNCTIONS).cast_mut()) })
+}
+
+/// Keeps a panic from unwinding into the caller.
+fn guard(work: impl FnOnce() -> Result) -> CK_RV {
+    catch_unwind(AssertUnwindSafe(work)).unwrap_or(Err(CKR_GENERAL_ERROR)).err().unwrap_or(CKR_OK)
+}
+
+/// Defines the function list. A supported function runs under [`guard`]; the others are grouped by their number of arguments.
+macro_rules! functions {
+    (
+        supported { $(fn $name:ident($($argument:tt: $type:ty),*) $body:block)* }
+        unsupported { $($stub:ident($($parameter:ident),*): $($missing:ident),*;)* }
+    ) => {
+        $(
+            #[expect(non_snake_case, reason = "the names of the standard")]
+            unsafe extern "C" fn $name($($argument: $type),*) -> CK_RV {
+                guard(|| $body)
+            }
+        )*
+        $(
+            extern "C" fn $stub<$($parameter),*>($(_: $parameter),*) -> CK_RV {
+                CKR_FUNCTION_NOT_SUPPORTED
+            }
+        )*
+        static FUNCTIONS: CK_FUNCTION_LIST = CK_FUNCTION_LIST {
+            version: CRYPTOKI,
+            C_GetFunctionList: Some(C_GetFunctionList),
+            $($name: Some($name),)*
+            $($($missing: Some($stub),)*)*
+        };
+    };
+}
+
+functions! {
+    supported {
+        // The arguments are about threads and locks. The module starts no thread, and uses the system's locks.
+        fn C_Initialize(_: *mut c_void) {
+            process::initialize()
+        }
+
+        fn C_Finalize(_: *mut c_void) {
+            process::finalize()
+        }
+
+        fn C_GetInfo(info: *mut CK_INFO) {
+            with_module(|_| unsafe { put(info, module_info()) })
+        }
+
+        fn C_GetSlotList(_: CK_BBOOL, slots: *mut CK_SLOT_ID, count: *mut CK_ULONG) {
+            // The list must not grow between the call for its length and the call that fetches it.
+            if slots.is_null() || with_module(|module| Ok(module.slots().is_empty()))? {
+                module::refresh()?;
+            }
+            with_module(|module| unsafe { fill(&module.slots(), slots, count) })
+        }
+
+        fn C_GetSlotInfo(slot: CK_SLOT_ID, info: *mut CK_SLOT_INFO) {
+            with_slot(slot, |found| unsafe { put(info, slot_info(&found.label)) })
+        }
+
+        fn C_GetTokenInfo(slot: CK_SLOT_ID, info: *mut CK_TOKEN_INFO) {
+            with_slot(slot, |found| unsafe { put(info, token_info(slot, &found.label)) })
+        }
+
+        fn C_GetMechanismList(slot: CK_SLOT_ID, mechanisms: *mut CK_MECHANISM_TYPE, count: *mut CK_ULONG) {
+            with_slot(slot, |found| unsafe { fill(&Vec::from_iter(found.mechanisms.keys().copied()), mechanisms, count) })
+        }
+
+        fn C_GetMechanismInfo(slot: CK_SLOT_ID, mechanism: CK_MECHANISM_TYPE, info: *mut CK_MECHANISM_INFO) {
+            with_slot(slot, |found| {
+                let flags = *found.mechanisms.get(&mechanism).ok_or(CKR_MECHANISM_INVALID)?;
+                unsafe { put(info, CK_MECHANISM_INFO { ulMinKeySize: found.key_bits, ulMaxKeySize: found.key_bits, flags }) }
+            })
+        }
+
+        fn C_OpenSession(slot: CK_SLOT_ID, flags: CK_FLAGS, _: *mut c_void, _: CK_NOTIFY, session: *mut CK_SESSION_HANDLE) {
+            with_slot(slot, |_| unsafe { put(session, CK_INVALID_HANDLE) })?;
+            if flags & CKF_SERIAL_SESSION == 0 {
+                return Err(CKR_SESSION_PARALLEL_NOT_SUPPORTED);
+            }
+            // Some programs sign only in a read-write session, so one is granted although nothing can be written.
+            with_module(|module| unsafe { put(session, module.open_session(slot, flags)?) })
+        }
+
+        fn C_CloseSession(session: CK_SESSION_HANDLE) {
+            with_module(|module| module.close_session(session))
+        }
+
+        fn C_CloseAllSessions(slot: CK_SLOT_ID) {
+            with_module(|module| module.close_sessions(slot))
+        }
+
+        fn C_GetSessionInfo(session: CK_SESSION_HANDLE, info: *mut CK_SESSION_INFO) {
+            with_session(session, |&mut module::Session { slot, flags, .. }| {
+                let state = if flags & CKF_RW_SESSION == 0 { CKS_RO_USER_FUNCTIONS } else { CKS_RW_USER_FUNCTIONS };
+                unsafe { put(info, CK_SESSION_INFO { slotID: slot, state, flags, ulDeviceError: 0 }) }
+            })
+        }
+
+        // The socket's permissions decide who may sign. A token asks for no login, but some programs log in anyway.
+        fn C_Login(session: CK_SESSION_HANDLE, user: CK_USER_TYPE, _: *mut CK_UTF8CHAR, _: CK_ULONG) {
+            with_session(session, |_| if user == CKU_SO { Err(CKR_USER_TYPE_INVALID) } else { Ok(()) })
+        }
+
+        fn C_Logout(session: CK_SESSION_HANDLE) {
+            with_session(session, |_| Ok(()))
+        }
+
+        fn C_GetAttributeValue(session: CK_SESSION_HANDLE, object: CK_OBJECT_HANDLE, template: *mut CK_ATTRIBUTE, count: CK_ULONG) {
+            let object = with_module(|module| module.object(session, object))?;
+            let mut result = Ok(());
+            // One attribute that fails does not keep the others from being returned.
+            for wanted in unsafe { slice_mut(template, count) }? {
+                let copied = match object.attributes.get(&wanted.type_) {
+                    Some(value) => unsafe { fill(value, wanted.pValue.cast(), &raw mut wanted.ulValueLen) },
+                    None if wanted.type_ == CKA_VALUE && object.signer.is_some() => Err(CKR_ATTRIBUTE_SENSITIVE),
+                    None => Err(CKR_ATTRIBUTE_TYPE_INVALID),
+                };
+                if copied.is_err() {
+                    (wanted.ulValueLen, result) = (CK_UNAVAILABLE_INFORMATION, copied);
+                }
+            }
+            result
+        }
+
+        fn C_FindObjectsInit(session: CK_SESSION_HANDLE, template: *mut CK_ATTRIBUTE, count: CK_ULONG) {
+            with_session(session, |_| Ok(()))?;
+            let read = |wanted: &CK_ATTRIBUTE| Ok((wanted.type_, unsafe { slice(wanted.pValue.cast(), wanted.ulValueLen) }?));
+            let template = unsafe { slice(template, count) }?.iter().map(read).collect::<Result<Vec<_>>>()?;
+            module::refresh()?;
+            with_module(|module| module.begin_search(session, &template))
+        }
+
+        fn C_FindObjects(session: CK_SESSION_HANDLE, objects: *mut CK_OBJECT_HANDLE, most: CK_ULONG, count: *mut CK_ULONG) {
+            with_session(session, |session| {
+                let found = session.found.as_mut().ok_or(CKR_OPERATION_NOT_INITIALIZED)?;
+                if objects.is_null() {
+                    return Err(CKR_ARGUMENTS_BAD);
+                }
+                unsafe { put(count, most) }?;
+                unsafe { fill(&Vec::from_iter(found.take(most as usize)), objects, count) }
+            })
+        }
+
+        fn C_FindObjectsFinal(session: CK_SESSION_HANDLE) {
+            with_session(session, |session| module::end(&mut session.found).map(drop))
+        }
+
+        fn C_SignInit(session: CK_SESSION_HANDLE, mechanism: *mut CK_MECHANISM, key: CK_OBJECT_HANDLE) {
+            let mechanism = unsafe { mechanism.as_ref() }.ok_or(CKR_ARGUMENTS_BAD)?;
+            unsafe { check_parameter(mechanism) }?;
+            with_module(|module| module.begin_signing(session, mechanism.mechanism, key))
+        }
+
+        fn C_Sign(session: CK_SESSION_HANDLE, data: *mut CK_BYTE, bytes: CK_ULONG, signature: *mut CK_BYTE, length: *mut CK_ULONG) {
+            unsafe { sign(session, (data, bytes), signature, length) }
+        }
+
+        fn C_SignUpdate(session: CK_SESSION_HANDLE, data: *mut CK_BYTE, bytes: CK_ULONG) {
+            with_session(session, |session| {
+                session.signing = Some(module::end(&mut session.signing)?.with(unsafe { slice(data, bytes) }?)?);
+                Ok(())
+            })
+        }
+
+        fn C_SignFinal(session: CK_SESSION_HANDLE, signature: *mut CK_BYTE, length: *mut CK_ULONG) {
+            unsafe { sign(session, (std::ptr::null_mut(), 0), signature, length) }
+        }
+    }
+    unsupported {
+        unsupported1(A): C_GetFunctionStatus, C_CancelFunction;
+        unsupported2(A, B): C_DestroyObject, C_DigestInit, C_DigestKey;
+        unsupported3(A, B, C): C_InitPIN, C_GetOperationState, C_GetObjectSize, C_EncryptInit, C_EncryptFinal,
+            C_DecryptInit, C_DecryptFinal, C_DigestUpdate, C_DigestFinal, C_SignRecoverInit, C_VerifyInit,
+            C_VerifyUpdate, C_VerifyFinal, C_VerifyRecoverInit, C_SeedRandom, C_GenerateRandom, C_WaitForSlotEvent;
+        unsupported4(A, B, C, D): C_InitToken, C_CreateObject, C_SetAttributeValue;
+        unsupported5(A, B, C, D, E): C_SetPIN, C_SetOperationState, C_CopyObject, C_Encrypt, C_EncryptUpdate,
+            C_Decrypt, C_DecryptUpdate, C_Digest, C_SignRecover, C_Verify, C_VerifyRecover, C_DigestEncryptUpdate,
+            C_DecryptDigestUpdate, C_SignEncryptUpdate, C_DecryptVerifyUpdate, C_GenerateKey;
+        unsupported6(A, B, C, D, E, F): C_WrapKey, C_DeriveKey;
+        unsupported8(A, B, C, D, E, F, G, H): C_GenerateKeyPair, C_UnwrapKey;
+    }
+}
+
+/// Signs the data so far and `data`, whose buffer may also take the signature. A call that only learns the length leaves the
+/// operation active; any other ends it.
+unsafe fn sign(
+    session: CK_SESSION_HANDLE,
+    (data, bytes): (*mut CK_BYTE, CK_ULONG),
+    signature: *mut CK_BYTE,
+    length: *mut CK_ULONG,
+) -> Result {
+    let signing = with_session(session, |session| {
+        let (signing, last) = (module::end(&mut session.signing)?, unsafe { slice(data, bytes) }?);
+        let (room, needed) =
+            (unsafe { length.as_mut() }.ok_or(CKR_ARGUMENTS_BAD)?, signing.signer.signature_bytes as CK_ULONG);
+        if !signature.is_null() && *room >= needed {
+            return signing.with(last).map(Some);
+        }
+        (session.signing, *room) = (Some(signing), needed);
+        if signature.is_null() { Ok(None) } else { Err(CKR_BUFFER_TOO_SMALL) }
+    })?;
+    signing.map_or(Ok(()), |signing| unsafe { fill(&signing.finish()?, signature, length) })
+}
+
+/// No mechanism here has a parameter. One for EdDSA selects Ed25519ctx or Ed25519ph, unless it is empty.
+unsafe fn check_parameter(&CK_MECHANISM { mechanism, pParameter, ulParameterLen }: &CK_MECHANISM) -> Result {
+    let is_empty_eddsa = || {
+        let is_eddsa = mechanism == CKM_EDDSA && ulParameterLen as usize == size_of::<CK_EDDSA_PARAMS>();
+        is_eddsa && {
+            let parameters = unsafe { pParameter.cast::<CK_EDDSA_PARAMS>().read_unaligned() };
+            parameters.phFlag == CK_FALSE && parameters.ulContextDataLen == 0
+        }
+    };
+    if pParameter.is_null() || ulParameterLen == 0 || is_empty_eddsa() {
+        Ok(())
+    } else {
+        Err(CKR_MECHANISM_PARAM_INVALID)
+    }
+}
+
+unsafe fn put<T>(out: *mut T, value: T) -> Result {
+    if out.is_null() {
+        return Err(CKR_ARGUMENTS_BAD);
+    }
+    unsafe { out.write(value) };
+    Ok(())
+}
+
+/// Returns a list in the standard's way: `count` gives the buffer's size, and gets the list's. Without a buffer, that is all.
+unsafe fn fill<T: Copy>(items: &[T], buffer: *mut T, count: *mut CK_ULONG) -> Result {
+    let needed = items.len() as CK_ULONG;
+    let fits = count.is_null() || buffer.is_null() || unsafe { count.read() } >= needed;
+    unsafe { put(count, needed) }?;
+    if !fits {
+        return Err(CKR_BUFFER_TOO_SMALL);
+    }
+    if !buffer.is_null() {
+        unsafe { buffer.copy_from_nonoverlapping(items.as_ptr(), items.len()) };
+    }
+    Ok(())
+}
+
+/// The number of items at a pointer, if a slice can have that many.
+fn checked_length<T>(start: *const T, count: CK_ULONG) -> Result<usize> {
+    let count = usize::try_from(count).ok().filter(|count| *count <= isize::MAX.unsigned_abs() / size_of::<T>());
+    count.filter(|count| *count == 0 || (!start.is_null() && start.is_aligned())).ok_or(CKR_ARGUMENTS_BAD)
+}
+
+unsafe fn slice<'a, T>(start: *mut T, count: CK_ULONG) -> Result<&'a [T]> {
+    checked_length(start, count)
+        .map(|count| if count == 0 { &[][..] } else { unsafe { std::slice::from_raw_parts(start, count) } })
+}
+
+unsafe fn slice_mut<'a, T>(start: *mut T, count: CK_ULONG) -> Result<&'a mut [T]> {
+    Ok(match checked_length(start, count)? {
+        0 => &mut [],
+        count => unsafe { std::slice::from_raw_parts_mut(start, count) },
+    })
+}
+
+/// A text field, padded with blanks.
+fn padded<const N: usize>(text: &str) -> [u8; N] {
+    std::array::from_fn(|at| text.as_bytes().get(at).copied().unwrap_or(b' '))
+}
+
+fn release() -> CK_VERSION {
+    let [major, minor] =
+        [env!("CARGO_PKG_VERSION_MAJOR"), env!("CARGO_PKG_VERSION_MINOR")].map(|part| part.parse().unwrap_or(0));
+    CK_VERSION { major, minor }
+}
+
+fn module_info() -> CK_INFO {
+    CK_INFO {
+        cryptokiVersion: CRYPTOKI,
+        manufacturerID: padded(MAKER),
+        flags: 0,
+        libraryDescription: padded("Symbolon threshold keys"),
+        libraryVersion: release(),
+    }
+}
+
+fn slot_info(label: &str) -> CK_SLOT_INFO {
+    CK_SLOT_INFO {
+        slotDescription: padded(&format!("{MAKER} {label} keys")),
+        manufacturerID: padded(MAKER),
+        flags: CKF_TOKEN_PRESENT,
+        hardwareVersion: release(),
+        firmwareVersion: release(),
+    }
+}
+
+fn token_info(slot: CK_SLOT_ID, label: &str) -> CK_TOKEN_INFO {
+    CK_TOKEN_INFO {
+        label: padded(label),
+        manufacturerID: padded(MAKER),
+        model: padded("symbolon-agent"),
+        serialNumber: padded(&slot.to_string()),
+        flags: CKF_TOKEN_INITIALIZED | CKF_USER_PIN_INITIALIZED | CKF_WRITE_PROTECTED,
+        ulMaxSessionCount: MAX_SESSIONS,
+        ulSessionCount: CK_UNAVAILABLE_INFORMATION,
+        ulMaxRwSessionCount: MAX_SESSIONS,
+        ulRwSessionCount: CK_UNAVAILABLE_INFORMATION,
+        ulMaxPinLen: 255,
+        ulMinPinLen: 0,
+        ulTotalPublicMemory: CK_UNAVAILABLE_INFORMATION,
+        ulFreePublicMemory: CK_UNAVAILABLE_INFORMATION,
+        ulTotalPrivateMemory: CK_UNAVAILABLE_INFORMATION,
+        ulFreePrivateMemory: CK_UNAVAILABLE_INFORMATION,
+        hardwareVersion: release(),
+        firmwareVersion: release(),
+        utcTime: padded(""),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_panic_becomes_an_error_and_leaves_the_module_usable() {
+        let panic = |_: &mut _| std::panic::resume_unwind(Box::new(()));
+        assert_eq!([guard(process::initialize), guard(|| with_module(panic))], [CKR_OK, CKR_GENERAL_ERROR]);
+        assert_eq!(guard(|| with_module(|module| module.close_session(1))), CKR_SESSION_HANDLE_INVALID);
+    }
+}

@@ -1,0 +1,103 @@
+//! The messages between the module and the agent. A connection carries one request and its reply, each ended by closing that
+//! direction.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::time::Duration;
+
+use cryptoki_sys::{CK_ATTRIBUTE_TYPE, CK_FLAGS, CK_MECHANISM_TYPE, CK_RV, CK_SLOT_ID, CK_ULONG};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+/// The first byte of a message.
+const VERSION: u8 = 1;
+/// The most data that one signature covers.
+pub const DATA_BYTES: usize = 1 << 20;
+/// The longest request.
+pub const REQUEST_BYTES: u64 = DATA_BYTES as u64 + 1024;
+/// The longest reply.
+pub const REPLY_BYTES: u64 = 16 << 20;
+
+/// How long both ends wait for a call to finish. It allows for an ECDSA set-up.
+pub const CALL_TIMEOUT: Duration = Duration::from_secs(150);
+
+/// What the module asks. The reply is a `Result` with a [`Refusal`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Request {
+    /// For a list of [`Token`]s.
+    List,
+    /// For a signature, as bytes.
+    Sign {
+        /// The key version.
+        signer: Signer,
+        /// One of its token's mechanisms.
+        mechanism: CK_MECHANISM_TYPE,
+        /// The message or digest.
+        data: Vec<u8>,
+    },
+}
+
+/// Why the agent refused.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Refusal {
+    /// What the PKCS#11 function returns.
+    pub code: CK_RV,
+    /// The reason, on one line.
+    pub message: String,
+}
+
+/// The keys of one suite.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Token {
+    /// The same for a suite in every list.
+    pub slot: CK_SLOT_ID,
+    /// At most 32 bytes.
+    pub label: String,
+    /// Its mechanisms, with their flags.
+    pub mechanisms: BTreeMap<CK_MECHANISM_TYPE, CK_FLAGS>,
+    /// The size of its keys.
+    pub key_bits: CK_ULONG,
+    /// Its keys and certificates.
+    pub objects: Vec<Object>,
+}
+
+/// A key or certificate.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Object {
+    /// Each value as the caller gets it. Both ends run on one machine, so numbers are in its byte order.
+    pub attributes: BTreeMap<CK_ATTRIBUTE_TYPE, Vec<u8>>,
+    /// Set for a private key.
+    pub signer: Option<Signer>,
+}
+
+/// A version of a key.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Signer {
+    /// The key's name.
+    pub key: String,
+    /// The version.
+    pub version: u32,
+    /// Its public key. A handle may outlast the cluster in which the name and version meant this key.
+    pub public_key: Vec<u8>,
+    /// The length of its signatures.
+    pub signature_bytes: usize,
+}
+
+/// Encodes a message.
+///
+/// # Errors
+/// Never, for the types of this module.
+pub fn encode(message: &impl Serialize) -> io::Result<Vec<u8>> {
+    postcard::to_extend(message, vec![VERSION]).map_err(io::Error::other)
+}
+
+/// Decodes a message.
+///
+/// # Errors
+/// It is malformed, or of another version.
+pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
+    let message = bytes.strip_prefix(&[VERSION]).and_then(|rest| postcard::from_bytes(rest).ok());
+    message.ok_or_else(|| {
+        io::Error::other("the message is malformed, or the module and the agent are of different releases")
+    })
+}

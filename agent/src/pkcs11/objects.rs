@@ -1,0 +1,204 @@
+//! Keys and certificates as PKCS#11 objects. Each suite has a token, since OpenSSL's engine fails on one that mixes them.
+
+use std::path::Path;
+
+#[allow(clippy::wildcard_imports, reason = "the names of the standard")]
+use cryptoki_sys::*;
+use sha2::{Digest as _, Sha256};
+use symbolon_client::format::any::{from_spki_der, to_spki_der};
+use symbolon_client::trust::AnyCertified;
+use symbolon_client::{Error, KeyOrigin, KeySuite, VerifiedKey};
+use symbolon_files::secret::show_path;
+use symbolon_pkcs11::wire::{Object, Signer, Token};
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::internal::{Algorithm, EcdsaCurve};
+use symbolon_protocol::suite::VerifyingKey;
+use x509_cert::der::asn1::OctetString;
+use x509_cert::der::{self, Decode as _, Encode as _};
+
+use crate::http::tls::read_chain;
+
+type Attribute = (CK_ATTRIBUTE_TYPE, Vec<u8>);
+
+/// A suite in PKCS#11.
+pub(super) struct Kind {
+    slot: CK_SLOT_ID,
+    key_type: CK_KEY_TYPE,
+    key_bits: CK_ULONG,
+    pub(super) mechanisms: &'static [CK_MECHANISM_TYPE],
+    flags: CK_FLAGS,
+}
+
+impl Kind {
+    pub(super) const fn of(suite: KeySuite) -> Option<Self> {
+        const ECDSA: Kind = Kind {
+            slot: 1,
+            key_type: CKK_EC,
+            key_bits: 256,
+            mechanisms: &[CKM_ECDSA, CKM_ECDSA_SHA256],
+            flags: CKF_SIGN | CKF_EC_F_P | CKF_EC_OID | CKF_EC_UNCOMPRESS,
+        };
+        match suite.spec().algorithm {
+            Algorithm::Ecdsa(EcdsaCurve::P256) => Some(ECDSA),
+            Algorithm::Ecdsa(EcdsaCurve::Secp256k1) => Some(Self { slot: 2, ..ECDSA }),
+            Algorithm::Ed25519 => Some(Self {
+                slot: 3,
+                key_type: CKK_EC_EDWARDS,
+                key_bits: 255,
+                mechanisms: &[CKM_EDDSA],
+                flags: CKF_SIGN,
+            }),
+            Algorithm::Bip340 | Algorithm::Ed25519MlDsa65 => None,
+        }
+    }
+}
+
+/// The active version of a key.
+pub(super) struct Key {
+    signer: Signer,
+    public_key: VerifyingKey,
+    is_generated: bool,
+    /// What its private and public objects have in common.
+    attributes: Vec<Attribute>,
+}
+
+impl Key {
+    pub(super) fn of(key: &VerifiedKey, active: &AnyCertified) -> Result<Self, String> {
+        let (public_key, name) = (active.public_key.clone(), key.view.name.to_string());
+        let is_generated = active.core.origin() == KeyOrigin::Generated;
+        let describe = || {
+            let (kind, names, info) =
+                (Kind::of(key.suite())?, key.suite().spec().x509?, to_spki_der(&public_key).ok()?);
+            Some(vec![
+                number(CKA_KEY_TYPE, kind.key_type),
+                (CKA_EC_PARAMS, names.curve.unwrap_or(names.key).to_der().ok()?),
+                (CKA_EC_POINT, OctetString::new(public_key.uncompressed()).ok()?.to_der().ok()?),
+                (CKA_ALLOWED_MECHANISMS, kind.mechanisms.iter().flat_map(|one| one.to_ne_bytes()).collect()),
+                (CKA_LABEL, name.clone().into_bytes()),
+                (CKA_ID, id(&info)),
+                (CKA_PUBLIC_KEY_INFO, info),
+                (CKA_SUBJECT, Vec::new()),
+                flag(CKA_LOCAL, is_generated),
+                flag(CKA_DERIVE, false),
+            ])
+        };
+        let attributes = describe().ok_or_else(|| format!("PKCS#11 has no mechanism for suite {}", key.suite()))?;
+        let signer = Signer {
+            key: name,
+            version: active.core.version.get(),
+            public_key: public_key.as_bytes().to_vec(),
+            signature_bytes: 64,
+        };
+        Ok(Self { signer, public_key, is_generated, attributes })
+    }
+
+    /// Its PKCS#11 URI (RFC 7512).
+    pub(super) fn uri(&self) -> String {
+        format!("pkcs11:token={};object={}", self.public_key.suite(), self.signer.key.replace('/', "%2F"))
+    }
+
+    fn private_object(&self) -> Object {
+        let always = [CKA_SIGN, CKA_SENSITIVE].map(|kind| flag(kind, true));
+        let never = [
+            CKA_EXTRACTABLE,
+            CKA_DECRYPT,
+            CKA_UNWRAP,
+            CKA_SIGN_RECOVER,
+            CKA_ALWAYS_AUTHENTICATE,
+            CKA_WRAP_WITH_TRUSTED,
+        ];
+        let history = [CKA_ALWAYS_SENSITIVE, CKA_NEVER_EXTRACTABLE].map(|kind| flag(kind, self.is_generated));
+        let own = always.into_iter().chain(never.map(|kind| flag(kind, false))).chain(history);
+        Object { signer: Some(self.signer.clone()), ..object(CKO_PRIVATE_KEY, own.chain(self.attributes.clone())) }
+    }
+
+    fn public_object(&self) -> Object {
+        let never = [CKA_ENCRYPT, CKA_WRAP, CKA_VERIFY_RECOVER, CKA_TRUSTED].map(|kind| flag(kind, false));
+        object(CKO_PUBLIC_KEY, never.into_iter().chain([flag(CKA_VERIFY, true)]).chain(self.attributes.clone()))
+    }
+}
+
+/// An X.509 certificate.
+pub(super) struct Certificate {
+    /// None unless a suite has such keys.
+    public_key: Option<VerifyingKey>,
+    subject: String,
+    attributes: Vec<Attribute>,
+}
+
+impl Certificate {
+    pub(super) fn read_all(path: &Path) -> Result<Vec<Self>, Error> {
+        let malformed = |error| {
+            Error::new(ErrorCode::LocalFile, format!("{} has a malformed certificate: {error}", show_path(path)))
+        };
+        read_chain(path)?.iter().map(|encoded| Self::parse(encoded).map_err(malformed)).collect()
+    }
+
+    fn parse(encoded: &[u8]) -> der::Result<Self> {
+        let certificate = x509_cert::Certificate::from_der(encoded)?;
+        let body = certificate.tbs_certificate();
+        let info = body.subject_public_key_info().to_der()?;
+        let public_key = from_spki_der(&info);
+        // The certificate may hold a compressed point.
+        let info = public_key.as_ref().and_then(|key| to_spki_der(key).ok()).unwrap_or(info);
+        let attributes = vec![
+            number(CKA_CERTIFICATE_TYPE, CKC_X_509),
+            flag(CKA_TRUSTED, false),
+            (CKA_ID, id(&info)),
+            (CKA_SUBJECT, body.subject().to_der()?),
+            (CKA_ISSUER, body.issuer().to_der()?),
+            (CKA_SERIAL_NUMBER, body.serial_number().to_der()?),
+            (CKA_VALUE, encoded.to_vec()),
+        ];
+        Ok(Self { public_key, subject: body.subject().to_string(), attributes })
+    }
+
+    fn certifies(&self, key: &Key) -> bool {
+        self.public_key.as_ref() == Some(&key.public_key)
+    }
+
+    fn object(&self, label: &str) -> Object {
+        object(CKO_CERTIFICATE, self.attributes.iter().cloned().chain([(CKA_LABEL, label.into())]))
+    }
+}
+
+/// A token for each suite that has keys. A key gets the first certificate for it. The others are on every token, so that programs
+/// can build chains.
+pub(super) fn tokens(keys: &[Key], certificates: &[Certificate]) -> Vec<Token> {
+    let token = |suite: KeySuite| {
+        let own = Vec::from_iter(keys.iter().filter(|key| key.public_key.suite() == suite));
+        let kind = Kind::of(suite).filter(|_| !own.is_empty())?;
+        let mut objects = Vec::new();
+        for key in &own {
+            objects.extend([key.private_object(), key.public_object()]);
+            objects.extend(certificates.iter().find(|one| one.certifies(key)).map(|one| one.object(&key.signer.key)));
+        }
+        let others = certificates.iter().filter(|one| !own.iter().any(|key| one.certifies(key)));
+        objects.extend(others.map(|one| one.object(&one.subject)));
+        let mechanisms = kind.mechanisms.iter().map(|mechanism| (*mechanism, kind.flags)).collect();
+        Some(Token { slot: kind.slot, label: suite.to_string(), mechanisms, key_bits: kind.key_bits, objects })
+    };
+    KeySuite::ALL.into_iter().filter_map(token).collect()
+}
+
+/// An object that is visible without a login, and cannot be changed.
+fn object(class: CK_OBJECT_CLASS, own: impl Iterator<Item = Attribute>) -> Object {
+    let fixed = [CKA_PRIVATE, CKA_MODIFIABLE, CKA_COPYABLE, CKA_DESTROYABLE].map(|kind| flag(kind, false));
+    Object {
+        attributes: own.chain(fixed).chain([number(CKA_CLASS, class), flag(CKA_TOKEN, true)]).collect(),
+        signer: None,
+    }
+}
+
+/// What ties a key's objects together: the first 20 bytes of the SHA-256 of its SubjectPublicKeyInfo.
+fn id(info: &[u8]) -> Vec<u8> {
+    Sha256::digest(info).into_iter().take(20).collect()
+}
+
+fn flag(kind: CK_ATTRIBUTE_TYPE, value: bool) -> Attribute {
+    (kind, vec![value.into()])
+}
+
+fn number(kind: CK_ATTRIBUTE_TYPE, value: CK_ULONG) -> Attribute {
+    (kind, value.to_ne_bytes().into())
+}

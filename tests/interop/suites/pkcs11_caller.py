@@ -1,0 +1,103 @@
+"""Calls a PKCS#11 module directly, in a process of its own: pkcs11_caller.py MODULE ED25519-KEY."""
+
+import ctypes
+import os
+import signal
+import sys
+import threading
+from ctypes import POINTER, byref, c_ulong, c_void_p, cast, create_string_buffer
+
+# Positions in CK_FUNCTION_LIST, after its version.
+INITIALIZE, FINALIZE, OPEN, ATTRIBUTES, FIND_INIT, FIND, FIND_FINAL = 0, 1, 12, 24, 26, 27, 28
+ENCRYPT_INIT, SIGN_INIT, SIGN = 29, 42, 43
+OK, SLOT_INVALID, ARGUMENTS_BAD, SENSITIVE, DATA_LEN_RANGE, NOT_SUPPORTED = 0, 3, 7, 0x11, 0x21, 0x54
+KEY_INVALID, MECHANISM_INVALID, ACTIVE, NOT_BEGUN, SESSION_INVALID = 0x60, 0x70, 0x90, 0x91, 0xB3
+TOO_SMALL, NOT_INITIALIZED, ALREADY_INITIALIZED = 0x150, 0x190, 0x191
+CKA_LABEL, CKA_VALUE, CKA_SIGN, CKM_ECDSA, CKM_EDDSA, SERIAL, SLOT = 3, 0x11, 0x108, 0x1041, 0x1057, 4, 3
+
+functions = POINTER(c_void_p)()
+assert ctypes.CDLL(sys.argv[1]).C_GetFunctionList(byref(functions)) == OK
+
+
+def call(position, *arguments):
+    function = ctypes.CFUNCTYPE(c_ulong, *[c_void_p] * len(arguments))(functions[position + 1])
+    return function(*arguments)
+
+
+def triples(*rows):
+    """An array of CK_ATTRIBUTE or CK_MECHANISM, from pairs of a type and a buffer."""
+    words = [word for kind, value in rows for word in (kind, cast(value, c_void_p).value or 0, len(value or b""))]
+    return (c_ulong * len(words))(*words)
+
+
+def open_key():
+    session, key, count, label = c_ulong(), c_ulong(), c_ulong(), sys.argv[2].encode()
+    assert call(OPEN, SLOT, SERIAL, None, None, byref(session)) == OK
+    assert call(FIND_INIT, session.value, triples((CKA_LABEL, label), (CKA_SIGN, b"\x01")), 2) == OK
+    assert call(FIND, session.value, byref(key), 1, byref(count)) == OK and count.value == 1
+    assert call(FIND_FINAL, session.value) == OK
+    return session.value, key.value
+
+
+def sign(session, key, data=b"data"):
+    assert call(SIGN_INIT, session, triples((CKM_EDDSA, None)), key) == OK
+    return call(SIGN, session, data, len(data), create_string_buffer(64), byref(c_ulong(64)))
+
+
+assert call(FIND_FINAL, 1) == NOT_INITIALIZED
+assert [call(INITIALIZE, None), call(INITIALIZE, None)] == [OK, ALREADY_INITIALIZED]
+assert call(OPEN, 99, SERIAL, None, None, byref(c_ulong())) == SLOT_INVALID
+assert call(OPEN, SLOT, SERIAL, None, None, None) == ARGUMENTS_BAD
+session, key = open_key()
+eddsa, length, buffer = triples((CKM_EDDSA, None)), c_ulong(), create_string_buffer(64)
+assert call(ENCRYPT_INIT, session, eddsa, key) == NOT_SUPPORTED
+assert [call(FIND_INIT, session, None, 1), call(SIGN_INIT, session, None, key)] == [ARGUMENTS_BAD] * 2
+assert [call(SIGN_INIT, 0, eddsa, key), call(SIGN_INIT, session, eddsa, 0)] == [SESSION_INVALID, KEY_INVALID]
+assert call(SIGN_INIT, session, triples((CKM_ECDSA, None)), key) == MECHANISM_INVALID
+
+wanted = triples((CKA_VALUE, buffer), (CKA_LABEL, buffer))
+assert call(ATTRIBUTES, session, key, wanted, 2) == SENSITIVE
+assert (wanted[2], buffer.raw[: wanted[5]]) == (c_ulong(-1).value, sys.argv[2].encode())
+
+assert [call(SIGN_INIT, session, eddsa, key), call(SIGN_INIT, session, eddsa, key)] == [OK, ACTIVE]
+assert (call(SIGN, session, b"m", 1, None, byref(length)), length.value) == (OK, 64)
+assert call(SIGN, session, b"m", 1, buffer, byref(c_ulong(63))) == TOO_SMALL
+assert [call(SIGN, session, b"m", 1, buffer, byref(length)) for _ in range(2)] == [OK, NOT_BEGUN]
+assert [sign(session, key, bytes(size)) for size in (0, 1 << 20, (1 << 20) + 1)] == [OK, OK, DATA_LEN_RANGE]
+
+
+def in_child(work):
+    if (child := os.fork()) == 0:
+        signal.alarm(100)
+        try:
+            os._exit(0 if work() else 1)
+        finally:
+            os._exit(2)
+    assert os.waitpid(child, 0)[1] == 0
+
+
+in_child(lambda: sign(session, key) == OK)
+
+# Another thread is often inside the module when this one forks.
+done = threading.Event()
+results = []
+
+
+def keep_busy():
+    own = open_key()
+    results.append(sign(*own))
+    while not done.is_set():
+        call(FIND_INIT, own[0], None, 0)
+        call(FIND_FINAL, own[0])
+
+
+threads = [threading.Thread(target=keep_busy, daemon=True) for _ in range(3)]
+for thread in threads:
+    thread.start()
+for _ in range(20):
+    in_child(lambda: call(INITIALIZE, None) == OK and sign(*open_key()) == OK)
+done.set()
+for thread in threads:
+    thread.join()
+assert results == [OK] * 3
+assert [sign(session, key), call(FINALIZE, None), call(FINALIZE, None)] == [OK, OK, NOT_INITIALIZED]
