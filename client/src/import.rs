@@ -206,16 +206,14 @@ impl Client {
             (view.state, body.client, named, *token) == (ProposalState::Waiting, self.identity(), name, terms.token)
                 && terms.has_holders(&roster)
         };
-        let repeat = |error: Error| {
-            match error.proposal() {
+        let repeat = |error: Error| match error.proposal() {
             Some(digest) => error.with_hint(format!(
                 "approvers run `symbolon approval approve {digest}`; repeat the import within a day after that"
             )),
-            None if error.code() == ErrorCode::AlreadyExists => error.with_hint(
-                "this key or these options were not imported: choose another name, or change rules with `symbolon key policy`",
-            ),
+            None if error.code() == ErrorCode::AlreadyExists => error.with_hint(format!(
+                "nothing was changed: `symbolon key show {name}` shows that key's origin, public key and rules"
+            )),
             None => crate::degraded::suggest(error),
-        }
         };
         if let Some(waiting) = self.all_proposals().await?.into_iter().find(is_same) {
             return Err(repeat(waits(waiting.digest).into()));

@@ -15,6 +15,9 @@ const ALLOW: &str = "symbolon cluster settings --enable key-import; umask 077; e
     openssl genpkey -algorithm ed25519 -out ed.pem; openssl pkey -in ed.pem -pubout -out ed.pub";
 const P256: &str = "openssl ecparam -name prime256v1 -genkey -out ec.pem; openssl pkey -in ec.pem -pubout -out ec.pub";
 
+const NEEDS_APPROVAL: &str = r#"echo '@approval("1 of custodians")
+    forbid (principal, action == Action::"create key", resource);' | symbolon policy put p -"#;
+
 fn shell(cluster: &Cluster) -> Shell {
     let sh = Shell::new(cluster.cli());
     sh.ok(ALLOW);
@@ -183,9 +186,9 @@ fn a_wrong_weak_or_unsupported_key_is_refused_by_name_and_creates_nothing() {
 fn an_import_waits_for_approval_resumes_without_a_node_and_can_be_cancelled() {
     let mut cluster = Cluster::start(3);
     let sh = shell(&cluster);
-    sh.ok(r#"symbolon identity new --file ann; symbolon client add ann --public-key ann.pub --role auditor --key '*'
-        symbolon group add custodians ann
-        echo '@approval("1 of custodians") forbid (principal, action == Action::"create key", resource);' | symbolon policy put p -"#);
+    sh.ok("symbolon identity new --file ann; symbolon client add ann --public-key ann.pub --role auditor --key '*'
+        symbolon group add custodians ann");
+    sh.ok(NEEDS_APPROVAL);
     let approve = |import: &str| {
         let proposals =
             [0, 1].map(|_| sh.run(&format!("{import} -o json")).exits(5).error()["details"]["proposal"].clone());
@@ -195,6 +198,10 @@ fn an_import_waits_for_approval_resumes_without_a_node_and_can_be_cancelled() {
         sh.ok(&format!("symbolon --identity ann approval approve {digest} 2>&1")).prints("repeat the import");
     };
     approve("symbolon key import abandoned ed.pem");
+    sh.ok("symbolon key show abandoned").prints("repeat `symbolon key import`");
+    sh.fails(5, "--cancel", "symbolon policy remove p; symbolon key create abandoned");
+    sh.fails(5, "no version", "symbolon key rotate abandoned");
+    sh.ok(NEEDS_APPROVAL);
     sh.ok("symbolon key import abandoned --cancel; symbolon key show abandoned").prints("version 1 is failed");
     sh.fails(5, "no import", "symbolon key import abandoned --cancel");
 
@@ -239,6 +246,7 @@ fn the_origin_outlasts_rotation_resharing_backup_and_restore() {
         "{ALLOW}; symbolon key import kept ed.pem --backup; symbolon key import rotated ed.pem --backup
          symbolon key rotate rotated; symbolon key reshare kept --threshold 3; {ONCE}"
     ));
+    sh.fails(5, "nothing was changed", "symbolon key import rotated ed.pem --backup");
     sh.ok("symbolon events").prints("imported");
     sh.ok("symbolon report compliance --standard pci-dss || true").prints("These keys were imported");
     let (new, sh) = successor(old, &sh, 3);

@@ -3,6 +3,7 @@
 use symbolon_client::{Client, KeyOrigin, KeyPurpose, Name, VerifiedKey};
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::state::controls::ControlsView;
+use symbolon_protocol::state::records::Trigger;
 use symbolon_protocol::state::view::Due;
 
 use super::deletion::Summary;
@@ -84,6 +85,9 @@ fn print_key(
         }
         if view.id.origin_of(version.number) == KeyOrigin::Imported {
             out.line("  imported: the private key was once whole")?;
+            if version.running.as_ref().is_some_and(|running| running.trigger == Trigger::Generate) {
+                out.line("  the holders wait for their shares: repeat `symbolon key import`, or end it with --cancel")?;
+            }
         }
         let holders = node_names(client, &version.roster).join(", ");
         out.line(&format!("  any {} of {holders}", version.threshold))?;

@@ -108,7 +108,7 @@ impl Key {
             _ if self.written => {
                 Some(format!("written; version {} awaits verification", list(&self.versions_without_backup)))
             }
-            _ if self.included && self.last_good_backup.is_none() && self.unwritten_versions == [1] => {
+            _ if self.included && self.last_good_backup.is_none() && matches!(*self.unwritten_versions, [] | [1]) => {
                 Some("no good backup yet".to_owned())
             }
             None if !self.included => None,
