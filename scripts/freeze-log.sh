@@ -327,7 +327,33 @@ imports() {
   save 10-imports
 }
 
-scenarios=(service folder logins imports)
+# An RSA key is imported, reshared, rotated and backed up.
+rsa() {
+  local name
+  start_cluster 3
+  symbolon audit init
+  for name in alice bob; do symbolon custodian new $name && openssl genrsa -out $name.pem 4096; done
+  symbolon custodian set --threshold 2 ./*.custodian
+  symbolon cluster settings --enable key-import
+  symbolon key import ca alice.pem --backup
+  symbolon key reshare ca --threshold 3
+  symbolon key rotate ca --import bob.pem
+  fails key rotate ca
+  symbolon backup create --out keys.backup
+  save 11-rsa
+}
+
+rsa_restore() {
+  start_cluster 3
+  cp ../rsa/{keys.backup,alice.key,bob.key} .
+  deal keys.backup
+  symbolon restore apply ./*.handover
+  symbolon restore confirm --all
+  symbolon audit init
+  save 12-rsa-restore
+}
+
+scenarios=(service folder logins imports rsa rsa_restore)
 if [[ -n $store ]]; then
   mkdir -p "$logs/01-store"
   tar --extract --file "$store" --to-stdout ./admin/genesis >"$logs/01-store/genesis"

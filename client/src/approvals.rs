@@ -98,8 +98,7 @@ impl Client {
     /// What the table has for reads.
     pub async fn all_proposals(&self) -> Result<Vec<Proposal<Command>>, Error> {
         let mut prepared = self.prepare(Action::ListProposals)?;
-        (prepared.call.all_commands, prepared.call.state_version) =
-            (true, symbolon_protocol::state::records::STATE_VERSION);
+        prepared.call.all_commands = true;
         let check = |reply: v1::PoliciesReply| read("list of proposals", &reply.answer);
         let views: Vec<ProposalView> = self.query(ReadPolicies, prepared, check).await?;
         let proposals = views.into_iter().map(|view| Proposal::new(self.trust(), view));

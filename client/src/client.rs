@@ -250,6 +250,14 @@ impl Client {
         self.twin_with(context)
     }
 
+    /// A handle on the same connections that signs with RSA keys in this scheme. Keys of other suites sign as before.
+    #[must_use]
+    pub fn with_rsa_scheme(&self, scheme: crate::RsaScheme) -> Self {
+        let mut context = self.context().clone();
+        context.insert(crate::RsaScheme::ATTRIBUTE.to_owned(), scheme.to_string());
+        self.twin_with(context)
+    }
+
     pub(crate) const fn signing_version(&self) -> VersionSelector {
         self.signing_version
     }

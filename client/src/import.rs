@@ -25,10 +25,11 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::generate::Ceremony;
 use symbolon_protocol::id::{Digest, Epoch, KeyId, KeyVersion, Name, NodeId, Threshold};
 use symbolon_protocol::identity::tagged_hash;
-use symbolon_protocol::internal::import::{ImportRecord, Offer, PROOF_ATTRIBUTE, proof_message};
+use symbolon_protocol::internal::import::{Delivery, ImportRecord, Offer, PROOF_ATTRIBUTE, proof_message};
 use symbolon_protocol::lifecycle::KeyState;
+use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::payload;
-use symbolon_protocol::request::{Action, Command, ImportCommand, MessageDigest, Suite, VersionSelector};
+use symbolon_protocol::request::{Action, Command, ImportCommand, MessageDigest, RosterPlan, Suite, VersionSelector};
 use symbolon_protocol::state::degraded;
 use symbolon_protocol::state::proposals::ProposalState;
 use symbolon_protocol::state::records::Trigger;
@@ -39,12 +40,13 @@ use tokio::time::{sleep, timeout};
 pub use self::private_key::{Passphrase, PrivateKey};
 use crate::client::Client;
 use crate::error::{Error, waits};
-use crate::keys::{CreateOptions, NewKey};
-use crate::trust::{VerifiedKey, bad};
+use crate::keys::{CreateOptions, NewKey, RotateOptions};
+use crate::trust::{Trust, VerifiedKey, bad};
 use crate::{KeyOrigin, Proposal};
 
-/// The version that an import creates.
-const VERSION: KeyVersion = KeyVersion::FIRST;
+/// A key, and its version that is imported.
+type Target = (KeyId, KeyVersion);
+
 /// The pause before a step is repeated.
 const PAUSE: Duration = Duration::from_millis(200);
 /// How long an import waits for its first refresh. The cluster completes that by itself.
@@ -54,8 +56,10 @@ const REFRESH_PATIENCE: Duration = Duration::from_secs(10);
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Imported {
-    /// The key. Its first version is certified.
+    /// The key.
     pub key: VerifiedKey,
+    /// The version that was imported. It is certified.
+    pub version: KeyVersion,
     /// False if an earlier call had imported it already.
     pub is_new: bool,
     /// Whether the shares that this client dealt have been replaced.
@@ -75,13 +79,27 @@ struct Terms<'a> {
     threshold: Threshold,
 }
 
-impl Terms<'_> {
+impl<'a> Terms<'a> {
+    /// `options` are encoded, and `client` has the attributes of the request.
+    fn new(client: &Client, private: &'a PrivateKey, plan: &RosterPlan, options: &[Vec<u8>]) -> Result<Self, Error> {
+        let mut attributes = client.context().clone();
+        let absent = degraded::declared(&attributes)?.unwrap_or_default();
+        attributes.remove(degraded::ABSENT);
+        let input = [encode(private.public_key()), encode(&plan.threshold), options.concat(), encode(&attributes)];
+        Ok(Self {
+            private,
+            token: tagged_hash("symbolon/import/token/v1", &input.concat()),
+            holders: plan.roster.iter().copied().filter(|node| !absent.contains(node)).collect(),
+            threshold: plan.threshold,
+        })
+    }
+
     fn has_holders(&self, roster: &[NodeId]) -> bool {
         roster.len() == self.holders.len() && self.holders.iter().all(|holder| roster.contains(holder))
     }
 
-    fn accepts(&self, ceremony: &Ceremony, record: &ImportRecord, (name, id): (&Name, KeyId)) -> bool {
-        (&ceremony.name, ceremony.key, ceremony.version, ceremony.threshold) == (name, id, VERSION, self.threshold)
+    fn accepts(&self, ceremony: &Ceremony, record: &ImportRecord, (name, (id, version)): (&Name, Target)) -> bool {
+        (&ceremony.name, ceremony.key, ceremony.version, ceremony.threshold) == (name, id, version, self.threshold)
             && self.has_holders(&ceremony.roster)
             && (record.token, &record.public_key) == (self.token, self.private.public_key())
     }
@@ -102,26 +120,65 @@ impl Client {
         key: NewKey,
         options: CreateOptions,
     ) -> Result<Imported, Error> {
-        let started = Instant::now();
         let client = if options.allow_degraded { self.for_generation(&key.plan, None).await? } else { self.twin() };
         let (terms, command) = client.import_terms(name, private, key, options)?;
-        let (id, is_new) = match self.find_import(name, &terms).await? {
+        self.run_import(name, &terms, (&client, command, None)).await
+    }
+
+    /// Rotates an RSA key: imports another private key as its next version. It needs the setting `key-import`, and the rights
+    /// `import key` and `rotate key`. Like [`Client::import_key`], the same call resumes.
+    ///
+    /// No barrier confirms that the earlier version has stopped signing. A holder that is cut off stops when its lease ends.
+    ///
+    /// # Errors
+    /// As [`Client::rotate_key_with`]; `already_exists` if the key has had this public key.
+    pub async fn import_key_version(
+        &self,
+        name: &Name,
+        private: &PrivateKey,
+        plan: RosterPlan,
+        RotateOptions { expires_ms, allow_degraded, post_quantum, .. }: RotateOptions,
+    ) -> Result<Imported, Error> {
+        let key = self.show_key(name).await?;
+        if post_quantum || key.suite().is_generated() || key.suite() != private.public_key().suite() {
+            let (has, given) = (key.suite(), private.public_key().suite());
+            let message = format!("key `{name}` has suite {has}, and the file {given}: only RSA keys rotate by import");
+            return Err(Error::new(ErrorCode::InvalidArgument, message)
+                .with_hint("rotate it without a file, or import the file under another name"));
+        }
+        let client = if allow_degraded { self.for_generation(&plan, None).await? } else { self.twin() };
+        let terms = Terms::new(&client, private, &plan, &[encode(&expires_ms.is_some())])?;
+        let (public_key, action) = (private.public_key().clone(), Action::RotateKey { plan, expires_ms });
+        let command = ImportCommand::Rotate { public_key, token: terms.token, action };
+        self.run_import(name, &terms, (&client, command, Some(Trust::certified_id(&key)?))).await
+    }
+
+    /// Resumes an import, or has a handle begin it with a command, which may be about an existing key.
+    async fn run_import(
+        &self,
+        name: &Name,
+        terms: &Terms<'_>,
+        (handle, command, existing): (&Self, ImportCommand, Option<KeyId>),
+    ) -> Result<Imported, Error> {
+        let started = Instant::now();
+        let (target, is_new) = match self.find_import(name, terms, existing.is_some()).await? {
             Some(found) => found,
-            None => (client.begin_import(name, &terms, command).await?, true),
+            None => (handle.begin_import(name, terms, (command, existing)).await?, true),
         };
         let finish = async {
             if is_new {
-                self.deal_until_done((name, id), &terms, started).await?;
+                self.deal_until_done((name, target), terms, started).await?;
             }
-            let key = self.await_certified(name, (id, VERSION), None, (None, started)).await?;
-            let refreshed = timeout(REFRESH_PATIENCE, self.await_first_refresh(name, id)).await.ok();
-            let (message, signature) = self.prove_import(name, id, private).await.map_err(|error| {
+            let key = self.await_certified(name, target, None, (None, started)).await?;
+            let refreshed = timeout(REFRESH_PATIENCE, self.await_first_refresh(name, target)).await.ok();
+            let (message, signature) = self.prove_import(name, target, terms.private).await.map_err(|error| {
                 let message = format!("key `{name}` is imported, but did not sign the proof: {}", error.message());
                 error.with_message(message)
             })?;
             Ok(Imported {
                 is_refreshed: refreshed.is_some(),
                 key: refreshed.unwrap_or(key),
+                version: target.1,
                 is_new,
                 message,
                 signature,
@@ -134,13 +191,14 @@ impl Client {
         })
     }
 
-    /// Gives up an import that waits for its shares, which frees the key's name. It needs the right `import key`.
+    /// Gives up an import that waits for its shares. That frees the name of a new key. It needs the right `import key`.
     ///
     /// # Errors
     /// `wrong_state` if none waits, and what the table has for ordered requests.
     pub async fn cancel_import(&self, name: &Name) -> Result<(), Error> {
-        let id = self.peek_key(name).await?.view.id;
-        let request = self.prepare_for(ImportCommand::Cancel(VERSION), id, VersionSelector::All)?;
+        let view = self.peek_key(name).await?.view;
+        let (id, version) = (view.id, view.latest().map_or(KeyVersion::FIRST, |latest| latest.number));
+        let request = self.prepare_for(ImportCommand::Cancel(version), id, VersionSelector::All)?;
         self.order(request, Some(id), None).await.map(drop)
     }
 
@@ -157,53 +215,61 @@ impl Client {
                 "an imported key is not post-quantum, and has no parent",
             ));
         }
-        let (public_key, threshold, mut attributes) =
-            (private.public_key().clone(), plan.threshold, self.context().clone());
-        let absent = degraded::declared(&attributes)?.unwrap_or_default();
-        attributes.remove(degraded::ABSENT);
-        let options = [
-            encode(&public_key),
-            encode(&(threshold, expires_ms.is_some())),
-            encode(&tags),
-            encode(&policy),
-            encode(&(rules, no_backup)),
-            encode(&attributes),
-        ];
-        let token = tagged_hash("symbolon/import/token/v1", &options.concat());
-        let holders = plan.roster.iter().copied().filter(|node| !absent.contains(node)).collect();
+        let options = [encode(&expires_ms.is_some()), encode(&tags), encode(&policy), encode(&(rules, no_backup))];
+        let terms = Terms::new(self, private, &plan, &options)?;
+        let (public_key, token) = (private.public_key().clone(), terms.token);
         let action =
             Action::CreateKey { name: name.clone(), suite: Suite::Ed25519, plan, tags, expires_ms, policy, ceremony };
-        Ok((
-            Terms { private, token, holders, threshold },
-            ImportCommand::Begin { public_key, token, rules, no_backup, action },
-        ))
+        Ok((terms, ImportCommand::Begin { public_key, token, rules, no_backup, action }))
     }
 
-    /// The id of an earlier import with these terms, and whether it still waits for shares.
-    async fn find_import(&self, name: &Name, terms: &Terms<'_>) -> Result<Option<(KeyId, bool)>, Error> {
+    /// An earlier import with these terms, and whether it still waits for shares.
+    async fn find_import(
+        &self,
+        name: &Name,
+        terms: &Terms<'_>,
+        rotates: bool,
+    ) -> Result<Option<(Target, bool)>, Error> {
         let view = match self.peek_key(name).await {
             Ok(key) if key.view.id.origin() == KeyOrigin::Imported => key.view,
             Err(error) if error.code() != ErrorCode::NotFound => return Err(error),
             Ok(_) | Err(_) => return Ok(None),
         };
-        let Some(version) = view.version(VERSION) else { return Ok(None) };
+        let Some(version) = (if rotates { view.latest() } else { view.version(KeyVersion::FIRST) }) else {
+            return Ok(None);
+        };
         let is_waiting = waits_for_shares(version);
         let can_resume = match version.state {
             _ if is_waiting => terms.has_holders(&version.roster),
             state => matches!(state, KeyState::Pending | KeyState::Active),
         };
-        let request = self.prepare_for(ImportCommand::Show(VERSION), view.id, VersionSelector::All)?;
+        let request = self.prepare_for(ImportCommand::Show(version.number), view.id, VersionSelector::All)?;
         let is_same = can_resume && self.query_any::<Option<Digest>>("import", request).await? == Some(terms.token);
-        Ok(is_same.then_some((view.id, is_waiting)))
+        Ok(is_same.then_some(((view.id, version.number), is_waiting)))
     }
 
-    async fn begin_import(&self, name: &Name, terms: &Terms<'_>, command: ImportCommand) -> Result<KeyId, Error> {
+    async fn begin_import(
+        &self,
+        name: &Name,
+        terms: &Terms<'_>,
+        (command, existing): (ImportCommand, Option<KeyId>),
+    ) -> Result<Target, Error> {
         let is_same = |Proposal { body, view, .. }: &Proposal<Command>| {
-            let Command::Import(ImportCommand::Begin { token, action, .. }) = &body.action else { return false };
-            let Action::CreateKey { name: named, plan, .. } = action else { return false };
+            let (token, plan) =
+                match &body.action {
+                    Command::Import(ImportCommand::Begin {
+                        token,
+                        action: Action::CreateKey { name: named, plan, .. },
+                        ..
+                    }) if named == name => (token, plan),
+                    Command::Import(ImportCommand::Rotate {
+                        token, action: Action::RotateKey { plan, .. }, ..
+                    }) if body.key == existing => (token, plan),
+                    _ => return false,
+                };
             let absent = degraded::declared(&body.context).ok().flatten().unwrap_or_default();
             let roster = Vec::from_iter(plan.roster.iter().copied().filter(|node| !absent.contains(node)));
-            (view.state, body.client, named, *token) == (ProposalState::Waiting, self.identity(), name, terms.token)
+            (view.state, body.client, *token) == (ProposalState::Waiting, self.identity(), terms.token)
                 && terms.has_holders(&roster)
         };
         let repeat = |error: Error| match error.proposal() {
@@ -218,19 +284,24 @@ impl Client {
         if let Some(waiting) = self.all_proposals().await?.into_iter().find(is_same) {
             return Err(repeat(waits(waiting.digest).into()));
         }
-        let request = self.prepare_as(payload::RAW, command, None, VersionSelector::Active, Vec::new())?;
-        let id = request.new_key.ok_or_else(|| Error::new(ErrorCode::Internal, "the request creates no key"))?;
-        self.order(request, Some(id), None).await.map_err(repeat)?;
+        let request = self.prepare_as(payload::RAW, command, existing, VersionSelector::Active, Vec::new())?;
+        let id =
+            existing.or(request.new_key).ok_or_else(|| Error::new(ErrorCode::Internal, "the request names no key"))?;
+        let outcome = self.order(request, Some(id), None).await.map_err(repeat)?.outcome;
         self.key_cache().remove(name);
-        Ok(id)
+        match outcome {
+            Outcome::Generating { version, .. } => Ok((id, version)),
+            _ => Err(bad("answers with an outcome that is not an import").into()),
+        }
     }
 
-    async fn deal_until_done(&self, key: (&Name, KeyId), terms: &Terms<'_>, started: Instant) -> Result<(), Error> {
+    async fn deal_until_done(&self, key: (&Name, Target), terms: &Terms<'_>, started: Instant) -> Result<(), Error> {
+        let (name, (id, version)) = key;
         loop {
             let Err(error) = self.deal(key, terms).await else { return Ok(()) };
             // The last vote may have counted although its reply was lost.
-            let is_over = |seen: VerifiedKey| seen.view.version(VERSION).is_some_and(|one| !waits_for_shares(one));
-            if self.peek_key(key.0).await.is_ok_and(|seen| seen.view.id == key.1 && is_over(seen)) {
+            let is_over = |seen: VerifiedKey| seen.view.version(version).is_some_and(|one| !waits_for_shares(one));
+            if self.peek_key(name).await.is_ok_and(|seen| seen.view.id == id && is_over(seen)) {
                 return Ok(());
             }
             if !(error.is_retryable() || error.code() == ErrorCode::NotFound)
@@ -243,7 +314,7 @@ impl Client {
     }
 
     /// Collects every holder's offer, and then delivers the shares.
-    async fn deal(&self, (name, id): (&Name, KeyId), terms: &Terms<'_>) -> Result<(), Error> {
+    async fn deal(&self, (name, (id, version)): (&Name, Target), terms: &Terms<'_>) -> Result<(), Error> {
         let client = self.with_deadline(self.deadline() / 2);
         let request = |command| client.prepare_for(command, id, VersionSelector::All);
         let offer_of = async |holder: NodeId| {
@@ -251,9 +322,9 @@ impl Client {
             let member =
                 member.ok_or_else(|| Error::new(ErrorCode::InvalidArgument, format!("node {holder} is no member")))?;
             let offer: Offer =
-                client.query_node(&member.name, "offer", request(ImportCommand::Offer(VERSION))?, Vec::new()).await?;
+                client.query_node(&member.name, "offer", request(ImportCommand::Offer(version))?, Vec::new()).await?;
             let is_genuine = offer.ceremony.cluster == self.trust().cluster() && offer.is_signed_by(&member.key);
-            if !is_genuine || !terms.accepts(&offer.ceremony, &offer.record, (name, id)) {
+            if !is_genuine || !terms.accepts(&offer.ceremony, &offer.record, (name, (id, version))) {
                 return Err(Error::from(bad(format!("{} offers to hold another import than this one", member.name))));
             }
             Ok((holder, member.name, offer))
@@ -262,19 +333,22 @@ impl Client {
         if offers.iter().zip(offers.iter().skip(1)).any(|((.., one), (.., next))| one.ceremony != next.ceremony) {
             return Err(bad("the holders disagree on the import").into());
         }
-        let deliver = async |(holder, node, offer): (NodeId, Name, Offer)| {
-            let delivery = terms.private.0.deal(&offer.ceremony, (holder, &offer.key), &mut OsRng);
-            let bytes = encode(&delivery.ok_or_else(|| Error::new(ErrorCode::Internal, "the key cannot be split"))?);
-            let command = ImportCommand::Deliver { version: VERSION, attachment: MessageDigest::of(&bytes).digest };
+        let keys = Vec::from_iter(offers.iter().map(|(holder, _, offer)| (*holder, &offer.key)));
+        let deliveries =
+            offers.first().and_then(|(.., offer)| terms.private.0.deal(&offer.ceremony, &keys, &mut OsRng));
+        let deliveries = deliveries.ok_or_else(|| Error::new(ErrorCode::Internal, "the key cannot be split"))?;
+        let deliver = async |((_, node, _), delivery): ((NodeId, Name, Offer), Delivery)| {
+            let bytes = encode(&delivery);
+            let command = ImportCommand::Deliver { version, attachment: MessageDigest::of(&bytes).digest };
             client.query_node::<()>(&node, "receipt", request(command)?, bytes).await
         };
-        join_all(offers.into_iter().map(deliver)).await.into_iter().collect()
+        join_all(offers.into_iter().zip(deliveries).map(deliver)).await.into_iter().collect()
     }
 
-    async fn await_first_refresh(&self, name: &Name, id: KeyId) -> VerifiedKey {
+    async fn await_first_refresh(&self, name: &Name, (id, version): Target) -> VerifiedKey {
         let is_refreshed = |key: &VerifiedKey| {
-            let is_later = key.any_certified(VERSION).is_some_and(|certified| certified.core.epoch > Epoch::FIRST);
-            key.view.id == id && is_later && key.is_settled(VERSION)
+            let is_later = key.any_certified(version).is_some_and(|certified| certified.core.epoch > Epoch::FIRST);
+            key.view.id == id && is_later && key.is_settled(version)
         };
         loop {
             match self.peek_settled(name).await {
@@ -284,11 +358,16 @@ impl Client {
         }
     }
 
-    async fn prove_import(&self, name: &Name, id: KeyId, private: &PrivateKey) -> Result<(Vec<u8>, Vec<u8>), Error> {
-        let message = proof_message(&self.trust().cluster(), &id, VERSION);
+    async fn prove_import(
+        &self,
+        name: &Name,
+        (id, version): Target,
+        private: &PrivateKey,
+    ) -> Result<(Vec<u8>, Vec<u8>), Error> {
+        let message = proof_message(&self.trust().cluster(), &id, version);
         let mut attributes = self.context().clone();
         attributes.insert(PROOF_ATTRIBUTE.to_owned(), String::new());
-        let client = self.twin_with(attributes).with_deadline_for(id.suite()).with_signing_version(VERSION);
+        let client = self.twin_with(attributes).with_deadline_for(id.suite()).with_signing_version(version);
         self.key_cache().remove(name);
         let signature = client.sign_any(name, vec![message.clone()]).await?.signatures.concat();
         if !private.public_key().verifies(&message, &signature) {
@@ -330,7 +409,7 @@ mod tests {
             operation: OperationId::from_bytes([4; 32]),
             key,
             name: name.clone(),
-            version: VERSION,
+            version: KeyVersion::FIRST,
             suite: Suite::Ed25519,
             roster: nodes(&[3, 1, 2]),
             holders: nodes(&[3, 1, 2]),
@@ -341,20 +420,20 @@ mod tests {
         };
         let importer = Identity::from_seed(&[7; 32]).public();
         let record = ImportRecord { importer, public_key: private.public_key().clone(), token };
-        assert!(terms.accepts(&ceremony, &record, (&name, key)));
+        assert!(terms.accepts(&ceremony, &record, (&name, (key, KeyVersion::FIRST))));
         for changed in [
             Ceremony { threshold: two, ..ceremony.clone() },
             Ceremony { roster: nodes(&[1, 2, 4]), ..ceremony.clone() },
             Ceremony { roster: nodes(&[1, 2, 3, 4]), ..ceremony.clone() },
             Ceremony { key: KeyId::from_bytes([9; 32]), ..ceremony.clone() },
         ] {
-            assert!(!terms.accepts(&changed, &record, (&name, key)), "{changed:?}");
+            assert!(!terms.accepts(&changed, &record, (&name, (key, KeyVersion::FIRST))), "{changed:?}");
         }
         for changed in [
             ImportRecord { token: Digest::from_bytes([9; 32]), ..record.clone() },
             ImportRecord { public_key: other.public_key().clone(), ..record.clone() },
         ] {
-            assert!(!terms.accepts(&ceremony, &changed, (&name, key)), "{changed:?}");
+            assert!(!terms.accepts(&ceremony, &changed, (&name, (key, KeyVersion::FIRST))), "{changed:?}");
         }
     }
 }

@@ -137,7 +137,7 @@ pub use symbolon_protocol::purpose::KeyPurpose;
 pub use symbolon_protocol::request::{
     ClassRules, DataGrant, DataRole, EarlierSigning, EarlierVersions, KeyClass, KeyPolicy, Planned, Quorum,
 };
-pub use symbolon_protocol::suite::{KeySuite, TaprootTweak, VerifyingKey};
+pub use symbolon_protocol::suite::{KeySuite, RsaScheme, TaprootTweak, VerifyingKey};
 pub use trust::VerifiedKey;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -76,7 +76,7 @@ pub fn in_requests(messages: Vec<Vec<u8>>) -> Vec<Vec<Vec<u8>>> {
     in_requests_for(KeySuite::Ed25519, messages)
 }
 
-/// The same for a key of any suite, at any state version. A request has one message for ECDSA, and eight for `ed25519-mldsa65`.
+/// The same for a key of any suite, at any state version. A request has one message for ECDSA, and eight for `ed25519-mldsa65` and RSA.
 #[must_use]
 pub fn in_requests_for(suite: KeySuite, messages: Vec<Vec<u8>>) -> Vec<Vec<Vec<u8>>> {
     split(messages, messages_per_request(suite))

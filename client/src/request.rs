@@ -8,6 +8,7 @@ use symbolon_protocol::request::{
     VersionSelector,
 };
 use symbolon_protocol::state::log_key::LOG_KEY;
+use symbolon_protocol::state::records::STATE_VERSION;
 use symbolon_protocol::{limits, payload};
 use symbolon_rpc::v1;
 
@@ -66,7 +67,8 @@ pub(crate) fn to_call(request: SignedRequest) -> v1::Call {
             touch: touch.into(),
         }
     });
-    v1::Call { signatures: signatures.collect(), body: request.body.0.into(), all_suites: true, ..v1::Call::default() }
+    let (signatures, body) = (signatures.collect(), request.body.0.into());
+    v1::Call { signatures, body, all_suites: true, state_version: STATE_VERSION, ..v1::Call::default() }
 }
 
 impl Client {

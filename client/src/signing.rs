@@ -8,7 +8,7 @@ use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{Epoch, KeyId, KeyVersion, Name, NodeId, RequestId};
 use symbolon_protocol::identity::{PublicKey, Signature, verify_batch};
 use symbolon_protocol::request::{Action, MessageDigest, VersionSelector};
-use symbolon_protocol::suite::{KeySuite, TaprootTweak, VerifyingKey};
+use symbolon_protocol::suite::{KeySuite, RsaScheme, TaprootTweak, VerifyingKey};
 use symbolon_protocol::{limits, multiparty, payload};
 use symbolon_rpc::v1;
 
@@ -108,12 +108,21 @@ impl Client {
         self.sign_as(Wanted::Messages, key, messages).await
     }
 
-    /// Signs a SHA-256 digest with an ECDSA key that has no payload rule. This takes the role `digest-signer`.
+    /// Signs a SHA-256 digest with an ECDSA or RSA key that has no payload rule. This takes the role `digest-signer`.
     ///
     /// # Errors
     /// As [`Client::sign`]; `invalid_argument` for another suite.
     pub async fn sign_digest(&self, key: &Name, digest: &[u8; 32]) -> Result<Signed, Error> {
-        self.sign_as(Wanted::Digest, key, vec![digest.to_vec()]).await.map_err(|error| match error.code() {
+        self.sign_digests(key, vec![digest.to_vec()]).await
+    }
+
+    /// Like [`Client::sign_digest`], for as many digests as a request takes. For RSA, their hash is that of
+    /// [the scheme](Client::with_rsa_scheme).
+    ///
+    /// # Errors
+    /// As [`Client::sign_digest`].
+    pub async fn sign_digests(&self, key: &Name, digests: Vec<Vec<u8>>) -> Result<Signed, Error> {
+        self.sign_as(Wanted::Digest, key, digests).await.map_err(|error| match error.code() {
             ErrorCode::ApprovalNeeded => error.with_hint("a digest cannot be approved: sign the message itself"),
             _ => error,
         })
@@ -248,7 +257,8 @@ impl Client {
             return Err(bad(format!("gives {given} signatures for {asked} messages")));
         }
         let public_key = TaprootTweak::apply(self.context(), certified.public_key.clone())?;
-        if !are_valid(&public_key, payload_type, messages, &reply.signatures) {
+        let scheme = public_key.rsa_bits().map(|_| RsaScheme::of_request(self.context())).transpose()?;
+        if !are_valid((&public_key, scheme), payload_type, messages, &reply.signatures) {
             return Err(bad(format!("gives a signature that does not verify under version {version}")));
         }
         let outcome = SignOutcome {
@@ -279,12 +289,18 @@ impl Client {
 }
 
 /// Ed25519 signatures are verified together, which is faster.
-fn are_valid(key: &VerifyingKey, payload_type: &str, messages: &[Bytes], signatures: &[Bytes]) -> bool {
+fn are_valid(
+    (key, scheme): (&VerifyingKey, Option<RsaScheme>),
+    payload_type: &str,
+    messages: &[Bytes],
+    signatures: &[Bytes],
+) -> bool {
     let Some(key) = key.ed25519() else {
-        return messages
-            .iter()
-            .zip(signatures)
-            .all(|(message, signature)| multiparty::verifies(key, payload_type, message, signature));
+        return messages.iter().zip(signatures).all(|(message, signature)| match scheme {
+            Some(scheme) if payload_type == payload::DIGEST => scheme.verifies_digest(key, message, signature),
+            Some(scheme) => scheme.verifies(key, message, signature),
+            None => multiparty::verifies(key, payload_type, message, signature),
+        });
     };
     let read = |bytes: &Bytes| bytes.as_ref().try_into().ok().map(Signature::from_bytes);
     signatures.iter().map(read).collect::<Option<Vec<_>>>().is_some_and(|signatures| {

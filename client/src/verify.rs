@@ -53,15 +53,22 @@ pub fn signer(key: &VerifiedKey, message: &[u8], signature: &Signature) -> Optio
     Some(Signer { version, state, reason, public_key: public_key.ed25519()?, is_too_old })
 }
 
-/// Whether a signature is valid. An ECDSA signature may be in DER, or r and s.
+/// Whether a signature is valid. An ECDSA signature may be in DER, or r and s. An RSA signature may be in any
+/// scheme: [`crate::RsaScheme::verifies`] demands one.
 #[must_use]
 pub fn verifies(key: &VerifyingKey, message: &[u8], signature: &[u8]) -> bool {
     in_either_encoding(key, signature, |signature| key.verifies(message, signature))
 }
 
-/// Like [`verifies`], for an ECDSA signature of a SHA-256 digest.
+/// Like [`verifies`], for an ECDSA or RSA signature of a SHA-256 digest.
 #[must_use]
 pub fn verifies_digest(key: &VerifyingKey, digest: &[u8; 32], signature: &[u8]) -> bool {
+    verifies_any_digest(key, digest, signature)
+}
+
+/// Like [`verifies_digest`]; for RSA, the digest may also be of SHA-384 or SHA-512.
+#[must_use]
+pub fn verifies_any_digest(key: &VerifyingKey, digest: &[u8], signature: &[u8]) -> bool {
     in_either_encoding(key, signature, |signature| key.verifies_digest(digest, signature))
 }
 
@@ -77,10 +84,16 @@ pub fn any_signer(key: &VerifiedKey, message: &[u8], signature: &[u8]) -> Option
     find_signer(key, |public_key| verifies(public_key, message, signature).then(|| public_key.clone()))
 }
 
-/// Like [`any_signer`], for an ECDSA signature of a SHA-256 digest.
+/// Like [`any_signer`], for an ECDSA or RSA signature of a SHA-256 digest.
 #[must_use]
 pub fn digest_signer(key: &VerifiedKey, digest: &[u8; 32], signature: &[u8]) -> Option<Signer<VerifyingKey>> {
-    find_signer(key, |public_key| verifies_digest(public_key, digest, signature).then(|| public_key.clone()))
+    any_digest_signer(key, digest, signature)
+}
+
+/// Like [`digest_signer`]; for RSA, the digest may also be of SHA-384 or SHA-512.
+#[must_use]
+pub fn any_digest_signer(key: &VerifiedKey, digest: &[u8], signature: &[u8]) -> Option<Signer<VerifyingKey>> {
+    find_signer(key, |public_key| verifies_any_digest(public_key, digest, signature).then(|| public_key.clone()))
 }
 
 /// Like [`any_signer`], for a signature under a Taproot tweak. The signer's public key is the output key.

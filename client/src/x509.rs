@@ -1,7 +1,7 @@
 //! What goes into an X.509 certificate, as RFC 5280 and strict verifiers require it.
 
 use rand_core::{OsRng, RngCore as _};
-use symbolon_protocol::suite::VerifyingKey;
+use symbolon_protocol::suite::{KeySuite, RsaScheme, VerifyingKey};
 use x509_cert::builder::profile::BuilderProfile;
 use x509_cert::builder::{self, Builder as _, CertificateBuilder};
 use x509_cert::der::asn1::BitString;
@@ -119,9 +119,9 @@ impl BuilderProfile for Profile<'_> {
     }
 }
 
-/// A key of the cluster, as the certificate builder wants its signer described.
+/// A key of the cluster, as the certificate builder wants its signer described. Only an RSA key uses the scheme.
 #[derive(Clone)]
-pub struct ClusterKey(pub VerifyingKey);
+pub struct ClusterKey(pub VerifyingKey, pub RsaScheme);
 
 impl ClusterKey {
     /// A signature by this key, as X.509 holds it.
@@ -146,6 +146,9 @@ impl spki::EncodePublicKey for ClusterKey {
 
 impl spki::DynSignatureAlgorithmIdentifier for ClusterKey {
     fn signature_algorithm_identifier(&self) -> spki::Result<AlgorithmIdentifierOwned> {
+        if self.0.suite() == KeySuite::Rsa {
+            return self.1.x509_algorithm().ok_or(spki::Error::KeyMalformed);
+        }
         Ok(AlgorithmIdentifierOwned {
             oid: self.0.suite().x509_algorithm().ok_or(spki::Error::KeyMalformed)?,
             parameters: None,

@@ -24,6 +24,7 @@ pub mod envelope {
 pub mod session {
     pub use crate::schemes::multiparty::dkls23::{MESSAGES_PER_REQUEST, PairSetup, SIGNATURES_PER_SHARE, set_up_pair};
     pub use crate::schemes::multiparty::rounds::{Inbox, Messages, Outgoing, Round, Seat, Step};
+    pub use crate::schemes::multiparty::rsa::RsaJob;
     pub use crate::schemes::multiparty::selection::Pairs;
     pub use crate::state::signing::bans_lifted_at;
 }
@@ -47,6 +48,7 @@ pub mod backup {
 
 /// The import of existing keys.
 pub mod import {
+    pub use crate::crypto::rsa::MODULUS_BITS as RSA_BITS;
     pub use crate::holder::dealing::import::{Asked, Offer, OneTimeKeys, Received};
     pub use crate::sharing::import::{Delivery, WholeKey};
     pub use crate::state::keys::import::{ImportRecord, PROOF_ATTRIBUTE, proof_message};

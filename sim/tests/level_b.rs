@@ -202,6 +202,13 @@ fn every_multiparty_suite_survives_faults_and_a_cheater() {
 }
 
 #[test]
+fn an_imported_rsa_key_survives_faults_a_cheater_and_the_loss_of_its_cluster() {
+    succeeds(Scenario::Rsa, 0);
+    succeeds(Scenario::RsaRestore, 0);
+    is_caught(Scenario::EarlyRsaSync, 1);
+}
+
+#[test]
 fn bugs_around_multiparty_sessions_are_found() {
     for scenario in [Scenario::EarlySessionSync, Scenario::StuckSessionEntropy, Scenario::ForgetsBans] {
         is_caught(scenario, 1);

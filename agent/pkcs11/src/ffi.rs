@@ -91,7 +91,7 @@ functions! {
         fn C_GetMechanismInfo(slot: CK_SLOT_ID, mechanism: CK_MECHANISM_TYPE, info: *mut CK_MECHANISM_INFO) {
             with_slot(slot, |found| {
                 let flags = *found.mechanisms.get(&mechanism).ok_or(CKR_MECHANISM_INVALID)?;
-                unsafe { put(info, CK_MECHANISM_INFO { ulMinKeySize: found.key_bits, ulMaxKeySize: found.key_bits, flags }) }
+                unsafe { put(info, CK_MECHANISM_INFO { ulMinKeySize: found.key_bits.0, ulMaxKeySize: found.key_bits.1, flags }) }
             })
         }
 
@@ -170,8 +170,8 @@ functions! {
 
         fn C_SignInit(session: CK_SESSION_HANDLE, mechanism: *mut CK_MECHANISM, key: CK_OBJECT_HANDLE) {
             let mechanism = unsafe { mechanism.as_ref() }.ok_or(CKR_ARGUMENTS_BAD)?;
-            unsafe { check_parameter(mechanism) }?;
-            with_module(|module| module.begin_signing(session, mechanism.mechanism, key))
+            let data_bytes = unsafe { check_parameter(mechanism) }?;
+            with_module(|module| module.begin_signing(session, (mechanism.mechanism, data_bytes), key))
         }
 
         fn C_Sign(session: CK_SESSION_HANDLE, data: *mut CK_BYTE, bytes: CK_ULONG, signature: *mut CK_BYTE, length: *mut CK_ULONG) {
@@ -225,8 +225,29 @@ unsafe fn sign(
     signing.map_or(Ok(()), |signing| unsafe { fill(&signing.finish()?, signature, length) })
 }
 
-/// No mechanism here has a parameter. One for EdDSA selects Ed25519ctx or Ed25519ph, unless it is empty.
-unsafe fn check_parameter(&CK_MECHANISM { mechanism, pParameter, ulParameterLen }: &CK_MECHANISM) -> Result {
+/// The parameters of PSS that the cluster signs with: a mechanism that hashes, its hash, its mask and its salt.
+const PSS: [(CK_MECHANISM_TYPE, CK_MECHANISM_TYPE, CK_RSA_PKCS_MGF_TYPE, CK_ULONG); 3] = [
+    (CKM_SHA256_RSA_PKCS_PSS, CKM_SHA256, CKG_MGF1_SHA256, 32),
+    (CKM_SHA384_RSA_PKCS_PSS, CKM_SHA384, CKG_MGF1_SHA384, 48),
+    (CKM_SHA512_RSA_PKCS_PSS, CKM_SHA512, CKG_MGF1_SHA512, 64),
+];
+
+/// Returns the length that the data must have, if any. Only PSS has a parameter. One for EdDSA selects Ed25519ctx or Ed25519ph,
+/// unless it is empty.
+unsafe fn check_parameter(
+    &CK_MECHANISM { mechanism, pParameter, ulParameterLen }: &CK_MECHANISM,
+) -> Result<Option<usize>> {
+    let takes_digest = mechanism == CKM_RSA_PKCS_PSS;
+    if takes_digest || PSS.iter().any(|(hashing, ..)| *hashing == mechanism) {
+        if pParameter.is_null() || ulParameterLen as usize != size_of::<CK_RSA_PKCS_PSS_PARAMS>() {
+            return Err(CKR_MECHANISM_PARAM_INVALID);
+        }
+        let given = unsafe { pParameter.cast::<CK_RSA_PKCS_PSS_PARAMS>().read_unaligned() };
+        let is_known = PSS.into_iter().any(|(hashing, hash, mask, salt)| {
+            (hash, mask, salt) == (given.hashAlg, given.mgf, given.sLen) && (takes_digest || hashing == mechanism)
+        });
+        return is_known.then_some(takes_digest.then_some(given.sLen as usize)).ok_or(CKR_MECHANISM_PARAM_INVALID);
+    }
     let is_empty_eddsa = || {
         let is_eddsa = mechanism == CKM_EDDSA && ulParameterLen as usize == size_of::<CK_EDDSA_PARAMS>();
         is_eddsa && {
@@ -235,7 +256,7 @@ unsafe fn check_parameter(&CK_MECHANISM { mechanism, pParameter, ulParameterLen 
         }
     };
     if pParameter.is_null() || ulParameterLen == 0 || is_empty_eddsa() {
-        Ok(())
+        Ok(None)
     } else {
         Err(CKR_MECHANISM_PARAM_INVALID)
     }

@@ -35,7 +35,7 @@ pub(crate) struct Module {
 pub(crate) struct Slot {
     pub(crate) label: String,
     pub(crate) mechanisms: BTreeMap<CK_MECHANISM_TYPE, CK_FLAGS>,
-    pub(crate) key_bits: CK_ULONG,
+    pub(crate) key_bits: (CK_ULONG, CK_ULONG),
     objects: Vec<CK_OBJECT_HANDLE>,
 }
 
@@ -51,6 +51,8 @@ pub(crate) struct Session {
 pub(crate) struct Signing {
     pub(crate) signer: Signer,
     mechanism: CK_MECHANISM_TYPE,
+    /// The length that the data must have, if the parameters state it.
+    data_bytes: Option<usize>,
     data: Vec<u8>,
 }
 
@@ -65,7 +67,10 @@ impl Signing {
 
     /// Asks the agent for the signature.
     pub(crate) fn finish(self) -> Result<Vec<u8>> {
-        let (Self { signer, mechanism, data }, socket) = (self, with_module(|module| Ok(module.socket.clone()))?);
+        if self.data_bytes.is_some_and(|length| length != self.data.len()) {
+            return Err(CKR_DATA_LEN_RANGE);
+        }
+        let (Self { signer, mechanism, data, .. }, socket) = (self, with_module(|module| Ok(module.socket.clone()))?);
         let length = signer.signature_bytes;
         let signature: Vec<u8> = agent::call(&socket, &Request::Sign { signer, mechanism, data })?;
         if signature.len() == length { Ok(signature) } else { Err(CKR_GENERAL_ERROR) }
@@ -185,7 +190,7 @@ impl Module {
     pub(crate) fn begin_signing(
         &mut self,
         session: CK_SESSION_HANDLE,
-        mechanism: CK_MECHANISM_TYPE,
+        (mechanism, data_bytes): (CK_MECHANISM_TYPE, Option<usize>),
         key: CK_OBJECT_HANDLE,
     ) -> Result {
         let slot = self.session(session)?.slot;
@@ -194,7 +199,7 @@ impl Module {
         if !self.slots.get(&slot).is_some_and(|slot| slot.mechanisms.contains_key(&mechanism)) {
             return Err(CKR_MECHANISM_INVALID);
         }
-        begin(&mut self.session(session)?.signing, Signing { signer, mechanism, data: Vec::new() })
+        begin(&mut self.session(session)?.signing, Signing { signer, mechanism, data_bytes, data: Vec::new() })
     }
 }
 

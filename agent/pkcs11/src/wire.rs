@@ -55,8 +55,8 @@ pub struct Token {
     pub label: String,
     /// Its mechanisms, with their flags.
     pub mechanisms: BTreeMap<CK_MECHANISM_TYPE, CK_FLAGS>,
-    /// The size of its keys.
-    pub key_bits: CK_ULONG,
+    /// The smallest and the largest size of its keys.
+    pub key_bits: (CK_ULONG, CK_ULONG),
     /// Its keys and certificates.
     pub objects: Vec<Object>,
 }

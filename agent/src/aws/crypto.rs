@@ -3,11 +3,11 @@
 use serde_json::{Value, json};
 use subtle::ConstantTimeEq as _;
 use symbolon_client::encryption::Ciphertext;
-use symbolon_client::{KeyPurpose, Name};
+use symbolon_client::{KeyPurpose, Name, RsaScheme};
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::wire;
 
-use super::metadata::{SYMMETRIC, algorithm, material_id, usage};
+use super::metadata::{SYMMETRIC, algorithms, material_id, rsa_algorithm, usage};
 use super::{Call, Error, Result, Target, invalid};
 use crate::backend::{Age, Failure, Input, mac, random};
 use crate::fields::{Bytes, base64, extend};
@@ -36,8 +36,11 @@ async fn key_for(call: &Call<'_>, field: &str, purpose: KeyPurpose, named: &str)
             usage(&target.key)
         ));
     }
-    let own = algorithm(&target.key);
-    if own == named { Ok(target) } else { wrong_usage(format!("{} supports only the algorithm {own}.", target.arn)) }
+    let own = algorithms(&target.key);
+    if own.iter().any(|algorithm| algorithm == named) {
+        return Ok(target);
+    }
+    wrong_usage(format!("{} supports only the algorithm {}.", target.arn, own.join(" or ")))
 }
 
 /// AWS has two errors for a key that was just disabled or deleted.
@@ -167,14 +170,16 @@ async fn signing(call: &Call<'_>) -> Result<(Target, Bytes)> {
 }
 
 fn input<'a>(call: &Call<'_>, target: &Target, message: &'a [u8]) -> Result<Input<'a>> {
-    match (call.fields.text("MessageType")?, target.key.suite().spec().signs_digests) {
-        (None | Some("RAW"), _) => Ok(Input::Message(message)),
-        (Some("DIGEST"), true) => {
-            message.try_into().map(Input::Digest).or_else(|_| invalid("a digest for ECDSA_SHA_256 has 32 bytes"))
-        }
-        (_, true) => invalid("`MessageType` is RAW or DIGEST"),
-        (_, false) => invalid(format!("`MessageType` must be RAW for {}", algorithm(&target.key))),
-    }
+    let algorithm = call.text("SigningAlgorithm")?;
+    let is_digest = match (call.fields.text("MessageType")?, target.key.suite().spec().signs_digests) {
+        (None | Some("RAW"), _) => false,
+        (Some("DIGEST"), true) => true,
+        (_, true) => return invalid("`MessageType` is RAW or DIGEST"),
+        (_, false) => return invalid(format!("`MessageType` must be RAW for {algorithm}")),
+    };
+    let scheme = RsaScheme::ALL.iter().copied().find(|scheme| rsa_algorithm(*scheme) == algorithm);
+    Input::new(message, is_digest, scheme)
+        .or_else(|length| invalid(format!("a digest for {algorithm} has {length} bytes")))
 }
 
 pub(super) async fn sign(call: &Call<'_>) -> Result<Value> {
@@ -182,7 +187,7 @@ pub(super) async fn sign(call: &Call<'_>) -> Result<Value> {
     let (_, signature) =
         explained(call, &target, call.backend.sign_der(&target.key, None, input(call, &target, &message)?).await)
             .await?;
-    Ok(json!({"KeyId": target.arn, "Signature": base64(signature), "SigningAlgorithm": algorithm(&target.key)}))
+    Ok(json!({"KeyId": target.arn, "Signature": base64(signature), "SigningAlgorithm": call.text("SigningAlgorithm")?}))
 }
 
 pub(super) async fn verify(call: &Call<'_>) -> Result<Value> {
@@ -193,7 +198,7 @@ pub(super) async fn verify(call: &Call<'_>) -> Result<Value> {
     if !is_valid(&target) && !is_valid(&call.key("KeyId", Age::Fresh).await?) {
         return Err(Error::new("KMSInvalidSignatureException", "the signature is not valid"));
     }
-    Ok(json!({"KeyId": target.arn, "SignatureValid": true, "SigningAlgorithm": algorithm(&target.key)}))
+    Ok(json!({"KeyId": target.arn, "SignatureValid": true, "SigningAlgorithm": call.text("SigningAlgorithm")?}))
 }
 
 async fn authenticating(call: &Call<'_>) -> Result<(Target, Bytes)> {
@@ -205,7 +210,7 @@ pub(super) async fn generate_mac(call: &Call<'_>) -> Result<Value> {
     let (target, message) = authenticating(call).await?;
     let computed = mac::compute(call.backend.client(), (&target.key, None), target.key.mac_hash(), &message).await;
     let (_, tag) = explained(call, &target, computed).await?;
-    Ok(json!({"KeyId": target.arn, "Mac": base64(tag), "MacAlgorithm": algorithm(&target.key)}))
+    Ok(json!({"KeyId": target.arn, "Mac": base64(tag), "MacAlgorithm": call.text("MacAlgorithm")?}))
 }
 
 pub(super) async fn verify_mac(call: &Call<'_>) -> Result<Value> {
@@ -225,5 +230,5 @@ pub(super) async fn verify_mac(call: &Call<'_>) -> Result<Value> {
             result => result?.1,
         };
     }
-    Ok(json!({"KeyId": target.arn, "MacValid": true, "MacAlgorithm": algorithm(key)}))
+    Ok(json!({"KeyId": target.arn, "MacValid": true, "MacAlgorithm": call.text("MacAlgorithm")?}))
 }

@@ -41,8 +41,8 @@ fn template(call: &Call<'_>) -> Result<Template> {
         }
         _ if spec.starts_with("RSA_") => {
             return unsupported(
-                "RSA is not supported: its keys cannot be generated without a dealer; use ECC_NIST_P256 to sign, and \
-                 SYMMETRIC_DEFAULT to encrypt",
+                "RSA keys cannot be generated without a dealer: import a signing key with `symbolon key import NAME FILE`, \
+                 or use ECC_NIST_P256 to sign and SYMMETRIC_DEFAULT to encrypt",
             );
         }
         _ => {

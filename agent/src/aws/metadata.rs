@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use symbolon_client::format::any::to_spki_der;
-use symbolon_client::{KeyPurpose, KeySuite};
+use symbolon_client::{KeyPurpose, KeySuite, RsaScheme};
 use symbolon_protocol::date::DAY_MS;
 use symbolon_protocol::id::KeyVersion;
 
@@ -32,15 +32,20 @@ pub(super) const fn usage_of(purpose: KeyPurpose) -> &'static str {
     }
 }
 
-pub(super) fn algorithm(key: &Key) -> String {
-    match key.purpose() {
+pub(super) fn algorithms(key: &Key) -> Vec<String> {
+    vec![match key.purpose() {
         KeyPurpose::Sign => match key.algorithm {
             SigningAlgorithm::Ed25519 => "ED25519_SHA_512".to_owned(),
             SigningAlgorithm::Ecdsa => "ECDSA_SHA_256".to_owned(),
+            SigningAlgorithm::Rsa => return RsaScheme::ALL.iter().copied().map(rsa_algorithm).collect(),
         },
         KeyPurpose::Derive => format!("HMAC_SHA_{}", key.mac_bits()),
         _ => SYMMETRIC.to_owned(),
-    }
+    }]
+}
+
+pub(super) fn rsa_algorithm(scheme: RsaScheme) -> String {
+    format!("RSASSA_{}_SHA_{}", if scheme.is_pss() { "PSS" } else { "PKCS1_V1_5" }, scheme.digest_bytes() * 8)
 }
 
 /// What AWS calls a version of an encryption key.
@@ -50,7 +55,8 @@ pub(super) fn material_id(key: &Key, version: KeyVersion) -> String {
 
 /// The spec, usage and algorithms of a key.
 fn kind(key: &Key) -> Value {
-    let (spec, algorithms) = match key.purpose() {
+    let (spec, field) = match key.purpose() {
+        KeyPurpose::Sign if let Some(bits) = key.rsa_bits(key.current) => (format!("RSA_{bits}"), "SigningAlgorithms"),
         KeyPurpose::Sign => {
             let spec = SIGNING_SPECS.into_iter().find(|(_, suite)| *suite == key.suite());
             (spec.unwrap_or_default().0.to_owned(), "SigningAlgorithms")
@@ -58,7 +64,7 @@ fn kind(key: &Key) -> Value {
         KeyPurpose::Derive => (format!("HMAC_{}", key.mac_bits()), "MacAlgorithms"),
         _ => (SYMMETRIC.to_owned(), "EncryptionAlgorithms"),
     };
-    json!({"KeySpec": spec, "CustomerMasterKeySpec": spec, "KeyUsage": usage(key), algorithms: [algorithm(key)]})
+    json!({"KeySpec": spec, "CustomerMasterKeySpec": spec, "KeyUsage": usage(key), field: algorithms(key)})
 }
 
 pub(super) async fn describe(call: &Call<'_>, Target { key, arn }: &Target) -> Result<Value> {

@@ -3,7 +3,9 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
-use symbolon_client::{Client, Error, KeyOrigin, KeyPurpose, KeySuite, Name, Planned, VerifiedKey, verify};
+use symbolon_client::{
+    Client, Error, KeyOrigin, KeyPurpose, KeySuite, Name, Planned, RsaScheme, VerifiedKey, VerifyingKey, verify,
+};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::internal::{Algorithm, EcdsaCurve};
@@ -18,10 +20,43 @@ pub(crate) fn version(number: i64) -> Option<KeyVersion> {
 
 /// What is signed or verified.
 #[derive(Clone, Copy)]
-pub(crate) enum Input<'a> {
-    Message(&'a [u8]),
-    /// A SHA-256 digest, for ECDSA.
-    Digest(&'a [u8; 32]),
+pub(crate) struct Input<'a> {
+    data: &'a [u8],
+    is_digest: bool,
+    /// Set for an RSA key.
+    scheme: Option<RsaScheme>,
+}
+
+impl<'a> Input<'a> {
+    /// Fails with the length that a digest should have: that of the scheme's hash, or of SHA-256.
+    pub(crate) fn new(data: &'a [u8], is_digest: bool, scheme: Option<RsaScheme>) -> Result<Self, usize> {
+        let length = scheme.unwrap_or_default().digest_bytes();
+        if is_digest && data.len() != length { Err(length) } else { Ok(Self { data, is_digest, scheme }) }
+    }
+
+    /// The message, unless it is a digest.
+    pub(super) fn message(self) -> Option<&'a [u8]> {
+        (!self.is_digest).then_some(self.data)
+    }
+
+    pub(super) async fn sign(self, client: &Client, key: &Key) -> Result<(KeyVersion, Vec<u8>), Error> {
+        let (client, data) = (client.with_deadline_for(key.suite()), vec![self.data.to_vec()]);
+        let client = self.scheme.map(|scheme| client.with_rsa_scheme(scheme)).unwrap_or(client);
+        let signed = match self.is_digest {
+            true => client.sign_digests(key.name(), data).await?,
+            false => client.sign_any_approved(key.name(), data).await?,
+        };
+        Ok((signed.version, signed.signatures.concat()))
+    }
+
+    fn verifies(self, key: &VerifyingKey, signature: &[u8]) -> bool {
+        match (self.scheme, self.is_digest) {
+            (Some(scheme), true) => scheme.verifies_digest(key, self.data, signature),
+            (Some(scheme), false) => scheme.verifies(key, self.data, signature),
+            (None, true) => key.verifies_digest(self.data, signature),
+            (None, false) => key.verifies(self.data, signature),
+        }
+    }
 }
 
 /// The signature algorithms that the agent's protocols have names for.
@@ -29,6 +64,7 @@ pub(crate) enum Input<'a> {
 pub(crate) enum SigningAlgorithm {
     Ed25519,
     Ecdsa,
+    Rsa,
 }
 
 impl SigningAlgorithm {
@@ -37,6 +73,7 @@ impl SigningAlgorithm {
             Algorithm::Ed25519 => Some(Self::Ed25519),
             // A curve that is listed here also needs its names in the AWS and Google APIs.
             Algorithm::Ecdsa(EcdsaCurve::P256 | EcdsaCurve::Secp256k1) => Some(Self::Ecdsa),
+            Algorithm::Rsa => Some(Self::Rsa),
             Algorithm::Bip340 | Algorithm::Ed25519MlDsa65 => None,
         }
     }
@@ -69,6 +106,11 @@ impl Key {
     /// Whether the private key of a version was once whole.
     pub(crate) fn is_imported(&self, version: KeyVersion) -> bool {
         self.view.id.origin_of(version) == KeyOrigin::Imported
+    }
+
+    /// The size of a version's modulus, if it is RSA.
+    pub(crate) fn rsa_bits(&self, version: KeyVersion) -> Option<u32> {
+        self.verifying_key(version)?.rsa_bits()
     }
 
     pub(super) async fn fetch(client: &Client, name: &Name) -> Result<Option<Self>, Error> {
@@ -140,9 +182,6 @@ impl Key {
     pub(crate) fn verifies(&self, version: KeyVersion, input: Input<'_>, signature: &[u8]) -> bool {
         let counts = self.view.version(version).is_some_and(|found| verify::may_verify(self, found));
         let Some(public) = self.verifying_key(version).filter(|_| counts) else { return false };
-        public.suite().signature_from_der(signature).is_some_and(|signature| match input {
-            Input::Message(message) => public.verifies(message, &signature),
-            Input::Digest(digest) => public.verifies_digest(digest, &signature),
-        })
+        public.suite().signature_from_der(signature).is_some_and(|signature| input.verifies(public, &signature))
     }
 }

@@ -45,15 +45,6 @@ use crate::fields::Bytes;
 /// A change may wait for a key generation, or for a lost node's lease to end.
 const CHANGE_TIMEOUT_FACTOR: f32 = 2.5;
 
-async fn sign_with(client: &Client, key: &Key, input: Input<'_>) -> Result<(KeyVersion, Vec<u8>), Error> {
-    let client = client.with_deadline_for(key.suite());
-    let signed = match input {
-        Input::Message(message) => client.sign_any_approved(key.name(), vec![message.to_vec()]).await?,
-        Input::Digest(digest) => client.sign_digest(key.name(), digest).await?,
-    };
-    Ok((signed.version, signed.signatures.concat()))
-}
-
 pub(crate) fn random(length: usize) -> Bytes {
     let mut bytes = Bytes::new(vec![0; length]);
     OsRng.fill_bytes(&mut bytes);
@@ -222,19 +213,19 @@ impl Backend {
     ) -> Result<(KeyVersion, Vec<u8>), Error> {
         // The active version is asked for without its number, which shares requests and works at every state version.
         if version.is_none_or(|version| version >= key.current) {
-            let (used, signature) = match input {
-                Input::Message(message) if key.algorithm == SigningAlgorithm::Ed25519 => {
+            let (used, signature) = match input.message() {
+                Some(message) if key.algorithm == SigningAlgorithm::Ed25519 => {
                     let signed = self.signatures.sign(key.name(), message.to_vec()).await?;
                     (signed.version, signed.signatures.concat())
                 }
-                input => sign_with(&self.client, key, input).await?,
+                _ => input.sign(&self.client, key).await?,
             };
             if version.is_none_or(|version| version == used) {
                 return Ok((used, signature));
             }
         }
         let version = version.unwrap_or(key.current);
-        sign_with(&self.client.with_signing_version(version), key, input).await.map_err(|error| match error.code() {
+        input.sign(&self.client.with_signing_version(version), key).await.map_err(|error| match error.code() {
             // Below state version 3.
             ErrorCode::Unsupported => Error::new(
                 ErrorCode::WrongState,

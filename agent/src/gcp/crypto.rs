@@ -8,7 +8,7 @@ use symbolon_client::format::any::{to_pem, to_spki_der};
 use symbolon_protocol::id::KeyVersion;
 
 use super::error::precondition;
-use super::keys::{PROTECTION, algorithm, purpose_name};
+use super::keys::{PROTECTION, algorithm, purpose_name, rsa_scheme};
 use super::{Call, CryptoKey, Result, camel_case, enumerated, invalid};
 use crate::backend::{Input, mac, random};
 use crate::fields::{Bytes, URL_SAFE, base64, decode, extend};
@@ -26,13 +26,13 @@ fn checked(call: &Call<'_>, name: &str, limit: usize) -> Result<(Bytes, bool)> {
 }
 
 /// The `digest` of a request to sign.
-fn digest(call: &Call<'_>) -> Result<(Bytes, bool)> {
-    let digest = checked_text(call, "digest", call.body.object("digest")?.text("sha256")?.unwrap_or_default(), 32)?;
-    if digest.0.len() == 32 && !call.body.is_set("data") {
-        Ok(digest)
-    } else {
-        invalid("give either `data`, or a `digest.sha256` of 32 bytes")
-    }
+fn digest(call: &Call<'_>, length: usize) -> Result<(Bytes, bool)> {
+    let text = call.body.object("digest")?.text(&format!("sha{}", length * 8))?.unwrap_or_default().to_owned();
+    if call.body.is_set("data") { wrong_digest(length) } else { checked_text(call, "digest", &text, length) }
+}
+
+fn wrong_digest<T>(length: usize) -> Result<T> {
+    invalid(format!("give either `data`, or a `digest.sha{}` of {length} bytes", length * 8))
 }
 
 fn checked_text(call: &Call<'_>, name: &str, text: &str, limit: usize) -> Result<(Bytes, bool)> {
@@ -115,8 +115,13 @@ pub(super) async fn sign(call: &Call<'_>, key: &CryptoKey, version: KeyVersion) 
     if is_digest && !key.key.suite().spec().signs_digests {
         return invalid("Ed25519 signs `data`, not a digest");
     }
-    let (data, verified) = if is_digest { digest(call)? } else { required(call, "data", DATA_BYTES)? };
-    let input = data.first_chunk().filter(|_| is_digest).map_or(Input::Message(&data), Input::Digest);
+    let scheme = rsa_scheme(&key.key)?;
+    let (data, verified) = if is_digest {
+        digest(call, scheme.unwrap_or_default().digest_bytes())?
+    } else {
+        required(call, "data", DATA_BYTES)?
+    };
+    let input = Input::new(&data, is_digest, scheme).or_else(wrong_digest)?;
     let (used, signature) = call.backend.sign_der(&key.key, Some(version), input).await?;
     Ok(json!({
         "name": key.version_resource(used), "signature": base64(&signature), "signatureCrc32c": checksum(&signature),
@@ -140,7 +145,7 @@ pub(super) fn public_key(call: &Call<'_>, key: &CryptoKey, version: KeyVersion) 
         query.set("publicKeyFormat", number);
     }
     let (pem, format) = (to_pem(public), enumerated(&query, "publicKeyFormat", &[(1, "PEM"), (2, "DER")])?);
-    let mut shown = json!({"name": name, "algorithm": algorithm(&key.key), "pem": pem, "pemCrc32c": checksum(&pem), "protectionLevel": PROTECTION});
+    let mut shown = json!({"name": name, "algorithm": algorithm(&key.key, version), "pem": pem, "pemCrc32c": checksum(&pem), "protectionLevel": PROTECTION});
     if let Some(format) = format {
         let data = if format == "PEM" { pem.into_bytes() } else { to_spki_der(public).unwrap_or_default() };
         extend(

@@ -6,8 +6,10 @@ use std::time::Duration;
 use futures::{StreamExt as _, TryStreamExt as _};
 use serde_json::{Value, json};
 use symbolon_client::catalog::EntryChange;
-use symbolon_client::{KeyPurpose, KeySuite, now_ms};
+use symbolon_client::{KeyPurpose, KeySuite, RsaScheme, now_ms};
 use symbolon_protocol::date::rfc3339_ms;
+use symbolon_protocol::id::KeyVersion;
+use symbolon_protocol::suite::NO_RSA;
 
 use super::error::precondition;
 use super::{
@@ -35,6 +37,17 @@ const ALGORITHMS: [(i64, &str); 8] = [
     (34, "HMAC_SHA384"),
     (35, "HMAC_SHA512"),
 ];
+const RSA_ALGORITHMS: [(i64, &str); 8] = [
+    (2, "RSA_SIGN_PSS_2048_SHA256"),
+    (3, "RSA_SIGN_PSS_3072_SHA256"),
+    (4, "RSA_SIGN_PSS_4096_SHA256"),
+    (15, "RSA_SIGN_PSS_4096_SHA512"),
+    (5, "RSA_SIGN_PKCS1_2048_SHA256"),
+    (6, "RSA_SIGN_PKCS1_3072_SHA256"),
+    (7, "RSA_SIGN_PKCS1_4096_SHA256"),
+    (16, "RSA_SIGN_PKCS1_4096_SHA512"),
+];
+const RSA_SCHEME_TAG: &str = "gcp.rsa-scheme";
 /// What the name of a label in the catalog starts with, if it is one of Google's.
 const LABEL: &str = "gcp.label:";
 const DESTROY_AFTER_TAG: &str = "gcp.destroy-after";
@@ -43,8 +56,29 @@ const DEFAULT_DESTROY_AFTER: u64 = 30 * DAY;
 /// Keys of a page that are looked up at once.
 const CONCURRENCY: usize = 16;
 
-pub(super) fn algorithm(key: &Key) -> String {
+/// How an RSA key signs. In this API that belongs to the key, so a tag states it.
+pub(super) fn rsa_scheme(key: &Key) -> Result<Option<RsaScheme>> {
+    match key.tag(RSA_SCHEME_TAG).map(str::parse) {
+        _ if key.suite() != KeySuite::Rsa => Ok(None),
+        None => Ok(Some(RsaScheme::default())),
+        Some(Ok(scheme)) => Ok(Some(scheme)),
+        Some(Err(_)) => precondition(format!("the key's tag `{RSA_SCHEME_TAG}` names no RSA scheme")),
+    }
+}
+
+pub(super) fn algorithm(key: &Key, version: KeyVersion) -> String {
     match key.purpose() {
+        KeyPurpose::Sign if key.suite() == KeySuite::Rsa => {
+            let name = rsa_scheme(key).ok().flatten().zip(key.rsa_bits(version)).map(|(scheme, bits)| {
+                format!(
+                    "RSA_SIGN_{}_{bits}_SHA{}",
+                    if scheme.is_pss() { "PSS" } else { "PKCS1" },
+                    scheme.digest_bytes() * 8
+                )
+            });
+            let is_known = |name: &String| RSA_ALGORITHMS.iter().any(|(_, known)| known == name);
+            name.filter(is_known).unwrap_or_else(|| "CRYPTO_KEY_VERSION_ALGORITHM_UNSPECIFIED".to_owned())
+        }
         KeyPurpose::Sign => {
             SUITES.into_iter().find(|(_, suite)| *suite == key.suite()).unwrap_or_default().0.to_owned()
         }
@@ -124,6 +158,9 @@ fn template(call: &Call<'_>) -> Result<Template> {
     }
     let versions = call.body.object("versionTemplate")?.renamed(camel_case);
     enumerated(&versions, "protectionLevel", &[(1, PROTECTION)])?;
+    if matches!(enumerated(&versions, "algorithm", &RSA_ALGORITHMS), Ok(Some(_))) {
+        return invalid(NO_RSA);
+    }
     let (named, algorithm) =
         (enumerated(&call.body, "purpose", &PURPOSES)?, enumerated(&versions, "algorithm", &ALGORITHMS)?);
     let mut template = Template::new(KeyPurpose::Encrypt);
@@ -171,7 +208,7 @@ pub(super) async fn describe(call: &Call<'_>, crypto_key: &CryptoKey) -> Result<
         labels.iter().filter_map(|(name, value)| Some((name.strip_prefix(LABEL)?, value))).collect();
     let mut shown = json!({
         "name": resource, "purpose": purpose_name(key.purpose()), "createTime": rfc3339_ms(key.view.created_ms), "labels": labels,
-        "versionTemplate": {"protectionLevel": PROTECTION, "algorithm": algorithm(key)},
+        "versionTemplate": {"protectionLevel": PROTECTION, "algorithm": algorithm(key, key.current)},
         "destroyScheduledDuration": format!("{}s", destroy_after(key).as_secs()),
     });
     if key.purpose() == KeyPurpose::Encrypt {

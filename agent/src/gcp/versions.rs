@@ -63,7 +63,7 @@ fn shown(crypto_key: &CryptoKey, usable: &Usable, version: &VersionView) -> Valu
     let state = state(key, usable, version.number);
     let origin_time = if key.is_imported(version.number) { "importTime" } else { "generateTime" };
     let mut shown = json!({
-        "name": crypto_key.version_resource(version.number), "state": state, "algorithm": algorithm(key),
+        "name": crypto_key.version_resource(version.number), "state": state, "algorithm": algorithm(key, version.number),
         "protectionLevel": PROTECTION, "createTime": time, origin_time: time,
     });
     if let Some(at_ms) = key.deletion_ms(Some(version.number)) {

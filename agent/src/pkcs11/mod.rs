@@ -1,5 +1,6 @@
 //! The agent's end of `libsymbolon_pkcs11.so`: lists tokens, and signs.
 
+mod mechanisms;
 mod objects;
 
 use std::io;
@@ -8,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cryptoki_sys::{
-    CK_MECHANISM_TYPE, CKM_ECDSA, CKR_DATA_LEN_RANGE, CKR_DEVICE_ERROR, CKR_FUNCTION_REJECTED, CKR_KEY_HANDLE_INVALID,
+    CK_MECHANISM_TYPE, CKR_DATA_LEN_RANGE, CKR_DEVICE_ERROR, CKR_FUNCTION_REJECTED, CKR_KEY_HANDLE_INVALID,
 };
 use symbolon_client::{Client, Error, Name, Signed};
 use symbolon_files::escape;
@@ -22,6 +23,7 @@ use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
+use self::mechanisms::ToSign;
 use self::objects::{Certificate, Key, Kind};
 use crate::signing_keys::{SigningKeys, log_refusal};
 
@@ -95,11 +97,13 @@ impl Tokens {
                 format!("suite {suite} has no mechanism {mechanism:#x}"),
             ));
         }
-        let sign = async |client: &Client| match mechanism {
-            CKM_ECDSA => client.sign_digest(&name, &to_scalar_width(&data)?).await,
-            _ => client.sign_any(&name, vec![data.clone()]).await,
+        let ToSign { data, is_digest, scheme } = ToSign::new(mechanism, data)?;
+        let sign = async |client: &Client| match is_digest {
+            true => client.sign_digests(&name, vec![data.clone()]).await,
+            false => client.sign_any(&name, vec![data.clone()]).await,
         };
         let client = self.keys.client.with_deadline_for(suite);
+        let client = scheme.map(|scheme| client.with_rsa_scheme(scheme)).unwrap_or(client);
         let check = |public_key: &VerifyingKey| {
             let replaced = || Error::new(ErrorCode::WrongState, format!("key `{name}` has another public key now"));
             (public_key.as_bytes() == signer.public_key).then_some(()).ok_or_else(replaced)
@@ -117,16 +121,6 @@ impl Tokens {
         tracing::info!(request = %request_id, "signed with {name}/{version}");
         Ok(signatures.concat())
     }
-}
-
-/// The same number in 32 bytes. ECDSA uses only the first 256 bits of a longer digest.
-fn to_scalar_width(digest: &[u8]) -> Result<[u8; 32], Error> {
-    if !(20..=64).contains(&digest.len()) {
-        return Err(Error::new(ErrorCode::TooLarge, "CKM_ECDSA takes a digest of 20 to 64 bytes"));
-    }
-    let mut scalar = [0; 32];
-    scalar.iter_mut().skip(32usize.saturating_sub(digest.len())).zip(digest).for_each(|(byte, digit)| *byte = *digit);
-    Ok(scalar)
 }
 
 fn refusal(error: Error) -> Refusal {

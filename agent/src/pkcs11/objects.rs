@@ -24,7 +24,7 @@ type Attribute = (CK_ATTRIBUTE_TYPE, Vec<u8>);
 pub(super) struct Kind {
     slot: CK_SLOT_ID,
     key_type: CK_KEY_TYPE,
-    key_bits: CK_ULONG,
+    key_bits: (CK_ULONG, CK_ULONG),
     pub(super) mechanisms: &'static [CK_MECHANISM_TYPE],
     flags: CK_FLAGS,
 }
@@ -34,7 +34,7 @@ impl Kind {
         const ECDSA: Kind = Kind {
             slot: 1,
             key_type: CKK_EC,
-            key_bits: 256,
+            key_bits: (256, 256),
             mechanisms: &[CKM_ECDSA, CKM_ECDSA_SHA256],
             flags: CKF_SIGN | CKF_EC_F_P | CKF_EC_OID | CKF_EC_UNCOMPRESS,
         };
@@ -44,8 +44,24 @@ impl Kind {
             Algorithm::Ed25519 => Some(Self {
                 slot: 3,
                 key_type: CKK_EC_EDWARDS,
-                key_bits: 255,
+                key_bits: (255, 255),
                 mechanisms: &[CKM_EDDSA],
+                flags: CKF_SIGN,
+            }),
+            Algorithm::Rsa => Some(Self {
+                slot: 0,
+                key_type: CKK_RSA,
+                key_bits: (2048, 4096),
+                mechanisms: &[
+                    CKM_RSA_PKCS,
+                    CKM_SHA256_RSA_PKCS,
+                    CKM_SHA384_RSA_PKCS,
+                    CKM_SHA512_RSA_PKCS,
+                    CKM_RSA_PKCS_PSS,
+                    CKM_SHA256_RSA_PKCS_PSS,
+                    CKM_SHA384_RSA_PKCS_PSS,
+                    CKM_SHA512_RSA_PKCS_PSS,
+                ],
                 flags: CKF_SIGN,
             }),
             Algorithm::Bip340 | Algorithm::Ed25519MlDsa65 => None,
@@ -69,10 +85,19 @@ impl Key {
         let describe = || {
             let (kind, names, info) =
                 (Kind::of(key.suite())?, key.suite().spec().x509?, to_spki_der(&public_key).ok()?);
-            Some(vec![
+            let mut attributes = match public_key.rsa_bits() {
+                Some(bits) => vec![
+                    (CKA_MODULUS, public_key.as_bytes().to_vec()),
+                    number(CKA_MODULUS_BITS, bits.into()),
+                    (CKA_PUBLIC_EXPONENT, VerifyingKey::RSA_EXPONENT.to_vec()),
+                ],
+                None => vec![
+                    (CKA_EC_PARAMS, names.curve.unwrap_or(names.key).to_der().ok()?),
+                    (CKA_EC_POINT, OctetString::new(public_key.uncompressed()).ok()?.to_der().ok()?),
+                ],
+            };
+            attributes.extend([
                 number(CKA_KEY_TYPE, kind.key_type),
-                (CKA_EC_PARAMS, names.curve.unwrap_or(names.key).to_der().ok()?),
-                (CKA_EC_POINT, OctetString::new(public_key.uncompressed()).ok()?.to_der().ok()?),
                 (CKA_ALLOWED_MECHANISMS, kind.mechanisms.iter().flat_map(|one| one.to_ne_bytes()).collect()),
                 (CKA_LABEL, name.clone().into_bytes()),
                 (CKA_ID, id(&info)),
@@ -80,14 +105,15 @@ impl Key {
                 (CKA_SUBJECT, Vec::new()),
                 flag(CKA_LOCAL, is_generated),
                 flag(CKA_DERIVE, false),
-            ])
+            ]);
+            Some(attributes)
         };
         let attributes = describe().ok_or_else(|| format!("PKCS#11 has no mechanism for suite {}", key.suite()))?;
         let signer = Signer {
             key: name,
             version: active.core.version.get(),
             public_key: public_key.as_bytes().to_vec(),
-            signature_bytes: 64,
+            signature_bytes: public_key.rsa_bits().map_or(64, |_| public_key.as_bytes().len()),
         };
         Ok(Self { signer, public_key, is_generated, attributes })
     }
@@ -178,7 +204,7 @@ pub(super) fn tokens(keys: &[Key], certificates: &[Certificate]) -> Vec<Token> {
         let mechanisms = kind.mechanisms.iter().map(|mechanism| (*mechanism, kind.flags)).collect();
         Some(Token { slot: kind.slot, label: suite.to_string(), mechanisms, key_bits: kind.key_bits, objects })
     };
-    KeySuite::ALL.into_iter().filter_map(token).collect()
+    KeySuite::KNOWN.iter().copied().filter_map(token).collect()
 }
 
 /// An object that is visible without a login, and cannot be changed.

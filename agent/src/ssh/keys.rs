@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use ssh_agent_lib::proto::signature::{RSA_SHA2_256, RSA_SHA2_512};
 use ssh_key::Signature;
 use ssh_key::public::KeyData;
 use symbolon_client::format::any::{to_ssh, to_ssh_signature};
@@ -10,7 +11,7 @@ use symbolon_client::{Error, Name, VerifiedKey};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::payload::PayloadRule;
-use symbolon_protocol::suite::KeySuite;
+use symbolon_protocol::suite::{KeySuite, RsaScheme};
 
 use crate::signing_keys::{SigningKeys, log_refusal};
 
@@ -41,6 +42,15 @@ impl fmt::Display for Offered {
     }
 }
 
+/// The scheme that the flags of a request ask for. As in OpenSSH, SHA-256 wins over SHA-512.
+fn rsa_scheme(flags: u32) -> Result<RsaScheme, Error> {
+    match (flags & RSA_SHA2_256, flags & RSA_SHA2_512) {
+        (1.., _) => Ok(RsaScheme::Pkcs1Sha256),
+        (0, 1..) => Ok(RsaScheme::Pkcs1Sha512),
+        (0, 0) => Err(Error::new(ErrorCode::Unsupported, "ssh-rsa uses SHA-1: ask for rsa-sha2-512 or rsa-sha2-256")),
+    }
+}
+
 /// The keys that the socket offers.
 pub(crate) struct Keys(pub(crate) SigningKeys);
 
@@ -67,8 +77,11 @@ impl Keys {
         Ok(offered)
     }
 
-    pub(super) async fn sign(&self, key: &Offered, data: &[u8]) -> Result<Signature, Error> {
-        let client = self.0.client.with_deadline_for(key.suite);
+    pub(super) async fn sign(&self, key: &Offered, data: &[u8], flags: u32) -> Result<Signature, Error> {
+        let mut client = self.0.client.with_deadline_for(key.suite);
+        if key.suite == KeySuite::Rsa {
+            client = client.with_rsa_scheme(rsa_scheme(flags)?);
+        }
         // Only a file signature is the same when it is tried again, so only there can an approval help.
         let signed = if data.starts_with(b"SSHSIG") {
             client.sign_any_approved(&key.name, vec![data.to_vec()]).await?

@@ -81,6 +81,6 @@ impl Session {
                 format!("{} is not the active version of an offered key", wanted.fingerprint(HashAlg::Sha256));
             return Err(Error::new(ErrorCode::NotFound, message));
         };
-        self.keys.sign(key, &request.data).await.map(Response::SignResponse)
+        self.keys.sign(key, &request.data, request.flags).await.map(Response::SignResponse)
     }
 }

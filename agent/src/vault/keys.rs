@@ -11,7 +11,7 @@ use symbolon_client::catalog::EntryChange;
 use symbolon_client::deletion::DeletionRules;
 use symbolon_client::format::any::to_pem;
 use symbolon_client::names::COMPANION_TAG;
-use symbolon_client::{KeyPurpose, KeySuite, Name, VerifyingKey};
+use symbolon_client::{KeyPurpose, Name, VerifyingKey};
 use symbolon_files::escape::excerpt;
 use symbolon_protocol::date::rfc3339_ms;
 use symbolon_protocol::error::ErrorCode;
@@ -36,23 +36,28 @@ const DEFAULT_TYPE: &str = "aes256-gcm96";
 const DESTRUCTION_WAIT: Duration = Duration::from_secs(7 * 24 * 3600);
 const LISTED: usize = 10_000;
 
-pub(super) fn type_of(key: &Key) -> &str {
+pub(super) fn type_of(key: &Key) -> String {
     match key.purpose() {
-        KeyPurpose::Sign => key.suite().name(),
-        KeyPurpose::Derive => "hmac",
-        _ => key.tag(TYPE).unwrap_or(DEFAULT_TYPE),
+        KeyPurpose::Sign => key.rsa_bits(key.current).map_or_else(|| key.suite().to_string(), rsa_type),
+        KeyPurpose::Derive => "hmac".to_owned(),
+        _ => key.tag(TYPE).unwrap_or(DEFAULT_TYPE).to_owned(),
     }
+}
+
+fn rsa_type(bits: u32) -> String {
+    format!("rsa-{bits}")
 }
 
 fn public_text(key: &VerifyingKey) -> String {
     match SigningAlgorithm::of(key.suite()) {
         Some(SigningAlgorithm::Ed25519) => base64(key.as_bytes()),
-        Some(SigningAlgorithm::Ecdsa) | None => to_pem(key),
+        Some(SigningAlgorithm::Ecdsa | SigningAlgorithm::Rsa) | None => to_pem(key),
     }
 }
 
-fn curve_name(suite: KeySuite) -> &'static str {
-    suite.spec().jwk_curve.unwrap_or(suite.name())
+/// What Vault calls the curve or size of a version.
+fn version_name(key: &VerifyingKey) -> String {
+    key.rsa_bits().map_or_else(|| key.suite().spec().jwk_curve.unwrap_or(key.suite().name()).to_owned(), rsa_type)
 }
 
 pub(super) fn is_derived(key: &Key) -> bool {
@@ -285,7 +290,7 @@ impl<'a> Named<'a> {
         for one in shown_versions(key, config.min_decryption) {
             let shown = match key.verifying_key(one.number) {
                 Some(public) if signs => json!({
-                    "name": curve_name(public.suite()), "public_key": public_text(public), "creation_time": rfc3339_ms(one.created_ms),
+                    "name": version_name(public), "public_key": public_text(public), "creation_time": rfc3339_ms(one.created_ms),
                     "certificate_chain": "", "hybrid_public_key": "",
                 }),
                 None if signs => continue,
@@ -305,7 +310,7 @@ impl<'a> Named<'a> {
         });
         extend(&mut shown, if encrypts || signs { json!({"keys": versions}) } else { json!({"key_size": 32}) });
         if is_imported {
-            extend(&mut shown, json!({"imported_key_allow_rotation": true}));
+            extend(&mut shown, json!({"imported_key_allow_rotation": key.suite().is_generated()}));
         }
         if is_derived(key) {
             extend(&mut shown, json!({"kdf": "symbolon", "convergent_encryption": false}));
@@ -410,9 +415,7 @@ fn template(options: &Fields) -> Result<Template> {
         DEFAULT_TYPE | "aes128-gcm96" | "chacha20-poly1305" => KeyPurpose::Encrypt,
         "ed25519" | "ecdsa-p256" => KeyPurpose::Sign,
         "hmac" => KeyPurpose::Derive,
-        _ if kind.starts_with("rsa-") => {
-            return bad("RSA is not supported: its keys cannot be generated without a dealer; use ecdsa-p256");
-        }
+        _ if kind.starts_with("rsa-") => return bad(symbolon_protocol::suite::NO_RSA),
         _ => {
             return bad(format!(
                 "unknown key type {}: it is {DEFAULT_TYPE}, ed25519, ecdsa-p256 or hmac",

@@ -3,8 +3,8 @@
 use base64::Engine as _;
 use base64::engine::GeneralPurpose;
 use serde_json::json;
-use symbolon_client::KeyPurpose;
 use symbolon_client::names::companion_name;
+use symbolon_client::{KeyPurpose, RsaScheme};
 use symbolon_protocol::id::KeyVersion;
 
 use super::batch::{self, OnFailure};
@@ -27,6 +27,7 @@ struct Form {
     /// Base64url, with ECDSA as r and s. Otherwise base64, with ECDSA in DER.
     is_jws: bool,
     is_prehashed: bool,
+    scheme: Option<RsaScheme>,
 }
 
 impl Form {
@@ -35,12 +36,28 @@ impl Form {
     }
 
     fn input(self, bytes: &[u8]) -> Result<Input<'_>> {
-        match bytes.try_into() {
-            _ if !self.is_prehashed => Ok(Input::Message(bytes)),
-            Ok(digest) => Ok(Input::Digest(digest)),
-            Err(_) => bad("a prehashed input is a SHA-256 digest of 32 bytes"),
-        }
+        Input::new(bytes, self.is_prehashed, self.scheme)
+            .or_else(|length| bad(format!("a prehashed input is a SHA-{} digest of {length} bytes", length * 8)))
     }
+}
+
+/// As in Vault, the default is PSS with SHA-256.
+fn rsa_scheme(fields: &Fields, hash: Option<&str>) -> Result<RsaScheme> {
+    let padding = match fields.text("signature_algorithm")?.unwrap_or_default() {
+        "" | "pss" => "pss",
+        "pkcs1v15" => "pkcs1",
+        _ => return bad("unsupported rsa signature algorithm: it is pss or pkcs1v15"),
+    };
+    let bits = hash.unwrap_or("sha2-256").strip_prefix("sha2-").unwrap_or_default();
+    let Ok(scheme) = format!("{padding}-sha{bits}").parse::<RsaScheme>() else {
+        return bad("RSA keys support only the hash_algorithm sha2-256, sha2-384 and sha2-512");
+    };
+    let salt = fields.get("salt_length").map(|salt| salt.as_str().map_or_else(|| salt.to_string(), str::to_lowercase));
+    let length = scheme.digest_bytes().to_string();
+    if scheme.is_pss() && salt.is_some_and(|salt| !["", "auto", "0", "hash", "-1", &length].contains(&salt.as_str())) {
+        return bad(format!("salt_length is auto, hash or {length}: the salt is as long as the digest"));
+    }
+    Ok(scheme)
 }
 
 /// Ed25519 hashes the message itself, so for it a named hash function is only checked.
@@ -50,7 +67,10 @@ fn signature_form(key: &Key, fields: &Fields, hash: &[&str]) -> Result<Form> {
     }
     let named = tools::hash_name(fields, hash, "hash_algorithm")?;
     let (is_prehashed, has_context) = (fields.is_set("prehashed"), fields.is_set("signature_context"));
+    let mut scheme = None;
     match key.algorithm {
+        SigningAlgorithm::Rsa if has_context => return bad("RSA keys support no `signature_context`"),
+        SigningAlgorithm::Rsa => scheme = Some(rsa_scheme(fields, named)?),
         SigningAlgorithm::Ecdsa => {
             if named.is_some_and(|name| name != "sha2-256") || has_context {
                 return bad("ECDSA keys support only the hash_algorithm sha2-256, and no `signature_context`");
@@ -67,8 +87,8 @@ fn signature_form(key: &Key, fields: &Fields, hash: &[&str]) -> Result<Form> {
         }
     }
     match fields.text("marshaling_algorithm")? {
-        None | Some("asn1") => Ok(Form { is_jws: false, is_prehashed }),
-        Some("jws") => Ok(Form { is_jws: true, is_prehashed }),
+        None | Some("asn1") => Ok(Form { is_jws: false, is_prehashed, scheme }),
+        Some("jws") => Ok(Form { is_jws: true, is_prehashed, scheme }),
         Some(_) => bad("invalid marshaling type: it is asn1 or jws"),
     }
 }

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures::future::join_all;
+use symbolon_protocol::backup::VersionId;
 use symbolon_protocol::backup::archive::Part;
 use symbolon_protocol::backup::dealing::Dealing;
-use symbolon_protocol::backup::{BATCH, VersionId};
 use symbolon_protocol::certificate::{CertificateCore, KeyCertificate};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{Digest, Epoch, Name, NodeId, Threshold};
@@ -133,7 +133,7 @@ impl Client {
         advance: &(dyn Fn(usize) + Sync),
     ) -> (Vec<Option<Dealing>>, Option<Error>) {
         let mut dealings = Vec::new();
-        for batch in versions.chunks(BATCH) {
+        for batch in super::batches(versions, |((key, _), _)| *key) {
             let ask = async {
                 let request = self.prepare(BackupCommand::Deal { backup, versions: batch.to_vec() })?;
                 self.query_node::<Vec<Option<Dealing>>>(

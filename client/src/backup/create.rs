@@ -85,7 +85,7 @@ impl Client {
     /// too many versions cannot be dealt, `no_quorum` if too few voters sign, and what the table has for ordered requests.
     pub async fn create_backup(&self, options: &BackupOptions, progress: Progress<'_>) -> Result<CreatedBackup, Error> {
         self.list_members().await?;
-        let (threshold, mut excluded) = (self.custody().await?.threshold, self.member_ids(&options.without)?);
+        let (custody, mut excluded) = (self.custody().await?, self.member_ids(&options.without)?);
         excluded.extend(self.trust().membership().departed.keys());
         let backup = match options.approved {
             Some(proposal) => proposal,
@@ -93,16 +93,20 @@ impl Client {
             None => self.order_command(BackupCommand::Begin).await?,
         };
         let down = self.unreachable_members().await?;
-        let mut collection = Collection::new(backup, threshold, |core| core.threshold.get());
+        let mut collection = Collection::new(backup, custody.threshold, |core| core.threshold.get());
         collection.failed = down.iter().map(|node| (*node, "it cannot be reached".to_owned())).collect();
         collection.excluded = excluded;
         self.collect(&mut collection, progress).await?;
 
-        let failures: Vec<String> =
+        let mut failures: Vec<String> =
             collection.failed.iter().map(|(node, why)| format!("{}: {why}", self.node_name(*node))).collect();
         let (mut parts, mut omitted) = (Vec::new(), BTreeSet::new());
         for (id, part) in std::mem::take(&mut collection.parts) {
             match part.filter(|part| collection.is_complete(part)) {
+                Some(part) if part.is_spoiled(&custody) => {
+                    failures.push(format!("key `{}`: {}", part.certificate.core.name, super::SPOILED));
+                    omitted.insert(id);
+                }
                 Some(part) => parts.push(part),
                 None => drop(omitted.insert(id)),
             }

@@ -109,16 +109,20 @@ impl Import<'_> {
         awaited
     }
 
-    /// Refuses a post-quantum version below state version 3, before anything is restored.
-    fn check_post_quantum(&self, view: &RestoreView) -> Result<(), Error> {
+    /// Refuses a post-quantum or RSA version below state version 3, before anything is restored.
+    fn check_state_version(&self, view: &RestoreView) -> Result<(), Error> {
         if self.is_upgraded || view.record.stage != Stage::Importing {
             return Ok(());
         }
         for batch in self.awaited(view).chunks(BATCH) {
             let choices = self.choose(batch, &mut Vec::new())?;
-            if let Some(base) = choices.iter().map(|choice| &choice.resharing.base).find(|base| base.is_post_quantum())
-            {
-                let error = Error::new(ErrorCode::WrongState, format!("key `{}` is post-quantum", base.name));
+            for Choice { resharing, .. } in choices {
+                let what = match &resharing.base {
+                    base if base.is_post_quantum() => "post-quantum",
+                    base if base.key.suite() == crate::KeySuite::Rsa => "RSA",
+                    _ => continue,
+                };
+                let error = Error::new(ErrorCode::WrongState, format!("key `{}` is {what}", resharing.base.name));
                 return Err(error.with_hint("run `symbolon cluster upgrade` first"));
             }
         }
@@ -212,7 +216,7 @@ impl Client {
         }
 
         let mut import = Import { state, handovers, excluded: BTreeSet::new(), fixed, is_upgraded, progress };
-        import.check_post_quantum(&view)?;
+        import.check_state_version(&view)?;
         let mut missing = Vec::new();
         while view.record.stage == Stage::Importing {
             let attempt = self.attempt_import(&import, &view).await?;
@@ -253,7 +257,7 @@ impl Client {
         let (awaited, mut attempt, mut begun) = (import.awaited(view), Attempt::default(), None);
         let keys = import.state.snapshot.keys.iter().map(|key| (key.record.id, key)).collect();
         let mut done = 0;
-        for batch in awaited.chunks(BATCH) {
+        for batch in super::batches(&awaited, |(key, _)| key.record.id) {
             let choices = import.choose(batch, &mut attempt.missing)?;
             if !choices.is_empty() {
                 let target = match begun.take() {

@@ -17,10 +17,10 @@ mod staged;
 
 use std::time::Duration;
 
-use symbolon_protocol::backup::ATTRIBUTE;
 use symbolon_protocol::backup::archive::Receipt;
 use symbolon_protocol::backup::custodian::{Custodian, Custody};
 use symbolon_protocol::backup::snapshot::Lineage;
+use symbolon_protocol::backup::{ATTRIBUTE, BATCH};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{Digest, KeyId, Name, Threshold};
 pub use symbolon_protocol::internal::backup::{Backlog, BackupStatus, Exposure};
@@ -43,6 +43,14 @@ use crate::trust::{Trust, bad};
 
 /// Is told a step's name, and how many of its items are done and due.
 pub type Progress<'a> = &'a (dyn Fn(&'static str, usize, usize) + Send + Sync);
+
+const SPOILED: &str = "its shares cannot be reshared: import a new version";
+
+/// Splits versions into the requests that deal or restore them. An RSA version takes up to seconds, so it goes alone.
+fn batches<T>(versions: &[T], key_of: impl Fn(&T) -> KeyId) -> Vec<&[T]> {
+    let is_quick = |version: &T| key_of(version).suite() != crate::KeySuite::Rsa;
+    versions.chunk_by(|one, next| is_quick(one) && is_quick(next)).flat_map(|run| run.chunks(BATCH)).collect()
+}
 
 impl Client {
     /// The custodians, the recent backups, and whether each key is backed up, according to one node. It lists the keys

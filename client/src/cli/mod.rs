@@ -47,6 +47,7 @@ mod report;
 mod revocations;
 mod roles;
 mod rotation;
+mod rsa;
 mod schedule;
 mod secrets;
 mod set_time;

@@ -108,7 +108,12 @@ pub(crate) fn purpose(text: &str) -> Result<KeyPurpose, String> {
     text.parse().map_err(|_| format!("the purposes are {}", KeyPurpose::ALL.map(KeyPurpose::name).join(", ")))
 }
 
+/// A suite whose keys the cluster generates.
 pub(crate) fn suite(text: &str) -> Result<symbolon_client::KeySuite, String> {
+    any_suite(text).and_then(|suite| suite.check_generated().map(|()| suite).map_err(|refusal| refusal.message))
+}
+
+pub(crate) fn any_suite(text: &str) -> Result<symbolon_client::KeySuite, String> {
     text.parse().map_err(|refusal: symbolon_protocol::error::Refusal| refusal.message)
 }
 

@@ -24,7 +24,7 @@ const SOME_FAILED: u8 = 4;
 /// Which keys, when not one is named.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Many {
-    /// Rotate all active keys; suspended and expired keys are skipped
+    /// Rotate all active keys; suspended, expired and RSA keys are skipped
     #[arg(long, conflicts_with_all = ["threshold", "roster"])]
     pub(super) all: bool,
     /// With --all: only keys with this tag (name=value); may be repeated
@@ -65,6 +65,8 @@ enum Step {
     Waiting(Digest),
     /// Nobody asked for it to sign again.
     Skipped(KeyState),
+    /// It is an RSA key, whose versions are imported.
+    NeedsImport,
     /// It may or may not get its new version; why that is not known.
     Unknown(String),
     /// Why it was not rotated.
@@ -79,6 +81,7 @@ impl Step {
             Self::Done(version) => ("done", Some(version.get()), None),
             Self::Waiting(proposal) => ("waiting", None, Some(format!("for approvals of {proposal}"))),
             Self::Skipped(state) => ("skipped", None, Some(state.to_string())),
+            Self::NeedsImport => ("skipped", None, Some("an RSA key rotates with --import".to_owned())),
             Self::Unknown(reason) => ("pending", None, Some(reason.clone())),
             Self::Failed(reason) => ("failed", None, Some(reason.clone())),
         }
@@ -91,6 +94,7 @@ fn step(key: &KeyView, before_ms: u64) -> Option<Step> {
     let current = key.current.filter(|_| !key.is_log_key()).and_then(|number| key.version(number))?;
     match current.state {
         KeyState::Active if current.created_ms >= before_ms => Some(Step::Done(current.number)),
+        KeyState::Active if !key.id.suite().is_generated() => Some(Step::NeedsImport),
         KeyState::Active => Some(Step::Pending),
         KeyState::Suspended | KeyState::Expired => Some(Step::Skipped(current.state)),
         _ => None,
@@ -191,7 +195,7 @@ async fn rotate(context: &Context, client: &Client, name: &Name, settings: Setti
         Ok(created) => created,
         Err(error) => return error.proposal().map(Step::Waiting).ok_or(error),
     };
-    keys::warn_left_behind(context, &key, &created);
+    keys::warn_left_behind(context, &key, (&created.key, created.version));
     keys::earlier::warn_of_rotated_authority(context, client, &key).await;
     keys::next_step(&key, &created).iter().for_each(|advice| context.out.note(advice));
     if let Some(version) = created.key.view.version(created.version) {

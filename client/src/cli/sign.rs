@@ -15,13 +15,14 @@ use symbolon_files::{input, is_stdio};
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::lifecycle::KeyState;
-use symbolon_protocol::limits;
 use symbolon_protocol::request::MessageDigest;
 use symbolon_protocol::state::view::KeyView;
+use symbolon_protocol::{limits, payload};
 
 use super::context::{Context, DEADLINE, node_names};
 use super::out::{Done, Stop, fail, is_terminal, usage};
 use super::outputs::Output;
+use super::rsa::RsaOptions;
 use super::{files, json, keys, parse};
 
 /// Namespace of SSH signatures over files, as ssh-keygen's manual has it.
@@ -51,8 +52,8 @@ pub(crate) struct Args {
     /// Namespace of an SSH signature, such as file or git [default: file]
     #[arg(long, value_name = "NS")]
     namespace: Option<String>,
-    /// FILE holds a SHA-256 digest, raw or in hexadecimal. For ECDSA keys without a payload rule; requires the role
-    /// digest-signer
+    /// FILE holds a digest, raw or in hexadecimal: of SHA-256, or the hash of --rsa-scheme. For ECDSA and RSA keys without a
+    /// payload rule; requires the role digest-signer
     #[arg(long, conflicts_with = "namespace")]
     digest: bool,
     /// Sign with this version and no other; an earlier one needs the key's --earlier-versions-sign [default: the active one]
@@ -61,6 +62,8 @@ pub(crate) struct Args {
     /// Sign for the Taproot output key of a bip340 key: `bip86`, or the Merkle root of its scripts in hexadecimal
     #[arg(long, value_name = "TWEAK", value_parser = parse::taproot, conflicts_with = "digest")]
     taproot: Option<TaprootTweak>,
+    #[command(flatten)]
+    rsa: RsaOptions,
     /// Write the signature to a file
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
@@ -101,9 +104,10 @@ pub(crate) async fn run(context: &Context, mut args: Args) -> Done {
     if let Some(tweak) = args.taproot {
         client = client.with_taproot(tweak);
     }
-    if args.format == SignatureFormat::Sshsig {
-        client.suite_of(&key).await?.check_signs("sshsig")?;
-    }
+    let (suite, payload_type) =
+        (client.suite_of(&key).await?, if args.format == SignatureFormat::Sshsig { "sshsig" } else { payload::RAW });
+    suite.check_signs(payload_type)?;
+    let (client, _) = args.rsa.apply(client, suite, payload_type)?;
     if !several.is_empty() {
         return each(context, &client, &args, &key, (&several, messages)).await;
     }
@@ -126,10 +130,7 @@ pub(crate) async fn run(context: &Context, mut args: Args) -> Done {
 }
 
 async fn sign(client: &Client, args: &Args, key: &Name, messages: Vec<Vec<u8>>) -> Result<Signed, Error> {
-    match messages.first().and_then(|digest| digest.first_chunk()).filter(|_| args.digest) {
-        Some(digest) => client.sign_digest(key, digest).await,
-        None => client.sign_any_approved(key, messages).await,
-    }
+    if args.digest { client.sign_digests(key, messages).await } else { client.sign_any_approved(key, messages).await }
 }
 
 /// Signs several files, in as few requests as they fit into, and writes each signature beside its file.
@@ -250,30 +251,32 @@ fn only(found: Vec<(KeyState, Name)>) -> Result<Name, Error> {
 /// What is signed for a file.
 fn message(args: &Args, file: &Path) -> Done<Vec<u8>> {
     match args.format {
-        _ if args.digest => read_digest(file).map(Vec::from),
+        _ if args.digest => read_digest(file, &[args.rsa.rsa_scheme.unwrap_or_default().digest_bytes()]),
         SignatureFormat::Sshsig => hashed(file, args.namespace()),
         SignatureFormat::Base64 | SignatureFormat::Raw => whole(file),
     }
 }
 
-/// A digest, raw or as `sha256sum` prints it.
-pub(super) fn read_digest(file: &Path) -> Done<[u8; 32]> {
+/// A digest of one of these lengths, raw or as `sha256sum` prints it.
+pub(super) fn read_digest(file: &Path, lengths: &[usize]) -> Done<Vec<u8>> {
     let bytes = files::read_small(file)?;
     let text = symbolon_files::text::decode(&bytes).unwrap_or_default();
     let digits = text.split_whitespace().next().filter(|_| text.trim().lines().count() == 1);
-    match digits.and_then(|digits| hex::decode(digits).ok()).unwrap_or(bytes).try_into() {
-        Ok(digest) => Ok(digest),
-        Err(_) => {
-            usage(format!("{} is not a SHA-256 digest", file.display()), "give 32 bytes, or 64 hexadecimal digits")
-        }
+    let digest = digits.and_then(|digits| hex::decode(digits).ok()).unwrap_or(bytes);
+    if lengths.contains(&digest.len()) {
+        return Ok(digest);
     }
+    let listed =
+        |factor: usize| Vec::from_iter(lengths.iter().map(|length| (length * factor).to_string())).join(" or ");
+    let hint = format!("give {} bytes, or {} hexadecimal digits", listed(1), listed(2));
+    usage(format!("{} is not a SHA-{} digest", file.display(), listed(8)), &hint)
 }
 
 /// The bytes of a file that is signed as it is.
 fn whole(file: &Path) -> Done<Vec<u8>> {
     input::read(file, limits::MESSAGE_BYTES).map_err(|error| match error.kind() {
         std::io::ErrorKind::FileTooLarge => {
-            let hint = "use --format sshsig, or with an ECDSA key sign the file's SHA-256 with --digest";
+            let hint = "use --format sshsig, or with an ECDSA or RSA key sign the file's SHA-256 with --digest";
             Error::new(ErrorCode::TooLarge, format!("{}: {error}", file.display())).with_hint(hint).into()
         }
         _ => files::unreadable(file, &error),

@@ -2,9 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
-use sha2::{Digest as _, Sha256};
+use sha2::digest::DynDigest;
+use sha2::{Sha256, Sha384, Sha512};
 use symbolon_client::format::any::{AnySignature, parse_any_public, parse_any_signature};
-use symbolon_client::verify::{any_signed_bytes, any_signer, digest_signer, taproot_signer, verifies, verifies_digest};
+use symbolon_client::verify::{
+    any_digest_signer, any_signed_bytes, any_signer, taproot_signer, verifies, verifies_any_digest,
+};
 use symbolon_client::{Error, KeySuite, Name, TaprootTweak, VerifiedKey, VerifyingKey};
 use symbolon_files::input;
 use symbolon_protocol::error::ErrorCode;
@@ -18,6 +21,7 @@ use super::{files, json, keys, parse};
 
 /// The largest signature file: a hybrid signature of 15 holders, in hexadecimal.
 pub(super) const SIGNATURE_BYTES: usize = 256 * 1024;
+const SHORTEST_RSA_BYTES: usize = 256;
 
 type Signer = symbolon_client::verify::Signer<VerifyingKey>;
 
@@ -28,7 +32,7 @@ pub(super) struct GivenKey {
     #[arg(long, value_name = "KEY|FILE")]
     public_key: Option<String>,
     /// Suite of a --public-key that is hexadecimal or raw [default: ed25519]
-    #[arg(long, requires = "public_key", value_parser = parse::suite)]
+    #[arg(long, requires = "public_key", value_parser = parse::any_suite)]
     suite: Option<KeySuite>,
 }
 
@@ -63,7 +67,7 @@ pub(crate) struct Args {
     /// Required namespace of an SSH signature [default: file]
     #[arg(long, value_name = "NS")]
     namespace: Option<String>,
-    /// FILE holds the SHA-256 digest that an ECDSA key signed, raw or in hexadecimal
+    /// FILE holds the digest that an ECDSA or RSA key signed, raw or in hexadecimal
     #[arg(long, conflicts_with_all = ["namespace", "taproot"])]
     digest: bool,
     /// Verify under the Taproot output key of a bip340 key: `bip86`, or the Merkle root of its scripts in hexadecimal
@@ -83,7 +87,7 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
         check_named(&parsed, &key)?;
         let is_valid = match input.content(&args, key.suite())? {
             Content::Message(message) => verifies(&key, &message, &parsed.bytes),
-            Content::Digest(digest) => verifies_digest(&key, &digest, &parsed.bytes),
+            Content::Digests(all) => all.iter().any(|digest| verifies_any_digest(&key, digest, &parsed.bytes)),
         };
         if !is_valid {
             return no_match(&args, &format!("the given public key, read as {}", key.suite()));
@@ -98,7 +102,7 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
     let signer = match (input.content(&args, key.suite())?, args.taproot) {
         (Content::Message(message), Some(tweak)) => taproot_signer(&key, tweak, &message, &parsed.bytes),
         (Content::Message(message), None) => any_signer(&key, &message, &parsed.bytes),
-        (Content::Digest(digest), _) => digest_signer(&key, &digest, &parsed.bytes),
+        (Content::Digests(all), _) => all.iter().find_map(|digest| any_digest_signer(&key, digest, &parsed.bytes)),
     };
     let Some(signer) = signer else {
         let tweak = if key.suite() == KeySuite::Bip340 { "; --taproot must be as it was for `sign`" } else { "" };
@@ -181,7 +185,8 @@ fn check_named(parsed: &AnySignature, key: &VerifyingKey) -> Done {
 /// What the signature has to be over.
 enum Content {
     Message(Vec<u8>),
-    Digest([u8; 32]),
+    /// Its digest under each hash that may have been used.
+    Digests(Vec<Vec<u8>>),
 }
 
 enum Input {
@@ -193,20 +198,20 @@ enum Input {
 impl Input {
     fn content(self, args: &Args, suite: KeySuite) -> Done<Content> {
         match self {
-            Self::Read(Content::Digest(_)) if !suite.is_ecdsa() => {
+            Self::Read(Content::Digests(_)) if !suite.spec().signs_digests => {
                 usage(format!("a key of suite {suite} signs no digests"), "give the signed file, without --digest")
             }
             Self::Read(content) => Ok(content),
-            Self::Large(mut rest) if suite.is_ecdsa() => {
+            Self::Large(mut rest) if suite.spec().signs_digests => {
                 std::io::copy(&mut rest, &mut std::io::sink())
                     .map_err(|error| files::unreadable(&args.file, &error))?;
-                Ok(Content::Digest(rest.hasher.finalize().into()))
+                Ok(Content::Digests(rest.hashers.into_iter().map(|hasher| hasher.finalize().into()).collect()))
             }
             Self::Large(_) => {
                 let message = format!("the file has more than {} bytes", limits::MESSAGE_BYTES);
                 fail(
                     ErrorCode::VerificationFailed,
-                    format!("{message}: only SSH and ECDSA signatures support files this large"),
+                    format!("{message}: only SSH, ECDSA and RSA signatures support files this large"),
                 )
             }
         }
@@ -217,10 +222,15 @@ fn read_input(args: &Args, parsed: &AnySignature) -> Done<Input> {
     if args.digest && parsed.ssh.is_some() {
         return usage("an SSH signature cannot be verified from a digest", "give the signed file, without --digest");
     }
-    if args.digest {
-        return Ok(Input::Read(Content::Digest(read_digest(&args.file)?)));
+    let mut hashers: Vec<Box<dyn DynDigest>> = vec![Box::<Sha256>::default()];
+    if parsed.bytes.len() >= SHORTEST_RSA_BYTES {
+        hashers.extend([Box::<Sha384>::default() as Box<dyn DynDigest>, Box::<Sha512>::default()]);
     }
-    let mut file = Hashing { file: files::open(&args.file)?, hasher: Sha256::new() };
+    if args.digest {
+        let lengths = Vec::from_iter(hashers.iter().map(|hasher| hasher.output_size()));
+        return Ok(Input::Read(Content::Digests(vec![read_digest(&args.file, &lengths)?])));
+    }
+    let mut file = Hashing { file: files::open(&args.file)?, hashers };
     // An SSH signature has its own hash of the file.
     let mut source: &mut dyn std::io::Read = if parsed.ssh.is_some() { &mut file.file } else { &mut file };
     let read = any_signed_bytes(parsed, &mut source, limits::MESSAGE_BYTES);
@@ -234,12 +244,14 @@ fn read_input(args: &Args, parsed: &AnySignature) -> Done<Input> {
 /// Hashes what is read, since standard input cannot be read again.
 struct Hashing {
     file: std::fs::File,
-    hasher: Sha256,
+    hashers: Vec<Box<dyn DynDigest>>,
 }
 
 impl std::io::Read for Hashing {
     fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
-        self.file.read(buffer).inspect(|count| self.hasher.update(buffer.get(..*count).unwrap_or_default()))
+        let count = self.file.read(buffer)?;
+        self.hashers.iter_mut().for_each(|hasher| hasher.update(buffer.get(..count).unwrap_or_default()));
+        Ok(count)
     }
 }
 

@@ -5,12 +5,12 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 use serde_json::Value;
-use ssh_key::public::{EcdsaPublicKey, Ed25519PublicKey, KeyData};
-use ssh_key::{Algorithm, EcdsaCurve, Mpint};
+use ssh_key::public::{EcdsaPublicKey, Ed25519PublicKey, KeyData, RsaPublicKey};
+use ssh_key::{Algorithm, EcdsaCurve, HashAlg, Mpint};
 use symbolon_files::secret::contains_secret;
 use symbolon_files::{public_key, text};
 use symbolon_protocol::internal::{Algorithm as Signing, EcdsaCurve as Curve};
-use symbolon_protocol::suite::{KeySuite, VerifyingKey, quorum};
+use symbolon_protocol::suite::{KeySuite, RsaScheme, VerifyingKey, quorum};
 use symbolon_protocol::wire;
 use x509_cert::der::asn1::BitString;
 use x509_cert::der::{Decode as _, Encode as _};
@@ -21,6 +21,7 @@ use super::{FormatError, ParsedSignature, PublicFormat, parse_public, parse_sign
 
 const OWN_LABEL: &str = "SYMBOLON PUBLIC KEY";
 const SSH_P256: Algorithm = Algorithm::Ecdsa { curve: EcdsaCurve::NistP256 };
+const SSH_RSA: Algorithm = Algorithm::Rsa { hash: None };
 
 fn unnamed(form: &'static str, key: &VerifyingKey) -> FormatError {
     FormatError::Suite { form, suite: key.suite() }
@@ -60,8 +61,10 @@ pub fn to_spki_der(key: &VerifyingKey) -> Result<Vec<u8>, FormatError> {
 #[must_use]
 pub fn from_spki_der(der: &[u8]) -> Option<VerifyingKey> {
     let info = SubjectPublicKeyInfoOwned::from_der(der).ok()?;
-    let suite = KeySuite::ALL.into_iter().find(|suite| suite.x509_key_algorithm().as_ref() == Some(&info.algorithm))?;
-    VerifyingKey::from_bytes(suite, info.subject_public_key.as_bytes()?).ok()
+    let suite = *KeySuite::KNOWN.iter().find(|suite| suite.x509_key_algorithm().as_ref() == Some(&info.algorithm))?;
+    let key = info.subject_public_key.as_bytes()?;
+    // An RSA key is read from a bare modulus too, which is not X.509.
+    VerifyingKey::from_bytes(suite, key).ok().filter(|read| suite != KeySuite::Rsa || read.uncompressed() == key)
 }
 
 /// The key in PEM.
@@ -79,6 +82,10 @@ pub fn to_jwk(key: &VerifyingKey, kid: &str) -> Result<String, FormatError> {
     if let Some(key) = key.ed25519() {
         return Ok(public::to_jwk(key.as_bytes(), kid));
     }
+    if key.suite() == KeySuite::Rsa {
+        let [n, e] = [key.as_bytes(), &VerifyingKey::RSA_EXPONENT].map(|number| URL_SAFE_NO_PAD.encode(number));
+        return Ok(public::jwk(&[("kty", "RSA"), ("n", &n), ("e", &e)], kid));
+    }
     let curve = key.suite().spec().jwk_curve.ok_or_else(|| unnamed("JWK", key))?;
     let point = key.uncompressed();
     let [x, y] = [1..33, 33..65].map(|range| URL_SAFE_NO_PAD.encode(point.get(range).unwrap_or_default()));
@@ -94,6 +101,11 @@ pub fn to_ssh(key: &VerifyingKey) -> Result<KeyData, FormatError> {
     let data = match key.suite().spec().algorithm {
         Signing::Ed25519 => Some(Ed25519PublicKey(key.short()).into()),
         Signing::Ecdsa(Curve::P256) => EcdsaPublicKey::from_sec1_bytes(&key.uncompressed()).ok().map(KeyData::from),
+        Signing::Rsa => {
+            let [n, e] =
+                [key.as_bytes(), &VerifyingKey::RSA_EXPONENT].map(|number| Mpint::from_positive_bytes(number).ok());
+            n.zip(e).map(|(n, e)| RsaPublicKey { e, n }.into())
+        }
         Signing::Ecdsa(Curve::Secp256k1) | Signing::Bip340 | Signing::Ed25519MlDsa65 => None,
     };
     data.ok_or_else(|| unnamed("SSH", key))
@@ -102,7 +114,7 @@ pub fn to_ssh(key: &VerifyingKey) -> Result<KeyData, FormatError> {
 /// A signature as the `ssh-key` crate has it.
 ///
 /// # Errors
-/// SSH has no name for the key's suite.
+/// SSH has no name for the key's suite, or for the RSA scheme.
 #[doc(hidden)]
 pub fn to_ssh_signature(key: &VerifyingKey, signature: &[u8]) -> Result<ssh_key::Signature, FormatError> {
     let number = |bytes| Mpint::from_positive_bytes(bytes).ok().map(|number| ssh_blob(&number));
@@ -110,9 +122,17 @@ pub fn to_ssh_signature(key: &VerifyingKey, signature: &[u8]) -> Result<ssh_key:
         Signing::Ecdsa(_) => {
             signature.chunks(32).map(number).collect::<Option<Vec<_>>>().map(|numbers| numbers.concat())
         }
-        Signing::Ed25519 | Signing::Bip340 | Signing::Ed25519MlDsa65 => Some(signature.to_vec()),
+        Signing::Ed25519 | Signing::Bip340 | Signing::Ed25519MlDsa65 | Signing::Rsa => Some(signature.to_vec()),
     };
-    let algorithm = to_ssh(key)?.algorithm();
+    let algorithm = match RsaScheme::of_pkcs1_signature(key, signature) {
+        Some(RsaScheme::Pkcs1Sha256) => Algorithm::Rsa { hash: Some(HashAlg::Sha256) },
+        Some(RsaScheme::Pkcs1Sha512) => Algorithm::Rsa { hash: Some(HashAlg::Sha512) },
+        _ if key.suite() == KeySuite::Rsa => {
+            let problem = "RSA needs the scheme pkcs1-sha512 or pkcs1-sha256";
+            return Err(FormatError::Malformed { form: "SSH signature", problem });
+        }
+        _ => to_ssh(key)?.algorithm(),
+    };
     data.and_then(|data| ssh_key::Signature::new(algorithm, data).ok())
         .ok_or(FormatError::UnknownSignature { length: signature.len() })
 }
@@ -124,7 +144,15 @@ fn ssh_blob(value: &impl ssh_encoding::Encode) -> Vec<u8> {
     blob
 }
 
+/// From an RSA modulus and exponent, without leading zeros.
+fn from_rsa(modulus: &[u8], exponent: &[u8]) -> Option<VerifyingKey> {
+    VerifyingKey::from_bytes(KeySuite::Rsa, modulus).ok().filter(|_| exponent == VerifyingKey::RSA_EXPONENT)
+}
+
 fn from_ssh(key: &KeyData) -> Option<VerifyingKey> {
+    if let Some(RsaPublicKey { e, n }) = key.rsa() {
+        return from_rsa(n.as_positive_bytes()?, e.as_positive_bytes()?);
+    }
     let point = key.ecdsa().filter(|point| point.curve() == EcdsaCurve::NistP256)?;
     VerifyingKey::from_bytes(KeySuite::EcdsaP256, point.as_sec1_bytes()).ok()
 }
@@ -167,6 +195,9 @@ fn from_pem(text: &str) -> Option<VerifyingKey> {
     match pem::parse_many(text).ok()?.as_slice() {
         [block] if block.tag() == OWN_LABEL => wire::decode(block.contents()).ok(),
         [block] if block.tag() == "PUBLIC KEY" => from_spki_der(block.contents()),
+        [block] if block.tag() == "RSA PUBLIC KEY" => VerifyingKey::from_bytes(KeySuite::Rsa, block.contents())
+            .ok()
+            .filter(|key| key.uncompressed() == block.contents()),
         _ => None,
     }
 }
@@ -178,10 +209,16 @@ fn from_jwk(text: &str) -> Option<VerifyingKey> {
         _ => &document,
     };
     let member = |name| jwk.get(name).and_then(Value::as_str);
-    let curve = member("crv").filter(|_| member("d").is_none())?;
-    let suite = KeySuite::ALL.into_iter().find(|suite| suite.spec().jwk_curve == Some(curve))?;
-    let [x, y] = ["x", "y"].map(|name| URL_SAFE_NO_PAD.decode(member(name)?.trim_end_matches('=')).ok());
-    VerifyingKey::from_bytes(suite, &[vec![4], x?, y?].concat()).ok()
+    let number = |name| URL_SAFE_NO_PAD.decode(member(name)?.trim_end_matches('=')).ok();
+    match member("kty") {
+        _ if member("d").is_some() => None,
+        Some("RSA") => from_rsa(&number("n")?, &number("e")?),
+        _ => {
+            let curve = member("crv")?;
+            let suite = KeySuite::ALL.into_iter().find(|suite| suite.spec().jwk_curve == Some(curve))?;
+            VerifyingKey::from_bytes(suite, &[vec![4], number("x")?, number("y")?].concat()).ok()
+        }
+    }
 }
 
 /// A signature of any suite, as read from a file.
@@ -223,7 +260,7 @@ impl From<ParsedSignature> for AnySignature {
     }
 }
 
-/// Like [`parse_signature`]; also reads ECDSA in DER or SSHSIG, and hybrid signatures.
+/// Like [`parse_signature`]; also reads ECDSA in DER, RSA, either in SSHSIG, and hybrid signatures.
 ///
 /// # Errors
 /// As [`parse_signature`].
@@ -232,8 +269,10 @@ pub fn parse_any_signature(input: &[u8]) -> Result<AnySignature, FormatError> {
         let text = text::decode(input).map(|text| text::tidy(&text)).unwrap_or_default();
         let digits = text.replace(['\n', '='], "").replace('-', "+").replace('_', "/");
         let forms = [Some(input.to_vec()), hex::decode(&digits).ok(), STANDARD_NO_PAD.decode(&digits).ok()];
-        let plain = forms.into_iter().flatten().find(|bytes| is_der(bytes) || is_hybrid(bytes));
-        plain.map(|bytes| AnySignature { bytes, ssh: None }).or_else(|| p256_sshsig(&text)).ok_or(error)
+        let forms = || forms.iter().flatten();
+        let plain =
+            forms().find(|bytes| is_der(bytes) || is_hybrid(bytes)).or_else(|| forms().find(|bytes| is_rsa(bytes)));
+        from_sshsig(&text).or_else(|| Some(AnySignature { bytes: plain?.clone(), ssh: None })).ok_or(error)
     })
 }
 
@@ -245,14 +284,31 @@ fn is_hybrid(bytes: &[u8]) -> bool {
     bytes.len() > 64 && bytes.len() % quorum::PART_BYTES == 64
 }
 
-fn p256_sshsig(text: &str) -> Option<AnySignature> {
-    let (file, hash_algorithm) = ssh::decode_signature_by(text.as_bytes(), &[SSH_P256]).ok()?;
-    let (mut rest, mut bytes) = (file.signature_bytes(), Vec::new());
+/// Text of the same length is an encoding of something else.
+fn is_rsa(bytes: &[u8]) -> bool {
+    (256..=512).contains(&bytes.len()) && text::decode(bytes).is_err()
+}
+
+fn from_sshsig(text: &str) -> Option<AnySignature> {
+    let (file, hash_algorithm) = ssh::decode_signature_by(text.as_bytes(), &[SSH_P256, SSH_RSA]).ok()?;
+    let key = from_ssh(file.public_key())?;
+    let bytes = if key.suite() == KeySuite::Rsa {
+        // It names its hash, which must be the one inside.
+        to_ssh_signature(&key, file.signature_bytes()).ok().filter(|own| own == file.signature())?.as_bytes().to_vec()
+    } else {
+        from_ssh_ecdsa(file.signature_bytes())?
+    };
+    let (public, namespace) = (key.as_bytes().to_vec(), file.namespace().to_owned());
+    Some(AnySignature { bytes, ssh: Some(SshFields { public, namespace, hash_algorithm }) })
+}
+
+/// r and s, from two `mpint`s.
+fn from_ssh_ecdsa(mut rest: &[u8]) -> Option<Vec<u8>> {
+    let mut bytes = Vec::new();
     while !rest.is_empty() {
         let number = <Mpint as ssh_encoding::Decode>::decode(&mut rest).ok()?;
         let digits = number.as_positive_bytes()?;
         bytes.extend(std::iter::repeat_n(&0, 32usize.checked_sub(digits.len())?).chain(digits));
     }
-    let (public, namespace) = (from_ssh(file.public_key())?.as_bytes().to_vec(), file.namespace().to_owned());
-    Some(AnySignature { bytes, ssh: Some(SshFields { public, namespace, hash_algorithm }) })
+    Some(bytes)
 }

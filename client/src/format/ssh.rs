@@ -66,7 +66,8 @@ pub(super) fn decode_signature_by(armored: &[u8], types: &[Algorithm]) -> Result
         return Err(other_type(key_type.as_str()));
     }
     let mut again = Vec::new();
-    if signature.encode(&mut again).is_err() || again != blob || signature.algorithm() != key_type {
+    let fits_key = signature.algorithm() == key_type || (signature.algorithm().is_rsa() && key_type.is_rsa());
+    if signature.encode(&mut again).is_err() || again != blob || !fits_key {
         return Err(malformed("it has surplus bytes, or fields that do not match"));
     }
     let hash = if signature.hash_alg() == HashAlg::Sha256 { HashAlgorithm::Sha256 } else { HashAlgorithm::Sha512 };

@@ -1,6 +1,7 @@
-//! Private keys as other tools store them: PKCS#8, SEC1 and OpenSSH, in PEM or DER, with or without a passphrase.
+//! Private keys as other tools store them: PKCS#8, PKCS#1, SEC1 and OpenSSH, in PEM or DER, with or without a passphrase.
 
 mod openssh;
+mod rsa;
 mod traditional;
 
 use ed25519_dalek::SigningKey;
@@ -24,9 +25,8 @@ const WEAK_REPEATS: usize = 12;
 const SCRYPT_BYTES: u128 = 1 << 31;
 
 /// Algorithms and curves that are refused by name.
-const UNSUPPORTED: [(&str, &str); 11] = [
-    ("1.2.840.113549.1.1.1", "RSA"),
-    ("1.2.840.113549.1.1.10", "RSA-PSS"),
+const UNSUPPORTED: [(&str, &str); 10] = [
+    ("1.2.840.113549.1.1.10", "RSA restricted to PSS"),
     ("1.2.840.10040.4.1", "DSA"),
     ("1.3.101.110", "X25519"),
     ("1.3.101.111", "X448"),
@@ -71,7 +71,6 @@ impl PrivateKey {
         };
         match block.tag() {
             "OPENSSH PRIVATE KEY" => openssh::parse(block.contents(), passphrase),
-            "RSA PRIVATE KEY" => Err(unsupported("RSA")),
             "DSA PRIVATE KEY" => Err(unsupported("DSA")),
             _ if let Some(cipher) = block.headers().get("DEK-Info") => {
                 let der = traditional::decrypt(cipher, block.contents(), passphrase)?;
@@ -152,13 +151,15 @@ fn from_plain_der(der: &[u8]) -> Option<Result<PrivateKey, Error>> {
     if let Ok(key) = EcPrivateKey::from_der(der) {
         return Some(from_sec1(&key, None));
     }
-    let Ok(info) = PrivateKeyInfoRef::from_der(der) else { return is_pkcs1(der).then(|| Err(unsupported("RSA"))) };
+    let Ok(info) = PrivateKeyInfoRef::from_der(der) else { return rsa::from_pkcs1(der) };
     let is_algorithm_of = |suite: KeySuite| suite.spec().x509.is_some_and(|names| names.key == info.algorithm.oid);
     Some(if is_algorithm_of(KeySuite::Ed25519) {
         SigningKey::from_pkcs8_der(der).map_err(|_| mismatch()).and_then(|key| PrivateKey::ed25519(&key))
     } else if is_algorithm_of(KeySuite::EcdsaP256) {
         let key = EcPrivateKey::from_der(info.private_key.as_bytes()).map_err(|_| unreadable());
         key.and_then(|key| from_sec1(&key, info.algorithm.parameters_oid().ok()))
+    } else if is_algorithm_of(KeySuite::Rsa) {
+        rsa::from_pkcs1(info.private_key.as_bytes()).unwrap_or_else(|| Err(unreadable()))
     } else {
         Err(unsupported(&name_of(info.algorithm.oid)))
     })
@@ -171,15 +172,10 @@ fn from_sec1(key: &EcPrivateKey<'_>, curve: Option<Oid>) -> Result<PrivateKey, E
     PrivateKey::ecdsa(suite, key.private_key)?.matching(key.public_key)
 }
 
-/// Whether it begins like an `RSAPrivateKey`: a long sequence, version 0 and a long integer.
-const fn is_pkcs1(der: &[u8]) -> bool {
-    matches!(der, [0x30, 0x82, _, _, 2, 1, 0, 2, 0x81 | 0x82, ..])
-}
-
 fn check_strength(secret: &[u8; 32]) -> Result<(), Error> {
     let repeats = |value: &u8| secret.iter().filter(|byte| *byte == value).count();
     if secret.iter().map(repeats).max() >= Some(WEAK_REPEATS) {
-        return Err(invalid("the key is weak: its secret is not random", "replace it with `symbolon key create`"));
+        return Err(weak("its secret is not random"));
     }
     Ok(())
 }
@@ -205,7 +201,10 @@ fn no_key(file: &[u8], text: &str) -> Error {
     {
         invalid("it is a public key", "name the private half, usually the same file name without .pub")
     } else {
-        invalid("it holds no private key in a known form", "PKCS#8, SEC1 and OpenSSH keys are read, in PEM or DER")
+        invalid(
+            "it holds no private key in a known form",
+            "PKCS#8, PKCS#1, SEC1 and OpenSSH keys are read, in PEM or DER",
+        )
     }
 }
 
@@ -215,7 +214,11 @@ fn invalid(message: &str, hint: &str) -> Error {
 
 fn unsupported(algorithm: &str) -> Error {
     Error::new(ErrorCode::Unsupported, format!("its algorithm, {algorithm}, is not supported"))
-        .with_hint("Ed25519, P-256 and secp256k1 keys can be imported")
+        .with_hint("Ed25519, P-256, secp256k1 and RSA keys of 2048 to 4096 bits can be imported")
+}
+
+fn weak(why: &str) -> Error {
+    invalid(&format!("the key is weak: {why}"), "replace it with `symbolon key create`")
 }
 
 fn damaged(what: &str) -> Error {

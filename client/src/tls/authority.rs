@@ -45,7 +45,8 @@ impl Authority {
             certificate.ok_or_else(|| invalid("the chain does not start with the certificate of a CA"))?;
         let key =
             certificate.tbs_certificate().subject_public_key_info().to_der().ok().and_then(|der| from_spki_der(&der));
-        let key = ClusterKey(key.ok_or_else(|| invalid("the CA certificate is not for a key of a cluster"))?);
+        let key = key.ok_or_else(|| invalid("the CA certificate is not for a key of a cluster"))?;
+        let key = ClusterKey(key, crate::RsaScheme::of_request(client.context())?);
         Ok(Self { client: client.without_proposals(), name: name.clone(), certificate, key, chain })
     }
 

@@ -25,7 +25,7 @@ use rustls::{OtherError, ServerConfig, SignatureAlgorithm, SignatureScheme};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::Name;
 use symbolon_protocol::payload::{PayloadRule, TLS13_SERVER};
-use symbolon_protocol::suite::VerifyingKey;
+use symbolon_protocol::suite::{RsaScheme, VerifyingKey};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Semaphore;
 use x509_cert::Certificate;
@@ -76,7 +76,10 @@ impl ServerKey {
         // No key of the cluster matches a certificate of another algorithm, which `check` reports.
         let scheme = from_spki_der(&public_key).and_then(|key| key.suite().spec().tls13);
         let scheme = scheme.map_or(SignatureScheme::ED25519, SignatureScheme::from);
-        let (client, handshakes) = (client.without_proposals(), Semaphore::new(MAX_HANDSHAKES));
+        let (mut client, handshakes) = (client.without_proposals(), Semaphore::new(MAX_HANDSHAKES));
+        if scheme == SignatureScheme::RSA_PSS_SHA256 {
+            client = client.with_rsa_scheme(RsaScheme::PssSha256);
+        }
         let signer = BatchSigner::new(&client);
         Ok(Self(Arc::new(Inner { client, signer, name: name.clone(), chain, public_key, scheme, runtime, handshakes })))
     }
@@ -188,6 +191,7 @@ impl SigningKey for ServerKey {
         match self.0.scheme {
             SignatureScheme::ED25519 => SignatureAlgorithm::ED25519,
             SignatureScheme::ECDSA_NISTP256_SHA256 => SignatureAlgorithm::ECDSA,
+            SignatureScheme::RSA_PSS_SHA256 => SignatureAlgorithm::RSA,
             // rustls uses it only to choose a cipher suite of TLS 1.2.
             _ => SignatureAlgorithm::Unknown(0),
         }

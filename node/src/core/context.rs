@@ -14,13 +14,17 @@ use symbolon_protocol::state::clock::settled_ms;
 use symbolon_protocol::state::records::{self, ClientRecord, ClusterRecord, KeyRecord, VersionRecord};
 use symbolon_protocol::state::sessions;
 use symbolon_protocol::table::{StoreFault, read};
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, oneshot, watch};
 
 use super::clock::Clock;
 use super::timing::RoundTrips;
-use super::types::{Platform, Surroundings, Timing};
+use super::types::{Platform, Priority, Surroundings, Timing};
 use crate::metrics::Counters;
 use crate::store::StateTables;
+
+pub(crate) fn lost_worker() -> Refusal {
+    Refusal::new(ErrorCode::Internal, "a worker thread ended without a result")
+}
 
 /// The parts of a node that all components use. It holds no protocol state.
 pub(crate) struct NodeContext<P: Platform> {
@@ -91,6 +95,22 @@ impl<P: Platform> NodeContext<P> {
         let mut nonce = [0; 16];
         self.surroundings.rng().fill_bytes(&mut nonce);
         nonce
+    }
+
+    /// Runs a computation on the pool of worker threads. It is skipped if its result is dropped while it is queued.
+    pub(crate) async fn compute<T: Send + 'static>(
+        &self,
+        priority: Priority,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Refusal> {
+        let (done, result) = oneshot::channel();
+        let work = move || {
+            if !done.is_closed() {
+                drop(done.send(work()));
+            }
+        };
+        self.surroundings.compute(priority, Box::new(work));
+        result.await.map_err(|_| lost_worker())
     }
 
     pub(crate) fn cluster_record(&self) -> Result<ClusterRecord, Refusal> {

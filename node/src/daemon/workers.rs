@@ -1,4 +1,4 @@
-//! The threads on which multiparty sessions compute.
+//! The threads on which multiparty sessions and RSA compute.
 
 use std::sync::LazyLock;
 
@@ -13,7 +13,7 @@ const STACK_BYTES: usize = 8 << 20;
 type Work = Box<dyn FnOnce() + Send>;
 
 static FOREGROUND: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| pool(Priority::Normal, cores()));
-static BACKGROUND: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| pool(Priority::Low, cores().div_ceil(2)));
+static BACKGROUND: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| pool(Priority::Low, cores()));
 
 pub(super) fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)

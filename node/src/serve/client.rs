@@ -261,9 +261,18 @@ fn is_multiparty(key: KeyId) -> bool {
     }
 }
 
-/// A key for a client. Release 0.1.0 would take the certificate of a later suite for a forgery, so it is shown none.
-fn key_bytes(mut key: KeyView, all_suites: bool) -> prost::bytes::Bytes {
-    if !all_suites && key.id.suite() != KeySuite::Ed25519 {
+/// The suites whose certificates a caller can verify.
+fn known_suites(call: &Call) -> &'static [KeySuite] {
+    match call.state_version {
+        _ if !call.all_suites => &[KeySuite::Ed25519],
+        ..=2 => &KeySuite::ALL,
+        3.. => KeySuite::KNOWN,
+    }
+}
+
+/// A key for a client. It would take the certificate of a later suite for a forgery, so it is shown none.
+fn key_bytes(mut key: KeyView, suites: &[KeySuite]) -> prost::bytes::Bytes {
+    if !suites.contains(&key.id.suite()) {
         key.versions.iter_mut().for_each(|version| version.certificate = None);
     }
     bytes_of(&key)
@@ -292,7 +301,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Symbolon for ClientS
 
     async fn order(&self, request: Request<Call>) -> Result<Response<OrderReply>, Status> {
         let place = self.enter()?;
-        let all_suites = request.get_ref().all_suites;
+        let suites = known_suites(request.get_ref());
         let (request, _share) = self.take(request)?;
         let ordered = self.note(&place, "order", &request, self.core.order_request(request.clone()).await)?;
         Ok(Response::new(OrderReply {
@@ -300,7 +309,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Symbolon for ClientS
             outcome: bytes_of(&ordered.outcome),
             key: ordered.key.map(|key| KeyReply {
                 index: ordered.index,
-                key: key_bytes(key, all_suites),
+                key: key_bytes(key, suites),
                 time_ms: self.core.clock_ms(),
             }),
             barrier: ordered.barrier.map(|report| bytes_of(&report)).unwrap_or_default(),
@@ -328,21 +337,21 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Symbolon for ClientS
         // Whoever waits takes a place from others: only while there are enough.
         let has_room = self.room.free() >= ROOM_TO_WAIT;
         let patience = if has_room { request.get_ref().patience_ms.min(limits::KEY_PATIENCE_MS) } else { 0 };
-        let (patience, all_suites) = (Duration::from_millis(patience.into()), request.get_ref().all_suites);
+        let (patience, suites) = (Duration::from_millis(patience.into()), known_suites(request.get_ref()));
         let (request, _share) = self.take(request)?;
         let (index, key) = self.note(&place, "show key", &request, self.core.show_key(&request, patience).await)?;
-        Ok(Response::new(KeyReply { index, key: key_bytes(key, all_suites), time_ms: self.core.clock_ms() }))
+        Ok(Response::new(KeyReply { index, key: key_bytes(key, suites), time_ms: self.core.clock_ms() }))
     }
 
     async fn list_keys(&self, request: Request<Call>) -> Result<Response<ListKeysReply>, Status> {
         let place = self.enter()?;
-        let Call { signing_only, all_suites, .. } = *request.get_ref();
+        let (signing_only, suites) = (request.get_ref().signing_only, known_suites(request.get_ref()));
         let (request, _share) = self.take(request)?;
         let page = self.core.key_page(&request, signing_only).await;
         let (index, keys, next) = self.note(&place, "list keys", &request, page)?;
         Ok(Response::new(ListKeysReply {
             index,
-            keys: keys.into_iter().map(|key| key_bytes(key, all_suites)).collect(),
+            keys: keys.into_iter().map(|key| key_bytes(key, suites)).collect(),
             next: next.unwrap_or_default(),
             time_ms: self.core.clock_ms(),
         }))

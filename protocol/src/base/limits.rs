@@ -123,8 +123,12 @@ pub const PENDING_IMPORTS: usize = 256;
 pub const REDISTRIBUTE_ATTEMPTS: u32 = 4;
 /// Timeout of one Redistribute attempt in state time, milliseconds.
 pub const REDISTRIBUTE_ATTEMPT_MS: u64 = 6_000;
+/// The same for an RSA key, whose arithmetic is far slower.
+pub const RSA_REDISTRIBUTE_ATTEMPT_MS: u64 = 45_000;
 /// Concurrent redistributions. Further ones are queued.
 pub const REDISTRIBUTIONS_AT_ONCE: usize = 32;
+/// How many of those may be of RSA keys. A node computes them one at a time.
+pub const RSA_REDISTRIBUTIONS_AT_ONCE: usize = 4;
 /// A scheduled refresh starts only while there are fewer redistributions than this. The remaining capacity is reserved
 /// for requests.
 pub const SCHEDULED_AT_ONCE: usize = REDISTRIBUTIONS_AT_ONCE / 2;

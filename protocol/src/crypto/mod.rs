@@ -6,3 +6,4 @@ pub(crate) mod merkle;
 pub mod pop;
 pub(crate) mod prf;
 pub(crate) mod rng;
+pub(crate) mod rsa;

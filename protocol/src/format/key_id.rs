@@ -53,10 +53,10 @@ impl KeyId {
         if is_marked { KeyOrigin::Imported } else { KeyOrigin::Generated }
     }
 
-    /// Where one of its versions came from. A rotation generates the new version.
+    /// Where one of its versions came from. A rotation generates the new version, if the suite allows that.
     #[must_use]
     pub fn origin_of(&self, version: KeyVersion) -> KeyOrigin {
-        if version == KeyVersion::FIRST { self.origin() } else { KeyOrigin::Generated }
+        if version == KeyVersion::FIRST || !self.suite().is_generated() { self.origin() } else { KeyOrigin::Generated }
     }
 
     /// The same id for a key of this origin.

@@ -1,6 +1,7 @@
 //! The public side of a sharing.
 
 use crate::base::id::NodeId;
+use crate::base::wire::Bytes;
 use crate::crypto::group::Group;
 
 /// The public key and the verifying shares of one epoch of a key version, in its group. The points are encoded, and not
@@ -20,4 +21,22 @@ impl<G: Group> PublicShares<G> {
     pub(crate) fn of(&self, node: NodeId) -> Option<G::Encoding> {
         self.shares.iter().find(|(holder, _)| *holder == node).map(|(_, share)| *share)
     }
+}
+
+/// The public side of one epoch of an RSA key version (`docs/spec/rsa.md`). Numbers are big-endian, and as long as the
+/// modulus.
+pub(crate) struct RsaSharing {
+    pub(crate) modulus: Bytes,
+    /// Every share has a magnitude below 2 to this power.
+    pub(crate) share_bits: u32,
+    /// Commitments to the coefficients of degree 1 to t-1. That of the constant term follows from the modulus.
+    pub(crate) commitments: Vec<Bytes>,
+}
+
+/// The public side of one dealer's resharing of an RSA share.
+pub(crate) struct RsaDealing {
+    /// The share minus Δ times the constant term, in two's complement.
+    pub(crate) offset: Bytes,
+    /// Commitments to all t coefficients, the constant term first.
+    pub(crate) commitments: Vec<Bytes>,
 }

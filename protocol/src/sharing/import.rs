@@ -7,35 +7,47 @@ use zeroize::Zeroizing;
 use super::escrow::envelope::{Envelope, OpeningKey, SealingKey};
 use super::generate::{Ceremony, ShareSecret};
 use super::redistribute::{arithmetic, bridge};
+use super::rsa;
 use crate::base::id::{Digest, NodeId};
 use crate::base::identity::tagged_hash;
 use crate::base::wire::{Wire as _, joined};
 use crate::crypto::group::Group;
 use crate::crypto::group::polynomial::evaluate;
+use crate::crypto::rsa::{Integer, Modulus};
 use crate::format::v1::certificate::CertificateCore;
 use crate::format::words::Word;
 use crate::model::origin::KeyOrigin;
 use crate::model::public_shares::PublicShares;
 use crate::model::suite::{KeySuite, VerifyingKey, in_group};
 
-/// The private key of a curve suite, whole. It is wiped when dropped.
+const TRANSCRIPT: &str = "symbolon/import/transcript/v1";
+
+/// A private key, whole. It is wiped when dropped.
 #[derive(Debug)]
 pub struct WholeKey {
-    scalar: ShareSecret,
+    secret: ShareSecret,
     public_key: VerifyingKey,
 }
 
 impl WholeKey {
     /// From a scalar in the byte order of the suite's group. None if it is 0 or not below the group order, or if the suite
-    /// has holder keys.
+    /// is RSA or has holder keys.
     #[must_use]
     pub fn new(suite: KeySuite, scalar: &[u8; 32]) -> Option<Self> {
         let scalar = ShareSecret::new(scalar);
         let public_key = in_group!(suite, G => {
             let point = scalar.verifying_share_in::<G>().filter(|point| G::decode(point).is_some())?;
             VerifyingKey::from_parts(suite, point.as_ref(), &[])?
-        });
-        Some(Self { scalar, public_key })
+        }, Rsa => return None);
+        Some(Self { secret: scalar, public_key })
+    }
+
+    /// From an RSA public key and its private exponent, big-endian. None unless they belong together.
+    #[must_use]
+    pub fn rsa(public_key: VerifyingKey, exponent: &[u8]) -> Option<Self> {
+        let (modulus, exponent) = (Modulus::new(public_key.as_bytes())?, Integer::from_bytes(exponent)?);
+        let is_valid = public_key.suite() == KeySuite::Rsa && rsa::is_private_exponent(&modulus, &exponent);
+        is_valid.then(|| Self { secret: exponent.into(), public_key })
     }
 
     /// Its public key.
@@ -44,34 +56,43 @@ impl WholeKey {
         &self.public_key
     }
 
-    /// The same scalar as a key of another suite. None unless both have the same group.
+    /// The same key for another suite. None unless both have the same group.
     #[must_use]
     pub fn for_suite(&self, suite: KeySuite) -> Option<Self> {
-        Self::new(suite, self.scalar.expose()).filter(|_| suite.spec().group == self.public_key.suite().spec().group)
+        let same = match self.secret.integer() {
+            Some(exponent) => Self::rsa(self.public_key.clone(), &exponent.to_bytes()),
+            None => Self::new(suite, self.secret.expose()),
+        };
+        same.filter(|_| suite.spec().group == self.public_key.suite().spec().group)
     }
 
-    /// Seals one holder's share. The polynomial depends only on the key and the attempt, so an importer that is
-    /// interrupted deals the same shares again.
+    /// Splits it, and seals a share to each of these holders. The polynomial depends only on the key and the attempt, so
+    /// an importer that is interrupted deals the same shares again.
     pub fn deal(
         &self,
         ceremony: &Ceremony,
-        (holder, key): (NodeId, &SealingKey),
+        holders: &[(NodeId, &SealingKey)],
         rng: &mut impl CryptoRngCore,
-    ) -> Option<Delivery> {
-        let input = Zeroizing::new([*self.scalar.expose(), *ceremony.digest().as_bytes()]);
-        let seed = tagged_hash("symbolon/import/polynomial/v1", input.as_flattened());
+    ) -> Option<Vec<Delivery>> {
+        let input = Zeroizing::new([self.secret.to_bytes().as_slice(), ceremony.digest().as_bytes()].concat());
+        let seed = tagged_hash("symbolon/import/polynomial/v1", &input);
         let coefficients = &mut ChaCha20Rng::from_seed(*seed.as_bytes());
-        let suite = self.public_key.suite();
-        let dealt = bridge::deal(suite, &self.scalar, ceremony.threshold, &ceremony.roster, coefficients)?;
-        let share = key.seal(&binding(ceremony, holder, &dealt.commitments), dealt.subshares.get(&holder)?, rng)?;
-        Some(Delivery { commitments: dealt.commitments, share })
+        let bridge::Dealing { commitments, subshares } = in_group!(self.public_key.suite(),
+            G => bridge::deal::<G>(&self.secret, ceremony.threshold, &ceremony.roster, coefficients),
+            Rsa => rsa::split((&Modulus::new(self.public_key.as_bytes())?, self.secret.integer()?), ceremony, coefficients),
+        )?;
+        let seal = |(holder, key): &(NodeId, &SealingKey)| {
+            let share = key.seal(&binding(ceremony, *holder, &commitments), subshares.get(holder)?, rng)?;
+            Some(Delivery { commitments: commitments.clone(), share })
+        };
+        holders.iter().map(seal).collect()
     }
 }
 
 /// What the importer sends to one holder.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Delivery {
-    /// Feldman commitments to the polynomial. The first is the public key.
+    /// Feldman commitments to the polynomial. The first is the public key. For RSA, the whole public sharing.
     commitments: Vec<Word>,
     share: Envelope,
 }
@@ -80,7 +101,10 @@ crate::wire_struct!(Delivery { commitments, share });
 impl Delivery {
     /// The sharing that the commitments describe. None unless there are exactly t valid ones.
     pub(crate) fn core(&self, ceremony: &Ceremony) -> Option<CertificateCore> {
-        in_group!(ceremony.key.suite(), G => self.core_in::<G>(ceremony))
+        in_group!(ceremony.key.suite(),
+            G => self.core_in::<G>(ceremony),
+            Rsa => rsa::imported(ceremony, TRANSCRIPT, &self.commitments),
+        )
     }
 
     fn core_in<G: Group>(&self, ceremony: &Ceremony) -> Option<CertificateCore> {
@@ -92,7 +116,7 @@ impl Delivery {
         };
         let shares = ceremony.roster.iter().map(share_of).collect::<Option<_>>()?;
         let public = PublicShares::<G> { public_key: G::encode(polynomial.first()?), shares, holder_keys: Vec::new() };
-        Some(ceremony.conclude("symbolon/import/transcript/v1", &self.commitments, &public))
+        Some(ceremony.conclude(TRANSCRIPT, &self.commitments, &public))
     }
 
     /// A holder's share of `core`. None unless it opens and matches the holder's verifying share.

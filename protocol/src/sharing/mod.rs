@@ -4,6 +4,8 @@ pub(crate) mod escrow;
 pub mod generate;
 pub(crate) mod import;
 pub mod redistribute;
+pub(crate) mod rsa;
 #[cfg(test)]
 #[expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 mod tests;
+mod vss;

@@ -271,8 +271,9 @@ fn apply_request<T: Tables>(
 ) -> Result<Outcome, StoreFault> {
     // Every release refuses an oversized body as too large, before it decodes it.
     let rules = Rules::of(cluster.state_version)?;
-    let decoded =
-        request.check_size(rules.request_bytes).and_then(|()| rules.decode::<RequestBody<Command>>(&request.body.0));
+    let decoded = request
+        .check_size_with(rules.request_bytes, rules.has_import)
+        .and_then(|()| rules.decode::<RequestBody<Command>>(&request.body.0));
     if let Err(refusal) = decoded {
         return Ok(Outcome::Refused(refusal));
     }

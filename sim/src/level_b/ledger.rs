@@ -13,6 +13,7 @@ use symbolon_node::store::Column;
 use symbolon_protocol::id::{BootId, NodeId, SigningSession};
 use symbolon_protocol::identity::tagged_hash;
 use symbolon_protocol::internal::envelope::{HolderAnswer, HolderCall};
+use symbolon_protocol::multiparty::Answer;
 use symbolon_protocol::peer::{EvaluateAnswer, PeerCall, WorkAnswer, WorkCall};
 use symbolon_protocol::request::SignedRequest;
 use symbolon_protocol::sign::drawn::DrawnSigner;
@@ -115,6 +116,13 @@ impl Seen {
             && let Ok(PeerCall::Evaluate(call)) = decode(call)
         {
             self.contributions += 1;
+            self.released.insert((holder, call.request.body.0.clone()));
+            return usage_first::check(holder, &call.request, &disk.durable(Column::Usage));
+        }
+        if let Ok(Answer::Partials(_)) = decode(answer)
+            && let Ok(PeerCall::Multiparty(call)) = decode(call)
+        {
+            *self.multiparty.contributions.entry((holder, coordinator)).or_default() += 1;
             self.released.insert((holder, call.request.body.0.clone()));
             return usage_first::check(holder, &call.request, &disk.durable(Column::Usage));
         }

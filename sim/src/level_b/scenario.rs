@@ -10,6 +10,7 @@ mod deletion;
 mod escrow;
 mod forks;
 mod hardware;
+mod import;
 mod keys;
 mod liars;
 mod mixed;
@@ -45,7 +46,7 @@ pub const SEEDS: u64 = 1_000;
 macro_rules! scenarios {
     ($(
         $(#[$doc:meta])*
-        $variant:ident($name:literal) => $module:ident::play($($argument:expr)?) $(, fails with $error:expr)?;
+        $variant:ident($name:literal) => $module:ident::$play:ident($($argument:expr)?) $(, fails with $error:expr)?;
     )*) => {
         /// A scenario. Its position decides its seeds, so new ones go last.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,7 +79,7 @@ macro_rules! scenarios {
         /// Plays the scenario of a seed and returns its report.
         pub(super) async fn play(seed: u64) -> Result<String, String> {
             match Scenario::of(seed) {
-                $(Scenario::$variant => $module::play(seed $(, $argument)?).await,)*
+                $(Scenario::$variant => $module::$play(seed $(, $argument)?).await,)*
             }
         }
     };
@@ -181,6 +182,12 @@ scenarios! {
     Restore("restore") => restore::play();
     /// ECDSA, BIP-340 and hybrid keys sign through crashes, refreshes, a slow holder and a cheater, until they are revoked.
     Suites("suites") => suites::play(None);
+    /// An RSA key is imported, signs through the same faults, and is healed and reshared.
+    Rsa("rsa") => suites::play_rsa(None);
+    /// An RSA key is backed up, and restored into a cluster that crashes halfway.
+    RsaRestore("rsa-restore") => restore::play_rsa();
+    /// Injected fault: the disks of RSA signers acknowledge a sync before they flush.
+    EarlyRsaSync("early-rsa-sync") => suites::play_rsa(Some(suites::Bug::EarlySync)), fails with USAGE_FIRST;
     /// Injected fault: the disks of multiparty signers acknowledge a sync before they flush.
     EarlySessionSync("early-session-sync") => suites::play(Some(suites::Bug::EarlySync)), fails with USAGE_FIRST;
     /// Injected fault: their entropy repeats.

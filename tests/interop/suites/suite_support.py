@@ -9,8 +9,9 @@ from contextlib import contextmanager
 import coincurve
 from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives import hashes
-from cryptography.hazmat.primitives.asymmetric import ec, ed25519, mldsa
+from cryptography.hazmat.primitives.asymmetric import ec, ed25519, mldsa, padding, rsa
 from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature, encode_dss_signature
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from harness import BIN, Process, run
 
@@ -63,6 +64,24 @@ class Key:
 
     def verifies(self, signature, message=MESSAGE):
         return verifies(self.suite, self.public, signature, message)
+
+
+class RsaKey:
+    """An imported key, of which the test keeps a copy."""
+
+    def __init__(self, cluster, name, *options):
+        self.name, self.whole = name, rsa.generate_private_key(65537, 2048)
+        self.pem = self.whole.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()).decode()
+        cluster.cli("cluster", "settings", "--enable", "key-import")
+        symbolon(cluster, "key", "import", name, "-", *options, input=self.pem)
+
+    def check(self, signature, is_pss, bits):
+        """Asserts that it is a signature of `MESSAGE`, with SHA-2 of this size."""
+        sha = getattr(hashes, f"SHA{bits}")()
+        if is_pss:
+            self.whole.public_key().verify(signature, MESSAGE, padding.PSS(padding.MGF1(sha), bits // 8), sha)
+        else:
+            assert signature == self.whole.sign(MESSAGE, padding.PKCS1v15(), sha)
 
 
 def verifies(suite, public, signature, message=MESSAGE):

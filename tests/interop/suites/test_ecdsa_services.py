@@ -11,26 +11,8 @@ from hvac.exceptions import Forbidden, InvalidRequest
 import aws_client
 import gcp_client
 from harness import run
-from suite_support import DIGEST, MESSAGE, USAGE, assert_refused, der_of, symbolon, verify_ecdsa, written
+from suite_support import DIGEST, MESSAGE, assert_refused, der_of, verify_ecdsa, written
 from vault_support import b64, client_of
-
-WITHOUT_A_DEALER = "RSA is not supported: its keys cannot be generated without a dealer"
-
-
-def test_rsa_is_refused_with_the_reason_and_an_alternative(agent, name):
-    with pytest.raises(InvalidRequest, match=f"{WITHOUT_A_DEALER}; use ecdsa-p256"):
-        client_of(agent).secrets.transit.create_key(name, key_type="rsa-2048")
-    with aws_client.refused("UnsupportedOperation", f"{WITHOUT_A_DEALER}; use ECC_NIST_P256"):
-        aws_client.create(aws_client.connect(agent), KeySpec="RSA_2048", KeyUsage="SIGN_VERIFY")
-    client = gcp_client.connect(agent)
-    settings = {"purpose": "ASYMMETRIC_SIGN", "version_template": {"algorithm": "RSA_SIGN_PSS_2048_SHA256"}}
-    ring = gcp_client.create_ring(client, name)
-    with gcp_client.refused("INVALID_ARGUMENT", "EC_SIGN_P256_SHA256"):
-        gcp_client.create(client, ring, name, settings)
-
-
-def test_the_command_line_refuses_rsa_with_the_reason(cluster, name):
-    assert_refused(symbolon(cluster, "key", "create", name, "--suite", "rsa-2048", check=False), USAGE, "dealer")
 
 
 @pytest.mark.long

@@ -15,13 +15,13 @@ from pathlib import Path
 import pytest
 
 from harness import BIN, ROOT, Process, free_ports, run
-from suite_support import symbolon, written
+from suite_support import MESSAGE, RsaKey, symbolon, written
 
 MODULE = BIN / "libsymbolon_pkcs11.so"
 
 
 class Tokens:
-    """An agent for the keys `PREFIX/*`, of which `ec` was imported and has a certificate."""
+    """An agent for the keys `PREFIX/*`, of which `ec` and `rsa` were imported and have certificates."""
 
     def __init__(self, cluster, directory):
         self.cluster, self.directory, self.socket = cluster, directory, directory / "socket"
@@ -38,8 +38,11 @@ class Tokens:
         names = ["--subject-key", "p11/ec", "--subject", "CN=Leaf", "--ip", "127.0.0.1"]
         usage = ["--usage", "server,code-signing"]
         symbolon(cluster, "x509", "issue", "p11-ca", "--issuer", self.root, *names, *usage, "--out", self.leaf)
-        self.chain.write_text(self.leaf.read_text() + self.root.read_text())
-        self.identity = cluster.identity("p11", ("signer", "p11/*"), ("digest-signer", "p11/ec"))
+        self.rsa, names[1] = RsaKey(cluster, "p11/rsa"), "p11/rsa"
+        rsa_leaf = symbolon(cluster, "x509", "issue", "p11-ca", "--issuer", self.root, *names, *usage).stdout
+        self.chain.write_text(self.leaf.read_text() + rsa_leaf + self.root.read_text())
+        digests = [("digest-signer", key) for key in ("p11/ec", "p11/rsa")]
+        self.identity = cluster.identity("p11", ("signer", "p11/*"), *digests)
 
     def agent(self, path, *args, identity=None):
         command = [BIN / "symbolon-agent", "--pkcs11", path, *args]
@@ -70,11 +73,11 @@ def tokens(cluster, tmp_path_factory, require):
         yield tokens
 
 
-EC = "pkcs11:token=ecdsa-p256;object=p11%2Fec"
+URIS = {"p11/ec": "pkcs11:token=ecdsa-p256;object=p11%2Fec", "p11/rsa": "pkcs11:token=rsa;object=p11%2Frsa"}
 
 
 def test_pkcs11_tool_lists_keys_with_their_origin_and_certificates(tokens, tmp_path):
-    assert re.findall(r"token label +: (\S+)", tokens.tool("--list-slots").stdout) == ["ecdsa-p256", "ed25519"]
+    assert re.findall(r"token label +: (\S+)", tokens.tool("--list-slots").stdout) == ["rsa", "ecdsa-p256", "ed25519"]
     imported = tokens.tool("--token-label", "ecdsa-p256", "--list-objects").stdout
     assert re.findall(r"label: +(\S+)", imported) == ["p11/ec", "p11/ec", "p11/ec", "CN=Root"]
     assert re.search(r"Access: +sensitive\n", imported)
@@ -94,49 +97,84 @@ def test_pkcs11_tool_signs_messages(tokens, tmp_path, mechanism, size):
         "-sigfile", signature)  # fmt: skip
 
 
-@pytest.mark.parametrize("digest", ["sha224", "sha256", "sha384", "sha512"])
-def test_openssl_signs_through_its_engine(tokens, digest):
-    engine = ["-engine", "pkcs11", "-keyform", "engine", "-key", EC]
-    request = tokens.run("openssl", "req", "-new", f"-{digest}", "-subj", "/CN=a", *engine).stdout
+@pytest.mark.parametrize(("is_pss", "bits"), [(False, 256), (False, 512), (True, 256), (True, 384)])
+def test_pkcs11_tool_signs_with_rsa(tokens, tmp_path, is_pss, bits):
+    files = ["--input-file", written(tmp_path / "message", MESSAGE), "--output-file", tmp_path / "signature"]
+    mechanism = f"SHA{bits}-RSA-PKCS{'-PSS' if is_pss else ''}"
+    tokens.tool("--token-label", "rsa", "--sign", "--mechanism", mechanism, *files)
+    tokens.rsa.check((tmp_path / "signature").read_bytes(), is_pss, bits)
+
+
+@pytest.mark.parametrize(
+    ("mechanism", "error"),
+    [
+        (["RSA-PKCS"], "CKR_DATA_LEN_RANGE"),
+        (["RSA-X-509"], "CKR_MECHANISM_INVALID"),
+        (["SHA1-RSA-PKCS"], "CKR_MECHANISM_INVALID"),
+        (["SHA256-RSA-PKCS-PSS", "--salt-len", "20"], "CKR_MECHANISM_PARAM_INVALID"),
+    ],
+)
+def test_rsa_signs_no_bare_number_and_no_other_scheme(tokens, tmp_path, mechanism, error):
+    sign = ["--token-label", "rsa", "--sign", "--input-file", written(tmp_path / "message", bytes(32))]
+    assert error in tokens.tool(*sign, "--mechanism", *mechanism, check=False).stderr
+
+
+@pytest.mark.parametrize(
+    ("key", "options"),
+    [
+        *(("p11/ec", [f"-sha{bits}"]) for bits in (224, 256, 384, 512)),
+        ("p11/rsa", ["-sha384"]),
+        ("p11/rsa", ["-sigopt", "rsa_padding_mode:pss", "-sigopt", "rsa_pss_saltlen:digest"]),
+    ],
+)
+def test_openssl_signs_through_its_engine(tokens, key, options):
+    engine = ["-engine", "pkcs11", "-keyform", "engine", "-key", URIS[key]]
+    request = tokens.run("openssl", "req", "-new", *options, "-subj", "/CN=a", *engine).stdout
     checked = run("openssl", "req", "-verify", "-noout", "-pubkey", input=request)
-    assert "verify OK" in checked.stderr and checked.stdout == tokens.public_key("p11/ec").read_text()
+    assert "verify OK" in checked.stderr and checked.stdout == tokens.public_key(key).read_text()
 
 
-def test_nginx_serves_tls_from_forked_workers_after_a_rotation(tokens, tmp_path, require):
+@pytest.mark.parametrize("suite", ["ecdsa-p256", "rsa"])
+def test_nginx_serves_tls_from_forked_workers_after_a_rotation(tokens, tmp_path, require, name, suite):
     require("/usr/sbin/nginx")
     cluster, leaf, path = tokens.cluster, tmp_path / "leaf.crt", tmp_path / "socket"
-    cluster.cli("key", "create", "www", "--suite", "ecdsa-p256")
-    cluster.cli("key", "policy", "www", "--earlier-versions-sign", "1d")
-    names = ["--subject-key", "www", "--subject", "CN=www", "--ip", "127.0.0.1"]
+    if suite == "rsa":
+        RsaKey(cluster, name)
+        run("openssl", "genrsa", "-out", tmp_path / "next")
+    else:
+        cluster.cli("key", "create", name, "--suite", suite)
+    cluster.cli("key", "policy", name, "--earlier-versions-sign", "1d")
+    names = ["--subject-key", name, "--subject", "CN=www", "--ip", "127.0.0.1"]
     symbolon(cluster, "x509", "issue", "p11-ca", "--issuer", tokens.root, *names, "--out", leaf)
-    identity = cluster.identity("nginx", ("digest-signer", "www"))
+    identity = cluster.identity(name, ("digest-signer", name))
     port = free_ports()
     engine = "openssl_conf = init\n[init]\nengines = engines\n[engines]\npkcs11 = pkcs11\n[pkcs11]\ninit = 1\n"
     paths = "".join(f"{kind}_temp_path {tmp_path};" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
     config = f"""daemon off; user {getpass.getuser()}; worker_processes 2; pid {tmp_path}/pid; events {{}}
         http {{ access_log off; {paths}
           server {{ listen 127.0.0.1:{port} ssl; ssl_protocols TLSv1.2 TLSv1.3; return 200 hello;
-            ssl_certificate {leaf}; ssl_certificate_key "engine:pkcs11:pkcs11:token=ecdsa-p256;object=www"; }} }}"""
+            ssl_certificate {leaf}; ssl_certificate_key "engine:pkcs11:pkcs11:token={suite};object={name}"; }} }}"""
     command = ["/usr/sbin/nginx", "-e", "stderr", "-c", written(tmp_path / "nginx.conf", config)]
     env = tokens.env | {"OPENSSL_CONF": str(written(tmp_path / "openssl.cnf", engine))}
     env["SYMBOLON_PKCS11_SOCKET"] = str(path)
     with tokens.agent(path, identity=identity), Process(command, tmp_path / "log", env) as nginx:
         nginx.wait_for("nginx", (tmp_path / "pid").exists)
-        cluster.cli("key", "rotate", "www")
+        symbolon(cluster, "key", "rotate", name, *(["--import", tmp_path / "next"] if suite == "rsa" else []))
         time.sleep(1)  # The module's list of objects lasts this long.
         for version in ("1.2", "1.3") * 3:
             url = f"https://127.0.0.1:{port}"
             assert run("curl", "-sS", "--tls-max", version, "--cacert", tokens.root, url).stdout == "hello", nginx.log()
 
 
-def test_openssh_logs_in(tokens, tmp_path, require):
+@pytest.mark.parametrize("key", URIS)
+def test_openssh_logs_in(tokens, tmp_path, require, key):
     require("/usr/sbin/sshd")
     if os.geteuid() == 0:
         Path("/run/sshd").mkdir(exist_ok=True)
     listed = tokens.run("ssh-keygen", "-D", MODULE).stdout
-    assert tokens.cluster.cli("key", "export-public", "p11/ec", "--format", "ssh").split()[1] in listed
+    assert tokens.cluster.cli("key", "export-public", key, "--format", "ssh").split()[1] in listed
     run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", tmp_path / "host")
-    authorized = written(tmp_path / "authorized", next(line for line in listed.splitlines() if line.endswith("p11/ec")))
+    authorized = written(tmp_path / "authorized", next(line for line in listed.splitlines() if line.endswith(key)))
     server = written(tmp_path / "sshd", f"HostKey {tmp_path}/host\nAuthorizedKeysFile {authorized}\nStrictModes no\n")
     known = written(tmp_path / "known", "server " + (tmp_path / "host.pub").read_text())
     client = f"ProxyCommand /usr/sbin/sshd -i -f {server}\nUserKnownHostsFile {known}\nIdentityFile none\n"
@@ -144,14 +182,15 @@ def test_openssh_logs_in(tokens, tmp_path, require):
     assert tokens.run(*ssh, "server", "echo in", env={"SSH_AUTH_SOCK": ""}).stdout == "in\n"
 
 
-def test_jarsigner_signs_with_the_whole_chain(tokens, tmp_path, require):
+@pytest.mark.parametrize(("key", "slot"), [("p11/ec", 1), ("p11/rsa", 0)])
+def test_jarsigner_signs_with_the_whole_chain(tokens, tmp_path, require, key, slot):
     require("jarsigner")
     jar, trusted = tmp_path / "app.jar", ["-keystore", tmp_path / "trusted", "-storepass", "changeit"]
     with zipfile.ZipFile(jar, "w") as archive:
         archive.writestr("Main.class", "code")
-    config = written(tmp_path / "pkcs11.cfg", f"name = Symbolon\nlibrary = {MODULE}\nslot = 1\n")
+    config = written(tmp_path / "pkcs11.cfg", f"name = Symbolon\nlibrary = {MODULE}\nslot = {slot}\n")
     store = ["-keystore", "NONE", "-storetype", "PKCS11", "-storepass", "none"]
-    tokens.run("jarsigner", *store, "-addprovider", "SunPKCS11", "-providerArg", config, jar, "p11/ec")
+    tokens.run("jarsigner", *store, "-addprovider", "SunPKCS11", "-providerArg", config, jar, key)
     run("keytool", "-importcert", "-noprompt", "-file", tokens.root, *trusted)
     verified = run("jarsigner", "-verify", "-verbose", "-certs", *trusted, jar).stdout
     assert "jar verified." in verified and "X.509, CN=Root" in verified and "chain is invalid" not in verified
@@ -165,11 +204,12 @@ def empty_windows_program():
     return (dos + coff + optional).ljust(1024, b"\0")
 
 
-def test_osslsigncode_signs_a_windows_program(tokens, tmp_path, require):
+@pytest.mark.parametrize("uri", URIS.values())
+def test_osslsigncode_signs_a_windows_program(tokens, tmp_path, require, uri):
     require("osslsigncode")
     program = written(tmp_path / "app.exe", empty_windows_program())
     engine = next(Path("/usr/lib").glob("*/engines-*/pkcs11.so"))
-    key = ["-pkcs11engine", engine, "-pkcs11module", MODULE, "-key", EC, "-pkcs11cert", EC, "-pass", "none"]
+    key = ["-pkcs11engine", engine, "-pkcs11module", MODULE, "-key", uri, "-pkcs11cert", uri, "-pass", "none"]
     tokens.run("osslsigncode", "sign", *key, "-in", program, "-out", tmp_path / "signed.exe")
     assert "Succeeded" in run("osslsigncode", "verify", "-CAfile", tokens.root, "-in", tmp_path / "signed.exe").stdout
 

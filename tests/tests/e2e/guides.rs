@@ -27,7 +27,7 @@ pub(crate) fn blocks(page: &Path, language: &str) -> String {
 fn run_page(page: &Path) {
     let script = blocks(page, "sh");
     assert!(!script.is_empty(), "{} has no `sh` block", page.display());
-    // Only this page signs with ECDSA, for which every pair of holders runs a set-up.
+    // RSA signs at low priority too, so other tests would starve it.
     let cluster = if page.ends_with("docs/import.md") { Cluster::start_for_ecdsa(3) } else { Cluster::start(5) };
     let sh = Shell::new(cluster.cli());
     std::os::unix::fs::symlink(workspace().join("docs"), sh.path("docs")).unwrap();

@@ -130,15 +130,10 @@ fn a_wrong_weak_or_unsupported_key_is_refused_by_name_and_creates_nothing() {
         "--enable key-import",
         "symbolon cluster settings --recommended; openssl genpkey -algorithm ed25519 | symbolon key import new -",
     );
-    sh.ok(&format!(
-        "{ALLOW}; {P256}; openssl req -x509 -key ec.pem -subj /CN=a -out crt; openssl genrsa -out rsa 2048"
-    ));
+    sh.ok(&format!("{ALLOW}; {P256}; openssl req -x509 -key ec.pem -subj /CN=a -out crt"));
     let other_public_key = "{ openssl ec -in ec.pem -outform DER | head -c -64
         openssl ecparam -name prime256v1 -genkey -noout -outform DER | tail -c 64; } >f";
     for (make, cause) in [
-        ("cp rsa f", "RSA, is not supported"),
-        ("openssl rsa -in rsa -traditional -out f", "RSA, is not supported"),
-        ("openssl rsa -in rsa -traditional -outform DER -out f", "RSA, is not supported"),
         ("openssl ecparam -name secp384r1 -genkey -out f", "P-384"),
         ("ssh-keygen -q -t ecdsa -b 521 -N '' -f f", "nistp521"),
         ("openssl genpkey -algorithm x25519 -out f", "X25519"),
@@ -198,7 +193,7 @@ fn an_import_waits_for_approval_resumes_without_a_node_and_can_be_cancelled() {
         sh.ok(&format!("symbolon --identity ann approval approve {digest} 2>&1")).prints("repeat the import");
     };
     approve("symbolon key import abandoned ed.pem");
-    sh.ok("symbolon key show abandoned").prints("repeat `symbolon key import`");
+    sh.ok("symbolon key show abandoned").prints("repeat the import");
     sh.fails(5, "--cancel", "symbolon policy remove p; symbolon key create abandoned");
     sh.fails(5, "no version", "symbolon key rotate abandoned");
     sh.ok(NEEDS_APPROVAL);
@@ -265,6 +260,16 @@ fn the_origin_outlasts_rotation_resharing_backup_and_restore() {
     );
 }
 
+/// Multiplies a big-endian number by a factor below 2^48.
+fn times(number: &[u8], factor: u128) -> Vec<u8> {
+    let (mut product, mut carry) = ([&[0; 6], number].concat(), 0);
+    for byte in product.iter_mut().rev() {
+        let sum = u128::from(*byte) * factor + carry;
+        (*byte, carry) = (sum.to_le_bytes()[0], sum >> 8);
+    }
+    product
+}
+
 #[test]
 fn the_whole_key_is_in_no_nodes_memory_disk_or_log() {
     let cluster = Cluster::start_for_ecdsa(3);
@@ -272,7 +277,8 @@ fn the_whole_key_is_in_no_nodes_memory_disk_or_log() {
     sh.ok(&format!(
         "{P256}; openssl ec -in ec.pem -outform DER -out ec.der; openssl pkey -in ed.pem -outform DER | tail -c 32 >seed
          openssl dgst -sha512 -binary seed >hash
-         for key in ec ed; do symbolon key import $key $key.pem -o json >$key.json; symbolon sign $key message; done
+         openssl genrsa -traditional -out rsa.pem 2048; openssl asn1parse -in rsa.pem | tail -n 6 | sed 's/.*://' >rsa.secrets
+         for key in ec ed rsa; do symbolon key import $key $key.pem -o json >$key.json; symbolon sign $key message; done
          mkdir memory; tar -cf disks -C {} node1 node2 node3 || test -s disks",
         cluster.root().display()
     ));
@@ -283,7 +289,12 @@ fn the_whole_key_is_in_no_nodes_memory_disk_or_log() {
     let mut clamped: [u8; 32] = read("hash")[..32].try_into().unwrap();
     (clamped[0], clamped[31]) = (clamped[0] & 248, clamped[31] & 127 | 64);
     let reduced = curve25519_dalek::Scalar::from_bytes_mod_order(clamped).to_bytes();
-    let secrets = [read("ec.der")[7..39].to_vec(), read("seed"), clamped.to_vec(), reduced.to_vec()];
+    let mut secrets = vec![read("ec.der")[7..39].to_vec(), read("seed"), clamped.to_vec(), reduced.to_vec()];
+    // The private exponent, the primes and the three CRT values; and the multiple of the exponent that is shared.
+    let mut numbers = Vec::from_iter(sh.read("rsa.secrets").lines().map(|line| hex::decode(line).unwrap()));
+    numbers.push((0..3).fold(numbers[0].clone(), |number, _| times(&number, 2 * (1..=15).product::<u128>())));
+    assert_eq!(numbers.len(), 7);
+    secrets.extend(numbers.iter().map(|number| number[40..72].to_vec()));
     // Arithmetic keeps a number in either byte order.
     let forms =
         secrets.iter().flat_map(|one| [one.clone(), one.iter().rev().copied().collect(), hex::encode(one).into()]);
@@ -291,10 +302,11 @@ fn the_whole_key_is_in_no_nodes_memory_disk_or_log() {
     // The public key is the control: it does reach the nodes, so the same search must find it.
     let shown: serde_json::Value = serde_json::from_str(&sh.read("ed.json")).unwrap();
     let control = hex::decode(shown["public_key"].as_str().unwrap()).unwrap();
+    let control_rsa = hex::decode(sh.ok("symbolon key export-public rsa --format hex").text().trim()).unwrap();
     for place in ["disks", "memory/1", "memory/2", "memory/3"] {
         let content = read(place);
         let has = |wanted: &[u8]| memchr::memmem::find(&content, wanted).is_some();
-        assert!(has(&control) && !forms.iter().any(|form| has(form)), "{place}");
+        assert!(has(&control) && has(&control_rsa[..32]) && !forms.iter().any(|form| has(form)), "{place}");
     }
     assert!((1..=3).all(|node| secrets.iter().all(|secret| !cluster.log(node).contains(&hex::encode(secret)))));
 }

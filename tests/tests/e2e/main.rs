@@ -43,6 +43,7 @@ mod released;
 mod reports;
 mod restart;
 mod routine;
+mod rsa;
 mod rules;
 mod second_factor;
 mod secrets;

@@ -69,6 +69,27 @@ fn logins_and_commits_survive_a_rotation_and_a_dead_node() {
 }
 
 #[test]
+fn an_imported_rsa_key_logs_in_and_issues_certificates_but_never_with_sha1() {
+    let cluster = Cluster::start_for_ecdsa(3);
+    let sh = shell(cluster.cli());
+    if !with_sshd(&sh) {
+        return;
+    }
+    sh.ok(r#"symbolon cluster settings --enable key-import; user=$(id -un)
+        for key in id ca; do ssh-keygen -q -t rsa -b 2048 -N '' -f $key; done; cp id.pub authorized
+        symbolon key import id id --payload ssh-userauth --user "$user"
+        symbolon key import ca ca --payload ssh-certificate --certificate user --principal "$user" --option 'permit-*' --max-validity 1h
+        rm id ca; echo 'PubkeyAcceptedAlgorithms +ssh-rsa' >>sshd_config
+        ssh-keygen -q -t ed25519 -N '' -f person; symbolon ssh-cert issue ca person.pub --principal "$user" --out person-cert.pub
+        ssh -F config -i person server true"#);
+    let _agent = start_agent(&sh, "--key id");
+    let login = |algorithm: &str| format!("ssh -F config -o PubkeyAcceptedAlgorithms={algorithm} server true");
+    sh.ok(&[login("rsa-sha2-512"), login("rsa-sha2-256")].join("\n"));
+    sh.fails(255, "agent refused", &login("ssh-rsa"));
+    assert!(sh.read("agent.log").contains("SHA-1"));
+}
+
+#[test]
 fn only_keys_that_the_identity_may_sign_with_are_offered() {
     let cluster = Cluster::start(3);
     let sh = shell(cluster.cli());

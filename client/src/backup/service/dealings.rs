@@ -254,6 +254,10 @@ impl Service<'_> {
             self.postpone(&id, "its certificate is not complete yet".to_owned(), None);
             return Ok(false);
         };
+        if part.is_spoiled(custody) {
+            self.postpone(&id, crate::backup::SPOILED.to_owned(), None);
+            return Ok(false);
+        }
         let (core, dealers) = (&part.certificate.core, part.dealings.len());
         let (wanted, can_restore) = (complete_dealers(core), dealers >= core.threshold.get());
         let mut stored = self.best_set(&id, custody.digest()).map_or(0, |set| set.dealers.len());

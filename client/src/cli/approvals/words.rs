@@ -30,7 +30,9 @@ pub(super) fn describe_request(client: &Client, body: &RequestBody<Command>, key
         let about = body.key.map(|_| format!(" ({what})")).unwrap_or_default();
         format!("{}{about}: {}", body.action.name(), body.action.arguments())
     });
-    if let Command::Import(ImportCommand::Begin { public_key, .. }) = &body.action {
+    if let Command::Import(ImportCommand::Begin { public_key, .. } | ImportCommand::Rotate { public_key, .. }) =
+        &body.action
+    {
         text.push_str(&format!("\nimported, not generated: the requester has the whole private key of {public_key}"));
     }
     if let Command::Key(KeyCommand::CreateWithRules { rules, no_backup, .. })

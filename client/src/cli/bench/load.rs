@@ -17,7 +17,7 @@ use super::super::out::{Done, fail};
 use super::figures::{Times, rounded};
 use super::keygen::existing;
 use super::tally::Tally;
-use super::{Sign, arithmetic, cores, limit};
+use super::{Sign, arithmetic, cores, limit, rsa};
 
 /// Bytes of each message.
 const MESSAGE_BYTES: usize = 32;
@@ -42,7 +42,7 @@ struct Report {
     /// What the frost crate reaches; for Ed25519 only.
     #[serde(flatten)]
     limit: Option<Limit>,
-    /// What arithmetic leaves room for, in its fastest form; for Ed25519 only.
+    /// What arithmetic leaves room for, in its fastest form; for Ed25519 and RSA.
     arithmetic: Option<Limit>,
     suite: &'static str,
     /// The first key.
@@ -96,7 +96,16 @@ pub(crate) async fn run(context: &Context, args: Sign) -> Done {
     let (t, n) = (u16::try_from(core.threshold.get()), u16::try_from(core.roster.len()));
     let (Ok(t), Ok(n)) = (t, n) else { return fail(ErrorCode::Internal, "the roster is too large") };
     warm_up(&client, &keys).await?;
-    let limits = if key.suite() == KeySuite::Ed25519 { Some(ed25519_limits(context, t, n).await?) } else { None };
+    let (limit, arithmetic) = match core.verifying_key() {
+        Some(public) if public.suite() == KeySuite::Rsa => {
+            (None, Some((rsa::METHOD, measured(move || rsa::per_second(public.as_bytes(), t)).await?)))
+        }
+        _ if key.suite() == KeySuite::Ed25519 => {
+            let (limit, arithmetic) = ed25519_limits(context, t, n).await?;
+            (Some((limit::METHOD, limit)), Some((arithmetic::METHOD, arithmetic)))
+        }
+        _ => (None, None),
+    };
     context.out.note(&format!("signing with {} clients for {} s", args.clients, args.seconds));
     let (tally, seconds) = load(&client, &keys, &args).await?;
     let signatures = signatures_in(&tally, &args);
@@ -110,8 +119,8 @@ pub(crate) async fn run(context: &Context, args: Sign) -> Done {
         histogram: times.histogram(),
         errors: tally.errors.values().sum(),
         error_codes: tally.errors,
-        limit: limits.map(|(limit, _)| Limit::new(limit::METHOD, limit, rate)),
-        arithmetic: limits.map(|(_, arithmetic)| Limit::new(arithmetic::METHOD, arithmetic, rate)),
+        limit: limit.map(|(method, limit)| Limit::new(method, limit, rate)),
+        arithmetic: arithmetic.map(|(method, limit)| Limit::new(method, limit, rate)),
         suite: key.suite().name(),
         key: name.to_string(),
         keys: keys.len(),

@@ -9,6 +9,7 @@ mod limit;
 mod load;
 mod metadata;
 mod refresh;
+mod rsa;
 mod rules;
 mod secrets;
 mod tally;

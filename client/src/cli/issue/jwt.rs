@@ -1,4 +1,4 @@
-//! `symbolon jwt`: JSON Web Tokens (RFC 7519) with EdDSA (RFC 8037).
+//! `symbolon jwt`: JSON Web Tokens (RFC 7519).
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -78,7 +78,10 @@ pub(crate) async fn run(context: &Context, Command::Sign(args): Command) -> Done
         context.out.warn("`exp` is in the past: the token is already expired");
     }
 
-    let header = serde_json::json!({"alg": issuer.public_key.suite().jws_algorithms().first(), "typ": token_type.as_deref().unwrap_or("JWT"), "kid": issuer.key_id()});
+    let usual = issuer.public_key.suite().jws_algorithms().first().copied();
+    let algorithm = issuer.scheme.map(|scheme| scheme.jws_algorithm()).or(usual);
+    let header =
+        serde_json::json!({"alg": algorithm, "typ": token_type.as_deref().unwrap_or("JWT"), "kid": issuer.key_id()});
     let payload = [header.to_string(), payload.to_json()].map(|part| URL_SAFE_NO_PAD.encode(part)).join(".");
     let (signed, signature) = issuer.sign(payload.as_bytes(), Some(expiry_s)).await?;
     let token = format!("{payload}.{}", URL_SAFE_NO_PAD.encode(signature));

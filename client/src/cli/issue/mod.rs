@@ -14,7 +14,7 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use symbolon_client::{Client, Error, Name, Signed, VerifiedKey, VerifyingKey, now_ms};
+use symbolon_client::{Client, Error, Name, RsaScheme, Signed, VerifiedKey, VerifyingKey, now_ms};
 use symbolon_files::is_stdio;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{Digest, KeyVersion};
@@ -26,6 +26,7 @@ use super::export::key_id;
 use super::out::{Done, Stop, fail, usage};
 use super::outputs::Output;
 use super::payload::signs;
+use super::rsa::RsaOptions;
 use super::{json, keys, parse, sign};
 
 /// Certificates start this long ago, for verifiers whose clocks are behind.
@@ -49,6 +50,8 @@ struct Common {
     /// Also write the bytes to be signed, for approvers to check with `approval show --file`
     #[arg(long, value_name = "FILE")]
     payload_out: Option<PathBuf>,
+    #[command(flatten)]
+    rsa: RsaOptions,
 }
 
 /// The key version that a document names as its signer.
@@ -59,6 +62,8 @@ struct Issuer<'a> {
     key: VerifiedKey,
     version: KeyVersion,
     public_key: VerifyingKey,
+    /// Set for an RSA key.
+    scheme: Option<RsaScheme>,
     rule: ContentRule,
     now_s: u64,
     out: Option<Output>,
@@ -89,7 +94,8 @@ impl<'a> Issuer<'a> {
         };
         let (version, public_key, rule) =
             (current.core.version, current.public_key.clone(), key.view.policy.content.clone());
-        Ok(Self { context, args, client, key, version, public_key, rule, now_s: now_ms() / 1000, out, payload_out })
+        let ((client, scheme), now_s) = (args.rsa.apply(client, key.suite(), payload_type)?, now_ms() / 1000);
+        Ok(Self { context, args, client, key, version, public_key, scheme, rule, now_s, out, payload_out })
     }
 
     /// Switches to the newest version whose public key is wanted, if that is an earlier one.

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Subcommand;
-use symbolon_client::VerifyingKey;
 use symbolon_client::x509::{ClusterKey, Profile, Subject, Unsigned, Usage};
+use symbolon_client::{RsaScheme, VerifyingKey};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::payload::ContentRule;
 use x509_cert::der::asn1::BitString;
@@ -266,7 +266,7 @@ async fn certify(issuer: &Issuer<'_>, profile: Profile<'_>, expiry_s: u64, chain
     let validity = Validity::new(time(issuer.now_s.saturating_sub(BACKDATE_S))?, time(expiry_s)?);
     issuer.context.out.note(&format!("certifying {} until {}", describe(&profile.subject), validity.not_after));
 
-    let unsigned = Unsigned::new(profile, validity, ClusterKey(issuer.public_key.clone())).map_err(unencodable)?;
+    let unsigned = Unsigned::new(profile, validity, cluster_key(issuer)).map_err(unencodable)?;
     let ((signed, signature), serial) = (issuer.sign(&unsigned.payload, Some(expiry_s)).await?, unsigned.serial);
     let certificate = unsigned.signed(&signature).map_err(unencodable)?;
 
@@ -295,17 +295,21 @@ fn describe(subject: &Subject) -> String {
 }
 
 pub(super) fn key_info(key: &VerifyingKey) -> Done<SubjectPublicKeyInfoOwned> {
-    SubjectPublicKeyInfoOwned::from_key(&ClusterKey(key.clone())).map_err(unencodable)
+    SubjectPublicKeyInfoOwned::from_key(&ClusterKey(key.clone(), RsaScheme::default())).map_err(unencodable)
+}
+
+fn cluster_key(issuer: &Issuer<'_>) -> ClusterKey {
+    ClusterKey(issuer.public_key.clone(), issuer.scheme.unwrap_or_default())
 }
 
 /// The algorithm with which the issuer signs.
 pub(super) fn algorithm(issuer: &Issuer<'_>) -> Done<AlgorithmIdentifierOwned> {
-    ClusterKey(issuer.public_key.clone()).signature_algorithm_identifier().map_err(unencodable)
+    cluster_key(issuer).signature_algorithm_identifier().map_err(unencodable)
 }
 
 /// A signature of the issuer, as X.509 holds it.
 pub(super) fn bits(issuer: &Issuer<'_>, signature: &[u8]) -> Done<BitString> {
-    ClusterKey(issuer.public_key.clone()).bits(signature).map_err(unencodable)
+    cluster_key(issuer).bits(signature).map_err(unencodable)
 }
 
 pub(super) fn unencodable(error: impl std::fmt::Display) -> Stop {

@@ -2,6 +2,7 @@
 
 use std::future::Future;
 use std::io::{IsTerminal as _, stderr};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
@@ -16,7 +17,7 @@ use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::state::view::OperationPhase;
 
 use super::rules::{self, PolicyOptions};
-use super::{check_post_quantum, tag_map, warn_if_fragile, warn_if_inexact};
+use super::{check_post_quantum, import, tag_map, warn_if_fragile, warn_if_inexact};
 use crate::cli::backup::coverage;
 use crate::cli::context::{Context, KEY_DEADLINE, node_names, versioned};
 use crate::cli::degraded::{self, Degraded};
@@ -88,6 +89,12 @@ pub(crate) struct Rotate {
     /// Make the new version and all later ones resist a quantum computer; with --all, rotate only the keys that this changes
     #[arg(long)]
     post_quantum: bool,
+    /// For an RSA key: the private key of the new version, as for `key import`
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["all", "post_quantum"])]
+    import: Option<PathBuf>,
+    /// With --import: file whose first line is that key's passphrase [default: ask at the terminal]
+    #[arg(long, value_name = "FILE", requires = "import")]
+    passphrase_file: Option<PathBuf>,
     #[command(flatten)]
     degraded: Degraded,
     #[command(flatten)]
@@ -165,6 +172,8 @@ pub(super) async fn rotate(context: &Context, args: Rotate) -> Done {
         return rotation::run(context, args.many, rotation).await;
     }
     let Some(name) = args.key else { return usage("no key was given", "name a key, or rotate all keys with --all") };
+    let read = |file| Ok::<_, Stop>((file, import::read_key(file, args.passphrase_file.as_deref(), None)?));
+    let imported = args.import.as_deref().map(read).transpose()?;
     let client = context.client(KEY_DEADLINE).await?;
     let key = client.peek_key(&name).await?;
     if args.post_quantum {
@@ -177,10 +186,20 @@ pub(super) async fn rotate(context: &Context, args: Rotate) -> Done {
     if !options.roster.is_empty() || current.is_none_or(|current| awaited(current).is_empty()) {
         warn_if_fragile(context, &plan);
     }
+    if let Some((file, private)) = imported {
+        let asked =
+            import::Asked { file, expires_ms: rotation.expires_ms, roster: plan.roster.clone(), is_backed_up: false };
+        let imported = client.import_key_version(&name, &private, plan, rotation).await?;
+        if imported.is_new {
+            warn_left_behind(context, &key, (&imported.key, imported.version));
+            super::earlier::warn_of_rotated_authority(context, &client, &key).await;
+        }
+        return import::report(context, &client, &imported, &asked).await;
+    }
     let started = Instant::now();
     let made = client.rotate_key_with(&name, plan, rotation);
     let created = watched(context, &client, &name, made).await?;
-    warn_left_behind(context, &key, &created);
+    warn_left_behind(context, &key, (&created.key, created.version));
     super::earlier::warn_of_rotated_authority(context, &client, &key).await;
     print_created(context, &client, &created, started)?;
     next_step(&key, &created).iter().for_each(|advice| context.out.note(advice));
@@ -207,10 +226,10 @@ pub(crate) fn next_step(key: &VerifiedKey, created: &Created) -> Option<String> 
 }
 
 /// Warns of what the version before had and the new one has not. `key` was looked at before the rotation.
-pub(crate) fn warn_left_behind(context: &Context, key: &VerifiedKey, created: &Created) {
+pub(crate) fn warn_left_behind(context: &Context, key: &VerifiedKey, (rotated, made): (&VerifiedKey, KeyVersion)) {
     let Some(before) = key.view.current.and_then(|current| key.view.version(current)) else { return };
-    let (made, before) = (created.version, (before.number, before.state, before.expires_ms));
-    let expires_ms = created.key.view.version(made).and_then(|version| version.expires_ms);
+    let before = (before.number, before.state, before.expires_ms);
+    let expires_ms = rotated.view.version(made).and_then(|version| version.expires_ms);
     for warning in left_behind(&key.view.name, before, made, expires_ms) {
         context.out.warn(&warning);
     }

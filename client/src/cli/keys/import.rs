@@ -12,7 +12,7 @@ use symbolon_client::{Client, CreateOptions, Error, KeyPurpose, KeySuite};
 use symbolon_files::secret::{NO_SUCH_SECRET_FILE, is_anchored, show_path};
 use symbolon_files::{identity, input, is_stdio, text};
 use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::id::KeyVersion;
+use symbolon_protocol::id::NodeId;
 use symbolon_protocol::suite::VerifyingKey;
 use zeroize::Zeroizing;
 
@@ -27,14 +27,14 @@ use crate::cli::{files, json, parse};
 pub(crate) struct Import {
     #[command(flatten)]
     key: Create,
-    /// The private key: PKCS#8, SEC1 or OpenSSH, in PEM or DER; - reads standard input
+    /// The private key: PKCS#8, PKCS#1, SEC1 or OpenSSH, in PEM or DER; - reads standard input
     #[arg(required_unless_present = "cancel")]
     file: Option<PathBuf>,
     /// File whose first line is the key's passphrase [default: ask at the terminal]
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
-    /// Suite of the key; a secp256k1 key can be ecdsa-secp256k1 or bip340 [default: by its curve, ed25519 or ECDSA]
-    #[arg(long, value_parser = parse::suite)]
+    /// Suite of the key; a secp256k1 key can be ecdsa-secp256k1 or bip340 [default: ed25519, ECDSA or rsa, by the file]
+    #[arg(long, value_parser = parse::any_suite)]
     suite: Option<KeySuite>,
     /// Exclude the key from backups; no alarm reports it
     #[arg(long, conflicts_with = "backup")]
@@ -50,22 +50,33 @@ pub(crate) struct Import {
 
 pub(super) async fn import(context: &Context, args: Import) -> Done {
     let Some(file) = &args.file else { return cancel(context, &args.key).await };
-    // No core dump, and no debugger of the same user, gets the key.
-    #[cfg(target_os = "linux")]
-    let _ = nix::sys::prctl::set_dumpable(false);
-    let (private, out) = (read_key(file, args.passphrase_file.as_deref(), args.suite)?, &context.out);
+    let private = read_key(file, args.passphrase_file.as_deref(), args.suite)?;
     let mut options = CreateOptions::default();
     (options.no_backup, options.allow_degraded) = (args.no_backup, args.degraded.allow_degraded);
     options.deletion = args.deletion.rules();
     let is_backed_up = args.key.backup;
     let (client, name, key) = planned(context, args.key, KeyPurpose::Sign).await?;
-    let (expires_ms, roster) = (key.expires_ms, key.plan.roster.clone());
-    let imported = client.import_key(&name, &private, key, options).await?;
-    print(context, &client, &imported, expires_ms)?;
+    let asked = Asked { file, expires_ms: key.expires_ms, roster: key.plan.roster.clone(), is_backed_up };
+    report(context, &client, &client.import_key(&name, &private, key, options).await?, &asked).await
+}
+
+/// What a command asked for. A repeated import may find something else.
+pub(super) struct Asked<'a> {
+    pub(super) file: &'a Path,
+    pub(super) expires_ms: Option<u64>,
+    pub(super) roster: Vec<NodeId>,
+    pub(super) is_backed_up: bool,
+}
+
+/// Prints the imported version, and what is left to do.
+pub(super) async fn report(context: &Context, client: &Client, imported: &Imported, asked: &Asked<'_>) -> Done {
+    let (&Asked { file, expires_ms, ref roster, is_backed_up }, out, name) =
+        (asked, &context.out, &imported.key.view.name);
+    print(context, client, imported, expires_ms)?;
     if !imported.is_new {
         out.note("the key was imported before: it was only proved again");
     }
-    let held = imported.key.view.version(KeyVersion::FIRST).map(|version| &version.roster);
+    let held = imported.key.view.version(imported.version).map(|version| &version.roster);
     if held.is_some_and(|held| held.iter().any(|node| !roster.contains(node))) {
         out.warn(&format!("the key has other holders than were asked for: `symbolon key reshare {name}` moves it"));
     }
@@ -73,7 +84,7 @@ pub(super) async fn import(context: &Context, args: Import) -> Done {
         out.warn(&format!("the first refresh has not finished: `symbolon key show {name}` shows its progress"));
     }
     if imported.key.view.policy.rotate_every_ms.is_some() {
-        super::earlier::warn_of_automatic_rotation(context, &client, &imported.key).await;
+        super::earlier::warn_of_automatic_rotation(context, client, &imported.key).await;
     }
     imported.key.suite().spec().preview.iter().for_each(|notice| out.note(notice));
     let source = if is_stdio(file) { "its source".to_owned() } else { show_path(file) };
@@ -94,7 +105,10 @@ async fn cancel(context: &Context, Create { name, .. }: &Create) -> Done {
     context.out.line(&format!("the import of key {name} is cancelled"))
 }
 
-fn read_key(file: &Path, passphrase_file: Option<&Path>, suite: Option<KeySuite>) -> Done<PrivateKey> {
+pub(super) fn read_key(file: &Path, passphrase_file: Option<&Path>, suite: Option<KeySuite>) -> Done<PrivateKey> {
+    // No core dump, and no debugger of the same user, gets the key.
+    #[cfg(target_os = "linux")]
+    let _ = nix::sys::prctl::set_dumpable(false);
     if is_stdio(file) && passphrase_file.is_some_and(is_stdio) {
         return usage("the key and its passphrase cannot both come from standard input", "put one of them into a file");
     }
@@ -130,8 +144,8 @@ fn fingerprints(key: &VerifyingKey) -> (String, Option<String>) {
 }
 
 fn print(context: &Context, client: &Client, imported: &Imported, expires_ms: Option<u64>) -> Done {
-    let (out, view, first) = (&context.out, &imported.key.view, KeyVersion::FIRST);
-    let (Some(certified), Some(shown)) = (imported.key.any_certified(first), view.version(first)) else {
+    let (out, view, version) = (&context.out, &imported.key.view, imported.version);
+    let (Some(certified), Some(shown)) = (imported.key.any_certified(version), view.version(version)) else {
         return Err(Error::new(ErrorCode::Internal, "a key was imported without a certificate").into());
     };
     degraded::warn_of(out, client, &view.name, shown);
@@ -144,7 +158,7 @@ fn print(context: &Context, client: &Client, imported: &Imported, expires_ms: Op
         return out.json(&json::Imported {
             key: view.name.to_string(),
             key_id: view.id.to_string(),
-            version: first.get(),
+            version: version.get(),
             state: shown.state.name(),
             algorithm: view.id.suite().to_string(),
             origin: certified.core.origin().name(),
@@ -159,8 +173,11 @@ fn print(context: &Context, client: &Client, imported: &Imported, expires_ms: Op
             proof_signature: STANDARD.encode(view.id.suite().signature_to_der(&imported.signature)),
         });
     }
-    out.line(&format!("key {} version {first} is {} ({}, imported)", view.name, shown.state, view.id.suite()))?;
-    out.line(&format!("public key {}", certified.public_key))?;
+    out.line(&format!("key {} version {version} is {} ({}, imported)", view.name, shown.state, view.id.suite()))?;
+    out.line(&match certified.public_key.rsa_bits() {
+        Some(bits) => format!("modulus of {bits} bits"),
+        None => format!("public key {}", certified.public_key),
+    })?;
     out.line(&format!("fingerprint {fingerprint}"))?;
     ssh_fingerprint.iter().try_for_each(|fingerprint| out.line(&format!("SSH fingerprint {fingerprint}")))?;
     out.line(&format!("signs with any {} of {}", shown.threshold, holders.join(", ")))?;

@@ -83,10 +83,18 @@ fn print_key(
             Some(public) => out.line(&format!("  public key {public}"))?,
             None => out.line("  not certified")?,
         }
+        if let Some((bits, hash)) =
+            key.verifying_key(version.number).and_then(|one| Some((one.rsa_bits()?, one.short())))
+        {
+            out.line(&format!("  {bits} bits, SHA-256 of the modulus {}", hex::encode(hash)))?;
+        }
         if view.id.origin_of(version.number) == KeyOrigin::Imported {
             out.line("  imported: the private key was once whole")?;
             if version.running.as_ref().is_some_and(|running| running.trigger == Trigger::Generate) {
-                out.line("  the holders wait for their shares: repeat `symbolon key import`, or end it with --cancel")?;
+                out.line(&format!(
+                    "  the holders wait for their shares: repeat the import, or run `symbolon key import {} --cancel`",
+                    view.name
+                ))?;
             }
         }
         let holders = node_names(client, &version.roster).join(", ");

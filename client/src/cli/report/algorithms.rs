@@ -114,6 +114,7 @@ impl Algorithm {
                 Signing::Ecdsa(EcdsaCurve::Secp256k1) => {
                     classical("ECDSA-secp256k1-SHA-256", "signature", "secp256k1", Exposure::Forgery)
                 }
+                Signing::Rsa => Algorithm { name: "RSA", curve: None, ..ED25519 },
                 Signing::Bip340 => classical("BIP-340", "signature", "secp256k1", Exposure::Forgery),
                 Signing::Ed25519MlDsa65 => resistant("Ed25519+ML-DSA-65", "signature", 3),
             },

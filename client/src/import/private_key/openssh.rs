@@ -8,7 +8,7 @@ use ssh_key::{Cipher, EcdsaCurve, Kdf};
 use symbolon_protocol::suite::KeySuite;
 use zeroize::Zeroizing;
 
-use super::{Ask, PrivateKey, damaged, unsupported, wrong_passphrase};
+use super::{Ask, PrivateKey, damaged, rsa, unsupported, wrong_passphrase};
 use crate::error::Error;
 
 const MAGIC: &[u8] = b"openssh-key-v1\0";
@@ -21,7 +21,7 @@ pub(super) fn parse(file: &[u8], passphrase: impl Ask) -> Result<PrivateKey, Err
         _ if count != 1 => return Err(malformed()),
         KeyData::Ed25519(key) => (KeySuite::Ed25519, key.0.as_slice()),
         KeyData::Ecdsa(key) if key.curve() == EcdsaCurve::NistP256 => (KeySuite::EcdsaP256, key.as_sec1_bytes()),
-        KeyData::Rsa(_) => return Err(unsupported("RSA")),
+        KeyData::Rsa(key) => (KeySuite::Rsa, key.n.as_positive_bytes().ok_or_else(malformed)?),
         other => return Err(unsupported(other.algorithm().as_str())),
     };
     let mut private = Zeroizing::new(take::<Vec<u8>>(rest)?);
@@ -33,6 +33,11 @@ pub(super) fn parse(file: &[u8], passphrase: impl Ask) -> Result<PrivateKey, Err
     let rest = &mut private.as_slice();
     if take::<u32>(rest)? != take::<u32>(rest)? {
         return Err(if cipher.is_some() { wrong_passphrase() } else { malformed() });
+    }
+    if suite == KeySuite::Rsa {
+        take::<String>(rest)?;
+        let [n, e, d, _, p, q] = [(); 6].map(|()| take::<Vec<u8>>(rest).map(Zeroizing::new));
+        return rsa::from_numbers([&n?, &e?, &d?, &p?, &q?].map(|number| number.as_slice()))?.matching(Some(point));
     }
     // The public key comes again, before the secret.
     let (_, secret) = (take::<KeyData>(rest)?, Zeroizing::new(take::<Vec<u8>>(rest)?));

@@ -14,6 +14,7 @@ use symbolon_protocol::schema::replicated;
 use symbolon_protocol::state::records::OperationRecord;
 use symbolon_protocol::state::view::{KeyView, OperationPhase, OperationView};
 use symbolon_protocol::state::{next_operations, other_operations};
+use symbolon_protocol::suite::KeySuite;
 use symbolon_protocol::table::{StoreFault, read};
 use tokio::sync::{Notify, mpsc};
 
@@ -52,7 +53,18 @@ struct Joined {
 struct Task {
     operation: OperationId,
     inbox: mpsc::Sender<Input>,
+    /// For RSA, the peers that have a message in the inbox. It drains slowly, so each gets one place.
+    senders: Option<BTreeSet<NodeId>>,
     progress: Option<(Phase, BTreeSet<NodeId>)>,
+}
+
+impl Task {
+    fn push(&mut self, message: Message) {
+        let Ok(place) = self.inbox.try_reserve() else { return };
+        if self.senders.as_mut().is_none_or(|senders| senders.insert(message.sender())) {
+            place.send(Input::Message(message));
+        }
+    }
 }
 
 impl<P: Platform> Attempts<P> {
@@ -122,7 +134,8 @@ impl<P: Platform> Attempts<P> {
         let Some(attempt) = attempt else { return };
         let (inbox, inputs) = mpsc::channel(INBOX);
         joined.early.take(digest).into_iter().for_each(|message| drop(inbox.try_send(Input::Message(message))));
-        joined.tasks.insert(digest, Task { operation, inbox, progress: None });
+        let senders = (attempt.ceremony().key.suite() == KeySuite::Rsa).then(BTreeSet::new);
+        joined.tasks.insert(digest, Task { operation, inbox, senders, progress: None });
         let this = Arc::clone(self);
         P::spawn(async move {
             if let Err(refusal) = this.drive(attempt, inputs).await {
@@ -156,8 +169,8 @@ impl<P: Platform> Attempts<P> {
     pub(crate) fn deliver(&self, message: Option<Message>) {
         let Some(message) = message else { return };
         let mut joined = lock(&self.joined);
-        match joined.tasks.get(&message.attempt()) {
-            Some(task) => drop(task.inbox.try_send(Input::Message(message))),
+        match joined.tasks.get_mut(&message.attempt()) {
+            Some(task) => task.push(message),
             None => joined.early.push(message, self.cx.boot_ms()),
         }
     }
@@ -175,12 +188,19 @@ impl<P: Platform> Attempts<P> {
         let now_ms = || u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
         loop {
             if attempt.next_tick_ms().is_some_and(|tick_ms| tick_ms <= now_ms()) {
-                self.feed(&mut attempt, Input::Tick, &now_ms).await?;
+                attempt = self.feed(attempt, Input::Tick, &now_ms).await?;
             }
             let Some(tick_ms) = attempt.next_tick_ms() else { return Ok(()) };
             lock(&self.joined).tasks.entry(digest).and_modify(|task| task.progress = attempt.progress());
             match P::timeout(Duration::from_millis(tick_ms.saturating_sub(now_ms())), inputs.recv()).await {
-                Ok(Some(input)) => self.feed(&mut attempt, input, &now_ms).await?,
+                Ok(Some(input)) => {
+                    if let Input::Message(message) = &input
+                        && let Some(Task { senders: Some(senders), .. }) = lock(&self.joined).tasks.get_mut(&digest)
+                    {
+                        senders.remove(&message.sender());
+                    }
+                    attempt = self.feed(attempt, input, &now_ms).await?;
+                }
                 Ok(None) => return Ok(()),
                 Err(_) => {}
             }
@@ -190,18 +210,25 @@ impl<P: Platform> Attempts<P> {
     /// Gives an attempt an input, and then the share that it stages in response, if any.
     async fn feed(
         &self,
-        attempt: &mut Attempt,
+        mut attempt: Attempt,
         input: Input,
         now_ms: &(impl Fn() -> u64 + Sync),
-    ) -> Result<(), Refusal> {
+    ) -> Result<Attempt, Refusal> {
         let mut next = Some(input);
         while let Some(input) = next {
-            let is_expensive = attempt.is_expensive(&input);
-            let handle = || attempt.handle(input, &*self.host, now_ms(), &mut self.cx.surroundings.rng());
-            let step = if is_expensive { self.host.in_turn(handle).await } else { handle() };
+            let step;
+            if attempt.ceremony().key.suite() == KeySuite::Rsa {
+                let (now_ms, mut rng) = (now_ms(), self.cx.surroundings.rng());
+                let handle = move |host: &DealingHost<P>| (attempt.handle(input, host, now_ms, &mut rng), attempt);
+                (step, attempt) = self.host.on_worker(handle).await?;
+            } else {
+                let is_expensive = attempt.is_expensive(&input);
+                let handle = || attempt.handle(input, &*self.host, now_ms(), &mut self.cx.surroundings.rng());
+                step = if is_expensive { self.host.in_turn(handle).await } else { handle() };
+            }
             next = self.host.perform(step.or_stop(&self.cx)?).await?.staged.map(Input::Staged);
         }
-        Ok(())
+        Ok(attempt)
     }
 
     /// Adds the progress of running key generations to the view of a key.

@@ -23,7 +23,7 @@ use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::holder::Holder;
 use crate::core::holder::shares::ShareStore;
 use crate::core::lock;
-use crate::core::types::Platform;
+use crate::core::types::{Platform, Priority};
 use crate::store::{PrivateTables, commit};
 
 /// How long a committed vote is not proposed again, in milliseconds.
@@ -39,6 +39,8 @@ pub(super) struct DealingHost<P: Platform> {
     votes: Mutex<BTreeMap<Digest, u64>>,
     /// Held during an expensive computation.
     turn: tokio::sync::Mutex<()>,
+    /// Held while a worker thread computes with an RSA share.
+    worker: tokio::sync::Mutex<()>,
 }
 
 /// What a step leaves to its caller.
@@ -77,6 +79,7 @@ impl<P: Platform> DealingHost<P> {
             shares: Arc::clone(&holder.shares),
             votes: Mutex::default(),
             turn: tokio::sync::Mutex::default(),
+            worker: tokio::sync::Mutex::default(),
         })
     }
 
@@ -86,6 +89,15 @@ impl<P: Platform> DealingHost<P> {
         let done = compute();
         tokio::task::yield_now().await;
         done
+    }
+
+    /// Runs one RSA computation at a time on a worker thread. On this one it would delay Raft and leases for too long.
+    pub(super) async fn on_worker<R: Send + 'static>(
+        self: &Arc<Self>,
+        compute: impl FnOnce(&Self) -> R + Send + 'static,
+    ) -> Result<R, Refusal> {
+        let (_turn, this) = (self.worker.lock().await, Arc::clone(self));
+        self.cx.compute(Priority::Normal, move || compute(&this)).await
     }
 
     /// Makes a step durable and performs its effects.

@@ -88,6 +88,12 @@ impl Part {
         Resharing { base: self.certificate.core.clone(), dealings: self.dealings.clone() }
     }
 
+    /// Whether it is an RSA version whose dealings are sound, but cannot be combined (`docs/spec/rsa.md`).
+    #[must_use]
+    pub fn is_spoiled(&self, custody: &Custody) -> bool {
+        self.resharing().is_spoiled(custody.numbered().map(|(number, ..)| number))
+    }
+
     pub(super) fn label(&self) -> String {
         format!("version {} of key `{}`", self.certificate.core.version, self.certificate.core.name)
     }

@@ -147,7 +147,11 @@ impl Dealings {
             return unverified(format!("{label} is not the one in the snapshot"));
         }
         let is_sound = part.dealings.iter().all(|(dealer, dealing)| dealing.is_sound(core, *dealer, custody.threshold));
-        if custody.check().is_err() || part.dealings.len() < core.threshold.get() || !is_sound {
+        if custody.check().is_err()
+            || part.dealings.len() < core.threshold.get()
+            || !is_sound
+            || part.is_spoiled(custody)
+        {
             return unverified(format!("the dealings of {label} do not fit its certificate"));
         }
         Ok(())
@@ -194,10 +198,10 @@ impl<'a> CustodianKey<'a> {
     #[must_use]
     pub fn bad_dealers(&self, Dealings { session, custody, part }: &Dealings, seat: &Seat) -> BadDealers {
         let (core, me) = (&part.certificate.core, (seat.number, &self.opening));
-        let bad = part
-            .dealings
-            .iter()
-            .filter(|(dealer, dealing)| dealing.open(session, (core, **dealer), me, custody.threshold).is_none());
+        let roster = Vec::from_iter(custody.numbered().map(|(number, ..)| number));
+        let bad = part.dealings.iter().filter(|(dealer, dealing)| {
+            dealing.open(session, (core, **dealer), me, (&roster, custody.threshold)).is_none()
+        });
         bad.map(|(dealer, _)| *dealer).collect()
     }
 

@@ -185,8 +185,7 @@ impl Cluster {
         let ceremony = read::<OperationRecord>(&self.world.tables, &row).unwrap().unwrap().ceremony;
         let mut secret = [0; 32];
         self.rng.fill_bytes(&mut secret[..31]);
-        let dealt = bridge::deal(
-            Default::default(),
+        let dealt = bridge::deal::<crate::group::Ed25519>(
             &ShareSecret::new(&secret),
             ceremony.threshold,
             &ceremony.roster,

@@ -293,7 +293,7 @@ impl AsCommand for Command {
             Self::Action(action) => Some(action),
             Self::Key(KeyCommand::RotatePostQuantum(action)) => Some(action),
             Self::Key(command) => command.wrapped().map(|(_, action)| action),
-            Self::Import(ImportCommand::Begin { action, .. }) => Some(action),
+            Self::Import(ImportCommand::Begin { action, .. } | ImportCommand::Rotate { action, .. }) => Some(action),
             _ => None,
         }
     }
@@ -324,6 +324,8 @@ impl Outcome {
     #[must_use]
     pub fn needs_barrier(&self, command: &Command) -> bool {
         let is_deferred = matches!(self, Self::Waiting { .. } | Self::Dropped { .. });
-        command.as_action().map_or_else(|| command.takes_away() && !is_deferred, |action| self.takes_away(action))
+        // An imported version replaces the current one only later, when its shares are dealt.
+        let action = command.as_action().filter(|_| !matches!(command, Command::Import(_)));
+        action.map_or_else(|| command.takes_away() && !is_deferred, |action| self.takes_away(action))
     }
 }

@@ -1,14 +1,15 @@
 //! Request validation, which every request passes: encoding, limits, cluster id, supported features and signatures.
 
 use super::{
-    AsCommand, CatalogCommand, Command, RequestBody, RequestSignature, SecretCommand, SignatureRole, SignedRequest,
-    VerifiedRequest, check,
+    AsCommand, CatalogCommand, Command, RequestBody, RequestSignature, RestoreCommand, SecretCommand, SignatureRole,
+    SignedRequest, VerifiedRequest, check,
 };
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::ClusterId;
 use crate::base::identity::{Domain, Signature, preimage, verify_batch};
 use crate::base::limits;
 use crate::base::wire::{WireError, decode};
+use crate::model::suite::KeySuite;
 
 /// A decoded request whose signatures are not yet verified.
 struct Unverified<'a, A> {
@@ -81,18 +82,22 @@ impl SignedRequest {
             .collect()
     }
 
-    /// Checks the size of the body. Only one that stores a secret or labels may exceed the usual limit, up to
-    /// `secret_bytes`.
+    /// Checks the size of the body. Only one that stores a secret or labels, or restores an RSA version, may exceed the
+    /// usual limit, up to `secret_bytes`.
     ///
     /// # Errors
     /// `too_large`.
     pub fn check_size(&self, secret_bytes: usize) -> Result<(), Refusal> {
+        self.check_size_with(secret_bytes, true)
+    }
+
+    /// Like [`SignedRequest::check_size`], for a state version that may lack RSA.
+    pub(crate) fn check_size_with(&self, secret_bytes: usize, has_rsa: bool) -> Result<(), Refusal> {
         let size = self.body.0.len();
-        let stores = |body: RequestBody<Command>| {
-            matches!(
-                body.action,
-                Command::Secret(SecretCommand::Put { .. }) | Command::Catalog(CatalogCommand::Change(..))
-            )
+        let stores = |body: RequestBody<Command>| match body.action {
+            Command::Secret(SecretCommand::Put { .. }) | Command::Catalog(CatalogCommand::Change(..)) => true,
+            Command::Restore(RestoreCommand::Activate { core, .. }) => has_rsa && core.key.suite() == KeySuite::Rsa,
+            _ => false,
         };
         if size <= limits::REQUEST_BODY_BYTES || (size <= secret_bytes && self.unverified_body().is_ok_and(stores)) {
             return Ok(());

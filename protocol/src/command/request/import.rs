@@ -1,4 +1,4 @@
-//! Commands that import an existing private key (`docs/spec/import.md`), in the order in which they are used.
+//! Commands that import an existing private key (`docs/spec/import.md`).
 
 use super::deletion::describe_rules;
 use super::properties::{About, Access, Effect, Properties, row};
@@ -39,6 +39,15 @@ pub enum ImportCommand {
     },
     /// Gives up an import that waits for its shares.
     Cancel(KeyVersion),
+    /// Adds a version that waits for its shares to an RSA key. It replaces the current one once it has them.
+    Rotate {
+        /// The new version's public key.
+        public_key: VerifyingKey,
+        /// As in [`ImportCommand::Begin`].
+        token: Digest,
+        /// An [`Action::RotateKey`].
+        action: Action,
+    },
 }
 crate::wire_enum!(ImportCommand {
     1 => Begin { public_key, token, rules, no_backup, action },
@@ -46,6 +55,7 @@ crate::wire_enum!(ImportCommand {
     3 => Offer(version),
     4 => Deliver { version, attachment },
     5 => Cancel(version),
+    6 => Rotate { public_key, token, action },
 });
 
 impl Area for ImportCommand {
@@ -57,6 +67,9 @@ impl Area for ImportCommand {
         };
         match self {
             Self::Begin { .. } => row(IMPORT, Path::Ordered, About::KeyName, Effect::Neutral, ADMIN),
+            Self::Rotate { .. } => {
+                row("import key version", Path::Ordered, About::KeyId, Effect::Neutral, ADMIN).decided_as(IMPORT)
+            }
             Self::Show(_) => read("show import"),
             Self::Offer(_) => read("read import key"),
             Self::Deliver { .. } => read("deliver imported share"),
@@ -83,6 +96,11 @@ impl Area for ImportCommand {
                 action.check()
             }
             Self::Begin { .. } => invalid("an import creates a key, without a ceremony".to_owned()),
+            Self::Rotate { public_key, .. } if public_key.suite().is_generated() => {
+                invalid(format!("a new version of suite {} is generated, not imported", public_key.suite()))
+            }
+            Self::Rotate { action: action @ Action::RotateKey { .. }, .. } => action.check(),
+            Self::Rotate { .. } => invalid("this command rotates a key".to_owned()),
             Self::Show(_) | Self::Offer(_) | Self::Deliver { .. } | Self::Cancel(_) => Ok(()),
         }
     }
@@ -92,9 +110,9 @@ impl Area for ImportCommand {
             Self::Begin { public_key, rules, no_backup, action, .. } => {
                 let mut rules = describe_rules(Some(rules.locked), Some(rules.min_wait_ms));
                 rules.extend(no_backup.then(|| "excluded from backups".to_owned()));
-                let key = format!("suite {}, public key {public_key}", public_key.suite());
-                action.describe().after(rules.join(", ")).after(key)
+                action.describe().after(rules.join(", ")).after(describe_key(public_key))
             }
+            Self::Rotate { public_key, action, .. } => action.describe().after(describe_key(public_key)),
             Self::Show(version) | Self::Offer(version) | Self::Deliver { version, .. } | Self::Cancel(version) => {
                 Description::new(format!("version {version}"))
             }
@@ -104,7 +122,11 @@ impl Area for ImportCommand {
     fn event(&self) -> Option<Kind> {
         match self {
             Self::Cancel(_) => Some(Kind::KeyFailed),
-            Self::Begin { .. } | Self::Show(_) | Self::Offer(_) | Self::Deliver { .. } => None,
+            Self::Begin { .. } | Self::Rotate { .. } | Self::Show(_) | Self::Offer(_) | Self::Deliver { .. } => None,
         }
     }
+}
+
+fn describe_key(key: &VerifyingKey) -> String {
+    format!("suite {}, public key {key}", key.suite())
 }

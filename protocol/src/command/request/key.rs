@@ -206,6 +206,7 @@ impl Area for KeyCommand {
             _ => {}
         }
         let Some((kind, action)) = self.wrapped() else { return Ok(()) };
+        kind.suite().check_generated()?;
         match action {
             Action::CreateKey { ceremony: Some(_), policy, .. }
                 if matches!(self, Self::CreateWithSuite { .. }) && kind != KeyKind::ED25519 =>

@@ -16,9 +16,10 @@ use crate::base::wire::{Wire, encode, joined};
 use crate::crypto::group::Group;
 use crate::crypto::merkle::{Head, Leaf, includes_last};
 use crate::crypto::pop::Pop;
+use crate::format::v3::rsa::NO_POSSESSION;
 use crate::model::public_shares::PublicShares;
 use crate::model::suite::migration::Party;
-use crate::model::suite::{VerifyingKey, in_group, quorum};
+use crate::model::suite::{KeySuite, VerifyingKey, in_group, quorum};
 
 /// The description of a sharing that every holder votes for.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,7 +48,8 @@ pub struct CertificateCore {
     /// Epoch of the shares.
     pub epoch: Epoch,
     /// The verifying share of each roster node, in roster order, including nodes that hold no share. Suites other than
-    /// Ed25519 append more words (`docs/spec/suites.md`), so the length is not the number of shares.
+    /// Ed25519 append more words (`docs/spec/suites.md`), so the length is not the number of shares. RSA has a
+    /// layout of its own (`docs/spec/rsa.md`).
     pub verifying_shares: Vec<[u8; 32]>,
     /// The hash of the attempt's public transcript; for a [post-quantum](Self::is_post_quantum) version, the commitment
     /// to its PRF key.
@@ -85,7 +87,7 @@ impl CertificateCore {
         in_group!(suite, G => {
             let public = self.public_shares::<G>()?;
             VerifyingKey::from_parts(suite, public.public_key.as_ref(), &public.holder_keys)
-        })
+        }, Rsa => self.rsa_sharing()?.verifying_key())
     }
     /// Decodes its public key and verifying shares; none if words are missing or malformed.
     pub(crate) fn public_shares<G: Group>(&self) -> Option<PublicShares<G>> {
@@ -98,15 +100,19 @@ impl CertificateCore {
     /// Whether it has exactly the words that its suite and roster call for.
     pub(crate) fn has_all_words(&self) -> bool {
         let suite = self.key.suite();
-        let holder_keys = in_group!(suite, G => self.public_shares::<G>().map(|public| public.holder_keys));
+        let holder_keys = in_group!(suite,
+            G => self.public_shares::<G>().map(|public| public.holder_keys),
+            Rsa => self.rsa_sharing().map(|_| Vec::new()),
+        );
         holder_keys.is_some_and(|keys| {
             if suite.spec().has_holder_keys { quorum::is_well_formed(&keys) } else { keys.is_empty() }
         })
     }
-    /// The verifying share of a node of the roster; on a Weierstrass curve, its x coordinate.
+    /// The verifying share of a node of the roster; on a Weierstrass curve, its x coordinate. None for RSA.
     #[must_use]
     pub fn verifying_share(&self, node: NodeId) -> Option<&[u8; 32]> {
-        self.roster.iter().position(|n| *n == node).and_then(|at| self.verifying_shares.get(at))
+        let at = self.roster.iter().position(|n| *n == node).filter(|_| self.key.suite() != KeySuite::Rsa)?;
+        self.verifying_shares.get(at)
     }
 }
 
@@ -122,7 +128,7 @@ pub fn enough_holders(roster: &[NodeId], holders: &[NodeId], threshold: Threshol
 /// A holder's READY vote: its signed statement that its share is durable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ready {
-    /// Proof that the share, re-read from disk, belongs to the verifying share.
+    /// Proof that the share, re-read from disk, belongs to the verifying share. Zeros for RSA.
     pub possession: Pop,
     /// The holder's signature over the core's digest and the proof.
     pub signature: Signature,
@@ -144,7 +150,7 @@ impl Ready {
         signed
             && in_group!(core.key.suite(), G => {
                 core.share_in::<G>(node).is_some_and(|share| self.possession.verifies_in::<G>(&share, digest.as_bytes()))
-            })
+            }, Rsa => self.possession == NO_POSSESSION)
     }
 }
 

@@ -2,3 +2,4 @@
 
 pub(crate) mod backup;
 mod certificate;
+pub(crate) mod rsa;

@@ -45,6 +45,12 @@ impl Message {
         (message.from == from).then_some(Self { from, body: Body::Subshare(message) })
     }
 
+    /// The peer that sent it.
+    #[must_use]
+    pub const fn sender(&self) -> NodeId {
+        self.from
+    }
+
     /// The digest of the attempt that it is for.
     #[must_use]
     pub const fn attempt(&self) -> Digest {

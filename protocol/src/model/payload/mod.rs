@@ -37,7 +37,7 @@ use crate::base::wire::{Bytes, WireError};
 /// The name of the payload type that allows any bytes.
 pub const RAW: &str = "raw";
 
-/// The type of a request whose messages are 32-byte digests. Only ECDSA keys without a payload rule sign it.
+/// The type of a request whose messages are digests. Only ECDSA and RSA keys without a payload rule sign it.
 pub const DIGEST: &str = "digest";
 
 /// The names of all payload types except [`TLS13_SERVER`], as used in requests and on the command line.
@@ -134,7 +134,7 @@ impl<'a> PayloadRule<'a> {
 pub(crate) trait SigningKey {
     fn name(&self) -> &Name;
     fn suite(&self) -> KeySuite;
-    /// Whether this is its public key, as X.509 and SSH encode it.
+    /// Whether this is its public key, as X.509 encodes it.
     fn has_public_key(&self, key: &[u8]) -> bool;
     /// Whether it is the old key of a migration statement, or the successor.
     fn is_party_to(&self, statement: &Statement) -> bool;

@@ -3,10 +3,12 @@
 
 use super::{Checked, Signer, Violation};
 use crate::base::wire::Reader;
+use crate::model::suite::spec::SshNames;
+use crate::model::suite::{KeySuite, VerifyingKey};
 
-/// The name of the signer's key type and signature algorithm.
-pub(super) fn algorithm(signer: &Signer<'_>) -> Checked<&'static str> {
-    signer.key.suite().ssh_name().ok_or_else(|| Violation::from("SSH has no name for the key's suite"))
+/// The names of the signer's key type and signature algorithms.
+pub(super) fn names(signer: &Signer<'_>) -> Checked<SshNames> {
+    signer.key.suite().spec().ssh.ok_or_else(|| Violation::from("SSH has no name for the key's suite"))
 }
 
 /// Reads a text string: UTF-8 without control characters.
@@ -17,33 +19,48 @@ pub(super) fn text<'a>(r: &mut Reader<'a>, what: &'static str) -> Checked<&'a st
 
 /// Reads a string that must equal `expected`.
 pub(super) fn expect(r: &mut Reader<'_>, what: &'static str, expected: &str) -> Checked {
+    expect_any(r, what, &[expected])
+}
+
+/// Reads a string that must be one of `expected`.
+pub(super) fn expect_any(r: &mut Reader<'_>, what: &'static str, expected: &[&str]) -> Checked {
     let found = text(r, what)?;
-    if found == expected {
+    if expected.contains(&found) {
         return Ok(());
     }
-    Err(Violation::from(format!("{what} is {}, not {expected:?}", super::quoted(found))))
+    let expected = Vec::from_iter(expected.iter().map(|name| format!("{name:?}"))).join(" or ");
+    Err(Violation::from(format!("{what} is {}, not {expected}", super::quoted(found))))
 }
 
 /// Reads a public key that must be the signer's.
 pub(super) fn own_key(r: &mut Reader<'_>, what: &'static str, signer: &Signer<'_>) -> Checked {
     let mut blob = Reader::new(r.bytes(what)?);
-    expect(&mut blob, what, algorithm(signer)?)?;
-    if let Some(curve) = signer.key.suite().spec().ssh.and_then(|names| names.curve) {
+    let SshNames { key_type, curve, .. } = names(signer)?;
+    expect(&mut blob, what, key_type)?;
+    if let Some(curve) = curve {
         expect(&mut blob, "the curve", curve)?;
     }
-    let key = blob.bytes(what)?;
+    let key = if signer.key.suite() == KeySuite::Rsa { rsa_key(&mut blob, what)? } else { blob.bytes(what)?.to_vec() };
     blob.finish()?;
-    if signer.key.has_public_key(key) {
+    if signer.key.has_public_key(&key) {
         return Ok(());
     }
     Err(Violation::from(format!("{what} is another one than the key that is to sign")))
 }
 
-/// Reads an `mpint` that must be positive and minimally encoded.
-pub(super) fn positive(r: &mut Reader<'_>, what: &'static str) -> Checked {
+/// Reads an exponent and a modulus, and returns them as X.509 encodes them.
+fn rsa_key(r: &mut Reader<'_>, what: &'static str) -> Checked<Vec<u8>> {
+    let (exponent, modulus) = (positive(r, what)?, positive(r, what)?);
+    let key = VerifyingKey::from_bytes(KeySuite::Rsa, modulus).ok();
+    let key = key.filter(|key| key.as_bytes() == modulus && exponent == VerifyingKey::RSA_EXPONENT);
+    Ok(key.map(|key| key.uncompressed()).unwrap_or_default())
+}
+
+/// Reads an `mpint` that must be positive and minimally encoded, and returns its digits.
+pub(super) fn positive<'a>(r: &mut Reader<'a>, what: &'static str) -> Checked<&'a [u8]> {
     match r.bytes(what)? {
-        [0, second, ..] if *second >= 0x80 => Ok(()),
-        [first, ..] if (1..0x80).contains(first) => Ok(()),
+        [0, digits @ ..] if matches!(digits, [0x80..=0xff, ..]) => Ok(digits),
+        digits @ [1..0x80, ..] => Ok(digits),
         _ => Err(Violation::from(format!("{what} is not a positive number in its shortest form"))),
     }
 }

@@ -74,7 +74,7 @@ impl Field {
     fn read(&self, r: &mut Reader<'_>) -> Checked {
         const WHAT: &str = "the certified key";
         let good = match self {
-            Self::Number => return ssh::positive(r, WHAT),
+            Self::Number => return ssh::positive(r, WHAT).map(drop),
             Self::Application => return ssh::text(r, WHAT).map(|_| ()),
             Self::Bytes(count) => r.bytes(WHAT)?.len() == *count,
             Self::Point(curve, count) => {

@@ -48,7 +48,7 @@ impl Typed for SshUserauth {
         if !bool::take(&mut r)? {
             return Err(Violation::from("it is a question, which is not signed"));
         }
-        ssh::expect(&mut r, "the algorithm", ssh::algorithm(signer)?)?;
+        ssh::expect_any(&mut r, "the algorithm", ssh::names(signer)?.signatures)?;
         ssh::own_key(&mut r, "the user's key", signer)?;
         if method != "publickey" && r.bytes("the server's key")?.is_empty() {
             return Err(Violation::from("the server's key is empty"));

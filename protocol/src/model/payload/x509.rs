@@ -21,6 +21,7 @@ pub use self::names::IpNetwork;
 use self::names::{admit_alternative_name, allow_any_case, is_dns_name};
 use super::pattern::allow;
 use super::{Checked, Patterns, Signer, Typed, Violation, require_max_validity};
+use crate::model::suite::{KeySuite, RsaScheme};
 
 /// Extended key usages that let the subject sign OCSP responses for the CA (RFC 6960): `id-kp-OCSPSigning` and
 /// `anyExtendedKeyUsage`.
@@ -202,10 +203,11 @@ impl X509 {
 }
 
 fn check_algorithm(signer: &Signer<'_>, algorithm: &AlgorithmIdentifierOwned) -> Checked {
-    if Some(algorithm.oid) != signer.key.suite().x509_algorithm() || algorithm.parameters.is_some() {
-        return Err(other_algorithm(signer));
-    }
-    Ok(())
+    let is_own = match signer.key.suite() {
+        KeySuite::Rsa => RsaScheme::ALL.iter().any(|scheme| scheme.x509_algorithm().as_ref() == Some(algorithm)),
+        suite => Some(algorithm.oid) == suite.x509_algorithm() && algorithm.parameters.is_none(),
+    };
+    if is_own { Ok(()) } else { Err(other_algorithm(signer)) }
 }
 
 fn other_algorithm(signer: &Signer<'_>) -> Violation {

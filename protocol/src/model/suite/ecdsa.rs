@@ -19,7 +19,7 @@ pub(super) static P256: SuiteSpec = SuiteSpec {
     preview: Some(PREVIEW),
     jws: &["ES256"],
     jwk_curve: Some("P-256"),
-    ssh: Some(SshNames { key_type: "ecdsa-sha2-nistp256", curve: Some("nistp256") }),
+    ssh: Some(SshNames { key_type: SSH_P256, curve: Some("nistp256"), signatures: &[SSH_P256] }),
     x509: Some(x509_names("1.2.840.10045.3.1.7")),
     tls13: Some(0x0403),
     verifier: &OnP256,
@@ -42,6 +42,7 @@ pub(super) static SECP256K1: SuiteSpec = SuiteSpec {
     verifier: &OnSecp256k1,
 };
 
+const SSH_P256: &str = "ecdsa-sha2-nistp256";
 const PREVIEW: &str = "ECDSA is a preview: the library that signs with it has not been audited";
 
 const fn x509_names(curve: &str) -> X509Names {
@@ -71,19 +72,18 @@ macro_rules! verifier {
             }
 
             fn verifies(&self, key: &VerifyingKey, message: &[u8], signature: &[u8]) -> bool {
-                self.verifies_digest(key.as_bytes(), &Sha256::digest(message), signature)
+                self.verifies_digest(key, &Sha256::digest(message), signature)
             }
 
-            fn verifies_digest(&self, key: &[u8], digest: &[u8], signature: &[u8]) -> bool {
+            fn verifies_digest(&self, key: &VerifyingKey, digest: &[u8], signature: &[u8]) -> bool {
                 // The standard allows a high s, which k256 refuses.
                 let signature = $curve::ecdsa::Signature::from_slice(signature).map(|one| one.normalize_s());
-                $curve::ecdsa::VerifyingKey::from_sec1_bytes(key)
-                    .and_then(|key| key.verify_prehash(digest, &signature?))
-                    .is_ok()
+                let key = $curve::ecdsa::VerifyingKey::from_sec1_bytes(key.as_bytes());
+                digest.len() == 32 && key.and_then(|key| key.verify_prehash(digest, &signature?)).is_ok()
             }
 
-            fn short<'a>(&self, key: &'a [u8]) -> Option<&'a [u8; 32]> {
-                key.last_chunk()
+            fn short(&self, key: &[u8]) -> Option<[u8; 32]> {
+                key.last_chunk().copied()
             }
 
             fn uncompressed(&self, key: &[u8]) -> Option<Vec<u8>> {

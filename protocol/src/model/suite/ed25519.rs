@@ -20,7 +20,7 @@ pub(super) static SPEC: SuiteSpec = SuiteSpec {
     preview: None,
     jws: &["EdDSA", "Ed25519"],
     jwk_curve: None,
-    ssh: Some(SshNames { key_type: "ssh-ed25519", curve: None }),
+    ssh: Some(SshNames { key_type: "ssh-ed25519", curve: None, signatures: &["ssh-ed25519"] }),
     x509: Some(X509Names { label: "Ed25519", signature: ID_ED25519, key: ID_ED25519, curve: None }),
     tls13: Some(0x0807),
     verifier: &Ed25519,

@@ -6,6 +6,7 @@ mod ed25519;
 mod hybrid;
 pub mod migration;
 pub mod quorum;
+mod rsa;
 pub(crate) mod spec;
 mod taproot;
 #[cfg(test)]
@@ -15,8 +16,10 @@ mod verifying_key;
 
 use std::str::FromStr;
 
+use x509_cert::der::Any;
 use x509_cert::spki::{AlgorithmIdentifierOwned, ObjectIdentifier as Oid};
 
+pub use self::rsa::RsaScheme;
 use self::spec::{Algorithm, SuiteSpec};
 pub use self::taproot::TaprootTweak;
 pub use self::verifying_key::VerifyingKey;
@@ -37,6 +40,8 @@ pub enum KeySuite {
     Bip340,
     /// Ed25519, and ML-DSA-65 signatures of a threshold of holders: see [`quorum`].
     Ed25519MlDsa65,
+    /// RSA of 2048 to 4096 bits, with any [`RsaScheme`]. Such a key is imported, never generated.
+    Rsa,
 }
 
 /// Gives each suite its wire tag and its row. A variant that is missing here does not compile.
@@ -45,8 +50,8 @@ macro_rules! suites {
         crate::wire_enum!(KeySuite { $($tag => $suite),+ });
 
         impl KeySuite {
-            /// Every suite.
-            pub const ALL: [Self; [$($tag),+].len()] = [$(Self::$suite),+];
+            /// Every suite, including those whose keys can only be imported.
+            pub const KNOWN: &[Self] = &[$(Self::$suite),+];
 
             /// Its row in the table of suites. Not part of the public API.
             #[doc(hidden)]
@@ -66,13 +71,14 @@ suites! {
     3 => EcdsaSecp256k1: ecdsa::SECP256K1,
     4 => Bip340: bip340::SPEC,
     5 => Ed25519MlDsa65: hybrid::SPEC,
+    6 => Rsa: rsa::SPEC,
 }
 
 impl_fmt!(Display for KeySuite, |this| "{}", this.name());
 
-/// Evaluates an expression with `$G` as the group in which keys of a suite are shared.
+/// Evaluates an expression with `$G` as the group in which keys of a suite are shared, or another for RSA.
 macro_rules! in_group {
-    ($suite:expr, $G:ident => $expression:expr) => {{
+    ($suite:expr, $G:ident => $expression:expr, Rsa => $rsa:expr $(,)?) => {{
         use $crate::model::suite::spec::GroupId;
         match $suite.spec().group {
             GroupId::Ed25519 => {
@@ -87,23 +93,42 @@ macro_rules! in_group {
                 type $G = $crate::crypto::group::Secp256k1;
                 $expression
             }
+            GroupId::Rsa => $rsa,
         }
     }};
 }
 pub(crate) use in_group;
 
-/// Why there are no RSA keys.
-pub const NO_RSA: &str = "RSA is not supported: no maintained library generates an RSA key without a dealer, who would hold the \
-    whole private key. Use ecdsa-p256";
+/// Why the cluster generates no RSA keys.
+pub const NO_RSA: &str = "RSA keys cannot be generated without a dealer, who would hold the whole private key: import one with \
+    `symbolon key import NAME FILE`, or use ecdsa-p256";
 
 impl KeySuite {
+    /// Every suite whose keys the cluster can generate.
+    pub const ALL: [Self; 5] =
+        [Self::Ed25519, Self::EcdsaP256, Self::EcdsaSecp256k1, Self::Bip340, Self::Ed25519MlDsa65];
+
+    /// Whether the cluster can generate its keys. Every version of any other key is imported.
+    #[must_use]
+    pub fn is_generated(self) -> bool {
+        Self::ALL.contains(&self)
+    }
+
+    /// Refuses a suite whose keys can only be imported.
+    ///
+    /// # Errors
+    /// `unsupported`, naming the command that imports a key.
+    pub fn check_generated(self) -> Result<(), Refusal> {
+        if self.is_generated() { Ok(()) } else { Err(Refusal::new(ErrorCode::Unsupported, NO_RSA)) }
+    }
+
     /// Its name on the command line, in policies, in JSON and in logs.
     #[must_use]
     pub const fn name(self) -> &'static str {
         self.spec().name
     }
 
-    /// Whether it is ECDSA, which can sign a bare digest.
+    /// Whether it is ECDSA.
     #[must_use]
     pub const fn is_ecdsa(self) -> bool {
         matches!(self.spec().algorithm, Algorithm::Ecdsa(_))
@@ -115,7 +140,7 @@ impl KeySuite {
         self.spec().jws
     }
 
-    /// Its key type and signature algorithm in SSH (RFC 5656 and 8709).
+    /// Its key type in SSH (RFC 4253, 5656 and 8709).
     #[must_use]
     pub const fn ssh_name(self) -> Option<&'static str> {
         match self.spec().ssh {
@@ -124,7 +149,7 @@ impl KeySuite {
         }
     }
 
-    /// Its signature algorithm in X.509 (RFC 5758 and 8410).
+    /// Its signature algorithm in X.509 (RFC 5758 and 8410); for RSA, that of the default scheme.
     #[must_use]
     pub const fn x509_algorithm(self) -> Option<Oid> {
         match self.spec().x509 {
@@ -133,12 +158,12 @@ impl KeySuite {
         }
     }
 
-    /// The algorithm of its public keys in X.509 (RFC 5480 and 8410).
+    /// The algorithm of its public keys in X.509 (RFC 3279, 5480 and 8410).
     #[must_use]
     pub fn x509_key_algorithm(self) -> Option<AlgorithmIdentifierOwned> {
-        self.spec()
-            .x509
-            .map(|names| AlgorithmIdentifierOwned { oid: names.key, parameters: names.curve.map(Into::into) })
+        let names = self.spec().x509?;
+        let parameters = if self == Self::Rsa { Some(Any::null()) } else { names.curve.map(Into::into) };
+        Some(AlgorithmIdentifierOwned { oid: names.key, parameters })
     }
 
     /// Whether the standard of a payload type has a name for this suite.
@@ -184,7 +209,7 @@ impl KeySuite {
 impl FromStr for KeySuite {
     type Err = Refusal;
     fn from_str(text: &str) -> Result<Self, Refusal> {
-        Self::ALL.into_iter().find(|suite| suite.name() == text).ok_or_else(|| {
+        Self::KNOWN.iter().copied().find(|suite| suite.name() == text).ok_or_else(|| {
             if text.to_ascii_lowercase().starts_with("rsa") {
                 return Refusal::new(ErrorCode::Unsupported, NO_RSA);
             }

@@ -17,7 +17,7 @@ pub struct SuiteSpec {
     pub protocol: Protocol,
     /// The most messages in one request, at every state version.
     pub messages_per_request: usize,
-    /// Whether it can sign a bare SHA-256 digest.
+    /// Whether it can sign a bare digest.
     pub signs_digests: bool,
     /// Whether each holder also signs with an ML-DSA key of its own. The public key lists those, so the holders of a
     /// version cannot change.
@@ -48,6 +48,8 @@ pub enum Algorithm {
     Bip340,
     /// Ed25519 and a quorum of ML-DSA-65 signatures.
     Ed25519MlDsa65,
+    /// RSA, with the [scheme](super::RsaScheme) that a request names.
+    Rsa,
 }
 
 /// A curve of ECDSA.
@@ -59,7 +61,7 @@ pub enum EcdsaCurve {
     Secp256k1,
 }
 
-/// A group of [`crate::group`] in which keys are generated.
+/// A group in which keys are shared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GroupId {
     /// The prime-order subgroup of edwards25519.
@@ -68,6 +70,8 @@ pub enum GroupId {
     P256,
     /// secp256k1.
     Secp256k1,
+    /// The units modulo the key's own modulus. Their number is secret, so shares are integers.
+    Rsa,
 }
 
 /// A threshold signing protocol.
@@ -91,15 +95,19 @@ pub enum Multiparty {
     /// CGGMP24, which computes for seconds and needs a Paillier set-up. It takes the place of DKLs23 below state
     /// version 3.
     Cggmp24(EcdsaCurve),
+    /// Threshold RSA: each signer answers with partial signatures, and the coordinator combines them.
+    Rsa,
 }
 
 /// A suite's names in SSH.
 #[derive(Debug, Clone, Copy)]
 pub struct SshNames {
-    /// The key type, which is also the signature algorithm.
+    /// The key type.
     pub key_type: &'static str,
     /// The curve identifier that follows it in a public key.
     pub curve: Option<&'static str>,
+    /// The signature algorithms, the usual one first.
+    pub signatures: &'static [&'static str],
 }
 
 /// A suite's names in X.509.
@@ -123,9 +131,9 @@ pub(super) trait Verifier: Sync {
     /// Whether a signature of a message is valid.
     fn verifies(&self, key: &VerifyingKey, message: &[u8], signature: &[u8]) -> bool;
 
-    /// Whether a signature of a 32-byte digest is valid. Never, unless the suite
+    /// Whether a signature of a digest is valid. Never, unless the suite
     /// [signs digests](SuiteSpec::signs_digests).
-    fn verifies_digest(&self, _key: &[u8], _digest: &[u8], _signature: &[u8]) -> bool {
+    fn verifies_digest(&self, _key: &VerifyingKey, _digest: &[u8], _signature: &[u8]) -> bool {
         false
     }
 
@@ -135,8 +143,8 @@ pub(super) trait Verifier: Sync {
     }
 
     /// The 32 bytes that identify a key in records.
-    fn short<'a>(&self, key: &'a [u8]) -> Option<&'a [u8; 32]> {
-        key.first_chunk()
+    fn short(&self, key: &[u8]) -> Option<[u8; 32]> {
+        key.first_chunk().copied()
     }
 
     /// The key as X.509, SSH and JWK encode it, if that differs.

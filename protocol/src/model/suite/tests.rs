@@ -33,15 +33,17 @@ pub(crate) fn deal(
     rng: &mut ChaCha20Rng,
 ) -> (CertificateCore, BTreeMap<NodeId, ShareSecret>) {
     let suite = ceremony.key.suite();
-    let shares = bridge::deal(suite, key, ceremony.threshold, &ceremony.roster, rng).unwrap().subshares;
+    let shares = in_group!(suite, G => bridge::deal::<G>(key, ceremony.threshold, &ceremony.roster, rng), Rsa => None)
+        .unwrap()
+        .subshares;
     let digest = |node: &NodeId| quorum::HolderKey::of(&identity(node.get()), &ceremony.key, ceremony.version).digest();
     let is_hybrid = suite == KeySuite::Ed25519MlDsa65;
     let quorum = if is_hybrid { quorum::words(ceremony.threshold, shares.keys().map(digest)) } else { Vec::new() };
     let core = in_group!(suite, G => {
-            let point = |share: &ShareSecret| share.verifying_share_in::<G>().unwrap();
-            let shares = shares.iter().map(|(node, share)| (*node, point(share))).collect();
-    ceremony.conclude("test", &0u8, &PublicShares::<G> { public_key: point(key), shares, holder_keys: quorum })
-        });
+        let point = |share: &ShareSecret| share.verifying_share_in::<G>().unwrap();
+        let shares = shares.iter().map(|(node, share)| (*node, point(share))).collect();
+        ceremony.conclude("test", &0u8, &PublicShares::<G> { public_key: point(key), shares, holder_keys: quorum })
+    }, Rsa => unreachable!());
     (core, shares)
 }
 
@@ -88,7 +90,7 @@ fn decide(
 #[test]
 fn an_id_states_its_suite() {
     let id = KeyId::from_bytes([2; 32]);
-    for suite in KeySuite::ALL {
+    for &suite in KeySuite::KNOWN {
         assert_eq!(
             (suite.mark(id).suite(), suite.mark(id).purpose(), suite.name().parse()),
             (suite, KeyPurpose::Sign, Ok(suite))

@@ -12,6 +12,7 @@ use crate::base::wire::{Bytes, Reader, Wire, WireError, Writer};
 /// | ECDSA | a compressed point, 33 bytes | r and s, 32 bytes each |
 /// | `bip340` | an x coordinate, 32 bytes | 64 bytes |
 /// | `ed25519-mldsa65` | see [`quorum`](super::quorum) | see [`quorum`](super::quorum) |
+/// | `rsa` | the modulus, big-endian | as long as the modulus |
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct VerifyingKey {
     suite: KeySuite,
@@ -19,7 +20,7 @@ pub struct VerifyingKey {
 }
 
 impl VerifyingKey {
-    /// Validates a key. An ECDSA key may also be an uncompressed point.
+    /// Validates a key. An ECDSA key may also be an uncompressed point, and an RSA key an `RSAPublicKey` in DER.
     ///
     /// # Errors
     /// The bytes are not a key of the suite.
@@ -49,10 +50,11 @@ impl VerifyingKey {
     /// The 32 bytes by which certificates, revocation lists and backups identify it.
     #[must_use]
     pub fn short(&self) -> [u8; 32] {
-        self.suite.spec().verifier.short(&self.bytes).copied().unwrap_or_default()
+        self.suite.spec().verifier.short(&self.bytes).unwrap_or_default()
     }
 
-    /// The key as X.509, SSH and JWK hold it: an ECDSA key as an uncompressed point, any other as it is.
+    /// The key as X.509 holds it: an ECDSA key as an uncompressed point, an RSA key as an `RSAPublicKey`, any other as it
+    /// is.
     #[must_use]
     pub fn uncompressed(&self) -> Vec<u8> {
         self.suite.spec().verifier.uncompressed(&self.bytes).unwrap_or_else(|| self.bytes.clone())
@@ -64,16 +66,16 @@ impl VerifyingKey {
         (self.suite == KeySuite::Ed25519).then(|| PublicKey::from_bytes(&self.short()).ok())?
     }
 
-    /// Whether a signature of a message is valid.
+    /// Whether a signature of a message is valid. For RSA, any [scheme](super::RsaScheme) counts.
     #[must_use]
     pub fn verifies(&self, message: &[u8], signature: &[u8]) -> bool {
         self.suite.spec().verifier.verifies(self, message, signature)
     }
 
-    /// Whether an ECDSA signature of a 32-byte digest is valid. As in the standard, s may be high or low.
+    /// Whether an ECDSA or RSA signature of a digest is valid. In ECDSA it has 32 bytes, and s may be high or low.
     #[must_use]
     pub fn verifies_digest(&self, digest: &[u8], signature: &[u8]) -> bool {
-        digest.len() == 32 && self.suite.spec().verifier.verifies_digest(&self.bytes, digest, signature)
+        self.suite.spec().verifier.verifies_digest(self, digest, signature)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Signing for every suite but plain Ed25519: t holders run a protocol among themselves (`docs/spec/suites.md`).
 //!
-//! The coordinator probes the holders, [chooses](Selection) t signers and asks each to sign. They talk to each other
-//! directly, in rounds. A message that depends on the share is a [`Contribution`], which leaves through
+//! The coordinator probes the holders, [chooses](Selection) t signers and asks each to sign. Except for RSA, they
+//! talk to each other directly, in rounds. A message that depends on the share is a [`Contribution`], which leaves through
 //! [`crate::release`] like any other.
 //!
 //! The protocols are state machines without I/O, and a [`Session`] drives them over a blocking [`Channel`]. Only
@@ -12,6 +12,7 @@ pub(crate) mod dkls23;
 pub(crate) mod frost;
 mod holder;
 pub(crate) mod rounds;
+pub(crate) mod rsa;
 pub(crate) mod selection;
 mod session;
 mod signer;
@@ -37,7 +38,7 @@ use crate::base::wire::{Bytes, Wire as _, joined};
 use crate::command::request::{RequestBody, SignedRequest};
 use crate::model::payload;
 use crate::model::suite::spec::{Multiparty, Protocol};
-use crate::model::suite::{KeySuite, VerifyingKey};
+use crate::model::suite::{KeySuite, RsaScheme, VerifyingKey};
 use crate::state::rules::Rules;
 
 /// The detail of a refusal that says how far the set-up for ECDSA is. The client should wait and ask again.
@@ -113,6 +114,7 @@ impl Multiparty {
     pub fn session_timeout(self, signers: usize) -> Duration {
         match self {
             Self::FrostEd25519 | Self::FrostBip340 | Self::Dkls23(_) => Duration::from_secs(4),
+            Self::Rsa => Duration::from_secs(6),
             Self::Cggmp24(_) => Duration::from_secs(20) * u32::try_from(signers).unwrap_or(u32::MAX),
         }
     }
@@ -124,7 +126,7 @@ impl Multiparty {
     pub fn check_messages(self, suite: KeySuite, body: &RequestBody, messages: &[Bytes]) -> Result<(), Refusal> {
         let most = match self {
             Self::Dkls23(_) => dkls23::MESSAGES_PER_REQUEST,
-            Self::FrostEd25519 | Self::FrostBip340 | Self::Cggmp24(_) => messages_per_request(suite),
+            Self::FrostEd25519 | Self::FrostBip340 | Self::Cggmp24(_) | Self::Rsa => messages_per_request(suite),
         };
         check_at_most(most, suite, body, messages)
     }
@@ -173,6 +175,8 @@ pub enum Answer {
     Signatures(Vec<Bytes>),
     /// The answer to a probe for DKLs23.
     Paired(Status, Pairs),
+    /// A signer's RSA partial signatures.
+    Partials(Bytes),
 }
 crate::wire_enum!(Answer {
     1 => Taken,
@@ -180,6 +184,7 @@ crate::wire_enum!(Answer {
     52 => Status(status),
     53 => Signatures(signatures),
     54 => Paired(status, pairs),
+    59 => Partials(partials),
 });
 
 /// How ready a holder is.
@@ -225,8 +230,9 @@ fn check_at_most(most: usize, suite: KeySuite, body: &RequestBody, messages: &[B
             format!("suite {suite} signs at most {most} messages in a request"),
         ));
     }
-    if body.payload_type == payload::DIGEST && messages.iter().any(|digest| digest.0.len() != 32) {
-        return Err(Refusal::new(ErrorCode::InvalidArgument, "a digest has 32 bytes"));
+    let length = if suite == KeySuite::Rsa { RsaScheme::of_request(&body.context)?.digest_bytes() } else { 32 };
+    if body.payload_type == payload::DIGEST && messages.iter().any(|digest| digest.0.len() != length) {
+        return Err(Refusal::new(ErrorCode::InvalidArgument, format!("a digest has {length} bytes")));
     }
     Ok(())
 }

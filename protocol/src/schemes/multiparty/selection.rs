@@ -8,13 +8,17 @@ use super::cggmp24::paillier::PRIMES;
 use super::{SetStatus, Signers, Status, Task};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Digest, NodeId};
+use crate::base::limits;
 use crate::base::wire::Bytes;
 use crate::format::v1::certificate::CertificateCore;
+use crate::model::suite::KeySuite;
 use crate::model::suite::spec::Multiparty;
 use crate::schemes::sign::coordinator::Shortfall;
 
 /// How many signer sets one request tries.
 const ATTEMPTS: usize = 8;
+/// The same for RSA, where no signer is ever suspected. That is enough to avoid one cheater in any roster.
+const RSA_ATTEMPTS: usize = limits::ROSTER_NODES;
 
 /// What the coordinator does next.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,6 +60,7 @@ enum Preparation {
 pub struct Selection {
     core: Arc<CertificateCore>,
     preparation: Preparation,
+    most_attempts: usize,
     /// Among equally good sets, those with the earlier of these holders are chosen.
     preference: Vec<NodeId>,
     available: BTreeMap<NodeId, Status>,
@@ -74,6 +79,7 @@ impl Selection {
     #[must_use]
     pub fn new(core: Arc<CertificateCore>, failed_before: BTreeSet<Signers>) -> Self {
         Self {
+            most_attempts: if core.key.suite() == KeySuite::Rsa { RSA_ATTEMPTS } else { ATTEMPTS },
             preparation: if core.key.suite().is_ecdsa() { Preparation::Paillier } else { Preparation::None },
             core,
             preference: Vec::new(),
@@ -91,7 +97,7 @@ impl Selection {
     #[must_use]
     pub fn using(self, protocol: Multiparty, preference: Vec<NodeId>) -> Self {
         let preparation = match protocol {
-            Multiparty::FrostEd25519 | Multiparty::FrostBip340 => Preparation::None,
+            Multiparty::FrostEd25519 | Multiparty::FrostBip340 | Multiparty::Rsa => Preparation::None,
             Multiparty::Cggmp24(_) => Preparation::Paillier,
             Multiparty::Dkls23(_) => Preparation::Pairwise,
         };
@@ -157,7 +163,7 @@ impl Selection {
             self.available.iter().partition(|(_, status)| is_searching(status));
         let nodes: Vec<NodeId> = prepared.into_iter().map(|(node, _)| *node).collect();
         let sets = subsets(&nodes, self.core.threshold.get());
-        match self.best(&sets).filter(|_| self.tried.len() < ATTEMPTS).cloned() {
+        match self.best(&sets).filter(|_| self.tried.len() < self.most_attempts).cloned() {
             Some(set) if self.is_ready(&set) => {
                 self.tried.insert(set.clone());
                 Choice::Sign(set)

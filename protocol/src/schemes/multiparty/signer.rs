@@ -87,7 +87,7 @@ impl Signer {
             Protocol::Multiparty(Multiparty::Dkls23(curve)) => {
                 dkls23::start(&seat, self, (curve, &key), payload_type, messages)
             }
-            Protocol::Multiparty(Multiparty::Cggmp24(_)) | Protocol::CoordinatedFrost => {
+            Protocol::Multiparty(Multiparty::Cggmp24(_) | Multiparty::Rsa) | Protocol::CoordinatedFrost => {
                 let message = format!("suite {} does not sign in a multiparty session", key.suite());
                 Err(Refusal::new(ErrorCode::InvalidArgument, message))
             }

@@ -15,8 +15,9 @@ use crate::base::limits;
 use crate::base::wire::{Wire as _, joined};
 use crate::crypto::prf::PrfKey;
 use crate::format::v1::certificate::{CertificateCore, Ready};
+use crate::model::suite::KeySuite;
 use crate::sharing::generate::{Base, Ceremony, ShareSecret, Vote, sign_ready};
-use crate::sharing::redistribute::{arithmetic, bridge};
+use crate::sharing::vss::{self, Vss};
 
 /// The recipients of a dealing.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,7 +37,7 @@ impl Recipients {
 /// One dealer's share of one key version, split among the recipients.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Dealing {
-    /// Commitments to the dealer's polynomial. The first is its verifying share, and their number is the new threshold.
+    /// Commitments to the dealer's polynomial. On a curve, the first is its verifying share.
     pub commitments: Vec<[u8; 32]>,
     /// The subshare of each recipient.
     pub subshares: BTreeMap<NodeId, Envelope>,
@@ -82,7 +83,8 @@ impl Dealing {
         if !share.is_share_of(base, dealer) {
             return None;
         }
-        let mut dealt = bridge::deal(base.key.suite(), share, threshold, &recipients.numbers(), rng)?;
+        let roster = &recipients.numbers();
+        let mut dealt = Vss { base, roster, threshold }.deal(share, roster, rng)?;
         let mut dealing = Self { commitments: dealt.commitments, subshares: BTreeMap::new() };
         for (at, (number, key)) in recipients.keys.iter().enumerate() {
             let binding = dealing.binding(&recipients.context, &base.digest(), dealer, *number);
@@ -95,13 +97,13 @@ impl Dealing {
     /// The threshold of the new sharing, or `None` if it is invalid for this many recipients.
     #[must_use]
     pub fn threshold(&self, base: &CertificateCore, recipients: usize) -> Option<Threshold> {
-        Threshold::new(arithmetic::coefficients(base.key.suite(), &self.commitments), recipients)
+        Threshold::new(vss::coefficients(base.key.suite(), &self.commitments), recipients)
     }
 
     /// The public check: the dealer committed to its own share of `base`, with a polynomial of the right degree.
     #[must_use]
     pub fn is_sound(&self, base: &CertificateCore, dealer: NodeId, threshold: Threshold) -> bool {
-        arithmetic::are_sound(&self.commitments, threshold, base, dealer)
+        vss::is_sound(base, dealer, &self.commitments, threshold)
     }
 
     /// A recipient's subshare; `None` unless it opens and matches the commitments.
@@ -110,11 +112,11 @@ impl Dealing {
         context: &Digest,
         (base, dealer): (&CertificateCore, NodeId),
         (me, key): (NodeId, &OpeningKey),
-        threshold: Threshold,
+        (roster, threshold): (&[NodeId], Threshold),
     ) -> Option<ShareSecret> {
         let subshare = key.open(&self.binding(context, &base.digest(), dealer, me), self.subshares.get(&me)?)?;
         let has_prf = subshare.prf().is_empty() != base.is_post_quantum();
-        (has_prf && arithmetic::fits(base.key.suite(), &self.commitments, threshold, me, &subshare)).then_some(subshare)
+        (has_prf && Vss { base, roster, threshold }.fits(&self.commitments, (me, &subshare))).then_some(subshare)
     }
 
     pub(crate) fn binding(&self, context: &Digest, base: &Digest, dealer: NodeId, recipient: NodeId) -> Digest {
@@ -195,7 +197,21 @@ impl Resharing {
             base: Some(Base { core: base.digest(), dealers: dealings.keys().copied().collect() }),
         };
         let commitments = dealings.iter().map(|(dealer, dealing)| (*dealer, dealing.commitments.clone())).collect();
-        arithmetic::result(&ceremony, base, &commitments).map_err(|_| Vec::new())
+        vss::result(&ceremony, base, &commitments).map_err(|_| Vec::new())
+    }
+
+    /// Whether the first t dealings are sound and yet give no sharing. That takes the shares
+    /// of an RSA key that were spoiled by somebody who knows its factors.
+    pub(crate) fn is_spoiled(&self, recipients: impl Iterator<Item = NodeId>) -> bool {
+        let CertificateCore { key, threshold, cluster, membership, epoch, transcript: context, .. } = self.base;
+        if key.suite() != KeySuite::Rsa || self.dealings.len() < threshold.get() {
+            return false;
+        }
+        let first = Self {
+            base: self.base.clone(),
+            dealings: self.dealings.clone().into_iter().take(threshold.get()).collect(),
+        };
+        first.result(&Target { context, cluster, membership, epoch, roster: recipients.collect() }) == Err(Vec::new())
     }
 
     /// The new sharing, and one new holder's share of it.
@@ -239,13 +255,19 @@ impl Resharing {
         let core = self.result(target)?;
         let (mut good, mut bad) = (Vec::new(), Vec::new());
         for (dealer, dealing) in &self.dealings {
-            match dealing.open(&target.context, (&self.base, *dealer), (me, key), core.threshold) {
+            match dealing.open(&target.context, (&self.base, *dealer), (me, key), (&core.roster, core.threshold)) {
                 Some(subshare) => good.push((*dealer, subshare)),
                 None => bad.push(*dealer),
             }
         }
-        let borrowed: Vec<_> = good.iter().map(|(dealer, subshare)| (*dealer, subshare)).collect();
-        let share = bridge::combine(core.key.suite(), &borrowed, self.base.threshold).ok_or(bad)?;
+        if !bad.is_empty() {
+            return Err(bad);
+        }
+        let parts = good.iter().zip(self.dealings.values());
+        let parts =
+            Vec::from_iter(parts.map(|((dealer, subshare), one)| (*dealer, one.commitments.as_slice(), subshare)));
+        let vss = Vss { base: &self.base, roster: &core.roster, threshold: core.threshold };
+        let share = vss.combine(&parts).ok_or_else(Vec::new)?;
         if share.is_share_of(&core, me) { Ok((core, share, good)) } else { Err(Vec::new()) }
     }
 

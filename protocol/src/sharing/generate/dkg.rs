@@ -69,17 +69,17 @@ pub(super) fn draw(
             package.extend(quorum::HolderKey::of(identity, &ceremony.key, ceremony.version).digest());
         }
         Some((Box::new(Drawn::<G> { me, secret }), Bytes(package)))
-    })
+    }, Rsa => None)
 }
 
 /// Whether bytes are a well-formed round-1 package of the attempt.
 pub(super) fn is_package(ceremony: &Ceremony, package: &[u8]) -> bool {
-    in_group!(ceremony.key.suite(), G => read::<G>(ceremony, package).is_some())
+    in_group!(ceremony.key.suite(), G => read::<G>(ceremony, package).is_some(), Rsa => false)
 }
 
 /// Whether bytes are a well-formed subshare of the attempt.
 pub(super) fn is_subshare(ceremony: &Ceremony, subshare: &SecretBytes) -> bool {
-    in_group!(ceremony.key.suite(), G => parse_round2::<G>(subshare).is_some())
+    in_group!(ceremony.key.suite(), G => parse_round2::<G>(subshare).is_some(), Rsa => false)
 }
 
 fn is_hybrid(ceremony: &Ceremony) -> bool {

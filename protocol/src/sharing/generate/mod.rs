@@ -42,6 +42,7 @@ use crate::crypto::pop::Pop;
 use crate::format::schema::private as schema;
 use crate::format::v1::certificate::{CertificateCore, Ready, enough_holders};
 use crate::format::v1::key::Suite;
+use crate::format::v3::rsa::NO_POSSESSION;
 use crate::model::public_shares::PublicShares;
 use crate::model::roster::RosterPlan;
 use crate::model::suite::in_group;
@@ -309,7 +310,10 @@ pub(crate) fn sign_ready(
         return None;
     }
     let digest = core.digest();
-    let possession = in_group!(core.key.suite(), G => Pop::prove_in::<G>(secret.expose(), digest.as_bytes(), rng))?;
+    let possession = in_group!(core.key.suite(),
+        G => Pop::prove_in::<G>(secret.expose(), digest.as_bytes(), rng)?,
+        Rsa => NO_POSSESSION,
+    );
     let signature = identity.sign(Domain::Ready, &core.cluster, &Ready::payload(&digest, &possession));
     Some(Vote::Ready { node: me, core: core.clone(), ready: Ready { possession, signature } })
 }

@@ -6,17 +6,34 @@ use crate::base::id::NodeId;
 use crate::base::limits;
 use crate::crypto::group::{Ed25519, Group, commit, scalar};
 use crate::crypto::prf::PrfKey;
+use crate::crypto::rsa::Integer;
 use crate::format::v1::certificate::CertificateCore;
 use crate::model::suite::in_group;
+use crate::sharing::rsa::Sharing;
 
-/// A key share: a canonical scalar, 32 bytes. It is wiped when dropped, and cannot be printed, cloned or compared.
+/// A key share: a canonical scalar of 32 bytes, or an integer for RSA. It is wiped when dropped, and cannot be printed,
+/// cloned or compared.
 ///
 /// For a post-quantum version it also carries the PRF key, so that both are sent, sealed and erased together.
 pub struct ShareSecret {
-    /// Boxed, so that a move leaves no copy.
-    scalar: Box<Zeroizing<[u8; 32]>>,
+    value: Value,
     /// A holder has the PRF key itself. A custodian has one Shamir share of it from each dealer.
     prf: Zeroizing<Vec<[u8; 32]>>,
+}
+
+enum Value {
+    /// Boxed, so that a move leaves no copy.
+    Scalar(Box<Zeroizing<[u8; 32]>>),
+    Integer(Integer),
+}
+
+/// Precedes an encoded integer, which then has a length that no scalar and PRF key can have.
+const INTEGER: u8 = 1;
+
+impl From<Integer> for ShareSecret {
+    fn from(integer: Integer) -> Self {
+        Self { value: Value::Integer(integer), prf: Zeroizing::default() }
+    }
 }
 
 impl ShareSecret {
@@ -25,12 +42,15 @@ impl ShareSecret {
     pub fn new(bytes: &[u8; 32]) -> Self {
         let mut scalar = Box::new(Zeroizing::new([0; 32]));
         scalar.copy_from_slice(bytes);
-        Self { scalar, prf: Zeroizing::default() }
+        Self { value: Value::Scalar(scalar), prf: Zeroizing::default() }
     }
-    /// The secret bytes of the scalar.
+    /// The secret bytes of the scalar; zeros for an RSA share.
     #[must_use]
     pub fn expose(&self) -> &[u8; 32] {
-        &self.scalar
+        match &self.value {
+            Value::Scalar(scalar) => scalar,
+            Value::Integer(_) => &[0; 32],
+        }
     }
     /// [`ShareSecret::verifying_share_in`] for Ed25519.
     #[must_use]
@@ -40,26 +60,33 @@ impl ShareSecret {
     /// The verifying share `s·B` in a group; none when the bytes are not a canonical scalar.
     #[must_use]
     pub fn verifying_share_in<G: Group>(&self) -> Option<G::Encoding> {
-        Some(commit::<G>(&Zeroizing::new(scalar::<G>(self.expose())?)))
+        let Value::Scalar(bytes) = &self.value else { return None };
+        Some(commit::<G>(&Zeroizing::new(scalar::<G>(bytes)?)))
     }
-    /// Whether the scalar is a node's share of a certificate core.
+    /// Whether it is a node's share of a certificate core.
     #[must_use]
     pub fn is_share_of(&self, core: &CertificateCore, node: NodeId) -> bool {
         in_group!(core.key.suite(), G => {
             core.share_in::<G>(node).is_some_and(|share| self.verifying_share_in::<G>() == Some(share))
-        })
+        }, Rsa => Sharing::of(core).is_some_and(|sharing| sharing.has_share(node, self)))
     }
 
-    /// The scalar, followed by what it carries of a PRF key.
+    /// The scalar, followed by what it carries of a PRF key; or the marked integer.
     #[doc(hidden)]
     #[must_use]
     pub fn to_bytes(&self) -> Zeroizing<Vec<u8>> {
-        Zeroizing::new([self.expose(), self.prf.as_flattened()].concat())
+        Zeroizing::new(match &self.value {
+            Value::Scalar(scalar) => [scalar.as_slice(), self.prf.as_flattened()].concat(),
+            Value::Integer(integer) => [[INTEGER].as_slice(), &integer.to_bytes()].concat(),
+        })
     }
     /// The inverse of [`ShareSecret::to_bytes`].
     #[doc(hidden)]
     #[must_use]
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        if let Some(integer) = bytes.strip_prefix(&[INTEGER]).filter(|rest| rest.len() == Integer::BYTES) {
+            return Integer::from_bytes(integer).map(Self::from);
+        }
         let ([scalar, prf @ ..], []) = bytes.as_chunks() else { return None };
         (prf.len() <= limits::ROSTER_NODES).then(|| Self::new(scalar).with_prf(prf))
     }
@@ -71,6 +98,12 @@ impl ShareSecret {
         (core.prf_commitment() == Some(PrfKey::new(key).commitment())).then_some(key)
     }
 
+    pub(crate) const fn integer(&self) -> Option<&Integer> {
+        match &self.value {
+            Value::Scalar(_) => None,
+            Value::Integer(integer) => Some(integer),
+        }
+    }
     pub(crate) fn prf(&self) -> &[[u8; 32]] {
         &self.prf
     }

@@ -1,4 +1,4 @@
-//! The public side of a resharing: what every node computes from the commitments in the log.
+//! The public side of a resharing in a group of prime order: what every node computes from the commitments in the log.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,6 @@ use crate::crypto::group::polynomial::{evaluate, interpolate};
 use crate::format::v1::certificate::CertificateCore;
 use crate::format::words::{self, Word};
 use crate::model::public_shares::PublicShares;
-use crate::model::suite::{KeySuite, in_group};
 use crate::sharing::generate::{Ceremony, ShareSecret};
 
 /// The commitments of a dealing set, by dealer.
@@ -22,26 +21,17 @@ pub(crate) fn decode<G: Group>(commitments: &[Word], t: Threshold) -> Option<Vec
     words::unpack::<G>(commitments).filter(|points| points.len() == t.get())?.iter().map(G::decode).collect()
 }
 
-/// How many coefficients are committed to.
-pub(crate) fn coefficients(suite: KeySuite, commitments: &[Word]) -> usize {
-    commitments.len().saturating_sub(in_group!(suite, G => words::extra::<G>()))
-}
-
 /// Whether a dealer committed to a polynomial of degree t-1 whose constant term is its share of `base`.
-pub(crate) fn are_sound(commitments: &[Word], t: Threshold, base: &CertificateCore, dealer: NodeId) -> bool {
-    in_group!(base.key.suite(), G => {
-        decode::<G>(commitments, t).is_some_and(|points| points.first().map(G::encode) == base.share_in::<G>(dealer))
-    })
+pub(crate) fn are_sound<G: Group>(commitments: &[Word], t: Threshold, base: &CertificateCore, dealer: NodeId) -> bool {
+    decode::<G>(commitments, t).is_some_and(|points| points.first().map(G::encode) == base.share_in::<G>(dealer))
 }
 
 /// Whether a subshare for `node` is not 0 and lies on the committed polynomial of degree t-1:
 /// `f(node)·B = sum over k of node^k · C_k`.
-pub(crate) fn fits(suite: KeySuite, commitments: &[Word], t: Threshold, node: NodeId, subshare: &ShareSecret) -> bool {
-    in_group!(suite, G => {
-        let Some(points) = decode::<G>(commitments, t) else { return false };
-        let committed = evaluate::<G>(&points, node);
-        committed != <G as Group>::Point::identity() && subshare.verifying_share_in::<G>() == Some(G::encode(&committed))
-    })
+pub(crate) fn fits<G: Group>(commitments: &[Word], t: Threshold, node: NodeId, subshare: &ShareSecret) -> bool {
+    let Some(points) = decode::<G>(commitments, t) else { return false };
+    let committed = evaluate::<G>(&points, node);
+    committed != G::Point::identity() && subshare.verifying_share_in::<G>() == Some(G::encode(&committed))
 }
 
 /// The certificate core that a dealing set yields: `C_k = sum over dealers i of λ_i · C_ik`, with λ the Lagrange
@@ -50,16 +40,8 @@ pub(crate) fn fits(suite: KeySuite, commitments: &[Word], t: Threshold, node: No
 /// # Errors
 /// The holders whose verifying share would be the identity. They colluded with dealers, because nobody else knows what
 /// an honest dealer sent them. The list is empty when the base is inconsistent.
-pub(crate) fn result(
-    ceremony: &Ceremony,
-    base: &CertificateCore,
-    dealt: &Commitments,
-) -> Result<CertificateCore, Vec<NodeId>> {
-    in_group!(base.key.suite(), G => result_in::<G>(ceremony, base, dealt))
-}
-
-fn result_in<G: Group>(
-    ceremony: &Ceremony,
+pub(crate) fn result<G: Group>(
+    (ceremony, transcript): (&Ceremony, &str),
     base: &CertificateCore,
     dealt: &Commitments,
 ) -> Result<CertificateCore, Vec<NodeId>> {
@@ -80,7 +62,7 @@ fn result_in<G: Group>(
     let is_zero = |node: &&NodeId| public.of(**node).is_none_or(|share| share == identity);
     let colluding: Vec<NodeId> = ceremony.holders.iter().filter(is_zero).copied().collect();
     if colluding.is_empty() {
-        let core = ceremony.conclude("symbolon/redistribute/transcript/v1", dealt, &public);
+        let core = ceremony.conclude(transcript, dealt, &public);
         Ok(core.with_prf_commitment(base.prf_commitment()))
     } else {
         Err(colluding)

@@ -26,7 +26,6 @@ use crate::base::id::{NodeId, Threshold};
 use crate::crypto::group::{Group, abscissa, scalar};
 use crate::crypto::rng::Rng;
 use crate::format::words::{self, Word};
-use crate::model::suite::{KeySuite, in_group};
 use crate::sharing::generate::ShareSecret;
 
 type Share<G> = PrimeFieldShare<<G as Group>::Scalar>;
@@ -34,7 +33,7 @@ type Commitment<G> = ShareVerifierGroup<<G as Group>::Point>;
 
 /// A dealer's commitments and subshares.
 pub(crate) struct Dealing {
-    /// Commitments to the coefficients of its polynomial, constant term first; exactly t.
+    /// Commitments to the t coefficients of its polynomial.
     pub(crate) commitments: Vec<Word>,
     /// The polynomial evaluated at each receiver's id.
     pub(crate) subshares: BTreeMap<NodeId, ShareSecret>,
@@ -44,17 +43,7 @@ pub(crate) struct Dealing {
 /// receiver's id.
 ///
 /// Returns `None` if the share is not a canonical scalar or there are fewer than t receivers.
-pub(crate) fn deal(
-    suite: KeySuite,
-    share: &ShareSecret,
-    threshold: Threshold,
-    receivers: &[NodeId],
-    rng: &mut (impl RngCore + CryptoRng),
-) -> Option<Dealing> {
-    in_group!(suite, G => deal_in::<G>(share, threshold, receivers, rng))
-}
-
-fn deal_in<G: Group>(
+pub(crate) fn deal<G: Group>(
     share: &ShareSecret,
     threshold: Threshold,
     receivers: &[NodeId],
@@ -82,15 +71,7 @@ fn deal_in<G: Group>(
 /// Combines exactly t subshares, by dealer: `sum over i of λ_i · f_i(node)`, with λ the Lagrange coefficients at 0.
 ///
 /// Returns `None` unless there are exactly t and all are canonical scalars. The caller must verify the result.
-pub(crate) fn combine(
-    suite: KeySuite,
-    subshares: &[(NodeId, &ShareSecret)],
-    threshold: Threshold,
-) -> Option<ShareSecret> {
-    in_group!(suite, G => combine_in::<G>(subshares, threshold))
-}
-
-fn combine_in<G: Group>(subshares: &[(NodeId, &ShareSecret)], threshold: Threshold) -> Option<ShareSecret> {
+pub(crate) fn combine<G: Group>(subshares: &[(NodeId, &ShareSecret)], threshold: Threshold) -> Option<ShareSecret> {
     if subshares.len() != threshold.get() {
         return None;
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::machine::{Attempt, Ignored};
 use super::vote::commitments_digest;
-use super::{Chosen, DealingVote, SubshareMessage, arithmetic, bridge};
+use super::{Chosen, DealingVote, SubshareMessage};
 use crate::base::id::{Digest, NodeId};
 use crate::base::identity::Identity;
 use crate::sharing::generate::ShareSecret;
@@ -74,13 +74,7 @@ impl Collect {
             let good = |secret: &ShareSecret| {
                 bound
                     && secret.has_prf_of(&attempt.base)
-                    && arithmetic::fits(
-                        attempt.base.key.suite(),
-                        commitments,
-                        attempt.ceremony.threshold,
-                        attempt.me,
-                        secret,
-                    )
+                    && attempt.vss().accepts(commitments, *dealer, (attempt.me, secret))
             };
             *subshare = secret.take().filter(good).map_or(Subshare::Bad, Subshare::Good);
         }
@@ -143,7 +137,7 @@ impl Collect {
     /// Combines the subshares of the dealing set, and checks the result against this node's verifying share in the log.
     pub(super) fn share(&self, attempt: &Attempt, chosen: &Chosen) -> Sum {
         let good = |dealer: &NodeId| match self.received.get(dealer) {
-            Some(Subshare::Good(secret)) => Some((*dealer, secret)),
+            Some(Subshare::Good(secret)) => Some((*dealer, attempt.log.commitments(*dealer)?.as_slice(), secret)),
             Some(Subshare::Unverified(..) | Subshare::Bad) | None => None,
         };
         if chosen.dealers.contains(&attempt.me) && good(&attempt.me).is_none() {
@@ -151,8 +145,8 @@ impl Collect {
         }
         let subshares: Option<Vec<_>> = chosen.dealers.iter().map(good).collect();
         let Some(subshares) = subshares else { return Sum::Missing };
-        let secret = bridge::combine(attempt.base.key.suite(), &subshares, attempt.base.threshold);
-        let secret = secret.zip(subshares.first()).map(|(secret, (_, first))| secret.with_prf(first.prf()));
+        let secret = attempt.vss().combine(&subshares);
+        let secret = secret.zip(subshares.first()).map(|(secret, (.., first))| secret.with_prf(first.prf()));
         let right = |secret: &ShareSecret| {
             attempt.ceremony.fits(&chosen.core) && secret.is_complete_for(&chosen.core, attempt.me)
         };

@@ -24,6 +24,7 @@ use crate::format::v1::certificate::CertificateCore;
 use crate::sharing::generate::{
     Ceremony, FaultKind, FaultReport, OwnVotes, Participation, ShareSecret, Vote, VoteRefused, sign_ready,
 };
+use crate::sharing::vss::Vss;
 
 /// The arguments of [`Redistribute::start`].
 #[derive(Debug)]
@@ -395,6 +396,10 @@ impl Advance {
 }
 
 impl Attempt {
+    pub(super) fn vss(&self) -> Vss<'_> {
+        Vss::of(&self.ceremony, &self.base)
+    }
+
     /// The nodes that may deal.
     pub(super) fn dealers(&self) -> &[NodeId] {
         self.ceremony.base.as_ref().map(|base| base.dealers.as_slice()).unwrap_or_default()
@@ -413,8 +418,7 @@ impl Attempt {
         identity: &Identity,
         rng: &mut (impl RngCore + CryptoRng),
     ) -> Option<Dealer> {
-        let bridge::Dealing { commitments, subshares } =
-            bridge::deal(self.base.key.suite(), share, self.ceremony.threshold, &self.ceremony.holders, rng)?;
+        let bridge::Dealing { commitments, subshares } = self.vss().deal(share, &self.ceremony.holders, rng)?;
         let bound = commitments_digest(&self.digest, self.me, &commitments);
         let mut messages = Vec::new();
         for (to, subshare) in subshares {

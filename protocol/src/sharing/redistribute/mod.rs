@@ -8,7 +8,7 @@
 //!
 //! Read [`vote`] (the messages) first, then [`Dealings`] (the replicated state, which selects the dealings, computes
 //! the certificate core and names suspects), then [`machine`] (each node's state machine). `arithmetic` has the public
-//! computations and `bridge` the secret ones.
+//! computations and `bridge` the secret ones. RSA has its own, and `vss` chooses between them.
 //!
 //! This module does no I/O. The driver of a machine delivers its messages, seals its share, proposes its votes, and
 //! passes it the replicated state.
@@ -27,6 +27,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::generate::Ceremony;
+use super::vss::{self, Vss};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::NodeId;
 use crate::base::identity::PublicKey;
@@ -110,7 +111,7 @@ impl Dealings {
             DealingVote::Dealt { node, commitments, .. } => match self.commitments(*node) {
                 Some(first) if first == commitments => {}
                 Some(_) => return invalid("commits to something else than before"),
-                None if !arithmetic::are_sound(commitments, ceremony.threshold, base, *node) => {
+                None if !Vss::of(ceremony, base).admits(commitments, *node) => {
                     return invalid("is not to its own share, or not of the right degree");
                 }
                 None if self.result.is_none() => self.dealt.push((*node, commitments.clone())),
@@ -205,13 +206,13 @@ impl Dealings {
     }
 
     /// The first t dealers in log order that every holder acknowledged, and the resulting core; `None` while there are
-    /// fewer. An error is that of [`arithmetic::result`].
+    /// fewer. An error is that of [`vss::result`].
     fn choose(&self, ceremony: &Ceremony, base: &CertificateCore) -> Option<Result<Chosen, Vec<NodeId>>> {
         let by_all = |dealer: NodeId| ceremony.holders.iter().all(|holder| self.acknowledges(*holder, dealer));
         let first = self.dealt.iter().filter(|(dealer, _)| by_all(*dealer)).take(base.threshold.get());
         let dealt: Commitments = first.cloned().collect();
         (dealt.len() == base.threshold.get()).then(|| {
-            let core = arithmetic::result(ceremony, base, &dealt)?;
+            let core = vss::result(ceremony, base, &dealt)?;
             Ok(Chosen { dealers: dealt.into_keys().collect(), core })
         })
     }

@@ -12,8 +12,10 @@ use crate::base::wire::{Wire, WireError, decode, encode, joined};
 use crate::sharing::generate::message::SecretBytes;
 use crate::sharing::generate::{Ceremony, ShareSecret};
 
-/// The largest subshare message, bytes: that of a post-quantum version. Any other has 32 fewer.
+/// The largest subshare message on a curve, bytes: that of a post-quantum version. Any other has 32 fewer.
 pub const MESSAGE_BYTES: usize = 201;
+/// The subshare message of an RSA key, bytes.
+pub const RSA_MESSAGE_BYTES: usize = 778;
 
 /// The digest that binds a subshare to its dealer's commitments: `H(ceremony || dealer || t commitments)`.
 #[must_use]
@@ -36,7 +38,7 @@ pub struct SubshareMessage {
     pub commitments: Digest,
     /// The dealer's signature over all other fields, with the subshare replaced by its digest.
     pub signature: Signature,
-    /// A canonical scalar, 32 bytes, and the PRF key of a post-quantum version; secret.
+    /// A canonical scalar and the PRF key of a post-quantum version, or an integer for RSA; secret.
     pub subshare: SecretBytes,
 }
 crate::wire_struct!(SubshareMessage { ceremony, from, to, commitments, signature, subshare });
@@ -86,9 +88,9 @@ impl SubshareMessage {
     /// Parses the top-level encoding.
     ///
     /// # Errors
-    /// [`WireError`] when it is larger than [`MESSAGE_BYTES`] or was not made by [`SubshareMessage::to_bytes`].
+    /// [`WireError`] when it is larger than [`RSA_MESSAGE_BYTES`] or was not made by [`SubshareMessage::to_bytes`].
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, WireError> {
-        if bytes.len() > MESSAGE_BYTES {
+        if bytes.len() > RSA_MESSAGE_BYTES {
             return Err(WireError::Invalid("the size of a subshare message"));
         }
         decode(bytes)

@@ -129,7 +129,7 @@ fn find_cases(
     if matches!(body.action, Command::Import(ImportCommand::Begin { .. })) {
         cases.push(find_case(tables, client, body, "create key", time_ms)?);
     }
-    if changes_rotation(tables, body)? {
+    if matches!(body.action, Command::Import(ImportCommand::Rotate { .. })) || changes_rotation(tables, body)? {
         cases.push(find_case(tables, client, body, ROTATE, time_ms)?);
     }
     if inclusions::requested(tables, body)?.is_some() {

@@ -22,7 +22,7 @@ use crate::format::v1::key::Purpose;
 use crate::format::v1::payload::ContentRule;
 use crate::model::lifecycle::{Event, Verdict, decide};
 use crate::model::payload;
-use crate::model::suite::{KeySuite, TaprootTweak, migration};
+use crate::model::suite::{KeySuite, RsaScheme, TaprootTweak, migration};
 use crate::state::audit::log_key::check_member;
 use crate::state::keys::earlier::EarlierTerms;
 use crate::state::keys::{import, staging};
@@ -312,6 +312,9 @@ impl Standing {
             || additional != additional_action(body).filter(|_| self.has_suites)
         {
             return Err(Refusal::new(ErrorCode::WrongState, format!("key `{name}` is not for this")));
+        }
+        if self.core.key.suite() == KeySuite::Rsa {
+            RsaScheme::of_request(&body.context)?;
         }
         if self.proves_import {
             let message = import::proof_message(&self.core.cluster, &self.core.key, self.core.version);

@@ -22,7 +22,7 @@ pub struct Revocation {
     pub name: Name,
     /// The version.
     pub version: KeyVersion,
-    /// Its public key.
+    /// Its public key; on P-256 and secp256k1 the x coordinate, and for RSA the SHA-256 of the modulus.
     pub public_key: [u8; 32],
     /// The reason given for the revocation.
     pub reason: String,
@@ -57,6 +57,11 @@ pub(crate) fn record<T: Tables>(
 /// All revocations, ordered by key and version.
 pub(crate) fn all(tables: &impl Tables) -> Result<Vec<Revocation>, StoreFault> {
     rows(tables, schema::REVOCATIONS).map(|pair| Ok(decode(&pair?.1)?)).collect()
+}
+
+/// The revocations of one key.
+pub(crate) fn of_key(tables: &impl Tables, key: &KeyId) -> Result<Vec<Revocation>, StoreFault> {
+    rows(tables, &[schema::REVOCATIONS, key.as_bytes()].concat()).map(|pair| Ok(decode(&pair?.1)?)).collect()
 }
 
 /// The text of the list as of the first `size` entries of the history: one line per revocation, ordered by key and

@@ -30,7 +30,7 @@ pub(crate) fn create<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>)
     };
     let CreateKey { name, plan, tags, expires_ms, policy, ceremony, deletion: rules, no_backup, parent, .. } = asked;
     if let Some(other) = records::key_named(tables, name)? {
-        if super::import::pending(tables, &other.id, other.latest)?.is_some() {
+        if other.current.is_none() && super::import::pending(tables, &other.id, other.latest)?.is_some() {
             let message =
                 format!("an unfinished import named `{name}` exists: `symbolon key import {name} --cancel` ends it");
             return refuse(ErrorCode::AlreadyExists, message);
@@ -82,8 +82,29 @@ pub(crate) fn create<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>)
     Ok(change)
 }
 
+/// Refuses to generate a version of a key whose versions can only be imported.
+pub(crate) fn check_generated(key: &KeyRecord) -> Result<(), Stop> {
+    if key.id.suite().is_generated() {
+        return Ok(());
+    }
+    let message =
+        format!("key `{0}` is RSA, so a new version is imported: `symbolon key rotate {0} --import FILE`", key.name);
+    refuse(ErrorCode::Unsupported, message)
+}
+
 /// Begins the generation of a new version; the current one signs until the new one is active.
 pub(crate) fn rotate<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    cx: &Execution<'_>,
+    plan: &RosterPlan,
+    expires_ms: Option<u64>,
+) -> Result<Change, Stop> {
+    check_generated(&key_of(tables, cx.body().key)?)?;
+    add_version(tables, cx, plan, expires_ms)
+}
+
+/// Adds a pending version that is to replace the current one.
+pub(super) fn add_version<T: Tables>(
     tables: &mut Overlay<'_, T>,
     cx: &Execution<'_>,
     plan: &RosterPlan,
@@ -103,6 +124,7 @@ pub(crate) fn renew<T: Tables>(
     plan: &RosterPlan,
     expires_ms: Option<u64>,
 ) -> Result<Change, Stop> {
+    check_generated(&key)?;
     let place = |before: &VersionRecord| {
         Ok(Placement {
             plan: plan.clone(),
@@ -162,6 +184,7 @@ fn check_idle(tables: &impl Tables, cluster: &ClusterRecord, key: &KeyRecord) ->
     }
     let what = match read::<OperationRecord>(tables, &schema::operation(&operation_id(&key.id, key.latest)))? {
         None => return Ok(()),
+        Some(running) if running.ceremony.is_import() => "is being imported",
         Some(running) if running.moved.is_none() => "is being made",
         // Nobody asked for this one, so it must not make a request fail.
         Some(running) if running.trigger.is_own() && Rules::of(cluster.state_version)?.rotates_during_upkeep => {

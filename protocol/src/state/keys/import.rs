@@ -7,24 +7,26 @@ pub(crate) mod tests;
 
 use super::generation;
 use crate::base::error::{ErrorCode, Refusal};
-use crate::base::id::{ClusterId, Digest, KeyId, KeyVersion, Name};
+use crate::base::id::{ClusterId, Digest, KeyId, KeyVersion};
 use crate::base::identity::PublicKey;
 use crate::base::limits;
 use crate::base::table::{Overlay, StoreFault, Tables, read};
 use crate::base::wire::{Wire as _, encode, joined};
-use crate::command::request::{AsCommand, ImportCommand, RequestBody, VersionSelector};
+use crate::command::request::{Action, AsCommand, ImportCommand, RequestBody, VersionSelector};
 use crate::format::schema::replicated as schema;
 use crate::format::v1::certificate::CertificateCore;
 use crate::format::v1::key::Purpose;
 use crate::model::change::Change;
 use crate::model::lifecycle::KeyState;
+use crate::model::roster::RosterPlan;
 use crate::model::settings::Setting;
 use crate::model::suite::VerifyingKey;
 use crate::sharing::generate::Ceremony;
+use crate::state::audit::revocations;
 use crate::state::backup::updates::Updater;
 use crate::state::cluster::settings;
 use crate::state::handler::{Executed, Execution, Handler, Query};
-use crate::state::records::{self, ClusterRecord, OperationRecord};
+use crate::state::records::{self, ClusterRecord, KeyRecord, OperationRecord};
 use crate::state::shares::{redistributions, turns, upkeep};
 use crate::state::{Stop, key_of, operation_id, refuse, split_stop};
 
@@ -112,20 +114,52 @@ fn begin<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>, record: &Im
         return refuse(ErrorCode::AlreadyExists, "a key with this id exists");
     }
     if let Some(create) = cx.body().action.creates_key() {
-        supersede(tables, cx, create.name)?;
+        let unfinished = records::key_named(tables, create.name)?.filter(|key| key.current.is_none());
+        unfinished.iter().try_for_each(|key| supersede(tables, cx, key))?;
     }
-    if turns::pending_imports(tables)?.len() >= limits::PENDING_IMPORTS {
-        let message = format!("{} imports are waiting for their shares already", limits::PENDING_IMPORTS);
-        return refuse(ErrorCode::TooLarge, message);
-    }
+    check_room(tables)?;
     tables.put(schema::import(&id, KeyVersion::FIRST), record);
     generation::create(tables, cx)
 }
 
-/// Cancels the requester's own pending import under a name. Another client's needs a `Cancel`, which policies judge by
+/// Begins the import of a key's next version.
+fn rotate<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    cx: &Execution<'_>,
+    record: &ImportRecord,
+    (plan, expires_ms): (&RosterPlan, Option<u64>),
+) -> Result<Change, Stop> {
+    check_enabled(tables)?;
+    let key = key_of(tables, cx.body().key)?;
+    if key.id.suite() != record.public_key.suite() {
+        let message = format!("key `{}` has suite {}, whose new versions are generated", key.name, key.id.suite());
+        return refuse(ErrorCode::InvalidArgument, message);
+    }
+    // Otherwise a revoked or destroyed private key would sign again. A restore
+    // keeps only the revocation of a destroyed version.
+    let (versions, revoked) = (records::versions(tables, &key.id)?, revocations::of_key(tables, &key.id)?);
+    let held = versions.iter().filter_map(|version| Some((version.number, version.core()?.public_key)));
+    let mut earlier = held.chain(revoked.iter().map(|revoked| (revoked.version, revoked.public_key)));
+    if let Some((number, _)) = earlier.find(|(_, public_key)| *public_key == record.public_key.short()) {
+        return refuse(ErrorCode::AlreadyExists, format!("version {number} of key `{}` has this public key", key.name));
+    }
+    supersede(tables, cx, &key)?;
+    check_room(tables)?;
+    let change = generation::add_version(tables, cx, plan, expires_ms)?;
+    tables.put(schema::import(&key.id, key_of(tables, Some(key.id))?.latest), record);
+    Ok(change)
+}
+
+fn check_room(tables: &impl Tables) -> Result<(), Stop> {
+    if turns::pending_imports(tables)?.len() < limits::PENDING_IMPORTS {
+        return Ok(());
+    }
+    refuse(ErrorCode::TooLarge, format!("{} imports are waiting for their shares already", limits::PENDING_IMPORTS))
+}
+
+/// Cancels the requester's own pending import of a key. Another client's needs a `Cancel`, which policies judge by
 /// that key's class and tags.
-fn supersede<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>, name: &Name) -> Result<(), Stop> {
-    let Some(key) = records::key_named(tables, name)? else { return Ok(()) };
+fn supersede<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>, key: &KeyRecord) -> Result<(), Stop> {
     let is_own = split_stop(begun_by(tables, &cx.client.key, (Some(key.id), key.latest)))?.is_ok();
     if is_own && pending(tables, &key.id, key.latest)?.is_some() {
         cancel(tables, cx.cluster, &key.id, key.latest)?;
@@ -151,12 +185,14 @@ fn cancel<T: Tables>(
 
 impl Handler for ImportCommand {
     fn execute<T: Tables>(&self, tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
+        let record =
+            |key: &VerifyingKey, token| ImportRecord { importer: cx.client.key, public_key: key.clone(), token };
         match self {
-            Self::Begin { public_key, token, .. } => begin(
-                tables,
-                cx,
-                &ImportRecord { importer: cx.client.key, public_key: public_key.clone(), token: *token },
-            ),
+            Self::Begin { public_key, token, .. } => begin(tables, cx, &record(public_key, *token)),
+            Self::Rotate { public_key, token, action: Action::RotateKey { plan, expires_ms } } => {
+                rotate(tables, cx, &record(public_key, *token), (plan, *expires_ms))
+            }
+            Self::Rotate { .. } => refuse(ErrorCode::Internal, "the request rotates no key"),
             Self::Cancel(version) => {
                 let key = key_of(tables, cx.body().key)?;
                 cancel(tables, cx.cluster, &key.id, *version)
@@ -171,14 +207,16 @@ impl Handler for ImportCommand {
                 let record = split_stop(begun_by(tables, &cx.client.key, (cx.body.key, *version)))?;
                 Ok(encode(&record.ok().map(|record| record.token)))
             }
-            Self::Begin { .. } | Self::Offer(_) | Self::Deliver { .. } | Self::Cancel(_) => cx.not_from_tables(),
+            Self::Begin { .. } | Self::Rotate { .. } | Self::Offer(_) | Self::Deliver { .. } | Self::Cancel(_) => {
+                cx.not_from_tables()
+            }
         }
     }
 
     fn on_restore(&self, _: &mut Updater<'_>, _: &Executed<'_>) {
         match self {
             // A later key is not in the backup, and neither is a pending version.
-            Self::Begin { .. } | Self::Cancel(_) => {}
+            Self::Begin { .. } | Self::Rotate { .. } | Self::Cancel(_) => {}
             Self::Show(_) | Self::Offer(_) | Self::Deliver { .. } => {}
         }
     }

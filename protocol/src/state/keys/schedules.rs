@@ -115,6 +115,9 @@ pub(crate) fn schedule<T: Tables>(
         keys::check_confirmation(&key.name, confirm)?;
         deletion::check_unlocked(tables, &key, body.version)?;
     }
+    if matches!(planned, Planned::Rotate) {
+        keys::generation::check_generated(&key)?;
+    }
     if matches!(planned, Planned::Suspend) && key.id.purpose().protects_data() {
         controls::check_whole(&key, body.version)?;
     }

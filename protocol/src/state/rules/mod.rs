@@ -86,7 +86,7 @@ pub(crate) struct Rules {
     pub(crate) has_signing_options: bool,
     /// Whether a key version can have a PRF key.
     pub(crate) has_post_quantum: bool,
-    /// Whether a key can be imported, and then signs the proof of that for its importer.
+    /// Whether a key can be imported, and then signs the proof of that for its importer. Only so can there be RSA keys.
     pub(crate) has_import: bool,
 }
 

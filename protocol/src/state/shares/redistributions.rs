@@ -150,7 +150,7 @@ pub(crate) fn begin<T: Tables>(
         spares: target.awaited,
         attempt: 1,
         begun_ms: cluster.time_ms,
-        deadline_ms: cluster.time_ms.saturating_add(limits::REDISTRIBUTE_ATTEMPT_MS),
+        deadline_ms: turns::deadline_ms(cluster, &key.id),
         ready: BTreeMap::new(),
         moved: Some(Moved { base, dealings: Dealings::default() }),
     };
@@ -197,9 +197,11 @@ fn parties(
 /// The holders that have not activated the current epoch within an attempt's timeout of its commit. If such a node were
 /// a holder every time, no epoch would become final and no earlier share would be erased.
 fn withholding(cluster: &ClusterRecord, version: &VersionRecord) -> Vec<NodeId> {
-    let late = cluster.time_ms >= version.committed_ms.saturating_add(limits::REDISTRIBUTE_ATTEMPT_MS);
-    let Some(certificate) = version.certificate.as_ref().filter(|_| late) else { return Vec::new() };
+    let Some(certificate) = &version.certificate else { return Vec::new() };
     let core = &certificate.core;
+    if cluster.time_ms < version.committed_ms.saturating_add(turns::timeout_ms(&core.key)) {
+        return Vec::new();
+    }
     core.holders.iter().copied().filter(|node| !certificate.activated.contains_key(node)).collect()
 }
 
@@ -303,7 +305,7 @@ pub(crate) fn end_attempt<T: Tables>(
             running.ceremony.epoch = epoch;
             running.attempt += 1;
             running.begun_ms = cluster.time_ms;
-            running.deadline_ms = cluster.time_ms.saturating_add(limits::REDISTRIBUTE_ATTEMPT_MS);
+            running.deadline_ms = turns::deadline_ms(cluster, &ended.key);
             running.ready.clear();
             if let Some(moved) = &mut running.moved {
                 moved.dealings = moved.dealings.for_next_attempt(&ended);

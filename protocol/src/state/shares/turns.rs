@@ -1,32 +1,50 @@
 //! The queue of share operations. At most [`limits::REDISTRIBUTIONS_AT_ONCE`] redistributions run at once, and the
 //! others wait in order of their start time. An attempt's timeout starts only when it leaves the queue, so waiting
-//! never makes it expire.
+//! never makes it expire. Fewer of them may be of RSA keys, which wait behind all others.
 //!
 //! Generations are never queued, because a new key is unusable until its generation ends. Imports wait for a client,
 //! so they take no room from other operations.
 
 use std::collections::BTreeSet;
 
-use crate::base::id::OperationId;
+use crate::base::id::{KeyId, OperationId};
 use crate::base::limits;
 use crate::base::table::{Overlay, Pair, StoreFault, Tables, read};
 use crate::format::schema::replicated as schema;
+use crate::model::suite::KeySuite;
 use crate::state::records::{ClusterRecord, OperationRecord};
 
 /// Rank of a generation.
 const GENERATING: u64 = 0;
 /// Rank of a running redistribution. A queued one is ranked by the time at which it was queued.
 const REDISTRIBUTING: u64 = 1;
+/// Added to the rank of a queued redistribution of an RSA key.
+const RSA_QUEUE: u64 = 1 << 62;
 /// Rank of an import.
 const IMPORTING: u64 = u64::MAX;
 
 /// Sorts after every operation of the same rank.
 const LAST: OperationId = OperationId::from_bytes([0xff; 32]);
 
+/// How long an attempt to redistribute a key may take.
+pub(super) fn timeout_ms(key: &KeyId) -> u64 {
+    if key.suite() == KeySuite::Rsa { limits::RSA_REDISTRIBUTE_ATTEMPT_MS } else { limits::REDISTRIBUTE_ATTEMPT_MS }
+}
+
+/// When such an attempt times out, if it starts now.
+pub(super) fn deadline_ms(cluster: &ClusterRecord, key: &KeyId) -> u64 {
+    cluster.time_ms.saturating_add(timeout_ms(key))
+}
+
+fn is_rsa(operation: &OperationRecord) -> bool {
+    operation.ceremony.key.suite() == KeySuite::Rsa
+}
+
 fn rank(operation: &OperationRecord) -> u64 {
     match &operation.moved {
         None if operation.ceremony.is_import() => IMPORTING,
         None => GENERATING,
+        Some(_) if operation.waits() && is_rsa(operation) => RSA_QUEUE + operation.begun_ms.min(RSA_QUEUE),
         Some(_) if operation.waits() => operation.begun_ms.max(REDISTRIBUTING + 1),
         Some(_) => REDISTRIBUTING,
     }
@@ -38,9 +56,14 @@ fn put<T: Tables>(tables: &mut Overlay<'_, T>, operation: &OperationRecord) {
     tables.put(schema::turn(rank(operation), id), &true);
 }
 
-fn is_at_capacity(tables: &impl Tables) -> Result<bool, StoreFault> {
+/// Whether a redistribution may start.
+fn has_room(tables: &impl Tables, operation: &OperationRecord) -> Result<bool, StoreFault> {
     let running = tables.scan(&schema::turns_of(REDISTRIBUTING), b"", limits::REDISTRIBUTIONS_AT_ONCE)?;
-    Ok(running.len() >= limits::REDISTRIBUTIONS_AT_ONCE)
+    if running.len() >= limits::REDISTRIBUTIONS_AT_ONCE {
+        return Ok(false);
+    }
+    Ok(!is_rsa(operation)
+        || operations(tables, running)?.into_iter().filter(is_rsa).count() < limits::RSA_REDISTRIBUTIONS_AT_ONCE)
 }
 
 /// The first redistributions with a rank above this one.
@@ -52,7 +75,7 @@ fn redistributions_after(tables: &impl Tables, rank: u64, limit: usize) -> Resul
 
 /// Stores a new operation. A redistribution is queued if the maximum number is already running.
 pub(crate) fn begin<T: Tables>(tables: &mut Overlay<'_, T>, mut operation: OperationRecord) -> Result<(), StoreFault> {
-    if operation.moved.is_some() && is_at_capacity(tables)? {
+    if operation.moved.is_some() && !has_room(tables, &operation)? {
         operation.deadline_ms = OperationRecord::NEVER;
     }
     put(tables, &operation);
@@ -68,14 +91,14 @@ pub(crate) fn end<T: Tables>(
     let id = &operation.ceremony.operation;
     tables.remove(schema::operation(id));
     tables.remove(schema::turn(rank(operation), id));
-    if is_at_capacity(tables)? {
-        return Ok(());
-    }
     for (turn, _) in redistributions_after(tables, REDISTRIBUTING, 1)? {
         let Some(mut next) = operation_at(tables, &turn)? else { continue };
+        if !has_room(tables, &next)? {
+            break;
+        }
         tables.remove(turn);
         next.begun_ms = cluster.time_ms;
-        next.deadline_ms = cluster.time_ms.saturating_add(limits::REDISTRIBUTE_ATTEMPT_MS);
+        next.deadline_ms = deadline_ms(cluster, &next.ceremony.key);
         put(tables, &next);
     }
     Ok(())

@@ -45,7 +45,7 @@ pub(super) async fn stage(world: &DataWorld, key: KeyId) -> Result<KeyVersion, S
 pub(super) struct Service<'a> {
     world: &'a DataWorld,
     pub(super) custodians: Vec<Identity>,
-    custody: Custody,
+    pub(super) custody: Custody,
     session: Digest,
     pub(super) chain: Option<Chain>,
     /// The newest set of each version.

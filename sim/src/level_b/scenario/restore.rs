@@ -3,10 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use symbolon_protocol::backup::CHUNK_BYTES;
 use symbolon_protocol::backup::dealing::{Staged, Target};
 use symbolon_protocol::backup::handover::{Invitation, Terms};
 use symbolon_protocol::backup::plan::{Choice, Dealers};
+use symbolon_protocol::backup::{ATTRIBUTE, CHUNK_BYTES};
 use symbolon_protocol::internal::backup::{CustodianKey, Dealt, Provenance, SavedState, choose_state};
 use symbolon_protocol::request::{MessageDigest, RestoreCommand, Setting};
 use symbolon_protocol::state::restore::view::RestoreView;
@@ -15,6 +15,7 @@ use symbolon_protocol::wire::encode;
 use super::archive::{Archive, DataWorld, KEY_NAMES, eventually, path};
 use super::ciphertexts::power_cycle;
 use super::escrow::{Service, stage};
+use super::import::rsa_key;
 use super::world::World;
 use crate::level_b::client::plan;
 use crate::level_b::cluster::Shape;
@@ -54,6 +55,26 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
     }
     archive.check(new.admin()).await.map_err(|why| format!("after the restore: {why}"))?;
     Ok(format!("{report}\n{}", new.report(None).await?))
+}
+
+/// The same for an imported RSA key, whose shares are integers.
+pub(super) async fn play_rsa(seed: u64) -> Result<String, String> {
+    let old = World::found(seed, Shape::of(VOTERS))?.start_for_data(None).await?;
+    let mut service = Service::start(&old).await?;
+    let inclusion = [(ATTRIBUTE.to_owned(), service.custody.digest().to_string())];
+    let imported = old.import("release", &rsa_key()?, inclusion.into()).await?;
+    service.step().await?;
+    old.cluster.crash_all(&old.cluster.members()).await?;
+
+    let new = World::found(!seed, Shape::of(VOTERS))?.start_for_data(None).await?;
+    restore(&new, service).await?;
+    let restored = new.certificate(new.any_member()?, "release").await?;
+    if restored.core.verifying_key() != imported.core.verifying_key() {
+        return Err("the restored key has another public key".to_owned());
+    }
+    let new = new.with_key(restored);
+    new.all_pairs_sign().await?;
+    new.cluster.report()
 }
 
 async fn restore(world: &DataWorld, mut service: Service<'_>) -> Result<(), String> {

@@ -10,8 +10,11 @@ use symbolon_node::core::types::Lane;
 use symbolon_node::store::{Batch, Column, Store as _};
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::NodeId;
+use symbolon_protocol::id::SigningSession;
 use symbolon_protocol::internal::session::SIGNATURES_PER_SHARE;
 use symbolon_protocol::limits::{EARLY_REFRESH_MS, SESSIONS_PER_REQUEST};
+use symbolon_protocol::multiparty::Answer;
+use symbolon_protocol::multiparty::Call;
 use symbolon_protocol::peer::PeerCall;
 use symbolon_protocol::request::{
     Action, KeyCommand, KeyPolicy, SignedRequest, SigningCommand, Suite, VersionSelector,
@@ -21,7 +24,8 @@ use symbolon_protocol::suite::KeySuite;
 use symbolon_protocol::wire::{Bytes, decode, encode};
 use tokio::time::{Instant, sleep};
 
-use super::keys::{epoch_on, until_healed};
+use super::import::rsa_key;
+use super::keys::{epoch_on, until_healed, version_on};
 use super::world::{Keyed, World};
 use crate::level_b::client::plan;
 use crate::level_b::cluster::{Shape, name};
@@ -57,7 +61,12 @@ enum Step {
     Refresh,
     Cheat,
     Replay,
+    Heal,
+    Reshare,
+    Limit,
 }
+
+const STEPS: &[Step] = &[Step::Crash, Step::Standstill, Step::Refresh, Step::Cheat, Step::Replay];
 
 pub(super) async fn play(seed: u64, bug: Option<Bug>) -> Result<String, String> {
     let suite = match bug {
@@ -66,7 +75,17 @@ pub(super) async fn play(seed: u64, bug: Option<Bug>) -> Result<String, String> 
         Some(Bug::StuckEntropy) => KeySuite::Bip340,
         _ => SUITES.into_iter().cycle().nth(usize::try_from(seed % 4).unwrap_or(0)).unwrap_or_default(),
     };
-    let world = create(World::found(seed, Shape::of(3))?.start().await?, suite).await?;
+    play_with(create(World::found(seed, Shape::of(3))?.start().await?, suite).await?, bug).await
+}
+
+pub(super) async fn play_rsa(seed: u64, bug: Option<Bug>) -> Result<String, String> {
+    let world = World::found(seed, Shape::of(3))?.start().await?;
+    let key = world.import("release", &rsa_key()?, BTreeMap::new()).await?;
+    play_with(world.with_key(key), bug).await
+}
+
+async fn play_with(world: Keyed, bug: Option<Bug>) -> Result<String, String> {
+    let suite = world.key.core.key.suite();
     // A lost message fails a session, and the steps below count sessions that fail.
     world.cluster.network.lose(0);
     world.all_pairs_sign().await?;
@@ -78,7 +97,11 @@ pub(super) async fn play(seed: u64, bug: Option<Bug>) -> Result<String, String> 
         }
     }
     let steps = match bug {
-        None => world.chance.shuffled(&[Step::Crash, Step::Standstill, Step::Refresh, Step::Cheat, Step::Replay]),
+        // RSA has its own ways to reshare, and to count uses.
+        None if suite == KeySuite::Rsa => {
+            world.chance.shuffled(&[STEPS, &[Step::Heal, Step::Reshare, Step::Limit]].concat())
+        }
+        None => world.chance.shuffled(STEPS),
         Some(Bug::ForgetsBans) => vec![Step::Cheat],
         Some(Bug::EarlySync | Bug::StuckEntropy) => vec![Step::Replay],
         Some(Bug::LostRevocation) => Vec::new(),
@@ -89,6 +112,9 @@ pub(super) async fn play(seed: u64, bug: Option<Bug>) -> Result<String, String> 
             Step::Refresh => world.refresh_under_load().await,
             Step::Cheat => world.cheat(bug).await,
             Step::Replay => world.replay().await,
+            Step::Limit => world.count_uses().await,
+            Step::Heal => world.heal().await,
+            Step::Reshare => world.reshare_through_a_crash().await,
         };
         taken.map_err(|why| format!("{suite}, {step:?}: {why}"))?;
         world.cluster.recover().await?;
@@ -115,6 +141,7 @@ async fn create(world: World, suite: KeySuite) -> Result<Keyed, String> {
 }
 
 /// Flips a bit in every session message after the opening. In ECDSA that fails the check of the OT extension.
+/// In RSA it flips a bit of its partial signature.
 struct Cheater;
 
 impl Deceit for Cheater {
@@ -132,9 +159,43 @@ impl Deceit for Cheater {
             .for_each(|byte| *byte ^= u8::from(LENGTHS.contains(&length)));
         Some(encode(&PeerCall::Session(message)))
     }
+
+    fn answers(&self, _: NodeId, _: Lane, _: &[u8], mut answer: Vec<u8>) -> Vec<u8> {
+        let is_partial = matches!(decode(&answer), Ok(Answer::Partials(_)));
+        answer.iter_mut().rev().take(1).for_each(|byte| *byte ^= u8::from(is_partial));
+        answer
+    }
+}
+
+/// A coordinator that gives its peers another session than itself, as it would to vary the serials.
+struct TwoFaced;
+
+impl Deceit for TwoFaced {
+    fn calls(&self, _: NodeId, _: Lane, call: Vec<u8>) -> Option<Vec<u8>> {
+        let Ok(PeerCall::Multiparty(call)) = decode(&call) else { return Some(call) };
+        let mut session = *call.session.as_bytes();
+        session[0] ^= 1;
+        Some(encode(&PeerCall::Multiparty(
+            Call { session: SigningSession::from_bytes(session), ..Call::clone(&call) }.into(),
+        )))
+    }
 }
 
 impl Keyed {
+    /// Under a use limit, signers give their partial signatures only for one and the same session.
+    async fn count_uses(&self) -> Result<(), String> {
+        let (on, key) = (self.any_member()?, Some(self.key.core.key));
+        let limit = |uses| Action::SetKeyPolicy { policy: KeyPolicy { uses, ..KeyPolicy::default() } };
+        self.client.change(on, limit(Some(100_000)), key).await?;
+        self.all_pairs_sign().await?;
+        self.cluster.network.deceive(on, Arc::new(TwoFaced));
+        if self.ask(on, self.signing_request()).await?.is_ok_and(|signers| signers.contains(&on)) {
+            return Err("partial signatures of different sessions were combined".to_owned());
+        }
+        self.cluster.network.repent(on);
+        self.client.change(on, limit(None), key).await.map(drop)
+    }
+
     fn signing_request(&self) -> SignedRequest {
         self.client.request(Action::Sign, Some(self.key.core.key), &[MESSAGE])
     }
@@ -178,7 +239,7 @@ impl Keyed {
         Ok(answer.flatten())
     }
 
-    async fn all_pairs_sign(&self) -> Result<(), String> {
+    pub(super) async fn all_pairs_sign(&self) -> Result<(), String> {
         let members = self.cluster.members();
         for (on, other) in members.iter().zip(members.iter().cycle().skip(1)) {
             self.as_pair([*on, *other])
@@ -221,6 +282,35 @@ impl Keyed {
             Ok(())
         };
         try_join(self.refresh(self.any_member()?, &self.key.core.key), load).await.map(drop)
+    }
+
+    /// A holder loses its share, and gets a new one.
+    async fn heal(&self) -> Result<(), String> {
+        let (key, holder) = (self.key.core.key, self.any_member()?);
+        let lost = epoch_on(&self.cluster, holder, &key)?.ok_or("the key has no shares")?;
+        self.write_private(holder, |batch| {
+            batch.remove(Column::Private, private::share(&key, self.key.core.version, lost))
+        })
+        .await?;
+        self.signers_through(holder).await?;
+        self.cluster.until("a healing", |cluster| Ok(epoch_on(cluster, holder, &key)? > Some(lost))).await?;
+        until_healed(&self.cluster, &key).await
+    }
+
+    /// The key moves to two of the nodes and back, while one loses power.
+    async fn reshare_through_a_crash(&self) -> Result<(), String> {
+        let (key, victim) = (self.key.core.key, self.any_member()?);
+        for roster in [self.cluster.others(&[self.any_member()?]), self.chance.shuffled(&self.cluster.members())] {
+            let (on, plan) = (self.any_except(&[victim])?, plan(roster.clone(), 2)?);
+            self.client.change(on, Action::ReshareKey { plan, absent: Vec::new() }, Some(key)).await?;
+            sleep(self.chance.time(MIDDLE_MS)).await;
+            self.cluster.restart(victim, self.cluster.crash(victim).await?).await?;
+            self.cluster.recover().await?;
+            self.cluster.until("the new roster", |cluster| Ok(version_on(cluster, on, &key)?.roster == roster)).await?;
+            until_healed(&self.cluster, &key).await?;
+            self.signers_through(victim).await?;
+        }
+        Ok(())
     }
 
     /// One request buys a bounded number of sessions from each holder.

@@ -43,7 +43,9 @@ impl World {
         self.cluster.settle().await?;
         Ok(self.with_key(key))
     }
+}
 
+impl<K> World<K> {
     pub(super) fn with_key(self, key: KeyCertificate) -> Keyed {
         World { cluster: self.cluster, client: self.client, chance: self.chance, key }
     }

@@ -14,6 +14,7 @@ use symbolon_protocol::contribute::Standing;
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::internal::Multiparty;
+use symbolon_protocol::internal::session::RsaJob;
 use symbolon_protocol::multiparty::paillier::PRIMES;
 use symbolon_protocol::multiparty::{self, Answer, Call, Choice, PROGRESS, Selection, Task};
 use symbolon_protocol::peer::PeerCall;
@@ -29,7 +30,7 @@ use crate::core::consensus::{Consensus, Members, Peers};
 use crate::core::context::NodeContext;
 use crate::core::holder::coordination::{Coordination, ROUND};
 use crate::core::holder::serials::Claim;
-use crate::core::types::{Platform, Surroundings};
+use crate::core::types::{Platform, Priority, Surroundings};
 
 /// Once a signer has aborted, how long the others get to say why.
 const GRACE: Duration = Duration::from_millis(250);
@@ -124,7 +125,11 @@ impl<P: Platform> MultipartyCoordinator<P> {
                     // Only now, so that waiting for a set-up uses up no serials.
                     let assigned = self.shared.assign_serials(&job.caller.request, standing, claim).await;
                     assigned.map_err(|refusal| self.shared.turn_down(job.caller, job.request, refusal))?;
-                    if let Some(signatures) = self.sign(job, (&holders, claim), &mut selection).await {
+                    let signed = match job.protocol {
+                        Multiparty::Rsa => self.combine(job, (&holders, claim), &mut selection).await?,
+                        _ => self.sign(job, (&holders, claim), &mut selection).await,
+                    };
+                    if let Some(signatures) = signed {
                         let attempts = u32::try_from(selection.attempts()).unwrap_or(u32::MAX);
                         return Ok(Signatures { signatures, core: Arc::clone(job.core), holders, attempts });
                     }
@@ -229,6 +234,41 @@ impl<P: Platform> MultipartyCoordinator<P> {
         }
         self.failures.insert(signers, self.cx.boot_ms() + FAILURE_MS);
         None
+    }
+
+    /// Combines the partial signatures of all signers, unless one fails or cheats.
+    async fn combine(
+        &self,
+        job: &Job<'_>,
+        (signers, claim): (&[NodeId], &Claim),
+        selection: &mut Selection,
+    ) -> Result<Option<Vec<Bytes>>, Refusal> {
+        let rsa = RsaJob::new(job.core, &job.caller.request, job.messages)?;
+        let timeout = self.cx.round_trips.extend(job.protocol.session_timeout(signers.len()), 1);
+        let (mut answers, mut partials) =
+            (self.ask(job, signers, (selection.task(signers, job.messages), claim), timeout), Vec::new());
+        while let Some((node, answer)) = answers.next().await {
+            match answer {
+                Some(Answer::Partials(bytes)) => partials.push((node, bytes)),
+                Some(Answer::Refused(refusal)) => selection.exclude(node, Some(refusal)),
+                _ => {
+                    selection.exclude(node, None);
+                    self.failures.insert(signers, self.cx.boot_ms() + FAILURE_MS);
+                }
+            }
+        }
+        if partials.len() < signers.len() {
+            return Ok(None);
+        }
+        let signatures = self.cx.compute(Priority::Low, move || rsa.combine(&partials)).await?;
+        if signatures.is_some() {
+            self.failures.remove(signers);
+        } else {
+            let signers_named = listed(signers.iter().map(|node| self.members.name_of(*node)));
+            tracing::warn!(key = %job.core.name, signers = %signers_named, "a partial signature is invalid");
+            self.failures.insert(signers, self.cx.boot_ms() + FAILURE_MS);
+        }
+        Ok(signatures)
     }
 
     /// Gives a task to holders.

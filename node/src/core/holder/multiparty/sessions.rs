@@ -14,7 +14,7 @@ use symbolon_protocol::limits;
 use symbolon_protocol::multiparty::{Answer, Contribution, Message, Signers, aborted};
 use symbolon_protocol::peer::PeerCall;
 use symbolon_protocol::wire::{Bytes, encode};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 
 use crate::core::consensus::Peers;
 use crate::core::context::NodeContext;
@@ -133,15 +133,8 @@ impl<P: Platform> Sessions<P> {
         priority: Priority,
         work: impl FnOnce(&mut Rng<P>) -> Result<T, Refusal> + Send + 'static,
     ) -> Result<T, Refusal> {
-        let ((done, result), mut rng) = (oneshot::channel(), self.cx.surroundings.rng());
-        let work = move || {
-            // The session may have ended while this was queued.
-            if !done.is_closed() {
-                drop(done.send(work(&mut rng)));
-            }
-        };
-        self.cx.surroundings.compute(priority, Box::new(work));
-        result.await.map_err(|_| lost_worker())?
+        let mut rng = self.cx.surroundings.rng();
+        self.cx.compute(priority, move || work(&mut rng)).await?
     }
 
     async fn send(&self, session: Digest, (to, body): Received, patiently: bool) -> Result<(), Refusal> {
@@ -250,8 +243,4 @@ pub(super) async fn within<P: Platform, T>(
     work: impl Future<Output = Result<T, Refusal>> + Send,
 ) -> Result<T, Refusal> {
     P::timeout(timeout, work).await.unwrap_or_else(|_| Err(aborted(format_args!("it took more than {timeout:?}"))))
-}
-
-pub(super) fn lost_worker() -> Refusal {
-    Refusal::new(ErrorCode::Internal, "the worker thread of a signing session ended without a result")
 }

@@ -11,6 +11,7 @@ use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{KeyId, KeyVersion, Name, NodeId};
 use symbolon_protocol::internal::Multiparty;
+use symbolon_protocol::internal::session::{RsaJob, Step};
 use symbolon_protocol::multiparty::{self, Answer, Call, Message, Release, Status, Task, aborted};
 use symbolon_protocol::release::{Caller, Host as _};
 use symbolon_protocol::suite::{KeySuite, TaprootTweak};
@@ -21,7 +22,7 @@ use tokio::sync::oneshot;
 use super::cggmp24::Cggmp24;
 use super::pairs::PairSetups;
 use super::recent::Failures;
-use super::sessions::{Sessions, Terms};
+use super::sessions::{Sessions, Terms, no_release};
 use super::slots::{Slots, Taken};
 use super::wear::Wear;
 use crate::core::consensus::{Consensus, Replica};
@@ -34,6 +35,8 @@ use crate::core::types::{Platform, Priority, Surroundings as _};
 const FROST_SESSIONS: usize = 128;
 /// ECDSA signatures in progress for each core, each counted once for every other signer. That is a third of a second.
 const ECDSA_SLOTS_PER_CORE: usize = 32;
+/// RSA work in progress for each core, in partial signatures of RSA-2048. That is about a second.
+const RSA_SLOTS_PER_CORE: usize = 128;
 /// What a dead or slow signer costs a session.
 const ROUND_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// How many bytes one signer may send to another in a session.
@@ -60,6 +63,7 @@ pub(crate) struct MultipartySigner<P: Platform> {
     cggmp24: Arc<Cggmp24<P>>,
     frost_slots: Slots,
     ecdsa_slots: Slots,
+    rsa_slots: Slots,
 }
 
 impl<P: Platform> MultipartySigner<P> {
@@ -75,6 +79,7 @@ impl<P: Platform> MultipartySigner<P> {
             cggmp24: Cggmp24::new(Arc::clone(&sessions), Arc::clone(&signer.host.shares), Arc::clone(&failures)),
             frost_slots: Slots::new(cx.me, FROST_SESSIONS),
             ecdsa_slots: Slots::new(cx.me, ECDSA_SLOTS_PER_CORE * cx.surroundings.cores()),
+            rsa_slots: Slots::new(cx.me, RSA_SLOTS_PER_CORE * cx.surroundings.cores()),
             cx,
             replica,
             signer,
@@ -159,6 +164,9 @@ impl<P: Platform> MultipartySigner<P> {
             Task::SetUp(signers) => {
                 self.cggmp24.set_up(call.session_id(caller.coordinator), signers).map(|()| Answer::Taken)
             }
+            Task::Sign(..) if protocol == Multiparty::Rsa => {
+                self.sign_partially(&caller, &call, &core).await.map(Answer::Partials)
+            }
             _ => {
                 // In a task of its own, so that the session is closed even if the coordinator hangs up.
                 let (this, (done, result)) = (Arc::clone(self), oneshot::channel());
@@ -166,6 +174,37 @@ impl<P: Platform> MultipartySigner<P> {
                 result.await.map_err(aborted)?.map(Answer::Signatures)
             }
         }
+    }
+
+    /// This node's partial signatures. They are computed at low priority, so that other keys do not wait for them.
+    async fn sign_partially(
+        &self,
+        caller: &Caller,
+        call: &Arc<Call>,
+        core: &CertificateCore,
+    ) -> Result<Bytes, Refusal> {
+        let Signer { gate, host, .. } = &*self.signer;
+        let (signers, messages) = call.task.signing().ok_or_else(|| aborted("there is nothing to sign"))?;
+        let job = RsaJob::new(core, &caller.request, messages)?;
+        let (slots, share) = (self.rsa_slots.take(caller.coordinator, job.cost())?, host.shares.read(core)?);
+        let release = |contribution| {
+            let released = self.signer.release(&Release, caller, (Arc::clone(call), contribution));
+            released.inspect(|result| self.cx.counters.share(result))
+        };
+        let compute = self.cx.compute(Priority::Low, move || (job.contribute(&share), slots));
+        if gate.standing(host, &caller.request)?.limits().uses.is_none() {
+            return release(compute.await?.0?).await.map(Bytes);
+        }
+        // Partial signatures of different serials would combine. So each signer first uses up its serials, and hears
+        // that the others have used the same.
+        let id = call.session_id(caller.coordinator);
+        release(RsaJob::claim()).await.inspect_err(|_| self.sessions.abort(id, signers, true))?;
+        let (signers, timeout) = (signers.clone(), ROUND_TIMEOUT);
+        let terms = Terms { id, signers, priority: Priority::Normal, timeout, round_timeout: timeout, quota: QUOTA };
+        self.sessions.run(&terms, &no_release, |_, _| Ok(Step::Done(()))).await.result?;
+        let contribution = compute.await?.0?;
+        host.lease.await_fresh(&caller.request).await;
+        multiparty::release_again((gate, host), caller, call, contribution).map(Bytes)
     }
 
     /// The protocol by which a suite signs now.
@@ -183,7 +222,7 @@ impl<P: Platform> MultipartySigner<P> {
             status.sets.entry(signers).or_default().has_failed = true;
         }
         match protocol {
-            Multiparty::FrostEd25519 | Multiparty::FrostBip340 => {}
+            Multiparty::FrostEd25519 | Multiparty::FrostBip340 | Multiparty::Rsa => {}
             Multiparty::Cggmp24(_) => self.cggmp24.report(&mut status),
             Multiparty::Dkls23(_) => return Ok(Answer::Paired(status, self.pairs.report(core))),
         }
@@ -213,7 +252,7 @@ impl<P: Platform> MultipartySigner<P> {
                 self.wear.count(&core, messages.len())?;
                 Ok((slots, signer(core, None).paired(setups)))
             }
-            (Multiparty::Cggmp24(_) | Multiparty::Dkls23(_), _) => {
+            (Multiparty::Cggmp24(_) | Multiparty::Dkls23(_) | Multiparty::Rsa, _) => {
                 Err(Refusal::new(ErrorCode::EpochChanged, "the state version has just changed"))
             }
         }
@@ -262,6 +301,7 @@ impl<P: Platform> MultipartySigner<P> {
                     .run(&terms, &release, move |seat, rng| signer.start(seat, (&payload_type, &messages), rng))
                     .await
             }
+            Multiparty::Rsa => return Err(aborted("RSA has no sessions")),
         };
         if ended.result.is_err() {
             self.pairs.ban_cheaters();

@@ -94,7 +94,9 @@ fn two_custodians_restore_the_same_key_into_a_larger_cluster() {
     let certificate = records::certificate(&new.world.tables, &key, &after).unwrap().unwrap();
     certificate.verify(&new.id(), 0, &new.world.genesis.members).unwrap();
     let three = [1, 3, 5].map(|number| (node(number), &new.shares[&((key, KeyVersion::FIRST), node(number))]));
-    let secret = bridge::combine(key.suite(), &three, after.threshold).unwrap();
+    let secret =
+        crate::model::suite::in_group!(key.suite(), G => bridge::combine::<G>(&three, after.threshold), Rsa => None)
+            .unwrap();
     assert_eq!(secret.verifying_share(), Some(before.core().unwrap().public_key));
     assert_eq!((after.state, after.refresh_ms), (KeyState::Suspended, Some(new.time_ms)));
 

@@ -51,7 +51,8 @@ impl Model {
 
     fn key(&mut self, t: usize, n: u16, rng: &mut ChaCha20Rng) -> Sharing {
         let (roster, threshold) = (plan(t, n).roster, plan(t, n).threshold);
-        let dealt = bridge::deal(Default::default(), &ShareSecret::new(&[7; 32]), threshold, &roster, rng).unwrap();
+        let dealt =
+            bridge::deal::<crate::group::Ed25519>(&ShareSecret::new(&[7; 32]), threshold, &roster, rng).unwrap();
         self.unknowns.push(dealt.commitments[0]);
         let (_, at) = self.polynomial(Row::from([(0, Scalar::ONE)]), &dealt.commitments[1..]);
         let ceremony = Ceremony {

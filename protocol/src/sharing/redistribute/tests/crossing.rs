@@ -34,24 +34,24 @@ proptest! {
         let share = random::<G>(&mut rng);
         let receivers: Vec<NodeId> = (0..u16::try_from(t).unwrap() + more).map(|i| node(40_000 + 7 * i)).collect();
         let threshold = Threshold::new(t, receivers.len()).unwrap();
-        let dealing = deal(G::SUITE, &secret(share), threshold, &receivers, &mut rng).unwrap();
+        let dealing = deal::<G>(&secret(share), threshold, &receivers, &mut rng).unwrap();
         prop_assert_eq!(dealing.commitments.len(), t + words::extra::<G>());
         prop_assert_eq!(dealing.commitments[0], commitments::<G>(&[share])[0]);
         prop_assert!(dealing.subshares.keys().eq(receivers.iter()));
         for (receiver, subshare) in &dealing.subshares {
-            prop_assert!(fits(G::SUITE, &dealing.commitments, threshold, *receiver, subshare));
-            prop_assert!(!fits(G::SUITE, &dealing.commitments, threshold, node(1), subshare));
+            prop_assert!(fits::<G>(&dealing.commitments, threshold, *receiver, subshare));
+            prop_assert!(!fits::<G>(&dealing.commitments, threshold, node(1), subshare));
         }
         for ((receiver, subshare), wrong) in dealing.subshares.iter().zip([0u64, 1].iter().cycle()) {
             let said = scalar::<G>(subshare.expose()).unwrap() + Scalar::from(*wrong);
             let theirs = fits_theirs(Commitment::one(), &dealing.commitments, *receiver, said);
             prop_assert_eq!(theirs, *wrong == 0);
-            prop_assert_eq!(fits(G::SUITE, &dealing.commitments, threshold, *receiver, &secret(said)), theirs);
+            prop_assert_eq!(fits::<G>(&dealing.commitments, threshold, *receiver, &secret(said)), theirs);
         }
         // Any t of them are the share, which is how a polynomial of degree t-1 shows itself.
         for first in 0..receivers.len() {
             let some: Vec<_> = dealing.subshares.iter().cycle().skip(first).take(t).map(|(i, s)| (*i, s)).collect();
-            let sum = combine(G::SUITE, &some, threshold).unwrap();
+            let sum = combine::<G>(&some, threshold).unwrap();
             prop_assert_eq!(scalar::<G>(sum.expose()), Some(share));
         }
     }
@@ -62,18 +62,17 @@ fn only_canonical_shares_are_dealt_and_only_to_enough_receivers() {
     let mut rng = ChaCha20Rng::seed_from_u64(1);
     let threshold = Threshold::new(3, 3).unwrap();
     for bytes in vectors::<G, _>("not-a-scalar") {
-        assert!(deal(G::SUITE, &ShareSecret::new(&bytes), threshold, &nodes(&[1, 2, 3]), &mut rng).is_none());
+        assert!(deal::<G>(&ShareSecret::new(&bytes), threshold, &nodes(&[1, 2, 3]), &mut rng).is_none());
     }
-    assert!(deal(G::SUITE, &secret(Scalar::ONE), threshold, &nodes(&[1, 2]), &mut rng).is_none());
-    assert!(deal(G::SUITE, &secret(Scalar::ONE), threshold, &nodes(&[1, 2, 3]), &mut rng).is_some());
+    assert!(deal::<G>(&secret(Scalar::ONE), threshold, &nodes(&[1, 2]), &mut rng).is_none());
+    assert!(deal::<G>(&secret(Scalar::ONE), threshold, &nodes(&[1, 2, 3]), &mut rng).is_some());
 }
 
 #[test]
 fn every_dealing_draws_a_new_polynomial() {
     let mut rng = ChaCha20Rng::seed_from_u64(1);
     let threshold = Threshold::new(3, 3).unwrap();
-    let mut deal =
-        || deal(G::SUITE, &secret(Scalar::ONE), threshold, &nodes(&[1, 2, 3]), &mut rng).unwrap().commitments;
+    let mut deal = || deal::<G>(&secret(Scalar::ONE), threshold, &nodes(&[1, 2, 3]), &mut rng).unwrap().commitments;
     let (first, second) = (deal(), deal());
     assert_eq!(first[0], second[0]);
     assert!(first[1] != second[1] && first[2] != second[2] && first[1] != first[2]);
@@ -91,10 +90,10 @@ fn the_generator_is_ours_and_does_not_travel() {
     let generator = G::mul_base(&(subshare * invert(wrong)));
     assert!(fits_theirs(ValueGroup(generator), &poly.commitments(), node(1), wrong));
     // Ours is made of the t coefficients and the base point.
-    assert!(fits(G::SUITE, &poly.commitments(), threshold, node(1), &secret(subshare)));
-    assert!(!fits(G::SUITE, &poly.commitments(), threshold, node(1), &secret(wrong)));
+    assert!(fits::<G>(&poly.commitments(), threshold, node(1), &secret(subshare)));
+    assert!(!fits::<G>(&poly.commitments(), threshold, node(1), &secret(wrong)));
     let with_generator = words::pack::<G>(&[G::encode(&generator), commit::<G>(&poly.0[0]), commit::<G>(&poly.0[1])]);
-    assert!(!fits(G::SUITE, &with_generator, threshold, node(1), &secret(wrong)));
+    assert!(!fits::<G>(&with_generator, threshold, node(1), &secret(wrong)));
 }
 
 /// Trap: a share is checked against commitments of any degree.
@@ -104,13 +103,10 @@ fn the_degree_is_part_of_the_check() {
     for t in [1, 2, 4] {
         let poly = Poly::random(None, t, &mut rng);
         let subshare = secret(poly.at(node(5)));
-        assert!(
-            !fits(G::SUITE, &poly.commitments(), Threshold::new(3, 5).unwrap(), node(5), &subshare),
-            "{t} coefficients"
-        );
+        assert!(!fits::<G>(&poly.commitments(), Threshold::new(3, 5).unwrap(), node(5), &subshare), "{t} coefficients");
     }
     let poly = Poly::random(None, 3, &mut rng);
-    assert!(fits(G::SUITE, &poly.commitments(), Threshold::new(3, 5).unwrap(), node(5), &secret(poly.at(node(5)))));
+    assert!(fits::<G>(&poly.commitments(), Threshold::new(3, 5).unwrap(), node(5), &secret(poly.at(node(5)))));
 }
 
 /// Trap: shares below the threshold combine to something, and all seems well.
@@ -124,12 +120,12 @@ fn fewer_subshares_than_the_threshold_are_not_combined() {
     let shares: Vec<(NodeId, ShareSecret)> = (1..=4).map(|i| (node(i), secret(poly.at(node(i))))).collect();
     let some = |count: usize| {
         let list: Vec<_> = shares.iter().take(count).map(|(i, share)| (*i, share)).collect();
-        combine(G::SUITE, &list, Threshold::new(3, 4).unwrap()).map(|share| scalar::<G>(share.expose()).unwrap())
+        combine::<G>(&list, Threshold::new(3, 4).unwrap()).map(|share| scalar::<G>(share.expose()).unwrap())
     };
     assert_eq!([some(2), some(3), some(4)], [None, Some(poly.0[0]), None]);
     // The same dealer twice has no Lagrange weight.
     let twice = [(node(1), &shares[0].1), (node(1), &shares[0].1), (node(2), &shares[1].1)];
-    assert!(combine(G::SUITE, &twice, Threshold::new(3, 4).unwrap()).is_none());
+    assert!(combine::<G>(&twice, Threshold::new(3, 4).unwrap()).is_none());
 }
 
 /// Trap: receivers are numbered from 1 when nobody says otherwise, whatever their names are.
@@ -143,9 +139,9 @@ fn receivers_are_numbered_by_their_nodes() {
     assert_eq!(*default[2].identifier(), IdentifierPrimeField(3u64.into()));
     let receivers = nodes(&[9, 4, 30_000]);
     let threshold = Threshold::new(2, 3).unwrap();
-    let dealing = deal(G::SUITE, &secret(Scalar::ONE), threshold, &receivers, &mut rng).unwrap();
+    let dealing = deal::<G>(&secret(Scalar::ONE), threshold, &receivers, &mut rng).unwrap();
     for (i, subshare) in &dealing.subshares {
-        assert!(receivers.contains(i) && fits(G::SUITE, &dealing.commitments, threshold, *i, subshare));
+        assert!(receivers.contains(i) && fits::<G>(&dealing.commitments, threshold, *i, subshare));
     }
     assert_eq!(dealing.subshares.len(), 3);
 }

@@ -284,7 +284,7 @@ fn a_dealer_repeats_until_each_holder_has_acknowledged() {
     for (to, message) in sent(&effects) {
         assert!(message.verifies(&ceremony.cluster, &identity(node(1)).public()));
         let secret = message.secret().unwrap();
-        assert!(arithmetic::fits(G::SUITE, commitments, ceremony.threshold, node(to), &secret));
+        assert!(arithmetic::fits::<G>(commitments, ceremony.threshold, node(to), &secret));
     }
     let mut bench = Bench { log: Log::new(key, ceremony.clone()), machine, polys: BTreeMap::new(), rng };
     assert_eq!(said(&bench.again()), votes);

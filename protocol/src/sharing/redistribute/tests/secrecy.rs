@@ -28,7 +28,7 @@ fn moved(seed: u64) -> Moved {
     let share = |i: &NodeId| {
         let subshares: Vec<_> = polys.iter().map(|(d, poly)| (node(*d), secret(poly.at(*i)))).collect();
         let list: Vec<_> = subshares.iter().map(|(d, share)| (*d, share)).collect();
-        (*i, bridge::combine(G::SUITE, &list, threshold).unwrap())
+        (*i, bridge::combine::<G>(&list, threshold).unwrap())
     };
     let shares: BTreeMap<_, _> = core.holders.iter().map(share).collect();
     for (i, share) in &shares {
@@ -55,7 +55,7 @@ fn old_and_new_shares_together_sign_nothing() {
                 assert_eq!(signs::<G>(core, &signers, &mut rng), of_one_epoch, "{members:?} {mix:03b}");
             }
             // Nor do they interpolate to the key's secret.
-            let sum = bridge::combine(G::SUITE, &signers, old.core.threshold).unwrap();
+            let sum = bridge::combine::<G>(&signers, old.core.threshold).unwrap();
             assert_eq!(
                 sum.verifying_share_in::<G>() == Some(old.core.public_shares::<G>().unwrap().public_key),
                 of_one_epoch

@@ -155,6 +155,7 @@ fn check_votes(
         && record.loaded.is_some_and(|loaded| loaded.epoch == core.epoch)
         && (&core.roster, &core.holders) == (roster, roster)
         && core.has_all_words()
+        && (core.key.suite().is_generated() || Rules::of(cluster.state_version)?.has_import)
         && Threshold::new(core.threshold.get(), roster.len()).is_some();
     if !fits {
         return refuse(ErrorCode::WrongState, "the shares belong to another attempt of the restore: repeat it");

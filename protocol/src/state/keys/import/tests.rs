@@ -11,6 +11,7 @@ use crate::base::identity::Identity;
 use crate::base::table::write_to;
 use crate::base::wire::decode;
 use crate::command::entry::{Payload, Witness};
+use crate::command::request::Planned;
 use crate::command::request::{
     Action, Command, DeletionRules, Grant, KeyPolicy, MessageDigest, Role, SettingsCommand, SignedRequest,
     VerifiedRequest,
@@ -20,10 +21,13 @@ use crate::format::v1::outcome::Outcome;
 use crate::format::v1::payload::ContentRule;
 use crate::holder::dealing::import::{Offer, OneTimeKeys};
 use crate::holder::dealing::{Effect, Host, ShareId, reconcile};
+use crate::model::kind::KeyKind;
 use crate::model::origin::KeyOrigin;
 use crate::model::suite::KeySuite;
+use crate::sharing::escrow::envelope::SealingKey;
 use crate::sharing::generate::{ShareSecret, activated_vote, sign_ready};
 use crate::sharing::import::{Delivery, WholeKey};
+use crate::sharing::rsa::tests::whole as rsa;
 use crate::state::access::signing::{Clocks, Standing};
 use crate::state::cluster::members::tests::World;
 use crate::state::records::VersionRecord;
@@ -46,11 +50,28 @@ fn begin_command(text: &str, key: &WholeKey, policy: KeyPolicy) -> ImportCommand
     ImportCommand::Begin { public_key, token, rules: DeletionRules::default(), no_backup: false, action }
 }
 
+fn rotation() -> Action {
+    Action::RotateKey { plan: plan(2, 3), expires_ms: None }
+}
+
+fn rotate_command(key: &WholeKey) -> ImportCommand {
+    ImportCommand::Rotate {
+        public_key: key.public_key().clone(),
+        token: Digest::from_bytes([9; 32]),
+        action: rotation(),
+    }
+}
+
+fn deal_to(key: &WholeKey, ceremony: &Ceremony, holder: (NodeId, &SealingKey), rng: &mut ChaCha20Rng) -> Delivery {
+    key.deal(ceremony, &[holder], rng).unwrap().remove(0)
+}
+
 /// One of each.
-pub(crate) fn commands(key: &str) -> [Command; 5] {
+pub(crate) fn commands(key: &str) -> [Command; 6] {
     let begin = begin_command(key, &whole(KeySuite::Ed25519, 5), KeyPolicy::default());
     let deliver = ImportCommand::Deliver { version: FIRST, attachment: Digest::from_bytes([3; 32]) };
-    [begin, ImportCommand::Show(FIRST), ImportCommand::Offer(FIRST), deliver, ImportCommand::Cancel(FIRST)]
+    let rotate = rotate_command(&rsa(0));
+    [begin, ImportCommand::Show(FIRST), ImportCommand::Offer(FIRST), deliver, ImportCommand::Cancel(FIRST), rotate]
         .map(Command::Import)
 }
 
@@ -104,10 +125,19 @@ impl Cluster {
     }
 
     fn ask(&mut self, by: u16, key: Option<KeyId>, command: impl Into<Command>) -> Result<Outcome, ErrorCode> {
+        self.ask_about(by, (key, VersionSelector::Active), command)
+    }
+
+    fn ask_about(
+        &mut self,
+        by: u16,
+        (key, version): (Option<KeyId>, VersionSelector),
+        command: impl Into<Command>,
+    ) -> Result<Outcome, ErrorCode> {
         self.requests += 1;
         let request_id = RequestId::from_bytes((u128::from(self.requests) << 8).to_be_bytes());
         let body = RequestBody::for_test(self.world.genesis.cluster_id(), identity(by).public(), 1_000, command.into());
-        let request = SignedRequest::sign_command(&RequestBody { request_id, key, ..body }, &identity(by));
+        let request = SignedRequest::sign_command(&RequestBody { request_id, key, version, ..body }, &identity(by));
         self.world.submit(request).map_err(|refusal| refusal.code)
     }
 
@@ -126,23 +156,25 @@ impl Cluster {
     }
 
     fn offer(&mut self, number: u16, id: KeyId, by: u16) -> Result<Offer, ErrorCode> {
+        let latest = self.latest(&id);
         let (keys, private) = self.nodes.get_mut(&number).unwrap();
         let host = Node { number, identity: identity(number), state: &self.world.tables, private };
-        keys.offer(&host, (id, FIRST, &identity(by).public()), &mut self.rng).unwrap().map_err(|refusal| refusal.code)
+        keys.offer(&host, (id, latest, &identity(by).public()), &mut self.rng).unwrap().map_err(|refusal| refusal.code)
     }
 
     fn delivery(&mut self, number: u16, id: KeyId, key: &WholeKey) -> Delivery {
         let offer = self.offer(number, id, ROOT).unwrap();
         assert!(offer.is_signed_by(&identity(number).public()) && !offer.is_signed_by(&identity(4).public()));
-        key.deal(&offer.ceremony, (node(number), &offer.key), &mut self.rng).unwrap()
+        deal_to(key, &offer.ceremony, (node(number), &offer.key), &mut self.rng)
     }
 
     /// Returns the outcome of the holder's vote.
     fn deliver(&mut self, number: u16, (id, by): (KeyId, u16), delivery: &Delivery) -> Result<Outcome, ErrorCode> {
+        let latest = self.latest(&id);
         let ((keys, private), state) = (self.nodes.get_mut(&number).unwrap(), &self.world.tables);
         let host = Node { number, identity: identity(number), state, private };
         let received = keys
-            .receive(&host, (id, FIRST, &identity(by).public()), delivery)
+            .receive(&host, (id, latest, &identity(by).public()), delivery)
             .unwrap()
             .map_err(|refusal| refusal.code)?;
         if let Some(share) = &received.share {
@@ -166,6 +198,14 @@ impl Cluster {
         let outcomes = [1, 2, 3].map(|number| self.deal(number, id, key).unwrap());
         assert!(matches!(outcomes, [Outcome::Noted, Outcome::Noted, Outcome::Activated { .. }]), "{outcomes:?}");
         id
+    }
+
+    fn latest(&self, id: &KeyId) -> KeyVersion {
+        key_of(&self.world.tables, Some(*id)).unwrap().latest
+    }
+
+    fn states(&self, id: &KeyId) -> Vec<KeyState> {
+        records::versions(&self.world.tables, id).unwrap().iter().map(|version| version.state).collect()
     }
 
     fn version(&self, id: &KeyId) -> VersionRecord {
@@ -224,7 +264,7 @@ fn only_the_importer_deals_and_only_the_key_that_was_authorised() {
 
     // Nor does the log take such a vote from a Byzantine holder.
     let (ceremony, opening) = (pending(&cluster.world.tables, &id, FIRST).unwrap().unwrap(), opening_key());
-    let delivery = other.deal(&ceremony, (node(1), &opening.public()), &mut cluster.rng).unwrap();
+    let delivery = deal_to(&other, &ceremony, (node(1), &opening.public()), &mut cluster.rng);
     let core = delivery.core(&ceremony).unwrap();
     let share = delivery.open((&ceremony, &core), (node(1), &opening)).unwrap();
     let vote = sign_ready(node(1), &core, &share, &identity(1), &mut cluster.rng).unwrap();
@@ -240,13 +280,13 @@ fn a_holder_votes_for_no_share_that_is_misaddressed_or_contradicts_its_vote() {
     let (mut cluster, key) = (Cluster::new(), whole(KeySuite::Ed25519, 5));
     let id = cluster.begin(ROOT, "ca", &key).unwrap();
     let offer = cluster.offer(1, id, ROOT).unwrap();
-    let for_another = key.deal(&offer.ceremony, (node(2), &offer.key), &mut cluster.rng).unwrap();
+    let for_another = deal_to(&key, &offer.ceremony, (node(2), &offer.key), &mut cluster.rng);
     assert_eq!(cluster.deliver(1, (id, ROOT), &for_another), Err(ErrorCode::InvalidArgument));
     assert_eq!(cluster.deliver(1, (id, ROOT), &for_another), Err(ErrorCode::EpochChanged), "the one-time key is gone");
 
     assert_eq!(cluster.deal(1, id, &key), Ok(Outcome::Noted));
     let another_attempt = Ceremony { membership: 7, ..offer.ceremony };
-    let another_polynomial = key.deal(&another_attempt, (node(1), &offer.key), &mut cluster.rng).unwrap();
+    let another_polynomial = deal_to(&key, &another_attempt, (node(1), &offer.key), &mut cluster.rng);
     assert_eq!(cluster.deliver(1, (id, ROOT), &another_polynomial), Err(ErrorCode::WrongState));
     assert_eq!(decode::<Delivery>(&encode(&another_polynomial)), Ok(another_polynomial));
 }
@@ -349,4 +389,78 @@ fn only_the_importer_gets_only_the_proof_past_policies_and_payload_rules() {
     assert_eq!(sign(&cluster, 120, PROOF_ATTRIBUTE, &proof), Err(ErrorCode::UnknownClient));
     cluster.allow_imports(false);
     assert_eq!(sign(&cluster, ROOT, PROOF_ATTRIBUTE, &proof), Err(ErrorCode::PermissionDenied));
+}
+
+#[test]
+fn an_rsa_key_is_never_generated() {
+    let mut cluster = Cluster::new();
+    let create = KeyKind::Sign(KeySuite::Rsa).create_command(crate::testing::create_key("new", plan(2, 3)));
+    assert_eq!(cluster.ask(ROOT, None, create), Err(ErrorCode::Unsupported));
+    let policy = KeyPolicy { rotate_every_ms: Some(60_000), ..KeyPolicy::default() };
+    assert_eq!(cluster.ask(ROOT, None, begin_command("new", &rsa(0), policy.clone())), Err(ErrorCode::InvalidArgument));
+
+    let id = cluster.import("ca", &rsa(0));
+    assert_eq!(cluster.ask(ROOT, Some(id), Action::SetKeyPolicy { policy }), Err(ErrorCode::InvalidArgument));
+    for action in [rotation(), Action::ScheduleKey { at_ms: 9_000, planned: Planned::Rotate }] {
+        assert_eq!(cluster.ask(ROOT, Some(id), action), Err(ErrorCode::Unsupported));
+    }
+    assert_eq!(cluster.states(&id), [KeyState::Active]);
+}
+
+#[test]
+fn an_rsa_key_rotates_by_import_and_never_back() {
+    use KeyState::{Active, Failed, Pending, Rotated};
+    let (mut cluster, [first, second]) = (Cluster::new(), [0, 1].map(rsa));
+    let id = cluster.import("ca", &first);
+    assert!([0, 1].iter().all(|_| cluster.ask(ROOT, Some(id), rotate_command(&second)).is_ok()));
+    assert_eq!(cluster.ask(OTHER_ADMIN, Some(id), rotate_command(&second)), Err(ErrorCode::OperationRunning));
+    assert_eq!(cluster.begin(ROOT, "ca", &second), Err(ErrorCode::AlreadyExists));
+    assert_eq!(cluster.deal(1, id, &first), Err(ErrorCode::WrongState));
+    assert_eq!(cluster.states(&id), [Active, Failed, Pending]);
+
+    assert!([1, 2, 3].into_iter().all(|number| cluster.deal(number, id, &second).is_ok()));
+    assert_eq!(cluster.states(&id), [Rotated, Failed, Active]);
+    assert_eq!(id.origin_of(cluster.latest(&id)), KeyOrigin::Imported);
+    for used in [first, second] {
+        assert_eq!(cluster.ask(ROOT, Some(id), rotate_command(&used)), Err(ErrorCode::AlreadyExists));
+    }
+}
+
+#[test]
+fn a_revoked_key_is_not_imported_again_when_a_restore_has_dropped_its_version() {
+    let mut cluster = Cluster::new();
+    let id = cluster.import("ca", &rsa(0));
+    cluster.ask(ROOT, Some(id), rotate_command(&rsa(1))).unwrap();
+    assert!([1, 2, 3].into_iter().all(|number| cluster.deal(number, id, &rsa(1)).is_ok()));
+    let revoke = Action::RevokeKey { reason: "leaked".to_owned() };
+    cluster.ask_about(ROOT, (Some(id), VersionSelector::Number(FIRST)), revoke).unwrap();
+    cluster.world.tables.remove(&schema::version(&id, FIRST));
+    assert_eq!(cluster.ask(ROOT, Some(id), rotate_command(&rsa(0))), Err(ErrorCode::AlreadyExists));
+}
+
+#[test]
+fn a_rotation_by_import_needs_the_setting_both_rights_and_an_rsa_key() {
+    let (mut cluster, curve) = (Cluster::new(), whole(KeySuite::Ed25519, 5));
+    let [id, other] = [("ca", &rsa(0)), ("curve", &curve)].map(|(text, key)| cluster.import(text, key));
+    for (id, key) in [(other, &rsa(1)), (other, &whole(KeySuite::Ed25519, 6)), (id, &curve)] {
+        assert_eq!(cluster.ask(ROOT, Some(id), rotate_command(key)), Err(ErrorCode::InvalidArgument));
+    }
+    assert_eq!(cluster.ask(KEY_ADMIN, Some(id), rotate_command(&rsa(1))), Err(ErrorCode::PermissionDenied));
+    cluster.allow_imports(false);
+    assert_eq!(cluster.ask(ROOT, Some(id), rotate_command(&rsa(1))), Err(ErrorCode::PermissionDenied));
+    cluster.allow_imports(true);
+    cluster.put_policy(r#"forbid (principal, action == Action::"rotate key", resource);"#);
+    assert_eq!(cluster.ask(ROOT, Some(id), rotate_command(&rsa(1))), Err(ErrorCode::PermissionDenied));
+}
+
+#[test]
+fn a_suspension_or_revocation_is_not_undone_by_a_pending_import() {
+    let revoke = Action::RevokeKey { reason: "leaked".to_owned() };
+    for (action, version) in [(Action::SuspendKey, VersionSelector::Active), (revoke, VersionSelector::All)] {
+        let mut cluster = Cluster::new();
+        let id = cluster.import("ca", &rsa(0));
+        cluster.ask(ROOT, Some(id), rotate_command(&rsa(1))).unwrap();
+        cluster.ask_about(ROOT, (Some(id), version), action).unwrap();
+        assert_eq!(cluster.offer(1, id, ROOT).err(), Some(ErrorCode::WrongState), "{:?}", cluster.states(&id));
+    }
 }

@@ -8,7 +8,8 @@ use symbolon_protocol::multiparty::{Channel, Contribution, Session, aborted};
 use symbolon_protocol::wire::Bytes;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::core::holder::multiparty::sessions::{Ended, Releaser, Rng, Sessions, Terms, lost_worker, within};
+use crate::core::context::lost_worker;
+use crate::core::holder::multiparty::sessions::{Ended, Releaser, Rng, Sessions, Terms, within};
 use crate::core::holder::multiparty::slots::Taken;
 use crate::core::types::{Platform, Surroundings as _};
 

@@ -9,12 +9,17 @@ const EACH_MS: u64 = 20;
 
 impl Bench {
     /// So many more keys like the first one.
-    fn with_more(mut self, keys: u32) -> (Self, Vec<KeyId>) {
+    fn with_more(self, keys: u32) -> (Self, Vec<KeyId>) {
+        self.with_more_marked(keys, |id| id)
+    }
+
+    fn with_more_marked(mut self, keys: u32, mark: impl Fn(KeyId) -> KeyId) -> (Self, Vec<KeyId>) {
         let version = self.version();
         let key: KeyRecord = read(&self.tables, &schema::key_record(&self.key)).unwrap().unwrap();
         let mut all = vec![self.key];
         for number in 1..keys {
-            let id = KeyId::from_bytes(*crate::base::identity::tagged_hash("test", &number.to_be_bytes()).as_bytes());
+            let id =
+                mark(KeyId::from_bytes(*crate::base::identity::tagged_hash("test", &number.to_be_bytes()).as_bytes()));
             let mut version = version.clone();
             let core = &mut version.certificate.as_mut().unwrap().core;
             (core.key, core.name) = (id, name(&format!("release-{number}")));
@@ -77,6 +82,25 @@ fn a_thousand_refreshes_at_once_all_succeed() {
     assert!(order == keys, "{} of {KEYS} were refreshed", order.len());
     let left = |prefix: &[u8]| bench.tables.keys().filter(|row| row.starts_with(prefix)).count();
     assert_eq!((left(schema::OPERATIONS), left(schema::TURNS)), (0, 0));
+}
+
+#[test]
+fn few_rsa_keys_run_at_once_and_others_do_not_wait_for_the_rest() {
+    let (mut bench, keys) = Bench::active(3, 2).with_more_marked(41, |id| crate::suite::KeySuite::Rsa.mark(id));
+    let running = |bench: &Bench| {
+        let all = running_operations(&bench.tables, usize::MAX).unwrap();
+        std::collections::BTreeSet::from_iter(all.iter().map(|one| (one.ceremony.key, one.deadline_ms - one.begun_ms)))
+    };
+    for key in keys.iter().rev() {
+        bench.key = *key;
+        bench.time_ms += 1;
+        bench.refresh();
+    }
+    let expected = |rsa: &[KeyId]| rsa.iter().map(|key| (*key, 45_000)).chain([(keys[0], 6_000)]).collect();
+    assert_eq!(running(&bench), expected(&keys[37..]));
+    bench.key = keys[40];
+    bench.ask(Action::RevokeKey { reason: "over".to_owned() });
+    assert_eq!(running(&bench), expected(&keys[36..40]));
 }
 
 /// One that waits takes no votes and does not end by its time; it can be withdrawn, and whoever is over makes room.

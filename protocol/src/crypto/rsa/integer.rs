@@ -1,0 +1,117 @@
+//! Signed integers of a fixed width, for shares and coefficients.
+
+use crypto_bigint::{BoxedUint, Choice, CtNeg as _, NonZero, Resize as _};
+use rand_core::RngCore;
+use zeroize::Zeroizing;
+
+/// An integer in two's complement. It is wiped when dropped.
+///
+/// Every value has the same width, whatever its key, and sums wrap around. Callers bound their inputs with
+/// [`Integer::is_below`]. Methods run in constant time unless their name says otherwise.
+pub(crate) struct Integer(Zeroizing<BoxedUint>);
+
+impl Integer {
+    /// The width: that of the largest modulus, and room for masks and weights.
+    pub(crate) const BITS: u32 = 5_120;
+    /// The length of its encoding.
+    pub(crate) const BYTES: usize = Self::BITS as usize / 8;
+
+    fn new(value: BoxedUint) -> Self {
+        Self(Zeroizing::new(value))
+    }
+
+    /// From big-endian bytes. Input that is shorter than [`Integer::BYTES`] is not negative; none if it is longer.
+    pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        BoxedUint::from_be_slice(bytes, Self::BITS).ok().map(Self::new)
+    }
+
+    /// Exactly [`Integer::BYTES`] bytes, big-endian.
+    pub(crate) fn to_bytes(&self) -> Zeroizing<Box<[u8]>> {
+        Zeroizing::new(self.0.to_be_bytes())
+    }
+
+    /// Uniform in `0..2^bits`.
+    pub(crate) fn random(bits: u32, rng: &mut impl RngCore) -> Self {
+        let mut bytes = Zeroizing::new([0; Self::BYTES]);
+        rng.fill_bytes(bytes.as_mut_slice());
+        let mut value = Self::new(BoxedUint::from_be_slice_truncated(bytes.as_slice(), Self::BITS));
+        value.0.unbounded_shr_assign_vartime(Self::BITS.saturating_sub(bits));
+        value
+    }
+
+    pub(crate) fn plus(mut self, other: &Self) -> Self {
+        self.0.wrapping_add_assign(&*other.0);
+        self
+    }
+
+    /// The product with a public factor.
+    pub(crate) fn times(&self, factor: i128) -> Self {
+        Self::new(self.0.wrapping_mul(BoxedUint::from(factor.unsigned_abs()))).negated_if(is_negative(factor))
+    }
+
+    /// The quotient by a positive divisor; none unless it is exact.
+    pub(crate) fn divided_vartime(&self, divisor: i128) -> Option<Self> {
+        let divisor = NonZero::new(BoxedUint::from(u128::try_from(divisor).ok()?)).into_option()?;
+        let (is_negative, magnitude) = self.sign_and_magnitude();
+        let (quotient, remainder) = magnitude.div_rem_vartime(&divisor);
+        remainder.is_zero().to_bool().then(|| Self::new(quotient).negated_if(is_negative))
+    }
+
+    /// Whether its magnitude is below `2^bits`.
+    pub(crate) fn is_below(&self, bits: u32) -> bool {
+        self.bits() <= bits
+    }
+
+    /// The length of its magnitude. The result is as secret as the value.
+    pub(crate) fn bits(&self) -> u32 {
+        self.sign_and_magnitude().1.bit_width()
+    }
+
+    pub(super) fn sign_and_magnitude(&self) -> (Choice, Zeroizing<BoxedUint>) {
+        let is_negative = self.0.bit(Self::BITS - 1);
+        (is_negative, Self(self.0.clone()).negated_if(is_negative).0)
+    }
+
+    fn negated_if(mut self, condition: Choice) -> Self {
+        self.0.ct_neg_assign(condition);
+        self
+    }
+}
+
+fn is_negative(value: i128) -> Choice {
+    Choice::from_u8_lsb(u8::from(value < 0))
+}
+
+impl From<i128> for Integer {
+    fn from(value: i128) -> Self {
+        Self::new(BoxedUint::from(value.unsigned_abs()).resize_unchecked(Self::BITS)).negated_if(is_negative(value))
+    }
+}
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(64))]
+        #[test]
+        fn it_computes_like_a_signed_integer(a: i64, b: i64, c in 1..i64::MAX) {
+            let [a, b, c] = [a, b, c].map(i128::from);
+            let value = Integer::from(a).times(b).plus(&c.into());
+            prop_assert_eq!(value.to_bytes(), Integer::from(a * b + c).to_bytes());
+            prop_assert_eq!(value.bits(), 128 - (a * b + c).unsigned_abs().leading_zeros());
+            prop_assert_eq!(Integer::from_bytes(&value.to_bytes()).unwrap().to_bytes(), value.to_bytes());
+            prop_assert_eq!(Integer::from(a * c).divided_vartime(c).unwrap().to_bytes(), Integer::from(a).to_bytes());
+            prop_assert_eq!(Integer::from(a * c + 1).divided_vartime(c).is_some(), c == 1);
+        }
+    }
+
+    #[test]
+    fn a_random_integer_fills_its_range() {
+        let rng = &mut <rand_chacha::ChaCha20Rng as rand_core::SeedableRng>::seed_from_u64(1);
+        assert_eq!((0..32).map(|_| Integer::random(2_305, rng).bits()).max(), Some(2_305));
+    }
+}

@@ -1,0 +1,24 @@
+#!/usr/bin/env bash
+# Writes the directories of two holders of an RSA key, its backup and a signature into a fixture. A released fixture is never made again.
+#
+#   scripts/freeze-rsa.sh FILE.tar.gz
+set -euo pipefail
+# shellcheck source=scripts/cluster.sh
+. "$(dirname "${BASH_SOURCE[0]}")/cluster.sh"
+fixture=$(realpath "${1:?name the fixture}")
+[[ ! -e $fixture ]] || fail "$fixture exists"
+
+start_cluster 3
+mkdir "$WORK/files"
+cd "$WORK/files"
+for name in alice bob; do symbolon custodian new "$name"; done
+symbolon custodian set --threshold 2 ./*.custodian
+symbolon cluster settings --enable key-import
+openssl genrsa 2048 | symbolon key import rsa - --backup
+echo message >message
+symbolon sign rsa message --format raw --out expected
+symbolon backup create --out keys.backup
+stop_nodes
+cp -a "$CLUSTER"/node[12] .
+cp "$SYMBOLON_GENESIS" old.genesis
+tar --create --gzip --file "$fixture" --owner 0 --group 0 --exclude log --exclude 'LOG*' ./*.key message expected keys.backup old.genesis node[12]

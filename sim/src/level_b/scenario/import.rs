@@ -1,0 +1,110 @@
+//! An importer that takes the steps of the real one, while a holder loses power.
+
+use std::collections::BTreeMap;
+
+use symbolon_protocol::certificate::KeyCertificate;
+use symbolon_protocol::id::{Digest, Epoch, KeyId, KeyVersion, NodeId};
+use symbolon_protocol::internal::import::{Offer, WholeKey};
+use symbolon_protocol::outcome::Outcome;
+use symbolon_protocol::request::{
+    Action, DeletionRules, ImportCommand, KeyPolicy, MessageDigest, Setting, SettingsCommand, Suite, VersionSelector,
+};
+use symbolon_protocol::suite::{KeySuite, VerifyingKey};
+use symbolon_protocol::wire::{Wire, decode, encode};
+
+use super::archive::eventually;
+use super::keys::{epoch_on, until_healed};
+use super::world::World;
+use crate::level_b::client::plan;
+use crate::level_b::cluster::name;
+
+const FIRST: KeyVersion = KeyVersion::FIRST;
+
+/// A fixed key of 2048 bits, which protects nothing.
+pub(super) fn rsa_key() -> Result<WholeKey, String> {
+    let read = || {
+        let (modulus, exponent) = include_str!("rsa-key.txt").trim().split_once(' ')?;
+        let public_key = VerifyingKey::from_bytes(KeySuite::Rsa, &hex::decode(modulus).ok()?).ok()?;
+        WholeKey::rsa(public_key, &hex::decode(exponent).ok()?)
+    };
+    read().ok_or_else(|| "the RSA key is malformed".to_owned())
+}
+
+impl<K> World<K> {
+    /// Imports a 2-of-n key with these request attributes, and waits for its first refresh.
+    pub(super) async fn import(
+        &self,
+        called: &str,
+        key: &WholeKey,
+        attributes: BTreeMap<String, String>,
+    ) -> Result<KeyCertificate, String> {
+        let (on, holders) = (self.any_member()?, self.cluster.members());
+        let allow = SettingsCommand::Change { enable: [Setting::KeyImport].into(), disable: [].into() };
+        self.client.change_by(on, "allow imports", || self.client.command(allow.clone().into())).await?;
+        let (name, plan, tags, policy) =
+            (name(called)?, plan(holders.clone(), 2)?, BTreeMap::new(), KeyPolicy::default());
+        let begin = ImportCommand::Begin {
+            public_key: key.public_key().clone(),
+            token: Digest::from_bytes([0; 32]),
+            rules: DeletionRules::default(),
+            no_backup: false,
+            action: Action::CreateKey {
+                name,
+                suite: Suite::Ed25519,
+                plan,
+                tags,
+                expires_ms: None,
+                policy,
+                ceremony: None,
+            },
+        };
+        let request = self.client.signed(begin.into(), None, VersionSelector::Active, &[], attributes);
+        let Outcome::Generating { key: id, .. } =
+            self.client.change_by(on, "import", || request.clone()).await?.outcome
+        else {
+            return Err("the import did not begin".to_owned());
+        };
+        for (done, holder) in self.chance.shuffled(&holders).into_iter().enumerate() {
+            if done == 1 {
+                let victim = self.any_member()?;
+                self.cluster.restart(victim, self.cluster.crash(victim).await?).await?;
+                self.cluster.recover().await?;
+            }
+            eventually(async || self.deliver(holder, id, key).await).await?;
+        }
+        self.cluster.until("the first refresh", |cluster| Ok(epoch_on(cluster, on, &id)? > Some(Epoch::FIRST))).await?;
+        until_healed(&self.cluster, &id).await?;
+        self.certificate(on, called).await
+    }
+
+    /// The verified certificate of a key's current version.
+    pub(super) async fn certificate(&self, on: NodeId, called: &str) -> Result<KeyCertificate, String> {
+        let show = self.client.request(Action::ShowKey { name: name(called)? }, None, &[]);
+        let shown =
+            self.cluster.served(on, "a key", async |core| core.show_key(&show, std::time::Duration::ZERO).await);
+        self.client.certified(on, &shown.await?.map_err(|refusal| refusal.to_string())?.1).await
+    }
+
+    async fn deliver(&self, holder: NodeId, id: KeyId, key: &WholeKey) -> Result<(), String> {
+        // The last vote may have counted although its reply was lost.
+        if epoch_on(&self.cluster, holder, &id)?.is_some() {
+            return Ok(());
+        }
+        let offer: Offer = self.ask_holder(holder, (id, ImportCommand::Offer(FIRST)), &[]).await?;
+        let dealt = key.deal(&offer.ceremony, &[(holder, &offer.key)], &mut self.chance.clone());
+        let bytes = encode(&dealt.and_then(|mut all| all.pop()).ok_or("the key cannot be split")?);
+        let deliver = ImportCommand::Deliver { version: FIRST, attachment: MessageDigest::of(&bytes).digest };
+        self.ask_holder(holder, (id, deliver), &bytes).await
+    }
+
+    async fn ask_holder<T: Wire>(
+        &self,
+        on: NodeId,
+        (id, command): (KeyId, ImportCommand),
+        attachment: &[u8],
+    ) -> Result<T, String> {
+        let request = self.client.signed(command.into(), Some(id), VersionSelector::All, &[], BTreeMap::new());
+        let answer = self.cluster.served(on, "an import", async |core| core.query(&request, attachment).await).await?;
+        decode(&answer.map_err(|refusal| format!("node {on}: {refusal}"))?).map_err(|e| e.to_string())
+    }
+}

@@ -1,0 +1,240 @@
+//! Imported RSA keys, against OpenSSL and OpenSSH. Their signatures are computed at low priority, like the set-ups of ECDSA.
+
+use serde_json::json;
+use symbolon_tests::{Cluster, PATIENCE, Shell, hurt, wait_until, workspace};
+
+use crate::backup::{deal, deal_directory, successor};
+use crate::backup_service::{ONCE, prepared, restore};
+use crate::degraded::wait_healed;
+
+const PREPARE: &str = "symbolon cluster settings --enable key-import; umask 077; echo message >message
+    openssl genrsa -out a.pem 2048; openssl pkey -in a.pem -pubout -out a.pub";
+
+fn shell(cluster: &Cluster) -> Shell {
+    let sh = Shell::new(cluster.cli());
+    sh.ok(PREPARE);
+    sh
+}
+
+/// The key's signature equals the one that OpenSSL makes with a file.
+fn signs_like(key: &str, file: &str) -> String {
+    format!(
+        "symbolon sign {key} message --format raw --out signature
+         openssl dgst -sha256 -sign {file} message | cmp - signature"
+    )
+}
+
+fn wait_until_it_signs(sh: &Shell, key: &str, file: &str) {
+    wait_until("a signature", PATIENCE, || sh.run(&signs_like(key, file)).code == 0);
+}
+
+#[test]
+fn every_form_of_a_key_gives_its_public_key() {
+    let cluster = Cluster::start_for_ecdsa(3);
+    let sh = shell(&cluster);
+    sh.ok("echo sesame >pass; out='-passout file:pass'
+        openssl pkcs8 -topk8 -nocrypt -in a.pem -outform DER -out a.der; openssl pkey -in a.pem -aes256 $out -out a.pbes2
+        openssl rsa -in a.pem -traditional -out a.pkcs1; openssl rsa -in a.pem -traditional -outform DER -out a.pkcs1-der
+        openssl rsa -in a.pem -traditional -des3 $out -out a.des3; openssl rsa -in a.pem -text -out a.text
+        cp a.pem a.ssh; ssh-keygen -q -p -N '' -f a.ssh; cp a.pem a.ssh-locked; ssh-keygen -q -p -a1 -N sesame -f a.ssh-locked");
+    let fingerprint = sh.ok("openssl pkey -pubin -in a.pub -outform DER | sha256sum | cut -c-64").text();
+    for form in ["pem", "der", "pbes2", "pkcs1", "pkcs1-der", "des3", "text", "ssh", "ssh-locked"] {
+        let imported = sh.ok(&format!("symbolon key import a a.{form} --passphrase-file pass -o json")).json();
+        let expected = [json!(fingerprint.trim()), json!(form == "pem")];
+        assert_eq!([imported["fingerprint"].clone(), imported["changed"].clone()], expected, "{form}");
+    }
+    sh.ok("symbolon key export-public a | cmp - a.pub
+        test \"$(symbolon key export-public a --format ssh | cut -d' ' -f1,2)\" = \"$(ssh-keygen -y -f a.pem | cut -d' ' -f1,2)\"");
+    sh.ok("symbolon key show a").prints("imported: the private key was once whole");
+}
+
+#[test]
+fn weak_and_unsupported_keys_are_refused_by_name_and_none_is_generated() {
+    let cluster = Cluster::start(3);
+    let sh = shell(&cluster);
+    // These bytes are in the private exponent.
+    let other_exponent = "openssl rsa -in a.pem -traditional -outform DER -out f
+        printf wrong | dd of=f bs=1 seek=400 conv=notrunc";
+    for (make, cause) in [
+        ("openssl genrsa -out f 1024", "RSA of 1024 bits"),
+        ("openssl genrsa -out f 2040", "RSA of 2040 bits"),
+        ("openssl genrsa -3 -out f 2048", "another public exponent"),
+        ("openssl genrsa -primes 3 -out f 2048", "more than two primes"),
+        ("openssl genpkey -algorithm rsa-pss -out f", "PSS"),
+        (other_exponent, "does not belong"),
+        ("cp a.pub f", "it is a public key"),
+        ("openssl rsa -in a.pem -RSAPublicKey_out -out f", "it is a public key"),
+    ] {
+        sh.ok(&format!("umask 077; rm -f f; {make}"));
+        sh.fails(2, cause, "symbolon key import new f");
+    }
+    sh.fails(2, "symbolon key import", "symbolon key create new --suite rsa");
+    sh.fails(2, "cannot rotate by itself", "symbolon key import new a.pem --rotate-every 30d");
+    sh.fails(2, "cannot become", "symbolon key import new a.pem --suite ed25519");
+    assert_eq!(sh.ok("symbolon key list -o json").json()["keys"], json!([]));
+    sh.fails(2, "symbolon key import", "symbolon key create ed; symbolon key migrate ed --suite rsa");
+    sh.fails(2, "leave --rsa-scheme out", "symbolon sign ed message --rsa-scheme pss-sha256");
+}
+
+#[test]
+fn pkcs1_signatures_equal_those_of_openssl_and_it_accepts_pss() {
+    let cluster = Cluster::start_for_ecdsa(3);
+    let sh = shell(&cluster);
+    // One modulus does not fill its first byte.
+    sh.ok("openssl genrsa -out b.pem 2050; openssl pkey -in b.pem -pubout -out b.pub
+        head -c 2M /dev/urandom >large; for key in a b; do symbolon key import $key $key.pem; done");
+    for (key, hash) in [("a", "sha256"), ("a", "sha384"), ("a", "sha512"), ("b", "sha256")] {
+        sh.ok(&format!(
+            "pss='-sigopt rsa_padding_mode:pss -sigopt rsa_pss_saltlen:digest'
+             symbolon sign {key} message --rsa-scheme pkcs1-{hash} --format raw --out signature
+             openssl dgst -{hash} -sign {key}.pem message | cmp - signature
+             {hash}sum large | symbolon sign {key} - --digest --rsa-scheme pkcs1-{hash} --format raw --out signature
+             openssl dgst -{hash} -sign {key}.pem large | cmp - signature
+             symbolon verify {key} large signature; {hash}sum large | symbolon verify {key} - signature --digest
+             symbolon sign {key} message --rsa-scheme pss-{hash} --format raw --out signature
+             openssl dgst -{hash} $pss -verify {key}.pub -signature signature message
+             openssl dgst -{hash} -sigopt rsa_padding_mode:pss -sign {key}.pem -out signature message
+             symbolon verify {key} message signature --public-key {key}.pub"
+        ));
+        sh.run(&format!("symbolon verify {key} large signature")).exits(6);
+    }
+    sh.fails(2, "SHA-512 digest", "sha256sum message | symbolon sign a - --digest --rsa-scheme pss-sha512");
+    sh.ok("for n in {1..10}; do echo $n >$n; sha256sum $n >$n.digest; done
+        symbolon sign a {1..10} --format raw; symbolon sign a {1..10}.digest --digest --format raw
+        for n in {1..10}; do openssl dgst -sha256 -sign a.pem $n | cmp - $n.sig; cmp $n.sig $n.digest.sig; done
+        symbolon sign a message --format sshsig --out sshsig; echo \"me $(ssh-keygen -y -f a.pem)\" >signers
+        ssh-keygen -Y verify -f signers -I me -n file -s sshsig <message; symbolon verify a message sshsig");
+}
+
+#[test]
+fn digests_take_their_own_role_and_policies_see_the_scheme() {
+    let cluster = Cluster::start_for_ecdsa(3);
+    let sh = shell(&cluster);
+    sh.ok("symbolon key import a a.pem; symbolon key import ca a.pem --payload x509 --subject 'CN=*' --max-validity 1d
+        sha256sum message >digest
+        for role in signer digest-signer; do
+          symbolon identity new --file $role; symbolon client add $role --public-key $role.pub --role $role --key '*'
+        done
+        symbolon --identity digest-signer sign a digest --digest; symbolon --identity signer sign a message");
+    sh.fails(3, "digest", "symbolon --identity signer sign a digest --digest");
+    for payload in ["digest --digest", "message"] {
+        sh.fails(3, "x509", &format!("symbolon --identity digest-signer sign ca {payload}"));
+    }
+    sh.ok(r#"echo 'forbid (principal, action == Action::"sign", resource) when { resource.suite == "rsa" }
+        unless { context.request.hasTag("symbolon.rsa") && context.request.getTag("symbolon.rsa") like "pss-*" };' |
+        symbolon policy put pss -; symbolon sign a message --rsa-scheme pss-sha384"#);
+    sh.fails(3, "forbid", "symbolon sign a message");
+}
+
+#[test]
+fn a_root_issues_certificates_requests_and_crls_under_every_scheme() {
+    let cluster = Cluster::start_for_ecdsa(3);
+    let sh = shell(&cluster);
+    sh.ok("openssl req -x509 -key a.pem -subj /CN=Root -addext keyUsage=critical,keyCertSign,cRLSign -out root.crt
+        symbolon key import ca a.pem --payload x509 --subject 'CN=*' --dns www.example.org --authority --allow-csr --allow-crl --max-validity 7d
+        openssl req -new -newkey ed25519 -nodes -keyout www.key -subj /CN=www.example.org -out www.csr");
+    for (scheme, name) in
+        [("pkcs1-sha256", "sha256WithRSA"), ("pkcs1-sha384", "sha384WithRSA"), ("pss-sha512", "rsassaPss")]
+    {
+        sh.ok(&format!(
+            "rm -f www.crt crl; scheme='--rsa-scheme {scheme}'
+             symbolon x509 issue ca www.csr --issuer root.crt --out www.crt $scheme
+             openssl verify -x509_strict -CAfile root.crt www.crt; openssl x509 -in www.crt -text | grep {name}
+             symbolon x509 csr ca --subject CN=Root $scheme | openssl req -verify -noout 2>&1 | grep 'verify OK'
+             symbolon x509 crl ca --issuer root.crt --first --revoke www.crt --out crl $scheme"
+        ));
+        sh.fails(2, "certificate revoked", "openssl verify -crl_check -CRLfile crl -CAfile root.crt www.crt");
+    }
+    sh.fails(3, "other.example.org", "symbolon x509 issue ca www.csr --issuer root.crt --dns other.example.org");
+}
+
+#[test]
+fn a_key_signs_without_a_holder_and_after_refresh_healing_and_resharing() {
+    let mut cluster = Cluster::start_for_ecdsa(4);
+    let sh = shell(&cluster);
+    let signs = signs_like("a", "a.pem");
+    sh.ok(&format!("symbolon key import a a.pem --roster node2,node3,node4; symbolon key refresh a; {signs}"));
+    crate::degraded::take_down(&mut cluster, 4);
+    sh.ok(&format!("{signs}; symbolon key refresh a --allow-degraded; {signs}"));
+    cluster.rejoin(4);
+    wait_healed(cluster.cli(), "a");
+    sh.ok(&format!("symbolon key reshare a --roster node1,node2,node3,node4 --threshold 3; {signs}"));
+    cluster.kill(2);
+    wait_until_it_signs(&sh, "a", "a.pem");
+}
+
+#[test]
+fn a_key_rotates_only_by_importing_a_new_private_key() {
+    let cluster = Cluster::start_for_ecdsa(3);
+    let sh = shell(&cluster);
+    sh.ok(
+        "openssl genrsa -out b.pem 3072; openssl genrsa -out c.pem 2048; openssl genpkey -algorithm ed25519 -out ed.pem
+        symbolon key import a a.pem; symbolon key create ed
+        symbolon identity new --file ann; symbolon client add ann --public-key ann.pub --role key-admin --key '*'",
+    );
+    sh.fails(2, "--import", "symbolon key rotate a");
+    sh.fails(2, "--import", "symbolon key schedule a rotate --at 1d");
+    sh.fails(2, "cannot rotate by itself", "symbolon key policy a --rotate-every 30d");
+    sh.fails(2, "generated", "symbolon key rotate ed --import b.pem");
+    sh.fails(2, "generated", "symbolon key rotate a --import ed.pem");
+    sh.fails(3, "import key", "symbolon --identity ann key rotate a --import b.pem");
+    sh.ok("symbolon key rotate --all").prints("rotates with --import").prints("1 done, 0 failed, 0 pending, 1 skipped");
+
+    sh.ok(&format!("{}; cp signature first", signs_like("a", "a.pem")));
+    sh.ok("symbolon key suspend a; symbolon key rotate a --import b.pem").says("was suspended and signs again");
+    assert_eq!(sh.ok("symbolon key rotate a --import b.pem -o json").json()["changed"], false);
+    sh.ok(&format!("{}; symbolon verify a message first", signs_like("a", "b.pem")));
+    let versions = sh.ok("symbolon key show a -o json").json()["versions"].clone();
+    assert_eq!([&versions[0]["origin"], &versions[1]["origin"]], ["imported", "imported"]);
+    sh.fails(5, "version 1", "symbolon key rotate a --import a.pem");
+    sh.fails(
+        3,
+        "--enable key-import",
+        "symbolon cluster settings --disable key-import; symbolon key rotate a --import c.pem",
+    );
+    sh.ok(&format!("{}; symbolon key migrate a --suite ed25519 --out migration.json", signs_like("a", "b.pem")));
+    sh.ok("symbolon audit init; symbolon key revoke a --version 1 --reason leaked
+        hash=$(openssl rsa -in a.pem -noout -modulus | cut -d= -f2 | basenc -d --base16 | sha256sum | cut -c-64)
+        symbolon key show a | grep $hash; symbolon revocations | grep ^$hash");
+    sh.ok("openssl pkey -in b.pem -pubout -out b.pub; symbolon key verify-migration migration.json --public-key b.pub");
+}
+
+#[test]
+fn a_restore_brings_a_rotated_key_back_from_custodians_and_from_disks() {
+    let old = Cluster::start_for_ecdsa(3);
+    let sh = prepared(&old);
+    sh.ok(&format!(
+        "{PREPARE}; openssl genrsa -out b.pem 4096; symbolon key import a a.pem --backup
+         symbolon key policy a --earlier-versions-sign 1y; symbolon key rotate a --import b.pem; {ONCE}
+         symbolon backup verify folder --key alice.key"
+    ));
+    let (mut second, sh) = successor(old, &sh, 3);
+    sh.ok(&format!("{}; symbolon restore confirm --all", restore(&second, "alice bob", "")));
+    wait_until_it_signs(&sh, "a", "b.pem");
+    wait_until_it_signs(&sh, "a --version 1", "a.pem");
+    sh.ok("cp $SYMBOLON_GENESIS second.genesis; rm invitation *.handover");
+    second.kill_all();
+    (1..=3).for_each(|node| hurt::copy(&second.node_directory(node), &sh.path(&format!("node{node}"))));
+
+    let (third, sh) = successor(second, &sh, 3);
+    sh.ok("symbolon restore begin --from second.genesis --out invitation");
+    sh.ok(&["node1", "node2", "node3"].map(|directory| deal_directory(&third, directory)).join("\n"));
+    sh.ok("symbolon restore apply node?.handover; symbolon restore confirm --all");
+    wait_until_it_signs(&sh, "a", "b.pem");
+    sh.ok("symbolon key show a").prints("imported: the private key was once whole");
+}
+
+#[test]
+fn frozen_shares_and_their_backup_give_the_frozen_signature() {
+    for (source, dealers) in [("keys.backup", ["alice", "bob"]), ("old.genesis", ["node1", "node2"])] {
+        let cluster = Cluster::start_for_ecdsa(3);
+        let sh = Shell::new(cluster.cli());
+        let fixture = workspace().join("tests/fixtures/rsa-v1.tar.gz");
+        sh.ok(&format!("tar -xf {}; symbolon restore begin --from {source} --out invitation", fixture.display()));
+        let dealing = if source == "keys.backup" { deal } else { deal_directory };
+        sh.ok(&dealers.map(|dealer| dealing(&cluster, dealer)).join("\n"));
+        sh.ok("symbolon restore apply *.handover; symbolon restore confirm --all");
+        let signs = "symbolon sign rsa message --format raw --out signature; cmp signature expected";
+        wait_until("the frozen signature", PATIENCE, || sh.run(signs).code == 0);
+    }
+}
