@@ -2,12 +2,14 @@
 
 use std::io::{self, IsTerminal as _, Read as _, Write as _};
 use std::net::Shutdown;
+use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use cryptoki_sys::CKR_DEVICE_ERROR;
 use serde::de::DeserializeOwned;
+use socket2::{Domain, SockAddr, SockRef, Socket, Type};
 
 use crate::Result;
 use crate::wire::{self, CALL_TIMEOUT, REPLY_BYTES, Refusal, Request};
@@ -34,8 +36,21 @@ pub(crate) fn call<T: DeserializeOwned>(socket: &Path, request: &Request) -> Res
     })
 }
 
+/// The write timeout also bounds the wait for an agent whose backlog is full.
+fn connect(path: &Path, timeout: Duration) -> io::Result<Timed> {
+    let stream = OwnedFd::from(Socket::new(Domain::UNIX, Type::STREAM, None)?).into();
+    let connection = Timed { stream, deadline: Instant::now() + timeout };
+    loop {
+        connection.stream.set_write_timeout(Some(connection.time_left()?))?;
+        match SockRef::from(&connection.stream).connect(&SockAddr::unix(path)?) {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            result => return result.map(|()| connection),
+        }
+    }
+}
+
 fn exchange<T: DeserializeOwned>(socket: &Path, request: &Request) -> io::Result<T> {
-    let mut connection = Timed { deadline: Instant::now() + CALL_TIMEOUT, stream: UnixStream::connect(socket)? };
+    let mut connection = connect(socket, CALL_TIMEOUT)?;
     connection.write_all(&wire::encode(request)?)?;
     connection.stream.shutdown(Shutdown::Write)?;
     let mut reply = Vec::new();
@@ -70,5 +85,22 @@ impl io::Write for Timed {
 
     fn flush(&mut self) -> io::Result<()> {
         self.stream.flush()
+    }
+}
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_agent_that_neither_accepts_nor_answers_times_out() {
+        let path = std::env::temp_dir().join(format!("symbolon-backlog-{}", std::process::id()));
+        let listener = Socket::new(Domain::UNIX, Type::STREAM, None).unwrap();
+        listener.bind(&SockAddr::unix(&path).unwrap()).and_then(|()| listener.listen(1)).unwrap();
+        let mut waiting = Vec::from_iter((0..100).map_while(|_| connect(&path, Duration::from_millis(200)).ok()));
+        std::fs::remove_file(path).unwrap();
+        assert!((1..100).contains(&waiting.len()));
+        assert!(waiting.pop().unwrap().read(&mut [0]).is_err());
     }
 }

@@ -237,6 +237,19 @@ impl<'a> Sharing<'a> {
         conclude(ceremony, (tag, dealings), &sharing)
     }
 
+    /// Whether a dealing set shares the same secret: `v^P · ∏ C_i0^L_i = C_0`. Sound dealings do, unless they were made
+    /// with the factors of the modulus.
+    pub(super) fn keeps_secret(&self, dealings: &Commitments, threshold: Threshold) -> bool {
+        let check = || {
+            let (weighted, constant) =
+                self.weigh(dealings.iter().map(|(dealer, one)| (*dealer, one.as_slice())), threshold)?;
+            let (generator, terms) = (self.modulus.generator(), weighted.iter());
+            let terms = terms.map(|(weight, dealt)| Some((dealt.commitments.first()?, (*weight).into())));
+            self.modulus.product(terms.chain([Some((&generator, constant))]).collect::<Option<Vec<_>>>()?)
+        };
+        check() == Some(self.modulus.secret_commitment())
+    }
+
     /// A new share: P plus the weighted subshares of the dealing set. The caller must verify it.
     pub(super) fn combine(
         &self,

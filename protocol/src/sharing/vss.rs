@@ -88,6 +88,11 @@ pub(super) fn is_sound(base: &CertificateCore, dealer: NodeId, commitments: &[Wo
     )
 }
 
+/// What [`result`] leaves to the holders of an RSA key, because it is too slow for the log.
+pub(super) fn keeps_secret(base: &CertificateCore, dealt: &Commitments, t: Threshold) -> bool {
+    base.key.suite() != KeySuite::Rsa || Sharing::of(base).is_some_and(|base| base.keeps_secret(dealt, t))
+}
+
 /// The certificate core that a dealing set yields.
 ///
 /// # Errors

@@ -53,16 +53,21 @@ struct Joined {
 struct Task {
     operation: OperationId,
     inbox: mpsc::Sender<Input>,
-    /// For RSA, the peers that have a message in the inbox. It drains slowly, so each gets one place.
-    senders: Option<BTreeSet<NodeId>>,
+    /// For RSA, the sources of what is in the inbox. It drains slowly, so each gets one place.
+    sources: Option<BTreeSet<Option<NodeId>>>,
     progress: Option<(Phase, BTreeSet<NodeId>)>,
 }
 
+/// The peer that an input came from; none for the log.
+const fn source(input: &Input) -> Option<NodeId> {
+    if let Input::Message(message) = input { Some(message.sender()) } else { None }
+}
+
 impl Task {
-    fn push(&mut self, message: Message) {
+    fn push(&mut self, input: Input) {
         let Ok(place) = self.inbox.try_reserve() else { return };
-        if self.senders.as_mut().is_none_or(|senders| senders.insert(message.sender())) {
-            place.send(Input::Message(message));
+        if self.sources.as_mut().is_none_or(|sources| sources.insert(source(&input))) {
+            place.send(input);
         }
     }
 }
@@ -133,9 +138,10 @@ impl<P: Platform> Attempts<P> {
         let attempt = Attempt::join(ceremony, self.cx.me).filter(|_| !joined.tasks.contains_key(&digest));
         let Some(attempt) = attempt else { return };
         let (inbox, inputs) = mpsc::channel(INBOX);
-        joined.early.take(digest).into_iter().for_each(|message| drop(inbox.try_send(Input::Message(message))));
-        let senders = (attempt.ceremony().key.suite() == KeySuite::Rsa).then(BTreeSet::new);
-        joined.tasks.insert(digest, Task { operation, inbox, senders, progress: None });
+        let sources = (attempt.ceremony().key.suite() == KeySuite::Rsa).then(BTreeSet::new);
+        let mut task = Task { operation, inbox, sources, progress: None };
+        joined.early.take(digest).into_iter().for_each(|message| task.push(Input::Message(message)));
+        joined.tasks.insert(digest, task);
         let this = Arc::clone(self);
         P::spawn(async move {
             if let Err(refusal) = this.drive(attempt, inputs).await {
@@ -170,15 +176,15 @@ impl<P: Platform> Attempts<P> {
         let Some(message) = message else { return };
         let mut joined = lock(&self.joined);
         match joined.tasks.get_mut(&message.attempt()) {
-            Some(task) => task.push(message),
+            Some(task) => task.push(Input::Message(message)),
             None => joined.early.push(message, self.cx.boot_ms()),
         }
     }
 
     /// The log has recorded a vote in an operation.
     pub(crate) fn note_advanced(&self, operation: &OperationId) {
-        for task in lock(&self.joined).tasks.values().filter(|task| task.operation == *operation) {
-            drop(task.inbox.try_send(Input::Log));
+        for task in lock(&self.joined).tasks.values_mut().filter(|task| task.operation == *operation) {
+            task.push(Input::Log);
         }
     }
 
@@ -194,10 +200,8 @@ impl<P: Platform> Attempts<P> {
             lock(&self.joined).tasks.entry(digest).and_modify(|task| task.progress = attempt.progress());
             match P::timeout(Duration::from_millis(tick_ms.saturating_sub(now_ms())), inputs.recv()).await {
                 Ok(Some(input)) => {
-                    if let Input::Message(message) = &input
-                        && let Some(Task { senders: Some(senders), .. }) = lock(&self.joined).tasks.get_mut(&digest)
-                    {
-                        senders.remove(&message.sender());
+                    if let Some(Task { sources: Some(sources), .. }) = lock(&self.joined).tasks.get_mut(&digest) {
+                        sources.remove(&source(&input));
                     }
                     attempt = self.feed(attempt, input, &now_ms).await?;
                 }

@@ -17,7 +17,7 @@ use crate::schemes::sign::coordinator::Shortfall;
 
 /// How many signer sets one request tries.
 const ATTEMPTS: usize = 8;
-/// The same for RSA, where no signer is ever suspected. That is enough to avoid one cheater in any roster.
+/// The same for RSA, whose attempts are cheap. That is enough to avoid one cheater in any roster.
 const RSA_ATTEMPTS: usize = limits::ROSTER_NODES;
 
 /// What the coordinator does next.
@@ -181,7 +181,10 @@ impl Selection {
     }
 
     fn best<'a>(&self, sets: &'a [Signers]) -> Option<&'a Signers> {
-        let failed: Vec<&Signers> = sets.iter().filter(|set| self.has_failed(set)).collect();
+        // An unrelated failure would clear a cheater, so RSA goes by this request's own sets once it has any.
+        let is_own_enough = self.core.key.suite() == KeySuite::Rsa && !self.tried.is_empty();
+        let is_evidence = |set: &&Signers| if is_own_enough { self.tried.contains(*set) } else { self.has_failed(set) };
+        let failed: Vec<&Signers> = sets.iter().filter(is_evidence).collect();
         let is_suspect = |node: &NodeId| !failed.is_empty() && failed.iter().all(|set| set.contains(node));
         let suspects = Vec::from_iter(self.available.keys().copied().filter(is_suspect));
         let rank = |set: &&Signers| {

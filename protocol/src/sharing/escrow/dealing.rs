@@ -197,7 +197,8 @@ impl Resharing {
             base: Some(Base { core: base.digest(), dealers: dealings.keys().copied().collect() }),
         };
         let commitments = dealings.iter().map(|(dealer, dealing)| (*dealer, dealing.commitments.clone())).collect();
-        vss::result(&ceremony, base, &commitments).map_err(|_| Vec::new())
+        let core = vss::result(&ceremony, base, &commitments).ok();
+        core.filter(|_| vss::keeps_secret(base, &commitments, threshold)).ok_or_else(Vec::new)
     }
 
     /// Whether the first t dealings are sound and yet give no sharing. That takes the shares

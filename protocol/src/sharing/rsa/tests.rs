@@ -238,6 +238,19 @@ fn shares_that_were_spoiled_with_a_multiple_of_the_order_are_recognised() {
         core: CertificateCore { verifying_shares: to_words(&sharing), ..honest.core.clone() },
         shares: honest.shares.iter().map(spoil).collect(),
     };
+    // With the coefficient 3/2 that holder 1 has beside holder 3, this leaves half of the least such multiple.
+    let modulus = Modulus::new(&key(0)[0]).unwrap();
+    let is_multiple = |half: &Integer| {
+        Modulus::secret_power(&modulus.generator(), half, Integer::BITS)
+            == Some(Modulus::power(&modulus.generator(), 0))
+    };
+    let mut least = Integer::from_bytes(&key(0)[1]).unwrap().times(65_537).plus(&Integer::from(-1));
+    while let Some(half) = least.divided_vartime(2).filter(is_multiple) {
+        least = half;
+    }
+    let mut shifted = Shared::import(0, &[1, 2, 3], 2);
+    shifted.shares.remove(&node(2));
+    shifted.shares.insert(node(1), least.plus(shifted.shares[&node(1)].integer().unwrap()).into());
     let keys = nodes(&[1, 2]).into_iter().map(|one| (one, OpeningKey::from_seed(&[1; 32]).public())).collect();
     let recipients = Recipients { context: Digest::from_bytes([5; 32]), keys };
     let is_spoiled = |Shared { core, shares }: Shared| {
@@ -248,7 +261,7 @@ fn shares_that_were_spoiled_with_a_multiple_of_the_order_are_recognised() {
         Resharing { dealings: shares.iter().map(deal).collect(), base: core.clone() }
             .is_spoiled(recipients.keys.keys().copied())
     };
-    assert_eq!([honest, spoiled].map(is_spoiled), [false, true]);
+    assert_eq!([honest, spoiled, shifted].map(is_spoiled), [false, true, true]);
 }
 
 #[test]

@@ -197,11 +197,9 @@ fn parties(
 /// The holders that have not activated the current epoch within an attempt's timeout of its commit. If such a node were
 /// a holder every time, no epoch would become final and no earlier share would be erased.
 fn withholding(cluster: &ClusterRecord, version: &VersionRecord) -> Vec<NodeId> {
-    let Some(certificate) = &version.certificate else { return Vec::new() };
+    let late = cluster.time_ms >= version.committed_ms.saturating_add(limits::REDISTRIBUTE_ATTEMPT_MS);
+    let Some(certificate) = version.certificate.as_ref().filter(|_| late) else { return Vec::new() };
     let core = &certificate.core;
-    if cluster.time_ms < version.committed_ms.saturating_add(turns::timeout_ms(&core.key)) {
-        return Vec::new();
-    }
     core.holders.iter().copied().filter(|node| !certificate.activated.contains_key(node)).collect()
 }
 

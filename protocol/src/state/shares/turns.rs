@@ -26,14 +26,11 @@ const IMPORTING: u64 = u64::MAX;
 /// Sorts after every operation of the same rank.
 const LAST: OperationId = OperationId::from_bytes([0xff; 32]);
 
-/// How long an attempt to redistribute a key may take.
-pub(super) fn timeout_ms(key: &KeyId) -> u64 {
-    if key.suite() == KeySuite::Rsa { limits::RSA_REDISTRIBUTE_ATTEMPT_MS } else { limits::REDISTRIBUTE_ATTEMPT_MS }
-}
-
-/// When such an attempt times out, if it starts now.
+/// When an attempt to redistribute a key times out, if it starts now.
 pub(super) fn deadline_ms(cluster: &ClusterRecord, key: &KeyId) -> u64 {
-    cluster.time_ms.saturating_add(timeout_ms(key))
+    let is_rsa = key.suite() == KeySuite::Rsa;
+    let timeout_ms = if is_rsa { limits::RSA_REDISTRIBUTE_ATTEMPT_MS } else { limits::REDISTRIBUTE_ATTEMPT_MS };
+    cluster.time_ms.saturating_add(timeout_ms)
 }
 
 fn is_rsa(operation: &OperationRecord) -> bool {
@@ -115,10 +112,11 @@ pub(crate) fn rewind<T: Tables>(tables: &mut Overlay<'_, T>, mut operation: Oper
     put(tables, &operation);
 }
 
-/// How many automatic refreshes may begin, given the running and queued redistributions.
+/// How many automatic refreshes may begin, given the running and queued redistributions of other keys than RSA.
 pub(crate) fn room_for_schedules(tables: &impl Tables) -> Result<usize, StoreFault> {
-    let others = redistributions_after(tables, GENERATING, limits::SCHEDULED_AT_ONCE)?;
-    Ok(limits::SCHEDULED_AT_ONCE.saturating_sub(others.len()))
+    let first = limits::SCHEDULED_AT_ONCE + limits::RSA_REDISTRIBUTIONS_AT_ONCE;
+    let others = operations(tables, redistributions_after(tables, GENERATING, first)?)?;
+    Ok(limits::SCHEDULED_AT_ONCE.saturating_sub(others.iter().filter(|other| !is_rsa(other)).count()))
 }
 
 /// How many automatic rotations may begin, given the running generations.

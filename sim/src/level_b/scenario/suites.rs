@@ -189,10 +189,15 @@ impl Keyed {
         self.client.change(on, limit(Some(100_000)), key).await?;
         self.all_pairs_sign().await?;
         self.cluster.network.deceive(on, Arc::new(TwoFaced));
-        if self.ask(on, self.signing_request()).await?.is_ok_and(|signers| signers.contains(&on)) {
+        if self.signers_through(on).await?.contains(&on) {
             return Err("partial signatures of different sessions were combined".to_owned());
         }
         self.cluster.network.repent(on);
+        // A restarted holder refuses earlier blocks of serials, and its co-signer must not hide that.
+        let restarted = self.any_except(&[on])?;
+        self.cluster.restart(restarted, self.cluster.crash(restarted).await?).await?;
+        self.cluster.recover().await?;
+        self.as_pair([on, restarted]).await?.map_err(|refusal| refusal.to_string())?;
         self.client.change(on, limit(None), key).await.map(drop)
     }
 

@@ -247,17 +247,23 @@ impl<P: Platform> MultipartyCoordinator<P> {
         let timeout = self.cx.round_trips.extend(job.protocol.session_timeout(signers.len()), 1);
         let (mut answers, mut partials) =
             (self.ask(job, signers, (selection.task(signers, job.messages), claim), timeout), Vec::new());
+        let mut is_refused = false;
         while let Some((node, answer)) = answers.next().await {
             match answer {
                 Some(Answer::Partials(bytes)) => partials.push((node, bytes)),
-                Some(Answer::Refused(refusal)) => selection.exclude(node, Some(refusal)),
-                _ => {
-                    selection.exclude(node, None);
-                    self.failures.insert(signers, self.cx.boot_ms() + FAILURE_MS);
+                // Under a use limit, it has waited for another signer in vain.
+                Some(Answer::Refused(refusal)) if refusal.code == ErrorCode::PeerMisbehaved => {}
+                Some(Answer::Refused(refusal)) => {
+                    selection.exclude(node, Some(refusal));
+                    is_refused = true;
                 }
+                _ => selection.exclude(node, None),
             }
         }
         if partials.len() < signers.len() {
+            if !is_refused {
+                self.failures.insert(signers, self.cx.boot_ms() + FAILURE_MS);
+            }
             return Ok(None);
         }
         let signatures = self.cx.compute(Priority::Low, move || rsa.combine(&partials)).await?;

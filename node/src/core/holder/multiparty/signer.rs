@@ -185,21 +185,23 @@ impl<P: Platform> MultipartySigner<P> {
     ) -> Result<Bytes, Refusal> {
         let Signer { gate, host, .. } = &*self.signer;
         let (signers, messages) = call.task.signing().ok_or_else(|| aborted("there is nothing to sign"))?;
-        let job = RsaJob::new(core, &caller.request, messages)?;
-        let (slots, share) = (self.rsa_slots.take(caller.coordinator, job.cost())?, host.shares.read(core)?);
+        let (job, id) = (RsaJob::new(core, &caller.request, messages)?, call.session_id(caller.coordinator));
+        let is_limited = gate.standing(host, &caller.request)?.limits().uses.is_some();
+        let leave = |_: &Refusal| self.sessions.abort(id, if is_limited { signers } else { &[] }, true);
+        let slots = self.rsa_slots.take(caller.coordinator, job.cost()).inspect_err(leave)?;
+        let share = host.shares.read(core).inspect_err(leave)?;
         let release = |contribution| {
             let released = self.signer.release(&Release, caller, (Arc::clone(call), contribution));
             released.inspect(|result| self.cx.counters.share(result))
         };
         let compute = self.cx.compute(Priority::Low, move || (job.contribute(&share), slots));
-        if gate.standing(host, &caller.request)?.limits().uses.is_none() {
+        if !is_limited {
             return release(compute.await?.0?).await.map(Bytes);
         }
         // Partial signatures of different serials would combine. So each signer first uses up its serials, and hears
         // that the others have used the same.
-        let id = call.session_id(caller.coordinator);
-        release(RsaJob::claim()).await.inspect_err(|_| self.sessions.abort(id, signers, true))?;
-        let (signers, timeout) = (signers.clone(), ROUND_TIMEOUT);
+        release(RsaJob::claim()).await.inspect_err(leave)?;
+        let (signers, timeout) = (signers.clone(), self.cx.round_trips.extend(2 * ROUND_TIMEOUT, 1));
         let terms = Terms { id, signers, priority: Priority::Normal, timeout, round_timeout: timeout, quota: QUOTA };
         self.sessions.run(&terms, &no_release, |_, _| Ok(Step::Done(()))).await.result?;
         let contribution = compute.await?.0?;

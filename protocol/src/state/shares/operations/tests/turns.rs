@@ -98,6 +98,7 @@ fn few_rsa_keys_run_at_once_and_others_do_not_wait_for_the_rest() {
     }
     let expected = |rsa: &[KeyId]| rsa.iter().map(|key| (*key, 45_000)).chain([(keys[0], 6_000)]).collect();
     assert_eq!(running(&bench), expected(&keys[37..]));
+    assert_eq!(crate::state::shares::turns::room_for_schedules(&bench.tables).unwrap(), 15);
     bench.key = keys[40];
     bench.ask(Action::RevokeKey { reason: "over".to_owned() });
     assert_eq!(running(&bench), expected(&keys[36..40]));
