@@ -126,9 +126,9 @@ fn the_masks_cover_every_coalition() {
         largest_value = (1..=15).map(value).fold(largest_value, i128::max);
         largest_coefficient = largest_coefficient.max(value(-1));
     }
-    let at_import = DELTA.pow(2) * largest_coefficient;
-    let at_resharing = largest_value * largest_coefficient;
-    assert!(bit_length(at_import.max(at_resharing).unsigned_abs()) + 128 <= MASK_BITS);
+    let at_import = DELTA.pow(2).unsigned_abs() * largest_coefficient.unsigned_abs();
+    let at_resharing = (largest_value * largest_coefficient).unsigned_abs();
+    assert!(bit_length(at_import.max(at_resharing)) + 128 <= MASK_BITS);
 }
 
 #[test]

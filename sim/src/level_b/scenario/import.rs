@@ -77,8 +77,12 @@ impl<K> World<K> {
         self.certificate(on, called).await
     }
 
-    /// The verified certificate of a key's current version.
+    /// The verified certificate of a key's first version, once that of its newest epoch is complete.
     pub(super) async fn certificate(&self, on: NodeId, called: &str) -> Result<KeyCertificate, String> {
+        eventually(async || self.shown_certificate(on, called).await).await
+    }
+
+    async fn shown_certificate(&self, on: NodeId, called: &str) -> Result<KeyCertificate, String> {
         let show = self.client.request(Action::ShowKey { name: name(called)? }, None, &[]);
         let shown =
             self.cluster.served(on, "a key", async |core| core.show_key(&show, std::time::Duration::ZERO).await);

@@ -184,10 +184,11 @@ impl Deceit for TwoFaced {
 impl Keyed {
     /// Under a use limit, signers give their partial signatures only for one and the same session.
     async fn count_uses(&self) -> Result<(), String> {
-        let (on, key) = (self.any_member()?, Some(self.key.core.key));
+        // A coordinator gets its serials from the leader, so it must not be cut off from that.
+        let (on, key) = (self.cluster.leader()?, Some(self.key.core.key));
         let limit = |uses| Action::SetKeyPolicy { policy: KeyPolicy { uses, ..KeyPolicy::default() } };
         self.client.change(on, limit(Some(100_000)), key).await?;
-        self.all_pairs_sign().await?;
+        self.cluster.settle().await?;
         self.cluster.network.deceive(on, Arc::new(TwoFaced));
         if self.signers_through(on).await?.contains(&on) {
             return Err("partial signatures of different sessions were combined".to_owned());
@@ -297,6 +298,8 @@ impl Keyed {
             batch.remove(Column::Private, private::share(&key, self.key.core.version, lost))
         })
         .await?;
+        self.cluster.restart(holder, self.cluster.crash(holder).await?).await?;
+        self.cluster.recover().await?;
         self.signers_through(holder).await?;
         self.cluster.until("a healing", |cluster| Ok(epoch_on(cluster, holder, &key)? > Some(lost))).await?;
         until_healed(&self.cluster, &key).await

@@ -24,6 +24,7 @@ use symbolon_protocol::suite::{TaprootTweak, VerifyingKey};
 use symbolon_protocol::wire::{Bytes, encode};
 
 use super::recent::{FAILURE_MS, RecentSets};
+use super::sessions::WATCH;
 use super::signer::MultipartySigner;
 use crate::core::conditions::listed;
 use crate::core::consensus::{Consensus, Members, Peers};
@@ -247,8 +248,13 @@ impl<P: Platform> MultipartyCoordinator<P> {
         let timeout = self.cx.round_trips.extend(job.protocol.session_timeout(signers.len()), 1);
         let (mut answers, mut partials) =
             (self.ask(job, signers, (selection.task(signers, job.messages), claim), timeout), Vec::new());
-        let mut is_refused = false;
-        while let Some((node, answer)) = answers.next().await {
+        let (mut awaited, mut is_refused) = (signers.to_vec(), false);
+        while !awaited.is_empty() {
+            let lost = || awaited.iter().find(|node| !self.peers.is_reachable(**node)).map(|node| (*node, None));
+            let Some((node, answer)) = P::timeout(WATCH, answers.next()).await.unwrap_or_else(|_| lost()) else {
+                continue;
+            };
+            awaited.retain(|other| *other != node);
             match answer {
                 Some(Answer::Partials(bytes)) => partials.push((node, bytes)),
                 // Under a use limit, it has waited for another signer in vain.

@@ -26,7 +26,7 @@ const DELIVERY: Duration = Duration::from_secs(5);
 /// The first pause before a message is offered again to a party that has not opened the session.
 const RETRY: Duration = Duration::from_millis(2);
 /// How often a waiting party checks that the others are reachable.
-const WATCH: Duration = Duration::from_millis(250);
+pub(super) const WATCH: Duration = Duration::from_millis(250);
 /// What a message costs of its sender's quota beside its bytes.
 const OVERHEAD_BYTES: usize = 4_096;
 
