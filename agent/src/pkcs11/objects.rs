@@ -149,6 +149,7 @@ pub(super) struct Certificate {
     /// None unless a suite has such keys.
     public_key: Option<VerifyingKey>,
     subject: String,
+    issuer: String,
     attributes: Vec<Attribute>,
 }
 
@@ -176,7 +177,7 @@ impl Certificate {
             (CKA_SERIAL_NUMBER, body.serial_number().to_der()?),
             (CKA_VALUE, encoded.to_vec()),
         ];
-        Ok(Self { public_key, subject: body.subject().to_string(), attributes })
+        Ok(Self { public_key, subject: body.subject().to_string(), issuer: body.issuer().to_string(), attributes })
     }
 
     fn certifies(&self, key: &Key) -> bool {
@@ -188,9 +189,13 @@ impl Certificate {
     }
 }
 
-/// A token for each suite that has keys. A key gets the first certificate for it. The others are on every token, so that programs
+/// A token for each suite that has keys. A key gets the first certificate for it. Issuers are on every token, so that programs
 /// can build chains.
 pub(super) fn tokens(keys: &[Key], certificates: &[Certificate]) -> Vec<Token> {
+    let is_leaf = |one: &Certificate| {
+        keys.iter().any(|key| one.certifies(key))
+            && !certificates.iter().any(|other| other.issuer == one.subject && other.subject != one.subject)
+    };
     let token = |suite: KeySuite| {
         let own = Vec::from_iter(keys.iter().filter(|key| key.public_key.suite() == suite));
         let kind = Kind::of(suite).filter(|_| !own.is_empty())?;
@@ -199,7 +204,7 @@ pub(super) fn tokens(keys: &[Key], certificates: &[Certificate]) -> Vec<Token> {
             objects.extend([key.private_object(), key.public_object()]);
             objects.extend(certificates.iter().find(|one| one.certifies(key)).map(|one| one.object(&key.signer.key)));
         }
-        let others = certificates.iter().filter(|one| !own.iter().any(|key| one.certifies(key)));
+        let others = certificates.iter().filter(|one| !is_leaf(one) && !own.iter().any(|key| one.certifies(key)));
         objects.extend(others.map(|one| one.object(&one.subject)));
         let mechanisms = kind.mechanisms.iter().map(|mechanism| (*mechanism, kind.flags)).collect();
         Some(Token { slot: kind.slot, label: suite.to_string(), mechanisms, key_bits: kind.key_bits, objects })

@@ -62,7 +62,7 @@ def test_transit_shows_the_key_and_refuses_what_it_cannot_do(agent, key):
     assert load_pem_public_key(shown["keys"]["1"]["public_key"].encode()) == key.whole.public_key()
     signature = transit.sign_data(key.name, b64(MESSAGE))["data"]["signature"]
     key.check(base64.b64decode(signature.removeprefix("vault:v1:")), True, 256)
-    for wrong, reason in [({"hash_algorithm": "sha1"}, "sha2-256"), ({"salt_length": "20"}, "salt")]:
+    for wrong, reason in [({"hash_algorithm": "sha2-224"}, "sha2-256"), ({"salt_length": "20"}, "salt")]:
         with pytest.raises(InvalidRequest, match=reason):
             transit.sign_data(key.name, b64(MESSAGE), **wrong)
     with pytest.raises(InvalidRequest, match="--import"):
