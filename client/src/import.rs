@@ -143,8 +143,9 @@ impl Client {
         if post_quantum || key.suite().is_generated() || key.suite() != private.public_key().suite() {
             let (has, given) = (key.suite(), private.public_key().suite());
             let message = format!("key `{name}` has suite {has}, and the file {given}: only RSA keys rotate by import");
-            return Err(Error::new(ErrorCode::InvalidArgument, message)
-                .with_hint("rotate it without a file, or import the file under another name"));
+            let first = if has.is_generated() { "rotate it without a file" } else { "give an RSA key" };
+            let hint = format!("{first}, or import the file under another name");
+            return Err(Error::new(ErrorCode::InvalidArgument, message).with_hint(hint));
         }
         let client = if allow_degraded { self.for_generation(&plan, None).await? } else { self.twin() };
         let terms = Terms::new(&client, private, &plan, &[encode(&expires_ms.is_some())])?;

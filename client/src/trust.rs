@@ -280,15 +280,14 @@ impl Trust {
         certified.ed25519().ok_or_else(|| not_ed25519(name, key.suite(), "check_any_certificate"))
     }
 
-    /// [`Trust::check_certificate`] for a version that may never have served.
+    /// [`Trust::check_any_certificate`] for a version that may never have served.
     pub(crate) fn check_unserved_certificate(
         &self,
         certificate: &KeyCertificate,
         key: &KeyId,
         name: &Name,
-    ) -> Result<Certified, Refusal> {
-        let certified = self.check_or_refuse(certificate, key, name, certificate.core.version)?;
-        certified.ed25519().ok_or_else(|| not_ed25519(name, key.suite(), "check_any_certificate"))
+    ) -> Result<AnyCertified, Refusal> {
+        self.check_or_refuse(certificate, key, name, certificate.core.version)
     }
 
     /// Checks the certificate of one version of a key.

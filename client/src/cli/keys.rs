@@ -52,7 +52,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         deletion: deletion::DeletionOptions,
     },
-    /// Split an existing Ed25519, P-256 or secp256k1 private key among the holders
+    /// Split an existing RSA, Ed25519, P-256 or secp256k1 private key among the holders
     ///
     /// The key was once whole, and always says so. Needs the cluster setting `key-import`. If the command is interrupted or
     /// waits for approvals, run it again. It does not delete the file.

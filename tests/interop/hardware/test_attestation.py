@@ -42,6 +42,10 @@ def test_an_attestation_verifies_offline_and_only_as_it_was_made(own_cluster, st
     fails("node2 gave no quote", *pins)
     tpms[2].run("pcrextend", f"9:sha256={'ab' * 32}")
     eventually(lambda: cluster.cli(*attest), despite=AssertionError)
+    run("openssl", "genrsa", "-out", tmp_path / "rsa")
+    cluster.cli("cluster", "settings", "--enable", "key-import")
+    cluster.cli("key", "import", "rsa", tmp_path / "rsa")
+    assert cluster.json("key", "attest", "rsa", "--out", tmp_path / "imported")["origin"] == "imported"
     cluster.kill(*cluster.NODES)
 
     holders = json.loads(verify(*pins, "-o", "json").stdout)["holders"]

@@ -45,7 +45,8 @@ fn every_form_of_a_key_gives_its_public_key() {
     }
     sh.ok("symbolon key export-public a | cmp - a.pub
         test \"$(symbolon key export-public a --format ssh | cut -d' ' -f1,2)\" = \"$(ssh-keygen -y -f a.pem | cut -d' ' -f1,2)\"");
-    sh.ok("symbolon key show a").prints("imported: the private key was once whole");
+    sh.ok("symbolon key show a").prints("imported: the private key was once whole").prints(fingerprint.trim());
+    sh.ok("symbolon key import classed a.pem --class signing 2>notes; ! grep 'first attempt' notes");
 }
 
 #[test]
@@ -145,6 +146,15 @@ fn a_root_issues_certificates_requests_and_crls_under_every_scheme() {
         ));
         sh.fails(2, "certificate revoked", "openssl verify -crl_check -CRLfile crl -CAfile root.crt www.crt");
     }
+    // Before the import, the CA signed with SHA-1 and wrote lists of version 1.
+    sh.ok(r"printf '%s\n' '[ca]' default_ca=old '[old]' database=index default_md=sha1 default_crl_days=1 >ca.cnf; : >index
+        for n in 1 2; do openssl x509 -req -sha1 -in www.csr -CA root.crt -CAkey a.pem -set_serial $n -out old$n.crt; done
+        old='openssl ca -config ca.cnf -cert root.crt -keyfile a.pem'; $old -revoke old1.crt; $old -gencrl -out old.crl
+        openssl crl -in old.crl -text | grep 'Version 1'
+        symbolon x509 crl ca --issuer root.crt --previous old.crl --revoke old2.crt --out new.crl
+        test $(openssl crl -in new.crl -text | grep -c 'Serial Number: 0[12]$') = 2
+        openssl req -x509 -newkey rsa:2048 -sha1 -nodes -keyout other.key -subj /CN=Root -out other.crt");
+    sh.fails(2, "did not issue", "symbolon x509 crl ca --issuer root.crt --previous new.crl --revoke other.crt");
     sh.fails(3, "other.example.org", "symbolon x509 issue ca www.csr --issuer root.crt --dns other.example.org");
 }
 
@@ -175,8 +185,8 @@ fn a_key_rotates_only_by_importing_a_new_private_key() {
     sh.fails(2, "--import", "symbolon key rotate a");
     sh.fails(2, "--import", "symbolon key schedule a rotate --at 1d");
     sh.fails(2, "cannot rotate by itself", "symbolon key policy a --rotate-every 30d");
-    sh.fails(2, "generated", "symbolon key rotate ed --import b.pem");
-    sh.fails(2, "generated", "symbolon key rotate a --import ed.pem");
+    sh.fails(2, "only RSA keys rotate by import", "symbolon key rotate ed --import b.pem");
+    sh.fails(2, "only RSA keys rotate by import", "symbolon key rotate a --import ed.pem");
     sh.fails(3, "import key", "symbolon --identity ann key rotate a --import b.pem");
     sh.ok("symbolon key rotate --all").prints("rotates with --import").prints("1 done, 0 failed, 0 pending, 1 skipped");
 
@@ -195,7 +205,7 @@ fn a_key_rotates_only_by_importing_a_new_private_key() {
     sh.ok(&format!("{}; symbolon key migrate a --suite ed25519 --out migration.json", signs_like("a", "b.pem")));
     sh.ok("symbolon audit init; symbolon key revoke a --version 1 --reason leaked
         hash=$(openssl rsa -in a.pem -noout -modulus | cut -d= -f2 | basenc -d --base16 | sha256sum | cut -c-64)
-        symbolon key show a | grep $hash; symbolon revocations | grep ^$hash");
+        symbolon key show a | grep $hash; symbolon revocations --out list; grep ^$hash list");
     sh.ok("openssl pkey -in b.pem -pubout -out b.pub; symbolon key verify-migration migration.json --public-key b.pub");
 }
 

@@ -4,16 +4,17 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use aws_lc_rs::signature::{RSA_PKCS1_2048_8192_SHA1_FOR_LEGACY_USE_ONLY, UnparsedPublicKey};
 use clap::ArgGroup;
 use symbolon_client::verify::verifies;
 use symbolon_client::x509::authority_key_id;
 use symbolon_files::is_stdio;
 use symbolon_protocol::limits::MESSAGE_BYTES;
 use x509_cert::crl::{CertificateList, RevokedCert, TbsCertList};
-use x509_cert::der::asn1::{BitString, Uint};
+use x509_cert::der::asn1::{Any, BitString, Uint};
 use x509_cert::der::oid::AssociatedOid as _;
 use x509_cert::der::pem::LineEnding;
-use x509_cert::der::{self, Decode as _, Encode, EncodePem as _};
+use x509_cert::der::{self, Decode as _, Encode as _, EncodePem as _, Tag, Tagged as _};
 use x509_cert::ext::ToExtension as _;
 use x509_cert::ext::pkix::{CrlNumber, CrlReason, KeyUsage};
 use x509_cert::serial_number::SerialNumber;
@@ -144,7 +145,8 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
 /// Refuses an `--out` that holds a revocation list, unless the new document keeps all its serial numbers.
 pub(super) fn check_nothing_is_lost(args: &Common, is_kept: impl Fn(&[u8]) -> bool) -> Done {
     let Some(path) = args.out.as_deref().filter(|path| !is_stdio(path) && path.is_file()) else { return Ok(()) };
-    let entries = read_list(path).ok().and_then(|list| list.tbs_cert_list.revoked_certificates).unwrap_or_default();
+    let entries =
+        read_list(path).ok().and_then(|(list, _)| list.tbs_cert_list.revoked_certificates).unwrap_or_default();
     if entries.iter().all(|entry| is_kept(entry.serial_number.as_bytes())) {
         return Ok(());
     }
@@ -154,16 +156,28 @@ pub(super) fn check_nothing_is_lost(args: &Common, is_kept: impl Fn(&[u8]) -> bo
     )
 }
 
-fn read_list(path: &Path) -> Done<CertificateList> {
+/// A list, and the bytes that its signature covers.
+fn read_list(path: &Path) -> Done<(CertificateList, Vec<u8>)> {
     let blocks = read_der(path, "CRL", 2 * MESSAGE_BYTES)?;
     let [der] = blocks.as_slice() else { return Err(invalid(path, "exactly one revocation list is expected")) };
-    CertificateList::from_der(der).map_err(|error| invalid(path, format!("not a revocation list: {error}")))
+    parse_list(der).map_err(|error| invalid(path, format!("not a revocation list: {error}")))
+}
+
+/// A list of version 1 has no version field, which the parser requires.
+fn parse_list(der: &[u8]) -> der::Result<(CertificateList, Vec<u8>)> {
+    let mut parts = Vec::<Any>::from_der(der)?;
+    let content = parts.first_mut().ok_or_else(|| Tag::Sequence.value_error())?;
+    let signed = content.to_der()?;
+    if content.decode_as::<Vec<Any>>()?.first().is_some_and(|first| first.tag() != Tag::Integer) {
+        *content = Any::new(Tag::Sequence, [&Version::V1.to_der()?, content.value()].concat())?;
+    }
+    Ok((CertificateList::from_der(&parts.to_der()?)?, signed))
 }
 
 /// The next list's number, and the entries so far.
 fn read_previous(issuer: &Issuer<'_>, authority: &TbsCertificate, path: &Path) -> Done<(u64, Vec<RevokedCert>)> {
-    let list = read_list(path)?;
-    if list.tbs_cert_list.issuer != *authority.subject() || !is_signed(issuer, &list.tbs_cert_list, &list.signature) {
+    let (list, signed) = read_list(path)?;
+    if list.tbs_cert_list.issuer != *authority.subject() || !is_signed(issuer, &signed, &list.signature) {
         return Err(invalid(path, "this CA did not sign it"));
     }
     let mut extensions = list.tbs_cert_list.crl_extensions.iter().flatten();
@@ -175,10 +189,13 @@ fn read_previous(issuer: &Issuer<'_>, authority: &TbsCertificate, path: &Path) -
 
 fn serial_of(issuer: &Issuer<'_>, path: &Path) -> Done<SerialNumber> {
     let first = read_certificates(path)?.into_iter().next();
-    let own = first.filter(|one| is_signed(issuer, one.tbs_certificate(), one.signature()));
+    let own = first
+        .filter(|one| one.tbs_certificate().to_der().is_ok_and(|signed| is_signed(issuer, &signed, one.signature())));
     Ok(own.ok_or_else(|| invalid(path, "this CA did not issue it"))?.tbs_certificate().serial_number().clone())
 }
 
-fn is_signed(issuer: &Issuer<'_>, content: &impl Encode, signature: &BitString) -> bool {
-    content.to_der().is_ok_and(|content| verifies(&issuer.public_key, &content, signature.raw_bytes()))
+/// An RSA key may have signed with SHA-1 before it was imported.
+fn is_signed(Issuer { public_key, .. }: &Issuer<'_>, content: &[u8], signature: &BitString) -> bool {
+    let legacy = UnparsedPublicKey::new(&RSA_PKCS1_2048_8192_SHA1_FOR_LEGACY_USE_ONLY, public_key.uncompressed());
+    verifies(public_key, content, signature.raw_bytes()) || legacy.verify(content, signature.raw_bytes()).is_ok()
 }

@@ -179,6 +179,9 @@ pub(super) async fn rotate(context: &Context, args: Rotate) -> Done {
     if args.post_quantum {
         check_post_quantum(key.purpose())?;
     }
+    if imported.is_none() && !key.suite().is_generated() {
+        return usage(format!("key `{name}` is RSA, so its new version is imported"), "add --import FILE");
+    }
     let options = PlanOptions { threshold: args.threshold, roster: args.roster, ..PlanOptions::default() };
     let plan = client.plan_rotation(&key, &options).await?;
     // A degraded key gets its own warning afterwards.

@@ -138,7 +138,7 @@ fn read_passphrase(path: &Path) -> Done<Passphrase> {
 }
 
 /// The SHA-256 of the SubjectPublicKeyInfo, or else of the raw key, and the fingerprint that SSH shows.
-fn fingerprints(key: &VerifyingKey) -> (String, Option<String>) {
+pub(super) fn fingerprints(key: &VerifyingKey) -> (String, Option<String>) {
     let encoded = to_spki_der(key).unwrap_or_else(|_| key.as_bytes().to_vec());
     (hex::encode(Sha256::digest(encoded)), to_ssh(key).ok().map(|key| key.fingerprint(HashAlg::Sha256).to_string()))
 }
@@ -149,7 +149,9 @@ fn print(context: &Context, client: &Client, imported: &Imported, expires_ms: Op
         return Err(Error::new(ErrorCode::Internal, "a key was imported without a certificate").into());
     };
     degraded::warn_of(out, client, &view.name, shown);
-    if let Some(earlier_ms) = shown.expires_ms.filter(|_| shown.expires_ms != expires_ms) {
+    if let Some(earlier_ms) =
+        shown.expires_ms.filter(|shown_ms| expires_ms.is_some_and(|asked_ms| asked_ms != *shown_ms))
+    {
         out.warn(&format!("the expiry of the first attempt stands: {}", parse::rfc3339(earlier_ms)));
     }
     let ((fingerprint, ssh_fingerprint), holders) =

@@ -90,9 +90,12 @@ fn print_key(
         }
         if view.id.origin_of(version.number) == KeyOrigin::Imported {
             out.line("  imported: the private key was once whole")?;
+            if let Some(public) = key.verifying_key(version.number) {
+                out.line(&format!("  fingerprint {}", super::import::fingerprints(public).0))?;
+            }
             if version.running.as_ref().is_some_and(|running| running.trigger == Trigger::Generate) {
                 out.line(&format!(
-                    "  the holders wait for their shares: repeat the import, or run `symbolon key import {} --cancel`",
+                    "  unless all holders have their shares, it waits: repeat the import, or run `symbolon key import {} --cancel`",
                     view.name
                 ))?;
             }
