@@ -72,7 +72,7 @@ const VERSION_3: Tags = &[
     ("MountCommand", &[1..=2]),
     ("ClientCommand", &[1..=2]),
     ("SigningCommand", &[1..=1, 3..=3]),
-    ("ImportCommand", &[1..=1, 5..=5]),
+    ("ImportCommand", &[1..=1, 5..=6]),
 ];
 
 fn each(tags: Tags) -> BTreeSet<(&'static str, u8)> {
