@@ -83,7 +83,8 @@ def test_pkcs11_tool_lists_keys_with_their_origin_and_certificates(tokens, tmp_p
     assert re.search(r"Access: +sensitive\n", imported)
     generated = tokens.tool("--token-label", "ed25519", "--list-objects").stdout
     assert "sensitive, always sensitive, never extractable, local" in generated
-    tokens.tool("--read-object", "--type", "cert", "--label", "p11/ec", "--output-file", tmp_path / "der")
+    certificate = ["--token-label", "ecdsa-p256", "--type", "cert", "--label", "p11/ec"]
+    tokens.tool("--read-object", *certificate, "--output-file", tmp_path / "der")
     assert (tmp_path / "der").read_bytes() == ssl.PEM_cert_to_DER_cert(tokens.leaf.read_text())
 
 
