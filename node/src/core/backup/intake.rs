@@ -132,8 +132,9 @@ impl<P: Platform> Intake<P> {
             None => self.shares.stage(&core, &share).await?,
             Some(_) => self.shares.read(&core)?,
         };
-        let vote = ready_vote(&core, (self.cx.me, &self.cx.identity), &stored, &mut self.cx.surroundings.rng());
-        Ok((vote, Vec::new()))
+        let (cx, mut rng) = (Arc::clone(&self.cx), self.cx.surroundings.rng());
+        let vote = move || Ok(ready_vote(&core, (cx.me, &cx.identity), &stored, &mut rng));
+        Ok((in_background(&self.cx, vote).await?, Vec::new()))
     }
 
     /// Once the import has ended, erases the one-time key and the shares of versions that were never activated.

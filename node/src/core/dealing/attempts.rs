@@ -262,3 +262,18 @@ impl<P: Platform> Attempts<P> {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_inbox_has_one_place_for_each_source() {
+        for (sources, expected) in [(None, 3), (Some(BTreeSet::new()), 1)] {
+            let (inbox, inputs) = mpsc::channel(INBOX);
+            let mut task = Task { operation: OperationId::from_bytes([1; _]), inbox, sources, progress: None };
+            (0..3).for_each(|_| task.push(Input::Log));
+            assert_eq!(inputs.len(), expected);
+        }
+    }
+}

@@ -26,19 +26,13 @@ pub(crate) struct Imports<P: Platform> {
     shares: Arc<ShareStore<P>>,
     host: Arc<DealingHost<P>>,
     /// Locked from the check of a share until its vote is durable.
-    keys: Mutex<OneTimeKeys>,
+    keys: Arc<Mutex<OneTimeKeys>>,
 }
 
 impl<P: Platform> Imports<P> {
     pub(super) fn new(consensus: &Consensus<P>, holder: &Holder<P>, host: &Arc<DealingHost<P>>) -> Arc<Self> {
         let Consensus { cx, replica, .. } = consensus.clone();
-        Arc::new(Self {
-            cx,
-            replica,
-            shares: Arc::clone(&holder.shares),
-            host: Arc::clone(host),
-            keys: Mutex::default(),
-        })
+        Arc::new(Self { cx, replica, shares: Arc::clone(&holder.shares), host: Arc::clone(host), keys: Arc::default() })
     }
 
     pub(crate) async fn offer(&self, asked: Asked<'_>) -> Result<Offer, Refusal> {
@@ -51,14 +45,18 @@ impl<P: Platform> Imports<P> {
         if MessageDigest::of(attachment).digest != *digest {
             return Err(Refusal::new(ErrorCode::BadSignature, "the share is not the one that the client signed for"));
         }
-        let (delivery, mut keys): (Delivery, _) = (decode(attachment)?, self.keys.lock().await);
-        let received = keys.receive(&*self.host, asked, &delivery).or_stop(&self.cx)??;
+        let (delivery, (key, version, &client)): (Delivery, _) = (decode(attachment)?, asked);
+        let mut keys = Arc::clone(&self.keys).lock_owned().await;
+        let receive = move |host: &DealingHost<P>| (keys.receive(host, (key, version, &client), &delivery), keys);
+        let (received, keys) = self.host.on_worker(receive).await?;
+        let received = received.or_stop(&self.cx)??;
         if let Some(share) = &received.share {
             self.shares.stage(&received.core, share).await?;
         }
-        let step = received.vote(&*self.host, &mut self.cx.surroundings.rng()).or_stop(&self.cx)??;
+        let mut rng = self.cx.surroundings.rng();
+        let step = self.host.on_worker(move |host| received.vote(host, &mut rng)).await?.or_stop(&self.cx)??;
         let vote = self.host.perform(step).await?.proposal;
-        drop((keys, received));
+        drop(keys);
         let vote = vote.ok_or_else(|| Refusal::new(ErrorCode::Internal, "a stored share has no vote"))?;
         match self.replica.propose(&vote, VOTE_TIMEOUT).await?.1 {
             Outcome::Refused(refusal) => Err(refusal),
