@@ -10,6 +10,7 @@ mod confinement;
 mod facts;
 mod text;
 
+use std::cmp::Ordering;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -97,6 +98,20 @@ impl Decision {
             policies: if lacks_factor { findings.needs_factor } else { needs_approval },
             approvals,
             lacks_factor,
+        }
+    }
+
+    /// The decision for a request that needs both this one and `other`.
+    pub(crate) fn and(mut self, mut other: Self) -> Self {
+        let severity = |one: &Self| (!one.permitted, !one.permitted && one.approvals.is_empty() && !one.lacks_factor);
+        match severity(&self).cmp(&severity(&other)) {
+            Ordering::Less => other,
+            Ordering::Greater => self,
+            Ordering::Equal => {
+                self.policies.append(&mut other.policies);
+                self.approvals.append(&mut other.approvals);
+                Self { lacks_factor: self.lacks_factor || other.lacks_factor, ..self }
+            }
         }
     }
 }

@@ -3,8 +3,7 @@
 use super::{Principal, SIGN};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::table::{StoreFault, Tables, read};
-use crate::command::request::{Action, AsCommand, Command, RequestBody};
-use crate::command::request::{CREATING_ACTIONS, IMPORT};
+use crate::command::request::{Action, AsCommand, CREATING_ACTIONS, Command, IMPORT, ROTATE, RequestBody};
 use crate::format::schema::replicated as schema;
 use crate::model::origin::KeyOrigin;
 use crate::model::secret::SecretPath;
@@ -60,8 +59,15 @@ fn find_decision(tables: &impl Tables, body: &RequestBody<Command>) -> Result<De
     let secret = path.filter(|_| is_about_secret(action)).map(SecretPath::new).transpose().map_err(Refusal::from)?;
     let record = secret.as_ref().map(|path| secrets::record(tables, path)).transpose()?.flatten();
     let secret = secret.as_ref().map(|path| (path, record.as_ref(), circumstances.time_ms));
-    let case = Principal::of(tables, &client)?.case(tables, action, &subject, secret)?;
-    Ok(case.decide_at(&circumstances, path))
+    let principal = Principal::of(tables, &client)?;
+    let decide = |verb| principal.case(tables, verb, &subject, secret).map(|case| case.decide_at(&circumstances, path));
+    let decision = decide(action)?;
+    // An import also creates or rotates the key.
+    Ok(match &subject {
+        Subject::Key(KeyFacts { state: None, .. }) if action == IMPORT => decision.and(decide("create key")?),
+        Subject::Key(_) if action == IMPORT => decision.and(decide(ROTATE)?),
+        _ => decision,
+    })
 }
 
 /// The attribute of a policy check that holds the path of a secret or of a derived key.
