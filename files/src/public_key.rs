@@ -20,7 +20,7 @@ pub const FORMS: &str =
 pub const SPKI_PREFIX: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
 
 const SSH_FORM: &str = "OpenSSH public key";
-const SEVERAL: &str = "exactly one key is expected";
+const SEVERAL: &str = "it must have exactly one key";
 
 /// Why an input is not the expected public key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,7 +42,7 @@ impl fmt::Display for Error {
             Self::Unknown => write!(f, "this is not a public key in a known form: {FORMS}"),
             Self::Private => f.write_str("this is a private key; give its public half, usually the .pub file"),
             Self::NotEd25519(found) => write!(f, "this is {found}, not an Ed25519 public key"),
-            Self::Malformed(form, problem) => write!(f, "the {form} is malformed: {problem}"),
+            Self::Malformed(form, problem) => write!(f, "cannot use the {form}: {problem}"),
         }
     }
 }

@@ -4,7 +4,7 @@ mod attest;
 mod create;
 mod deletion;
 pub(super) mod earlier;
-mod import;
+pub(super) mod import;
 mod list;
 mod migrate;
 mod policy;

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use indicatif::{ProgressBar, ProgressStyle};
-use symbolon_client::{Client, Name, now_ms};
-use symbolon_protocol::id::Epoch;
+use symbolon_client::{Client, KeyOrigin, Name, now_ms};
+use symbolon_protocol::id::{Epoch, KeyVersion};
 use symbolon_protocol::limits;
+use symbolon_protocol::state::records::Trigger;
 use symbolon_protocol::state::view::{OperationPhase, OperationView};
 
 use super::context::{Context, DEADLINE, node_names};
@@ -48,7 +49,7 @@ async fn list(context: &Context) -> Done {
         let operations = operations.iter().map(|operation| json::Operation::new(&client, operation)).collect();
         return context.out.json(&json::Operations { operations });
     }
-    print(context, &client, &operations)
+    print(context, &client, &operations).await
 }
 
 async fn show(context: &Context, name: &Name) -> Done {
@@ -65,13 +66,15 @@ async fn show(context: &Context, name: &Name) -> Done {
             ended,
         });
     }
-    print(context, &client, &running)?;
+    print(context, &client, &running).await?;
     context.out.line("")?;
+    let origin_of =
+        |number| KeyVersion::new(number).map_or(KeyOrigin::Generated, |version| key.view.id.origin_of(version));
     let rows = ended.iter().map(|attempt| {
         vec![
             attempt.version.to_string(),
             attempt.epoch.to_string(),
-            attempt.cause.words(),
+            attempt.cause.words_for(origin_of(attempt.version)),
             format!("{} of {}", attempt.threshold, attempt.roster.join(", ")),
             attempt.ended.clone(),
             attempt.words(),
@@ -80,16 +83,27 @@ async fn show(context: &Context, name: &Name) -> Done {
     context.out.table(&["VERSION", "EPOCH", "WHY", "NEEDED", "ENDED", "RESULT"], rows.collect())
 }
 
-fn print(context: &Context, client: &Client, operations: &[OperationView]) -> Done {
+/// Why each operation runs, in words. Only the key tells an import from a generation.
+pub(super) async fn causes(client: &Client, operations: impl IntoIterator<Item = &OperationView>) -> Vec<String> {
+    let mut causes = Vec::new();
+    for OperationView { key, version, trigger, .. } in operations {
+        let key = if *trigger == Trigger::Generate { client.peek_key(key).await.ok() } else { None };
+        let origin = key.map_or(KeyOrigin::Generated, |key| key.view.id.origin_of(*version));
+        causes.push(json::Cause::new(client, *trigger).words_for(origin));
+    }
+    causes
+}
+
+async fn print(context: &Context, client: &Client, operations: &[OperationView]) -> Done {
     if operations.is_empty() {
         return context.out.line("no share operation runs");
     }
-    let rows = operations.iter().map(|operation| {
+    let rows = operations.iter().zip(causes(client, operations).await).map(|(operation, cause)| {
         let waiting = node_names(client, &operation.waiting);
         vec![
             operation.key.to_string(),
             operation.version.to_string(),
-            json::Cause::new(client, operation.trigger).words(),
+            cause,
             operation.epoch.to_string(),
             operation.attempt.to_string(),
             operation.phase.name().to_owned(),

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use serde::Serialize;
-use symbolon_client::{Client, Error, Name, NewShares, PlanOptions, ShareMove, VerifyingKey, roster};
+use symbolon_client::{Client, Error, KeyOrigin, Name, NewShares, PlanOptions, ShareMove, VerifyingKey, roster};
 use symbolon_protocol::id::{KeyVersion, NodeId};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::state::view::VersionView;
@@ -206,7 +206,7 @@ fn moved(client: &Client, begun: &ShareMove, shares: Option<(&NewShares<Verifyin
 }
 
 /// What `key show` says of the shares of a version: who has them, what is left of earlier ones, what runs, how it came to this.
-pub(super) fn print(out: &Out, client: &Client, version: &VersionView, now_ms: u64) -> Done {
+pub(super) fn print(out: &Out, client: &Client, (version, origin): (&VersionView, KeyOrigin), now_ms: u64) -> Done {
     let names = |nodes: &[NodeId]| node_names(client, nodes).join(", ");
     if let Some(shares) = &version.shares {
         let age = parse::age(now_ms.saturating_sub(shares.committed_ms));
@@ -237,11 +237,11 @@ pub(super) fn print(out: &Out, client: &Client, version: &VersionView, now_ms: u
         out.line(&format!("  epoch {} is {open}: erased by {done}{owed}{leaked}", set.epoch))?;
     }
     if let Some(running) = &version.running {
-        let why = json::Cause::new(client, running.trigger).words();
+        let why = json::Cause::new(client, running.trigger).words_for(origin);
         out.line(&format!("  {why} runs: {}", operation::describe(client, running)))?;
     }
     for attempt in json::Ended::all(client, version) {
-        let (epoch, why, ended) = (attempt.epoch, attempt.cause.words(), &attempt.ended);
+        let (epoch, why, ended) = (attempt.epoch, attempt.cause.words_for(origin), &attempt.ended);
         out.line(&format!("  epoch {epoch}, {why}: {}, {ended}", attempt.words()))?;
     }
     Ok(())

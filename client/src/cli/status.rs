@@ -28,7 +28,7 @@ pub(crate) async fn run(context: &Context) -> Done {
         let works = status.causes().is_empty() || client.ready_node().await?.is_some_and(|node| node != status.asked);
         if works || started.elapsed() >= GRACE.min(client.deadline()) {
             let backup = if status.state_version > 1 { coverage::summary(&client).await } else { None };
-            show(&context.out, &client, &health, backup)?;
+            show(&context.out, &client, &health, backup).await?;
             return if works && !health.has_stopped_keys {
                 Ok(())
             } else {
@@ -39,7 +39,7 @@ pub(crate) async fn run(context: &Context) -> Done {
     }
 }
 
-fn show(out: &Out, client: &Client, health: &Health, backup: Option<Summary>) -> Done {
+async fn show(out: &Out, client: &Client, health: &Health, backup: Option<Summary>) -> Done {
     let (Health { status, lease, problems, .. }, document) = (health, json::Status::new(client, health));
     if out.is_json() {
         return out.json(&With { document: &document, backup });
@@ -97,11 +97,10 @@ fn show(out: &Out, client: &Client, health: &Health, backup: Option<Summary>) ->
         }
     }
     let running = status.keys.iter().filter_map(|key| key.running.as_ref());
-    for (number, running) in running.enumerate() {
+    for (number, (running, why)) in running.clone().zip(operation::causes(client, running).await).enumerate() {
         if number == 0 {
             out.line("")?;
         }
-        let why = json::Cause::new(client, running.trigger).words();
         out.line(&format!(
             "key {} version {}, {why}: {}",
             running.key,

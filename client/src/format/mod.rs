@@ -196,9 +196,7 @@ impl fmt::Display for FormatError {
                 "this is {found}, and only plain Ed25519 is read (ssh-ed25519, or OID 1.3.101.112); \
                  give the Ed25519 key or a signature by it"
             ),
-            Self::Malformed { form, problem } => {
-                write!(f, "the {form} is malformed: {problem}; make the file again, or copy it again whole")
-            }
+            Self::Malformed { form, problem } => write!(f, "cannot use the {form}: {problem}"),
             Self::Suite { form, suite } => write!(f, "{form} has no form for suite {suite}"),
             Self::Namespace { problem } => write!(
                 f,

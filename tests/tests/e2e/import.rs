@@ -193,7 +193,8 @@ fn an_import_waits_for_approval_resumes_without_a_node_and_can_be_cancelled() {
         sh.ok(&format!("symbolon --identity ann approval approve {digest} 2>&1")).prints("repeat the import");
     };
     approve("symbolon key import abandoned ed.pem");
-    sh.ok("symbolon key show abandoned").prints("repeat the import");
+    sh.ok("symbolon key show abandoned").prints("repeat the import").prints("import runs");
+    sh.ok("symbolon status").prints("key abandoned version 1, import: ");
     sh.fails(5, "--cancel", "symbolon policy remove p; symbolon key create abandoned");
     sh.fails(5, "no version", "symbolon key rotate abandoned");
     sh.ok(NEEDS_APPROVAL);
@@ -209,7 +210,13 @@ fn an_import_waits_for_approval_resumes_without_a_node_and_can_be_cancelled() {
 
     sh.ok(r#"symbolon policy remove p
         echo 'permit (principal == Client::"ann", action == Action::"import key", resource) when { resource.origin == "imported" };' |
-        symbolon policy put q -; symbolon policy check --client ann --action 'import key' --key unused"#);
+        symbolon policy put q -"#);
+    let check = "symbolon policy check --client ann --action 'import key' --key unused";
+    sh.run(check).exits(3);
+    sh.ok(&format!(
+        r#"echo 'permit (principal == Client::"ann", action == Action::"create key", resource);' | symbolon policy put r -
+           {check}"#
+    ));
     cluster.kill(3);
     let degraded = "symbolon key import degraded ed.pem --roster node1,node2,node3 --allow-degraded";
     wait_until("a degraded import", PATIENCE, || sh.run(degraded).code == 0);

@@ -33,7 +33,10 @@ pub(super) fn describe_request(client: &Client, body: &RequestBody<Command>, key
     if let Command::Import(ImportCommand::Begin { public_key, .. } | ImportCommand::Rotate { public_key, .. }) =
         &body.action
     {
-        text.push_str(&format!("\nimported, not generated: the requester has the whole private key of {public_key}"));
+        let (fingerprint, _) = keys::import::fingerprints(public_key);
+        text.push_str(&format!(
+            "\nimported, not generated: the requester has the whole private key\nfingerprint {fingerprint}"
+        ));
     }
     if let Command::Key(KeyCommand::CreateWithRules { rules, no_backup, .. })
     | Command::Import(ImportCommand::Begin { rules, no_backup, .. }) = &body.action

@@ -1,7 +1,7 @@
 //! Shares and share operations: `key refresh`, `key reshare`, `key policy`, `operation`, and parts of `key show` and `status`.
 
 use serde::Serialize;
-use symbolon_client::{Client, KeyClass, KeyPolicy};
+use symbolon_client::{Client, KeyClass, KeyOrigin, KeyPolicy};
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::state::records::{self, AttemptRecord, Trigger};
 use symbolon_protocol::state::view::{OperationPhase, OperationView, SharesView, VersionView};
@@ -225,6 +225,10 @@ impl Cause {
             Some(node) => format!("{} of {node}", self.trigger),
             None => self.trigger.to_owned(),
         }
+    }
+    /// Like [`Cause::words`], for a version of known origin.
+    pub(crate) fn words_for(&self, origin: KeyOrigin) -> String {
+        if self.kind == "generate" && origin == KeyOrigin::Imported { "import".to_owned() } else { self.words() }
     }
 }
 

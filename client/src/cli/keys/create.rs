@@ -190,8 +190,8 @@ pub(super) async fn rotate(context: &Context, args: Rotate) -> Done {
         warn_if_fragile(context, &plan);
     }
     if let Some((file, private)) = imported {
-        let asked =
-            import::Asked { file, expires_ms: rotation.expires_ms, roster: plan.roster.clone(), is_backed_up: false };
+        let is_backed_up = coverage::of_key(&client, &name).await.is_some_and(|key| key.included);
+        let asked = import::Asked { file, expires_ms: rotation.expires_ms, roster: plan.roster.clone(), is_backed_up };
         let imported = client.import_key_version(&name, &private, plan, rotation).await?;
         if imported.is_new {
             warn_left_behind(context, &key, (&imported.key, imported.version));

@@ -138,7 +138,7 @@ fn read_passphrase(path: &Path) -> Done<Passphrase> {
 }
 
 /// The SHA-256 of the SubjectPublicKeyInfo, or else of the raw key, and the fingerprint that SSH shows.
-pub(super) fn fingerprints(key: &VerifyingKey) -> (String, Option<String>) {
+pub(in crate::cli) fn fingerprints(key: &VerifyingKey) -> (String, Option<String>) {
     let encoded = to_spki_der(key).unwrap_or_else(|_| key.as_bytes().to_vec());
     (hex::encode(Sha256::digest(encoded)), to_ssh(key).ok().map(|key| key.fingerprint(HashAlg::Sha256).to_string()))
 }

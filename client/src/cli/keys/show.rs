@@ -95,7 +95,7 @@ fn print_key(
             }
             if version.running.as_ref().is_some_and(|running| running.trigger == Trigger::Generate) {
                 out.line(&format!(
-                    "  unless all holders have their shares, it waits: repeat the import, or run `symbolon key import {} --cancel`",
+                    "  the import is unfinished: repeat the import, or run `symbolon key import {} --cancel`",
                     view.name
                 ))?;
             }
@@ -117,7 +117,7 @@ fn print_key(
         if let Some(most) = view.policy.uses {
             out.line(&format!("  {} of {most} {} given out", version.uses, rules::counted(purpose)))?;
         }
-        shares::print(out, client, version, key.time_ms)?;
+        shares::print(out, client, (version, view.id.origin_of(version.number)), key.time_ms)?;
         degraded::warn_of(out, client, &view.name, version);
     }
     Ok(())

@@ -128,5 +128,8 @@ impl Area for ImportCommand {
 }
 
 fn describe_key(key: &VerifyingKey) -> String {
-    format!("suite {}, public key {key}", key.suite())
+    match key.rsa_bits() {
+        Some(bits) => format!("RSA of {bits} bits, SHA-256 of the modulus {}", hex::encode(key.short())),
+        None => format!("suite {}, public key {key}", key.suite()),
+    }
 }
