@@ -4,15 +4,18 @@ use std::path::Path;
 
 use symbolon_node::config::Config;
 use symbolon_node::core::shares::unseal;
+use symbolon_node::core::types::Vault as _;
 use symbolon_node::link::member_with;
 use symbolon_node::seal::{FileVault, KeyFile, SealKey, SealMethod, SlotFile};
 use symbolon_node::setup::{read_genesis, read_identity};
 use symbolon_node::store::rocks::{self, RocksStore};
-use symbolon_node::store::{Column, Store as _};
+use symbolon_node::store::{Batch, Column, Store as _};
 use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::generate::ShareSecret;
 use symbolon_protocol::id::NodeId;
+use symbolon_protocol::identity::tagged_hash;
 use symbolon_protocol::schema::private;
+use symbolon_protocol::wire::{Bytes, encode};
 
 /// A founding member that is sealed with a key file.
 pub(crate) struct Stopped {
@@ -57,4 +60,24 @@ pub fn share(config: &Path, core: &CertificateCore) -> Option<ShareSecret> {
     let record = store.get(Column::Private, &row).expect("a readable store");
     close(store);
     unseal(&FileVault::new(slots).expect("a vault"), &row, &record?).ok()
+}
+
+/// Replaces a stopped node's share of a certificate core.
+///
+/// # Panics
+/// As [`share`].
+pub async fn replace_share(config: &Path, core: &CertificateCore, share: &ShareSecret) {
+    let (Stopped { store, slots, .. }, row) =
+        (Stopped::open(config), private::share(&core.key, core.version, core.epoch));
+    let (vault, id) =
+        (FileVault::new(slots).expect("a vault"), *tagged_hash("symbolon/share-record/v1", &row).as_bytes());
+    vault.erase(id).expect("a slot to erase");
+    vault.synced().await.expect("writable slots");
+    let sealed = vault.seal(id, &share.to_bytes()).expect("a free slot");
+    vault.synced().await.expect("writable slots");
+    let mut batch = Batch::default();
+    batch.put(Column::Private, row, encode(&(core.digest(), Bytes(sealed))));
+    store.write(batch).expect("a writable store");
+    store.sync().await.expect("a writable store");
+    close(store);
 }

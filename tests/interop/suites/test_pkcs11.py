@@ -4,10 +4,12 @@ import getpass
 import hashlib
 import os
 import re
+import shutil
 import socket
 import ssl
 import struct
 import sys
+import tempfile
 import time
 import zipfile
 from pathlib import Path
@@ -86,6 +88,21 @@ def test_pkcs11_tool_lists_keys_with_their_origin_and_certificates(tokens, tmp_p
     certificate = ["--token-label", "ecdsa-p256", "--type", "cert", "--label", "p11/ec"]
     tokens.tool("--read-object", *certificate, "--output-file", tmp_path / "der")
     assert (tmp_path / "der").read_bytes() == ssl.PEM_cert_to_DER_cert(tokens.leaf.read_text())
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can become another user")
+@pytest.mark.parametrize(("options", "is_member", "is_served"), [(["--pkcs11-group"], True, True),
+    (["--pkcs11-group"], False, False), ([], True, False)])  # fmt: skip
+def test_another_user_needs_the_option_and_the_group(tokens, options, is_member, is_served):
+    with tempfile.TemporaryDirectory() as name:
+        directory, nobody = Path(name), 65534
+        directory.chmod(0o755)
+        module = shutil.copy(MODULE, directory)
+        user = ["setpriv", f"--reuid={nobody}", f"--regid={os.getegid() if is_member else nobody}", "--clear-groups"]
+        with tokens.agent(directory / "socket", *options):
+            env = {"SYMBOLON_PKCS11_SOCKET": str(directory / "socket")}
+            listed = tokens.run(*user, "pkcs11-tool", "--module", module, "--list-slots", env=env, check=False)
+    assert ("ed25519" in listed.stdout) == is_served
 
 
 @pytest.mark.parametrize(("mechanism", "size"), [("ECDSA-SHA256", 10), ("ECDSA-SHA256", 100_000), ("EDDSA", 10)])

@@ -42,7 +42,7 @@ fn current(sh: &Shell, key: &str) -> Value {
     sh.ok(&format!("symbolon key show {key} -o json")).json()["current"].clone()
 }
 
-fn files(sh: &Shell, directory: &str) -> Vec<PathBuf> {
+pub(crate) fn files(sh: &Shell, directory: &str) -> Vec<PathBuf> {
     let mut paths = hurt::files(&sh.path("folder").join(directory), "", "");
     paths.sort();
     paths
@@ -338,6 +338,11 @@ fn cheat(path: &Path) {
     let [first, second] = [1, 2].map(|number| NodeId::new(number).unwrap());
     let subshares = &mut set.part.dealings.get_mut(&first).unwrap().subshares;
     subshares.insert(first, subshares[&second].clone());
+    replace_dealings(path, &set);
+}
+
+/// Replaces a file of dealings, whose name ends in their digest.
+pub(crate) fn replace_dealings(path: &Path, set: &Dealings) {
     let (name, digest) = (path.to_str().unwrap(), set.report().digest.to_string());
     fs::write(format!("{}{}", &name[..name.len() - 16], &digest[..16]), set.to_file()).unwrap();
     fs::remove_file(path).unwrap();

@@ -1,10 +1,16 @@
 //! Imported RSA keys, against OpenSSL and OpenSSH. Their signatures are computed at low priority, like the set-ups of ECDSA.
 
+use rand_core::OsRng;
 use serde_json::json;
-use symbolon_tests::{Cluster, PATIENCE, Shell, hurt, wait_until, workspace};
+use symbolon_protocol::backup::dealing::{Dealing, Recipients};
+use symbolon_protocol::backup::envelope::OpeningKey;
+use symbolon_protocol::backup::file::File as _;
+use symbolon_protocol::generate::ShareSecret;
+use symbolon_protocol::internal::backup::Dealings;
+use symbolon_tests::{Cluster, PATIENCE, Shell, hurt, stopped, wait_until, workspace};
 
 use crate::backup::{deal, deal_directory, successor};
-use crate::backup_service::{ONCE, prepared, restore};
+use crate::backup_service::{ONCE, files, prepared, replace_dealings, restore};
 use crate::degraded::wait_healed;
 
 const PREPARE: &str = "symbolon cluster settings --enable key-import; umask 077; echo message >message
@@ -98,6 +104,12 @@ fn pkcs1_signatures_equal_those_of_openssl_and_it_accepts_pss() {
              symbolon verify {key} message signature --public-key {key}.pub"
         ));
         sh.run(&format!("symbolon verify {key} large signature")).exits(6);
+    }
+    sh.ok("openssl req -x509 -key a.pem -subj /CN=a -out a.crt; cat a.pub b.pub >both.pub");
+    for (file, cause) in
+        [("a.crt", "cannot use the PEM public key: it is a certificate"), ("both.pub", "exactly one key")]
+    {
+        sh.fails(2, cause, &format!("symbolon verify a message signature --public-key {file}"));
     }
     sh.fails(2, "SHA-512 digest", "sha256sum message | symbolon sign a - --digest --rsa-scheme pss-sha512");
     sh.ok("for n in {1..10}; do echo $n >$n; sha256sum $n >$n.digest; done
@@ -207,6 +219,88 @@ fn a_key_rotates_only_by_importing_a_new_private_key() {
         hash=$(openssl rsa -in a.pem -noout -modulus | cut -d= -f2 | basenc -d --base16 | sha256sum | cut -c-64)
         symbolon key show a | grep $hash; symbolon revocations --out list; grep ^$hash list");
     sh.ok("openssl pkey -in b.pem -pubout -out b.pub; symbolon key verify-migration migration.json --public-key b.pub");
+}
+
+#[test]
+fn a_rotation_by_import_waits_for_its_backup_and_leaves_a_deleted_key_alone() {
+    let cluster = Cluster::start_for_ecdsa(3);
+    let sh = prepared(&cluster);
+    sh.ok(&format!(
+        "{PREPARE}; openssl genrsa -out b.pem 2048; openssl genrsa -out c.pem 2048
+         symbolon key import a a.pem --backup; {ONCE}; symbolon cluster settings --enable backup-require"
+    ));
+    wait_until("a staged version", PATIENCE, || {
+        sh.run("symbolon key rotate a --import b.pem --timeout 5s").exits(4).stderr.contains("is staged")
+    });
+    sh.ok(&format!("{}; {ONCE}", signs_like("a", "a.pem")));
+    sh.ok("symbolon key rotate a --import b.pem").says("once a backup has the key");
+    sh.ok(&signs_like("a", "b.pem"));
+
+    sh.ok("symbolon key delete a --confirm a");
+    sh.fails(5, "is deleted", "symbolon key rotate a --import c.pem");
+    sh.ok(&format!("symbolon key undelete a --resume; {}", signs_like("a", "b.pem")));
+}
+
+#[test]
+fn an_approver_of_a_rotation_sees_the_fingerprint() {
+    let cluster = Cluster::start_for_ecdsa(3);
+    let sh = shell(&cluster);
+    sh.ok(r#"openssl genrsa -out b.pem 2048; symbolon key import a a.pem
+        symbolon identity new --file ann; symbolon client add ann --public-key ann.pub --role auditor --key '*'
+        symbolon group add custodians ann
+        echo '@approval("1 of custodians") forbid (principal, action == Action::"rotate key", resource);' | symbolon policy put p -"#);
+    let proposal =
+        sh.run("symbolon key rotate a --import b.pem -o json").exits(5).error()["details"]["proposal"].clone();
+    let (proposal, signs_as_before) = (proposal.as_str().unwrap(), signs_like("a", "a.pem"));
+    let fingerprint = sh.ok("openssl pkey -in b.pem -pubout -outform DER | sha256sum | cut -c-64").text();
+    sh.ok(&format!("{signs_as_before}; symbolon --identity ann approval show {proposal}")).prints(fingerprint.trim());
+    sh.ok(&format!("symbolon --identity ann approval approve {proposal}; symbolon key rotate a --import b.pem"));
+    sh.ok(&signs_like("a", "b.pem"));
+}
+
+/// Prints the share in the file `share` plus e·d - 1, then plus half of that, and so on while it is even.
+const SHIFTED_SHARES: &str = r#"python3 - $(openssl rsa -in a.pem -traditional | openssl asn1parse | sed -n '5s/.*://p') <<'END'
+import sys
+share, shift = int.from_bytes(open("share", "rb").read()[1:], "big", signed=True), int(sys.argv[1], 16) * 65537 - 1
+for halvings in range((shift & -shift).bit_length()):
+    print("01" + (share + (shift >> halvings)).to_bytes(640, "big", signed=True).hex())
+END"#;
+
+/// A share plus the least multiple of the base's order passes every check. Its Lagrange coefficient beside holder 3 is 3/2.
+#[tokio::test(flavor = "multi_thread")]
+async fn dealings_of_a_share_that_was_spoiled_with_the_factors_count_as_no_backup() {
+    let mut cluster = Cluster::start_for_ecdsa(3);
+    let sh = prepared(&cluster);
+    sh.ok(&format!("{PREPARE}; symbolon key import a a.pem --backup --roster node1,node2,node3; {ONCE}"));
+    let read = |path| (Dealings::from_file(&std::fs::read(&path).unwrap()).unwrap(), path);
+    let (mut set, path) = files(&sh, "dealings")
+        .into_iter()
+        .map(read)
+        .find(|(set, _)| set.part.certificate.core.name.as_str() == "a")
+        .unwrap();
+    let core = set.part.certificate.core.clone();
+    (1..=3).for_each(|node| cluster.stop(node));
+    let [first, third] = [1, 3].map(|node| stopped::share(&cluster.config(node), &core).unwrap());
+    std::fs::write(sh.path("share"), first.to_bytes()).unwrap();
+    let shifted = sh.ok(SHIFTED_SHARES).text();
+    let mut shifted = shifted.lines().map(|line| ShareSecret::from_bytes(&hex::decode(line).unwrap()).unwrap());
+    let spoiled = shifted.rfind(|share| share.is_share_of(&core, core.roster[0])).unwrap();
+
+    let keys = set.custody.numbered().map(|(number, ..)| (number, OpeningKey::from_seed(&[1; 32]).public())).collect();
+    let to = (&Recipients { context: set.session, keys }, set.custody.threshold);
+    let deal = |dealer @ (node, _)| (node, Dealing::new(&core, dealer, to, &mut OsRng).unwrap());
+    set.part.dealings = [(core.roster[0], &spoiled), (core.roster[2], &third)].map(deal).into();
+    replace_dealings(&path, &set);
+    sh.fails(6, "do not fit its certificate", "symbolon backup verify folder");
+
+    stopped::replace_share(&cluster.config(1), &core, &spoiled).await;
+    [1, 3].into_iter().for_each(|node| cluster.start_node(node));
+    for backup in ["create --out keys.backup", "run --dir another --once"] {
+        wait_until("a backup that names the key", PATIENCE, || {
+            let run = sh.run(&format!("rm -f keys.backup; symbolon backup {backup}"));
+            run.code != 0 && run.stderr.contains("its shares cannot be reshared")
+        });
+    }
 }
 
 #[test]

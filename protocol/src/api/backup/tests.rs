@@ -115,6 +115,11 @@ impl Cluster {
         cluster
     }
 
+    fn set_state_version(&mut self, state_version: u32) {
+        let cluster = records::ClusterRecord { state_version, ..records::cluster(&self.world.tables).unwrap() };
+        self.world.tables.insert(schema::cluster(), encode(&cluster));
+    }
+
     fn id(&self) -> ClusterId {
         self.world.genesis.cluster_id()
     }

@@ -290,3 +290,18 @@ fn a_version_that_a_backup_was_never_to_hold_is_not_missing() {
     );
     assert_eq!(notes, ["version 2 of key `key` is not in the backup"]);
 }
+
+#[test]
+fn an_rsa_version_is_not_restored_below_state_version_3() {
+    let mut old = Cluster::with_custodians();
+    old.create("key", true);
+    let (archive, (mut new, _)) = (old.backup(), invite(old.id()));
+    let Target { cluster, membership, epoch, .. } =
+        load(&mut new, archive.signed.manifest.origin, &archive.snapshot).unwrap();
+    let core = crate::sharing::rsa::tests::Shared::import(0, &[1, 2, 3, 4, 5], 2).core;
+    let core = CertificateCore { cluster, membership, epoch, ..core };
+    let without_votes = RestoreCommand::Activate { core, ready: BTreeMap::new() };
+    assert_eq!(code(new.ask(without_votes.clone())), ErrorCode::BadSignature);
+    new.set_state_version(2);
+    assert_eq!(code(new.ask(without_votes)), ErrorCode::WrongState);
+}

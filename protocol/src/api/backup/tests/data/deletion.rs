@@ -8,7 +8,6 @@ use crate::command::request::{Availability, DeletionCommand, DeletionRules, Gran
 use crate::model::deletion::SCHEDULED_DELETION_REASON;
 use crate::model::suite::KeySuite;
 use crate::state::keys::deletion::DeletionStatus;
-use crate::state::records::ClusterRecord;
 use crate::state::rules::is_known_at;
 use KeyState::{Active, Destroyed, Destroying, Revoked, Rotated, Suspended};
 use VersionSelector::{All, Number};
@@ -113,11 +112,6 @@ impl Cluster {
         let (version, epoch, node) = (v(1), Epoch::FIRST, node(holder));
         let signature = identity(holder).sign(Domain::Need, &self.id(), &Need::payload(&key, version, epoch, node));
         self.order(Payload::Need(Need { key, version, epoch, node, signature }))
-    }
-
-    pub(super) fn set_state_version(&mut self, state_version: u32) {
-        let cluster = ClusterRecord { state_version, ..records::cluster(&self.world.tables).unwrap() };
-        self.world.tables.insert(schema::cluster(), encode(&cluster));
     }
 
     /// Deletes a key as the agent of release 0.2.0 does: action 1 destroys it, and action 2 revokes it first.
