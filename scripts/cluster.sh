@@ -228,3 +228,17 @@ memory() {
   awk -v what="memory of node$1 $2" '/^VmHWM/ { most = $2 } /^VmRSS/ { printf "%-44s%8d MiB, at most %d\n", what, $2 / 1024, most / 1024 }' \
     "/proc/$(node_pid "$1")/status"
 }
+
+# start_fixture FILE : sets `fixture` to a file that does not exist yet, starts a cluster with the custodians alice and bob, and
+# enters a directory that has their keys and a file `message`.
+start_fixture() {
+  fixture=$(realpath "${1:?name the fixture}")
+  [[ ! -e $fixture ]] || fail "$fixture exists"
+  start_cluster 3
+  mkdir "$WORK/files"
+  cd "$WORK/files" || exit
+  symbolon custodian new alice
+  symbolon custodian new bob
+  symbolon custodian set --threshold 2 ./*.custodian
+  echo message >message
+}

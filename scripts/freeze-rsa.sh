@@ -5,17 +5,10 @@
 set -euo pipefail
 # shellcheck source=scripts/cluster.sh
 . "$(dirname "${BASH_SOURCE[0]}")/cluster.sh"
-fixture=$(realpath "${1:?name the fixture}")
-[[ ! -e $fixture ]] || fail "$fixture exists"
 
-start_cluster 3
-mkdir "$WORK/files"
-cd "$WORK/files"
-for name in alice bob; do symbolon custodian new "$name"; done
-symbolon custodian set --threshold 2 ./*.custodian
+start_fixture "${1:-}"
 symbolon cluster settings --enable key-import
 openssl genrsa 2048 | symbolon key import rsa - --backup
-echo message >message
 symbolon sign rsa message --format raw --out expected
 symbolon backup create --out keys.backup
 stop_nodes

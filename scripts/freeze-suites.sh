@@ -6,15 +6,8 @@
 set -euo pipefail
 # shellcheck source=scripts/cluster.sh
 . "$(dirname "${BASH_SOURCE[0]}")/cluster.sh"
-fixture=$(realpath "${1:?name the fixture}")
-[[ ! -e $fixture ]] || fail "$fixture exists"
 
-start_cluster 3
-mkdir "$WORK/files"
-cd "$WORK/files"
-for name in alice bob; do symbolon custodian new "$name"; done
-symbolon custodian set --threshold 2 ./*.custodian
-echo message >message
+start_fixture "${1:-}"
 for suite in ecdsa-p256 ecdsa-secp256k1 bip340 ed25519-mldsa65; do
   symbolon key create "$suite" --suite "$suite" --backup
   symbolon key export-public "$suite" --out "$suite.pem"
