@@ -150,6 +150,7 @@ fi
 # What only tests need. No reason to stop: a test says when it is skipped.
 install_for_tests() {
   local -a wanted=() faketime=(/usr/lib/*/faketime/libfaketimeMT.so.1) engine=(/usr/lib/*/engines-*/pkcs11.so) services=()
+  local -a postgres=(/usr/lib/postgresql/*/bin/postgres)
   local service
   ((${#faketime[@]})) || wanted+=(libfaketime)
   have curl || wanted+=(curl)
@@ -178,6 +179,12 @@ install_for_tests() {
     mkdir -p /etc/systemd/system && ln -sf /dev/null "/etc/systemd/system/$service.service"
     wanted+=("$service") services+=("$service")
   done
+  if ((${#postgres[@]} == 0)); then
+    # Without a database cluster, the service has nothing to start.
+    local setting=/etc/postgresql-common/createcluster.d/no-main-cluster.conf
+    printf 'creating %s, so that no PostgreSQL server runs; pg_createcluster makes one\n' "$setting" >&2
+    mkdir -p "${setting%/*}" && printf 'create_main_cluster = false\n' >"$setting" && wanted+=(postgresql)
+  fi
   ((${#wanted[@]})) || return 0
   printf 'installing with apt-get: %s\n' "${wanted[*]}" >&2
   timeout 60 apt-get update -qq
