@@ -1,0 +1,279 @@
+"""The database engine with its clients, and the life of a lease."""
+
+import hashlib
+import json
+import math
+import re
+from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime
+from pathlib import Path
+
+import pytest
+from hvac.exceptions import InternalServerError, InvalidRequest
+
+from harness import ROOT, Agent, Cluster, Process, run, wait_for
+from postgres_server import CREATE, GRANT, PLUGIN, Lease, Postgres, Shop, certify, identifier
+from vault_support import client_of
+
+NO_DBUS = {"DBUS_SESSION_BUS_ADDRESS": "disabled:"}
+either_administrator = pytest.mark.parametrize("shop", ["SUPERUSER", "CREATEROLE"], indirect=True)
+
+
+@pytest.fixture(scope="module")
+def postgres(tmp_path_factory, require):
+    with Postgres(tmp_path_factory.mktemp("postgres"), require) as postgres:
+        yield postgres
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    """The agents of a shared cluster would keep watching these mounts."""
+    with Cluster(tmp_path_factory.mktemp("cluster")) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def agent(cluster, tmp_path_factory):
+    with Agent(cluster, tmp_path_factory.mktemp("agent")) as agent:
+        yield agent
+
+
+@pytest.fixture
+def shop(request, agent, postgres, name):
+    with Shop(agent, postgres, name, getattr(request, "param", "CREATEROLE")) as shop:
+        yield shop
+
+
+def test_the_guide(agent, postgres, tool, tmp_path):
+    def shell(script):
+        path = f"{Path(tool('vault')).parent}:/usr/bin:/bin"
+        env = {"VAULT_ADDR": agent.vault, "VAULT_TOKEN": agent.token, "PATH": path, **NO_DBUS}
+        return run("bash", "-ec", f"cd {tmp_path}\n{script}", env=env).stdout
+
+    def table(output):
+        return dict(re.findall(r"^(\w+) +(\S+)$", output, re.MULTILINE))
+
+    guide = (ROOT / "docs/engines/database.md").read_text()
+    set_up, use = re.findall(r"```bash\n(.*?)```", guide, re.DOTALL)
+    assert re.findall(r"@(\S+)/shop", set_up) == ["db.example.org:5432"]
+    admin = {"username": "symbolon", "password": "first password"}
+    postgres.add_database("shop", admin)
+    (tmp_path / "admin.password").write_text(admin["password"])
+    shell(set_up.replace("db.example.org:5432", f"127.0.0.1:{postgres.port}"))
+    assert not postgres.admits(admin)
+
+    read, renew, revoke, revoke_prefix = use.splitlines()
+    user, other = table(shell(read)), Lease(client_of(agent).read("database/creds/reader"))
+    lease_id = user["lease_id"].removeprefix("database/creds/reader/")
+    assert (user["username"], user["lease_duration"], user["lease_renewable"]) == (f"v-reader-{lease_id}", "1h", "true")
+    assert postgres.sql("SELECT item FROM orders", user, "shop") == ["tea"]
+    assert table(shell(renew.replace("ID", lease_id)))["lease_duration"] == "1h"
+    shell(revoke.replace("ID", lease_id))
+    assert not postgres.admits(user) and postgres.admits(other)
+    shell(revoke_prefix)
+    assert not postgres.admits(other)
+    shell(re.search(r"`(vault lease revoke -force.*?)`", guide)[1])
+
+
+def test_hvac(shop):
+    database, system, name = shop.vault.secrets.database, shop.vault.sys, f"{shop.name}.2"
+    database.configure(name, PLUGIN, allowed_roles=[name], connection_url=shop.url(), mount_point="db", **shop.admin)
+    shown = database.read_connection(name, "db")["data"]
+    assert shown["allowed_roles"] == [name] and name in database.list_connections("db")["data"]["keys"]
+    details = {"connection_url": shop.url(), "username": shop.admin["username"], "max_open_connections": 4}
+    assert shown["connection_details"] == details
+    database.create_role(name, name, [CREATE, GRANT], default_ttl=600, max_ttl="1h", mount_point="db")
+    role = database.read_role(name, "db")["data"]
+    assert (role["creation_statements"], role["default_ttl"], role["max_ttl"]) == ([CREATE, GRANT], 600, 3600)
+    assert name in database.list_roles("db")["data"]["keys"]
+    database.rotate_root_credentials(name, "db")
+    database.reset_connection(name, "db")
+
+    lease = Lease(database.generate_credentials(name, "db"))
+    assert lease.seconds == 600 and shop.sql("SELECT item FROM orders", lease) == ["tea"]
+    assert system.read_lease(lease.id)["data"]["id"] == lease.id
+    assert system.list_leases(f"db/creds/{name}")["data"]["keys"] == [lease.id.rpartition("/")[2]]
+    assert system.renew_lease(lease.id, 900)["lease_duration"] == 900
+    database.delete_role(name, "db")
+    system.revoke_lease(lease.id)
+    assert shop.users() == set()
+    database.delete_connection(name, "db")
+    assert shop.vault.read(f"db/config/{name}") is shop.vault.read(f"db/roles/{name}") is None
+
+
+def test_a_template_of_vault_agent_renews_its_lease(agent, shop, tool, tmp_path):
+    shop.define(default_ttl="6s")
+    rendered, config = tmp_path / "rendered", tmp_path / "agent.json"
+    template = '{{ with secret "' + shop.prefix + '" }}{{ .Data | toJSON }}{{ end }}'
+    settings = {
+        "vault": {"address": agent.vault},
+        "auto_auth": {"method": [{"type": "token_file", "config": {"token_file_path": f"{tmp_path}/token"}}]},
+        "template": [{"contents": template, "destination": str(rendered)}],
+    }
+    (tmp_path / "token").write_text(agent.token)
+    config.write_text(json.dumps(settings))
+    with Process([tool("vault"), "agent", f"-config={config}"], tmp_path / "log", NO_DBUS) as running:
+        running.wait_for("the template", rendered.exists)
+        user = json.loads(rendered.read_text())
+        first = shop.valid_until(user)
+        # It also renews at once, which adds little.
+        wait_for("a later renewal", lambda: shop.valid_until(user) >= first + 3, interval=0.5)
+        assert shop.sql("SELECT item FROM orders", user) == ["tea"] and shop.users() == {user["username"]}
+
+
+@either_administrator
+def test_a_lease_is_renewed_up_to_its_limit_and_expires(shop):
+    def lifetime():
+        shown = shop.vault.sys.read_lease(lease.id)["data"]
+        issued, expires = (datetime.fromisoformat(shown[field]).timestamp() for field in ("issue_time", "expire_time"))
+        assert shop.valid_until(lease) == math.ceil(expires)
+        return expires - issued
+
+    shop.define(max_ttl="3h", renew_statements="INSERT INTO orders VALUES ('{{name}}')")
+    lease, other = shop.lease(), shop.lease()
+    assert lease.seconds == 3600 and lease["password"] != other["password"]
+    assert shop.vault.sys.renew_lease(lease.id, 7200)["lease_duration"] == 7200 and 7199 < lifetime() < 9000
+    assert shop.sql("SELECT item FROM orders", lease) == ["tea", lease["username"]]
+    capped = shop.vault.sys.renew_lease(lease.id, "5h")
+    assert 9000 < capped["lease_duration"] <= 10800 and "capped" in capped["warnings"][0] and 9000 < lifetime() <= 10800
+
+    with shop.connection(lease) as answers, shop.connection(other) as other_answers:
+        shop.expire(lease)
+        shop.wait_until_it_holds(other)
+        assert not answers() and other_answers()
+    for call in shop.vault.sys.renew_lease, shop.vault.sys.read_lease:
+        with pytest.raises(InvalidRequest, match="invalid lease"):
+            call(lease.id)
+
+
+@either_administrator
+def test_revocation_by_id_by_prefix_and_by_force(shop):
+    shop.define(revocation_statements="INSERT INTO orders VALUES ('{{name}}')")
+    # Its name starts with that of the other role.
+    shop.define(f"{shop.name}x", creation_statements=CREATE)
+    first, second, neighbour = shop.lease(), shop.lease(), Lease(shop.vault.read(f"{shop.prefix}x"))
+    with shop.connection(first) as first_answers, shop.connection(second) as second_answers:
+        shop.vault.sys.revoke_lease(first.id)
+        assert shop.holds(second) and not first_answers() and second_answers()
+        shop.vault.sys.revoke_lease(first.id)
+        shop.vault.sys.revoke_prefix(shop.prefix)
+        assert shop.holds() and not second_answers() and shop.postgres.admits(neighbour)
+    assert shop.sql("SELECT item FROM orders") == ["tea", first["username"], second["username"]]
+    shop.vault.sys.revoke_force(f"{shop.prefix}x")
+    assert not shop.postgres.admits(neighbour)
+
+
+def test_a_user_that_cannot_be_dropped_is_locked_out(shop):
+    shop.define(revocation_statements="SELECT 1 / 0")
+    lease = shop.lease()
+    with shop.connection(lease) as answers:
+        with pytest.raises(InternalServerError, match="division by zero"):
+            shop.vault.sys.revoke_lease(lease.id)
+        assert shop.holds(lease) and not answers() and not shop.postgres.admits(lease)
+    shop.vault.sys.revoke_force(shop.prefix)
+    assert (shop.leases(), shop.users()) == (set(), {lease["username"]})
+
+
+@either_administrator
+def test_what_a_user_owns_outlives_it(shop):
+    lease = shop.lease()
+    shop.sql("CREATE TABLE notes AS SELECT 42; CREATE FUNCTION notes() RETURNS int RETURN 7", lease)
+    shop.vault.sys.revoke_lease(lease.id)
+    assert shop.holds() and shop.sql("TABLE notes; SELECT notes()") == ["42", "7"]
+    owners = """SELECT relowner::regrole FROM pg_class WHERE relname = 'notes';
+                SELECT proowner::regrole FROM pg_proc WHERE proname = 'notes'"""
+    assert shop.sql(owners) == ["symbolon_former_owner"] * 2
+
+
+@either_administrator
+def test_a_user_cannot_hold_up_its_end(shop):
+    def lock(name):
+        key = int.from_bytes(hashlib.sha256(f"symbolon/{name}".encode()).digest()[:8], signed=True)
+        return f"SELECT pg_advisory_lock({key});"
+
+    lease = shop.lease()
+    locks = lock(lease["username"]) + lock("grants") + lock("rotation")
+    transaction = "BEGIN; CREATE TEMP TABLE own (); SELECT FROM orders; ALTER ROLE CURRENT_USER PASSWORD 'mine'"
+    with shop.connection(lease, locks) as locker_answers, shop.connection(lease, transaction) as writer_answers:
+        shop.vault.sys.revoke_lease(lease.id)
+        assert shop.holds() and not locker_answers() and not writer_answers()
+
+
+def test_a_user_that_acts_as_an_owner_leaves_its_tables_to_that(shop):
+    owner = f"{shop.name}_owner"
+    shop.sql(f"CREATE ROLE {owner}; GRANT CREATE ON SCHEMA public TO {owner}")
+    shop.define(creation_statements=[f"{CREATE} IN ROLE {owner}", 'ALTER ROLE "{{name}}" SET ROLE ' + owner])
+    lease = shop.lease()
+    with shop.connection(lease, "CREATE TABLE notes ()") as answers:
+        shop.vault.sys.revoke_lease(lease.id)
+        assert shop.holds() and not answers()
+    assert shop.sql("SELECT tableowner FROM pg_tables WHERE tablename = 'notes'") == [owner]
+
+
+def test_failing_statements_leave_no_user_and_no_lease(shop):
+    for statements, cause in (
+        ([CREATE, 'GRANT SELECT ON absent TO "{{name}}"'], "absent.* does not exist"),
+        ([CREATE, "COMMIT", "SELECT 1 / 0"], "division by zero"),
+        (["SELECT 1"], "role .* does not exist"),
+    ):
+        shop.define(creation_statements=statements)
+        with pytest.raises(InternalServerError, match=cause):
+            shop.lease()
+    shop.wait_until_it_holds()
+    shop.define()
+    assert shop.holds(shop.lease())
+
+
+def test_concurrent_calls_with_grants_on_one_table_and_rotations(cluster, shop):
+    with ThreadPoolExecutor(8) as pool:
+        rotations = [pool.submit(shop.vault.write_data, f"db/rotate-root/{shop.name}") for _ in range(2)]
+        leases = list(pool.map(lambda _: shop.lease(), range(12)))
+        assert [rotation.result().status_code for rotation in rotations] == [204, 204] and shop.holds(*leases)
+        list(pool.map(shop.vault.sys.revoke_lease, [lease.id for lease in leases]))
+    assert shop.holds() and list(map(shop.admits_admin, shop.stored(cluster))) == [True]
+
+
+@either_administrator
+def test_rotation_and_no_password_in_any_log(cluster, agent, shop):
+    before = shop.lease()
+    shop.vault.write_data(f"db/rotate-root/{shop.name}")
+    (rotated,) = shop.stored(cluster)
+    assert shop.admits_admin(rotated) and not shop.postgres.admits(shop.admin)
+    after = shop.lease()
+    shop.vault.sys.revoke_lease(before.id)
+    assert shop.holds(after)
+    with pytest.raises(InvalidRequest, match="password authentication failed") as refusal:
+        shop.configure(password="a-wrong-password")
+
+    server = shop.postgres.log()
+    assert f"ALTER ROLE {identifier(shop.admin['username'])} PASSWORD 'SCRAM-SHA-256$" in server
+    logs = [server, agent.log(), *map(cluster.log, Cluster.NODES), cluster.cli("audit", "log"), str(refusal.value)]
+    logs.append(json.dumps(shop.vault.read(shop.config)))
+    for password in f"{shop.name}@:/", rotated, before["password"], after["password"], "a-wrong-password":
+        assert not any(password in log for log in logs)
+
+
+def test_a_rotation_that_sets_no_password_keeps_the_old_one(shop):
+    for statement, error in ("SELECT 1", InvalidRequest), ("SELECT 1 / 0", InternalServerError):
+        shop.vault.write_data(shop.config, data={"root_rotation_statements": statement})
+        with pytest.raises(error):
+            shop.vault.write_data(f"db/rotate-root/{shop.name}")
+    shop.vault.write_data(f"db/reset/{shop.name}")
+    assert shop.holds(shop.lease()) and shop.postgres.admits(shop.admin)
+
+
+def test_tls_verifies_the_server(shop, tmp_path):
+    ca, wrong_ca = shop.postgres.ca, certify(tmp_path / "wrong", "database CA")
+    for url, tls_ca in (
+        (shop.url("localhost"), wrong_ca),
+        (shop.url("localhost", query="?sslmode=require"), ""),
+        (shop.url("127.0.0.1"), ca),
+    ):
+        with pytest.raises(InvalidRequest, match="certificate"):
+            shop.configure(connection_url=url, tls_ca=tls_ca)
+    note_tls = "INSERT INTO orders SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()"
+    shop.define(creation_statements=[CREATE, note_tls])
+    for query in "", "?sslmode=verify-full", "?sslmode=disable":
+        shop.configure(connection_url=shop.url("localhost", query=query), tls_ca=ca)
+        shop.lease()
+    assert shop.sql("SELECT item FROM orders") == ["tea", "true", "true", "false"]
