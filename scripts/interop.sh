@@ -9,7 +9,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-SERVERS=(vault=2.0.1 etcd=3.4.16 kubernetes-server=1.34.3)
+SERVERS=(vault=2.0.1 etcd=3.4.16 kubernetes-server=1.34.3 kubernetes-client=1.34.3 kubernetes-helm=4.2.0)
 COSIGN=cosign=3.0.4
 SOPS=go-sops=3.13.1
 TERRAFORM=(terraform=1.15.5 terraform-provider-aws=6.46.0 terraform-provider-vault=5.9.0)
