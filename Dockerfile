@@ -16,6 +16,7 @@ RUN cargo build --release --locked -p symbolon-node -p symbolon-client -p symbol
 # Mount points with the owner that the programs run as: a fresh named volume takes the owner of its place in the image.
 RUN mkdir -p /image/agent /image/backup /image/data/admin /image/data/node1 /image/data/node2 /image/data/node3 /image/data/node4 /image/data/node5
 
+# The Helm chart needs the shell and utilities of this base.
 FROM ${BASE_IMAGE}
 COPY --from=build /src/target/release/symbolond /src/target/release/symbolon /src/target/release/symbolon-agent \
   /src/target/release/age-plugin-symbolon /usr/local/bin/
