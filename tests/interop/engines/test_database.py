@@ -101,6 +101,7 @@ def test_hvac(shop):
     assert shop.vault.read(f"db/config/{name}") is shop.vault.read(f"db/roles/{name}") is None
 
 
+@pytest.mark.long
 def test_a_template_of_vault_agent_renews_its_lease(agent, shop, tool, tmp_path):
     shop.define(default_ttl="6s")
     rendered, config = tmp_path / "rendered", tmp_path / "agent.json"

@@ -19,6 +19,8 @@ OMITTED = re.compile(r"data\.(rotation_\w+|disable_automated_rotation|skip_stati
 DIFFERENCES = {
     # Vault answers a caller's mistake with 500, which clients retry.
     **dict.fromkeys(["reset absent", "rotate absent", "creds of barred", "creds of lost"], 400),
+    # The guide names these two.
+    "revoke nonsense": 400,
     "look up renewed": {"data.last_renewal"},
     # Vault ignores it without a warning.
     "unknown parameter": 200,

@@ -189,7 +189,7 @@ def test_a_crash_at_each_step_of_a_rotation(cluster, shop, crash):
 
     # Each starts from what the one before has left. The list says which of the stored passwords work.
     for words, is_run, working in (
-        ("BEGIN", True, [True]),
+        ("advisory", True, [True]),
         ("ALTER ROLE", True, [False, True]),
         ("ALTER ROLE", False, [True, False]),
     ):
@@ -200,6 +200,7 @@ def test_a_crash_at_each_step_of_a_rotation(cluster, shop, crash):
     assert list(map(shop.admits_admin, shop.stored(cluster))) == [True] and shop.holds()
 
 
+@pytest.mark.long
 def test_the_database_goes_down_and_comes_back(shop, postgres):
     shop.configure()
     revoked, kept = shop.lease(), shop.lease()
