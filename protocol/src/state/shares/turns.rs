@@ -12,13 +12,13 @@ use crate::base::limits;
 use crate::base::table::{Overlay, Pair, StoreFault, Tables, read};
 use crate::format::schema::replicated as schema;
 use crate::model::suite::KeySuite;
-use crate::state::records::{ClusterRecord, OperationRecord};
+use crate::state::records::{ClusterRecord, OperationRecord, Trigger};
 
 /// Rank of a generation.
 const GENERATING: u64 = 0;
 /// Rank of a running redistribution. A queued one is ranked by the time at which it was queued.
 const REDISTRIBUTING: u64 = 1;
-/// Added to the rank of a queued redistribution of an RSA key.
+/// Added to the rank of a queued redistribution of an RSA key, and twice if it is scheduled: any number of those may wait.
 const RSA_QUEUE: u64 = 1 << 62;
 /// Rank of an import.
 const IMPORTING: u64 = u64::MAX;
@@ -41,7 +41,10 @@ fn rank(operation: &OperationRecord) -> u64 {
     match &operation.moved {
         None if operation.ceremony.is_import() => IMPORTING,
         None => GENERATING,
-        Some(_) if operation.waits() && is_rsa(operation) => RSA_QUEUE + operation.begun_ms.min(RSA_QUEUE),
+        Some(_) if operation.waits() && is_rsa(operation) => {
+            let queue = if operation.trigger == Trigger::Schedule { 2 * RSA_QUEUE } else { RSA_QUEUE };
+            queue + operation.begun_ms.min(RSA_QUEUE - 1)
+        }
         Some(_) if operation.waits() => operation.begun_ms.max(REDISTRIBUTING + 1),
         Some(_) => REDISTRIBUTING,
     }

@@ -1,6 +1,7 @@
 //! However many redistributions are begun at once: so many run, the others wait, and none is late before it has its turn.
 
 use super::*;
+use crate::state::records::Trigger;
 use crate::state::running_operations;
 
 const KEYS: u32 = 1_000;
@@ -102,6 +103,17 @@ fn few_rsa_keys_run_at_once_and_others_do_not_wait_for_the_rest() {
     bench.key = keys[40];
     bench.ask(Action::RevokeKey { reason: "over".to_owned() });
     assert_eq!(running(&bench), expected(&keys[36..40]));
+
+    // The next one is made a scheduled refresh, which lets later requests pass.
+    bench.key = keys[35];
+    let (next, cluster) = (bench.running().unwrap(), records::cluster(&bench.tables).unwrap());
+    let mut overlay = Overlay::new(&bench.tables);
+    overlay.remove(schema::turn((1 << 62) + next.begun_ms, &next.ceremony.operation));
+    crate::state::shares::turns::begin(&mut overlay, OperationRecord { trigger: Trigger::Schedule, ..next }).unwrap();
+    let first = running_operations(&overlay, usize::MAX).unwrap().into_iter().find(|one| one.ceremony.key == keys[36]);
+    crate::state::shares::turns::end(&mut overlay, &cluster, &first.unwrap()).unwrap();
+    let started = Vec::from_iter(running_operations(&overlay, usize::MAX).unwrap().iter().map(|one| one.ceremony.key));
+    assert!(started.contains(&keys[34]) && !started.contains(&keys[35]));
 }
 
 /// One that waits takes no votes and does not end by its time; it can be withdrawn, and whoever is over makes room.
