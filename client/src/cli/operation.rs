@@ -4,6 +4,7 @@ use std::io::{IsTerminal as _, stderr};
 use std::time::Duration;
 
 use clap::Subcommand;
+use futures::{StreamExt as _, stream};
 use indicatif::{ProgressBar, ProgressStyle};
 use symbolon_client::{Client, KeyOrigin, Name, now_ms};
 use symbolon_protocol::id::{Epoch, KeyVersion};
@@ -14,6 +15,9 @@ use symbolon_protocol::state::view::{OperationPhase, OperationView};
 use super::context::{Context, DEADLINE, node_names};
 use super::out::Done;
 use super::{json, parse};
+
+/// The time for looking up which generations are imports.
+const ORIGIN_LOOKUP: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -84,14 +88,22 @@ async fn show(context: &Context, name: &Name) -> Done {
 }
 
 /// Why each operation runs, in words. Only the key tells an import from a generation.
-pub(super) async fn causes(client: &Client, operations: impl IntoIterator<Item = &OperationView>) -> Vec<String> {
-    let mut causes = Vec::new();
-    for OperationView { key, version, trigger, .. } in operations {
-        let key = if *trigger == Trigger::Generate { client.peek_key(key).await.ok() } else { None };
-        let origin = key.map_or(KeyOrigin::Generated, |key| key.view.id.origin_of(*version));
-        causes.push(json::Cause::new(client, *trigger).words_for(origin));
-    }
-    causes
+pub(super) async fn causes<'a>(
+    client: &Client,
+    operations: impl IntoIterator<Item = &'a OperationView>,
+) -> Vec<String> {
+    let deadline = tokio::time::Instant::now() + ORIGIN_LOOKUP;
+    let cause = |OperationView { key, version, trigger, .. }: &'a OperationView| async move {
+        let is_asked = *trigger == Trigger::Generate && tokio::time::Instant::now() < deadline;
+        let key = if is_asked {
+            tokio::time::timeout_at(deadline, client.peek_key(key)).await.ok().and_then(Result::ok)
+        } else {
+            None
+        };
+        json::Cause::new(client, *trigger)
+            .words_for(key.map_or(KeyOrigin::Generated, |key| key.view.id.origin_of(*version)))
+    };
+    stream::iter(operations).map(cause).buffered(8).collect().await
 }
 
 async fn print(context: &Context, client: &Client, operations: &[OperationView]) -> Done {

@@ -215,7 +215,7 @@ fn an_import_waits_for_approval_resumes_without_a_node_and_can_be_cancelled() {
     sh.run(check).exits(3);
     sh.ok(&format!(
         r#"echo 'permit (principal == Client::"ann", action == Action::"create key", resource);' | symbolon policy put r -
-           {check}"#
+           {check}; symbolon policy check --client ann --action 'import key' --key abandoned"#
     ));
     cluster.kill(3);
     let degraded = "symbolon key import degraded ed.pem --roster node1,node2,node3 --allow-degraded";

@@ -38,11 +38,16 @@ fn find_decision(tables: &impl Tables, body: &RequestBody<Command>) -> Result<De
         (Some(true), None) => return refuse(ErrorCode::InvalidArgument, format!("to {action}, a key is named")),
         (Some(false), Some(_)) => return refuse(ErrorCode::InvalidArgument, format!("`{action}` is about no key")),
         (Some(false), None) => Subject::Cluster(cluster.name),
+        // An import takes over the name of a key that never had a version.
+        (Some(true), Some(name))
+            if action == IMPORT && records::key_named(tables, name)?.is_none_or(|key| key.current.is_none()) =>
+        {
+            Subject::Key(KeyFacts::missing(name.clone()).with_origin(KeyOrigin::Imported))
+        }
         (Some(true), Some(name)) => match KeyFacts::named(tables, name)? {
             KeyFacts { state: None, .. } if !CREATING_ACTIONS.contains(&action.as_str()) => {
                 return refuse(ErrorCode::NotFound, format!("there is no key named `{name}`"));
             }
-            key if key.state.is_none() && action == IMPORT => Subject::Key(key.with_origin(KeyOrigin::Imported)),
             key => Subject::Key(key),
         },
     };
