@@ -353,7 +353,35 @@ rsa_restore() {
   save 12-rsa-restore
 }
 
-scenarios=(service folder logins imports rsa rsa_restore)
+# Mounts of the three engines, and leases that are renewed, revoked and left to expire. Needs PostgreSQL.
+engines() {
+  local lease
+  start_cluster 3
+  symbolon audit init
+  start_agent
+  chmod o+x "$files"
+  start_postgres
+  vault POST sys/mounts/pki '{"type":"pki"}'
+  vault POST pki/root/generate/internal '{"common_name":"Root","key_type":"ed25519"}'
+  vault POST pki/roles/web '{}'
+  vault POST pki/revoke '{"serial_number":"01:02"}'
+  vault POST sys/mounts/ssh '{"type":"ssh"}'
+  vault POST ssh/config/ca
+  vault DELETE sys/mounts/ssh
+  vault POST sys/mounts/db '{"type":"database"}'
+  vault POST db/config/pg '{"plugin_name":"postgresql-database-plugin","allowed_roles":"*","password":"'"$PGPASSWORD"'",
+    "connection_url":"postgresql://'"$PGUSER@$PGHOST:$PGPORT/$PGDATABASE"'"}'
+  vault POST db/roles/app '{"db_name":"pg","creation_statements":"CREATE ROLE \"{{name}}\"","default_ttl":"3s"}'
+  lease=$(vault GET db/creds/app | value lease_id)
+  vault POST "sys/leases/renew/$lease" '{"increment":"1h"}'
+  vault POST "sys/leases/revoke/$lease"
+  vault GET db/creds/app
+  has_no_lease() { ! vault LIST sys/leases/lookup/db; }
+  wait_for 'the lease to expire' 30 has_no_lease
+  save 13-engines
+}
+
+scenarios=(service folder logins imports rsa rsa_restore engines)
 if [[ -n $store ]]; then
   mkdir -p "$logs/01-store"
   tar --extract --file "$store" --to-stdout ./admin/genesis >"$logs/01-store/genesis"

@@ -57,6 +57,10 @@ id_bytes!(
     RequestId, 16
 );
 id_bytes!(
+    /// Chosen at random by the agent that opens a credential lease.
+    LeaseId, 16
+);
+id_bytes!(
     /// The random id of a node's store, chosen when the store is first opened.
     StoreId, 16
 );

@@ -202,6 +202,12 @@ pub const MOUNTS_OF_TENANT: usize = 128;
 pub const MOUNT_PATH_BYTES: usize = 56;
 /// The labels of a mount, bytes in all.
 pub const MOUNT_LABEL_BYTES: usize = 1024;
+/// Credential leases in a cluster, including ended ones that are not closed yet.
+pub const CREDENTIAL_LEASES: u64 = 100_000;
+/// Those of one mount.
+pub const CREDENTIAL_LEASES_OF_MOUNT: u64 = 25_000;
+/// Those that one request names, or one page lists.
+pub const CREDENTIAL_LEASES_PER_REQUEST: usize = 128;
 /// Login roles in a cluster.
 pub const LOGIN_ROLES: usize = 1024;
 /// The name of a login role, bytes.

@@ -46,6 +46,7 @@ impl From<Change> for Outcome {
             | Change::BansLifted
             | Change::Session
             | Change::Mount
+            | Change::CredentialLease
             | Change::RestoreAdvanced
             | Change::AlreadyUpgraded
             | Change::TimeSet

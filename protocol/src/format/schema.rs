@@ -3,7 +3,7 @@
 //! The replicated tables and a node's private store are separate key spaces. Numbers are big-endian, so that keys sort
 //! numerically. A table that is described as a singleton has one row.
 
-use crate::base::id::{Digest, Epoch, KeyId, KeyVersion, Name, NodeId, OperationId, RequestId};
+use crate::base::id::{Digest, Epoch, KeyId, KeyVersion, LeaseId, Name, NodeId, OperationId, RequestId};
 use crate::base::identity::PublicKey;
 use crate::model::class::KeyClass;
 use crate::model::secret::SecretPath;
@@ -220,6 +220,10 @@ pub mod replicated {
         POST_QUANTUM = b'"', post_quantum(id: &KeyId => id.as_bytes());
         /// Who imports or imported a version into this cluster, and its public key.
         IMPORTS = b'\'', import(id: &KeyId => id.as_bytes(), number: KeyVersion => number.get().to_be_bytes());
+        /// A credential lease, by mount and id.
+        CREDENTIAL_LEASES = b'\\', credential_lease(mount: &Name => mount.as_str().as_bytes(), id: &LeaseId => [&[0], id.as_bytes().as_slice()].concat());
+        /// The number of those in a mount, or under the empty name in the cluster.
+        CREDENTIAL_LEASE_COUNTS = b' ', credential_lease_count(mount: &str => mount.as_bytes());
         /// Node of the history tree, by level and position.
         TREE = b'T', tree(level: u8 => [level], position: u64 => position.to_be_bytes());
         /// Root of the history right after an index.
@@ -234,6 +238,11 @@ pub mod replicated {
             Ok(text) if text.chars().all(|c| c.is_ascii_graphic()) => format!("{table} {text}"),
             _ => format!("{table} {}", hex::encode(rest)),
         }
+    }
+    /// Prefix of one mount's credential leases.
+    #[must_use]
+    pub fn credential_leases_of(mount: &Name) -> Vec<u8> {
+        key(b'\\', &[mount.as_str().as_bytes(), &[0]])
     }
     /// Prefix of one node's erasures.
     #[must_use]

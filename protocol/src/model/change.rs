@@ -84,6 +84,7 @@ pub(crate) enum Change {
     // Secrets and the catalog.
     Secret,
     Mount,
+    CredentialLease,
     CatalogEntry {
         name: Name,
     },

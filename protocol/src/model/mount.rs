@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::secret::{SecretPath, SecretRules};
 use crate::base::id::Name;
+use crate::base::wire::{Reader, Wire, WireError, Writer};
 
 /// What a mount holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -13,9 +14,15 @@ pub enum Engine {
     Kv,
     /// Keys.
     Transit,
+    /// An X.509 certificate authority and its roles.
+    Pki,
+    /// An SSH certificate authority and its roles.
+    Ssh,
+    /// Connections to databases, their roles, and credential leases.
+    Database,
 }
-crate::wire_enum!(Engine { 1 => Kv, 2 => Transit });
-impl_names!(Engine { Kv => "kv", Transit => "transit" });
+crate::wire_enum!(Engine { 1 => Kv, 2 => Transit, 3 => Pki, 4 => Ssh, 5 => Database });
+impl_names!(Engine { Kv => "kv", Transit => "transit", Pki => "pki", Ssh => "ssh", Database => "database" });
 
 impl Engine {
     /// The engine of the mount that exists under this name without a record, in the root and in every tenant.
@@ -24,12 +31,24 @@ impl Engine {
         [Self::Kv, Self::Transit].into_iter().find(|engine| engine.default_path() == name)
     }
 
-    /// The name of that mount.
+    /// Whether its mounts are certificate authorities.
+    #[must_use]
+    pub const fn is_authority(self) -> bool {
+        matches!(self, Self::Pki | Self::Ssh)
+    }
+
+    /// Whether rights in its mounts are granted on the paths of secrets, and not on the names of keys.
+    #[must_use]
+    pub const fn holds_secrets(self) -> bool {
+        matches!(self, Self::Kv | Self::Database)
+    }
+
+    /// Its usual path.
     #[must_use]
     pub const fn default_path(self) -> &'static str {
         match self {
             Self::Kv => "secret",
-            Self::Transit => "transit",
+            Self::Transit | Self::Pki | Self::Ssh | Self::Database => self.name(),
         }
     }
 
@@ -37,10 +56,10 @@ impl Engine {
     /// apart from `prod/db` in the default mount.
     #[must_use]
     pub fn prefix(self, mount: &str) -> String {
-        match self {
-            _ if mount == self.default_path() => String::new(),
-            Self::Kv => format!("@{mount}/"),
-            Self::Transit => format!("{mount}/"),
+        match self.holds_secrets() {
+            _ if Self::reserved(mount) == Some(self) => String::new(),
+            true => format!("@{mount}/"),
+            false => format!("{mount}/"),
         }
     }
 }
@@ -57,8 +76,27 @@ pub struct Mount {
     pub rules: SecretRules,
     /// What clients say about it. The cluster acts on none.
     pub labels: BTreeMap<String, String>,
+    /// For a certificate authority, the key with which agents sign for its roles.
+    pub authority: Option<Name>,
 }
-crate::wire_struct!(Mount { path, engine, rules, labels });
+
+impl Wire for Mount {
+    fn put(&self, w: &mut Writer) {
+        self.path.put(w);
+        self.engine.put(w);
+        self.rules.put(w);
+        self.labels.put(w);
+        if self.engine.is_authority() {
+            self.authority.put(w);
+        }
+    }
+
+    fn take(r: &mut Reader<'_>) -> Result<Self, WireError> {
+        let (path, engine) = (Name::take(r)?, Engine::take(r)?);
+        let (rules, labels) = (Wire::take(r)?, Wire::take(r)?);
+        Ok(Self { path, engine, rules, labels, authority: if engine.is_authority() { Wire::take(r)? } else { None } })
+    }
+}
 
 impl Mount {
     /// Whether a secret lies in it.
@@ -70,6 +108,12 @@ impl Mount {
     /// A mount without rules or labels.
     #[must_use]
     pub fn new(path: Name, engine: Engine) -> Self {
-        Self { path, engine, rules: SecretRules::default(), labels: BTreeMap::new() }
+        Self { path, engine, rules: SecretRules::default(), labels: BTreeMap::new(), authority: None }
+    }
+
+    /// What the names of its roles start with. A certificate authority keeps them in the catalog.
+    #[must_use]
+    pub fn roles_prefix(&self) -> String {
+        format!("{}roles/", self.engine.prefix(self.path.as_str()))
     }
 }

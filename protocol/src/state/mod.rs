@@ -13,6 +13,7 @@ pub(crate) mod cluster;
 mod counters;
 pub(crate) mod handler;
 pub(crate) mod keys;
+pub mod leases;
 pub mod mounts;
 pub mod records;
 pub(crate) mod rules;

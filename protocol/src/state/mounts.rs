@@ -7,7 +7,7 @@ use super::cluster::settings;
 use super::handler::{Executed, Execution, Handler, Query};
 use super::keys::deletion::DeletionStatus;
 use super::secrets::SecretRecord;
-use super::{Stop, records, refuse};
+use super::{Stop, leases, records, refuse};
 use crate::base::error::ErrorCode;
 use crate::base::id::{KeyId, Name};
 use crate::base::limits;
@@ -99,20 +99,31 @@ pub(crate) fn store<T: Tables>(tables: &mut Overlay<'_, T>, mount: &Mount) -> Re
     Ok(())
 }
 
-/// Whether a mount holds a key that is not deleted, or a secret whose current version is not.
-fn is_in_use(tables: &impl Tables, Mount { path, engine, .. }: &Mount) -> Result<bool, StoreFault> {
-    let table = if *engine == Engine::Kv { schema::SECRETS } else { schema::KEY_NAMES };
-    for row in rows(tables, &[table, engine.prefix(path.as_str()).as_bytes()].concat()) {
-        let value = row?.1;
-        let is_live = match engine {
-            Engine::Kv => decode(&value).map(|secret: SecretRecord| !secret.closed.contains_key(&secret.current))?,
-            Engine::Transit => is_live_key(tables, &decode(&value)?)?,
-        };
-        if is_live {
-            return Ok(true);
-        }
+/// What a mount still holds that is not deleted, in a word.
+fn contents(tables: &impl Tables, mount: &Mount) -> Result<Option<&'static str>, StoreFault> {
+    let has = |table: &[u8], prefix: &str, is_live: &dyn Fn(&[u8]) -> Result<bool, StoreFault>| {
+        let prefix = [table, prefix.as_bytes()].concat();
+        let mut states = rows(tables, &prefix).map(|row| is_live(&row?.1));
+        states.find(|state| !matches!(state, Ok(false))).unwrap_or(Ok(false))
+    };
+    let is_live_secret =
+        |value: &[u8]| Ok(decode(value).map(|secret: SecretRecord| !secret.closed.contains_key(&secret.current))?);
+    let prefix = mount.engine.prefix(mount.path.as_str());
+    Ok(match mount.engine {
+        Engine::Database if leases::count(tables, &mount.path)? > 0 => Some("leases"),
+        Engine::Database => has(schema::SECRETS, &prefix, &is_live_secret)?.then_some("connections or roles"),
+        Engine::Kv => has(schema::SECRETS, &prefix, &is_live_secret)?.then_some("secrets"),
+        Engine::Transit => has(schema::KEY_NAMES, &prefix, &|id| is_live_key(tables, &decode(id)?))?.then_some("keys"),
+        Engine::Pki | Engine::Ssh => has(schema::CATALOG, &mount.roles_prefix(), &|_| Ok(true))?.then_some("roles"),
+    })
+}
+
+/// The requester's rights were checked against the key as it is now, so it must exist.
+fn check_authority(tables: &impl Tables, name: &Name) -> Result<(), Stop> {
+    match records::key_named(tables, name)? {
+        Some(key) if key.current.is_some() && !key.id.purpose().protects_data() => Ok(()),
+        _ => refuse(ErrorCode::NotFound, format!("there is no signing key `{name}`")),
     }
-    Ok(false)
 }
 
 fn is_live_key(tables: &impl Tables, id: &KeyId) -> Result<bool, StoreFault> {
@@ -152,10 +163,10 @@ impl Handler for MountCommand {
             }
             (Self::Put { mount, .. }, present) => {
                 present.map_or_else(|| check_place(tables, mount), |_| Ok(()))?;
+                self.new_authority().map_or(Ok(()), |key| check_authority(tables, key))?;
                 store(tables, mount)?;
             }
-            (Self::Remove(..), Some(present)) if is_in_use(tables, &present)? => {
-                let what = if engine == Engine::Kv { "secrets" } else { "keys" };
+            (Self::Remove(..), Some(present)) if let Some(what) = contents(tables, &present)? => {
                 return refuse(ErrorCode::WrongState, format!("mount `{path}` still holds {what}: delete them first"));
             }
             (Self::Remove(..), Some(_)) => {

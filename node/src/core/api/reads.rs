@@ -14,8 +14,8 @@ use symbolon_protocol::id::{KeyId, KeyVersion};
 use symbolon_protocol::internal::{Query, is_known_at};
 use symbolon_protocol::readiness::ProblemView;
 use symbolon_protocol::request::{
-    Action, BackupCommand, CatalogCommand, ClientCommand, Command, ImportCommand, KeyCommand, LoginCommand, Path,
-    SecretCommand, ServiceCommand, SessionCommand, SignedRequest, UsageCommand,
+    Action, BackupCommand, CatalogCommand, ClientCommand, Command, ImportCommand, KeyCommand, LeaseCommand,
+    LoginCommand, Path, SecretCommand, ServiceCommand, SessionCommand, SignedRequest, UsageCommand,
 };
 use symbolon_protocol::state::records::ClientRecord;
 use symbolon_protocol::state::view::{DoctorView, ExplainView, KeyView, MembersView, OperationView, StatusView};
@@ -270,6 +270,7 @@ impl<P: Platform> Reads<P> {
             Command::Secret(SecretCommand::List { .. })
             | Command::Catalog(CatalogCommand::List { .. })
             | Command::Client(ClientCommand::ListUsers(_))
+            | Command::Lease(LeaseCommand::List { .. })
             | Command::Login(LoginCommand::ListRoles { .. })
             | Command::Session(SessionCommand::List { .. }) => self.list_from_tables(query).await,
             _ => Self::read_tables(&self.cx, &query),

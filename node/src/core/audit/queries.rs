@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use symbolon_protocol::audit::Statement;
-use symbolon_protocol::audit::event::{Event, Filter, Wanted, data_detail};
+use symbolon_protocol::audit::event::{Event, Filter, Wanted, data_detail, with_attributes};
 use symbolon_protocol::audit::proof::{Proven, Shown};
 use symbolon_protocol::audit::question::{
     CheckpointAnswer, EventAnswer, Examined, ExportPage, Finding, LogLine, LogPage, Page, PlaceAnswer, ProofAnswer,
@@ -174,7 +174,8 @@ impl<P: Platform> AuditQueries<P> {
             None => "granted by its own state; a signature share was made".to_owned(),
         };
         // The view is released and has no field for it.
-        if let Some(detail) = detail.filter(|detail| !detail.is_empty()) {
+        let detail = detail.unwrap_or_else(|| with_attributes("", &body.context));
+        if !detail.is_empty() {
             reason = format!("{reason}; {detail}");
         }
         Ok(ExplainView {

@@ -10,7 +10,7 @@ use crate::command::entry::Payload;
 pub use crate::command::query::Filter;
 use crate::command::record::Record;
 use crate::command::request::CREATING_ACTIONS;
-use crate::command::request::{Command, RequestBody};
+use crate::command::request::{Action, Command, RequestBody};
 use crate::format::schema::replicated as schema;
 use crate::format::v1::outcome::Outcome;
 use crate::state::principals::{Owner, owner_of};
@@ -114,8 +114,12 @@ impl Event {
         self.waits &= body.action.proposal().is_none();
         let description = body.describe();
         (self.detail, self.named) = (description.detail().to_owned(), description.named);
-        if let Command::Evaluate(_) | Command::Secret(_) = body.action {
-            self.detail = data_detail(&body.action, &body.context).unwrap_or_default();
+        match body.action {
+            Command::Evaluate(_) | Command::Secret(_) | Command::Lease(_) => {
+                self.detail = data_detail(&body.action, &body.context).unwrap_or_default();
+            }
+            Command::Action(Action::Sign) => self.detail = with_attributes(&self.detail, &body.context),
+            _ => {}
         }
     }
 
@@ -187,12 +191,19 @@ pub fn data_detail(command: &Command, attributes: &BTreeMap<String, String>) -> 
             | Command::Deletion(_)
             | Command::Signing(_)
             | Command::Import(_)
+            | Command::Lease(_)
     ) {
         return None;
     }
+    Some(with_attributes(&command.arguments(), attributes))
+}
+
+/// A text followed by a request's attributes, which are quoted.
+#[must_use]
+pub fn with_attributes(text: &str, attributes: &BTreeMap<String, String>) -> String {
     let pairs: Vec<String> = attributes.iter().map(|(name, value)| format!("{name:?}={value:?}")).collect();
     let context = if pairs.is_empty() { String::new() } else { format!("context {}", pairs.join(" ")) };
-    Some([command.arguments(), context].into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(", "))
+    [text, &context].into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(", ")
 }
 
 impl Filter {

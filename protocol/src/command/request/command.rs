@@ -6,15 +6,16 @@ use std::borrow::Cow;
 use super::properties::{About, Effect, Properties};
 use super::{
     Action, BackupCommand, CatalogCommand, ClientCommand, DeletionCommand, Description, EvaluateCommand, GrantCommand,
-    ImportCommand, KeyCommand, LoginCommand, MountCommand, Path, RestoreCommand, SecretCommand, ServiceCommand,
-    SessionCommand, SettingsCommand, SigningCommand, TenantCommand,
+    ImportCommand, KeyCommand, LeaseCommand, LoginCommand, MountCommand, Path, RestoreCommand, SecretCommand,
+    ServiceCommand, SessionCommand, SettingsCommand, SigningCommand, TenantCommand,
 };
 use crate::base::error::Refusal;
-use crate::base::id::{Digest, KeyId};
+use crate::base::id::{Digest, KeyId, Name};
 use crate::base::wire::{Reader, Wire, WireError, Writer};
 use crate::format::v1::outcome::Outcome;
 use crate::model::event_kind::Kind;
 use crate::model::kind::KeyKind;
+use crate::model::mount::Engine;
 use crate::model::purpose::KeyPurpose;
 use crate::model::secret::SecretPath;
 use crate::model::suite::KeySuite;
@@ -63,6 +64,8 @@ pub enum Command {
     Signing(SigningCommand),
     /// The import of existing keys.
     Import(ImportCommand),
+    /// Credential leases.
+    Lease(LeaseCommand),
 }
 
 /// Classifies, validates and describes the commands of one area. `state::handler::Handler` executes them.
@@ -132,6 +135,7 @@ areas! {
     137 => Client,
     138 => Signing,
     139 => Import,
+    140 => Lease,
 }
 
 impl Command {
@@ -197,6 +201,15 @@ impl Command {
         }
     }
 
+    /// The mount that it is about.
+    pub(crate) fn mount(&self) -> Option<(&Name, Engine)> {
+        match self {
+            Self::Mount(command) => command.changes(),
+            Self::Lease(command) => Some((command.mount(), Engine::Database)),
+            _ => None,
+        }
+    }
+
     /// What policies see as `context.path`: that of a secret or of a derived key.
     pub(crate) fn policy_path(&self) -> Option<&str> {
         match self {
@@ -240,7 +253,8 @@ from_areas!(
     Mount(MountCommand),
     Client(ClientCommand),
     Signing(SigningCommand),
-    Import(ImportCommand)
+    Import(ImportCommand),
+    Lease(LeaseCommand)
 );
 
 mod sealed {

@@ -40,6 +40,12 @@ impl MountCommand {
             Self::List { .. } => None,
         }
     }
+
+    /// The key that it makes the authority of a mount, unless it is that already.
+    pub(crate) fn new_authority(&self) -> Option<&Name> {
+        let Self::Put { mount, before } = self else { return None };
+        mount.authority.as_ref().filter(|_| before.as_ref().is_none_or(|before| before.authority != mount.authority))
+    }
 }
 
 impl Mount {
@@ -53,6 +59,8 @@ impl Mount {
             format!("the description and settings of a mount have at most {} bytes", limits::MOUNT_LABEL_BYTES)
         } else if self.engine != Engine::Kv && self.rules != Default::default() {
             "only a KV mount has rules for secrets".to_owned()
+        } else if self.authority.is_some() && !self.engine.is_authority() {
+            "only a PKI or SSH mount has a key".to_owned()
         } else {
             return self.rules.check();
         };
@@ -66,6 +74,10 @@ impl Area for MountCommand {
         match self.changes() {
             Some((_, Engine::Kv)) => change("change kv mount", Access::DataRoles(&[], &[DataRole::SecretAdmin])),
             Some((_, Engine::Transit)) => change("change transit mount", Access::Roles(&[Role::KeyAdmin])),
+            Some((_, Engine::Pki | Engine::Ssh)) => change("change authority mount", Access::Roles(&[Role::KeyAdmin])),
+            Some((_, Engine::Database)) => {
+                change("change database mount", Access::DataRoles(&[], &[DataRole::SecretAdmin]))
+            }
             None => row("list mounts", Path::Read, About::Cluster, Effect::Neutral, Access::Always),
         }
     }
@@ -82,6 +94,9 @@ impl Area for MountCommand {
         match self {
             Self::Put { mount: Mount { path, engine: Engine::Kv, rules, .. }, .. } => {
                 Description::new(format!("mount `{path}`: {}", rules.describe())).naming(path)
+            }
+            Self::Put { mount: Mount { path, engine, authority: Some(key), .. }, .. } => {
+                Description::new(format!("mount `{path}`: its {engine} roles sign with key `{key}`")).naming(path)
             }
             Self::Put { mount, .. } => Description::new(format!("mount `{}`", mount.path)).naming(&mount.path),
             Self::Remove(path, _) => Description::new(format!("remove mount `{path}`")).naming(path),

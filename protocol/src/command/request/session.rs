@@ -72,6 +72,14 @@ pub enum SessionCommand {
         /// A key's name or a secret's path.
         target: String,
     },
+    /// Asks whom the requester acts for, and is refused unless it may take an action without approvals or a second factor.
+    /// An agent asks a majority of the voters, before it takes that action on the requester's behalf.
+    Authorise {
+        /// The name of the action in policies.
+        action: String,
+        /// A key's name or a secret's path, which need not exist.
+        target: String,
+    },
 }
 crate::wire_enum!(SessionCommand {
     1 => Open { role, checked, sessions },
@@ -82,6 +90,7 @@ crate::wire_enum!(SessionCommand {
     6 => List { role, after },
     7 => ShowOwn,
     8 => CheckOwn { actions, target },
+    9 => Authorise { action, target },
 });
 
 impl Area for SessionCommand {
@@ -99,7 +108,9 @@ impl Area for SessionCommand {
                 row("list sessions", Read, Neutral, Access::Roles(&[Role::Auditor])).decided_as("list clients")
             }
             Self::ShowOwn => row("show own identity", Read, Neutral, Access::Always),
-            Self::CheckOwn { .. } => row("check own permissions", Read, Neutral, Access::Always),
+            Self::CheckOwn { .. } | Self::Authorise { .. } => {
+                row("check own permissions", Read, Neutral, Access::Always)
+            }
         }
     }
 
@@ -118,7 +129,8 @@ impl Area for SessionCommand {
             Self::CheckOwn { actions, .. } if actions.len() > MAX_ACTIONS => {
                 Err(Refusal::new(ErrorCode::TooLarge, format!("at most {MAX_ACTIONS} actions are checked at once")))
             }
-            Self::End | Self::Revoke(_) | Self::List { .. } | Self::ShowOwn | Self::CheckOwn { .. } => Ok(()),
+            Self::End | Self::Revoke(_) | Self::List { .. } | Self::ShowOwn => Ok(()),
+            Self::CheckOwn { .. } | Self::Authorise { .. } => Ok(()),
         }
     }
 
@@ -136,7 +148,9 @@ impl Area for SessionCommand {
                 Description::new(format!("subject {subject:?} of login role `{role}`")).naming(role)
             }
             Self::Revoke(SessionSelector::Role(role)) => Description::new(format!("login role `{role}`")).naming(role),
-            Self::End | Self::List { .. } | Self::ShowOwn | Self::CheckOwn { .. } => Description::default(),
+            Self::End | Self::List { .. } | Self::ShowOwn | Self::CheckOwn { .. } | Self::Authorise { .. } => {
+                Description::default()
+            }
         }
     }
 
@@ -144,7 +158,7 @@ impl Area for SessionCommand {
         match self {
             Self::End | Self::Revoke(_) => Some(Kind::ClientChanged),
             Self::Open { .. } | Self::OpenChild { .. } | Self::Renew(_) => None,
-            Self::List { .. } | Self::ShowOwn | Self::CheckOwn { .. } => None,
+            Self::List { .. } | Self::ShowOwn | Self::CheckOwn { .. } | Self::Authorise { .. } => None,
         }
     }
 }

@@ -27,7 +27,6 @@ use crate::command::request::{
 };
 use crate::format::schema::replicated as schema;
 use crate::format::v1::key::Suite;
-use crate::model::mount::Engine;
 use crate::model::secret::SecretPath;
 use crate::model::tenant::Tenant;
 use crate::state::backup::{backups, inclusions};
@@ -72,7 +71,7 @@ fn subject_of(
             KeyFacts::of(tables, key_of(tables, Some(version.key))?)?
         }
         (About::Secret, command) if let Some(path) = command.secret() => secrets::key_facts(tables, path, secret)?,
-        (About::Mount, Command::Mount(command)) if let Some((path, _)) = command.changes() => {
+        (About::Mount, command) if let Some((path, _)) = command.mount() => {
             KeyFacts::missing(Name::new(&format!("{path}/mount")).map_err(Refusal::from)?)
         }
         (About::KeyName, command)
@@ -107,11 +106,9 @@ pub(crate) fn find_case(
     let secret = command.secret().map(|path| secrets::record(tables, path)).transpose()?.flatten();
     let subject = subject_of(tables, body, secret.as_ref())?;
     let principal = Principal::of(tables, client)?;
-    if let Command::Mount(command) = command
-        && let Some((path, Engine::Kv)) = command.changes()
-    {
+    if let Some((path, engine)) = command.mount().filter(|(_, engine)| engine.holds_secrets()) {
         // Only a pattern that covers every secret of the mount covers this text.
-        let roles = principal.grants.roles(&format!("{}*", Engine::Kv.prefix(path.as_str())), true);
+        let roles = principal.grants.roles(&format!("{}*", engine.prefix(path.as_str())), true);
         return Ok(principal.policies.case_with((&principal.asker, &roles), verb, &subject)?);
     }
     Ok(principal.case(tables, verb, &subject, command.secret().map(|path| (path, secret.as_ref(), time_ms)))?)
@@ -159,6 +156,13 @@ fn find_cases(
                 cases.push(principal.case_on_key(verb, &subject)?);
             }
         }
+    }
+    // Agents sign with the key for whoever has a role of the mount, so the requester must control the key and be a signer.
+    if let Command::Mount(command) = &body.action
+        && let Some(key) = command.new_authority()
+    {
+        let (principal, key) = (Principal::of(tables, client)?, Subject::Key(KeyFacts::named(tables, key)?));
+        cases.extend([principal.case_on_key("set key policy", &key)?, principal.case_on_key(SIGN, &key)?]);
     }
     // A change to a secret must pass the rules of every key that protects a version of it, whichever key the request
     // names.

@@ -118,6 +118,11 @@ pub fn requester(tables: &impl Tables, identity: &PublicKey, time_ms: u64) -> Re
     }))
 }
 
+/// When a session was opened, if it is valid at a time.
+pub(crate) fn opened_ms(tables: &impl Tables, identity: &PublicKey, time_ms: u64) -> Result<Option<u64>, StoreFault> {
+    Ok(valid(tables, identity, time_ms)?.map(|(record, _)| record.opened_ms))
+}
+
 fn valid(
     tables: &impl Tables,
     identity: &PublicKey,
@@ -330,7 +335,7 @@ impl Handler for SessionCommand {
             (Self::End, Some((record, _))) => revoke(tables, cx, &SessionSelector::One(record.identity)),
             (Self::Renew(_) | Self::End, None) => no_session(cx.client),
             (Self::Revoke(selector), _) => revoke(tables, cx, selector),
-            (Self::List { .. } | Self::ShowOwn | Self::CheckOwn { .. }, _) => cx.not_ordered(),
+            (Self::List { .. } | Self::ShowOwn | Self::CheckOwn { .. } | Self::Authorise { .. }, _) => cx.not_ordered(),
         }
     }
 
@@ -338,6 +343,11 @@ impl Handler for SessionCommand {
         match self {
             Self::List { role, after } => Ok(encode(&page(tables, role.as_ref(), after.as_ref(), cx.now_ms)?)),
             Self::ShowOwn => Ok(encode(&caller(tables, cx)?)),
+            Self::Authorise { action, target } => {
+                cx.viewer(tables)?.authorise(tables, (action, target), cx.now_ms)?;
+                let owner = principals::owner_of(tables, &cx.client.key)?;
+                Ok(encode(&owner.unwrap_or_else(|| Owner::client(cx.client))))
+            }
             Self::CheckOwn { actions, target } => {
                 let (viewer, mut permitted) = (cx.viewer(tables)?, BTreeSet::new());
                 for action in actions {
@@ -355,7 +365,7 @@ impl Handler for SessionCommand {
         match self {
             // No session is restored.
             Self::Open { .. } | Self::OpenChild { .. } | Self::Renew(_) | Self::End | Self::Revoke(_) => {}
-            Self::List { .. } | Self::ShowOwn | Self::CheckOwn { .. } => {}
+            Self::List { .. } | Self::ShowOwn | Self::CheckOwn { .. } | Self::Authorise { .. } => {}
         }
     }
 }

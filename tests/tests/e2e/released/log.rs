@@ -17,7 +17,7 @@ use symbolon_tests::Shell;
 use super::{Lines, assert_recorded, fixture};
 
 /// The tags of `Command` that select an area, with the type whose tag follows.
-const AREAS: [(u8, &str); 19] = [
+const AREAS: [(u8, &str); 20] = [
     (120, "BackupCommand"),
     (121, "TimeCommand"),
     (123, "UsageCommand"),
@@ -37,6 +37,7 @@ const AREAS: [(u8, &str); 19] = [
     (137, "ClientCommand"),
     (138, "SigningCommand"),
     (139, "ImportCommand"),
+    (140, "LeaseCommand"),
 ];
 
 type Tags = &'static [(&'static str, &'static [RangeInclusive<u8>])];
@@ -73,6 +74,7 @@ const VERSION_3: Tags = &[
     ("ClientCommand", &[1..=2]),
     ("SigningCommand", &[1..=1, 3..=3]),
     ("ImportCommand", &[1..=1, 5..=6]),
+    ("LeaseCommand", &[1..=5]),
 ];
 
 fn each(tags: Tags) -> BTreeSet<(&'static str, u8)> {

@@ -2,6 +2,7 @@
 
 mod deletion;
 mod earlier;
+mod engines;
 mod history;
 mod identities;
 mod numbers;

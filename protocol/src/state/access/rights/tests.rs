@@ -73,6 +73,10 @@ fn tenancy() -> Vec<Command> {
         SessionCommand::ShowOwn.into(),
         MountCommand::Remove(name("team/kv"), Engine::Kv).into(),
         MountCommand::Remove(name("team/kv"), Engine::Transit).into(),
+        MountCommand::Remove(name("team/kv"), Engine::Pki).into(),
+        MountCommand::Remove(name("team/kv"), Engine::Database).into(),
+        LeaseCommand::Close(name("team/kv"), [].into()).into(),
+        LeaseCommand::Show(name("team/kv"), [].into()).into(),
     ]
 }
 

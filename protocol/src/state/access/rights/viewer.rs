@@ -1,20 +1,24 @@
 //! What the client of a read may see.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Principal, SIGN};
+use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::Name;
 use crate::base::table::{StoreFault, Tables};
 use crate::command::request::{AsCommand, RequestBody};
 use crate::format::schema::replicated as schema;
 use crate::model::secret::SecretPath;
 use crate::state::access::data_grants::SecretKeys;
-use crate::state::access::policy::{Circumstances, EXPLAIN_ANY, KeyFacts, Subject, is_about_key, is_about_secret};
+use crate::state::access::policy::{
+    Approval, Circumstances, EXPLAIN_ANY, KeyFacts, Subject, is_about_key, is_about_secret,
+};
 use crate::state::audit::log_key::LOG_KEY;
 use crate::state::records::{self, ClientRecord};
 use crate::state::secrets::{self, SecretRecord};
 use crate::state::view::KeyView;
+use crate::state::{Stop, refuse};
 
 /// Decides what the client of a read may see.
 pub struct Viewer<'a> {
@@ -110,6 +114,33 @@ impl<'a> Viewer<'a> {
 
     /// Whether it may take an action on a key or a secret that need not exist, at once or with approvals. Advisory.
     pub(crate) fn is_permitted(&self, tables: &impl Tables, verb: &str, target: &str) -> Result<bool, StoreFault> {
+        Ok(self.judge(tables, verb, target)?.is_ok())
+    }
+
+    /// Checks that it may take such an action at a time, without approvals or a second factor. An agent then takes it
+    /// on its behalf.
+    pub(crate) fn authorise(
+        mut self,
+        tables: &impl Tables,
+        (verb, target): (&str, &str),
+        time_ms: u64,
+    ) -> Result<(), Stop> {
+        let time_ms = self.circumstances.time_ms.max(time_ms);
+        self.circumstances = Circumstances { time_ms, messages: 1, with_factor: false, ..self.circumstances };
+        if self.judge(tables, verb, target)??.is_empty() {
+            return Ok(());
+        }
+        let message = format!("to {verb} for `{target}` takes approvals, for which an agent's engines cannot wait");
+        refuse(ErrorCode::PermissionDenied, message)
+    }
+
+    /// The approvals that an action on a key or a secret needs.
+    fn judge(
+        &self,
+        tables: &impl Tables,
+        verb: &str,
+        target: &str,
+    ) -> Result<Result<BTreeSet<Approval>, Refusal>, StoreFault> {
         let path = SecretPath::new(target).ok().filter(|_| is_about_secret(verb));
         let record = path.as_ref().map(|path| secrets::record(tables, path)).transpose()?.flatten();
         let key = match (&path, Name::new(target)) {
@@ -117,11 +148,13 @@ impl<'a> Viewer<'a> {
             (None, Ok(name)) if is_about_key(verb) == Some(true) && !is_about_secret(verb) => {
                 KeyFacts::named(tables, &name)?
             }
-            (None, _) => return Ok(false),
+            (None, _) => {
+                return Ok(Err(Refusal::new(ErrorCode::InvalidArgument, "the action does not apply to this name")));
+            }
         };
         let secret = path.as_ref().map(|path| (path, record.as_ref(), self.circumstances.time_ms));
         let case = self.principal.case(tables, verb, &Subject::Key(key), secret)?;
-        Ok(case.judge_at(&self.circumstances, path.as_ref().map(SecretPath::as_str)).is_ok())
+        Ok(case.judge_at(&self.circumstances, path.as_ref().map(SecretPath::as_str)))
     }
 
     /// What the rows of the keys that it can see start with, in the index of names. A page's cursor reveals a name.

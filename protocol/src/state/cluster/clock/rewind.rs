@@ -14,6 +14,7 @@ use crate::state::audit::anchors::AnchorRecord;
 use crate::state::audit::revocations::Revocation;
 use crate::state::backup::backups;
 use crate::state::keys::{self, deletion, rotations};
+use crate::state::leases::Lease;
 use crate::state::records::{self, ClientRecord, ClusterRecord, KeyRecord, OperationRecord, VersionRecord};
 use crate::state::secrets::{metadata, store};
 use crate::state::shares::{turns, upkeep};
@@ -79,6 +80,7 @@ pub(super) fn tables<T: Tables>(
         }
     })?;
     update(tables, schema::CLIENTS, |client: &mut ClientRecord| clamp(&mut client.added_ms))?;
+    update(tables, schema::CREDENTIAL_LEASES, |lease: &mut Lease| clamp(&mut lease.opened_ms))?;
     update(tables, schema::ANCHORS, |anchor: &mut AnchorRecord| clamp(&mut anchor.time_ms))?;
     update(tables, schema::REVOCATIONS, |revocation: &mut Revocation| clamp(&mut revocation.time_ms))
 }
