@@ -146,6 +146,8 @@ pub struct Client {
     proposes: bool,
     /// The version with which it signs.
     signing_version: VersionSelector,
+    /// Whether its queries need the same answer from a majority of the voters.
+    asks_majority: bool,
 }
 
 impl fmt::Debug for Client {
@@ -184,6 +186,7 @@ impl Client {
             context: Arc::new(config.context),
             proposes: true,
             signing_version: VersionSelector::Active,
+            asks_majority: false,
         };
         client.add_links();
         Ok(client)
@@ -232,6 +235,17 @@ impl Client {
     #[must_use]
     pub fn without_proposals(&self) -> Self {
         Self { proposes: false, ..self.twin() }
+    }
+
+    /// A handle on the same connections that takes mounts, catalog entries and credential leases only from a majority of
+    /// the voters. Those reads fail with `no_quorum` while none agrees.
+    #[must_use]
+    pub fn by_majority(&self) -> Self {
+        Self { asks_majority: true, ..self.twin() }
+    }
+
+    pub(crate) const fn asks_majority(&self) -> bool {
+        self.asks_majority
     }
 
     /// A handle on the same connections that signs with this version of a key, and no other. An earlier version signs
@@ -290,6 +304,7 @@ impl Client {
             context: Arc::clone(&self.context),
             proposes: self.proposes,
             signing_version: self.signing_version,
+            asks_majority: self.asks_majority,
         }
     }
 

@@ -57,6 +57,7 @@ pub mod file;
 pub mod format;
 pub mod import;
 pub mod keyfile;
+pub mod leases;
 pub mod logins;
 pub mod migration;
 pub mod mounts;
@@ -69,12 +70,14 @@ pub mod rewrap;
 pub mod roster;
 pub mod secrets;
 pub mod settings;
+#[doc(hidden)] // shared by the command line and the agent; its types are those of ssh-key
+pub mod ssh_certificate;
 pub mod tenants;
 pub mod tls;
 pub mod trust;
 pub mod verify;
 pub mod wrapped;
-#[doc(hidden)] // shared with the command line; its types are those of x509-cert
+#[doc(hidden)] // shared by the command line and the agent; its types are those of x509-cert
 pub mod x509;
 
 // Each of these uses only those before it: `stub`, `pipeline`, `load`, `link`, `rpc`, `key_cache`, `client`, `request`, `discovery`,

@@ -207,4 +207,14 @@ impl Client {
         self.query_any("permissions", self.prepare(SessionCommand::CheckOwn { actions, target: target.to_owned() })?)
             .await
     }
+
+    /// Whom this identity acts for, if a majority of the voters agree that it may take an action on a key or a secret
+    /// without approvals or a second factor. The key or secret need not exist.
+    ///
+    /// # Errors
+    /// `permission_denied` or `second_factor_needed` if it may not; `no_quorum`; and what the table has for reads.
+    pub async fn authorise(&self, action: &str, target: &str) -> Result<Owner, Error> {
+        let command = SessionCommand::Authorise { action: action.to_owned(), target: target.to_owned() };
+        self.by_majority().query_any("permission", self.prepare(command)?).await
+    }
 }

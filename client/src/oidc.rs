@@ -202,6 +202,20 @@ impl SignIn {
     /// # Errors
     /// `unsupported` if the issuer has no such page, and `invalid_argument` if its address is not https.
     pub fn authorization_url(&self, attempt: &Attempt, redirect_uri: &str, nonce: &str) -> Result<String, Error> {
+        self.authorization_url_with(attempt, &attempt.state(), redirect_uri, nonce)
+    }
+
+    /// The same with a `state` of the caller's, who then checks it.
+    ///
+    /// # Errors
+    /// As [`SignIn::authorization_url`].
+    pub fn authorization_url_with(
+        &self,
+        attempt: &Attempt,
+        state: &str,
+        redirect_uri: &str,
+        nonce: &str,
+    ) -> Result<String, Error> {
         let endpoint = self.endpoint(self.discovery.authorization_endpoint.as_ref(), "sign-in by browser")?;
         // A program opens it.
         check_url(endpoint, self.web.authorities.as_deref())?;
@@ -209,7 +223,7 @@ impl SignIn {
             ("response_type", "code"),
             ("scope", &self.scope),
             ("redirect_uri", redirect_uri),
-            ("state", &attempt.state()),
+            ("state", state),
             ("nonce", nonce),
             ("code_challenge", &hash(&attempt.0)),
             ("code_challenge_method", "S256"),
@@ -233,9 +247,22 @@ impl SignIn {
             Some(code) => code,
             None => return Err(refused(&parameter(query, "error").unwrap_or_default())),
         };
+        self.exchange(attempt, redirect_uri, &code).await
+    }
+
+    /// Exchanges a code for an ID token.
+    ///
+    /// # Errors
+    /// As [`SignIn::finish`].
+    pub async fn exchange(
+        &self,
+        attempt: &Attempt,
+        redirect_uri: &str,
+        code: &str,
+    ) -> Result<Zeroizing<String>, Error> {
         let grant = [
             ("grant_type", "authorization_code"),
-            ("code", &code),
+            ("code", code),
             ("redirect_uri", redirect_uri),
             ("code_verifier", &attempt.0),
         ];

@@ -1,6 +1,7 @@
 //! Commands that the asked node answers itself, over the `Query` call.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::future::join_all;
@@ -10,7 +11,7 @@ use symbolon_protocol::genesis::MemberRole;
 use symbolon_protocol::id::Name;
 use symbolon_protocol::wire::Wire;
 use symbolon_rpc::{convert, v1};
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::client::Client;
 use crate::error::Error;
@@ -19,9 +20,35 @@ use crate::request::Prepared;
 use crate::rpc::Query;
 use crate::trust::read;
 
+/// The pause before the voters are asked again.
+const MAJORITY_RETRY: Duration = Duration::from_millis(100);
+
 impl Client {
-    /// Asks any node. `what` names the answer in errors.
+    /// Asks any node, or [a majority](Client::by_majority). `what` names the answer in errors.
     pub(crate) async fn query_any<A: Wire>(&self, what: &str, request: Prepared) -> Result<A, Error> {
+        if self.asks_majority() {
+            let ask = |client: Self, node: Name| {
+                let request = request.clone();
+                async move {
+                    let reply = client.reply_of(&node, request, Vec::new()).await?;
+                    // A node that could not catch up may lack a withdrawal.
+                    reply
+                        .index
+                        .map(|_| reply.answer)
+                        .ok_or_else(|| Error::new(ErrorCode::NoQuorum, format!("{node} is behind")))
+                }
+            };
+            let (question, started) = (format!("the {what}"), Instant::now());
+            loop {
+                match Box::pin(self.ask_majority(&question, &ask)).await {
+                    // An election may be under way, or the answer changing.
+                    Err(error) if error.code() == ErrorCode::NoQuorum && started.elapsed() < self.deadline() => {
+                        sleep(MAJORITY_RETRY).await;
+                    }
+                    answer => return Ok(read(what, &answer?)?),
+                }
+            }
+        }
         self.query(Query::of, request, |reply: v1::QueryReply| read(what, &reply.answer)).await
     }
 
@@ -33,10 +60,16 @@ impl Client {
         request: Prepared,
         attachment: Vec<u8>,
     ) -> Result<A, Error> {
+        let id = request.id;
+        let reply = self.reply_of(node, request, attachment).await?;
+        read(what, &reply.answer).map_err(|refusal| Error::from(convert::bounded(refusal)).of_request(id))
+    }
+
+    async fn reply_of(&self, node: &Name, request: Prepared, attachment: Vec<u8>) -> Result<v1::QueryReply, Error> {
         let link = self.link_to(node).await?;
         let rpc = Query(v1::QueryCall { call: Some(request.call), attachment: attachment.into() });
-        let answer = self.attempt(&link, &rpc, self.deadline()).await.and_then(|reply| read(what, &reply.answer));
-        answer.map_err(|refusal| Error::from(convert::bounded(refusal)).of_request(request.id))
+        let reply = self.attempt(&link, &rpc, self.deadline()).await;
+        reply.map_err(|refusal| Error::from(convert::bounded(refusal)).of_request(request.id))
     }
 
     /// The answer, or the refusal, on which a majority of the voters agree. `what` names the question in errors.

@@ -81,7 +81,8 @@ impl Authority {
             alternative_names: hosts.iter().map(|host| alternative_name(host)).collect::<Result<_, _>>()?,
         };
         let constraints = BasicConstraints { ca: false, path_len_constraint: None };
-        let profile = Profile { subject, parent: Some(parent), constraints, usages: &[Usage::Server], crl_url: None };
+        let profile =
+            Profile { subject, parent: Some(parent), constraints, usages: &[Usage::Server], extensions: Vec::new() };
         let validity =
             Validity::new(Time::try_from(now - BACKDATE).map_err(invalid)?, Time::try_from(expiry).map_err(invalid)?);
         let unsigned = Unsigned::new(profile, validity, self.key.clone()).map_err(invalid)?;

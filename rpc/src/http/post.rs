@@ -229,7 +229,11 @@ fn is_loopback(host: &str) -> bool {
 
 const CA_FILE_BYTES: usize = 16 << 20;
 
-fn tls_config(authorities: Option<&Path>) -> Result<ClientConfig, String> {
+/// A TLS client that trusts the CA certificates in a file, or else those of the system.
+///
+/// # Errors
+/// When the file cannot be read, or has no certificate.
+pub fn tls_config(authorities: Option<&Path>) -> Result<ClientConfig, String> {
     let path = match authorities {
         Some(path) => path.to_owned(),
         None => AUTHORITIES.into_iter().map(PathBuf::from).find(|path| path.exists()).ok_or_else(|| {
@@ -241,12 +245,20 @@ fn tls_config(authorities: Option<&Path>) -> Result<ClientConfig, String> {
     let bytes = input::read(&path, CA_FILE_BYTES).map_err(|error| named(error.to_string()))?;
     // Comments in a bundle may be in any encoding.
     let bytes = text::decode(&bytes).map_or(bytes, |text| text::tidy(&text).into_bytes());
-    let certificates = CertificateDer::pem_slice_iter(&bytes);
+    tls_config_of(&bytes).map_err(named)
+}
+
+/// A TLS client that trusts these CA certificates in PEM.
+///
+/// # Errors
+/// When there is none.
+pub fn tls_config_of(pem: &[u8]) -> Result<ClientConfig, String> {
+    let certificates = CertificateDer::pem_slice_iter(pem);
     let mut roots = RootCertStore::empty();
     // The list of a machine may hold some that this library does not read.
     roots.add_parsable_certificates(certificates.filter_map(Result::ok));
     if roots.is_empty() {
-        return Err(named("there is no certification authority in it".to_owned()));
+        return Err("there is no certification authority in it".to_owned());
     }
     let config = ClientConfig::builder_with_provider(Arc::new(default_provider()));
     let config = config.with_protocol_versions(&[&TLS13, &TLS12]).map_err(|error| error.to_string())?;

@@ -166,6 +166,12 @@ fn a_root_issues_certificates_requests_and_crls_under_every_scheme() {
         symbolon x509 crl ca --issuer root.crt --previous old.crl --revoke old2.crt --out new.crl
         test $(openssl crl -in new.crl -text | grep -c 'Serial Number: 0[12]$') = 2
         openssl req -x509 -newkey rsa:2048 -sha1 -nodes -keyout other.key -subj /CN=Root -out other.crt");
+    sh.ok(r"printf '%s\n' '[delta]' 2.5.29.27=critical,ASN1:INTEGER:1 >>ca.cnf
+        openssl ca -config ca.cnf -cert root.crt -keyfile a.pem -gencrl -crlexts delta -out delta.crl
+        openssl ecparam -name prime256v1 -genkey -out ec.pem; openssl req -x509 -key ec.pem -subj /CN=EC -out ec.crt
+        openssl ca -config ca.cnf -cert ec.crt -keyfile ec.pem -md sha384 -gencrl -out ec.crl
+        symbolon key import ec ec.pem; symbolon x509 crl ec --issuer ec.crt --previous ec.crl");
+    sh.fails(2, "delta list", "symbolon x509 crl ca --issuer root.crt --previous delta.crl");
     sh.fails(2, "did not issue", "symbolon x509 crl ca --issuer root.crt --previous new.crl --revoke other.crt");
     sh.fails(3, "other.example.org", "symbolon x509 issue ca www.csr --issuer root.crt --dns other.example.org");
 }

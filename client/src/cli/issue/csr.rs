@@ -2,19 +2,13 @@
 
 use std::path::Path;
 
-use rustls::pki_types::SubjectPublicKeyInfoDer;
-use symbolon_client::x509::Subject;
+use symbolon_client::x509::names::check_name;
+use symbolon_client::x509::{Subject, request};
 use symbolon_files::{input, text};
 use symbolon_protocol::error::ErrorCode;
 use x509_cert::Certificate;
-use x509_cert::der::oid::AssociatedOid as _;
-use x509_cert::der::oid::db::rfc4519;
-use x509_cert::der::{self, Any, Decode as _, Encode as _};
-use x509_cert::ext::Extension;
-use x509_cert::ext::pkix::SubjectAltName;
-use x509_cert::ext::pkix::name::GeneralName;
+use x509_cert::der::Decode as _;
 use x509_cert::name::Name;
-use x509_cert::request::{CertReq, ExtensionReq};
 
 use super::invalid;
 use crate::cli::files;
@@ -26,34 +20,7 @@ const SUBJECT_BYTES: usize = 1024;
 pub(super) fn read_request(path: &Path) -> Done<Subject> {
     let blocks = read_der(path, "CERTIFICATE REQUEST", input::SMALL_BYTES)?;
     let [der] = blocks.as_slice() else { return Err(invalid(path, "exactly one certificate request is expected")) };
-    let malformed = |error: der::Error| invalid(path, format!("not a PKCS#10 certificate request: {error}"));
-    let request = CertReq::from_der(der).map_err(malformed)?;
-    if !is_self_signed(der, &request).map_err(malformed)? {
-        let supported = "RSA of 2048 to 8192 bits, P-256, P-384 or P-521, with SHA-2; or Ed25519";
-        return Err(invalid(path, format!("its signature is wrong, or its algorithm is not one of: {supported}")));
-    }
-    let alternative_names = requested_names(&request).map_err(malformed)?;
-    Ok(Subject { name: request.info.subject, key: request.info.public_key, alternative_names })
-}
-
-fn is_self_signed(der: &[u8], request: &CertReq) -> der::Result<bool> {
-    // The bytes as they were signed: encoding the parsed request again could reorder its attributes.
-    let Some(info) = Vec::<Any>::from_der(der)?.into_iter().next() else { return Ok(false) };
-    let (info, key) = (info.to_der()?, SubjectPublicKeyInfoDer::from(request.info.public_key.to_der()?));
-    let Ok(key) = webpki::RawPublicKeyEntity::try_from(&key) else { return Ok(false) };
-    let signature = request.signature.raw_bytes();
-    Ok(webpki::ALL_VERIFICATION_ALGS.iter().any(|algorithm| key.verify_signature(*algorithm, &info, signature).is_ok()))
-}
-
-fn requested_names(request: &CertReq) -> der::Result<Vec<GeneralName>> {
-    let mut names = Vec::new();
-    let attributes = request.info.attributes.iter().filter(|attribute| attribute.oid == ExtensionReq::OID);
-    for value in attributes.flat_map(|attribute| attribute.values.iter()) {
-        for extension in value.decode_as::<Vec<Extension>>()?.iter().filter(|one| one.extn_id == SubjectAltName::OID) {
-            names.extend(SubjectAltName::from_der(extension.extn_value.as_bytes())?.0);
-        }
-    }
-    Ok(names)
+    request::parse(der).map(|(subject, _)| subject).map_err(|problem| invalid(path, problem))
 }
 
 /// Reads one certificate or a chain.
@@ -102,23 +69,6 @@ pub(super) fn distinguished_name(text: &str) -> Result<Name, &'static str> {
     name.filter(|name| !name.is_empty() && !text.contains(char::is_control))
         .ok_or(EXPECTED)
         .and_then(|name| check_name(&name).map(|()| name))
-}
-
-/// The bounds of RFC 5280 that verifiers enforce.
-pub(super) fn check_name(name: &Name) -> Result<(), &'static str> {
-    for attribute in name.iter() {
-        let value = attribute.value.value();
-        if attribute.oid == rfc4519::COUNTRY_NAME
-            && !matches!(value, [_, _] if value.iter().all(u8::is_ascii_alphabetic))
-        {
-            return Err("a country (C) is a code of two letters, such as DE");
-        }
-    }
-    let common_name = name.common_name().ok().flatten();
-    if common_name.is_some_and(|name| name.value().chars().count() > 64) {
-        return Err("a common name (CN) has at most 64 characters");
-    }
-    Ok(())
 }
 
 /// Splits at a separator; escaped separators become RFC 4514's hexadecimal escapes.

@@ -1,17 +1,13 @@
 //! `symbolon ssh-cert`: OpenSSH user and host certificates.
 
-use std::cell::Cell;
-use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
 use clap::Subcommand;
-use ed25519_dalek::{SignatureError, Signer};
 use rand_core::{OsRng, RngCore as _};
-use ssh_key::certificate::{Builder, CertType};
-use ssh_key::public::KeyData;
-use ssh_key::{PublicKey, Signature};
-use symbolon_client::format::any::{to_ssh, to_ssh_signature};
+use ssh_key::PublicKey;
+use ssh_key::certificate::CertType;
+use symbolon_client::ssh_certificate::{Content, MAX_PRINCIPALS, Unsigned, is_network};
 use symbolon_files::{escape, public_key, text};
 use symbolon_protocol::payload::{CertificateKind, ContentRule};
 
@@ -21,7 +17,6 @@ use crate::cli::out::{Done, usage};
 use crate::cli::{files, json, parse};
 
 const DEFAULT_VALIDITY: Duration = Duration::from_hours(8);
-const MAX_PRINCIPALS: usize = 256;
 /// What ssh-keygen grants a user certificate.
 const DEFAULT_EXTENSIONS: [&str; 5] =
     ["permit-X11-forwarding", "permit-agent-forwarding", "permit-port-forwarding", "permit-pty", "permit-user-rc"];
@@ -88,15 +83,6 @@ fn option(text: &str) -> Result<CertificateOption, String> {
     }
 }
 
-fn is_network(text: &str) -> bool {
-    let Some((address, prefix)) = text.split_once('/') else { return text.parse::<IpAddr>().is_ok() };
-    match (address.parse(), prefix.parse::<u32>()) {
-        (Ok(IpAddr::V4(address)), Ok(prefix @ ..=32)) => address.to_bits().trailing_zeros() >= 32 - prefix,
-        (Ok(IpAddr::V6(address)), Ok(prefix @ ..=128)) => address.to_bits().trailing_zeros() >= 128 - prefix,
-        _ => false,
-    }
-}
-
 pub(crate) async fn run(context: &Context, Command::Issue(mut args): Command) -> Done {
     if args.principals.len() > MAX_PRINCIPALS {
         return usage(format!("OpenSSH reads at most {MAX_PRINCIPALS} principals"), "issue several certificates");
@@ -109,25 +95,22 @@ pub(crate) async fn run(context: &Context, Command::Issue(mut args): Command) ->
     }
     let expiry_s = issuer.expiry_s(args.valid_for, DEFAULT_VALIDITY)?;
     let serial = args.serial.unwrap_or_else(|| OsRng.next_u64());
-    let mut nonce = [0; 32];
-    OsRng.fill_bytes(&mut nonce);
-    let build = |authority: &Authority| {
-        let mut builder = Builder::new(nonce, subject.clone(), issuer.now_s.saturating_sub(BACKDATE_S), expiry_s)?;
-        describe(builder.serial(serial)?.comment(escape::line(subject.comment()))?, &args, &issuer.rule)?;
-        builder.sign(authority)?.to_openssh()
+    let (critical_options, extensions) = options(&args, &issuer.rule);
+    let content = Content {
+        key: subject.key_data().clone(),
+        comment: escape::line(subject.comment()).to_string(),
+        kind: if args.host { CertType::Host } else { CertType::User },
+        serial,
+        key_id: args.id.as_ref().or(args.principals.first()).cloned().unwrap_or_default(),
+        principals: args.principals.clone(),
+        validity: issuer.now_s.saturating_sub(BACKDATE_S)..expiry_s,
+        critical_options,
+        extensions,
     };
-    let failed = |error: ssh_key::Error| invalid("the certificate", format!("{error}; is an option given twice?"));
-
-    let unnamed = |error| invalid("the certificate", error);
-    let mut authority =
-        Authority { key: to_ssh(&issuer.public_key).map_err(unnamed)?, payload: Cell::new(None), signature: None };
-    let payload = match (build(&authority), authority.payload.take()) {
-        (_, Some(payload)) => payload,
-        (result, None) => return result.map(drop).map_err(failed),
-    };
-    let (signed, signature) = issuer.sign(&payload, Some(expiry_s)).await?;
-    authority.signature = Some(to_ssh_signature(&issuer.public_key, &signature).map_err(unnamed)?);
-    let document = build(&authority).map_err(failed)?;
+    let failed = |problem| invalid("the certificate", problem);
+    let unsigned = Unsigned::new(content, issuer.public_key.clone()).map_err(failed)?;
+    let (signed, signature) = issuer.sign(&unsigned.payload, Some(expiry_s)).await?;
+    let document = unsigned.signed(&signature).map_err(failed)?;
     issuer.deliver(&signed, json::Document::new(&document, Some(serial.to_string()), Some(expiry_s)))
 }
 
@@ -139,45 +122,19 @@ fn read_subject(argument: &str) -> Done<PublicKey> {
     })
 }
 
-fn describe(builder: &mut Builder, args: &Issue, rule: &ContentRule) -> ssh_key::Result<()> {
+type Options = Vec<(String, String)>;
+
+/// The critical options and the extensions.
+fn options(args: &Issue, rule: &ContentRule) -> (Options, Options) {
     let rule = if let ContentRule::SshCertificate(rule) = rule { Some(rule) } else { None };
-    builder.cert_type(if args.host { CertType::Host } else { CertType::User })?;
-    builder.key_id(args.id.as_ref().or(args.principals.first()).cloned().unwrap_or_default())?;
-    for principal in &args.principals {
-        builder.valid_principal(principal)?;
-    }
-    for CertificateOption { name, value } in &args.options {
-        if CRITICAL_OPTIONS.contains(&name.as_str()) {
-            builder.critical_option(name, value)?;
-        } else {
-            builder.extension(name, value)?;
-        }
-    }
-    for name in DEFAULT_EXTENSIONS.into_iter().filter(|_| !args.host && !args.no_default_extensions) {
+    let is_added = |name: &&str| {
         let is_allowed = rule.is_none_or(|rule| rule.options.iter().any(|pattern| pattern.covers(name)));
-        if is_allowed && args.options.iter().all(|option| option.name != name) {
-            builder.extension(name, "")?;
-        }
-    }
-    Ok(())
-}
-
-/// Adapts ssh-key's synchronous signer: a first build records the payload, and a second one inserts the cluster's signature.
-struct Authority {
-    key: KeyData,
-    payload: Cell<Option<Vec<u8>>>,
-    signature: Option<Signature>,
-}
-
-impl Signer<Signature> for Authority {
-    fn try_sign(&self, payload: &[u8]) -> Result<Signature, SignatureError> {
-        self.payload.set(Some(payload.to_vec()));
-        self.signature.clone().ok_or_else(SignatureError::new)
-    }
-}
-
-impl From<&Authority> for KeyData {
-    fn from(authority: &Authority) -> Self {
-        authority.key.clone()
-    }
+        is_allowed
+            && !args.host
+            && !args.no_default_extensions
+            && args.options.iter().all(|option| option.name != *name)
+    };
+    let given = args.options.iter().map(|option| (option.name.clone(), option.value.clone()));
+    let defaults = DEFAULT_EXTENSIONS.into_iter().filter(is_added).map(|name| (name.to_owned(), String::new()));
+    given.chain(defaults).partition(|(name, _)| CRITICAL_OPTIONS.contains(&name.as_str()))
 }

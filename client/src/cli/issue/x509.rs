@@ -5,23 +5,25 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Subcommand;
-use symbolon_client::x509::{ClusterKey, Profile, Subject, Unsigned, Usage};
+use symbolon_client::x509::names::{check_name, dns_name, is_well_formed, uri};
+use symbolon_client::x509::{
+    ClusterKey, Profile, Subject, Unsigned, Usage, check_issuer, check_name_constraints, crl_location,
+};
 use symbolon_client::{RsaScheme, VerifyingKey};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::payload::ContentRule;
-use x509_cert::der::asn1::BitString;
+use x509_cert::der::EncodePem as _;
 use x509_cert::der::oid::db::rfc5280::ANY_EXTENDED_KEY_USAGE;
 use x509_cert::der::pem::LineEnding;
-use x509_cert::der::{DateTime, EncodePem as _};
 use x509_cert::ext::pkix::name::GeneralName;
-use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage, NameConstraints};
+use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage};
 use x509_cert::name::Name;
-use x509_cert::spki::{AlgorithmIdentifierOwned, DynSignatureAlgorithmIdentifier as _, SubjectPublicKeyInfoOwned};
+use x509_cert::spki::SubjectPublicKeyInfoOwned;
 use x509_cert::time::{Time, Validity};
 use x509_cert::{Certificate, TbsCertificate};
 
-use super::csr::{check_name, distinguished_name, read_certificates, read_request};
-use super::x509_names::{AlternativeNames, dns_name, is_permitted, is_well_formed, uri};
+use super::csr::{distinguished_name, read_certificates, read_request};
+use super::x509_names::AlternativeNames;
 use super::{BACKDATE_S, Common, Issuer, invalid, x509_crl, x509_request};
 use crate::cli::context::{Context, versioned};
 use crate::cli::out::{Done, Stop, fail, usage};
@@ -114,7 +116,13 @@ async fn root(context: &Context, args: Root) -> Done {
     let subject = Subject { name: args.subject, key: key_info(&issuer.public_key)?, alternative_names: Vec::new() };
     let constraints = BasicConstraints { ca: true, path_len_constraint: args.path_length };
     let expiry_s = issuer.expiry_s(args.valid_for, ROOT_VALIDITY)?;
-    certify(&issuer, Profile { subject, parent: None, constraints, usages: &[], crl_url: None }, expiry_s, &[]).await?;
+    certify(
+        &issuer,
+        Profile { subject, parent: None, constraints, usages: &[], extensions: Vec::new() },
+        expiry_s,
+        &[],
+    )
+    .await?;
     let key_expires_ms = issuer.key.view.version(issuer.version).and_then(|version| version.expires_ms);
     if let Some(at_ms) = key_expires_ms.filter(|at_ms| at_ms / 1000 < expiry_s) {
         let at = parse::rfc3339(at_ms);
@@ -141,11 +149,14 @@ async fn issue(context: &Context, args: Issue) -> Done {
     if subject.name == *parent.subject() {
         return usage("the subject equals the issuer's name, so it would look self-signed", "give another --subject");
     }
-    check_name_constraints(&args, &subject, parent, &certificates)?;
+    if let Err(message) = check_name_constraints(&subject, parent, &certificates) {
+        return usage(message, "verifiers would reject it: choose other names, or another issuer");
+    }
     let constraints = BasicConstraints { ca: args.ca, path_len_constraint: args.ca.then_some(args.path_length) };
     let is_root = |one: &Certificate| one.tbs_certificate().subject() == one.tbs_certificate().issuer();
     let chain: Vec<&Certificate> = certificates.iter().filter(|one| args.chain && !is_root(one)).collect();
-    let profile = Profile { subject, parent: Some(parent), constraints, usages, crl_url: args.crl_url.clone() };
+    let extensions = crl_location(Vec::from_iter(args.crl_url.clone())).map_err(unencodable)?.into_iter().collect();
+    let profile = Profile { subject, parent: Some(parent), constraints, usages, extensions };
     certify(&issuer, profile, expiry_s.min(parent_expiry_s), &chain).await
 }
 
@@ -166,16 +177,9 @@ pub(super) fn own_certificate<'a>(
 /// The issuer's certificate, unless no verifier would accept the new one under it.
 fn parent<'a>(issuer: &Issuer<'_>, args: &Issue, certificates: &'a [Certificate]) -> Done<&'a TbsCertificate> {
     let parent = own_certificate(issuer, &args.issuer, certificates)?;
-    let constraints = parent.get_extension::<BasicConstraints>().map_err(|error| invalid(&args.issuer, error))?;
-    let usage = parent.get_extension::<KeyUsage>().map_err(|error| invalid(&args.issuer, error))?;
-    let may_certify = usage.is_none_or(|(_, usage)| usage.key_cert_sign());
-    match constraints.filter(|(_, found)| found.ca && may_certify).map(|(_, found)| found.path_len_constraint) {
-        None => Err(invalid(&args.issuer, "it is not a CA certificate")),
-        Some(Some(levels)) if args.ca && args.path_length >= levels => {
-            Err(invalid(&args.issuer, format!("its path length allows only {levels} levels of CAs below it")))
-        }
-        Some(_) => Ok(parent),
-    }
+    check_issuer(parent, args.ca.then_some(Some(args.path_length)))
+        .map_err(|problem| invalid(&args.issuer, problem))?;
+    Ok(parent)
 }
 
 /// Verifiers accept only usages that the issuer's certificate also has.
@@ -196,25 +200,6 @@ fn usages(context: &Context, args: &Issue, parent: &TbsCertificate) -> Done<Vec<
             .warn("the issuer allows this usage only through anyExtendedKeyUsage, which OpenSSL does not honour");
     }
     Ok(usages)
-}
-
-/// Refuses names that the issuer or a CA above it may not certify.
-fn check_name_constraints(args: &Issue, subject: &Subject, parent: &TbsCertificate, file: &[Certificate]) -> Done {
-    let issuer_of = |below: &&TbsCertificate| {
-        file.iter()
-            .map(Certificate::tbs_certificate)
-            .find(|one| one.subject() == below.issuer() && one.subject() != below.subject())
-    };
-    for ca in std::iter::successors(Some(parent), issuer_of).take(file.len()) {
-        let constraints = ca.get_extension::<NameConstraints>().map_err(|error| invalid(&args.issuer, error))?;
-        if constraints
-            .is_some_and(|(_, found)| !subject.alternative_names.iter().all(|name| is_permitted(&found, name)))
-        {
-            let message = format!("the name constraints of `{}` do not permit {}", ca.subject(), describe(subject));
-            return usage(message, "verifiers would reject it: choose other names, or another issuer");
-        }
-    }
-    Ok(())
 }
 
 async fn subject(issuer: &Issuer<'_>, args: &Issue, is_server: bool) -> Done<Subject> {
@@ -239,12 +224,12 @@ async fn subject(issuer: &Issuer<'_>, args: &Issue, is_server: bool) -> Done<Sub
         return usage(format!("the request's subject is invalid: {problem}"), "replace it with --subject");
     }
     if !subject.alternative_names.iter().all(is_well_formed) {
-        let message = format!("the request has a malformed alternative name: {}", describe(&subject));
+        let message = format!("the request has a malformed alternative name: {subject}");
         return usage(message, "replace its names with --dns, --ip or --uri");
     }
     let is_host = |name: &GeneralName| matches!(name, GeneralName::DnsName(_) | GeneralName::IpAddress(_));
     if !args.all_names && args.names.given().is_none() && !subject.alternative_names.iter().all(is_host) {
-        let message = format!("the request asks for more than host names: {}", describe(&subject));
+        let message = format!("the request asks for more than host names: {subject}");
         return usage(message, "check them and add --all-names, or replace them with --dns, --ip or --uri");
     }
     if is_server && subject.alternative_names.is_empty() {
@@ -264,7 +249,7 @@ async fn subject(issuer: &Issuer<'_>, args: &Issue, is_server: bool) -> Done<Sub
 
 async fn certify(issuer: &Issuer<'_>, profile: Profile<'_>, expiry_s: u64, chain: &[&Certificate]) -> Done {
     let validity = Validity::new(time(issuer.now_s.saturating_sub(BACKDATE_S))?, time(expiry_s)?);
-    issuer.context.out.note(&format!("certifying {} until {}", describe(&profile.subject), validity.not_after));
+    issuer.context.out.note(&format!("certifying {} until {}", profile.subject, validity.not_after));
 
     let unsigned = Unsigned::new(profile, validity, cluster_key(issuer)).map_err(unencodable)?;
     let ((signed, signature), serial) = (issuer.sign(&unsigned.payload, Some(expiry_s)).await?, unsigned.serial);
@@ -275,41 +260,15 @@ async fn certify(issuer: &Issuer<'_>, profile: Profile<'_>, expiry_s: u64, chain
 }
 
 pub(super) fn time(seconds: u64) -> Done<Time> {
-    DateTime::from_unix_duration(Duration::from_secs(seconds)).map(Time::from).map_err(unencodable)
-}
-
-/// Every name, since a CSR may ask for more than its sender said.
-fn describe(subject: &Subject) -> String {
-    let names = subject.alternative_names.iter().map(|name| match name {
-        GeneralName::DnsName(name) => format!(", DNS:{name}"),
-        GeneralName::Rfc822Name(name) => format!(", email:{name}"),
-        GeneralName::UniformResourceIdentifier(name) => format!(", URI:{name}"),
-        GeneralName::IpAddress(bytes) => {
-            let v4 = <[u8; 4]>::try_from(bytes.as_bytes()).map(IpAddr::from);
-            let address = v4.or_else(|_| <[u8; 16]>::try_from(bytes.as_bytes()).map(IpAddr::from));
-            address.map_or_else(|_| format!(", {name:?}"), |address| format!(", IP:{address}"))
-        }
-        other => format!(", {other:?}"),
-    });
-    format!("`{}`{}", subject.name, names.collect::<String>())
+    symbolon_client::x509::time(seconds).map_err(unencodable)
 }
 
 pub(super) fn key_info(key: &VerifyingKey) -> Done<SubjectPublicKeyInfoOwned> {
-    SubjectPublicKeyInfoOwned::from_key(&ClusterKey(key.clone(), RsaScheme::default())).map_err(unencodable)
+    ClusterKey(key.clone(), RsaScheme::default()).info().map_err(unencodable)
 }
 
-fn cluster_key(issuer: &Issuer<'_>) -> ClusterKey {
+pub(super) fn cluster_key(issuer: &Issuer<'_>) -> ClusterKey {
     ClusterKey(issuer.public_key.clone(), issuer.scheme.unwrap_or_default())
-}
-
-/// The algorithm with which the issuer signs.
-pub(super) fn algorithm(issuer: &Issuer<'_>) -> Done<AlgorithmIdentifierOwned> {
-    cluster_key(issuer).signature_algorithm_identifier().map_err(unencodable)
-}
-
-/// A signature of the issuer, as X.509 holds it.
-pub(super) fn bits(issuer: &Issuer<'_>, signature: &[u8]) -> Done<BitString> {
-    cluster_key(issuer).bits(signature).map_err(unencodable)
 }
 
 pub(super) fn unencodable(error: impl std::fmt::Display) -> Stop {

@@ -4,24 +4,24 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use aws_lc_rs::signature::{RSA_PKCS1_2048_8192_SHA1_FOR_LEGACY_USE_ONLY, UnparsedPublicKey};
 use clap::ArgGroup;
-use symbolon_client::verify::verifies;
-use symbolon_client::x509::authority_key_id;
+use symbolon_client::x509::crl;
 use symbolon_files::is_stdio;
 use symbolon_protocol::limits::MESSAGE_BYTES;
-use x509_cert::crl::{CertificateList, RevokedCert, TbsCertList};
-use x509_cert::der::asn1::{Any, BitString, Uint};
+use x509_cert::crl::{CertificateList, RevokedCert};
+use x509_cert::der::asn1::Any;
 use x509_cert::der::oid::AssociatedOid as _;
+use x509_cert::der::oid::db::rfc5280::{ID_CE_DELTA_CRL_INDICATOR, ID_CE_ISSUING_DISTRIBUTION_POINT};
 use x509_cert::der::pem::LineEnding;
 use x509_cert::der::{self, Decode as _, Encode as _, EncodePem as _, Tag, Tagged as _};
 use x509_cert::ext::ToExtension as _;
 use x509_cert::ext::pkix::{CrlNumber, CrlReason, KeyUsage};
 use x509_cert::serial_number::SerialNumber;
+use x509_cert::time::Validity;
 use x509_cert::{TbsCertificate, Version};
 
 use super::csr::{read_certificates, read_der};
-use super::x509::{algorithm, bits, key_info, own_certificate, time, unencodable};
+use super::x509::{cluster_key, key_info, own_certificate, time, unencodable};
 use super::{BACKDATE_S, Common, Issuer, invalid};
 use crate::cli::context::Context;
 use crate::cli::out::{Done, usage};
@@ -47,7 +47,7 @@ pub(crate) struct Args {
     #[arg(long = "revoke", value_name = "FILE", group = "revoked")]
     certificates: Vec<PathBuf>,
     /// Revoke by serial number, in hexadecimal
-    #[arg(long = "serial", value_name = "HEX,...", value_delimiter = ',', value_parser = serial, group = "revoked")]
+    #[arg(long = "serial", value_name = "HEX,...", value_delimiter = ',', value_parser = crl::serial, group = "revoked")]
     serials: Vec<SerialNumber>,
     /// Revocation reason [default: not stated]
     #[arg(long, requires = "revoked")]
@@ -80,14 +80,6 @@ impl Reason {
     }
 }
 
-fn serial(text: &str) -> Result<SerialNumber, &'static str> {
-    let digits = text.trim().trim_start_matches("serial=").trim_start_matches("0x").replace(':', "");
-    let bytes = hex::decode(format!("{}{digits}", "0".repeat(digits.len() % 2))).ok();
-    let serial =
-        bytes.filter(|bytes| bytes.iter().any(|byte| *byte != 0)).and_then(|bytes| SerialNumber::new(&bytes).ok());
-    serial.ok_or("a positive serial number of at most 20 bytes is expected, in hexadecimal")
-}
-
 pub(super) async fn run(context: &Context, args: Args) -> Done {
     let inputs: Vec<&Path> = args.certificates.iter().chain([&args.issuer]).map(PathBuf::as_path).collect();
     let issuer = Issuer::replacing(context, &args.common, "x509", &inputs).await?;
@@ -118,27 +110,13 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
 
     check_nothing_is_lost(&args.common, |serial| listed.contains(serial))?;
 
-    let (key, expiry_s) = (key_info(&issuer.public_key)?, issuer.expiry_s(args.valid_for, VALIDITY)?);
-    let extensions = || -> der::Result<_> {
-        let authority_id = authority_key_id(Some(authority), der::referenced::OwnedToRef::owned_to_ref(&key))?;
-        let number = CrlNumber(Uint::new(&number.to_be_bytes())?);
-        Ok(vec![(false, &authority_id).to_extension(name, &[])?, (false, &number).to_extension(name, &[])?])
-    };
+    let (key, expiry_s) = (cluster_key(&issuer), issuer.expiry_s(args.valid_for, VALIDITY)?);
     let summary = format!("list {number} of `{name}`; revoked certificates: {}", entries.len());
-    let list: TbsCertList = TbsCertList {
-        version: Version::V2,
-        signature: algorithm(&issuer)?,
-        issuer: name.clone(),
-        this_update,
-        next_update: Some(time(expiry_s)?),
-        revoked_certificates: (!entries.is_empty()).then_some(entries),
-        crl_extensions: Some(extensions().map_err(unencodable)?),
-    };
+    let validity = Validity::new(this_update, time(expiry_s)?);
+    let list = crl::unsigned((&key, authority), number, validity, entries).map_err(unencodable)?;
     let (signed, signature) = issuer.sign(&list.to_der().map_err(unencodable)?, Some(expiry_s)).await?;
     context.out.note(&summary);
-    let signature = bits(&issuer, &signature)?;
-    let list = CertificateList { tbs_cert_list: list, signature_algorithm: algorithm(&issuer)?, signature };
-    let pem = list.to_pem(LineEnding::LF).map_err(unencodable)?;
+    let pem = crl::signed(&key, list, &signature).map_err(unencodable)?.to_pem(LineEnding::LF).map_err(unencodable)?;
     issuer.deliver(&signed, json::Document::new(&pem, Some(format!("{number:02x}")), Some(expiry_s)))
 }
 
@@ -177,10 +155,17 @@ fn parse_list(der: &[u8]) -> der::Result<(CertificateList, Vec<u8>)> {
 /// The next list's number, and the entries so far.
 fn read_previous(issuer: &Issuer<'_>, authority: &TbsCertificate, path: &Path) -> Done<(u64, Vec<RevokedCert>)> {
     let (list, signed) = read_list(path)?;
-    if list.tbs_cert_list.issuer != *authority.subject() || !is_signed(issuer, &signed, &list.signature) {
-        return Err(invalid(path, "this CA did not sign it"));
+    if list.tbs_cert_list.issuer != *authority.subject() || !cluster_key(issuer).has_signed(&signed, &list.signature) {
+        return Err(invalid(path, "this CA did not sign it, or used ECDSA with a hash other than SHA-2"));
     }
     let mut extensions = list.tbs_cert_list.crl_extensions.iter().flatten();
+    if extensions.clone().any(|extension| extension.extn_id == ID_CE_DELTA_CRL_INDICATOR) {
+        return Err(invalid(path, "it is a delta list, which lacks earlier revocations")
+            .with_hint("give the CA's latest complete list"));
+    }
+    if extensions.clone().any(|extension| extension.extn_id == ID_CE_ISSUING_DISTRIBUTION_POINT) {
+        issuer.context.out.warn("the previous list may cover only a part of the CA's certificates: add the entries of its other lists with --serial");
+    }
     let number = extensions.find(|extension| extension.extn_id == CrlNumber::OID);
     let next = number.map_or(Some(1), |number| u64::from_der(number.extn_value.as_bytes()).ok()?.checked_add(1));
     let next = next.ok_or_else(|| invalid(path, "its CRL number exceeds 64 bits"))?;
@@ -189,13 +174,6 @@ fn read_previous(issuer: &Issuer<'_>, authority: &TbsCertificate, path: &Path) -
 
 fn serial_of(issuer: &Issuer<'_>, path: &Path) -> Done<SerialNumber> {
     let first = read_certificates(path)?.into_iter().next();
-    let own = first
-        .filter(|one| one.tbs_certificate().to_der().is_ok_and(|signed| is_signed(issuer, &signed, one.signature())));
+    let own = first.filter(|one| cluster_key(issuer).has_issued(one));
     Ok(own.ok_or_else(|| invalid(path, "this CA did not issue it"))?.tbs_certificate().serial_number().clone())
-}
-
-/// An RSA key may have signed with SHA-1 before it was imported.
-fn is_signed(Issuer { public_key, .. }: &Issuer<'_>, content: &[u8], signature: &BitString) -> bool {
-    let legacy = UnparsedPublicKey::new(&RSA_PKCS1_2048_8192_SHA1_FOR_LEGACY_USE_ONLY, public_key.uncompressed());
-    verifies(public_key, content, signature.raw_bytes()) || legacy.verify(content, signature.raw_bytes()).is_ok()
 }

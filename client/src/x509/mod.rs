@@ -1,33 +1,51 @@
 //! What goes into an X.509 certificate, as RFC 5280 and strict verifiers require it.
 
+pub mod crl;
+pub mod names;
+pub mod request;
+
+use std::fmt;
+use std::time::Duration;
+
+use aws_lc_rs::signature::{RSA_PKCS1_2048_8192_SHA1_FOR_LEGACY_USE_ONLY, UnparsedPublicKey};
 use rand_core::{OsRng, RngCore as _};
+use rustls::pki_types::SubjectPublicKeyInfoDer;
 use symbolon_protocol::suite::{KeySuite, RsaScheme, VerifyingKey};
 use x509_cert::builder::profile::BuilderProfile;
 use x509_cert::builder::{self, Builder as _, CertificateBuilder};
 use x509_cert::der::asn1::BitString;
 use x509_cert::der::oid::ObjectIdentifier;
 use x509_cert::der::oid::db::{rfc5280, rfc5912};
-use x509_cert::der::{Decode as _, Document};
+use x509_cert::der::{DateTime, Decode as _, Document, Encode as _};
 use x509_cert::ext::pkix::crl::dp::DistributionPoint;
 use x509_cert::ext::pkix::name::{DistributionPointName, GeneralName};
 use x509_cert::ext::pkix::{
     AuthorityKeyIdentifier, BasicConstraints, CrlDistributionPoints, ExtendedKeyUsage, KeyUsage, KeyUsages,
-    SubjectAltName, SubjectKeyIdentifier,
+    NameConstraints, SubjectAltName, SubjectKeyIdentifier,
 };
 use x509_cert::ext::{Extension, ToExtension as _};
 use x509_cert::name::Name;
 use x509_cert::serial_number::SerialNumber;
 use x509_cert::spki::{self, AlgorithmIdentifierOwned, SubjectPublicKeyInfoOwned, SubjectPublicKeyInfoRef};
-use x509_cert::time::Validity;
+use x509_cert::time::{Time, Validity};
 use x509_cert::{Certificate, TbsCertificate};
 
 use crate::format::any::to_spki_der;
+use crate::verify::verifies;
 
 /// Whom a certificate is for. Nothing else is taken from a CSR: the issuer decides constraints and usages.
 pub struct Subject {
     pub name: Name,
     pub key: SubjectPublicKeyInfoOwned,
     pub alternative_names: Vec<GeneralName>,
+}
+
+/// Shows every name, since a CSR may ask for more than its sender said.
+impl fmt::Display for Subject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "`{}`", self.name)?;
+        self.alternative_names.iter().try_for_each(|name| write!(f, ", {}", names::describe(name)))
+    }
 }
 
 /// An extended key usage.
@@ -58,7 +76,8 @@ pub struct Profile<'a> {
     pub parent: Option<&'a TbsCertificate>,
     pub constraints: BasicConstraints,
     pub usages: &'a [Usage],
-    pub crl_url: Option<GeneralName>,
+    /// Further extensions, which replace standard ones of their type.
+    pub extensions: Vec<Extension>,
 }
 
 /// As the issuer's certificate states it, because another CA may have derived it in another way.
@@ -109,14 +128,66 @@ impl BuilderProfile for Profile<'_> {
             let names = SubjectAltName(self.subject.alternative_names.clone());
             extensions.push((name.is_empty(), &names).to_extension(name, &[])?);
         }
-        if let Some(url) = &self.crl_url {
-            let distribution_point = Some(DistributionPointName::FullName(vec![url.clone()]));
-            let points =
-                CrlDistributionPoints(vec![DistributionPoint { distribution_point, reasons: None, crl_issuer: None }]);
-            extensions.push((false, &points).to_extension(name, &[])?);
-        }
-        Ok(extensions)
+        extensions.retain(|standard| self.extensions.iter().all(|given| given.extn_id != standard.extn_id));
+        Ok([extensions.as_slice(), &self.extensions].concat())
     }
+}
+
+/// The extension that says where the issuer's revocation list is; none without a URL.
+pub fn crl_location(urls: Vec<GeneralName>) -> x509_cert::der::Result<Option<Extension>> {
+    let point = |url| DistributionPoint {
+        distribution_point: Some(DistributionPointName::FullName(vec![url])),
+        reasons: None,
+        crl_issuer: None,
+    };
+    let points = CrlDistributionPoints(urls.into_iter().map(point).collect());
+    (!points.0.is_empty()).then(|| (false, &points).to_extension(&Name::default(), &[])).transpose()
+}
+
+/// A time in seconds since 1970, in the encoding that RFC 5280 requires for its year.
+pub fn time(seconds: u64) -> x509_cert::der::Result<Time> {
+    DateTime::from_unix_duration(Duration::from_secs(seconds)).map(Time::from)
+}
+
+/// Checks that a certificate may issue others, or with `path_length` that of a CA with this limit.
+pub fn check_issuer(issuer: &TbsCertificate, path_length: Option<Option<u8>>) -> Result<(), String> {
+    let constraints = issuer.get_extension::<BasicConstraints>().map_err(|error| error.to_string())?;
+    let usage = issuer.get_extension::<KeyUsage>().map_err(|error| error.to_string())?;
+    let may_certify = usage.is_none_or(|(_, usage)| usage.key_cert_sign());
+    match constraints.filter(|(_, found)| found.ca && may_certify).map(|(_, found)| found.path_len_constraint) {
+        None => Err("it is not a CA certificate".to_owned()),
+        Some(Some(levels)) if path_length.is_some_and(|asked| asked.is_none_or(|asked| asked >= levels)) => {
+            Err(format!("its path length allows only {levels} levels of CAs below it"))
+        }
+        Some(_) => Ok(()),
+    }
+}
+
+/// Refuses names that the issuer, or a CA above it among `chain`, may not certify.
+pub fn check_name_constraints(subject: &Subject, issuer: &TbsCertificate, chain: &[Certificate]) -> Result<(), String> {
+    let issuer_of = |below: &&TbsCertificate| {
+        let mut all = chain.iter().map(Certificate::tbs_certificate);
+        all.find(|one| one.subject() == below.issuer() && one.subject() != below.subject())
+    };
+    for ca in std::iter::successors(Some(issuer), issuer_of).take(chain.len()) {
+        let unreadable = |error| format!("the name constraints of `{}` cannot be read: {error}", ca.subject());
+        if let Some((_, constraints)) = ca.get_extension::<NameConstraints>().map_err(unreadable)?
+            && !subject.alternative_names.iter().all(|name| names::is_permitted(&constraints, name))
+        {
+            return Err(format!("the name constraints of `{}` do not permit {subject}", ca.subject()));
+        }
+    }
+    Ok(())
+}
+
+/// Whether a signature is valid under any algorithm of the web PKI.
+fn is_signed_by(key: &SubjectPublicKeyInfoOwned, content: &[u8], signature: &BitString) -> bool {
+    let der = SubjectPublicKeyInfoDer::from(key.to_der().unwrap_or_default());
+    webpki::RawPublicKeyEntity::try_from(&der).is_ok_and(|key| {
+        webpki::ALL_VERIFICATION_ALGS
+            .iter()
+            .any(|algorithm| key.verify_signature(*algorithm, content, signature.raw_bytes()).is_ok())
+    })
 }
 
 /// A key of the cluster, as the certificate builder wants its signer described. Only an RSA key uses the scheme.
@@ -124,6 +195,22 @@ impl BuilderProfile for Profile<'_> {
 pub struct ClusterKey(pub VerifyingKey, pub RsaScheme);
 
 impl ClusterKey {
+    pub fn info(&self) -> spki::Result<SubjectPublicKeyInfoOwned> {
+        SubjectPublicKeyInfoOwned::from_key(self)
+    }
+
+    /// Whether it made a signature. Before it was imported, it may have used another hash, and as an RSA key SHA-1.
+    pub fn has_signed(&self, content: &[u8], signature: &BitString) -> bool {
+        let legacy = UnparsedPublicKey::new(&RSA_PKCS1_2048_8192_SHA1_FOR_LEGACY_USE_ONLY, self.0.uncompressed());
+        verifies(&self.0, content, signature.raw_bytes())
+            || self.info().is_ok_and(|info| is_signed_by(&info, content, signature))
+            || legacy.verify(content, signature.raw_bytes()).is_ok()
+    }
+
+    pub fn has_issued(&self, certificate: &Certificate) -> bool {
+        certificate.tbs_certificate().to_der().is_ok_and(|signed| self.has_signed(&signed, certificate.signature()))
+    }
+
     /// A signature by this key, as X.509 holds it.
     pub fn bits(&self, signature: &[u8]) -> x509_cert::der::Result<BitString> {
         BitString::from_bytes(&self.0.suite().signature_to_der(signature))

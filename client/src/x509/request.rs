@@ -1,0 +1,67 @@
+//! Certificate signing requests (PKCS#10).
+
+use x509_cert::builder;
+use x509_cert::der::oid::AssociatedOid as _;
+use x509_cert::der::{self, Any, Decode as _, Encode as _};
+use x509_cert::ext::pkix::name::GeneralName;
+use x509_cert::ext::pkix::{BasicConstraints, KeyUsage, KeyUsages, SubjectAltName};
+use x509_cert::ext::{Extension, ToExtension as _};
+use x509_cert::name::Name;
+use x509_cert::request::{CertReq, CertReqInfo, ExtensionReq, Version};
+use x509_cert::spki::DynSignatureAlgorithmIdentifier as _;
+
+use super::{ClusterKey, Subject, is_signed_by};
+
+/// Parses a request and checks its self-signature. Also returns the extensions that it asks for.
+pub fn parse(der: &[u8]) -> Result<(Subject, Vec<Extension>), String> {
+    let malformed = |error: der::Error| format!("not a PKCS#10 certificate request: {error}");
+    let request = CertReq::from_der(der).map_err(malformed)?;
+    if !is_self_signed(der, &request).map_err(malformed)? {
+        let supported = "RSA of 2048 to 8192 bits, P-256, P-384 or P-521, with SHA-2; or Ed25519";
+        return Err(format!("its signature is wrong, or its algorithm is not one of: {supported}"));
+    }
+    let (mut extensions, mut alternative_names) = (Vec::new(), Vec::new());
+    for attribute in request.info.attributes.iter().filter(|attribute| attribute.oid == ExtensionReq::OID) {
+        for value in attribute.values.iter() {
+            extensions.extend(value.decode_as::<Vec<Extension>>().map_err(malformed)?);
+        }
+    }
+    for extension in extensions.iter().filter(|one| one.extn_id == SubjectAltName::OID) {
+        alternative_names.extend(SubjectAltName::from_der(extension.extn_value.as_bytes()).map_err(malformed)?.0);
+    }
+    Ok((Subject { name: request.info.subject, key: request.info.public_key, alternative_names }, extensions))
+}
+
+fn is_self_signed(der: &[u8], request: &CertReq) -> der::Result<bool> {
+    // The bytes as they were signed: encoding the parsed request again could reorder its attributes.
+    let Some(info) = Vec::<Any>::from_der(der)?.into_iter().next() else { return Ok(false) };
+    Ok(is_signed_by(&request.info.public_key, &info.to_der()?, &request.signature))
+}
+
+/// The part of a request for a key of the cluster that it signs.
+pub fn unsigned(
+    key: &ClusterKey,
+    subject: Name,
+    names: Option<Vec<GeneralName>>,
+    is_ca: bool,
+) -> Result<CertReqInfo, builder::Error> {
+    let attributes = attributes(&subject, names, is_ca)?;
+    Ok(CertReqInfo { version: Version::V1, subject, public_key: key.info()?, attributes })
+}
+
+pub fn signed(key: &ClusterKey, info: CertReqInfo, signature: &[u8]) -> Result<CertReq, builder::Error> {
+    Ok(CertReq { info, algorithm: key.signature_algorithm_identifier()?, signature: key.bits(signature)? })
+}
+
+fn attributes(subject: &Name, names: Option<Vec<GeneralName>>, ca: bool) -> der::Result<x509_cert::attr::Attributes> {
+    let usage =
+        KeyUsage(if ca { KeyUsages::KeyCertSign | KeyUsages::CRLSign } else { KeyUsages::DigitalSignature.into() });
+    let mut extensions = vec![
+        (true, &BasicConstraints { ca, path_len_constraint: None }).to_extension(subject, &[])?,
+        (true, &usage).to_extension(subject, &[])?,
+    ];
+    if let Some(names) = names {
+        extensions.push((false, &SubjectAltName(names)).to_extension(subject, &[])?);
+    }
+    vec![ExtensionReq(extensions).try_into()?].try_into()
+}
