@@ -242,3 +242,30 @@ start_fixture() {
   symbolon custodian set --threshold 2 ./*.custodian
   echo message >message
 }
+
+# Starts Debian's PostgreSQL in ./postgres with the default durability, and sets the PG variables to the database `shop` of an
+# administrator that is no superuser. Exits with 77 if the server is missing.
+start_postgres() {
+  local -a unprivileged=()
+  local programs
+  programs=$(printf '%s\n' /usr/lib/postgresql/*/bin | sort -V | tail -n 1)
+  [[ -x $programs/postgres ]] || { printf 'PostgreSQL is missing\n' >&2 && exit 77; }
+  PATH=$programs:$PATH
+  PGPASSWORD=$(openssl rand -hex 16)
+  export PGHOST=127.0.0.1 PGPORT=$((BASE_PORT + 5)) PGPASSWORD PGUSER=postgres PGDATABASE=postgres
+  mkdir postgres
+  printf '%s\n' "$PGPASSWORD" >postgres/password
+  if ((EUID == 0)); then
+    # The server refuses to run as root.
+    unprivileged=(setpriv --reuid=nobody --regid=nogroup --clear-groups)
+    chown -R nobody postgres
+    chmod o+x .
+  fi
+  "${unprivileged[@]}" initdb --no-sync --no-locale --username postgres --pwfile postgres/password --auth scram-sha-256 postgres/data >/dev/null
+  "${unprivileged[@]}" postgres -D postgres/data --listen_addresses="$PGHOST" --port="$PGPORT" --unix_socket_directories= \
+    --log_min_duration_statement=0 --log_line_prefix='%n %p ' >postgres.log 2>&1 </dev/null &
+  RESTARTED+=($!)
+  wait_for PostgreSQL 30 pg_isready --quiet
+  psql -Xq -c "CREATE ROLE symbolon LOGIN CREATEROLE PASSWORD '$PGPASSWORD'" -c 'CREATE DATABASE shop OWNER symbolon'
+  PGUSER=symbolon PGDATABASE=shop
+}

@@ -13,6 +13,7 @@ use crate::config::{ClientSettings, LoginSettings, Settings};
 use crate::credentials::Credentials;
 use crate::http::tls;
 use crate::login::Broker;
+use crate::vault::Engines;
 
 /// One reading of the files. A request keeps the one that it began with.
 pub(crate) struct Access {
@@ -39,6 +40,12 @@ impl Access {
         if let Some(login) = settings.login.clone().or_else(|| args.broker.then(LoginSettings::default)) {
             let broker = ClientSettings { identity: login.identity.clone(), ..ClientSettings::default() };
             credentials.set_broker(Broker::new(identities.of(&broker).await?, login)?);
+        }
+        if args.vault.is_some() {
+            let named = ClientSettings { identity: settings.engines.identity.clone(), ..ClientSettings::default() };
+            let backend =
+                if named.identity.is_some() { Some(identities.of(&named).await?) } else { identities.own.clone() };
+            credentials.engines = backend.map(|backend| Arc::new(Engines::new(backend, settings.engines.clone())));
         }
         let serves_http = [&args.vault, &args.aws, &args.gcp, &args.console].into_iter().any(Option::is_some);
         let tls = settings.tls.as_ref().filter(|_| serves_http).map(tls::server_config).transpose()?;

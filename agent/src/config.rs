@@ -21,6 +21,7 @@ pub(crate) struct Settings {
     pub(crate) tls: Option<Tls>,
     pub(crate) new_keys: NewKeys,
     pub(crate) login: Option<LoginSettings>,
+    pub(crate) engines: EngineSettings,
     #[serde(rename = "client")]
     pub(crate) clients: Vec<ClientSettings>,
 }
@@ -33,6 +34,7 @@ impl Default for Settings {
             tls: None,
             new_keys: NewKeys::default(),
             login: None,
+            engines: EngineSettings::default(),
             clients: Vec::new(),
         }
     }
@@ -63,6 +65,16 @@ impl Default for NewKeys {
     }
 }
 
+/// How the agent serves Vault's PKI, SSH and database engines.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct EngineSettings {
+    /// The identity that signs for roles and manages leases: by default the agent's own.
+    pub(crate) identity: Option<PathBuf>,
+    /// Patterns of the hosts that connections may name. Without them any host is allowed, but none to a tenant.
+    pub(crate) database_hosts: Option<Vec<String>>,
+}
+
 /// How the agent serves logins.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -85,6 +97,8 @@ pub(crate) struct IssuerSettings {
     pub(crate) ca_file: Option<PathBuf>,
     /// A bearer token for fetching the keys.
     pub(crate) token_file: Option<PathBuf>,
+    /// The application's secret for `vault login -method=oidc`, if the issuer requires one.
+    pub(crate) client_secret_file: Option<PathBuf>,
 }
 
 /// How people sign in to the console.
@@ -100,8 +114,10 @@ pub(crate) struct ConsoleSettings {
 
 impl LoginSettings {
     fn files(&mut self) -> impl Iterator<Item = &mut PathBuf> {
-        let issuers =
-            self.issuers.iter_mut().flat_map(|one| [&mut one.keys_file, &mut one.ca_file, &mut one.token_file]);
+        let issuers = self
+            .issuers
+            .iter_mut()
+            .flat_map(|one| [&mut one.keys_file, &mut one.ca_file, &mut one.token_file, &mut one.client_secret_file]);
         let console = self.console.iter_mut().map(|console| &mut console.client_secret_file);
         issuers.chain(console).chain([&mut self.identity]).flatten()
     }
@@ -160,7 +176,8 @@ impl Settings {
         let clients = settings.clients.iter_mut().flat_map(|client| {
             [&mut client.identity, &mut client.second_factor, &mut client.token_file, &mut client.aws_credentials]
         });
-        for file in tls.chain(clients.flatten()).chain(settings.login.iter_mut().flat_map(LoginSettings::files)) {
+        let login = settings.login.iter_mut().flat_map(LoginSettings::files);
+        for file in tls.chain(clients.flatten()).chain(login).chain(&mut settings.engines.identity) {
             if file.as_os_str().is_empty() {
                 return Err(invalid("a path is empty"));
             }

@@ -22,6 +22,7 @@ use crate::backend::{Age, Backend};
 use crate::config::ClientSettings;
 use crate::login::{Broker, Minter, Purpose, Sessions};
 use crate::misconfigured;
+use crate::vault::Engines;
 
 /// A shorter token can be guessed.
 const SHORT_TOKEN: usize = 16;
@@ -34,6 +35,8 @@ pub(crate) struct Credentials {
     access_keys: HashMap<String, (AccessKey, Arc<Backend>)>,
     sessions: Sessions,
     broker: Option<Broker>,
+    /// None if the agent has no identity of its own.
+    pub(crate) engines: Option<Arc<Engines>>,
 }
 
 /// Whoever showed a valid token.

@@ -80,6 +80,7 @@ async fn bind_http(args: &Args, access: &watch::Sender<Arc<Access>>) -> Result<L
     if let Some(address) = &args.vault {
         initial.credentials.require_token("--vault")?;
         listeners.push(bind("vault", address).await?.serve(vault::Api::default()).boxed_local());
+        listeners.push(vault::end_leases(access.subscribe()).boxed_local());
     }
     if let Some(address) = &args.aws {
         initial.credentials.require_access_key()?;

@@ -55,7 +55,7 @@ struct Args {
     /// Create the socket of --pkcs11 with mode 0660, so that members of the agent's group can sign
     #[arg(long, requires = "pkcs11")]
     pkcs11_group: bool,
-    /// Serve Vault's Transit and KV version 2 APIs on this HOST:PORT
+    /// Serve Vault's Transit, KV version 2, PKI, SSH and database engines on this HOST:PORT
     #[arg(long, value_name = "ADDR", group = "task")]
     vault: Option<String>,
     /// Serve the AWS KMS API on this HOST:PORT
@@ -122,8 +122,9 @@ fn run() -> Result<(), Error> {
     let matches = Args::command().try_get_matches().unwrap_or_else(|error| escape::usage_error(error).exit());
     let args = Args::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     tracing_subscriber::fmt()
-        // rustls warns of what any TLS client may send, such as an address for a host name.
-        .with_env_filter("info,rustls=error")
+        // rustls warns of what any TLS client may send, such as an address for a host name. A database chooses the
+        // text of its notices.
+        .with_env_filter("info,rustls=error,tokio_postgres=off")
         .with_writer(io::stderr)
         .with_ansi(false)
         .with_target(false)

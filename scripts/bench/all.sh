@@ -81,3 +81,4 @@ scripts/bench/refresh.sh "$seconds"
 scripts/bench/holder.sh
 printf '\n'
 scripts/bench/agent.sh "$seconds" || (($? == 77)) # skipped
+scripts/bench/pki.sh "$seconds" || (($? == 77))

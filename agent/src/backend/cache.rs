@@ -28,7 +28,7 @@ pub(super) async fn logging_out<T>(logout: impl Future<Output = T>) -> T {
 }
 
 /// Awaits a change, and then invalidates every other cache. A change that failed may have taken effect too.
-pub(super) async fn changing<T>(change: impl Future<Output = T>) -> T {
+pub(crate) async fn changing<T>(change: impl Future<Output = T>) -> T {
     let result = change.await;
     CHANGES.fetch_add(1, Ordering::SeqCst);
     result

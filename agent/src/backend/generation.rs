@@ -9,6 +9,7 @@ use symbolon_client::{Client, CreateOptions, Error, KeyKind, KeyPurpose, KeySuit
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{KeyId, KeyVersion};
 use symbolon_protocol::internal::{COMPANION_SUFFIX, is_beyond_gap};
+use symbolon_protocol::payload::ContentRule;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use super::Key;
@@ -29,6 +30,7 @@ pub(crate) struct Template {
     pub(crate) suite: KeySuite,
     pub(crate) tags: BTreeMap<String, String>,
     pub(crate) rotate_every_ms: Option<u64>,
+    pub(crate) payloads: ContentRule,
     /// They apply from state version 3 on.
     pub(crate) deletion: DeletionRules,
     /// From state version 3 on, the key whose access it gets.
@@ -37,8 +39,8 @@ pub(crate) struct Template {
 
 impl Template {
     pub(crate) fn new(purpose: KeyPurpose) -> Self {
-        let deletion = DeletionRules::default();
-        Self { purpose, suite: KeySuite::Ed25519, tags: BTreeMap::new(), rotate_every_ms: None, deletion, parent: None }
+        let (suite, payloads, deletion) = (KeySuite::Ed25519, ContentRule::default(), DeletionRules::default());
+        Self { purpose, suite, tags: BTreeMap::new(), rotate_every_ms: None, payloads, deletion, parent: None }
     }
 
     pub(crate) fn set_min_deletion_wait(&mut self, wait: Duration) {
@@ -69,6 +71,7 @@ impl Generator {
         let options = PlanOptions { threshold, holders, ..PlanOptions::default() };
         let mut new = NewKey::new(self.client.plan(name, &options).await?);
         (new.tags, new.policy.rotate_every_ms) = (template.tags, template.rotate_every_ms);
+        new.policy.content = template.payloads;
         let mut backed_up = None;
         if backup && self.client.backups(0).await?.custody.is_some() {
             backed_up = Some(self.client.with_backup().await?.0);

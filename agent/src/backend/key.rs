@@ -34,6 +34,10 @@ impl<'a> Input<'a> {
         if is_digest && data.len() != length { Err(length) } else { Ok(Self { data, is_digest, scheme }) }
     }
 
+    pub(crate) const fn of_message(data: &'a [u8], scheme: Option<RsaScheme>) -> Self {
+        Self { data, is_digest: false, scheme }
+    }
+
     /// The message, unless it is a digest.
     pub(super) fn message(self) -> Option<&'a [u8]> {
         (!self.is_digest).then_some(self.data)

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use symbolon_client::catalog::EntryChange;
-use symbolon_client::secrets::{Availability, SecretPath};
+use symbolon_client::secrets::{Availability, PutOptions, SecretPath};
 use symbolon_client::{Client, Error, Name, Planned};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
@@ -107,6 +107,10 @@ impl Lifecycle {
             true => Err(Error::new(ErrorCode::Unreachable, "the session is revoked, but a node may not know that yet")),
             false => Ok(()),
         }
+    }
+
+    pub(crate) async fn put_secret(&self, path: &SecretPath, value: &[u8], options: &PutOptions) -> Result<u32, Error> {
+        Ok(changing(self.client.put_secret(path, value, options)).await?.version.unwrap_or_default())
     }
 
     pub(crate) async fn delete_secret(&self, path: &SecretPath, version: Option<u32>) -> Result<(), Error> {

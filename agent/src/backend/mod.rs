@@ -1,5 +1,6 @@
 //! What the protocols have in common: one client identity's use of keys, in terms that each of them can translate.
 
+mod authorisation;
 mod batch;
 mod cache;
 mod caller;
@@ -13,6 +14,7 @@ mod mounts;
 mod moves;
 mod names;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rand_core::{OsRng, RngCore as _};
@@ -29,9 +31,10 @@ use symbolon_protocol::identity::{Identity, tagged_hash};
 use symbolon_protocol::limits;
 use zeroize::Zeroizing;
 
+use self::authorisation::Authorisations;
 pub(crate) use self::batch::LogIn;
 use self::batch::{Decrypt, Encrypt};
-pub(crate) use self::cache::{Age, Cache};
+pub(crate) use self::cache::{Age, Cache, changing};
 use self::caller::Known;
 pub(crate) use self::failure::{Failure, describe};
 pub(crate) use self::generation::{Generator, Template};
@@ -68,6 +71,7 @@ pub(crate) struct Backend {
     /// Derived from the identity's private key, so that agents with one identity accept each other's tokens.
     token_secret: Zeroizing<[u8; 32]>,
     known: Known,
+    authorisations: Authorisations,
     /// By the prefix of their paths.
     mounts: Cache<String, Arc<MountPage>>,
     keys: Cache<Name, Key>,
@@ -99,12 +103,19 @@ impl Backend {
         Self::new(self.client.with_identity(identity), self.new_keys, token_secret, Known::of_session())
     }
 
+    /// The same access, with attributes that usage records and the audit log show. Nothing of it waits for approvals.
+    pub(crate) fn with_attributes(&self, attributes: BTreeMap<String, String>) -> Arc<Self> {
+        let client = self.client.with_context(attributes).without_proposals();
+        Self::new(client, self.new_keys, self.token_secret.clone(), Known::default())
+    }
+
     fn new(client: Client, new_keys: NewKeys, token_secret: Zeroizing<[u8; 32]>, known: Known) -> Arc<Self> {
         let patient = || client.with_deadline(client.deadline().mul_f32(CHANGE_TIMEOUT_FACTOR));
         Arc::new(Self {
             new_keys,
             token_secret,
             known,
+            authorisations: Authorisations::default(),
             mounts: Cache::default(),
             keys: Cache::default(),
             aliases: Cache::default(),

@@ -105,8 +105,8 @@ impl std::fmt::Display for Rejection {
     }
 }
 
-pub(crate) fn respond(status: u16, content_type: &'static str, body: String) -> Response {
-    let mut response = Response::new(Full::from(body).boxed());
+pub(crate) fn respond(status: u16, content_type: &'static str, body: impl Into<Bytes>) -> Response {
+    let mut response = Response::new(Full::new(body.into()).boxed());
     *response.status_mut() = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
@@ -167,6 +167,8 @@ impl<A: Api> Server<A> {
         stream.set_nodelay(true)?;
         let tls = self.access.borrow().tls.clone();
         match tls {
+            // A probe of the port.
+            Some(_) if timeout(HANDSHAKE_TIMEOUT, stream.peek(&mut [0])).await?? == 0 => {}
             Some(_) if starts_with_plain_http(&stream).await? => return refuse_plain_http(stream).await,
             Some(mut tls) => {
                 let protocols = A::SERVES_HTTP2.then_some("h2").into_iter().chain(["http/1.1"]);

@@ -6,14 +6,14 @@ mod jwt;
 mod limiter;
 mod token;
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use symbolon_client::batch::batcher::Batcher;
 use symbolon_client::logins::{LoginRoleRecord, NewSession, SessionKey, TokenRule};
-use symbolon_client::oidc::{Discovery, Web};
+use symbolon_client::oidc::{DEFAULT_SCOPE, Discovery, SignIn, Web};
 use symbolon_client::{Error, Name, millis};
 use symbolon_files::escape;
 use symbolon_protocol::error::ErrorCode;
@@ -84,6 +84,8 @@ pub(crate) struct Broker {
     minter: Arc<Minter>,
     logins: Arc<Batcher<LogIn>>,
     issuers: Issuers,
+    /// By issuer.
+    client_secrets: HashMap<String, Zeroizing<String>>,
     roles: Cache<Name, Arc<LoginRoleRecord>>,
     /// The roles that it brokers. Asking for any other counts against one limit.
     listed: Mutex<HashSet<Name>>,
@@ -96,14 +98,18 @@ pub(crate) struct Broker {
 
 impl Broker {
     pub(crate) fn new(backend: Arc<Backend>, settings: LoginSettings) -> Result<Self, Error> {
+        let read = |file: &Option<std::path::PathBuf>| {
+            file.as_deref().map(|file| read_secret(file).map(|text| Zeroizing::new(text.trim().to_owned()))).transpose()
+        };
         let console = settings.console.map(|settings| {
-            let secret = settings.client_secret_file.as_deref().map(read_secret).transpose()?;
-            Ok::<_, Error>(ConsoleLogin {
-                settings,
-                client_secret: secret.map(|text| Zeroizing::new(text.trim().to_owned())),
-            })
+            Ok::<_, Error>(ConsoleLogin { client_secret: read(&settings.client_secret_file)?, settings })
         });
+        let mut client_secrets = HashMap::new();
+        for issuer in &settings.issuers {
+            client_secrets.extend(read(&issuer.client_secret_file)?.map(|secret| (issuer.url.clone(), secret)));
+        }
         Ok(Self {
+            client_secrets,
             minter: Minter::new(&backend, &[]),
             logins: Batcher::new(backend.client()),
             issuers: Issuers::new(settings.issuers)?,
@@ -141,6 +147,13 @@ impl Broker {
     pub(crate) async fn discover(&self, issuer: &str) -> Result<(Web, Discovery), Error> {
         let issuer = self.issuers.named(issuer);
         Ok((issuer.web(), issuer.discovery().await?))
+    }
+
+    /// The application with which the people of a role sign in for a Vault token.
+    pub(crate) async fn sign_in(&self, peer: IpAddr, role: &str) -> Result<SignIn, Failure> {
+        let rule = self.token_rule(peer, role).await?;
+        let ((web, discovery), secret) = (self.discover(&rule.issuer).await?, self.client_secrets.get(&rule.issuer));
+        Ok(SignIn::new(web, discovery, (&rule.audience, secret.map(|secret| secret.as_str())), DEFAULT_SCOPE))
     }
 
     /// Exchanges a code for a token, unless too many exchanges have failed: each is a call to the issuer.

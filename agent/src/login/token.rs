@@ -87,6 +87,11 @@ impl Minter {
         Identity::from_seed(&mac(&self.key, &[b"identity", purpose.name().as_bytes(), nonce]))
     }
 
+    /// The PKCE verifier of a sign-in, which any agent with this broker can finish.
+    pub(crate) fn verifier(&self, state: &str, client_nonce: &str) -> Zeroizing<String> {
+        Zeroizing::new(URL_SAFE.encode(*mac(&self.key, &[b"verifier", state.as_bytes(), client_nonce.as_bytes()])))
+    }
+
     /// The secret access key that goes with an AWS session token and an access key id.
     pub(crate) fn secret_access_key(&self, token: &str, access_key: &str) -> Zeroizing<String> {
         let secret = mac(&self.key, &[b"secret access key", token.as_bytes(), access_key.as_bytes()]);

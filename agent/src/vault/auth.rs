@@ -11,12 +11,12 @@ use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::limits::SESSION_MS;
 use symbolon_protocol::wire::decode;
 
-use super::{Call, Error, Reply, Result, Verb, bad, data, no_content};
+use super::{Call, Error, Reply, Result, Verb, bad, data, no_content, sign_in};
 use crate::backend::{Age, Backend};
 use crate::credentials::{Bearer, Credentials};
 use crate::fields::{Fields, extend};
 use crate::http::Request;
-use crate::login::{Login, NO_BROKER, Nonce, Purpose};
+use crate::login::{Broker, Login, NO_BROKER, Nonce, Purpose};
 
 const LOGIN_BYTES: usize = 48 * 1024;
 /// The lifetime of a child token that asks for none.
@@ -32,6 +32,9 @@ pub(super) enum Anonymous<'a> {
     LoginWithKey,
     /// Where the people of a role sign in.
     Issuer(&'a str),
+    /// The two calls of `vault login -method=oidc`.
+    BeginSignIn,
+    FinishSignIn,
 }
 
 impl<'a> Anonymous<'a> {
@@ -40,6 +43,8 @@ impl<'a> Anonymous<'a> {
             (Verb::Write, ["auth", "symbolon", "login"]) => Some(Self::LoginWithKey),
             (Verb::Read, ["auth", "symbolon", "role", role]) => Some(Self::Issuer(role)),
             (Verb::Write, ["auth", _, .., "login"]) => Some(Self::Login),
+            (Verb::Write, ["auth", _, .., "oidc", "auth_url"]) => Some(Self::BeginSignIn),
+            (Verb::Read, ["auth", _, .., "oidc", "callback"]) => Some(Self::FinishSignIn),
             _ => None,
         }
     }
@@ -68,20 +73,30 @@ impl<'a> Anonymous<'a> {
             Self::Login => {
                 let is_app_role = fields.get("role_id").is_some();
                 let [role, credential] = if is_app_role { ["role_id", "secret_id"] } else { ["role", "jwt"] }.map(text);
-                let (token, identity) = broker.minter().mint(Purpose::Token);
-                let login = Login { peer, role: role?, credential: credential?, nonce: Nonce::None, lifetime: None };
-                let opened = broker.open(&login, SessionKey::of(&identity)).await?;
-                let role = &opened.role.role;
-                let terms = Terms {
-                    metadata: metadata(role.name.as_str(), &opened.subject),
-                    ttl: opened.ttl,
-                    is_renewable: role.ttl_ms < role.max_ttl_ms,
-                    is_orphan: true,
-                };
-                Ok(terms.grant(&token, &identity.public()))
+                log_in(
+                    broker,
+                    &Login { peer, role: role?, credential: credential?, nonce: Nonce::None, lifetime: None },
+                )
+                .await
             }
+            Self::BeginSignIn => sign_in::begin(broker, peer, &fields).await,
+            Self::FinishSignIn => sign_in::finish(broker, peer, &request.query()).await,
         }
     }
+}
+
+/// Opens a session, and replies with its token.
+pub(super) async fn log_in(broker: &Broker, login: &Login<'_>) -> Result<Reply> {
+    let (token, identity) = broker.minter().mint(Purpose::Token);
+    let opened = broker.open(login, SessionKey::of(&identity)).await?;
+    let role = &opened.role.role;
+    let terms = Terms {
+        metadata: metadata(role.name.as_str(), &opened.subject),
+        ttl: opened.ttl,
+        is_renewable: role.ttl_ms < role.max_ttl_ms,
+        is_orphan: true,
+    };
+    Ok(terms.grant(&token, &identity.public()))
 }
 
 fn metadata(role: &str, subject: &str) -> Value {

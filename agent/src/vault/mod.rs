@@ -1,4 +1,4 @@
-//! Vault's HTTP API: the Transit and KV version 2 engines (`docs/compatibility.md`).
+//! Vault's HTTP API: the Transit and KV version 2 engines, and in [`engines`] those that hand out credentials (`docs/compatibility.md`).
 //!
 //! A mount is a prefix of the names of keys or the paths of secrets. [`mounts`] knows the recorded ones, and [`route`] infers
 //! where any other ends.
@@ -7,6 +7,7 @@ mod auth;
 mod batch;
 mod capabilities;
 mod crypto;
+mod engines;
 mod error;
 mod keys;
 mod kv;
@@ -14,6 +15,7 @@ mod mounts;
 mod namespace;
 mod parameters;
 mod route;
+mod sign_in;
 mod signing;
 mod sys;
 mod tools;
@@ -22,6 +24,7 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
+pub(crate) use self::engines::{Engines, end_leases};
 use self::error::{Error, bad};
 use self::namespace::Namespace;
 use self::route::{Endpoint, KeyAction, Route};
@@ -51,6 +54,7 @@ enum Verb {
 /// An authenticated request.
 struct Call<'a> {
     backend: &'a Backend,
+    engines: Option<&'a Engines>,
     verb: Verb,
     /// Of the body, or for a read of the query.
     fields: Fields,
@@ -76,6 +80,8 @@ struct Reply {
     data: Data,
     auth: Value,
     warnings: Vec<String>,
+    /// The id of its lease, and the seconds that are left of it.
+    lease: Option<(String, u64)>,
 }
 
 #[derive(Serialize)]
@@ -84,11 +90,18 @@ enum Data {
     Parsed(Value),
     /// Holds a secret as it was written, so that no number is rounded.
     Exact(Box<RawValue>),
+    /// A file with this content type, which is sent without the envelope.
+    #[serde(skip)]
+    File(&'static str, Vec<u8>),
 }
 
 impl Reply {
     const fn new(data: Value) -> Self {
-        Self { status: 200, data: Data::Parsed(data), auth: Value::Null, warnings: Vec::new() }
+        Self { status: 200, data: Data::Parsed(data), auth: Value::Null, warnings: Vec::new(), lease: None }
+    }
+
+    fn file(content_type: &'static str, content: impl Into<Vec<u8>>) -> Self {
+        Self { data: Data::File(content_type, content.into()), ..Self::new(Value::Null) }
     }
 
     fn exact(data: Box<RawValue>) -> Self {
@@ -105,7 +118,12 @@ impl Reply {
         if self.status == NO_CONTENT {
             return Ok(http::respond(NO_CONTENT, JSON, String::new()));
         }
-        let mut rest = json!({"request_id": random_uuid(), "lease_id": "", "renewable": false, "lease_duration": 0});
+        if let Data::File(content_type, content) = self.data {
+            return Ok(http::respond(self.status, content_type, content));
+        }
+        let (renewable, (id, seconds)) = (self.lease.is_some(), self.lease.unwrap_or_default());
+        let mut rest =
+            json!({"request_id": random_uuid(), "lease_id": id, "renewable": renewable, "lease_duration": seconds});
         let warnings = Some(self.warnings).filter(|warnings| !warnings.is_empty());
         extend(&mut rest, json!({"wrap_info": null, "warnings": warnings, "auth": self.auth, "mount_type": ""}));
         let body = serde_json::to_string(&Envelope { rest, data: self.data });
@@ -119,6 +137,11 @@ fn data(data: Value) -> Result<Reply> {
 
 fn no_content() -> Result<Reply> {
     Ok(Reply { status: NO_CONTENT, ..Reply::new(Value::Null) })
+}
+
+/// A reply that has only a warning.
+fn warned(warning: String) -> Result<Reply> {
+    Ok(Reply { warnings: vec![warning], ..Reply::new(Value::Null) })
 }
 
 /// The reply to a LIST.
@@ -160,14 +183,19 @@ impl http::Api for Api {
             check_unwrapped(request)?;
             return Box::pin(login.handle(credentials, request)).await?.send();
         }
-        let bearer = credentials.by_token(&token).await?.ok_or_else(Error::invalid_token)?;
+        let engines = credentials.engines.as_deref();
+        let Some(bearer) = credentials.by_token(&token).await? else {
+            let (namespace, own) = Namespace::of(None, request.header("x-vault-namespace"), &segments)?;
+            let engines = engines.filter(|_| verb == Verb::Read).ok_or_else(Error::invalid_token)?;
+            return Box::pin(engines.published(&namespace.with(own))).await?.ok_or_else(Error::invalid_token)?.send();
+        };
         check_unwrapped(request)?;
         if verb == Verb::Patch && !request.header("content-type").is_some_and(|kind| kind.starts_with(MERGE_PATCH)) {
             return Err(Error::new(415, format!("PATCH requires Content-Type of {MERGE_PATCH}")));
         }
         let body = request.body(BODY_BYTES).await?;
         let fields = if matches!(verb, Verb::Write | Verb::Patch) { Fields::parse(&body)? } else { query };
-        let call = Call { backend: &bearer.backend, verb, fields };
+        let call = Call { backend: &bearer.backend, engines, verb, fields };
         // These need no name, and so work while the cluster is down.
         match (verb, segments.as_slice()) {
             (_, ["auth", "token", action]) => {
@@ -184,6 +212,10 @@ impl http::Api for Api {
                 Box::pin(auth::token(&call, credentials, (&bearer, &token), action)).await
             }
             (Verb::Write, ["sys", "capabilities-self"]) => Box::pin(capabilities::own(&call, &namespace)).await,
+            (_, ["sys", "leases", rest @ ..]) => Box::pin(engines::leases(&call, &namespace, rest)).await,
+            (_, ["sys", "renew" | "revoke" | "revoke-prefix" | "revoke-force", ..]) => {
+                Box::pin(engines::leases(&call, &namespace, own.get(1..).unwrap_or_default())).await
+            }
             (_, ["sys", rest @ ..]) => Box::pin(mounts::system(&call, &namespace, rest)).await,
             (_, ["auth" | "identity" | "cubbyhole", ..]) => Err(Error::no_route(path)),
             (Verb::Write | Verb::Patch | Verb::Delete, _) if path.ends_with('/') => {
@@ -203,12 +235,12 @@ async fn use_engine(call: &Call<'_>, namespace: &Namespace<'_>, own: &[&str], bo
     let segments = namespace.with(own);
     let route = mounts::route(call.backend, call.verb, namespace, &segments).await?;
     let warning = parameters::check(call.verb, route.endpoint, route.is_engine_inferred(), &call.fields)?;
-    let mut reply = dispatch(call, &route, body).await?;
+    let mut reply = dispatch(call, namespace, &route, body).await?;
     reply.warnings.extend(warning);
     Ok(reply)
 }
 
-async fn dispatch(call: &Call<'_>, route: &Route<'_>, body: &[u8]) -> Result<Reply> {
+async fn dispatch(call: &Call<'_>, namespace: &Namespace<'_>, route: &Route<'_>, body: &[u8]) -> Result<Reply> {
     let scope = &Scope::new(&route.mount.join("/"), "transit");
     match route.endpoint {
         Endpoint::KvConfig => Box::pin(kv::config(call, &route.mount.join("/"))).await,
@@ -229,6 +261,7 @@ async fn dispatch(call: &Call<'_>, route: &Route<'_>, body: &[u8]) -> Result<Rep
         Endpoint::KeysConfig => data(json!({"disable_upsert": false})),
         Endpoint::Random(rest) => tools::random(call, rest),
         Endpoint::Hash(rest) => tools::hash(call, rest),
+        Endpoint::Engine(rest) => Box::pin(engines::dispatch(call, namespace, &route.mount.join("/"), rest)).await,
     }
 }
 

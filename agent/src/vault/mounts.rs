@@ -12,16 +12,18 @@ use symbolon_protocol::limits::MOUNT_PATH_BYTES;
 use super::keys::Named;
 use super::namespace::Namespace;
 use super::route::{Endpoint, Route, is_kv_word};
-use super::{Call, Error, Reply, Result, Verb, bad, data, kv, no_content};
+use super::{Call, Error, Reply, Result, Verb, bad, data, kv, no_content, warned};
 use crate::backend::{Age, Backend, Failure, Scope};
 use crate::fields::{Fields, extend};
 
 const DESCRIPTION: &str = "description";
-/// Settings that tools read back. Nothing here has a lease, so they have no effect.
+/// They limit certificates and database users. KV and Transit have no leases.
 const LEASES: [&str; 2] = ["default_lease_ttl", "max_lease_ttl"];
 const FLAGS: [&str; 3] = ["local", "seal_wrap", "external_entropy_access"];
 /// Vault's default for both of those, in seconds.
 const DEFAULT_LEASE: u64 = 2_764_800;
+/// Leaves room for the names of its key, roles and revocations.
+const AUTHORITY_PATH_BYTES: usize = 48;
 const ENABLE: &str = "enable it with `vault secrets enable`";
 
 /// What is recorded at and around a path.
@@ -110,6 +112,9 @@ pub(super) async fn route<'a>(
             (Err(_), Ok(older)) if is_lenient && (place.is_default(mount) || exists(backend, &older).await?) => {
                 Ok(older)
             }
+            (Ok(engine), Ok(older)) if is_lenient && engine.may_hide(&older) && exists(backend, &older).await? => {
+                Ok(older)
+            }
             (route, _) => route,
         },
         (None, inferred) if is_lenient || (is_default && namespace.len() == 1 && place.page.is_tenant) => inferred,
@@ -180,6 +185,11 @@ fn lease(mount: &Mount, name: &str) -> Option<u64> {
     mount.labels.get(name)?.parse().ok()
 }
 
+/// The default and the longest lifetime of what a mount hands out, in seconds.
+pub(super) fn lifetimes(mount: &Mount) -> [u64; 2] {
+    LEASES.map(|name| lease(mount, name).unwrap_or(DEFAULT_LEASE))
+}
+
 fn options(mount: &Mount) -> Value {
     if mount.engine == Engine::Kv { json!({"version": "2"}) } else { Value::Null }
 }
@@ -199,7 +209,7 @@ fn shown(mount: &Mount) -> Value {
 fn tuning(mount: &Mount) -> Value {
     let description = mount.labels.get(DESCRIPTION).map_or("", String::as_str);
     let mut tuning = json!({"description": description, "force_no_cache": false, "options": options(mount)});
-    extend(&mut tuning, LEASES.into_iter().map(|name| (name, lease(mount, name).unwrap_or(DEFAULT_LEASE))).collect());
+    extend(&mut tuning, LEASES.into_iter().zip(lifetimes(mount)).collect());
     tuning
 }
 
@@ -285,16 +295,20 @@ fn configured(mut mount: Mount, fields: &Fields, config: &Fields) -> Result<Moun
     Ok(mount)
 }
 
-fn warned(warning: String) -> Result<Reply> {
-    Ok(Reply { warnings: vec![warning], ..Reply::new(Value::Null) })
-}
-
 async fn enable(call: &Call<'_>, own: &[&str], place: &Place) -> Result<Reply> {
     let engine = match (call.fields.text("type")?, call.fields.object("options")?.integer("version")?) {
         (Some("transit"), _) => Engine::Transit,
         (Some("kv-v2"), _) | (Some("kv"), Some(2)) => Engine::Kv,
-        _ => return bad("only Transit and KV version 2 are supported"),
+        (Some("pki"), _) => Engine::Pki,
+        (Some("ssh"), _) => Engine::Ssh,
+        (Some("database"), _) => Engine::Database,
+        _ => return bad("only Transit, KV version 2, PKI, SSH and database engines are supported"),
     };
+    let needs_record = !matches!(engine, Engine::Kv | Engine::Transit);
+    let is_strict = place.page.is_strict || needs_record;
+    if engine.is_authority() && place.path.len() > AUTHORITY_PATH_BYTES {
+        return bad(format!("the path of a PKI or SSH mount has at most {AUTHORITY_PATH_BYTES} bytes"));
+    }
     let in_use = |mount: &Mount| bad(format!("path is already in use at {}/, by {}", mount.path, mount.engine));
     let name = Name::new(&place.path).ok().filter(|_| place.path.len() <= MOUNT_PATH_BYTES);
     let why = match (place.mount(), name) {
@@ -303,7 +317,7 @@ async fn enable(call: &Call<'_>, own: &[&str], place: &Place) -> Result<Reply> {
         _ if matches!(own.first(), Some(&("sys" | "auth" | "identity" | "cubbyhole"))) => {
             return bad("this path is reserved");
         }
-        (None, _) if place.page.is_tenant && !place.path.contains('/') && place.page.is_strict => {
+        (None, _) if place.page.is_tenant && !place.path.contains('/') && is_strict => {
             return bad(format!(
                 "`{}` is a tenant: enable mounts inside it, with the tenant as the namespace",
                 place.path
@@ -312,11 +326,13 @@ async fn enable(call: &Call<'_>, own: &[&str], place: &Place) -> Result<Reply> {
         (Some(mount), _) if place.reserved.is_none() || place.page.is_strict => return in_use(&mount),
         (Some(mount), _) => format!("it lies inside {}/", mount.path),
         (None, None) => format!("a recorded path has at most {MOUNT_PATH_BYTES} of a-z A-Z 0-9 . _ - /"),
-        (None, Some(_)) if !call.backend.is_upgraded().await? => return enable_unrecorded(own, engine, None),
+        (None, Some(_)) if !needs_record && !call.backend.is_upgraded().await? => {
+            return enable_unrecorded(own, engine, None);
+        }
         (None, Some(name)) => {
             let mount = configured(Mount::new(name, engine), &call.fields, &call.fields.object("config")?)?;
             match call.backend.put_mount(mount, None).await {
-                Err(error) if error.code() == ErrorCode::PermissionDenied && !place.page.is_strict => error.to_string(),
+                Err(error) if error.code() == ErrorCode::PermissionDenied && !is_strict => error.to_string(),
                 // Another call has just recorded it.
                 Err(error)
                     if error.code() == ErrorCode::WrongState
@@ -328,7 +344,7 @@ async fn enable(call: &Call<'_>, own: &[&str], place: &Place) -> Result<Reply> {
             }
         }
     };
-    if place.page.is_strict {
+    if is_strict {
         return bad(format!("the mount cannot be recorded: {why}"));
     }
     enable_unrecorded(own, engine, Some(&why))

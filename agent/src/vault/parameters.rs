@@ -27,7 +27,7 @@ fn known(endpoint: Endpoint<'_>) -> &'static [&'static str] {
         Endpoint::Kv("subkeys", _) => &["depth version"],
         Endpoint::Kv("metadata", _) => &[KV_SETTINGS, "custom_metadata"],
         Endpoint::Kv(..) => &["versions"],
-        Endpoint::ListKeys => &[],
+        Endpoint::ListKeys | Endpoint::Engine(_) => &[],
         Endpoint::KeysConfig => &["disable_upsert"],
         Endpoint::Random(_) => &["bytes format source drbg"],
         Endpoint::Hash(_) => &["input algorithm format"],
@@ -63,6 +63,10 @@ pub(super) fn check(
     is_engine_inferred: bool,
     fields: &Fields,
 ) -> Result<Option<String>> {
+    // These engines check their parameters themselves.
+    if matches!(endpoint, Endpoint::Engine(_)) {
+        return Ok(None);
+    }
     // Some clients repeat a part of the path.
     let repeats_path = |name: &str| match (name, endpoint) {
         ("list", _) => verb == Verb::List,

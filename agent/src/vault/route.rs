@@ -66,6 +66,8 @@ pub(super) enum Endpoint<'a> {
     KeysConfig,
     Random(Segments<'a>),
     Hash(Segments<'a>),
+    /// A call in a PKI, SSH or database mount, with the rest of its path.
+    Engine(Segments<'a>),
 }
 
 /// Segments are the rest of the path, which may name a hash function.
@@ -176,10 +178,19 @@ impl<'a> Route<'a> {
     pub(super) fn within(verb: Verb, segments: Segments<'a>, recorded: &Mount) -> Result<Self> {
         let (mount, rest) = segments.split_at(recorded.path.as_str().split('/').count().min(segments.len()));
         match (recorded.engine, engine_of(rest)) {
+            (Engine::Pki | Engine::Ssh | Engine::Database, _) => {
+                Ok(Self { mount, endpoint: Endpoint::Engine(rest), inferred: None })
+            }
             (one, other) if one == other => Ok(Self { mount, endpoint: Endpoint::parse(verb, rest)?, inferred: None }),
             (Engine::Kv, _) => Err(Error::new(404, KV_ONLY.replace("secret/", &format!("{}/", recorded.path)))),
             _ => Err(Error::new(404, TRANSIT_ONLY.replace("transit/", &format!("{}/", recorded.path)))),
         }
+    }
+
+    /// Whether it leads into a PKI, SSH or database mount that was enabled over the keys or secrets of `older`, at a path
+    /// which those engines do not have.
+    pub(super) fn may_hide(&self, older: &Self) -> bool {
+        matches!(self.endpoint, Endpoint::Engine([word, ..]) if *word != "sign") && self.mount == older.mount
     }
 
     /// Whether its mount is `secret` or `transit`, which no record can change.

@@ -183,7 +183,7 @@ def test_what_a_user_owns_outlives_it(shop):
     assert shop.holds() and shop.sql("TABLE notes; SELECT notes()") == ["42", "7"]
     owners = """SELECT relowner::regrole FROM pg_class WHERE relname = 'notes';
                 SELECT proowner::regrole FROM pg_proc WHERE proname = 'notes'"""
-    assert shop.sql(owners) == ["symbolon_former_owner"] * 2
+    assert shop.sql(owners) == [f"symbolon_former_{lease['username'][-32:]}"] * 2
 
 
 @either_administrator

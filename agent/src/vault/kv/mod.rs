@@ -223,7 +223,7 @@ impl Secret<'_> {
         if result.as_ref().is_err_and(|error| {
             matches!(error.code(), ErrorCode::NotFound | ErrorCode::WrongState) && !error.may_take_effect()
         }) {
-            self.provide_key().await?;
+            provide_key(self.backend, &self.path).await?;
             result = client.put_secret(&self.path, value.as_bytes(), &options).await;
         }
         let version = match result {
@@ -235,15 +235,6 @@ impl Secret<'_> {
         let time = rfc3339_ms(now_ms());
         let plain = json!({"version": version, "created_time": time, "deletion_time": "", "destroyed": false, "custom_metadata": null});
         data(details.zip(version).map_or(plain, |(details, version)| numbered(&details, version))).map(Some)
-    }
-
-    async fn provide_key(&self) -> Result<()> {
-        let Some(name) = self.backend.client().missing_default_key(&self.path).await else { return Ok(()) };
-        let created = self.backend.generator.provide(&name, Template::new(KeyPurpose::Encrypt)).await;
-        created.map(drop).map_err(|error| {
-            let Error { status, message, .. } = error.into();
-            Error::new(status, format!("{message}; secrets need `symbolon key create {name} --purpose encrypt` first"))
-        })
     }
 
     /// Without versions, the current one. A destroyed version is deleted, unless it is current.
@@ -258,6 +249,16 @@ impl Secret<'_> {
         }
         no_content()
     }
+}
+
+/// Creates the default key for a secret's path, unless it exists.
+pub(super) async fn provide_key(backend: &Backend, path: &SecretPath) -> Result<()> {
+    let Some(name) = backend.client().missing_default_key(path).await else { return Ok(()) };
+    let created = backend.generator.provide(&name, Template::new(KeyPurpose::Encrypt)).await;
+    created.map(drop).map_err(|error| {
+        let Error { status, message, .. } = error.into();
+        Error::new(status, format!("{message}; secrets need `symbolon key create {name} --purpose encrypt` first"))
+    })
 }
 
 /// A value that is no JSON object, as `symbolon secret put` may write, becomes one field.

@@ -1,0 +1,167 @@
+//! What PKI and SSH mounts share: a key of the cluster, and roles in the catalog.
+
+use serde_json::json;
+use symbolon_client::catalog::EntryChange;
+use symbolon_client::logins::Owner;
+use symbolon_client::mounts::Mount;
+use symbolon_client::{KeyPurpose, KeySuite, Name, RsaScheme};
+use symbolon_files::escape::excerpt;
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::KeyVersion;
+use symbolon_protocol::limits::VALIDITY_SLACK_MS;
+use symbolon_protocol::payload::ContentRule;
+
+use super::settings::Settings;
+use super::{Engines, Labels, Mounted, named, own, unsupported_path};
+use crate::backend::{Age, Backend, Input, Key, Template, random};
+use crate::vault::{Error, Reply, Result, Verb, bad, data, listing, no_content, warned};
+
+/// The label of a role's entry that has its settings, in JSON.
+const ROLE: &str = "vault.role";
+
+impl Engines {
+    /// The key of a mount, if it has one.
+    pub(super) async fn key_of(&self, mount: &Mount, age: Age) -> Result<Option<Key>> {
+        let Some(name) = &mount.authority else { return Ok(None) };
+        let lost = || Error::bad(format!("the mount's key `{name}` does not exist"));
+        Box::pin(self.backend.key(name, age)).await.map_err(own)?.ok_or_else(lost).map(Some)
+    }
+}
+
+/// Signs with a version of a key. Only an RSA key uses the scheme.
+pub(super) async fn sign(
+    signer: &Backend,
+    (key, version): (&Key, KeyVersion),
+    scheme: RsaScheme,
+    payload: &[u8],
+) -> std::result::Result<Vec<u8>, symbolon_client::Error> {
+    let input = Input::of_message(payload, (key.suite() == KeySuite::Rsa).then_some(scheme));
+    Ok(Box::pin(signer.sign(key, Some(version), input)).await?.1)
+}
+
+/// The longest lifetime that a key's payload rule allows, in seconds, if validity starts some seconds ago.
+pub(super) fn longest_lifetime(key: &Key, backdating_s: u64) -> u64 {
+    let validity_ms = match &key.view.policy.content {
+        ContentRule::X509(rule) => rule.max_validity_ms,
+        ContentRule::SshCertificate(rule) => rule.max_validity_ms,
+        _ => u64::MAX,
+    };
+    // Half of the rule's slack is left for clocks that differ.
+    (validity_ms / 1000).saturating_sub(backdating_s.saturating_sub(VALIDITY_SLACK_MS / 2000)).max(1)
+}
+
+impl Mounted<'_> {
+    /// A key that the caller names.
+    pub(super) async fn existing_key(&self, name: &str) -> Result<Key> {
+        let missing = || Error::bad(format!("there is no signing key {:?} in the cluster", excerpt(name)));
+        let key = Box::pin(self.call.backend.key(&Name::new(name).map_err(|_| missing())?, Age::Fresh)).await?;
+        key.filter(|key| key.purpose() == KeyPurpose::Sign).ok_or_else(missing)
+    }
+
+    /// Generates a key below the mount. The name of a key is never used again, so it has a random part.
+    pub(super) async fn generate_key(&self, suite: KeySuite, payloads: ContentRule) -> Result<Key> {
+        let name = named(&format!("{}/", self.mount.path), &format!("ca-{}", hex::encode(random(4))))?;
+        self.call.backend.authorise("sign", name.as_str()).await?;
+        let template = Template { suite, payloads, ..Template::new(KeyPurpose::Sign) };
+        Ok(Box::pin(self.call.backend.generator.create(&name, template)).await?)
+    }
+
+    /// Makes a key the mount's authority.
+    pub(super) async fn bind(&self, key: Option<&Key>) -> Result<()> {
+        let mut mount = self.mount.clone();
+        mount.authority = key.map(|key| key.name().clone());
+        if mount != self.mount {
+            Box::pin(self.call.backend.put_mount(mount, Some(self.mount.clone()))).await?;
+        }
+        Ok(())
+    }
+
+    /// Takes the key from the mount, and deletes nothing.
+    pub(super) async fn unbind(&self) -> Result<Reply> {
+        let now = self.refreshed().await?;
+        let Some(key) = &now.mount.authority else { return no_content() };
+        now.bind(None).await?;
+        warned(format!("key `{key}` stays in the cluster: `symbolon key delete` deletes it"))
+    }
+
+    /// Sets or removes labels of a catalog entry, with the caller's rights.
+    pub(super) async fn label(
+        &self,
+        entry: &Name,
+        labels: impl IntoIterator<Item = (String, Option<String>)>,
+    ) -> Result<()> {
+        let mut change = EntryChange::default();
+        change.labels = labels.into_iter().collect();
+        Ok(Box::pin(self.call.backend.lifecycle.change_entry(entry, change)).await?)
+    }
+
+    /// A role that the caller may use, and whom the caller acts for.
+    pub(super) async fn use_role<R: Settings>(&self, role: &str) -> Result<(Name, R, Owner)> {
+        let name = named(&self.mount.roles_prefix(), role)?;
+        let caller = self.call.backend.authorise("sign", name.as_str()).await?;
+        let labels = self.engines.entry(&name, Age::Recent).await?;
+        let unknown =
+            || Error::bad(format!("unknown role: {role}; or the agent's own identity has no role on `{name}`"));
+        Ok((name.clone(), parse_role(labels.as_deref())?.ok_or_else(unknown)?, caller))
+    }
+
+    /// The calls below `roles`.
+    pub(super) async fn roles<R: Settings>(&self, path: &[&str]) -> Result<Reply> {
+        let (prefix, client) = (self.mount.roles_prefix(), self.call.backend.client().by_majority());
+        let name = match (self.call.verb, path) {
+            (Verb::List, []) => {
+                let names = entries(self.call.backend, &prefix)
+                    .await?
+                    .into_iter()
+                    .filter(|(_, labels)| labels.contains_key(ROLE));
+                return listing(
+                    names.filter_map(|(name, _)| name.as_str().strip_prefix(&prefix).map(str::to_owned)),
+                    false,
+                );
+            }
+            (Verb::List, _) | (_, [] | [_, _, ..]) => return unsupported_path(),
+            (_, [role]) => named(&prefix, role)?,
+        };
+        let stored = async || {
+            parse_role::<R>(client.catalog_entry(&name).await?.map(|entry| entry.labels).as_ref())?
+                .ok_or_else(Error::absent)
+        };
+        let before = match self.call.verb {
+            Verb::Write => R::default(),
+            Verb::Patch => stored().await?,
+            Verb::Read | Verb::List => return data(json!(stored().await?)),
+            Verb::Delete => {
+                return match Box::pin(self.call.backend.lifecycle.remove_entry(&name)).await {
+                    Err(error) if error.code() != ErrorCode::NotFound => Err(error.into()),
+                    _ => no_content(),
+                };
+            }
+        };
+        let (role, warnings) = before.with(&self.call.fields)?;
+        self.label(&name, [(ROLE.to_owned(), Some(json!(role).to_string()))]).await?;
+        Ok(Reply { warnings, ..Reply::new(json!(role)) })
+    }
+}
+
+fn parse_role<R: Settings>(labels: Option<&Labels>) -> Result<Option<R>> {
+    labels.and_then(|labels| labels.get(ROLE)).map(|stored| R::parse(stored.as_bytes())).transpose()
+}
+
+/// The catalog entries below a prefix that an identity may see, according to a majority of the voters.
+pub(super) async fn entries(
+    backend: &Backend,
+    prefix: &str,
+) -> std::result::Result<Vec<(Name, Labels)>, symbolon_client::Error> {
+    let (client, mut all, mut after) = (backend.client().by_majority(), Vec::new(), Some(String::new()));
+    while let Some(last) = after {
+        let page = Box::pin(client.list_catalog(prefix, &last)).await?;
+        all.extend(page.entries.into_iter().map(|entry| (entry.name, entry.labels)));
+        after = page.next.map(|name| name.to_string());
+    }
+    Ok(all)
+}
+
+/// Refuses to generate an RSA key, with the way to use one.
+pub(super) fn no_rsa<T>(how: &str) -> Result<T> {
+    bad(format!("RSA keys cannot be generated without a dealer: run `symbolon key import NAME FILE`, and then {how}"))
+}

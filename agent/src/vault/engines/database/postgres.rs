@@ -1,0 +1,411 @@
+//! What the agent does in PostgreSQL.
+//!
+//! A user is created in one transaction, which holds an advisory lock on its name from before its lease exists. Whoever drops
+//! it takes the same lock, and so cannot miss a creation that is still under way.
+
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use postgres_protocol::escape::{escape_identifier, escape_literal};
+use postgres_protocol::password::scram_sha_256;
+use rustls::ClientConfig;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+use symbolon_client::Name;
+use symbolon_client::leases::LeaseId;
+use symbolon_protocol::date::rfc3339;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::{sleep, timeout};
+use tokio_postgres::error::SqlState;
+use tokio_postgres::{Client, Config, NoTls, SimpleQueryMessage};
+use tokio_postgres_rustls::MakeRustlsConnect;
+use zeroize::{Zeroize as _, Zeroizing};
+
+use crate::backend::random;
+use crate::vault::{Error, Result};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(20);
+/// The wait for a connection of a pool.
+const POOL_TIMEOUT: Duration = Duration::from_secs(20);
+/// How often, and with what pause, terminated backends are looked for.
+const DISCONNECT_POLLS: (u32, Duration) = (200, Duration::from_millis(10));
+const DROP_ATTEMPTS: u32 = 3;
+/// The agent's own queries must not find functions or operators that a database user has defined.
+const OWN_PATH: &str = "SET search_path = pg_catalog, pg_temp";
+/// An agent that hangs must not hold its locks for ever.
+const LIMITS: &str =
+    "SET statement_timeout = '15s'; SET lock_timeout = '5s'; SET idle_in_transaction_session_timeout = '60s'";
+/// The lock for changes to privileges. PostgreSQL fails one of two concurrent grants on a table.
+const GRANTS: &str = "grants";
+
+/// Wiped when dropped.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Password(String);
+
+impl Password {
+    /// 128 random bits, with each class of character that password checks ask for.
+    pub(super) fn random() -> Self {
+        Self(format!("Sy-1{}", *Zeroizing::new(hex::encode(random(16)))))
+    }
+}
+
+impl std::ops::Deref for Password {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        &self.0
+    }
+}
+
+impl Drop for Password {
+    fn drop(&mut self) {
+        self.0.zeroize();
+    }
+}
+
+/// The database user of a lease. Its name has at most 63 of `a-z 0-9 _ -`.
+pub(super) struct User(String);
+
+impl User {
+    pub(super) fn of(role: &Name, id: &LeaseId) -> Self {
+        let role = role.as_str().chars().take(28).map(|c| if c.is_ascii_alphanumeric() || c == '_' { c } else { '-' });
+        Self(format!("v-{}-{id}", String::from_iter(role)))
+    }
+
+    /// The user with a name, if a lease can have it.
+    fn parse(name: &str) -> Option<(Self, LeaseId)> {
+        let (role, id) = name.strip_prefix("v-")?.rsplit_once('-')?;
+        let id = id.parse().ok()?;
+        Some((Self::of(&Name::new(role).ok()?, &id), id)).filter(|(user, _)| user.0 == name)
+    }
+
+    /// The role that inherits what it owns. With an owner that has anything else, its SECURITY DEFINER functions would
+    /// gain privileges.
+    fn heir(&self) -> String {
+        format!("symbolon_former_{}", self.0.rsplit('-').next().unwrap_or_default())
+    }
+
+    pub(super) fn name(&self) -> &str {
+        &self.0
+    }
+}
+
+/// Fills in Vault's templates. The server gets a SCRAM verifier in place of a password, so its logs show none.
+fn render(statements: &[String], name: &str, password: Option<&str>, expires_ms: Option<u64>) -> String {
+    let (identifier, literal) = (escape_identifier(name), escape_literal(name));
+    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte));
+    let (bare, mut values) = (if is_plain { name } else { &identifier }, Vec::new());
+    for template in ["{{name}}", "{{username}}"] {
+        values.extend([
+            (format!("\"{template}\""), identifier.clone()),
+            (format!("'{template}'"), literal.clone()),
+            (template.to_owned(), bare.to_owned()),
+        ]);
+    }
+    let verifier = password.map(|password| ("{{password}}", scram_sha_256(password.as_bytes())));
+    for (template, value) in verifier.into_iter().chain(expires_ms.map(|ms| ("{{expiration}}", expiration(ms)))) {
+        values.extend([(format!("'{template}'"), escape_literal(&value)), (template.to_owned(), value)]);
+    }
+    // A statement may end in a comment.
+    let own = values.iter().fold(statements.join("\n;"), |sql, (template, value)| sql.replace(template, value));
+    format!("RESET search_path; {own}\n; RESET ROLE; {OWN_PATH}")
+}
+
+fn expiration(expires_ms: u64) -> String {
+    rfc3339(expires_ms.div_ceil(1000).saturating_mul(1000))
+}
+
+fn lock_key(name: &str) -> i64 {
+    Sha256::digest(format!("symbolon/{name}")).first_chunk().copied().map_or(0, i64::from_be_bytes)
+}
+
+/// Takes a lock until the end of the transaction.
+fn lock(name: &str) -> String {
+    format!("SELECT pg_catalog.pg_advisory_xact_lock({})", lock_key(name))
+}
+
+/// The comment by which a mount knows its users.
+fn mark(mount: &Name) -> String {
+    escape_literal(&format!("Symbolon lease in {mount}"))
+}
+
+/// The server's own message is the cause. Its details may quote a statement.
+fn failed(error: &tokio_postgres::Error) -> Error {
+    match (error.as_db_error(), std::error::Error::source(error)) {
+        (Some(refusal), _) => {
+            Error::new(500, format!("the database refused: {} (SQLSTATE {})", refusal.message(), refusal.code().code()))
+        }
+        (None, Some(cause)) => Error::new(503, format!("the database is unavailable: {error}: {cause}")),
+        (None, None) => Error::new(503, format!("the database is unavailable: {error}")),
+    }
+}
+
+fn late() -> Error {
+    Error::new(503, "the database did not answer in time")
+}
+
+/// Where and how to connect.
+pub(super) struct Server {
+    pub(super) config: Config,
+    pub(super) tls: Option<ClientConfig>,
+    /// Tried in order.
+    pub(super) passwords: Vec<Password>,
+}
+
+impl Server {
+    pub(super) fn preferring_last(mut self) -> Self {
+        self.passwords.reverse();
+        self
+    }
+
+    /// A new session, and the password that opened it.
+    pub(super) async fn connect(&self) -> Result<(Session, Password)> {
+        let mut refusal = late();
+        for password in &self.passwords {
+            match timeout(CONNECT_TIMEOUT, self.connect_with(password)).await.map_err(|_| late())? {
+                Ok(client) => {
+                    let session = Session(client);
+                    session.query(&format!("{OWN_PATH}; {LIMITS}")).await?;
+                    return Ok((session, password.clone()));
+                }
+                Err(error) if error.code() == Some(&SqlState::INVALID_PASSWORD) => refusal = failed(&error),
+                Err(error) => return Err(Error::new(503, failed(&error).message)),
+            }
+        }
+        Err(Error::new(503, refusal.message))
+    }
+
+    async fn connect_with(&self, password: &str) -> std::result::Result<Client, tokio_postgres::Error> {
+        let mut config = self.config.clone();
+        config.password(password).application_name("symbolon-agent");
+        Ok(match &self.tls {
+            Some(tls) => {
+                config
+                    .connect(MakeRustlsConnect::new(tls.clone()))
+                    .await
+                    .map(|(client, io)| (client, tokio::spawn(io)))?
+                    .0
+            }
+            None => config.connect(NoTls).await.map(|(client, io)| (client, tokio::spawn(io)))?.0,
+        })
+    }
+}
+
+/// A connection. Dropping it rolls its transaction back.
+pub(super) struct Session(Client);
+
+impl Session {
+    /// Runs statements, and returns the first column of their rows.
+    async fn query(&self, sql: &str) -> Result<Vec<String>> {
+        let messages = timeout(QUERY_TIMEOUT, self.0.simple_query(sql))
+            .await
+            .map_err(|_| late())?
+            .map_err(|error| failed(&error))?;
+        let first = |message| {
+            if let SimpleQueryMessage::Row(row) = message { row.try_get(0).ok()?.map(str::to_owned) } else { None }
+        };
+        Ok(messages.into_iter().filter_map(first).collect())
+    }
+
+    async fn oid(&self, name: &str) -> Result<Option<u32>> {
+        let found = self
+            .query(&format!("SELECT oid FROM pg_catalog.pg_roles WHERE rolname = {}", escape_literal(name)))
+            .await?;
+        Ok(found.first().and_then(|oid| oid.parse().ok()))
+    }
+
+    /// Excludes other rotations until the session is dropped.
+    pub(super) async fn begin_rotation(&self) -> Result<()> {
+        // PostgreSQL has this setting from release 14.
+        let _ = self.query("SET idle_session_timeout = '120s'").await;
+        self.query(&format!("SELECT pg_catalog.pg_advisory_lock({})", lock_key("rotation"))).await.map(drop)
+    }
+
+    pub(super) async fn finish_rotation(&self, name: &str, password: &str, statements: &[String]) -> Result<()> {
+        let default = [r#"ALTER ROLE "{{name}}" PASSWORD '{{password}}'"#.to_owned()];
+        let statements = if statements.is_empty() { &default } else { statements };
+        self.query(&format!("BEGIN; {}; COMMIT", render(statements, name, Some(password), None))).await.map(drop)
+    }
+
+    pub(super) async fn begin_creation(&self, user: &User) -> Result<()> {
+        self.query(&format!("BEGIN; {}", lock(&user.0))).await.map(drop)
+    }
+
+    /// The user expires with its lease, whatever the statements say.
+    pub(super) async fn finish_creation(
+        &self,
+        (mount, user): (&Name, &User),
+        statements: &[String],
+        password: &str,
+        expires_ms: u64,
+    ) -> Result<()> {
+        let (own, name) = (render(statements, &user.0, Some(password), Some(expires_ms)), escape_identifier(&user.0));
+        let (grants, until, mark) = (lock(GRANTS), escape_literal(&expiration(expires_ms)), mark(mount));
+        let sql =
+            format!("{grants}; {own}; ALTER ROLE {name} VALID UNTIL {until}; COMMENT ON ROLE {name} IS {mark}; COMMIT");
+        self.query(&sql).await.map(drop)
+    }
+
+    pub(super) async fn renew(&self, user: &User, statements: &[String], expires_ms: u64) -> Result<()> {
+        let (own, name) = (render(statements, &user.0, None, Some(expires_ms)), escape_identifier(&user.0));
+        let (lock, until) = (lock(&user.0), escape_literal(&expiration(expires_ms)));
+        self.query(&format!("BEGIN; {lock}; {own}; ALTER ROLE {name} VALID UNTIL {until}; COMMIT")).await.map(drop)
+    }
+
+    /// Terminates a role's backends, and waits until they are gone.
+    async fn disconnect(&self, oid: u32) -> Result<()> {
+        let sql = format!(
+            "SELECT pg_catalog.pg_terminate_backend(pid) FROM pg_catalog.pg_stat_activity WHERE usesysid = {oid}::oid"
+        );
+        let (polls, pause) = DISCONNECT_POLLS;
+        for _ in 0..polls {
+            if self.query(&sql).await?.is_empty() {
+                return Ok(());
+            }
+            sleep(pause).await;
+        }
+        Err(Error::new(503, "the user's connections do not close"))
+    }
+
+    /// Ends a user's logins and connections. It waits for no advisory lock, since the user could hold any.
+    async fn lock_out(&self, user: &User, oid: u32) -> Result<()> {
+        let name = escape_identifier(&user.0);
+        if self.query(&format!("SELECT 1 WHERE NOT pg_catalog.pg_has_role({oid}::oid, 'USAGE')")).await?.len() == 1 {
+            // An administrator that is no superuser needs this for the rest, unless it has other privileges for that.
+            let _ = self.query(&format!("GRANT {name} TO CURRENT_USER")).await;
+        }
+        // An open transaction of the user can block the change of its role.
+        let _ = self.disconnect(oid).await;
+        if !self.query(&format!("SELECT 1 FROM pg_roles WHERE oid = {oid}::oid AND rolcanlogin")).await?.is_empty() {
+            self.query(&format!("ALTER ROLE {name} NOLOGIN")).await?;
+        }
+        self.disconnect(oid).await
+    }
+
+    /// Drops a user and closes its connections. It is safe to repeat, and succeeds if the user never existed.
+    pub(super) async fn drop_user(&self, user: &User, statements: &[String]) -> Result<()> {
+        let oid = match self.oid(&user.0).await? {
+            Some(oid) => oid,
+            None => {
+                self.query(&lock(&user.0)).await?;
+                let Some(oid) = self.oid(&user.0).await? else { return Ok(()) };
+                oid
+            }
+        };
+        let mut attempts = 1;
+        while let Err(error) = self.try_drop(user, oid, statements).await {
+            // Another agent may be changing the role too, or have dropped it.
+            self.query("ROLLBACK").await?;
+            if self.oid(&user.0).await?.is_none() {
+                break;
+            }
+            if attempts == DROP_ATTEMPTS {
+                return Err(error);
+            }
+            attempts += 1;
+        }
+        // A login that was under way before NOLOGIN shows up only now.
+        self.disconnect(oid).await
+    }
+
+    async fn try_drop(&self, user: &User, oid: u32, statements: &[String]) -> Result<()> {
+        self.lock_out(user, oid).await?;
+        self.query(&format!("BEGIN; {}; {}", lock(&user.0), lock(GRANTS))).await?;
+        if !statements.is_empty() && self.oid(&user.0).await?.is_some() {
+            self.query(&render(statements, &user.0, None, None)).await?;
+        }
+        if self.oid(&user.0).await?.is_some() {
+            self.drop_role(user, oid).await?;
+        }
+        self.query("COMMIT").await.map(drop)
+    }
+
+    async fn drop_role(&self, user: &User, oid: u32) -> Result<()> {
+        let name = escape_identifier(&user.0);
+        let owned =
+            format!("SELECT 1 FROM pg_catalog.pg_shdepend WHERE refobjid = {oid}::oid AND deptype = 'o' LIMIT 1");
+        if !self.query(&owned).await?.is_empty() {
+            // Unless the administrator is a superuser, it must be a member of the new owner, and that needs the user's
+            // privileges on schemas. It loses those with the user.
+            let heir = escape_identifier(&user.heir());
+            let grants = format!("GRANT {heir} TO CURRENT_USER; GRANT {name} TO {heir}");
+            self.query(&format!("CREATE ROLE {heir} NOLOGIN; {grants}; REASSIGN OWNED BY {name} TO {heir}")).await?;
+        }
+        self.query(&format!("DROP OWNED BY {name}; DROP ROLE {name}")).await.map(drop)
+    }
+
+    /// The users of a mount that can no longer log in.
+    pub(super) async fn expired_users(&self, mount: &Name) -> Result<Vec<(User, LeaseId)>> {
+        let sql = format!(
+            "SELECT rolname FROM pg_catalog.pg_roles WHERE rolvaliduntil < pg_catalog.now() AND pg_catalog.shobj_description(oid, 'pg_authid') = {}",
+            mark(mount)
+        );
+        Ok(self.query(&sql).await?.iter().filter_map(|name| User::parse(name)).collect())
+    }
+}
+
+/// Sessions that are used again.
+pub(super) struct Pool {
+    server: Server,
+    places: Semaphore,
+    idle: Mutex<Vec<Session>>,
+}
+
+impl Pool {
+    pub(super) fn new(server: Server, size: u32) -> Self {
+        Self { server, places: Semaphore::new(size as usize), idle: Mutex::default() }
+    }
+
+    pub(super) async fn session(&self) -> Result<Borrowed<'_>> {
+        let place = timeout(POOL_TIMEOUT, self.places.acquire())
+            .await
+            .ok()
+            .and_then(std::result::Result::ok)
+            .ok_or_else(late)?;
+        let idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
+        let session = match idle {
+            // This also undoes what a role's statements have set, and finds a connection that the server has closed.
+            Some(idle) if idle.query(&format!("RESET ROLE; RESET ALL; {OWN_PATH}; {LIMITS}")).await.is_ok() => idle,
+            _ => self.server.connect().await?.0,
+        };
+        Ok(Borrowed { pool: self, session, _place: place })
+    }
+}
+
+/// A session of a pool. Unless it is given back, it is closed.
+pub(super) struct Borrowed<'a> {
+    pool: &'a Pool,
+    pub(super) session: Session,
+    _place: SemaphorePermit<'a>,
+}
+
+impl Borrowed<'_> {
+    /// For a session without an open transaction.
+    pub(super) fn give_back(self) {
+        self.pool.idle.lock().unwrap_or_else(PoisonError::into_inner).push(self.session);
+    }
+}
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_quoted_and_no_password_is_sent() {
+        let statements = [r#"ALTER ROLE "{{name}}" PASSWORD '{{password}}' -- {{username}}"#, "SELECT '{{name}}'"]
+            .map(str::to_owned);
+        let sql = render(&statements, r#"a"b'c"#, Some("hunter2"), None);
+        assert!(sql.contains(r#"ALTER ROLE "a""b'c" PASSWORD 'SCRAM-SHA-256$"#) && !sql.contains("hunter2"), "{sql}");
+        assert!(sql.contains("-- \"a\"\"b'c\"\n;SELECT 'a\"b''c'\n"), "{sql}");
+    }
+
+    #[test]
+    fn a_name_fits_and_leads_back_to_its_lease() {
+        let (id, role) = (LeaseId::from_bytes([0xab; 16]), Name::new(&"a.b".repeat(20)).unwrap());
+        let user = User::of(&role, &id);
+        assert_eq!((user.name().len(), User::parse(user.name()).unwrap().1), (63, id));
+        assert!(User::parse("postgres").is_none() && User::parse(&user.name().to_uppercase()).is_none());
+    }
+}

@@ -1,0 +1,224 @@
+//! Revocations, and the list that each agent signs from them.
+//!
+//! They are labels of the catalog entries `MOUNT/revoked/XX`, by the serial's last byte, so that a few pages hold them all.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use serde_json::json;
+use symbolon_client::mounts::Mount;
+use symbolon_client::x509::{crl, time};
+use symbolon_client::{Name, RsaScheme, now_ms};
+use symbolon_files::escape;
+use symbolon_protocol::date::rfc3339;
+use x509_cert::crl::RevokedCert;
+use x509_cert::der::Encode as _;
+use x509_cert::time::Validity;
+
+use super::certificates::serial_text;
+use super::issuer::{self, Issuer, unencodable};
+use crate::backend::{Age, Cache};
+use crate::vault::engines::authority::{self, entries, longest_lifetime};
+use crate::vault::engines::settings::Parameters;
+use crate::vault::engines::{Engines, Labels, Mounted, named, now_s, own};
+use crate::vault::{Error, Reply, Result, bad, data, listing};
+
+/// With 128 labels in each, a full list stays below the size of a message.
+const ENTRIES: u8 = 128;
+/// A list starts this long ago, for verifiers whose clocks are behind.
+const BACKDATE_S: u64 = 60;
+
+/// The pause after a list could not be signed.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// The value of a label, whose name is the serial in hexadecimal. Times are seconds since 1970.
+#[derive(Clone, Copy)]
+struct Revocation {
+    revoked_s: u64,
+    /// The certificate has expired by then.
+    expiry_s: u64,
+}
+
+impl Revocation {
+    /// A label that cannot be read still revokes.
+    fn parse(value: &str) -> Self {
+        let mut times = value.split(' ').map(|number| number.parse().ok().filter(|seconds| time(*seconds).is_ok()));
+        Self { revoked_s: times.next().flatten().unwrap_or(0), expiry_s: times.next().flatten().unwrap_or(u64::MAX) }
+    }
+}
+
+fn prefix(mount: &Mount) -> String {
+    format!("{}/revoked/", mount.path)
+}
+
+/// A list, and what it was made from.
+struct Signed {
+    issuer: String,
+    revocations: Arc<Labels>,
+    lifetime_s: u64,
+    renewal_s: u64,
+    expiry_s: u64,
+    der: Vec<u8>,
+}
+
+/// The last list of a mount, and the last failure to make one.
+#[derive(Default)]
+struct Slot {
+    signed: Option<Signed>,
+    failure: Option<(Instant, Error)>,
+    /// The last failure to read the revocations.
+    outage: Option<(Instant, Error)>,
+}
+
+#[derive(Default)]
+pub(super) struct Lists {
+    /// By mount.
+    revocations: Cache<Name, Arc<Labels>>,
+    /// By mount. One call at a time reads the revocations and signs, since callers need no token.
+    slots: Mutex<HashMap<Name, Arc<tokio::sync::Mutex<Slot>>>>,
+}
+
+impl Lists {
+    /// An entry that the agent may not see would silently be left out, so its grant must reach from the first to the last.
+    async fn read(engines: &Engines, mount: &Mount) -> std::result::Result<Labels, symbolon_client::Error> {
+        for entry in [0, ENTRIES - 1] {
+            engines.backend.authorise("show key", &format!("{}{entry:02x}", prefix(mount))).await?;
+        }
+        Ok(entries(&engines.backend, &prefix(mount)).await?.into_iter().flat_map(|(_, labels)| labels).collect())
+    }
+
+    /// The list in DER. It is signed again when the revocations change, after half of its lifetime, or if a fresh one is
+    /// asked for. While that fails, the last one serves as long as it is complete and valid.
+    pub(super) async fn current(&self, engines: &Engines, mount: &Mount, issuer: &Issuer, age: Age) -> Result<Vec<u8>> {
+        let slot = Arc::clone(
+            self.slots.lock().unwrap_or_else(PoisonError::into_inner).entry(mount.path.clone()).or_default(),
+        );
+        let Slot { signed, failure, outage } = &mut *slot.lock().await;
+        let recent = |failure: &Option<(Instant, Error)>| {
+            failure.clone().filter(|(at, _)| age == Age::Recent && at.elapsed() < RETRY)
+        };
+        recent(outage).map_or(Ok(()), |(_, error)| Err(error))?;
+        let read = async { Ok(Some(Arc::new(Self::read(engines, mount).await?))) };
+        let revocations = self.revocations.get(&mount.path, age, Box::pin(read)).await;
+        let revocations =
+            revocations.map_err(|error| outage.insert((Instant::now(), own(error))).1.clone())?.unwrap_or_default();
+        let (now_s, lifetime_s) = (now_s(), issuer.crl.expiry.min(longest_lifetime(&issuer.key, BACKDATE_S)));
+        let is_valid =
+            |last: &&Signed| last.issuer == issuer.pem() && last.revocations == revocations && now_s < last.expiry_s;
+        let valid = signed.as_ref().filter(is_valid).filter(|_| age == Age::Recent);
+        if let Some(last) = valid.filter(|last| now_s < last.renewal_s && last.lifetime_s == lifetime_s) {
+            return Ok(last.der.clone());
+        }
+        let (renewal_s, expiry_s) = (now_s + lifetime_s.div_ceil(2), now_s + lifetime_s);
+        let error = match recent(failure) {
+            Some((_, error)) => error,
+            None => match Box::pin(sign(engines, issuer, &revocations, expiry_s)).await {
+                Ok(der) => {
+                    let issuer = issuer.pem().to_owned();
+                    return Ok(signed
+                        .insert(Signed { issuer, revocations, lifetime_s, renewal_s, expiry_s, der })
+                        .der
+                        .clone());
+                }
+                Err(error) => {
+                    tracing::warn!(
+                        "cannot sign the revocation list of `{}`: {}",
+                        mount.path,
+                        escape::line(&error.message)
+                    );
+                    failure.insert((Instant::now(), error)).1.clone()
+                }
+            },
+        };
+        valid.map(|last| last.der.clone()).ok_or(error)
+    }
+}
+
+/// Its number is the time in milliseconds, so it grows whichever agent signs.
+async fn sign(engines: &Engines, issuer: &Issuer, revocations: &Labels, expiry_s: u64) -> Result<Vec<u8>> {
+    let entry = |(serial, value): (&String, &String)| {
+        let revocation_date = time(Revocation::parse(value).revoked_s).ok()?;
+        Some(RevokedCert { serial_number: crl::serial(serial).ok()?, revocation_date, crl_entry_extensions: None })
+    };
+    let [start, end] = [now_s().saturating_sub(BACKDATE_S), expiry_s].map(|at| time(at).map_err(unencodable));
+    let (signer, entries) = ((&issuer.public_key, &issuer.certificate), revocations.iter().filter_map(entry).collect());
+    let list = crl::unsigned(signer, now_ms(), Validity::new(start?, end?), entries).map_err(unencodable)?;
+    let (payload, key) = (list.to_der().map_err(unencodable)?, (&issuer.key, issuer.version));
+    let signature =
+        authority::sign(&engines.backend.with_attributes(BTreeMap::new()), key, RsaScheme::default(), &payload).await;
+    crl::signed(&issuer.public_key, list, &signature.map_err(own)?).map_err(unencodable)?.to_der().map_err(unencodable)
+}
+
+/// Vault also writes hyphens between the bytes of a serial number.
+fn with_colons(serial: &str) -> String {
+    if serial.split('-').all(|byte| byte.len() == 2) { serial.replace('-', ":") } else { serial.to_owned() }
+}
+
+pub(super) async fn revoke(mounted: &Mounted<'_>) -> Result<Reply> {
+    let warnings = Parameters { accepted: "serial_number certificate", unsupported: "" }.check(&mounted.call.fields)?;
+    let issuer = Issuer::of(mounted.engines, &mounted.mount, Age::Recent).await?;
+    let (serial, expiry_s) = match (mounted.text("serial_number")?, mounted.text("certificate")?) {
+        // The issuer's certificate may be renewed, but not one that was issued under it.
+        (Some(serial), None) => (crl::serial(&with_colons(serial)).map_err(Error::bad)?, issuer.expiry_s()),
+        (None, Some(text)) => {
+            let first = issuer::certificates(text)?.into_iter().next().filter(|one| issuer.public_key.has_issued(one));
+            let own = first.ok_or_else(|| Error::bad("this mount's issuer did not sign the certificate"))?;
+            let own = own.tbs_certificate();
+            (own.serial_number().clone(), own.validity().not_after.to_unix_duration().as_secs())
+        }
+        _ => return bad("The serial number or certificate to revoke must be provided, and not both."),
+    };
+    if serial == *issuer.certificate.serial_number() && issuer.certificate.issuer() == issuer.certificate.subject() {
+        return bad("a root cannot revoke its own certificate");
+    }
+    let entry = format!("{:02x}", serial.as_bytes().last().map_or(0, |byte| byte % ENTRIES));
+    let (entry, label) = (named(&prefix(&mounted.mount), &entry)?, hex::encode(serial.as_bytes()));
+    let stored = mounted.call.backend.client().by_majority().catalog_entry(&entry).await?;
+    let earlier = stored.as_ref().and_then(|entry| entry.labels.get(&label)).map(|value| Revocation::parse(value));
+    let Revocation { revoked_s, expiry_s } = earlier.unwrap_or(Revocation { revoked_s: now_s(), expiry_s });
+    mounted.label(&entry, [(label, Some(format!("{revoked_s} {expiry_s}")))]).await?;
+    if let Err(error) = mounted.engines.pki.lists.current(mounted.engines, &mounted.mount, &issuer, Age::Fresh).await {
+        return Err(Error::new(
+            error.status,
+            format!("the revocation is stored, but no list could be signed: {}", error.message),
+        ));
+    }
+    let reply =
+        json!({"revocation_time": revoked_s, "revocation_time_rfc3339": rfc3339(revoked_s * 1000), "state": "revoked"});
+    Ok(Reply { warnings, ..Reply::new(reply) })
+}
+
+pub(super) async fn list(mounted: &Mounted<'_>) -> Result<Reply> {
+    let all = entries(mounted.call.backend, &prefix(&mounted.mount))
+        .await?
+        .into_iter()
+        .flat_map(|(_, labels)| labels.into_keys());
+    listing(all.filter_map(|serial| hex::decode(serial).ok()).map(|serial| serial_text(&serial)), false)
+}
+
+pub(super) async fn rotate(mounted: &Mounted<'_>) -> Result<Reply> {
+    let Mounted { engines, mount, call } = mounted;
+    call.backend.authorise("set key policy", &format!("{}00", prefix(mount))).await?;
+    engines.pki.lists.current(engines, mount, &*Issuer::of(engines, mount, Age::Fresh).await?, Age::Fresh).await?;
+    data(json!({"success": true}))
+}
+
+/// Forgets the revocations of certificates that expired a while ago.
+pub(super) async fn tidy(mounted: &Mounted<'_>) -> Result<Reply> {
+    const SAFETY_BUFFER_S: u64 = 72 * 3600;
+    let fields = &mounted.call.fields;
+    let warnings =
+        Parameters { accepted: "tidy_revoked_certs tidy_cert_store safety_buffer", unsupported: "" }.check(fields)?;
+    mounted.call.backend.authorise("set key policy", &format!("{}00", prefix(&mounted.mount))).await?;
+    let (before_s, mut removed) =
+        (now_s().saturating_sub(mounted.seconds("safety_buffer")?.unwrap_or(SAFETY_BUFFER_S)), 0);
+    if fields.flag("tidy_revoked_certs")? == Some(true) {
+        for (entry, mut labels) in entries(mounted.call.backend, &prefix(&mounted.mount)).await? {
+            labels.retain(|_, value| Revocation::parse(value).expiry_s < before_s);
+            removed += labels.len();
+            mounted.label(&entry, labels.into_keys().map(|label| (label, None))).await?;
+        }
+    }
+    Ok(Reply { warnings, ..Reply::new(json!({"revoked_cert_deleted_count": removed})) })
+}
