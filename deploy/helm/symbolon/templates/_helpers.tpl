@@ -118,6 +118,7 @@ topologySpreadConstraints:
   {{- range $key := list "topology.kubernetes.io/zone" "kubernetes.io/hostname" }}
   - topologyKey: {{ $key }}
     maxSkew: 1
+    nodeTaintsPolicy: Honor
     whenUnsatisfiable: {{ if hasSuffix "zone" $key }}{{ first $ }}{{ else }}ScheduleAnyway{{ end }}
     labelSelector:
       matchLabels: {{- include "symbolon.labels" (last $) | nindent 8 }}

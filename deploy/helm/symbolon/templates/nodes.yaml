@@ -65,8 +65,8 @@ spec:
   replicas: {{ .Values.nodes.replicas }}
   # No node is ready alone, so none may wait for another to be ready.
   podManagementPolicy: Parallel
-  # Gives a restarted node time to heal its shares before an update stops the next.
-  minReadySeconds: 30
+  # A rolling update of parallel pods can stop one while another is down.
+  updateStrategy: {type: OnDelete}
   selector:
     matchLabels: {{- include "symbolon.labels" $nodes | nindent 6 }}
   {{- include "symbolon.storage" $nodes | nindent 2 }}
