@@ -20,8 +20,8 @@ use crate::request::Prepared;
 use crate::rpc::Query;
 use crate::trust::read;
 
-/// The pause before the voters are asked again.
-const MAJORITY_RETRY: Duration = Duration::from_millis(100);
+/// The first and the longest pause before the voters are asked again.
+const MAJORITY_RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_millis(800));
 
 impl Client {
     /// Asks any node, or [a majority](Client::by_majority). `what` names the answer in errors.
@@ -39,11 +39,13 @@ impl Client {
                 }
             };
             let (question, started) = (format!("the {what}"), Instant::now());
+            let (mut pause, longest) = MAJORITY_RETRY;
             loop {
                 match Box::pin(self.ask_majority(&question, &ask)).await {
                     // An election may be under way, or the answer changing.
                     Err(error) if error.code() == ErrorCode::NoQuorum && started.elapsed() < self.deadline() => {
-                        sleep(MAJORITY_RETRY).await;
+                        sleep(pause).await;
+                        pause = longest.min(2 * pause);
                     }
                     answer => return Ok(read(what, &answer?)?),
                 }

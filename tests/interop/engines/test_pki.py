@@ -444,6 +444,13 @@ def test_an_imported_rsa_ca(site, name, verify, tmp_path):
     assert [verify(root.read_text(), one, crl=crl) for one in (kept, revoked)] == ["OK", "certificate revoked"]
     ca.refuses(400, "payload rule", "sign-verbatim", csr=request())
 
+    # Serial numbers that RFC 5280 forbids, and older CAs have issued.
+    for serial in (f"0x{'f1' * 20}", "-4660"):
+        flags = ["-subj", f"/CN={WWW}", "-key", key, "-CA", root, "-CAkey", key, "-set_serial", serial]
+        old = run("openssl", "req", "-x509", "-addext", "basicConstraints=CA:false", *flags).stdout
+        ca.write("revoke", certificate=old)
+        assert verify(root.read_text(), old, crl=ca.ok("GET", "crl/pem").text) == "certificate revoked"
+
 
 # Revocation lists
 
@@ -514,6 +521,19 @@ def test_a_role_gives_nothing_else(site, ca, name):
     app.refuses(403, "may not", f"/transit/sign/{ca.key}", input=b64(b"anything"))
     assert not ca.ok("GET", "roles/web").json()["data"]["allow_any_name"] and serials(ca) == set()
     site.public.at(ca.mount).refuses(403, "", "issue/web", common_name=WWW)
+
+
+def test_a_role_bounds_each_kind_of_alternative_name(own_ca):
+    own_ca.write("roles/names", **WEB, allow_ip_sans=False, allowed_uri_sans="spiffe://example.org/*")
+    for name in (
+        x509.DNSName("www.example.com"),
+        x509.IPAddress(ipaddress.ip_address("10.0.0.1")),
+        x509.UniformResourceIdentifier("spiffe://example.com/web"),
+    ):
+        own_ca.refuses(400, "not allowed by this role", "sign/names", csr=request(WWW, name))
+    own_ca.refuses(400, "not allowed by this role", "issue/names", common_name=WWW, alt_names="www.example.com")
+    allowed = request(WWW, x509.UniformResourceIdentifier("spiffe://example.org/web"))
+    assert "spiffe://example.org/web" in names_of(parse(own_ca.write("sign/names", csr=allowed)["certificate"]))
 
 
 def test_the_usage_record_names_the_caller(site, own_ca, name):

@@ -7,6 +7,7 @@
 mod authority;
 mod database;
 mod pki;
+mod setback;
 mod settings;
 mod ssh;
 
@@ -21,6 +22,7 @@ use symbolon_protocol::limits::{NAME_BYTES, TAG_BYTES};
 
 pub(crate) use self::database::end_leases;
 pub(super) use self::database::leases;
+use self::setback::Setback;
 use super::namespace::Namespace;
 use super::{Call, Error, Reply, Result, bad, mounts, no_content};
 use crate::backend::{Age, Backend, Cache, Failure};
@@ -40,14 +42,16 @@ pub(crate) struct Engines {
     entries: Cache<Name, Arc<Labels>>,
     /// By role and caller.
     deputies: Cache<(String, String), Arc<Backend>>,
+    /// Callers without a token look up their mounts one at a time.
+    public_lookups: tokio::sync::Mutex<Setback>,
     pki: pki::State,
     database: database::State,
 }
 
 impl Engines {
     pub(crate) fn new(backend: Arc<Backend>, settings: EngineSettings) -> Self {
-        let (mounts, entries, deputies, pki, database) = Default::default();
-        Self { backend, settings, mounts, entries, deputies, pki, database }
+        let (mounts, entries, deputies, public_lookups, pki, database) = Default::default();
+        Self { backend, settings, mounts, entries, deputies, public_lookups, pki, database }
     }
 
     async fn mount(&self, path: &str, age: Age) -> Result<Mount> {
@@ -90,7 +94,14 @@ impl Engines {
         let Some((mount, rest)) = found.find_map(|mount| Some((mount, within(mount, segments)?))) else {
             return Ok(None);
         };
-        let mount = self.mount(mount.path.as_str(), Age::Recent).await?;
+        // Only an outage concerns the other mounts too.
+        let lookup = async {
+            match self.mount(mount.path.as_str(), Age::Recent).await {
+                Err(error) if error.status >= 500 => Err(error),
+                found => Ok(found),
+            }
+        };
+        let mount = self.public_lookups.lock().await.attempt(Age::Recent, lookup).await??;
         match (mount.engine, pki::Published::at(rest)) {
             (Engine::Pki, Some(published)) => published.send(self, &mount).await.map(Some),
             (Engine::Ssh, _) if rest == ssh::PUBLIC_KEY => ssh::public_key_file(self, &mount).await.map(Some),

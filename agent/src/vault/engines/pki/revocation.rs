@@ -4,7 +4,6 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
 
 use serde_json::json;
 use symbolon_client::mounts::Mount;
@@ -13,13 +12,15 @@ use symbolon_client::{Name, RsaScheme, now_ms};
 use symbolon_files::escape;
 use symbolon_protocol::date::rfc3339;
 use x509_cert::crl::RevokedCert;
-use x509_cert::der::Encode as _;
+use x509_cert::der::{AnyRef, Encode as _, Tag};
+use x509_cert::serial_number::SerialNumber;
 use x509_cert::time::Validity;
 
 use super::certificates::serial_text;
 use super::issuer::{self, Issuer, unencodable};
 use crate::backend::{Age, Cache};
 use crate::vault::engines::authority::{self, entries, longest_lifetime};
+use crate::vault::engines::setback::Setback;
 use crate::vault::engines::settings::Parameters;
 use crate::vault::engines::{Engines, Labels, Mounted, named, now_s, own};
 use crate::vault::{Error, Reply, Result, bad, data, listing};
@@ -28,9 +29,6 @@ use crate::vault::{Error, Reply, Result, bad, data, listing};
 const ENTRIES: u8 = 128;
 /// A list starts this long ago, for verifiers whose clocks are behind.
 const BACKDATE_S: u64 = 60;
-
-/// The pause after a list could not be signed.
-const RETRY: Duration = Duration::from_secs(1);
 
 /// The value of a label, whose name is the serial in hexadecimal. Times are seconds since 1970.
 #[derive(Clone, Copy)]
@@ -56,6 +54,7 @@ fn prefix(mount: &Mount) -> String {
 struct Signed {
     issuer: String,
     revocations: Arc<Labels>,
+    number: u64,
     lifetime_s: u64,
     renewal_s: u64,
     expiry_s: u64,
@@ -66,15 +65,15 @@ struct Signed {
 #[derive(Default)]
 struct Slot {
     signed: Option<Signed>,
-    failure: Option<(Instant, Error)>,
+    failure: Setback,
     /// The last failure to read the revocations.
-    outage: Option<(Instant, Error)>,
+    outage: Setback,
 }
 
 #[derive(Default)]
 pub(super) struct Lists {
-    /// By mount.
-    revocations: Cache<Name, Arc<Labels>>,
+    /// By mount, with the time in milliseconds at which reading them began.
+    revocations: Cache<Name, (u64, Arc<Labels>)>,
     /// By mount. One call at a time reads the revocations and signs, since callers need no token.
     slots: Mutex<HashMap<Name, Arc<tokio::sync::Mutex<Slot>>>>,
 }
@@ -95,14 +94,12 @@ impl Lists {
             self.slots.lock().unwrap_or_else(PoisonError::into_inner).entry(mount.path.clone()).or_default(),
         );
         let Slot { signed, failure, outage } = &mut *slot.lock().await;
-        let recent = |failure: &Option<(Instant, Error)>| {
-            failure.clone().filter(|(at, _)| age == Age::Recent && at.elapsed() < RETRY)
+        let read = async {
+            let started_ms = now_ms();
+            Ok(Some((started_ms, Arc::new(Self::read(engines, mount).await?))))
         };
-        recent(outage).map_or(Ok(()), |(_, error)| Err(error))?;
-        let read = async { Ok(Some(Arc::new(Self::read(engines, mount).await?))) };
-        let revocations = self.revocations.get(&mount.path, age, Box::pin(read)).await;
-        let revocations =
-            revocations.map_err(|error| outage.insert((Instant::now(), own(error))).1.clone())?.unwrap_or_default();
+        let read = async { self.revocations.get(&mount.path, age, Box::pin(read)).await.map_err(own) };
+        let (read_ms, revocations) = outage.attempt(age, read).await?.unwrap_or_default();
         let (now_s, lifetime_s) = (now_s(), issuer.crl.expiry.min(longest_lifetime(&issuer.key, BACKDATE_S)));
         let is_valid =
             |last: &&Signed| last.issuer == issuer.pem() && last.revocations == revocations && now_s < last.expiry_s;
@@ -110,40 +107,43 @@ impl Lists {
         if let Some(last) = valid.filter(|last| now_s < last.renewal_s && last.lifetime_s == lifetime_s) {
             return Ok(last.der.clone());
         }
+        // A list that lacks a revocation was read before one that has it, so it gets the lower number on any agent.
+        let number = signed.as_ref().map_or(read_ms, |last| read_ms.max(last.number + 1));
         let (renewal_s, expiry_s) = (now_s + lifetime_s.div_ceil(2), now_s + lifetime_s);
-        let error = match recent(failure) {
-            Some((_, error)) => error,
-            None => match Box::pin(sign(engines, issuer, &revocations, expiry_s)).await {
-                Ok(der) => {
-                    let issuer = issuer.pem().to_owned();
-                    return Ok(signed
-                        .insert(Signed { issuer, revocations, lifetime_s, renewal_s, expiry_s, der })
-                        .der
-                        .clone());
-                }
-                Err(error) => {
-                    tracing::warn!(
-                        "cannot sign the revocation list of `{}`: {}",
-                        mount.path,
-                        escape::line(&error.message)
-                    );
-                    failure.insert((Instant::now(), error)).1.clone()
-                }
-            },
+        let signing = async {
+            Box::pin(sign(engines, issuer, &revocations, (number, expiry_s))).await.inspect_err(|error| {
+                tracing::warn!("cannot sign the revocation list of `{}`: {}", mount.path, escape::line(&error.message));
+            })
         };
-        valid.map(|last| last.der.clone()).ok_or(error)
+        match failure.attempt(age, signing).await {
+            Ok(der) => {
+                let issuer = issuer.pem().to_owned();
+                let list = Signed { issuer, revocations, number, lifetime_s, renewal_s, expiry_s, der };
+                Ok(signed.insert(list).der.clone())
+            }
+            Err(error) => valid.map(|last| last.der.clone()).ok_or(error),
+        }
     }
 }
 
-/// Its number is the time in milliseconds, so it grows whichever agent signs.
-async fn sign(engines: &Engines, issuer: &Issuer, revocations: &Labels, expiry_s: u64) -> Result<Vec<u8>> {
-    let entry = |(serial, value): (&String, &String)| {
+/// The serial number that a label names. Older CAs have issued some that are negative, or 21 bytes long.
+fn serial_of(label: &str) -> Option<SerialNumber> {
+    AnyRef::new(Tag::Integer, &hex::decode(label).ok()?).ok()?.decode_as().ok()
+}
+
+async fn sign(
+    engines: &Engines,
+    issuer: &Issuer,
+    revocations: &Labels,
+    (number, expiry_s): (u64, u64),
+) -> Result<Vec<u8>> {
+    let entry = |(label, value): (&String, &String)| {
         let revocation_date = time(Revocation::parse(value).revoked_s).ok()?;
-        Some(RevokedCert { serial_number: crl::serial(serial).ok()?, revocation_date, crl_entry_extensions: None })
+        Some(RevokedCert { serial_number: serial_of(label)?, revocation_date, crl_entry_extensions: None })
     };
     let [start, end] = [now_s().saturating_sub(BACKDATE_S), expiry_s].map(|at| time(at).map_err(unencodable));
     let (signer, entries) = ((&issuer.public_key, &issuer.certificate), revocations.iter().filter_map(entry).collect());
-    let list = crl::unsigned(signer, now_ms(), Validity::new(start?, end?), entries).map_err(unencodable)?;
+    let list = crl::unsigned(signer, number, Validity::new(start?, end?), entries).map_err(unencodable)?;
     let (payload, key) = (list.to_der().map_err(unencodable)?, (&issuer.key, issuer.version));
     let signature =
         authority::sign(&engines.backend.with_attributes(BTreeMap::new()), key, RsaScheme::default(), &payload).await;
