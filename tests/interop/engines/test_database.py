@@ -12,7 +12,7 @@ import pytest
 from hvac.exceptions import InternalServerError, InvalidRequest
 
 from harness import ROOT, Agent, Cluster, Process, run, wait_for
-from postgres_server import CREATE, GRANT, PLUGIN, Lease, Postgres, Shop, certify, identifier
+from postgres_server import CREATE, GRANT, PLUGIN, SUPERUSER, Lease, Postgres, Shop, certify, identifier
 from vault_support import client_of
 
 NO_DBUS = {"DBUS_SESSION_BUS_ADDRESS": "disabled:"}
@@ -176,7 +176,9 @@ def test_a_user_that_cannot_be_dropped_is_locked_out(shop):
 
 
 @either_administrator
-def test_what_a_user_owns_outlives_it(shop):
+@pytest.mark.parametrize("statements", [[], ['REVOKE ALL ON SCHEMA public FROM "{{name}}"', "COMMIT"]])
+def test_what_a_user_owns_outlives_it(shop, statements):
+    shop.define(revocation_statements=statements)
     lease = shop.lease()
     shop.sql("CREATE TABLE notes AS SELECT 42; CREATE FUNCTION notes() RETURNS int RETURN 7", lease)
     shop.vault.sys.revoke_lease(lease.id)
@@ -184,6 +186,26 @@ def test_what_a_user_owns_outlives_it(shop):
     owners = """SELECT relowner::regrole FROM pg_class WHERE relname = 'notes';
                 SELECT proowner::regrole FROM pg_proc WHERE proname = 'notes'"""
     assert shop.sql(owners) == [f"symbolon_former_{lease['username'][-32:]}"] * 2
+
+
+@pytest.mark.parametrize("shop", ["SUPERUSER"], indirect=True)
+def test_an_owner_that_is_a_member_of_the_administrator_is_dropped(shop):
+    shop.define(creation_statements=f"{CREATE} IN ROLE CURRENT_USER")
+    lease = shop.lease()
+    shop.sql("CREATE TABLE notes ()", lease)
+    shop.vault.sys.revoke_lease(lease.id)
+    assert shop.holds()
+
+
+def test_a_table_in_use_delays_only_the_drop_of_its_owner(shop):
+    owner = shop.lease()
+    shop.sql("CREATE TABLE notes ()", owner)
+    with shop.connection(SUPERUSER, "BEGIN; TABLE notes"):
+        with pytest.raises(InternalServerError, match="lock timeout"):
+            shop.vault.sys.revoke_lease(owner.id)
+        other = shop.lease()
+        assert shop.postgres.admits(other) and not shop.postgres.admits(owner)
+    shop.wait_until_it_holds(other)
 
 
 @either_administrator

@@ -36,6 +36,8 @@ const OWN_PATH: &str = "SET search_path = pg_catalog, pg_temp";
 /// An agent that hangs must not hold its locks for ever.
 const LIMITS: &str =
     "SET statement_timeout = '15s'; SET lock_timeout = '5s'; SET idle_in_transaction_session_timeout = '60s'";
+/// A drop that waits for a table holds up all creations, and that table's readers.
+const BRIEF_WAITS: &str = "SET LOCAL lock_timeout = '500ms'";
 /// The lock for changes to privileges. PostgreSQL fails one of two concurrent grants on a table.
 const GRANTS: &str = "grants";
 
@@ -311,7 +313,7 @@ impl Session {
 
     async fn try_drop(&self, user: &User, oid: u32, statements: &[String]) -> Result<()> {
         self.lock_out(user, oid).await?;
-        self.query(&format!("BEGIN; {}; {}", lock(&user.0), lock(GRANTS))).await?;
+        self.query(&format!("BEGIN; {}; {}; {BRIEF_WAITS}", lock(&user.0), lock(GRANTS))).await?;
         if !statements.is_empty() && self.oid(&user.0).await?.is_some() {
             self.query(&render(statements, &user.0, None, None)).await?;
         }
@@ -321,18 +323,29 @@ impl Session {
         self.query("COMMIT").await.map(drop)
     }
 
+    /// Its last query is atomic, even if a role's statements have ended the transaction.
     async fn drop_role(&self, user: &User, oid: u32) -> Result<()> {
-        let name = escape_identifier(&user.0);
-        let owned =
-            format!("SELECT 1 FROM pg_catalog.pg_shdepend WHERE refobjid = {oid}::oid AND deptype = 'o' LIMIT 1");
-        if !self.query(&owned).await?.is_empty() {
-            // Unless the administrator is a superuser, it must be a member of the new owner, and that needs the user's
-            // privileges on schemas. It loses those with the user.
-            let heir = escape_identifier(&user.heir());
-            let grants = format!("GRANT {heir} TO CURRENT_USER; GRANT {name} TO {heir}");
-            self.query(&format!("CREATE ROLE {heir} NOLOGIN; {grants}; REASSIGN OWNED BY {name} TO {heir}")).await?;
+        let (name, heir) = (escape_identifier(&user.0), escape_identifier(&user.heir()));
+        let (owned, mut sql) = (format!("pg_shdepend WHERE refobjid = {oid}::oid AND deptype = 'o'"), Vec::new());
+        if !self.query(&format!("SELECT 1 FROM {owned} LIMIT 1")).await?.is_empty() {
+            sql.push(format!("CREATE ROLE {heir} NOLOGIN"));
+            if self.query("SELECT 1 FROM pg_roles WHERE rolname = current_user AND rolsuper").await?.is_empty() {
+                // The administrator must be a member of the new owner, and that needs CREATE on the objects' schemas. It
+                // inherits this from the user, and loses it with the user.
+                sql.push(format!("GRANT {heir} TO CURRENT_USER; GRANT {name} TO {heir}"));
+                let schemas = format!(
+                    "SELECT nspname FROM pg_namespace WHERE NOT has_schema_privilege({oid}::oid, oid, 'CREATE') AND oid IN (\
+                     SELECT to_regnamespace((pg_identify_object(classid, objid, objsubid)).schema) FROM {owned} \
+                     AND dbid = (SELECT oid FROM pg_database WHERE datname = current_database()))"
+                );
+                for schema in self.query(&schemas).await? {
+                    sql.push(format!("GRANT CREATE ON SCHEMA {} TO {name}", escape_identifier(&schema)));
+                }
+            }
+            sql.push(format!("REASSIGN OWNED BY {name} TO {heir}"));
         }
-        self.query(&format!("DROP OWNED BY {name}; DROP ROLE {name}")).await.map(drop)
+        sql.push(format!("DROP OWNED BY {name}; DROP ROLE {name}"));
+        self.query(&sql.join("; ")).await.map(drop)
     }
 
     /// The users of a mount that can no longer log in.
