@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# A 2-of-3 RSA-2048 key on three nodes: throughput against the bare exponentiations, and the latency of an Ed25519 key beside it.
+# A 2-of-3 RSA-2048 key on three nodes: throughput against its two limits, and the latency of an Ed25519 key beside it.
 #
 #   scripts/bench/rsa.sh [ROUNDS]   by default 3 rounds
 set -euo pipefail
@@ -24,11 +24,13 @@ timed 'symbolon sign' symbolon sign rsa "$SYMBOLON_GENESIS"
 
 for ((round = 0; round < rounds; round++)); do
   bench sign --key rsa --clients 16 --seconds 5
-  printf '%-44s%8.1f/s, %s of the arithmetic, %d errors\n' 'bench sign, 16 clients' \
-    "$(figure signatures_per_second)" "$(figure ratio)" "$(figure errors)"
+  printf '%-44s%8.1f/s, %s of the arithmetic, %s of the exponentiations, %d errors\n' 'bench sign, 16 clients' \
+    "$(figure signatures_per_second)" "$(figure ratio arithmetic)" "$(figure ratio)" "$(figure errors)"
   alone=$(p99)
-  symbolon bench sign --key rsa --clients 16 --seconds 18 &>/dev/null &
+  symbolon bench sign --key rsa --clients 16 --seconds 15 &>"$WORK/load$round" &
+  load=$!
+  wait_for 'the load' 30 grep -qs 'signing with' "$WORK/load$round"
   beside=$(p99)
-  wait $!
+  wait "$load"
   printf '%-44s%8s ms, %s times its p99 alone\n' 'Ed25519 beside that load' "$beside" "$(ratio "$beside" "$alone")"
 done

@@ -39,7 +39,7 @@ struct Report {
     errors: u64,
     /// The same by code.
     error_codes: BTreeMap<&'static str, u64>,
-    /// What the frost crate reaches; for Ed25519 only.
+    /// What the frost crate reaches, or for RSA the bare exponentiations.
     #[serde(flatten)]
     limit: Option<Limit>,
     /// What arithmetic leaves room for, in its fastest form; for Ed25519 and RSA.
@@ -98,7 +98,8 @@ pub(crate) async fn run(context: &Context, args: Sign) -> Done {
     warm_up(&client, &keys).await?;
     let (limit, arithmetic) = match core.verifying_key() {
         Some(public) if public.suite() == KeySuite::Rsa => {
-            (None, Some((rsa::METHOD, measured(move || rsa::per_second(public.as_bytes(), t)).await?)))
+            let (limit, arithmetic) = measured(move || rsa::per_second(public.as_bytes(), t)).await?;
+            (Some((rsa::EXPONENTIATIONS, limit)), Some((rsa::ARITHMETIC, arithmetic)))
         }
         _ if key.suite() == KeySuite::Ed25519 => {
             let (limit, arithmetic) = ed25519_limits(context, t, n).await?;
@@ -145,7 +146,7 @@ async fn ed25519_limits(context: &Context, t: u16, n: u16) -> Done<(f64, f64)> {
     Ok((limit, measured(move || arithmetic::per_second(t, n).map_err(|error| error.to_string())).await?))
 }
 
-pub(super) async fn measured(limit: impl FnOnce() -> Result<f64, String> + Send + 'static) -> Done<f64> {
+pub(super) async fn measured<T: Send + 'static>(limit: impl FnOnce() -> Result<T, String> + Send + 'static) -> Done<T> {
     let why = match tokio::task::spawn_blocking(limit).await {
         Ok(Ok(limit)) => return Ok(limit),
         Ok(Err(error)) => error,
