@@ -35,7 +35,11 @@ use symbolon_client::connection::{Connection, ConnectionArgs};
 use symbolon_client::{Error, Name};
 use symbolon_files::{escape, secret};
 use symbolon_protocol::error::ErrorCode;
+use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
+
+/// Without optimisation, each frame holds copies of the futures below it. The deepest calls then need the default 2 MiB.
+const STACK_BYTES: usize = 16 << 20;
 
 /// Lets ssh, git, TLS servers, PKCS#11 programs, Kubernetes, and clients of Vault, AWS KMS and Google Cloud KMS use the keys of a Symbolon cluster.
 ///
@@ -138,7 +142,7 @@ fn run() -> Result<(), Error> {
     nix::sys::prctl::set_dumpable(false).map_err(|error| internal(error.into()))?;
     // The usual soft limit is below the number of connections that the listeners allow.
     let _ = getrlimit(Resource::RLIMIT_NOFILE).and_then(|(_, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard));
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(internal)?;
+    let runtime = Builder::new_multi_thread().thread_stack_size(STACK_BYTES).enable_all().build().map_err(internal)?;
     let ended = runtime.block_on(serve(args, connection));
     // A reload may be waiting for a file.
     runtime.shutdown_background();
