@@ -64,6 +64,7 @@ summary() {
     { printf "  %-14s %6d %6d\n", $1, $2, $3 + $4; cpu += $3 + $4 }
     END { printf "  %-14s %6d %6d\n\n", "total", total, cpu }' "$RESULTS/times"
   grep -s -h -o 'SKIPPED[: ][^<]*' "$RESULTS"/*.{log,xml} | sort -u
+  grep -s -h '^CRASHED: ' "$RESULTS"/*.log | sort -u
   sed -n 's/^[^ ]* failed /FAILED: /p' "$RESULTS/cases"
   nothing_failed || { sed 's/^/FAILED in: /' "$RESULTS/failed" && status=1; }
   if ((status == 0)); then printf 'everything passed\n'; else printf 'the run FAILED\n'; fi

@@ -7,13 +7,13 @@ import secrets
 import shutil
 import signal
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
-from harness import Agent, Argument, Cluster
+from harness import Agent, Argument, Cluster, Process
 
 # Where scripts/interop.sh installs everything, the virtual environment included.
 TOOLS = Path(sys.prefix).parent
@@ -43,6 +43,15 @@ def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
         item.add_marker(pytest.mark.xdist_group(group(item)))
     ranks = {name: rank for rank, name in enumerate(SLOWEST_GROUPS)}
     items.sort(key=lambda item: ranks.get(group(item), len(ranks)))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    """A test that fails because a server has ended sees only a refused connection."""
+    report = yield
+    if report.failed and (crashes := "\n".join(Process.crashes())):
+        report.sections.append(("servers that ended", crashes))
+    return report
 
 
 def lacking(what: str) -> None:

@@ -10,10 +10,10 @@ import socket
 import subprocess
 import time
 import tomllib
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import Any, Self, TypeVar
+from typing import Any, ClassVar, Self, TypeVar
 
 T = TypeVar("T")
 Argument = str | Path
@@ -81,12 +81,23 @@ def run(
 class Process:
     """A server that appends its output to a log file. Leaving its `with` block stops it."""
 
+    # Those that no test has stopped yet.
+    _started: ClassVar[set["Process"]] = set()
+
     def __init__(self, command: Sequence[Argument], log: Path, env: Mapping[str, str] | None = None) -> None:
         self._log = log
         with log.open("ab") as output:
             self.process = subprocess.Popen(
                 command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, env={**os.environ, **(env or {})}
             )
+        self._started.add(self)
+
+    @classmethod
+    def crashes(cls) -> Iterator[str]:
+        """One line for each server that has ended by itself, with its exit code and its last output."""
+        for server in list(cls._started):
+            if (code := server.process.poll()) is not None:
+                yield f"CRASHED: {server._log.parent.name} with exit code {code}: {server.log()[-500:]!r}"
 
     def __enter__(self) -> Self:
         return self
@@ -127,6 +138,7 @@ class Process:
             self.kill()
 
     def kill(self) -> None:
+        self._started.discard(self)
         self.process.kill()
         self.process.wait()
 
@@ -219,6 +231,21 @@ class Cluster:
 
     def config(self, node: int) -> Path:
         return self.directory / f"node{node}/symbolond.toml"
+
+
+class MeteredCluster(Cluster):
+    """Its nodes serve metrics."""
+
+    def start(self, *nodes: int) -> None:
+        for node in nodes:
+            if "metrics" not in tomllib.loads(text := self.config(node).read_text()):
+                self.config(node).write_text(f'{text}\n[metrics]\nlisten = "{self.metrics_address(node)}"\n')
+        super().start(*nodes)
+
+    def metrics_address(self, node: int) -> str:
+        """In the ten ports that are set aside for the node."""
+        host, port = tomllib.loads(self.config(node).read_text())["client_bind"].split(":")
+        return f"{host}:{int(port) + 1}"
 
 
 class Agent(Process):

@@ -81,6 +81,7 @@ class Postgres:
             # After SIGTERM it would wait for its clients.
             self._server.process.send_signal(signal.SIGINT)
             self._server.process.wait(PATIENCE_SECONDS)
+            self._server.kill()
 
     def log(self):
         return self._server.log()
