@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
-use symbolon_protocol::error::{ErrorCode, Fault};
+use symbolon_protocol::error::{ErrorCode, Fault, STALE};
 use symbolon_protocol::genesis::MemberRole;
 use symbolon_protocol::id::Name;
 use symbolon_protocol::wire::Wire;
@@ -23,6 +23,14 @@ use crate::trust::read;
 /// The first and the longest pause before the voters are asked again.
 const MAJORITY_RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_millis(800));
 
+/// Whether the node could not catch up first. Its answer may then lack a withdrawal, and its refusal a grant.
+fn is_stale(reply: &Result<v1::QueryReply, Error>) -> bool {
+    match reply {
+        Ok(reply) => reply.index.is_none(),
+        Err(refusal) => refusal.details().contains_key(STALE),
+    }
+}
+
 impl Client {
     /// Asks any node, or [a majority](Client::by_majority). `what` names the answer in errors.
     pub(crate) async fn query_any<A: Wire>(&self, what: &str, request: Prepared) -> Result<A, Error> {
@@ -30,12 +38,11 @@ impl Client {
             let ask = |client: Self, node: Name| {
                 let request = request.clone();
                 async move {
-                    let reply = client.reply_of(&node, request, Vec::new()).await?;
-                    // A node that could not catch up may lack a withdrawal.
-                    reply
-                        .index
-                        .map(|_| reply.answer)
-                        .ok_or_else(|| Error::new(ErrorCode::NoQuorum, format!("{node} is behind")))
+                    let reply = client.reply_of(&node, request, Vec::new()).await;
+                    if is_stale(&reply) {
+                        return Err(Error::new(ErrorCode::NoQuorum, format!("{node} is behind")));
+                    }
+                    reply.map(|reply| reply.answer)
                 }
             };
             let (question, started) = (format!("the {what}"), Instant::now());

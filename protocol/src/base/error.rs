@@ -5,6 +5,9 @@ use std::fmt;
 
 use super::wire::{Reader, Wire, WireError, Writer};
 
+/// The detail of a refused read which says that the node could not catch up first. It may lack a grant.
+pub const STALE: &str = "stale";
+
 /// The party responsible for an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {

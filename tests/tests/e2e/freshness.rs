@@ -3,15 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::scope;
+use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
+use symbolon_client::Client;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::id::KeyId;
 use symbolon_protocol::identity::Identity;
 use symbolon_protocol::request::SignedRequest;
+use symbolon_tests::proxy::Flow;
 use symbolon_tests::{Cluster, PATIENCE, Random, Raw, assert_signs, say, sign_body, wait_until};
+use tokio::runtime::Runtime;
 
 const NODES: usize = 5;
 
@@ -163,6 +167,20 @@ fn a_minority_does_not_sign_and_does_again_when_it_hears_of_the_others() {
     let lease = |node| cluster.cli_at(node).json(&["status"])["lease"].clone();
     wait_until("a fresh node", PATIENCE, || lease(1)["fresh"] == true);
     assert_eq!(lease(1)["needed"], 3);
+}
+
+#[test]
+fn refusals_of_nodes_that_may_lack_a_grant_make_no_majority() {
+    let (mut cluster, network) = Cluster::start_on_network(3);
+    let runtime = Runtime::new().unwrap();
+    let client = runtime.block_on(cluster.new_client("app", "signer", "own").0.library());
+    let ask = |client: &Client| runtime.block_on(client.authorise("sign", "other")).unwrap_err().code();
+    assert_eq!(ask(&client), ErrorCode::PermissionDenied);
+    (1..=3).for_each(|node| network.around(node, Flow::Cut));
+    assert_eq!(ask(&client.with_deadline(Duration::from_secs(3))), ErrorCode::NoQuorum);
+    network.heal();
+    cluster.wait_ready();
+    assert_eq!(ask(&client), ErrorCode::PermissionDenied);
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use symbolon_protocol::entry::Payload;
-use symbolon_protocol::error::{ErrorCode, Refusal};
+use symbolon_protocol::error::{Detail, ErrorCode, Refusal, STALE};
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::limits;
@@ -39,6 +39,11 @@ impl Admitted {
     pub(super) fn action(&self) -> Option<&Action> {
         self.request.body().action.as_action()
     }
+}
+
+/// The refusal of a read by a node that could not catch up first.
+pub(super) fn marked_stale(refusal: Refusal) -> Refusal {
+    refusal.with(STALE, Detail::Number(1))
 }
 
 pub(crate) struct Admission<P: Platform> {
@@ -81,9 +86,10 @@ impl<P: Platform> Admission<P> {
             && let Err(refusal) = self.authorise(&client, &verified)
         {
             // A refusal based on stale state may be wrong, so it is not logged.
-            if !stale {
-                self.usage.log_refusal(self.cx.me, request, &verified, &refusal)?;
+            if stale {
+                return Err(marked_stale(refusal));
             }
+            self.usage.log_refusal(self.cx.me, request, &verified, &refusal)?;
             return Err(refusal);
         }
         Ok(Admitted { request: verified, client, index })

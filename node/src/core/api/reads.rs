@@ -24,7 +24,7 @@ use symbolon_protocol::state::{
 };
 use symbolon_protocol::wire::encode;
 
-use super::admission::{Admission, Admitted};
+use super::admission::{Admission, Admitted, marked_stale};
 use super::backups::BackupQueries;
 use crate::core::audit::{Audit, AuditQueries, UsageTrimmer};
 use crate::core::consensus::{Consensus, Replica};
@@ -231,7 +231,10 @@ impl<P: Platform> Reads<P> {
         attachment: &[u8],
     ) -> Result<(Option<u64>, Vec<u8>), Refusal> {
         let query = self.admit(request).await?;
-        Ok((query.index, self.answer(request, query, attachment).await?))
+        match (query.index, self.answer(request, query, attachment).await) {
+            (None, Err(refusal)) => Err(marked_stale(refusal)),
+            (index, answer) => Ok((index, answer?)),
+        }
     }
 
     async fn answer(&self, request: &SignedRequest, query: Admitted, attachment: &[u8]) -> Result<Vec<u8>, Refusal> {
