@@ -23,14 +23,14 @@ def copy(source, target):
         target.shutdown(socket.SHUT_WR)
 
 
-def forward(address, target):
+def forward(address, port, target):
     class Relay(socketserver.BaseRequestHandler):
         def handle(self):
             with socket.create_connection(target) as remote:
                 threading.Thread(target=copy, args=(self.request, remote), daemon=True).start()
                 copy(remote, self.request)
 
-    with socketserver.ThreadingTCPServer((address, free_ports()), Relay) as server:
+    with socketserver.ThreadingTCPServer((address, port), Relay) as server:
         print(f"Forwarding from {address}:{server.server_address[1]} -> {target[1]}", flush=True)
         server.serve_forever()
 
@@ -44,7 +44,7 @@ def main(words):
 
     parser = argparse.ArgumentParser()
     for flag in ("--namespace", "--context", "--container", "--address"):
-        parser.add_argument(flag)
+        parser.add_argument(flag, default={"--namespace": "kms", "--address": "127.0.0.1"}.get(flag))
     parser.add_argument("--stdin", action="store_true")
     parser.add_argument("words", nargs="+")
     args = parser.parse_intermixed_args(own)
@@ -52,7 +52,8 @@ def main(words):
     container = container_name(os.environ["CONTAINER_PREFIX"], args.namespace, pod.removeprefix("pod/"))
     if verb == "exec":
         os.execvp("docker", ["docker", "exec", *["--interactive"] * args.stdin, container, *command])
-    forward(args.address, (address_of(container), int(ports[0].removeprefix(":"))))
+    local, remote = ports[0].split(":")
+    forward(args.address, int(local or free_ports()), (address_of(container), int(remote)))
 
 
 if __name__ == "__main__":

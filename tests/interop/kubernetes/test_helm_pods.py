@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import secrets
 import sys
 from base64 import b64decode
@@ -12,9 +13,10 @@ import requests
 
 from chart import control_plane
 from docker_pods import PREFIX, Machine, build_image, docker
-from harness import BIN, ROOT, run, wait_for
+from harness import BIN, ROOT, free_ports, run, wait_for
 
 pytestmark = pytest.mark.long
+GUIDE = ROOT / "docs/operating/helm.md"
 
 
 class Administrator:
@@ -58,6 +60,15 @@ class Administrator:
 
         wait_for(f"{count} nodes", are_reachable, 0.5)
 
+    def restart_reaches_the_deletion(self, seconds):
+        """Runs `restart` of the guide, with other ports. No pod is deleted."""
+        function = re.search(r"^restart\(\) \(.*?^\)$", GUIDE.read_text(), re.DOTALL | re.MULTILINE)[0]
+        first = free_ports(3)
+        function = re.sub(r"741(\$n|\d)", rf"$(({first} + \1))", function)
+        env = self.env | {"CUT_OFF_AT": "delete pod prod-2"}
+        done = run("timeout", str(seconds), "bash", "-c", f"{function}; restart prod-2", env=env, check=False)
+        return "cut off" in done.stderr
+
     def signs(self):
         message, signature = self.home / "message", self.home / f"{secrets.token_hex(4)}.sig"
         message.write_text(secrets.token_hex())
@@ -71,7 +82,7 @@ class Administrator:
 
 @pytest.fixture(scope="module")
 def image(require, tmp_path_factory):
-    require("docker")
+    require("docker", "jq")
     image = build_image(tmp_path_factory.mktemp("image"))
     yield image
     docker("rmi", image)
@@ -190,11 +201,12 @@ def test_a_release_is_founded_signs_and_outlives_restarts_and_a_lost_volume(kube
     assert "\nsymbolon_ready 1\n" in metrics.text
     check_agents(kubernetes, machine, alice)
     check_backup(machine, alice)
+    assert alice.restart_reaches_the_deletion(seconds=90)
 
     # The liveness probe tells a hung node from one that has lost its majority.
     docker("kill", "--signal=STOP", nodes[2].container)
     assert not nodes[2].passes("livenessProbe")
-    assert alice.signs()
+    assert alice.signs() and not alice.restart_reaches_the_deletion(seconds=30)
     docker("kill", "--signal=CONT", nodes[2].container)
     assert [node.delete() for node in nodes[1:]] == [0, 0]
     wait_for("the last node to notice", lambda: not nodes[0].passes("readinessProbe"), 0.5)
