@@ -15,7 +15,7 @@ use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{LeaseId, Name};
 use crate::base::identity::PublicKey;
 use crate::base::limits;
-use crate::base::table::{Overlay, StoreFault, Tables, read};
+use crate::base::table::{Overlay, StoreFault, Tables, read, rows};
 use crate::base::wire::{decode, encode};
 use crate::command::request::{LeaseCommand, LeaseTerms};
 use crate::format::schema::replicated as schema;
@@ -126,7 +126,8 @@ fn check_room(tables: &impl Tables, mount: &Name, id: &LeaseId, terms: &LeaseTer
     }
     // Without its connection, the user could not be dropped.
     let connection = format!("{}config/{}", Engine::Database.prefix(mount.as_str()), terms.connection);
-    if secrets::record(tables, &SecretPath::new(&connection).map_err(Refusal::from)?)?.is_none() {
+    let record = secrets::record(tables, &SecretPath::new(&connection).map_err(Refusal::from)?)?;
+    if record.is_none_or(|record| record.closed.contains_key(&record.current)) {
         return refuse(ErrorCode::NotFound, format!("mount `{mount}` has no connection `{}`", terms.connection));
     }
     if tables.get(&schema::credential_lease(mount, id))?.is_some() {
@@ -138,6 +139,21 @@ fn check_room(tables: &impl Tables, mount: &Name, id: &LeaseId, terms: &LeaseTer
             ErrorCode::TooLarge,
             format!("a mount has at most {of_mount} leases, and a cluster {of_cluster}"),
         );
+    }
+    Ok(())
+}
+
+/// Refuses to take away a secret that is the connection of a lease, whose user could then not be dropped.
+pub(super) fn check_connection_unused(tables: &impl Tables, path: &SecretPath) -> Result<(), Stop> {
+    let parts = path.as_str().strip_prefix('@').and_then(|rest| rest.rsplit_once("/config/"));
+    let Some((Ok(mount), connection)) = parts.map(|(mount, connection)| (Name::new(mount), connection)) else {
+        return Ok(());
+    };
+    for row in rows(tables, &schema::credential_leases_of(&mount)) {
+        if decode::<Lease>(&row?.1).map_err(StoreFault::from)?.terms.connection.as_str() == connection {
+            let message = format!("connection `{connection}` of mount `{mount}` still has leases: revoke them first");
+            return refuse(ErrorCode::WrongState, message);
+        }
     }
     Ok(())
 }

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) use self::store::{count, generation, record, value};
 use self::store::{remove_value, save, store_value};
 use super::records::KeyRecord;
-use super::{Stop, key_of, refuse};
+use super::{Stop, key_of, leases, refuse};
 use crate::base::error::{Detail, ErrorCode, Refusal};
 use crate::base::id::{KeyId, KeyVersion, Name};
 use crate::base::identity::PublicKey;
@@ -266,6 +266,9 @@ impl Handler for SecretCommand {
             Self::Unshare { path, client } => unshare(tables, path, client),
             Self::SetAvailability { path, versions, to } => {
                 let mut record = existing(tables, path)?;
+                if *to != Availability::Enabled && versions.contains(&record.current) {
+                    leases::check_connection_unused(tables, path)?;
+                }
                 record.set_availability(versions, *to, time_ms);
                 if *to == Availability::Enabled {
                     metadata::start_lifetime(tables, &record, versions, time_ms)?;
@@ -402,6 +405,7 @@ fn delete<T: Tables>(
     }
     let mut record = existing(tables, path)?;
     let Some(version) = version else {
+        leases::check_connection_unused(tables, path)?;
         proposals::expire_about(tables, path, time_ms)?;
         return Ok(store::remove(tables, &record)?);
     };

@@ -241,17 +241,10 @@ pub(super) async fn configure(mounted: &Mounted<'_>, name: &Name) -> Result<Repl
 
 /// Without its connection, the users of leases could not be dropped.
 pub(super) async fn remove(mounted: &Mounted<'_>, name: &Name) -> Result<Reply> {
-    let (mount, path) = (&mounted.mount.path, Folder::Connections.path(&mounted.mount.path, name)?);
-    mounted.call.backend.authorise("delete secret", path.as_str()).await?;
-    if super::leases::all(mounted.engines.backend.client(), mount)
-        .await?
-        .iter()
-        .any(|lease| lease.terms.connection == *name)
-    {
-        return bad(format!("connection `{name}` still has leases: revoke them first"));
-    }
+    let path = Folder::Connections.path(&mounted.mount.path, name)?;
+    let reply = mounted.delete(&path).await?;
     mounted.engines.database.pools.lock().remove(&path);
-    mounted.delete(&path).await
+    Ok(reply)
 }
 
 pub(super) async fn reset(mounted: &Mounted<'_>, name: &Name) -> Result<Reply> {

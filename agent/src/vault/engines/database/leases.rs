@@ -86,7 +86,7 @@ pub(super) async fn open(mounted: &Mounted<'_>, namespace: &Namespace<'_>, role_
 }
 
 /// Every lease of a mount, according to a majority of the voters.
-pub(super) async fn all(client: &Client, mount: &Name) -> Result<Vec<Lease>> {
+async fn all(client: &Client, mount: &Name) -> Result<Vec<Lease>> {
     let (client, mut leases, mut after) = (client.by_majority(), Vec::new(), None);
     loop {
         let mut page = client.list_leases(mount, after, false).await?;

@@ -5,8 +5,8 @@ use super::*;
 use crate::base::id::LeaseId;
 use crate::base::limits;
 use crate::command::request::{
-    CatalogCommand, Engine, EntryChange, Grant, LeaseCommand, LeaseTerms, LoginCommand, LoginRole, Mount, MountCommand,
-    Role, SessionCommand, SessionSelector,
+    Availability, CatalogCommand, Engine, EntryChange, Grant, LeaseCommand, LeaseTerms, LoginCommand, LoginRole, Mount,
+    MountCommand, Role, SessionCommand, SessionSelector,
 };
 use crate::state::handler::Query;
 use crate::state::leases::{Lease, LeasePage};
@@ -61,6 +61,11 @@ impl Cluster {
         self.ask(renew).map(drop).map_err(|refusal| refusal.code)
     }
 
+    fn close(&mut self, number: u16) {
+        self.ask(LeaseCommand::Revoke { mount: name("db"), ids: [id(number)].into(), holder: None }).unwrap();
+        self.ask(LeaseCommand::Close(name("db"), [id(number)].into())).unwrap();
+    }
+
     fn query(&mut self, by: u16, command: impl Into<Command>) -> Result<Vec<u8>, ErrorCode> {
         let body = self.body(by, None, command);
         let requester = sessions::requester(&self.world.tables, &body.client, self.time_ms).unwrap().unwrap();
@@ -109,13 +114,34 @@ fn a_mount_with_roles_or_leases_stays() {
         [("ssh", Engine::Ssh), ("db", Engine::Database)].map(|(at, engine)| MountCommand::Remove(name(at), engine));
     assert_eq!(removals.clone().map(|remove| code(cluster.ask(remove))), [WrongState; 2]);
     cluster.ask(CatalogCommand::Remove(name("ssh/roles/people"))).unwrap();
+    cluster.close(1);
     cluster.delete("@db/config/pg", None);
-    assert_eq!((cluster.lease(2, APP, "app"), code(cluster.ask(removals[1].clone()))), (Err(NotFound), WrongState));
-    cluster.ask(LeaseCommand::Revoke { mount: name("db"), ids: [id(1)].into(), holder: None }).unwrap();
-    cluster.ask(LeaseCommand::Close(name("db"), [id(1)].into())).unwrap();
+    assert_eq!(cluster.lease(2, APP, "app"), Err(NotFound));
     assert!(removals.into_iter().all(|remove| cluster.ask(remove).is_ok()));
     assert_eq!(cluster.lease(2, APP, "app"), Err(NotFound));
     assert!(cluster.rows(schema::CREDENTIAL_LEASE_COUNTS).is_empty());
+}
+
+#[test]
+fn a_connection_stays_readable_until_its_last_lease_is_closed() {
+    let mut cluster = Cluster::with_database();
+    let key = cluster.create_for_data("other", false);
+    cluster.put("@db/config/pg", key, 1);
+    cluster.put("@db/config/idle", key, 1);
+    cluster.lease(1, APP, "app").unwrap();
+
+    let close =
+        |version, to| SecretCommand::SetAvailability { path: path("@db/config/pg"), versions: [version].into(), to };
+    let delete = SecretCommand::Delete { path: path("@db/config/pg"), version: None };
+    let removals = [close(2, Availability::Disabled), close(2, Availability::Destroyed), delete];
+    assert_eq!(removals.clone().map(|removal| code(cluster.ask(removal))), [WrongState; 3]);
+    cluster.ask(close(1, Availability::Destroyed)).unwrap();
+    cluster.delete("@db/config/idle", None);
+    cluster.close(1);
+    for removal in removals {
+        cluster.ask(removal).unwrap();
+        assert_eq!(cluster.lease(2, APP, "app"), Err(NotFound));
+    }
 }
 
 #[test]
