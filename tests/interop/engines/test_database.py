@@ -12,24 +12,11 @@ import pytest
 from hvac.exceptions import InternalServerError, InvalidRequest
 
 from harness import ROOT, Agent, Cluster, Process, run, wait_for
-from postgres_server import CREATE, GRANT, PLUGIN, SUPERUSER, Lease, Postgres, Shop, certify, identifier
+from postgres_server import CREATE, GRANT, PLUGIN, SUPERUSER, Lease, Shop, certify, identifier
 from vault_support import client_of
 
 NO_DBUS = {"DBUS_SESSION_BUS_ADDRESS": "disabled:"}
 either_administrator = pytest.mark.parametrize("shop", ["SUPERUSER", "CREATEROLE"], indirect=True)
-
-
-@pytest.fixture(scope="module")
-def postgres(tmp_path_factory, require):
-    with Postgres(tmp_path_factory.mktemp("postgres"), require) as postgres:
-        yield postgres
-
-
-@pytest.fixture(scope="module")
-def cluster(tmp_path_factory):
-    """The agents of a shared cluster would keep watching these mounts."""
-    with Cluster(tmp_path_factory.mktemp("cluster")) as cluster:
-        yield cluster
 
 
 @pytest.fixture(scope="module")
@@ -188,13 +175,24 @@ def test_what_a_user_owns_outlives_it(shop, statements):
     assert shop.sql(owners) == [f"symbolon_former_{lease['username'][-32:]}"] * 2
 
 
-@pytest.mark.parametrize("shop", ["SUPERUSER"], indirect=True)
+@either_administrator
 def test_an_owner_that_is_a_member_of_the_administrator_is_dropped(shop):
     shop.define(creation_statements=f"{CREATE} IN ROLE CURRENT_USER")
     lease = shop.lease()
-    shop.sql("CREATE TABLE notes ()", lease)
-    shop.vault.sys.revoke_lease(lease.id)
-    assert shop.holds()
+    with shop.connection(lease, "CREATE TABLE notes ()") as answers:
+        shop.vault.sys.revoke_lease(lease.id)
+        assert shop.holds() and not answers()
+
+
+def test_a_drop_waits_as_long_as_autovacuum_takes_to_give_way(shop):
+    owner = shop.lease()
+    shop.sql("CREATE TABLE notes ()", owner)
+    waiting = "SELECT FROM pg_locks WHERE NOT granted AND waitstart < clock_timestamp() - interval '1s'"
+    gives_way = f"DO $$ BEGIN WHILE NOT EXISTS ({waiting}) LOOP PERFORM pg_sleep(0.01); END LOOP; END $$; COMMIT"
+    with shop.connection(SUPERUSER, "BEGIN; TABLE notes") as answers, ThreadPoolExecutor() as pool:
+        pool.submit(answers, f"SET statement_timeout = '200s'; {gives_way}")
+        shop.expire(owner)
+        shop.wait_until_it_holds()
 
 
 def test_a_table_in_use_delays_only_the_drop_of_its_owner(shop):
@@ -274,6 +272,11 @@ def test_rotation_and_no_password_in_any_log(cluster, agent, shop):
     logs.append(json.dumps(shop.vault.read(shop.config)))
     for password in f"{shop.name}@:/", rotated, before["password"], after["password"], "a-wrong-password":
         assert not any(password in log for log in logs)
+
+
+def test_the_notices_of_a_database_stay_out_of_the_log(agent, shop):
+    shop.define(creation_statements=[CREATE, "DO $$ BEGIN RAISE NOTICE 'noticed {{name}}'; END $$"])
+    assert shop.holds(shop.lease()) and "noticed" not in agent.log()
 
 
 def test_a_rotation_that_sets_no_password_keeps_the_old_one(shop):

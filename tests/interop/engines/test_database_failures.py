@@ -10,8 +10,8 @@ import pytest
 import requests
 from hvac.exceptions import InvalidRequest, VaultDown
 
-from harness import PATIENCE_SECONDS, ROOT, Cluster, wait_for
-from postgres_server import Postgres, Shop
+from harness import PATIENCE_SECONDS, ROOT, wait_for
+from postgres_server import Shop
 from vault_support import client_of
 
 WAITING = "SELECT pid FROM pg_locks WHERE NOT granted"
@@ -57,18 +57,6 @@ class Proxy:
             return True
         self._trap = None
         return trap[1]()
-
-
-@pytest.fixture(scope="module")
-def postgres(tmp_path_factory, require):
-    with Postgres(tmp_path_factory.mktemp("postgres"), require) as postgres:
-        yield postgres
-
-
-@pytest.fixture(scope="module")
-def cluster(tmp_path_factory):
-    with Cluster(tmp_path_factory.mktemp("cluster")) as cluster:
-        yield cluster
 
 
 @pytest.fixture

@@ -30,14 +30,14 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(20);
 const POOL_TIMEOUT: Duration = Duration::from_secs(20);
 /// How often, and with what pause, terminated backends are looked for.
 const DISCONNECT_POLLS: (u32, Duration) = (200, Duration::from_millis(10));
-const DROP_ATTEMPTS: u32 = 3;
+/// How long each attempt at a drop waits for a table. That holds up all creations, and the table's readers. Autovacuum gives
+/// way only after a second.
+const DROP_WAITS_MS: [u32; 3] = [200, 200, 1_500];
 /// The agent's own queries must not find functions or operators that a database user has defined.
 const OWN_PATH: &str = "SET search_path = pg_catalog, pg_temp";
 /// An agent that hangs must not hold its locks for ever.
 const LIMITS: &str =
     "SET statement_timeout = '15s'; SET lock_timeout = '5s'; SET idle_in_transaction_session_timeout = '60s'";
-/// A drop that waits for a table holds up all creations, and that table's readers.
-const BRIEF_WAITS: &str = "SET LOCAL lock_timeout = '500ms'";
 /// The lock for changes to privileges. PostgreSQL fails one of two concurrent grants on a table.
 const GRANTS: &str = "grants";
 
@@ -274,6 +274,14 @@ impl Session {
     async fn lock_out(&self, user: &User, oid: u32) -> Result<()> {
         let name = escape_identifier(&user.0);
         if self.query(&format!("SELECT 1 WHERE NOT pg_catalog.pg_has_role({oid}::oid, 'USAGE')")).await?.len() == 1 {
+            // Memberships cannot form a cycle.
+            let leading_here = format!(
+                "SELECT pg_get_userbyid(roleid) FROM pg_auth_members WHERE member = {oid}::oid \
+                 AND pg_has_role(roleid, current_user, 'MEMBER')"
+            );
+            for role in self.query(&leading_here).await? {
+                let _ = self.query(&format!("REVOKE {} FROM {name}", escape_identifier(&role))).await;
+            }
             // An administrator that is no superuser needs this for the rest, unless it has other privileges for that.
             let _ = self.query(&format!("GRANT {name} TO CURRENT_USER")).await;
         }
@@ -295,25 +303,24 @@ impl Session {
                 oid
             }
         };
-        let mut attempts = 1;
-        while let Err(error) = self.try_drop(user, oid, statements).await {
+        for (attempt, wait_ms) in (1..).zip(DROP_WAITS_MS) {
+            let Err(error) = self.try_drop((user, oid), statements, wait_ms).await else { break };
             // Another agent may be changing the role too, or have dropped it.
             self.query("ROLLBACK").await?;
             if self.oid(&user.0).await?.is_none() {
                 break;
             }
-            if attempts == DROP_ATTEMPTS {
+            if attempt == DROP_WAITS_MS.len() {
                 return Err(error);
             }
-            attempts += 1;
         }
         // A login that was under way before NOLOGIN shows up only now.
         self.disconnect(oid).await
     }
 
-    async fn try_drop(&self, user: &User, oid: u32, statements: &[String]) -> Result<()> {
+    async fn try_drop(&self, (user, oid): (&User, u32), statements: &[String], wait_ms: u32) -> Result<()> {
         self.lock_out(user, oid).await?;
-        self.query(&format!("BEGIN; {}; {}; {BRIEF_WAITS}", lock(&user.0), lock(GRANTS))).await?;
+        self.query(&format!("BEGIN; {}; {}; SET LOCAL lock_timeout = {wait_ms}", lock(&user.0), lock(GRANTS))).await?;
         if !statements.is_empty() && self.oid(&user.0).await?.is_some() {
             self.query(&render(statements, &user.0, None, None)).await?;
         }
