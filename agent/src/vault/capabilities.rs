@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value};
 
 use super::namespace::Namespace;
-use super::route::{Endpoint, KeyAction};
-use super::{Call, Reply, Result, Verb, bad, data, kv, mounts};
+use super::route::{Endpoint, KeyAction, Route};
+use super::{Call, Reply, Result, Verb, bad, data, engines, kv, mounts};
 use crate::backend::Scope;
 
 const MAX_PATHS: usize = 32;
@@ -19,38 +19,52 @@ const VERBS: [(Verb, &[&str]); 5] = [
 ];
 
 /// What a call needs.
-enum Need {
+pub(super) enum Need {
     Nothing,
-    /// An action in policies.
-    Action(&'static str),
+    /// An action in policies, on a key or a secret. All calls at one path have the same target.
+    Action(&'static str, String),
     Impossible,
 }
 
-fn need(verb: Verb, endpoint: Endpoint<'_>) -> Need {
-    use Verb::{Delete, List, Patch, Read, Write};
-    Need::Action(match (verb, endpoint) {
-        (Read, Endpoint::Kv("data" | "subkeys", _)) => "read secret",
-        (Read, Endpoint::Kv("metadata", _)) => "show secret",
-        (Write | Patch, Endpoint::Kv("data" | "metadata", _)) => "write secret",
-        (Delete, Endpoint::Kv("data" | "metadata", _))
-        | (Write, Endpoint::Kv("delete" | "undelete" | "destroy", _)) => "delete secret",
-        (_, Endpoint::Key(_, action)) => match action {
-            KeyAction::Create => "create key",
-            KeyAction::Read | KeyAction::ExportPublic { .. } | KeyAction::Verify(_) => "show key",
-            KeyAction::Delete | KeyAction::Trim => "destroy key",
-            KeyAction::Configure => "set key policy",
-            KeyAction::Rotate => "rotate key",
-            KeyAction::Encrypt | KeyAction::DataKey { .. } => "encrypt",
-            KeyAction::Decrypt | KeyAction::Rewrap => "decrypt",
-            KeyAction::Sign(_) => "sign",
-            KeyAction::Hmac(_) => "mac",
-            KeyAction::Import => return Need::Impossible,
-        },
+async fn need(call: &Call<'_>, verb: Verb, route: &Route<'_>) -> Result<Need> {
+    use Verb::{List, Read, Write};
+    let mount = route.mount.join("/");
+    let (action, target) = match (verb, route.endpoint) {
         // Lists show only what the caller may see.
         (List, Endpoint::Kv("metadata", _) | Endpoint::ListKeys)
         | (Read, Endpoint::KvConfig | Endpoint::KeysConfig)
-        | (Write, Endpoint::Random(_) | Endpoint::Hash(_)) => return Need::Nothing,
-        _ => return Need::Impossible,
+        | (Write, Endpoint::Random(_) | Endpoint::Hash(_)) => return Ok(Need::Nothing),
+        (_, Endpoint::Kv(word, path)) => (on_secret(verb, word), kv::secret_path(route.mount, path)),
+        (_, Endpoint::Key(id, action)) => (on_key(action), Scope::new(&mount, "transit").name(id)?.to_string()),
+        (_, Endpoint::Engine(path)) => return Box::pin(engines::need(call, verb, &mount, path)).await,
+        _ => return Ok(Need::Impossible),
+    };
+    Ok(action.map_or(Need::Impossible, |action| Need::Action(action, target)))
+}
+
+fn on_secret(verb: Verb, word: &str) -> Option<&'static str> {
+    use Verb::{Delete, Patch, Read, Write};
+    Some(match (verb, word) {
+        (Read, "data" | "subkeys") => "read secret",
+        (Read, "metadata") => "show secret",
+        (Write | Patch, "data" | "metadata") => "write secret",
+        (Delete, "data" | "metadata") | (Write, "delete" | "undelete" | "destroy") => "delete secret",
+        _ => return None,
+    })
+}
+
+const fn on_key(action: KeyAction<'_>) -> Option<&'static str> {
+    Some(match action {
+        KeyAction::Create => "create key",
+        KeyAction::Read | KeyAction::ExportPublic { .. } | KeyAction::Verify(_) => "show key",
+        KeyAction::Delete | KeyAction::Trim => "destroy key",
+        KeyAction::Configure => "set key policy",
+        KeyAction::Rotate => "rotate key",
+        KeyAction::Encrypt | KeyAction::DataKey { .. } => "encrypt",
+        KeyAction::Decrypt | KeyAction::Rewrap => "decrypt",
+        KeyAction::Sign(_) => "sign",
+        KeyAction::Hmac(_) => "mac",
+        KeyAction::Import => return None,
     })
 }
 
@@ -62,17 +76,13 @@ async fn at(call: &Call<'_>, namespace: &Namespace<'_>, path: &str) -> Result<BT
             Err(error) if error.status < 429 => continue,
             route => route?,
         };
-        match (need(verb, route.endpoint), route.endpoint) {
-            (Need::Nothing, _) => capabilities.extend(names),
-            (Need::Action(action), Endpoint::Kv(_, path)) => {
-                target = kv::secret_path(route.mount, path);
+        match need(call, verb, &route).await? {
+            Need::Nothing => capabilities.extend(names),
+            Need::Action(action, on) => {
+                target = on;
                 asked.push((action, names));
             }
-            (Need::Action(action), Endpoint::Key(id, _)) => {
-                target = Scope::new(&route.mount.join("/"), "transit").name(id)?.to_string();
-                asked.push((action, names));
-            }
-            (Need::Action(_) | Need::Impossible, _) => {}
+            Need::Impossible => {}
         }
     }
     if !asked.is_empty() {

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import requests
 
-from harness import BIN, PATIENCE_SECONDS, ROOT, Agent, Cluster, run, wait_for
+from harness import BIN, PATIENCE_SECONDS, ROOT, Agent, MeteredCluster, run, wait_for
 
 sys.path.append(str(ROOT / "tests/interop/logins"))
 Issuer = importlib.import_module("issuer").Issuer
@@ -45,6 +45,11 @@ class Api:
     def write(self, path, /, **body):
         reply = self.ok("POST", path, **body)
         return reply.json()["data"] if reply.content else None
+
+    def capabilities(self, *paths):
+        """Without `create`, which always comes with `update`."""
+        found = self.write("/sys/capabilities-self", paths=[f"{self.mount}/{path}" for path in paths])
+        return [" ".join(sorted(set(found[f"{self.mount}/{path}"]) - {"create"})) for path in paths]
 
     def refuses(self, status, words, path, method="POST", /, **body):
         reply = self.call(method, path, **body)
@@ -81,6 +86,12 @@ class Site:
         own = {"PATH": f"{BIN}:/usr/bin:{path}:{os.environ['PATH']}", "DBUS_SESSION_BUS_ADDRESS": "disabled:"}
         return self.cluster.env() | vault | own
 
+    def requests_served(self):
+        """By all nodes so far."""
+        addresses = map(self.cluster.metrics_address, self.cluster.NODES)
+        pages = "".join(requests.get(f"http://{at}/metrics", timeout=PATIENCE_SECONDS).text for at in addresses)
+        return sum(map(int, re.findall(r"^symbolon_requests_total\S* (\d+)$", pages, re.MULTILINE)))
+
     def assert_recorded(self, key, role, caller):
         """The agent has used the key, and each holder's record says for whom."""
         nodes = (f"node{node}" for node in self.cluster.NODES)
@@ -93,7 +104,7 @@ class Site:
 
 @contextmanager
 def open_site(directories):
-    with Cluster(directories.mktemp("cluster")) as cluster:
+    with MeteredCluster(directories.mktemp("cluster")) as cluster:
         identity = cluster.identity(BROKER, ("broker", None), *(("signer", pattern) for pattern in ENGINE_RIGHTS))
         token, config = cluster.directory / "admin.token", cluster.directory / "agent.toml"
         token.touch(0o600)

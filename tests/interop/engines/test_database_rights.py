@@ -10,8 +10,9 @@ import pytest
 import requests
 from hvac.exceptions import Forbidden, InvalidRequest, VaultError
 
-from harness import PATIENCE_SECONDS, Agent, Cluster
-from postgres_server import CREATE, Lease, Postgres, Shop
+from engine_support import Api
+from harness import PATIENCE_SECONDS, Agent
+from postgres_server import CREATE, Lease, Shop
 from vault_support import client_of
 
 READER = [("secret-reader", "@db/creds/web")]
@@ -22,18 +23,6 @@ CLIENTS = {
     "writer": [("secret-writer", "@db/*")],
     "manager": [("secret-admin", "@db/*"), ("secret-writer", "@db/*")],
 }
-
-
-@pytest.fixture(scope="module")
-def postgres(tmp_path_factory, require):
-    with Postgres(tmp_path_factory.mktemp("postgres"), require) as postgres:
-        yield postgres
-
-
-@pytest.fixture(scope="module")
-def cluster(tmp_path_factory):
-    with Cluster(tmp_path_factory.mktemp("cluster")) as cluster:
-        yield cluster
 
 
 @pytest.fixture(scope="module")
@@ -105,6 +94,13 @@ def test_leases_end_with_their_session_or_client(cluster, agent, shop, log_in, n
     cluster.cli("client", "remove", "leaver")
     shop.wait_until_it_holds(kept)
     assert second.sys.renew_lease(kept.id, 600)["lease_duration"] == 600
+
+
+def test_capabilities_follow_the_rights(agent, shop):
+    paths = ("creds/web", "creds/other", "roles/web", "rotate-root/web")
+    reader, writer = (Api(agent.vault, agent.clients[name].token, "db") for name in ("alice", "writer"))
+    assert reader.capabilities(*paths) == ["read", "deny", "deny", "deny"]
+    assert writer.capabilities(*paths) == ["deny", "deny", "read update", "update"]
 
 
 def test_a_reader_reaches_only_its_role_and_its_leases(agent, shop):
@@ -211,7 +207,7 @@ def test_a_tenant_reaches_only_database_hosts(cluster, shop, start_agent, tmp_pa
     assert shop.holds(of_root)
 
 
-def test_what_has_leases_cannot_be_deleted(shop):
+def test_what_has_leases_cannot_be_deleted(shop, cluster):
     vault = shop.vault
     vault.sys.enable_secrets_engine("database", "brief")
     vault.write_data("brief/config/web", data=shop.settings())
@@ -220,6 +216,8 @@ def test_what_has_leases_cannot_be_deleted(shop):
     vault.delete("brief/roles/web")
     with pytest.raises(InvalidRequest, match="still has leases"):
         vault.delete("brief/config/web")
+    with pytest.raises(AssertionError, match="still has leases"):
+        cluster.cli("secret", "delete", "@brief/config/web")
     with pytest.raises(InvalidRequest):
         vault.sys.disable_secrets_engine("brief")
     vault.sys.revoke_lease(lease.id)

@@ -5,6 +5,7 @@ import json
 import re
 from base64 import b64decode
 from datetime import UTC, datetime, timedelta
+from functools import partial
 
 import hvac
 import pytest
@@ -44,6 +45,10 @@ def minutes_left(certificate):
 
 def crl_of(api):
     return x509.load_der_x509_crl(api.ok("GET", "crl").content)
+
+
+def number_of(crl):
+    return crl.extensions.get_extension_for_class(x509.CRLNumber).value.crl_number
 
 
 def serials(api):
@@ -471,8 +476,33 @@ def test_the_list_renews_itself_and_reaches_other_agents(site, own_ca, name, sta
     second = crl_of(own_ca)
     assert second.next_update_utc > first.next_update_utc
     assert [entry.serial_number for entry in second] == [parse(revoked).serial_number]
-    numbers = [one.extensions.get_extension_for_class(x509.CRLNumber).value.crl_number for one in (first, second)]
-    assert numbers[0] < numbers[1]
+    assert number_of(first) < number_of(second)
+
+
+def test_a_list_that_lacks_a_revocation_has_a_lower_number_on_any_agent(site, own_ca, name, start_agent):
+    other = start_agent(site.cluster, site.cluster.identity(name, ("signer", f"{name}/*")))
+    public, acknowledged, seen = Api(other.vault, mount=name), {}, set()
+    # The other agent then signs every second, also from revocations that it read a while ago.
+    own_ca.write("config/crl", expiry="2s")
+
+    def has_listed(serial):
+        crl = crl_of(public)
+        seen.add((number_of(crl), frozenset(entry.serial_number for entry in crl)))
+        return crl.get_revoked_certificate_by_serial_number(serial) is not None
+
+    for serial in range(0x10, 0x14):
+        own_ca.write("revoke", serial_number=f"{serial:x}")
+        acknowledged[serial] = number_of(crl_of(own_ca))
+        wait_for("the revocation", partial(has_listed, serial))
+    lacking = [(number, serial) for number, listed in seen for serial in acknowledged.keys() - listed]
+    assert lacking and all(number < acknowledged[serial] for number, serial in lacking)
+
+
+def test_capabilities_follow_the_rights(site, ca, name):
+    app = site.log_in(name, f"signer={ca.mount}/roles/web").at(ca.mount)
+    paths = ("issue/web", "issuer/default/sign/web", "sign/other", "sign-verbatim", "revoke", "config/crl", "crl")
+    assert app.capabilities(*paths) == ["update", "update", "deny", "deny", "deny", "deny", "read"]
+    assert ca.capabilities(*paths) == [*["update"] * 5, "read update", "read"]
 
 
 @pytest.mark.parametrize("visible", ["issuer", "revoked/00"])

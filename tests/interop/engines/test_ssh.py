@@ -336,6 +336,9 @@ def test_a_role_gives_nothing_else_and_can_be_withdrawn(site, ca, name):
     app.refuses(403, "denied", "sign/other", public_key=PUBLIC_KEY, valid_principals="ann")
     app.refuses(403, "denied", "roles/users", **USERS | {"allowed_users": "*"})
     app.refuses(403, "denied", "config/ca", "DELETE")
+    paths = ("sign/users", "sign/other", "roles/users", "config/ca", "public_key", "issue/users")
+    assert app.capabilities(*paths) == ["update", "deny", "read", "read", "read", "deny"]
+    assert ca.capabilities(*paths[1:4]) == ["update", "delete patch read update", "delete read update"]
     site.add_login(name, "signer=nothing", flags=["--replace"])
     app.refuses(403, "denied", "sign/users", public_key=PUBLIC_KEY, valid_principals="ann")
 
@@ -379,6 +382,13 @@ def test_the_key_is_rotated_suspended_and_deleted(site, ca):
     assert sign(ca).valid_principals == [b"ann"]
     site.cluster.cli("key", "delete", ca.key, "--confirm", ca.key)
     ca.refuses(400, "suspended|delet", "sign/users", **asked)
+
+
+def test_callers_without_a_token_do_not_multiply_requests(site, ca):
+    site.cluster.cli("key", "suspend", ca.key)
+    public, started, before = site.public.at(ca.mount), time.monotonic(), site.requests_served()
+    assert len({trusted(public) for _ in range(200)}) == 1
+    assert 0 < site.requests_served() - before < 20 * (time.monotonic() - started + 2)
 
 
 def test_bad_input_is_named(ca):

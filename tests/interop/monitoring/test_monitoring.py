@@ -2,7 +2,6 @@
 
 import json
 import re
-import tomllib
 from collections.abc import Iterator
 from pathlib import Path
 from urllib.error import HTTPError
@@ -12,7 +11,7 @@ from urllib.request import urlopen
 import pytest
 import yaml
 
-from harness import BIN, PATIENCE_SECONDS, ROOT, Cluster, Process, free_ports, run
+from harness import BIN, PATIENCE_SECONDS, ROOT, MeteredCluster, Process, free_ports, run
 
 FILES = ROOT / "deploy/monitoring"
 RULES = {
@@ -38,18 +37,7 @@ def fetch(url: str) -> str:
     return ""
 
 
-class MeteredCluster(Cluster):
-    def start(self, *nodes: int) -> None:
-        for node in nodes:
-            with self.config(node).open("a") as config:
-                config.write(f'\n[metrics]\nlisten = "{self.metrics_address(node)}"\n')
-        super().start(*nodes)
-
-    def metrics_address(self, node: int) -> str:
-        """In the ten ports that are set aside for the node."""
-        host, port = tomllib.loads(self.config(node).read_text())["client_bind"].split(":")
-        return f"{host}:{int(port) + 1}"
-
+class CanaryCluster(MeteredCluster):
     def sign(self) -> None:
         message = self.directory / "message"
         message.write_text("message")
@@ -99,15 +87,15 @@ def programs(require) -> None:
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MeteredCluster]:
-    with MeteredCluster(tmp_path_factory.mktemp("cluster")) as cluster:
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CanaryCluster]:
+    with CanaryCluster(tmp_path_factory.mktemp("cluster")) as cluster:
         cluster.cli("key", "create", "canary")
         cluster.sign()
         yield cluster
 
 
 @pytest.fixture(scope="module")
-def monitor(cluster: MeteredCluster) -> Iterator[str]:
+def monitor(cluster: CanaryCluster) -> Iterator[str]:
     """The address of its metrics."""
     address = f"127.0.0.1:{free_ports()}"
     command = [BIN / "symbolon", "monitor", "--metrics", address]
@@ -117,7 +105,7 @@ def monitor(cluster: MeteredCluster) -> Iterator[str]:
 
 
 @pytest.fixture(scope="module")
-def prometheus(cluster: MeteredCluster, monitor: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Prometheus]:
+def prometheus(cluster: CanaryCluster, monitor: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Prometheus]:
     jobs = {"symbolon": [cluster.metrics_address(node) for node in cluster.NODES], "symbolon-monitor": [monitor]}
     with Prometheus(tmp_path_factory.mktemp("prometheus"), jobs) as prometheus:
         prometheus.wait_for("all targets", lambda: prometheus.values("up") == [1] * (len(cluster.NODES) + 1))

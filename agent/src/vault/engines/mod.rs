@@ -7,6 +7,7 @@
 mod authority;
 mod database;
 mod pki;
+mod rights;
 mod setback;
 mod settings;
 mod ssh;
@@ -22,6 +23,7 @@ use symbolon_protocol::limits::{NAME_BYTES, TAG_BYTES};
 
 pub(crate) use self::database::end_leases;
 pub(super) use self::database::leases;
+pub(super) use self::rights::need;
 use self::setback::Setback;
 use super::namespace::Namespace;
 use super::{Call, Error, Reply, Result, bad, mounts, no_content};
@@ -44,14 +46,16 @@ pub(crate) struct Engines {
     deputies: Cache<(String, String), Arc<Backend>>,
     /// Callers without a token look up their mounts one at a time.
     public_lookups: tokio::sync::Mutex<Setback>,
+    /// The public keys of SSH mounts, by key. Failures are kept too, since callers need no token.
+    ssh_keys: Cache<Name, Result<String>>,
     pki: pki::State,
     database: database::State,
 }
 
 impl Engines {
     pub(crate) fn new(backend: Arc<Backend>, settings: EngineSettings) -> Self {
-        let (mounts, entries, deputies, public_lookups, pki, database) = Default::default();
-        Self { backend, settings, mounts, entries, deputies, public_lookups, pki, database }
+        let (mounts, entries, deputies, public_lookups, ssh_keys, pki, database) = Default::default();
+        Self { backend, settings, mounts, entries, deputies, public_lookups, ssh_keys, pki, database }
     }
 
     async fn mount(&self, path: &str, age: Age) -> Result<Mount> {

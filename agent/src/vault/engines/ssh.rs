@@ -265,7 +265,10 @@ fn public_key(key: &Key) -> Result<String> {
 }
 
 pub(super) async fn public_key_file(engines: &Engines, mount: &Mount) -> Result<Reply> {
-    Ok(Reply::file("text/plain", public_key(&engines.key_of(mount, Age::Recent).await?.ok_or_else(Error::absent)?)?))
+    let load = async { public_key(&engines.key_of(mount, Age::Fresh).await?.ok_or_else(Error::absent)?) };
+    let name = mount.authority.as_ref().ok_or_else(Error::absent)?;
+    let known = engines.ssh_keys.get(name, Age::Recent, async { Ok(Some(load.await)) }).await?;
+    Ok(Reply::file("text/plain", known.ok_or_else(Error::absent)??))
 }
 
 async fn configure(mounted: &Mounted<'_>) -> Result<Reply> {

@@ -107,7 +107,7 @@ impl Lists {
         if let Some(last) = valid.filter(|last| now_s < last.renewal_s && last.lifetime_s == lifetime_s) {
             return Ok(last.der.clone());
         }
-        // A list that lacks a revocation was read before one that has it, so it gets the lower number on any agent.
+        // On any agent, a list that lacks a revocation gets a lower number than the one signed for that revocation.
         let number = signed.as_ref().map_or(read_ms, |last| read_ms.max(last.number + 1));
         let (renewal_s, expiry_s) = (now_s + lifetime_s.div_ceil(2), now_s + lifetime_s);
         let signing = async {
