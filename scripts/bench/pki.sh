@@ -14,8 +14,8 @@ seconds=${1:-4} rounds=${2:-3}
 CALLS=100
 TYPES=(ed25519 ecdsa-p256)
 declare -A CA_TYPES=([ed25519]=ed25519 [ecdsa-p256]=ec)
-# ECDSA is slow enough that more callers would only wait.
-declare -A CONNECTIONS=([ed25519]=64 [ecdsa-p256]=8)
+# Type and callers. With 8 for ECDSA and 256 for Ed25519, more would only wait.
+WORKLOADS=(ecdsa-p256:8 ed25519:8 ed25519:64 ed25519:256)
 
 for tool in wrk curl; do
   command -v "$tool" >/dev/null && continue
@@ -58,10 +58,10 @@ prepare() {
 
 is_paired() { (($(cat "$CLUSTER"/node*/log | grep -c 'finished a pairwise set-up') >= 6)); }
 
-# measure ENGINE TYPE : appends requests per second, p50 and p99 to its results.
+# measure ENGINE WORKLOAD : appends requests per second, p50 and p99 to its results.
 measure() {
-  env TOKEN="$(<kms/token)" CALLS="$1.$2" RESULTS="$1.$2.results" \
-    wrk --threads 1 --connections "${CONNECTIONS[$2]}" --duration "$seconds" --timeout 30 --script "$ROOT/scripts/bench/agent.lua" \
+  env TOKEN="$(<kms/token)" CALLS="$1.${2%:*}" RESULTS="$1.$2.results" \
+    wrk --threads 1 --connections "${2#*:}" --duration "$seconds" --timeout 30 --script "$ROOT/scripts/bench/agent.lua" \
     "http://$VAULT" >notes 2>&1 || fail "$1, $2: $(<notes)"
 }
 
@@ -77,16 +77,16 @@ wait_for 'all three set-ups of ECDSA' 120 is_paired
 
 engines=(pki transit)
 for ((round = 0; round < rounds; round++)); do
-  for type in "${TYPES[@]}"; do
-    for engine in "${engines[@]}"; do measure "$engine" "$type"; done
+  for workload in "${WORKLOADS[@]}"; do
+    for engine in "${engines[@]}"; do measure "$engine" "$workload"; done
   done
   engines=("${engines[1]}" "${engines[0]}")
 done
 
 printf '%-24s%16s%14s%8s%12s%16s\n' "median of $rounds x $seconds s" 'certificates/s' 'signatures/s' ratio 'PKI p99 ms' 'Transit p99 ms'
-for type in "${TYPES[@]}"; do
-  pki=pki.$type.results transit=transit.$type.results
+for workload in "${WORKLOADS[@]}"; do
+  pki=pki.$workload.results transit=transit.$workload.results
   paste -d' ' "$pki" "$transit" | awk '{ print $1 / $4 }' >ratios
-  printf '%-24s%16.0f%14.0f%8.2f%12.1f%16.1f\n' "$type" "$(median "$pki" 1)" "$(median "$transit" 1)" "$(median ratios 1)" \
+  printf '%-24s%16.0f%14.0f%8.2f%12.1f%16.1f\n' "$workload" "$(median "$pki" 1)" "$(median "$transit" 1)" "$(median ratios 1)" \
     "$(median "$pki" 3)" "$(median "$transit" 3)"
 done
