@@ -195,12 +195,19 @@ def test_a_drop_waits_as_long_as_autovacuum_takes_to_give_way(shop):
         shop.wait_until_it_holds()
 
 
+def lock(name):
+    key = int.from_bytes(hashlib.sha256(f"symbolon/{name}".encode()).digest()[:8], signed=True)
+    return f"SELECT pg_advisory_lock({key});"
+
+
 def test_a_table_in_use_delays_only_the_drop_of_its_owner(shop):
     owner = shop.lease()
     shop.sql("CREATE TABLE notes ()", owner)
-    with shop.connection(SUPERUSER, "BEGIN; TABLE notes"):
+    logged = len(shop.postgres.log())
+    with shop.connection(SUPERUSER, lock("long drop") + "BEGIN; TABLE notes"):
         with pytest.raises(InternalServerError, match="lock timeout"):
             shop.vault.sys.revoke_lease(owner.id)
+        assert "1500ms" not in shop.postgres.log()[logged:], "only one drop at a time waits long"
         other = shop.lease()
         assert shop.postgres.admits(other) and not shop.postgres.admits(owner)
     shop.wait_until_it_holds(other)
@@ -208,10 +215,6 @@ def test_a_table_in_use_delays_only_the_drop_of_its_owner(shop):
 
 @either_administrator
 def test_a_user_cannot_hold_up_its_end(shop):
-    def lock(name):
-        key = int.from_bytes(hashlib.sha256(f"symbolon/{name}".encode()).digest()[:8], signed=True)
-        return f"SELECT pg_advisory_lock({key});"
-
     lease = shop.lease()
     locks = lock(lease["username"]) + lock("grants") + lock("rotation")
     transaction = "BEGIN; CREATE TEMP TABLE own (); SELECT FROM orders; ALTER ROLE CURRENT_USER PASSWORD 'mine'"

@@ -30,9 +30,13 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(20);
 const POOL_TIMEOUT: Duration = Duration::from_secs(20);
 /// How often, and with what pause, terminated backends are looked for.
 const DISCONNECT_POLLS: (u32, Duration) = (200, Duration::from_millis(10));
-/// How long each attempt at a drop waits for a table. That holds up all creations, and the table's readers. Autovacuum gives
-/// way only after a second.
-const DROP_WAITS_MS: [u32; 3] = [200, 200, 1_500];
+const DROP_ATTEMPTS: u32 = 3;
+/// A drop that waits for a table holds up all creations, and that table's readers.
+const BRIEF_WAITS: &str = "SET LOCAL lock_timeout = '200ms'";
+/// For the last attempt: autovacuum gives way only after a second.
+const LONG_WAITS: &str = "SET LOCAL lock_timeout = '1500ms'";
+/// The lock for [`LONG_WAITS`]. Several such drops in a row would make creations time out.
+const LONG_DROP: &str = "long drop";
 /// The agent's own queries must not find functions or operators that a database user has defined.
 const OWN_PATH: &str = "SET search_path = pg_catalog, pg_temp";
 /// An agent that hangs must not hold its locks for ever.
@@ -303,14 +307,14 @@ impl Session {
                 oid
             }
         };
-        for (attempt, wait_ms) in (1..).zip(DROP_WAITS_MS) {
-            let Err(error) = self.try_drop((user, oid), statements, wait_ms).await else { break };
+        for attempt in 1..=DROP_ATTEMPTS {
+            let Err(error) = self.try_drop((user, oid), statements, attempt).await else { break };
             // Another agent may be changing the role too, or have dropped it.
             self.query("ROLLBACK").await?;
             if self.oid(&user.0).await?.is_none() {
                 break;
             }
-            if attempt == DROP_WAITS_MS.len() {
+            if attempt == DROP_ATTEMPTS {
                 return Err(error);
             }
         }
@@ -318,9 +322,13 @@ impl Session {
         self.disconnect(oid).await
     }
 
-    async fn try_drop(&self, (user, oid): (&User, u32), statements: &[String], wait_ms: u32) -> Result<()> {
+    async fn try_drop(&self, (user, oid): (&User, u32), statements: &[String], attempt: u32) -> Result<()> {
         self.lock_out(user, oid).await?;
-        self.query(&format!("BEGIN; {}; {}; SET LOCAL lock_timeout = {wait_ms}", lock(&user.0), lock(GRANTS))).await?;
+        self.query("BEGIN").await?;
+        let try_lock = format!("SELECT 1 WHERE pg_catalog.pg_try_advisory_xact_lock({})", lock_key(LONG_DROP));
+        let may_wait = attempt == DROP_ATTEMPTS && !self.query(&try_lock).await?.is_empty();
+        let waits = if may_wait { LONG_WAITS } else { BRIEF_WAITS };
+        self.query(&format!("{}; {}; {waits}", lock(&user.0), lock(GRANTS))).await?;
         if !statements.is_empty() && self.oid(&user.0).await?.is_some() {
             self.query(&render(statements, &user.0, None, None)).await?;
         }
