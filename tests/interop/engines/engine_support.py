@@ -90,7 +90,7 @@ class Site:
         """By all nodes so far."""
         addresses = map(self.cluster.metrics_address, self.cluster.NODES)
         pages = "".join(requests.get(f"http://{at}/metrics", timeout=PATIENCE_SECONDS).text for at in addresses)
-        return sum(map(int, re.findall(r"^symbolon_requests_total\S* (\d+)$", pages, re.MULTILINE)))
+        return sum(map(int, re.findall(r"^symbolon_requests_total.* (\d+)$", pages, re.MULTILINE)))
 
     def assert_recorded(self, key, role, caller):
         """The agent has used the key, and each holder's record says for whom."""
