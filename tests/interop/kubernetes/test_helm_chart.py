@@ -67,6 +67,7 @@ def test_helm_finds_no_fault(tool):
     run(tool("helm"), "lint", "--strict", CHART, "--set", "image=symbolon:local,monitoring.enabled=true")
 
 
+@pytest.mark.long
 def test_every_field_is_in_the_schemas_of_the_oldest_and_the_newest_kubernetes(tool, rendered, tmp_path):
     def validate(manifests, version):
         (tmp_path / "chart.yaml").write_text(manifests)

@@ -2,6 +2,8 @@
 
 import random
 
+import pytest
+
 from fronts import Aws, Vault
 from model import FRONTS, Model
 from world import World
@@ -11,6 +13,7 @@ def protection(world, name):
     return [version["post_quantum"] for version in world.json("key", "show", name)["versions"]]
 
 
+@pytest.mark.long
 def test_every_api_moves_to_post_quantum_versions(tmp_path):
     with World(tmp_path, service=False) as world:
         model = Model(world, random.Random(0))

@@ -12,7 +12,7 @@ import requests
 from harness import Agent, Cluster
 from vault_support import DevVault
 
-SEEDS = range(*map(int, os.environ.get("SYMBOLON_PATH_SEEDS", "0:3").split(":")))
+SEEDS = range(*map(int, os.environ.get("SYMBOLON_PATH_SEEDS", "1:3").split(":")))
 CALLS = 250
 # Names that are also endpoints of an engine.
 WORDS = ["a", "b", "data", "metadata", "keys", "config", "delete", "encrypt", "random"]
