@@ -239,7 +239,7 @@ pub(super) async fn configure(mounted: &Mounted<'_>, name: &Name) -> Result<Repl
     written(warnings)
 }
 
-/// Without its connection, the users of leases could not be dropped.
+/// The cluster refuses this while the connection has leases.
 pub(super) async fn remove(mounted: &Mounted<'_>, name: &Name) -> Result<Reply> {
     let path = Folder::Connections.path(&mounted.mount.path, name)?;
     let reply = mounted.delete(&path).await?;
