@@ -10,7 +10,7 @@ use super::backup::updates::Updater;
 use super::counters::{add, counter};
 use super::handler::{Executed, Execution, Handler, Query};
 use super::records::{self, ClientRecord};
-use super::{Stop, refuse, secrets};
+use super::{Stop, mounts, refuse, secrets};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{LeaseId, Name};
 use crate::base::identity::PublicKey;
@@ -120,15 +120,21 @@ fn check_owner(tables: &impl Tables, client: &ClientRecord, lease: &Lease) -> Re
     refuse(ErrorCode::PermissionDenied, format!("lease {} does not belong to `{}`", lease.id, client.name))
 }
 
+/// What the paths of the secrets that hold a mount's connections start with.
+fn connections_prefix(mount: &Name) -> String {
+    format!("{}config/", Engine::Database.prefix(mount.as_str()))
+}
+
 fn check_room(tables: &impl Tables, mount: &Name, id: &LeaseId, terms: &LeaseTerms) -> Result<(), Stop> {
     if read::<Mount>(tables, &schema::mount(mount))?.is_none_or(|found| found.engine != Engine::Database) {
         return refuse(ErrorCode::NotFound, format!("there is no database mount `{mount}`"));
     }
     // Without its connection, the user could not be dropped.
-    let connection = format!("{}config/{}", Engine::Database.prefix(mount.as_str()), terms.connection);
-    let record = secrets::record(tables, &SecretPath::new(&connection).map_err(Refusal::from)?)?;
-    if record.is_none_or(|record| record.closed.contains_key(&record.current)) {
-        return refuse(ErrorCode::NotFound, format!("mount `{mount}` has no connection `{}`", terms.connection));
+    let connection = &terms.connection;
+    let path = SecretPath::new(&format!("{}{connection}", connections_prefix(mount))).map_err(Refusal::from)?;
+    if !secrets::stays_readable(tables, &path)? {
+        let message = format!("connection `{connection}` of mount `{mount}` is missing, disabled or has a lifetime");
+        return refuse(ErrorCode::NotFound, message);
     }
     if tables.get(&schema::credential_lease(mount, id))?.is_some() {
         return refuse(ErrorCode::AlreadyExists, format!("lease {id} exists"));
@@ -143,12 +149,30 @@ fn check_room(tables: &impl Tables, mount: &Name, id: &LeaseId, terms: &LeaseTer
     Ok(())
 }
 
-/// Refuses to take away a secret that is the connection of a lease, whose user could then not be dropped.
-pub(super) fn check_connection_unused(tables: &impl Tables, path: &SecretPath) -> Result<(), Stop> {
-    let parts = path.as_str().strip_prefix('@').and_then(|rest| rest.rsplit_once("/config/"));
-    let Some((Ok(mount), connection)) = parts.map(|(mount, connection)| (Name::new(mount), connection)) else {
+/// The database mount, and the name of the connection, that a secret holds.
+fn connection_at<'a>(tables: &impl Tables, path: &'a SecretPath) -> Result<Option<(Name, &'a str)>, StoreFault> {
+    let mount = mounts::holding(tables, path)?.filter(|mount| mount.engine == Engine::Database);
+    Ok(mount
+        .and_then(|mount| path.as_str().strip_prefix(&connections_prefix(&mount.path)).map(|name| (mount.path, name))))
+}
+
+/// Refuses a lifetime for a connection, whose secret may have the only copy of the administrator's password.
+pub(super) fn check_may_expire(tables: &impl Tables, path: &SecretPath) -> Result<(), Stop> {
+    if connection_at(tables, path)?.is_some() {
+        return refuse(
+            ErrorCode::InvalidArgument,
+            format!("`{path}` is a database connection, and cannot have a lifetime"),
+        );
+    }
+    Ok(())
+}
+
+/// Refuses a change after which the connection of a lease does not stay readable: its user could not be dropped.
+pub(super) fn check_connection_kept(tables: &impl Tables, path: &SecretPath) -> Result<(), Stop> {
+    let Some((mount, connection)) = connection_at(tables, path)? else { return Ok(()) };
+    if secrets::stays_readable(tables, path)? {
         return Ok(());
-    };
+    }
     for row in rows(tables, &schema::credential_leases_of(&mount)) {
         if decode::<Lease>(&row?.1).map_err(StoreFault::from)?.terms.connection.as_str() == connection {
             let message = format!("connection `{connection}` of mount `{mount}` still has leases: revoke them first");

@@ -54,13 +54,17 @@ fn above(tables: &impl Tables, path: &str) -> Result<Option<Mount>, StoreFault> 
     Ok(None)
 }
 
+/// The recorded mount that a secret lies in.
+pub(super) fn holding(tables: &impl Tables, path: &SecretPath) -> Result<Option<Mount>, StoreFault> {
+    match path.as_str().strip_prefix('@') {
+        Some(path) => above(tables, path),
+        None => read(tables, &schema::mount(&Name::constant(Engine::Kv.default_path()))),
+    }
+}
+
 /// The rules of the mount that a secret lies in.
 pub(crate) fn rules_for(tables: &impl Tables, path: &SecretPath) -> Result<SecretRules, StoreFault> {
-    let mount = match path.as_str().strip_prefix('@') {
-        Some(path) => above(tables, path)?,
-        None => read::<Mount>(tables, &schema::mount(&Name::constant(Engine::Kv.default_path())))?,
-    };
-    Ok(mount.map(|mount| mount.rules).unwrap_or_default())
+    Ok(holding(tables, path)?.map(|mount| mount.rules).unwrap_or_default())
 }
 
 /// Checks that a new mount overlaps no other, and no tenant.

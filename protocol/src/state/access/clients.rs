@@ -87,7 +87,7 @@ pub(crate) fn remove<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>,
     data_grants::forget(tables, name)?;
     login_roles::forget(tables, &client)?;
     identities::forget(tables, name)?;
-    secrets::unshare_all(tables, &client.key)?;
+    secrets::sharing::unshare_all(tables, &client.key)?;
     if client.is_steward() && members::membership(tables)?.is_steward(name) {
         return members::change(tables, cx);
     }

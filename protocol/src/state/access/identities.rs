@@ -80,7 +80,7 @@ pub(super) fn set<T: Tables>(
     if client.key != *key {
         check_unused(tables, &client, key)?;
         former.push(Former { key: client.key, until_ms });
-        secrets::move_shares(tables, &client.key, key)?;
+        secrets::sharing::move_shares(tables, &client.key, key)?;
     } else if former.is_empty() {
         return refuse(ErrorCode::AlreadyExists, format!("this is the only identity of client `{name}`"));
     }

@@ -33,7 +33,8 @@ use crate::state::keys::controls::Controls;
 use crate::state::keys::deletion::DeletionStatus;
 use crate::state::keys::{self, rotations};
 use crate::state::records::{self, ClientRecord, ClusterRecord, KeyRecord, VersionRecord};
-use crate::state::secrets::{store, unshare_all};
+use crate::state::secrets::sharing::unshare_all;
+use crate::state::secrets::store;
 use crate::state::shares::upkeep;
 use crate::state::{Stop, refuse};
 

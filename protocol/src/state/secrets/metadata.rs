@@ -11,7 +11,7 @@ use crate::base::wire::decode;
 use crate::command::request::check_labels;
 use crate::format::schema::replicated as schema;
 use crate::model::secret::{SecretId, SecretPath, SecretRules};
-use crate::state::{Stop, mounts, refuse};
+use crate::state::{Stop, leases, mounts, refuse};
 
 /// The request attribute with which a writer says that it has checked which version it replaces, and the
 /// detail of the refusal of a write that lacks it.
@@ -100,6 +100,9 @@ pub(super) fn change<T: Tables>(
     (labels, rules): (&BTreeMap<String, Option<String>>, Option<SecretRules>),
     time_ms: u64,
 ) -> Result<(), Stop> {
+    if rules.is_some_and(|rules| rules.lifetime_ms.is_some()) {
+        leases::check_may_expire(tables, path)?;
+    }
     let mut metadata = of(tables, path)?.unwrap_or_default();
     for (label, value) in labels {
         metadata.labels.remove(label);

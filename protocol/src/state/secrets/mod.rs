@@ -1,8 +1,8 @@
-//! Secrets in the replicated state (`docs/spec/secrets.md`): their ciphertexts, versions and shares. No node can
-//! decrypt one. A *share* here is a client's temporary permission to read a secret, not a key share.
+//! Secrets in the replicated state (`docs/spec/secrets.md`): their ciphertexts and versions. No node can decrypt one.
 
 pub mod metadata;
 mod on_restore;
+pub(crate) mod sharing;
 pub mod store;
 pub mod view;
 
@@ -24,7 +24,7 @@ use crate::format::v2::ciphertext::{Ciphertext, Header};
 use crate::model::change::Change;
 use crate::model::secret::{SecretId, SecretPath};
 use crate::state::access::policy::KeyFacts;
-use crate::state::access::{clients, proposals, tenants};
+use crate::state::access::{proposals, tenants};
 use crate::state::backup::restore::gap;
 use crate::state::backup::updates::Updater;
 use crate::state::handler::{Executed, Execution, Handler, Query};
@@ -232,6 +232,13 @@ pub(crate) fn next_change_ms(tables: &impl Tables, path: &SecretPath, time_ms: u
     Ok(times.filter(|at_ms| *at_ms > time_ms).min())
 }
 
+/// Whether there is a secret whose current version is enabled and never expires.
+pub(super) fn stays_readable(tables: &impl Tables, path: &SecretPath) -> Result<bool, StoreFault> {
+    let Some(SecretRecord { current, closed, .. }) = record(tables, path)? else { return Ok(false) };
+    let expiries = metadata::of(tables, path)?.unwrap_or_default().expiries;
+    Ok(!closed.contains_key(&current) && !expiries.contains_key(&current))
+}
+
 /// Refuses to destroy a key version that protects secrets.
 pub(super) fn check_unused(
     tables: &impl Tables,
@@ -262,13 +269,10 @@ impl Handler for SecretCommand {
             }
             Self::Rollback { path, version, grace_ms } => roll_back(tables, cx, path, *version, *grace_ms),
             Self::Delete { path, version } => delete(tables, path, *version, time_ms),
-            Self::Share { path, client: with, until_ms } => share(tables, cx, path, with, *until_ms),
-            Self::Unshare { path, client } => unshare(tables, path, client),
+            Self::Share { path, client: with, until_ms } => sharing::share(tables, cx, path, with, *until_ms),
+            Self::Unshare { path, client } => sharing::unshare(tables, path, client),
             Self::SetAvailability { path, versions, to } => {
                 let mut record = existing(tables, path)?;
-                if *to != Availability::Enabled && versions.contains(&record.current) {
-                    leases::check_connection_unused(tables, path)?;
-                }
                 record.set_availability(versions, *to, time_ms);
                 if *to == Availability::Enabled {
                     metadata::start_lifetime(tables, &record, versions, time_ms)?;
@@ -283,6 +287,7 @@ impl Handler for SecretCommand {
             | Self::FetchWithDetails(_)
             | Self::Prepare { .. } => cx.not_ordered(),
         }?;
+        self.path().map_or(Ok(()), |path| leases::check_connection_kept(tables, path))?;
         Ok(Change::Secret)
     }
 
@@ -405,7 +410,6 @@ fn delete<T: Tables>(
     }
     let mut record = existing(tables, path)?;
     let Some(version) = version else {
-        leases::check_connection_unused(tables, path)?;
         proposals::expire_about(tables, path, time_ms)?;
         return Ok(store::remove(tables, &record)?);
     };
@@ -417,85 +421,4 @@ fn delete<T: Tables>(
     record.remove_version(version);
     remove_value(tables, path, version)?;
     Ok(save(tables, &record)?)
-}
-
-fn share<T: Tables>(
-    tables: &mut Overlay<'_, T>,
-    cx: &Execution<'_>,
-    path: &SecretPath,
-    with: &Name,
-    until_ms: u64,
-) -> Result<(), Stop> {
-    let (by, time_ms) = (cx.client, cx.cluster.time_ms);
-    let (mut record, with) = (existing(tables, path)?, clients::named(tables, with)?);
-    if with.key == by.key {
-        return refuse(ErrorCode::PermissionDenied, format!("client `{}` cannot share a secret with itself", by.name));
-    }
-    if !(1..=limits::SECRET_GRANT_MS).contains(&until_ms.saturating_sub(time_ms)) {
-        return refuse(ErrorCode::InvalidArgument, "a share ends in the future, and within 366 days");
-    }
-    record.shares.retain(|_, until_ms| time_ms < *until_ms);
-    record.shares.insert(with.key, until_ms);
-    if record.shares.len() > limits::SECRET_SHARES {
-        let message = format!("a secret is shared with at most {} clients at once", limits::SECRET_SHARES);
-        return refuse(ErrorCode::InvalidArgument, message);
-    }
-    save(tables, &record)?;
-    if store::shared_with(tables, &with.key)?.len() > limits::SECRET_SHARES_OF_CLIENT
-        && end_shares(tables, &with.key, time_ms)? > limits::SECRET_SHARES_OF_CLIENT
-    {
-        let message = format!("at most {} secrets are shared with one client at once", limits::SECRET_SHARES_OF_CLIENT);
-        return refuse(ErrorCode::InvalidArgument, message);
-    }
-    store::check_quota(tables)
-}
-
-fn unshare<T: Tables>(tables: &mut Overlay<'_, T>, path: &SecretPath, client: &Name) -> Result<(), Stop> {
-    let mut record = existing(tables, path)?;
-    if record.shares.remove(&clients::named(tables, client)?.key).is_none() {
-        return refuse(ErrorCode::NotFound, format!("secret `{path}` is not shared with client `{client}`"));
-    }
-    Ok(save(tables, &record)?)
-}
-
-/// Removes a client's shares that have expired by `time_ms`, and returns how many are left.
-fn end_shares<T: Tables>(tables: &mut Overlay<'_, T>, client: &PublicKey, time_ms: u64) -> Result<usize, StoreFault> {
-    let mut left = 0;
-    for path in store::shared_with(tables, client)? {
-        let Some(mut record) = record(tables, &path)? else { continue };
-        if record.shares.get(client).is_some_and(|until_ms| time_ms < *until_ms) {
-            left += 1;
-        } else {
-            record.shares.remove(client);
-            save(tables, &record)?;
-        }
-    }
-    Ok(left)
-}
-
-/// Moves a client's shares to its next identity.
-pub(super) fn move_shares<T: Tables>(
-    tables: &mut Overlay<'_, T>,
-    from: &PublicKey,
-    to: &PublicKey,
-) -> Result<(), StoreFault> {
-    for path in store::shared_with(tables, from)? {
-        let Some(mut record) = record(tables, &path)? else { continue };
-        record.move_share(from, to);
-        save(tables, &record)?;
-    }
-    Ok(())
-}
-
-impl SecretRecord {
-    pub(crate) fn move_share(&mut self, from: &PublicKey, to: &PublicKey) {
-        if let Some(until_ms) = self.shares.remove(from) {
-            self.shares.insert(*to, until_ms);
-        }
-    }
-}
-
-/// Ends every share with a client that is removed.
-pub(super) fn unshare_all<T: Tables>(tables: &mut Overlay<'_, T>, client: &PublicKey) -> Result<(), StoreFault> {
-    end_shares(tables, client, u64::MAX).map(drop)
 }

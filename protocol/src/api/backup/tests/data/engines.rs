@@ -6,10 +6,11 @@ use crate::base::id::LeaseId;
 use crate::base::limits;
 use crate::command::request::{
     Availability, CatalogCommand, Engine, EntryChange, Grant, LeaseCommand, LeaseTerms, LoginCommand, LoginRole, Mount,
-    MountCommand, Role, SessionCommand, SessionSelector,
+    MountCommand, Role, SecretRules, SessionCommand, SessionSelector,
 };
 use crate::state::handler::Query;
 use crate::state::leases::{Lease, LeasePage};
+use crate::state::secrets::metadata::SecretMetadata;
 use crate::state::sessions;
 use ErrorCode::{AlreadyExists, NotFound, PermissionDenied, TooLarge, WrongState};
 
@@ -112,11 +113,12 @@ fn a_mount_with_roles_or_leases_stays() {
     cluster.lease(1, APP, "app").unwrap();
     let removals =
         [("ssh", Engine::Ssh), ("db", Engine::Database)].map(|(at, engine)| MountCommand::Remove(name(at), engine));
-    assert_eq!(removals.clone().map(|remove| code(cluster.ask(remove))), [WrongState; 2]);
+    let [ssh, db] = removals.clone().map(|remove| cluster.ask(remove).unwrap_err().message);
+    assert!(ssh.contains("holds roles") && db.contains("holds leases"), "{ssh}; {db}");
     cluster.ask(CatalogCommand::Remove(name("ssh/roles/people"))).unwrap();
     cluster.close(1);
+    assert_eq!(code(cluster.ask(removals[1].clone())), WrongState);
     cluster.delete("@db/config/pg", None);
-    assert_eq!(cluster.lease(2, APP, "app"), Err(NotFound));
     assert!(removals.into_iter().all(|remove| cluster.ask(remove).is_ok()));
     assert_eq!(cluster.lease(2, APP, "app"), Err(NotFound));
     assert!(cluster.rows(schema::CREDENTIAL_LEASE_COUNTS).is_empty());
@@ -142,6 +144,37 @@ fn a_connection_stays_readable_until_its_last_lease_is_closed() {
         cluster.ask(removal).unwrap();
         assert_eq!(cluster.lease(2, APP, "app"), Err(NotFound));
     }
+}
+
+#[test]
+fn a_connection_has_leases_or_a_lifetime_but_not_both() {
+    const CONNECTION: &str = "@db/config/pg";
+    let mut cluster = Cluster::with_database();
+    let key = cluster.create_for_data("other", false);
+    cluster.lease(1, APP, "app").unwrap();
+    let rules = SecretRules { lifetime_ms: Some(HOUR_MS), ..SecretRules::default() };
+    let limit = |at| SecretCommand::ChangeMetadata { path: path(at), labels: [].into(), rules: Some(rules) };
+    assert_eq!(code(cluster.ask(limit("@db/config/unused"))), ErrorCode::InvalidArgument);
+    cluster.ask(limit("@db/roles/app")).unwrap();
+
+    // The rule may be older than the mount. It applies when a version is written or enabled.
+    let metadata = SecretMetadata { rules, ..SecretMetadata::default() };
+    cluster.world.tables.insert(schema::secret_metadata(&path(CONNECTION)), encode(&metadata));
+    let (secret, ciphertext) =
+        (cluster.next_id(CONNECTION), Ciphertext { header: header(key, 1), body: vec![7; 40].into() });
+    let put = SecretCommand::Put { secret, ciphertext, grace_ms: 0, chose_key: true };
+    assert_eq!(code(cluster.ask_about(ROOT, Some(key), put)), WrongState);
+    let enable =
+        SecretCommand::SetAvailability { path: path(CONNECTION), versions: [1].into(), to: Availability::Enabled };
+    assert_eq!(code(cluster.ask(enable)), WrongState);
+
+    cluster.close(1);
+    cluster.put(CONNECTION, key, 1);
+    assert_eq!(cluster.lease(2, APP, "app"), Err(NotFound));
+    let roll_back = |version| SecretCommand::Rollback { path: path(CONNECTION), version, grace_ms: 0 };
+    cluster.ask(roll_back(1)).unwrap();
+    cluster.lease(2, APP, "app").unwrap();
+    assert_eq!(code(cluster.ask(roll_back(2))), WrongState);
 }
 
 #[test]
