@@ -9,7 +9,7 @@ from datetime import datetime
 from pathlib import Path
 
 import pytest
-from hvac.exceptions import InternalServerError, InvalidRequest
+from hvac.exceptions import InternalServerError, InvalidRequest, VaultError
 
 from harness import ROOT, Agent, Cluster, Process, run, wait_for
 from postgres_server import CREATE, GRANT, PLUGIN, SUPERUSER, Lease, Shop, certify, identifier
@@ -160,6 +160,20 @@ def test_a_user_that_cannot_be_dropped_is_locked_out(shop):
         assert shop.holds(lease) and not answers() and not shop.postgres.admits(lease)
     shop.vault.sys.revoke_force(shop.prefix)
     assert (shop.leases(), shop.users()) == (set(), {lease["username"]})
+
+
+def test_a_user_whose_role_cannot_be_read_is_locked_out(cluster, shop):
+    lease = shop.lease()
+    cluster.cli("key", "create", shop.name, "--purpose", "encrypt")
+    cluster.cli("secret", "rewrap", f"@db/roles/{shop.name}", "--to", shop.name)
+    with shop.connection(lease) as answers:
+        cluster.cli("key", "suspend", shop.name)
+        shop.define("other")  # A change ends what the agent has cached.
+        with pytest.raises(VaultError, match="suspended"):
+            shop.vault.sys.revoke_lease(lease.id)
+        assert shop.holds(lease) and not answers() and not shop.postgres.admits(lease)
+    cluster.cli("key", "resume", shop.name)
+    shop.wait_until_it_holds()
 
 
 @either_administrator

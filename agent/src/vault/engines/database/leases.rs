@@ -132,23 +132,27 @@ impl Engines {
     }
 
     /// For leases of one connection. Once its database is unavailable, the rest is not tried.
-    async fn drop_users(&self, mount: &Name, leases: Vec<Lease>) -> Vec<(Lease, Result<()>)> {
+    async fn drop_users(&self, mount: &Name, mut leases: Vec<Lease>) -> Vec<(Lease, Result<()>)> {
+        // Only one drop at a time waits long for a table. In a fixed order, that could always be the same.
+        leases.sort_by_cached_key(|_| OsRng.next_u32());
         let outage = std::sync::OnceLock::<Error>::new();
         let drop_user = |lease: Lease| async {
             let result = async {
                 outage.get().cloned().map_or(Ok(()), Err)?;
                 let note = |error: &Error| drop(outage.set(error.clone()));
                 let database = self.open_database(mount, &lease.terms.connection).await.inspect_err(note)?;
+                let role = self.secret(&Folder::Roles.path(mount, &lease.terms.role)?, Age::Recent).await;
                 // A role that is deleted or damaged must not keep its users.
-                let role = self.secret(&Folder::Roles.path(mount, &lease.terms.role)?, Age::Recent).await?;
-                let role = role.and_then(|role| Role::parse(&role.value).ok()).unwrap_or_default();
+                let role = role.map(|role| role.and_then(|role| Role::parse(&role.value).ok()).unwrap_or_default());
+                let user = User::of(&lease.terms.role, &lease.id);
                 let borrowed = database.pool.session().await.inspect_err(note)?;
-                borrowed
-                    .session
-                    .drop_user(&User::of(&lease.terms.role, &lease.id), &role.revocation_statements)
-                    .await?;
+                match &role {
+                    Ok(role) => borrowed.session.drop_user(&user, &role.revocation_statements).await?,
+                    // The drop waits until the role's statements can be read.
+                    Err(_) => borrowed.session.lock_out_if_present(&user).await?,
+                }
                 borrowed.give_back();
-                Ok(())
+                role.map(drop)
             };
             let result = result.await;
             (lease, result)

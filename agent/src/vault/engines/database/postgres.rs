@@ -297,6 +297,11 @@ impl Session {
         self.disconnect(oid).await
     }
 
+    pub(super) async fn lock_out_if_present(&self, user: &User) -> Result<()> {
+        let Some(oid) = self.oid(&user.0).await? else { return Ok(()) };
+        self.lock_out(user, oid).await
+    }
+
     /// Drops a user and closes its connections. It is safe to repeat, and succeeds if the user never existed.
     pub(super) async fn drop_user(&self, user: &User, statements: &[String]) -> Result<()> {
         let oid = match self.oid(&user.0).await? {
