@@ -12,7 +12,7 @@ import requests
 from harness import Agent, Cluster
 from vault_support import DevVault
 
-SEEDS = range(*map(int, os.environ.get("SYMBOLON_PATH_SEEDS", "1:3").split(":")))
+SEEDS = range(*map(int, os.environ.get("SYMBOLON_PATH_SEEDS", "0:3").split(":")))
 CALLS = 250
 # Names that are also endpoints of an engine.
 WORDS = ["a", "b", "data", "metadata", "keys", "config", "delete", "encrypt", "random"]
@@ -53,7 +53,7 @@ def content(reply):
     return data.get("data"), [name for name in keys if name != "secrets"] if isinstance(keys, list) else None
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", [pytest.param(seed, marks=[] if seed == 1 else pytest.mark.long) for seed in SEEDS])
 def test_the_agent_succeeds_only_where_vault_does(servers, seed):
     (vault, theirs, ours), chance, root = servers, random.Random(seed), f"m{seed}"
 
