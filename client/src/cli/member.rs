@@ -1,5 +1,6 @@
 //! `symbolon member`.
 
+use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -274,7 +275,7 @@ async fn replace(context: &Context, args: Replace) -> Done {
     let client = context.client(KEY_DEADLINE).await?;
     let limit = Limit::of(args.wait);
     let view = client.list_members().await?;
-    let old = old_node(&view, &args.node)?;
+    let old = old_node(&view, &args.node, entry.id)?;
     let leaving = view.members.iter().find(|member| member.id == old);
     let drain = Drain { context, client: &client, limit: &limit, from: old, to: Some(entry.id) };
     // What would end in the middle is not begun.
@@ -315,16 +316,21 @@ async fn replace(context: &Context, args: Replace) -> Done {
     moved.and(done(context, &client, enrolment.member.name.as_str(), last.as_ref(), Some(ticket)))
 }
 
-/// The node that leaves: a member, or one that left when this command ran before.
-fn old_node(view: &MembersView, name: &Name) -> Done<NodeId> {
-    let known = view.members.iter().map(|member| (member.id, &member.member.name));
-    let gone = view.departed.iter().map(|gone| (gone.id, &gone.name));
-    let all: Vec<(NodeId, &Name)> = known.chain(gone).collect();
+/// The node to replace: a member, or else the last with this name to have left. Its successor may have the same name.
+fn old_node(view: &MembersView, name: &Name, successor: NodeId) -> Done<NodeId> {
+    let mut departed = Vec::from_iter(&view.departed);
+    departed.sort_by_key(|gone| Reverse(gone.version));
+    let members = view.members.iter().map(|member| (member.id, &member.member.name));
+    let all = members.chain(departed.into_iter().map(|gone| (gone.id, &gone.name)));
+    let all = Vec::from_iter(all.filter(|(id, _)| *id != successor));
     let number = name.as_str().parse().ok().and_then(NodeId::new);
     let by_name = all.iter().find(|(_, known)| *known == name);
     match by_name.or_else(|| all.iter().find(|(id, _)| Some(*id) == number)) {
         Some((id, _)) => Ok(*id),
-        None => fail(ErrorCode::NotFound, format!("`{name}` is not a current or former member")),
+        None => fail(
+            ErrorCode::NotFound,
+            format!("`{name}` is not a current or former member, apart from the new node {successor}"),
+        ),
     }
 }
 

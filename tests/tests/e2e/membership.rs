@@ -378,3 +378,40 @@ fn a_replacement_moves_the_other_keys_while_one_waits_for_approval() {
     wait_until("the approved resharing", PATIENCE, || holders(&cli, "a-root").contains(&"node4".to_owned()));
     cli.ok(&replace);
 }
+
+#[test]
+fn a_replacement_means_the_right_node_when_a_name_is_used_again() {
+    let cluster = Cluster::start(3);
+    let cli = cluster.cli().clone();
+    let mut first = Newcomer::init(&cluster, "spare");
+    join(&cluster, &mut first, "4");
+    cli.ok(&["key", "create", "release", "--roster", "node1,node2,spare", "--threshold", "2"]);
+    first.kill();
+    fs::remove_dir_all(&first.directory).unwrap();
+
+    let replace = |successor: &mut Newcomer, id: &str| {
+        let (ticket, line) = (successor.ticket(), successor.line.clone());
+        let path = ticket.to_str().unwrap();
+        let replace =
+            ["member", "replace", "spare", &line, "--id", id, "--lost", "--confirm", "spare", "--ticket", path];
+        scope(|scope| {
+            let replacing = scope.spawn(|| cli.ok(&replace));
+            wait_until("the ticket of the new node", PATIENCE, || ticket.exists() || replacing.is_finished());
+            successor.start(Some(&ticket));
+        });
+        cli.ok(&replace);
+        assert_eq!(member(&cli, &successor.name).unwrap()["id"].to_string(), id, "a repetition removed the successor");
+        assert!(holders(&cli, "release").contains(&successor.name));
+    };
+    let mut namesake = Newcomer::init(&cluster, "spare");
+    replace(&mut namesake, "5");
+    namesake.kill();
+    cli.ok(&["member", "remove", "spare", "--lost", "--confirm", "spare"]);
+    let mut last = Newcomer::init(&cluster, "node6");
+    replace(&mut last, "6");
+
+    // A client that knows only the genesis examines the new node too.
+    let examined = stranger(&cluster, "stranger").call(&["doctor", "-o", "json"]).json();
+    let nodes = Vec::from_iter(examined["nodes"].as_array().unwrap().iter().map(|one| one["node"].as_str().unwrap()));
+    assert_eq!(nodes, ["node1", "node2", "node3", "node6"]);
+}
