@@ -22,7 +22,7 @@ const DISK_ADVICE: &str = "free space in the data directory of NODE, or trim its
 const QUARANTINE_ADVICE: &str = "a quarantined store was rolled back or runs twice: see docs/operating/recovery.md, and \
                                  replace that node with `symbolon member replace`";
 const HOLDERS_ADVICE: &str = "bring back the holders that `symbolon status` shows as unusable, or add holders with \
-                              `symbolon key reshare KEY`";
+                              `symbolon key reshare KEY --roster NAMES`";
 
 /// One row of the table of conditions.
 pub(crate) struct Spec {
@@ -102,7 +102,8 @@ conditions! {
         "restart NODE or check the network; if it is lost, initialise a new node and run \
          `symbolon member replace NODE ENROLMENT --id NUMBER --lost`";
     MemberQuarantined = "member_quarantined", Risk, "peers", MemberQuarantined "",
-        "stop it, initialise a new node and run `symbolon member replace NODE ENROLMENT --id NUMBER --lost`";
+        "stop it and put its current directory back; if that is lost, initialise a new node and run \
+         `symbolon member replace NODE ENROLMENT --id NUMBER --lost`";
     MemberBlamed = "member_blamed", Risk, "peers", MemberBlamed "",
         "`symbolon blame show NODE` has the proof; check the node's release and hardware";
     MemberEquivocated = "member_equivocated", Risk, "freshness", MemberEquivocated "",
@@ -114,8 +115,8 @@ conditions! {
     PairingFails = "pairing_fails", Degraded, "peers", ClusterWarning "pairing",
         "`symbolon status` at NODE shows whether it has banned this node; otherwise look for `pairwise set-up` in both logs";
     SharesLeaked = "shares_leaked", Risk, "members", ClusterWarning "left",
-        "run `symbolon member replace NODE` again, or `symbolon key reshare KEY --version N`; a revoked version of a \
-         signing key cannot be reshared, so destroy it with `symbolon key destroy KEY --version N`";
+        "repeat the replacement of NODE if one was cut off, or run `symbolon key reshare KEY --version N --roster NAMES`; a \
+         revoked version of a signing key cannot be reshared, so run `symbolon key destroy KEY --version N --confirm KEY`";
 
     // A node's resources.
     DiskLow = "disk_low", Risk, "disk_space", ClusterWarning "disk-low", DISK_ADVICE;
