@@ -33,7 +33,7 @@ setup: ## install missing build tools, and a prebuilt RocksDB where micromamba o
 demo: ## build into target/debug, then sign with a 3-of-5 key while nodes fail and return
 	@scripts/demo.sh --plan
 	@scripts/setup.sh
-	@cargo build $(DEVELOPMENT) $(PROGRAMS)
+	@cargo build $(DEVELOPMENT) --exclude sim --exclude symbolon-tests $(PROGRAMS)
 	@scripts/demo.sh
 
 build: setup ## optimised programs, into target/release
