@@ -104,7 +104,11 @@ fn every_promise_has_a_check_that_is_awake() {
     assert!(written.is_ok(), "the matrix could not be printed");
     let asleep: Vec<&str> = rows.iter().filter(|row| row.found.is_none()).map(|row| row.promise).collect();
     assert!(asleep.is_empty(), "no check finds its planted bug for: {asleep:?}");
-    assert!(matrix::idle().is_empty(), "what is planted and stands for no promise: {:?}", matrix::idle());
+}
+
+#[test]
+fn every_injected_bug_has_a_row_in_the_matrix() {
+    assert_eq!(matrix::idle(), [""; 0]);
 }
 
 /// A run that fails is made smaller, breaks the same, and is replayed exactly from one line.
