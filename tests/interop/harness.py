@@ -248,6 +248,11 @@ class MeteredCluster(Cluster):
         return f"{host}:{int(port) + 1}"
 
 
+class FavouredCluster(Cluster):
+    # Nodes set up ECDSA at niceness +10, where other tests would starve them. Without root, `nice` just warns.
+    launcher = ("nice", "-n", "-10")
+
+
 class Agent(Process):
     """An agent with all three HTTP listeners, and the files of `--init` in `directory`.
 

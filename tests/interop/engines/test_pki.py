@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from engine_support import BROKER, Api, Issuer, assert_same, guide_blocks, open_site, refusal, shell
-from harness import Agent, Cluster, Process, run, wait_for
+from harness import Agent, Cluster, FavouredCluster, Process, run, wait_for
 from vault_support import DevVault, b64
 
 WWW = "www.example.org"
@@ -104,8 +104,15 @@ def verify(tmp_path):
     return check
 
 
+@pytest.fixture
+def ecdsa_site(tmp_path_factory):
+    with open_site(tmp_path_factory, FavouredCluster) as site:
+        yield site
+
+
 @pytest.mark.long
-def test_the_guide_with_keys_of_p256(site, tool, verify, tmp_path, monkeypatch):
+def test_the_guide_with_keys_of_p256(ecdsa_site, tool, verify, tmp_path, monkeypatch):
+    site = ecdsa_site
     monkeypatch.chdir(tmp_path)
     *blocks, revoking = guide_blocks("pki.md")
     assert "www.crt: OK" in shell("".join(blocks), site.shell_env(tool)).stdout

@@ -5,13 +5,8 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
-from harness import Agent, Cluster
+from harness import Agent, FavouredCluster
 from suite_support import Key, symbolon
-
-
-class FavouredCluster(Cluster):
-    # Nodes set up ECDSA at niceness +10, where other tests would starve them. Without root, `nice` just warns.
-    launcher = ("nice", "-n", "-10")
 
 
 @pytest.fixture(scope="session")
