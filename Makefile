@@ -59,7 +59,7 @@ ci: ## what continuous integration runs
 
 soak: setup ## the simulations at full size (3,000 seeds, every crash point), 100 model seeds, then new seeds for MINUTES=60
 	@cargo build $(DEVELOPMENT) $(PROGRAMS)
-	@SYMBOLON_MODEL_SEEDS=0:100 scripts/interop.sh tests/interop/model
+	@SYMBOLON_MODEL_SEEDS=0:100 scripts/interop.sh --numprocesses 3 --dist load tests/interop/model
 	@SYMBOLON_SOAK=1 cargo test $(DEVELOPMENT) --test level_a --test level_b
 	@target/debug/sim --minutes $(MINUTES)
 
