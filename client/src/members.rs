@@ -60,6 +60,12 @@ impl Client {
         }
     }
 
+    /// Learns which nodes have joined, moved or left. If no node answers within three seconds, the client keeps the
+    /// membership that it knows.
+    pub async fn refresh_members(&self) {
+        let _ = tokio::time::timeout(Duration::from_secs(3), self.list_members()).await;
+    }
+
     /// Adds a member by its enrolment line, under a number that nobody ever had. The node then starts with the ticket
     /// ([`Client::ticket`]).
     ///

@@ -173,6 +173,9 @@ impl Client {
         let (key, number) = self.target(name, version).await?;
         let shown = key.view.version(number).ok_or_else(|| no_version(name, number))?;
         let holders = self.holders_now(&key, shown).await?;
+        if !options.roster.is_empty() {
+            self.refresh_members().await;
+        }
         Ok(roster::plan_move(&holders, &self.trust().membership().members, options)?)
     }
 

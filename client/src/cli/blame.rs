@@ -48,6 +48,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
 
 async fn show(context: &Context, client: &Client, node: Name, number: Option<u64>, out: Option<&Path>) -> Done {
     let out = context.outputs().optional(out)?;
+    client.refresh_members().await;
     let named = roster::named(&client.trust().membership().members, &[node])?;
     let Some(accused) = named.first().copied() else { return fail(ErrorCode::NotFound, "no node was given") };
     let told = client.show_blame(accused, number).await?;

@@ -1,7 +1,5 @@
 //! `symbolon doctor`.
 
-use std::time::Duration;
-
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::state::view::Level;
 
@@ -9,13 +7,9 @@ use super::context::{Context, DEADLINE};
 use super::json;
 use super::out::{Done, Stop};
 
-/// How long the members are asked for. A cluster that does not answer is examined all the same.
-const MEMBERS_TIMEOUT: Duration = Duration::from_secs(3);
-
 pub(crate) async fn run(context: &Context, all: bool) -> Done {
     let client = context.client(DEADLINE).await?;
-    // Nodes may have joined, moved or left since this client last learned the membership.
-    let _ = tokio::time::timeout(MEMBERS_TIMEOUT, client.list_members()).await;
+    client.refresh_members().await;
     let examined = client.doctor().await?;
     // When every node that answers refuses the question, the first reason is the answer.
     let refused = examined.iter().filter(|node| !node.is_silent()).find_map(|node| node.result.as_ref().err());

@@ -14,7 +14,7 @@ use symbolon_protocol::state::view::{MemberView, MembersView};
 
 use super::context::{Context, DEADLINE, KEY_DEADLINE};
 use super::drain::{Drain, check_loss};
-use super::out::{Done, fail};
+use super::out::{Done, fail, usage};
 use super::outputs::Output;
 use super::{files, json, parse};
 
@@ -275,7 +275,7 @@ async fn replace(context: &Context, args: Replace) -> Done {
     let client = context.client(KEY_DEADLINE).await?;
     let limit = Limit::of(args.wait);
     let view = client.list_members().await?;
-    let old = old_node(&view, &args.node, entry.id)?;
+    let (old, namesakes) = old_nodes(&view, &args.node, entry.id)?;
     let leaving = view.members.iter().find(|member| member.id == old);
     let drain = Drain { context, client: &client, limit: &limit, from: old, to: Some(entry.id) };
     // What would end in the middle is not begun.
@@ -309,25 +309,35 @@ async fn replace(context: &Context, args: Replace) -> Done {
         last = Some(left);
     }
     // Of a node that is lost they move without it.
-    let moved = drain.move_shares().await;
+    let mut moved = drain.move_shares().await;
+    for from in namesakes {
+        moved = moved.and(Drain { from, ..drain }.move_shares().await);
+    }
     if moved.is_ok() {
         context.out.note(&format!("{} has replaced {}", enrolment.member.name, client.node_name(old)));
     }
     moved.and(done(context, &client, enrolment.member.name.as_str(), last.as_ref(), Some(ticket)))
 }
 
-/// The node to replace: a member, or else the last with this name to have left. Its successor may have the same name.
-fn old_node(view: &MembersView, name: &Name, successor: NodeId) -> Done<NodeId> {
+/// The node to replace, and the earlier nodes of that name, whose replacement may be unfinished. A name means the member
+/// that has it, or else the last to have left. The successor may have the same name.
+fn old_nodes(view: &MembersView, name: &Name, successor: NodeId) -> Done<(NodeId, Vec<NodeId>)> {
     let mut departed = Vec::from_iter(&view.departed);
     departed.sort_by_key(|gone| Reverse(gone.version));
     let members = view.members.iter().map(|member| (member.id, &member.member.name));
-    let all = members.chain(departed.into_iter().map(|gone| (gone.id, &gone.name)));
-    let all = Vec::from_iter(all.filter(|(id, _)| *id != successor));
+    let all = members.chain(departed.into_iter().map(|gone| (gone.id, &gone.name))).filter(|(id, _)| *id != successor);
+    let named = Vec::from_iter(all.clone().filter(|(_, known)| *known == name).map(|(id, _)| id));
+    let is_member = |id: NodeId| view.members.iter().any(|member| member.id == id);
     let number = name.as_str().parse().ok().and_then(NodeId::new);
-    let by_name = all.iter().find(|(_, known)| *known == name);
-    match by_name.or_else(|| all.iter().find(|(id, _)| Some(*id) == number)) {
-        Some((id, _)) => Ok(*id),
-        None => fail(
+    match (named.as_slice(), number) {
+        // This resumes a replacement, and the member may have taken the name since that began.
+        ([member, former, ..], _) if is_member(*member) && is_member(successor) => usage(
+            format!("`{name}` is the name of member {member} and of the former member {former}"),
+            "give the number of the node to replace",
+        ),
+        ([latest, earlier @ ..], _) => Ok((*latest, earlier.to_vec())),
+        ([], Some(number)) if all.clone().any(|(id, _)| id == number) => Ok((number, Vec::new())),
+        ([], _) => fail(
             ErrorCode::NotFound,
             format!("`{name}` is not a current or former member, apart from the new node {successor}"),
         ),

@@ -79,7 +79,7 @@ struct Failed {
 
 pub(crate) async fn refresh(context: &Context, Refresh { key, how, degraded }: Refresh) -> Done {
     let client = context.client(KEY_DEADLINE).await?;
-    let absent = absent(&client, &how)?;
+    let absent = absent(&client, &how).await?;
     let begin = async |version| match degraded.allow_degraded {
         true => client.refresh_key_degraded(&key, version, absent.as_deref()).await,
         false => client.refresh_key(&key, version, absent.as_deref()).await,
@@ -89,7 +89,7 @@ pub(crate) async fn refresh(context: &Context, Refresh { key, how, degraded }: R
 
 pub(crate) async fn reshare(context: &Context, Reshare { key, roster, threshold, how }: Reshare) -> Done {
     let client = context.client(KEY_DEADLINE).await?;
-    let absent = absent(&client, &how)?;
+    let absent = absent(&client, &how).await?;
     let options = PlanOptions { threshold, roster, ..PlanOptions::default() };
     let begin = async |version| {
         let plan = client.plan_reshare(&key, version, &options).await?;
@@ -100,10 +100,11 @@ pub(crate) async fn reshare(context: &Context, Reshare { key, roster, threshold,
 }
 
 /// Who was named as absent; none to leave it to the cluster's status.
-fn absent(client: &Client, how: &Move) -> Done<Option<Vec<NodeId>>> {
+async fn absent(client: &Client, how: &Move) -> Done<Option<Vec<NodeId>>> {
     if how.absent.is_empty() {
         return Ok(None);
     }
+    client.refresh_members().await;
     Ok(Some(roster::named(&client.trust().membership().members, &how.absent)?))
 }
 

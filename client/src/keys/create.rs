@@ -166,8 +166,10 @@ impl Client {
         Ok(plan)
     }
 
+    /// The nodes that a default roster is chosen from. A named roster needs only today's names.
     async fn reachable(&self, options: &PlanOptions) -> Result<BTreeSet<NodeId>, Error> {
         if !options.roster.is_empty() {
+            self.refresh_members().await;
             return Ok(BTreeSet::new());
         }
         let status = self.node_status().await?;

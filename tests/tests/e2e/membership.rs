@@ -407,11 +407,28 @@ fn a_replacement_means_the_right_node_when_a_name_is_used_again() {
     replace(&mut namesake, "5");
     namesake.kill();
     cli.ok(&["member", "remove", "spare", "--lost", "--confirm", "spare"]);
-    let mut last = Newcomer::init(&cluster, "node6");
-    replace(&mut last, "6");
 
-    // A client that knows only the genesis examines the new node too.
-    let examined = stranger(&cluster, "stranger").call(&["doctor", "-o", "json"]).json();
+    // The key still lists node 5 when the name passes to a node that never starts.
+    let add = |id| {
+        fs::remove_dir_all(&namesake.directory).unwrap();
+        let node = Newcomer::init(&cluster, "spare");
+        let ticket = node.ticket();
+        wait_until("the last change", PATIENCE, || members(&cli)["settled"] == true);
+        cli.ok(&["member", "add", &node.line, "--id", id, "--learner", "--ticket", ticket.to_str().unwrap()]);
+    };
+    add("6");
+    let mut last = Newcomer::init(&cluster, "node7");
+    replace(&mut last, "7");
+
+    add("8");
+    let ticket = last.ticket();
+    let again = ["member", "replace", "spare", &last.line, "--id", "7", "--lost", "--confirm", "spare", "--ticket"];
+    cli.call(&[&again[..], &[ticket.to_str().unwrap()]].concat()).exits(2).says("member 8 and of the former member 6");
+    cli.ok(&["member", "remove", "spare"]);
+
+    // Clients that know only the genesis find the new node.
+    stranger(&cluster, "creator").ok(&["key", "create", "later", "--roster", "node1,node2,node7"]);
+    let examined = stranger(&cluster, "doctor").call(&["doctor", "-o", "json"]).json();
     let nodes = Vec::from_iter(examined["nodes"].as_array().unwrap().iter().map(|one| one["node"].as_str().unwrap()));
-    assert_eq!(nodes, ["node1", "node2", "node3", "node6"]);
+    assert_eq!(nodes, ["node1", "node2", "node3", "node7"]);
 }
