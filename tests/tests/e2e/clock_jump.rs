@@ -3,7 +3,8 @@
 use std::fs;
 use std::time::Duration;
 
-use symbolon_tests::{Cluster, PATIENCE, assert_signs, clock_in, date_in, skip, wait_until};
+use nix::sys::signal::Signal;
+use symbolon_tests::{Cluster, PATIENCE, assert_signs, clock_in, date_in, eventually, skip, wait_until};
 
 use crate::readiness::{assert_not_ready, ready, wait_until_ready};
 
@@ -72,8 +73,10 @@ fn an_administrator_confirms_a_real_jump() {
 fn state_time_is_set_back_after_a_start_under_a_wrong_clock() {
     let Some(mut scene) = Scene::start() else { return };
     let cli = scene.cluster.cli().clone();
-    let dated = cli.create_key("dated", &["--threshold", "2", "--expires", &date_in(Duration::from_secs(86_400))]);
-    cli.ok(&["key", "create", "doomed", "--threshold", "2"]);
+    // A refresh could have an entry in flight when the clocks are corrected.
+    let tomorrow = date_in(Duration::from_secs(86_400));
+    let dated = cli.create_key("dated", &["--threshold", "2", "--expires", &tomorrow, "--refresh-every", "never"]);
+    cli.ok(&["key", "create", "doomed", "--threshold", "2", "--refresh-every", "never"]);
     cli.ok(&["key", "revoke", "doomed", "--reason", "a test"]);
     cli.ok(&["key", "destroy", "doomed", "--confirm", "doomed", "--in", "7d"]);
 
@@ -101,4 +104,31 @@ fn state_time_is_set_back_after_a_start_under_a_wrong_clock() {
     cli.ok(&["key", "destroy", "doomed", "--cancel"]);
     assert_eq!(cli.state("doomed", 1), "revoked");
     assert_eq!(cli.json(&["audit", "log", "--action", "set-time"])["entries"].as_array().unwrap().len(), 1);
+}
+
+#[test]
+fn stopping_the_leader_discards_an_entry_that_is_dated_ahead() {
+    let Some(mut scene) = Scene::start() else { return };
+    let cli = scene.cluster.cli().clone();
+    scene.cluster.kill_all();
+    scene.set_clocks("+1y");
+    (1..=3).for_each(|node| scene.cluster.start_node_with(node, &scene.environment));
+    let future = scene.environment.iter().fold(cli.clone(), |cli, (name, value)| cli.with(name, value));
+    let leader =
+        eventually("a leader", PATIENCE, || future.status()?["leader"].as_str()?.strip_prefix("node")?.parse().ok());
+    let followers = Vec::from_iter((1..=3).filter(|node| *node != leader));
+
+    followers.iter().for_each(|node| scene.cluster.signal(*node, Signal::SIGSTOP));
+    let alone = future.endpoints(&[scene.cluster.endpoint(leader)]);
+    alone.call(&["cluster", "settings", "--enable", "key-import", "--timeout", "2s"]).exits(4);
+    scene.set_clocks("+0");
+    followers.iter().for_each(|node| scene.cluster.signal(*node, Signal::SIGCONT));
+    wait_until("a follower to refuse the entry", PATIENCE, || {
+        scene.cluster.log(followers[0]).contains("too far ahead")
+    });
+
+    scene.cluster.kill(leader);
+    wait_until("the correction", PATIENCE, || cli.call(&["cluster", "set-time", "--confirm"]).code == 0);
+    scene.cluster.start_node_with(leader, &scene.environment);
+    wait_until_ready(&scene.cluster);
 }
