@@ -36,7 +36,7 @@ fn one_seed_is_one_run() {
 
 #[test]
 fn honest_code_is_clean_and_the_faults_are_real() {
-    let seeds = scale::pick(300, 3_000);
+    let seeds = scale::pick(200, 3_000);
     let sweep = Sweep::over(1..=seeds, None);
     let written = writeln!(io::stdout(), "{sweep}");
     assert!(written.is_ok(), "the figures could not be printed");

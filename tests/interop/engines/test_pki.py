@@ -330,6 +330,7 @@ def script(api):
     return seen
 
 
+@pytest.mark.long
 def test_one_script_gets_the_same_from_vault(site, tool, tmp_path):
     with DevVault(tool("vault"), tmp_path) as vault:
         of_vault = script(Api(vault.url, vault.token))

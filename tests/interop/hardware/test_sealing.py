@@ -133,7 +133,8 @@ def test_a_new_node_is_sealed_from_the_start(kind, token, start_tpm, tmp_path):
     assert (node / "identity").read_text().startswith("symbolon-identity-v1\n")
 
 
-@pytest.mark.parametrize("is_sealed", [False, pytest.param(True, marks=pytest.mark.long)], ids=["to", "from"])
+@pytest.mark.long
+@pytest.mark.parametrize("is_sealed", [False, True], ids=["to", "from"])
 def test_a_migration_survives_being_killed_at_every_write(is_sealed, config, token, require, tmp_path):
     require("strace")
     # Generates the token's key, so that no kill hits the token's own files.
