@@ -280,5 +280,12 @@ fn plan(from: Place, id: KeyId, target: &VerifiedKey, options: &EncryptOptions) 
         return Err(Error::new(ErrorCode::WrongState, format!("key `{key}` has no current version")));
     };
     let is_current = target.view.id == id && from.version >= version;
+    // "Up to date" would suggest that the data is safe from the end of that version.
+    if let Some(state @ (KeyState::Revoked | KeyState::Destroying | KeyState::Destroyed)) =
+        target.view.version(from.version).filter(|_| is_current).map(|found| found.state)
+    {
+        let message = format!("version {} of key `{key}` is {state}, and there is no later one", from.version);
+        return Err(Error::new(ErrorCode::WrongState, message).with_hint("rotate the key, or choose another with --to"));
+    }
     Ok(Move { from, to: (!is_current).then_some(Place { key, version }) })
 }

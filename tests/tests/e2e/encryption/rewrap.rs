@@ -61,3 +61,20 @@ fn rewrapping_changes_headers_and_nothing_else() {
         symbolon datakey unwrap d/key --out - | cmp - key");
     assert_eq!(sh.ok("symbolon datakey unwrap d/key -o json").json()["not_before"], "2020-01-01T00:00:00Z");
 }
+
+#[test]
+fn a_file_under_a_withdrawn_latest_version_is_not_up_to_date() {
+    let (_cluster, sh) = start();
+    for (key, withdrawal, state) in [
+        ("trimmed", "delete trimmed --version 1 --confirm trimmed", "destroying"),
+        ("deleted", "delete deleted --confirm deleted", "destroying"),
+        ("revoked", "revoke revoked --reason test", "revoked"),
+    ] {
+        sh.ok(&format!(
+            "symbolon key create {key} --purpose encrypt; echo x | symbolon encrypt {key} - --out {key}.age"
+        ));
+        sh.ok(&format!("symbolon rewrap {key}.age")).says("1 up to date");
+        sh.ok(&format!("symbolon key {withdrawal}"));
+        sh.run(&format!("symbolon rewrap {key}.age")).exits(5).prints(&format!("is {state}"));
+    }
+}
