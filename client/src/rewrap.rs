@@ -12,12 +12,13 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::evaluate::Operation;
 use symbolon_protocol::id::{KeyId, KeyVersion, Name};
 use symbolon_protocol::lifecycle::KeyState;
+use symbolon_protocol::state::view::VersionView;
 
 use crate::encryption::{EncryptOptions, EncryptionContext};
 use crate::file::stanza::{check_target, has_x25519, recipients, too_many, wrapped_keys};
 use crate::file::{Encryptor, Header, Reencryption, STANZAS_TRIED, Unlocked};
 use crate::wrapped::{DecryptOptions, WrappedKey};
-use crate::{Client, Error, KeyPurpose, VerifiedKey, now_ms};
+use crate::{Client, Error, KeyPurpose, VerifiedKey, deletion, now_ms};
 
 /// What to move, and where.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -83,6 +84,7 @@ impl Client {
             return Ok(Rewrapped { moves: Vec::new(), replacement: None });
         }
         let (mut planned, target) = self.plan_move(wrapped, options).await?;
+        check_retained(&planned, &target)?;
         Operation::Encrypt.check_key(&target.view.id, &target.view.name)?;
         let mut replacement = None;
         if let Some(to) = planned.to.as_mut().filter(|_| !options.dry_run) {
@@ -108,9 +110,10 @@ impl Client {
         if options.to.is_some() && selected.iter().any(|(_, wrapped)| wrapped.key != first.key) {
             return Err(several_keys());
         }
-        let (mut moves, mut replacement) = (Vec::new(), None);
+        let (mut moves, mut replacement, mut retained) = (Vec::new(), None, Vec::new());
         for (index, wrapped) in &selected {
-            let (mut planned, _) = self.plan_move(wrapped, options).await?;
+            let (mut planned, target) = self.plan_move(wrapped, options).await?;
+            retained.push(check_retained(&planned, &target));
             if let Some(to) = planned.to.as_mut().filter(|_| !options.dry_run) {
                 let unlocked = self.unlock_wrapped(*index, wrapped).await?;
                 let old = replacement.as_ref().unwrap_or(header);
@@ -118,6 +121,8 @@ impl Client {
             }
             moves.push(planned);
         }
+        // One stanza is enough to open the file.
+        retained.into_iter().reduce(Result::or).transpose()?;
         Ok(Rewrapped { moves, replacement })
     }
 
@@ -208,7 +213,9 @@ impl Client {
         let Some(unlocked) = self.unlock_x25519(header.stanzas(), name).await? else { return Ok(None) };
         let target = self.look_up(options.to.as_ref().unwrap_or(name)).await?;
         let from = Place { key: name.clone(), version: unlocked.version };
-        Ok(Some((plan(from, unlocked.key_id, &target, &EncryptOptions::default())?, unlocked)))
+        let planned = plan(from, unlocked.key_id, &target, &EncryptOptions::default())?;
+        check_retained(&planned, &target)?;
+        Ok(Some((planned, unlocked)))
     }
 
     async fn plan_move(
@@ -241,13 +248,16 @@ impl Client {
 
     /// What a dry run can tell without decrypting.
     async fn check_opens(&self, wrapped: &WrappedKey) -> Result<(), Error> {
-        let (name, version, lock_ms) = (&wrapped.key, wrapped.version(), wrapped.ciphertext.header.not_before_ms);
-        let message = match self.look_up(name).await?.view.version(version).map(|found| found.state) {
-            _ if lock_ms > now_ms() => format!("it is locked until {}", rfc3339(lock_ms)),
-            None | Some(KeyState::Active | KeyState::Rotated | KeyState::Expired) => return Ok(()),
-            Some(state) => format!("version {version} of key `{name}` is {state}"),
-        };
-        Err(Error::new(ErrorCode::WrongState, message))
+        let (key, lock_ms) = (self.look_up(&wrapped.key).await?, wrapped.ciphertext.header.not_before_ms);
+        if lock_ms > now_ms() {
+            return Err(Error::new(ErrorCode::WrongState, format!("it is locked until {}", rfc3339(lock_ms))));
+        }
+        match key.view.version(wrapped.version()) {
+            Some(version) if !matches!(version.state, KeyState::Active | KeyState::Rotated | KeyState::Expired) => {
+                Err(unusable(&key, version))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Notes in `to` the version that was really used.
@@ -280,12 +290,44 @@ fn plan(from: Place, id: KeyId, target: &VerifiedKey, options: &EncryptOptions) 
         return Err(Error::new(ErrorCode::WrongState, format!("key `{key}` has no current version")));
     };
     let is_current = target.view.id == id && from.version >= version;
-    // "Up to date" would suggest that the data is safe from the end of that version.
-    if let Some(state @ (KeyState::Revoked | KeyState::Destroying | KeyState::Destroyed)) =
-        target.view.version(from.version).filter(|_| is_current).map(|found| found.state)
-    {
-        let message = format!("version {} of key `{key}` is {state}, and there is no later one", from.version);
-        return Err(Error::new(ErrorCode::WrongState, message).with_hint("rotate the key, or choose another with --to"));
-    }
     Ok(Move { from, to: (!is_current).then_some(Place { key, version }) })
+}
+
+/// Refuses to leave data under a latest version that is withdrawn or awaits destruction: "up to date" would suggest that it
+/// is safe.
+fn check_retained(planned: &Move, target: &VerifiedKey) -> Result<(), Error> {
+    let (key, name) = (&target.view, &target.view.name);
+    let Some(version) = key.version(planned.from.version).filter(|_| planned.to.is_none()) else { return Ok(()) };
+    let VersionView { number, state, .. } = *version;
+    match state {
+        KeyState::Active | KeyState::Pending => Ok(()),
+        KeyState::Suspended | KeyState::Rotated | KeyState::Expired => {
+            deletion::check_resumable(key)?;
+            let mut steps = [None, Some(number)].into_iter().flat_map(|only| deletion::scheduled_steps(key, only));
+            let Some(step) = steps.next() else { return Ok(()) };
+            let at = rfc3339(step.at_ms);
+            let message =
+                format!("version {number} of key `{name}` is {state}, and a destruction is scheduled for {at}");
+            let hint = format!("cancel that first with `symbolon key schedule {name} --cancel {}`", step.number);
+            Err(Error::new(ErrorCode::WrongState, message).with_hint(hint))
+        }
+        KeyState::Revoked | KeyState::Destroying | KeyState::Destroyed | KeyState::Failed => {
+            Err(unusable(target, version))
+        }
+    }
+}
+
+fn unusable(key: &VerifiedKey, version: &VersionView) -> Error {
+    let (name, number, state) = (&key.view.name, version.number, version.state);
+    let hint = match state {
+        KeyState::Suspended => format!("resume the key first with `symbolon key resume {name}`"),
+        KeyState::Revoked => format!(
+            "run `symbolon key reopen {name} --version {number}`; if there is no later version, also rotate the key or use --to"
+        ),
+        _ if deletion::is_pending(version, key.time_ms) => format!(
+            "run `symbolon key undelete {name} --version {number}` first, without --version if the whole key was deleted"
+        ),
+        _ => "only a restore from a backup can bring the version back".to_owned(),
+    };
+    Error::new(ErrorCode::WrongState, format!("version {number} of key `{name}` is {state}")).with_hint(hint)
 }

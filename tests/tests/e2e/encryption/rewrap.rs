@@ -1,6 +1,9 @@
 //! `symbolon rewrap`.
 
+use std::time::Instant;
+
 use serde_json::Value;
+use symbolon_tests::{PATIENCE, Shell, skip, wait_until};
 
 use super::{client, start};
 
@@ -64,17 +67,68 @@ fn rewrapping_changes_headers_and_nothing_else() {
 
 #[test]
 fn a_file_under_a_withdrawn_latest_version_is_not_up_to_date() {
-    let (_cluster, sh) = start();
-    for (key, withdrawal, state) in [
-        ("trimmed", "delete trimmed --version 1 --confirm trimmed", "destroying"),
-        ("deleted", "delete deleted --confirm deleted", "destroying"),
-        ("revoked", "revoke revoked --reason test", "revoked"),
+    let (cluster, sh) = start();
+    let encrypt = |key: &str| {
+        sh.ok(&format!("symbolon key create {key} --purpose encrypt"));
+        sh.ok(&format!("echo x | symbolon encrypt {key} - --out {key}.age; symbolon rewrap {key}.age"));
+    };
+    let is_refused = |key: &str, reason: &str, hint: &str| {
+        sh.run(&format!("symbolon rewrap {key}.age")).exits(5).prints(reason).prints(hint);
+    };
+    let begun = Instant::now();
+    encrypt("expired");
+    sh.ok(&format!("symbolon key policy expired --max-age {}s", begun.elapsed().as_secs() + 10));
+
+    for (key, withdrawal, state, hint) in [
+        (
+            "trimmed",
+            "delete trimmed --version 1 --confirm trimmed",
+            "is destroying",
+            "key undelete trimmed --version 1",
+        ),
+        ("deleted", "delete deleted --confirm deleted", "is destroying", "without --version"),
+        ("revoked", "revoke revoked --reason test", "is revoked", "key reopen revoked --version 1"),
     ] {
-        sh.ok(&format!(
-            "symbolon key create {key} --purpose encrypt; echo x | symbolon encrypt {key} - --out {key}.age"
-        ));
-        sh.ok(&format!("symbolon rewrap {key}.age")).says("1 up to date");
+        encrypt(key);
         sh.ok(&format!("symbolon key {withdrawal}"));
-        sh.run(&format!("symbolon rewrap {key}.age")).exits(5).prints(&format!("is {state}"));
+        is_refused(key, state, hint);
     }
+
+    sh.ok("symbolon key undelete trimmed --version 1; symbolon key undelete deleted; symbolon rewrap trimmed.age deleted.age");
+
+    // A reopened version is no longer active.
+    let custodian = client(&cluster, "auditor");
+    sh.ok("symbolon group add custodians auditor");
+    let waiting = sh.run("symbolon key reopen revoked --version 1 -o json").exits(5).error();
+    sh.ok(&format!("{custodian} symbolon approval approve {}", waiting["details"]["proposal"]));
+    sh.ok("symbolon key schedule revoked destroy --at 7d --confirm revoked");
+    is_refused("revoked", "is rotated, and a destruction is scheduled", "key schedule revoked --cancel 1");
+    sh.ok("symbolon key schedule revoked --cancel 1; symbolon key rotate revoked; symbolon rewrap revoked.age")
+        .says("1 rewrapped");
+
+    // Suspension alone loses nothing. With the revocation, it is how the agent deletes below state version 3.
+    encrypt("scheduled");
+    sh.ok("symbolon key suspend scheduled; symbolon rewrap scheduled.age").says("1 up to date");
+    sh.ok("symbolon key schedule scheduled revoke --at 7d --reason 'deleted through symbolon-agent'");
+    is_refused("scheduled", "is scheduled for", "key undelete scheduled");
+
+    sh.ok("symbolon key schedule expired destroy --at 7d --confirm expired");
+    wait_until("the expiry", PATIENCE, || cluster.cli().state("expired", 1) == "expired");
+    is_refused("expired", "is expired, and a destruction is scheduled", "key schedule expired --cancel 1");
+    sh.ok("symbolon key schedule expired --cancel 1; symbolon rewrap expired.age").says("1 up to date");
+}
+
+#[test]
+fn a_file_under_several_keys_is_rewrapped_while_one_is_intact() {
+    if Shell::offline().run("age --version").code != 0 {
+        return skip("interop", "stock age", "age is not installed");
+    }
+    let (_cluster, sh) = start();
+    sh.ok("symbolon key create other --purpose encrypt
+        age -r $(symbolon age recipient data) -r $(symbolon age recipient other) -o both plain
+        symbolon key revoke other --reason test; symbolon key rotate data");
+    sh.ok("symbolon rewrap both").says("1 rewrapped");
+    sh.ok("symbolon rewrap both").says("1 up to date");
+    sh.ok("symbolon key revoke data --reason test");
+    sh.run("symbolon rewrap both").exits(5).prints("is revoked");
 }
