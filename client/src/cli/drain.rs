@@ -34,14 +34,22 @@ pub(super) struct Drain<'a> {
     pub(super) from: NodeId,
     /// Who takes its place, where that is possible; else the next in the order of each key.
     pub(super) to: Option<NodeId>,
+    /// Former members whose keys move too. They do not keep the node from leaving.
+    pub(super) predecessors: &'a [NodeId],
 }
+
+/// The key versions that were not reshared, each with the reason.
+type Unfinished = Vec<(String, Error)>;
 
 impl Drain<'_> {
     /// Moves its shares until no key needs the node, and removes it.
     pub(super) async fn leave(&self) -> Done<MembershipChange> {
         let mut told = 0;
         loop {
-            self.move_shares().await?;
+            let left = self.move_versions(self.from, Vec::new()).await?;
+            if !left.is_empty() {
+                self.move_predecessors_and_report(left).await?;
+            }
             if !self.is_unneeded(&mut told).await? {
                 continue;
             }
@@ -55,24 +63,16 @@ impl Drain<'_> {
         }
     }
 
-    /// Reshares every key version that has the node in its roster. One that fails or waits does not stop the others.
+    /// Reshares every key version whose roster has the node or one of its predecessors. One that fails or waits does not stop
+    /// the others.
     pub(super) async fn move_shares(&self) -> Done {
-        let (versions, proposed) = (self.survey().await?, self.waiting_proposals().await);
-        let mut left = Vec::new();
-        for (key, version) in versions {
-            let is_about = |proposal: &&Proposal| {
-                proposal.view.key.as_ref() == Some(&key) && proposal.body.version == VersionSelector::Number(version)
-            };
-            let moved = match proposed.iter().find(is_about) {
-                Some(proposal) => Err(approvers::waiting_as(proposal.digest).into()),
-                None => self.move_version(&key, version).await,
-            };
-            match moved {
-                Err(Stop::Error(error)) if concerns_one_key(error.code()) && !error.may_take_effect() => {
-                    left.push((versioned(&key, version), *error));
-                }
-                done => done?,
-            }
+        self.move_predecessors_and_report(self.move_versions(self.from, Vec::new()).await?).await
+    }
+
+    /// Fails if any version is left, of the node's own or of its predecessors'.
+    async fn move_predecessors_and_report(&self, mut left: Unfinished) -> Done {
+        for &from in self.predecessors {
+            left = Drain { from, ..*self }.move_versions(self.from, left).await?;
         }
         if left.is_empty() {
             return Ok(());
@@ -81,6 +81,30 @@ impl Drain<'_> {
             self.waiting_proposals().await.into_iter().flat_map(|proposal| proposal.view.approvals).collect();
         approvers::warn_of_small_groups(self.context, self.client, &approvals, "this resharing").await;
         Err(unfinished(&left).into())
+    }
+
+    /// Reshares the node's key versions, except those in `left`, to which it adds those that fail or wait. The node that
+    /// is `leaving` gets no share.
+    async fn move_versions(&self, leaving: NodeId, mut left: Unfinished) -> Done<Unfinished> {
+        let (mut versions, proposed) = (self.survey().await?, self.waiting_proposals().await);
+        let failed = BTreeSet::from_iter(left.iter().map(|(version, _)| version));
+        versions.retain(|(key, version)| !failed.contains(&versioned(key, *version)));
+        for (key, version) in versions {
+            let is_about = |proposal: &&Proposal| {
+                proposal.view.key.as_ref() == Some(&key) && proposal.body.version == VersionSelector::Number(version)
+            };
+            let moved = match proposed.iter().find(is_about) {
+                Some(proposal) => Err(approvers::waiting_as(proposal.digest).into()),
+                None => self.move_version(&key, version, leaving).await,
+            };
+            match moved {
+                Err(Stop::Error(error)) if concerns_one_key(error.code()) && !error.may_take_effect() => {
+                    left.push((versioned(&key, version), *error));
+                }
+                done => done?,
+            }
+        }
+        Ok(left)
     }
 
     /// This client's resharings away from the node that wait for approval, so that a second run does not propose them again.
@@ -146,7 +170,7 @@ impl Drain<'_> {
         Error::from(refusal).with_hint(hint).into()
     }
 
-    async fn move_version(&self, key: &Name, version: KeyVersion) -> Done {
+    async fn move_version(&self, key: &Name, version: KeyVersion, leaving: NodeId) -> Done {
         loop {
             // Who has the shares is what the holders certified, not what one node says.
             let held = self.client.plan_reshare(key, Some(version), &PlanOptions::default()).await?;
@@ -156,7 +180,8 @@ impl Drain<'_> {
                 return Ok(());
             }
             let members = self.client.list_members().await?.members;
-            let reachable = members.iter().filter(|member| member.reachable).map(|member| member.id).collect();
+            let available = members.iter().filter(|member| member.reachable && member.id != leaving);
+            let reachable = available.map(|member| member.id).collect();
             let mut held = Holders { roster: held.roster, threshold: held.threshold };
             if !held.roster.contains(&self.from) {
                 held.roster.push(self.from);

@@ -233,7 +233,7 @@ async fn remove(context: &Context, args: Remove) -> Done {
     }
     let limit = Limit::of(args.wait);
     let change = if args.drain {
-        Drain { context, client: &client, limit: &limit, from: leaving.id, to: None }.leave().await?
+        Drain { context, client: &client, limit: &limit, from: leaving.id, to: None, predecessors: &[] }.leave().await?
     } else {
         leave(&client, leaving.id, args.lost, &limit).await?
     };
@@ -275,9 +275,10 @@ async fn replace(context: &Context, args: Replace) -> Done {
     let client = context.client(KEY_DEADLINE).await?;
     let limit = Limit::of(args.wait);
     let view = client.list_members().await?;
-    let (old, namesakes) = old_nodes(&view, &args.node, entry.id)?;
+    let old = old_node(&client, &view, &args.node, entry.id)?;
     let leaving = view.members.iter().find(|member| member.id == old);
-    let drain = Drain { context, client: &client, limit: &limit, from: old, to: Some(entry.id) };
+    let predecessors = &predecessors(&view, old);
+    let drain = Drain { context, client: &client, limit: &limit, from: old, to: Some(entry.id), predecessors };
     // What would end in the middle is not begun.
     if !args.lost {
         drain.survey().await?;
@@ -308,40 +309,58 @@ async fn replace(context: &Context, args: Replace) -> Done {
         context.out.note(&format!("{} left", client.node_name(old)));
         last = Some(left);
     }
-    // Of a node that is lost they move without it.
-    let mut moved = drain.move_shares().await;
-    for from in namesakes {
-        moved = moved.and(Drain { from, ..drain }.move_shares().await);
-    }
+    // The keys of a lost node are reshared only now, by their other holders.
+    let moved = drain.move_shares().await;
     if moved.is_ok() {
         context.out.note(&format!("{} has replaced {}", enrolment.member.name, client.node_name(old)));
     }
     moved.and(done(context, &client, enrolment.member.name.as_str(), last.as_ref(), Some(ticket)))
 }
 
-/// The node to replace, and the earlier nodes of that name, whose replacement may be unfinished. A name means the member
-/// that has it, or else the last to have left. The successor may have the same name.
-fn old_nodes(view: &MembersView, name: &Name, successor: NodeId) -> Done<(NodeId, Vec<NodeId>)> {
-    let mut departed = Vec::from_iter(&view.departed);
-    departed.sort_by_key(|gone| Reverse(gone.version));
-    let members = view.members.iter().map(|member| (member.id, &member.member.name));
-    let all = members.chain(departed.into_iter().map(|gone| (gone.id, &gone.name))).filter(|(id, _)| *id != successor);
-    let named = Vec::from_iter(all.clone().filter(|(_, known)| *known == name).map(|(id, _)| id));
-    let is_member = |id: NodeId| view.members.iter().any(|member| member.id == id);
+/// The node to replace. A name means the member that has it, or else the last to have left. The successor may have the same
+/// name.
+fn old_node(client: &Client, view: &MembersView, name: &Name, successor: NodeId) -> Done<NodeId> {
+    let others = || nodes(view).filter(|(id, _)| *id != successor);
+    let named = Vec::from_iter(others().filter(|(_, known)| *known == name).map(|(id, _)| id));
     let number = name.as_str().parse().ok().and_then(NodeId::new);
+    let is_member = |id: NodeId| view.members.iter().any(|member| member.id == id);
+    let chain = client.trust().followed();
+    let joined = |id: NodeId| {
+        let has = |version: &u64| chain.at(*version).is_some_and(|membership| membership.members.contains_key(&id));
+        (0..=chain.version()).find(has).unwrap_or(u64::MAX)
+    };
     match (named.as_slice(), number) {
-        // This resumes a replacement, and the member may have taken the name since that began.
-        ([member, former, ..], _) if is_member(*member) && is_member(successor) => usage(
-            format!("`{name}` is the name of member {member} and of the former member {former}"),
-            "give the number of the node to replace",
-        ),
-        ([latest, earlier @ ..], _) => Ok((*latest, earlier.to_vec())),
-        ([], Some(number)) if all.clone().any(|(id, _)| id == number) => Ok((number, Vec::new())),
+        // This resumes a replacement, and the member has taken the name since that began.
+        (&[member, former, ..], _)
+            if is_member(member) && is_member(successor) && joined(member) >= joined(successor) =>
+        {
+            usage(
+                format!("`{name}` is the name of member {member} and of the former member {former}"),
+                "give the number of the node to replace",
+            )
+        }
+        (&[latest, ..], _) => Ok(latest),
+        ([], Some(number)) if others().any(|(id, _)| id == number) => Ok(number),
         ([], _) => fail(
             ErrorCode::NotFound,
             format!("`{name}` is not a current or former member, apart from the new node {successor}"),
         ),
     }
+}
+
+/// The earlier nodes that had the name of this one. Their replacement may be unfinished.
+fn predecessors(view: &MembersView, node: NodeId) -> Vec<NodeId> {
+    let mut earlier = nodes(view).skip_while(|(id, _)| *id != node);
+    let Some((_, name)) = earlier.next() else { return Vec::new() };
+    earlier.filter(|(_, known)| *known == name).map(|(id, _)| id).collect()
+}
+
+/// The members, then the former members, beginning with the last to have left.
+fn nodes(view: &MembersView) -> impl Iterator<Item = (NodeId, &Name)> {
+    let mut departed = Vec::from_iter(&view.departed);
+    departed.sort_by_key(|gone| Reverse(gone.version));
+    let members = view.members.iter().map(|member| (member.id, &member.member.name));
+    members.chain(departed.into_iter().map(|gone| (gone.id, &gone.name)))
 }
 
 /// How long a command goes on.
