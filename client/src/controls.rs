@@ -20,11 +20,11 @@ impl Client {
         let id = Trust::certified_id(&*self.look_up(name).await?)?;
         let request = || self.prepare_for(KeyCommand::ShowControls, id, VersionSelector::All);
         let mut view = self.peek_key_controls(name).await?;
-        let (membership, quick) = (self.trust().membership(), &self.with_deadline(self.deadline() / 4));
+        let (nodes, quick) = (self.current_node_names().await, &self.with_deadline(self.deadline() / 4));
         let ask = async |node: &Name| {
             quick.query_node::<ControlsView>(node, "view of a key's controls", request()?, Vec::new()).await
         };
-        for other in join_all(membership.members.values().map(|member| ask(&member.name))).await.into_iter().flatten() {
+        for other in join_all(nodes.iter().map(ask)).await.into_iter().flatten() {
             for (version, time_ms) in other.last_used {
                 view.last_used.entry(version).and_modify(|known| *known = time_ms.max(*known)).or_insert(time_ms);
             }

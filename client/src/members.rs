@@ -1,6 +1,7 @@
 //! Listing and changing the members.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use symbolon_protocol::error::ErrorCode;
@@ -17,6 +18,7 @@ use symbolon_rpc::v1;
 use crate::barrier::Enforcement;
 use crate::client::Client;
 use crate::error::Error;
+use crate::roster::PlanOptions;
 use crate::rpc::ListMembers;
 
 /// A change of the membership that was made.
@@ -63,7 +65,23 @@ impl Client {
     /// Learns which nodes have joined, moved or left. If no node answers within three seconds, the client keeps the
     /// membership that it knows.
     pub async fn refresh_members(&self) {
-        let _ = tokio::time::timeout(Duration::from_secs(3), self.list_members()).await;
+        const LIMIT: Duration = Duration::from_secs(3);
+        // An attempt gets a part of the deadline, so a silent node leaves time to ask another.
+        let _ = tokio::time::timeout(LIMIT, self.with_deadline(self.deadline().min(LIMIT)).list_members()).await;
+    }
+
+    /// The names of the members after a refresh, for a question to all of them.
+    pub(crate) async fn current_node_names(&self) -> Vec<Name> {
+        self.refresh_members().await;
+        self.members().members.values().map(|member| member.name.clone()).collect()
+    }
+
+    /// The membership to plan a roster in. It is refreshed if the options name nodes, which may be new to this client.
+    pub(crate) async fn membership_for(&self, options: &PlanOptions) -> Arc<Membership> {
+        if !options.roster.is_empty() {
+            self.refresh_members().await;
+        }
+        self.members()
     }
 
     /// Adds a member by its enrolment line, under a number that nobody ever had. The node then starts with the ticket
@@ -173,7 +191,7 @@ impl Client {
 
     /// The members whom this client believes, and their version.
     #[must_use]
-    pub fn members(&self) -> std::sync::Arc<Membership> {
+    pub fn members(&self) -> Arc<Membership> {
         self.trust().membership()
     }
 }

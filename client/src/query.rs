@@ -120,6 +120,9 @@ impl Client {
 
     /// A link to one member: the endpoint at which it answers, or else its address in the membership.
     pub(crate) async fn link_to(&self, node: &Name) -> Result<Arc<Link>, Error> {
+        if !self.members().members.values().any(|member| member.name == *node) {
+            Box::pin(self.refresh_members()).await;
+        }
         let (links, cluster, membership) = (self.links(), self.trust().cluster(), self.trust().membership());
         let Some(member) = membership.members.values().find(|member| member.name == *node) else {
             return Err(Error::new(ErrorCode::NotFound, format!("there is no node `{node}`")));

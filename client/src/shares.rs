@@ -173,10 +173,7 @@ impl Client {
         let (key, number) = self.target(name, version).await?;
         let shown = key.view.version(number).ok_or_else(|| no_version(name, number))?;
         let holders = self.holders_now(&key, shown).await?;
-        if !options.roster.is_empty() {
-            self.refresh_members().await;
-        }
-        Ok(roster::plan_move(&holders, &self.trust().membership().members, options)?)
+        Ok(roster::plan_move(&holders, &self.membership_for(options).await.members, options)?)
     }
 
     /// Waits until new shares are certified. `told` hears of the operation again and again; of none while votes for the

@@ -42,6 +42,7 @@ impl Client {
     /// # Errors
     /// `invalid_argument` when the question cannot be signed for; what a node answers is in the list.
     pub async fn examine_stores(&self) -> Result<Vec<StoreReport>, Error> {
+        self.refresh_members().await;
         // The log may have no key yet.
         let newest = self.checkpoint(None).await.ok().map(|(signed, _)| signed);
         let links = self.links_to_all().await?;

@@ -29,7 +29,7 @@ impl Client {
     /// # Errors
     /// As [`Client::usage_log`], if no node answers.
     pub async fn recent_uses(&self, filter: &Filter, pages: usize) -> Result<RecentUses, Error> {
-        let nodes: Vec<Name> = self.members().members.values().map(|member| member.name.clone()).collect();
+        let nodes = self.current_node_names().await;
         let logs = join_all(nodes.iter().map(|node| self.newest_uses(node, filter, pages))).await;
         let (mut requests, mut truncated_at_ms, mut unread) = (BTreeMap::new(), None, Vec::new());
         for (node, log) in nodes.iter().zip(logs) {
@@ -59,7 +59,7 @@ impl Client {
     /// # Errors
     /// What the table has for reads, if no node answers.
     pub async fn usage_summary(&self, key: KeyId) -> Result<(UsageSummary, Vec<Name>), Error> {
-        let nodes: Vec<Name> = self.members().members.values().map(|member| member.name.clone()).collect();
+        let nodes = self.current_node_names().await;
         let answers = join_all(nodes.iter().map(|node| self.summary_at(node, key))).await;
         let (mut sum, mut unread) = (UsageSummary::default(), Vec::new());
         for (node, answer) in nodes.iter().zip(answers) {

@@ -3,14 +3,14 @@
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
-use symbolon_client::{Client, Error, Name, roster};
+use symbolon_client::{Client, Error, Name};
 use symbolon_files::input::read_lines;
 use symbolon_protocol::blame::Proofs;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::limits::MESSAGE_BYTES;
 use symbolon_protocol::wire::{decode, encode};
 
-use super::context::{Context, DEADLINE};
+use super::context::{Context, DEADLINE, named_nodes};
 use super::out::{Done, fail};
 use super::{files, json, parse};
 
@@ -48,8 +48,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
 
 async fn show(context: &Context, client: &Client, node: Name, number: Option<u64>, out: Option<&Path>) -> Done {
     let out = context.outputs().optional(out)?;
-    client.refresh_members().await;
-    let named = roster::named(&client.trust().membership().members, &[node])?;
+    let named = named_nodes(client, &[node]).await?;
     let Some(accused) = named.first().copied() else { return fail(ErrorCode::NotFound, "no node was given") };
     let told = client.show_blame(accused, number).await?;
     let all: Vec<(String, Proofs)> =

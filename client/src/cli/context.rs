@@ -9,7 +9,7 @@ use std::time::Duration;
 use symbolon_client::connection::Connection;
 use symbolon_client::encryption::EncryptionContext;
 use symbolon_client::profiles::Profiles;
-use symbolon_client::{Client, Error, Name, load_genesis};
+use symbolon_client::{Client, Error, Name, load_genesis, roster};
 use symbolon_files::escape::excerpt;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::evaluate::Label;
@@ -155,6 +155,12 @@ impl Context {
 /// Names of nodes.
 pub(crate) fn node_names(client: &Client, nodes: &[NodeId]) -> Vec<String> {
     nodes.iter().map(|node| client.node_name(*node)).collect()
+}
+
+/// The members with these names or numbers, in the current membership.
+pub(crate) async fn named_nodes(client: &Client, names: &[Name]) -> Done<Vec<NodeId>> {
+    client.refresh_members().await;
+    Ok(roster::named(&client.members().members, names)?)
 }
 
 /// Whether every further request would fail too, each after waiting for its deadline.

@@ -275,10 +275,19 @@ async fn sender(context: &Context, claim: &Claim, message: &Message<'_>, header:
     if claim.cluster_id != client.trust().cluster().to_string() {
         return failed(format!("the event belongs to another cluster, {}", claim.cluster_id));
     }
-    let (known, node) = (client.trust().membership(), claim.node.as_deref());
-    let mut members = known.members.values().filter(|member| node.is_none_or(|node| member.name.as_str() == node));
-    match (members.find(|member| message.is_signed_by(&member.key, header)), node) {
-        (Some(member), _) => Ok(member.name.to_string()),
+    let node = claim.node.as_deref();
+    let signer = || {
+        let known = client.members();
+        let mut members = known.members.values().filter(|member| node.is_none_or(|node| member.name.as_str() == node));
+        members.find(|member| message.is_signed_by(&member.key, header)).map(|member| member.name.to_string())
+    };
+    // A known sender is verified offline.
+    if let Some(name) = signer() {
+        return Ok(name);
+    }
+    client.refresh_members().await;
+    match (signer(), node) {
+        (Some(name), _) => Ok(name),
         (None, Some(node)) => failed(format!("{node} did not sign this")),
         (None, None) => failed("no member of the cluster signed this".to_owned()),
     }

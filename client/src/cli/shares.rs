@@ -3,12 +3,12 @@
 use std::time::Instant;
 
 use serde::Serialize;
-use symbolon_client::{Client, Error, KeyOrigin, Name, NewShares, PlanOptions, ShareMove, VerifyingKey, roster};
+use symbolon_client::{Client, Error, KeyOrigin, Name, NewShares, PlanOptions, ShareMove, VerifyingKey};
 use symbolon_protocol::id::{KeyVersion, NodeId};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::state::view::VersionView;
 
-use super::context::{Context, KEY_DEADLINE, node_names};
+use super::context::{Context, KEY_DEADLINE, named_nodes, node_names};
 use super::degraded::{self, Degraded};
 use super::operation::{self, Progress};
 use super::out::{Done, Out, Stop};
@@ -104,8 +104,7 @@ async fn absent(client: &Client, how: &Move) -> Done<Option<Vec<NodeId>>> {
     if how.absent.is_empty() {
         return Ok(None);
     }
-    client.refresh_members().await;
-    Ok(Some(roster::named(&client.trust().membership().members, &how.absent)?))
+    named_nodes(client, &how.absent).await.map(Some)
 }
 
 /// Moves the version that is named, or else every version that is maintained, oldest first. A failure stops nothing.

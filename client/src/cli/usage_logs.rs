@@ -167,8 +167,8 @@ impl Logs {
     /// Opens the logs of new members, and returns a gap for each node that has left.
     async fn follow_membership(&mut self, client: &Client) -> Vec<Item> {
         if self.listed.is_none_or(|at| at.elapsed() >= MEMBERSHIP_INTERVAL) {
-            // This also teaches the client of new members. An outage shows when the logs are read.
-            let _ = client.list_members().await;
+            // An outage shows when the logs are read.
+            client.refresh_members().await;
             self.listed = Some(Instant::now());
         }
         let membership = client.members();

@@ -132,7 +132,7 @@ impl Client {
     /// `invalid_argument` when the options do not fit the cluster, and what the table has for reads.
     pub async fn plan(&self, name: &Name, options: &PlanOptions) -> Result<RosterPlan, Error> {
         let reachable = self.reachable(options).await?;
-        Ok(roster::plan(name, &self.trust().membership().members, options, &reachable)?)
+        Ok(roster::plan(name, &self.membership_for(options).await.members, options, &reachable)?)
     }
 
     /// Who would hold the shares of a new version: those of the version before, unless the options say otherwise.
@@ -153,7 +153,7 @@ impl Client {
         let awaited = degraded::awaited(before);
         let before = self.holders_now(key, before).await?;
         let reachable = self.reachable(options).await?;
-        let members = &self.trust().membership().members;
+        let members = &self.membership_for(options).await.members;
         let mut plan = roster::plan_like(&before, &view.name, members, options, &reachable)?;
         // The new version awaits a node only if it is among the spares, of which a large cluster has too many.
         if plan.spares.len() == limits::SPARES {
@@ -166,10 +166,9 @@ impl Client {
         Ok(plan)
     }
 
-    /// The nodes that a default roster is chosen from. A named roster needs only today's names.
+    /// The nodes that a default roster is chosen from; none for a named roster.
     async fn reachable(&self, options: &PlanOptions) -> Result<BTreeSet<NodeId>, Error> {
         if !options.roster.is_empty() {
-            self.refresh_members().await;
             return Ok(BTreeSet::new());
         }
         let status = self.node_status().await?;

@@ -1,12 +1,16 @@
 //! Nodes join, leave and are replaced, and nothing follows but what administrators and a majority of the voters signed.
 
+use std::cell::Cell;
 use std::fs::{self, File};
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::thread::scope;
 use std::time::{Duration, Instant};
 
-use serde_json::Value;
+use serde_json::{Value, json};
+use symbolon_client::keyfile;
+use symbolon_protocol::events::{Place, webhook};
 use symbolon_protocol::genesis::Enrolment;
 use symbolon_tests::{Cli, Cluster, PATIENCE, assert_signs, binary, eventually, public_key, run, say, wait_until};
 
@@ -389,11 +393,10 @@ fn a_replacement_means_the_right_node_when_a_name_is_used_again() {
     first.kill();
     fs::remove_dir_all(&first.directory).unwrap();
 
-    let replace = |successor: &mut Newcomer, id: &str| {
+    let replace = |old: &str, successor: &mut Newcomer, id: &str| {
         let (ticket, line) = (successor.ticket(), successor.line.clone());
         let path = ticket.to_str().unwrap();
-        let replace =
-            ["member", "replace", "spare", &line, "--id", id, "--lost", "--confirm", "spare", "--ticket", path];
+        let replace = ["member", "replace", old, &line, "--id", id, "--lost", "--confirm", "spare", "--ticket", path];
         scope(|scope| {
             let replacing = scope.spawn(|| cli.ok(&replace));
             wait_until("the ticket of the new node", PATIENCE, || ticket.exists() || replacing.is_finished());
@@ -404,7 +407,7 @@ fn a_replacement_means_the_right_node_when_a_name_is_used_again() {
         assert!(holders(&cli, "release").contains(&successor.name));
     };
     let mut namesake = Newcomer::init(&cluster, "spare");
-    replace(&mut namesake, "5");
+    replace("spare", &mut namesake, "5");
     namesake.kill();
     cli.ok(&["member", "remove", "spare", "--lost", "--confirm", "spare"]);
 
@@ -418,17 +421,51 @@ fn a_replacement_means_the_right_node_when_a_name_is_used_again() {
     };
     add("6");
     let mut last = Newcomer::init(&cluster, "node7");
-    replace(&mut last, "7");
+    let (line, ticket) = (last.line.clone(), last.ticket());
+    let by_name =
+        ["member", "replace", "spare", &line, "--id", "7", "--wait", "1s", "--ticket", ticket.to_str().unwrap()];
+    wait_until("the last change", PATIENCE, || members(&cli)["settled"] == true);
+    for _begun_and_resumed in 0..2 {
+        cli.call(&by_name).says("has not come up");
+    }
+    replace("6", &mut last, "7");
 
     add("8");
-    let ticket = last.ticket();
-    let again = ["member", "replace", "spare", &last.line, "--id", "7", "--lost", "--confirm", "spare", "--ticket"];
-    cli.call(&[&again[..], &[ticket.to_str().unwrap()]].concat()).exits(2).says("member 8 and of the former member 6");
-    cli.ok(&["member", "remove", "spare"]);
+    cli.call(&by_name).exits(2).says("member 8 and of the former member 6");
+}
 
-    // Clients that know only the genesis find the new node.
-    stranger(&cluster, "creator").ok(&["key", "create", "later", "--roster", "node1,node2,node7"]);
-    let examined = stranger(&cluster, "doctor").call(&["doctor", "-o", "json"]).json();
-    let nodes = Vec::from_iter(examined["nodes"].as_array().unwrap().iter().map(|one| one["node"].as_str().unwrap()));
-    assert_eq!(nodes, ["node1", "node2", "node3", "node7"]);
+#[test]
+fn a_client_that_missed_a_change_finds_the_new_node() {
+    let cluster = Cluster::start(3);
+    let cli = cluster.cli();
+    cli.ok(&["audit", "init"]);
+    let mut fourth = Newcomer::init(&cluster, "node4");
+    join(&cluster, &mut fourth, "4");
+    let homes = Cell::new(0);
+    let unaware = || stranger(&cluster, &format!("home{}", homes.replace(homes.get() + 1)));
+
+    unaware().ok(&["key", "create", "later", "--roster", "node1,node2,node4"]);
+    unaware().refused(4, "roster_unreachable", &["key", "refresh", "later", "--absent", "node4"]);
+    unaware().call(&["blame", "show", "node4"]).says("nothing of this kind against node4");
+    unaware().ok(&["audit", "log", "--node", "node4"]);
+    for command in [&["doctor", "-o", "json"][..], &["audit", "key"], &["audit", "verify", "--cluster", "-o", "json"]] {
+        unaware().call(command).prints("node4");
+    }
+
+    // The first endpoint accepts connections and never answers.
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let endpoints = [silent.local_addr().unwrap().to_string(), cluster.endpoint(1)];
+    wait_until("a refresh past the silent endpoint", PATIENCE, || {
+        unaware().endpoints(&endpoints).call(&["audit", "log", "--node", "node4"]).code == 0
+    });
+
+    let (id, place) = (cluster.genesis().cluster_id(), Place::of_entry(1));
+    let event = json!({ "id": place.id(&id), "cluster_id": id.to_string(), "text": "news" }).to_string();
+    let identity = keyfile::load(&fourth.directory.join("identity")).unwrap();
+    let signature = webhook::sign((place, &id), (1, event.as_bytes()), &[], &identity);
+    let verify = ["events", "verify", &cluster.write("event", event), "--timestamp", "1", "--signature", &signature];
+    unaware().ok(&verify).prints("node4 sent this");
+
+    fourth.kill();
+    unaware().call(&["audit", "log", "--refused", "--timeout", "2s"]).says("cannot read refusals from node4");
 }

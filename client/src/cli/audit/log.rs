@@ -143,6 +143,9 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
             limits::ENDED_SESSIONS
         ));
     }
+    if args.refused || args.node.is_some() {
+        client.refresh_members().await;
+    }
     if args.refused && args.node.is_none() {
         return refused(context, &client, &args).await;
     }

@@ -95,16 +95,17 @@ async fn init(context: &Context, args: Init) -> Done {
     if !context.out.is_json() {
         context.out.note(&format!("the history is signed by any {} of {} nodes", core.threshold, core.roster.len()));
     }
-    printed(context, &client, &key)
+    printed(context, &client, &key).await
 }
 
 async fn key(context: &Context) -> Done {
     let client = context.client(DEADLINE).await?;
     let (signed, _) = client.checkpoint(None).await?;
-    printed(context, &client, &signed.key)
+    printed(context, &client, &signed.key).await
 }
 
-fn printed(context: &Context, client: &Client, log: &VerifierKey) -> Done {
+async fn printed(context: &Context, client: &Client, log: &VerifierKey) -> Done {
+    client.refresh_members().await;
     let (cluster, membership) = (client.trust().cluster(), client.trust().membership());
     let members = membership.members.values();
     let members = members.map(|member| VerifierKey::of_member(&cluster, member.name.as_str(), member.key).to_string());
