@@ -7,7 +7,7 @@ mod post_quantum;
 mod residue;
 mod rewrap;
 
-use symbolon_tests::{Cluster, Shell};
+use symbolon_tests::{Cluster, Shell, skip};
 
 /// A cluster with the keys `data` (encrypt) and `inbox` (agree), and a shell with `plain`, a file of two chunks and a bit.
 fn start() -> (Cluster, Shell) {
@@ -17,6 +17,15 @@ fn start() -> (Cluster, Shell) {
         symbolon key create inbox --purpose agree
         head -c 140000 /dev/urandom >plain");
     (cluster, sh)
+}
+
+/// Whether stock age is installed. If not, the test is reported as skipped.
+fn has_stock_age() -> bool {
+    let is_installed = Shell::offline().run("age --version").code == 0;
+    if !is_installed {
+        skip("interop", "stock age", "age is not installed");
+    }
+    is_installed
 }
 
 /// Registers a client with one role on every key, and returns the start of its commands.

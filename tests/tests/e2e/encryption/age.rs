@@ -1,13 +1,11 @@
 //! Stock age, with and without the plugin.
 
-use symbolon_tests::{Shell, skip};
-
-use super::{client, start};
+use super::{client, has_stock_age, start};
 
 #[test]
 fn stock_age_and_symbolon_open_each_others_files() {
-    if Shell::offline().run("age --version").code != 0 {
-        return skip("interop", "stock age", "age is not installed");
+    if !has_stock_age() {
+        return;
     }
     let (cluster, sh) = start();
     sh.ok("age -r $(symbolon key export-public data --format age) plain | symbolon decrypt | cmp - plain

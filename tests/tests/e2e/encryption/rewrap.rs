@@ -3,9 +3,9 @@
 use std::time::Instant;
 
 use serde_json::Value;
-use symbolon_tests::{PATIENCE, Shell, skip, wait_until};
+use symbolon_tests::{PATIENCE, wait_until};
 
-use super::{client, start};
+use super::{client, has_stock_age, start};
 
 fn statuses(report: &Value) -> String {
     let files = report["files"].as_array().unwrap().iter();
@@ -70,7 +70,8 @@ fn a_file_under_a_withdrawn_latest_version_is_not_up_to_date() {
     let (cluster, sh) = start();
     let encrypt = |key: &str| {
         sh.ok(&format!("symbolon key create {key} --purpose encrypt"));
-        sh.ok(&format!("echo x | symbolon encrypt {key} - --out {key}.age; symbolon rewrap {key}.age"));
+        sh.ok(&format!("echo x | symbolon encrypt {key} - --out {key}.age; symbolon rewrap {key}.age"))
+            .says("1 up to date");
     };
     let is_refused = |key: &str, reason: &str, hint: &str| {
         sh.run(&format!("symbolon rewrap {key}.age")).exits(5).prints(reason).prints(hint);
@@ -120,8 +121,8 @@ fn a_file_under_a_withdrawn_latest_version_is_not_up_to_date() {
 
 #[test]
 fn a_file_under_several_keys_is_rewrapped_while_one_is_intact() {
-    if Shell::offline().run("age --version").code != 0 {
-        return skip("interop", "stock age", "age is not installed");
+    if !has_stock_age() {
+        return;
     }
     let (_cluster, sh) = start();
     sh.ok("symbolon key create other --purpose encrypt
