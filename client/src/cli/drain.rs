@@ -1,5 +1,4 @@
-//! Taking a node out of the keys that need it, so that it can leave: `member remove --drain` and `member replace`. And what is
-//! checked before one leaves with its shares.
+//! Taking a node out of the keys that need it, so that it can leave: `member remove --drain` and `member replace`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -14,11 +13,11 @@ use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::purpose::KeyPurpose;
 use symbolon_protocol::request::{Action, RosterPlan, VersionSelector};
 use symbolon_protocol::state::proposals::ProposalState;
-use symbolon_protocol::state::view::{MemberView, VersionView};
+use symbolon_protocol::state::view::VersionView;
 
 use super::context::{Context, node_names, versioned};
 use super::member::{Limit, leave};
-use super::out::{Done, Stop, usage};
+use super::out::{Done, Stop};
 use super::{approvers, keys};
 
 /// All keys are looked through again after so long: one may have been made with the node meanwhile.
@@ -46,9 +45,11 @@ impl Drain<'_> {
     pub(super) async fn leave(&self) -> Done<MembershipChange> {
         let mut told = 0;
         loop {
-            let left = self.move_versions(self.from, Vec::new()).await?;
+            let mut left = Unfinished::new();
+            self.move_versions(self.from, &mut left).await?;
             if !left.is_empty() {
-                self.move_predecessors_and_report(left).await?;
+                self.move_predecessors(&mut left).await?;
+                return Err(self.report(&left).await);
             }
             if !self.is_unneeded(&mut told).await? {
                 continue;
@@ -66,27 +67,30 @@ impl Drain<'_> {
     /// Reshares every key version whose roster has the node or one of its predecessors. One that fails or waits does not stop
     /// the others.
     pub(super) async fn move_shares(&self) -> Done {
-        self.move_predecessors_and_report(self.move_versions(self.from, Vec::new()).await?).await
+        let mut left = Unfinished::new();
+        self.move_versions(self.from, &mut left).await?;
+        self.move_predecessors(&mut left).await?;
+        if left.is_empty() { Ok(()) } else { Err(self.report(&left).await) }
     }
 
-    /// Fails if any version is left, of the node's own or of its predecessors'.
-    async fn move_predecessors_and_report(&self, mut left: Unfinished) -> Done {
-        for &from in self.predecessors {
-            left = Drain { from, ..*self }.move_versions(self.from, left).await?;
+    async fn move_predecessors(&self, left: &mut Unfinished) -> Done {
+        for &predecessor in self.predecessors {
+            self.move_versions(predecessor, left).await?;
         }
-        if left.is_empty() {
-            return Ok(());
-        }
-        let approvals =
-            self.waiting_proposals().await.into_iter().flat_map(|proposal| proposal.view.approvals).collect();
+        Ok(())
+    }
+
+    /// The error for the versions that are left. Warns if their proposals lack approvers.
+    async fn report(&self, left: &Unfinished) -> Stop {
+        let waiting = self.waiting_proposals(self.from).await;
+        let approvals = waiting.into_iter().flat_map(|proposal| proposal.view.approvals).collect();
         approvers::warn_of_small_groups(self.context, self.client, &approvals, "this resharing").await;
-        Err(unfinished(&left).into())
+        unfinished(left).into()
     }
 
-    /// Reshares the node's key versions, except those in `left`, to which it adds those that fail or wait. The node that
-    /// is `leaving` gets no share.
-    async fn move_versions(&self, leaving: NodeId, mut left: Unfinished) -> Done<Unfinished> {
-        let (mut versions, proposed) = (self.survey().await?, self.waiting_proposals().await);
+    /// Reshares a holder's key versions, except those in `left`, to which it adds those that fail or wait.
+    async fn move_versions(&self, holder: NodeId, left: &mut Unfinished) -> Done {
+        let (mut versions, proposed) = (self.survey(holder).await?, self.waiting_proposals(holder).await);
         let failed = BTreeSet::from_iter(left.iter().map(|(version, _)| version));
         versions.retain(|(key, version)| !failed.contains(&versioned(key, *version)));
         for (key, version) in versions {
@@ -95,7 +99,7 @@ impl Drain<'_> {
             };
             let moved = match proposed.iter().find(is_about) {
                 Some(proposal) => Err(approvers::waiting_as(proposal.digest).into()),
-                None => self.move_version(&key, version, leaving).await,
+                None => self.move_version(holder, &key, version).await,
             };
             match moved {
                 Err(Stop::Error(error)) if concerns_one_key(error.code()) && !error.may_take_effect() => {
@@ -104,23 +108,23 @@ impl Drain<'_> {
                 done => done?,
             }
         }
-        Ok(left)
+        Ok(())
     }
 
-    /// This client's resharings away from the node that wait for approval, so that a second run does not propose them again.
-    async fn waiting_proposals(&self) -> Vec<Proposal> {
+    /// This client's resharings away from a holder that wait for approval, so that a second run does not propose them again.
+    async fn waiting_proposals(&self, holder: NodeId) -> Vec<Proposal> {
         let mut proposals = self.client.proposals().await.unwrap_or_default();
         proposals.retain(|Proposal { body, view, .. }| {
-            let is_away = matches!(&body.action, Action::ReshareKey { plan, .. } if !plan.roster.contains(&self.from));
+            let is_away = matches!(&body.action, Action::ReshareKey { plan, .. } if !plan.roster.contains(&holder));
             is_away && view.state == ProposalState::Waiting && body.client == self.client.identity()
         });
         proposals
     }
 
-    /// What has to be moved. When the node could not leave all the same, that is said before anything is moved.
-    pub(super) async fn survey(&self) -> Done<Vec<(Name, KeyVersion)>> {
+    /// The holder's key versions that must be reshared. Fails if the holder could not leave even then.
+    pub(super) async fn survey(&self, holder: NodeId) -> Done<Vec<(Name, KeyVersion)>> {
         let members = self.client.list_members().await?.members;
-        let stays = members.iter().any(|member| member.id == self.from);
+        let stays = members.iter().any(|member| member.id == holder);
         let reachable = members.iter().filter(|member| member.reachable).map(|member| member.id).collect();
         let (mut held, mut stuck, mut has_data) = (Vec::new(), Vec::new(), false);
         let moves_deleted = self.client.supports_deletion().await?;
@@ -131,29 +135,29 @@ impl Drain<'_> {
                 let is_kept = moves_deleted
                     && deletion::is_pending(version, key.time_ms)
                     && (purpose.protects_data() || version.reason.is_none());
-                if is_held(purpose, version, self.from) || (is_kept && version.roster.contains(&self.from)) {
+                if is_held(purpose, version, holder) || (is_kept && version.roster.contains(&holder)) {
                     let holders = Holders { roster: version.roster.clone(), threshold: version.threshold };
                     if stays {
-                        self.plan(name, version.number, &holders, &reachable)?;
+                        self.plan(holder, name, version.number, &holders, &reachable)?;
                     }
                     held.push((name.clone(), version.number));
-                } else if self.replaces_awaited(purpose, version) {
+                } else if self.replaces_awaited(holder, purpose, version) {
                     held.push((name.clone(), version.number));
                 } else if stays
                     && !is_kept
                     && !purpose.redistributes(version.state)
-                    && is_stuck(version, self.from, key.time_ms)
+                    && is_stuck(version, holder, key.time_ms)
                 {
                     stuck.push(format!("{name} version {} ({})", version.number, version.state));
                     has_data |= purpose.protects_data();
                 }
             }
         }
-        if stuck.is_empty() { Ok(held) } else { Err(self.held_back(stuck, has_data)) }
+        if stuck.is_empty() { Ok(held) } else { Err(self.held_back(holder, stuck, has_data)) }
     }
 
-    fn held_back(&self, mut stuck: Vec<String>, has_data: bool) -> Stop {
-        let node = self.client.node_name(self.from);
+    fn held_back(&self, holder: NodeId, mut stuck: Vec<String>, has_data: bool) -> Stop {
+        let node = self.client.node_name(holder);
         let message = format!("{node} holds key versions that cannot be reshared: {}", first_of(&mut stuck));
         // A version that protects data is stuck only while it awaits destruction.
         let hint = if has_data {
@@ -170,25 +174,26 @@ impl Drain<'_> {
         Error::from(refusal).with_hint(hint).into()
     }
 
-    async fn move_version(&self, key: &Name, version: KeyVersion, leaving: NodeId) -> Done {
+    async fn move_version(&self, holder: NodeId, key: &Name, version: KeyVersion) -> Done {
         loop {
             // Who has the shares is what the holders certified, not what one node says.
             let held = self.client.plan_reshare(key, Some(version), &PlanOptions::default()).await?;
             let shown = self.client.show_version(key, version).await?;
             let (purpose, Some(shown)) = (shown.purpose(), shown.view.version(version)) else { return Ok(()) };
-            if !held.roster.contains(&self.from) && !self.replaces_awaited(purpose, shown) {
+            if !held.roster.contains(&holder) && !self.replaces_awaited(holder, purpose, shown) {
                 return Ok(());
             }
             let members = self.client.list_members().await?.members;
-            let available = members.iter().filter(|member| member.reachable && member.id != leaving);
+            // A predecessor's share must not go to the node that is leaving.
+            let available = members.iter().filter(|member| member.reachable && member.id != self.from);
             let reachable = available.map(|member| member.id).collect();
             let mut held = Holders { roster: held.roster, threshold: held.threshold };
-            if !held.roster.contains(&self.from) {
-                held.roster.push(self.from);
+            if !held.roster.contains(&holder) {
+                held.roster.push(holder);
             }
-            let plan = self.plan(key, version, &held, &reachable)?;
+            let plan = self.plan(holder, key, version, &held, &reachable)?;
             let holders = node_names(self.client, &plan.roster).join(", ");
-            let begun = match self.reshare(key, shown, plan).await {
+            let begun = match self.reshare(holder, key, shown, plan).await {
                 Ok(begun) => begun,
                 // Another operation, or votes of the last one, may still be on their way.
                 Err(error) if error.code() == ErrorCode::OperationRunning => {
@@ -203,28 +208,41 @@ impl Drain<'_> {
         }
     }
 
-    /// Whether a degraded version waits for the node, which gets a successor.
-    fn replaces_awaited(&self, purpose: KeyPurpose, version: &VersionView) -> bool {
-        purpose.redistributes(version.state) && self.to.is_some() && awaited(version).contains(&self.from)
+    /// Whether a degraded version waits for the holder, which gets a successor.
+    fn replaces_awaited(&self, holder: NodeId, purpose: KeyPurpose, version: &VersionView) -> bool {
+        purpose.redistributes(version.state) && self.to.is_some() && awaited(version).contains(&holder)
     }
 
     /// Starts the resharing. A degraded version keeps waiting for its other absent nodes.
-    async fn reshare(&self, key: &Name, version: &VersionView, plan: RosterPlan) -> Result<ShareMove, Error> {
+    async fn reshare(
+        &self,
+        holder: NodeId,
+        key: &Name,
+        version: &VersionView,
+        plan: RosterPlan,
+    ) -> Result<ShareMove, Error> {
         let mut awaited = awaited(version);
         if awaited.is_empty() {
             return self.client.reshare_key(key, Some(version.number), plan, None).await;
         }
-        awaited.retain(|node| *node != self.from && !plan.roster.contains(node));
+        awaited.retain(|node| *node != holder && !plan.roster.contains(node));
         self.client.reshare_key_degraded(key, Some(version.number), plan, &awaited).await
     }
 
-    fn plan(&self, key: &Name, version: KeyVersion, held: &Holders, reachable: &BTreeSet<NodeId>) -> Done<RosterPlan> {
+    fn plan(
+        &self,
+        holder: NodeId,
+        key: &Name,
+        version: KeyVersion,
+        held: &Holders,
+        reachable: &BTreeSet<NodeId>,
+    ) -> Done<RosterPlan> {
         let members = &self.client.trust().membership().members;
-        if let Some(plan) = without(key, held, (self.from, self.to), members, reachable) {
+        if let Some(plan) = without(key, held, (holder, self.to), members, reachable) {
             return Ok(plan);
         }
-        let (node, what) = (self.client.node_name(self.from), versioned(key, version));
-        let stays = |node: &NodeId| *node != self.from && members.contains_key(node);
+        let (node, what) = (self.client.node_name(holder), versioned(key, version));
+        let stays = |node: &NodeId| *node != holder && members.contains_key(node);
         let (left, threshold) = (held.roster.iter().filter(|node| stays(node)).count(), held.threshold);
         let message = format!(
             "no other node can take the share of {node} in {what}: {left} holders would be left, and the threshold is {threshold}"
@@ -277,64 +295,12 @@ fn unfinished(left: &[(String, Error)]) -> Error {
     Error::from(approvers::with_proposals(refusal, &proposals)).with_hint(hint)
 }
 
-/// Refuses to let a node leave with its shares where it answers or a key would end with it, unless its name is confirmed.
-pub(super) async fn check_loss(client: &Client, leaving: &MemberView, confirm: Option<&Name>) -> Done {
-    let (node, membership) = (&leaving.member.name, client.members());
-    match confirm {
-        Some(confirm) if confirm == node => return Ok(()),
-        Some(confirm) => {
-            let message = format!("the confirmation `{confirm}` is not the name of the node, `{node}`");
-            return usage(message, "pass the name of the node to remove with --confirm");
-        }
-        None => {}
-    }
-    let (mut ending, mut data) = (Vec::new(), Vec::new());
-    for key in keys::all(client, &BTreeMap::new(), None).await? {
-        let purpose = key.purpose();
-        let mut needing = key
-            .view
-            .versions
-            .iter()
-            .filter(|version| ends_without(version, leaving.id, &membership.members))
-            .peekable();
-        let maintained = if needing.peek().is_some() { client.maintained_versions(&key).await? } else { Vec::new() };
-        if needing.any(|version| maintained.contains(&version.number)) {
-            if purpose.protects_data() { &mut data } else { &mut ending }.push(key.view.name.to_string());
-        }
-    }
-    let count = ending.len();
-    let answers = leaving.reachable.then(|| "it still answers".to_owned());
-    let ends = (count > 0).then(|| {
-        format!("{count} of the keys could never sign again, with too few holders left: {}", first_of(&mut ending))
-    });
-    let loses = (!data.is_empty()).then(|| {
-        format!("data would be lost for good, with too few holders left for a version of: {}", first_of(&mut data))
-    });
-    let given_up = if loses.is_some() { "its shares and that data" } else { "its shares" };
-    let reasons: Vec<String> = answers.into_iter().chain(ends).chain(loses).collect();
-    if reasons.is_empty() {
-        return Ok(());
-    }
-    let message = format!("refusing to remove {node} as lost: {}", reasons.join("; "));
-    let refusal = Refusal::new(ErrorCode::StillNeeded, message).with("keys", Detail::List([ending, data].concat()));
-    let hint = format!("to remove {node} anyway and give up {given_up}, add --confirm {node}");
-    Err(Error::from(refusal).with_hint(hint).into())
-}
-
-/// Cuts a list to what one message names; gives it in words.
-fn first_of(list: &mut Vec<String>) -> String {
+/// Truncates a list to the entries that one message names, and formats it.
+pub(super) fn first_of(list: &mut Vec<String>) -> String {
     let more = list.len().saturating_sub(NAMED);
     list.truncate(NAMED);
     let and = if more > 0 { format!(" and {more} more") } else { String::new() };
     format!("{}{and}", list.join(", "))
-}
-
-/// Whether a version has fewer holders than it needs once a node has left.
-fn ends_without(version: &VersionView, node: NodeId, members: &BTreeMap<NodeId, Member>) -> bool {
-    let Some(shares) = &version.shares else { return false };
-    let has_share = |holder: &NodeId| members.contains_key(holder) && !shares.stale.contains(holder);
-    let holders: Vec<NodeId> = shares.holders.iter().copied().filter(has_share).collect();
-    holders.contains(&node) && holders.len() <= version.threshold.get()
 }
 
 /// Whether a version has shares that can be moved, with a node in its roster.
@@ -378,7 +344,7 @@ fn without(
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "tests")]
-mod tests {
+pub(super) mod tests {
     use symbolon_protocol::genesis::MemberRole;
     use symbolon_protocol::id::Epoch;
     use symbolon_protocol::identity::Identity;
@@ -387,7 +353,7 @@ mod tests {
 
     use super::*;
 
-    fn node(number: u16) -> NodeId {
+    pub(crate) fn node(number: u16) -> NodeId {
         NodeId::new(number).unwrap()
     }
 
@@ -396,7 +362,7 @@ mod tests {
     }
 
     /// Nodes 1 to 9.
-    fn members() -> BTreeMap<NodeId, Member> {
+    pub(crate) fn members() -> BTreeMap<NodeId, Member> {
         let member = |number: u16| Member {
             name: Name::new(&format!("node{number}")).unwrap(),
             key: Identity::from_seed(&[9; 32]).public(),
@@ -445,7 +411,7 @@ mod tests {
     }
 
     /// A version with a threshold of 2, whose shares nodes 1 to 3 hold.
-    fn version(state: KeyState, destroy_ms: Option<u64>, erased: &[u16]) -> VersionView {
+    pub(crate) fn version(state: KeyState, destroy_ms: Option<u64>, erased: &[u16]) -> VersionView {
         let threshold = Threshold::new(2, 3).unwrap();
         let set = ShareSet { epoch: Epoch::FIRST, holders: nodes(&[1, 2, 3]), threshold, erased: nodes(erased) };
         VersionView {
@@ -477,26 +443,6 @@ mod tests {
     }
 
     #[test]
-    fn a_key_ends_with_a_holder_that_it_cannot_spare() {
-        let ends = |state, threshold, gone: u16| {
-            let mut members = members();
-            members.remove(&node(gone));
-            let threshold = Threshold::new(threshold, 3).unwrap();
-            ends_without(&VersionView { threshold, ..version(state, None, &[]) }, node(1), &members)
-        };
-        assert!(!ends(KeyState::Active, 2, 9));
-        assert!(ends(KeyState::Active, 3, 9));
-        assert!(ends(KeyState::Suspended, 3, 9), "it may sign again");
-        assert!(ends(KeyState::Active, 2, 3), "another holder left before");
-        assert!(!ends(KeyState::Active, 3, 1), "it has left");
-        for state in [KeyState::Rotated, KeyState::Expired, KeyState::Revoked] {
-            let needs_all = VersionView { threshold: Threshold::new(3, 3).unwrap(), ..version(state, None, &[]) };
-            assert!(ends_without(&needs_all, node(1), &members()), "{state}");
-            assert!(is_held(KeyPurpose::Encrypt, &needs_all, node(1)), "{state}");
-        }
-    }
-
-    #[test]
     fn a_share_that_nobody_moves_or_erases_holds_its_node_back() {
         let stuck = |state, destroy_ms, erased| is_stuck(&version(state, destroy_ms, erased), node(1), 100);
         assert!(stuck(KeyState::Revoked, None, &[]));
@@ -506,6 +452,9 @@ mod tests {
         assert!(stuck(KeyState::Destroying, Some(101), &[]), "in a week, perhaps");
         assert!(!stuck(KeyState::Destroying, Some(99), &[]), "it is being erased");
         assert!(!stuck(KeyState::Active, None, &[]), "it is moved");
+        for state in [KeyState::Rotated, KeyState::Expired, KeyState::Revoked] {
+            assert!(is_held(KeyPurpose::Encrypt, &version(state, None, &[]), node(1)), "{state}");
+        }
         assert!(is_held(KeyPurpose::Sign, &version(KeyState::Rotated, None, &[]), node(1)));
         assert!(!is_held(KeyPurpose::Sign, &version(KeyState::Revoked, None, &[]), node(1)));
         assert!(!is_held(KeyPurpose::Sign, &version(KeyState::Active, None, &[]), node(4)));

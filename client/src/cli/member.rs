@@ -13,7 +13,8 @@ use symbolon_protocol::id::NodeId;
 use symbolon_protocol::state::view::{MemberView, MembersView};
 
 use super::context::{Context, DEADLINE, KEY_DEADLINE};
-use super::drain::{Drain, check_loss};
+use super::drain::Drain;
+use super::lost::check_loss;
 use super::out::{Done, fail, usage};
 use super::outputs::Output;
 use super::{files, json, parse};
@@ -281,7 +282,7 @@ async fn replace(context: &Context, args: Replace) -> Done {
     let drain = Drain { context, client: &client, limit: &limit, from: old, to: Some(entry.id), predecessors };
     // What would end in the middle is not begun.
     if !args.lost {
-        drain.survey().await?;
+        drain.survey(old).await?;
     } else if let Some(leaving) = leaving {
         check_loss(&client, leaving, args.confirm.as_ref()).await?;
     }

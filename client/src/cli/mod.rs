@@ -32,6 +32,7 @@ mod json;
 mod keys;
 mod lint;
 mod login;
+mod lost;
 mod member;
 mod meter;
 mod monitor;

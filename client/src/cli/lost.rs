@@ -1,0 +1,94 @@
+//! The check before a node is removed as lost, with its shares: `--lost` of `member remove` and `member replace`.
+
+use std::collections::BTreeMap;
+
+use symbolon_client::{Client, Error, Name};
+use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
+use symbolon_protocol::genesis::Member;
+use symbolon_protocol::id::NodeId;
+use symbolon_protocol::state::view::{MemberView, VersionView};
+
+use super::drain::first_of;
+use super::keys;
+use super::out::{Done, usage};
+
+/// Refuses to remove a node as lost if it still answers or a key would fall below its threshold, unless its name is confirmed.
+pub(super) async fn check_loss(client: &Client, leaving: &MemberView, confirm: Option<&Name>) -> Done {
+    let (node, membership) = (&leaving.member.name, client.members());
+    match confirm {
+        Some(confirm) if confirm == node => return Ok(()),
+        Some(confirm) => {
+            let message = format!("the confirmation `{confirm}` is not the name of the node, `{node}`");
+            return usage(message, "pass the name of the node to remove with --confirm");
+        }
+        None => {}
+    }
+    let (mut ending, mut data) = (Vec::new(), Vec::new());
+    for key in keys::all(client, &BTreeMap::new(), None).await? {
+        let purpose = key.purpose();
+        let mut needing = key
+            .view
+            .versions
+            .iter()
+            .filter(|version| ends_without(version, leaving.id, &membership.members))
+            .peekable();
+        let maintained = if needing.peek().is_some() { client.maintained_versions(&key).await? } else { Vec::new() };
+        if needing.any(|version| maintained.contains(&version.number)) {
+            if purpose.protects_data() { &mut data } else { &mut ending }.push(key.view.name.to_string());
+        }
+    }
+    let count = ending.len();
+    let answers = leaving.reachable.then(|| "it still answers".to_owned());
+    let ends = (count > 0).then(|| {
+        format!("{count} of the keys could never sign again, with too few holders left: {}", first_of(&mut ending))
+    });
+    let loses = (!data.is_empty()).then(|| {
+        format!("data would be lost for good, with too few holders left for a version of: {}", first_of(&mut data))
+    });
+    let given_up = if loses.is_some() { "its shares and that data" } else { "its shares" };
+    let reasons: Vec<String> = answers.into_iter().chain(ends).chain(loses).collect();
+    if reasons.is_empty() {
+        return Ok(());
+    }
+    let message = format!("refusing to remove {node} as lost: {}", reasons.join("; "));
+    let refusal = Refusal::new(ErrorCode::StillNeeded, message).with("keys", Detail::List([ending, data].concat()));
+    let hint = format!("to remove {node} anyway and give up {given_up}, add --confirm {node}");
+    Err(Error::from(refusal).with_hint(hint).into())
+}
+
+/// Whether a version has fewer holders than it needs once a node has left.
+fn ends_without(version: &VersionView, node: NodeId, members: &BTreeMap<NodeId, Member>) -> bool {
+    let Some(shares) = &version.shares else { return false };
+    let has_share = |holder: &NodeId| members.contains_key(holder) && !shares.stale.contains(holder);
+    let holders: Vec<NodeId> = shares.holders.iter().copied().filter(has_share).collect();
+    holders.contains(&node) && holders.len() <= version.threshold.get()
+}
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests {
+    use symbolon_protocol::id::Threshold;
+    use symbolon_protocol::lifecycle::KeyState;
+
+    use super::*;
+    use crate::cli::drain::tests::{members, node, version};
+
+    #[test]
+    fn a_key_ends_with_a_holder_that_it_cannot_spare() {
+        let ends = |state, threshold, gone: u16| {
+            let mut members = members();
+            members.remove(&node(gone));
+            let threshold = Threshold::new(threshold, 3).unwrap();
+            ends_without(&VersionView { threshold, ..version(state, None, &[]) }, node(1), &members)
+        };
+        assert!(!ends(KeyState::Active, 2, 9));
+        assert!(ends(KeyState::Active, 3, 9));
+        assert!(ends(KeyState::Suspended, 3, 9), "it may sign again");
+        assert!(ends(KeyState::Active, 2, 3), "another holder left before");
+        assert!(!ends(KeyState::Active, 3, 1), "it has left");
+        for state in [KeyState::Rotated, KeyState::Expired, KeyState::Revoked] {
+            let needs_all = VersionView { threshold: Threshold::new(3, 3).unwrap(), ..version(state, None, &[]) };
+            assert!(ends_without(&needs_all, node(1), &members()), "{state}");
+        }
+    }
+}
