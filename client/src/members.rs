@@ -34,6 +34,11 @@ pub struct MembershipChange {
     pub enforcement: Option<Enforcement>,
 }
 
+pub(crate) fn no_member(node: &Name) -> Error {
+    Error::new(ErrorCode::NotFound, format!("there is no node `{node}`"))
+        .with_hint("`symbolon member list` names the nodes")
+}
+
 impl Client {
     /// Lifts the bans from ECDSA signing that other nodes have placed on a member after a failed check. They then make new
     /// set-ups with it.
@@ -68,6 +73,13 @@ impl Client {
         const LIMIT: Duration = Duration::from_secs(3);
         // An attempt gets a part of the deadline, so a silent node leaves time to ask another.
         let _ = tokio::time::timeout(LIMIT, self.with_deadline(self.deadline().min(LIMIT)).list_members()).await;
+    }
+
+    /// Refreshes the membership if it lacks a node, which may have joined since.
+    pub(crate) async fn refresh_if_unknown(&self, node: &Name) {
+        if !self.members().members.values().any(|member| member.name == *node) {
+            Box::pin(self.refresh_members()).await;
+        }
     }
 
     /// The names of the members after a refresh, for a question to all of them.

@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::client::Client;
 use crate::error::Error;
 use crate::link::Link;
+use crate::members::no_member;
 use crate::request::Prepared;
 use crate::rpc::Query;
 use crate::trust::read;
@@ -120,18 +121,16 @@ impl Client {
 
     /// A link to one member: the endpoint at which it answers, or else its address in the membership.
     pub(crate) async fn link_to(&self, node: &Name) -> Result<Arc<Link>, Error> {
-        if !self.members().members.values().any(|member| member.name == *node) {
-            Box::pin(self.refresh_members()).await;
-        }
+        self.refresh_if_unknown(node).await;
         let (links, cluster, membership) = (self.links(), self.trust().cluster(), self.trust().membership());
         let Some(member) = membership.members.values().find(|member| member.name == *node) else {
-            return Err(Error::new(ErrorCode::NotFound, format!("there is no node `{node}`")));
+            return Err(no_member(node));
         };
         let find = || links.iter().find(|link| link.name(self.trust()) == node.as_str()).cloned();
         if find().is_none() {
             let unknown = links.iter().filter(|link| link.node(self.trust()).is_none());
             join_all(unknown.map(|link| timeout(self.deadline() / 4, link.handshake(&cluster)))).await;
         }
-        find().map_or_else(|| Link::new(member.client_address.clone(), self.trust()).map(Arc::new), Ok)
+        find().map_or_else(|| Link::to_only(member.client_address.clone(), member.key).map(Arc::new), Ok)
     }
 }

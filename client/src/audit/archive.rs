@@ -17,6 +17,7 @@ use self::file::{ArchiveWriter, failed};
 use crate::client::Client;
 use crate::error::Error;
 use crate::link::Link;
+use crate::members::no_member;
 use crate::rpc::Query;
 use crate::trust::read;
 
@@ -38,6 +39,7 @@ impl Client {
         max_records: u64,
         out: &mut (dyn Write + Send),
     ) -> Result<u64, Error> {
+        self.list_members().await?;
         let membership = self.trust().membership();
         let found = membership.members.iter().find(|(_, member)| member.name == *node);
         let (&id, _) = found.ok_or_else(|| no_member(node))?;
@@ -123,9 +125,4 @@ fn check_anchors(node: &Name, record: &UsageRecord, anchors: &[(u64, Digest)]) -
         return Err(failed(message).with_hint("find the damaged store with `symbolon audit verify --cluster`"));
     }
     Ok(())
-}
-
-fn no_member(node: &Name) -> Error {
-    Error::new(ErrorCode::NotFound, format!("there is no member named `{node}`"))
-        .with_hint("`symbolon member list` names the nodes")
 }

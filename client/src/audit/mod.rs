@@ -136,6 +136,7 @@ impl Client {
     /// # Errors
     /// `not_found` without such a node, and what the table has for reads.
     pub async fn usage_log(&self, node: &Name, page: Page, filter: &Filter) -> Result<UsagePage, Error> {
+        self.refresh_if_unknown(node).await;
         let links = self.links();
         let link = links.iter().find(|link| link.name(self.trust()) == node.as_str());
         let link = link.ok_or_else(|| {

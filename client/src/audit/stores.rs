@@ -1,18 +1,25 @@
 //! Whether the stores of all nodes are still as the nodes wrote them: each reads its own, and what they signed is compared.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use futures::future::join_all;
 use symbolon_protocol::audit::note::{Checkpoint, Note, VerifierKey};
 use symbolon_protocol::audit::question::{Examined, Finding, PlaceAnswer, Question};
+use symbolon_protocol::error::Refusal;
 use symbolon_protocol::genesis::Member;
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::wire::Bytes;
+use symbolon_rpc::convert::bounded;
 use tokio::time::timeout;
 
 use super::SignedCheckpoint;
 use crate::client::Client;
 use crate::error::Error;
 use crate::link::Link;
+
+/// How long a node gets to list membership changes.
+const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What was found out about one node.
 #[derive(Debug)]
@@ -40,19 +47,44 @@ impl Client {
     /// minutes; each question has the deadline of a call.
     ///
     /// # Errors
-    /// `invalid_argument` when the question cannot be signed for; what a node answers is in the list.
+    /// `invalid_argument` when the question cannot be signed for. What a node answers is in the list. A list without findings
+    /// or errors is returned only if a node has confirmed the membership; otherwise the error says why none did.
     pub async fn examine_stores(&self) -> Result<Vec<StoreReport>, Error> {
         self.refresh_members().await;
+        let (links, unconfirmed) = self.links_to_current_members().await?;
         // The log may have no key yet.
         let newest = self.checkpoint(None).await.ok().map(|(signed, _)| signed);
-        let links = self.links_to_all().await?;
         let places = links.iter().map(|link| self.ask_audit_at::<PlaceAnswer>(link, Question::Place { size: 0 }));
-        let places: Vec<_> = futures::future::join_all(places).await.into_iter().flatten().collect();
+        let places: Vec<_> = join_all(places).await.into_iter().flatten().collect();
         let evidence = self.evidence(newest.as_ref(), &places);
         let examined = links.iter().map(|link| self.examine_store(link, &evidence));
-        let mut reports = futures::future::join_all(examined).await;
+        let mut reports = join_all(examined).await;
         find_lost(&mut reports);
-        Ok(reports)
+        let is_clean = |report: &StoreReport| report.result.as_ref().is_ok_and(|(findings, _)| findings.is_empty());
+        match unconfirmed {
+            Some(refusal) if reports.iter().all(is_clean) => {
+                let message =
+                    format!("the known nodes are intact, but none confirmed the membership: {}", refusal.message);
+                Err(bounded(Refusal { message, ..refusal }).into())
+            }
+            _ => Ok(reports),
+        }
+    }
+
+    /// Asks every member for membership changes, so that no single node can hide a new one. Returns a link to each
+    /// member, and a refusal if none of them answered.
+    async fn links_to_current_members(&self) -> Result<(Vec<Link>, Option<Refusal>), Error> {
+        let budget = self.deadline().min(MEMBERSHIP_TIMEOUT);
+        loop {
+            let known = self.members().version;
+            let links = self.links_to_all().await?;
+            let answers = join_all(links.iter().map(|link| self.follow_at(link, budget))).await;
+            if self.members().version == known {
+                let is_confirmed = answers.iter().any(Result::is_ok);
+                let refusal = answers.into_iter().find_map(Result::err).filter(|_| !is_confirmed);
+                return Ok((links, refusal));
+            }
+        }
     }
 
     /// A link to each member on which no other can answer for it: by an endpoint, or else where the membership says.
@@ -60,7 +92,7 @@ impl Client {
         let (links, trust) = (self.links(), self.trust());
         let cluster = trust.cluster();
         // Who answers at an endpoint is known once it did.
-        futures::future::join_all(links.iter().map(|link| timeout(self.deadline(), link.handshake(&cluster)))).await;
+        join_all(links.iter().map(|link| timeout(self.deadline(), link.handshake(&cluster)))).await;
         let link_to = |(node, member): (&NodeId, &Member)| {
             let endpoint = links.iter().find(|link| link.node(trust) == Some(*node));
             Link::to_only(endpoint.map_or(member.client_address.as_str(), |link| link.address()).to_owned(), member.key)

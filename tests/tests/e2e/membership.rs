@@ -9,10 +9,13 @@ use std::thread::scope;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use symbolon_client::keyfile;
+use symbolon_client::{Name, keyfile};
+use symbolon_protocol::audit::event::Filter;
+use symbolon_protocol::audit::question::Page;
 use symbolon_protocol::events::{Place, webhook};
 use symbolon_protocol::genesis::Enrolment;
 use symbolon_tests::{Cli, Cluster, PATIENCE, assert_signs, binary, eventually, public_key, run, say, wait_until};
+use tokio::runtime::Builder;
 
 /// How long something is watched that must not happen.
 const MOMENT: Duration = Duration::from_secs(5);
@@ -123,6 +126,11 @@ fn join(cluster: &Cluster, node: &mut Newcomer, id: &str) {
 fn holders(cli: &Cli, key: &str) -> Vec<String> {
     let shown = cli.json(&["key", "show", key]);
     shown["versions"][0]["holders"].as_array().unwrap().iter().map(|one| one.as_str().unwrap().to_owned()).collect()
+}
+
+/// The nodes that a report covers.
+fn nodes_in(report: &Value) -> Vec<&str> {
+    report["nodes"].as_array().unwrap().iter().map(|one| one["node"].as_str().unwrap()).collect()
 }
 
 /// `symbolon` on a machine that knows genesis and nothing else.
@@ -432,6 +440,41 @@ fn a_replacement_means_the_right_node_when_a_name_is_used_again() {
 
     add("8");
     cli.call(&by_name).exits(2).says("member 8 and of the former member 6");
+    cli.ok(&["member", "remove", "spare"]);
+
+    // Clients that know only the genesis find the new node, and none of the former members.
+    stranger(&cluster, "creator").ok(&["key", "create", "later", "--roster", "node1,node2,node7"]);
+    let examined = stranger(&cluster, "doctor").call(&["doctor", "-o", "json"]).json();
+    assert_eq!(nodes_in(&examined), ["node1", "node2", "node3", "node7"]);
+}
+
+#[test]
+fn an_earlier_namesakes_keys_move_while_the_leaving_node_waits_for_approval() {
+    let cluster = Cluster::start(3);
+    let cli = cluster.cli();
+    let _approver = cluster.new_client("approver", "auditor", "*");
+    cli.ok(&["group", "add", "custodians", "approver"]);
+    let (mut earlier, mut successor) = (Newcomer::init(&cluster, "spare"), Newcomer::init(&cluster, "node5"));
+    join(&cluster, &mut earlier, "4");
+    join(&cluster, &mut successor, "5");
+    cli.ok(&["key", "create", "narrow", "--roster", "node1,node2,spare", "--threshold", "2"]);
+    cli.ok(&["key", "create", "wide", "--roster", "node1,node2,node3,spare,node5", "--threshold", "2"]);
+    earlier.kill();
+    fs::remove_dir_all(&earlier.directory).unwrap();
+    cli.ok(&["member", "remove", "spare", "--lost", "--confirm", "spare"]);
+    wait_until("the removal", PATIENCE, || members(cli)["settled"] == true);
+
+    let mut leaving = Newcomer::init(&cluster, "spare");
+    join(&cluster, &mut leaving, "6");
+    cli.ok(&["key", "create", "a-root", "--class", "master", "--roster", "node1,node2,spare", "--threshold", "2"]);
+    let ticket = successor.ticket();
+    let replace = ["member", "replace", "6", &successor.line, "--id", "5", "--ticket", ticket.to_str().unwrap()];
+    cli.refused(5, "approval_needed", &replace).says("key `a-root`");
+
+    assert_eq!(holders(cli, "narrow"), ["node1", "node2", "node5"]);
+    // The only node without a share of this key is the one that is leaving.
+    assert_eq!(holders(cli, "wide"), ["node1", "node2", "node3", "node5"]);
+    assert_eq!(holders(cli, "a-root"), ["node1", "node2", "spare"]);
 }
 
 #[test]
@@ -448,16 +491,34 @@ fn a_client_that_missed_a_change_finds_the_new_node() {
     unaware().refused(4, "roster_unreachable", &["key", "refresh", "later", "--absent", "node4"]);
     unaware().call(&["blame", "show", "node4"]).says("nothing of this kind against node4");
     unaware().ok(&["audit", "log", "--node", "node4"]);
-    for command in [&["doctor", "-o", "json"][..], &["audit", "key"], &["audit", "verify", "--cluster", "-o", "json"]] {
-        unaware().call(command).prints("node4");
-    }
-
-    // The first endpoint accepts connections and never answers.
-    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-    let endpoints = [silent.local_addr().unwrap().to_string(), cluster.endpoint(1)];
-    wait_until("a refresh past the silent endpoint", PATIENCE, || {
-        unaware().endpoints(&endpoints).call(&["audit", "log", "--node", "node4"]).code == 0
+    unaware().ok(&["audit", "key"]).prints("node4");
+    let all = ["node1", "node2", "node3", "node4"];
+    let examined = eventually("a healthy cluster", PATIENCE, || {
+        Some(unaware().call(&["doctor", "-o", "json"])).filter(|doctor| doctor.code == 0)
     });
+    assert_eq!(nodes_in(&examined.json()), all);
+
+    // Gives node4 a usage record.
+    unaware().ok(&["key", "create", "pair", "--roster", "node1,node4", "--threshold", "2"]);
+    unaware().ok(&["sign", "pair", &cluster.write("message", "text")]);
+    let archive = cluster.scratch("node4.archive");
+    unaware().ok(&["audit", "archive", "create", "--node", "node4", "--out", archive.to_str().unwrap()]);
+    assert!(archive.exists());
+    Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
+        let client = cli.library().await;
+        let (node, page) = (Name::new("node4").unwrap(), Page { from: u64::MAX, down: true, limit: 1 });
+        assert_eq!(client.usage_log(&node, page, &Filter::default()).await.unwrap().lines.len(), 1);
+    });
+
+    // These endpoints accept connections and never answer.
+    let silent = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    let addresses = silent.iter().map(|listener| listener.local_addr().unwrap().to_string());
+    let endpoints = Vec::from_iter(addresses.chain([cluster.endpoint(1)]));
+    wait_until("a refresh past the silent endpoint", PATIENCE, || {
+        unaware().endpoints(&endpoints[2..]).call(&["audit", "log", "--node", "node4"]).code == 0
+    });
+    // Three silent endpoints outlast the refresh.
+    assert_eq!(nodes_in(&unaware().endpoints(&endpoints).json(&["audit", "verify", "--cluster"])), all);
 
     let (id, place) = (cluster.genesis().cluster_id(), Place::of_entry(1));
     let event = json!({ "id": place.id(&id), "cluster_id": id.to_string(), "text": "news" }).to_string();

@@ -68,7 +68,6 @@ async fn create(context: &Context, args: &Create) -> Done {
     };
     check_new()?;
     let client = context.client(DEADLINE).await?;
-    client.list_members().await?;
     let mut file = out.open()?;
     if client.archive_usage_log(&args.node, args.records.unwrap_or(u64::MAX), &mut file).await? == 0 {
         context.out.note(&format!("{} has no usage records to archive; no file was written", args.node));
