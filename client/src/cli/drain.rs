@@ -17,13 +17,11 @@ use symbolon_protocol::state::view::VersionView;
 
 use super::context::{Context, node_names, versioned};
 use super::member::{Limit, leave};
-use super::out::{Done, Stop};
+use super::out::{Done, NAMED, Stop, first_of};
 use super::{approvers, keys};
 
 /// All keys are looked through again after so long: one may have been made with the node meanwhile.
 const AGAIN: Duration = Duration::from_secs(5);
-/// Keys that one message names.
-const NAMED: usize = 5;
 
 /// A node that leaves, and who gets its shares.
 pub(super) struct Drain<'a> {
@@ -41,6 +39,11 @@ pub(super) struct Drain<'a> {
 type Unfinished = Vec<(String, Error)>;
 
 impl Drain<'_> {
+    /// Fails if the node could not leave even after its shares have moved.
+    pub(super) async fn check(&self) -> Done {
+        self.survey(self.from).await.map(drop)
+    }
+
     /// Moves its shares until no key needs the node, and removes it.
     pub(super) async fn leave(&self) -> Done<MembershipChange> {
         let mut told = 0;
@@ -122,7 +125,7 @@ impl Drain<'_> {
     }
 
     /// The holder's key versions that must be reshared. Fails if the holder could not leave even then.
-    pub(super) async fn survey(&self, holder: NodeId) -> Done<Vec<(Name, KeyVersion)>> {
+    async fn survey(&self, holder: NodeId) -> Done<Vec<(Name, KeyVersion)>> {
         let members = self.client.list_members().await?.members;
         let stays = members.iter().any(|member| member.id == holder);
         let reachable = members.iter().filter(|member| member.reachable).map(|member| member.id).collect();
@@ -295,14 +298,6 @@ fn unfinished(left: &[(String, Error)]) -> Error {
     Error::from(approvers::with_proposals(refusal, &proposals)).with_hint(hint)
 }
 
-/// Truncates a list to the entries that one message names, and formats it.
-pub(super) fn first_of(list: &mut Vec<String>) -> String {
-    let more = list.len().saturating_sub(NAMED);
-    list.truncate(NAMED);
-    let and = if more > 0 { format!(" and {more} more") } else { String::new() };
-    format!("{}{and}", list.join(", "))
-}
-
 /// Whether a version has shares that can be moved, with a node in its roster.
 fn is_held(purpose: KeyPurpose, version: &VersionView, node: NodeId) -> bool {
     version.roster.contains(&node) && purpose.redistributes(version.state)
@@ -344,35 +339,9 @@ fn without(
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "tests")]
-pub(super) mod tests {
-    use symbolon_protocol::genesis::MemberRole;
-    use symbolon_protocol::id::Epoch;
-    use symbolon_protocol::identity::Identity;
-    use symbolon_protocol::state::records::ShareSet;
-    use symbolon_protocol::state::view::SharesView;
-
+mod tests {
     use super::*;
-
-    pub(crate) fn node(number: u16) -> NodeId {
-        NodeId::new(number).unwrap()
-    }
-
-    fn nodes<C: FromIterator<NodeId>>(numbers: &[u16]) -> C {
-        numbers.iter().copied().map(node).collect()
-    }
-
-    /// Nodes 1 to 9.
-    pub(crate) fn members() -> BTreeMap<NodeId, Member> {
-        let member = |number: u16| Member {
-            name: Name::new(&format!("node{number}")).unwrap(),
-            key: Identity::from_seed(&[9; 32]).public(),
-            peer_address: String::new(),
-            client_address: String::new(),
-            zone: String::new(),
-            role: MemberRole::Voter,
-        };
-        (1..=9).map(|number| (node(number), member(number))).collect()
-    }
+    use crate::cli::fixtures::{members, node, nodes, version};
 
     /// Who holds the shares when node 1 has left.
     fn after(threshold: usize, roster: &[u16], reachable: &[u16], to: Option<u16>) -> Option<Vec<u16>> {
@@ -408,38 +377,6 @@ pub(super) mod tests {
         assert_eq!(after(2, &[3, 12, 1, 2], &[1, 2, 3], Some(9)), Some(vec![3, 9, 2]));
         assert_eq!(after(3, &[3, 12, 1, 2], &[1, 2, 3], Some(9)), Some(vec![3, 9, 2]), "it had as many holders before");
         assert_eq!(after(2, &[3, 12, 1, 2], &[1, 2, 3], None), None);
-    }
-
-    /// A version with a threshold of 2, whose shares nodes 1 to 3 hold.
-    pub(crate) fn version(state: KeyState, destroy_ms: Option<u64>, erased: &[u16]) -> VersionView {
-        let threshold = Threshold::new(2, 3).unwrap();
-        let set = ShareSet { epoch: Epoch::FIRST, holders: nodes(&[1, 2, 3]), threshold, erased: nodes(erased) };
-        VersionView {
-            number: KeyVersion::FIRST,
-            state,
-            reason: None,
-            created_ms: 0,
-            expires_ms: None,
-            roster: nodes(&[1, 2, 3]),
-            threshold,
-            attempts: Vec::new(),
-            running: None,
-            shares: Some(SharesView {
-                epoch: Epoch::FIRST,
-                committed_ms: 0,
-                holders: nodes(&[1, 2, 3]),
-                stale: Vec::new(),
-                activated: nodes(&[1, 2, 3]),
-                refresh_ms: None,
-                out: vec![set],
-                left: BTreeSet::new(),
-            }),
-            destroy_ms,
-            certificate: None,
-            rotate_ms: None,
-            grace_ends_ms: None,
-            uses: 0,
-        }
     }
 
     #[test]

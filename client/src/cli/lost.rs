@@ -8,9 +8,8 @@ use symbolon_protocol::genesis::Member;
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::state::view::{MemberView, VersionView};
 
-use super::drain::first_of;
 use super::keys;
-use super::out::{Done, usage};
+use super::out::{Done, first_of, usage};
 
 /// Refuses to remove a node as lost if it still answers or a key would fall below its threshold, unless its name is confirmed.
 pub(super) async fn check_loss(client: &Client, leaving: &MemberView, confirm: Option<&Name>) -> Done {
@@ -71,7 +70,7 @@ mod tests {
     use symbolon_protocol::lifecycle::KeyState;
 
     use super::*;
-    use crate::cli::drain::tests::{members, node, version};
+    use crate::cli::fixtures::{members, node, version};
 
     #[test]
     fn a_key_ends_with_a_holder_that_it_cannot_spare() {

@@ -282,7 +282,7 @@ async fn replace(context: &Context, args: Replace) -> Done {
     let drain = Drain { context, client: &client, limit: &limit, from: old, to: Some(entry.id), predecessors };
     // What would end in the middle is not begun.
     if !args.lost {
-        drain.survey(old).await?;
+        drain.check().await?;
     } else if let Some(leaving) = leaving {
         check_loss(&client, leaving, args.confirm.as_ref()).await?;
     }

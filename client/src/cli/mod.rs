@@ -24,6 +24,8 @@ mod events;
 mod explain;
 mod export;
 mod files;
+#[cfg(test)]
+mod fixtures;
 mod groups;
 mod help;
 mod identity;

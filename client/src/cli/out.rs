@@ -16,6 +16,9 @@ use symbolon_protocol::error::{ErrorCode, Refusal};
 
 use super::json;
 
+/// Keys that one message names.
+pub(crate) const NAMED: usize = 5;
+
 /// Form of the output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Style {
@@ -205,6 +208,14 @@ impl Out {
             }
         }
     }
+}
+
+/// Truncates a list to the entries that one message names, and formats it.
+pub(crate) fn first_of(list: &mut Vec<String>) -> String {
+    let more = list.len().saturating_sub(NAMED);
+    list.truncate(NAMED);
+    let and = if more > 0 { format!(" and {more} more") } else { String::new() };
+    format!("{}{and}", list.join(", "))
 }
 
 /// Whether a person looks at standard output.
