@@ -68,7 +68,7 @@ impl Client {
 
     /// Sends a call to one node, once. Marks a failure after which a change may take effect.
     pub(crate) async fn attempt<R: Rpc>(&self, link: &Link, rpc: &R, budget: Duration) -> Result<R::Reply, Refusal> {
-        let (open, mut sent) = (link.begin(), false);
+        let (open, responder, mut sent) = (link.begin(), link.responder(), false);
         let exchange = async {
             link.handshake(&self.trust().cluster()).await?;
             sent = true;
@@ -81,6 +81,7 @@ impl Client {
             let message = format!("no answer within {:.1} s", budget.as_secs_f64());
             Err(Refusal::new(ErrorCode::DeadlineExceeded, message))
         });
+        let result = link.check_responder(responder, self.trust()).and(result);
         match result.as_ref().map_err(|refusal| refusal.code) {
             Err(ErrorCode::Unreachable) => link.reset(),
             Err(ErrorCode::DeadlineExceeded) => {}

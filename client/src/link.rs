@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::genesis::{Member, valid_address};
@@ -27,11 +27,41 @@ const HELLO: HelloRequest = HelloRequest { oldest: PROTOCOL_VERSION_OLDEST, newe
 /// An endpoint of the cluster.
 #[derive(Debug)]
 pub(crate) struct Link {
+    connection: Arc<Connection>,
+    /// The only identity whose replies count, if the link is meant for one member.
+    pinned: Option<PublicKey>,
+}
+
+/// Who has proved its identity at an endpoint. A reconnect may reach another member.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Responder {
+    /// The identity in the last TLS handshake.
+    key: Option<PublicKey>,
+    /// How often one identity has followed another.
+    changes: u64,
+}
+
+impl Responder {
+    fn record(&mut self, key: PublicKey) {
+        if self.key.replace(key).is_some_and(|previous| previous != key) {
+            self.changes = self.changes.wrapping_add(1);
+        }
+    }
+
+    /// Whether an identity other than `expected` may have answered since `earlier`.
+    fn may_differ(self, expected: PublicKey, earlier: Self) -> bool {
+        self.changes != earlier.changes || self.key.is_some_and(|key| key != expected)
+    }
+}
+
+#[derive(Debug)]
+struct Connection {
     address: String,
     stub: Stub,
     pipeline: Mutex<Option<Arc<Pipeline>>>,
-    /// The identity that was shown in the last handshake.
-    identity: Arc<Mutex<Option<PublicKey>>>,
+    responder: Arc<Mutex<Responder>>,
+    /// When the endpoint was last unreachable, unless a handshake has succeeded since.
+    failed_at: Mutex<Option<Instant>>,
     /// How far this machine's clock is ahead of the node's, milliseconds. None until the handshake is done.
     ahead_ms: Mutex<Option<i64>>,
     /// The state version that the node reported in the handshake; 0 if none.
@@ -57,9 +87,15 @@ impl Link {
         Self::to(address, |_| true)
     }
 
-    /// A link on which one identity answers, or nobody.
-    pub(crate) fn to_only(address: String, only: PublicKey) -> Result<Self, Error> {
-        Self::to(address, move |key| *key == only)
+    /// A link to a member's own address, which connects to no other identity.
+    pub(crate) fn to_member(member: &Member) -> Result<Self, Error> {
+        let expected = member.key;
+        Ok(Self::to(member.client_address.clone(), move |key| *key == expected)?.pinned_to(member))
+    }
+
+    /// A link on the same connection that accepts replies from one member only.
+    pub(crate) fn pinned_to(&self, member: &Member) -> Self {
+        Self { connection: Arc::clone(&self.connection), pinned: Some(member.key) }
     }
 
     fn to(address: String, may_answer: impl Fn(&PublicKey) -> bool + Send + Sync + 'static) -> Result<Self, Error> {
@@ -67,60 +103,71 @@ impl Link {
             let message = format!("`{address}` is not an endpoint: host:port is expected");
             return Err(Error::new(ErrorCode::InvalidArgument, message));
         }
-        let identity = Arc::new(Mutex::new(None));
-        let seen = Arc::clone(&identity);
-        let allowed: tls::Allowed = Arc::new(move |key: &PublicKey| {
-            let allowed = may_answer(key);
-            if allowed {
-                *lock(&seen) = Some(*key);
-            }
-            allowed
-        });
-        let config = tls::client_config(allowed).map_err(|error| Error::new(ErrorCode::Internal, error.to_string()))?;
-        let channel = connect::channel(address.clone(), config, CONNECT_TIMEOUT);
+        let responder = Arc::new(Mutex::new(Responder::default()));
+        let seen = Arc::clone(&responder);
+        let config = tls::client_config(Arc::new(may_answer))
+            .map_err(|error| Error::new(ErrorCode::Internal, error.to_string()))?;
+        let channel =
+            connect::observed_channel(address.clone(), config, CONNECT_TIMEOUT, move |key| lock(&seen).record(key));
         let stub = Stub::new(channel).max_decoding_message_size(REPLY_BYTES);
-        Ok(Self {
+        let connection = Connection {
             address,
             stub,
             pipeline: Mutex::new(None),
-            identity,
+            responder,
+            failed_at: Mutex::new(None),
             ahead_ms: Mutex::new(None),
             state_version: AtomicU32::new(0),
             greeting: tokio::sync::Mutex::default(),
             load: Arc::default(),
-        })
+        };
+        Ok(Self { connection: Arc::new(connection), pinned: None })
     }
 
     /// Where it leads.
     pub(crate) fn address(&self) -> &str {
-        &self.address
+        &self.connection.address
     }
 
     /// A handle for one call.
     pub(crate) fn stub(&self) -> Stub {
-        self.stub.clone()
+        self.connection.stub.clone()
     }
 
     /// The stream for signatures: opened when it is first used, and again after it ended.
     pub(crate) fn pipeline(&self) -> Arc<Pipeline> {
-        let mut open = lock(&self.pipeline);
+        let mut open = lock(&self.connection.pipeline);
         open.take_if(|pipeline| pipeline.broken().is_some());
         Arc::clone(open.get_or_insert_with(|| Arc::new(Pipeline::open(self.stub()))))
     }
 
     /// Counts an attempt towards this endpoint's load.
     pub(crate) fn begin(&self) -> OpenAttempt<'_> {
-        self.load.begin()
+        self.connection.load.begin()
     }
 
     /// How well suited the endpoint is for another call. Probes a node that hangs.
     pub(crate) fn rank(&self) -> Rank {
-        let rank = self.load.rank();
+        let rank = self.connection.load.rank();
         if rank == Rank::Hangs {
             let mut stub = self.stub();
-            self.load.probe(async move { catch_panic(stub.hello(HELLO)).await.is_ok() });
+            self.connection.load.probe(async move { catch_panic(stub.hello(HELLO)).await.is_ok() });
         }
         rank
+    }
+
+    /// Who has answered so far, for [`Link::check_responder`].
+    pub(crate) fn responder(&self) -> Responder {
+        *lock(&self.connection.responder)
+    }
+
+    /// Fails if the link is pinned and another member may have answered since `earlier` was taken.
+    pub(crate) fn check_responder(&self, earlier: Responder, trust: &Trust) -> Result<(), Refusal> {
+        if self.pinned.is_some_and(|expected| self.responder().may_differ(expected, earlier)) {
+            let message = format!("another node answers at {} in place of {}", self.address(), self.name(trust));
+            return Err(Refusal::new(ErrorCode::Unreachable, message));
+        }
+        Ok(())
     }
 
     /// The member that answers here, as far as that is known.
@@ -128,36 +175,36 @@ impl Link {
         self.node(trust).and_then(|node| trust.membership().members.get(&node).cloned())
     }
 
-    /// The number of the member that answers here, as far as that is known.
+    /// The member that the link is pinned to, or else the last to answer, or else the one with this address.
     pub(crate) fn node(&self, trust: &Trust) -> Option<NodeId> {
-        let shown = *lock(&self.identity);
+        let shown = self.pinned.or(self.responder().key);
         let is_here = |member: &Member| match shown {
             Some(key) => member.key == key,
-            None => member.client_address == self.address,
+            None => member.client_address == self.connection.address,
         };
         trust.membership().members.iter().find(|(_, member)| is_here(member)).map(|(node, _)| *node)
     }
 
     /// Its name, or its address while nobody has answered there.
     pub(crate) fn name(&self, trust: &Trust) -> String {
-        self.member(trust).map_or_else(|| self.address.clone(), |member| member.name.to_string())
+        self.member(trust).map_or_else(|| self.connection.address.clone(), |member| member.name.to_string())
     }
 
     /// How people are told about it.
     pub(crate) fn label(&self, trust: &Trust) -> String {
         match self.member(trust) {
-            Some(member) => format!("{} ({})", member.name, self.address),
-            None => self.address.clone(),
+            Some(member) => format!("{} ({})", member.name, self.connection.address),
+            None => self.connection.address.clone(),
         }
     }
 
     /// Exchanges versions before the first use. Again after the connection broke: the node may be another release by then.
     pub(crate) async fn handshake(&self, cluster: &ClusterId) -> Result<(), Refusal> {
-        if lock(&self.ahead_ms).is_some() {
+        if lock(&self.connection.ahead_ms).is_some() {
             return Ok(());
         }
-        let _greeting = self.greeting.lock().await;
-        if lock(&self.ahead_ms).is_some() {
+        let _greeting = self.connection.greeting.lock().await;
+        if lock(&self.connection.ahead_ms).is_some() {
             return Ok(());
         }
         let before = now_ms();
@@ -180,23 +227,56 @@ impl Link {
             ));
         }
         let ahead_ms = i64::try_from(here).unwrap_or(i64::MAX).saturating_sub_unsigned(reply.time_ms);
-        self.state_version.store(reply.state_version, Ordering::Relaxed);
-        *lock(&self.ahead_ms) = Some(ahead_ms);
+        self.connection.state_version.store(reply.state_version, Ordering::Relaxed);
+        *lock(&self.connection.ahead_ms) = Some(ahead_ms);
+        *lock(&self.connection.failed_at) = None;
         Ok(())
     }
 
     /// The node's unverified word on the state version, or 0.
     pub(crate) fn state_version(&self) -> u32 {
-        self.state_version.load(Ordering::Relaxed)
+        self.connection.state_version.load(Ordering::Relaxed)
     }
 
     /// Requires a new handshake, after the connection broke.
     pub(crate) fn reset(&self) {
-        *lock(&self.ahead_ms) = None;
+        *lock(&self.connection.ahead_ms) = None;
+        *lock(&self.connection.failed_at) = Some(Instant::now());
+    }
+
+    /// When the endpoint became unreachable or last failed to reconnect, if it has not recovered.
+    pub(crate) fn failed_at(&self) -> Option<Instant> {
+        *lock(&self.connection.failed_at)
     }
 
     /// By how much this machine's clock is ahead of the node's, milliseconds.
     pub(crate) fn ahead_ms(&self) -> Option<i64> {
-        *lock(&self.ahead_ms)
+        *lock(&self.connection.ahead_ms)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use symbolon_protocol::identity::Identity;
+
+    use super::*;
+
+    #[test]
+    fn a_reply_counts_only_if_no_other_identity_appeared_during_the_call() {
+        let [asked, other] = [1, 2].map(|seed| Identity::from_seed(&[seed; 32]).public());
+        let may_differ = |before: &[PublicKey], during: &[PublicKey]| {
+            let mut responder = Responder::default();
+            before.iter().for_each(|key| responder.record(*key));
+            let earlier = responder;
+            during.iter().for_each(|key| responder.record(*key));
+            responder.may_differ(asked, earlier)
+        };
+        assert!(!may_differ(&[], &[]), "the connection error is reported as it is");
+        assert!(!may_differ(&[], &[asked]));
+        assert!(!may_differ(&[other, asked], &[asked]));
+        assert!(may_differ(&[], &[other]));
+        assert!(may_differ(&[other], &[]));
+        assert!(may_differ(&[other], &[asked]));
+        assert!(may_differ(&[asked], &[other, asked]), "a later connection must not vouch for an earlier one");
     }
 }

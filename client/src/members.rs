@@ -34,7 +34,9 @@ pub struct MembershipChange {
     pub enforcement: Option<Enforcement>,
 }
 
-pub(crate) fn no_member(node: &Name) -> Error {
+/// The error for a name that no member has.
+#[must_use]
+pub fn no_member(node: &Name) -> Error {
     Error::new(ErrorCode::NotFound, format!("there is no node `{node}`"))
         .with_hint("`symbolon member list` names the nodes")
 }
@@ -75,11 +77,14 @@ impl Client {
         let _ = tokio::time::timeout(LIMIT, self.with_deadline(self.deadline().min(LIMIT)).list_members()).await;
     }
 
-    /// Refreshes the membership if it lacks a node, which may have joined since.
-    pub(crate) async fn refresh_if_unknown(&self, node: &Name) {
-        if !self.members().members.values().any(|member| member.name == *node) {
-            Box::pin(self.refresh_members()).await;
-        }
+    /// The number of a member, in the membership that this client knows.
+    ///
+    /// # Errors
+    /// `not_found` if no member has the name.
+    pub fn member_id(&self, node: &Name) -> Result<NodeId, Error> {
+        let membership = self.members();
+        let found = membership.members.iter().find(|(_, member)| member.name == *node);
+        found.map(|(id, _)| *id).ok_or_else(|| no_member(node))
     }
 
     /// The names of the members after a refresh, for a question to all of them.

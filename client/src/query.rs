@@ -1,22 +1,18 @@
 //! Commands that the asked node answers itself, over the `Query` call.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
-use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use symbolon_protocol::error::{ErrorCode, Fault, STALE};
 use symbolon_protocol::genesis::MemberRole;
 use symbolon_protocol::id::Name;
 use symbolon_protocol::wire::Wire;
 use symbolon_rpc::{convert, v1};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::link::Link;
-use crate::members::no_member;
 use crate::request::Prepared;
 use crate::rpc::Query;
 use crate::trust::read;
@@ -117,20 +113,5 @@ impl Client {
             votes.push(vote);
         }
         None
-    }
-
-    /// A link to one member: the endpoint at which it answers, or else its address in the membership.
-    pub(crate) async fn link_to(&self, node: &Name) -> Result<Arc<Link>, Error> {
-        self.refresh_if_unknown(node).await;
-        let (links, cluster, membership) = (self.links(), self.trust().cluster(), self.trust().membership());
-        let Some(member) = membership.members.values().find(|member| member.name == *node) else {
-            return Err(no_member(node));
-        };
-        let find = || links.iter().find(|link| link.name(self.trust()) == node.as_str()).cloned();
-        if find().is_none() {
-            let unknown = links.iter().filter(|link| link.node(self.trust()).is_none());
-            join_all(unknown.map(|link| timeout(self.deadline() / 4, link.handshake(&cluster)))).await;
-        }
-        find().map_or_else(|| Link::to_only(member.client_address.clone(), member.key).map(Arc::new), Ok)
     }
 }

@@ -1,5 +1,6 @@
 //! Whether any node can serve requests, and what is wrong with the cluster.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -10,6 +11,7 @@ use symbolon_protocol::readiness::{Cause, DISK_FULL, Impact, ProblemView, USAGE_
 use symbolon_protocol::request::Action;
 use symbolon_protocol::state::log_key::LOG_KEY;
 use symbolon_protocol::state::view::StatusView;
+use symbolon_rpc::v1;
 
 use crate::client::Client;
 use crate::error::Error;
@@ -111,9 +113,13 @@ impl Client {
         let (rpc, links, budget) = (ShowStatus(prepared.call), self.links(), PEER_TIMEOUT.min(self.deadline()));
         let is_skipped = |id| id == status.asked || status.nodes.iter().any(|node| node.id == id && !node.reachable);
         let is_asked = |link: &Link| !link.node(self.trust()).is_some_and(is_skipped);
-        let replies = links.iter().filter(|link| is_asked(link)).map(|link| self.attempt(link, &rpc, budget));
-        let replies = futures::future::join_all(replies).await.into_iter().flatten();
-        let others: Vec<StatusView> = replies.filter_map(|reply| read("status", &reply.status).ok()).collect();
+        let asked = Vec::from_iter(links.iter().filter(|link| is_asked(link)));
+        let replies = futures::future::join_all(asked.iter().map(|link| self.attempt(link, &rpc, budget))).await;
+        let own_status = |(link, reply): (&Arc<Link>, Result<v1::StatusReply, _>)| {
+            let status: StatusView = read("status", &reply.ok()?.status).ok()?;
+            (link.node(self.trust()) == Some(status.asked)).then_some(status)
+        };
+        let others = Vec::from_iter(asked.into_iter().zip(replies).filter_map(own_status));
         let full = |status: &StatusView| {
             let is_full = |cause: &Cause| [USAGE_LOG_FULL, DISK_FULL].contains(&cause.code.as_str());
             status.causes().into_iter().find(is_full).map(|cause| (status.asked, cause))

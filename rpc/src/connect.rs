@@ -162,6 +162,17 @@ fn interleave(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
 ///
 /// The timeout covers TCP and TLS; [`resolve`] has its own. Call it inside a tokio runtime.
 pub fn channel(address: String, config: Arc<ClientConfig>, connect_timeout: Duration) -> Channel {
+    observed_channel(address, config, connect_timeout, |_| ())
+}
+
+/// A [`channel`] that reports the server's identity for each new connection: after the server has proved it, and before any
+/// request is sent.
+pub fn observed_channel(
+    address: String,
+    config: Arc<ClientConfig>,
+    connect_timeout: Duration,
+    on_connect: impl Fn(PublicKey) + Clone + Send + 'static,
+) -> Channel {
     let connector = TlsConnector::from(config);
     let address: Arc<str> = address.into();
     // The address is the connector's business. The scheme is "http" because tonic would want its own TLS for "https".
@@ -172,8 +183,13 @@ pub fn channel(address: String, config: Arc<ClientConfig>, connect_timeout: Dura
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .connect_with_connector_lazy(tower::service_fn(move |_: Uri| {
-            let (address, connector) = (Arc::clone(&address), connector.clone());
-            async move { connect(&address, &connector, connect_timeout).await.map(TokioIo::new) }
+            let (address, connector, on_connect) = (Arc::clone(&address), connector.clone(), on_connect.clone());
+            async move {
+                let stream = connect(&address, &connector, connect_timeout).await?;
+                let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
+                on_connect(tls::peer_key(certificates).map_err(io::Error::other)?);
+                io::Result::Ok(TokioIo::new(stream))
+            }
         }))
 }
 
@@ -207,7 +223,40 @@ pub(crate) async fn connect(
 mod tests {
     use std::sync::mpsc;
 
+    use rustls::ServerConfig;
+    use rustls::crypto::aws_lc_rs::default_provider;
+    use rustls::sign::{CertifiedKey, SingleCertAndKey};
+    use symbolon_protocol::identity::Identity;
+    use tokio::net::TcpListener;
+    use tokio_rustls::TlsAcceptor;
+
     use super::*;
+    use crate::v1::HelloRequest;
+    use crate::v1::symbolon_client::SymbolonClient;
+
+    /// The identities that a channel reports of a server that shows one node's certificate and signs with `signer`'s key.
+    async fn observed(shown: &Identity, signer: &Identity) -> Vec<PublicKey> {
+        let provider = Arc::new(default_provider());
+        let key = provider.key_provider.load_private_key(tls::certificate(signer).unwrap().1).unwrap();
+        let pair = SingleCertAndKey::from(CertifiedKey::new(vec![tls::certificate(shown).unwrap().0], key));
+        let server = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
+        let acceptor = TlsAcceptor::from(Arc::new(server.with_no_client_auth().with_cert_resolver(Arc::new(pair))));
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (address, (report, reports)) = (listener.local_addr().unwrap().to_string(), mpsc::channel());
+        let config = tls::client_config(tls::only([shown.public()])).unwrap();
+        let channel = observed_channel(address, config, Duration::from_secs(60), move |key| report.send(key).unwrap());
+        tokio::spawn(async move { acceptor.accept(listener.accept().await.unwrap().0).await.map(drop) });
+        // The server closes the connection after the TLS handshake.
+        SymbolonClient::new(channel).hello(HelloRequest::default()).await.unwrap_err();
+        reports.try_iter().collect()
+    }
+
+    #[tokio::test]
+    async fn an_identity_is_reported_only_once_it_is_proved() {
+        let [node, other] = [1, 2].map(|seed| Identity::from_seed(&[seed; 32]));
+        assert_eq!(observed(&node, &node).await, [node.public()]);
+        assert_eq!(observed(&node, &other).await, []);
+    }
 
     fn addresses(list: &str) -> Vec<SocketAddr> {
         list.split(' ').map(|address| address.parse().unwrap()).collect()

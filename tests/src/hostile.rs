@@ -21,7 +21,7 @@ use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::peer::{RaftAnswer, RaftCall, WorkAnswer, WorkCall};
 use symbolon_protocol::pop::Pop;
 use symbolon_protocol::state::records::STATE_VERSION;
-use symbolon_protocol::state::view::KeyView;
+use symbolon_protocol::state::view::{KeyView, StatusView};
 use symbolon_protocol::wire::{decode, encode};
 use symbolon_rpc::stream::{self, Replies};
 use symbolon_rpc::v1::peer_client::PeerClient;
@@ -59,6 +59,10 @@ pub struct Lies {
     pub key: Option<KeyLie>,
     /// In every answer to a request for signatures or contributions.
     pub sign: Option<SignLie>,
+    /// In its status.
+    pub status: Option<fn(&mut StatusView)>,
+    /// Refuses to list the members.
+    pub withholds_members: bool,
 }
 
 struct Telling {
@@ -80,8 +84,17 @@ impl Liar {
     /// When it cannot listen there.
     #[must_use]
     pub fn start(genesis: &Genesis, identity: &Identity, honest: &str) -> Self {
-        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
         let member = genesis.members.values().find(|member| member.key == identity.public()).expect("a member");
+        Self::start_at(&member.client_address, genesis, identity, honest)
+    }
+
+    /// As [`Liar::start`], at any address.
+    ///
+    /// # Panics
+    /// When it cannot listen there.
+    #[must_use]
+    pub fn start_at(address: &str, genesis: &Genesis, identity: &Identity, honest: &str) -> Self {
+        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
         let members = tls::only(genesis.members.values().map(|member| member.key));
         let outward = tls::client_config(members).expect("a TLS configuration");
         let inward = tls::client_server_config(identity).expect("a TLS configuration");
@@ -90,7 +103,7 @@ impl Liar {
         let inside = runtime.enter();
         let honest = SymbolonClient::new(serve::channel(honest.to_owned(), outward, CONNECT));
         let proxy = Proxy { honest: honest.max_decoding_message_size(REPLY_BYTES), telling: Arc::clone(&telling) };
-        let listener = runtime.block_on(TcpListener::bind(&member.client_address)).expect("the port of a stopped node");
+        let listener = runtime.block_on(TcpListener::bind(address)).expect("a free port");
         let limits = serve::AcceptLimits { max_connections: 64, max_per_ip: 64, handshake_timeout: CONNECT };
         let connections = serve::incoming(listener, TlsAcceptor::from(inward), limits);
         let server = serve::server().add_service(SymbolonServer::new(proxy)).serve_with_incoming(connections);
@@ -181,13 +194,22 @@ impl Symbolon for Proxy {
         Ok(Response::new(self.honest().list_clients(request.into_inner()).await?.into_inner()))
     }
     async fn list_members(&self, request: Request<Call>) -> Answer<ListMembersReply> {
+        if self.telling.lies.lock().expect("a sound lie").withholds_members {
+            return Err(Status::unavailable("the members are withheld"));
+        }
         Ok(Response::new(self.honest().list_members(request.into_inner()).await?.into_inner()))
     }
     async fn list_operations(&self, request: Request<Call>) -> Answer<ListOperationsReply> {
         Ok(Response::new(self.honest().list_operations(request.into_inner()).await?.into_inner()))
     }
     async fn status(&self, request: Request<Call>) -> Answer<StatusReply> {
-        Ok(Response::new(self.honest().status(request.into_inner()).await?.into_inner()))
+        let mut reply = self.honest().status(request.into_inner()).await?.into_inner();
+        if let Some(lie) = self.telling.lies.lock().expect("a sound lie").status {
+            let mut status = decode(&reply.status).expect("the status of an honest node");
+            lie(&mut status);
+            reply.status = encode(&status).into();
+        }
+        Ok(Response::new(reply))
     }
     async fn explain(&self, request: Request<Call>) -> Answer<ExplainReply> {
         Ok(Response::new(self.honest().explain(request.into_inner()).await?.into_inner()))

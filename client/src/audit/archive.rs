@@ -40,10 +40,8 @@ impl Client {
         out: &mut (dyn Write + Send),
     ) -> Result<u64, Error> {
         self.list_members().await?;
-        let membership = self.trust().membership();
-        let found = membership.members.iter().find(|(_, member)| member.name == *node);
-        let (&id, _) = found.ok_or_else(|| no_member(node))?;
-        let link = self.link_to_member(id, node).await?;
+        let id = self.member_id(node)?;
+        let link = self.link_by_id(id, node).await?;
         let anchors = self.anchors_of(id).await?;
         let mut page = self.usage_records(&link, 0, max_records).await?;
         let Some(first) = page.records.first().map(|record| record.sequence) else { return Ok(0) };
@@ -72,7 +70,7 @@ impl Client {
     /// # Errors
     /// `wrong_state` if the node has older records that are in no archive, and those of any ordered request.
     pub async fn trim_usage_log(&self, archive: &UsageArchive) -> Result<bool, Error> {
-        let link = self.link_to_member(archive.end().node, archive.node()).await?;
+        let link = self.link_by_id(archive.end().node, archive.node()).await?;
         let unarchived = self.usage_records(&link, 0, 1).await?.records.first().map(|record| record.sequence);
         if let Some(oldest) = unarchived.filter(|oldest| *oldest <= archive.last()) {
             if oldest < archive.first() {
@@ -93,11 +91,9 @@ impl Client {
     }
 
     /// A link on which only that member can answer.
-    async fn link_to_member(&self, id: NodeId, name: &Name) -> Result<Link, Error> {
-        let membership = self.trust().membership();
+    async fn link_by_id(&self, id: NodeId, name: &Name) -> Result<Link, Error> {
         let links = self.with_deadline(ANCHOR_TIMEOUT).links_to_all().await?;
-        let found = membership.members.keys().zip(links).find(|(member, _)| **member == id);
-        found.map(|(_, link)| link).ok_or_else(|| no_member(name))
+        links.into_iter().find(|link| link.node(self.trust()) == Some(id)).ok_or_else(|| no_member(name))
     }
 
     /// The latest anchor of a node's log according to each member that answers.

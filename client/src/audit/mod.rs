@@ -134,16 +134,15 @@ impl Client {
     /// A page of the usage log of one node: who asked it for shares of which key, and what it decided.
     ///
     /// # Errors
-    /// `not_found` without such a node, and what the table has for reads.
+    /// `not_found` without such a node or an endpoint of it, and what the table has for reads.
     pub async fn usage_log(&self, node: &Name, page: Page, filter: &Filter) -> Result<UsagePage, Error> {
-        self.refresh_if_unknown(node).await;
-        let links = self.links();
-        let link = links.iter().find(|link| link.name(self.trust()) == node.as_str());
-        let link = link.ok_or_else(|| {
+        let (id, member) = self.find_member(node).await?;
+        // `audit follow` polls this, and any other link would reconnect each time.
+        let link = self.endpoint_of(id, &member).ok_or_else(|| {
             Error::new(ErrorCode::NotFound, format!("no endpoint is that of a node `{node}`"))
-                .with_hint("`symbolon member list` names the nodes")
+                .with_hint(format!("add its address, {}, to the endpoints", member.client_address))
         })?;
-        self.ask_audit_at(link, Question::Usage { page, filter: filter.clone() }).await
+        self.ask_audit_at(&link, Question::Usage { page, filter: filter.clone() }).await
     }
 
     /// The newest checkpoint, with the proof that it continues an older one.

@@ -7,11 +7,9 @@ use futures::future::join_all;
 use symbolon_protocol::audit::note::{Checkpoint, Note, VerifierKey};
 use symbolon_protocol::audit::question::{Examined, Finding, PlaceAnswer, Question};
 use symbolon_protocol::error::Refusal;
-use symbolon_protocol::genesis::Member;
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::wire::Bytes;
 use symbolon_rpc::convert::bounded;
-use tokio::time::timeout;
 
 use super::SignedCheckpoint;
 use crate::client::Client;
@@ -50,6 +48,7 @@ impl Client {
     /// `invalid_argument` when the question cannot be signed for. What a node answers is in the list. A list without findings
     /// or errors is returned only if a node has confirmed the membership; otherwise the error says why none did.
     pub async fn examine_stores(&self) -> Result<Vec<StoreReport>, Error> {
+        // Finds the cluster through the endpoints if all members that this client knows have left.
         self.refresh_members().await;
         let (links, unconfirmed) = self.links_to_current_members().await?;
         // The log may have no key yet.
@@ -85,19 +84,6 @@ impl Client {
                 return Ok((links, refusal));
             }
         }
-    }
-
-    /// A link to each member on which no other can answer for it: by an endpoint, or else where the membership says.
-    pub(super) async fn links_to_all(&self) -> Result<Vec<Link>, Error> {
-        let (links, trust) = (self.links(), self.trust());
-        let cluster = trust.cluster();
-        // Who answers at an endpoint is known once it did.
-        join_all(links.iter().map(|link| timeout(self.deadline(), link.handshake(&cluster)))).await;
-        let link_to = |(node, member): (&NodeId, &Member)| {
-            let endpoint = links.iter().find(|link| link.node(trust) == Some(*node));
-            Link::to_only(endpoint.map_or(member.client_address.as_str(), |link| link.address()).to_owned(), member.key)
-        };
-        trust.membership().members.iter().map(link_to).collect()
     }
 
     fn evidence(&self, newest: Option<&SignedCheckpoint>, places: &[PlaceAnswer]) -> Evidence {

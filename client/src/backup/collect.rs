@@ -8,7 +8,6 @@ use symbolon_protocol::backup::VersionId;
 use symbolon_protocol::backup::archive::Part;
 use symbolon_protocol::backup::dealing::Dealing;
 use symbolon_protocol::certificate::{CertificateCore, KeyCertificate};
-use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{Digest, Epoch, Name, NodeId, Threshold};
 use symbolon_protocol::membership::Followed;
 use symbolon_protocol::request::BackupCommand;
@@ -99,12 +98,7 @@ impl Collection {
 impl Client {
     /// The ids of members that are given by name.
     pub(super) fn member_ids(&self, names: &[Name]) -> Result<BTreeSet<NodeId>, Error> {
-        let id_of = |name: &Name| {
-            let mut ids = self.trust().membership().members.clone().into_iter();
-            let id = ids.find(|(_, member)| member.name == *name).map(|(id, _)| id);
-            id.ok_or_else(|| Error::new(ErrorCode::NotFound, format!("there is no node `{name}`")))
-        };
-        names.iter().map(id_of).collect()
+        names.iter().map(|name| self.member_id(name)).collect()
     }
 
     /// The members that the asked node cannot reach.

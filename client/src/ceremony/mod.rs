@@ -144,8 +144,8 @@ impl Client {
         let request = self.prepare(Action::Status)?;
         let reply = self.attempt(&link, &ShowStatus(request.call), self.deadline()).await?;
         let status: StatusView = read("status", &reply.status)?;
-        let own =
-            status.nodes.iter().find(|one| one.id == status.asked).filter(|_| link.name(self.trust()) == node.as_str());
+        let asked = self.member_id(node)?;
+        let own = status.nodes.iter().find(|one| one.id == asked && status.asked == asked);
         let own = own.ok_or_else(|| bad(format!("answers in the place of {node}")))?;
         let check = check_value_of(&certified.core);
         Ok(Shown { key: id, node: own.id, check, release: own.release.clone() })

@@ -136,19 +136,12 @@ async fn plan(context: &Context, mut args: Plan) -> Done {
 /// Who takes part: the identities under which they are registered, and the release that the holders run.
 async fn ceremony(client: &Client, plan: &RosterPlan, named: Vec<(Name, Vec<Name>)>) -> Done<KeyCeremony> {
     let registered = clients::all(client).await?;
-    let members = client.members();
-    let node_id = |node: &Name| -> Done<NodeId> {
-        match members.members.iter().find(|(_, member)| member.name == *node) {
-            Some((id, _)) => Ok(*id),
-            None => fail(ErrorCode::NotFound, format!("there is no node `{node}`")),
-        }
-    };
     let mut participants = BTreeMap::new();
     for (name, nodes) in named {
         let Some(known) = registered.iter().find(|known| known.name == name) else {
             return fail(ErrorCode::NotFound, format!("there is no client `{name}`"));
         };
-        let nodes = nodes.iter().map(node_id).collect::<Done<BTreeSet<NodeId>>>()?;
+        let nodes = nodes.iter().map(|node| client.member_id(node)).collect::<Result<BTreeSet<NodeId>, _>>()?;
         if participants.insert(name.clone(), Participant { identity: known.key, nodes }).is_some() {
             return usage(
                 format!("participant `{name}` is named twice"),

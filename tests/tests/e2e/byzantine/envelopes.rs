@@ -47,7 +47,7 @@ fn change_answers(liar: &Liar, change: impl Fn(&mut EnvelopeAnswer) + Send + 'st
         change(&mut answer);
         SignReply { envelope: encode(&answer).into(), ..reply }
     };
-    liar.tell(Lies { key: None, sign: Some(Box::new(lie)) });
+    liar.tell(Lies { sign: Some(Box::new(lie)), ..Lies::default() });
 }
 
 /// A client that has made enough single requests to go on with envelopes, and the ciphertexts that it got.

@@ -176,7 +176,7 @@ fn a_lying_node_cannot_have_a_file_encrypted_to_a_withdrawn_version() {
         (view.current, view.versions[0].state) = (Some(KeyVersion::FIRST), KeyState::Active);
         view
     };
-    scene.liar.tell(Lies { key: Some(Box::new(lie)), sign: None });
+    scene.liar.tell(Lies { key: Some(Box::new(lie)), ..Lies::default() });
     let sealed = scene.cluster.scratch("sealed");
     let (file, sealed) = (scene.file.to_str().unwrap(), sealed.to_str().unwrap());
     scene.both.ok(&["encrypt", "inbox", file, "--out", sealed]);
@@ -197,7 +197,7 @@ fn a_lying_node_may_withhold_a_key_and_never_puts_another_in_its_place() {
     assert_eq!(scene.liar.told(), 0);
 
     for (number, (what, lie)) in scene.key_lies().into_iter().enumerate() {
-        scene.liar.tell(Lies { key: Some(lie), sign: None });
+        scene.liar.tell(Lies { key: Some(lie), ..Lies::default() });
         let before = scene.liar.told();
         scene.ask(&scene.both, |command, output| {
             scene.check_true(what, command, &output);
@@ -217,7 +217,7 @@ fn a_lying_node_may_withhold_a_key_and_never_puts_another_in_its_place() {
     votes_that_are_kept_back(&scene);
 
     for (what, lie) in scene.sign_lies() {
-        scene.liar.tell(Lies { key: None, sign: Some(lie) });
+        scene.liar.tell(Lies { sign: Some(lie), ..Lies::default() });
         let before = scene.liar.told();
         let (file, out) = (scene.file.to_str().unwrap(), scene.cluster.scratch("forged"));
         let output = scene.both.call(&["sign", "alpha", file]);
@@ -236,7 +236,7 @@ fn a_lying_node_may_withhold_a_key_and_never_puts_another_in_its_place() {
 fn a_signature_under_the_liars_key_is_none(scene: &Lied) {
     let forged = scene.cluster.write("forged.sig", STANDARD.encode(sign_raw(&scene.own, &scene.message)));
     let arguments = ["verify", "alpha", scene.file.to_str().unwrap(), &forged];
-    scene.liar.tell(Lies { key: Some(shown_with(scene.own_certificate())), sign: None });
+    scene.liar.tell(Lies { key: Some(shown_with(scene.own_certificate())), ..Lies::default() });
     scene.both.refused(6, "verification_failed", &arguments);
     scene.only.refused(6, "bad_certificate", &arguments);
 }
@@ -254,7 +254,7 @@ fn votes_that_are_kept_back(scene: &Lied) {
         }),
     ];
     for lie in lies {
-        scene.liar.tell(Lies { key: Some(lie), sign: None });
+        scene.liar.tell(Lies { key: Some(lie), ..Lies::default() });
         let before = scene.liar.told();
         scene.ask(&scene.both, |command, output| scene.check_true("votes that are kept back", command, &output));
         assert!(scene.liar.told() > before, "the liar was not asked");
@@ -264,7 +264,7 @@ fn votes_that_are_kept_back(scene: &Lied) {
 }
 
 fn a_key_that_is_made_by_way_of_the_liar(scene: &Lied) {
-    scene.liar.tell(Lies { key: Some(shown_with(scene.own_certificate())), sign: None });
+    scene.liar.tell(Lies { key: Some(shown_with(scene.own_certificate())), ..Lies::default() });
     let arguments = ["key", "create", "gamma", "--roster", "node1,node2", "-o", "json"];
     let made = scene.both.ok(&arguments);
     assert!(made.stderr.contains("node node3 "), "{made}");

@@ -37,7 +37,7 @@ fn forge(liar: &Liar, stolen: &Arc<(CertificateCore, ShareSecret)>, factor: u8, 
         }
         SignReply { envelope: encode(&answer).into(), ..reply }
     };
-    liar.tell(Lies { key: None, sign: Some(Box::new(lie)) });
+    liar.tell(Lies { sign: Some(Box::new(lie)), ..Lies::default() });
 }
 
 #[test]

@@ -87,7 +87,7 @@ fn the_library_reports_spoiled_contributions_and_accepts_none() {
     cluster.wait_ready();
     // Node 1 coordinates for the liar, so it contributes unless it is excluded.
     let liar = Liar::start(cluster.genesis(), &cluster.identity(LIAR), &cluster.endpoint(1));
-    let tell = |lie| liar.tell(Lies { key: None, sign: Some(lie) });
+    let tell = |lie| liar.tell(Lies { sign: Some(lie), ..Lies::default() });
     let (accomplice, cluster_id) = (cluster.identity(1), cluster.genesis().cluster_id());
 
     Runtime::new().unwrap().block_on(async {

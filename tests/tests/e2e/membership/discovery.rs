@@ -1,0 +1,140 @@
+//! A client that missed a membership change finds the current members.
+
+use std::cell::Cell;
+use std::fs;
+use std::net::TcpListener;
+
+use serde_json::json;
+use symbolon_client::{Name, keyfile};
+use symbolon_protocol::audit::event::Filter;
+use symbolon_protocol::audit::question::Page;
+use symbolon_protocol::events::{Place, webhook};
+use symbolon_tests::hostile::{Liar, Lies};
+use symbolon_tests::{Cli, Cluster, PATIENCE, eventually, wait_until};
+use tokio::runtime::Runtime;
+
+use super::{Newcomer, join, members, nodes_in, stranger};
+
+const ALL: [&str; 4] = ["node1", "node2", "node3", "node4"];
+
+/// Three founding nodes with a log key, and a fourth that joined.
+fn grown_cluster() -> (Cluster, Newcomer) {
+    let cluster = Cluster::start(3);
+    cluster.cli().ok(&["audit", "init"]);
+    let mut fourth = Newcomer::init(&cluster, "node4");
+    join(&cluster, &mut fourth, "4");
+    (cluster, fourth)
+}
+
+/// Each call gives a new client that knows only the genesis.
+fn unaware_clients(cluster: &Cluster) -> impl Fn() -> Cli {
+    let homes = Cell::new(0);
+    move || stranger(cluster, &format!("home{}", homes.replace(homes.get() + 1)))
+}
+
+#[test]
+fn a_client_that_missed_a_change_finds_the_new_node() {
+    let (cluster, mut fourth) = grown_cluster();
+    let unaware = unaware_clients(&cluster);
+
+    unaware().ok(&["key", "create", "later", "--roster", "node1,node2,node4"]);
+    unaware().refused(4, "roster_unreachable", &["key", "refresh", "later", "--absent", "node4"]);
+    unaware().call(&["blame", "show", "node4"]).says("nothing of this kind against node4");
+    unaware().ok(&["audit", "log", "--node", "node4"]);
+    unaware().ok(&["audit", "key"]).prints("node4");
+    let examined = eventually("a healthy cluster", PATIENCE, || {
+        Some(unaware().call(&["doctor", "-o", "json"])).filter(|doctor| doctor.code == 0)
+    });
+    assert_eq!(nodes_in(&examined.json()), ALL);
+
+    // Gives node4 a usage record.
+    unaware().ok(&["key", "create", "pair", "--roster", "node1,node4", "--threshold", "2"]);
+    unaware().ok(&["sign", "pair", &cluster.write("message", "text")]);
+    let archive = cluster.scratch("node4.archive");
+    unaware().ok(&["audit", "archive", "create", "--node", "node4", "--out", archive.to_str().unwrap()]);
+    assert!(archive.exists());
+    Runtime::new().unwrap().block_on(async {
+        let (node, page) = (Name::new("node4").unwrap(), Page { from: u64::MAX, down: true, limit: 1 });
+        let client = cluster.cli().library().await;
+        assert_eq!(client.usage_log(&node, page, &Filter::default()).await.unwrap().lines.len(), 1);
+        let unknown = client.usage_log(&Name::new("node9").unwrap(), page, &Filter::default()).await.unwrap_err();
+        assert_eq!(unknown.message(), "there is no node `node9`");
+        let client = cluster.cli().library().await;
+        assert_eq!(client.archive_usage_log(&node, 1, &mut Vec::new()).await.unwrap(), 1);
+    });
+
+    let (id, place) = (cluster.genesis().cluster_id(), Place::of_entry(1));
+    let event = json!({ "id": place.id(&id), "cluster_id": id.to_string(), "text": "news" }).to_string();
+    let identity = keyfile::load(&fourth.directory.join("identity")).unwrap();
+    let signature = webhook::sign((place, &id), (1, event.as_bytes()), &[], &identity);
+    let verify = ["events", "verify", &cluster.write("event", event), "--timestamp", "1", "--signature", &signature];
+    unaware().ok(&verify).prints("node4 sent this");
+
+    fourth.kill();
+    unaware().call(&["audit", "log", "--refused", "--timeout", "2s"]).says("cannot read refusals from node4");
+}
+
+#[test]
+fn a_running_client_finds_a_node_that_moved() {
+    let (mut cluster, runtime) = (Cluster::start(3), Runtime::new().unwrap());
+    let client = runtime.block_on(cluster.cli().library());
+    let (node, page) = (Name::new("node3").unwrap(), Page { from: 0, down: false, limit: 1 });
+    let read_log = || runtime.block_on(client.usage_log(&node, page, &Filter::default()));
+    read_log().unwrap();
+
+    let (config, moved) = (cluster.config(3), cluster.free_address());
+    cluster.stop(3);
+    fs::write(&config, fs::read_to_string(&config).unwrap().replace(&cluster.endpoint(3), &moved)).unwrap();
+    cluster.start_node(3);
+    cluster.cli().ok(&["member", "move", "node3", "--client", &moved]);
+    wait_until("the log at the new address", PATIENCE, || {
+        runtime.block_on(client.refresh_members());
+        read_log().is_ok()
+    });
+}
+
+#[test]
+fn silent_endpoints_do_not_hide_a_new_node() {
+    let (cluster, _fourth) = grown_cluster();
+    let unaware = unaware_clients(&cluster);
+    // These accept connections and never answer.
+    let silent = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    let addresses = silent.iter().map(|listener| listener.local_addr().unwrap().to_string());
+    let endpoints = Vec::from_iter(addresses.chain([cluster.endpoint(1)]));
+    wait_until("a refresh past the silent endpoint", PATIENCE, || {
+        unaware().endpoints(&endpoints[2..]).call(&["audit", "log", "--node", "node4"]).code == 0
+    });
+    // Three silent endpoints outlast the refresh.
+    assert_eq!(nodes_in(&unaware().endpoints(&endpoints).json(&["audit", "verify", "--cluster"])), ALL);
+}
+
+#[test]
+fn a_store_check_fails_if_no_node_confirms_the_membership() {
+    let cluster = Cluster::start(3);
+    let endpoints = [(); 3].map(|()| cluster.free_address());
+    let liars = [1, 2, 3].map(|node| {
+        Liar::start_at(&endpoints[node - 1], cluster.genesis(), &cluster.identity(node), &cluster.endpoint(node))
+    });
+    let withhold = |liar: &Liar| liar.tell(Lies { withholds_members: true, ..Lies::default() });
+    let (cli, verify) = (cluster.cli().endpoints(&endpoints), ["audit", "verify", "--cluster"]);
+    liars[..2].iter().for_each(withhold);
+    assert_eq!(nodes_in(&cli.json(&verify)), ALL[..3]);
+    withhold(&liars[2]);
+    cli.refused(4, "unreachable", &verify).says("none confirmed the membership");
+}
+
+#[test]
+fn a_store_check_finds_the_cluster_after_all_known_members_have_left() {
+    let mut cluster = Cluster::start(3);
+    let mut fourth = Newcomer::init(&cluster, "node4");
+    join(&cluster, &mut fourth, "4");
+    let endpoint = [fourth.client_address.clone()];
+    let cli = cluster.cli().endpoints(&endpoint);
+    for node in 1..=3 {
+        cli.ok(&["member", "remove", &format!("node{node}")]);
+        wait_until("the removal", PATIENCE, || members(&cli)["settled"] == true);
+    }
+    cluster.kill_all();
+    let report = stranger(&cluster, "late").endpoints(&endpoint).json(&["audit", "verify", "--cluster"]);
+    assert_eq!(nodes_in(&report), ["node4"]);
+}

@@ -1,0 +1,78 @@
+//! A question to one member is answered by that member, whoever listens at its address.
+
+use std::fs;
+
+use symbolon_client::{Client, Config, Name};
+use symbolon_protocol::audit::event::Filter;
+use symbolon_protocol::audit::question::Page;
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::NodeId;
+use symbolon_protocol::readiness::{Cause, DISK_FULL};
+use symbolon_protocol::state::view::StatusView;
+use symbolon_tests::hostile::{Liar, Lies};
+use symbolon_tests::proxy::{Forward, Line, Switch};
+use symbolon_tests::{Cluster, PATIENCE, wait_until};
+use tokio::net::TcpListener;
+use tokio::runtime::Runtime;
+
+async fn connect(cluster: &Cluster, endpoints: Vec<String>) -> Client {
+    let config = Config::load(&cluster.cli().path("SYMBOLON_GENESIS"), &cluster.cli().path("SYMBOLON_IDENTITY"));
+    Client::connect(Config { endpoints, deadline: PATIENCE, ..config.unwrap() }).await.unwrap()
+}
+
+/// Moves a node's listener for clients, and forwards its advertised address to node 1. Returns the new address.
+fn divert_to_node1(cluster: &mut Cluster, node: usize, runtime: &Runtime) -> String {
+    let (config, advertised, moved) = (cluster.config(node), cluster.endpoint(node), cluster.free_address());
+    cluster.stop(node);
+    let bind = |address: &str| format!("client_bind = \"{address}\"");
+    fs::write(&config, fs::read_to_string(&config).unwrap().replace(&bind(&advertised), &bind(&moved))).unwrap();
+    let listener = runtime.block_on(TcpListener::bind(&advertised)).unwrap();
+    let open = || Switch::new(Line::default());
+    drop(runtime.spawn(Forward { to: cluster.endpoint(1), there: open(), back: open() }.run(listener)));
+    cluster.rejoin(node);
+    moved
+}
+
+#[test]
+fn one_node_cannot_answer_for_the_others() {
+    let (mut cluster, runtime) = (Cluster::start(3), Runtime::new().unwrap());
+    let [moved, _] = [2, 3].map(|node| divert_to_node1(&mut cluster, node, &runtime));
+    let (alias, node2) = (Name::new("payments").unwrap(), Name::new("node2").unwrap());
+    let advertised = || Vec::from([1, 2, 3].map(|node| cluster.endpoint(node)));
+    runtime.block_on(async {
+        // The other voters are reached through endpoints, or else at their addresses in the membership.
+        for endpoints in [advertised(), vec![cluster.endpoint(1)]] {
+            let refused = connect(&cluster, endpoints).await.resolve_alias(&alias).await.unwrap_err();
+            assert_eq!(refused.code(), ErrorCode::NoQuorum, "{refused}");
+        }
+        let page = Page { from: 0, down: false, limit: 1 };
+        let refused =
+            connect(&cluster, advertised()).await.usage_log(&node2, page, &Filter::default()).await.unwrap_err();
+        assert_eq!(refused.message(), format!("another node answers at {} in place of node2", cluster.endpoint(2)));
+
+        let majority = connect(&cluster, [advertised(), vec![moved]].concat()).await;
+        assert_eq!(majority.resolve_alias(&alias).await.unwrap(), None);
+    });
+}
+
+#[test]
+fn a_node_cannot_report_another_as_full() {
+    fn is_full(status: &mut StatusView) {
+        status.warnings.push(Cause::new(DISK_FULL, "the disk is full", "free some space").to_warning());
+    }
+    fn node2_is_full(status: &mut StatusView) {
+        is_full(status);
+        status.asked = NodeId::new(2).unwrap();
+    }
+    let (cluster, runtime) = (Cluster::start(3), Runtime::new().unwrap());
+    let address = cluster.free_address();
+    let liar = Liar::start_at(&address, cluster.genesis(), &cluster.identity(3), &cluster.endpoint(3));
+    let status = runtime.block_on(async { connect(&cluster, vec![cluster.endpoint(1)]).await.node_status().await });
+    let (status, client) = (status.unwrap(), runtime.block_on(connect(&cluster, vec![address])));
+    let reported_full = |lie| {
+        liar.tell(Lies { status: Some(lie), ..Lies::default() });
+        Vec::from_iter(runtime.block_on(client.full_nodes(&status)).unwrap().into_iter().map(|(node, _)| node.get()))
+    };
+    wait_until("node3 to report its own disk", PATIENCE, || reported_full(is_full) == [3]);
+    assert!(reported_full(node2_is_full).is_empty());
+}
