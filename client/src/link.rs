@@ -60,7 +60,6 @@ struct Connection {
     stub: Stub,
     pipeline: Mutex<Option<Arc<Pipeline>>>,
     responder: Arc<Mutex<Responder>>,
-    /// When the endpoint was last unreachable, unless a handshake has succeeded since.
     failed_at: Mutex<Option<Instant>>,
     /// How far this machine's clock is ahead of the node's, milliseconds. None until the handshake is done.
     ahead_ms: Mutex<Option<i64>>,
@@ -229,7 +228,7 @@ impl Link {
         let ahead_ms = i64::try_from(here).unwrap_or(i64::MAX).saturating_sub_unsigned(reply.time_ms);
         self.connection.state_version.store(reply.state_version, Ordering::Relaxed);
         *lock(&self.connection.ahead_ms) = Some(ahead_ms);
-        *lock(&self.connection.failed_at) = None;
+        self.mark_working();
         Ok(())
     }
 
@@ -241,10 +240,18 @@ impl Link {
     /// Requires a new handshake, after the connection broke.
     pub(crate) fn reset(&self) {
         *lock(&self.connection.ahead_ms) = None;
+        self.mark_failed();
+    }
+
+    pub(crate) fn mark_failed(&self) {
         *lock(&self.connection.failed_at) = Some(Instant::now());
     }
 
-    /// When the endpoint became unreachable or last failed to reconnect, if it has not recovered.
+    pub(crate) fn mark_working(&self) {
+        *lock(&self.connection.failed_at) = None;
+    }
+
+    /// When a call last found the endpoint unreachable or timed out, unless it has answered since.
     pub(crate) fn failed_at(&self) -> Option<Instant> {
         *lock(&self.connection.failed_at)
     }

@@ -14,7 +14,7 @@ impl Client {
     /// A link to one member: the endpoint at which it answers, or else its address in the membership.
     pub(crate) async fn link_to(&self, node: &Name) -> Result<Link, Error> {
         let (id, member) = self.find_member(node).await?;
-        if self.endpoint_of(id, &member).is_none() {
+        if self.endpoint_of(id, &member).is_none_or(|link| link.failed_at().is_some()) {
             let (links, cluster) = (self.links(), self.trust().cluster());
             let unknown = links.iter().filter(|link| link.node(self.trust()).is_none());
             join_all(unknown.map(|link| timeout(self.deadline() / 4, link.handshake(&cluster)))).await;

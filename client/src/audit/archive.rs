@@ -90,7 +90,7 @@ impl Client {
         Ok(true)
     }
 
-    /// A link on which only that member can answer.
+    /// A link that accepts only that member's replies.
     async fn link_by_id(&self, id: NodeId, name: &Name) -> Result<Link, Error> {
         let links = self.with_deadline(ANCHOR_TIMEOUT).links_to_all().await?;
         links.into_iter().find(|link| link.node(self.trust()) == Some(id)).ok_or_else(|| no_member(name))

@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::fs;
 use std::net::TcpListener;
+use std::time::Duration;
 
 use serde_json::json;
 use symbolon_client::{Name, keyfile};
@@ -77,15 +78,17 @@ fn a_client_that_missed_a_change_finds_the_new_node() {
 #[test]
 fn a_running_client_finds_a_node_that_moved() {
     let (mut cluster, runtime) = (Cluster::start(3), Runtime::new().unwrap());
-    let client = runtime.block_on(cluster.cli().library());
+    // Shorter than the timeout for connecting, so that a silent address causes a timeout and no connection error.
+    let client = runtime.block_on(cluster.cli().library()).with_deadline(Duration::from_secs(2));
     let (node, page) = (Name::new("node3").unwrap(), Page { from: 0, down: false, limit: 1 });
     let read_log = || runtime.block_on(client.usage_log(&node, page, &Filter::default()));
-    read_log().unwrap();
+    wait_until("the log at the first address", PATIENCE, || read_log().is_ok());
 
     let (config, moved) = (cluster.config(3), cluster.free_address());
     cluster.stop(3);
     fs::write(&config, fs::read_to_string(&config).unwrap().replace(&cluster.endpoint(3), &moved)).unwrap();
     cluster.start_node(3);
+    let _silent = TcpListener::bind(cluster.endpoint(3)).unwrap();
     cluster.cli().ok(&["member", "move", "node3", "--client", &moved]);
     wait_until("the log at the new address", PATIENCE, || {
         runtime.block_on(client.refresh_members());

@@ -20,15 +20,12 @@ async fn connect(cluster: &Cluster, endpoints: Vec<String>) -> Client {
     Client::connect(Config { endpoints, deadline: PATIENCE, ..config.unwrap() }).await.unwrap()
 }
 
-/// Moves a node's listener for clients, and forwards its advertised address to node 1. Returns the new address.
-fn divert_to_node1(cluster: &mut Cluster, node: usize, runtime: &Runtime) -> String {
+/// Restarts a node so that it listens for clients at an address that it does not advertise. Returns that address.
+fn listen_elsewhere(cluster: &mut Cluster, node: usize) -> String {
     let (config, advertised, moved) = (cluster.config(node), cluster.endpoint(node), cluster.free_address());
     cluster.stop(node);
     let bind = |address: &str| format!("client_bind = \"{address}\"");
     fs::write(&config, fs::read_to_string(&config).unwrap().replace(&bind(&advertised), &bind(&moved))).unwrap();
-    let listener = runtime.block_on(TcpListener::bind(&advertised)).unwrap();
-    let open = || Switch::new(Line::default());
-    drop(runtime.spawn(Forward { to: cluster.endpoint(1), there: open(), back: open() }.run(listener)));
     cluster.rejoin(node);
     moved
 }
@@ -36,7 +33,12 @@ fn divert_to_node1(cluster: &mut Cluster, node: usize, runtime: &Runtime) -> Str
 #[test]
 fn one_node_cannot_answer_for_the_others() {
     let (mut cluster, runtime) = (Cluster::start(3), Runtime::new().unwrap());
-    let [moved, _] = [2, 3].map(|node| divert_to_node1(&mut cluster, node, &runtime));
+    let [moved, _] = [2, 3].map(|node| listen_elsewhere(&mut cluster, node));
+    for node in [2, 3] {
+        let listener = runtime.block_on(TcpListener::bind(cluster.endpoint(node))).unwrap();
+        let open = || Switch::new(Line::default());
+        drop(runtime.spawn(Forward { to: cluster.endpoint(1), there: open(), back: open() }.run(listener)));
+    }
     let (alias, node2) = (Name::new("payments").unwrap(), Name::new("node2").unwrap());
     let advertised = || Vec::from([1, 2, 3].map(|node| cluster.endpoint(node)));
     runtime.block_on(async {
@@ -56,7 +58,20 @@ fn one_node_cannot_answer_for_the_others() {
 }
 
 #[test]
-fn a_node_cannot_report_another_as_full() {
+fn voters_are_found_through_endpoints_when_their_advertised_addresses_fail() {
+    let (mut cluster, runtime) = (Cluster::start(3), Runtime::new().unwrap());
+    // After a membership change, a client adds the advertised addresses to its endpoints.
+    let _administrator = cluster.new_client("second", "admin", "*");
+    let [second, third] = [2, 3].map(|node| listen_elsewhere(&mut cluster, node));
+    runtime.block_on(async {
+        let client = connect(&cluster, vec![cluster.endpoint(1), second, third]).await;
+        client.ticket(1).await.unwrap();
+        assert_eq!(client.resolve_alias(&Name::new("payments").unwrap()).await.unwrap(), None);
+    });
+}
+
+#[test]
+fn the_search_for_full_nodes_ignores_a_reply_in_another_nodes_name() {
     fn is_full(status: &mut StatusView) {
         status.warnings.push(Cause::new(DISK_FULL, "the disk is full", "free some space").to_warning());
     }
