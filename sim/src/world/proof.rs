@@ -64,10 +64,12 @@ impl World {
     /// Asks for signatures with every key, and for a new key.
     pub(super) fn prove(&mut self) -> Result<(), Violation> {
         let now_ms = START_MS + self.now_ms;
+        let clocks = || self.slots.values().map(|slot| slot.clock_ms(now_ms));
+        // Holders judge expiry by their own clocks, so a version that expires in this interval may sign or refuse.
+        let uncertain = clocks().fold(now_ms, u64::min)..clocks().fold(now_ms, u64::max) + PROVE_MS;
         for (key, version) in self.oracle.reference.keys()? {
             let Some(version) = version else { continue };
-            // One that expires meanwhile may do either.
-            if version.expiry_ms().is_some_and(|at| (now_ms..now_ms + PROVE_MS).contains(&at)) {
+            if version.expiry_ms().is_some_and(|at| uncertain.contains(&at)) {
                 continue;
             }
             let (goal, who) = if sign_answered::must_sign(&self.oracle, &version, now_ms).is_some() {
