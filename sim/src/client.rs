@@ -101,6 +101,8 @@ pub(crate) struct Op {
     pub(crate) tries: u32,
     /// How often since faults are over; counted anew while somebody asks to take the key away.
     pub(crate) calm_tries: u32,
+    /// The number of initial tries that were allowed to fail.
+    pub(crate) excused_tries: u32,
     pub(crate) open: bool,
 }
 
@@ -353,7 +355,7 @@ impl Clients {
         self.next += 1;
         let request = self.request(now_ms, &wish);
         let expires_ms = now_ms + LIFETIME_MS;
-        let op = Op { wish, request, expires_ms, tries: 0, calm_tries: 0, open: true };
+        let op = Op { wish, request, expires_ms, tries: 0, calm_tries: 0, excused_tries: 0, open: true };
         self.ops.insert(ticket, op);
         ticket
     }
@@ -417,6 +419,13 @@ impl Clients {
             matches!(action, Action::SuspendKey | Action::RevokeKey { .. } | Action::DestroyKey { .. })
         };
         self.ops.values().any(|op| op.open && op.wish.key == key && takes(&op.wish.action))
+    }
+
+    /// Records that the tries so far, and the next one, do not have to succeed.
+    pub(crate) fn excuse(&mut self, ticket: u64) {
+        if let Some(op) = self.ops.get_mut(&ticket) {
+            op.excused_tries = op.tries + 1;
+        }
     }
 
     pub(crate) fn op(&self, ticket: u64) -> Option<&Op> {

@@ -2,7 +2,7 @@
 
 use symbolon_protocol::certificate::KeyCertificate;
 use symbolon_protocol::fresh::Report;
-use symbolon_protocol::id::{KeyVersion, NodeId};
+use symbolon_protocol::id::{KeyId, KeyVersion, NodeId};
 
 use super::{Event, START_MS, Violation, World};
 use crate::client::{Goal, Who, Wish, may_pass};
@@ -74,18 +74,23 @@ impl World {
             Goal::Register | Goal::Make | Goal::Change | Goal::Move => expired,
             Goal::ProveMakes | Goal::ProveSigns | Goal::ProveSilent => op.tries > enough,
         };
+        // A rotation or a reshare can give a key enough honest holders between two tries.
+        let key_may_refuse = goal == Goal::Sign && self.calm_since.is_some() && !self.must_sign(op.wish.key)?;
         if !over {
+            if key_may_refuse {
+                self.clients.excuse(ticket);
+            }
             self.ask_again(ticket);
             return Ok(());
         }
         let what = format!("`{}` (ticket {ticket}) was asked {} times", op.wish.action.name(), op.tries);
-        let calm_tries = op.calm_tries;
+        let calm_tries = op.calm_tries.min(op.tries.saturating_sub(op.excused_tries));
         // Every node was asked once at least since faults are over, and one more time for luck.
         let excused = calm_tries < enough || self.clients.may_fail(&op.wish) || goal == Goal::Forbidden;
         self.clients.close(ticket);
         match goal {
             Goal::ProveSigns | Goal::ProveMakes => Err(sign_answered::unanswered(&what)),
-            Goal::Sign if calm_tries >= enough => self.judge_silence(ticket, &what),
+            Goal::Sign if calm_tries >= enough && !key_may_refuse => Err(sign_answered::unanswered(&what)),
             Goal::Siege => {
                 self.ask_on(ticket);
                 Ok(())
@@ -101,18 +106,14 @@ impl World {
         self.push(self.now_ms + ELSEWHERE_MS * u64::from(tries), Event::Again { ticket, tries });
     }
 
-    /// Whether a request for signatures should have been answered.
-    fn judge_silence(&self, ticket: u64, what: &str) -> Result<(), Violation> {
-        let key = self.clients.op(ticket).and_then(|op| op.wish.key);
-        for (record, version) in self.oracle.reference.keys()? {
-            let Some(version) = version.filter(|_| Some(record.id) == key) else { continue };
-            let now_ms = START_MS + self.now_ms;
+    /// Whether the current version of a key must sign now.
+    fn must_sign(&self, key: Option<KeyId>) -> Result<bool, Violation> {
+        let keys = self.oracle.reference.keys()?;
+        let version = keys.into_iter().find(|(record, _)| Some(record.id) == key).and_then(|(_, version)| version);
+        Ok(version.is_some_and(|version| {
             let certified = version.certificate.as_ref().is_some_and(|c| c.activated.len() >= c.core.threshold.get());
-            if certified && sign_answered::must_sign(&self.oracle, &version, now_ms).is_some() {
-                return Err(sign_answered::unanswered(what));
-            }
-        }
-        Ok(())
+            certified && sign_answered::must_sign(&self.oracle, &version, *self.honest_clocks().end()).is_some()
+        }))
     }
 
     /// A client was told something.

@@ -1,6 +1,8 @@
 //! When faults are over: everything comes to an end, and then every key signs that can, and no other one.
 
-use super::{PROVE_MS, SETTLE_MS, START_MS, Violation, World, honest_disks};
+use std::ops::RangeInclusive;
+
+use super::{Event, PROVE_MS, SETTLE_MS, START_MS, Violation, World, honest_disks};
 use crate::client::{Goal, Who};
 use crate::invariants::{AT_REST, CONVERGED, converged, liveness, sign_answered, withdrawn_silent};
 
@@ -8,7 +10,7 @@ use crate::invariants::{AT_REST, CONVERGED, converged, liveness, sign_answered, 
 const LOOK_MS: u64 = 250;
 /// In one of so many seeds the end is waited for at which nothing is open any more.
 const REST: u64 = 4;
-/// How long that may take, virtual milliseconds: nonces of lots live the longest.
+/// How long that may take after the last delayed message, virtual milliseconds: batched nonces live the longest.
 const REST_MS: u64 = 30_000;
 
 impl World {
@@ -46,7 +48,11 @@ impl World {
 
     /// Waits until honest nodes keep nothing open.
     pub(super) fn come_to_rest(&mut self) -> Result<(), Violation> {
-        let end_ms = self.now_ms + REST_MS;
+        // A delayed copy of a request is served like any other, and opens nonces again.
+        let is_message =
+            |event: &Event| matches!(event, Event::Ask { .. } | Event::Deliver { .. } | Event::Propose { .. });
+        let last_message = self.queue.iter().rfind(|(_, event)| is_message(event));
+        let end_ms = last_message.map_or(self.now_ms, |((at_ms, _), _)| *at_ms) + REST_MS;
         while self.options.seed.is_multiple_of(REST) {
             let mut honest = self.slots.iter().filter(|(_, slot)| slot.evil.is_none());
             let open = honest.find_map(|(id, slot)| Some((*id, slot.running.as_ref()?.open()?)));
@@ -61,20 +67,22 @@ impl World {
         Ok(())
     }
 
+    /// The range that covers the true time and all honest clocks. Holders judge expiry by their own clocks, so a version
+    /// that expires within it may sign or refuse.
+    pub(super) fn honest_clocks(&self) -> RangeInclusive<u64> {
+        let now_ms = START_MS + self.now_ms;
+        let clocks = || self.slots.values().filter(|slot| slot.evil.is_none()).map(|slot| slot.clock_ms(now_ms));
+        clocks().fold(now_ms, u64::min)..=clocks().fold(now_ms, u64::max)
+    }
+
     /// Asks for signatures with every key, and for a new key.
     pub(super) fn prove(&mut self) -> Result<(), Violation> {
-        let now_ms = START_MS + self.now_ms;
-        let clocks = || self.slots.values().map(|slot| slot.clock_ms(now_ms));
-        // Holders judge expiry by their own clocks, so a version that expires in this interval may sign or refuse.
-        let uncertain = clocks().fold(now_ms, u64::min)..clocks().fold(now_ms, u64::max) + PROVE_MS;
+        let clocks = self.honest_clocks();
         for (key, version) in self.oracle.reference.keys()? {
             let Some(version) = version else { continue };
-            if version.expiry_ms().is_some_and(|at| uncertain.contains(&at)) {
-                continue;
-            }
-            let (goal, who) = if sign_answered::must_sign(&self.oracle, &version, now_ms).is_some() {
+            let (goal, who) = if sign_answered::must_sign(&self.oracle, &version, clocks.end() + PROVE_MS).is_some() {
                 (Goal::ProveSigns, Who::Admin)
-            } else if withdrawn_silent::must_be_silent(&version, now_ms) {
+            } else if withdrawn_silent::must_be_silent(&version, *clocks.start()) {
                 // By the client that used the key while it could: nodes may remember that.
                 (Goal::ProveSilent, Who::Signer)
             } else {
