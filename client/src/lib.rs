@@ -129,8 +129,6 @@ pub use factor::SecondFactor;
 pub use keys::{CreateOptions, Created, KeyChange, KeyKind, KeyPage, NewKey, RotateOptions};
 pub use many::{ManySigned, in_requests, in_requests_for, verify_many};
 pub use members::MembershipChange;
-#[doc(hidden)] // shared with the command line
-pub use members::no_member;
 pub use policies::{AccessChange, Question};
 pub use readiness::Health;
 pub use registry::{ClientPage, Examination, NodeExplanation, Upgrade};

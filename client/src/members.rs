@@ -35,8 +35,7 @@ pub struct MembershipChange {
 }
 
 /// The error for a name that no member has.
-#[must_use]
-pub fn no_member(node: &Name) -> Error {
+pub(crate) fn no_member(node: &Name) -> Error {
     Error::new(ErrorCode::NotFound, format!("there is no node `{node}`"))
         .with_hint("`symbolon member list` names the nodes")
 }

@@ -161,7 +161,8 @@ impl Drain<'_> {
 
     fn held_back(&self, holder: NodeId, mut stuck: Vec<String>, has_data: bool) -> Stop {
         let node = self.client.node_name(holder);
-        let message = format!("{node} holds key versions that cannot be reshared: {}", first_of(&mut stuck));
+        let message = format!("{node} holds key versions that cannot be reshared: {}", first_of(stuck.iter()));
+        stuck.truncate(NAMED);
         // A version that protects data is stuck only while it awaits destruction.
         let hint = if has_data {
             "cancel the destruction of these versions so that they can be moved, or wait for it: the data that they \

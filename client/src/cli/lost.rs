@@ -9,7 +9,7 @@ use symbolon_protocol::id::NodeId;
 use symbolon_protocol::state::view::{MemberView, VersionView};
 
 use super::keys;
-use super::out::{Done, first_of, usage};
+use super::out::{Done, NAMED, first_of, usage};
 
 /// Refuses to remove a node as lost if it still answers or a key would fall below its threshold, unless its name is confirmed.
 pub(super) async fn check_loss(client: &Client, leaving: &MemberView, confirm: Option<&Name>) -> Done {
@@ -39,10 +39,10 @@ pub(super) async fn check_loss(client: &Client, leaving: &MemberView, confirm: O
     let count = ending.len();
     let answers = leaving.reachable.then(|| "it still answers".to_owned());
     let ends = (count > 0).then(|| {
-        format!("{count} of the keys could never sign again, with too few holders left: {}", first_of(&mut ending))
+        format!("{count} of the keys could never sign again, with too few holders left: {}", first_of(ending.iter()))
     });
     let loses = (!data.is_empty()).then(|| {
-        format!("data would be lost for good, with too few holders left for a version of: {}", first_of(&mut data))
+        format!("data would be lost for good, with too few holders left for a version of: {}", first_of(data.iter()))
     });
     let given_up = if loses.is_some() { "its shares and that data" } else { "its shares" };
     let reasons: Vec<String> = answers.into_iter().chain(ends).chain(loses).collect();
@@ -50,7 +50,8 @@ pub(super) async fn check_loss(client: &Client, leaving: &MemberView, confirm: O
         return Ok(());
     }
     let message = format!("refusing to remove {node} as lost: {}", reasons.join("; "));
-    let refusal = Refusal::new(ErrorCode::StillNeeded, message).with("keys", Detail::List([ending, data].concat()));
+    let keys = [ending, data].into_iter().flat_map(|keys| keys.into_iter().take(NAMED)).collect();
+    let refusal = Refusal::new(ErrorCode::StillNeeded, message).with("keys", Detail::List(keys));
     let hint = format!("to remove {node} anyway and give up {given_up}, add --confirm {node}");
     Err(Error::from(refusal).with_hint(hint).into())
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
-use symbolon_client::{Client, Error, MembershipChange, Name, no_member, roster};
+use symbolon_client::{Client, Error, MembershipChange, Name, roster};
 use symbolon_files::{config, escape, is_stdio};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::genesis::{Enrolment, MemberRole};
@@ -221,9 +221,9 @@ fn done(
 async fn member(client: &Client, name: &Name) -> Done<MemberView> {
     let view = client.list_members().await?;
     let known = view.members.iter().map(|member| (member.id, member.member.clone())).collect();
-    let id = roster::named(&known, std::slice::from_ref(name))?.into_iter().next();
-    let found = view.members.into_iter().find(|member| Some(member.id) == id);
-    found.ok_or_else(|| no_member(name).into())
+    let ids = roster::named(&known, std::slice::from_ref(name))?;
+    let found = view.members.into_iter().find(|member| ids.contains(&member.id));
+    found.map_or_else(|| fail(ErrorCode::Internal, format!("node `{name}` is missing from the member list")), Ok)
 }
 
 async fn remove(context: &Context, args: Remove) -> Done {

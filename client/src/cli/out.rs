@@ -16,8 +16,8 @@ use symbolon_protocol::error::{ErrorCode, Refusal};
 
 use super::json;
 
-/// Keys that one message names.
-pub(crate) const NAMED: usize = 5;
+/// Items of a list that one message names.
+pub(crate) const NAMED: usize = 8;
 
 /// Form of the output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -210,12 +210,11 @@ impl Out {
     }
 }
 
-/// Truncates a list to the entries that one message names, and formats it.
-pub(crate) fn first_of(list: &mut Vec<String>) -> String {
-    let more = list.len().saturating_sub(NAMED);
-    list.truncate(NAMED);
-    let and = if more > 0 { format!(" and {more} more") } else { String::new() };
-    format!("{}{and}", list.join(", "))
+/// Formats the first items of a list, and counts the rest.
+pub(crate) fn first_of(items: impl ExactSizeIterator<Item = impl ToString>) -> String {
+    let more = items.len().saturating_sub(NAMED);
+    let shown = Vec::from_iter(items.take(NAMED).map(|item| item.to_string())).join(", ");
+    if more == 0 { shown } else { format!("{shown} and {more} more") }
 }
 
 /// Whether a person looks at standard output.

@@ -9,9 +9,8 @@ use symbolon_protocol::id::KeyVersion;
 
 use super::super::context::{Context, DEADLINE};
 use super::super::json::backup as json;
-use super::super::out::Done;
+use super::super::out::{Done, first_of};
 use super::super::parse::rfc3339;
-use super::some;
 
 /// Keys that `symbolon status` examines.
 const STATUS_KEYS: usize = 1_024;
@@ -40,7 +39,7 @@ pub(super) async fn status(context: &Context, check: bool, verified: bool) -> Do
     let lacking: Vec<_> = lacking.map(|key| &key.name).collect();
     let oldest_ms = status.backlog.and_then(|backlog| backlog.oldest_ms);
     let message = match oldest_ms.filter(|oldest_ms| oldest_ms.saturating_add(BEHIND_MS) < now_ms()) {
-        _ if !lacking.is_empty() => format!("no good backup of {}", some(lacking.iter())),
+        _ if !lacking.is_empty() => format!("no good backup of {}", first_of(lacking.iter())),
         Some(oldest_ms) => format!("no backup holds the changes since {}", rfc3339(oldest_ms)),
         None => return Ok(()),
     };
@@ -108,7 +107,7 @@ pub(in crate::cli) fn lines(summary: &json::Summary) -> Vec<String> {
         false => "`symbolon custodian set` is the first step",
     };
     let lines = [
-        (!keys.is_empty()).then(|| format!("no good backup: {}; {next}", some(keys.iter()))),
+        (!keys.is_empty()).then(|| format!("no good backup: {}; {next}", first_of(keys.iter()))),
         (!summary.all_examined).then(|| "`symbolon backup status` examines the backups of all keys".to_owned()),
         summary.restore_unfinished.then(|| "a restore is unfinished: `symbolon restore status`".to_owned()),
     ];

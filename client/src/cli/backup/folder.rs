@@ -20,11 +20,10 @@ use symbolon_protocol::internal::backup::{
 };
 use symbolon_protocol::membership::Followed;
 
-use super::some;
 use crate::cli::context::{Context, versioned};
 use crate::cli::json::backup as json;
 use crate::cli::meter::Meter;
-use crate::cli::out::{Done, Stop};
+use crate::cli::out::{Done, Stop, first_of};
 use crate::cli::outputs::Output;
 use crate::cli::parse;
 
@@ -100,7 +99,7 @@ impl<'a> Opened<'a> {
         if self.faults.is_empty() {
             return Ok(());
         }
-        let refusal = Refusal::new(ErrorCode::VerificationFailed, format!("{}; {done}", some(self.faults.iter())));
+        let refusal = Refusal::new(ErrorCode::VerificationFailed, format!("{}; {done}", first_of(self.faults.iter())));
         let culprits = Vec::from_iter(self.culprits);
         Err(Stop::from(match culprits.join(",") {
             names if names.is_empty() => Error::from(refusal).with_hint("use another copy of the folder"),
@@ -150,7 +149,8 @@ impl<'a> Opened<'a> {
         if document.missing.is_empty() {
             return Ok(());
         }
-        let error = Error::new(ErrorCode::WrongState, format!("the folder lacks {}", some(document.missing.iter())));
+        let error =
+            Error::new(ErrorCode::WrongState, format!("the folder lacks {}", first_of(document.missing.iter())));
         Err(error
             .with_hint("everything else is valid; copy it again once `symbolon backup status --check` passes")
             .into())
@@ -163,10 +163,10 @@ impl<'a> Opened<'a> {
         }
         out.line(&folder.summary())?;
         out.line(&format!("cluster {} {}, entry {}", folder.cluster_name, folder.cluster, folder.index))?;
-        out.line(&format!("full snapshots at the entries {}", some(folder.full_snapshots.iter().rev())))?;
+        out.line(&format!("full snapshots at the entries {}", first_of(folder.full_snapshots.iter().rev())))?;
         for (versions, what) in [(&folder.degraded, "degraded"), (&folder.not_included, "not included")] {
             if !versions.is_empty() {
-                out.warn(&format!("{what}: {}", some(versions.iter())));
+                out.warn(&format!("{what}: {}", first_of(versions.iter())));
             }
         }
         match (&folder.custodian, receipt) {
@@ -230,7 +230,7 @@ impl<'a> Opened<'a> {
         }
         let missing = json::Folder::new(&self.chain, Vec::new(), (&dealt, &dealt), None).missing;
         if !missing.is_empty() {
-            self.context.out.warn(&format!("the folder has too few dealings of {}", some(missing.iter())));
+            self.context.out.warn(&format!("the folder has too few dealings of {}", first_of(missing.iter())));
         }
         self.check_faults("the handover has everything else", "have every custodian deal again with")
     }
@@ -285,7 +285,7 @@ impl LaterState {
         let versions = self.versions.iter().map(|(name, number)| versioned(name, *number));
         let lost: Vec<_> =
             versions.chain(self.secrets.iter().map(|path| format!("a change to secret `{path}`"))).collect();
-        let named = if lost.is_empty() { String::new() } else { format!(", such as {}", some(lost.iter())) };
+        let named = if lost.is_empty() { String::new() } else { format!(", such as {}", first_of(lost.iter())) };
         format!("everything after entry {index} is left out{named}")
     }
 }

@@ -24,7 +24,7 @@ use super::change::{BARRIER_DEADLINE, enforced};
 use super::context::{Context, DEADLINE};
 use super::json::backup as json;
 use super::meter::Meter;
-use super::out::{Done, Stop, fail, usage};
+use super::out::{Done, Stop, fail, first_of, usage};
 use super::{files, parse};
 
 #[derive(Debug, Subcommand)]
@@ -245,7 +245,7 @@ async fn create(context: &Context, args: Create) -> Done {
                     0 => key.name.to_string(),
                     count => format!("{} (with {count} versions of secrets)", key.name),
                 });
-                context.out.warn(&format!("not in this backup, because {why}: {}", some(names)));
+                context.out.warn(&format!("not in this backup, because {why}: {}", first_of(names)));
             }
         }
     }
@@ -262,17 +262,9 @@ async fn create(context: &Context, args: Create) -> Done {
 /// Names the versions of secrets whose key version is not `there`.
 fn warn_unreadable(context: &Context, there: &str, secrets: &[impl ToString]) {
     if !secrets.is_empty() {
-        let names = some(secrets.iter().map(ToString::to_string));
+        let names = first_of(secrets.iter().map(ToString::to_string));
         context.out.warn(&format!("unreadable, because their key versions are not {there}: {names}"));
     }
-}
-
-/// The first few of a list.
-fn some(items: impl ExactSizeIterator<Item = impl ToString>) -> String {
-    const SHOWN: usize = 8;
-    let more = items.len().saturating_sub(SHOWN);
-    let shown = items.take(SHOWN).map(|item| item.to_string()).collect::<Vec<_>>().join(", ");
-    if more == 0 { shown } else { format!("{shown} and {more} more") }
 }
 
 fn verify(context: &Context, args: &Verify) -> Done {

@@ -9,10 +9,10 @@ use symbolon_client::{Client, Error};
 use symbolon_protocol::backup::archive::Receipt;
 use symbolon_protocol::internal::backup::Receipts;
 
-use super::{load, some};
+use super::load;
 use crate::cli::context::{Context, DEADLINE};
 use crate::cli::json::backup as json;
-use crate::cli::out::Done;
+use crate::cli::out::{Done, first_of};
 
 /// Batches of a folder's receipt that are recorded at once.
 const PARALLEL: usize = 8;
@@ -74,6 +74,6 @@ pub(super) async fn confirm(context: &Context, paths: &[PathBuf]) -> Done {
     match document.unverified_keys.as_deref() {
         None => Ok(()),
         Some([]) => context.out.line("every included key is verified"),
-        Some(keys) => context.out.line(&format!("recorded; more receipts are needed for {}", some(keys.iter()))),
+        Some(keys) => context.out.line(&format!("recorded; more receipts are needed for {}", first_of(keys.iter()))),
     }
 }

@@ -22,10 +22,10 @@ use super::super::audit::{FILE_BYTES, log_key, read_audit_file};
 use super::super::context::{Context, DEADLINE, KEY_DEADLINE};
 use super::super::json::backup as json;
 use super::super::meter::Meter;
-use super::super::out::{Done, usage};
+use super::super::out::{Done, first_of, usage};
 use super::super::{files, parse};
 use super::folder::Opened;
-use super::{cluster_id, custodian_key, invalid, is_folder, load, some, verified, warn_unreadable};
+use super::{cluster_id, custodian_key, invalid, is_folder, load, verified, warn_unreadable};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -276,7 +276,7 @@ async fn warn_login_roles(context: &Context, client: &Client) {
     let roles = async { if client.supports_deletion().await? { client.login_roles().await } else { Ok(Vec::new()) } };
     let names = match roles.await {
         Ok(roles) if roles.is_empty() => return,
-        Ok(roles) => some(roles.iter().map(|record| &record.role.name)),
+        Ok(roles) => first_of(roles.iter().map(|record| &record.role.name)),
         Err(error) => format!("they cannot be listed now: {error}"),
     };
     context.out.warn(&format!(
@@ -294,7 +294,7 @@ fn show(context: &Context, restore: &json::Restore) -> Done {
         out.line(&format!("as of its entry {index}, {time}"))?;
     }
     restore.updates.iter().try_for_each(|update| out.line(&format!("since then: {update}")))?;
-    let list = |numbers: &[u32]| if numbers.is_empty() { "-".to_owned() } else { some(numbers.iter()) };
+    let list = |numbers: &[u32]| if numbers.is_empty() { "-".to_owned() } else { first_of(numbers.iter()) };
     if !restore.keys.is_empty() {
         let rows = restore.keys.iter().map(|key| {
             let state = match key.state {
@@ -415,7 +415,7 @@ async fn confirm(context: &Context, args: Confirm) -> Done {
     ))?;
     for (what, names) in [("still suspended", &document.suspended_keys), ("forgotten", &document.forgotten_clients)] {
         if !names.is_empty() {
-            context.out.line(&format!("{what}: {}", some(names.iter())))?;
+            context.out.line(&format!("{what}: {}", first_of(names.iter())))?;
         }
     }
     context.out.note(

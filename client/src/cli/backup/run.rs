@@ -10,12 +10,11 @@ use symbolon_client::{Client, Error, Name};
 use symbolon_protocol::error::ErrorCode;
 use tokio::time::sleep;
 
-use super::some;
 use crate::cli::audit::{current_checkpoint, write_export};
 use crate::cli::context::Context;
 use crate::cli::encryption::transfer::interruptible;
 use crate::cli::json::backup as json;
-use crate::cli::out::{Done, Stop};
+use crate::cli::out::{Done, Stop, first_of};
 use crate::cli::parse;
 
 /// A full snapshot of a large cluster takes longer than most calls.
@@ -122,7 +121,7 @@ async fn run_once(context: &Context, mut service: Service<'_>, history: &mut His
     }
     let each =
         document.left_out.iter().map(|one| format!("version {} of key `{}` ({})", one.version, one.key, one.reason));
-    let error = Error::new(ErrorCode::WrongState, format!("not written: {}", some(each)));
+    let error = Error::new(ErrorCode::WrongState, format!("not written: {}", first_of(each)));
     Err(error.with_hint("everything else is written; remove the cause, and run the command again").into())
 }
 
