@@ -8,7 +8,7 @@ use std::path::Path;
 use symbolon_files::secret::show_path;
 use symbolon_protocol::certainty::Certainty;
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
-use symbolon_protocol::id::{Digest, RequestId};
+use symbolon_protocol::id::{Digest, Name, RequestId};
 
 /// The detail of an error that names what waits for approvals.
 const PROPOSAL: &str = "proposal";
@@ -62,6 +62,12 @@ impl Error {
     pub(crate) fn with_message(mut self, message: String) -> Self {
         self.refusal.message = message;
         self
+    }
+    /// Prefixes the message with the node that it is about.
+    #[must_use]
+    pub(crate) fn at_node(self, node: &Name) -> Self {
+        let message = format!("{node}: {}", self.message());
+        self.with_message(message)
     }
     /// As the error of a request.
     #[must_use]

@@ -322,8 +322,8 @@ impl Client {
             let member = self.trust().membership().members.get(&holder).cloned();
             let member =
                 member.ok_or_else(|| Error::new(ErrorCode::InvalidArgument, format!("node {holder} is no member")))?;
-            let offer: Offer =
-                client.query_node(&member.name, "offer", request(ImportCommand::Offer(version))?, Vec::new()).await?;
+            let offer = client.query_node(&member.name, "offer", request(ImportCommand::Offer(version))?, Vec::new());
+            let offer: Offer = offer.await.map_err(|error| error.at_node(&member.name))?;
             let is_genuine = offer.ceremony.cluster == self.trust().cluster() && offer.is_signed_by(&member.key);
             if !is_genuine || !terms.accepts(&offer.ceremony, &offer.record, (name, (id, version))) {
                 return Err(Error::from(bad(format!("{} offers to hold another import than this one", member.name))));
@@ -341,7 +341,10 @@ impl Client {
         let deliver = async |((_, node, _), delivery): ((NodeId, Name, Offer), Delivery)| {
             let bytes = encode(&delivery);
             let command = ImportCommand::Deliver { version, attachment: MessageDigest::of(&bytes).digest };
-            client.query_node::<()>(&node, "receipt", request(command)?, bytes).await
+            client
+                .query_node::<()>(&node, "receipt", request(command)?, bytes)
+                .await
+                .map_err(|error| error.at_node(&node))
         };
         join_all(offers.into_iter().zip(deliveries).map(deliver)).await.into_iter().collect()
     }

@@ -7,8 +7,8 @@ use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use hyper_util::rt::TokioIo;
-use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
+use rustls::{CertificateError, ClientConfig};
 use symbolon_protocol::identity::PublicKey;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -213,9 +213,19 @@ pub(crate) async fn connect(
     let handshake = async {
         let tcp = race(addresses).await?;
         tcp.set_nodelay(true)?;
-        connector.connect(name, tcp).await
+        connector.connect(name, tcp).await.map_err(|error| explain(error, address))
     };
     timeout(connect_timeout, handshake).await?
+}
+
+/// Says in plain words that a server's identity was rejected. Other errors pass unchanged.
+fn explain(error: io::Error, address: &str) -> io::Error {
+    match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+        Some(rustls::Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure)) => {
+            io::Error::new(error.kind(), format!("the server at {address} has an unexpected identity"))
+        }
+        _ => error,
+    }
 }
 
 #[cfg(test)]

@@ -112,7 +112,8 @@ impl Client {
         let name = self.member_name(node)?;
         let answer = self.query_node(&name, "answer to a restore", self.prepare(command)?, attachment).await;
         answer.map_err(|error| {
-            Error::new(error.code(), format!("{name}: {}", error.message()))
+            Error::new(error.code(), error.message())
+                .at_node(&name)
                 .with_hint("a restore needs every node of its roster; repeat the command when they all run")
         })
     }
