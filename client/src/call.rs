@@ -83,12 +83,12 @@ impl Client {
         });
         let result = link.check_responder(responder, self.trust()).and(result);
         match result.as_ref().map_err(|refusal| refusal.code) {
-            Err(ErrorCode::Unreachable) => link.reset(),
-            Err(ErrorCode::DeadlineExceeded) => link.mark_failed(),
-            _ => {
-                open.answered();
-                link.mark_working();
+            Err(ErrorCode::Unreachable) => {
+                open.failed();
+                link.reset();
             }
+            Err(ErrorCode::DeadlineExceeded) => open.failed(),
+            _ => open.answered(),
         }
         result.map_err(|refusal| {
             let is_open = R::CHANGES_STATE && sent && leaves_outcome_open(&refusal);

@@ -451,6 +451,17 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn only_the_first_search_for_a_member_waits_for_a_silent_endpoint() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let client = client(&[&silent.local_addr().unwrap().to_string()]).await.unwrap();
+        let (client, node) = (client.with_deadline(crate::load::SLOW), "node1".parse().unwrap());
+        assert_eq!(client.link_to(&node).await.unwrap().address(), "127.0.0.1:7201");
+        assert!(futures::FutureExt::now_or_never(client.link_to(&node)).is_some());
+        let (_, member) = client.find_member(&node).await.unwrap();
+        assert_eq!(client.no_endpoint(&member).code(), ErrorCode::Unreachable);
+    }
+
+    #[tokio::test]
     async fn an_endpoint_without_a_port_is_refused() {
         assert_eq!(client(&["localhost"]).await.unwrap_err().code(), ErrorCode::InvalidArgument);
     }

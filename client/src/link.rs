@@ -60,7 +60,6 @@ struct Connection {
     stub: Stub,
     pipeline: Mutex<Option<Arc<Pipeline>>>,
     responder: Arc<Mutex<Responder>>,
-    failed_at: Mutex<Option<Instant>>,
     /// How far this machine's clock is ahead of the node's, milliseconds. None until the handshake is done.
     ahead_ms: Mutex<Option<i64>>,
     /// The state version that the node reported in the handshake; 0 if none.
@@ -114,7 +113,6 @@ impl Link {
             stub,
             pipeline: Mutex::new(None),
             responder,
-            failed_at: Mutex::new(None),
             ahead_ms: Mutex::new(None),
             state_version: AtomicU32::new(0),
             greeting: tokio::sync::Mutex::default(),
@@ -149,10 +147,14 @@ impl Link {
     pub(crate) fn rank(&self) -> Rank {
         let rank = self.connection.load.rank();
         if rank == Rank::Hangs {
-            let mut stub = self.stub();
-            self.connection.load.probe(async move { catch_panic(stub.hello(HELLO)).await.is_ok() });
+            self.probe();
         }
         rank
+    }
+
+    fn probe(&self) {
+        let mut stub = self.stub();
+        self.connection.load.probe(async move { catch_panic(stub.hello(HELLO)).await.is_ok() });
     }
 
     /// Who has answered so far, for [`Link::check_responder`].
@@ -228,8 +230,28 @@ impl Link {
         let ahead_ms = i64::try_from(here).unwrap_or(i64::MAX).saturating_sub_unsigned(reply.time_ms);
         self.connection.state_version.store(reply.state_version, Ordering::Relaxed);
         *lock(&self.connection.ahead_ms) = Some(ahead_ms);
-        self.mark_working();
         Ok(())
+    }
+
+    /// Learns which member is behind this endpoint, if no handshake has shown that yet.
+    pub(crate) async fn identify(&self, cluster: &ClusterId, budget: Duration) {
+        if self.ahead_ms().is_some() {
+            return;
+        }
+        let open = self.begin();
+        match tokio::time::timeout(budget, self.handshake(cluster)).await {
+            Ok(Ok(())) => open.answered(),
+            Ok(Err(_)) => open.failed(),
+            Err(_) => {
+                open.hung();
+                self.probe();
+            }
+        }
+    }
+
+    /// Whether a member has proved its identity here, and no attempt has failed since the last answer.
+    pub(crate) fn is_working(&self) -> bool {
+        self.responder().key.is_some() && self.failed_at().is_none()
     }
 
     /// The node's unverified word on the state version, or 0.
@@ -240,20 +262,11 @@ impl Link {
     /// Requires a new handshake, after the connection broke.
     pub(crate) fn reset(&self) {
         *lock(&self.connection.ahead_ms) = None;
-        self.mark_failed();
     }
 
-    pub(crate) fn mark_failed(&self) {
-        *lock(&self.connection.failed_at) = Some(Instant::now());
-    }
-
-    pub(crate) fn mark_working(&self) {
-        *lock(&self.connection.failed_at) = None;
-    }
-
-    /// When a call last found the endpoint unreachable or timed out, unless it has answered since.
+    /// See [`Load::failed_at`].
     pub(crate) fn failed_at(&self) -> Option<Instant> {
-        *lock(&self.connection.failed_at)
+        self.connection.load.failed_at()
     }
 
     /// By how much this machine's clock is ahead of the node's, milliseconds.

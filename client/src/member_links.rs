@@ -1,41 +1,74 @@
 //! Links on which only one member's replies count, so that no node can vote or report for another.
 
+use std::sync::Arc;
+
+use futures::StreamExt as _;
 use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::genesis::Member;
 use symbolon_protocol::id::{Name, NodeId};
-use tokio::time::timeout;
 
 use crate::client::Client;
 use crate::error::Error;
 use crate::link::Link;
+use crate::load::Rank;
 use crate::members::no_member;
 
 impl Client {
     /// A link to one member: the endpoint at which it answers, or else its address in the membership.
     pub(crate) async fn link_to(&self, node: &Name) -> Result<Link, Error> {
         let (id, member) = self.find_member(node).await?;
-        if self.endpoint_of(id, &member).is_none_or(|link| link.failed_at().is_some()) {
-            let (links, cluster) = (self.links(), self.trust().cluster());
-            let unknown = links.iter().filter(|link| link.node(self.trust()).is_none());
-            join_all(unknown.map(|link| timeout(self.deadline() / 4, link.handshake(&cluster)))).await;
-        }
-        self.known_link_to(id, &member)
+        self.find_endpoint(id, &member).await.map_or_else(|| Link::to_member(&member), Ok)
     }
 
-    /// A link to each member.
+    /// A link to each member. Waits for every endpoint, also one that hung before, because a member may be behind it.
     pub(crate) async fn links_to_all(&self) -> Result<Vec<Link>, Error> {
         let (links, cluster) = (self.links(), self.trust().cluster());
-        // A handshake shows which member is behind an endpoint.
-        join_all(links.iter().map(|link| timeout(self.deadline(), link.handshake(&cluster)))).await;
-        self.members().members.iter().map(|(id, member)| self.known_link_to(*id, member)).collect()
+        join_all(links.iter().map(|link| link.identify(&cluster, self.deadline()))).await;
+        let link_to = |(id, member): (&NodeId, &Member)| {
+            self.known_endpoint(*id, member).map_or_else(|| Link::to_member(member), Ok)
+        };
+        self.members().members.iter().map(link_to).collect()
     }
 
     /// A link to a member through one of the client's endpoints, whose connections stay open between calls.
-    pub(crate) fn endpoint_of(&self, id: NodeId, member: &Member) -> Option<Link> {
+    pub(crate) async fn find_endpoint(&self, id: NodeId, member: &Member) -> Option<Link> {
+        let working = || self.known_endpoint(id, member).filter(Link::is_working);
+        if let Some(link) = working() {
+            return Some(link);
+        }
+        let (links, cluster) = (self.links(), self.trust().cluster());
+        let may_reach = |link: &&Arc<Link>| link.node(self.trust()).is_none_or(|node| node == id);
+        // For an endpoint that hangs, `rank` starts a probe in the background, so no call waits for it twice.
+        let candidates = Vec::from_iter(links.iter().filter(may_reach).filter(|link| link.rank() != Rank::Hangs));
+        if candidates.iter().any(|link| link.node(self.trust()).is_none()) {
+            let handshakes = candidates.iter().map(|link| link.identify(&cluster, self.deadline() / 4));
+            let mut handshakes = FuturesUnordered::from_iter(handshakes);
+            while handshakes.next().await.is_some() && working().is_none() {}
+        }
+        self.known_endpoint(id, member)
+    }
+
+    /// The error for a member that [`Client::find_endpoint`] did not find.
+    pub(crate) fn no_endpoint(&self, member: &Member) -> Error {
+        let (links, node) = (self.links(), &member.name);
+        let error = match links.iter().find(|link| link.node(self.trust()).is_none()) {
+            Some(silent) => {
+                let message =
+                    format!("node `{node}` was not found at any endpoint, and {} does not answer", silent.address());
+                Error::new(ErrorCode::Unreachable, message)
+            }
+            None => Error::new(ErrorCode::NotFound, format!("no endpoint is that of a node `{node}`")),
+        };
+        error.with_hint(format!("add its address, {}, to the endpoints", member.client_address))
+    }
+
+    fn known_endpoint(&self, id: NodeId, member: &Member) -> Option<Link> {
         let links = self.links();
         let candidates = links.iter().filter(|link| link.node(self.trust()) == Some(id));
         // A member that has moved is also known at its old address.
-        candidates.min_by_key(|link| link.failed_at()).map(|link| link.pinned_to(member))
+        candidates.min_by_key(|link| (link.failed_at(), !link.is_working())).map(|link| link.pinned_to(member))
     }
 
     /// Looks a member up by name. An unknown name refreshes the membership first, because the node may be new.
@@ -45,9 +78,5 @@ impl Client {
         }
         let id = self.member_id(node)?;
         self.members().members.get(&id).map(|member| (id, member.clone())).ok_or_else(|| no_member(node))
-    }
-
-    fn known_link_to(&self, id: NodeId, member: &Member) -> Result<Link, Error> {
-        self.endpoint_of(id, member).map_or_else(|| Link::to_member(member), Ok)
     }
 }

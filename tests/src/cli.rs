@@ -201,13 +201,16 @@ impl Cli {
     pub fn path(&self, name: &str) -> PathBuf {
         self.environment.get(name).map(PathBuf::from).unwrap_or_default()
     }
-    /// A library client with the same cluster and identity.
+    /// A library client with the same cluster, identity and endpoints.
     ///
     /// # Panics
     /// When their files cannot be read.
     pub async fn library(&self) -> symbolon_client::Client {
         let config = symbolon_client::Config::load(&self.path("SYMBOLON_GENESIS"), &self.path("SYMBOLON_IDENTITY"));
-        let config = symbolon_client::Config { deadline: crate::PATIENCE, ..config.expect("a configuration") };
+        let endpoints =
+            self.path("SYMBOLON_ENDPOINTS").to_string_lossy().split_terminator(',').map(String::from).collect();
+        let config =
+            symbolon_client::Config { endpoints, deadline: crate::PATIENCE, ..config.expect("a configuration") };
         symbolon_client::Client::connect(config).await.expect("a client")
     }
     /// The command, not started.

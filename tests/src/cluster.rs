@@ -183,6 +183,19 @@ impl Cluster {
     pub fn free_address(&self) -> String {
         format!("127.0.0.1:{}", self.slot.ports(1))
     }
+    /// Configures a node to listen on a free port in place of an address that it advertises. Returns the new address.
+    ///
+    /// # Panics
+    /// If the node does not listen on `advertised`.
+    #[must_use]
+    pub fn listen_elsewhere(&self, node: usize, advertised: &str) -> String {
+        let (path, moved) = (self.config(node), self.free_address());
+        let config = fs::read_to_string(&path).expect("a configuration");
+        let [old, new] = [advertised, &moved].map(|address| format!("_bind = \"{address}\""));
+        assert!(config.contains(&old), "{} does not say {old}", path.display());
+        fs::write(&path, config.replace(&old, &new)).expect("a configuration that can be written");
+        moved
+    }
     /// Where clients reach a node.
     #[must_use]
     pub fn endpoint(&self, node: usize) -> String {

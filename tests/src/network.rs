@@ -5,9 +5,9 @@
 //! for the one that dialled. What a node sends to another is carried by one line, whoever opened the connection.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fs, io};
 
 use symbolon_protocol::identity::Identity;
 use symbolon_rpc::tls;
@@ -57,7 +57,7 @@ impl Network {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
         for node in 1..=nodes {
             let advertised = cluster.peer_address(node);
-            let behind = listen_elsewhere(cluster, node, &advertised);
+            let behind = cluster.listen_elsewhere(node, &advertised);
             let listener =
                 runtime.block_on(TcpListener::bind(&advertised)).expect("the port of a node that does not run");
             let gate = Gate { node, identities: Arc::clone(&identities), behind, lines: Arc::clone(&lines) };
@@ -98,17 +98,6 @@ impl Network {
     fn others(&self, node: usize) -> impl Iterator<Item = usize> + use<> {
         (1..=self.nodes).filter(move |other| *other != node)
     }
-}
-
-/// Has a node listen for its peers on a free port. Gives the address.
-fn listen_elsewhere(cluster: &Cluster, node: usize, advertised: &str) -> String {
-    let behind = cluster.free_address();
-    let path = cluster.config(node);
-    let config = fs::read_to_string(&path).expect("a configuration");
-    let (old, new) = (format!("peer_bind = \"{advertised}\""), format!("peer_bind = \"{behind}\""));
-    assert!(config.contains(&old), "{} does not say {old}", path.display());
-    fs::write(&path, config.replace(&old, &new)).expect("a configuration that can be written");
-    behind
 }
 
 impl Gate {

@@ -138,10 +138,7 @@ impl Client {
     pub async fn usage_log(&self, node: &Name, page: Page, filter: &Filter) -> Result<UsagePage, Error> {
         let (id, member) = self.find_member(node).await?;
         // `audit follow` polls this, and any other link would reconnect each time.
-        let link = self.endpoint_of(id, &member).ok_or_else(|| {
-            Error::new(ErrorCode::NotFound, format!("no endpoint is that of a node `{node}`"))
-                .with_hint(format!("add its address, {}, to the endpoints", member.client_address))
-        })?;
+        let link = self.find_endpoint(id, &member).await.ok_or_else(|| self.no_endpoint(&member))?;
         self.ask_audit_at(&link, Question::Usage { page, filter: filter.clone() }).await
     }
 

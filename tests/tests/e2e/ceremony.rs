@@ -6,7 +6,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use symbolon_protocol::id::NodeId;
 use symbolon_protocol::identity::PublicKey;
+use symbolon_tests::hostile::{Liar, Lies};
 use symbolon_tests::{Cli, Cluster, binary, public_key, run, signature_of};
 
 /// Nobody named a class, so it is a master key.
@@ -19,6 +21,14 @@ fn signs_with_a_custodian(cluster: &Cluster, alice: &Cli, public: &PublicKey) {
     let waits = cli.refused(5, "approval_needed", &sign).error();
     alice.ok(&["approval", "approve", waits["details"]["proposal"].as_str().unwrap()]);
     assert!(public.verifies_raw(b"the first certificate", &signature_of(&cli.json(&sign))));
+}
+
+fn refuses_a_status_in_another_nodes_name(cluster: &Cluster, alice: &Cli, check: &str) {
+    let address = cluster.free_address();
+    let liar = Liar::start_at(&address, cluster.genesis(), &cluster.identity(3), &cluster.endpoint(3));
+    liar.tell(Lies { status: Some(|status| status.asked = NodeId::new(2).unwrap()), ..Lies::default() });
+    let attest = ["ceremony", "attest", "root-ca", "--node", "node3", "--check", check];
+    alice.endpoints(&[address]).refused(6, "bad_certificate", &attest).says("answers in the place of node3");
 }
 
 #[test]
@@ -51,6 +61,7 @@ fn a_root_key_is_made_before_witnesses_and_the_record_proves_it() {
     let wrong = "0000 ".repeat(8);
     assert_eq!(attest(&alice, "node2", &wrong).exits(6).error_code(), "wrong_check_value");
     assert_eq!(attest(&alice, "node1", check).exits(3).error_code(), "permission_denied");
+    refuses_a_status_in_another_nodes_name(&cluster, &alice, check);
     for (who, node) in [(cli, "node1"), (&alice, "node2"), (&alice, "node3")] {
         let record = cluster.scratch("early.json");
         cli.refused(5, "wrong_state", &["ceremony", "record", "root-ca", "--out", record.to_str().unwrap()]);

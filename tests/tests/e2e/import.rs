@@ -11,7 +11,7 @@ use crate::backup::successor;
 use crate::backup_service::{ONCE, prepared, restore};
 use crate::inputs::VARIANTS;
 
-const ALLOW: &str = "symbolon cluster settings --enable key-import; umask 077; echo message >message
+pub(crate) const ALLOW: &str = "symbolon cluster settings --enable key-import; umask 077; echo message >message
     openssl genpkey -algorithm ed25519 -out ed.pem; openssl pkey -in ed.pem -pubout -out ed.pub";
 const P256: &str = "openssl ecparam -name prime256v1 -genkey -out ec.pem; openssl pkey -in ec.pem -pubout -out ec.pub";
 

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use symbolon_client::derivation::DeriveOptions;
 use symbolon_client::encryption::{Ciphertext, EncryptOptions, EncryptionContext};
 use symbolon_client::secrets::{PutOptions, SecretPath};
-use symbolon_client::{Client, Config, Error, Name, now_ms};
+use symbolon_client::{Client, Error, Name, now_ms};
 use symbolon_protocol::error::ErrorCode::{self, UnknownClient, WrongState};
 use symbolon_protocol::id::KeyVersion;
 use symbolon_tests::{Background, Cli, Cluster, PATIENCE, Shell, wait_until, workspace};
@@ -30,12 +30,6 @@ fn context() -> EncryptionContext {
 /// A client of the cluster whose identity is among the shell's files.
 async fn app(cli: &Cli, sh: &Shell) -> Client {
     cli.identity(&sh.path("app")).library().await
-}
-
-/// A client for nodes that the genesis file does not list.
-async fn connect(cli: &Cli, endpoints: &[String]) -> Client {
-    let config = Config::load(&cli.path("SYMBOLON_GENESIS"), &cli.path("SYMBOLON_IDENTITY")).unwrap();
-    Client::connect(Config { endpoints: endpoints.to_vec(), deadline: PATIENCE, ..config }).await.unwrap()
 }
 
 /// Decrypts, derives, verifies a MAC, agrees and reads a secret. Each result must be what `made.json` records.
@@ -158,7 +152,7 @@ async fn data_outlives_rotation_expiry_revocation_every_node_and_the_cluster() {
 
     let nodes = [1, 2, 3].map(|node| replace(&mut old, &sh, (node, node + 3), &addresses[node - 1]));
     let cli = cli.endpoints(&addresses);
-    let (admin, client) = (connect(&cli, &addresses).await, connect(&cli.identity(&sh.path("app")), &addresses).await);
+    let (admin, client) = (cli.endpoints(&addresses).library().await, app(&cli.endpoints(&addresses), &sh).await);
     assert_eq!(of_versions(&cli, "secrets", "state"), ["revoked", "expired", "active"]);
     assert_eq!(open(&client, &sh).await, [Err(WrongState), Ok(()), Ok(()), Ok(()), Err(WrongState)]);
     let proposal = admin.reopen_key(&name("secrets"), FIRST).await.unwrap_err().proposal().unwrap();
