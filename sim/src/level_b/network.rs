@@ -331,6 +331,8 @@ impl Transport for SimTransport {
     /// A connection that is dead in one direction only looks well for a while.
     fn reachable(&self, node: NodeId) -> bool {
         let dead = self.network.is_cut(self.me, node) && self.network.is_cut(node, self.me);
-        !dead && self.network.seat(node).is_some()
+        let is_open = lock(&self.network.wires).greeted.get(&(node, self.me)) == Some(&self.arrival.boot);
+        let is_refused = !is_open && self.boots.quarantined(&[node]).is_ok_and(|peers| !peers.is_empty());
+        !dead && !is_refused && self.network.seat(node).is_some()
     }
 }

@@ -171,7 +171,7 @@ impl<P: Platform> PeerRouter<P> {
     async fn answer_work(&self, from: NodeId, call: WorkCall, size: usize) -> Result<WorkAnswer, Refusal> {
         lock(&self.limiter).charge_call(from, self.cx.boot_ms(), &call)?;
         match call {
-            WorkCall::Status => Ok(WorkAnswer::Status(self.replica.status())),
+            WorkCall::Status => self.peers.check_not_cut_off(from).map(|()| WorkAnswer::Status(self.replica.status())),
             WorkCall::NewStore => Ok(WorkAnswer::NewStore(self.bootstrap.new_store()?)),
             WorkCall::Start(start) => self.bootstrap.accept_certificate(&start).await.map(|_| WorkAnswer::Taken),
             WorkCall::StartCertificate => match self.members.start_certificate().or_stop(&self.cx)? {

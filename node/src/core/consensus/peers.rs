@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use openraft::alias::InstantOf;
 use openraft::async_runtime::Instant as _;
-use symbolon_protocol::error::Refusal;
+use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::genesis::Member;
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::peer::{PeerStatus, WorkAnswer, WorkCall};
@@ -93,7 +93,17 @@ impl<P: Platform> Peers<P> {
         P::spawn(async move { drop(P::timeout(timeout, called).await) });
     }
 
-    /// Refuses a peer that was quarantined while its streams were open.
+    /// Refuses the status poll of a quarantined peer that this node can no longer call. The peer's own streams may still
+    /// be open, and without this it would go on leading although nothing can be forwarded to it.
+    pub(crate) fn check_not_cut_off(&self, node: NodeId) -> Result<(), Refusal> {
+        if !self.is_connected(node) && self.quarantined()?.contains(&node) {
+            let message = format!("node {node} is quarantined: its store was rolled back, or it runs twice");
+            return Err(Refusal::new(ErrorCode::Quarantined, message));
+        }
+        Ok(())
+    }
+
+    /// Refuses a peer that lost acknowledged entries, also on streams that are already open.
     pub(crate) fn check_not_quarantined(&self, node: NodeId) -> Result<(), Refusal> {
         self.elections.check_not_quarantined(node)
     }

@@ -59,7 +59,8 @@ async fn stores(world: &Keyed) -> Result<(), String> {
         meet(world, store).await.map_err(|why| format!("{store:?}: {why}"))?;
     }
     mount_late(world).await.map_err(|why| format!("a late mount: {why}"))?;
-    restore_image(world).await.map_err(|why| format!("an image: {why}"))
+    restore_image(world).await.map_err(|why| format!("an image: {why}"))?;
+    clone_leader(world).await.map_err(|why| format!("an image of the leader: {why}"))
 }
 
 /// A node starts once without its disk, and then with it.
@@ -158,6 +159,22 @@ async fn restore_image(world: &Keyed) -> Result<(), String> {
     until_quarantined(cluster, victim, "the others to quarantine an image of a node that ran").await?;
     cluster.until("the others to be well", Cluster::is_well).await?;
     replace(world, victim, on).await
+}
+
+/// An image of the leader starts while the original runs on. The original must stop leading, although its
+/// streams to the others stay open.
+async fn clone_leader(world: &Keyed) -> Result<(), String> {
+    let cluster = &world.cluster;
+    let leader = cluster.leader()?;
+    let on = world.chance.pick(&cluster.others(&[leader]))?;
+    let image = cluster.image(leader)?;
+    world.refresh(on, &world.key.core.key).await?;
+    sleep(LONG).await;
+    cluster.dismiss(leader);
+    cluster.boot(leader, image).await?;
+    until_quarantined(cluster, leader, "the others to quarantine the leader").await?;
+    cluster.until("the others to elect a new leader", Cluster::is_well).await?;
+    replace(world, leader, on).await
 }
 
 /// Of five voters two are there, and one whose store is empty: with its vote they would be a majority.
