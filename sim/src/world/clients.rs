@@ -1,6 +1,7 @@
 //! What clients ask and are told, and what the oracle says to that.
 
 use symbolon_protocol::certificate::KeyCertificate;
+use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::fresh::Report;
 use symbolon_protocol::id::{KeyId, KeyVersion, NodeId};
 
@@ -17,6 +18,10 @@ const TRIES: u32 = 8;
 const SIEGE_TRIES: u32 = 14;
 /// After an answer that may be better elsewhere, milliseconds.
 const ELSEWHERE_MS: u64 = 200;
+
+fn is_about_time(refusal: &Refusal) -> bool {
+    matches!(refusal.code, ErrorCode::RequestExpired | ErrorCode::RequestNotYetValid)
+}
 
 impl World {
     /// A client thinks of something.
@@ -120,11 +125,11 @@ impl World {
     pub(super) fn told(&mut self, from: NodeId, ticket: u64, reply: Reply) -> Result<(), Violation> {
         let Some(op) = self.clients.op(ticket) else { return Ok(()) };
         let (goal, open, tries) = (op.wish.goal, op.open, op.tries);
-        let honest = !self.options.evil.contains(&from);
+        let (honest, is_withdrawal) = (!self.options.evil.contains(&from), op.wish.action.takes_away());
         match reply {
             Reply::Signed { signatures, certificate } => self.told_signed(from, ticket, &signatures, &certificate),
             Reply::Created { certificate, report } => self.told_created(from, ticket, &certificate, report.as_deref()),
-            Reply::Ordered { index, outcome, report } if op.wish.action.takes_away() => {
+            Reply::Ordered { index, outcome, report } if is_withdrawal => {
                 if honest {
                     self.oracle.told(from, index, &outcome)?;
                 }
@@ -142,6 +147,8 @@ impl World {
                     Goal::ProveSilent => tries as usize >= honest_nodes.min(symbolon_protocol::limits::VOTERS),
                     Goal::ProveSigns | Goal::ProveMakes | Goal::Siege => false,
                     Goal::Sign | Goal::Forbidden => honest && !may_pass(&refusal),
+                    // A node with a wrong clock has ordered nothing, and others may already be withholding the key.
+                    Goal::Change if is_withdrawal && is_about_time(&refusal) => false,
                     // What was ordered is remembered with its outcome: to ask again changes nothing.
                     Goal::Register | Goal::Make | Goal::Change | Goal::Move => honest,
                 };

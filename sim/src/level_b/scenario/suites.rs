@@ -232,10 +232,18 @@ impl Keyed {
     /// Signs through two nodes while the third is cut off, which leaves them no other choice. Returns the refusal, if any.
     async fn as_pair(&self, [on, other]: [NodeId; 2]) -> Result<Result<Vec<NodeId>, Refusal>, String> {
         let third = self.cluster.others(&[on, other]);
-        third.iter().for_each(|third| self.cluster.network.cut(on, *third));
+        let cut = || third.iter().for_each(|third| self.cluster.network.cut(on, *third));
+        cut();
         let is_final =
             |refusal: &Refusal| refusal.code == ErrorCode::PeerMisbehaved || refusal.details.contains_key("banned");
         let once = async || match self.ask(on, self.signing_request()).await? {
+            // A scheduled refresh has ended meanwhile, which a node that is cut off from the leader cannot learn.
+            Err(refusal) if refusal.code == ErrorCode::EpochChanged => {
+                self.cluster.network.heal();
+                self.cluster.settle().await?;
+                cut();
+                Ok(Err(refusal))
+            }
             Err(refusal) if !is_final(&refusal) => Ok(Err(refusal)),
             answer => Ok(Ok(answer)),
         };
