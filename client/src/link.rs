@@ -20,6 +20,8 @@ use crate::{lock, now_ms};
 
 /// For TCP and TLS: two round trips, and time for a lost packet. Resolving the name has its own timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a search for a member skips an endpoint that hung.
+const HUNG_BACKOFF: Duration = Duration::from_secs(10);
 /// Longest reply, bytes: a page of keys with many versions, each with its certificate.
 const REPLY_BYTES: usize = 32 << 20;
 const HELLO: HelloRequest = HelloRequest { oldest: PROTOCOL_VERSION_OLDEST, newest: PROTOCOL_VERSION_NEWEST };
@@ -150,6 +152,11 @@ impl Link {
             self.probe();
         }
         rank
+    }
+
+    /// Whether the endpoint hung too recently to be waited for again. If so, it is probed in the background.
+    pub(crate) fn hung_recently(&self) -> bool {
+        self.failed_at().is_some_and(|at| at.elapsed() < HUNG_BACKOFF) && self.rank() == Rank::Hangs
     }
 
     fn probe(&self) {

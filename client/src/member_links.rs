@@ -12,7 +12,6 @@ use symbolon_protocol::id::{Name, NodeId};
 use crate::client::Client;
 use crate::error::Error;
 use crate::link::Link;
-use crate::load::Rank;
 use crate::members::no_member;
 
 impl Client {
@@ -40,10 +39,14 @@ impl Client {
         }
         let (links, cluster) = (self.links(), self.trust().cluster());
         let may_reach = |link: &&Arc<Link>| link.node(self.trust()).is_none_or(|node| node == id);
-        // For an endpoint that hangs, `rank` starts a probe in the background, so no call waits for it twice.
-        let candidates = Vec::from_iter(links.iter().filter(may_reach).filter(|link| link.rank() != Rank::Hangs));
+        let candidates = Vec::from_iter(links.iter().filter(may_reach).filter(|link| !link.hung_recently()));
         if candidates.iter().any(|link| link.node(self.trust()).is_none()) {
-            let handshakes = candidates.iter().map(|link| link.identify(&cluster, self.deadline() / 4));
+            // Spawned, so that they finish after the search: a connection that is dropped halfway fails its next call.
+            let budget = self.deadline() / 4;
+            let handshakes = candidates
+                .into_iter()
+                .cloned()
+                .map(|link| tokio::spawn(async move { link.identify(&cluster, budget).await }));
             let mut handshakes = FuturesUnordered::from_iter(handshakes);
             while handshakes.next().await.is_some() && working().is_none() {}
         }
@@ -55,8 +58,10 @@ impl Client {
         let (links, node) = (self.links(), &member.name);
         let error = match links.iter().find(|link| link.node(self.trust()).is_none()) {
             Some(silent) => {
-                let message =
-                    format!("node `{node}` was not found at any endpoint, and {} does not answer", silent.address());
+                let message = format!(
+                    "node `{node}` was not found at any endpoint, and {} gave no valid answer",
+                    silent.address()
+                );
                 Error::new(ErrorCode::Unreachable, message)
             }
             None => Error::new(ErrorCode::NotFound, format!("no endpoint is that of a node `{node}`")),
