@@ -39,6 +39,7 @@ impl Client {
         self.catch_up().await?;
         let (mut failover, mut rediscovered) = (Failover::preferring(self, nodes), false);
         failover.attempts.changes_state = R::CHANGES_STATE;
+        let mut started = Some(Instant::now());
         loop {
             match failover.round(&rpc, &check).await {
                 // All known members may have been replaced.
@@ -47,11 +48,17 @@ impl Client {
                     if !self.rediscover().await {
                         return Err(refusal);
                     }
-                    failover.order = self.link_order();
-                    failover.attempts.restart(Instant::now(), failover.order.len());
+                    failover.restart();
                 }
                 Some(result) => return result,
-                None => {}
+                // If every endpoint fails at once, look for new members now: the retries could outlast the caller.
+                None => {
+                    let is_first_and_quick = started.take().is_some_and(|started| started.elapsed() < SLOW);
+                    let all_failed = || self.links().iter().all(|link| link.failed_at().is_some());
+                    if is_first_and_quick && all_failed() && self.rediscover().await {
+                        failover.restart();
+                    }
+                }
             }
         }
     }
@@ -114,6 +121,12 @@ impl<'a> Failover<'a> {
         let order = client.link_order();
         let attempts = Attempts::new(Instant::now(), client.deadline(), order.len());
         Self { client, attempts, order, longest_attempt: Duration::MAX, progress: None }
+    }
+
+    /// Starts again, with the endpoints that the client knows now.
+    fn restart(&mut self) {
+        self.order = self.client.link_order();
+        self.attempts.restart(Instant::now(), self.order.len());
     }
 
     /// Keeps a node that hangs from using up a long deadline.
