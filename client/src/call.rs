@@ -37,28 +37,25 @@ impl Client {
         check: impl Fn(R::Reply) -> Result<T, Refusal> + Send + Sync,
     ) -> Result<T, Refusal> {
         self.catch_up().await?;
-        let (mut failover, mut rediscovered) = (Failover::preferring(self, nodes), false);
+        let mut failover = Failover::preferring(self, nodes);
         failover.attempts.changes_state = R::CHANGES_STATE;
-        let mut started = Some(Instant::now());
         loop {
-            match failover.round(&rpc, &check).await {
-                // All known members may have been replaced.
-                Some(Err(refusal)) if refusal.code == ErrorCode::Unreachable && !rediscovered => {
-                    rediscovered = true;
-                    if !self.rediscover().await {
-                        return Err(refusal);
-                    }
+            let known = self.trust().membership().version;
+            let result = failover.round(&rpc, &check).await;
+            let no_node_answered = match &result {
+                Some(result) => result.as_ref().is_err_and(|refusal| refusal.code == ErrorCode::Unreachable),
+                None => failover.attempts.no_node_answered(),
+            };
+            // All known members may have been replaced. A concurrent call may be the one that finds the new ones.
+            if no_node_answered {
+                self.follow_at_unknown_nodes().await;
+                if self.trust().membership().version > known {
                     failover.restart();
+                    continue;
                 }
-                Some(result) => return result,
-                // If every endpoint fails at once, look for new members now: the retries could outlast the caller.
-                None => {
-                    let is_first_and_quick = started.take().is_some_and(|started| started.elapsed() < SLOW);
-                    let all_failed = || self.links().iter().all(|link| link.failed_at().is_some());
-                    if is_first_and_quick && all_failed() && self.rediscover().await {
-                        failover.restart();
-                    }
-                }
+            }
+            if let Some(result) = result {
+                return result;
             }
         }
     }

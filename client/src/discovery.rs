@@ -55,12 +55,11 @@ impl Client {
         Err(Refusal::new(ErrorCode::VersionUnknown, message).with("membership", Detail::Number(seen)))
     }
 
-    /// Asks every endpoint for changes, whatever its identity. Returns whether any were new.
-    pub(crate) async fn rediscover(&self) -> bool {
-        let links: Vec<Link> =
-            self.links().iter().filter_map(|link| Link::to_anybody(link.address().to_owned()).ok()).collect();
-        let known = self.trust().membership().version;
-        futures::future::join_all(links.iter().map(|link| self.follow_at(link, PROBE_TIMEOUT))).await;
-        self.trust().membership().version > known
+    /// Asks the endpoints that presented an unknown identity for membership changes: they may be new members.
+    pub(crate) async fn follow_at_unknown_nodes(&self) {
+        let links = self.links();
+        let unknown = links.iter().filter(|link| link.has_unknown_identity());
+        let unknown = Vec::from_iter(unknown.filter_map(|link| Link::to_anybody(link.address().to_owned()).ok()));
+        futures::future::join_all(unknown.iter().map(|link| self.follow_at(link, PROBE_TIMEOUT))).await;
     }
 }

@@ -1,6 +1,6 @@
 //! One endpoint: its connection, the identity behind it, and the version handshake.
 
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -62,6 +62,8 @@ struct Connection {
     stub: Stub,
     pipeline: Mutex<Option<Arc<Pipeline>>>,
     responder: Arc<Mutex<Responder>>,
+    /// Whether the last certificate that the endpoint presented was rejected for its identity.
+    rejected_identity: Arc<AtomicBool>,
     /// How far this machine's clock is ahead of the node's, milliseconds. None until the handshake is done.
     ahead_ms: Mutex<Option<i64>>,
     /// The state version that the node reported in the handshake; 0 if none.
@@ -105,8 +107,15 @@ impl Link {
         }
         let responder = Arc::new(Mutex::new(Responder::default()));
         let seen = Arc::clone(&responder);
-        let config = tls::client_config(Arc::new(may_answer))
-            .map_err(|error| Error::new(ErrorCode::Internal, error.to_string()))?;
+        let rejected_identity = Arc::new(AtomicBool::new(false));
+        let rejected = Arc::clone(&rejected_identity);
+        let verify = move |key: &PublicKey| {
+            let is_allowed = may_answer(key);
+            rejected.store(!is_allowed, Ordering::Relaxed);
+            is_allowed
+        };
+        let config =
+            tls::client_config(Arc::new(verify)).map_err(|error| Error::new(ErrorCode::Internal, error.to_string()))?;
         let channel =
             connect::observed_channel(address.clone(), config, CONNECT_TIMEOUT, move |key| lock(&seen).record(key));
         let stub = Stub::new(channel).max_decoding_message_size(REPLY_BYTES);
@@ -115,6 +124,7 @@ impl Link {
             stub,
             pipeline: Mutex::new(None),
             responder,
+            rejected_identity,
             ahead_ms: Mutex::new(None),
             state_version: AtomicU32::new(0),
             greeting: tokio::sync::Mutex::default(),
@@ -167,6 +177,11 @@ impl Link {
     /// Who has answered so far, for [`Link::check_responder`].
     pub(crate) fn responder(&self) -> Responder {
         *lock(&self.connection.responder)
+    }
+
+    /// Whether the endpoint last presented an identity that this link does not accept.
+    pub(crate) fn has_unknown_identity(&self) -> bool {
+        self.connection.rejected_identity.load(Ordering::Relaxed)
     }
 
     /// Fails if the link is pinned and another member may have answered since `earlier` was taken.

@@ -165,6 +165,11 @@ impl Attempts {
         self.rounds == 0
     }
 
+    /// Whether every node was unreachable or timed out in the last round.
+    pub(crate) fn no_node_answered(&self) -> bool {
+        self.failures.iter().all(|failure| failure.1.code == ErrorCode::Unreachable || is_late(failure))
+    }
+
     /// Time for the next attempt; none when it is over.
     pub(crate) fn budget(&self, now: Instant) -> Option<Duration> {
         let passed = now.saturating_duration_since(self.started);
@@ -323,6 +328,16 @@ mod tests {
         let mut attempts = Attempts::new(start, DEADLINE, 2);
         attempts.note("a", refusal(ErrorCode::Unreachable));
         assert!(matches!(attempts.round_over(start), Round::Again(_)));
+    }
+
+    #[test]
+    fn a_timeout_is_no_answer_but_a_refusal_is() {
+        for (code, expected) in [(ErrorCode::DeadlineExceeded, true), (ErrorCode::NoQuorum, false)] {
+            let mut attempts = Attempts::new(Instant::now(), DEADLINE, 2);
+            attempts.note("a", refusal(ErrorCode::Unreachable));
+            attempts.note("b", refusal(code));
+            assert_eq!(attempts.no_node_answered(), expected, "{code:?}");
+        }
     }
 
     #[test]

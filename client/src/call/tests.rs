@@ -61,6 +61,8 @@ struct Node {
     heard: Arc<Mutex<Vec<RequestBody>>>,
     /// Streams that were opened.
     streams: Arc<AtomicUsize>,
+    /// Requests for the list of members.
+    member_lists: Arc<AtomicUsize>,
     address: String,
 }
 
@@ -69,7 +71,13 @@ impl Node {
     async fn start(number: u8, script: Script) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let node = Self { script: Arc::new(script), heard: Arc::default(), streams: Arc::default(), address };
+        let node = Self {
+            script: Arc::new(script),
+            heard: Arc::default(),
+            streams: Arc::default(),
+            member_lists: Arc::default(),
+            address,
+        };
         let config = tls::client_server_config(&Identity::from_seed(&[number; 32])).unwrap();
         let limits = AcceptLimits { max_connections: 16, max_per_ip: 16, handshake_timeout: PATIENCE };
         let connections = serve::incoming(listener, config.into(), limits);
@@ -168,6 +176,7 @@ impl Symbolon for Node {
         Err(Status::unimplemented(""))
     }
     async fn list_members(&self, _: Request<Call>) -> Answer<ListMembersReply> {
+        self.member_lists.fetch_add(1, Ordering::SeqCst);
         Err(Status::unimplemented(""))
     }
     async fn list_operations(&self, _: Request<Call>) -> Answer<ListOperationsReply> {
@@ -221,6 +230,38 @@ async fn headers_that_cannot_be_read_end_the_call_and_nothing_else() {
         let error = alone.show_key(&name("release")).await.unwrap_err();
         assert_eq!(error.code(), ErrorCode::BadCertificate, "{error}");
     }
+}
+
+#[tokio::test]
+async fn an_unknown_node_is_asked_for_members_after_each_round_without_an_answer() {
+    let unknown = Node::start(9, Script::default()).await;
+    // This endpoint closes every connection, and records how often the unknown node had been asked by then.
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let closing = Node { address: listener.local_addr().unwrap().to_string(), ..unknown.clone() };
+    let asked_by_round = Arc::new(Mutex::new(Vec::new()));
+    let (record, member_lists) = (Arc::clone(&asked_by_round), Arc::clone(&unknown.member_lists));
+    tokio::spawn(async move {
+        while let Ok(_connection) = listener.accept().await {
+            lock(&record).push(member_lists.load(Ordering::SeqCst));
+        }
+    });
+
+    let (client, _) = client(&[&closing, &unknown]).await;
+    let error = client.show_key(&name("release")).await.unwrap_err();
+    assert_eq!(error.code(), ErrorCode::Unreachable, "{error}");
+    let lists = unknown.member_lists.load(Ordering::SeqCst);
+    assert_eq!(*lock(&asked_by_round), Vec::from_iter(0..lists));
+    assert_ne!(lists, 0);
+}
+
+#[tokio::test]
+async fn an_unknown_node_is_not_asked_while_a_member_answers() {
+    let unknown = Node::start(9, Script::default()).await;
+    let outcome = Some(Outcome::Refused(Refusal::new(ErrorCode::WrongState, "why")));
+    let member = Node::start(1, Script { key: Some(release()), outcome, refusals: 2, ..Script::default() }).await;
+    let (client, _) = client(&[&unknown, &member]).await;
+    assert_eq!(client.suspend_key(&name("release"), None).await.unwrap_err().code(), ErrorCode::WrongState);
+    assert_eq!((member.ids().len(), unknown.member_lists.load(Ordering::SeqCst)), (3, 0));
 }
 
 #[tokio::test]
