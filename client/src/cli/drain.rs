@@ -12,6 +12,7 @@ use symbolon_protocol::id::{KeyVersion, NodeId, Threshold};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::purpose::KeyPurpose;
 use symbolon_protocol::request::{Action, RosterPlan, VersionSelector};
+use symbolon_protocol::state::members::KEYS_NAMED;
 use symbolon_protocol::state::proposals::ProposalState;
 use symbolon_protocol::state::view::VersionView;
 
@@ -162,7 +163,7 @@ impl Drain<'_> {
     fn held_back(&self, holder: NodeId, mut stuck: Vec<String>, has_data: bool) -> Stop {
         let node = self.client.node_name(holder);
         let message = format!("{node} holds key versions that cannot be reshared: {}", first_of(stuck.iter()));
-        stuck.truncate(NAMED);
+        stuck.truncate(KEYS_NAMED);
         // A version that protects data is stuck only while it awaits destruction.
         let hint = if has_data {
             "cancel the destruction of these versions so that they can be moved, or wait for it: the data that they \

@@ -6,10 +6,11 @@ use symbolon_client::{Client, Error, Name};
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::genesis::Member;
 use symbolon_protocol::id::NodeId;
+use symbolon_protocol::state::members::KEYS_NAMED;
 use symbolon_protocol::state::view::{MemberView, VersionView};
 
 use super::keys;
-use super::out::{Done, NAMED, first_of, usage};
+use super::out::{Done, first_of, usage};
 
 /// Refuses to remove a node as lost if it still answers or a key would fall below its threshold, unless its name is confirmed.
 pub(super) async fn check_loss(client: &Client, leaving: &MemberView, confirm: Option<&Name>) -> Done {
@@ -50,7 +51,7 @@ pub(super) async fn check_loss(client: &Client, leaving: &MemberView, confirm: O
         return Ok(());
     }
     let message = format!("refusing to remove {node} as lost: {}", reasons.join("; "));
-    let keys = [ending, data].into_iter().flat_map(|keys| keys.into_iter().take(NAMED)).collect();
+    let keys = [ending, data].into_iter().flat_map(|keys| keys.into_iter().take(KEYS_NAMED)).collect();
     let refusal = Refusal::new(ErrorCode::StillNeeded, message).with("keys", Detail::List(keys));
     let hint = format!("to remove {node} anyway and give up {given_up}, add --confirm {node}");
     Err(Error::from(refusal).with_hint(hint).into())

@@ -290,7 +290,7 @@ fn remove_member<T: Tables>(
 }
 
 /// The most key versions that a `still_needed` refusal lists.
-const KEYS_NAMED: usize = 5;
+pub const KEYS_NAMED: usize = 5;
 
 /// The first key versions for which the shares of a node are needed.
 ///
