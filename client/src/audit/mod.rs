@@ -134,7 +134,8 @@ impl Client {
     /// A page of the usage log of one node: who asked it for shares of which key, and what it decided.
     ///
     /// # Errors
-    /// `not_found` without such a node or an endpoint of it, and what the table has for reads.
+    /// `not_found` without such a node or an endpoint of it, `unreachable` if an endpoint that may be its own is down,
+    /// and the errors of any read.
     pub async fn usage_log(&self, node: &Name, page: Page, filter: &Filter) -> Result<UsagePage, Error> {
         let (id, member) = self.find_member(node).await?;
         // `audit follow` polls this, and any other link would reconnect each time.
