@@ -4,7 +4,8 @@ use std::fs;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use symbolon_tests::{Cli, Cluster, PATIENCE, assert_signs, clock_in, date_in, eventually, skip, wait_until};
+use serde_json::Value;
+use symbolon_tests::{Cluster, PATIENCE, assert_signs, clock_in, date_in, eventually, skip, wait_until};
 
 use crate::readiness::{assert_not_ready, ready, wait_until_ready};
 
@@ -32,18 +33,6 @@ impl Scene {
         let new = self.cluster.write("clock.new", offset);
         fs::rename(new, self.cluster.scratch("clock")).unwrap();
     }
-
-    /// The documented remedy for an entry that is dated ahead and not committed.
-    fn set_time_without(&mut self, leader: usize) {
-        self.cluster.kill(leader);
-        let cli = self.cluster.cli();
-        wait_until("the correction", PATIENCE, || cli.call(&["cluster", "set-time", "--confirm"]).code == 0);
-        self.cluster.start_node_with(leader, &self.environment);
-    }
-}
-
-fn leader_of(cli: &Cli) -> usize {
-    eventually("a leader", PATIENCE, || cli.status()?["leader"].as_str()?.strip_prefix("node")?.parse().ok())
 }
 
 #[test]
@@ -100,8 +89,14 @@ fn state_time_is_set_back_after_a_start_under_a_wrong_clock() {
     wait_until("the cluster to start", PATIENCE, || future.call(&["status"]).code == 0);
     future.ok(&["status"]).says("state time skipped 365 days");
     assert_eq!(future.state("dated", 1), "expired");
+    // Each node commits one entry after its start, which must not be in flight when the clocks are corrected.
+    wait_until("both nodes to announce their state version", PATIENCE, || {
+        let log = future.json(&["audit", "log", "--action", "support"]);
+        let is_new = |entry: &&Value| entry["time"].as_str().unwrap() > tomorrow.as_str();
+        let announced = Vec::from_iter(log["entries"].as_array().unwrap().iter().filter(is_new));
+        ["node1", "node2"].iter().all(|node| announced.iter().any(|entry| entry["node"] == *node))
+    });
 
-    let leader = leader_of(&future);
     scene.set_clocks("+0");
     scene.cluster.start_node_with(3, &scene.environment);
     assert_not_ready(&scene.cluster, 3, "state_time_ahead");
@@ -109,13 +104,7 @@ fn state_time_is_set_back_after_a_start_under_a_wrong_clock() {
         cli.feed(b"x", command).exits(3).says("state time is 365 days ahead").says("cluster set-time");
     }
     assert!(cli.ok(&["cluster", "set-time"]).text().contains("nothing was changed"));
-    let corrected = cli.call(&["cluster", "set-time", "--confirm"]);
-    // The leader appends entries of its own, so one may have been in flight when the clocks were corrected.
-    if corrected.code == 4 && scene.cluster.log(3 - leader).contains("too far ahead") {
-        scene.set_time_without(leader);
-    } else {
-        corrected.exits(0);
-    }
+    cli.ok(&["cluster", "set-time", "--confirm"]);
 
     wait_until_ready(&scene.cluster);
     assert_signs(&cli, "dated", &dated, b"before its date");
@@ -133,7 +122,8 @@ fn stopping_the_leader_discards_an_entry_that_is_dated_ahead() {
     scene.set_clocks("+1y");
     (1..=3).for_each(|node| scene.cluster.start_node_with(node, &scene.environment));
     let future = scene.environment.iter().fold(cli.clone(), |cli, (name, value)| cli.with(name, value));
-    let leader = leader_of(&future);
+    let leader =
+        eventually("a leader", PATIENCE, || future.status()?["leader"].as_str()?.strip_prefix("node")?.parse().ok());
     let followers = Vec::from_iter((1..=3).filter(|node| *node != leader));
 
     followers.iter().for_each(|node| scene.cluster.signal(*node, Signal::SIGSTOP));
@@ -145,6 +135,8 @@ fn stopping_the_leader_discards_an_entry_that_is_dated_ahead() {
         scene.cluster.log(followers[0]).contains("too far ahead")
     });
 
-    scene.set_time_without(leader);
+    scene.cluster.kill(leader);
+    wait_until("the correction", PATIENCE, || cli.call(&["cluster", "set-time", "--confirm"]).code == 0);
+    scene.cluster.start_node_with(leader, &scene.environment);
     wait_until_ready(&scene.cluster);
 }
